@@ -75,7 +75,34 @@ fn a_new_leader_waits_for_a_batch_that_only_the_old_one_saw() {
         [Ok(1), Err(ErrorCode::NotEnoughReplicas), Ok(2), Ok(3)]
     );
     assert!((0..20).any(|_| write(5) == out_of_order), "a real gap is reported in the end");
-    assert_eq!([4, 5, 7].map(&mut write), [Ok(4), Ok(5), out_of_order]);
+    assert_eq!([4, 5].map(&mut write), [Ok(4), Ok(5)]);
+}
+
+#[test]
+fn a_new_leader_waits_for_a_first_batch_that_only_the_old_one_saw() {
+    let mut cluster = Cluster::start(2);
+    let [young, expired] = [(); 2].map(|()| new_producer(cluster.node(1)));
+    cluster.fill_with("t", &[1, 2], "before\n");
+    let mut new = cluster.node(2).direct();
+    cluster.output("node drain 1");
+    let last = eventually("the new leader", || new.write("t", "between").ok());
+    let mut write = |id, sequence| send(&mut new, "t", id, sequence).map(|offset| offset - last);
+    let held = Err(ErrorCode::NotEnoughReplicas);
+    assert_eq!([1, 0, 1].map(|sequence| write(young, sequence)), [held, Ok(1), Ok(2)]);
+    assert_eq!([7; 3].map(|sequence| write(expired, sequence)), [held, held, Ok(3)]);
+}
+
+/// A node without a quorum presents itself as the leader, and rejects what it is then sent.
+#[test]
+fn a_leader_waits_for_a_batch_that_an_isolated_node_may_have_rejected() {
+    let mut cluster = Cluster::start(3);
+    let id = new_producer(cluster.node(1));
+    cluster.fill_with("t", &[1, 2, 3], "before\n");
+    let mut leader = cluster.node(1).direct();
+    cluster.node(3).kill_nine();
+    assert_eq!(send(&mut leader, "t", id, 0), Ok(1));
+    let written = [2, 1, 2].map(|sequence| send(&mut leader, "t", id, sequence));
+    assert_eq!(written, [Err(ErrorCode::NotEnoughReplicas), Ok(2), Ok(3)]);
 }
 
 #[test]

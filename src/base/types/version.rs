@@ -68,6 +68,8 @@ pub enum Feature {
     RetainedDefaults,
     /// Blocks of producer ids begin at random offsets.
     RandomProducerIds,
+    /// Checksummed files back the leader epochs and base offsets of batches.
+    CheckedHeaders,
 }
 
 impl Feature {
@@ -91,7 +93,10 @@ impl Feature {
             | Self::ShareGroups
             | Self::Schemas
             | Self::Tiering => 8,
-            Self::Witnesses | Self::RetainedDefaults | Self::RandomProducerIds => 9,
+            Self::Witnesses
+            | Self::RetainedDefaults
+            | Self::RandomProducerIds
+            | Self::CheckedHeaders => 9,
         })
     }
 }

@@ -111,8 +111,10 @@ impl Partition {
             end: log.log_end_offset(),
             flushed: log.flushed_offset(),
         };
-        let replica =
-            replica::State::new(options.node, options.settings, view, options.high_watermark);
+        let is_confirmed = redundancy != Redundancy::Replicated
+            || log.confirms_high_watermark(options.high_watermark);
+        let high_watermark = if is_confirmed { options.high_watermark } else { view.start };
+        let replica = replica::State::new(options.node, options.settings, view, high_watermark);
         let must_refetch = log.owes_fresh_copy();
         let inner = Inner {
             witness: Witness::of(&log),
@@ -136,6 +138,7 @@ impl Partition {
             is_failure_unreported: false,
             tail_verified_in: None,
             mark: None,
+            rerouted_ms: None,
             clock: Arc::clone(&options.clock),
         };
         let partition = Arc::new_cyclic(|myself| Self {
@@ -168,6 +171,9 @@ impl Partition {
             let (in_sync, eligible, replica_count) = (isr.clone(), elr.clone(), replicas.len());
             let leads = leader == node && is_replica;
             let mut aftermath = Aftermath::default();
+            if epoch > inner.replica.leader_epoch().max(LeaderEpoch(0)) {
+                inner.rerouted_ms = Some(now_ms);
+            }
             if epoch > inner.replica.leader_epoch() {
                 // Another leader may have what this log has.
                 inner.cut_ahead = None;
@@ -188,6 +194,9 @@ impl Partition {
             if inner.replica.leader_epoch() == epoch {
                 (inner.isr, inner.elr) = (in_sync, eligible);
                 inner.replica_count = replica_count;
+                if let Some(log) = &mut inner.log {
+                    log.set_has_peers(replica_count > 1);
+                }
             }
             aftermath.merge(inner.skip_missing_tail());
             // What sessions know of followers may have been reset.

@@ -160,6 +160,8 @@ struct Inner {
     /// The leader epoch in which the records above the high watermark were last verified.
     tail_verified_in: Option<LeaderEpoch>,
     mark: Option<progress::Mark>,
+    /// When the leader last changed, on the monotonic clock.
+    rerouted_ms: Option<i64>,
     clock: Arc<dyn Clock>,
 }
 

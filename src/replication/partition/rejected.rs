@@ -6,14 +6,17 @@
 //!
 //! The node keeps this state, because the first batch may arrive before the partition exists here.
 
-use super::Partition;
+use super::{Inner, Partition};
 use crate::limits::PRODUCER_BATCHES_KEPT;
-use crate::limits::health::{REJECTED_BATCHES_KEPT, REJECTED_SHARDS};
+use crate::limits::health::{
+    REJECTED_BATCHES_KEPT, REJECTED_SHARDS, REROUTING_MS, UNKNOWN_PRODUCER_HOLDS,
+};
 use crate::protocol::ErrorCode;
 use crate::protocol::records::BatchHeader;
 use crate::types::mutant::Planted;
 use crate::types::{PartitionIndex, ProducerEpoch, ProducerId, Sequence, TopicId, TopicName};
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 /// A topic as a request names it. The node may not know it yet.
@@ -44,7 +47,11 @@ impl Sent {
 
 /// The batches that producers have yet to send again.
 #[derive(Debug, Default)]
-pub struct Rejected([Mutex<Shard>; REJECTED_SHARDS]);
+pub struct Rejected {
+    shards: [Mutex<Shard>; REJECTED_SHARDS],
+    /// Until when clients of any partition may have been sent to the wrong node.
+    rerouting_until_ms: AtomicI64,
+}
 
 /// A retry usually goes to another node, so most entries end by eviction of the older map.
 #[derive(Debug, Default)]
@@ -61,6 +68,7 @@ struct Gap {
     /// The first batch that was held back since `first` was seen, and how often. It passes in the
     /// end, because a producer may have dropped the rejected one.
     held: Option<(Sequence, usize)>,
+    holds_max: usize,
 }
 
 /// Sequences wrap around at 2^31.
@@ -69,9 +77,13 @@ fn is_after(one: Sequence, other: Sequence) -> bool {
 }
 
 impl Gap {
+    fn new(first: Sequence, last: Sequence, code: ErrorCode) -> Self {
+        Self { first, last, code, held: None, holds_max: 2 * PRODUCER_BATCHES_KEPT }
+    }
+
     fn holds(&self, sent: &Sent) -> bool {
         is_after(sent.first, self.first)
-            && self.held != Some((sent.first, 2 * PRODUCER_BATCHES_KEPT))
+            && self.held != Some((sent.first, self.holds_max))
             && !Planted::RejectionForgotten.is_active()
     }
 }
@@ -95,30 +107,47 @@ impl Shard {
 
 impl Rejected {
     fn shard(&self, sent: &Sent) -> MutexGuard<'_, Shard> {
-        let shard = &self.0[sent.key.0.0.unsigned_abs() as usize % REJECTED_SHARDS];
+        let shard = &self.shards[sent.key.0.0.unsigned_abs() as usize % REJECTED_SHARDS];
         shard.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Whether the batch may be offered to the log. If not, it counts as out of order. A log that
     /// knows the producer decides by itself: another leader may have appended the rejected batch.
     pub fn admits(&self, sent: &Sent, partition: &Partition) -> bool {
-        let is_held = self.shard(sent).get(&sent.key).is_some_and(|gap| gap.holds(sent));
-        !is_held || partition.lock().log.as_ref().is_some_and(|log| log.knows_producer(sent.key.0))
+        let inner = partition.lock();
+        let is_known = inner.log.as_ref().is_some_and(|log| log.knows_producer(sent.key.0));
+        let inherited = self.rejected_elsewhere(sent, &inner);
+        drop(inner);
+        let mut shard = self.shard(sent);
+        if let Some(first) = inherited {
+            let mut gap = Gap::new(first, sent.last, ErrorCode::NotEnoughReplicas);
+            if !is_known {
+                gap.holds_max = UNKNOWN_PRODUCER_HOLDS;
+            }
+            let own = shard.take(&sent.key).filter(|own| !is_known || !is_after(own.first, first));
+            shard.put(&sent.key, own.unwrap_or(gap));
+        }
+        is_known || !shard.get(&sent.key).is_some_and(|gap| gap.holds(sent))
     }
 
-    /// Precedes [`Self::failed`] after an append. A gap among a producer's first batches to a new leader
-    /// counts as rejected by the previous one: librdkafka can send later batches before it retries those.
-    pub fn inherit(&self, sent: &Sent, partition: &Partition) {
-        let expected = || {
-            let inner = partition.lock();
-            let leader = inner.replica.leader().filter(|leader| leader.replica_count() > 1)?;
-            inner.log.as_ref()?.next_sequence_across(sent.key.0, sent.key.1, leader.epoch_start())
-        };
-        let Some(first) = expected().filter(|next| is_after(sent.first, *next)) else { return };
-        let mut shard = self.shard(sent);
-        let known = shard.take(&sent.key).filter(|gap| !is_after(gap.first, first));
-        let code = ErrorCode::NotEnoughReplicas;
-        shard.put(&sent.key, known.unwrap_or(Gap { first, last: sent.last, code, held: None }));
+    /// The start of a gap before the batch, if another node may have rejected it. librdkafka can send
+    /// later batches to a new leader before it retries those.
+    fn rejected_elsewhere(&self, sent: &Sent, inner: &Inner) -> Option<Sequence> {
+        let (next, oldest) = inner.log.as_ref()?.next_sequence(sent.key.0, sent.key.1).unzip();
+        let first = Some(next.unwrap_or(Sequence(0))).filter(|it| is_after(sent.first, *it))?;
+        let leader = inner.replica.leader().filter(|leader| leader.replica_count() > 1)?;
+        let now_ms = inner.clock.monotonic_ms();
+        let is_young = inner.rerouted_ms.is_some_and(|since| now_ms - since < REROUTING_MS);
+        let is_rerouted = is_young
+            || oldest.is_some_and(|oldest| oldest < leader.epoch_start())
+            || leader.followers().any(|(_, follower)| follower.broker_epoch.is_none())
+            || now_ms < self.rerouting_until_ms.load(Ordering::Relaxed);
+        is_rerouted.then_some(first)
+    }
+
+    /// Notes that a node is, or may be, without a quorum. It then names stand-ins as leaders.
+    pub fn note_outage(&self, monotonic_ms: i64) {
+        self.rerouting_until_ms.store(monotonic_ms + REROUTING_MS, Ordering::Relaxed);
     }
 
     /// Records that the log has the batch.
@@ -149,7 +178,7 @@ impl Rejected {
             Some(gap) if sent.first != gap.first && !code.is_retriable() => (code, gap),
             _ if code.is_retriable() => {
                 let last = gap.map_or(sent.last, |gap| gap.last);
-                (code, Gap { first: sent.first, last, code: code_behind(code), held: None })
+                (code, Gap::new(sent.first, last, code_behind(code)))
             }
             _ => return code,
         };

@@ -4,6 +4,7 @@ use super::{Error, Partition};
 use crate::log::{Log, Position};
 use crate::remote::format::Aborted;
 use crate::types::tier::{Retention, TierConfig};
+use crate::types::version::Feature;
 use crate::types::{LeaderEpoch, Offset, TimestampMs};
 use bytes::Bytes;
 use std::ops::Range;
@@ -94,10 +95,10 @@ impl Partition {
         inner.log.as_ref().filter(is_whole)?.max_timestamp_below(offset).ok()
     }
 
-    /// The producers that a follower misses if it restarts at the local start of a tiered log.
+    /// The producers that a follower misses if it restarts at the local start.
     pub(super) fn seed(&self, start: Offset) -> Option<Bytes> {
         let inner = self.lock();
-        inner.history.bounds().pointer()?;
-        inner.log.as_ref()?.producers_below(start).map(Bytes::from)
+        let log = inner.log.as_ref().filter(|log| log.shared().supports(Feature::Tiering))?;
+        log.producers_below(start).map(Bytes::from)
     }
 }

@@ -133,6 +133,7 @@ async fn probe(vitals: &Vitals) {
 
 async fn switch(vitals: &Vitals) {
     let (state, mut was_lost) = (&vitals.outage, false);
+    let mut seen_alive = BTreeSet::new();
     loop {
         sleep(Duration::from_millis(CHECK_MS)).await;
         let is_lost = vitals.is_without_quorum();
@@ -141,10 +142,16 @@ async fn switch(vitals: &Vitals) {
             (true, false) => purlin_base::info!("a controller responds again"),
             _ => {}
         }
+        let image = vitals.metadata.image();
+        // A node that is joining is fenced too, but has no clients yet.
+        seen_alive.extend(image.brokers_alive().map(|broker| broker.id));
+        if is_lost || image.brokers().any(|broker| broker.fenced && seen_alive.contains(&broker.id))
+        {
+            vitals.reconciler.table.rejected().note_outage(vitals.reconciler.clock.monotonic_ms());
+        }
         if !vitals.reconciler.config.reads_without_quorum() {
             continue;
         }
-        let image = vitals.metadata.image();
         // A node that never registered holds nothing.
         let has_served = image.broker(vitals.broker.node_id()).is_some();
         let opens = is_lost && has_served && !*state.accepts_clients.borrow();

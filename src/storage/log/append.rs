@@ -6,6 +6,7 @@
 
 use super::config::{Appended, Origin};
 use super::core::Log;
+use super::durable::Key;
 use super::error::{AppendError, Error, is_descriptor_shortage};
 use super::files::FileKind;
 use super::page_window::{Access, whole_steps};
@@ -13,11 +14,12 @@ use super::producers;
 use super::segment::Segment;
 use super::staged::Route;
 use super::validate::{self, Checked, Incoming};
-use super::{records, txn_index};
+use super::{gap_index, records, txn_index};
 use crate::env::spawn;
 use crate::limits;
 use crate::protocol::records::{BatchHeader, BatchIter, ControlRecord, TimestampKind};
 use crate::types::mutant::Mutant;
+use crate::types::version::Feature;
 use crate::types::{LeaderEpoch, Offset, TimestampMs};
 use bytes::{Bytes, BytesMut};
 use std::io;
@@ -303,9 +305,15 @@ impl Log {
         self.unflushed_bytes += bytes.len() as u64;
         let interval = u64::from(self.config.index_interval_bytes);
         let now = self.clock.now();
+        let (mut gap_rows, mut begun) = (Vec::new(), Vec::new());
         for batch in run {
             let header = &batch.header;
-            self.active().note(header, interval);
+            if self.epochs.epoch_for(self.end.plus(-1)) != Some(header.leader_epoch) {
+                begun.push((header.leader_epoch, header.base_offset));
+            }
+            let (next, active) = (self.end, self.active());
+            gap_rows.extend(active.gaps.pass(active.size, header, next));
+            active.note(header, interval);
             self.epochs.assign(header.leader_epoch, header.base_offset);
             self.end = header.next_offset();
             let completed = self.producers.apply(header, batch.marker, now);
@@ -319,6 +327,42 @@ impl Log {
         let active = self.segments.back().expect("invariant: it was just written to");
         let written = whole_steps(active.size - bytes.len() as u64, active.size);
         active.files.passed(written, Access::Written, &self.readers);
+        let has_news = !begun.is_empty() || !gap_rows.is_empty();
+        let Some(key) =
+            self.key.filter(|_| has_news && self.shared.supports(Feature::CheckedHeaders))
+        else {
+            return Ok(());
+        };
+        spawn::in_place(|| self.back_up_headers(key, &begun, &gap_rows)).map_err(|error| {
+// The batches are on the log already, so they cannot be refused any more.
+self.failed_for_shortage = matches!(&error, Error::Io { source, .. } if is_full(source) || is_descriptor_shortage(source));
+self.fail(&error.to_string());
+AppendError::Failed(error.to_string())
+})
+    }
+
+    /// Records the epochs and base offsets that no neighbouring batch confirms.
+    fn back_up_headers(
+        &mut self,
+        key: Key,
+        begun: &[(LeaderEpoch, Offset)],
+        gap_rows: &[gap_index::Row],
+    ) -> Result<(), Error> {
+        let saved_upto =
+            self.shared.durable.get(self.key)?.map_or(Offset::ZERO, |it| it.recovery_point);
+        for epoch in begun.iter().filter(|(epoch, _)| epoch.is_known()) {
+            let file = self.shared.epoch_starts.record(key, *epoch, saved_upto)?;
+            self.unsynced_epochs = file.or(self.unsynced_epochs.take());
+        }
+        if !gap_rows.is_empty() {
+            self.names_changed |= !self.active().files.has_gap_index();
+            match gap_index::append(&self.active().files, gap_rows) {
+                Ok(file) => self.unsynced_files.push(file),
+                Err(error) => {
+                    purlin_base::warn!(%error, dir = %self.dir.display(), "the scrub will complete a gap index")
+                }
+            }
+        }
         Ok(())
     }
 
@@ -412,6 +456,7 @@ impl Log {
             return Ok(());
         }
         let path = super::files::path_of(&self.dir, self.end, FileKind::Snapshot);
+        self.note_txn_indexes();
         let bytes = producers::encode(&self.producers);
         let written = self
             .disk

@@ -7,6 +7,7 @@ use super::damage::Ledger;
 use super::durable::Key;
 use super::epochs::Epochs;
 use super::error::Error;
+use super::gap_index::GapIndex;
 use super::page_window::Readers;
 use super::producers::Producers;
 use super::segment::Segment;
@@ -96,6 +97,12 @@ pub struct Log {
     pub(super) unflushed_bytes: u64,
     /// Files besides those of `segments` that are marked dirty.
     pub(super) unsynced_files: Vec<Arc<dyn DiskFile>>,
+    /// `epoch-starts`, while it has an unsynced entry of this log.
+    pub(super) unsynced_epochs: Option<Arc<dyn DiskFile>>,
+    /// Whether recovery found another last epoch than the one that was flushed.
+    pub(super) was_rolled_back: bool,
+    /// Whether another replica can supply a batch that is in doubt.
+    pub(super) has_peers: bool,
     /// Whether files were made or removed since the directory was synced.
     pub(super) names_changed: bool,
     /// Whether a checkpoint job has the epochs' file.
@@ -288,9 +295,28 @@ impl Log {
             let hole =
                 self.damage.holes.range(..=offset).next_back().filter(|hole| offset < *hole.1);
             let start = segment.scan_start(hole.map_or(offset, |hole| hole.0.plus(-1)))?;
-            Walker::at(&*segment.files.log()?, self.extent(place), start)?.seek(offset)
+            Walker::at(&*segment.files.log()?, self.extent(place), start)?
+                .checked(GapIndex::of(&segment.files))
+                .seek(offset)
         };
         seek().map_err(segment.io())
+    }
+
+    #[doc(hidden)]
+    pub fn set_has_peers(&mut self, has_peers: bool) {
+        self.has_peers = has_peers;
+    }
+
+    /// The epochs for [`Walker::in_epochs`]. A sole replica has no other history, and keeps all.
+    pub(super) fn required_epochs(&self) -> Vec<(LeaderEpoch, Offset)> {
+        if self.has_peers { self.epochs_with_records() } else { Vec::new() }
+    }
+
+    /// Whether a high watermark from before the start still applies. An older copy of the log can
+    /// hold records below it that were never committed.
+    #[doc(hidden)]
+    pub fn confirms_high_watermark(&self, stored: Offset) -> bool {
+        stored <= self.end && !self.was_rolled_back
     }
 
     /// The leader epochs that have records, each with its first offset.

@@ -7,23 +7,13 @@
 
 use super::core::Log;
 use super::error::Error;
-use super::files;
-use crate::env::disk::{Disk, DiskFile, OpenMode};
+use super::slots::Row;
 use crate::types::version::Feature;
 use crate::types::{LeaderEpoch, Offset, PartitionIndex, TopicId, TopicPartition};
 use bytes::{Buf as _, BufMut as _};
-use std::collections::BTreeMap;
-use std::io;
-use std::path::{Path, PathBuf};
+use std::path::Path;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-
-pub(super) const FILE: &str = "durable-offsets";
-/// Divides a sector, so that an entry is never torn.
-const ENTRY_BYTES: usize = 64;
-const CHECKED_BYTES: usize = ENTRY_BYTES - 4;
-/// Copying this much costs less than another system call.
-const RUN_GAP_BYTES: usize = 4096;
 
 pub(super) type Key = (TopicId, PartitionIndex);
 
@@ -46,194 +36,34 @@ pub(super) struct Durable {
     pub(super) epochs_crc: u32,
 }
 
-fn encode((topic, partition): Key, entry: &Durable) -> [u8; ENTRY_BYTES] {
-    let mut bytes = [0; ENTRY_BYTES];
-    let mut out = &mut bytes[..];
+pub(super) fn put_key((topic, partition): Key, out: &mut &mut [u8]) {
     out.put_slice(&topic.0);
     out.put_i32_le(partition.0);
-    for offset in [entry.start, entry.first_base, entry.flushed, entry.recovery_point] {
-        out.put_i64_le(offset.0);
-    }
-    out.put_i32_le(entry.last_epoch.0);
-    out.put_u32_le(entry.epochs_crc);
-    let crc = crc32c::crc32c(&bytes[..CHECKED_BYTES]);
-    bytes[CHECKED_BYTES..].copy_from_slice(&crc.to_le_bytes());
-    bytes
 }
 
-fn decode(bytes: &[u8; ENTRY_BYTES]) -> Option<(Key, Durable)> {
-    let (topic, mut rest) = bytes.split_first_chunk::<16>()?;
-    let key = (TopicId(*topic), PartitionIndex(rest.get_i32_le()));
-    let [start, first_base, flushed, recovery_point] = [(); 4].map(|()| Offset(rest.get_i64_le()));
-    let (last_epoch, epochs_crc) = (LeaderEpoch(rest.get_i32_le()), rest.get_u32_le());
-    let entry = Durable { start, first_base, flushed, last_epoch, recovery_point, epochs_crc };
-    (rest.get_u32_le() == crc32c::crc32c(&bytes[..CHECKED_BYTES])).then_some((key, entry))
+pub(super) fn get_key(bytes: &mut &[u8]) -> Key {
+    (TopicId(bytes.get_u128().to_be_bytes()), PartitionIndex(bytes.get_i32_le()))
 }
 
-/// The file of one data directory, read on first use.
-#[derive(Debug)]
-pub(super) struct DurableOffsets {
-    disk: Arc<dyn Disk>,
-    dir: PathBuf,
-    table: Mutex<Table>,
-}
+impl Row for Durable {
+    type Key = Key;
+    const FILE: &str = "durable-offsets";
 
-#[derive(Debug, Default)]
-struct Table {
-    is_loaded: bool,
-    /// Whether the first write has to replace the file.
-    is_unreadable: bool,
-    file: Option<Arc<dyn DiskFile>>,
-    /// Each entry with its slot in the file.
-    entries: BTreeMap<Key, (usize, Durable)>,
-    free_slots: Vec<usize>,
-    /// The file's bytes, so that one write can cover several entries.
-    image: Vec<u8>,
-    is_dirty: bool,
-}
-
-impl Table {
-    fn set_image(&mut self, slot: usize, bytes: &[u8; ENTRY_BYTES]) {
-        let end = (slot + 1) * ENTRY_BYTES;
-        self.image.resize(self.image.len().max(end), 0);
-        self.image[end - ENTRY_BYTES..end].copy_from_slice(bytes);
-    }
-}
-
-impl DurableOffsets {
-    pub(super) fn new(disk: Arc<dyn Disk>, dir: &Path) -> Self {
-        Self { disk, dir: dir.to_owned(), table: Mutex::default() }
-    }
-
-    fn table(&self) -> Result<MutexGuard<'_, Table>, Error> {
-        let mut table = self.table.lock().unwrap_or_else(PoisonError::into_inner);
-        if !table.is_loaded {
-            let bytes = self.read()?;
-            table.is_unreadable = bytes.is_none();
-            let bytes = bytes.unwrap_or_default();
-            for (slot, bytes) in bytes.as_chunks::<ENTRY_BYTES>().0.iter().enumerate() {
-                match decode(bytes).filter(|(key, _)| !table.entries.contains_key(key)) {
-                    Some((key, entry)) => _ = table.entries.insert(key, (slot, entry)),
-                    None => table.free_slots.push(slot),
-                }
-            }
-            table.image = bytes;
-            table.is_loaded = true;
+    fn encode(&self, key: Key, mut out: &mut [u8]) {
+        put_key(key, &mut out);
+        for offset in [self.start, self.first_base, self.flushed, self.recovery_point] {
+            out.put_i64_le(offset.0);
         }
-        Ok(table)
+        out.put_i32_le(self.last_epoch.0);
+        out.put_u32_le(self.epochs_crc);
     }
 
-    /// `None` if the file is unreadable.
-    fn read(&self) -> Result<Option<Vec<u8>>, Error> {
-        let read = || files::read_small(&*self.disk, &self.dir.join(FILE));
-        match read().or_else(|_| read()) {
-            Err(error) if !error.is_shortage() => {
-                purlin_base::error!(%error, "continuing without the flushed offsets; check the disk");
-                Ok(None)
-            }
-            read => Ok(Some(read?.unwrap_or_default())),
-        }
-    }
-
-    /// The logs that have an entry.
-    pub(super) fn entries(&self) -> Result<Vec<(Key, Durable)>, Error> {
-        Ok(self.table()?.entries.iter().map(|(key, (_, entry))| (*key, *entry)).collect())
-    }
-
-    fn io(&self) -> impl FnOnce(io::Error) -> Error + '_ {
-        |source| Error::Io { path: self.dir.join(FILE), source }
-    }
-
-    pub(super) fn get(&self, key: Option<Key>) -> Result<Option<Durable>, Error> {
-        let Some(key) = key else { return Ok(None) };
-        Ok(self.table()?.entries.get(&key).map(|(_, entry)| *entry))
-    }
-
-    /// Replaces an entry by the result of `change`. Returns whether that changed it.
-    pub(super) fn update(
-        &self,
-        key: Key,
-        change: impl FnOnce(Option<Durable>) -> Option<Durable>,
-    ) -> Result<bool, Error> {
-        let mut table = self.table()?;
-        let (slot, old) = table.entries.get(&key).copied().unzip();
-        let new = change(old);
-        if new == old {
-            return Ok(false);
-        }
-        let slot = slot.or(table.free_slots.last().copied()).unwrap_or(table.entries.len());
-        let bytes = new.map_or([0; ENTRY_BYTES], |entry| encode(key, &entry));
-        let file = self.file(&mut table).map_err(self.io())?;
-        file.write_all_at(&bytes, (slot * ENTRY_BYTES) as u64).map_err(self.io())?;
-        table.is_dirty = true;
-        table.set_image(slot, &bytes);
-        if let Some(entry) = new {
-            if table.entries.insert(key, (slot, entry)).is_none() {
-                table.free_slots.pop();
-            }
-        } else {
-            table.entries.remove(&key);
-            table.free_slots.push(slot);
-        }
-        Ok(true)
-    }
-
-    /// Applies the updates of logs that have an entry, with one write for each run of nearby slots.
-    /// Returns their number.
-    fn update_all(&self, updates: &[DurableUpdate]) -> Result<usize, Error> {
-        let mut table = self.table()?;
-        let file = self.file(&mut table).map_err(self.io())?;
-        let mut slots = Vec::with_capacity(updates.len());
-        for update in updates {
-            let Some((slot, entry)) = table.entries.get_mut(&update.key) else { continue };
-            *entry = update.apply(Some(*entry)).unwrap_or(*entry);
-            let (slot, bytes) = (*slot, encode(update.key, entry));
-            table.set_image(slot, &bytes);
-            slots.push(slot * ENTRY_BYTES);
-        }
-        table.is_dirty = true;
-        slots.sort_unstable();
-        for run in slots.chunk_by(|one, next| next - one <= RUN_GAP_BYTES) {
-            let bytes = &table.image[run[0]..run[run.len() - 1] + ENTRY_BYTES];
-            file.write_all_at(bytes, run[0] as u64).map_err(self.io())?;
-        }
-        Ok(slots.len())
-    }
-
-    fn file(&self, table: &mut Table) -> io::Result<Arc<dyn DiskFile>> {
-        if let Some(file) = &table.file {
-            return Ok(Arc::clone(file));
-        }
-        if table.is_unreadable {
-            // If it became readable again, its promises would be out of date.
-            files::replace_small(&*self.disk, &self.dir.join(FILE), &[])?;
-            table.is_unreadable = false;
-        }
-        let file = self.disk.open(&self.dir.join(FILE), OpenMode::CreateOrWrite)?;
-        self.disk.sync_dir(&self.dir)?;
-        Ok(Arc::clone(table.file.insert(file)))
-    }
-
-    fn sync(&self) -> Result<(), Error> {
-        let file = {
-            let mut table = self.table()?;
-            table.is_dirty = false;
-            table.file.clone()
-        };
-        file.map_or(Ok(()), |file| file.sync_data().map_err(self.io()))
-    }
-
-    pub(super) fn sync_if_dirty(&self) -> Result<(), Error> {
-        let is_dirty = self.table()?.is_dirty;
-        if is_dirty { self.sync() } else { Ok(()) }
-    }
-
-    pub(super) fn retain(&self, keep: impl Fn(Key) -> bool) -> Result<(), Error> {
-        let keys: Vec<Key> = self.table()?.entries.keys().copied().collect();
-        for key in keys.into_iter().filter(|key| !keep(*key)) {
-            self.update(key, |_| None)?;
-        }
-        Ok(())
+    fn decode(mut rest: &[u8]) -> (Key, Self) {
+        let key = get_key(&mut rest);
+        let [start, first_base, flushed, recovery_point] =
+            [(); 4].map(|()| Offset(rest.get_i64_le()));
+        let (last_epoch, epochs_crc) = (LeaderEpoch(rest.get_i32_le()), rest.get_u32_le());
+        (key, Self { start, first_base, flushed, last_epoch, recovery_point, epochs_crc })
     }
 }
 
@@ -256,7 +86,9 @@ impl DurableUpdate {
     /// As [`Self::write`], for logs of one data directory. Returns whether all were written.
     pub(super) fn write_all(updates: &[Self]) -> bool {
         let Some(first) = updates.first() else { return false };
-        let written = first.shared.durable.update_all(updates);
+        let changes =
+            updates.iter().map(|one| (one.key, |old| one.apply(Some(old)).unwrap_or(old)));
+        let written = first.shared.durable.update_all(changes);
         let is_complete = matches!(written, Ok(count) if count == updates.len());
         log_failure(written.map(drop));
         is_complete
@@ -318,7 +150,8 @@ impl Log {
             let last_epoch = if end < old.flushed { LeaderEpoch::NONE } else { old.last_epoch };
             let (flushed, recovery_point) = (old.flushed.min(end), old.recovery_point.min(end));
             Some(Durable { flushed, last_epoch, recovery_point, ..old })
-        })
+        })?;
+        self.shared.epoch_starts.withdraw(self.key, end)
     }
 
     /// Withdraws the promise for offsets below `start`, before they are deleted.

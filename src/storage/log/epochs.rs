@@ -8,11 +8,24 @@
 //! begin where the log ends.
 
 use super::checkpoint::{encode_rows, parse_rows};
+use crate::protocol::records::BatchHeader;
 use crate::types::mutant::Mutant;
 use crate::types::{LeaderEpoch, Offset};
 
 /// The file's name.
 pub(super) const FILE: &str = "leader-epoch-checkpoint";
+
+/// The epoch at `offset`, by entries in order.
+pub(super) fn epoch_at(entries: &[(LeaderEpoch, Offset)], offset: Offset) -> Option<LeaderEpoch> {
+    let later = entries.partition_point(|entry| entry.1 <= offset);
+    later.checked_sub(1).map(|index| entries[index].0)
+}
+
+/// Whether the batch has another epoch than the entries say.
+pub(super) fn is_foreign(entries: &[(LeaderEpoch, Offset)], batch: &BatchHeader) -> bool {
+    batch.leader_epoch != LeaderEpoch::NONE
+        && epoch_at(entries, batch.base_offset).is_some_and(|epoch| epoch != batch.leader_epoch)
+}
 
 /// The epochs of one log.
 #[derive(Debug, Clone, Default)]
@@ -110,20 +123,6 @@ impl Epochs {
         self.changed_from(start);
     }
 
-    /// As [`Self::assign`], for batches that are read from the first to the last. No checksum covers
-    /// their epochs: one that a single batch has, with older ones on both sides, is damage, and that
-    /// batch is taken for one of the epoch before.
-    pub(super) fn reassign(&mut self, epoch: LeaderEpoch, start: Offset, batch_before: Offset) {
-        if let [.., before, last] = self.entries[..]
-            && last.1 == batch_before
-            && (before.0..last.0).contains(&epoch)
-        {
-            self.entries.pop();
-            self.changed_from(batch_before);
-        }
-        self.assign(epoch, start);
-    }
-
     /// Records that `epoch` holds `offsets`, as repaired batches show.
     pub(super) fn learn(&mut self, epoch: LeaderEpoch, offsets: std::ops::Range<Offset>) {
         let start = offsets.start;
@@ -173,8 +172,7 @@ impl Epochs {
 
     /// The epoch in which the record at `offset` was appended.
     pub(super) fn epoch_for(&self, offset: Offset) -> Option<LeaderEpoch> {
-        let later = self.entries.partition_point(|entry| entry.1 <= offset);
-        later.checked_sub(1).and_then(|index| self.entries.get(index)).map(|entry| entry.0)
+        epoch_at(&self.entries, offset)
     }
 
     /// Forgets what began at `end` or later.
@@ -262,21 +260,7 @@ mod tests {
     }
 
     #[test]
-    fn an_epoch_of_one_batch_among_older_ones_is_damage() {
-        let read = |batches: &[(i32, i64)]| {
-            let mut epochs = Epochs::default();
-            let mut before = Offset::NONE;
-            for (epoch, start) in batches {
-                epochs.reassign(LeaderEpoch(*epoch), Offset(*start), before);
-                before = Offset(*start);
-            }
-            entries(&epochs)
-        };
-        assert_eq!(read(&[(8, 0), (65544, 5), (8, 6), (9, 7)]), [(8, 0), (9, 7)], "a bit too many");
-        assert_eq!(read(&[(8, 0), (65544, 5), (9, 6)]), [(8, 0), (9, 6)]);
-        assert_eq!(read(&[(8, 0), (0, 5), (8, 6), (9, 7)]), [(8, 0), (9, 7)], "a bit too few");
-        assert_eq!(read(&[(65544, 0), (8, 5), (8, 6)]), [(65544, 0)], "who knows which is wrong?");
-        assert_eq!(read(&[(8, 0), (9, 5), (9, 6)]), [(8, 0), (9, 5)], "nothing is wrong");
+    fn a_newer_epoch_is_found() {
         let last = epochs(&[(8, 0), (65544, 5)]);
         assert_eq!(last.first_after(LeaderEpoch(9)), Some(Offset(5)), "only others know better");
         assert_eq!(last.first_after(LeaderEpoch(65544)), None);

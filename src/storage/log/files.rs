@@ -22,13 +22,15 @@ pub(super) enum FileKind {
     TimeIndex,
     /// Aborted transactions.
     TxnIndex,
+    /// Base offsets beside gaps.
+    GapIndex,
     /// Producers at an offset.
     Snapshot,
 }
 
 impl FileKind {
-    pub(super) const ALL: [Self; 5] =
-        [Self::Log, Self::Index, Self::TimeIndex, Self::TxnIndex, Self::Snapshot];
+    pub(super) const ALL: [Self; 6] =
+        [Self::Log, Self::Index, Self::TimeIndex, Self::TxnIndex, Self::GapIndex, Self::Snapshot];
 
     pub(super) fn suffix(self) -> &'static str {
         match self {
@@ -36,6 +38,7 @@ impl FileKind {
             Self::Index => ".index",
             Self::TimeIndex => ".timeindex",
             Self::TxnIndex => ".txnindex",
+            Self::GapIndex => ".gapindex",
             Self::Snapshot => ".snapshot",
         }
     }

@@ -39,6 +39,8 @@ pub struct FlushJob {
     /// To be written along with those of other entries, once they are durable.
     pub(super) durable: Option<DurableUpdate>,
     pub(super) is_recorded: bool,
+    /// `epoch-starts`, if the batches begin an epoch. It is synced before them.
+    pub(super) epochs: Option<Arc<dyn DiskFile>>,
 }
 
 impl FlushJob {
@@ -59,6 +61,7 @@ impl FlushJob {
     /// # Errors
     /// Those of the disk. Do not run the job again: give the error to the log.
     pub fn run(&self) -> io::Result<()> {
+        self.epochs.iter().try_for_each(|file| file.sync_data())?;
         if let Some(entry) = &self.entry
             && entry.member.wal().is_some_and(|wal| wal.append(&[entry]))
         {
@@ -143,6 +146,7 @@ impl Log {
             entry: None,
             durable: None,
             is_recorded: false,
+            epochs: self.unsynced_epochs.take(),
         }
     }
 
@@ -161,7 +165,7 @@ impl Log {
     pub fn finish_flush(&mut self, job: FlushJob, result: io::Result<()>) -> Result<Offset, Error> {
         let limit = self.flush_limit.take().unwrap_or(Offset::ZERO);
         if result.as_ref().is_err_and(is_descriptor_shortage) {
-            self.unsynced_files.extend(job.files);
+            self.unsynced_files.extend(job.files.into_iter().chain(job.epochs));
             self.names_changed = true;
             return result.map(|()| self.flushed).map_err(Error::io(&self.dir));
         }

@@ -419,7 +419,13 @@ fn commit(jobs: &mut [(Target, FlushJob)]) -> bool {
     let entries: Vec<_> = jobs.iter().filter_map(|(_, job)| job.entry.as_ref()).collect();
     let Some(wal) = entries.first().and_then(|entry| entry.member.wal()) else { return false };
     let is_ours = entries.iter().all(|entry| entry.member.is_of(&wal));
-    if !is_ours || entries.len() < jobs.len() || !wal.append(&entries) {
+    // The logs of one write-ahead log share this file too.
+    let epochs = jobs.iter().find_map(|(_, job)| job.epochs.as_ref());
+    if !is_ours
+        || entries.len() < jobs.len()
+        || epochs.is_some_and(|file| file.sync_data().is_err())
+        || !wal.append(&entries)
+    {
         return false;
     }
     let updates: Vec<_> = jobs.iter_mut().filter_map(|(_, job)| job.durable.take()).collect();

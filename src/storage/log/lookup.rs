@@ -3,6 +3,7 @@
 use super::config::TimestampedOffset;
 use super::core::Log;
 use super::error::Error;
+use super::gap_index::GapIndex;
 use super::records;
 use super::segment::Segment;
 use super::walk::{Item, Walker};
@@ -116,7 +117,9 @@ impl Log {
     ) -> Result<Option<T>, Error> {
         let file = segment.files.log().map_err(segment.io())?;
         let extent = self.extent(self.segment_at(segment.base()));
-        let mut walker = Walker::at(&*file, extent, start).map_err(segment.io())?;
+        let mut walker = Walker::at(&*file, extent, start)
+            .map_err(segment.io())?
+            .checked(GapIndex::of(&segment.files));
         loop {
             match walker.seek(self.start).map_err(segment.io())? {
                 Some(Item::Batch { position, header }) if header.base_offset < upto => {

@@ -7,6 +7,7 @@ use super::damage::{Damage, DamageKind, Ledger};
 use super::durable::{Durable, Key, key_of};
 use super::error::Error;
 use super::files::{FileKind, copy_range, parse_name, path_of};
+use super::gap_index::GapIndex;
 use super::open::{Listing, is_set_aside};
 use super::read_only::ReadOnly;
 use super::shared::Shared;
@@ -97,7 +98,7 @@ impl OfflineLogs {
         let checkpointed = self.flushed.iter().filter(|(name, _)| !present.contains(*name));
         let mut checkpointed: BTreeMap<_, _> = checkpointed.collect();
         let mut unnamed = Vec::new();
-        let entries = self.shared.durable.entries()?;
+        let entries = self.shared.durable.entries(..)?;
         for (key, entry) in entries.iter().copied() {
             if known.contains(&key) {
                 continue;
@@ -257,7 +258,10 @@ fn inspect(
             };
             let bad = BadBlocks::new(path.clone(), Arc::default());
             let extent = Extent { base, size: file.len().map_err(Error::io(&path))?, end };
-            survey.read(&*bad.around(file), extent, None, |_| {}).map_err(Error::io(&path))?;
+            let gaps = disk.open(&path_of(dir, base, FileKind::GapIndex), OpenMode::Read);
+            survey
+                .read(&*bad.around(file), GapIndex::new(gaps.ok()), extent, None, |_| {})
+                .map_err(Error::io(&path))?;
             unreadable.extend((!bad.is_empty()).then_some(path));
         }
     }

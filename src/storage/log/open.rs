@@ -158,6 +158,9 @@ impl Log {
             moves: Arc::new(AtomicU64::new(0)),
             unflushed_bytes: 0,
             unsynced_files: Vec::new(),
+            unsynced_epochs: None,
+            was_rolled_back: false,
+            has_peers: redundancy == Redundancy::Replicated,
             names_changed: false,
             writing_epochs: false,
             flush_limit: None,
@@ -183,7 +186,13 @@ impl Log {
         let marks = log.end_replacements()?;
         log.load_segments(&hints, durable, redundancy, &mut report)?;
         let has_txn_checksums = log.has_txn_checksums()?;
+        let starts = log.shared.epoch_starts.of(key)?;
         log.recover(&hints, durable, &evidence, &mut report)?;
+        log.was_rolled_back = durable.is_some_and(|durable| log.contradicts(durable, &starts));
+        log.shared.epoch_starts.withdraw(key, log.end)?;
+        if key.is_some() && log.shared.supports(Feature::CheckedHeaders) {
+            unless_full(log.shared.epoch_starts.prepare())?;
+        }
         if !has_txn_checksums {
             log.rebuild_unvouched()?;
         }
@@ -273,6 +282,7 @@ impl Log {
         }
         for segment in &mut self.segments {
             let has = |kind| names.contains(&index_name(segment.base(), kind));
+            segment.files.set_has_gap_index(has(FileKind::GapIndex));
             if !has(FileKind::Index) || !has(FileKind::TimeIndex) {
                 report.rebuilt_files += 2;
                 self.names_changed = true;

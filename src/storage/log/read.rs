@@ -4,8 +4,10 @@
 use super::column::find_written;
 use super::config::AbortedTransaction;
 use super::core::Log;
+use super::epochs::{epoch_at, is_foreign};
 use super::error::Error;
 use super::files::FileKind;
+use super::gap_index::GapIndex;
 use super::index::PositionEntry;
 use super::page_window::{Access, Readers};
 use super::placeholder::is_placeholder;
@@ -38,7 +40,7 @@ enum Source {
         /// At most two: when the first has nothing left behind the offset, the second begins behind
         /// it.
         views: Vec<View>,
-        /// The leader epochs of what is asked for, with their starts.
+        /// The leader epochs from there on, with their starts.
         epochs: Vec<(LeaderEpoch, Offset)>,
     },
 }
@@ -55,6 +57,7 @@ pub struct ReadPlan {
     moves: Arc<AtomicU64>,
     pub(super) moves_before: u64,
     buffers: Arc<Buffers>,
+    has_peers: bool,
 }
 
 /// Read at a time while looking for the batch that holds the offset: an index entry is seldom further away.
@@ -85,9 +88,10 @@ impl Log {
         };
         let source = match cached {
             Some(chunks) => Source::Cached(chunks),
-            None => {
-                Source::Disk { views: self.views(from), epochs: self.epochs.between(from, upto) }
-            }
+            None => Source::Disk {
+                views: self.views(from),
+                epochs: self.epochs.between(from, self.end),
+            },
         };
         Ok(ReadPlan {
             source,
@@ -99,6 +103,7 @@ impl Log {
             moves: Arc::clone(&self.moves),
             moves_before: self.moves.load(Ordering::Acquire),
             buffers: Arc::clone(&self.shared.buffers),
+            has_peers: self.has_peers,
         })
     }
 
@@ -252,12 +257,16 @@ impl ReadPlan {
             }
         }
         if let Some((at, first)) = window.seek_contiguous(start, self.from).map_err(io)?
+            && !is_foreign(self.required_epochs(), &first)
             && let Some(bytes) = self.read_batches(view, &*file, at, &first).map_err(io)?
         {
             return Ok(Some(bytes));
         }
         // A gap from compaction, or corruption: unverified headers must not decide what is skipped.
-        match Walker::resume(&*file, view.extent, start).seek(self.from).map_err(io)? {
+        let mut walker = Walker::resume(&*file, view.extent, start)
+            .checked(GapIndex::of(&view.files))
+            .in_epochs(self.required_epochs());
+        match walker.seek(self.from).map_err(io)? {
             Some(Item::Batch { position, header }) => {
                 let bytes = self.read_batches(view, &*file, position, &header).map_err(io)?;
                 bytes
@@ -291,7 +300,7 @@ impl ReadPlan {
         }
         // Else what it had before is overwritten, or cut off.
         let read = file.read_at(&mut have[..want], at)?;
-        let Some(whole) = self.whole_batches(&mut have[..read], first, view) else {
+        let Some(whole) = self.whole_batches(&mut have[..read], at, first, view) else {
             return Ok(None);
         };
         view.files.passed(at..at + whole as u64, Access::Read, &self.readers);
@@ -301,24 +310,46 @@ impl ReadPlan {
     /// The leader epoch that a batch must have, if that is known.
     fn epoch_of(&self, batch: &BatchHeader) -> Option<LeaderEpoch> {
         let Source::Disk { epochs, .. } = &self.source else { return None };
-        let later = epochs.partition_point(|entry| entry.1 <= batch.base_offset);
-        later.checked_sub(1).and_then(|index| epochs.get(index)).map(|entry| entry.0)
+        epoch_at(epochs, batch.base_offset)
+    }
+
+    /// As [`Log::required_epochs`].
+    fn required_epochs(&self) -> &[(LeaderEpoch, Offset)] {
+        match &self.source {
+            Source::Disk { epochs, .. } if self.has_peers => epochs,
+            _ => &[],
+        }
     }
 
     /// Bytes of the batches that end before the bound, every checksum checked. `None` if the first
     /// is corrupt.
-    fn whole_batches(&self, bytes: &mut [u8], first: &BatchHeader, view: &View) -> Option<usize> {
+    fn whole_batches(
+        &self,
+        bytes: &mut [u8],
+        at: u64,
+        first: &BatchHeader,
+        view: &View,
+    ) -> Option<usize> {
         let path = || view.files.path(FileKind::Log);
         let (mut taken, mut next) = (0, first.base_offset);
+        let mut gaps = GapIndex::of(&view.files);
         while let Some(rest) = bytes.get_mut(taken..) {
             let header = match BatchHeader::parse_checked(rest) {
-                Ok(header) if follows(next, &header, rest, view) => header,
+                Ok(header)
+                    if follows(next, &header, rest, view)
+                        && gaps.confirms(at + taken as u64, &header) != Some(false) =>
+                {
+                    header
+                }
                 _ if taken == 0 => return None,
                 // Cut short by the bound, or damaged: the next read begins here and will tell.
                 _ => break,
             };
             next = header.next_offset();
-            if header.last_offset() >= self.upto {
+            // The next read decides about a foreign batch.
+            if header.last_offset() >= self.upto
+                || (taken > 0 && is_foreign(self.required_epochs(), &header))
+            {
                 break;
             }
             if let Some(epoch) =

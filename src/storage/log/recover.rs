@@ -10,11 +10,12 @@ use super::checkpoint::read_topic_id;
 use super::core::{Log, OpenHints, RecoveryReport};
 use super::damage::DamageKind;
 use super::durable::Durable;
+use super::epoch_reader::EpochReader;
 use super::error::Error;
 use super::files::copy_range;
+use super::gap_index::GapIndex;
 use super::page_window::{Access, whole_steps};
 use super::quarantine::Reason;
-use super::recover_epochs::EpochReader;
 use super::resume::Resume;
 use super::retain::remove_segment;
 use super::room::is_room;
@@ -56,7 +57,7 @@ impl Log {
         let resume = if may_resume { self.read_resume(first, durable)? } else { None };
         let from = resume.as_ref().map_or(base, |resume| resume.cursor.1);
         let verified_upto = self.load_epochs(from, durable, report)?;
-        let mut epochs = EpochReader::new(self.epochs.clone(), verified_upto, durable);
+        let mut epochs = self.epoch_reader(self.epochs.clone(), verified_upto, durable)?;
         let (survey, leftovers) =
             self.survey(first, resume.as_ref(), evidence, &mut epochs, report)?;
         let plan = survey.decide(evidence);
@@ -116,8 +117,9 @@ impl Log {
         let Some(last) = self.segments.back() else { return Ok(None) };
         let file = last.files.log().map_err(last.io())?;
         let start = last.scan_start(Offset(i64::MAX)).map_err(last.io())?;
-        let mut walker =
-            Walker::at(&*file, last.extent(evidence.end(None)), start).map_err(last.io())?;
+        let mut walker = Walker::at(&*file, last.extent(evidence.end(None)), start)
+            .map_err(last.io())?
+            .checked(GapIndex::of(&last.files));
         while let Some(item) = walker.step().map_err(last.io())? {
             if matches!(item, Item::Hole(_)) {
                 return Ok(None);
@@ -150,7 +152,7 @@ impl Log {
             let file = segment.files.log().map_err(segment.io())?;
             let mut indexed = Indexed::default();
             let observe = |item: &Item| {
-                epochs.observe(item);
+                epochs.observe(segment.base(), item);
                 if let Item::Batch { position, header } = item {
                     indexed.add(*position, header, header.max_timestamp, interval);
                     let read = whole_steps(*position, position + header.total_bytes() as u64);
@@ -159,7 +161,9 @@ impl Log {
             };
             let resume = resume.filter(|_| place == first);
             let cursor = resume.map(|resume| resume.cursor);
-            survey.read(&*file, segment.extent(end), cursor, observe).map_err(segment.io())?;
+            survey
+                .read(&*file, GapIndex::of(&segment.files), segment.extent(end), cursor, observe)
+                .map_err(segment.io())?;
             segment.dirty = true;
             report.rebuilt_files += 2;
             let rebuilt = match resume {
@@ -170,6 +174,7 @@ impl Log {
                 segment.files.distrust(&error.to_string());
             }
         }
+        survey.add_doubts(epochs.take_doubts());
         report.scanned_bytes = survey.intact_bytes;
         let surveyed = self.segments[first].base();
         self.damage.holes.retain(|from, _| *from < surveyed);

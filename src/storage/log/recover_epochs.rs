@@ -1,10 +1,15 @@
 //! Leader epochs at a start. Neither their checkpoint file nor a batch's epoch field has a checksum,
-//! so both are checked against `durable-offsets` or, failing that, against each other.
+//! so both are checked against `durable-offsets` and `epoch-starts`, and against each other.
 
 use super::core::{Log, RecoveryReport};
 use super::durable::Durable;
+use super::epoch_reader::EpochReader;
+use super::epoch_starts::Starts;
 use super::epochs::{self, Epochs};
 use super::error::Error;
+use super::quarantine::Reason;
+use super::recover::unless_full;
+
 use super::walk::{End, Item, Walker};
 use crate::limits::storage::EPOCH_ROWS_CHECKED_MAX;
 use crate::protocol::records::BatchHeader;
@@ -16,6 +21,7 @@ impl Log {
         &mut self,
         upto: Offset,
         durable: Option<Durable>,
+
         report: &mut RecoveryReport,
     ) -> Result<Offset, Error> {
         let path = self.dir.join(epochs::FILE);
@@ -24,11 +30,16 @@ impl Log {
         let parsed = std::str::from_utf8(&bytes).ok().and_then(Epochs::parse);
         let mut parsed = parsed.unwrap_or_default();
         let vouched = durable.filter(|durable| durable.epochs_crc == self.epochs_crc);
-        let verified_upto =
+        let mut verified_upto =
             vouched.map(|durable| durable.recovery_point).filter(|point| *point >= upto);
         let is_altered = durable.is_some() && vouched.is_none();
         let rows_max = if is_altered { usize::MAX } else { EPOCH_ROWS_CHECKED_MAX };
-        if verified_upto.is_none() && !self.batches_agree(&parsed, upto, rows_max)? {
+        let agrees = match verified_upto {
+            Some(point) => !self.has_peers || self.ends_as(&parsed, point)?,
+            None => self.batches_agree(&parsed, upto, rows_max)?,
+        };
+        if !agrees {
+            verified_upto = None;
             purlin_base::warn!(dir = %self.dir.display(), "the leader epoch checkpoint contradicts the log; rebuilding it");
             parsed = Epochs::default();
         }
@@ -36,7 +47,7 @@ impl Log {
         // Missing, damaged, of a log without batches, or written when the log started later than
         // it does after the crash: look at the batches in front of what it says.
         let known_from = parsed.first_start().map_or(upto, |first| first.min(upto));
-        let mut reader = EpochReader::new(Epochs::default(), Offset::ZERO, durable);
+        let mut reader = self.epoch_reader(Epochs::default(), Offset::ZERO, durable)?;
         let is_complete = verified_upto.is_some() && known_from <= self.start;
         for segment in
             self.segments.iter().take_while(|segment| !is_complete && segment.base() < known_from)
@@ -44,9 +55,15 @@ impl Log {
             let file = segment.files.log().map_err(segment.io())?;
             let mut walker = Walker::new(&*file, segment.extent(End::UNKNOWN));
             while let Some(item) = walker.step().map_err(segment.io())? {
+                if let Item::Batch { header, .. } = &item
+                    && header.base_offset >= known_from
+                {
+                    reader.settle(Some(header.leader_epoch));
+                    break;
+                }
+                reader.observe(segment.base(), &item);
                 match item {
-                    Item::Batch { header, .. } if header.base_offset >= known_from => break,
-                    Item::Batch { header, .. } => reader.observe_batch(&header),
+                    Item::Batch { .. } => {}
                     // It may hide the start of an epoch, so an election has to know of it.
                     Item::Hole(hole) => {
                         let from = hole.offsets.start.max(self.start);
@@ -60,10 +77,51 @@ impl Log {
                 }
             }
         }
-        self.epochs = reader.epochs;
+        for doubt in reader.take_doubts() {
+            unless_full(self.isolate(doubt.segment, &doubt.hole, Reason::Corrupt))?;
+            self.damage.reported.get_or_insert(doubt.hole.offsets.start.max(self.start));
+        }
+        self.epochs = reader.finish(Offset(i64::MAX));
         report.rebuilt_files += usize::from(!self.epochs.is_empty());
         self.epochs.continue_with(&parsed);
         Ok(upto)
+    }
+
+    pub(super) fn epoch_reader(
+        &self,
+        in_file: Epochs,
+        verified_upto: Offset,
+        durable: Option<Durable>,
+    ) -> Result<EpochReader, Error> {
+        let starts = self.shared.epoch_starts.of(self.key)?;
+        let repairable = self.has_peers.then_some(self.start);
+        Ok(EpochReader::new(in_file, verified_upto, durable, starts, repairable))
+    }
+
+    /// Whether the last flushed record now has another epoch than was recorded for it.
+    pub(super) fn contradicts(&self, durable: Durable, starts: &Starts) -> bool {
+        let last = durable.flushed.min(self.end).plus(-1);
+        let flushed = Some(durable.last_epoch).filter(|epoch| epoch.is_known());
+        let recorded =
+            flushed.or_else(|| starts.range(..=last).next_back().map(|(_, epoch)| *epoch));
+        last >= self.start && recorded.is_some() && recorded != self.epochs.epoch_for(last)
+    }
+
+    /// Whether the last batch before `upto` has the epoch that the file says. If not, its segment
+    /// may be an older copy, with records that were truncated since.
+    fn ends_as(&self, file: &Epochs, upto: Offset) -> Result<bool, Error> {
+        let segment = &self.segments[self.segment_at(upto.plus(-1))];
+        let log = segment.files.log().map_err(segment.io())?;
+        let start = segment.scan_start(upto.plus(-1)).map_err(segment.io())?;
+        let (mut walker, epochs, mut agrees) =
+            (segment.walk(&*log, start)?, file.between(self.start, upto), true);
+        while walker.cursor().1 < upto
+            && let Some((_, header)) = walker.next_batch().map_err(segment.io())?
+            && header.base_offset < upto
+        {
+            agrees = !epochs::is_foreign(&epochs, &header);
+        }
+        Ok(agrees)
     }
 
     /// Compares the file with the batches around its newest rows, and with the last before `upto`.
@@ -93,55 +151,5 @@ impl Log {
             }
         }
         Ok(true)
-    }
-}
-
-/// Continues the epochs from batches, which are shown to it in order.
-pub(super) struct EpochReader {
-    in_file: Epochs,
-    epochs: Epochs,
-    verified_upto: Offset,
-    durable: Option<Durable>,
-    previous_batch: Offset,
-}
-
-impl EpochReader {
-    pub(super) fn new(in_file: Epochs, verified_upto: Offset, durable: Option<Durable>) -> Self {
-        let mut epochs = in_file.clone();
-        epochs.truncate_from_end(verified_upto);
-        let durable = durable.filter(|durable| durable.last_epoch.is_known());
-        Self { in_file, epochs, verified_upto, durable, previous_batch: Offset::NONE }
-    }
-
-    pub(super) fn observe(&mut self, item: &Item) {
-        match item {
-            Item::Batch { header, .. } => self.observe_batch(header),
-            // Only the file knows which epochs began in a hole.
-            Item::Hole(hole) => {
-                for (epoch, start) in self.in_file.between(hole.offsets.start, hole.offsets.end) {
-                    if hole.offsets.contains(&start) {
-                        self.epochs.assign(epoch, start);
-                    }
-                }
-            }
-        }
-    }
-
-    fn observe_batch(&mut self, header: &BatchHeader) {
-        let (end, found) = (header.next_offset(), header.leader_epoch);
-        let epoch = match self.durable {
-            _ if end <= self.verified_upto => return,
-            Some(durable) if end == durable.flushed => durable.last_epoch,
-            Some(durable) if end < durable.flushed && found > durable.last_epoch => return,
-            _ => found,
-        };
-        self.epochs.reassign(epoch, header.base_offset, self.previous_batch);
-        self.previous_batch = header.base_offset;
-    }
-
-    pub(super) fn finish(mut self, end: Offset) -> Epochs {
-        self.epochs.truncate_from_end(end);
-        self.epochs.spare_the_file(&self.in_file);
-        self.epochs
     }
 }

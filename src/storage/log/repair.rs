@@ -7,6 +7,7 @@
 use super::core::Log;
 use super::error::Error;
 use super::files::{FileKind, copy_range};
+use super::gap_index;
 use super::placeholder::filler;
 use super::quarantine::Reason;
 use super::segment::{Indexed, Segment};
@@ -256,6 +257,8 @@ impl Log {
         }
         self.begin_move()?;
         let path = job.source.path(FileKind::Log);
+        // Positions change from here on. The scrub writes their rows again.
+        gap_index::truncate(&job.source, job.hole.bytes.start).map_err(Error::io(&path))?;
         self.disk.rename(&job.path, &path).map_err(Error::io(&path))?;
         let (disk, shared) = (Arc::clone(&self.disk), Arc::clone(&self.shared));
         let files = SegmentFiles::new(disk, shared, &self.dir, job.extent.base);
@@ -265,7 +268,9 @@ impl Log {
         segment.txn_crc = self.segments[place].txn_crc;
         segment.files.set_txn_index_suspect(job.source.is_txn_index_suspect());
         // Other bad blocks were copied as corrupt bytes.
-        segment.files.needs_scrub.store(!job.source.bad_blocks.is_empty(), Ordering::Relaxed);
+        let needs_scrub = !job.source.bad_blocks.is_empty() || job.source.has_gap_index();
+        segment.files.needs_scrub.store(needs_scrub, Ordering::Relaxed);
+        segment.files.set_has_gap_index(job.source.has_gap_index());
         if let Err(error) = segment.replace_indexes(std::mem::take(&mut job.indexed)) {
             segment.files.distrust(&error.to_string());
         }

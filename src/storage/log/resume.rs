@@ -91,6 +91,7 @@ impl Log {
     /// The file's next content, if enough was appended. The indexes must be written.
     pub(super) fn next_resume(&mut self) -> Option<Vec<u8>> {
         let interval = self.wal()?.bounds.resume_interval_bytes;
+        self.note_txn_indexes();
         let active = self.segments.back()?;
         let known = self.resumable.filter(|(base, _)| *base == active.base());
         let is_due = active.size >= known.map_or(0, |(_, position)| position) + interval;

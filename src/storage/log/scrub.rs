@@ -3,6 +3,7 @@
 use super::core::Log;
 use super::error::Error;
 use super::files::FileKind;
+use super::gap_index::{self, GapIndex, Gaps};
 use super::index_check::IndexCheck;
 use super::placeholder::placeholder;
 use super::quarantine::Reason;
@@ -11,11 +12,13 @@ use super::segment::Segment;
 use super::segment_files::SegmentFiles;
 use super::txn_index;
 use super::walk::{End, Extent, HEADER_BYTES, Hole, Item, Walker};
-use crate::env::disk::OpenMode;
+use crate::env::disk::{Disk, DiskFile, OpenMode};
 use crate::limits::SCAN_BUFFER_BYTES;
-use crate::types::Offset;
 use crate::types::mutant::Planted;
+use crate::types::version::Feature;
+use crate::types::{LeaderEpoch, Offset};
 use std::io;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -24,6 +27,7 @@ use std::sync::atomic::Ordering;
 pub struct ScrubJob {
     files: Arc<SegmentFiles>,
     extent: Extent,
+    epochs: Vec<(LeaderEpoch, Offset)>,
     moves_before: u64,
     reported: Option<Offset>,
     /// Whether to drop the pages that were read.
@@ -31,6 +35,39 @@ pub struct ScrubJob {
     holes: Vec<Hole>,
     file: FileState,
     has_wrong_index: bool,
+    /// `None` while the metadata version forbids the file.
+    gap_index: Option<NewGapIndex>,
+}
+
+/// The temporary file for a gap index that lacks rows.
+#[derive(Debug)]
+struct NewGapIndex {
+    disk: Arc<dyn Disk>,
+    path: PathBuf,
+    /// The outcome of writing it.
+    written: Option<io::Result<bool>>,
+}
+
+impl NewGapIndex {
+    fn write(&self, files: &SegmentFiles, log: &dyn DiskFile, extent: Extent) -> io::Result<bool> {
+        let mut writer =
+            gap_index::Writer::new(Arc::clone(&self.disk), self.path.clone(), extent.base);
+        let mut walker = Walker::new(log, extent).checked(GapIndex::of(files));
+        while let Some(item) = walker.step()? {
+            let Item::Batch { position, header } = item else { return Ok(false) };
+            writer.add(position, &header)?;
+        }
+        writer.finish()
+    }
+}
+
+impl Drop for NewGapIndex {
+    fn drop(&mut self) {
+        if self.written.is_some() {
+            // Already renamed, or else the next start removes it.
+            let _ = self.disk.remove_file(&self.path);
+        }
+    }
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -64,15 +101,23 @@ impl ScrubJob {
         if !file.has_name().map_err(Error::io(&path))? {
             self.file = FileState::Unlinked;
         }
-        let mut walker = Walker::new(&*file, self.extent);
+        let mut walker = Walker::new(&*file, self.extent)
+            .checked(GapIndex::of(&self.files))
+            .in_epochs(&self.epochs);
+        let (mut gaps, mut rows, mut next, mut lacks_rows) =
+            (Gaps::default(), GapIndex::of(&self.files), self.extent.base, false);
         let mut indexes = IndexCheck::load(&self.files, self.extent);
         let mut paced = 0;
         while let Some(item) = walker.step().map_err(Error::io(&path))? {
             indexes.observe(&item);
-            if let Item::Hole(hole) = item {
-                self.holes.push(hole);
+            match item {
+                Item::Batch { position, header } => {
+                    lacks_rows |= gaps.pass(position, &header, next).any(|row| !rows.contains(&row))
+                }
+                Item::Hole(hole) => self.holes.push(hole),
             }
-            let (position, _) = walker.cursor();
+            let position;
+            (position, next) = walker.cursor();
             if position - paced >= SCAN_BUFFER_BYTES as u64 || position == self.extent.size {
                 if self.evicts {
                     // The next pass should test the device, and readers need the cache for others.
@@ -84,6 +129,10 @@ impl ScrubJob {
             }
         }
         self.has_wrong_index = indexes.is_wrong();
+        if let Some(new) = self.gap_index.as_mut().filter(|_| lacks_rows && self.holes.is_empty()) {
+            // After an error the next pass tries again.
+            new.written = Some(new.write(&self.files, &*file, self.extent));
+        }
         if Planted::ScrubReadErrorIgnored.is_active() {
             self.files.bad_blocks.take_news();
             self.files.bad_blocks.check().map_err(Error::io(&path))?;
@@ -126,6 +175,7 @@ impl Log {
         ScrubJob {
             files: Arc::clone(&self.segments[place].files),
             extent: self.extent(place),
+            epochs: self.required_epochs(),
             moves_before: self.moves.load(Ordering::Acquire),
             reported: self.damage.reported.filter(|from| self.segment_at(*from) == place),
             evicts: place + 1 < self.segments.len()
@@ -133,6 +183,11 @@ impl Log {
             holes: Vec::new(),
             file: FileState::Present,
             has_wrong_index: false,
+            gap_index: self.shared.supports(Feature::CheckedHeaders).then(|| NewGapIndex {
+                disk: Arc::clone(&self.disk),
+                path: self.dir.join(format!("gaps-{}.tmp", self.shared.next_segment_id())),
+                written: None,
+            }),
         }
     }
 
@@ -190,6 +245,14 @@ impl Log {
         has_healed: bool,
     ) -> Result<(), Error> {
         let segment = &self.segments[place];
+        if let Some(NewGapIndex { path, written: Some(Ok(true)), .. }) = &job.gap_index {
+            self.disk
+                .rename(path, &segment.files.path(FileKind::GapIndex))
+                .map_err(Error::io(path))?;
+            segment.files.forget_cached();
+            segment.files.set_has_gap_index(true);
+            self.disk.sync_dir(&self.dir).map_err(Error::io(&self.dir))?;
+        }
         if has_healed || job.has_wrong_index {
             segment.files.distrust("it does not match the batches");
             self.repair_indexes()?;

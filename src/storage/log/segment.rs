@@ -4,6 +4,7 @@ use super::column::{Column, find_written};
 use super::compact::Finished;
 use super::error::Error;
 use super::files::FileKind;
+use super::gap_index::{self, Gaps};
 use super::index::{PositionEntry, TimeEntry};
 use super::resume::Resume;
 use super::room::blocks_ahead;
@@ -45,6 +46,7 @@ pub(super) struct Segment {
     pub(super) positions: Column<PositionEntry>,
     pub(super) times: Column<TimeEntry>,
     bytes_since_entry: u64,
+    pub(super) gaps: Gaps,
 }
 
 /// What a look through the batches of a segment found.
@@ -106,6 +108,7 @@ impl Segment {
             positions: Column::new(FileKind::Index),
             times: Column::new(FileKind::TimeIndex),
             bytes_since_entry: 0,
+            gaps: Gaps::default(),
         }
     }
 
@@ -122,7 +125,7 @@ impl Segment {
         for kind in [FileKind::Index, FileKind::TimeIndex] {
             disk.open(&files.path(kind), OpenMode::CreateOrTruncate)?;
         }
-        for kind in [FileKind::TxnIndex, FileKind::Snapshot] {
+        for kind in [FileKind::TxnIndex, FileKind::GapIndex, FileKind::Snapshot] {
             if disk.exists(&files.path(kind))? {
                 disk.remove_file(&files.path(kind))?;
             }
@@ -163,6 +166,7 @@ impl Segment {
         let mut segment = Self::with_files(files, written.size, created);
         segment.has_txn_index = written.has_txn_index;
         segment.txn_crc = written.txn_crc;
+        segment.files.set_has_gap_index(written.has_gap_index);
         if let Some(max) = written.indexed.max {
             segment.max = OnceLock::from(max);
         }
@@ -192,6 +196,7 @@ impl Segment {
 
     /// Makes the segment ready to be written to after an open or a truncation.
     pub(super) fn load_for_writing(&mut self) -> Result<(), Error> {
+        gap_index::truncate(&self.files, self.size).map_err(self.io())?;
         for loaded in [self.positions.load(&self.files), self.times.load(&self.files)] {
             if let Err(error) = loaded {
                 self.files.distrust(&error.to_string());
@@ -419,6 +424,8 @@ impl Segment {
         self.length = position;
         self.resumed_max.take_if(|(cursor, _)| position < cursor.0);
         self.dirty = false;
+        self.gaps = Gaps::default();
+        gap_index::truncate(&self.files, position).map_err(self.io())?;
         let files = Arc::clone(&self.files);
         let positions = self.positions.truncate(&files, |entry| entry.offset < end);
         let times = self.times.truncate(&files, |entry| entry.offset < end);

@@ -37,6 +37,7 @@ pub(super) struct SegmentFiles {
     pub(super) suspect: AtomicBool,
     /// Whether the transaction index failed its check. It is not used until it is rebuilt.
     txn_index_suspect: AtomicBool,
+    has_gap_index: AtomicBool,
     /// Whether a lookup met a hole that the log does not know.
     pub(super) needs_scrub: AtomicBool,
     pub(super) bad_blocks: Arc<BadBlocks>,
@@ -65,6 +66,7 @@ impl SegmentFiles {
                 Arc::clone(&shared.read_errors),
             ),
             txn_index_suspect: AtomicBool::new(false),
+            has_gap_index: AtomicBool::new(false),
             needs_scrub: AtomicBool::new(false),
             base,
             dir: dir.to_owned(),
@@ -196,6 +198,14 @@ impl SegmentFiles {
         self.shared
             .open_files
             .get((self.id, kind), || self.disk.open(&self.path(kind), OpenMode::CreateOrTruncate))
+    }
+
+    pub(super) fn has_gap_index(&self) -> bool {
+        self.has_gap_index.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn set_has_gap_index(&self, exists: bool) {
+        self.has_gap_index.store(exists, Ordering::Relaxed);
     }
 
     pub(super) fn is_txn_index_suspect(&self) -> bool {

@@ -1,13 +1,15 @@
 //! What all logs of one data directory share.
 
 use super::discards::Discards;
-use super::durable::DurableOffsets;
+use super::durable::Durable;
+use super::epoch_starts::EpochStarts;
 use super::error::Error;
 use super::files::{OpenFiles, read_small};
 use super::page_window::PageWindow;
 use super::quarantine::{Quarantine, Quarantined};
 use super::removed::RemovedFiles;
 use super::segment_files::SegmentFiles;
+use super::slots::Slots;
 use super::space::Space;
 use super::tail::TailBudget;
 use super::unreadable::ReadErrors;
@@ -85,7 +87,8 @@ pub struct Shared {
     pub(super) buffers: Arc<Buffers>,
     /// Room for bytes that are read before anybody asks.
     pub(super) ahead_bytes: Arc<Semaphore>,
-    pub(super) durable: DurableOffsets,
+    pub(super) durable: Slots<Durable>,
+    pub(super) epoch_starts: EpochStarts,
     pub(super) quarantine: Quarantine,
     discards: Discards,
     pub(super) counts: Counts,
@@ -110,7 +113,8 @@ impl Shared {
             open_files: OpenFiles::new(bounds.open_files_max),
             tails: TailBudget::new(bounds.tail_bytes_max),
             pages: PageWindow::new(bounds.page_window_bytes),
-            durable: DurableOffsets::new(Arc::clone(&disk), data_dir),
+            epoch_starts: EpochStarts::new(Arc::clone(&disk), data_dir),
+            durable: Slots::new(Arc::clone(&disk), data_dir),
             quarantine: Quarantine::new(Arc::clone(&disk), data_dir),
             discards: Discards::new(Arc::clone(&disk), data_dir),
             counts: Counts::default(),
@@ -257,6 +261,7 @@ impl Shared {
         assigned: impl Fn(TopicId, PartitionIndex) -> bool,
     ) -> Result<(), Error> {
         self.durable.retain(|(topic, partition)| assigned(topic, partition))?;
+        self.epoch_starts.retain(|(topic, partition)| assigned(topic, partition))?;
         self.sync_all_durable_offsets()
     }
 

@@ -6,6 +6,8 @@
 use super::core::OpenHints;
 use super::damage::{Damage, DamageKind};
 use super::durable::Durable;
+use super::epoch_reader::Doubt;
+use super::gap_index::GapIndex;
 use super::walk::{End, Extent, Hole, Item, MAGIC_AT, Walker};
 use crate::env::disk::DiskFile;
 use crate::limits::storage::CORRUPT_BATCH_OFFSETS_MAX;
@@ -123,13 +125,15 @@ impl Survey {
     pub(super) fn read(
         &mut self,
         file: &dyn DiskFile,
+        gaps: GapIndex,
         extent: Extent,
         cursor: Option<(u64, Offset)>,
         mut observe: impl FnMut(&Item),
     ) -> io::Result<()> {
         self.last_base = extent.base;
         self.intact_end = cursor.map_or(self.intact_end, |cursor| cursor.1);
-        let mut walker = Walker::resume(file, extent, cursor.unwrap_or((0, extent.base)));
+        let mut walker =
+            Walker::resume(file, extent, cursor.unwrap_or((0, extent.base))).checked(gaps);
         while let Some(item) = walker.step()? {
             observe(&item);
             match item {
@@ -144,6 +148,19 @@ impl Survey {
             }
         }
         Ok(())
+    }
+
+    /// Counts batches that were read as holes after all.
+    pub(super) fn add_doubts(&mut self, doubts: Vec<Doubt>) {
+        for Doubt { segment, hole, is_torn } in doubts.into_iter().rev() {
+            if hole.offsets.end == self.intact_end {
+                self.intact_end = hole.offsets.start;
+            }
+            let count = hole.offsets.end.since(hole.offsets.start);
+            let shape = if is_torn { Shape::Torn } else { Shape::Altered(count) };
+            self.findings.push(Finding { base: segment, hole, shape });
+        }
+        self.findings.sort_by_key(|finding| (finding.base, finding.hole.bytes.start));
     }
 
     pub(super) fn decide(self, evidence: &Evidence) -> Plan {

@@ -137,6 +137,7 @@ impl Log {
 
     fn drop_all(&mut self, offset: Offset, snapshot: &[u8]) -> Result<(), Error> {
         self.change_durable(|_| None)?;
+        self.shared.epoch_starts.withdraw(self.key, Offset::ZERO)?;
         // First of all, or a crash in between could leave producers whose batches are gone.
         self.remove_snapshots(|_| true)?;
         self.disk.sync_dir(&self.dir).map_err(Error::io(&self.dir))?;

@@ -196,8 +196,15 @@ impl Log {
         self.rebuild_producers_and_aborted(self.segments[0].base(), 0)
     }
 
+    /// Precedes a snapshot, which must tell of the indexes even after their producers have expired.
+    pub(super) fn note_txn_indexes(&mut self) {
+        let is_needed = self.shared.supports(Feature::CheckedHeaders)
+            && self.segments.iter().any(|segment| segment.has_txn_index);
+        self.producers.had_markers = is_needed && !self.producers.shows_markers();
+    }
+
     fn has_markers(&self) -> bool {
-        self.producers.iter().any(|(_, producer)| producer.coordinator_epoch >= 0)
+        self.producers.had_markers || self.producers.shows_markers()
     }
 
     /// Replaces the index of the segment at `place`. The next flush syncs it.

@@ -1,15 +1,17 @@
 //! A verified walk over a segment that resynchronises after corruption.
 //!
 //! A batch is intact if its checksum is right and its base offset, which the checksum omits, agrees
-//! with its neighbours. Everything between two intact batches is a [`Hole`].
+//! with its neighbours or the gap index. Everything between two intact batches is a [`Hole`].
 
+use super::epochs::is_foreign;
+use super::gap_index::GapIndex;
 use super::placeholder::is_placeholder;
 use super::scan::Scanner;
 use crate::env::disk::DiskFile;
 use crate::limits::SCAN_BUFFER_BYTES;
 use crate::limits::storage::STORED_BATCH_BYTES_MAX;
 use crate::protocol::records::BatchHeader;
-use crate::types::Offset;
+use crate::types::{LeaderEpoch, Offset};
 use std::io;
 use std::ops::Range;
 
@@ -88,6 +90,8 @@ pub(super) struct Walker<'a> {
     position: u64,
     /// The offset after the last item.
     next: Offset,
+    gaps: GapIndex,
+    epochs: &'a [(LeaderEpoch, Offset)],
 }
 
 impl<'a> Walker<'a> {
@@ -98,7 +102,25 @@ impl<'a> Walker<'a> {
     /// Continues from an earlier walk's [`Self::cursor`].
     pub(super) fn resume(file: &'a dyn DiskFile, extent: Extent, cursor: (u64, Offset)) -> Self {
         let (position, next) = cursor;
-        Self { source: Scanner::new(file, position, extent.size), extent, position, next }
+        Self {
+            source: Scanner::new(file, position, extent.size),
+            extent,
+            position,
+            next,
+            gaps: GapIndex::default(),
+            epochs: &[],
+        }
+    }
+
+    /// Also rejects batches of another epoch, which an older copy of the file may hold. A later
+    /// batch with the right epoch shows that only the field is corrupt.
+    pub(super) fn in_epochs(self, epochs: &'a [(LeaderEpoch, Offset)]) -> Self {
+        Self { epochs, ..self }
+    }
+
+    /// Also compares base offsets with the segment's gap index.
+    pub(super) fn checked(self, gaps: GapIndex) -> Self {
+        Self { gaps, ..self }
     }
 
     /// Starts at zero, or at a batch whose offset an index entry has confirmed.
@@ -185,8 +207,24 @@ impl<'a> Walker<'a> {
             && (is_placeholder(&header)
                 || (bytes <= STORED_BATCH_BYTES_MAX
                     && BatchHeader::parse_checked(self.bytes(position, bytes)?).is_ok()
-                    && (header.base_offset == self.next || self.may_jump(&header, position)?)));
+                    && self.is_in_place(&header, position)?));
         Ok(is_intact.then_some(header))
+    }
+
+    fn is_in_place(&mut self, header: &BatchHeader, position: u64) -> io::Result<bool> {
+        if is_foreign(self.epochs, header) {
+            let successor = self.header(position + header.total_bytes() as u64)?;
+            if successor.is_none_or(|it| is_placeholder(&it) || is_foreign(self.epochs, &it)) {
+                return Ok(false);
+            }
+        }
+        match self.gaps.confirms(position, header) {
+            Some(is_right) => Ok(is_right
+                && self.extent.end.offset().is_none_or(|end| {
+                    header.base_offset == self.next || header.next_offset() <= end
+                })),
+            None => Ok(header.base_offset == self.next || self.may_jump(header, position)?),
+        }
     }
 
     /// Whether a jump in offsets before this batch is real, rather than a corrupt base offset.

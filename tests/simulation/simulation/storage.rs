@@ -15,6 +15,7 @@ use std::path::{Path, PathBuf};
 
 const BLOCK_BYTES: usize = 128;
 const TAIL_BYTES: usize = 200;
+const EPOCH_BYTE: usize = 15;
 
 /// The files that a fault hits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -83,6 +84,7 @@ impl Damage {
             "log-start-offset-checkpoint",
             "replica-checkpoint",
             "durable-offsets",
+            "epoch-starts",
             ".wal",
             "recovery-checkpoint",
         ];
@@ -230,6 +232,9 @@ impl Sim {
             };
             let at = within.start
                 + usize::try_from(self.below(within.len().max(1) as u64)).expect("small");
+            // The checksum omits the leader epoch, so its low byte gets half of the faults.
+            let is_epoch = target == Target::EpochStart && at % 2 == 0 && within.len() > EPOCH_BYTE;
+            let at = if is_epoch { within.start + EPOCH_BYTE } else { at };
             let bytes = match harm {
                 Harm::Deletion => None,
                 Harm::OlderVersion => read_small(&backup, &path).ok().flatten(),

@@ -264,10 +264,8 @@ async fn append(
         Some(guard) => partition.append_transactional(batch, acks, guard),
         None => partition.append(batch, acks),
     };
-    match (sent, &appended) {
-        (Some(sent), Ok(_)) => rejected.appended(sent),
-        (Some(sent), Err(_)) => rejected.inherit(sent, &partition),
-        (None, _) => {}
+    if let (Some(sent), Ok(_)) = (sent, &appended) {
+        rejected.appended(sent);
     }
     let appended = appended.map_err(|error| errors::produce_failure(&error, call.version))?;
     Metrics::add(&broker.context.metrics.produce_bytes, batch_bytes);

@@ -9,8 +9,9 @@ use crate::log::error::Error;
 use crate::log::files::{FileKind, path_of};
 use crate::log::index::Entry;
 use crate::log::segment::Indexed;
-use crate::log::txn_index;
+use crate::log::{gap_index, txn_index};
 use crate::protocol::records::BatchHeader;
+use crate::types::version::Feature;
 use crate::types::{Offset, TimestampMs};
 use std::io;
 use std::path::{Path, PathBuf};
@@ -34,6 +35,7 @@ pub(super) struct Output<'a> {
     buffer: Vec<u8>,
     written: u64,
     unsynced: u64,
+    gaps: Option<gap_index::Writer>,
     indexed: Indexed,
     sources: Vec<Source>,
     /// The last batch of the source, if nothing of it stayed so far.
@@ -50,6 +52,7 @@ pub(in crate::log) struct Finished {
     pub(in crate::log) indexed: Indexed,
     pub(in crate::log) has_txn_index: bool,
     pub(in crate::log) txn_crc: u32,
+    pub(in crate::log) has_gap_index: bool,
     pub(super) sources: Vec<Source>,
 }
 
@@ -64,6 +67,10 @@ impl<'a> Output<'a> {
             buffer: Vec::new(),
             written: 0,
             unsynced: 0,
+            gaps: plan.shared.supports(Feature::CheckedHeaders).then(|| {
+                let path = cleaned_path(&plan.dir, base, FileKind::GapIndex);
+                gap_index::Writer::new(Arc::clone(&plan.disk), path, base)
+            }),
             indexed: Indexed::default(),
             sources: Vec::new(),
             dropped: None,
@@ -127,7 +134,12 @@ impl<'a> Output<'a> {
         self.dropped = None;
         let position = self.size();
         self.indexed.add(position, header, timestamp, self.plan.index_interval_bytes);
+        if let Some(gaps) = &mut self.gaps {
+            gaps.add(position, header).map_err(Error::io(&self.plan.dir))?;
+        }
+        let at = self.buffer.len();
         self.buffer.extend_from_slice(bytes);
+        BatchHeader::stamp(&mut self.buffer[at..], header.base_offset, header.leader_epoch);
         if self.buffer.len() >= COMPACT_WRITE_BYTES { self.write() } else { Ok(()) }
     }
 
@@ -181,12 +193,14 @@ impl<'a> Output<'a> {
             let bytes: Vec<u8> = aborted.iter().flat_map(txn_index::encode).collect();
             self.write_small(FileKind::TxnIndex, &bytes)?;
         }
-        let Self { plan, written: size, indexed, sources, .. } = self;
+        let Self { plan, written: size, indexed, sources, gaps, .. } = self;
+        let has_gap_index =
+            gaps.map_or(Ok(false), gap_index::Writer::finish).map_err(Error::io(&plan.dir))?;
         let mark = super::replace::mark_path(&plan.dir, base);
         plan.disk.open(&mark, OpenMode::CreateOrWrite).map_err(Error::io(&mark))?;
         plan.disk.sync_dir(&plan.dir).map_err(Error::io(&plan.dir))?;
         let (has_txn_index, txn_crc) = (!aborted.is_empty(), txn_index::checksum_of(aborted));
-        Ok(Some(Finished { base, size, indexed, has_txn_index, txn_crc, sources }))
+        Ok(Some(Finished { base, size, indexed, has_txn_index, txn_crc, has_gap_index, sources }))
     }
 
     fn write_small(&self, kind: FileKind, bytes: &[u8]) -> Result<(), Error> {

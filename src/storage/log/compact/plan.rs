@@ -4,12 +4,13 @@ use super::filter::Aborted;
 use super::{Allowance, Dirtiness};
 use crate::env::disk::Disk;
 use crate::log::core::Log;
+use crate::log::epochs::Epochs;
 use crate::log::error::Error;
 use crate::log::producers::Producers;
 use crate::log::segment::Segment;
 use crate::log::segment_files::SegmentFiles;
 use crate::log::shared::Shared;
-use crate::types::{Offset, TimestampMs};
+use crate::types::{LeaderEpoch, Offset, TimestampMs};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -41,6 +42,8 @@ pub(super) struct Plan {
     pub(super) delete_retention_ms: i64,
     pub(super) now: TimestampMs,
     pub(super) producers: Producers,
+    pub(super) epochs: Epochs,
+    pub(super) required_epochs: Vec<(LeaderEpoch, Offset)>,
     /// Records before this offset are committed and flushed.
     pub(super) settled: Offset,
     pub(super) aborted: Aborted,
@@ -186,6 +189,8 @@ impl Log {
             sources,
             first_dirty,
             is_hint: self.is_compacted_hint,
+            epochs: self.epochs.clone(),
+            required_epochs: self.required_epochs(),
             segment_bytes: u64::from(self.config.segment_bytes),
             index_interval_bytes: u64::from(self.config.index_interval_bytes),
             delete_retention_ms: self

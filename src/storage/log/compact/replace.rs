@@ -78,10 +78,13 @@ impl Log {
         };
         // The batches first: if that fails, all is as it was.
         rename(FileKind::Log)?;
-        let aborted = if finished.has_txn_index {
-            rename(FileKind::TxnIndex)
-        } else {
-            remove(&*self.disk, &path_of(&self.dir, base, FileKind::TxnIndex))
+        let rename_or_remove = |kind, exists| {
+            if exists { rename(kind) } else { remove(&*self.disk, &path_of(&self.dir, base, kind)) }
+        };
+        let aborted = rename_or_remove(FileKind::TxnIndex, finished.has_txn_index);
+        let gaps = match finished.has_gap_index || first.files.has_gap_index() {
+            true => rename_or_remove(FileKind::GapIndex, finished.has_gap_index),
+            false => Ok(()),
         };
         let indexes = rename(FileKind::Index).and(rename(FileKind::TimeIndex));
         let covered = sources.iter().skip(1).map(|source| source.files.base).collect();
@@ -101,6 +104,7 @@ impl Log {
         self.replaced = Some(Replaced { by: base, covered });
         // Without it aborted records would be taken for committed ones.
         self.or_fail(aborted)?;
+        self.or_fail(gaps)?;
         Ok(moves)
     }
 
@@ -181,7 +185,7 @@ impl Log {
                 remove(&*self.disk, &path_of(&self.dir, *covered, FileKind::Log))?;
             }
             // Which of the indexes belong to these batches is not known.
-            for kind in [FileKind::Index, FileKind::TimeIndex] {
+            for kind in [FileKind::Index, FileKind::TimeIndex, FileKind::GapIndex] {
                 remove(&*self.disk, &path_of(&self.dir, base, kind))?;
             }
             self.spoil_txn_index(base, has_markers)?;

@@ -9,6 +9,7 @@ use super::{Allowance, CompactTarget, Compacted, Expiry};
 use crate::limits::{COMPACT_BATCH_BYTES_MAX, COMPACT_PACE_BYTES};
 use crate::log::error::Error;
 use crate::log::files::FileKind;
+use crate::log::gap_index::GapIndex;
 use crate::log::walk::{End, Extent, Item, Walker};
 use crate::protocol::records::{BatchHeader, RawRecords, unpack_records};
 use crate::types::Offset;
@@ -253,12 +254,14 @@ fn each_batch(
     let file = source.files.log().map_err(io)?;
     let extent =
         Extent { base: source.files.base, size: source.size, end: End::Sealed(source.end) };
-    let mut walker = Walker::new(&*file, extent);
+    let mut walker = Walker::new(&*file, extent)
+        .checked(GapIndex::of(&source.files))
+        .in_epochs(&plan.required_epochs);
     loop {
         if plan.is_stale() || source.files.is_removed() {
             return Err(Error::Moved);
         }
-        let (position, header) = match walker.step().map_err(io)? {
+        let (position, mut header) = match walker.step().map_err(io)? {
             Some(Item::Batch { position, header }) => (position, header),
             Some(Item::Hole(hole)) if !hole.offsets.is_empty() => {
                 return Err(Error::Corrupt {
@@ -270,6 +273,9 @@ fn each_batch(
             _ => return Ok(()),
         };
         let batch = walker.bytes(position, header.total_bytes()).map_err(io)?;
+        // A corrupt field must not decide which batch stays as the first of its epoch.
+        header.leader_epoch =
+            plan.epochs.epoch_for(header.base_offset).unwrap_or(header.leader_epoch);
         if !look(&header, batch, position)? {
             return Ok(());
         }

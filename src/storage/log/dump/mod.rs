@@ -214,6 +214,7 @@ pub fn kind_of(name: &str) -> Option<Kind> {
             FileKind::TimeIndex => Kind::TimeIndex,
             FileKind::TxnIndex => Kind::TransactionIndex,
             FileKind::Snapshot => Kind::ProducerSnapshot,
+            FileKind::GapIndex => return None,
         });
     }
     match name {

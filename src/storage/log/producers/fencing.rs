@@ -13,20 +13,16 @@ impl Log {
         self.producers.by_id.contains_key(&id)
     }
 
-    /// The producer's next sequence, while one of its remembered batches lies before `offset`.
+    /// The sequence that continues the producer's batches of this epoch, and the offset of the oldest
+    /// that is remembered.
     #[doc(hidden)]
-    pub fn next_sequence_across(
+    pub fn next_sequence(
         &self,
         id: ProducerId,
         epoch: ProducerEpoch,
-        offset: Offset,
-    ) -> Option<Sequence> {
+    ) -> Option<(Sequence, Offset)> {
         let producer = self.producers.by_id.get(&id).filter(|producer| producer.epoch == epoch)?;
-        producer
-            .batches
-            .iter()
-            .any(|seen| seen.last_offset < offset)
-            .then(|| producer.last_sequence().plus(1))
+        Some((producer.last_sequence().plus(1), producer.batches.front()?.last_offset))
     }
 
     /// Whether the producer has an open transaction here, at this epoch.

@@ -53,7 +53,7 @@ pub(super) struct Producer {
 }
 
 impl Producer {
-    fn new(epoch: ProducerEpoch, now: TimestampMs) -> Self {
+    const fn new(epoch: ProducerEpoch, now: TimestampMs) -> Self {
         Self {
             epoch,
             coordinator_epoch: -1,
@@ -122,6 +122,8 @@ pub(super) struct Producers {
     undecided: Option<(Offset, Offset)>,
     /// The lowest sequence that each new producer has sent for verification, with its epoch.
     awaited: BTreeMap<ProducerId, (ProducerEpoch, Sequence)>,
+    /// The log has markers of producers that have expired. Stored as a row without a producer id.
+    pub(super) had_markers: bool,
 }
 
 impl Producers {
@@ -339,8 +341,22 @@ impl Producers {
         self.by_id.iter().map(|(id, producer)| (*id, producer))
     }
 
+    pub(super) fn shows_markers(&self) -> bool {
+        self.by_id.values().any(|producer| producer.coordinator_epoch >= 0)
+    }
+
+    /// The rows of a snapshot or a recovery checkpoint.
+    fn rows(&self) -> impl Iterator<Item = (ProducerId, &Producer)> {
+        static NOBODY: Producer = Producer::new(ProducerEpoch::NONE, TimestampMs::NONE);
+        self.iter().chain(self.had_markers.then_some((ProducerId::NONE, &NOBODY)))
+    }
+
     /// Adds a producer that a snapshot remembers.
     pub(super) fn restore(&mut self, row: snapshot::Row, now: TimestampMs) {
+        if row.id == ProducerId::NONE {
+            self.had_markers = true;
+            return;
+        }
         let mut producer = Producer::new(row.epoch, now);
         producer.coordinator_epoch = row.coordinator_epoch;
         producer.timestamp = row.timestamp;

@@ -29,7 +29,7 @@ pub(in crate::log) struct Row {
 
 /// The file's bytes.
 pub(in crate::log) fn encode(producers: &Producers) -> Vec<u8> {
-    encode_rows(producers.iter().map(|(id, producer)| Row {
+    encode_rows(producers.rows().map(|(id, producer)| Row {
         id,
         epoch: producer.epoch,
         coordinator_epoch: producer.coordinator_epoch,

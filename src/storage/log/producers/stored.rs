@@ -31,7 +31,7 @@ impl Producers {
                 *seen;
             (first_sequence, last_sequence, first_offset, last_offset, timestamp)
         };
-        let rows = self.iter().map(|(id, producer)| Row {
+        let rows = self.rows().map(|(id, producer)| Row {
             id,
             epoch: producer.epoch,
             coordinator_epoch: producer.coordinator_epoch,
@@ -64,6 +64,7 @@ impl Producers {
             };
             all.by_id.insert(row.id, producer);
         }
+        all.had_markers = all.by_id.remove(&ProducerId::NONE).is_some();
         all
     }
 }

@@ -8,7 +8,7 @@ use crate::types::version::{MetadataVersion, VersionGate};
 
 const DIR: &str = "/data/logs/t-0";
 
-fn room(segment_bytes: u32) -> Room {
+pub(super) fn room(segment_bytes: u32) -> Room {
     let mut room = Room::new();
     room.disk.create_dir_all(Path::new("/data/logs")).expect("make");
     room.disk.sync_dir(Path::new("/data")).expect("sync");
@@ -17,7 +17,7 @@ fn room(segment_bytes: u32) -> Room {
     room
 }
 
-fn try_open(room: &Room, redundancy: Redundancy) -> Result<Log, Error> {
+pub(super) fn try_open(room: &Room, redundancy: Redundancy) -> Result<Log, Error> {
     let disk: Arc<dyn Disk> = Arc::new(room.disk.clone());
     let bounds = SharedBounds { tail_bytes_max: 0, ..SharedBounds::default() };
     let shared = Shared::with_bounds(Arc::clone(&disk), Path::new("/data"), bounds);
@@ -26,16 +26,16 @@ fn try_open(room: &Room, redundancy: Redundancy) -> Result<Log, Error> {
     Ok(Log::open_with(disk, Path::new(DIR), room.config.clone(), clock, hints, redundancy)?.0)
 }
 
-fn open(room: &Room) -> Log {
+pub(super) fn open(room: &Room) -> Log {
     try_open(room, Redundancy::Sole).expect("open")
 }
 
-fn file(base: i64, suffix: &str) -> PathBuf {
+pub(super) fn file(base: i64, suffix: &str) -> PathBuf {
     Path::new(DIR).join(format!("{base:020}.{suffix}"))
 }
 
 /// Makes everything durable, so that a start after a crash reads only the last segment.
-fn checkpoint(room: &mut Room, log: &mut Log) {
+pub(super) fn checkpoint(room: &mut Room, log: &mut Log) {
     log.checkpoint().expect("checkpoint");
     flush(log);
     log.record_flushed();
@@ -126,10 +126,20 @@ fn a_corrupt_transaction_index_is_rebuilt_whatever_happens_to_the_log_next() {
 
 #[test]
 fn transaction_indexes_that_are_deleted_with_their_checksums_are_rebuilt() {
+    for expiration_ms in [i64::MAX, 0] {
+        delete_transaction_indexes(expiration_ms);
+    }
+}
+
+fn delete_transaction_indexes(producer_expiration_ms: i64) {
     let mut room = room(1000);
-    let (log, expected) = with_aborts(&mut room);
+    let (mut log, expected) = with_aborts(&mut room);
+    log.producers.expire(TimestampMs(NOW), producer_expiration_ms, ALL);
     log.close().expect("close");
     room.hints.clean_shutdown = true;
+    let log = open(&room);
+    assert_eq!(log.producers().is_empty(), producer_expiration_ms == 0);
+    log.close().expect("close");
     for entry in room.disk.list(Path::new(DIR)).expect("list") {
         if entry.name.contains("txnindex") {
             room.disk.remove_file(&Path::new(DIR).join(entry.name)).expect("remove");

@@ -20,6 +20,7 @@ mod descriptors;
 mod faults;
 mod files;
 mod flushing;
+mod headers;
 mod lookups;
 mod salvage;
 mod wal;

@@ -244,8 +244,7 @@ impl Swarm {
             let mut policy = Policy {
                 compaction: compacts.then_some(tombstone_ms),
                 retention: None,
-                // A producer is forgotten with its last batch.
-                duplicates: expires || takes_deletions,
+                duplicates: false,
             };
             if compacts {
                 let both = expires || takes_deletions;

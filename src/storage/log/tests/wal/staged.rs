@@ -42,7 +42,8 @@ fn large(number: usize) -> Bytes {
 fn appends_touch_no_file_and_one_write_stores_them() {
     let node = Node::new();
     let mut log = node.open(0);
-    let (disk, mut appended) = (&node.room.disk, Vec::new());
+    // The first batch of an epoch is also noted in `epoch-starts`.
+    let (disk, mut appended) = (&node.room.disk, append(&mut log, plain(1)).bytes.to_vec());
     let before = disk.changes();
     for _ in 0..20 {
         appended.extend_from_slice(&append(&mut log, plain(1)).bytes);

@@ -1,0 +1,208 @@
+//! Derives leader epochs from batches, whose epoch field no checksum covers.
+//!
+//! A wrong start of an epoch makes two different logs look equal. So a replica with peers never
+//! guesses: a batch whose epoch is in doubt counts as corrupt, and is fetched again.
+
+use super::durable::Durable;
+use super::epoch_starts::Starts;
+use super::epochs::Epochs;
+use super::walk::{Hole, Item};
+use crate::types::{LeaderEpoch, Offset};
+
+/// A batch that is to be treated as a hole.
+pub(super) struct Doubt {
+    pub(super) segment: Offset,
+    pub(super) hole: Hole,
+    /// A crash before its first flush explains it.
+    pub(super) is_torn: bool,
+}
+
+/// A batch that waits for its successor to be read.
+struct Pending {
+    segment: Offset,
+    /// The batch, and the gap before it.
+    span: Hole,
+    base: Offset,
+    epoch: LeaderEpoch,
+    /// The epoch field of the batch before.
+    previous: Option<LeaderEpoch>,
+}
+
+enum Verdict {
+    Certain(LeaderEpoch),
+    /// With the best guess.
+    Contradicted(LeaderEpoch),
+    /// The only batch of an epoch that `epoch-starts` lacks.
+    Unrecorded,
+}
+
+/// Continues the epochs from batches, which are shown to it in order.
+pub(super) struct EpochReader {
+    in_file: Epochs,
+    epochs: Epochs,
+    verified_upto: Offset,
+    durable: Option<Durable>,
+    starts: Starts,
+    /// The offset from which peers can supply batches.
+    repairable: Option<Offset>,
+    pending: Option<Pending>,
+    doubts: Vec<Doubt>,
+}
+
+impl EpochReader {
+    pub(super) fn new(
+        in_file: Epochs,
+        verified_upto: Offset,
+        durable: Option<Durable>,
+        starts: Starts,
+        repairable: Option<Offset>,
+    ) -> Self {
+        let mut epochs = in_file.clone();
+        epochs.truncate_from_end(verified_upto);
+        let durable = durable.filter(|durable| durable.last_epoch.is_known());
+        Self {
+            in_file,
+            epochs,
+            verified_upto,
+            durable,
+            starts,
+            repairable,
+            pending: None,
+            doubts: Vec::new(),
+        }
+    }
+
+    pub(super) fn observe(&mut self, segment: Offset, item: &Item) {
+        match item {
+            Item::Batch { position, header } => {
+                let (base, epoch) = (header.base_offset, header.leader_epoch);
+                let (from, previous) =
+                    self.pending.as_ref().map(|it| (it.span.offsets.end, it.epoch)).unzip();
+                let from = if *position == 0 { segment } else { from.unwrap_or(base) };
+                let bytes = *position..position + header.total_bytes() as u64;
+                let span =
+                    Hole { bytes, offsets: from..header.next_offset(), has_placeholder: false };
+                self.settle(Some(epoch));
+                self.pending = Some(Pending { segment, span, base, epoch, previous });
+            }
+            Item::Hole(hole) if hole.offsets.is_empty() => {}
+            // Only the file knows which epochs began in a hole.
+            Item::Hole(hole) => {
+                self.settle(None);
+                for (epoch, start) in self.in_file.between(hole.offsets.start, hole.offsets.end) {
+                    if hole.offsets.contains(&start) {
+                        self.epochs.assign(epoch, start);
+                    }
+                }
+            }
+        }
+    }
+
+    /// Decides on the last batch, given the epoch field of the one `after` it.
+    pub(super) fn settle(&mut self, after: Option<LeaderEpoch>) {
+        let Some(batch) = self.pending.take() else { return };
+        let end = batch.span.offsets.end;
+        if end <= self.verified_upto || batch.epoch == LeaderEpoch::NONE {
+            return;
+        }
+        match self.judge(&batch, after) {
+            Verdict::Certain(epoch) => self.epochs.assign(epoch, batch.base),
+            doubted if self.repairable.is_some_and(|from| from < end) => {
+                let is_torn = matches!(doubted, Verdict::Unrecorded);
+                self.doubts.push(Doubt { segment: batch.segment, hole: batch.span, is_torn });
+            }
+            Verdict::Contradicted(guess) => self.epochs.assign(guess, batch.base),
+            Verdict::Unrecorded => self.epochs.assign(batch.epoch, batch.base),
+        }
+    }
+
+    fn judge(&self, batch: &Pending, after: Option<LeaderEpoch>) -> Verdict {
+        let (found, end, before) = (batch.epoch, batch.span.offsets.end, self.epochs.latest());
+        let flushed = self.durable.filter(|it| it.flushed == end).map(|it| it.last_epoch);
+        let recorded = self.starts.get(&batch.base).copied().or(flushed);
+        let is_too_old = !found.is_known() || Some(found) < before;
+        match (recorded, before) {
+            (Some(recorded), _) if recorded == found || Some(recorded) == after || is_too_old => {
+                return Verdict::Certain(recorded);
+            }
+            (_, Some(before)) if Some(before) == after => return Verdict::Certain(before),
+            (Some(recorded), _) => return Verdict::Contradicted(recorded),
+            _ if [before, batch.previous].contains(&Some(found)) => return Verdict::Certain(found),
+            _ => {}
+        }
+        let covering = self.starts.range(..batch.base).next_back().map(|(_, epoch)| *epoch);
+        let is_confirmed =
+            covering == Some(found) || self.in_file.epoch_for(batch.base) == Some(found);
+        let starts_later = self.starts.range(end..).any(|(_, epoch)| *epoch == found);
+        let is_too_new = (after.is_some_and(|after| after < found) && before <= after)
+            || self.durable.is_some_and(|it| end < it.flushed && it.last_epoch < found);
+        if !is_too_old && (is_confirmed || (after == Some(found) && !starts_later)) {
+            Verdict::Certain(found)
+        } else if is_too_old || is_too_new || starts_later {
+            let newest =
+                self.durable.filter(|it| end < it.flushed).map_or(found, |it| it.last_epoch);
+            Verdict::Contradicted(before.unwrap_or(if found <= newest {
+                found
+            } else {
+                LeaderEpoch::NONE
+            }))
+        } else if covering.is_some() {
+            Verdict::Unrecorded
+        } else {
+            Verdict::Certain(found)
+        }
+    }
+
+    /// Follows the last batch. The doubts are in log order.
+    pub(super) fn take_doubts(&mut self) -> Vec<Doubt> {
+        self.settle(None);
+        std::mem::take(&mut self.doubts)
+    }
+
+    pub(super) fn finish(mut self, end: Offset) -> Epochs {
+        self.epochs.truncate_from_end(end);
+        self.epochs.spare_the_file(&self.in_file);
+        self.epochs
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::log::placeholder::filler;
+    use crate::protocol::records::BatchHeader;
+
+    /// The epochs and the doubted offsets of a log that has nothing but its batches.
+    fn read(fields: &[i32], has_peers: bool) -> (Vec<(i32, i64)>, Vec<i64>) {
+        let (start, end) = (Offset::ZERO, Offset(99));
+        let mut reader = EpochReader::new(
+            Epochs::default(),
+            start,
+            None,
+            Starts::new(),
+            has_peers.then_some(start),
+        );
+        for (at, epoch) in (0..).zip(fields) {
+            let batch = filler(Offset(at)..Offset(at + 1), LeaderEpoch(*epoch));
+            let header = BatchHeader::parse(&batch).expect("a header");
+            reader.observe(start, &Item::Batch { position: at as u64 * 61, header });
+        }
+        let doubts = reader.take_doubts().iter().map(|it| it.hole.offsets.start.0).collect();
+        let epochs = reader.finish(end).between(start, end);
+        (epochs.iter().map(|(epoch, start)| (epoch.0, start.0)).collect(), doubts)
+    }
+
+    #[test]
+    fn a_stray_epoch_is_outvoted_by_equal_neighbours_and_otherwise_doubted() {
+        for stray in [65544, 0] {
+            for has_peers in [false, true] {
+                assert_eq!(read(&[8, 8, stray, 8, 9], has_peers), (vec![(8, 0), (9, 4)], vec![]));
+                let doubts = Vec::from_iter(has_peers.then_some(2));
+                assert_eq!(read(&[8, 8, stray, 9], has_peers), (vec![(8, 0), (9, 3)], doubts));
+            }
+            assert_eq!(read(&[8, stray, 8, 9], false).0, [(8, 0), (9, 3)]);
+        }
+        assert_eq!(read(&[65544, 8, 8], true), (vec![(8, 1)], vec![0]));
+        assert_eq!(read(&[8, 9, 9], true), (vec![(8, 0), (9, 1)], vec![]));
+    }
+}

@@ -1,0 +1,227 @@
+//! A file of checksummed entries for all logs of a data directory, each overwritten in its own slot.
+//!
+//! A slot with a wrong checksum is free, so corruption only removes entries.
+
+use super::error::Error;
+use super::files;
+use crate::env::disk::{Disk, DiskFile, OpenMode};
+use std::collections::BTreeMap;
+use std::fmt::Debug;
+use std::io;
+use std::ops::RangeBounds;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+/// Divides a sector, so that an entry is never torn.
+const ENTRY_BYTES: usize = 64;
+const CHECKED_BYTES: usize = ENTRY_BYTES - 4;
+/// Copying this much costs less than another system call.
+const RUN_GAP_BYTES: usize = 4096;
+
+/// An entry. With its key it fits into [`CHECKED_BYTES`].
+pub(super) trait Row: Copy + Debug + PartialEq {
+    type Key: Copy + Debug + Ord;
+    const FILE: &str;
+
+    fn encode(&self, key: Self::Key, out: &mut [u8]);
+    fn decode(bytes: &[u8]) -> (Self::Key, Self);
+}
+
+fn encode<R: Row>(key: R::Key, entry: &R) -> [u8; ENTRY_BYTES] {
+    let mut bytes = [0; ENTRY_BYTES];
+    let (checked, crc) = bytes.split_at_mut(CHECKED_BYTES);
+    entry.encode(key, checked);
+    crc.copy_from_slice(&crc32c::crc32c(checked).to_le_bytes());
+    bytes
+}
+
+fn decode<R: Row>(bytes: &[u8; ENTRY_BYTES]) -> Option<(R::Key, R)> {
+    let (checked, crc) = bytes.split_at(CHECKED_BYTES);
+    (crc == crc32c::crc32c(checked).to_le_bytes()).then(|| R::decode(checked))
+}
+
+/// The file of one data directory, read on first use.
+#[derive(Debug)]
+pub(super) struct Slots<R: Row> {
+    disk: Arc<dyn Disk>,
+    dir: PathBuf,
+    table: Mutex<Table<R>>,
+}
+
+#[derive(Debug)]
+struct Table<R: Row> {
+    is_loaded: bool,
+    /// Whether the first write has to replace the file.
+    is_unreadable: bool,
+    file: Option<Arc<dyn DiskFile>>,
+    /// Each entry with its slot in the file.
+    entries: BTreeMap<R::Key, (usize, R)>,
+    free_slots: Vec<usize>,
+    /// The file's bytes, so that one write can cover several entries.
+    image: Vec<u8>,
+    is_dirty: bool,
+}
+
+impl<R: Row> Table<R> {
+    fn set_image(&mut self, slot: usize, bytes: &[u8; ENTRY_BYTES]) {
+        let end = (slot + 1) * ENTRY_BYTES;
+        self.image.resize(self.image.len().max(end), 0);
+        self.image[end - ENTRY_BYTES..end].copy_from_slice(bytes);
+    }
+}
+
+impl<R: Row> Slots<R> {
+    pub(super) fn new(disk: Arc<dyn Disk>, dir: &Path) -> Self {
+        let table = Table {
+            is_loaded: false,
+            is_unreadable: false,
+            file: None,
+            entries: BTreeMap::new(),
+            free_slots: Vec::new(),
+            image: Vec::new(),
+            is_dirty: false,
+        };
+        Self { disk, dir: dir.to_owned(), table: Mutex::new(table) }
+    }
+
+    fn table(&self) -> Result<MutexGuard<'_, Table<R>>, Error> {
+        let mut table = self.table.lock().unwrap_or_else(PoisonError::into_inner);
+        if !table.is_loaded {
+            let bytes = self.read()?;
+            table.is_unreadable = bytes.is_none();
+            let bytes = bytes.unwrap_or_default();
+            for (slot, bytes) in bytes.as_chunks::<ENTRY_BYTES>().0.iter().enumerate() {
+                match decode::<R>(bytes).filter(|(key, _)| !table.entries.contains_key(key)) {
+                    Some((key, entry)) => _ = table.entries.insert(key, (slot, entry)),
+                    None => table.free_slots.push(slot),
+                }
+            }
+            table.image = bytes;
+            table.is_loaded = true;
+        }
+        Ok(table)
+    }
+
+    /// `None` if the file is unreadable.
+    fn read(&self) -> Result<Option<Vec<u8>>, Error> {
+        let read = || files::read_small(&*self.disk, &self.dir.join(R::FILE));
+        match read().or_else(|_| read()) {
+            Err(error) if !error.is_shortage() => {
+                purlin_base::error!(%error, "continuing without this file; check the disk");
+                Ok(None)
+            }
+            read => Ok(Some(read?.unwrap_or_default())),
+        }
+    }
+
+    pub(super) fn entries(
+        &self,
+        keys: impl RangeBounds<R::Key>,
+    ) -> Result<Vec<(R::Key, R)>, Error> {
+        Ok(self.table()?.entries.range(keys).map(|(key, (_, entry))| (*key, *entry)).collect())
+    }
+
+    fn io(&self) -> impl FnOnce(io::Error) -> Error + '_ {
+        |source| Error::Io { path: self.dir.join(R::FILE), source }
+    }
+
+    pub(super) fn get(&self, key: Option<R::Key>) -> Result<Option<R>, Error> {
+        let Some(key) = key else { return Ok(None) };
+        Ok(self.table()?.entries.get(&key).map(|(_, entry)| *entry))
+    }
+
+    /// Replaces an entry by the result of `change`. Returns whether that changed it.
+    pub(super) fn update(
+        &self,
+        key: R::Key,
+        change: impl FnOnce(Option<R>) -> Option<R>,
+    ) -> Result<bool, Error> {
+        let mut table = self.table()?;
+        let (slot, old) = table.entries.get(&key).copied().unzip();
+        let new = change(old);
+        if new == old {
+            return Ok(false);
+        }
+        let slot = slot.or(table.free_slots.last().copied()).unwrap_or(table.entries.len());
+        let bytes = new.map_or([0; ENTRY_BYTES], |entry| encode(key, &entry));
+        let file = self.file(&mut table).map_err(self.io())?;
+        file.write_all_at(&bytes, (slot * ENTRY_BYTES) as u64).map_err(self.io())?;
+        table.is_dirty = true;
+        table.set_image(slot, &bytes);
+        if let Some(entry) = new {
+            if table.entries.insert(key, (slot, entry)).is_none() {
+                table.free_slots.pop();
+            }
+        } else {
+            table.entries.remove(&key);
+            table.free_slots.push(slot);
+        }
+        Ok(true)
+    }
+
+    /// Applies the updates of logs that have an entry, with one write for each run of nearby slots.
+    /// Returns their number.
+    pub(super) fn update_all(
+        &self,
+        updates: impl ExactSizeIterator<Item = (R::Key, impl FnOnce(R) -> R)>,
+    ) -> Result<usize, Error> {
+        let mut table = self.table()?;
+        let file = self.file(&mut table).map_err(self.io())?;
+        let mut slots = Vec::with_capacity(updates.len());
+        for (key, change) in updates {
+            let Some((slot, entry)) = table.entries.get_mut(&key) else { continue };
+            *entry = change(*entry);
+            let (slot, bytes) = (*slot, encode(key, entry));
+            table.set_image(slot, &bytes);
+            slots.push(slot * ENTRY_BYTES);
+        }
+        table.is_dirty = true;
+        slots.sort_unstable();
+        for run in slots.chunk_by(|one, next| next - one <= RUN_GAP_BYTES) {
+            let bytes = &table.image[run[0]..run[run.len() - 1] + ENTRY_BYTES];
+            file.write_all_at(bytes, run[0] as u64).map_err(self.io())?;
+        }
+        Ok(slots.len())
+    }
+
+    fn file(&self, table: &mut Table<R>) -> io::Result<Arc<dyn DiskFile>> {
+        if let Some(file) = &table.file {
+            return Ok(Arc::clone(file));
+        }
+        if table.is_unreadable {
+            // If it became readable again, its promises would be out of date.
+            files::replace_small(&*self.disk, &self.dir.join(R::FILE), &[])?;
+            table.is_unreadable = false;
+        }
+        let file = self.disk.open(&self.dir.join(R::FILE), OpenMode::CreateOrWrite)?;
+        self.disk.sync_dir(&self.dir)?;
+        Ok(Arc::clone(table.file.insert(file)))
+    }
+
+    /// The file, for a caller that syncs it later.
+    pub(super) fn handle(&self) -> Result<Arc<dyn DiskFile>, Error> {
+        self.file(&mut *self.table()?).map_err(self.io())
+    }
+
+    pub(super) fn sync(&self) -> Result<(), Error> {
+        let file = {
+            let mut table = self.table()?;
+            table.is_dirty = false;
+            table.file.clone()
+        };
+        file.map_or(Ok(()), |file| file.sync_data().map_err(self.io()))
+    }
+
+    pub(super) fn sync_if_dirty(&self) -> Result<(), Error> {
+        let is_dirty = self.table()?.is_dirty;
+        if is_dirty { self.sync() } else { Ok(()) }
+    }
+
+    pub(super) fn retain(&self, keep: impl Fn(R::Key) -> bool) -> Result<(), Error> {
+        let keys: Vec<R::Key> = self.table()?.entries.keys().copied().collect();
+        for key in keys.into_iter().filter(|key| !keep(*key)) {
+            self.update(key, |_| None)?;
+        }
+        Ok(())
+    }
+}

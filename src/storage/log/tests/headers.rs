@@ -1,0 +1,201 @@
+//! The fields of a batch header that its checksum omits: the base offset and the leader epoch.
+
+use super::compacting::{contents, keyed, round};
+use super::derived::{checkpoint, file, open, room, try_open};
+use super::*;
+
+const EPOCHS: [i32; 9] = [1, 2, 2, 2, 3, 3, 6, 6, 7];
+
+fn read(log: &Log, from: Offset, upto: Offset) -> Result<Bytes, Error> {
+    log.read(from, upto, usize::MAX, true)?.execute()
+}
+
+fn with_epochs(room: &Room, epochs: &[i32]) -> Log {
+    let mut log = open(room);
+    for epoch in epochs {
+        append_in(&mut log, keyed(&[("key", Some("value"))]).build(), *epoch);
+        flush(&mut log);
+    }
+    log
+}
+
+fn flip_epoch(room: &Room, batch: usize, bit: u8) {
+    let position = batch * keyed(&[("key", Some("value"))]).build().len();
+    room.disk.flip_bit(&file(0, "log"), position as u64 + 15 - u64::from(bit / 8), bit % 8);
+}
+
+#[test]
+fn a_flipped_leader_epoch_is_corrected_or_fetched_again() {
+    for epochs in [&EPOCHS[..], &EPOCHS[..8]] {
+        let peer = with_epochs(&room(10_000), epochs);
+        let flips = (0..epochs.len()).flat_map(|at| [0, 1, 2, 16, 31].map(|bit| (at, bit)));
+        for ((batch, bit), is_killed) in flips.flat_map(|it| [(it, true), (it, false)]) {
+            let room = room(10_000);
+            let log = with_epochs(&room, epochs);
+            if is_killed {
+                log.record_flushed();
+            } else {
+                room.disk.crash(1);
+            }
+            drop(log);
+            flip_epoch(&room, batch, bit);
+            let mut log = try_open(&room, Redundancy::Replicated).expect("open");
+            let case = format!("batch {batch}, bit {bit}, killed: {is_killed}");
+            for hole in Vec::from_iter(log.holes()) {
+                assert_eq!((hole.from.0, hole.upto.since(hole.from)), (batch as i64, 1), "{case}");
+                let mut job = log.start_repair(hole.from).expect("isolated");
+                job.add(&read(&peer, hole.from, hole.upto).expect("read")).expect("fits");
+                job.copy_rest().expect("copy");
+                log.finish_repair(job).expect("repair");
+            }
+            if log.end < peer.end {
+                assert_eq!(log.end.0, batch as i64, "{case}");
+                assert!(log.shared.discards().is_some_and(|it| it.includes("t-0")), "{case}");
+                let rest = read(&peer, log.end, ALL).expect("read");
+                log.append_as_follower(rest, Origin::Replica).expect("append");
+            }
+            assert_eq!(log.epochs_with_records(), peer.epochs_with_records(), "{case}");
+        }
+    }
+}
+
+#[test]
+fn a_sole_replica_keeps_a_batch_with_a_flipped_leader_epoch() {
+    for batch in 0..EPOCHS.len() {
+        let room = room(10_000);
+        let expected = with_epochs(&room, &EPOCHS).epochs_with_records();
+        flip_epoch(&room, batch, 0);
+        let log = open(&room);
+        assert_eq!((log.epochs_with_records(), log.damage()), (expected, vec![]), "batch {batch}");
+    }
+}
+
+#[test]
+fn an_epoch_that_was_truncated_casts_no_doubt_on_its_replacement() {
+    for seed in 0..20 {
+        let room = room(10_000);
+        let mut log = with_epochs(&room, &[1, 2]);
+        log.truncate_to(Offset(1)).expect("truncate");
+        append_in(&mut log, plain(1), 1);
+        flush(&mut log);
+        drop(log);
+        room.disk.crash(seed);
+        let log = try_open(&room, Redundancy::Replicated).expect("open");
+        assert_eq!((log.latest_epoch(), log.end), (Some(LeaderEpoch(1)), Offset(2)));
+    }
+}
+
+#[test]
+fn an_older_copy_of_a_segment_inherits_neither_the_epoch_nor_the_high_watermark() {
+    for newer in 2..6 {
+        let room = room(10_000);
+        let mut log = with_epochs(&room, &[1, 1, 1, 1]);
+        let copy = read(&log, Offset::ZERO, ALL).expect("read");
+        log.truncate_to(Offset(1)).expect("truncate");
+        (1..newer).for_each(|_| drop(append_in(&mut log, plain(1), 2)));
+        log.close().expect("close");
+        let reopen = || try_open(&room, Redundancy::Replicated).expect("open");
+        assert!(reopen().confirms_high_watermark(Offset(newer)));
+        replace_small(&room.disk, &file(0, "log"), &copy).expect("restore");
+        let log = reopen();
+        assert_eq!(log.epochs_with_records(), [(LeaderEpoch(1), Offset::ZERO)], "{newer}");
+        assert!(!log.confirms_high_watermark(Offset(newer)), "{newer}");
+    }
+}
+
+#[test]
+fn truncated_records_in_an_older_copy_of_a_sealed_segment_are_not_served() {
+    let mut room = room(10_000);
+    let mut log = with_epochs(&room, &[1, 1, 1]);
+    let copy = read(&log, Offset::ZERO, ALL).expect("read");
+    log.truncate_to(Offset(1)).expect("truncate");
+    append_in(&mut log, plain(2), 2);
+    log.roll(log.end).expect("roll");
+    append_in(&mut log, plain(1), 2);
+    log.close().expect("close");
+    room.hints.clean_shutdown = true;
+    replace_small(&room.disk, &file(0, "log"), &copy).expect("restore");
+    let mut log = try_open(&room, Redundancy::Replicated).expect("open");
+    assert_eq!(read(&log, Offset::ZERO, ALL).expect("read"), copy[..copy.len() / 3]);
+    assert!(matches!(read(&log, Offset(2), ALL), Err(Error::Corrupt { .. })));
+    log.scrub_all().expect("scrub");
+    assert_eq!(Vec::from_iter(log.holes().map(|it| (it.from.0, it.upto.0))), [(1, 3)]);
+}
+
+#[test]
+fn compaction_keeps_the_start_of_an_epoch_whose_field_is_flipped() {
+    let mut room = room(10_000);
+    room.config.compact = true;
+    let log = with_epochs(&room, &EPOCHS);
+    flip_epoch(&room, 4, 0);
+    assert_eq!(bases(&round(log)), [0, 1, 4, 6, 8]);
+}
+
+/// Only the records at 0, 1, 2, 11, 20, 21 and 29 remain.
+fn with_gaps(room: &mut Room) -> Log {
+    let mut log = open(room);
+    for offset in 0..30 {
+        let key = if [0, 1, 2, 11, 20, 21].contains(&offset) { offset } else { 99 };
+        append(&mut log, keyed(&[(&format!("{key:02}"), Some("value"))]).build());
+    }
+    round(log)
+}
+
+#[test]
+fn a_base_offset_that_moves_within_a_gap_is_never_served() {
+    let compacted = || {
+        let mut room = room(10_000);
+        room.config.compact = true;
+        room
+    };
+    let leader = with_gaps(&mut compacted());
+    let batches = read(&leader, Offset::ZERO, ALL).expect("read");
+    let flips = (0..7).flat_map(|batch| (0..4).map(move |bit| (batch, bit)));
+    for ((batch, bit), origin) in
+        flips.flat_map(|it| ["cleaner", "leader", "scrub"].map(|o| (it, o)))
+    {
+        let mut room = compacted();
+        let mut log = if origin == "leader" { open(&room) } else { with_gaps(&mut room) };
+        if origin == "leader" {
+            log.append_as_follower(batches.clone(), Origin::Replica).expect("append");
+        } else if origin == "scrub" {
+            // As an earlier release left it.
+            log.close().expect("close");
+            room.disk.remove_file(&file(0, "gapindex")).ok();
+            log = open(&room);
+            log.scrub_all().expect("scrub");
+        }
+        assert_eq!(contents(&log), contents(&leader));
+        checkpoint(&mut room, &mut log);
+        let position = batch * batches.len() / 7;
+        room.disk.flip_bit(&file(0, "log"), position as u64 + 7, bit);
+        let case = format!("batch {batch}, bit {bit}, written by the {origin}");
+        for from in (0..30).map(Offset) {
+            if let Ok(served) = read(&log, from, ALL) {
+                let expected = read(&leader, from, ALL).expect("read");
+                assert!(expected.starts_with(&served), "{case}, from {from}");
+            }
+        }
+        drop(log);
+        room.disk.crash(1);
+        let mut log = open(&room);
+        log.scrub_all().expect("scrub");
+        let offset = Offset(contents(&leader)[batch].0);
+        assert!(matches!(log.damage()[..], [it] if (it.from..it.upto).contains(&offset)), "{case}");
+    }
+}
+
+#[test]
+fn a_corrupt_gap_index_costs_no_record_and_is_rebuilt() {
+    let mut room = room(10_000);
+    room.config.compact = true;
+    let mut log = with_gaps(&mut room);
+    let stored = || read_small(&room.disk, &file(0, "gapindex")).expect("read").expect("exists");
+    let (records, index) = (contents(&log), stored());
+    for bit in 0..index.len() as u64 * 8 {
+        room.disk.flip_bit(&file(0, "gapindex"), bit / 8, (bit % 8) as u8);
+        assert_eq!(contents(&log), records);
+        log.scrub_all().expect("scrub");
+        assert_eq!((stored(), log.damage()), (index.clone(), vec![]), "bit {bit}");
+    }
+}
