@@ -98,6 +98,10 @@ fn seeds_that_once_failed_pass() {
         (279_953_315_419, "a topic is recreated while a node with a corrupt topic id is down"),
         (990_454_649_166, "a power loss takes the record of a log start, whose segments are gone"),
         (1_275_779_299_907, "a divergent snapshot is longer than the logs that retention emptied"),
+        (
+            958_519_368_945,
+            "a truncation replays producers across a corrupt batch, which is then deleted",
+        ),
     ];
     for (seed, case) in found {
         let (what, _) = wrong(seed, Mode::State(Focus::default()), &BTreeSet::new());

@@ -5,6 +5,7 @@ use crate::env::spawn;
 use crate::log::{self, AppendError, Appended, Log, Origin, Reason};
 use crate::protocol::records::BatchIter;
 use crate::replica::{Answer, Input, LogView};
+use crate::types::version::Feature;
 use crate::types::{LeaderEpoch, NodeId, Offset};
 use bytes::Bytes;
 
@@ -286,7 +287,13 @@ impl Inner {
         }
         let saved = at_risk.map_or(Ok(()), |(from, reason)| log.quarantine_from(from, reason));
         let diverges = !matches!(order, Order::CopyAfresh { .. }) && to < log.log_end_offset();
-        let seed: &[u8] = if matches!(order, Order::Restart { .. }) { records } else { &[] };
+        let is_restart = matches!(order, Order::Restart { .. });
+        let own = if is_reset && !is_restart && log.shared().supports(Feature::Tiering) {
+            log.producers_below(to)
+        } else {
+            None
+        };
+        let seed: &[u8] = if is_restart { records } else { own.as_deref().unwrap_or_default() };
         let cut = saved
             .and_then(|()| if is_reset { log.restart_at(to, seed) } else { log.truncate_to(to) })
             // A tail that was lost after divergent records was divergent too.

@@ -111,9 +111,7 @@ impl Partition {
             end: log.log_end_offset(),
             flushed: log.flushed_offset(),
         };
-        let is_confirmed = redundancy != Redundancy::Replicated
-            || log.confirms_high_watermark(options.high_watermark);
-        let high_watermark = if is_confirmed { options.high_watermark } else { view.start };
+        let high_watermark = log.confirmed_high_watermark(options.high_watermark);
         let replica = replica::State::new(options.node, options.settings, view, high_watermark);
         let must_refetch = log.owes_fresh_copy();
         let inner = Inner {
@@ -194,7 +192,9 @@ impl Partition {
             if inner.replica.leader_epoch() == epoch {
                 (inner.isr, inner.elr) = (in_sync, eligible);
                 inner.replica_count = replica_count;
-                if let Some(log) = &mut inner.log {
+                // A replica that is being added has no copy yet.
+                let is_known = replica_count == 1 || inner.isr.len() > 1;
+                if let Some(log) = inner.log.as_mut().filter(|_| is_known) {
                     log.set_has_peers(replica_count > 1);
                 }
             }

@@ -69,6 +69,8 @@ struct Gap {
     /// end, because a producer may have dropped the rejected one.
     held: Option<(Sequence, usize)>,
     holds_max: usize,
+    /// Holds of any batch since then. The producer may drop the first held one too.
+    all_holds: usize,
 }
 
 /// Sequences wrap around at 2^31.
@@ -78,12 +80,13 @@ fn is_after(one: Sequence, other: Sequence) -> bool {
 
 impl Gap {
     fn new(first: Sequence, last: Sequence, code: ErrorCode) -> Self {
-        Self { first, last, code, held: None, holds_max: 2 * PRODUCER_BATCHES_KEPT }
+        Self { first, last, code, held: None, all_holds: 0, holds_max: 2 * PRODUCER_BATCHES_KEPT }
     }
 
     fn holds(&self, sent: &Sent) -> bool {
         is_after(sent.first, self.first)
             && self.held != Some((sent.first, self.holds_max))
+            && self.all_holds < self.holds_max * 2 * PRODUCER_BATCHES_KEPT
             && !Planted::RejectionForgotten.is_active()
     }
 }
@@ -155,7 +158,7 @@ impl Rejected {
         let mut shard = self.shard(sent);
         if let Some(gap) = shard.take(&sent.key).filter(|gap| is_after(gap.last, sent.last)) {
             let first = if is_after(gap.first, sent.last) { gap.first } else { sent.last.plus(1) };
-            shard.put(&sent.key, Gap { first, held: None, ..gap });
+            shard.put(&sent.key, Gap { first, held: None, all_holds: 0, ..gap });
         }
     }
 
@@ -170,10 +173,10 @@ impl Rejected {
                     .filter(|held| !is_after(held.0, sent.first))
                     .unwrap_or((sent.first, 0));
                 let held = Some((lowest, times + usize::from(lowest == sent.first)));
-                (gap.code, Gap { held, ..gap })
+                (gap.code, Gap { held, all_holds: gap.all_holds + 1, ..gap })
             }
             Some(gap) if is_after(sent.first, gap.first) && code.is_retriable() => {
-                (code, Gap { held: None, ..gap })
+                (code, Gap { held: None, all_holds: 0, ..gap })
             }
             Some(gap) if sent.first != gap.first && !code.is_retriable() => (code, gap),
             _ if code.is_retriable() => {

@@ -99,8 +99,8 @@ pub struct Log {
     pub(super) unsynced_files: Vec<Arc<dyn DiskFile>>,
     /// `epoch-starts`, while it has an unsynced entry of this log.
     pub(super) unsynced_epochs: Option<Arc<dyn DiskFile>>,
-    /// Whether recovery found another last epoch than the one that was flushed.
-    pub(super) was_rolled_back: bool,
+    /// Where recovery found other epochs than those that were flushed.
+    pub(super) departs_at: Option<Offset>,
     /// Whether another replica can supply a batch that is in doubt.
     pub(super) has_peers: bool,
     /// Whether files were made or removed since the directory was synced.
@@ -312,11 +312,11 @@ impl Log {
         if self.has_peers { self.epochs_with_records() } else { Vec::new() }
     }
 
-    /// Whether a high watermark from before the start still applies. An older copy of the log can
+    /// How far a high watermark from before the start still applies. An older copy of the log can
     /// hold records below it that were never committed.
     #[doc(hidden)]
-    pub fn confirms_high_watermark(&self, stored: Offset) -> bool {
-        stored <= self.end && !self.was_rolled_back
+    pub fn confirmed_high_watermark(&self, stored: Offset) -> Offset {
+        self.departs_at.filter(|_| self.has_peers).map_or(stored, |at| at.min(stored))
     }
 
     /// The leader epochs that have records, each with its first offset.

@@ -55,10 +55,17 @@ impl EpochReader {
         verified_upto: Offset,
         durable: Option<Durable>,
         starts: Starts,
-        repairable: Option<Offset>,
+        log_start: Offset,
+        has_peers: bool,
     ) -> Self {
         let mut epochs = in_file.clone();
-        epochs.truncate_from_end(verified_upto);
+        // Rows below the log start may be from before the log was replaced.
+        epochs.truncate_from_end(if verified_upto > log_start {
+            verified_upto
+        } else {
+            Offset::ZERO
+        });
+        let repairable = has_peers.then_some(log_start);
         let durable = durable.filter(|durable| durable.last_epoch.is_known());
         Self {
             in_file,
@@ -102,7 +109,8 @@ impl EpochReader {
     pub(super) fn settle(&mut self, after: Option<LeaderEpoch>) {
         let Some(batch) = self.pending.take() else { return };
         let end = batch.span.offsets.end;
-        if end <= self.verified_upto || batch.epoch == LeaderEpoch::NONE {
+        let has_none = batch.epoch == LeaderEpoch::NONE && !self.starts.contains_key(&batch.base);
+        if end <= self.verified_upto || has_none {
             return;
         }
         match self.judge(&batch, after) {
@@ -175,13 +183,8 @@ mod tests {
     /// The epochs and the doubted offsets of a log that has nothing but its batches.
     fn read(fields: &[i32], has_peers: bool) -> (Vec<(i32, i64)>, Vec<i64>) {
         let (start, end) = (Offset::ZERO, Offset(99));
-        let mut reader = EpochReader::new(
-            Epochs::default(),
-            start,
-            None,
-            Starts::new(),
-            has_peers.then_some(start),
-        );
+        let mut reader =
+            EpochReader::new(Epochs::default(), start, None, Starts::new(), start, has_peers);
         for (at, epoch) in (0..).zip(fields) {
             let batch = filler(Offset(at)..Offset(at + 1), LeaderEpoch(*epoch));
             let header = BatchHeader::parse(&batch).expect("a header");

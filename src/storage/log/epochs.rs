@@ -27,6 +27,11 @@ pub(super) fn is_foreign(entries: &[(LeaderEpoch, Offset)], batch: &BatchHeader)
         && epoch_at(entries, batch.base_offset).is_some_and(|epoch| epoch != batch.leader_epoch)
 }
 
+/// Whether `successor` shows that only the epoch field of a foreign batch is corrupt.
+pub(super) fn vouches(entries: &[(LeaderEpoch, Offset)], successor: Option<BatchHeader>) -> bool {
+    successor.is_some_and(|it| epoch_at(entries, it.base_offset) == Some(it.leader_epoch))
+}
+
 /// The epochs of one log.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Epochs {

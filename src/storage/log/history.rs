@@ -12,10 +12,13 @@ use std::io;
 const COPY_AFRESH: &str = "copy-afresh";
 
 impl Log {
-    /// Whether nothing is left of any earlier contents.
+    /// Whether nothing is left of any earlier contents, other than producers' sequences.
     #[doc(hidden)]
     pub fn is_pristine(&self) -> bool {
-        self.start == self.end && self.size_bytes() == 0 && self.producers.iter().next().is_none()
+        self.start == self.end
+            && self.size_bytes() == 0
+            && self.producers.last_stable_offset(self.end) == self.end
+            && !self.producers.shows_markers()
     }
 
     /// Records that the offsets up to `upto` were committed, and that this log lacks them.

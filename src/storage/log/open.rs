@@ -159,7 +159,7 @@ impl Log {
             unflushed_bytes: 0,
             unsynced_files: Vec::new(),
             unsynced_epochs: None,
-            was_rolled_back: false,
+            departs_at: None,
             has_peers: redundancy == Redundancy::Replicated,
             names_changed: false,
             writing_epochs: false,
@@ -188,7 +188,7 @@ impl Log {
         let has_txn_checksums = log.has_txn_checksums()?;
         let starts = log.shared.epoch_starts.of(key)?;
         log.recover(&hints, durable, &evidence, &mut report)?;
-        log.was_rolled_back = durable.is_some_and(|durable| log.contradicts(durable, &starts));
+        log.departs_at = durable.and_then(|durable| log.departure(durable, &starts));
         log.shared.epoch_starts.withdraw(key, log.end)?;
         if key.is_some() && log.shared.supports(Feature::CheckedHeaders) {
             unless_full(log.shared.epoch_starts.prepare())?;

@@ -4,7 +4,7 @@
 use super::column::find_written;
 use super::config::AbortedTransaction;
 use super::core::Log;
-use super::epochs::{epoch_at, is_foreign};
+use super::epochs::{epoch_at, is_foreign, vouches};
 use super::error::Error;
 use super::files::FileKind;
 use super::gap_index::GapIndex;
@@ -346,10 +346,12 @@ impl ReadPlan {
                 _ => break,
             };
             next = header.next_offset();
-            // The next read decides about a foreign batch.
-            if header.last_offset() >= self.upto
-                || (taken > 0 && is_foreign(self.required_epochs(), &header))
-            {
+            let required = self.required_epochs();
+            // The caller has checked the first batch, and the next read will check this one.
+            let is_doubted = taken > 0
+                && is_foreign(required, &header)
+                && !vouches(required, BatchHeader::parse(&rest[header.total_bytes()..]).ok());
+            if header.last_offset() >= self.upto || is_doubted {
                 break;
             }
             if let Some(epoch) =

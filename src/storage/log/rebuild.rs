@@ -9,10 +9,11 @@ use super::producers::{self, Producers};
 use super::records;
 use super::resume::Resume;
 use super::segment::Segment;
-use super::walk::{End, Item, Walker};
+use super::walk::{Item, Walker};
 use crate::limits;
 use crate::protocol::records::BatchHeader;
 use crate::types::{Offset, TimestampMs};
+use std::sync::atomic::Ordering;
 
 impl Log {
     /// The offsets of the producer snapshots that are there, in order.
@@ -129,14 +130,18 @@ impl Log {
     ) -> Result<(), Error> {
         let segment = &self.segments[place];
         let file = segment.files.log().map_err(segment.io())?;
-        let mut walker = Walker::resume(&*file, segment.extent(End::UNKNOWN), cursor);
+        let mut walker = Walker::resume(&*file, self.extent(place), cursor);
         let (index, mut found) = (earlier.is_some(), earlier.unwrap_or_default());
         while let Some(item) = walker.step().map_err(segment.io())? {
             let (position, header) = match item {
                 Item::Batch { position, header } => (position, header),
                 Item::Hole(hole) => {
-                    if !hole.offsets.is_empty() && hole.offsets.end > self.start {
+                    if !hole.offsets.is_empty() {
                         self.producers.note_hole(hole.offsets.end);
+                        self.producers.note_start(self.start);
+                        if !hole.has_placeholder {
+                            segment.files.needs_scrub.store(true, Ordering::Relaxed);
+                        }
                     }
                     continue;
                 }

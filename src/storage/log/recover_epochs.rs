@@ -35,7 +35,9 @@ impl Log {
         let is_altered = durable.is_some() && vouched.is_none();
         let rows_max = if is_altered { usize::MAX } else { EPOCH_ROWS_CHECKED_MAX };
         let agrees = match verified_upto {
-            Some(point) => !self.has_peers || self.ends_as(&parsed, point)?,
+            Some(point) => {
+                !self.has_peers || point <= self.start || self.ends_as(&parsed, point)?
+            }
             None => self.batches_agree(&parsed, upto, rows_max)?,
         };
         if !agrees {
@@ -94,17 +96,20 @@ impl Log {
         durable: Option<Durable>,
     ) -> Result<EpochReader, Error> {
         let starts = self.shared.epoch_starts.of(self.key)?;
-        let repairable = self.has_peers.then_some(self.start);
-        Ok(EpochReader::new(in_file, verified_upto, durable, starts, repairable))
+        Ok(EpochReader::new(in_file, verified_upto, durable, starts, self.start, self.has_peers))
     }
 
-    /// Whether the last flushed record now has another epoch than was recorded for it.
-    pub(super) fn contradicts(&self, durable: Durable, starts: &Starts) -> bool {
+    /// The offset from which the log may hold other records than were flushed, as an older copy does.
+    pub(super) fn departure(&self, durable: Durable, starts: &Starts) -> Option<Offset> {
         let last = durable.flushed.min(self.end).plus(-1);
+        let own = self.epochs.epoch_for(last).filter(|_| last >= self.start)?;
+        let covering = starts.range(..=last).next_back().map(|(_, epoch)| *epoch);
         let flushed = Some(durable.last_epoch).filter(|epoch| epoch.is_known());
-        let recorded =
-            flushed.or_else(|| starts.range(..=last).next_back().map(|(_, epoch)| *epoch));
-        last >= self.start && recorded.is_some() && recorded != self.epochs.epoch_for(last)
+        let recorded = if self.end < durable.flushed { covering.or(flushed) } else { flushed };
+        let agrees =
+            (flushed == Some(own) || recorded.is_none_or(|it| it == own)) && covering <= Some(own);
+        let ended = starts.iter().skip_while(|(_, epoch)| **epoch != own).nth(1);
+        (!agrees).then(|| ended.map_or(self.start, |(start, _)| self.start.max(*start)))
     }
 
     /// Whether the last batch before `upto` has the epoch that the file says. If not, its segment

@@ -5,6 +5,7 @@
 //! copy are copied under the log's lock.
 
 use super::core::Log;
+use super::durable::Durable;
 use super::error::Error;
 use super::files::{FileKind, copy_range};
 use super::gap_index;
@@ -256,6 +257,13 @@ impl Log {
             job.copy_tail(appended).map_err(Error::io(&job.path))?;
         }
         self.begin_move()?;
+        if job.epochs.iter().any(|(epoch, start)| self.epochs.epoch_for(*start) != Some(*epoch)) {
+            // Until the next checkpoint, only the batches have the epochs that the hole hid.
+            let from = job.hole.offsets.start;
+            self.change_durable(|old| {
+                Some(Durable { recovery_point: old.recovery_point.min(from), ..old })
+            })?;
+        }
         let path = job.source.path(FileKind::Log);
         // Positions change from here on. The scrub writes their rows again.
         gap_index::truncate(&job.source, job.hole.bytes.start).map_err(Error::io(&path))?;

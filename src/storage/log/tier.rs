@@ -42,7 +42,7 @@ impl Log {
     }
 
     /// What a replica that copies from `start` on cannot learn about producers, as a snapshot for
-    /// [`Self::restart_at`]. Every transaction that began below `start` must be decided.
+    /// [`Self::restart_at`]. It has no transactions: their later batches open them again.
     #[doc(hidden)]
     pub fn producers_below(&self, start: Offset) -> Option<Vec<u8>> {
         producers::encode_below(&self.producers, start)

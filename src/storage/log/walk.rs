@@ -3,7 +3,7 @@
 //! A batch is intact if its checksum is right and its base offset, which the checksum omits, agrees
 //! with its neighbours or the gap index. Everything between two intact batches is a [`Hole`].
 
-use super::epochs::is_foreign;
+use super::epochs::{is_foreign, vouches};
 use super::gap_index::GapIndex;
 use super::placeholder::is_placeholder;
 use super::scan::Scanner;
@@ -214,7 +214,7 @@ impl<'a> Walker<'a> {
     fn is_in_place(&mut self, header: &BatchHeader, position: u64) -> io::Result<bool> {
         if is_foreign(self.epochs, header) {
             let successor = self.header(position + header.total_bytes() as u64)?;
-            if successor.is_none_or(|it| is_placeholder(&it) || is_foreign(self.epochs, &it)) {
+            if !vouches(self.epochs, successor) {
                 return Ok(false);
             }
         }

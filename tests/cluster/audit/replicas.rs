@@ -277,6 +277,8 @@ fn verify_needs_alter_on_the_cluster_and_reports_misuse() {
     assert_eq!(run("cluster verify --max-rate 1").0, 2);
 
     assert_eq!(run("acl add -u ANONYMOUS --operation describe --cluster").0, 0);
-    let (code, _, all) = run("cluster verify");
-    assert!(code == 1 && all.contains("Alter on the cluster"), "{all}");
+    for command in ["cluster verify", "partition acknowledge-loss --all"] {
+        let (code, _, all) = run(command);
+        assert!(code == 1 && all.contains("Alter on the cluster"), "{all}");
+    }
 }

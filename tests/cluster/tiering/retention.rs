@@ -129,3 +129,20 @@ fn timestamps_in_the_future_keep_no_uploaded_record_on_the_disk() {
     site.wait_for(LOCAL, 6);
     site.assert_log(0..6);
 }
+
+/// No log shows the last committed epoch any more, so the election rests on the recorded commit.
+#[test]
+fn a_partition_whose_records_all_expired_continues_after_an_outage() {
+    let mut site = Site::with_topic(3, &[1, 2, 3]);
+    site.write(0..9);
+    site.wait_tiered(9);
+    site.alter("retention.ms=1");
+    site.wait_for(EARLIEST, 9);
+    site.alter("retention.ms=-1");
+    site.cluster.kill_together(&[1, 2, 3]);
+    site.cluster.restart_together(&[1, 2, 3]);
+    site.cluster.wait_healthy();
+    site.write(9..18);
+    site.wait_tiered(18);
+    site.assert_log(9..18);
+}

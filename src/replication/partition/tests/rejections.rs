@@ -69,6 +69,8 @@ fn a_producer_that_drops_the_rejected_batch_is_not_held_for_ever() {
     let pipeline = Pipeline::after(0, KafkaStorageError);
     let mut rounds = (0..20).flat_map(|_| 1..=4);
     assert_eq!(rounds.find(|sequence| pipeline.send(*sequence).is_ok()), Some(1));
+    let pipeline = Pipeline::after(0, KafkaStorageError);
+    assert_eq!((1..200).find(|sequence| pipeline.send(*sequence).is_ok()), Some(101));
     assert_eq!(Pipeline::after(1, MessageTooLarge).send(2), Err(OutOfOrderSequenceNumber));
 }
 

@@ -120,6 +120,8 @@ pub(super) struct Producers {
     /// First offset of a transaction whose marker may lie in a corrupt range, and the end of the
     /// last such range. A repair replays the log, which clears it.
     undecided: Option<(Offset, Offset)>,
+    /// The end of the last corrupt range that a replay skipped.
+    skipped_upto: Option<Offset>,
     /// The lowest sequence that each new producer has sent for verification, with its epoch.
     awaited: BTreeMap<ProducerId, (ProducerEpoch, Sequence)>,
     /// The log has markers of producers that have expired. Stored as a row without a producer id.
@@ -249,6 +251,7 @@ impl Producers {
     /// Notes that a replay has skipped a corrupt range. A later marker may then belong to another
     /// transaction than the one that seems open.
     pub(super) fn note_hole(&mut self, end: Offset) {
+        self.skipped_upto = Some(end);
         if let Some((open, _)) = self.open.first_key_value() {
             self.undecided = Some((self.undecided.map_or(*open, |(first, _)| first), end));
         }
@@ -262,6 +265,13 @@ impl Producers {
     /// Notes that the records below `start` are deleted.
     pub(super) fn note_start(&mut self, start: Offset) {
         self.undecided.take_if(|(_, end)| *end <= start);
+        // No repair will show which producers wrote in that range, so their sequences are unknown.
+        if let Some(end) = self.skipped_upto.take_if(|end| *end <= start) {
+            self.by_id.retain(|_, producer| {
+                producer.transaction_start.is_some()
+                    || producer.batches.back().is_none_or(|seen| seen.last_offset >= end)
+            });
+        }
     }
 
     fn make_room(&mut self, id: ProducerId) {

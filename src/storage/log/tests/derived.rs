@@ -296,3 +296,17 @@ fn a_violated_assertion_fails_the_log_before_it_writes() {
     assert!(matches!(refused, Err(AppendError::Failed(why)) if why.contains("assertion failed")));
     assert_eq!((log.size_bytes(), log.failure().is_some()), (size, true));
 }
+
+#[test]
+fn a_producer_continues_after_its_corrupt_batch_was_deleted() {
+    let room = room(1000);
+    let mut log = open(&room);
+    for batch in [idempotent(1, 0, 1), idempotent(1, 1, 1), plain(1), plain(1)] {
+        append(&mut log, batch);
+    }
+    room.disk.flip_bit(&file(0, "log"), 2 * plain(1).len() as u64 - 3, 0);
+    log.truncate_to(Offset(3)).expect("truncate");
+    assert!(log.needs_repair());
+    log.raise_log_start(Offset(2)).expect("delete");
+    assert_eq!(append(&mut log, idempotent(1, 2, 1)).base_offset, Offset(3));
+}

@@ -95,11 +95,14 @@ fn an_older_copy_of_a_segment_inherits_neither_the_epoch_nor_the_high_watermark(
         (1..newer).for_each(|_| drop(append_in(&mut log, plain(1), 2)));
         log.close().expect("close");
         let reopen = || try_open(&room, Redundancy::Replicated).expect("open");
-        assert!(reopen().confirms_high_watermark(Offset(newer)));
+        assert_eq!(reopen().confirmed_high_watermark(Offset(newer)), Offset(newer));
         replace_small(&room.disk, &file(0, "log"), &copy).expect("restore");
         let log = reopen();
         assert_eq!(log.epochs_with_records(), [(LeaderEpoch(1), Offset::ZERO)], "{newer}");
-        assert!(!log.confirms_high_watermark(Offset(newer)), "{newer}");
+        assert_eq!(log.confirmed_high_watermark(Offset(newer)).min(log.end), Offset(1), "{newer}");
+        drop(log);
+        let log = reopen();
+        assert_eq!(log.confirmed_high_watermark(Offset(newer)).min(log.end), Offset(1), "{newer}");
     }
 }
 
@@ -120,6 +123,29 @@ fn truncated_records_in_an_older_copy_of_a_sealed_segment_are_not_served() {
     assert!(matches!(read(&log, Offset(2), ALL), Err(Error::Corrupt { .. })));
     log.scrub_all().expect("scrub");
     assert_eq!(Vec::from_iter(log.holes().map(|it| (it.from.0, it.upto.0))), [(1, 3)]);
+}
+
+#[test]
+fn a_lost_tail_leaves_the_rest_committed() {
+    let room = room(10_000);
+    with_epochs(&room, &[1, 1, 2]).close().expect("close");
+    room.disk.flip_bit(&file(0, "log"), 220, 0);
+    let log = try_open(&room, Redundancy::Replicated).expect("open");
+    assert_eq!((log.end, log.confirmed_high_watermark(Offset(3))), (Offset(2), Offset(3)));
+}
+
+#[test]
+fn a_log_that_restarted_inherits_no_epoch_from_its_old_checkpoint() {
+    let mut room = room(10_000);
+    let mut log = with_epochs(&room, &[1, 9]);
+    checkpoint(&mut room, &mut log);
+    log.reset_to(Offset(17)).expect("reset");
+    append_in(&mut log, plain(1), 7);
+    flush(&mut log);
+    log.record_flushed();
+    drop(log);
+    let log = try_open(&room, Redundancy::Replicated).expect("open");
+    assert_eq!(log.epochs_with_records(), [(LeaderEpoch(7), Offset(17))]);
 }
 
 #[test]
