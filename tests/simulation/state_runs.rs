@@ -102,6 +102,7 @@ fn seeds_that_once_failed_pass() {
             958_519_368_945,
             "a truncation replays producers across a corrupt batch, which is then deleted",
         ),
+        (123_438_557_677, "a replica that lost an uncommitted tail leads just after it rejoined"),
     ];
     for (seed, case) in found {
         let (what, _) = wrong(seed, Mode::State(Focus::default()), &BTreeSet::new());

@@ -200,6 +200,13 @@ impl Inner {
         self.fail(&format!("corrupt at {damaged_at}; another replica takes over"))
     }
 
+    /// For a follower that has every committed record again.
+    pub(super) fn forget_missing_tail(&mut self) {
+        if let Some(Err(error)) = self.log.as_mut().map(Log::forget_missing_tail) {
+            purlin_base::warn!(%error, "the record of a repaired loss was not removed");
+        }
+    }
+
     /// A replica that leads although its tail is missing was the best there was: it continues after
     /// the missing offsets.
     pub(super) fn skip_missing_tail(&mut self) -> Aftermath {

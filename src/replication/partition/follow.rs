@@ -212,10 +212,8 @@ impl Inner {
         }
         if let Ok(Took::Records { behind, .. }) = &mut result {
             *behind = self.replica.follower().is_some_and(|f| f.told() > self.replica.log().end);
-            if let Some(log) = self.log.as_mut().filter(|_| !*behind && records.is_empty())
-                && let Err(error) = log.forget_missing_tail()
-            {
-                purlin_base::warn!(%error, "the record of a repaired loss was not removed");
+            if !*behind && records.is_empty() {
+                self.forget_missing_tail();
             }
         }
         (result, aftermath)

@@ -169,6 +169,13 @@ impl Partition {
             let (in_sync, eligible, replica_count) = (isr.clone(), elr.clone(), replicas.len());
             let leads = leader == node && is_replica;
             let mut aftermath = Aftermath::default();
+            // Only a leader adds a replica to others, once it has every committed record.
+            let is_readmitted = isr.len() > 1 && isr.contains(&node) && !inner.isr.contains(&node);
+            if is_readmitted
+                && inner.replica.follower().is_some_and(|it| it.is_matched() && it.epoch() <= epoch)
+            {
+                inner.forget_missing_tail();
+            }
             if epoch > inner.replica.leader_epoch().max(LeaderEpoch(0)) {
                 inner.rerouted_ms = Some(now_ms);
             }

@@ -110,7 +110,10 @@ impl Model {
                     by.beyond_end > offset || (slow && by.expired_tombstone >= offset)
                 });
                 let kind = if write.tombstone { Kind::Resurrected } else { kind };
-                return (view.snapshot || !overtaken).then_some(kind);
+                // A follower that is catching up has read its leader as slowly.
+                let is_copying = view.reach == Reach::Lagging
+                    && excused.get(&write.key).is_some_and(|by| by.beyond_end > offset);
+                return (!is_copying && (view.snapshot || !overtaken)).then_some(kind);
             }
             let removable = excused.get(&write.key).is_some_and(|by| {
                 by.expired_tombstone >= offset || (by.beyond_end > offset && !is_whole(view))

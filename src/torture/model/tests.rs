@@ -324,3 +324,13 @@ fn a_seek_finds_the_first_record_that_is_new_enough() {
     };
     assert_eq!([-1, 0, 1, 2].map(is_allowed), [false, false, true, false]);
 }
+
+#[test]
+fn a_follower_that_is_catching_up_may_lack_only_what_a_later_record_replaces() {
+    let writes = [write(0, 7), write(1, 7), write(2, 7)];
+    let model = acknowledged(COMPACTED, &writes);
+    let showing_the_first = |end, reach| judged(&model, View { reach, ..view(end, &writes[..1]) });
+    assert_eq!(showing_the_first(2, Reach::Lagging), []);
+    assert!(showing_the_first(3, Reach::Lagging).contains(&Kind::Lost));
+    assert!(showing_the_first(2, Reach::Prefix).contains(&Kind::Lost));
+}
