@@ -103,6 +103,7 @@ fn seeds_that_once_failed_pass() {
             "a truncation replays producers across a corrupt batch, which is then deleted",
         ),
         (123_438_557_677, "a replica that lost an uncommitted tail leads just after it rejoined"),
+        (266_988_167_368, "aborted records stay cached after a repair from a compacted peer"),
     ];
     for (seed, case) in found {
         let (what, _) = wrong(seed, Mode::State(Focus::default()), &BTreeSet::new());

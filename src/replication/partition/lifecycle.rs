@@ -171,9 +171,7 @@ impl Partition {
             let mut aftermath = Aftermath::default();
             // Only a leader adds a replica to others, once it has every committed record.
             let is_readmitted = isr.len() > 1 && isr.contains(&node) && !inner.isr.contains(&node);
-            if is_readmitted
-                && inner.replica.follower().is_some_and(|it| it.is_matched() && it.epoch() <= epoch)
-            {
+            if is_readmitted && inner.replica.follower().is_some_and(|it| it.epoch() <= epoch) {
                 inner.forget_missing_tail();
             }
             if epoch > inner.replica.leader_epoch().max(LeaderEpoch(0)) {

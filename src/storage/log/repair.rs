@@ -283,6 +283,8 @@ impl Log {
             segment.files.distrust(&error.to_string());
         }
         self.segments[place] = segment;
+        // The peer may have compacted aborted records away, and the rebuilt index then forgets them.
+        self.tail.drop_before(upto);
         self.names_changed = true;
         let synced = self.disk.sync_dir(&self.dir).map_err(Error::io(&self.dir));
         self.or_fail(synced).map(|()| place)
