@@ -139,6 +139,8 @@ impl Log {
                     if !hole.offsets.is_empty() {
                         self.producers.note_hole(hole.offsets.end);
                         self.producers.note_start(self.start);
+                        // Their transactions are unknown now, so they would pass for committed.
+                        self.tail.drop_before(hole.offsets.end);
                         if !hole.has_placeholder {
                             segment.files.needs_scrub.store(true, Ordering::Relaxed);
                         }
