@@ -148,6 +148,15 @@ fn contents(disk: &MemoryDisk, path: &Path) -> Vec<u8> {
     read_small(disk, path).ok().flatten().unwrap_or_default()
 }
 
+/// Whether the backup's segment is from a deleted topic of the same name. It is no older version of
+/// this one, and only the replica audit, which is not simulated, could tell them apart.
+fn is_of_another_topic(disk: &MemoryDisk, backup: &MemoryDisk, path: &Path) -> bool {
+    let identity = path.with_file_name("partition.metadata");
+    path.extension().is_some_and(|it| it == "log")
+        && !contents(backup, path).is_empty()
+        && contents(disk, &identity) != contents(backup, &identity)
+}
+
 /// The length without the preallocated space that follows the last batch of a segment.
 fn used(bytes: &[u8]) -> usize {
     bytes.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1)
@@ -237,6 +246,9 @@ impl Sim {
             let at = if is_epoch { within.start + EPOCH_BYTE } else { at };
             let bytes = match harm {
                 Harm::Deletion => None,
+                Harm::OlderVersion if !whole && is_of_another_topic(&disk, &backup, &path) => {
+                    continue;
+                }
                 Harm::OlderVersion => read_small(&backup, &path).ok().flatten(),
                 _ if used == 0 => continue,
                 Harm::BadSector => {
