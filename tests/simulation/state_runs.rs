@@ -105,6 +105,10 @@ fn seeds_that_once_failed_pass() {
         (123_438_557_677, "a replica that lost an uncommitted tail leads just after it rejoined"),
         (266_988_167_368, "aborted records stay cached after a repair from a compacted peer"),
         (1_755_888_485_420, "aborted records stay cached after a replay has skipped them"),
+        (
+            675_180_538_143,
+            "two replicas crash before they create the log, and the third is corrupt",
+        ),
     ];
     for (seed, case) in found {
         let (what, _) = wrong(seed, Mode::State(Focus::default()), &BTreeSet::new());

@@ -60,6 +60,9 @@ pub(super) fn choose(
     if let Some(leader) = most_complete(continuous) {
         return Some(ballot.choice(leader, Wait::None, None));
     }
+    if let Some(leader) = ballot.never_created() {
+        return Some(ballot.choice(leader, Wait::None, None));
+    }
     let trusted = || ballot.active().filter(|one| ballot.is_trusted(one));
     let intact = most_complete(trusted().filter(|one| one.log.corrupt == 0));
     match intact.or_else(|| most_complete(trusted())) {
@@ -120,6 +123,19 @@ impl<'a> Ballot<'a> {
             };
             current && lacks
         })
+    }
+
+    /// An eligible empty log, if only one of three or more replicas has records, and those are
+    /// corrupt. That one is the faulty node, so the others crashed before they created the log,
+    /// and nothing was committed.
+    fn never_created(&self) -> Option<Candidate<'a>> {
+        let (empty, others): (Vec<_>, Vec<_>) =
+            self.active().partition(|one| one.log.end == Offset::ZERO && one.log.corrupt == 0);
+        let applies = empty.len() >= 2
+            && empty.len() + 1 == self.partition.replicas.len()
+            && self.commit.is_none()
+            && matches!(others[..], [one] if one.log.corrupt > 0 && one.log.high_watermark == Offset::ZERO);
+        empty.into_iter().find(|one| applies && self.partition.elr.contains(&one.node))
     }
 
     /// Elects the longest log that covers the trusted `base`, in case `base` was silently
