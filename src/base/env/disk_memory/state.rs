@@ -509,8 +509,12 @@ impl State {
             let grows = (position + bytes.len() as u64).saturating_sub(self.allocated_bytes(inode));
             let room = capacity.saturating_sub(self.used_bytes());
             if grows > room {
-                let fits = bytes.len() - usize::try_from(grows - room).unwrap_or(bytes.len());
-                self.inode(inode).write(at, &bytes[..fits]);
+                // Nothing fits if the write begins beyond the room that is left.
+                let fits =
+                    bytes.len().saturating_sub(usize::try_from(grows - room).unwrap_or(usize::MAX));
+                if fits > 0 {
+                    self.inode(inode).write(at, &bytes[..fits]);
+                }
                 return Err(io::ErrorKind::StorageFull.into());
             }
         }
