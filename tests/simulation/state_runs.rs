@@ -109,6 +109,8 @@ fn seeds_that_once_failed_pass() {
             675_180_538_143,
             "two replicas crash before they create the log, and the third is corrupt",
         ),
+        (1_520_600_127_111, "a replay writes beyond the end of a file on a full disk"),
+        (849_312_726_747, "a log that is one hole keeps an assumed epoch after its repair"),
     ];
     for (seed, case) in found {
         let (what, _) = wrong(seed, Mode::State(Focus::default()), &BTreeSet::new());

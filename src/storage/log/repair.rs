@@ -196,11 +196,16 @@ impl Log {
         self.swap_in(&mut job)?;
         let (base, from) = (job.extent.base, job.hole.offsets.start);
         self.damage.holes.remove(&from);
+        let has_empty_epoch = self.epochs.latest() != self.epochs.epoch_for(self.end.plus(-1));
         let ends = job.epochs.iter().skip(1).map(|next| next.1).chain([job.written_upto]);
         for ((epoch, start), end) in
             job.epochs.iter().zip(ends).filter(|(_, end)| *end > self.start)
         {
             self.epochs.learn(*epoch, self.start.max(*start)..end);
+        }
+        if !has_empty_epoch {
+            // An epoch that was only assumed for the hole may have been pushed to the log end.
+            self.epochs.truncate_from_end(self.end);
         }
         if !job.wanted.is_empty() {
             let rest = Hole { bytes: 0..0, offsets: job.wanted.clone(), has_placeholder: false };
