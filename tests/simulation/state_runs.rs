@@ -111,6 +111,10 @@ fn seeds_that_once_failed_pass() {
         ),
         (1_520_600_127_111, "a replay writes beyond the end of a file on a full disk"),
         (849_312_726_747, "a log that is one hole keeps an assumed epoch after its repair"),
+        (
+            794_134_543_264,
+            "a late registration of the previous process makes a node register again",
+        ),
     ];
     for (seed, case) in found {
         let (what, _) = wrong(seed, Mode::State(Focus::default()), &BTreeSet::new());

@@ -105,6 +105,12 @@ impl Host {
         Self { reconciler, image, clock: checked, broker_epoch, requests: VecDeque::new() }
     }
 
+    /// Follows another registration of the same process.
+    #[doc(hidden)]
+    pub fn set_broker_epoch(&mut self, epoch: BrokerEpoch) {
+        self.broker_epoch = epoch;
+    }
+
     /// Reconciles the partitions with newer metadata.
     pub fn apply(&mut self, state: &State) {
         let delta = Delta::between(self.image.state(), state);

@@ -323,6 +323,7 @@ impl Sim {
         match (node.asked.remove(&call), response) {
             (Some(Asked::Register), Response::RegisterBroker(Ok(epoch))) => {
                 node.broker_epoch = Some(epoch);
+                node.host.iter_mut().for_each(|host| host.set_broker_epoch(epoch));
                 for core in node.cores.values_mut() {
                     core.set_broker_epoch(epoch);
                 }
