@@ -334,11 +334,12 @@ impl Log {
             return Ok(());
         };
         spawn::in_place(|| self.back_up_headers(key, &begun, &gap_rows)).map_err(|error| {
-// The batches are on the log already, so they cannot be refused any more.
-self.failed_for_shortage = matches!(&error, Error::Io { source, .. } if is_full(source) || is_descriptor_shortage(source));
-self.fail(&error.to_string());
-AppendError::Failed(error.to_string())
-})
+            // The batches are on the log already, so they cannot be refused any more.
+            self.failed_for_shortage = matches!(&error, Error::Io { source, .. }
+                if is_full(source) || is_descriptor_shortage(source));
+            self.fail(&error.to_string());
+            AppendError::Failed(error.to_string())
+        })
     }
 
     /// Records the epochs and base offsets that no neighbouring batch confirms.

@@ -9,7 +9,6 @@ use super::epochs::{self, Epochs};
 use super::error::Error;
 use super::quarantine::Reason;
 use super::recover::unless_full;
-
 use super::walk::{End, Item, Walker};
 use crate::limits::storage::EPOCH_ROWS_CHECKED_MAX;
 use crate::protocol::records::BatchHeader;
@@ -21,7 +20,6 @@ impl Log {
         &mut self,
         upto: Offset,
         durable: Option<Durable>,
-
         report: &mut RecoveryReport,
     ) -> Result<Offset, Error> {
         let path = self.dir.join(epochs::FILE);
