@@ -13,11 +13,8 @@ const GROUP: &str = "workers";
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {
-    run(std::env::args().nth(1).as_deref().unwrap_or("127.0.0.1:9092")).await
-}
-
-pub async fn run(bootstrap: &str) -> Result<(), Box<dyn Error>> {
-    let bootstrap = Address::parse_list(bootstrap)?;
+    let bootstrap = std::env::args().nth(1);
+    let bootstrap = Address::parse_list(bootstrap.as_deref().unwrap_or("127.0.0.1:9092"))?;
     let cluster = Cluster::connect(ClusterOptions { bootstrap, ..Default::default() }).await?;
     let admin = Admin::new(cluster.clone());
     // By default, a new share group starts at the end.

@@ -2,10 +2,6 @@
 //!
 //! With `PURLIN_TEST_AGAINST=kafka`, the tests that start a [`Broker`] run against Apache Kafka.
 
-#[path = "../../docs/examples/transactions.rs"]
-#[allow(dead_code, reason = "the example's `main` is not called here")]
-mod example;
-
 use crate::common::broker::Broker;
 use crate::common::cluster::{Cluster, block_on};
 use crate::common::commands::{LIMIT, finish, purlin_at, well_text};
@@ -315,7 +311,7 @@ fn the_example_processes_each_record_once() {
         let output = Topic::create(at, "shouts").await;
         for (input, expected) in [("a\nb\n", &["A", "B"][..]), ("c\n", &["A", "B", "C"])] {
             assert_ends(&produce(at, "greetings", input), 0, "");
-            example::run(at).await.expect("the example");
+            crate::common::commands::example("transactions", at);
             assert_eq!(output.committed().await, expected);
         }
     });

@@ -44,3 +44,10 @@ pub fn bench(broker: &Broker, folder: &Path, words: &[&str]) -> Command {
     command.args(words).arg("--dir").arg(folder);
     command
 }
+
+/// Runs a program of `docs/examples`, which must succeed, and returns its output.
+pub fn example(name: &str, bootstrap: &str) -> String {
+    let program = crate::paths::example(name);
+    assert!(program.exists(), "{} is missing; run `cargo test --no-run`", program.display());
+    well_text(Command::new(program).arg(bootstrap))
+}

@@ -30,3 +30,7 @@ pub(crate) fn built_binary() -> PathBuf {
     let named = std::env::var_os("CARGO_BIN_EXE_purlin");
     named.map_or_else(|| profile().join("purlin"), PathBuf::from)
 }
+
+pub(crate) fn example(name: &str) -> PathBuf {
+    built_binary().with_file_name("examples").join(name)
+}
