@@ -93,6 +93,8 @@ impl Writer {
         {
             callback.log_io_completed(Err(gone()));
         }
+        #[cfg(test)]
+        let _ = self.0.try_send(Job::Task(super::tests::hold_clock()));
     }
 
     /// Runs `task` on the thread, after all that was asked for before, and gives its result.
@@ -100,6 +102,8 @@ impl Writer {
         &self,
         task: impl FnOnce() -> io::Result<T> + Send + 'static,
     ) -> io::Result<T> {
+        #[cfg(test)]
+        let _held = super::tests::hold_clock();
         let (answer, result) = tokio::sync::oneshot::channel();
         let job = Job::Task(Box::new(move || {
             // Whoever asked may have been shut down meanwhile.

@@ -81,7 +81,7 @@ async fn rolled_back_beside_a_lagging_voter() -> (Group, i64) {
     (group, committed)
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_rolled_back_voter_is_detected_and_counts_only_once_it_has_caught_up() {
     let (mut group, committed) = rolled_back_beside_a_lagging_voter().await;
     assert!(group.elects_nobody().await);
@@ -98,6 +98,7 @@ async fn a_rolled_back_voter_is_detected_and_counts_only_once_it_has_caught_up()
 fn an_undetected_rollback_loses_an_entry_and_its_holder_says_so() {
     Planted::RolledBackVoterVotes.with(|| {
         block_on(async {
+            tokio::time::pause();
             let (mut group, committed) = rolled_back_beside_a_lagging_voter().await;
             assert!(group.commit(NodeId(1)).await <= committed, "the ids are given out again");
             group.restart(NodeId(2)).await;
@@ -137,6 +138,7 @@ async fn replaced_beside_a_rolled_back_voter() -> (Group, i64) {
 #[test]
 fn a_replaced_and_a_rolled_back_voter_elect_nobody() {
     block_on(async {
+        tokio::time::pause();
         let (mut group, committed) = replaced_beside_a_rolled_back_voter().await;
         assert!(group.elects_nobody().await);
         group.restart(NodeId(3)).await;
@@ -148,6 +150,7 @@ fn a_replaced_and_a_rolled_back_voter_elect_nobody() {
     });
     Planted::ColdStartUnchecked.with(|| {
         block_on(async {
+            tokio::time::pause();
             let (group, committed) = replaced_beside_a_rolled_back_voter().await;
             assert!(group.commit(NodeId(2)).await <= committed, "the ids are given out again");
             group.stop().await;
@@ -155,7 +158,7 @@ fn a_replaced_and_a_rolled_back_voter_elect_nobody() {
     });
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_voter_with_a_corrupt_log_abstains_across_restarts() {
     let mut group = Group::new(3, 3).await;
     let committed = group.stop_in_turn().await;
@@ -172,7 +175,7 @@ async fn a_voter_with_a_corrupt_log_abstains_across_restarts() {
     group.stop().await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_leader_or_follower_that_is_rolled_back_or_wiped_beside_running_peers_catches_up() {
     let mut group = Group::new(3, 3).await;
     for (role, wiped) in [(0, false), (1, false), (0, true), (1, true)] {
@@ -191,7 +194,7 @@ async fn a_leader_or_follower_that_is_rolled_back_or_wiped_beside_running_peers_
     group.stop().await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_copy_from_the_time_as_sole_voter_does_not_lead_alone() {
     let mut group = Group::new(2, 3).await;
     let copy = group.node(1).disk.fork();
@@ -206,7 +209,7 @@ async fn a_copy_from_the_time_as_sole_voter_does_not_lead_alone() {
     group.stop().await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_leader_whose_files_rot_still_brings_up_a_new_member() {
     let mut group = Group::new(1, 1).await;
     // Empties the cache of recent entries.
@@ -303,7 +306,7 @@ async fn a_hung_or_full_voter_is_left_behind_and_returns_by_itself() {
     futures::future::join_all([(0, true), (0, false), (1, true), (1, false)].map(&case)).await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_voter_starts_on_a_full_disk() {
     let mut group = Group::new(3, 3).await;
     let [_, full, healthy] = group.roles().await;

@@ -11,7 +11,8 @@ use crate::types::version::{FEATURE_NAME, MetadataVersion};
 use crate::types::{BrokerEpoch, IncarnationId};
 use std::collections::BTreeSet;
 use std::sync::Mutex;
-use std::time::{Duration, Instant};
+use std::time::Duration;
+use tokio::time::Instant;
 
 /// What a node says of itself when it registers.
 pub(super) fn own_registration(node: &Node) -> RegisterBroker {
@@ -134,7 +135,7 @@ async fn nodes_join_three_of_them_vote_and_all_of_them_propose() {
     group.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn when_the_controller_is_killed_another_takes_over_and_every_node_goes_on() {
     let mut group = Group::new(5, 3).await;
     for _ in 0..3 {
@@ -164,7 +165,7 @@ async fn when_the_controller_is_killed_another_takes_over_and_every_node_goes_on
     group.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn without_a_quorum_proposals_are_not_answered_and_with_it_they_go_on() {
     let mut group = Group::new(4, 3).await;
     let voters = group.node(1).handle().status().voters;
@@ -203,7 +204,7 @@ pub(super) async fn cut_the_log(handle: &Handle) {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_member_that_was_away_for_long_and_a_new_one_come_up_by_snapshot() {
     let mut group = Group::with_entries_kept(3, 3, 0).await;
     let controller = group.controller().await;
@@ -236,7 +237,7 @@ async fn a_member_that_was_away_for_long_and_a_new_one_come_up_by_snapshot() {
 }
 
 /// compat-traps.md, section 9, quorum: a second kill of a node that had joined later.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn trap_9_quorum_any_sequence_of_single_failures_with_restarts_between() {
     const NAME: &str = "trap_9_quorum_any_sequence";
     for seed in seeds(1) {
@@ -277,7 +278,7 @@ async fn trap_9_quorum_any_sequence_of_single_failures_with_restarts_between() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn scenario_34_a_clock_an_hour_off_changes_nothing() {
     let group = Group::new(3, 3).await;
     let term = group.node(1).handle().status().term;
@@ -315,7 +316,7 @@ async fn calls_that_are_lost_late_or_made_twice_do_no_harm() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn entries_that_take_longer_than_a_heartbeat_are_committed() {
     let group = Group::new(3, 3).await;
     let term = group.node(1).handle().status().term;
@@ -330,7 +331,7 @@ async fn entries_that_take_longer_than_a_heartbeat_are_committed() {
     group.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_controller_that_is_cut_off_commits_nothing_and_follows_afterwards() {
     let group = Group::new(3, 3).await;
     let old = group.controller().await;
@@ -381,7 +382,7 @@ fn heartbeat_of(node: &Node) -> Heartbeat {
 }
 
 /// One that stood still is in the same place: others may have fenced it, and it has not heard yet.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_controller_without_a_majority_does_not_vouch_for_itself() {
     let group = Group::new(3, 3).await;
     let old = group.controller().await;
@@ -402,7 +403,7 @@ async fn a_controller_without_a_majority_does_not_vouch_for_itself() {
 }
 
 /// The majority may fence a node one session after it lost the controller, and others lead then.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_controller_without_a_majority_does_not_extend_the_session_of_a_neighbour() {
     let group = Group::new(5, 3).await;
     let old = group.controller().await;
@@ -428,7 +429,7 @@ async fn a_controller_without_a_majority_does_not_extend_the_session_of_a_neighb
     group.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_voter_that_is_removed_gives_its_place_to_a_learner() {
     let mut group = Group::new(4, 3).await;
     let controller = group.controller().await;
@@ -455,7 +456,7 @@ async fn a_voter_that_is_removed_gives_its_place_to_a_learner() {
     group.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_member_that_comes_back_at_another_address_is_found_there() {
     let mut group = Group::new(3, 3).await;
     let controller = group.controller().await;
@@ -474,7 +475,7 @@ async fn a_member_that_comes_back_at_another_address_is_found_there() {
     group.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn two_of_three_that_come_back_at_other_addresses_are_found_by_way_of_the_third() {
     let mut group = Group::new(3, 3).await;
     let stays = group.controller().await;
@@ -495,7 +496,7 @@ async fn two_of_three_that_come_back_at_other_addresses_are_found_by_way_of_the_
     group.stop().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn scenario_25_a_second_process_with_the_id_of_a_living_one_is_refused() {
     let mut group = Group::new(3, 3).await;
     let mut second = own_registration(group.node(2));
@@ -526,7 +527,7 @@ async fn scenario_26_a_member_that_lost_its_directory_does_not_vote_again() {
 
 /// What a member promised before power cuts, it keeps: votes never go back, and entries that were
 /// answered are there whoever leads.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn power_cuts_at_any_write_of_any_of_three_members_lose_nothing() {
     const NAME: &str = "power_cuts_at_any_write_of_any_of_three";
     for seed in seeds(2) {

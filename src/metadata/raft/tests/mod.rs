@@ -40,6 +40,14 @@ fn options(disk: Arc<dyn Disk>, state_dir: &Path) -> MetadataOptions {
     }
 }
 
+/// Keeps a paused clock from jumping while the writer works, until the result is called or dropped.
+pub(super) fn hold_clock() -> Box<dyn FnOnce() + Send> {
+    let (release, released) = std::sync::mpsc::sync_channel::<()>(0);
+    // Tokio advances no clock while a blocking task runs.
+    tokio::task::spawn_blocking(move || released.recv_timeout(slow_disk::HUNG));
+    Box::new(move || drop(release))
+}
+
 /// A small repeatable source of numbers: splitmix64.
 #[derive(Debug, Clone)]
 struct Dice(u64);

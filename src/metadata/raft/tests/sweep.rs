@@ -203,12 +203,12 @@ async fn sweep_all(nodes: i32, role: usize) {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_leader_recovers_any_file_from_its_peers() {
     sweep_all(3, 0).await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_follower_recovers_any_file_from_its_peers() {
     sweep_all(3, 1).await;
 }
