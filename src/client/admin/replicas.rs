@@ -26,6 +26,10 @@ use purlin_base::types::rebalance::PLANNED_TAG;
 use purlin_base::types::tier_usage::{TIER_USAGE_TAG, TierUsage};
 use purlin_base::types::{LeaderEpoch, NodeId, PartitionIndex};
 use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// How long the other nodes get to confirm a removal whose response was lost.
+const REMOVAL_WAIT: Duration = Duration::from_secs(5);
 
 /// The name that the metadata group goes by in Kafka's protocol.
 const METADATA_TOPIC: &str = "__cluster_metadata";
@@ -331,9 +335,29 @@ impl Admin {
     /// [`Error::Refused`] with the broker's reason, and those of reaching it.
     pub async fn unregister(&self, node: NodeId) -> Result<(), Error> {
         let request = UnregisterBrokerRequest { broker_id: node, ..Default::default() };
-        let answer = self.to_controller(&request, |answer| moved(answer.error_code)).await?;
+        let answer = match self.to_controller(&request, |answer| moved(answer.error_code)).await {
+            // A node that is asked to remove itself may stop before it responds.
+            Err(error) if error.is_outcome_unknown() && self.sees_removal(node).await => {
+                return Ok(());
+            }
+            answer => answer?,
+        };
         let what = format!("removing node {node}");
         check(what, answer.error_code, answer.error_message.as_deref())
+    }
+
+    async fn sees_removal(&self, node: NodeId) -> bool {
+        let removed = async {
+            let mut backoff = self.cluster.backoff();
+            while !self
+                .describe_cluster()
+                .await
+                .is_ok_and(|it| it.brokers.iter().all(|it| it.id != node))
+            {
+                backoff.wait().await;
+            }
+        };
+        tokio::time::timeout(REMOVAL_WAIT, removed).await.is_ok()
     }
 }
 

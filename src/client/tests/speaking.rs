@@ -128,3 +128,18 @@ async fn a_stalled_first_bootstrap_address_does_not_hide_the_others() {
     let cluster = Cluster::connect(options).await.expect("the second address responds");
     assert_eq!(cluster.any_connection().await.expect("connected").address(), &working.address);
 }
+
+#[tokio::test]
+async fn a_removal_without_a_response_succeeds_once_the_node_is_unlisted() {
+    use purlin_base::protocol::messages::describe_cluster::DescribeClusterRequest;
+    let fake = Fake::start(USUAL, |asked| match asked.api {
+        ApiKey::UnregisterBroker => Answer::Silence,
+        ApiKey::DescribeCluster => {
+            asked.answer_as::<DescribeClusterRequest>(&Default::default(), asked.version)
+        }
+        _ => Answer::Usual,
+    });
+    let options = ClusterOptions { request_timeout_ms: 2_000, ..patient(&fake) };
+    let admin = crate::client::Admin::new(Cluster::connect(options).await.expect("connected"));
+    admin.unregister(purlin_base::types::NodeId(2)).await.expect("removed");
+}
