@@ -313,3 +313,18 @@ fn a_node_that_restarts_alone_does_not_vouch_for_its_metadata() {
     let described = run(node, "topic describe t");
     assert!(described.all().contains("may be outdated"), "{}", described.all());
 }
+
+#[test]
+fn a_node_with_outdated_metadata_gives_no_backup() {
+    let mut cluster = Cluster::start(3);
+    cluster.node(3).terminate();
+    cluster.fill_with("t", &[1, 2], "kept\n");
+    cluster.kill_together(&[1, 2]);
+    let _running = cluster.node(3).spawn_again(&[]);
+    eventually("read-only mode", || (run(cluster.node(3), "topic list").code == 0).then_some(()));
+    let folder = crate::common::scratch("backup-");
+    let target = folder.path().join("backup");
+    let output =
+        run(cluster.node(3), &format!("cluster backup {} --retry-timeout 1", target.display()));
+    assert!(output.code == 1 && output.all().contains("no quorum"), "{}", output.all());
+}

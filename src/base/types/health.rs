@@ -8,6 +8,9 @@ use serde::{Deserialize, Serialize};
 /// older releases ignore it.
 pub const REPORT_TAG: u32 = 10_000;
 
+/// An empty Metadata tagged field. A node without a quorum returns it if the request has it.
+pub const NO_QUORUM_TAG: u32 = 10_004;
+
 /// Codes that `cluster health` states once for the cluster instead of once per node.
 pub const CLUSTER_WIDE: [&str; 3] = [OFFLINE, BELOW_MIN_ISR, UNDER_REPLICATED];
 pub const OFFLINE: &str = "offline";

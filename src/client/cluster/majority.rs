@@ -1,21 +1,40 @@
 //! Prefers metadata from a node with a quorum to that of a read-only node.
 
 use super::Cluster;
-use crate::client::Address;
 use crate::client::connection::Connection;
+use crate::client::{Address, Error};
 use crate::limits::read_only::{CLIENT_SEARCH_MS, CLIENT_SEARCH_PAUSE_MS};
 use futures::future::select_ok;
+use purlin_base::protocol::ErrorCode;
 use purlin_base::protocol::messages::metadata::{MetadataRequest, MetadataResponse};
+use purlin_base::types::health::NO_QUORUM_TAG;
 use std::time::Duration;
 use tokio::time::{Instant, timeout};
+
+/// Such a node's metadata may be of any age.
+pub(super) fn lacks_quorum(response: &MetadataResponse) -> bool {
+    response.unknown_tagged_fields.get(NO_QUORUM_TAG).is_some()
+}
 
 /// A read-only node lists the leaders that it presents as offline.
 fn is_read_only(response: &MetadataResponse) -> bool {
     let mut partitions = response.topics.iter().flat_map(|topic| &topic.partitions);
-    partitions.any(|partition| partition.offline_replicas.contains(&partition.leader_id))
+    lacks_quorum(response)
+        || partitions.any(|partition| partition.offline_replicas.contains(&partition.leader_id))
 }
 
 impl Cluster {
+    /// Refreshes all topics, for a caller that acts on the absence of one. Fails retriably unless
+    /// the broker has a quorum.
+    #[doc(hidden)]
+    pub async fn refresh_from_quorum(&self) -> Result<(), Error> {
+        if lacks_quorum(&self.request_metadata(None, false).await?) {
+            let why = "the broker has no quorum, so it may not know all of them";
+            return Err(Error::refused("the topics", ErrorCode::LeaderNotAvailable, Some(why)));
+        }
+        Ok(())
+    }
+
     /// Returns `response`, unless it is from a read-only node and another broker has a quorum.
     pub(super) async fn prefer_majority(
         &self,

@@ -1,5 +1,6 @@
 //! What metadata responses say, kept in a form that is easy to ask.
 
+use super::majority::lacks_quorum;
 use crate::client::Address;
 use crate::limits;
 use purlin_base::protocol::ErrorCode;
@@ -101,6 +102,9 @@ impl Snapshot {
             let brokers = answer.brokers.iter().filter_map(broker);
             self.brokers = brokers.take(limits::CLIENT_BROKERS_MAX).collect();
         }
+        // Outdated metadata is no evidence that a topic was deleted or replaced.
+        let is_outdated = lacks_quorum(answer);
+        let asked = if is_outdated { Some(&[][..]) } else { asked };
         let mut before = std::mem::take(&mut self.topics);
         for topic in &answer.topics {
             let Some(name) = &topic.name else { continue };
@@ -108,6 +112,9 @@ impl Snapshot {
             // A topic without a leader everywhere is still a topic; one that is in trouble for a
             // moment keeps its old entry.
             let info = match topic.error_code {
+                _ if is_outdated && known.as_ref().is_some_and(|it| it.id != topic.topic_id) => {
+                    known
+                }
                 ErrorCode::None => Some(Arc::new(topic_info(topic, known.as_deref()))),
                 ErrorCode::UnknownTopicOrPartition | ErrorCode::UnknownTopicId => None,
                 _ => known,

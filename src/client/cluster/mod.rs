@@ -17,6 +17,7 @@ use purlin_base::protocol::messages::metadata::{
     MetadataRequest, MetadataRequestTopic, MetadataResponse,
 };
 use purlin_base::protocol::{ErrorCode, Request, Str};
+use purlin_base::types::health::NO_QUORUM_TAG;
 use purlin_base::types::{LeaderEpoch, NodeId};
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -245,7 +246,7 @@ impl Cluster {
         topics: Option<&[&str]>,
         create: bool,
     ) -> Result<MetadataResponse, Error> {
-        let request = MetadataRequest {
+        let mut request = MetadataRequest {
             topics: topics.map(|names| {
                 let entry = |name: &&str| MetadataRequestTopic {
                     name: Some(Str::from(*name)),
@@ -256,6 +257,7 @@ impl Cluster {
             allow_auto_topic_creation: create,
             ..MetadataRequest::default()
         };
+        request.unknown_tagged_fields.push(NO_QUORUM_TAG, bytes::Bytes::new());
         let answer = self.ask_any(&request).await?;
         let answer = self.prefer_majority(&request, answer).await;
         let mut state = self.lock();

@@ -70,7 +70,7 @@ fn is_wanted(topic: &TopicInfo, filter: &TopicFilter) -> bool {
 /// Also returns whether the snapshot has every partition that exists afterwards.
 async fn try_cut(session: &Session<'_>, filter: &TopicFilter) -> Result<(Snapshot, bool), Error> {
     let taken_ms = SystemClock.now();
-    let listed = session.retrying(Some(&[]), async || session.admin.all_topics().await).await?;
+    let listed = session.retrying(Some(&[]), async || session.all_topics().await).await?;
     let infos: Vec<_> = listed.topics.into_values().filter(|it| is_wanted(it, filter)).collect();
     let names: Vec<&str> = infos.iter().map(|topic| topic.name.as_str()).collect();
     let topic_configs = session.describe(Resource::Topic, &names, TopicConfigs::from).await?;
@@ -120,7 +120,7 @@ async fn read_bounds(
     let read = async || session.offsets(partitions.iter().copied(), Bound::HighWatermark).await;
     let (ends, between_commits) = session.between_commits(read).await?;
     // Configs and offsets were read by name, so they may be those of a recreated topic.
-    let current = session.admin.all_topics().await?.topics;
+    let current = session.all_topics().await?.topics;
     let mut topics = Vec::new();
     for info in infos.into_iter().filter(exists) {
         if let Some(configs) = configs.get(&info.name) {

@@ -159,7 +159,7 @@ impl<'a> Job<'a> {
     /// Sorts the snapshot's topics, and refuses those that this restore did not create.
     pub(super) async fn survey(&self) -> Result<Survey<'a>, Error> {
         let session = self.session;
-        let target = session.retrying(Some(&[]), async || session.admin.all_topics().await).await?;
+        let target = session.retrying(Some(&[]), async || session.all_topics().await).await?;
         let names = self.snapshot.topics.iter().map(|topic| topic.name.as_str());
         let existing: Vec<&str> = names.filter(|name| target.topics.contains_key(*name)).collect();
         let markers = session

@@ -1,7 +1,7 @@
 //! The connection to a cluster: retries, the rate limit, and requests to partition leaders.
 
 use super::Meter;
-use crate::client::cluster::Purpose;
+use crate::client::cluster::{Purpose, Snapshot};
 use crate::client::group::coordinator::may_pass;
 use crate::client::{Admin, Cluster, Error};
 use crate::limits::backup::{CONCURRENCY, PARTITIONS_PER_REQUEST, REQUEST_BYTES};
@@ -99,6 +99,12 @@ impl<'a> Session<'a> {
             // The next attempt reports a cluster that stays unreachable.
             let _ = self.cluster.refresh(topics).await;
         }
+    }
+
+    /// All topics, from a broker with a quorum. Tries once.
+    pub(super) async fn all_topics(&self) -> Result<Snapshot, Error> {
+        self.cluster.refresh_from_quorum().await?;
+        Ok(self.cluster.snapshot())
     }
 
     /// Record bytes per request: small enough to keep a limited rate smooth.

@@ -20,6 +20,7 @@ use crate::protocol::messages::metadata::{
 };
 use crate::protocol::{ErrorCode, Str};
 use crate::security::access::{Operation, Resource, Session, audit};
+use crate::types::health::NO_QUORUM_TAG;
 use crate::types::{NodeId, PartitionIndex, TopicId, TopicName};
 
 /// First version in which an empty list means "no topics" rather than "all".
@@ -68,14 +69,20 @@ pub(in crate::kafka) async fn handle(
     let operations =
         if request.include_cluster_authorized_operations { CLUSTER_OPERATIONS } else { i32::MIN };
     let cluster_authorized_operations = call.access.operations(operations, Resource::CLUSTER);
-    MetadataResponse {
+    let mut response = MetadataResponse {
         brokers: brokers(view, mode.as_ref().filter(|_| !is_all_unknown(&topics))),
         cluster_id: Some(Str::from(image.cluster_id().to_string())),
         controller_id: view.controller(),
         topics,
         cluster_authorized_operations,
         ..Default::default()
+    };
+    if mode.as_ref().is_some_and(Mode::is_without_quorum)
+        && request.unknown_tagged_fields.get(NO_QUORUM_TAG).is_some()
+    {
+        response.unknown_tagged_fields.push(NO_QUORUM_TAG, bytes::Bytes::new());
     }
+    response
 }
 
 /// Whether a topic has a partition that one of `nodes` leads.

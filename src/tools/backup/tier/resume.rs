@@ -15,7 +15,7 @@ pub(super) async fn fit_to_target(
     snapshot: &mut Snapshot,
     marker: &str,
 ) -> Result<BTreeSet<Key>, Error> {
-    let target = session.retrying(Some(&[]), async || session.admin.all_topics().await).await?;
+    let target = session.retrying(Some(&[]), async || session.all_topics().await).await?;
     let names = snapshot.topics.iter().map(|topic| topic.name.as_str());
     let existing: Vec<&str> = names.filter(|name| target.topics.contains_key(*name)).collect();
     let markers = session
