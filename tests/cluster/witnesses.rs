@@ -11,6 +11,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 const COLD_START: &str = "purlin.metadata.cold.start.quorum";
+const REPLACE_SOON: &str = "cluster config set purlin.rebalance.node.timeout.ms=1000 --node 1";
 const READ: &str = "consume t --offset 0 -e -q";
 const HEALTH: [&str; 4] = ["cluster", "health", "-o", "json"];
 
@@ -58,9 +59,18 @@ fn with_one_behind() -> Cluster {
     cluster
 }
 
+/// Without the wait of the voters, so that only that of the partition protects it.
+fn restart_without_node_2(cluster: &mut Cluster) {
+    std::thread::scope(|scope| {
+        for node in cluster.nodes_mut().iter_mut().step_by(2) {
+            scope.spawn(|| node.restart_with(&[&format!("--set={COLD_START}=majority")]));
+        }
+    });
+}
+
 /// Nodes 1 and 3 start, and node 2 is late.
 fn assert_waits_for_node_2(mut cluster: Cluster) {
-    cluster.restart_together(&[1, 3]);
+    restart_without_node_2(&mut cluster);
     std::thread::sleep(LATE);
     assert_eq!(cluster.view().expect("a view")[&("t".to_owned(), 0)].leader, None);
     // A damaged witness does not lead when the wait ends either.
@@ -107,7 +117,7 @@ fn with_lost_record() -> Cluster {
 fn a_sole_witness_with_a_flipped_bit_in_its_last_write_waits_also_after_another_crash() {
     let mut cluster = with_lost_record();
     assert!(wal_files(cluster.node(1)).any(|path| flip(&path, "last-record")));
-    cluster.restart_together(&[1, 3]);
+    restart_without_node_2(&mut cluster);
     cluster.kill_together(&[1, 3]);
     assert_waits_for_node_2(cluster);
 }
@@ -160,7 +170,29 @@ fn a_replaced_voter_and_a_rolled_back_one_wait_for_the_others() {
     let mut cluster = Cluster::start(4);
     cluster.fill_with("t", &[2, 3], "common\n");
     let copy = live_snapshot(cluster.node(2), "common");
-    replace_and_roll_back(cluster, &copy, |cluster| cluster);
+    cluster.output(REPLACE_SOON);
+    cluster.node(1).kill_nine();
+    roll_back(cluster, &copy);
+}
+
+#[test]
+fn voters_that_stopped_at_different_times_notice_a_replacement_by_an_unknown_node() {
+    for is_copied_first in [true, false] {
+        let mut cluster = Cluster::start(3);
+        cluster.fill_with("t", &[2, 3, 1], "common\n");
+        let earlier = is_copied_first.then(|| live_snapshot(cluster.node(2), "common"));
+        // The nodes store their applied state in the background.
+        let stored = || std::thread::sleep(Duration::from_secs(1));
+        cluster.output(REPLACE_SOON);
+        stored();
+        cluster.node(1).kill_nine();
+        wait_for_isr(&cluster, &[2, 3]);
+        stored();
+        let copy = earlier.unwrap_or_else(|| live_snapshot(cluster.node(2), "common"));
+        let (folder, seed) = (scratch("witnesses-"), cluster.node(3).ready().rpc.clone());
+        let place = Place::loopback(&folder.path().join("4"));
+        roll_back(cluster.with(Node::start_at(place, &["join", "--seed", &seed], vec![])), &copy);
+    }
 }
 
 #[test]
@@ -184,9 +216,9 @@ fn voters_that_wait_for_all_notice_a_replacement_by_an_unknown_node() {
     cluster.fill_with("t", &[2, 3], "common\n");
     let (copy, seed) =
         (live_snapshot(cluster.node(2), "common"), cluster.node(3).ready().rpc.clone());
-    replace_and_roll_back(cluster, &copy, |cluster| {
-        cluster.with(start("4", &["join", "--seed", &seed]))
-    });
+    cluster.output(REPLACE_SOON);
+    cluster.node(1).kill_nine();
+    roll_back(cluster.with(start("4", &["join", "--seed", &seed])), &copy);
 }
 
 #[test]
@@ -203,11 +235,8 @@ fn a_learner_with_uncommitted_entries_delays_no_election() {
     cluster.fill_with("t", &others, "written\n");
 }
 
-/// Node 1 dies, `grow` runs, and node 4 takes the vote. All crash, and node 2 returns from `copy`.
-fn replace_and_roll_back(mut cluster: Cluster, copy: &Path, grow: impl FnOnce(Cluster) -> Cluster) {
-    cluster.output("cluster config set purlin.rebalance.node.timeout.ms=1000 --node 1");
-    cluster.node(1).kill_nine();
-    let mut cluster = grow(cluster);
+/// Node 4 takes the vote of the dead node 1. All crash, and node 2 returns from `copy`.
+fn roll_back(mut cluster: Cluster, copy: &Path) {
     eventually("node 4's vote", || (cluster.json("node list")[3]["role"] == "voter").then_some(()));
     cluster.fill_with("later", &[2, 3, 4], "kept\n");
     cluster.kill_together(&[2, 3, 4]);

@@ -43,7 +43,7 @@ pub async fn start(options: MetadataOptions) -> Result<Handle, Error> {
     }
     let handle = Handle::new(&options, running, publisher);
     follow_controller(&handle.0.proposer);
-    handle.0.voter.start().await;
+    handle.0.voter.start(&handle.image()).await;
     handle.follow_disconnections(&options);
     handle.lead_if_alone().await?;
     Ok(handle)

@@ -12,6 +12,10 @@ pub(crate) const WAIT_FOR_STARTING_MS: u64 = 300_000;
 /// The default wait for an absent witness: longer than a server takes to boot.
 pub(crate) const WAIT_FOR_WITNESS_MS: u64 = 300_000;
 
+/// How long voters that stopped at different times wait for one that outlived them. It is shorter,
+/// because no operator can accept a risk until there is a controller.
+pub(crate) const WAIT_FOR_VOTER_MS: u64 = 30_000;
+
 /// Interval at which nodes repeat their reports and the controller probes missing nodes.
 pub const REPEAT_MS: u64 = 500;
 

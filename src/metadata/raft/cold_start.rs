@@ -8,10 +8,11 @@ use super::super::wire;
 use super::rules::Survey;
 use super::types::Vote;
 use super::voter::Voter;
-use crate::limits::recovery::WAIT_FOR_WITNESS_MS;
+use crate::limits::recovery::{WAIT_FOR_VOTER_MS, WAIT_FOR_WITNESS_MS};
 use crate::types::mutant::Planted;
 use futures::future::join_all;
 use openraft::raft::{VoteRequest, VoteResponse};
+use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, OnceLock, PoisonError};
 use std::time::Duration;
@@ -25,6 +26,8 @@ pub(super) struct ColdStart {
     since: OnceLock<Instant>,
     awaited: Mutex<Vec<u64>>,
     audience: OnceLock<Audience>,
+    /// The nodes that served when this one stopped.
+    serving: OnceLock<BTreeSet<u64>>,
 }
 
 /// The values of [`COLD_START`](crate::metadata::state::configs::COLD_START).
@@ -43,6 +46,8 @@ struct Hearing {
     longer: Vec<u64>,
     /// Whether a learner has a change of members that this voter lacks.
     is_contradicted: bool,
+    /// Whether the group went on with a silent voter, and without one of those present.
+    is_staggered: bool,
     silent_voters: Vec<u64>,
     silent_learners: Vec<u64>,
 }
@@ -53,7 +58,9 @@ impl Hearing {
             [self.silent_voters, self.silent_learners].concat()
         } else if waited >= Duration::from_millis(WAIT_FOR_WITNESS_MS) {
             Vec::new()
-        } else if self.silent_learners.is_empty() {
+        } else if self.silent_learners.is_empty()
+            && (!self.is_staggered || waited >= Duration::from_millis(WAIT_FOR_VOTER_MS))
+        {
             self.longer
         } else {
             [self.silent_voters, self.silent_learners].concat()
@@ -74,6 +81,10 @@ impl ColdStart {
             "all" => Audience::All,
             _ => Audience::Known,
         });
+    }
+
+    pub(super) fn remember_serving(&self, nodes: impl Iterator<Item = u64>) {
+        self.serving.get_or_init(|| nodes.collect());
     }
 
     pub(super) fn end(&self) {
@@ -136,9 +147,14 @@ async fn hear(voter: &Voter, survey: &Survey) -> Hearing {
     let responses = join_all(learners.iter().copied().map(&ask)).await;
     let is_contradicted = responses.iter().flatten().any(|it| it.last_log_id > last);
     let silent = learners.iter().zip(&responses).filter(|(_, response)| response.is_none());
+    let applied = voter.raft.data_metrics().borrow().last_applied;
+    let served = |id: &u64| voter.cold_start.serving.get().is_some_and(|all| all.contains(id));
+    let one_left_early = !survey.keys().chain([&voter.id]).all(served)
+        || survey.values().flatten().any(|report| report.last < applied);
     Hearing {
         longer,
         is_contradicted,
+        is_staggered: one_left_early && silent_voters.iter().any(served),
         silent_voters,
         silent_learners: silent.map(|(id, _)| *id).collect(),
     }

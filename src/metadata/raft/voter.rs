@@ -1,11 +1,11 @@
 //! This member's part in the quorum beyond openraft: whether it trusts its storage and its leader.
 
-use super::super::RaftTiming;
+use super::super::{Image, RaftTiming};
 use super::cold_start::ColdStart;
 use super::log_store::LogView;
 use super::network::Network;
 use super::rules::{self, Standing, Trust, Voters};
-use super::types::{LogId, Membership, Raft, Vote, node_id};
+use super::types::{LogId, Membership, Raft, Vote, node_id, raft_id};
 use crate::env::spawn;
 use crate::limits::quorum::{RESTART_LEASES, SURVEY_PAUSE_MS};
 use crate::types::NodeId;
@@ -49,8 +49,9 @@ impl Voter {
         })
     }
 
-    /// Starts the background tasks, which end with openraft.
-    pub(in crate::metadata) async fn start(self: &Arc<Self>) {
+    /// Starts the background tasks, which end with openraft. `stored` is from the previous run.
+    pub(in crate::metadata) async fn start(self: &Arc<Self>, stored: &Image) {
+        self.cold_start.remember_serving(stored.brokers_alive().map(|broker| raft_id(broker.id)));
         let committed =
             self.raft.with_raft_state(|state| *state.membership_state.committed().log_id());
         let committed = committed.await.ok().flatten();
