@@ -352,8 +352,7 @@ impl Log {
         let saved_upto =
             self.shared.durable.get(self.key)?.map_or(Offset::ZERO, |it| it.recovery_point);
         for epoch in begun.iter().filter(|(epoch, _)| epoch.is_known()) {
-            let file = self.shared.epoch_starts.record(key, *epoch, saved_upto)?;
-            self.unsynced_epochs = file.or(self.unsynced_epochs.take());
+            self.has_unsynced_epochs |= self.shared.epoch_starts.record(key, *epoch, saved_upto)?;
         }
         if !gap_rows.is_empty() {
             self.names_changed |= !self.active().files.has_gap_index();

@@ -97,8 +97,8 @@ pub struct Log {
     pub(super) unflushed_bytes: u64,
     /// Files besides those of `segments` that are marked dirty.
     pub(super) unsynced_files: Vec<Arc<dyn DiskFile>>,
-    /// `epoch-starts`, while it has an unsynced entry of this log.
-    pub(super) unsynced_epochs: Option<Arc<dyn DiskFile>>,
+    /// Whether `epoch-starts` has an unsynced entry of this log.
+    pub(super) has_unsynced_epochs: bool,
     /// Where recovery found other epochs than those that were flushed.
     pub(super) departs_at: Option<Offset>,
     /// Whether another replica can supply a batch that is in doubt.

@@ -10,12 +10,12 @@
 use super::durable::{Key, get_key, put_key};
 use super::error::Error;
 use super::slots::{Row, Slots};
-use crate::env::disk::{Disk, DiskFile};
+use crate::env::disk::Disk;
 use crate::types::{LeaderEpoch, Offset};
 use bytes::{Buf as _, BufMut as _};
 use std::collections::BTreeMap;
 use std::path::Path;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 
 /// One log's epochs, by the base offset of their first batch.
 pub(super) type Starts = BTreeMap<Offset, LeaderEpoch>;
@@ -36,41 +36,45 @@ impl Row for LeaderEpoch {
 }
 
 #[derive(Debug)]
-pub(super) struct EpochStarts(Slots<LeaderEpoch>);
+pub(super) struct EpochStarts {
+    slots: Slots<LeaderEpoch>,
+    /// Whether the last sync failed.
+    has_failed: Mutex<bool>,
+}
 
 impl EpochStarts {
     pub(super) fn new(disk: Arc<dyn Disk>, data_dir: &Path) -> Self {
-        Self(Slots::new(disk, data_dir))
+        Self { slots: Slots::new(disk, data_dir), has_failed: Mutex::new(false) }
     }
 
     pub(super) fn of(&self, log: Option<Key>) -> Result<Starts, Error> {
         let Some(log) = log else { return Ok(Starts::new()) };
-        let entries = self.0.entries((log, Offset::ZERO)..(log, Offset(i64::MAX)))?;
+        let entries = self.slots.entries((log, Offset::ZERO)..(log, Offset(i64::MAX)))?;
         Ok(entries.into_iter().map(|((_, start), epoch)| (start, epoch)).collect())
     }
 
     /// Opens the file, so that no append needs a descriptor for it.
     pub(super) fn prepare(&self) -> Result<(), Error> {
-        self.0.handle().map(drop)
+        self.slots.open()
     }
 
     /// Adds an epoch, unless it is the newest. Drops those that the checkpoint has, below
-    /// `saved_upto`, except for the one that now ends. Returns the file if it needs a sync.
+    /// `saved_upto`, except for the one that now ends. Returns whether that needs a sync.
     pub(super) fn record(
         &self,
         log: Key,
         (epoch, start): (LeaderEpoch, Offset),
         saved_upto: Offset,
-    ) -> Result<Option<Arc<dyn DiskFile>>, Error> {
+    ) -> Result<bool, Error> {
         let mut older = self.of(Some(log))?;
         if older.pop_last().is_some_and(|(_, newest)| newest == epoch) {
-            return Ok(None);
+            return Ok(false);
         }
         for (saved, _) in older.range(..saved_upto) {
-            self.0.update((log, *saved), |_| None)?;
+            self.slots.update((log, *saved), |_| None)?;
         }
-        self.0.update((log, start), |_| Some(epoch))?;
-        self.0.handle().map(Some)
+        self.slots.update((log, start), |_| Some(epoch))?;
+        Ok(true)
     }
 
     /// Durably removes the epochs that begin at `end` or later.
@@ -78,12 +82,44 @@ impl EpochStarts {
         let later = self.of(log)?.split_off(&end);
         let Some(log) = log.filter(|_| !later.is_empty()) else { return Ok(()) };
         for start in later.into_keys().rev() {
-            self.0.update((log, start), |_| None)?;
+            self.slots.update((log, start), |_| None)?;
         }
-        self.0.sync()
+        self.sync()
+    }
+
+    /// Makes all changes so far durable. Callers take turns, because only one would see an error.
+    pub(super) fn sync(&self) -> Result<(), Error> {
+        let mut has_failed = self.has_failed.lock().unwrap_or_else(PoisonError::into_inner);
+        if *has_failed {
+            // The kernel has marked the unwritten pages as clean.
+            self.slots.rewrite()?;
+        }
+        let synced = self.slots.sync_if_dirty();
+        *has_failed = synced.is_err();
+        synced
     }
 
     pub(super) fn retain(&self, keep: impl Fn(Key) -> bool) -> Result<(), Error> {
-        self.0.retain(|(log, _)| keep(log))
+        self.slots.retain(|(log, _)| keep(log))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::env::disk_memory::{MemoryDisk, OpKind};
+    use crate::types::{PartitionIndex, TopicId};
+
+    #[test]
+    fn an_entry_is_durable_after_a_sync_that_follows_a_failed_one() {
+        let (disk, log) = (MemoryDisk::new(), (TopicId([1; 16]), PartitionIndex(0)));
+        let open = || EpochStarts::new(Arc::new(disk.clone()), Path::new("/"));
+        let starts = open();
+        starts.record(log, (LeaderEpoch(3), Offset(7)), Offset::ZERO).expect("written");
+        disk.fail(OpKind::SyncData, "epoch-starts", 0, std::io::ErrorKind::Other);
+        assert!(starts.sync().is_err());
+        starts.sync().expect("synced");
+        disk.crash(0);
+        assert_eq!(open().of(Some(log)).expect("read"), [(Offset(7), LeaderEpoch(3))].into());
     }
 }

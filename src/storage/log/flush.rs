@@ -14,6 +14,7 @@ pub use super::flusher::{FlushTarget, Flusher};
 
 use super::core::Log;
 use super::durable::DurableUpdate;
+use super::epoch_starts::EpochStarts;
 use super::error::{Error, is_descriptor_shortage};
 use super::wal::{Entry, Member};
 use crate::env::disk::{Disk, DiskFile};
@@ -40,7 +41,7 @@ pub struct FlushJob {
     pub(super) durable: Option<DurableUpdate>,
     pub(super) is_recorded: bool,
     /// `epoch-starts`, if the batches begin an epoch. It is synced before them.
-    pub(super) epochs: Option<Arc<dyn DiskFile>>,
+    pub(super) epochs: Option<Arc<EpochStarts>>,
 }
 
 impl FlushJob {
@@ -61,7 +62,7 @@ impl FlushJob {
     /// # Errors
     /// Those of the disk. Do not run the job again: give the error to the log.
     pub fn run(&self) -> io::Result<()> {
-        self.epochs.iter().try_for_each(|file| file.sync_data())?;
+        self.epochs.iter().try_for_each(|file| file.sync()).map_err(io::Error::other)?;
         if let Some(entry) = &self.entry
             && entry.member.wal().is_some_and(|wal| wal.append(&[entry]))
         {
@@ -146,7 +147,8 @@ impl Log {
             entry: None,
             durable: None,
             is_recorded: false,
-            epochs: self.unsynced_epochs.take(),
+            epochs: std::mem::take(&mut self.has_unsynced_epochs)
+                .then(|| Arc::clone(&self.shared.epoch_starts)),
         }
     }
 
@@ -165,7 +167,7 @@ impl Log {
     pub fn finish_flush(&mut self, job: FlushJob, result: io::Result<()>) -> Result<Offset, Error> {
         let limit = self.flush_limit.take().unwrap_or(Offset::ZERO);
         if result.as_ref().is_err_and(is_descriptor_shortage) {
-            self.unsynced_files.extend(job.files.into_iter().chain(job.epochs));
+            self.unsynced_files.extend(job.files);
             self.names_changed = true;
             return result.map(|()| self.flushed).map_err(Error::io(&self.dir));
         }

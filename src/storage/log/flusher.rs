@@ -423,7 +423,7 @@ fn commit(jobs: &mut [(Target, FlushJob)]) -> bool {
     let epochs = jobs.iter().find_map(|(_, job)| job.epochs.as_ref());
     if !is_ours
         || entries.len() < jobs.len()
-        || epochs.is_some_and(|file| file.sync_data().is_err())
+        || epochs.is_some_and(|file| file.sync().is_err())
         || !wal.append(&entries)
     {
         return false;

@@ -158,7 +158,7 @@ impl Log {
             moves: Arc::new(AtomicU64::new(0)),
             unflushed_bytes: 0,
             unsynced_files: Vec::new(),
-            unsynced_epochs: None,
+            has_unsynced_epochs: false,
             departs_at: None,
             has_peers: redundancy == Redundancy::Replicated,
             names_changed: false,

@@ -130,8 +130,13 @@ impl ScrubJob {
         }
         self.has_wrong_index = indexes.is_wrong();
         if let Some(new) = self.gap_index.as_mut().filter(|_| lacks_rows && self.holes.is_empty()) {
-            // After an error the next pass tries again.
-            new.written = Some(new.write(&self.files, &*file, self.extent));
+            let written = new.write(&self.files, &*file, self.extent).inspect_err(|error| {
+                purlin_base::warn!(%error, "a gap index was not rebuilt; the next scrub tries again");
+            });
+            new.written = Some(written);
+            if !pace(self.extent.size) {
+                return Err(Error::CalledOff);
+            }
         }
         if Planted::ScrubReadErrorIgnored.is_active() {
             self.files.bad_blocks.take_news();

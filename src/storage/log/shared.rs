@@ -88,7 +88,7 @@ pub struct Shared {
     /// Room for bytes that are read before anybody asks.
     pub(super) ahead_bytes: Arc<Semaphore>,
     pub(super) durable: Slots<Durable>,
-    pub(super) epoch_starts: EpochStarts,
+    pub(super) epoch_starts: Arc<EpochStarts>,
     pub(super) quarantine: Quarantine,
     discards: Discards,
     pub(super) counts: Counts,
@@ -113,7 +113,7 @@ impl Shared {
             open_files: OpenFiles::new(bounds.open_files_max),
             tails: TailBudget::new(bounds.tail_bytes_max),
             pages: PageWindow::new(bounds.page_window_bytes),
-            epoch_starts: EpochStarts::new(Arc::clone(&disk), data_dir),
+            epoch_starts: Arc::new(EpochStarts::new(Arc::clone(&disk), data_dir)),
             durable: Slots::new(Arc::clone(&disk), data_dir),
             quarantine: Quarantine::new(Arc::clone(&disk), data_dir),
             discards: Discards::new(Arc::clone(&disk), data_dir),

@@ -198,9 +198,16 @@ impl<R: Row> Slots<R> {
         Ok(Arc::clone(table.file.insert(file)))
     }
 
-    /// The file, for a caller that syncs it later.
-    pub(super) fn handle(&self) -> Result<Arc<dyn DiskFile>, Error> {
-        self.file(&mut *self.table()?).map_err(self.io())
+    pub(super) fn open(&self) -> Result<(), Error> {
+        self.file(&mut *self.table()?).map(drop).map_err(self.io())
+    }
+
+    /// Writes all entries again.
+    pub(super) fn rewrite(&self) -> Result<(), Error> {
+        let mut table = self.table()?;
+        table.is_dirty = true;
+        let file = self.file(&mut table).map_err(self.io())?;
+        file.write_all_at(&table.image, 0).map_err(self.io())
     }
 
     pub(super) fn sync(&self) -> Result<(), Error> {
