@@ -286,7 +286,7 @@ impl Inner {
         let saved = at_risk.map_or(Ok(()), |(from, reason)| log.quarantine_from(from, reason));
         let diverges = !matches!(order, Order::CopyAfresh { .. }) && to < log.log_end_offset();
         let is_restart = matches!(order, Order::Restart { .. });
-        let own = if is_reset && !is_restart && log.shared().supports(Feature::Tiering) {
+        let own = if is_reset && !is_restart && log.shared().supports(Feature::Witnesses) {
             log.producers_below(to)
         } else {
             None

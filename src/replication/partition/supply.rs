@@ -4,6 +4,7 @@ use super::{Aftermath, Error, Inner, Partition};
 use crate::log::{self, ReadPlan};
 use crate::replica::{FetchClaim, Input, Verdict};
 use crate::rpc::replica::{ReplicaError, ReportPartition};
+use crate::types::version::Feature;
 use crate::types::{BrokerEpoch, LeaderEpoch, NodeId, Offset};
 use bytes::Bytes;
 
@@ -64,6 +65,17 @@ pub enum ReplicaRecords {
 }
 
 impl Partition {
+    /// The producers that a follower misses if it restarts at the local start.
+    pub(super) fn seed(&self, start: Offset) -> Option<Bytes> {
+        let inner = self.lock();
+        let is_tiered = inner.history.bounds().tier.is_some();
+        let log = inner
+            .log
+            .as_ref()
+            .filter(|log| is_tiered || log.shared().supports(Feature::Witnesses))?;
+        log.producers_below(start).map(Bytes::from)
+    }
+
     /// Answers one follower's fetch, and counts what it says of itself if its log agrees with
     /// this one. Never waits for the disk's contents.
     ///

@@ -4,7 +4,6 @@ use super::{Error, Partition};
 use crate::log::{Log, Position};
 use crate::remote::format::Aborted;
 use crate::types::tier::{Retention, TierConfig};
-use crate::types::version::Feature;
 use crate::types::{LeaderEpoch, Offset, TimestampMs};
 use bytes::Bytes;
 use std::ops::Range;
@@ -93,12 +92,5 @@ impl Partition {
             log.damaged_from().is_none() && log.log_start_offset() <= inner.history.log_start()
         };
         inner.log.as_ref().filter(is_whole)?.max_timestamp_below(offset).ok()
-    }
-
-    /// The producers that a follower misses if it restarts at the local start.
-    pub(super) fn seed(&self, start: Offset) -> Option<Bytes> {
-        let inner = self.lock();
-        let log = inner.log.as_ref().filter(|log| log.shared().supports(Feature::Tiering))?;
-        log.producers_below(start).map(Bytes::from)
     }
 }

@@ -280,7 +280,12 @@ impl<F: Fetchers> Reconciler<F> {
             flusher: self.flusher.clone(),
             notices: Arc::clone(&self.notices),
         };
-        let is_sole = topic.partition(name.partition).is_some_and(|one| one.replicas.len() == 1);
+        // A replica that is being added has no copy to repair this one from.
+        let is_sole = topic.partition(name.partition).is_some_and(|one| {
+            let lacks_copy =
+                |id| one.adding.contains(id) && !one.isr.contains(id) && !one.elr.contains(id);
+            one.replicas.iter().all(|id| *id == self.node || lacks_copy(id))
+        });
         let redundancy = if is_sole { Redundancy::Sole } else { Redundancy::Replicated };
         let (partition, report) =
             Partition::open_with(options, redundancy).map_err(|error| error.to_string())?;
