@@ -442,9 +442,12 @@ impl Nemesis {
             }
             FaultKind::Wipe => {
                 for number in nodes {
-                    let old = self.id_of(*number);
+                    let old = self.node_id(*number);
                     self.site.replace(*number).await?;
-                    self.operate(&["node", "remove", &old]).await?;
+                    if let Some(run) = workload::state::Run::of(&self.world) {
+                        run.replace_node(old, self.node_id(*number));
+                    }
+                    self.operate(&["node", "remove", &old.to_string()]).await?;
                 }
             }
             FaultKind::Membership if what.ends_with("joins") => self.remove_last().await?,
@@ -471,8 +474,12 @@ impl Nemesis {
     }
 
     fn id_of(&self, number: usize) -> String {
+        self.node_id(number).to_string()
+    }
+
+    fn node_id(&self, number: usize) -> NodeId {
         let node = self.site.nodes.iter().find(|node| node.number == number);
-        node.map_or(0, |node| node.id).to_string()
+        NodeId(node.map_or(0, |node| node.id))
     }
 
     /// Runs a command of ours against the cluster, as an operator would. Gives whether that worked: it may

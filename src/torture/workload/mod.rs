@@ -264,6 +264,12 @@ impl World {
         if self.can_spare_one() && topic.is_multiple_of(2) { 2 } else { 1 }
     }
 
+    /// The topics whose last in-sync replica may be the faulty node.
+    pub(super) fn unprotected_topics(&self) -> Vec<String> {
+        let numbers = (0..self.load.topics).filter(|number| self.min_isr(*number) == 1);
+        numbers.map(|number| self.topic(number)).collect()
+    }
+
     async fn create(
         &self,
         admin: &Admin,

@@ -21,7 +21,7 @@ use crate::client::{Admin, Error};
 use crate::env::rng::Seeded;
 use crate::env::spawn;
 use crate::torture::check::{Event, Place, REACHED, STATE, UNREADABLE};
-use crate::types::TopicId;
+use crate::types::{NodeId, TopicId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -91,6 +91,8 @@ struct Known {
     transactional_groups: BTreeSet<String>,
     /// Acknowledged tombstones that no reader has missed yet, by id.
     tombstones: BTreeMap<u64, writers::Tombstone>,
+    /// Each wiped node with its successor, in order.
+    replaced: Vec<(NodeId, NodeId)>,
     has_written: bool,
     /// Writers wait until this time of the history.
     paused_until: i64,

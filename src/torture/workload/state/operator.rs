@@ -82,6 +82,16 @@ impl Run {
         }
     }
 
+    /// Later moves go to `new` instead of `old`.
+    pub(in crate::torture) fn replace_node(&self, old: NodeId, new: NodeId) {
+        self.known().replaced.push((old, new));
+    }
+
+    fn current(&self, nodes: &[NodeId]) -> Vec<NodeId> {
+        let follow = |id, &(old, new): &(NodeId, NodeId)| if id == old { new } else { id };
+        nodes.iter().map(|id| self.known().replaced.iter().fold(*id, follow)).collect()
+    }
+
     pub(super) async fn move_often(self) {
         let mut chance = self.chance();
         while self.rest(8_000 + chance.below(12_000)).await {
@@ -114,11 +124,12 @@ impl Run {
     ) -> Option<(Vec<NodeId>, Vec<NodeId>)> {
         let admin = self.admin().await.ok()?;
         let info = admin.topic(&topic.name).await.ok()?;
-        let home = info.partition(index)?.replicas.clone();
-        let (mut away, mut spare) = (home.clone(), self.state.tools.nodes.clone());
+        let home = self.current(&info.partition(index)?.replicas);
+        let (mut away, mut spare) = (home.clone(), self.current(&self.state.tools.nodes));
         spare.retain(|node| !home.contains(node));
         if spare.is_empty() {
-            away.retain(|node| *node != self.state.tools.victim);
+            let victim = self.current(&[self.state.tools.victim]);
+            away.retain(|node| !victim.contains(node));
         } else {
             take(&mut away, chance);
             away.push(take(&mut spare, chance));
@@ -130,7 +141,8 @@ impl Run {
     /// `None` unless the move completes soon.
     async fn reassign(&self, topic: &Topic, partition: i32, replicas: &[NodeId]) -> Option<()> {
         let admin = self.admin().await.ok()?;
-        let one = Move { topic: topic.name.clone(), partition, replicas: Some(replicas.to_vec()) };
+        let one =
+            Move { topic: topic.name.clone(), partition, replicas: Some(self.current(replicas)) };
         admin.reassign(&[one]).await.ok()?.pop()?.ok()?;
         for _ in 0..20 {
             tokio::time::sleep(Duration::from_millis(250)).await;
