@@ -240,6 +240,7 @@ async fn run_unboxed(
         share,
         workloads: options.workloads.clone(),
         has_txn: extras.has_txn,
+        damages_last_replica: extras.scenarios.contains(&Scenario::TailCorrupt),
         has_pipelined: extras.has_pipelined,
         rate: options.rate,
         clients: options.clients,

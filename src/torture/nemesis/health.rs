@@ -143,18 +143,6 @@ impl Nemesis {
         }
     }
 
-    /// With a minimum ISR of 1, the faulty node could have committed its corrupt tail alone, so the
-    /// cluster has to report a loss. The checker still requires every acknowledged record.
-    async fn acknowledge_unprotected(&self, report: &Report) {
-        for topic in self.world.unprotected_topics() {
-            let is_named = |it: &Finding| it.code == "records_lost" && it.message.contains(&topic);
-            if report.findings.iter().any(is_named) {
-                // After a failure, health stays as it is.
-                let _ = self.operate(&["partition", "acknowledge-loss", &topic]).await;
-            }
-        }
-    }
-
     /// Waits for a healthy report. The error has the reasons of the last one.
     pub(super) async fn wait_healthy(&self) -> Result<(), String> {
         let until = Instant::now() + SYNC_MAX;
@@ -166,10 +154,7 @@ impl Nemesis {
                         healthy: true, quorum: Some(Quorum { may_fail: 0 }), ..
                     }) if self.site.nodes.len() >= 3 => "no voter may fail".to_owned(),
                     Some(report) if report.healthy => return Ok(()),
-                    Some(report) => {
-                        self.acknowledge_unprotected(&report).await;
-                        report.reasons.join("; ")
-                    }
+                    Some(report) => report.reasons.join("; "),
                     None => "no report".to_owned(),
                 };
             if Instant::now() >= until {

@@ -104,6 +104,8 @@ pub(super) struct Load {
     pub(super) workloads: Vec<Workload>,
     /// Whether the workload `txn` runs beside those.
     pub(super) has_txn: bool,
+    /// Whether a fault damages the node that was in sync last.
+    pub(super) damages_last_replica: bool,
     /// The same for `pipelined`.
     pub(super) has_pipelined: bool,
     /// Set if the workload `state` runs too.
@@ -261,13 +263,11 @@ impl World {
     /// The minimum ISR of a topic. With 1 (Kafka's default) more can go wrong, but nothing that was
     /// acknowledged depends on the node that fails first, as long as it returns with its disk.
     fn min_isr(&self, topic: u32) -> usize {
-        if self.can_spare_one() && topic.is_multiple_of(2) { 2 } else { 1 }
-    }
-
-    /// The topics whose last in-sync replica may be the faulty node.
-    pub(super) fn unprotected_topics(&self) -> Vec<String> {
-        let numbers = (0..self.load.topics).filter(|number| self.min_isr(*number) == 1);
-        numbers.map(|number| self.topic(number)).collect()
+        if self.can_spare_one() && (topic.is_multiple_of(2) || self.load.damages_last_replica) {
+            2
+        } else {
+            1
+        }
     }
 
     async fn create(
