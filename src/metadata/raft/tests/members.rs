@@ -395,6 +395,7 @@ async fn a_controller_without_a_majority_does_not_vouch_for_itself() {
     assert!(matches!(answer, Ok(HeartbeatAnswer::Known { fenced: false, .. })), "{answer:?}");
     group.mesh.isolate(old, &group.ids(), true);
     // Long before it finds out from silence.
+    tokio::time::advance(Duration::from_millis(1)).await;
     let answer = node.handle().heartbeat(heartbeat).await;
     assert!(matches!(answer, Err(Error::NotController { .. })), "{answer:?}");
     group.mesh.isolate(old, &group.ids(), false);
