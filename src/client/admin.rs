@@ -1,6 +1,7 @@
 //! Administration: topics, partitions, settings, groups, transactions, the cluster.
 
 mod access;
+mod bucket;
 mod groups;
 pub mod health;
 mod partitions;

@@ -220,6 +220,12 @@ impl Image {
         tier::is_tiered(&self.state, &topic.name)
     }
 
+    /// The directory in the bucket under which this cluster writes.
+    #[doc(hidden)]
+    pub fn bucket_prefix(&self) -> ClusterId {
+        self.state.bucket().prefix(self.cluster_id())
+    }
+
     /// `None` unless the topic is tiered.
     #[doc(hidden)]
     pub fn tier_config(

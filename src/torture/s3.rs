@@ -1,7 +1,7 @@
 //! An S3 server in memory, on loopback, that injects faults.
 //!
 //! It serves the requests of tiered storage. All bucket names mean the same bucket, and signatures
-//! are not checked. Tests include this file by path, so it imports nothing from the crate.
+//! are not checked.
 
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
@@ -16,6 +16,8 @@ const HEAD_BYTES_MAX: u64 = 64 << 10;
 const BODY_BYTES_MAX: usize = 256 << 20;
 /// Smaller than S3's, so that short runs need several pages.
 const PAGE_KEYS: usize = 100;
+const NO_CHECKSUM: &str = "<Code>InvalidRequest</Code><Message>Content-MD5 OR x-amz-checksum- HTTP header is \
+    required for Put Object requests with Object Lock parameters</Message>";
 
 /// What a rule sees of a request.
 #[derive(Debug)]
@@ -25,6 +27,7 @@ pub struct Request {
     /// Without the bucket's name. The prefix of a listing, or the first key of a bulk delete.
     pub key: String,
     pub access_key: String,
+    pub has_checksum: bool,
 }
 
 /// What becomes of a request.
@@ -34,6 +37,8 @@ pub enum Action {
     Delay(Duration),
     /// Fails without effect.
     Status(u16),
+    /// Fails as a PUT without a checksum does under Object Lock.
+    DemandChecksum,
     /// Waits for the next rule and then takes effect, even if the client has gone.
     Hang,
     /// Takes effect, and closes the connection instead of responding.
@@ -191,6 +196,7 @@ impl Shared {
             let action = self.decide(&call.request);
             let Response { status, headers, body } = match action {
                 Action::Status(status) => Response::error(status),
+                Action::DemandChecksum => Response::xml(400, "Error", NO_CHECKSUM),
                 _ => self.lock().apply(&call),
             };
             if action == Action::LoseResponse {
@@ -250,7 +256,8 @@ impl Call {
         };
         let credential = headers.get("authorization")?.split_once("Credential=")?.1;
         let access_key = credential.split('/').next()?.to_owned();
-        let request = Request { method, key, access_key };
+        let has_checksum = headers.keys().any(|it| it.starts_with("x-amz-checksum-"));
+        let request = Request { method, key, access_key, has_checksum };
         Some(Self { request, query, headers, body: body.into() })
     }
 }

@@ -70,6 +70,12 @@ pub struct Report {
     /// The partitions led by the node whose writes wait. Absent from older releases.
     #[serde(default)]
     pub stalled: Vec<String>,
+    /// The partitions led by the node whose remote records cannot be read. Absent from older releases.
+    #[serde(default)]
+    pub unreadable: Vec<String>,
+    /// The directory in the bucket under which the cluster writes. Absent from older releases.
+    #[serde(default)]
+    pub bucket_prefix: Option<String>,
 }
 
 /// A node's recent load, for the console's charts.

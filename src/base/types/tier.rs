@@ -4,6 +4,7 @@
 use super::{ClusterId, LeaderEpoch, Offset, TimestampMs, TopicId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
+use std::ops::Range;
 
 /// Begins the value of `purlin.restore` while a topic is restored from a tier. Nothing is uploaded
 /// meanwhile.
@@ -96,6 +97,8 @@ pub struct TierSettings {
     pub upload_interval_ms: u64,
     /// `purlin.remote.sweep.interval.ms`.
     pub sweep_interval_ms: u64,
+    /// `purlin.remote.delete.grace.ms`.
+    pub grace_ms: u64,
     /// `remote.log.manager.copy.max.bytes.per.second`.
     pub copy_rate_max: u64,
     /// `remote.log.manager.fetch.max.bytes.per.second`.
@@ -132,4 +135,24 @@ pub struct Attachment {
     pub topic: TopicId,
     /// The `end` of one of its pointers. Later uploads are left out.
     pub end: Offset,
+}
+
+/// The UpdateFeatures tagged field that carries a [`Resolution`] as JSON. The response has its
+/// [`Effects`].
+pub const RESOLUTION_TAG: u32 = 10_501;
+
+/// What a cluster does about a bucket that is ahead of it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Resolution {
+    Adopt,
+    Leave,
+}
+
+/// What a [`Resolution`] does.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Effects {
+    pub sentences: Vec<String>,
+    /// By topic and partition, the offsets at which the bucket's records replace any local ones.
+    pub replaced: BTreeMap<String, BTreeMap<i32, Range<Offset>>>,
 }

@@ -70,6 +70,8 @@ pub enum Feature {
     RandomProducerIds,
     /// Checksummed files back the leader epochs and base offsets of batches.
     CheckedHeaders,
+    /// Nodes claim their bucket, and delete there only by recorded decisions, after a grace period.
+    BucketClaims,
 }
 
 impl Feature {
@@ -96,7 +98,8 @@ impl Feature {
             Self::Witnesses
             | Self::RetainedDefaults
             | Self::RandomProducerIds
-            | Self::CheckedHeaders => 9,
+            | Self::CheckedHeaders
+            | Self::BucketClaims => 9,
         })
     }
 }

@@ -22,6 +22,7 @@ use crate::protocol::messages::write_txn_markers::WriteTxnMarkersRequest;
 use crate::protocol::{ApiKey, ErrorCode, Message, Str, Writer};
 use crate::security::access::audit;
 use crate::types::rebalance::REBALANCE_TAG;
+use crate::types::tier::{RESOLUTION_TAG, Resolution};
 
 /// The lines of one request. They are written on drop, so that a client cannot avoid them by
 /// disconnecting while its change is being committed.
@@ -204,7 +205,9 @@ impl Audited for UpdateFeaturesRequest {
         let updates = self.feature_updates.iter();
         let items =
             updates.map(|it| format!("feature {}: level {}", it.feature, it.max_version_level));
-        list(!self.validate_only, items)
+        let json = self.unknown_tagged_fields.get(RESOLUTION_TAG);
+        let choice = json.and_then(|json| serde_json::from_slice::<Resolution>(json).ok());
+        list(!self.validate_only, items.chain(choice.map(|it| format!("the bucket: {it:?}"))))
     }
 }
 

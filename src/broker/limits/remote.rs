@@ -49,6 +49,30 @@ pub(crate) const BACKOFF_MS_MAX: u64 = 5_000;
 /// Time from an election, a failure or a topic's deletion to the search for what it left behind.
 pub(crate) const SWEEP_SOON_MS: u64 = 60_000;
 
+/// How long a reading of the claim permits writes to the bucket.
+pub(crate) const CLAIM_CHECK_MS: u64 = 2_000;
+
+/// A node replaces a claim of this age before it writes, which fences the copies made since.
+pub(crate) const CLAIM_RENEW_MS: u64 = 60_000;
+
+/// Time between two looks of a fenced node at the bucket.
+pub(crate) const FENCED_RETRY_MS: u64 = 60_000;
+
+/// Sweeps within one grace period, while deleted records wait for its end.
+pub(crate) const SWEEPS_PER_GRACE: u64 = 4;
+
+/// Pause after a failed rebuild of a manifest, which may have downloaded the whole partition.
+pub(crate) const REBUILD_RETRY_MS: u64 = 600_000;
+
+/// Heads that one metadata entry adopts.
+pub(crate) const ADOPTIONS_MAX: usize = 1_000;
+
+/// How long a stopping node waits for its uploads, in all.
+pub const FLUSH_MS_MAX: u64 = 10_000;
+
+/// How long it keeps voting at least, for the uploads of nodes that stop with it.
+pub const FLUSH_LINGER_MS: u64 = 2_000;
+
 /// Threads that upload and download.
 pub(crate) const THREADS_MAX: usize = 4;
 

@@ -4,9 +4,10 @@
 use super::change::Target;
 use super::{Error, Tiering, lock};
 use crate::partition::Partition;
-use crate::remote::{Entry, Home, Manifest, heads};
+use crate::remote::{Entry, Home, Manifest, Objects, heads, rebuild};
 use crate::types::tier::{Attachment, Pointer};
 use crate::types::{LeaderEpoch, Offset};
+use std::ops::Range;
 use std::sync::Arc;
 
 impl Tiering {
@@ -24,7 +25,7 @@ impl Tiering {
         if image.tier_config(topic, self.host.node_id, &self.host.statics()).is_none() {
             return Err(Error::Refused("the topic needs remote.storage.enable=true".to_owned()));
         }
-        if attachment.cluster == image.cluster_id() {
+        if attachment.cluster == image.bucket_prefix() {
             return Err(Error::Refused("a cluster cannot attach its own tier".to_owned()));
         }
         if bounds.pointer().is_some() {
@@ -43,7 +44,13 @@ impl Tiering {
             let heads = home.heads(target.index);
             return Err(Error::Refused(format!("the broker does not find {heads} in the bucket")));
         };
-        let mut change = target.change(target.manifest_of(home, &head.pointer).await?);
+        let manifest = match target.manifest_of(&home, &head.pointer).await {
+            Err(error) if error.is_loss() => {
+                target.rebuilt(&home, &head.pointer, head.start..attachment.end).await?
+            }
+            manifest => manifest?,
+        };
+        let mut change = target.change(manifest);
         change.manifest.raise_start(head.start);
         change.truncate(attachment.end).await?;
         change.manifest.restore();
@@ -52,29 +59,70 @@ impl Tiering {
 }
 
 impl Target<'_> {
-    async fn manifest_of(&self, home: Home, pointer: &Pointer) -> Result<Manifest, Error> {
-        let home = (home != self.home).then(|| Arc::new(home));
-        self.page(&Entry { home, ..Entry::root(pointer) }).await
+    fn foreign(&self, home: &Home) -> Option<Arc<Home>> {
+        (*home != self.home).then(|| Arc::new(home.clone()))
+    }
+
+    async fn manifest_of(&self, home: &Home, pointer: &Pointer) -> Result<Manifest, Error> {
+        self.page(&Entry { home: self.foreign(home), ..Entry::root(pointer) }).await
+    }
+
+    async fn rebuilt(
+        &self,
+        home: &Home,
+        pointer: &Pointer,
+        needed: Range<Offset>,
+    ) -> Result<Manifest, Error> {
+        let objects = Objects { store: &self.store.of(home)?, home, index: self.index };
+        let mut manifest = rebuild(objects, pointer, needed, self.tiering.host.clock.now()).await?;
+        self.foreign(home).inspect(|home| manifest.move_from(home));
+        purlin_base::warn!(partition = %self.partition.topic_partition(), "rebuilt a lost manifest");
+        Ok(manifest)
+    }
+
+    /// The manifest, if all its pages can be read. The cache may have one that the bucket has lost.
+    async fn whole_manifest(&self, home: &Home, pointer: &Pointer) -> Result<Manifest, Error> {
+        let manifest = match *home == self.home && self.bounds.pointer() == Some(*pointer) {
+            true => Manifest::clone(&*self.manifest().await?),
+            false => self.manifest_of(home, pointer).await?,
+        };
+        self.objects().within(manifest.entries(), self.bounds.start()..pointer.end).await?;
+        Ok(manifest)
     }
 
     /// Replaces a manifest that is another cluster's, or lost, by the newest one in the bucket. That
     /// is cut where the local log takes over, because the two may differ beyond.
-    pub(super) async fn rebase(&self, known: Pointer, local_start: Offset) -> Result<(), Error> {
+    pub(super) async fn rebase(
+        &self,
+        known: Pointer,
+        local_start: Offset,
+        may_rebuild: bool,
+    ) -> Result<(), Error> {
         let home = Home::new(known.cluster, self.home.topic);
         let head = heads::newest(&self.store, &home, self.index).await?;
         let newer = head.map(|it| it.pointer);
         let newer = newer.filter(|it| it.manifest.generation > known.manifest.generation);
         let pointer = newer.unwrap_or(known);
-        let manifest = match self.manifest_of(home, &pointer).await {
+        let manifest = match self.whole_manifest(&home, &pointer).await {
             // The local log has all that is not deleted, so the tier can begin again.
             Err(Error::Remote(error)) if error.is_loss() && self.bounds.start() >= local_start => {
                 Manifest::default()
+            }
+            Err(error) if error.is_loss() && may_rebuild => {
+                let start = self.bounds.start().max(pointer.first.0);
+                // Health should name the object to bring back.
+                self.rebuilt(&home, &pointer, start..local_start.min(pointer.end))
+                    .await
+                    .map_err(|it| if it.is_loss() { error } else { it })?
             }
             manifest => manifest?,
         };
         let mut change = self.change(manifest);
         change.generation = pointer.manifest.generation + 1;
-        change.truncate(local_start.max(known.end)).await?;
+        // The cluster that this one has left may delete any object, so local records are uploaded again.
+        let is_leaving =
+            home != self.home && self.tiering.host.metadata.image().state().bucket().has_left();
+        change.truncate(if is_leaving { local_start } else { local_start.max(known.end) }).await?;
         change.manifest.raise_start(self.bounds.start());
         change.commit(false).await.map(drop)
     }

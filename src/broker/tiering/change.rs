@@ -1,12 +1,13 @@
 //! The next manifest of a partition, from its draft to its commit.
 
+use super::fence::Intent;
 use super::policy::Expiry;
 use super::{Error, Tiering};
 use crate::env::rng;
 use crate::limits::remote::ROUND_PAGES_MAX;
 use crate::metadata::state::bounds::Bound;
 use crate::partition::Partition;
-use crate::remote::{Entry, Home, Manifest, Store, settled};
+use crate::remote::{Entry, Home, Manifest, Objects, Store, settled};
 use crate::types::bounds::LogBounds;
 use crate::types::tier::ObjectId;
 use crate::types::{LeaderEpoch, Offset, PartitionIndex};
@@ -31,7 +32,7 @@ impl<'a> Target<'a> {
         epoch: LeaderEpoch,
         bounds: LogBounds,
     ) -> Result<Self, Error> {
-        let home = Home::new(tiering.host.metadata.image().cluster_id(), partition.topic_id());
+        let home = Home::new(tiering.host.metadata.image().bucket_prefix(), partition.topic_id());
         let index = partition.topic_partition().partition;
         Ok(Self { tiering, partition, epoch, bounds, store: tiering.store()?, home, index })
     }
@@ -41,7 +42,18 @@ impl<'a> Target<'a> {
         ObjectId { generation, leader_epoch: self.epoch, nonce }
     }
 
+    pub(super) fn objects(&self) -> Objects<'_> {
+        Objects { store: &self.store, home: &self.home, index: self.index }
+    }
+
+    /// Must precede every write and deletion.
+    pub(super) async fn permit(&self) -> Result<(), Error> {
+        let intent = Intent::Write(Some(self.home.topic));
+        self.tiering.fence.permit(self.tiering, self.home.cluster, intent).await
+    }
+
     pub(super) async fn put(&self, entry: &Entry, chunks: Vec<Bytes>) -> Result<(), Error> {
+        self.permit().await?;
         Ok(self.store.put(&self.home.object(self.index, entry), chunks).await?)
     }
 

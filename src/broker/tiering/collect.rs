@@ -1,111 +1,131 @@
-//! Deletes orphans: what crashes, deposed leaders and deleted topics leave in the bucket.
+//! Deletes the objects of deleted topics.
 
-use super::change::Target;
+use super::fence::Intent;
+use super::policy::Grace;
+use super::sweep::inventory_of;
 use super::{Error, Tiering, lock};
 use crate::limits::remote::{BACKOFF_MS_MAX, LOOK_MS, SWEEP_SOON_MS};
-use crate::remote::format::{head_id, object_id};
-use crate::remote::{self, Entry, Store};
+use crate::metadata::Image;
+use crate::metadata::state::bucket::Change;
+use crate::remote::heads::{self, Retired};
+use crate::remote::{self, Home, Inventory, Objects, Store};
 use crate::types::TopicId;
-use crate::types::mutant::Planted;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-impl Target<'_> {
-    /// Deletes the partition's objects that no manifest can list any more, and reports missing
-    /// ones. The current head must be written. Returns whether orphans wait for the next generation.
-    pub(super) async fn sweep(&self) -> Result<bool, Error> {
-        let generation = self.bounds.generation();
-        let (mut live, mut pages) = (BTreeMap::new(), Vec::new());
-        pages.extend(self.bounds.pointer().as_ref().map(Entry::root));
-        while let Some(page) = pages.pop() {
-            live.insert(page.object, None);
-            let page = self.page(&page).await?;
-            for entry in page.entries().iter().filter(|entry| entry.home.is_none()) {
-                if !entry.is_block() {
-                    pages.push(entry.clone());
-                } else if !Planted::LiveObjectsSwept.is_active() {
-                    // With an offset in it, until the listing shows the object.
-                    live.insert(entry.object, Some(entry.end.plus(-1)));
-                }
-            }
-        }
-        let is_old = |name: &str| head_id(name).is_some_and(|head| head.2 < generation);
-        self.store.scan(&self.home.heads(self.index), is_old).await?;
-        let mut has_newer = false;
-        let is_orphan = |name: &str| {
-            let Some(id) = object_id(name) else { return false };
-            has_newer |= id.generation == generation + 1;
-            live.get_mut(&id).map(Option::take).is_none() && id.generation <= generation
-        };
-        self.store.scan(&self.home.objects(self.index), is_orphan).await?;
-        let mut missing = live.into_iter().filter_map(|(id, offset)| Some((id, offset?)));
-        if let Some((id, offset)) = missing.find(|it| self.partition.is_remote(it.1)) {
-            let name = self.home.name(self.index, id, true);
-            self.partition.note_fault(offset, remote::Error::Missing(name));
-        }
-        Ok(has_newer)
-    }
+/// Heads come first, so that a restore never finds one without its objects.
+const KINDS: [&str; 3] = ["heads", "retired", "topics"];
+
+/// One node's progress. A topic is cleared when it is due, and again after uploads that were
+/// in flight have ended.
+#[derive(Default)]
+struct Collector {
+    /// When each topic was cleared first and last.
+    cleared: BTreeMap<TopicId, (Instant, Instant)>,
+    /// Before `Feature::BucketClaims`, the tiered topics, as of a count of applied entries.
+    known: (u64, BTreeSet<TopicId>),
+    /// Those that this node saw disappear. Older metadata has no other record of a deletion.
+    vanished: BTreeSet<TopicId>,
 }
 
 impl Tiering {
-    /// On the controller, deletes the objects of deleted topics: at once, and again after uploads
-    /// that were in flight have ended.
     pub(super) async fn collect_topics(&self, store: &Store) {
-        let (mut known, mut applied) = (None::<BTreeSet<TopicId>>, 0);
-        let (mut passes_owed, mut last) = (0_u8, Instant::now());
+        let mut collector = Collector::default();
         loop {
-            sleep(Duration::from_millis(LOOK_MS)).await;
-            let image = self.host.metadata.image();
-            if image.controller() != Some(self.host.node_id) {
-                (known, applied) = (None, 0);
-                lock(&self.access).uncollected = None;
-                continue;
-            }
-            if std::mem::replace(&mut applied, image.applied_count()) != applied {
-                let topics: BTreeSet<TopicId> = image.topics().map(|topic| topic.id).collect();
-                if known.is_none_or(|known| !known.is_subset(&topics)) {
-                    passes_owed = 2;
-                }
-                known = Some(topics);
-            }
-            let interval_ms = self.settings(&image).sweep_interval_ms;
-            let wait_ms = match passes_owed {
-                0 => interval_ms,
-                1 => interval_ms.min(SWEEP_SOON_MS),
-                _ => 0,
-            };
-            if last.elapsed() < Duration::from_millis(wait_ms) {
-                continue;
-            }
-            let problem = self.remove_deleted_topics(store).await.err();
+            let problem = collector.step(self, store, &self.host.metadata.image()).await.err();
             lock(&self.access).uncollected = problem.as_ref().map(Error::to_string);
-            match problem {
-                None => (passes_owed, last) = (passes_owed.saturating_sub(1), Instant::now()),
-                Some(_) => sleep(Duration::from_millis(BACKOFF_MS_MAX)).await,
+            sleep(Duration::from_millis(problem.map_or(LOOK_MS, |_| BACKOFF_MS_MAX))).await;
+        }
+    }
+}
+
+impl Collector {
+    async fn step(&mut self, tiering: &Tiering, store: &Store, image: &Image) -> Result<(), Error> {
+        let (settings, clock, bucket) =
+            (tiering.settings(image), &*tiering.host.clock, image.state().bucket());
+        let (interval, soon) = (
+            Duration::from_millis(settings.sweep_interval_ms),
+            Duration::from_millis(SWEEP_SOON_MS),
+        );
+        if !image.state().claims_bucket() {
+            self.note_vanished(image);
+        }
+        let (mut due, mut new, mut done) = (self.vanished.clone(), Vec::new(), Vec::new());
+        let grace = Grace::new(settings.grace_ms, clock);
+        let is_controller = image.controller() == Some(tiering.host.node_id);
+        for (id, topic) in bucket.deleted().iter().filter(|_| is_controller) {
+            match topic.since {
+                Some(since) => due.extend(grace.is_over(since).then_some(*id)),
+                None => new.push(*id),
             }
         }
+        if !new.is_empty() {
+            tiering.decide(Change::BeginGrace(new, clock.now())).await?;
+        }
+        self.cleared.retain(|id, _| due.contains(id));
+        for id in due {
+            let times = self.cleared.get(&id).copied();
+            if times.is_some_and(|(_, last)| last.elapsed() < interval.min(soon)) {
+                continue;
+            }
+            clear(tiering, store, image, id).await?;
+            let first = times.map_or_else(Instant::now, |(first, _)| first);
+            self.cleared.insert(id, (first, Instant::now()));
+            if first.elapsed() >= soon && !self.vanished.remove(&id) {
+                done.push(id);
+            }
+        }
+        if done.is_empty() { Ok(()) } else { tiering.decide(Change::Collected(done)).await }
     }
 
-    async fn remove_deleted_topics(&self, store: &Store) -> Result<(), Error> {
-        let metadata = &self.host.metadata;
-        let is_unknown = |name: &String| {
-            TopicId::parse(name).is_some_and(|id| metadata.image().topic_by_id(id).is_none())
-        };
-        // Heads first, so that a restore never finds one without its objects.
-        for kind in ["heads", "topics"] {
-            let directory = format!("{}/{kind}", metadata.image().cluster_id());
-            let mut unknown = store.directories(&directory).await?;
-            unknown.retain(is_unknown);
-            if !unknown.is_empty() {
-                // A deposed controller would take new topics for deleted ones.
-                self.commits.submit(Vec::new()).await?;
-                unknown.retain(is_unknown);
-            }
-            for topic in unknown {
-                store.scan(&format!("{directory}/{topic}"), |_| true).await?;
+    fn note_vanished(&mut self, image: &Image) {
+        if self.known.0 != image.applied_count() {
+            let tiered = image.topics().filter(|it| it.has_tier() || image.is_tiered(it));
+            let now = (image.applied_count(), tiered.map(|it| it.id).collect());
+            let (_, before) = std::mem::replace(&mut self.known, now);
+            self.vanished.extend(before.into_iter().filter(|id| image.topic_by_id(*id).is_none()));
+        }
+    }
+}
+
+async fn clear(tiering: &Tiering, store: &Store, image: &Image, id: TopicId) -> Result<(), Error> {
+    let (prefix, bucket) = (image.bucket_prefix(), image.state().bucket());
+    let deleted = bucket.deleted().get(&id);
+    tiering.fence.permit(tiering, prefix, Intent::Write(None)).await?;
+    if deleted.is_some_and(|it| it.deletes_attached) && !bucket.has_left() {
+        remove_attached(store, &Home::new(prefix, id)).await?;
+    }
+    let mut objects = 0;
+    for kind in KINDS {
+        objects += store.clear(&format!("{prefix}/{kind}/{id}")).await?;
+    }
+    if objects > 0 {
+        let (topic, reason) = (deleted.map(|it| it.name.as_str()), "the topic was deleted");
+        purlin_base::info!(topic, %id, objects, reason, "deleted objects from the bucket");
+    }
+    Ok(())
+}
+
+/// Removes the objects that a topic took over from another cluster.
+async fn remove_attached(store: &Store, home: &Home) -> Result<(), Error> {
+    let directory = format!("{}/heads/{}", home.cluster, home.topic);
+    for (_, index) in heads::generations(store, &directory).await?.into_keys() {
+        let (objects, mut all) = (Objects { store, home, index }, Vec::new());
+        if let Some(oldest) = Retired::list(store, &home.retired(index)).await?.first() {
+            all.extend(inventory_of(objects, oldest).await?.map(|it| it.1));
+        }
+        if let Some(head) = heads::newest(store, home, index).await? {
+            match objects.inventory(&head.pointer).await {
+                // An earlier attempt has got to the pages, which follow the blocks.
+                Err(remote::Error::Missing(_)) => {}
+                inventory => all.push(inventory?),
             }
         }
-        Ok(())
+        let attached = Vec::from_iter(
+            all.iter().flat_map(Inventory::entries).filter(|it| it.home.is_some()).cloned(),
+        );
+        objects.remove(&attached).await?;
     }
+    Ok(())
 }

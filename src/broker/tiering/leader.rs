@@ -1,87 +1,44 @@
 //! The task that tends one partition's tier during one leader epoch.
 
 use super::change::Target;
-use super::policy::{Expiry, Schedule, Upload};
+use super::fence::Intent;
+use super::handle::{Flush, Handle, Orders, Shared};
+use super::policy::{Expiry, Grace, Schedule, Upload};
+use super::sweep::sweep;
 use super::{Error, Tiering, lock};
 use crate::delivery::DeadLetterTopics;
 use crate::env::spawn;
-use crate::limits::remote::{BACKOFF_MS_MAX, LOOK_MS, SWEEP_SOON_MS};
+use crate::limits::remote::{
+    BACKOFF_MS_MAX, CLAIM_RENEW_MS, LOOK_MS, REBUILD_RETRY_MS, SWEEP_SOON_MS, SWEEPS_PER_GRACE,
+};
 use crate::log::Position;
 use crate::metadata::state::bounds::Bound;
 use crate::metadata::state::configs::ConfigResource;
 use crate::partition::{LocalLog, Partition};
-use crate::remote::{Entry, Manifest, format};
+use crate::remote::heads::Retired;
+use crate::remote::{self, Entry, Manifest, format};
 use crate::types::bounds::LogBounds;
 use crate::types::mutant::Planted;
 use crate::types::tier::{Head, Pointer, TierConfig, TopicFacts};
-use crate::types::{LeaderEpoch, Offset, PartitionIndex, TopicId};
+use crate::types::{Offset, PartitionIndex, TopicId};
+use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
-use tokio::sync::Notify;
-use tokio::task::AbortHandle;
 use tokio::time::{Instant, sleep, timeout};
 use tracing::Instrument as _;
-
-/// What the metadata asks of the task.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Orders {
-    pub(super) epoch: LeaderEpoch,
-    /// `None` once tiering is turned off.
-    pub(super) config: Option<TierConfig>,
-    pub(super) upload_interval_ms: u64,
-    pub(super) sweep_interval_ms: u64,
-}
-
-#[derive(Debug, Clone, Default)]
-pub(super) struct Report {
-    pub(super) pending_bytes: u64,
-    pub(super) due_since_ms: Option<i64>,
-    pub(super) problem: Option<String>,
-}
-
-#[derive(Debug)]
-struct Shared {
-    orders: Mutex<Orders>,
-    report: Mutex<Report>,
-    wake: Arc<Notify>,
-}
-
-/// Ends the task when it is dropped.
-#[derive(Debug)]
-pub(super) struct Handle {
-    shared: Arc<Shared>,
-    task: AbortHandle,
-}
-
-impl Handle {
-    /// Returns false if the orders need a new task.
-    pub(super) fn update(&self, orders: Orders) -> bool {
-        let mut known = lock(&self.shared.orders);
-        let fits = known.epoch == orders.epoch && !self.task.is_finished();
-        if fits && std::mem::replace(&mut *known, orders) != orders {
-            self.shared.wake.notify_one();
-        }
-        fits
-    }
-
-    pub(super) fn report(&self) -> Report {
-        lock(&self.shared.report).clone()
-    }
-}
-
-impl Drop for Handle {
-    fn drop(&mut self) {
-        self.task.abort();
-    }
-}
 
 pub(super) fn start(
     tiering: Arc<Tiering>,
     key: (TopicId, PartitionIndex),
     orders: Orders,
 ) -> Handle {
-    let shared =
-        Shared { orders: Mutex::new(orders), report: Mutex::default(), wake: Arc::default() };
+    let shared = Shared {
+        orders: Mutex::new(orders),
+        report: Mutex::default(),
+        flush: Mutex::default(),
+        wake: Arc::default(),
+    };
     let shared = Arc::new(shared);
     let leader = Leader {
         shared: Arc::clone(&shared),
@@ -93,10 +50,12 @@ pub(super) fn start(
         swept: Instant::now(),
         sweep_within_ms: SWEEP_SOON_MS,
         owes_commit: false,
+        rebuild_failed: None,
+        has_retired: false,
     };
     let span = tracing::info_span!(target: purlin_base::log_target!(), "tiering", topic_id = %key.0, index = %key.1);
     let task = async move { leader.run(&tiering, key).await }.instrument(span);
-    Handle { shared, task: spawn::spawn("tiering", task).abort_handle() }
+    Handle::new(shared, spawn::spawn("tiering", task).abort_handle())
 }
 
 /// The manifest whose head this task has written.
@@ -119,6 +78,9 @@ struct Leader {
     sweep_within_ms: u64,
     /// Orphans wait for the next generation.
     owes_commit: bool,
+    rebuild_failed: Option<Instant>,
+    /// Deleted records wait for the end of their grace period.
+    has_retired: bool,
 }
 
 impl Leader {
@@ -162,12 +124,16 @@ impl Leader {
     }
 
     fn until_sweep(&self) -> Duration {
-        let interval_ms = self.sweep_within_ms.min(self.orders.sweep_interval_ms);
+        let mut interval_ms = self.sweep_within_ms.min(self.orders.sweep_interval_ms);
+        if self.has_retired {
+            interval_ms = interval_ms.min((self.orders.grace_ms / SWEEPS_PER_GRACE).max(LOOK_MS));
+        }
         Duration::from_millis(interval_ms).saturating_sub(self.swept.elapsed())
     }
 
     fn idle_time(&self, tiering: &Tiering, polls: bool) -> Duration {
-        let upload_ms = self.schedule.wait_ms().map(|ms| ms.saturating_sub(LOOK_MS));
+        let upload_ms =
+            self.schedule.wait_ms().map(|ms| ms.saturating_sub(LOOK_MS).min(CLAIM_RENEW_MS));
         let limits = upload_ms.into_iter().chain(polls.then_some(BACKOFF_MS_MAX));
         let longest = self
             .until_sweep()
@@ -183,7 +149,12 @@ impl Leader {
             let topic = image.topic_by_id(partition.topic_id()).ok_or(Error::Superseded)?;
             // Deleting by outdated configs could not be undone.
             let config = image.tier_config(topic, tiering.host.node_id, &tiering.host.statics());
-            self.orders.config = config;
+            let owns_attached = !image.state().bucket().has_left();
+            self.orders.config = config.map(|it| TierConfig {
+                deletes_attached: it.deletes_attached && owns_attached,
+                ..it
+            });
+            self.orders.grace_ms = tiering.settings(&image).grace_ms;
             topic.bounds(partition.topic_partition().partition)
         };
         let Some(config) = self.orders.config else {
@@ -192,12 +163,18 @@ impl Leader {
         let (local, upload) = self.survey(tiering, partition, config, bounds).await?;
         let _round = tiering.rounds.acquire().await;
         let target = Target::new(tiering, partition, epoch, bounds)?;
-        if let Some(pointer) = bounds.pointer() {
-            if !self.publish(&target, pointer, &config).await? {
-                return target.rebase(pointer, local.start).await.map(|()| true);
-            }
-            evict(&target, pointer, &local).await?;
+        if let Some(pointer) = bounds.pointer()
+            && !self.publish(&target, pointer, &config).await?
+        {
+            return self.rebase(&target, pointer, &local).await.map(|()| true);
         }
+        let uploaded = bounds.pointer().map_or(local.start, |it| it.end.max(local.start));
+        lock(&self.shared.flush).take_if(|it| matches!(*it, Flush::Upto(end) if end <= uploaded));
+        // A bucket that refuses to list or delete must not stop uploads.
+        let swept = match self.tend(&target, &local).await {
+            Ok(true) => return Ok(true),
+            tended => tended.map(drop),
+        };
         let clock = &tiering.host.clock;
         let expiry = Expiry {
             log_start: if bounds.pointer().is_some() { bounds.start() } else { local.start },
@@ -206,8 +183,7 @@ impl Leader {
             now: clock.expiry_time(clock.now()),
             pending_bytes: local.pending_bytes,
         };
-        // A bucket that refuses to list or delete must not stop uploads.
-        let swept = self.sweep(&target).await;
+
         if (upload.is_some() || self.owes_commit || self.has_expired(&expiry))
             && self.change(&target, &expiry, upload).await?
         {
@@ -232,6 +208,7 @@ impl Leader {
         let uploaded = bounds.pointer().map_or(Offset::ZERO, |it| it.end.max(bounds.start()));
         let (partition, epoch, mut position) =
             (Arc::clone(partition), self.orders.epoch, self.position);
+        let is_asked = *lock(&self.shared.flush) == Some(Flush::Asked);
         let survey = move || {
             partition.retry_unreadable();
             partition.local_log(epoch, &config, uploaded, &mut position).map(|it| (it, position))
@@ -240,7 +217,11 @@ impl Leader {
             spawn::blocking("tiering", survey).await.ok_or(Error::Superseded)??;
         self.position = position;
         let now_ms = tiering.host.clock.monotonic_ms();
-        let upload = self.schedule.due(&local, uploaded, self.orders.upload_interval_ms, now_ms);
+        if is_asked {
+            *lock(&self.shared.flush) = Some(Flush::Upto(local.copy_upto));
+        }
+        let interval_ms = lock(&self.shared.flush).map_or(self.orders.upload_interval_ms, |_| 0);
+        let upload = self.schedule.due(&local, uploaded, interval_ms, now_ms);
         let upload = upload.filter(|_| !config.copy_disabled);
         let mut report = lock(&self.shared.report);
         report.pending_bytes = if config.copy_disabled { 0 } else { local.pending_bytes };
@@ -267,8 +248,15 @@ impl Leader {
                 // Tried again soon, without a finding of its own.
                 return Err(Error::Superseded);
             }
+            if let Err(fenced @ Error::Fenced(_)) = tiering.store() {
+                // A new generation could hide that the bucket is ahead.
+                return Err(fenced);
+            }
             let off = Bound::Pointer(bounds.generation(), None);
             let decided = tiering.commit(partition, self.orders.epoch, &[off]).await?;
+            if let Some(pointer) = bounds.pointer().filter(|_| decided.pointer().is_none()) {
+                self.note_drop(partition, pointer.first.0..pointer.end, "tiering was turned off");
+            }
             self.sweep_within_ms = 0;
             return decided.pointer().is_none().then_some(true).ok_or(Error::Superseded);
         }
@@ -294,7 +282,12 @@ impl Leader {
             manifest => manifest?.entries().first().cloned(),
         };
         let head = format::seal(&head(target, pointer, config).ok_or(Error::Superseded)?);
+        target.permit().await?;
         store.put(&home.head(*index, pointer.manifest.generation), vec![head]).await?;
+        if pointer.manifest.generation == 1 && first.as_ref().is_some_and(|it| it.home.is_some()) {
+            // Health should tell at once whether the restored objects exist.
+            self.sweep_within_ms = 0;
+        }
         let before = self.published.replace(Published { pointer, first });
 
         let (own, attached): (Vec<_>, Vec<_>) =
@@ -302,13 +295,99 @@ impl Leader {
         let old_head = before.map(|it| home.head(*index, it.pointer.manifest.generation));
         let names = old_head.into_iter().chain(own.iter().map(|it| home.object(*index, it)));
         store.remove(&names.collect::<Vec<_>>()).await?;
-        for entries in attached.chunk_by(|one, next| one.home == next.home) {
-            if let Some(home) = entries[0].home.as_ref().filter(|_| config.deletes_attached) {
-                let names: Vec<_> = entries.iter().map(|it| home.object(*index, it)).collect();
-                store.of(home)?.remove(&names).await?;
-            }
+        if config.deletes_attached {
+            target.objects().remove(&attached).await?;
         }
         Ok(true)
+    }
+
+    async fn rebase(
+        &mut self,
+        target: &Target<'_>,
+        pointer: Pointer,
+        local: &LocalLog,
+    ) -> Result<(), Error> {
+        let pause = Duration::from_millis(REBUILD_RETRY_MS);
+        let may_rebuild = self.rebuild_failed.is_none_or(|at| at.elapsed() >= pause);
+        let result = target.rebase(pointer, local.start, may_rebuild).await;
+        if may_rebuild && result.as_ref().is_err_and(Error::is_loss) {
+            self.rebuild_failed = Some(Instant::now());
+        }
+        // What the new manifest lacks is uploaded at once.
+        self.schedule = Schedule::default();
+        result
+    }
+
+    /// Evicts and sweeps, and repairs what either finds lost. Returns whether the tier changed.
+    async fn tend(&mut self, target: &Target<'_>, local: &LocalLog) -> Result<bool, Error> {
+        if self.schedule.wait_ms().is_some() {
+            target.tiering.fence.permit(target.tiering, target.home.cluster, Intent::Wait).await?;
+        }
+        let Some(pointer) = target.bounds.pointer() else {
+            return self.sweep(target).await.map(|_| false);
+        };
+        let checked = match evict(target, pointer, local).await {
+            Ok(lost) if lost.is_empty() => self.sweep(target).await,
+            checked => checked,
+        };
+        match checked {
+            Err(error) if error.is_loss() => {
+                self.rebase(target, pointer, local).await?;
+                // Corrupt downloads must not cause one commit after another.
+                (self.swept, self.sweep_within_ms) = (Instant::now(), SWEEP_SOON_MS);
+                Ok(true)
+            }
+            lost => self.upload_again(target, &lost?, local).await,
+        }
+    }
+
+    /// Reports the lost blocks that have left the disks, and cuts the manifest before the others.
+    async fn upload_again(
+        &mut self,
+        target: &Target<'_>,
+        lost: &[Entry],
+        local: &LocalLog,
+    ) -> Result<bool, Error> {
+        // An eviction may have moved it during this step.
+        let image = target.tiering.host.metadata.image();
+        let decided =
+            image.topic_by_id(target.home.topic).ok_or(Error::Superseded)?.bounds(target.index);
+        let local_start = decided.log_start.max(local.start);
+        let last_evicted = |block: &Entry| block.end.min(local_start).plus(-1);
+        if let Some(block) =
+            lost.iter().find(|it| last_evicted(it) >= it.start.max(decided.start()))
+        {
+            let error = remote::Error::Missing(target.objects().name(block));
+            target.partition.note_fault(last_evicted(block), error);
+        }
+        let Some(block) = lost.iter().find(|it| it.end > local_start) else { return Ok(false) };
+        let mut change = target.change(Manifest::clone(&*target.manifest().await?));
+        change.truncate(block.start.max(local_start)).await?;
+        self.retire(target).await?;
+        change.commit(false).await?;
+        let (partition, object) =
+            (target.partition.topic_partition(), target.objects().name(block));
+        purlin_base::error!(%partition, object, "an object is lost; uploading again from there");
+        self.schedule = Schedule::default();
+        Ok(true)
+    }
+
+    /// Keeps the current head for the grace period. Must precede a commit that drops records.
+    async fn retire(&mut self, target: &Target<'_>) -> Result<(), Error> {
+        let current = target.bounds.pointer().zip(self.orders.config);
+        let Some((pointer, config)) = current.filter(|_| self.orders.grace_ms > 0) else {
+            return Ok(());
+        };
+        let head = head(target, pointer, &config).ok_or(Error::Superseded)?;
+        self.has_retired = true;
+        target.permit().await?;
+        Ok(Retired::write(&target.store, &target.home, target.index, &head).await?)
+    }
+
+    fn note_drop(&self, partition: &Partition, offsets: Range<Offset>, reason: &str) {
+        let (partition, grace_ms) = (partition.topic_partition(), self.orders.grace_ms);
+        let (from, upto) = (offsets.start.0, offsets.end.0);
+        purlin_base::info!(%partition, from, upto, reason, grace_ms, "dropped records from the tier");
     }
 
     fn has_expired(&self, expiry: &Expiry) -> bool {
@@ -340,7 +419,20 @@ impl Leader {
         if change.manifest == *before && !self.owes_commit {
             return outcome.map(|()| false);
         }
+        let dropped = before.start()..change.manifest.start().min(before.end());
+        if !dropped.is_empty() {
+            self.retire(target).await?;
+        }
         self.garbage = change.commit(false).await?;
+        if self.orders.grace_ms > 0 {
+            // A retired head may need any of it, so it is left to the sweeps.
+            self.garbage.clear();
+        }
+        if !dropped.is_empty() {
+            let reason =
+                if dropped.end <= expiry.log_start { "DeleteRecords" } else { "retention" };
+            self.note_drop(target.partition, dropped, reason);
+        }
         self.owes_commit = false;
         if is_whole {
             self.schedule.caught_up();
@@ -351,13 +443,21 @@ impl Leader {
         outcome.map(|()| true)
     }
 
-    async fn sweep(&mut self, target: &Target<'_>) -> Result<(), Error> {
-        if self.until_sweep().is_zero() {
-            self.owes_commit = target.sweep().await?;
-            self.swept = Instant::now();
-            self.sweep_within_ms = if self.owes_commit { SWEEP_SOON_MS } else { u64::MAX };
+    /// Sweeps if that is due, and returns the lost blocks.
+    async fn sweep(&mut self, target: &Target<'_>) -> Result<Vec<Entry>, Error> {
+        if !self.until_sweep().is_zero() {
+            return Ok(Vec::new());
         }
-        Ok(())
+        let grace = Grace::new(self.orders.grace_ms, &*target.tiering.host.clock);
+        let swept =
+            sweep(target, grace, self.orders.config.is_some_and(|it| it.deletes_attached)).await?;
+        (self.owes_commit, self.has_retired, self.swept) =
+            (swept.owes_commit, swept.has_retired, Instant::now());
+        self.sweep_within_ms = if self.owes_commit { SWEEP_SOON_MS } else { u64::MAX };
+        if !swept.has_head && self.published.take().is_some() {
+            self.shared.wake.notify_one();
+        }
+        Ok(swept.lost)
     }
 }
 
@@ -368,18 +468,29 @@ fn held_from(tiering: &Tiering, partition: &Partition) -> Offset {
     topics.held_from(partition).unwrap_or(Offset(i64::MAX))
 }
 
-/// Applies local retention to what the published `pointer` covers.
-async fn evict(target: &Target<'_>, pointer: Pointer, local: &LocalLog) -> Result<(), Error> {
+/// Applies local retention to what the published `pointer` covers, unless it finds lost blocks.
+async fn evict(
+    target: &Target<'_>,
+    pointer: Pointer,
+    local: &LocalLog,
+) -> Result<Vec<Entry>, Error> {
     let limit =
         if Planted::EvictedBeforeUpload.is_active() { local.copy_upto } else { pointer.end };
     let upto = local.evict_upto.min(limit);
     if upto > target.bounds.log_start {
+        let (objects, offsets) = (target.objects(), local.start.max(target.bounds.log_start)..upto);
+        let blocks = objects.within(target.manifest().await?.entries(), offsets).await?.blocks;
+        let lost = objects.lost(&blocks, &BTreeMap::new()).await?;
+        target.tiering.fence.permit(target.tiering, target.home.cluster, Intent::Evict).await?;
+        if !lost.is_empty() {
+            return Ok(lost);
+        }
         let newest = spawn::in_place(|| target.partition.max_timestamp_below(upto));
         let newest = newest.map_or(pointer.max_timestamp, |it| it.min(pointer.max_timestamp));
         let bound = Bound::LocalStart(upto, newest);
         target.tiering.commit(target.partition, target.epoch, &[bound]).await?;
     }
-    Ok(())
+    Ok(Vec::new())
 }
 
 fn head(target: &Target<'_>, pointer: Pointer, config: &TierConfig) -> Option<Head> {

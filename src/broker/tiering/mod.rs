@@ -7,26 +7,33 @@
 //! Invariants:
 //! - Only records below the last stable offset are uploaded.
 //! - The local start passes only what the newest head in the bucket covers.
+//! - Nothing is written, evicted or deleted while the bucket is ahead of the metadata.
 //! - Requests run on threads of their own, and nothing but remote reads waits for them.
 
 mod adopt;
 mod change;
 mod collect;
 mod commit;
+mod fence;
+mod handle;
 mod leader;
 mod policy;
 mod supervise;
+mod sweep;
 mod upload;
+
+pub(crate) use fence::resolve;
 
 use crate::bucket::Bucket;
 use crate::config::BrokerConfig;
 use crate::env::clock::Clock;
-use crate::limits::remote::{ROUNDS_MAX, UPLOAD_BYTES_MAX};
+use crate::limits::remote::{LOOK_MS, ROUNDS_MAX, UPLOAD_BYTES_MAX};
 use crate::metadata;
+use crate::metadata::state::bucket;
 use crate::metadata::state::configs::StaticConfigs;
 use crate::partition::{self, Table};
 use crate::remote::{self, Store};
-use crate::types::{NodeId, PartitionIndex, TopicId, TopicPartition};
+use crate::types::{ClusterId, NodeId, PartitionIndex, TopicId, TopicPartition};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::sync::Semaphore;
@@ -43,6 +50,8 @@ pub(crate) enum Error {
     /// Another change or leader came first.
     #[error("the partition changed meanwhile")]
     Superseded,
+    #[error("the bucket is ahead of this cluster: {0}")]
+    Fenced(String),
     /// An operator has to act.
     #[error("{0}")]
     Refused(String),
@@ -50,7 +59,11 @@ pub(crate) enum Error {
 
 impl Error {
     pub(crate) fn is_retriable(&self) -> bool {
-        !matches!(self, Self::Refused(_))
+        !matches!(self, Self::Refused(_) | Self::Fenced(_))
+    }
+
+    fn is_loss(&self) -> bool {
+        matches!(self, Self::Remote(error) if error.is_loss())
     }
 
     /// Whether it comes from a failover or a deletion, and not from a fault.
@@ -92,6 +105,8 @@ pub struct Status {
     pub url: Option<String>,
     /// Why this node cannot use the bucket.
     pub problem: Option<String>,
+    /// What shows that the bucket is ahead of the metadata.
+    pub fenced: Option<String>,
     /// Why the controller cannot remove the objects of deleted topics.
     pub uncollected: Option<String>,
     /// The tiered partitions that this node leads.
@@ -116,8 +131,10 @@ pub struct PartitionStatus {
 #[derive(Debug, Clone, Default)]
 struct Access {
     url: Option<String>,
-    /// Set once the bucket is known to be this cluster's.
-    store: Option<Store>,
+    link: Option<Store>,
+    /// Whether the bucket is known to be this history's.
+    is_proven: bool,
+    fenced: Option<String>,
     uncollected: Option<String>,
     problem: Option<String>,
 }
@@ -127,8 +144,9 @@ struct Access {
 pub struct Tiering {
     host: Host,
     access: Mutex<Access>,
-    leaders: Mutex<BTreeMap<(TopicId, PartitionIndex), leader::Handle>>,
+    leaders: Mutex<BTreeMap<(TopicId, PartitionIndex), handle::Handle>>,
     commits: commit::Commits,
+    fence: fence::Fence,
     rounds: Semaphore,
     /// One permit for each byte.
     upload_memory: Semaphore,
@@ -145,6 +163,7 @@ impl Tiering {
             access: Mutex::default(),
             leaders: Mutex::default(),
             commits: commit::Commits::default(),
+            fence: fence::Fence::default(),
             rounds: Semaphore::new(ROUNDS_MAX),
             upload_memory: Semaphore::new(UPLOAD_BYTES_MAX as usize),
         })
@@ -157,10 +176,34 @@ impl Tiering {
 
     fn store(&self) -> Result<Store, Error> {
         let access = lock(&self.access);
-        access.store.clone().ok_or_else(|| match &access.problem {
-            Some(problem) => remote::Error::Unavailable(problem.clone()).into(),
-            None => Error::Superseded,
+        let store = access.link.clone().filter(|_| access.is_proven);
+        store.ok_or_else(|| match (&access.fenced, &access.problem) {
+            (Some(cause), _) => Error::Fenced(cause.clone()),
+            (None, Some(problem)) => remote::Error::Unavailable(problem.clone()).into(),
+            (None, None) => Error::Superseded,
         })
+    }
+
+    /// Must precede a write under `prefix` that belongs to no topic.
+    pub async fn permit_write(&self, prefix: ClusterId) -> Result<(), String> {
+        self.fence
+            .permit(self, prefix, fence::Intent::Write(None))
+            .await
+            .map_err(|it| it.to_string())
+    }
+
+    async fn decide(&self, change: bucket::Change) -> Result<(), Error> {
+        self.host.metadata.change_bucket(change).await.map_err(|it| Error::Metadata(it.to_string()))
+    }
+
+    /// Uploads the stable records of the led partitions, except where that fails. The caller bounds
+    /// the wait.
+    pub async fn flush(&self) {
+        lock(&self.leaders).values().for_each(handle::Handle::flush);
+        while self.store().is_ok() && lock(&self.leaders).values().any(handle::Handle::is_flushing)
+        {
+            tokio::time::sleep(std::time::Duration::from_millis(LOOK_MS / 10)).await;
+        }
     }
 
     /// Takes no partition's lock, so it responds while a disk hangs.
@@ -180,7 +223,7 @@ impl Tiering {
             })
         });
         let (partitions, counts) = (partitions.collect(), self.host.partitions.remote().counts());
-        let Access { url, problem, uncollected, .. } = lock(&self.access).clone();
-        Status { url, problem, uncollected, partitions, counts }
+        let Access { url, problem, fenced, uncollected, .. } = lock(&self.access).clone();
+        Status { url, problem, fenced, uncollected, partitions, counts }
     }
 }

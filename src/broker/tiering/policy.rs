@@ -1,5 +1,6 @@
 //! When a leader uploads, and what expires. Pure.
 
+use crate::env::clock::Clock;
 use crate::limits::remote::{BLOCK_BYTES, OBJECT_BYTES};
 use crate::partition::LocalLog;
 use crate::remote::Entry;
@@ -91,5 +92,24 @@ impl Expiry {
         let rest = (remote_bytes + self.pending_bytes).saturating_sub(first.bytes);
         let is_surplus = u64::try_from(self.limit.bytes).is_ok_and(|bytes| rest >= bytes);
         first.end <= self.log_start || ((is_old || is_surplus) && first.end <= self.held_from)
+    }
+}
+
+/// How long deleted records stay in the bucket.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Grace {
+    pub(super) ms: u64,
+    /// `None` while this node's clock disagrees with the others.
+    now: Option<TimestampMs>,
+}
+
+impl Grace {
+    pub(super) fn new(ms: u64, clock: &dyn Clock) -> Self {
+        Self { ms, now: clock.expiry_time(clock.now()) }
+    }
+
+    pub(super) fn is_over(self, since: TimestampMs) -> bool {
+        self.ms == 0
+            || self.now.is_some_and(|now| now.0 >= since.0.saturating_add_unsigned(self.ms))
     }
 }

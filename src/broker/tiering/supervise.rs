@@ -1,17 +1,20 @@
 //! Connects to the bucket, and keeps one task for each tiered partition that this node leads.
 
-use super::leader::{self, Orders};
+use super::handle::Orders;
+use super::leader;
 use super::{Access, Error, Tiering, lock};
 use crate::bucket::{Bucket, ConnectOptions};
 use crate::env::shutdown::Shutdown;
 use crate::env::spawn;
-use crate::limits::remote::{BACKOFF_MS_MAX, LOOK_MS, RETRY_MS, ROUNDS_MAX, THREADS_MAX};
+use crate::limits::remote::{
+    BACKOFF_MS_MAX, FENCED_RETRY_MS, LOOK_MS, RETRY_MS, ROUNDS_MAX, THREADS_MAX,
+};
 use crate::metadata::Image;
 use crate::metrics;
 use crate::remote::Store;
 use crate::types::tier::{ATTACH_MARKER, TierSettings};
 use crate::types::version::Feature;
-use crate::types::{PartitionIndex, TopicId};
+use crate::types::{ClusterId, PartitionIndex, TopicId};
 use futures::future::BoxFuture;
 use std::collections::BTreeMap;
 use std::io;
@@ -19,7 +22,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::task::AbortHandle;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 /// Signing and checking an object takes too long for the threads that serve clients. These start
 /// only in a cluster that tiers.
@@ -82,6 +85,17 @@ impl Tiering {
         access.problem = problem;
     }
 
+    pub(super) fn set_fenced(&self, cause: &str) {
+        let mut access = lock(&self.access);
+        if access.fenced.replace(cause.to_owned()).is_none() {
+            purlin_base::error!(
+                cause,
+                "the bucket is ahead of this cluster; see `purlin cluster health`"
+            );
+        }
+        (access.is_proven, access.problem) = (false, None);
+    }
+
     async fn supervise(self: &Arc<Self>) {
         let (mut threads, mut connection) = (Threads::default(), None);
         loop {
@@ -138,7 +152,7 @@ impl Tiering {
         image: &Image,
         settings: &TierSettings,
     ) -> BTreeMap<(TopicId, PartitionIndex), Orders> {
-        let TierSettings { upload_interval_ms, sweep_interval_ms, .. } = *settings;
+        let TierSettings { upload_interval_ms, sweep_interval_ms, grace_ms, .. } = *settings;
         let (mut wanted, statics) = (BTreeMap::new(), self.host.statics());
         for topic in image.topics() {
             let config = image.tier_config(topic, self.host.node_id, &statics);
@@ -149,7 +163,8 @@ impl Tiering {
             for (index, decided) in topic.partitions() {
                 if decided.leader == Some(self.host.node_id) {
                     let epoch = decided.leader_epoch;
-                    let orders = Orders { epoch, config, upload_interval_ms, sweep_interval_ms };
+                    let orders =
+                        Orders { epoch, config, upload_interval_ms, sweep_interval_ms, grace_ms };
                     wanted.insert((topic.id, index), orders);
                 }
             }
@@ -169,24 +184,57 @@ impl Tiering {
         };
         // Reads verify what they get, so they need not wait for the marker.
         let store = self.host.partitions.remote().connect(bucket, options, Handle::current());
+        lock(&self.access).link = Some(store.clone());
+        loop {
+            let proven = self.prove(&store).await;
+            *lock(&self.access) = Access {
+                url: Some(url.clone()),
+                link: Some(store.clone()),
+                is_proven: true,
+                ..Access::default()
+            };
+            let is_void = || self.store().is_err() || scope(&self.host.metadata.image()) != proven;
+            tokio::select! {
+                () = self.collect_topics(&store) => {}
+                () = until(is_void) => lock(&self.access).is_proven = false,
+            }
+        }
+    }
+
+    /// Waits until this node may write to the bucket, and returns the [`scope`] of that.
+    async fn prove(&self, store: &Store) -> (ClusterId, bool) {
         let mut pause_ms = LOOK_MS / 5;
-        while let Err(error) = self.find_marker(&store).await {
-            // The controller may be about to write it.
-            if error.is_retriable() || pause_ms == BACKOFF_MS_MAX {
-                self.set_problem(Some(error.to_string()));
+        loop {
+            let before = self.host.metadata.image();
+            let proven = async {
+                self.find_marker(store).await?;
+                self.fence.prove(self, store).await
+            };
+            match proven.await {
+                Ok(()) => return scope(&before),
+                Err(Error::Fenced(cause)) => {
+                    self.set_fenced(&cause);
+                    let is_resolved =
+                        || self.host.metadata.image().state().bucket() != before.state().bucket();
+                    let _ =
+                        timeout(Duration::from_millis(FENCED_RETRY_MS), until(is_resolved)).await;
+                    pause_ms = LOOK_MS / 5;
+                }
+                // A missing quorum has its own finding.
+                Err(Error::Metadata(_) | Error::Superseded) => {}
+                // The controller may be about to write the marker.
+                Err(Error::Refused(_)) if pause_ms < BACKOFF_MS_MAX => {}
+                Err(error) => self.set_problem(Some(error.to_string())),
             }
             sleep(Duration::from_millis(pause_ms)).await;
             pause_ms = (2 * pause_ms).min(BACKOFF_MS_MAX);
         }
-        *lock(&self.access) =
-            Access { url: Some(url), store: Some(store.clone()), ..Access::default() };
-        self.collect_topics(&store).await;
     }
 
     /// A node with a wrong endpoint, or a directory that is not shared, would upload where the
     /// others cannot read. So one node writes a marker before the first upload, and all must see it.
     async fn find_marker(&self, store: &Store) -> Result<(), Error> {
-        let cluster = self.host.metadata.image().cluster_id();
+        let cluster = self.host.metadata.image().bucket_prefix();
         let name = format!("{cluster}/owner");
         if store.get(&name).await?.is_some() {
             return Ok(());
@@ -203,5 +251,16 @@ impl Tiering {
         Err(Error::Refused(format!(
             "the bucket lacks this cluster's marker {name}; every node must reach the same bucket"
         )))
+    }
+}
+
+/// What a proof is valid for: the prefix, and whether claims are enabled.
+fn scope(image: &Image) -> (ClusterId, bool) {
+    (image.bucket_prefix(), image.state().claims_bucket())
+}
+
+async fn until(is_done: impl Fn() -> bool) {
+    while !is_done() {
+        sleep(Duration::from_millis(LOOK_MS)).await;
     }
 }

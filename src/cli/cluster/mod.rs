@@ -1,6 +1,7 @@
 //! `purlin cluster …`.
 
 mod backup;
+mod bucket;
 mod config;
 mod health;
 mod rebalance;
@@ -33,6 +34,9 @@ pub(super) enum ClusterCommand {
     Backup(backup::BackupArgs),
     /// Load a backup, or some of its topics, with the original offsets
     Restore(restore::RestoreArgs),
+    /// Adopt or leave a bucket that is ahead of this copy of a cluster
+    #[command(subcommand)]
+    Bucket(bucket::BucketCommand),
     /// Even out replicas, bytes and leaders over the nodes
     Rebalance(rebalance::RebalanceArgs),
     /// Show or raise the metadata version after a rolling upgrade
@@ -57,6 +61,7 @@ pub(super) fn run(command: ClusterCommand) -> Result<(), Failure> {
         ClusterCommand::Config(command) => block_on(config::run(command)),
         ClusterCommand::Backup(args) => block_on(backup::run(args)),
         ClusterCommand::Restore(args) => block_on(restore::run(args)),
+        ClusterCommand::Bucket(command) => block_on(bucket::run(command)),
         ClusterCommand::Rebalance(args) => block_on(rebalance::run(args)),
         ClusterCommand::Upgrade(command) => block_on(upgrade::run(command)),
     }

@@ -7,8 +7,9 @@ use crate::bucket::Location;
 use crate::cli::failure::Failure;
 use crate::cli::output::printable;
 use crate::cli::text::{bytes_for_people, counted};
-use crate::types::TopicName;
+use crate::env::clock::{Clock as _, SystemClock};
 use crate::types::restore::RESTORE_CONFIG;
+use crate::types::{TimestampMs, TopicName};
 
 /// Flags of `cluster restore`.
 #[derive(Debug, clap::Args)]
@@ -19,6 +20,9 @@ pub(in crate::cli) struct RestoreArgs {
     /// The snapshot to restore [default: the newest]
     #[arg(long, value_name = "N")]
     snapshot: Option<u32>,
+    /// Copy topics from a tier, with the records that were deleted after this time: a date, -90m, or now
+    #[arg(long, value_name = "TIME", requires = "topics", conflicts_with = "snapshot", allow_hyphen_values = true, value_parser = time)]
+    at: Option<TimestampMs>,
     /// Replicas of every topic [default: as in the backup, at most one per broker]
     #[arg(short = 'r', long, value_name = "N", value_parser = clap::value_parser!(i16).range(1..))]
     replication_factor: Option<i16>,
@@ -36,6 +40,11 @@ pub(in crate::cli) struct RestoreArgs {
     dry_run: bool,
     #[command(flatten)]
     transfer: TransferArgs,
+}
+
+fn time(text: &str) -> Result<TimestampMs, String> {
+    let now = SystemClock.now();
+    if text == "now" { Ok(now) } else { crate::cli::text::timestamp(text, now) }
 }
 
 fn topic_name(text: &str) -> Result<String, String> {
@@ -59,6 +68,7 @@ pub(super) async fn run(args: RestoreArgs) -> Result<(), Failure> {
     let RestoreArgs {
         dir,
         snapshot,
+        at,
         replication_factor,
         configs,
         rename,
@@ -68,6 +78,7 @@ pub(super) async fn run(args: RestoreArgs) -> Result<(), Failure> {
     } = args;
     let options = RestoreOptions {
         snapshot,
+        at,
         replication_factor,
         topic_configs: configs,
         topics: transfer.topics(),
@@ -81,6 +92,9 @@ pub(super) async fn run(args: RestoreArgs) -> Result<(), Failure> {
     let tier = match store.open_for_reading().await {
         Err(no_backup @ Error::Refused { .. }) => {
             Some(Tier::at(&dir, transfer.bucket_options()).await?.ok_or(no_backup)?)
+        }
+        Ok(()) if snapshot.is_none() => {
+            Tier::beside_backup(&dir, transfer.bucket_options(), at.is_some()).await?
         }
         opened => opened.map(|()| None)?,
     };

@@ -26,6 +26,9 @@ pub(in crate::cli) struct RecoverArgs {
     /// Do not read this node's logs to find corrupt records
     #[arg(long)]
     no_verify: bool,
+    /// Without keys for the bucket, ask the metadata service of this machine or container
+    #[arg(long)]
+    instance_credentials: bool,
     /// Make the changes; without it, only show them
     #[arg(long)]
     yes: bool,
@@ -63,7 +66,8 @@ pub(super) async fn run(args: RecoverArgs) -> Result<(), Failure> {
     let show = |name: &TopicPartition| status.show(&format!("checking {name}"));
     let plan = node.plan(&found, &keep, if args.no_verify { None } else { Some(&show) }).await;
     status.finish();
-    let plan = plan?;
+    let mut plan = plan?;
+    node.read_bucket(&found, &mut plan, args.instance_credentials).await;
     let new_cluster = args.yes.then(|| node.recover(&found, &plan)).transpose()?;
     let new_cluster = new_cluster.map(|id| id.to_string());
     let outcome = Outcome { plan, applied: args.yes, new_cluster };
@@ -121,6 +125,9 @@ fn describe(plan: &Plan) -> Result<String, Failure> {
     if !plan.corrupt.is_empty() {
         let names = plan.corrupt.join(", ");
         text += &format!("Corrupt on this node (see `purlin log verify`): {names}\n");
+    }
+    for note in &plan.bucket {
+        text += &format!("Tiered storage: {}\n", printable(note));
     }
     for fault in &plan.metadata_faults {
         text += &format!("Metadata changes may be missing: {fault}\n");

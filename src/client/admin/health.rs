@@ -55,6 +55,8 @@ pub struct Health {
     /// Partitions whose writes with `acks=all` wait: their leader says so, or a replica in sync is
     /// down while nobody can take it out of the ISR.
     pub(crate) stalled: Vec<String>,
+    /// Partitions with a leader that cannot read some of their remote records.
+    pub(crate) unreadable: Vec<String>,
     /// Partitions with an in-sync replica on a hung or full disk: `acks=all` fails.
     pub(crate) disk_blocked: Vec<String>,
     /// Partitions that a replica serves in read-only mode.
@@ -304,6 +306,7 @@ pub fn judge(facts: &Facts) -> Health {
         under_replicated: Vec::new(),
         below_min_isr: Vec::new(),
         stalled: Vec::new(),
+        unreadable: Vec::new(),
         disk_blocked: Vec::new(),
         read_only: Vec::new(),
         offline: Vec::new(),
@@ -317,6 +320,7 @@ pub fn judge(facts: &Facts) -> Health {
         works: Vec::new(),
     };
     let elects = metadata_works(&health);
+    let unreadable: BTreeSet<_> = reports.values().flat_map(|report| &report.unreadable).collect();
     let mut waiting = BTreeSet::new();
     waiting.extend(reports.values().flat_map(|report| &report.stalled));
     for topic in topics.topics.values() {
@@ -330,7 +334,12 @@ pub fn judge(facts: &Facts) -> Health {
             if one.replicas.len() == 1 && health.brokers > 1 {
                 health.single_replica.push(name());
             }
-            match access(one, minimum, unreachable, &gone, elects) {
+            let access = access(one, minimum, unreachable, &gone, elects);
+            let is_led = !matches!(access, Access::Offline | Access::LeaderUnreachable);
+            if is_led && !unreadable.is_empty() && unreadable.contains(&name()) {
+                health.unreadable.push(name());
+            }
+            match access {
                 Access::All if one.isr.iter().any(|id| unwritable.contains(id)) => {
                     health.disk_blocked.push(name());
                 }
@@ -561,7 +570,7 @@ pub fn written(health: &Health) -> usize {
 /// What can be relied on now.
 fn works(health: &Health) -> Vec<String> {
     let all = health.partitions;
-    let (read, written) = (read(health), written(health));
+    let (read, written) = (read(health) - health.unreadable.len(), written(health));
     let mut works = Vec::new();
     if all > 0 {
         works.push(format!("reads: {read} of {all} partitions"));

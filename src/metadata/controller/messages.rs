@@ -5,6 +5,7 @@
 
 use super::super::Error;
 use super::super::state::bounds::AdvanceBounds;
+use super::super::state::bucket;
 use super::super::state::configs::named::NamedUpdate;
 use super::super::state::rebalance::Change;
 use super::super::state::recovery::LogReports;
@@ -126,6 +127,8 @@ pub(crate) enum ControlCall {
     HighWatermarks(Vec<TopicPartition>),
     /// Needs `Feature::SharedHistory`. A proposal, with the response of one.
     AdvanceBounds(AdvanceBounds),
+    /// Needs `Feature::BucketClaims`. A proposal, with the response of one.
+    Bucket(bucket::Change),
 }
 
 /// The answer to a [`ControlCall`], in kind.

@@ -108,12 +108,15 @@ impl Service {
             ControlCall::SetNamedConfigs(updates) => {
                 self.write(Extension::SetNamedConfigs(updates)).await
             }
-            ControlCall::AlterAccess(_) | ControlCall::AdvanceBounds(_)
+            ControlCall::AlterAccess(_)
+            | ControlCall::AdvanceBounds(_)
+            | ControlCall::Bucket(_)
                 if !self.proposer.leads() =>
             {
                 Err(self.proposer.not_controller())
             }
             ControlCall::AlterAccess(changes) => self.write(Extension::AlterAccess(changes)).await,
+            ControlCall::Bucket(change) => self.write(Extension::Bucket(change)).await,
             ControlCall::AdvanceBounds(command) => {
                 self.write(Extension::AdvanceBounds(command)).await
             }

@@ -1,12 +1,22 @@
-//! Advances log starts and compaction horizons.
+//! Commits decisions about what is kept: log starts, compaction horizons, and the bucket.
 
 use super::Handle;
+use crate::limits::METADATA_PROPOSAL_TIMEOUT_MS;
 use crate::metadata::Error;
 use crate::metadata::controller::ControlCall;
 use crate::metadata::state::bounds::AdvanceBounds;
+use crate::metadata::state::bucket;
+use std::time::Duration;
 use tokio::time::Instant;
 
 impl Handle {
+    /// Commits the change, and waits until it is applied here.
+    #[doc(hidden)]
+    pub async fn change_bucket(&self, change: bucket::Change) -> Result<(), Error> {
+        let within = Duration::from_millis(METADATA_PROPOSAL_TIMEOUT_MS);
+        self.commit(ControlCall::Bucket(change), within).await.map(drop)
+    }
+
     /// Commits the commands, and waits until they are applied here. The image then shows which
     /// decisions took effect.
     #[doc(hidden)]

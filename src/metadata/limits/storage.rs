@@ -2,3 +2,12 @@
 
 /// Replicas on one node. Applying a reassignment checks it, so a change needs a metadata version.
 pub(crate) const NODE_PARTITIONS_MAX: usize = 100_000;
+
+/// Claims of the bucket that count as this cluster's. A delayed write can bring back an earlier one.
+pub(crate) const BUCKET_CLAIMS_KEPT: usize = 512;
+
+/// Deleted topics whose objects wait for their removal. Those of any further topic stay.
+pub(crate) const DELETED_TIERS_MAX: usize = 10_000;
+
+/// The default of `purlin.remote.delete.grace.ms` in a new cluster.
+pub(crate) const DELETE_GRACE_MS: i64 = 24 * 60 * 60 * 1_000;

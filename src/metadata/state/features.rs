@@ -85,6 +85,7 @@ pub(super) fn update(
         *state = copy;
         delta.features = true;
         super::rebalance::note_finalized(state);
+        super::bucket::note_finalized(state);
     }
     results
 }

@@ -71,6 +71,7 @@ pub fn recover(before: &State, own: NodeId, survivors: &BTreeSet<NodeId>) -> Sta
         }
         state.topics.insert_mut(topic.name.clone(), next);
     }
+    state.bucket = Arc::new(before.bucket.moved(None));
     state.producer_id_next.0 = state.producer_id_next.0.saturating_add(FORCED_PRODUCER_ID_GAP);
     state
 }

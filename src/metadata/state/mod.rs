@@ -14,6 +14,7 @@
 mod access;
 pub mod bounds;
 mod brokers;
+pub mod bucket;
 mod capacity;
 pub mod codec;
 mod command;

@@ -3,6 +3,7 @@
 //! Maps are persistent (`rpds`) and ordered: a clone costs one reference count per map, and
 //! iteration is the same on every node.
 
+use super::bucket::BucketState;
 use super::command::{Endpoint, LeaderRecoveryState};
 use super::configs::ConfigResource;
 use super::configs::named::Named;
@@ -43,6 +44,7 @@ pub struct State {
     pub(super) producer_id_next: ProducerId,
     pub(super) rebalancing: Arc<Rebalancing>,
     pub(super) healing: Arc<Healing>,
+    pub(super) bucket: Arc<BucketState>,
     pub(super) access: Arc<Rules>,
     /// Partitions of all topics together. Follows from `topics`.
     pub(super) partition_count: usize,
@@ -64,6 +66,7 @@ impl Default for State {
             producer_id_next: ProducerId(0),
             rebalancing: Arc::default(),
             healing: Arc::default(),
+            bucket: Arc::default(),
             access: Arc::default(),
             partition_count: 0,
         }

@@ -4,6 +4,7 @@
 //! before, and puts extensions under one variant index that `Command` does not use.
 
 use super::bounds::{self, AdvanceBounds};
+use super::bucket;
 use super::configs::named::{self, NamedUpdate};
 use super::links::{self, LeaderMove};
 use super::rebalance;
@@ -41,6 +42,7 @@ pub(crate) enum Extension {
     AlterAccess(Vec<Change>),
     AdvanceBounds(AdvanceBounds),
     MoveLeaders(Vec<LeaderMove>),
+    Bucket(bucket::Change),
 }
 
 impl Proposal {
@@ -60,6 +62,7 @@ impl Proposal {
             Extension::AlterAccess(_) => Feature::Security,
             Extension::AdvanceBounds(command) => command.feature(),
             Extension::MoveLeaders(_) => Feature::SelfHealing,
+            Extension::Bucket(_) => Feature::BucketClaims,
         })
     }
 
@@ -86,6 +89,10 @@ impl Proposal {
             Extension::SetNamedConfigs(updates) => named::set(state, updates),
             Extension::AdvanceBounds(command) => {
                 bounds::advance(state, command, delta);
+                Vec::new()
+            }
+            Extension::Bucket(change) => {
+                bucket::apply(state, change, delta);
                 Vec::new()
             }
             Extension::MoveLeaders(moves) => {

@@ -18,6 +18,7 @@
 //! 'r' topic id 16, partition u32     latest election that may have lost records
 //! 's' node id u32                    latest broker epoch that was unfenced
 //! 't' topic id 16                    name, creation time, number of partitions
+//! 'u'                                decisions about the bucket, unless it is all defaults
 //! 'w' topic id 16                    replication factor to restore after a forced recovery
 //! 'x' item                           an ACL, a SCRAM credential or a quota
 //! ```
@@ -28,6 +29,7 @@
 //! Invariants: [`visit`] and [`Loader`] are each other's inverse; [`changes`] between two states
 //! turns the records of the one into those of the other.
 
+use super::bucket::BucketState;
 use super::codec::{self, CodecError};
 use super::configs::ConfigResource;
 use super::configs::named::Named;
@@ -106,6 +108,14 @@ fn healing_key() -> Vec<u8> {
 // Empty before `Feature::SelfHealing`.
 fn stored_healing(state: &State) -> Option<&Healing> {
     Some(&*state.healing).filter(|stored| **stored != Healing::default())
+}
+
+fn bucket_key() -> Vec<u8> {
+    b"u".to_vec()
+}
+
+fn stored_bucket(state: &State) -> Option<&BucketState> {
+    Some(&*state.bucket).filter(|stored| **stored != BucketState::default())
 }
 
 fn broker_key(id: NodeId) -> Vec<u8> {
@@ -215,6 +225,9 @@ pub fn visit(state: &State, mut each: impl FnMut(Vec<u8>, Vec<u8>)) {
             }
         }
     }
+    if let Some(bucket) = stored_bucket(state) {
+        each(bucket_key(), codec::encode(VERSION, bucket));
+    }
     access::visit(state, &mut each);
 }
 
@@ -283,6 +296,9 @@ pub fn changes(before: &State, after: &State, delta: &Delta) -> Vec<RecordChange
     }
     if !Arc::ptr_eq(&before.healing, &after.healing) {
         push(healing_key(), value(stored_healing(before)), value(stored_healing(after)));
+    }
+    if !Arc::ptr_eq(&before.bucket, &after.bucket) {
+        push(bucket_key(), value(stored_bucket(before)), value(stored_bucket(after)));
     }
     for id in &delta.nodes {
         let of = |state: &State| value(state.node(*id).map(|node| &**node));
@@ -447,6 +463,9 @@ impl Loader {
                 let id = TopicId(rest.try_into().map_err(|_| unknown())?);
                 let topic: TopicRecord = codec::decode(VERSION, value).map_err(wrong)?;
                 self.topics.insert(id, topic);
+            }
+            b'u' if rest.is_empty() => {
+                self.state.bucket = Arc::new(codec::decode(VERSION, value).map_err(wrong)?);
             }
             b'w' => {
                 let id = TopicId(rest.try_into().map_err(|_| unknown())?);

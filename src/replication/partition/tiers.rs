@@ -12,11 +12,13 @@ use super::{
     ReadRequest, Records,
 };
 use crate::limits::remote::EMPTY_BLOCKS_MAX;
+use crate::limits::storage::REPAIR_READ_BYTES_MAX;
 use crate::log::Log;
 use crate::log::compact::occupied::{Occupied, occupied};
 use crate::remote::{self, Miss, Remote, Source, settled};
 use crate::types::tier::Pointer;
 use crate::types::{LeaderEpoch, Offset, TimestampMs};
+use bytes::Bytes;
 use std::ops::Range;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use tokio::time::{Instant, timeout_at};
@@ -110,6 +112,16 @@ impl Partition {
             done => Ok(done.map(|(answer, _)| answer)),
         })
         .await?
+    }
+
+    /// The first batches of a range from the bucket, for a repair. `None` unless all of it is
+    /// uploaded and can be read.
+    #[doc(hidden)]
+    pub async fn read_uploaded(&self, offsets: Range<Offset>) -> Option<Bytes> {
+        let pointer = self.lock().history.bounds().pointer().filter(|it| offsets.end <= it.end)?;
+        let source = self.source(pointer);
+        let read = settled(|| source.read(offsets.clone(), REPAIR_READ_BYTES_MAX, true)).await;
+        Some(read.ok()?.bytes).filter(|batches| !batches.is_empty())
     }
 
     /// Reads from the tier that has the offset. While remote records are on their way, the answer

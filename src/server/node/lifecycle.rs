@@ -8,6 +8,7 @@ use super::maintenance::NodeNotices;
 use super::reconcile::Reconciler;
 use crate::env::shutdown::{Shutdown, Trigger};
 use crate::env::spawn;
+use crate::limits::remote::{FLUSH_LINGER_MS, FLUSH_MS_MAX};
 use crate::limits::{PARTITION_OPENERS_MAX, STOP_MS_MAX};
 use crate::log::checkpoint;
 use crate::metadata;
@@ -20,6 +21,7 @@ use std::time::Duration;
 use tokio::runtime::Runtime;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::task::JoinHandle;
+use tokio::time::Instant;
 
 /// A background task; `None` as its result means that it panicked.
 pub(super) type Task = JoinHandle<Option<()>>;
@@ -223,6 +225,11 @@ impl RunningNode {
         let Self { dir, control, data, parts, clients, serving, .. } = self;
         let can_hand_over = parts.vitals.is_serving() && !parts.vitals.is_without_quorum();
         parts.vitals.enter(Phase::Stopping);
+        let flush_deadline = Instant::now() + Duration::from_millis(FLUSH_MS_MAX);
+        let has_bucket = can_hand_over && parts.vitals.tiering.bucket().is_some();
+        if has_bucket {
+            control.block_on(flush_to_bucket(&parts.vitals, flush_deadline));
+        }
         // Others lead before the clients are sent away, so that they have somewhere to go.
         if can_hand_over {
             control.block_on(async {
@@ -238,6 +245,10 @@ impl RunningNode {
         control.block_on(async {
             if !serving.is_finished() && tokio::time::timeout(patience, serving).await.is_err() {
                 purlin_base::warn!("clients were still connected after {STOP_MS_MAX} ms");
+            }
+            if has_bucket && parts.metadata.image().state().broker_count() == 1 {
+                // No other leader uploads what has arrived since.
+                let _ = tokio::time::timeout_at(flush_deadline, parts.vitals.tiering.flush()).await;
             }
             parts.background.begin();
             for task in parts.tasks {
@@ -270,6 +281,27 @@ impl RunningNode {
             Err(Error::Unclean(trouble.join("; ")))
         }
     }
+}
+
+/// Uploads what a restore would lack, while this node still leads and votes.
+async fn flush_to_bucket(vitals: &Vitals, deadline: Instant) {
+    let image = vitals.metadata.image();
+    let is_needed =
+        image.state().broker_count() > 1 && image.topics().any(|it| image.is_tiered(it));
+    let linger =
+        tokio::time::sleep(Duration::from_millis(if is_needed { FLUSH_LINGER_MS } else { 0 }));
+    let flushed = async {
+        // First, so that no offset is ahead of the records.
+        super::catalog::flush(vitals).await;
+        vitals.tiering.flush().await;
+        linger.await;
+    };
+    tokio::select! {
+        () = flushed => return,
+        () = vitals.quorum_lost() => {}
+        () = tokio::time::sleep_until(deadline) => {}
+    }
+    purlin_base::warn!("stopping before all records are in the bucket");
 }
 
 /// Waits for the first task that ends although nobody asked it to.

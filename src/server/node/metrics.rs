@@ -248,7 +248,7 @@ fn share_groups(out: &mut Page, vitals: &Vitals) {
 }
 
 /// The object store, and the tiered partitions that this node leads.
-fn tiering(out: &mut Page, Status { url, problem, partitions, counts, .. }: &Status) {
+fn tiering(out: &mut Page, Status { url, problem, fenced, partitions, counts, .. }: &Status) {
     if url.is_none() && partitions.is_empty() {
         return;
     }
@@ -276,7 +276,7 @@ fn tiering(out: &mut Page, Status { url, problem, partitions, counts, .. }: &Sta
     let help = "Led partitions with remote records that could not be read.";
     out.gauge("purlin_remote_unreadable_partitions", help, unreadable);
     let help = "0 while this node cannot open the object store, or find its cluster there.";
-    out.flag("purlin_remote_bucket_usable", help, problem.is_none());
+    out.flag("purlin_remote_bucket_usable", help, problem.is_none() && fenced.is_none());
     let requests = [
         ("delete", counts.deletes),
         ("get", counts.gets),

@@ -4,12 +4,16 @@
 
 use super::data_dir::generation::{self, Generation};
 use super::data_dir::{self, Joining};
+use crate::backup::tier::read_heads;
+use crate::bucket::ConnectOptions;
 use crate::config::HostPort;
 use crate::env::disk::{Disk, RealDisk};
 use crate::env::rng;
 use crate::limits::recovery::FORCED_CALL_MS_MAX;
 use crate::log::OfflineLogs;
 use crate::log::checkpoint::MetaProperties;
+use crate::metadata::state::bucket::{self, Adoption, Comparison};
+use crate::metadata::state::configs::remote_url;
 use crate::metadata::state::forced::{self, Fate};
 use crate::metadata::state::{Node, Topic};
 use crate::metadata::{self, Admission, Compared, Survivor};
@@ -49,6 +53,10 @@ pub struct Plan {
     /// This node's replicas with corrupt or missing records.
     pub corrupt: Vec<String>,
     pub topics: Vec<TopicPlan>,
+    /// What the bucket adds, or why it was not read.
+    pub bucket: Vec<String>,
+    #[serde(skip)]
+    adoptions: Vec<Adoption>,
 }
 
 /// One topic's partitions, by [`Fate`].
@@ -158,7 +166,30 @@ impl Stopped {
             corrupt: corrupt.iter().map(ToString::to_string).collect(),
             topics: state.topics().map(|it| self.plan_topic(it, &survivors, &corrupt)).collect(),
             survivors: survivors.into_iter().filter(|id| *id != own).collect(),
+            bucket: Vec::new(),
+            adoptions: Vec::new(),
         })
+    }
+
+    /// Adds the uploads that this node has missed to the plan.
+    pub async fn read_bucket(&self, found: &Survivor, plan: &mut Plan, instance_credentials: bool) {
+        let state = found.state();
+        let Some(url) = remote_url::in_force(state) else { return };
+        let prefix = state.bucket().prefix(self.identity.cluster_id);
+        let options = ConnectOptions {
+            instance_credentials,
+            retry_timeout: Duration::from_millis(FORCED_CALL_MS_MAX),
+        };
+        match read_heads(url, options, prefix).await.map(|heads| Comparison::of(state, heads)) {
+            Ok(Comparison { adoptions, effects, unknown, unfit }) => {
+                let others = unknown.values().chain(unfit.values());
+                (plan.adoptions, plan.bucket) = (adoptions, effects.sentences);
+                plan.bucket.extend(others.map(|name| Comparison::advice(url, prefix, name)));
+            }
+            Err(cause) => plan.bucket.push(format!(
+                "uploads that this node has missed are left out, because {url} cannot be read: {cause}"
+            )),
+        }
     }
 
     /// Asks every other member at its last known address. Silent ones are left out.
@@ -253,7 +284,8 @@ impl Stopped {
     /// Carries out a plan, and returns the new cluster id.
     pub fn recover(&self, found: &Survivor, plan: &Plan) -> Result<ClusterId, Refused> {
         let survivors = plan.survivors.iter().copied().chain([plan.node]).collect();
-        let state = forced::recover(found.state(), plan.node, &survivors);
+        let mut state = forced::recover(found.state(), plan.node, &survivors);
+        bucket::catch_up(&mut state, &plan.adoptions);
         let cluster_id = self.identity.cluster_id.next_generation(rng::id_bytes());
         let version = self.version.max(state.metadata_version());
         self.switch(cluster_id, version, None, |dir| {

@@ -22,7 +22,7 @@ use std::sync::Arc;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 /// Settings that are read at each use, besides the defaults of topic configs.
-const RELOADABLE: [&str; 22] = [
+const RELOADABLE: [&str; 23] = [
     "auto.create.topics.enable",
     "default.replication.factor",
     "delete.topic.enable",
@@ -42,6 +42,7 @@ const RELOADABLE: [&str; 22] = [
     crate::types::rebalance::DISK_THRESHOLD_CONFIG,
     crate::types::rebalance::NODE_TIMEOUT_CONFIG,
     tier::COPY_RATE,
+    tier::DELETE_GRACE,
     tier::FETCH_RATE,
     tier::SWEEP_INTERVAL,
     tier::UPLOAD_INTERVAL,

@@ -33,9 +33,12 @@ pub struct ConnectOptions {
 }
 
 /// One provider's variables, by name.
+#[derive(Clone, PartialEq)]
 pub(super) struct Settings {
     provider: Provider,
     values: BTreeMap<String, String>,
+    /// The paths of the values that can be read again. A pipe cannot.
+    files: BTreeMap<String, String>,
 }
 
 fn key_of<K: FromStr>(name: &str) -> Option<K> {
@@ -56,6 +59,11 @@ fn read_secret(path: &str) -> io::Result<String> {
     }
 }
 
+/// The library panics on a value that cannot be part of a header.
+fn is_usable(key: &str, value: &str) -> bool {
+    key.ends_with("SERVICE_ACCOUNT_KEY") || !value.contains(char::is_control)
+}
+
 impl Settings {
     /// `NAME_FILE` names a file with the value of `NAME`. An empty variable counts as unset.
     pub(super) fn read(
@@ -71,25 +79,41 @@ impl Settings {
             };
             (is_key && name.starts_with(prefix)).then(|| name.to_owned())
         };
-        let mut values = BTreeMap::new();
+        let (mut values, mut files) = (BTreeMap::new(), BTreeMap::new());
         for (name, value) in variables.filter(|(_, value)| !value.trim().is_empty()) {
             let (key, value) = if let Some(key) = known(&name) {
                 (key, value.trim().to_owned())
             } else if let Some(key) = name.strip_suffix("_FILE").and_then(known) {
+                if std::path::Path::new(&value).is_file() {
+                    files.insert(key.clone(), value.clone());
+                }
                 (key, read_secret(&value).map_err(|error| format!("{name}: {value}: {error}"))?)
             } else {
                 continue;
             };
-            // The library panics on a value that cannot be part of a header.
-            let is_json = key.ends_with("SERVICE_ACCOUNT_KEY");
-            if !is_json && value.contains(char::is_control) {
+            if !is_usable(&key, &value) {
                 return Err(format!("{name} holds a line break or another control character"));
             }
             if values.insert(key.clone(), value.clone()).is_some_and(|other| other != value) {
                 return Err(format!("{name} and another variable give {key} different values"));
             }
         }
-        Ok(Self { provider, values })
+        Ok(Self { provider, values, files })
+    }
+
+    /// A file that is missing or empty, as during its rotation, keeps its value.
+    pub(super) fn reread_files(&mut self) {
+        for (key, path) in &self.files {
+            if let Some(value) = read_secret(path).ok().filter(|it| is_usable(key, it)) {
+                self.values.insert(key.clone(), value);
+            }
+        }
+    }
+
+    pub(super) fn send_checksums(&mut self) {
+        self.values
+            .entry("AWS_CHECKSUM_ALGORITHM".to_owned())
+            .or_insert_with(|| "sha256".to_owned());
     }
 
     fn typed<K: FromStr>(&self) -> impl Iterator<Item = (K, &String)> {

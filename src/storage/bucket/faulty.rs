@@ -25,6 +25,8 @@ pub enum Fault {
     FailFrom(usize),
     /// The process is paused for this long before it sends this request.
     PauseAt(usize, Duration),
+    /// This request never gets a response.
+    HangAt(usize),
     /// Every conditional write takes effect, and then reports an error.
     LoseResponses,
     IgnoreConditions,
@@ -38,7 +40,7 @@ impl Server {
     pub fn client(&self, fault: Fault) -> Bucket {
         let (objects, requests, gate) = (Arc::clone(&self.0), Arc::default(), Arc::default());
         let store = Arc::new(Client { objects, fault, requests, gate });
-        Bucket { store, prefix: Key::from("some/prefix"), secrets: [SECRET.to_owned()].into() }
+        Bucket::new(super::Client::fixed(store, vec![SECRET.to_owned()]), Key::from("some/prefix"))
     }
 
     pub fn fork(&self) -> Self {
@@ -61,10 +63,14 @@ fn injected() -> object_store::Error {
 
 impl Client {
     async fn admit(&self) -> Result<()> {
-        let _gate = self.gate.lock().await;
+        let gate = self.gate.lock().await;
         match (self.fault, self.requests.fetch_add(1, Ordering::SeqCst)) {
             (Fault::FailFrom(first), request) if request >= first => return Err(injected()),
             (Fault::PauseAt(at, time), request) if request == at => tokio::time::sleep(time).await,
+            (Fault::HangAt(at), request) if request == at => {
+                drop(gate);
+                std::future::pending().await
+            }
             _ => {}
         }
         Ok(())

@@ -4,6 +4,7 @@
 //! - Credentials appear in no error.
 //! - No metadata service is asked for credentials unless the operator allows it.
 
+mod client;
 mod credentials;
 #[cfg(any(test, feature = "testing"))]
 pub mod faulty;
@@ -18,17 +19,23 @@ pub(crate) use location::BucketUrl;
 pub use location::Location;
 pub use location::url_scheme;
 
-use crate::limits::bucket::ERROR_CHARS_MAX;
+use crate::limits::bucket::{ERROR_CHARS_MAX, HEDGE_BYTES_PER_MS, HEDGE_MS};
 use bytes::Bytes;
+use client::Client;
 use futures::stream::{self, BoxStream};
 use futures::{StreamExt as _, TryStreamExt as _};
 use object_store::local::LocalFileSystem;
 use object_store::path::Path as Key;
-use object_store::{ObjectMeta, ObjectStore, ObjectStoreExt as _, PutMode, UpdateVersion};
+use object_store::{
+    ObjectMeta, ObjectStore, ObjectStoreExt as _, PutMode, PutPayload, PutResult, UpdateVersion,
+};
 use std::fmt;
 use std::io::{self, ErrorKind};
 use std::ops::Range;
-use std::sync::Arc;
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
 /// Changes whenever an object's content does.
 #[derive(Debug, Clone, PartialEq)]
@@ -45,10 +52,10 @@ pub struct Object {
 /// A prefix in a bucket. Clones share their connections.
 #[derive(Clone)]
 pub struct Bucket {
-    store: Arc<dyn ObjectStore>,
+    client: Arc<Mutex<Client>>,
     prefix: Key,
-    /// Removed from errors, because stores quote the request that they reject.
-    secrets: Arc<[String]>,
+    /// For a `file://` URL.
+    directory: Option<PathBuf>,
 }
 
 impl fmt::Debug for Bucket {
@@ -64,9 +71,15 @@ impl Bucket {
             Some((name.into_string().ok()?, value.into_string().ok()?))
         });
         let settings = credentials::Settings::read(url.provider, variables)?;
-        let secrets: Arc<[String]> = settings.secrets().into();
-        let store = settings.build(url, options).map_err(|cause| redacted(cause, &secrets))?;
-        Ok(Self { store, prefix: url.prefix.clone(), secrets })
+        Ok(Self::new(Client::new(url, options, settings)?, url.prefix.clone()))
+    }
+
+    fn new(client: Client, prefix: Key) -> Self {
+        Self { client: Arc::new(Mutex::new(client)), prefix, directory: None }
+    }
+
+    fn client(&self) -> MutexGuard<'_, Client> {
+        self.client.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// As [`Self::connect`], also for a `file://` URL. A directory has no conditional updates.
@@ -74,14 +87,19 @@ impl Bucket {
         match Location::parse(url.into())? {
             Location::Bucket(url) => Self::connect(&url, options),
             Location::Directory(path) if url_scheme(url).is_some() => {
-                let prefix = Key::from_absolute_path(path).map_err(|error| error.to_string())?;
+                let prefix = Key::from_absolute_path(&path).map_err(|error| error.to_string())?;
                 let store = LocalFileSystem::new().with_fsync(true).with_automatic_cleanup(true);
-                Ok(Self { store: Arc::new(store), prefix, secrets: Arc::default() })
+                let client = Client::fixed(Arc::new(store), Vec::new());
+                Ok(Self { directory: Some(path), ..Self::new(client, prefix) })
             }
             Location::Directory(_) => {
                 Err("expected a URL that begins with s3://, gs://, az:// or file:///".to_owned())
             }
         }
+    }
+
+    fn store(&self) -> Arc<dyn ObjectStore> {
+        self.client().store()
     }
 
     fn key(&self, name: &str) -> io::Result<Key> {
@@ -109,12 +127,12 @@ impl Bucket {
         if !text.contains(&cause) {
             text = format!("{text}: {cause}");
         }
-        io::Error::new(kind, redacted(summary(&text).unwrap_or(text), &self.secrets))
+        io::Error::new(kind, redacted(summary(&text).unwrap_or(text), self.client().secrets()))
     }
 
     /// `None` if there is no such object.
     pub async fn head(&self, name: &str) -> io::Result<Option<Object>> {
-        match self.store.head(&self.key(name)?).await {
+        match self.store().head(&self.key(name)?).await {
             Err(object_store::Error::NotFound { .. }) => Ok(None),
             found => found.map(|meta| Some(self.object(meta))).map_err(|it| self.explain(it)),
         }
@@ -122,7 +140,7 @@ impl Bucket {
 
     /// The whole object, or `None` if there is none. Fails if it is larger than `limit`.
     pub async fn get(&self, name: &str, limit: u64) -> io::Result<Option<(Bytes, Version)>> {
-        let found = match self.store.get(&self.key(name)?).await {
+        let found = match self.store().get(&self.key(name)?).await {
             Err(object_store::Error::NotFound { .. }) => return Ok(None),
             found => found.map_err(|it| self.explain(it))?,
         };
@@ -134,7 +152,7 @@ impl Bucket {
     }
 
     pub async fn get_range(&self, name: &str, range: Range<u64>) -> io::Result<Bytes> {
-        self.store.get_range(&self.key(name)?, range).await.map_err(|it| self.explain(it))
+        self.store().get_range(&self.key(name)?, range).await.map_err(|it| self.explain(it))
     }
 
     /// For names that are never used for other content, so that the request can be repeated.
@@ -144,8 +162,51 @@ impl Bucket {
 
     /// As [`Self::put`], without joining the content first.
     pub(crate) async fn put_chunks(&self, name: &str, chunks: Vec<Bytes>) -> io::Result<()> {
-        let result = self.store.put(&self.key(name)?, chunks.into_iter().collect()).await;
+        let result =
+            self.send(&self.key(name)?, chunks.into_iter().collect(), PutMode::Overwrite).await;
         result.map(drop).map_err(|it| self.explain(it))
+    }
+
+    /// As [`Self::put`]. In a directory, only this user can read the object and its siblings.
+    pub async fn put_private(&self, name: &str, bytes: Bytes) -> io::Result<()> {
+        let Some(path) = self.directory.as_ref().map(|it| it.join(name)) else {
+            return self.put(name, bytes).await;
+        };
+        // Some shared file systems have no modes.
+        let restrict = |path: &PathBuf, mode| {
+            drop(std::fs::set_permissions(path, std::fs::Permissions::from_mode(mode)))
+        };
+        let parent = path.with_file_name("");
+        std::fs::create_dir_all(&parent)?;
+        restrict(&parent, 0o700);
+        self.put(name, bytes).await.inspect(|()| restrict(&path, 0o600))
+    }
+
+    /// A hedged PUT. The library's timeout has to allow for the slowest upload, and ends its retries.
+    async fn send(
+        &self,
+        key: &Key,
+        body: PutPayload,
+        mode: PutMode,
+    ) -> object_store::Result<PutResult> {
+        let attempt =
+            || async { self.store().put_opts(key, body.clone(), mode.clone().into()).await };
+        let patience =
+            Duration::from_millis(HEDGE_MS + body.content_length() as u64 / HEDGE_BYTES_PER_MS);
+        let second = async {
+            tokio::time::sleep(patience).await;
+            attempt().await
+        };
+        let result = tokio::select! {
+            biased;
+            result = attempt() => result,
+            result = second => result,
+        };
+        if result.as_ref().is_err_and(demands_checksum) {
+            self.client().change(credentials::Settings::send_checksums);
+            return attempt().await;
+        }
+        result
     }
 
     /// Writes only over the `expected` version, or over no object. Returns `None` if it finds
@@ -158,7 +219,7 @@ impl Bucket {
     ) -> io::Result<Option<Version>> {
         let mode = expected.map_or(PutMode::Create, |Version(it)| PutMode::Update(it));
         let (key, payload) = (self.key(name)?, bytes.clone().into());
-        let error = match self.store.put_opts(&key, payload, mode.into()).await {
+        let error = match self.send(&key, payload, mode).await {
             Ok(written) => return Ok(Some(Version(written.into()))),
             Err(error) => error,
         };
@@ -176,13 +237,23 @@ impl Bucket {
 
     /// Every object below `directory`, in no particular order.
     pub fn list(&self, directory: &str) -> io::Result<BoxStream<'_, io::Result<Object>>> {
-        let listed = self.store.list(Some(&self.key(directory)?));
+        let listed = self.store().list(Some(&self.key(directory)?));
+        Ok(listed.map_ok(|meta| self.object(meta)).map_err(|it| self.explain(it)).boxed())
+    }
+
+    /// As [`Self::list`], for the names after `name`.
+    pub(crate) fn list_after(
+        &self,
+        directory: &str,
+        name: &str,
+    ) -> io::Result<BoxStream<'_, io::Result<Object>>> {
+        let listed = self.store().list_with_offset(Some(&self.key(directory)?), &self.key(name)?);
         Ok(listed.map_ok(|meta| self.object(meta)).map_err(|it| self.explain(it)).boxed())
     }
 
     /// The names of the directories in `directory`.
     pub async fn directories(&self, directory: &str) -> io::Result<Vec<String>> {
-        let listed = self.store.list_with_delimiter(Some(&self.key(directory)?)).await;
+        let listed = self.store().list_with_delimiter(Some(&self.key(directory)?)).await;
         let found = listed.map_err(|it| self.explain(it))?.common_prefixes;
         Ok(found.iter().filter_map(Key::filename).map(str::to_owned).collect())
     }
@@ -190,7 +261,7 @@ impl Bucket {
     /// An object that is already gone is no error.
     pub async fn remove(&self, names: &[String]) -> io::Result<()> {
         let keys = names.iter().map(|name| self.key(name)).collect::<io::Result<Vec<_>>>()?;
-        let mut results = self.store.delete_stream(stream::iter(keys).map(Ok).boxed());
+        let mut results = self.store().delete_stream(stream::iter(keys).map(Ok).boxed());
         while let Some(result) = results.next().await {
             match result {
                 Ok(_) | Err(object_store::Error::NotFound { .. }) => {}
@@ -199,6 +270,11 @@ impl Bucket {
         }
         Ok(())
     }
+}
+
+/// As S3 does in a bucket with Object Lock.
+fn demands_checksum(error: &object_store::Error) -> bool {
+    error.to_string().to_ascii_lowercase().contains("content-md5")
 }
 
 /// The code and message of a store's error document, which can be long.

@@ -144,3 +144,12 @@ async fn a_lease_has_one_holder_and_only_a_dead_one_costs_a_wait() {
 
     assert_eq!(acquire(Fault::IgnoreConditions).await.unwrap_err().kind(), ErrorKind::Unsupported);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_put_without_a_response_is_sent_again() {
+    let (server, limit) = (Server::default(), std::time::Duration::from_secs(30));
+    let [plain, conditional] = [(); 2].map(|()| server.client(Fault::HangAt(0)));
+    tokio::time::timeout(limit, plain.put("a", "1".into())).await.unwrap().unwrap();
+    let written = tokio::time::timeout(limit, conditional.put_if("b", "2".into(), None)).await;
+    assert!(written.unwrap().unwrap().is_some() && plain.head("a").await.unwrap().is_some());
+}

@@ -23,3 +23,12 @@ pub(crate) const LEASE_MS: u64 = 15_000;
 
 /// Largest lease object that is read.
 pub(crate) const LEASE_BYTES_MAX: u64 = 1024;
+
+/// Shortest time between two readings of the files that hold keys.
+pub(crate) const KEY_FILES_CHECK_MS: u64 = 1_000;
+
+/// A PUT without a response is sent once more after this time, besides the time for its bytes.
+pub(crate) const HEDGE_MS: u64 = 12_000;
+
+/// The slowest upload that is not sent twice.
+pub(crate) const HEDGE_BYTES_PER_MS: u64 = 200;

@@ -55,3 +55,12 @@ pub(crate) const REQUEST_BYTES_PER_MS_MIN: u64 = 100;
 
 /// Batches of earlier producers that a leader describes to a new replica.
 pub(crate) const SEED_BATCHES_MAX: usize = 20_000;
+
+/// Up to this many objects are looked up one by one, and more by a listing.
+pub(crate) const SINGLE_LOOKUPS_MAX: usize = 2;
+
+/// Earlier manifests and pages that a rebuild tries as its base.
+pub(crate) const REBUILD_BASES_MAX: usize = 8;
+
+/// Largest object that a rebuild reads: a full one, and then a batch of the largest size.
+pub(crate) const OBJECT_BYTES_MAX: u64 = 1024 * MIB;

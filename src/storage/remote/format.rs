@@ -32,6 +32,18 @@ pub fn unseal<T: DeserializeOwned>(bytes: &[u8]) -> Option<T> {
     bincode::DefaultOptions::new().with_limit(body.len() as u64).deserialize(body).ok()
 }
 
+pub(super) fn is_sealed(bytes: &[u8]) -> bool {
+    bytes.starts_with(MAGIC)
+}
+
+/// The sealed value that `bytes` begin with, and its length.
+pub(super) fn unseal_first<T: DeserializeOwned + Serialize>(bytes: &[u8]) -> Option<(T, usize)> {
+    let options = bincode::DefaultOptions::new().with_limit(bytes.len() as u64);
+    let value = options.allow_trailing_bytes().deserialize(bytes.strip_prefix(MAGIC)?).ok()?;
+    let sealed = seal(&value);
+    bytes.starts_with(&sealed).then_some((value, sealed.len()))
+}
+
 /// Where a topic's objects are.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Home {
@@ -54,6 +66,11 @@ impl Home {
     /// The directory of a partition's heads.
     pub fn heads(&self, index: PartitionIndex) -> String {
         format!("{}/heads/{}/{index}", self.cluster, self.topic)
+    }
+
+    /// The directory of a partition's retired heads.
+    pub fn retired(&self, index: PartitionIndex) -> String {
+        format!("{}/retired/{}/{index}", self.cluster, self.topic)
     }
 
     pub fn head(&self, index: PartitionIndex, generation: u64) -> String {

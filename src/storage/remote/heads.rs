@@ -1,40 +1,28 @@
 //! Heads: copies of committed pointers, by which a bucket describes itself.
 //!
 //! A head is named by its generation, so one that a deposed leader writes late hides nothing.
+//! A *retired* head is the last one before records were dropped. It stays for the grace period.
 
 use super::format::{self, head_id};
-use super::{Entry, Error, Home, Store, Unfinished};
-use crate::bucket::{Bucket, ConnectOptions};
+use super::{Error, Home, Store};
 use crate::limits::remote::HEAD_READS_MAX;
 use crate::types::tier::Head;
-use crate::types::{ClusterId, PartitionIndex, TopicId};
+use crate::types::{ClusterId, PartitionIndex, TimestampMs, TopicId};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 /// Listings of one partition, while a live cluster keeps replacing its head.
 const ATTEMPTS: usize = 8;
 
-/// For commands, which open no other bucket through it.
-fn store_of(bucket: &Bucket) -> Store {
-    let options = ConnectOptions { instance_credentials: false, retry_timeout: Duration::ZERO };
-    Store::new(bucket.clone(), options, Default::default())
-}
-
-async fn generations(
+/// The highest generation of each partition below `directory`.
+pub async fn generations(
     store: &Store,
     directory: &str,
 ) -> Result<BTreeMap<(TopicId, PartitionIndex), u64>, Error> {
-    let mut newest = BTreeMap::new();
-    let note = |name: &str| {
-        if let Some((topic, index, generation)) = head_id(name) {
-            let known = newest.entry((topic, index)).or_insert(generation);
-            *known = generation.max(*known);
-        }
-        false
-    };
-    store.scan(directory, note).await?;
-    Ok(newest)
+    // In the order of names, so the highest comes last.
+    let names = store.list(directory).await?;
+    let ids = names.keys().filter_map(|name| head_id(name));
+    Ok(ids.map(|(topic, index, generation)| ((topic, index), generation)).collect())
 }
 
 async fn read(store: &Store, name: String) -> Result<Option<Head>, Error> {
@@ -61,10 +49,9 @@ pub async fn newest(
 
 /// The newest head of each partition of a cluster.
 pub async fn all(
-    bucket: &Bucket,
+    store: &Store,
     cluster: ClusterId,
 ) -> Result<BTreeMap<(TopicId, PartitionIndex), Head>, Error> {
-    let store = &store_of(bucket);
     let listed = generations(store, &format!("{cluster}/heads")).await?;
     let reads = stream::iter(listed).map(|((topic, index), generation)| async move {
         let home = Home::new(cluster, topic);
@@ -78,15 +65,42 @@ pub async fn all(
     Ok(heads.into_iter().flatten().collect())
 }
 
-/// The transactions whose markers a restore has to add. [`Error::Missing`] if the cluster is alive
-/// and has replaced the head.
-pub async fn unfinished(
-    bucket: &Bucket,
-    topic: TopicId,
-    index: PartitionIndex,
-    head: &Head,
-) -> Result<Vec<Unfinished>, Error> {
-    let home = Home::new(head.pointer.cluster, topic);
-    let manifest = store_of(bucket).page(&home, index, &Entry::root(&head.pointer)).await?;
-    Ok(manifest.unfinished().to_vec())
+/// A retired head, as its name describes it.
+#[derive(Debug)]
+pub struct Retired {
+    pub name: String,
+    pub place: (TopicId, PartitionIndex),
+    pub since: TimestampMs,
+}
+
+impl Retired {
+    /// Those below `directory`, each partition's by generation.
+    pub async fn list(store: &Store, directory: &str) -> Result<Vec<Self>, Error> {
+        let parse = |name: String| {
+            let (head, time) = name.rsplit_once('-')?;
+            let ((topic, index, _), since) = (head_id(head)?, TimestampMs(time.parse().ok()?));
+            Some(Self { name, place: (topic, index), since })
+        };
+        Ok(store.list(directory).await?.into_keys().filter_map(parse).collect())
+    }
+
+    pub async fn read(&self, store: &Store) -> Result<Head, Error> {
+        read(store, self.name.clone()).await?.ok_or_else(|| Error::Missing(self.name.clone()))
+    }
+
+    /// Retires `head` as of the time at which it says that it was written.
+    pub async fn write(
+        store: &Store,
+        home: &Home,
+        index: PartitionIndex,
+        head: &Head,
+    ) -> Result<(), Error> {
+        let name = format!(
+            "{}/{:020}-{}",
+            home.retired(index),
+            head.pointer.manifest.generation,
+            head.written.0
+        );
+        store.put(&name, vec![format::seal(head)]).await
+    }
 }

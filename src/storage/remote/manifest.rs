@@ -38,15 +38,29 @@ impl Manifest {
         (descends && ascends).then_some(page)
     }
 
+    pub fn start(&self) -> Offset {
+        self.start
+    }
+
+    /// An index page has none.
+    pub(super) fn has_epochs(&self) -> bool {
+        !self.epochs.is_empty()
+    }
+
     pub fn end(&self) -> Offset {
         self.end
+    }
+
+    pub(super) fn with_entries(self, entries: Vec<Entry>) -> Self {
+        Self { entries, ..self }
     }
 
     pub fn entries(&self) -> &[Entry] {
         &self.entries
     }
 
-    pub(super) fn unfinished(&self) -> &[Unfinished] {
+    /// The transactions whose markers a restore has to add.
+    pub fn unfinished(&self) -> &[Unfinished] {
         &self.unfinished
     }
 
@@ -127,7 +141,8 @@ impl Manifest {
         Some(self.entries.len() - 1)
     }
 
-    fn move_from(&mut self, home: &Arc<Home>) {
+    /// Makes the entries valid outside `home`.
+    pub fn move_from(&mut self, home: &Arc<Home>) {
         self.entries.iter_mut().for_each(|entry| entry.inherit(home));
     }
 

@@ -4,12 +4,13 @@ use super::pace::Pace;
 use super::{Entry, Error, Home, Manifest};
 use crate::bucket::{Bucket, ConnectOptions};
 use crate::limits::remote::{
-    ATTACHED_URLS_MAX, DELETE_BATCH, HEAD_BYTES_MAX, REQUEST_BYTES_PER_MS_MIN, REQUEST_MS,
+    ATTACHED_URLS_MAX, DELETE_BATCH, HEAD_BYTES_MAX, OBJECT_BYTES_MAX, REQUEST_BYTES_PER_MS_MIN,
+    REQUEST_MS, SINGLE_LOOKUPS_MAX,
 };
 use crate::types::PartitionIndex;
 use bytes::Bytes;
 use futures::TryStreamExt as _;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, ErrorKind};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -55,6 +56,11 @@ pub struct Store {
 impl Store {
     pub(super) fn new(bucket: Bucket, options: ConnectOptions, usage: Arc<Usage>) -> Self {
         Self { bucket, options, usage, others: Arc::default() }
+    }
+
+    /// For commands. `options` apply to the buckets of restored topics.
+    pub fn standalone(bucket: Bucket, options: ConnectOptions) -> Self {
+        Self::new(bucket, options, Arc::default())
     }
 
     pub fn bucket(&self) -> &Bucket {
@@ -132,6 +138,54 @@ impl Store {
         Ok(self.timed(0, self.bucket.get(name, HEAD_BYTES_MAX)).await?.map(|(bytes, _)| bytes))
     }
 
+    /// A whole object of a listed size, unverified.
+    pub(super) async fn download(&self, name: &str, bytes: u64) -> Result<Bytes, Error> {
+        if bytes > OBJECT_BYTES_MAX {
+            return Err(Error::Corrupt(name.to_owned()));
+        }
+        self.usage.downloads.admit(bytes).await;
+        self.usage.count(|it| it.gets += 1);
+        let found = self.timed(bytes, self.bucket.get(name, bytes)).await?;
+        self.usage.count(|it| it.downloaded_bytes += bytes);
+        found.map(|it| it.0).ok_or_else(|| Error::Missing(name.to_owned()))
+    }
+
+    /// Every object below `directory`, with its size.
+    pub async fn list(&self, directory: &str) -> Result<BTreeMap<String, u64>, Error> {
+        self.usage.count(|it| it.lists += 1);
+        let (mut listing, mut sizes) = (self.bucket.list(directory)?, BTreeMap::new());
+        while let Some(object) = self.timed(0, listing.try_next()).await? {
+            sizes.insert(object.name, object.bytes);
+        }
+        Ok(sizes)
+    }
+
+    /// The sizes of those of `names` that exist. All are in `directory`.
+    pub(super) async fn sizes(
+        &self,
+        directory: &str,
+        mut names: BTreeSet<String>,
+    ) -> Result<BTreeMap<String, u64>, Error> {
+        let mut sizes = BTreeMap::new();
+        if let Some(first) = names.first().filter(|_| names.len() > SINGLE_LOOKUPS_MAX) {
+            self.usage.count(|it| it.lists += 1);
+            let mut listing = self.bucket.list_after(directory, first.trim_end_matches(".data"))?;
+            // If listings are refused, single requests do.
+            while !names.is_empty()
+                && let Ok(next) = self.timed(0, listing.try_next()).await
+            {
+                let Some(object) = next else { return Ok(sizes) };
+                sizes.extend(names.take(&object.name).map(|name| (name, object.bytes)));
+            }
+        }
+        for name in names {
+            self.usage.count(|it| it.gets += 1);
+            let found = self.timed(0, self.bucket.head(&name)).await?;
+            sizes.extend(found.map(|object| (name, object.bytes)));
+        }
+        Ok(sizes)
+    }
+
     /// Waits until the quota for copies allows these bytes.
     pub async fn admit_upload(&self, bytes: u64) {
         self.usage.uploads.admit(bytes).await;
@@ -155,25 +209,17 @@ impl Store {
         Ok(())
     }
 
-    /// Shows `is_garbage` the name of each object below `directory`, and deletes those it chooses.
-    pub async fn scan(
-        &self,
-        directory: &str,
-        mut is_garbage: impl FnMut(&str) -> bool,
-    ) -> Result<(), Error> {
+    /// Deletes everything below `directory`, and returns the number of objects.
+    pub async fn clear(&self, directory: &str) -> Result<usize, Error> {
         self.usage.count(|it| it.lists += 1);
-        let (mut listing, mut garbage) = (self.bucket.list(directory)?, Vec::new());
+        let (mut listing, mut garbage, mut count) = (self.bucket.list(directory)?, Vec::new(), 0);
         while let Some(object) = self.timed(0, listing.try_next()).await? {
-            garbage.extend(is_garbage(&object.name).then_some(object.name));
+            garbage.push(object.name);
+            count += 1;
             if garbage.len() == DELETE_BATCH {
                 self.remove(&std::mem::take(&mut garbage)).await?;
             }
         }
-        self.remove(&garbage).await
-    }
-
-    pub async fn directories(&self, directory: &str) -> Result<Vec<String>, Error> {
-        self.usage.count(|it| it.lists += 1);
-        Ok(self.timed(HEAD_BYTES_MAX, self.bucket.directories(directory)).await?)
+        self.remove(&garbage).await.map(|()| count)
     }
 }

@@ -45,6 +45,7 @@ async fn tier(blocks: impl IntoIterator<Item = Vec<i64>>, fetch_rate_max: u64) -
         cache_bytes: 1 << 20,
         upload_interval_ms: 1,
         sweep_interval_ms: 1,
+        grace_ms: 0,
         copy_rate_max: u64::MAX,
         fetch_rate_max,
     });

@@ -60,11 +60,16 @@ impl Loader<'_> {
         }
         loaded.aborted_transactions = rewriter.finish(partition.end);
         loaded.sent_bytes += self.send(rewriter.take()).await?;
-        if partition.start > Offset::ZERO {
-            let raise = async || self.raise_start(partition.start).await;
+        self.set_start(partition.start).await?;
+        Ok(loaded)
+    }
+
+    pub(super) async fn set_start(&self, start: Offset) -> Result<(), client::Error> {
+        if start > Offset::ZERO {
+            let raise = async || self.raise_start(start).await;
             self.session.retrying(Some(&[&self.topic.name]), raise).await?;
         }
-        Ok(loaded)
+        Ok(())
     }
 
     fn what(&self) -> String {

@@ -31,6 +31,7 @@ mod session;
 mod shares;
 mod source;
 mod store;
+mod subjects;
 mod take;
 pub mod tier;
 mod transactions;

@@ -31,6 +31,9 @@ pub(super) const TIERED_CONFIG: &str = "remote.storage.enable";
 /// The next step for a target without an object store.
 pub(super) const NEEDS_BUCKET: &str = "start the target's nodes with --set purlin.remote.url=URL";
 
+/// Begins the marker of a topic that is copied from a tier.
+pub(super) const COPY_MARKER: &str = "copy:";
+
 /// Names that an error lists.
 const LISTED_MAX: usize = 5;
 
@@ -181,6 +184,7 @@ impl<'a> Job<'a> {
                     let first = |text: &str| text.split(':').next().unwrap_or_default().to_owned();
                     let source = match marker.strip_prefix(ATTACH_MARKER) {
                         Some(rest) => format!("the tier of cluster {}", first(rest)),
+                        None if marker.starts_with(COPY_MARKER) => "the same --at".to_owned(),
                         None => format!("--snapshot {}", first(marker)),
                     };
                     return Err(Error::refused(

@@ -27,6 +27,8 @@ use std::sync::Arc;
 pub struct RestoreOptions {
     /// `None` selects the newest.
     pub snapshot: Option<u32>,
+    /// For a tier: copy the records, with those that were deleted after this time.
+    pub at: Option<TimestampMs>,
     /// `None` keeps each topic's, up to the number of brokers.
     pub replication_factor: Option<i16>,
     /// Set on every topic, over the saved configs.
@@ -84,7 +86,9 @@ async fn restore_unboxed(
 ) -> Result<RestoreReport, Error> {
     let mut snapshot = store.select(options.snapshot).await?;
     options.topics.narrow(store, &mut snapshot).await?;
-    apply_options(&mut snapshot, options)?;
+    let describe = async || session.admin.describe_cluster().await;
+    let target = session.retrying(Some(&[]), describe).await?.id;
+    apply_options(&mut snapshot, options, &target)?;
     let mut marker = format!("{}:{}", snapshot.number, snapshot.id);
     // A renamed topic's name does not say which records it is being loaded with.
     if let (Some(_), Some(topic)) = (&options.rename, snapshot.topics.first()) {
@@ -106,7 +110,11 @@ async fn restore_unboxed(
 pub(super) fn apply_options(
     snapshot: &mut Snapshot,
     options: &RestoreOptions,
+    target: &str,
 ) -> Result<(), Error> {
+    if !options.topics.is_all() {
+        super::subjects::select(snapshot, options.rename.as_deref(), target);
+    }
     if let Some(name) = &options.rename {
         let [topic] = &mut snapshot.topics[..] else {
             let names: Vec<&str> = snapshot.topics.iter().map(|it| it.name.as_str()).collect();

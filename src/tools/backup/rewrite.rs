@@ -93,10 +93,12 @@ impl Rewriter {
         kind: ControlKind,
         timestamp: TimestampMs,
     ) {
+        let id = ProducerId(id.0 | RESTORED_PRODUCER_MIN.0);
+        self.open.remove(&id);
         let record = ControlRecord { kind, coordinator_epoch: 0 };
         let mut builder = BatchBuilder::new(Compression::None);
         builder.set_position(self.next, LeaderEpoch::NONE);
-        builder.set_producer(ProducerId(id.0 | RESTORED_PRODUCER_MIN.0), epoch, Sequence::NONE);
+        builder.set_producer(id, epoch, Sequence::NONE);
         builder.set_transactional(true);
         builder.set_control(true);
         builder.append(timestamp, Some(&record.key()), Some(&record.value()), &[]);
@@ -115,7 +117,7 @@ impl Rewriter {
         std::mem::take(&mut self.output)
     }
 
-    fn fill(&mut self, until: Offset) {
+    pub(super) fn fill(&mut self, until: Offset) {
         while self.next < until {
             let span = i32::try_from(until.since(self.next)).unwrap_or(FILLER_SPAN_MAX);
             let header = BatchHeader {

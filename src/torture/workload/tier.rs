@@ -30,6 +30,7 @@ pub(in crate::torture) struct Tiering {
     local_retention: (&'static str, &'static str),
     upload_interval_ms: u64,
     sweep_interval_ms: u64,
+    grace_ms: u64,
     /// Whether `state` tiers its unlimited topic only when that has records.
     pub(super) is_enabled_late: bool,
 }
@@ -46,16 +47,18 @@ impl Tiering {
             upload_interval_ms: 500 << chance.below(4),
             sweep_interval_ms: 1_000 << chance.below(3),
             is_enabled_late: chance.chance(50),
+            grace_ms: 4_000 * chance.below(3),
         }
     }
 
-    pub(in crate::torture) fn node_settings(self) -> [String; 5] {
+    pub(in crate::torture) fn node_settings(self) -> [String; 6] {
         [
             "purlin.remote.url=s3://bucket/torture".to_owned(),
             "purlin.remote.cache.bytes=1048576".to_owned(),
             "log.retention.check.interval.ms=500".to_owned(),
             format!("purlin.remote.upload.interval.ms={}", self.upload_interval_ms),
             format!("purlin.remote.sweep.interval.ms={}", self.sweep_interval_ms),
+            format!("purlin.remote.delete.grace.ms={}", self.grace_ms),
         ]
     }
 

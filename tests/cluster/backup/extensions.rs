@@ -93,3 +93,21 @@ fn a_restored_share_group_gets_exactly_the_records_that_it_had_not_accepted() {
     report(&target, "restore", dir.path());
     assert_eq!(work(&target, 20, |_| true), BTreeSet::from([3, 10, 11, 20]));
 }
+
+#[test]
+fn a_copy_in_the_source_cluster_gets_its_own_subjects_and_changes_no_other() {
+    let (source, dir) = (Cluster::start_with(1, &REGISTRY), scratch("backup-"));
+    source.create_topic("orders", 1, 1, &[("confluent.value.schema.validation", "true")]);
+    for subject in ["orders-value", "orders-eu-value", "users-value"] {
+        register(&source, subject, &["a"]);
+    }
+    report(&source, "backup", dir.path());
+    for subject in ["orders-eu-value", "users-value"] {
+        text(&source, &format!("schema delete {subject} --yes"));
+        text(&source, &format!("schema delete {subject} --permanent --yes"));
+    }
+    register(&source, "users-value", &["other"]);
+    report(&source, "restore --topic orders --as copy", dir.path());
+    assert!(!text(&source, "schema list").contains("eu-value"));
+    produce(&source, "copy --schema orders-value", [r#"{"a":1}"#.to_owned()].into_iter());
+}

@@ -22,6 +22,7 @@ use purlin::types::{Offset, PartitionIndex};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 const TIERED: [(&str, &str); 1] = [("remote.storage.enable", "true")];
@@ -29,6 +30,7 @@ const TIERED: [(&str, &str); 1] = [("remote.storage.enable", "true")];
 fn flags(root: &Path) -> String {
     format!(
         "--set=purlin.remote.url=file://{} --set=purlin.remote.upload.interval.ms=100 \
+         --set=purlin.remote.delete.grace.ms=0 \
          --set=offsets.topic.num.partitions=3 --set=offsets.topic.replication.factor=1 \
          --set=transaction.state.log.num.partitions=1 --schema-registry=127.0.0.1:0",
         root.display()
@@ -384,4 +386,30 @@ fn a_secure_cluster_returns_with_its_users_and_only_an_administrator_may_attach(
     let copy = format!("{restore} --topic t --as mine {}", login("bob"));
     let refused = finish(&mut command(&target, &copy));
     assert!(refused.code == 1 && refused.all().contains("needs Alter"), "{}", refused.all());
+}
+
+#[test]
+fn a_url_with_a_backup_and_a_tier_restores_the_chosen_one_despite_later_defaults() {
+    let (dir, later) = (scratch("tier-"), scratch("backup-"));
+    report(&Cluster::start(1), "backup", dir.path());
+    let (source, old) = start(1, dir.path());
+    source.create_topic("t", 1, 1, &[TIERED[0], ("retention.ms", "3600000")]);
+    produce(&source, "t", numbered(0..3));
+    wait_uploaded(&source, &old, "t", &[3]);
+    set_cluster_config(&source, "log.local.retention.ms", "86400000");
+    catalog_with(&old, "log.local.retention.ms");
+    WAIT.until("private catalogs", || {
+        let is_private = |path| fs::metadata(path).is_ok_and(|it| it.mode() & 0o777 == 0o600);
+        objects(&old.join("catalog")).into_keys().all(is_private)
+    });
+    report(&source, "backup", later.path());
+
+    for place in [&old, later.path()] {
+        let elsewhere = scratch("tier-");
+        let (target, _) = start(1, elsewhere.path());
+        assert_refused(&target, "restore", dir.path(), "both a backup and tiered storage");
+        assert_eq!(report(&target, "restore --snapshot 1", dir.path())["topics"], 0);
+        report(&target, "restore", place);
+        assert_eq!(records(&target, "t").len(), 3);
+    }
 }

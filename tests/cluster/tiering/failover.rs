@@ -203,7 +203,9 @@ fn a_survivor_serves_the_tier_without_a_quorum_and_after_a_forced_recovery() {
     let survivor = site.cluster.node(3);
     survivor.kill_nine();
     restore(&copy, survivor.data());
-    well_text(purlin().args(["node", "recover", "--yes", "--data-dir"]).arg(survivor.data()));
+    let plan =
+        well_text(purlin().args(["node", "recover", "--yes", "--data-dir"]).arg(survivor.data()));
+    assert!(plan.contains("cannot be read: there are no credentials"), "{plan}");
     let before = site.objects("/topics/");
     site.cluster.node(3).restart_with(&[]);
     site.wait_for_leader(Some(3));

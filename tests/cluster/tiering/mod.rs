@@ -1,7 +1,10 @@
 //! Tiered storage against a store in memory that injects faults. The numbers of the scenarios are
 //! those of docs/contributing/TESTING.md#tiered-storage.
 
+mod copies;
 mod failover;
+mod grace;
+mod losses;
 mod operations;
 mod reads;
 mod retention;

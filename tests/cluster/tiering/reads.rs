@@ -165,8 +165,11 @@ fn scenario_19_a_lost_or_corrupt_object_is_an_error_until_it_is_back_or_deleted(
             (row.error_code == ErrorCode::KafkaStorageError).then_some(())
         });
     };
+    let (data, records) = site.objects(".data").remove(0);
     for kind in [".data", ".index"] {
         let (name, intact) = site.objects(kind).remove(0);
+        // Otherwise the index would be rebuilt.
+        site.s3.remove(&data);
         // In a block, that is the base offset, which the batch's own checksum leaves out.
         let mut flipped = intact.to_vec();
         flipped[7] ^= 1;
@@ -183,6 +186,7 @@ fn scenario_19_a_lost_or_corrupt_object_is_an_error_until_it_is_back_or_deleted(
                     .filter(|said| said.contains(name.rsplit('/').next().unwrap()))
             });
         }
+        site.s3.put(&data, records.clone());
         site.s3.put(&name, intact);
         site.assert_log(0..9);
         site.cluster.wait_healthy();
@@ -208,6 +212,7 @@ fn a_sweep_reports_a_missing_object_that_nobody_reads() {
     site.wait_tiered(9);
     site.s3.remove(&name);
     site.wait_for_finding(name.rsplit('/').next().unwrap());
+    site.wait_for_finding("reads: 0 of 1 partitions");
     site.cluster.output("topic delete-records t --before 3");
     site.cluster.wait_healthy();
 }

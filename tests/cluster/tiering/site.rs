@@ -3,9 +3,10 @@
 use super::s3::{Action, Request, Server};
 use crate::audit;
 use crate::common::cluster::{Cluster, Plan};
+use crate::common::commands::well_text;
 use crate::common::direct::{Direct, PRODUCE_VERSION, produce};
 use crate::common::wait::{LIMIT, eventually};
-use crate::common::{Place, now_ms, scratch};
+use crate::common::{Place, now_ms, purlin, scratch};
 use bytes::Bytes;
 use purlin::protocol::messages::list_offsets::{
     ListOffsetsPartition, ListOffsetsPartitionResponse, ListOffsetsRequest, ListOffsetsTopic,
@@ -59,7 +60,8 @@ pub fn is_get(request: &Request, part: &str) -> bool {
 }
 
 impl Site {
-    /// Node N has the access key `node-key-N`. `settings` are `KEY=VALUE` words.
+    /// Node N has the access key `node-key-N`, and deletes at once. `settings` are `KEY=VALUE`
+    /// words; a bare key keeps its default.
     pub fn start(nodes: usize, settings: &str) -> Self {
         Self::start_on(Server::start().expect("a port"), nodes, settings)
     }
@@ -67,15 +69,22 @@ impl Site {
     pub fn start_on(s3: Server, nodes: usize, settings: &str) -> Self {
         let dir = scratch("tiering-");
         let place = |id: usize| {
-            let variables = s3.variables(&format!("node-key-{id}"));
+            let key = dir.path().join(format!("{id}.key"));
+            std::fs::write(&key, format!("node-key-{id}")).expect("written");
+            let mut variables = s3.variables("");
+            variables.push(("AWS_ACCESS_KEY_ID_FILE", key.display().to_string()));
             let variables = variables.iter().map(|(name, value)| format!("{name}={value}"));
             let within = ["env".to_owned()].into_iter().chain(variables).collect();
             Place { within, ..Place::loopback(&dir.path().join(id.to_string())) }
         };
         let usual = "purlin.remote.url=s3://bucket/prod purlin.remote.upload.interval.ms=100 \
+                     purlin.remote.delete.grace.ms=0 \
                      log.retention.check.interval.ms=200 transaction.state.log.num.partitions=1";
         let is_kept = |word: &&str| !settings.contains(word.split('=').next().unwrap());
-        let words = usual.split(' ').filter(is_kept).chain(settings.split_whitespace());
+        let words = usual
+            .split(' ')
+            .filter(is_kept)
+            .chain(settings.split_whitespace().filter(|it| it.contains('=')));
         let extra = words.map(|word| format!("--set={word}")).collect();
         let cluster = Cluster::start_plan(Plan { places: (1..=nodes).map(place).collect(), extra });
         Self { cluster, s3, _dir: dir }
@@ -112,6 +121,22 @@ impl Site {
             action
         });
         Hits(hits)
+    }
+
+    /// Runs a command that reads the bucket itself.
+    pub fn with_keys(&self, line: &str) -> String {
+        let mut command = purlin();
+        command.envs(self.s3.variables("operator-key")).args(line.split(' '));
+        if line.starts_with("cluster") {
+            command.args(["-b", &self.cluster.bootstrap()]);
+        }
+        well_text(&mut command)
+    }
+
+    /// The numbers of a topic's committed records.
+    pub fn numbers(&self, topic: &str) -> Vec<i64> {
+        let read = audit::committed(&self.cluster, topic);
+        read.lines().map(|line| line[2..10].parse().expect("a number")).collect()
     }
 
     pub fn heal(&self) {

@@ -140,9 +140,12 @@ fn a_node_that_reaches_another_bucket_uploads_nothing() {
 #[test]
 fn a_bucket_that_refuses_listings_takes_uploads_and_is_not_called_unusable() {
     let site = Site::with_topic(1, &[1]);
+    site.write(0..3);
+    site.wait_tiered(3);
     site.when(|it| it.method == "LIST", Action::Status(403));
-    site.write(0..6);
-    site.wait_tiered(6);
+    site.write(3..9);
+    site.wait_tiered(9);
+    site.cluster.output("topic delete t");
     site.wait_for_finding("deleted topics");
     let health = site.cluster.command(&["cluster", "health"]).unwrap_or_else(|output| output);
     assert!(!health.contains("uploads nothing"), "{health}");
@@ -158,4 +161,35 @@ fn a_copy_lag_keeps_the_newest_segments_local() {
     site.alter("remote.copy.lag.ms=1");
     site.wait_for(PENDING, 12);
     assert_eq!(site.offset(LOCAL), 0);
+}
+
+#[test]
+fn uploads_follow_a_rotated_key_file_and_a_demand_for_checksums() {
+    let mut site = Site::with_topic(1, &[1]);
+    site.write(0..3);
+    site.wait_tiered(3);
+    site.s3.set_rule(|it| match &*it.access_key {
+        "rotated-key" if is_put(it, "") && !it.has_checksum => Action::DemandChecksum,
+        "rotated-key" => Action::Serve,
+        _ => Action::Status(403),
+    });
+    std::fs::write(site.cluster.node(1).data().with_extension("key"), "rotated-key\n").unwrap();
+    site.write(3..9);
+    site.wait_tiered(9);
+    site.assert_log(0..9);
+}
+
+#[test]
+fn a_clean_stop_uploads_the_last_interval_and_the_last_offsets() {
+    let mut site = Site::start(1, "purlin.remote.upload.interval.ms");
+    site.create(&[1], "remote.storage.enable=true");
+    eventually("a catalog", || site.objects("/catalog/").pop());
+    site.write(0..3);
+    site.cluster.output("group seek readers --topic t --to 2");
+    site.write(3..6);
+    assert!(site.cluster.node(1).terminate().success());
+    let site = Site::start_on(site.s3, 1, "");
+    site.with_keys("cluster restore s3://bucket/prod");
+    site.assert_log(0..6);
+    assert_eq!(site.cluster.output("consume t -g readers -e -q").lines().count(), 4);
 }

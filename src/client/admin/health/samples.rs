@@ -68,6 +68,8 @@ pub fn with_finding(isr: &[i32], impact: Impact, message: &str) -> Health {
         versions: Vec::new(),
         activity: None,
         stalled: Vec::new(),
+        unreadable: Vec::new(),
+        bucket_prefix: None,
     };
     judge(&Facts { reports: BTreeMap::from([(NodeId(2), report)]), ..facts(&[], isr, 2) })
 }

@@ -322,6 +322,8 @@ pub static BROKER_CONFIGS: &[ConfigDef] = &[
         "Milliseconds that a node is down before its replicas and its vote go to other nodes; -1 turns that off. If not set: 900000 in new clusters, -1 in those upgraded from before metadata version 8."),
     define(tier::CACHE_BYTES, Long, Some("268435456"), Valid::AtLeast(1_048_576), ReadOnly,
         "Bytes of memory for records that were downloaded from the object store."),
+    define(tier::DELETE_GRACE, Long, None, Valid::AtLeast(0), ClusterWide,
+        "Milliseconds that deleted records stay in the object store. The default is a day, or 0 in a cluster that was created before metadata version 9."),
     define(tier::INSTANCE_CREDENTIALS, Boolean, Some("false"), Valid::Any, ReadOnly,
         "Whether a node without keys for the object store asks the metadata service of its machine or container."),
     define(tier::SWEEP_INTERVAL, Long, Some("21600000"), Valid::AtLeast(100), ClusterWide,

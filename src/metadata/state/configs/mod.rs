@@ -86,6 +86,7 @@ pub(super) const GATED: &[(&str, Feature)] = &[
     (remote_url::OWN, Feature::Tiering),
     (tier::COPY_RATE, Feature::Tiering),
     (tier::DELETE_ATTACHED, Feature::Tiering),
+    (tier::DELETE_GRACE, Feature::BucketClaims),
     (tier::FETCH_RATE, Feature::Tiering),
     (tier::SWEEP_INTERVAL, Feature::Tiering),
     (tier::UPLOAD_INTERVAL, Feature::Tiering),

@@ -5,7 +5,9 @@ use super::super::model::{ConfigMap, State};
 use super::super::response::{Refusal, RefusalKind};
 use super::effective::ConfigLayers;
 use super::{ConfigResource, defaults, remote_url};
+use crate::limits::storage::DELETE_GRACE_MS;
 use crate::types::TopicName;
+use crate::types::restore::RESTORE_CONFIG;
 use crate::types::tier::{Retention, TierConfig, TierSettings};
 use crate::types::version::Feature;
 
@@ -15,6 +17,7 @@ pub const SYSTEM_ENABLE: &str = "remote.log.storage.system.enable";
 pub(super) const CACHE_BYTES: &str = "purlin.remote.cache.bytes";
 pub const UPLOAD_INTERVAL: &str = "purlin.remote.upload.interval.ms";
 pub const SWEEP_INTERVAL: &str = "purlin.remote.sweep.interval.ms";
+pub const DELETE_GRACE: &str = "purlin.remote.delete.grace.ms";
 pub const COPY_RATE: &str = "remote.log.manager.copy.max.bytes.per.second";
 pub const FETCH_RATE: &str = "remote.log.manager.fetch.max.bytes.per.second";
 
@@ -38,6 +41,10 @@ pub(super) fn is_enabled(configs: Option<&ConfigMap>) -> bool {
 
 pub(crate) fn is_tiered(state: &State, topic: &TopicName) -> bool {
     is_enabled(state.configs(&ConfigResource::Topic(topic.clone())))
+}
+
+pub(crate) fn deletes_attached(configs: Option<&ConfigMap>) -> bool {
+    is_set(configs, DELETE_ATTACHED)
 }
 
 fn has_policy(layers: &ConfigLayers<'_>, policy: &str) -> bool {
@@ -84,7 +91,7 @@ pub(crate) fn config(layers: &ConfigLayers<'_>) -> TierConfig {
         local: Retention { ms: ms.local, bytes: bytes.local },
         copy_lag: is_delayed.then_some(Retention { ms: ms.lag, bytes: bytes.lag }),
         copy_disabled: is_set(layers.topic, COPY_DISABLE),
-        deletes_attached: is_set(layers.topic, DELETE_ATTACHED),
+        deletes_attached: deletes_attached(layers.topic),
     }
 }
 
@@ -92,12 +99,16 @@ pub(crate) fn config(layers: &ConfigLayers<'_>) -> TierConfig {
 pub(crate) fn settings(state: &State, layers: &ConfigLayers<'_>) -> TierSettings {
     let number = |name| layers.broker_number(name).unwrap_or(i64::MAX).unsigned_abs();
     let url = remote_url::in_force(state).or_else(|| remote_url::own(layers.statics));
+    let by_default = state.bucket().has_grace_by_default().then_some(DELETE_GRACE_MS);
+    let grace_ms =
+        layers.broker_number(DELETE_GRACE).or(by_default).filter(|_| state.claims_bucket());
     TierSettings {
         url: url.map(str::to_owned),
         instance_credentials: layers.broker_flag(INSTANCE_CREDENTIALS) == Some(true),
         cache_bytes: number(CACHE_BYTES),
         upload_interval_ms: number(UPLOAD_INTERVAL),
         sweep_interval_ms: number(SWEEP_INTERVAL),
+        grace_ms: grace_ms.map_or(0, i64::unsigned_abs),
         copy_rate_max: number(COPY_RATE),
         fetch_rate_max: number(FETCH_RATE),
     }
@@ -116,6 +127,10 @@ pub(super) fn check(
         state.metadata_version().require(Feature::Tiering, ENABLE).map_err(refusal)?;
     }
     let conflicts = |configs| defaults::in_cluster(state, configs, conflicts);
+    let is_restored =
+        [current, next].iter().any(|it| it.get(RESTORE_CONFIG).is_some_and(|it| !it.is_empty()));
+    let is_compacted =
+        next.get("cleanup.policy").is_some_and(|it| defaults::has_policy(it, "compact"));
     let problem = match (is_enabled(Some(current)), is_enabled(Some(next))) {
         (true, false) if !is_set(Some(next), DELETE_ON_DISABLE) => Some(format!(
             "turning off {ENABLE} deletes the remote data: confirm with {DELETE_ON_DISABLE}=true, \
@@ -129,6 +144,8 @@ pub(super) fn check(
             "{ENABLE}=true needs an object store: start the nodes with \
              --set {URL}=s3://BUCKET/PREFIX"
         )),
+        // Its source may have got conflicting defaults after the topic was validated.
+        (_, true) if is_restored && !is_compacted => None,
         (false, true) => conflicts(next).into_iter().next(),
         // A conflict that came from a later default must not block other changes.
         (true, true) => {

@@ -16,16 +16,23 @@ use crate::types::tier::TierSettings;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::runtime::Handle;
+use tokio::sync::Notify;
 use tokio::time::{Instant, sleep};
 use writer::Writer;
 
 /// Since when no update has been complete, and why.
 #[derive(Debug, Default)]
-pub(super) struct Backlog(Mutex<Option<(Instant, String)>>);
+pub(super) struct Backlog {
+    since: Mutex<Option<(Instant, String)>>,
+    /// Ends the pause before the next update.
+    asked: Notify,
+    /// An update that was asked for has ended.
+    done: Notify,
+}
 
 impl Backlog {
     fn lock(&self) -> MutexGuard<'_, Option<(Instant, String)>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.since.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub(super) fn get(&self) -> Option<(Duration, String)> {
@@ -47,6 +54,16 @@ fn duty(vitals: &Vitals) -> Option<TierSettings> {
     let (image, node) = (vitals.metadata.image(), vitals.broker.node_id());
     (image.controller() == Some(node) && vitals.tiering.bucket().is_some())
         .then(|| image.tier_settings(node, &vitals.reconciler.statics()))
+}
+
+/// On the controller, updates the catalog now. The caller bounds the wait.
+pub(super) async fn flush(vitals: &Vitals) {
+    let Some(settings) = duty(vitals) else { return };
+    vitals.catalog.asked.notify_one();
+    tokio::select! {
+        () = vitals.catalog.done.notified() => {}
+        () = relieved(vitals, &settings) => {}
+    }
 }
 
 /// Runs until the shutdown, on the data runtime.
@@ -78,13 +95,15 @@ pub(super) async fn maintain(vitals: Arc<Vitals>, mut stop: Shutdown) {
 }
 
 async fn relieved(vitals: &Vitals, settings: &TierSettings) {
-    while duty(vitals).is_some_and(|now| now.url == settings.url) {
+    let prefix = || vitals.metadata.image().bucket_prefix();
+    let before = prefix();
+    while duty(vitals).is_some_and(|now| now.url == settings.url) && prefix() == before {
         sleep(Duration::from_millis(LOOK_MS)).await;
     }
 }
 
 async fn serve(vitals: &Vitals) {
-    let mut writer = None;
+    let (mut writer, mut is_asked) = (None, false);
     while let Some(settings) = duty(vitals) {
         vitals.catalog.begin();
         let mut busy = Duration::ZERO;
@@ -96,8 +115,12 @@ async fn serve(vitals: &Vitals) {
             writer.update(vitals, &mut busy).await
         };
         vitals.catalog.end(update.await.err());
+        if is_asked {
+            vitals.catalog.done.notify_one();
+        }
         let interval = Duration::from_millis(CATALOG_LOOK_MS.min(settings.upload_interval_ms));
         let longest = Duration::from_millis(CATALOG_PAUSE_MS_MAX);
-        sleep((busy * CATALOG_PAUSE_FACTOR).clamp(interval, longest)).await;
+        let pause = (busy * CATALOG_PAUSE_FACTOR).clamp(interval, longest);
+        is_asked = tokio::time::timeout(pause, vitals.catalog.asked.notified()).await.is_ok();
     }
 }

@@ -39,7 +39,7 @@ impl Writer {
             retry_timeout: Duration::from_millis(RETRY_MS),
         };
         let bucket = Bucket::open(settings.url.as_deref().unwrap_or_default(), options)?;
-        let cluster = vitals.metadata.image().cluster_id();
+        let cluster = vitals.metadata.image().bucket_prefix();
         let skipped = |name: &str| purlin_base::warn!(name, "a version of the catalog is corrupt");
         let known = Catalog::newest(&bucket, cluster, skipped).await;
         let known = known.map_err(|error| error.to_string())?.unwrap_or_default();
@@ -79,12 +79,16 @@ impl Writer {
         (next.schemas, next.taken_ms) = (schemas, known.taken_ms);
         next.partial_since_ms = unread.map(|_| known.partial_since_ms.unwrap_or(now));
         next.deleted.clone_from(&known.deleted);
+        let in_grace = || image.state().bucket().deleted().keys().map(ToString::to_string);
+        next.deleted.extend(in_grace());
         let is_due = !self.is_stored || next != *known;
         *busy += groups.busy.max(reading) + begun.elapsed();
 
         if is_due {
             next.taken_ms = now;
+            vitals.tiering.permit_write(self.cluster).await?;
             self.note_deleted(&mut next).await;
+            next.deleted.extend(in_grace());
             (self.known, self.is_stored) = (next, false);
             self.sequence += 1;
             let name = catalog::version(self.cluster, image.applied_count(), self.sequence, node);
@@ -108,7 +112,7 @@ impl Writer {
         let (versions, begun) = (self.versions.take(), Instant::now());
         let bytes = self.known.encode()?;
         *busy += begun.elapsed();
-        self.bucket.put(&name, bytes).await?;
+        self.bucket.put_private(&name, bytes).await?;
         self.is_stored = true;
         // The catalog is current all the same, and the next version tries again.
         match self.remove_older(versions, name).await {

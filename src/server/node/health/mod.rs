@@ -238,6 +238,8 @@ async fn report(vitals: Arc<Vitals>) -> Report {
         let (min, max) = features::supported_by(state, node.id).map(|r| r.into_inner()).unzip();
         NodeVersions { node: node.id, min, max }
     });
+    let unreadable =
+        vitals.tiering.status().partitions.into_iter().filter(|it| it.unreadable.is_some());
     Report {
         findings,
         applied_count: image.applied_count(),
@@ -245,5 +247,7 @@ async fn report(vitals: Arc<Vitals>) -> Report {
         versions: versions.collect(),
         activity: Some(activity::current(&vitals)),
         stalled,
+        bucket_prefix: Some(image.bucket_prefix().to_string()),
+        unreadable: unreadable.map(|it| it.name.to_string()).collect(),
     }
 }

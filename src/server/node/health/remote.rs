@@ -29,6 +29,16 @@ fn of_status(status: &Status) -> Vec<Finding> {
         );
         finding("remote_unusable", Degraded, message)
     });
+    let fenced = status.fenced.as_deref().map(|cause| {
+        let message = format!(
+            "{} is ahead of this cluster, so it uploads, evicts and deletes nothing: {cause}; \
+             `purlin cluster bucket leave` keeps this cluster's records, and \
+             `purlin cluster bucket adopt` takes the bucket's",
+            status.url.as_deref().unwrap_or("the bucket")
+        );
+        finding("remote_ahead", Degraded, message)
+    });
+    let unusable = fenced.or(unusable);
     // Causes are long and mostly the same, so only the first is shown.
     let caused = |code, impact, what, cause: fn(&PartitionStatus) -> Option<&String>, next| {
         let all = || status.partitions.iter().filter_map(|it| Some((&it.name, cause(it)?)));
@@ -105,6 +115,7 @@ mod tests {
             let status = Status {
                 url: None,
                 problem,
+                fenced: None,
                 uncollected: None,
                 partitions,
                 counts: Default::default(),

@@ -1,4 +1,4 @@
-//! Background work that keeps stored records intact: scrub, repair from peers, `durable-offsets`.
+//! Background work that keeps stored records intact: scrub, repair from peers or the bucket, `durable-offsets`.
 
 use super::super::cleaner::Throttle;
 use super::super::reconcile::Reconciler;
@@ -100,7 +100,7 @@ fn repair_one(reconciler: &Reconciler, image: &Image, partition: &Partition, sto
                     }
                 }
             }
-            None
+            partition.read_uploaded(request.from..request.upto).await.map(|batches| (0, batches))
         };
         let mut shutdown = stopping.clone();
         let (rank, batches) = runtime.block_on(async {

@@ -1,5 +1,6 @@
 //! Attaching one partition: empty batches up to the uploaded end, the missing transaction markers,
-//! and then the request that puts the source's records in place of the empty batches.
+//! and then the request that puts the source's records in place of the empty batches. Records that
+//! their cluster is going to delete are copied instead.
 
 use super::contents::{Contents, Key, Uploaded};
 use crate::backup::Error;
@@ -7,7 +8,8 @@ use crate::backup::format::Topic;
 use crate::backup::load::{Loaded, Loader};
 use crate::backup::rewrite::Rewriter;
 use crate::backup::source::{Fetched, Source};
-use crate::protocol::records::{BatchHeader, ControlKind};
+use crate::protocol::records::{BatchHeader, BatchIter, ControlKind};
+use crate::remote::{Home, Objects};
 use crate::types::tier::Attachment;
 use crate::types::{Offset, PartitionIndex};
 use std::collections::BTreeSet;
@@ -17,6 +19,7 @@ pub(in crate::backup) struct Attachments<'a> {
     pub(super) contents: &'a Contents<'a>,
     /// By an earlier run.
     pub(super) attached: BTreeSet<Key>,
+    pub(super) copies: bool,
 }
 
 impl Attachments<'_> {
@@ -29,24 +32,69 @@ impl Attachments<'_> {
         let Contents { url, cluster, partitions, .. } = self.contents;
         let key = (loader.topic.id, PartitionIndex(loader.index));
         let uploaded = partitions.get(&key).filter(|it| it.head.pointer.end > Offset::ZERO);
-        let Some(Uploaded { head, unfinished }) =
-            uploaded.filter(|_| !self.attached.contains(&key))
-        else {
+        let Some(uploaded) = uploaded.filter(|_| !self.attached.contains(&key)) else {
             return Ok(Loaded::default());
         };
-        let end = head.pointer.end;
+        if self.copies {
+            return self.copy(loader, uploaded, restored).await;
+        }
+        let end = uploaded.head.pointer.end;
         if restored > end {
             check_markers_begin_at(loader, end).await?;
         }
         let mut rewriter = Rewriter::filled(restored, end);
-        for one in unfinished {
-            let kind = if one.is_aborted { ControlKind::Abort } else { ControlKind::Commit };
-            rewriter.mark(one.producer_id, one.producer_epoch, kind, head.pointer.max_timestamp);
-        }
+        add_markers(&mut rewriter, uploaded);
         let sent_bytes = loader.send(rewriter.take()).await?;
         let url = (*url).to_owned();
         loader.attach(&Attachment { url, cluster: *cluster, topic: key.0, end }).await?;
         Ok(Loaded { sent_bytes, aborted_transactions: 0 })
+    }
+
+    async fn copy(
+        &self,
+        loader: &Loader<'_>,
+        uploaded: &Uploaded,
+        restored: Offset,
+    ) -> Result<Loaded, Error> {
+        let (Contents { url, store, .. }, head) = (self.contents, &uploaded.head);
+        let failed = |error| Error::io(url.as_ref())(std::io::Error::other(error));
+        let home = &Home::new(head.pointer.cluster, loader.topic.id);
+        let objects = Objects { store, home, index: PartitionIndex(loader.index) };
+        let (mut rewriter, mut loaded) = (Rewriter::new(head.start, restored), Loaded::default());
+        let mut next = head.start;
+        for block in uploaded.blocks(objects).await.map_err(failed)? {
+            let batches = objects.batches(&block).await.map_err(failed)?;
+            for (header, batch) in BatchIter::new(&batches).flatten() {
+                // A manifest may use only a part of a block.
+                if header.next_offset() <= next.max(block.start) || header.base_offset >= block.end
+                {
+                    continue;
+                }
+                if rewriter.buffered() + batch.len() > loader.session.request_bytes() {
+                    loaded.sent_bytes += loader.send(rewriter.take()).await?;
+                }
+                rewriter.push(&header, batch);
+                next = header.next_offset();
+            }
+        }
+        rewriter.fill(head.pointer.end);
+        add_markers(&mut rewriter, uploaded);
+        loaded.aborted_transactions = rewriter.finish(head.pointer.end);
+        loaded.sent_bytes += loader.send(rewriter.take()).await?;
+        loader.set_start(head.start).await?;
+        Ok(loaded)
+    }
+}
+
+fn add_markers(rewriter: &mut Rewriter, uploaded: &Uploaded) {
+    for one in uploaded.manifest.unfinished() {
+        let kind = if one.is_aborted { ControlKind::Abort } else { ControlKind::Commit };
+        rewriter.mark(
+            one.producer_id,
+            one.producer_epoch,
+            kind,
+            uploaded.head.pointer.max_timestamp,
+        );
     }
 }
 

@@ -7,14 +7,13 @@ use crate::backup::cut::THROTTLE_KEYS;
 use crate::backup::format::{Partition, Snapshot, Topic};
 use crate::backup::plan::{TIERED_CONFIG, has_flag, listed};
 use crate::backup::session::concurrently;
-use crate::backup::{Error, Meter, TopicFilter};
-use crate::limits::backup::{LIVE_READ_ATTEMPTS, MANIFEST_BYTES_MAX};
-use crate::remote::format::{head_id, unseal};
-use crate::remote::{self, Home, Unfinished, heads};
+use crate::backup::{Error, Meter, RestoreOptions};
+use crate::limits::backup::LIVE_READ_ATTEMPTS;
+use crate::remote::heads::{self, Retired};
+use crate::remote::{self, Entry, Home, Manifest, Objects, Store};
 use crate::types::restore::RESTORE_CONFIG;
 use crate::types::tier::{Head, TopicFacts};
 use crate::types::{ClusterId, Offset, PartitionIndex, TimestampMs, TopicId};
-use futures::TryStreamExt as _;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Not restored: the source's consent to delete its ancestor's objects does not cover its own.
@@ -26,13 +25,14 @@ pub(super) type Key = (TopicId, PartitionIndex);
 #[derive(Debug)]
 pub(super) struct Uploaded {
     pub(super) head: Head,
-    pub(super) unfinished: Vec<Unfinished>,
+    pub(super) manifest: Manifest,
 }
 
 /// What the bucket has of one cluster's selected topics.
 #[derive(Debug)]
 pub(super) struct Contents<'a> {
     pub(super) url: &'a str,
+    pub(super) store: &'a Store,
     pub(super) cluster: ClusterId,
     pub(super) catalog: Option<Catalog>,
     pub(super) partitions: BTreeMap<Key, Uploaded>,
@@ -48,7 +48,11 @@ fn is_void(catalog: &Catalog, (topic, index): Key, head: &Head) -> bool {
 }
 
 /// The latest description of the latest topic of each name.
-fn topics(catalog: Option<&Catalog>, heads: &BTreeMap<Key, Head>) -> BTreeMap<TopicId, TopicFacts> {
+fn topics(
+    catalog: Option<&Catalog>,
+    heads: &BTreeMap<Key, Head>,
+    at: Option<TimestampMs>,
+) -> BTreeMap<TopicId, TopicFacts> {
     let mut known = BTreeMap::new();
     if let Some(Catalog { topics, taken_ms, .. }) = catalog {
         for (id, topic) in topics {
@@ -64,63 +68,131 @@ fn topics(catalog: Option<&Catalog>, heads: &BTreeMap<Key, Head>) -> BTreeMap<To
         facts.partitions = partitions;
     }
     let mut all: Vec<_> = known.into_iter().map(|(id, (_, facts))| (id, facts)).collect();
+    all.retain(|(_, facts)| at.is_none_or(|at| facts.created <= at));
     all.sort_by(|(_, a), (_, b)| a.name.cmp(&b.name).then(b.created.cmp(&a.created)));
     all.dedup_by(|(_, a), (_, b)| a.name == b.name);
     all.into_iter().collect()
 }
 
-/// Follows a live source to its newer heads. `None` if it deletes the partition meanwhile.
+/// Follows a live source to its newer heads, unless this one `is_fixed`. `None` if the source
+/// deletes the partition meanwhile.
 async fn uploaded(
-    tier: &Tier,
-    (topic, index): Key,
+    objects: Objects<'_>,
     mut head: Head,
+    is_fixed: bool,
 ) -> Result<Option<Uploaded>, remote::Error> {
     for _ in 0..LIVE_READ_ATTEMPTS {
-        let missing = match heads::unfinished(&tier.bucket, topic, index, &head).await {
-            Err(error @ remote::Error::Missing(_)) => error,
-            found => return found.map(|unfinished| Some(Uploaded { head, unfinished })),
+        let lost = match objects.page(&Entry::root(&head.pointer)).await {
+            Err(error) if error.is_loss() => error,
+            found => return found.map(|manifest| Some(Uploaded { head, manifest })),
         };
-        let directory = Home::new(head.pointer.cluster, topic).heads(index);
-        let names: Vec<String> =
-            tier.bucket.list(&directory)?.map_ok(|it| it.name).try_collect().await?;
-        let Some(name) = names.into_iter().filter(|it| head_id(it).is_some()).max() else {
-            return Ok(None);
-        };
-        let Some((bytes, _)) = tier.bucket.get(&name, MANIFEST_BYTES_MAX).await? else { continue };
-        let newest: Head = unseal(&bytes).ok_or(remote::Error::Corrupt(name))?;
-        if newest.pointer == head.pointer {
-            return Err(missing);
+        match heads::newest(objects.store, objects.home, objects.index).await? {
+            None if !is_fixed => return Ok(None),
+            Some(newest) if !is_fixed && newest.pointer != head.pointer => head = newest,
+            _ => {
+                let rebuilt = remote::rebuild(
+                    objects,
+                    &head.pointer,
+                    head.start..head.pointer.end,
+                    head.written,
+                )
+                .await;
+                let manifest = rebuilt.map_err(|it| if it.is_loss() { lost } else { it })?;
+                return Ok(Some(Uploaded { head, manifest }));
+            }
         }
-        head = newest;
     }
-    Err(remote::Error::Unavailable(format!("{}-{index} keeps changing", head.topic.name)))
+    Err(remote::Error::Unavailable(format!("{}-{} keeps changing", head.topic.name, objects.index)))
+}
+
+impl Uploaded {
+    pub(super) async fn blocks(&self, objects: Objects<'_>) -> Result<Vec<Entry>, remote::Error> {
+        Ok(objects
+            .within(self.manifest.entries(), self.head.start..self.head.pointer.end)
+            .await?
+            .blocks)
+    }
+
+    /// A warning, unless all its objects exist.
+    async fn check(&self, objects: Objects<'_>) -> Option<String> {
+        let name = format!("{}-{}", self.head.topic.name, objects.index);
+        match async { objects.lost(&self.blocks(objects).await?, &BTreeMap::new()).await }.await {
+            Ok(lost) => Some(format!(
+                "objects of {name} are missing between offsets {} and {}, so its readers will stop there; the first is {}",
+                lost.first()?.start,
+                lost.last()?.end,
+                objects.name(&lost[0])
+            )),
+            Err(error) => Some(format!("the objects of {name} could not be checked: {error}")),
+        }
+    }
+}
+
+/// Replaces each head by the first that was retired after `at`. Returns warnings about the later
+/// uploads that this leaves out.
+async fn go_back(
+    store: &Store,
+    cluster: ClusterId,
+    heads: &mut BTreeMap<Key, Head>,
+    at: TimestampMs,
+) -> Result<Vec<(TopicId, String)>, remote::Error> {
+    let mut retired = Retired::list(store, &format!("{cluster}/retired")).await?;
+    retired.retain(|it| it.since > at);
+    retired.dedup_by_key(|it| it.place);
+    let reads =
+        retired.iter().map(|it| async move { it.read(store).await.map(|head| (it.place, head)) });
+    let mut warnings = Vec::new();
+    for (place, head) in concurrently(reads).await? {
+        let (name, end, time) =
+            (format!("{}-{}", head.topic.name, place.1), head.pointer.end, head.written.0);
+        if heads.insert(place, head).is_some_and(|newest| newest.pointer.end > end) {
+            warnings.push((place.0, format!("{name} has later uploads from offset {end} on; to get those, use --at {time} or --at now")));
+        }
+    }
+    // DeleteRecords moves the log start before the head is retired.
+    heads.values_mut().for_each(|head| head.start = head.pointer.first.0);
+    Ok(warnings)
 }
 
 impl<'a> Contents<'a> {
     pub(super) async fn read(
         tier: &'a Tier,
         cluster: ClusterId,
-        filter: &TopicFilter,
+        options: &RestoreOptions,
         meter: &Meter<'_>,
     ) -> Result<Self, Error> {
         let skipped = |name: &str| meter.warn(format!("{name} is corrupt, and was skipped"));
-        let catalog = Catalog::newest(&tier.bucket, cluster, skipped).await?;
-        let mut heads = heads::all(&tier.bucket, cluster).await.map_err(|it| tier.failed(it))?;
+        let catalog = Catalog::newest(tier.store.bucket(), cluster, skipped).await?;
+        let mut heads = heads::all(&tier.store, cluster).await.map_err(|it| tier.failed(it))?;
         let times = heads.values().map(|it| it.written).chain(catalog.iter().map(|it| it.taken_ms));
         let Some(last_write) = times.max() else {
             let cause = format!("cluster {cluster} has uploaded nothing to {}", tier.url);
             return Err(Error::refused(cause, "the URL of another cluster, or a backup"));
         };
-        heads.retain(|key, head| catalog.as_ref().is_none_or(|it| !is_void(it, *key, head)));
-        let mut topics = topics(catalog.as_ref(), &heads);
-        topics.retain(|_, topic| filter.includes(&topic.name));
+        let store = &tier.store;
+        let mut omitted = Vec::new();
+        if let Some(at) = options.at {
+            omitted =
+                go_back(store, cluster, &mut heads, at).await.map_err(|it| tier.failed(it))?;
+        } else {
+            heads.retain(|key, head| catalog.as_ref().is_none_or(|it| !is_void(it, *key, head)));
+        }
+        let mut topics = topics(catalog.as_ref(), &heads, options.at);
+        topics.retain(|_, topic| options.topics.includes(&topic.name));
         heads.retain(|(topic, _), _| topics.contains_key(topic));
+        omitted.into_iter().filter(|it| topics.contains_key(&it.0)).for_each(|it| meter.warn(it.1));
         let reads = heads.into_iter().map(|(key, head)| async move {
-            uploaded(tier, key, head).await.map(|found| found.map(|it| (key, it)))
+            let objects =
+                Objects { store, home: &Home::new(head.pointer.cluster, key.0), index: key.1 };
+            let Some(found) = uploaded(objects, head, options.at.is_some()).await? else {
+                return Ok(None);
+            };
+            found.check(objects).await.into_iter().for_each(|warning| meter.warn(warning));
+            Ok(Some((key, found)))
         });
         let found = concurrently(reads).await.map_err(|it| tier.failed(it))?;
         let partitions = found.into_iter().flatten().collect();
-        Ok(Self { url: &tier.url, cluster, catalog, partitions, last_write, topics })
+        Ok(Self { url: &tier.url, store, cluster, catalog, partitions, last_write, topics })
     }
 
     /// A snapshot without chunks, whose groups are ahead of no partition.

@@ -5,9 +5,10 @@ use super::report::age;
 use crate::backup::Error;
 use crate::backup::plan::listed;
 use crate::bucket::{Bucket, ConnectOptions, Location};
-use crate::remote::{self, heads};
-use crate::types::ClusterId;
-use std::collections::BTreeSet;
+use crate::remote::{self, Store, heads};
+use crate::types::tier::Head;
+use crate::types::{ClusterId, PartitionIndex, TopicId};
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::{Component, PathBuf};
 
@@ -15,7 +16,7 @@ use std::path::{Component, PathBuf};
 #[derive(Debug)]
 pub struct Tier {
     pub(super) url: String,
-    pub(super) bucket: Bucket,
+    pub(super) store: Store,
     clusters: Vec<ClusterId>,
 }
 
@@ -45,6 +46,21 @@ async fn clusters(bucket: &Bucket) -> io::Result<Vec<ClusterId>> {
     Ok(found)
 }
 
+/// The newest head of each partition. Fails if nothing of the cluster is there, as without a mount.
+pub async fn read_heads(
+    url: &str,
+    options: ConnectOptions,
+    cluster: ClusterId,
+) -> Result<BTreeMap<(TopicId, PartitionIndex), Head>, String> {
+    let bucket = Bucket::open(url, options)?;
+    if !holds(&bucket, cluster).await.map_err(|error| error.to_string())? {
+        return Err("it has nothing of this cluster".to_owned());
+    }
+    heads::all(&Store::standalone(bucket, options), cluster)
+        .await
+        .map_err(|error| error.to_string())
+}
+
 impl Tier {
     /// The tier at `URL` or `URL/CLUSTER_ID`, if there is one.
     pub async fn at(location: &Location, options: ConnectOptions) -> Result<Option<Self>, Error> {
@@ -58,14 +74,22 @@ impl Tier {
             Err(_) if matches!(location, Location::Directory(_)) => Vec::new(),
             found => found.map_err(Error::io(url.as_ref()))?,
         };
-        Ok((!clusters.is_empty()).then_some(Self { url, bucket, clusters }))
+        Ok((!clusters.is_empty()).then_some(Self {
+            url,
+            store: Store::standalone(bucket, options),
+            clusters,
+        }))
     }
 
     async fn of_cluster(url: &str, options: ConnectOptions) -> Option<Self> {
         let (url, last) = url.rsplit_once('/')?;
         let (cluster, bucket) = (ClusterId::parse(last)?, Bucket::open(url, options).ok()?);
         let exists = holds(&bucket, cluster).await.ok()?;
-        exists.then(|| Self { url: url.to_owned(), bucket, clusters: vec![cluster] })
+        exists.then(|| Self {
+            url: url.to_owned(),
+            store: Store::standalone(bucket, options),
+            clusters: vec![cluster],
+        })
     }
 
     /// A backup at a tier's URL would hide the tier from a restore, and one under a cluster's id
@@ -81,15 +105,39 @@ impl Tier {
         Err(Error::refused(cause, "another prefix or directory for the backup"))
     }
 
-    /// The one cluster other than the target.
-    pub(super) async fn source(&self, target: &str) -> Result<ClusterId, Error> {
+    /// Chooses at a location that holds a backup. `None` means the backup.
+    pub async fn beside_backup(
+        location: &Location,
+        options: ConnectOptions,
+        wants_tier: bool,
+    ) -> Result<Option<Self>, Error> {
+        match (Self::at(location, options).await?, wants_tier) {
+            (Some(Self { url, clusters, .. }), false) => {
+                let tiers: Vec<_> = clusters.iter().map(|it| format!("{url}/{it}")).collect();
+                Err(Error::refused(
+                    format!("{url} holds both a backup and tiered storage"),
+                    format!("--snapshot N for the backup; for a tier, {}", tiers.join(" or ")),
+                ))
+            }
+            (None, true) => {
+                Err(Error::refused("--at is for a tier, and this is a backup", "--snapshot N"))
+            }
+            (tier, _) => Ok(tier),
+        }
+    }
+
+    /// The one cluster other than the target; or the target, if its records are to be copied.
+    pub(super) async fn source(&self, target: &str, copies: bool) -> Result<ClusterId, Error> {
+        if let Some(own) = self.clusters.iter().find(|it| copies && it.to_string() == target) {
+            return Ok(*own);
+        }
         let others = self.clusters.iter().copied().filter(|it| it.to_string() != target);
         let (others, url) = (others.collect::<Vec<_>>(), &self.url);
         match others[..] {
             [source] => Ok(source),
             [] => Err(Error::refused(
                 format!("{url}/{target} is the target's own tier"),
-                "the --bootstrap of a new cluster, or the URL of the lost one",
+                "the --bootstrap of a new cluster, the URL of the lost one, or --at to undo a deletion",
             )),
             _ => {
                 let mut rows = Vec::new();
@@ -106,8 +154,8 @@ impl Tier {
     }
 
     async fn describe(&self, cluster: ClusterId) -> Result<String, Error> {
-        let catalog = Catalog::newest(&self.bucket, cluster, |_| ()).await?;
-        let heads = heads::all(&self.bucket, cluster).await.map_err(|it| self.failed(it))?;
+        let catalog = Catalog::newest(self.store.bucket(), cluster, |_| ()).await?;
+        let heads = heads::all(&self.store, cluster).await.map_err(|it| self.failed(it))?;
         let times = heads.values().map(|it| it.written).chain(catalog.iter().map(|it| it.taken_ms));
         let Some(last) = times.max() else { return Ok("empty".to_owned()) };
         let topics = catalog.iter().flat_map(|it| it.topics.values()).map(|it| &it.facts);

@@ -74,7 +74,13 @@ impl TierReport {
             let (newest, oldest) = (age(newest), age(oldest));
             let ages = if newest == oldest { newest } else { format!("{newest} to {oldest}") };
             notes.push(format!("the partitions last wrote to the bucket {ages} ago"));
-            notes.push(format!("the records stay under {url}: do not delete it"));
+            notes.push(match job.options.at {
+                Some(_) => {
+                    "the records are copied without group offsets, and by default never expire"
+                        .to_owned()
+                }
+                None => format!("the records stay under {url}: do not delete it"),
+            });
         }
         if let Some(time) = catalog_ms {
             notes.push(format!("everything except records was last saved {} ago", age(time)));
@@ -101,7 +107,7 @@ impl TierReport {
 
 fn warn(job: &Job<'_>, contents: &Contents<'_>) {
     let (meter, now) = (job.session.meter, SystemClock.now());
-    if now.since(contents.last_write).0 < SOURCE_SILENCE_MS {
+    if job.options.at.is_none() && now.since(contents.last_write).0 < SOURCE_SILENCE_MS {
         meter.warn(format!(
             "cluster {} wrote to the bucket {} ago, and may still be running; if so, stop it: \
              records that it deletes are lost to the restored topics too",

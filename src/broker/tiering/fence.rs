@@ -1,0 +1,223 @@
+//! Keeps a copy of a cluster from writing to a bucket that is ahead of it (decision 081).
+//!
+//! A *claim* is a random number that is committed, and then written to the bucket. A claim or a head
+//! that the current metadata lacks is therefore the work of another history.
+
+use super::{Error, Tiering, lock};
+use crate::env::rng;
+use crate::limits::remote::{ADOPTIONS_MAX, CLAIM_CHECK_MS, CLAIM_RENEW_MS, LOOK_MS};
+use crate::metadata::Image;
+use crate::metadata::state::bucket::{Change, Comparison};
+use crate::remote::{self, Store, format, heads};
+use crate::types::tier::{Effects, Resolution};
+use crate::types::version::Feature;
+use crate::types::{ClusterId, TopicId};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::Mutex;
+use tokio::time::Instant;
+
+/// This node's evidence that the bucket is not ahead.
+#[derive(Debug, Default)]
+pub(super) struct Fence(Mutex<Option<Proof>>);
+
+#[derive(Debug)]
+struct Proof {
+    claimed: Instant,
+    /// The metadata before that claim.
+    image: Arc<Image>,
+    checked: Instant,
+    /// Shared with those that waited for the failed request.
+    failure: Option<(Instant, remote::Error)>,
+}
+
+/// What is about to happen under a prefix.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Intent {
+    Read,
+    /// Records wait for their upload, which a copy made meanwhile must not overtake.
+    Wait,
+    /// No earlier reading permits it: the last uploads may have gone to an empty mount point.
+    Evict,
+    Write(Option<TopicId>),
+}
+
+fn is_older(time: Instant, ms: u64) -> bool {
+    time.elapsed() >= Duration::from_millis(ms)
+}
+
+impl Fence {
+    /// Compares all heads with the metadata, and claims the bucket.
+    pub(super) async fn prove(&self, tiering: &Tiering, store: &Store) -> Result<(), Error> {
+        let mut proof = self.0.lock().await;
+        *proof = None;
+        let prefix = tiering.host.metadata.image().bucket_prefix();
+        let listed = heads::generations(store, &format!("{prefix}/heads")).await?;
+        tiering.commits.submit(Vec::new()).await?;
+        let image = tiering.host.metadata.image();
+        for ((id, index), generation) in listed {
+            if let Some(topic) = image.topic_by_id(id)
+                && generation > topic.bounds(index).generation()
+            {
+                return Err(Error::Fenced(format!(
+                    "it has later uploads of {}-{index}",
+                    topic.name
+                )));
+            }
+        }
+        let found = own_claim(tiering, store, prefix).await?;
+        *proof = Some(claim(tiering, store, prefix, found).await?);
+        Ok(())
+    }
+
+    /// Fails unless the bucket was this history's a moment ago.
+    pub(super) async fn permit(
+        &self,
+        tiering: &Tiering,
+        prefix: ClusterId,
+        intent: Intent,
+    ) -> Result<(), Error> {
+        let asked = Instant::now();
+        let mut proof = self.0.lock().await;
+        let store = tiering.store()?;
+        let proof = proof
+            .as_mut()
+            .filter(|it| it.image.bucket_prefix() == prefix)
+            .ok_or(Error::Superseded)?;
+        if let Some((_, error)) = proof.failure.as_ref().filter(|it| !is_older(it.0, LOOK_MS)) {
+            return Err(error.clone().into());
+        }
+        let renews = match intent {
+            Intent::Read | Intent::Evict => false,
+            // A copy that lacks the topic must lack a claim too: it cannot judge the topic's heads.
+            Intent::Write(Some(topic)) if proof.image.topic_by_id(topic).is_none() => true,
+            Intent::Write(_) | Intent::Wait => is_older(proof.claimed, CLAIM_RENEW_MS),
+        };
+        let is_current = match intent {
+            Intent::Wait => true,
+            Intent::Evict => proof.checked > asked,
+            Intent::Read | Intent::Write(_) => !is_older(proof.checked, CLAIM_CHECK_MS),
+        };
+        if !renews && is_current {
+            return Ok(());
+        }
+        let begun = Instant::now();
+        let result = match own_claim(tiering, &store, prefix).await {
+            Ok(found) if renews => {
+                claim(tiering, &store, prefix, found).await.map(|new| *proof = new)
+            }
+            found => found.map(|_| proof.checked = begun),
+        };
+        match &result {
+            Err(Error::Fenced(cause)) => tiering.set_fenced(cause),
+            Err(Error::Remote(error)) => proof.failure = Some((Instant::now(), error.clone())),
+            _ => {}
+        }
+        result
+    }
+}
+
+async fn read_claim(store: &Store, prefix: ClusterId) -> Result<Option<u64>, remote::Error> {
+    let name = format!("{prefix}/claim");
+    // No loss: nothing can rebuild a claim, and the download may be at fault.
+    let corrupt =
+        || remote::Error::Unavailable(format!("{name} is corrupt; if that lasts, delete it"));
+    store.get(&name).await?.map(|bytes| format::unseal(&bytes).ok_or_else(corrupt)).transpose()
+}
+
+async fn own_claim(
+    tiering: &Tiering,
+    store: &Store,
+    prefix: ClusterId,
+) -> Result<Option<u64>, Error> {
+    let found = read_claim(store, prefix).await?;
+    if found.is_none() && store.get(&format!("{prefix}/owner")).await?.is_none() {
+        let cause = format!("the bucket has lost this cluster's marker {prefix}/owner");
+        return Err(remote::Error::Unavailable(cause).into());
+    }
+    let is_own = || found.is_none_or(|it| tiering.host.metadata.image().state().bucket().made(it));
+    if !is_own() {
+        tiering.commits.submit(Vec::new()).await?;
+    }
+    is_own()
+        .then_some(found)
+        .ok_or_else(|| Error::Fenced("another copy of this cluster has claimed it".to_owned()))
+}
+
+async fn claim(
+    tiering: &Tiering,
+    store: &Store,
+    prefix: ClusterId,
+    found: Option<u64>,
+) -> Result<Proof, Error> {
+    let (image, now) = (tiering.host.metadata.image(), Instant::now());
+    if image.bucket_prefix() != prefix {
+        return Err(Error::Superseded);
+    }
+    if image.state().claims_bucket() {
+        let new = u128::from_be_bytes(rng::id_bytes()) as u64;
+        tiering.decide(Change::Claim { found, new }).await?;
+        store.put(&format!("{prefix}/claim"), vec![format::seal(&new)]).await?;
+    }
+    Ok(Proof { claimed: now, image, checked: now, failure: None })
+}
+
+/// Carries out an operator's choice, and returns its effects.
+pub(crate) async fn resolve(
+    tiering: &Tiering,
+    choice: Resolution,
+    is_dry_run: bool,
+) -> Result<Effects, Error> {
+    let image = tiering.host.metadata.image();
+    let version = image.state().metadata_version();
+    version.require(Feature::BucketClaims, "this command").map_err(Error::Refused)?;
+    let (access, prefix) = (lock(&tiering.access).clone(), image.bucket_prefix());
+    let Some((url, store)) = access.url.zip(access.link) else {
+        return Err(Error::Refused(
+            "this node has no bucket; see `purlin cluster health`".to_owned(),
+        ));
+    };
+    let heads = heads::all(&store, prefix).await?;
+    let found = read_claim(&store, prefix).await?;
+    tiering.commits.submit(Vec::new()).await?;
+    let image = tiering.host.metadata.image();
+    let Comparison { adoptions, mut effects, unknown, unfit } =
+        Comparison::of(image.state(), heads);
+    if adoptions.is_empty()
+        && unfit.is_empty()
+        && found.is_none_or(|it| image.state().bucket().made(it))
+    {
+        return Err(Error::Refused("the bucket is not ahead of this cluster".to_owned()));
+    }
+    if choice == Resolution::Leave {
+        let mut place = "a new prefix".to_owned();
+        if !is_dry_run {
+            let new = ClusterId(rng::id_bytes());
+            tiering.decide(Change::Leave(new)).await?;
+            place = format!("{url}/{new}");
+        }
+        let sentences = vec![
+            format!("this cluster writes under {place}"),
+            format!(
+                "it reads its older records from {url}/{prefix}, until their owner deletes them"
+            ),
+        ];
+        return Ok(Effects { sentences, ..Effects::default() });
+    }
+    if let Some(name) = unfit.values().next() {
+        return Err(Error::Refused(format!(
+            "topic '{name}' is not tiered here, or has more partitions in the bucket; change that with `purlin topic alter`"
+        )));
+    }
+    effects.sentences.extend(unknown.values().map(|name| Comparison::advice(&url, prefix, name)));
+    effects
+        .sentences
+        .push("any other running copy of this cluster stops using the bucket".to_owned());
+    if !is_dry_run {
+        for batch in adoptions.chunks(ADOPTIONS_MAX) {
+            tiering.decide(Change::Adopt(batch.to_vec())).await?;
+        }
+        claim(tiering, &store, prefix, found).await?;
+    }
+    Ok(effects)
+}

@@ -1,0 +1,86 @@
+//! What a partition's task shares with the rest of the node.
+
+use super::lock;
+use crate::types::tier::TierConfig;
+use crate::types::{LeaderEpoch, Offset};
+use std::sync::{Arc, Mutex};
+use tokio::sync::Notify;
+use tokio::task::AbortHandle;
+
+/// What the metadata asks of the task.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Orders {
+    pub(super) epoch: LeaderEpoch,
+    /// `None` once tiering is turned off.
+    pub(super) config: Option<TierConfig>,
+    pub(super) upload_interval_ms: u64,
+    pub(super) sweep_interval_ms: u64,
+    pub(super) grace_ms: u64,
+}
+
+#[derive(Debug, Clone, Default)]
+pub(super) struct Report {
+    pub(super) pending_bytes: u64,
+    pub(super) due_since_ms: Option<i64>,
+    pub(super) problem: Option<String>,
+}
+
+/// A request to upload without waiting for the interval.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Flush {
+    Asked,
+    /// It ends once the head covers this offset.
+    Upto(Offset),
+}
+
+#[derive(Debug)]
+pub(super) struct Shared {
+    pub(super) orders: Mutex<Orders>,
+    pub(super) report: Mutex<Report>,
+    pub(super) flush: Mutex<Option<Flush>>,
+    pub(super) wake: Arc<Notify>,
+}
+
+/// Ends the task when it is dropped.
+#[derive(Debug)]
+pub(super) struct Handle {
+    shared: Arc<Shared>,
+    task: AbortHandle,
+}
+
+impl Handle {
+    pub(super) fn new(shared: Arc<Shared>, task: AbortHandle) -> Self {
+        Self { shared, task }
+    }
+
+    pub(super) fn flush(&self) {
+        if lock(&self.shared.orders).config.is_some_and(|it| !it.copy_disabled) {
+            *lock(&self.shared.flush) = Some(Flush::Asked);
+            self.shared.wake.notify_one();
+        }
+    }
+
+    pub(super) fn is_flushing(&self) -> bool {
+        self.report().problem.is_none() && lock(&self.shared.flush).is_some()
+    }
+
+    /// Returns false if the orders need a new task.
+    pub(super) fn update(&self, orders: Orders) -> bool {
+        let mut known = lock(&self.shared.orders);
+        let fits = known.epoch == orders.epoch && !self.task.is_finished();
+        if fits && std::mem::replace(&mut *known, orders) != orders {
+            self.shared.wake.notify_one();
+        }
+        fits
+    }
+
+    pub(super) fn report(&self) -> Report {
+        lock(&self.shared.report).clone()
+    }
+}
+
+impl Drop for Handle {
+    fn drop(&mut self) {
+        self.task.abort();
+    }
+}

@@ -1,0 +1,133 @@
+//! Compares one partition's objects with its manifests: deletes what none needs, and finds losses.
+//!
+//! The *horizon* is the oldest retired head within the grace period, or else the current one. An
+//! object of its generation or before that it does not list is an orphan, or was dropped before.
+
+use super::Error;
+use super::change::Target;
+use super::fence::Intent;
+use super::policy::Grace;
+use crate::remote::format::{head_id, object_id};
+use crate::remote::heads::{self, Retired};
+use crate::remote::{self, Entry, Inventory, Objects};
+use crate::types::mutant::Planted;
+use crate::types::tier::{Head, ObjectId};
+use std::collections::BTreeSet;
+
+pub(super) struct Swept {
+    /// Orphans wait for the next generation.
+    pub(super) owes_commit: bool,
+    /// Deleted records wait for the end of their grace period.
+    pub(super) has_retired: bool,
+    pub(super) has_head: bool,
+    pub(super) lost: Vec<Entry>,
+}
+
+/// The current head must be written. A loss error means that the current index is lost.
+pub(super) async fn sweep(
+    target: &Target<'_>,
+    grace: Grace,
+    deletes_attached: bool,
+) -> Result<Swept, Error> {
+    let Target { tiering, store, home, index, bounds, .. } = target;
+    let (objects, generation) = (target.objects(), bounds.generation());
+    tiering.fence.permit(tiering, home.cluster, Intent::Read).await?;
+    let current = match bounds.pointer() {
+        Some(pointer) => objects.inventory(&pointer).await?,
+        None => Inventory::default(),
+    };
+    let heads = store.list(&home.heads(*index)).await?;
+    let has_head = heads.contains_key(&home.head(*index, generation));
+    remove_old_heads(target, heads.into_keys().collect(), grace).await?;
+    let retired = Retired::list(store, &home.retired(*index)).await?;
+    let (expired, kept) =
+        retired.split_at(retired.iter().take_while(|it| grace.is_over(it.since)).count());
+    let listed = store.list(&home.objects(*index)).await?;
+    let horizon = match kept.first() {
+        Some(oldest) => {
+            inventory_of(objects, oldest).await?.map(|(generation, it)| (generation, ids(&it)))
+        }
+        None => Some((generation, ids(&current))),
+    };
+    // Without the horizon's index nothing shows what may go, until that head expires too.
+    if let Some((horizon, mut live)) = horizon {
+        live.extend(ids(&current));
+        if let Some(oldest) = expired.first().filter(|_| deletes_attached)
+            && let Some((_, all)) = inventory_of(objects, oldest).await?
+        {
+            let mut dropped = Vec::from_iter(all.entries().cloned());
+            dropped.retain(|it| it.home.is_some() && !live.contains(&it.object));
+            target.permit().await?;
+            objects.remove(&dropped).await?;
+        }
+        let mut garbage = Vec::from_iter(listed.keys().cloned());
+        garbage.retain(|name| {
+            object_id(name).is_some_and(|id| id.generation <= horizon && !live.contains(&id))
+        });
+        if !garbage.is_empty() || !expired.is_empty() {
+            target.permit().await?;
+            let expired = Vec::from_iter(expired.iter().map(|it| it.name.clone()));
+            store.remove(&expired).await?;
+            store.remove(&garbage).await?;
+            let reason = if expired.is_empty() {
+                "no manifest lists them"
+            } else {
+                "the grace period is over"
+            };
+            let (partition, objects) = (target.partition.topic_partition(), garbage.len());
+            purlin_base::info!(%partition, objects, reason, "deleted objects from the bucket");
+        }
+    }
+    let owes_commit =
+        listed.keys().any(|it| object_id(it).is_some_and(|id| id.generation == generation + 1));
+    Ok(Swept {
+        owes_commit,
+        has_head,
+        has_retired: !kept.is_empty(),
+        lost: objects.lost(&current.blocks, &listed).await?,
+    })
+}
+
+fn ids(inventory: &Inventory) -> BTreeSet<ObjectId> {
+    let live =
+        inventory.entries().filter(|it| !(it.is_block() && Planted::LiveObjectsSwept.is_active()));
+    live.map(|it| it.object).collect()
+}
+
+/// With the head's generation. `None` if its index is lost.
+pub(super) async fn inventory_of(
+    objects: Objects<'_>,
+    head: &Retired,
+) -> Result<Option<(u64, Inventory)>, remote::Error> {
+    let read = async {
+        let pointer = head.read(objects.store).await?.pointer;
+        Ok::<_, remote::Error>((pointer.manifest.generation, objects.inventory(&pointer).await?))
+    };
+    match read.await {
+        Err(error) if error.is_loss() => Ok(None),
+        read => read.map(Some),
+    }
+}
+
+async fn remove_old_heads(
+    target: &Target<'_>,
+    mut old: Vec<String>,
+    grace: Grace,
+) -> Result<(), Error> {
+    let Target { tiering, store, home, index, bounds, .. } = target;
+
+    old.retain(|name| head_id(name).is_some_and(|head| head.2 < bounds.generation()));
+    if old.is_empty() {
+        return Ok(());
+    }
+    target.permit().await?;
+    // Turning tiering off needs no bucket, so its last head is retired only now.
+    if bounds.pointer().is_none()
+        && grace.ms > 0
+        && let Some(last) = heads::newest(store, home, *index).await?
+    {
+        Retired::write(store, home, *index, &Head { written: tiering.host.clock.now(), ..last })
+            .await?;
+    }
+    Ok(store.remove(&old).await?)
+}

@@ -1,0 +1,84 @@
+//! `purlin cluster bucket …`.
+
+use super::ClusterArgs;
+use crate::cli::failure::Failure;
+use crate::cli::output::printable;
+use crate::client::Admin;
+use crate::types::tier::{Effects, Resolution};
+use serde_json::json;
+
+/// The choices of a cluster whose bucket is ahead of it.
+#[derive(Debug, clap::Subcommand)]
+pub(in crate::cli) enum BucketCommand {
+    /// Continue the bucket's history, as after a snapshot was put back
+    Adopt {
+        /// Also where this cluster has records of its own at the bucket's offsets; those are lost
+        #[arg(long)]
+        replace_records: bool,
+        #[command(flatten)]
+        args: BucketArgs,
+    },
+    /// Keep this cluster's history and write under a new prefix, as for a staging copy
+    Leave(BucketArgs),
+}
+
+/// Flags of both.
+#[derive(Debug, clap::Args)]
+pub(in crate::cli) struct BucketArgs {
+    /// Make the changes; without it, only show them
+    #[arg(long)]
+    yes: bool,
+    #[command(flatten)]
+    cluster: ClusterArgs,
+}
+
+pub(super) async fn run(command: BucketCommand) -> Result<(), Failure> {
+    let (choice, may_replace, BucketArgs { yes, cluster }) = match command {
+        BucketCommand::Adopt { replace_records, args } => {
+            (Resolution::Adopt, replace_records, args)
+        }
+        BucketCommand::Leave(args) => (Resolution::Leave, false, args),
+    };
+    let admin = Admin::new(cluster.connect.cluster_to_change().await?);
+    let planned = resolve(&admin, choice, true).await?;
+    let replaced = replaced(&admin, &planned).await?;
+    if let Some(first) = replaced.first().filter(|_| yes && !may_replace) {
+        let next = "--replace-records, or `purlin cluster bucket leave` to keep them";
+        return Err(Failure::new(printable(first), next));
+    }
+    let done = if yes { resolve(&admin, choice, false).await? } else { planned };
+    let effects = [done.sentences, replaced].concat();
+    let mut text: String = effects.iter().map(|it| format!("- {}\n", printable(it))).collect();
+    text += if yes {
+        "done\n"
+    } else {
+        "Nothing was changed. Add --yes to proceed; it cannot be undone.\n"
+    };
+    cluster
+        .output
+        .one(&json!({ "choice": choice, "applied": yes, "effects": effects }), |_| Ok(text))
+}
+
+async fn resolve(admin: &Admin, choice: Resolution, is_dry_run: bool) -> Result<Effects, Failure> {
+    let effects = admin.resolve_bucket(choice, is_dry_run).await;
+    let effects = effects.map_err(|error| Failure::of_change(error, "purlin cluster health"))?;
+    effects.ok_or_else(|| {
+        Failure::new("the broker does not know this command", "purlin cluster upgrade status")
+    })
+}
+
+/// A sentence for each partition that would lose records. One without a leader may.
+async fn replaced(admin: &Admin, effects: &Effects) -> Result<Vec<String>, Failure> {
+    let mut sentences = Vec::new();
+    for (topic, partitions) in &effects.replaced {
+        let own = admin.offsets(topic).await?;
+        for (index, offsets) in partitions {
+            let end = own.get(index).map_or(offsets.end, |(_, end)| offsets.end.min(*end));
+            let (first, last) = (offsets.start, end.plus(-1));
+            if first <= last {
+                sentences.push(format!("{topic}-{index}: the bucket's records replace this cluster's offsets {first} to {last}"));
+            }
+        }
+    }
+    Ok(sentences)
+}

@@ -1,0 +1,25 @@
+//! A bucket that is ahead of its cluster.
+
+use super::{Admin, check};
+use crate::client::Error;
+use purlin_base::protocol::messages::update_features::UpdateFeaturesRequest;
+use purlin_base::types::tier::{Effects, RESOLUTION_TAG, Resolution};
+
+impl Admin {
+    /// `None` if the broker is Kafka, or an older release.
+    #[doc(hidden)]
+    pub async fn resolve_bucket(
+        &self,
+        choice: Resolution,
+        validate_only: bool,
+    ) -> Result<Option<Effects>, Error> {
+        let mut request = UpdateFeaturesRequest { validate_only, ..Default::default() };
+        request
+            .unknown_tagged_fields
+            .push(RESOLUTION_TAG, serde_json::json!(choice).to_string().into());
+        let response = self.cluster.any_connection().await?.call(&request).await?;
+        check("the bucket".to_owned(), response.error_code, response.error_message.as_deref())?;
+        let json = response.unknown_tagged_fields.get(RESOLUTION_TAG);
+        Ok(json.and_then(|json| serde_json::from_slice(json).ok()))
+    }
+}

@@ -1,0 +1,236 @@
+//! What the cluster has decided about its bucket (decision 081). It is stored, so the order of
+//! fields and variants is a format.
+
+use super::configs::{ConfigResource, tier};
+use super::delta::Delta;
+use super::model::{State, Topic};
+use super::sweep;
+use crate::limits::storage::{BUCKET_CLAIMS_KEPT, DELETED_TIERS_MAX};
+use crate::types::bounds::LogBounds;
+use crate::types::tier::{Effects, Head, Pointer, Tier};
+use crate::types::version::Feature;
+use crate::types::{ClusterId, Offset, PartitionIndex, TimestampMs, TopicId, TopicName};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// All defaults before `Feature::BucketClaims`.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct BucketState {
+    has_grace_by_default: bool,
+    /// Stands in for the cluster id in the bucket, after this copy has left its original.
+    prefix: Option<ClusterId>,
+    /// Unlike `prefix`, it outlasts a forced recovery.
+    has_left: bool,
+    /// The latest claims that this history may have written, oldest first.
+    claims: Vec<u64>,
+    deleted: BTreeMap<TopicId, DeletedTier>,
+}
+
+/// A deleted topic whose objects may still exist.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct DeletedTier {
+    pub name: TopicName,
+    pub deletes_attached: bool,
+    /// The start of its grace period. The command that deletes a topic has no time.
+    pub since: Option<TimestampMs>,
+}
+
+/// A head that is newer than the metadata.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Adoption {
+    topic: TopicId,
+    index: PartitionIndex,
+    pointer: Pointer,
+    start: Offset,
+}
+
+/// Repeating one changes nothing.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Change {
+    /// Precedes the write of `new` over `found`. Until that succeeds, both must count.
+    Claim {
+        found: Option<u64>,
+        new: u64,
+    },
+    BeginGrace(Vec<TopicId>, TimestampMs),
+    /// The objects of these deleted topics are gone.
+    Collected(Vec<TopicId>),
+    Adopt(Vec<Adoption>),
+    Leave(ClusterId),
+}
+
+impl BucketState {
+    pub fn prefix(&self, cluster: ClusterId) -> ClusterId {
+        self.prefix.unwrap_or(cluster)
+    }
+
+    /// Whether the objects outside its prefix belong to a cluster that lives on.
+    pub fn has_left(&self) -> bool {
+        self.has_left
+    }
+
+    pub fn made(&self, claim: u64) -> bool {
+        self.claims.contains(&claim)
+    }
+
+    pub fn deleted(&self) -> &BTreeMap<TopicId, DeletedTier> {
+        &self.deleted
+    }
+
+    pub(super) fn has_grace_by_default(&self) -> bool {
+        self.has_grace_by_default
+    }
+
+    /// The state under another prefix, where nothing is written yet.
+    pub(super) fn moved(&self, prefix: Option<ClusterId>) -> Self {
+        let has_left = self.has_left || prefix.is_some();
+        Self {
+            prefix,
+            has_left,
+            has_grace_by_default: self.has_grace_by_default,
+            ..Self::default()
+        }
+    }
+}
+
+impl State {
+    #[doc(hidden)]
+    pub fn bucket(&self) -> &Arc<BucketState> {
+        &self.bucket
+    }
+
+    /// Whether `Feature::BucketClaims` is enabled.
+    #[doc(hidden)]
+    pub fn claims_bucket(&self) -> bool {
+        self.metadata_version().supports(Feature::BucketClaims)
+    }
+}
+
+/// How the heads in a bucket differ from the metadata.
+#[derive(Debug, Default)]
+pub struct Comparison {
+    pub adoptions: Vec<Adoption>,
+    pub effects: Effects,
+    /// The topics that this history lacks, by id.
+    pub unknown: BTreeMap<TopicId, String>,
+    /// Those that are not tiered here, or have too few partitions.
+    pub unfit: BTreeMap<TopicId, String>,
+}
+
+impl Comparison {
+    /// How to get a topic that is not adopted.
+    pub fn advice(url: &str, prefix: ClusterId, topic: &str) -> String {
+        format!(
+            "topic '{topic}' stays in the bucket; to load it: purlin cluster restore {url}/{prefix} --at now --topic {topic} --as NAME"
+        )
+    }
+
+    pub fn of(state: &State, heads: BTreeMap<(TopicId, PartitionIndex), Head>) -> Self {
+        let mut found = Self::default();
+        for ((id, index), Head { pointer, start, topic: facts, .. }) in heads {
+            match state.topic_by_id(id) {
+                None if state.bucket.deleted.contains_key(&id) => {}
+                None => drop(found.unknown.insert(id, facts.name)),
+                Some(topic) if pointer.manifest.generation <= topic.bounds(index).generation() => {}
+                Some(topic)
+                    if topic.partition(index).is_none() || !tier::is_tiered(state, &topic.name) =>
+                {
+                    found.unfit.insert(id, facts.name);
+                }
+                Some(topic) => {
+                    let (name, end) = (&topic.name, pointer.end);
+                    let own = topic.bounds(index);
+                    let from = own.pointer().map_or(own.start(), |it| it.end.max(own.start()));
+                    found
+                        .effects
+                        .replaced
+                        .entry(name.to_string())
+                        .or_default()
+                        .insert(index.0, from..end);
+                    found.effects.sentences.push(format!(
+                        "{name}-{index} takes the offsets below {end} from the bucket"
+                    ));
+                    found.adoptions.push(Adoption { topic: id, index, pointer, start });
+                }
+            }
+        }
+        found
+    }
+}
+
+pub(super) fn apply(state: &mut State, change: Change, delta: &mut Delta) {
+    let bucket = Arc::make_mut(&mut state.bucket);
+    match change {
+        Change::Claim { found, new } => {
+            bucket.claims.retain(|it| Some(*it) != found && *it != new);
+            bucket.claims.extend(found.into_iter().chain([new]));
+            bucket.claims.drain(..bucket.claims.len().saturating_sub(BUCKET_CLAIMS_KEPT));
+        }
+        Change::BeginGrace(topics, now) => {
+            for id in topics {
+                bucket.deleted.entry(id).and_modify(|it| it.since = it.since.or(Some(now)));
+            }
+        }
+        Change::Collected(topics) => topics.iter().for_each(|id| drop(bucket.deleted.remove(id))),
+        Change::Leave(prefix) if bucket.prefix == Some(prefix) => {}
+        Change::Leave(prefix) => *bucket = bucket.moved(Some(prefix)),
+        Change::Adopt(adoptions) => {
+            for one in adoptions {
+                // Both histories may have used the same leader epochs, so no local record counts.
+                adopt(state, one, one.pointer.end, delta);
+            }
+        }
+    }
+}
+
+/// Adopts heads of this history, which the survivor of a forced recovery has missed.
+pub fn catch_up(state: &mut State, adoptions: &[Adoption]) {
+    for one in adoptions {
+        adopt(state, *one, one.start, &mut Delta::default());
+    }
+}
+
+fn adopt(state: &mut State, one: Adoption, local_start: Offset, delta: &mut Delta) -> Option<()> {
+    let (topic, mut partition) = sweep::by_id(state, one.topic, one.index).ok()?;
+    let (before, pointer) = (topic.bounds(one.index), one.pointer);
+    (pointer.manifest.generation > before.generation()).then_some(())?;
+    let tier = Tier {
+        generation: pointer.manifest.generation,
+        start: one.start.max(before.start()),
+        evicted_max_timestamp: pointer.max_timestamp,
+        pointer: Some(pointer),
+    };
+    let after = before.merged(LogBounds {
+        log_start: local_start.max(one.start),
+        tier: Some(tier),
+        ..before
+    });
+    state.topics.get_mut(&topic.name)?.bounds.insert_mut(one.index, after);
+    // A leader fits its log to the tier when it enters an epoch.
+    partition.leader_epoch = partition.leader_epoch.max(pointer.manifest.leader_epoch).next();
+    partition.partition_epoch = partition.partition_epoch.next();
+    sweep::put(state, delta, &topic, vec![(one.index, partition)]);
+    Some(())
+}
+
+/// Call before a topic's configs are removed.
+pub(super) fn note_deleted(state: &mut State, topic: &Topic) {
+    let may_have_objects = topic.has_tier() || tier::is_tiered(state, &topic.name);
+    if may_have_objects && state.claims_bucket() && state.bucket.deleted.len() < DELETED_TIERS_MAX {
+        let configs = state.configs(&ConfigResource::Topic(topic.name.clone()));
+        let deleted = DeletedTier {
+            name: topic.name.clone(),
+            deletes_attached: tier::deletes_attached(configs),
+            since: None,
+        };
+        Arc::make_mut(&mut state.bucket).deleted.insert(topic.id, deleted);
+    }
+}
+
+/// Call after the metadata version changed. An upgraded cluster keeps deleting at once.
+pub(super) fn note_finalized(state: &mut State) {
+    if state.nodes.is_empty() && state.claims_bucket() {
+        Arc::make_mut(&mut state.bucket).has_grace_by_default = true;
+    }
+}

@@ -1,0 +1,66 @@
+//! A store's client, which is built again when a key file changes or the store demands checksums.
+
+use super::credentials::{ConnectOptions, Settings};
+use super::{BucketUrl, redacted};
+use crate::limits::bucket::KEY_FILES_CHECK_MS;
+use object_store::ObjectStore;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+pub(super) struct Client {
+    store: Arc<dyn ObjectStore>,
+    /// Removed from errors, because stores quote the request that they reject.
+    secrets: Vec<String>,
+    source: Option<Source>,
+}
+
+struct Source {
+    url: BucketUrl,
+    options: ConnectOptions,
+    settings: Settings,
+    checked: Instant,
+}
+
+impl Client {
+    pub(super) fn fixed(store: Arc<dyn ObjectStore>, secrets: Vec<String>) -> Self {
+        Self { store, secrets, source: None }
+    }
+
+    pub(super) fn new(
+        url: &BucketUrl,
+        options: ConnectOptions,
+        settings: Settings,
+    ) -> Result<Self, String> {
+        let secrets = settings.secrets();
+        let store = settings.build(url, options).map_err(|cause| redacted(cause, &secrets))?;
+        let source = Source { url: url.clone(), options, settings, checked: Instant::now() };
+        Ok(Self { store, secrets, source: Some(source) })
+    }
+
+    pub(super) fn secrets(&self) -> &[String] {
+        &self.secrets
+    }
+
+    pub(super) fn store(&mut self) -> Arc<dyn ObjectStore> {
+        let interval = Duration::from_millis(KEY_FILES_CHECK_MS);
+        if self.source.as_ref().is_some_and(|it| it.checked.elapsed() >= interval) {
+            self.change(Settings::reread_files);
+        }
+        Arc::clone(&self.store)
+    }
+
+    /// Keeps the client as it is if the new settings are unusable.
+    pub(super) fn change(&mut self, change: impl FnOnce(&mut Settings)) {
+        let Some(source) = &mut self.source else { return };
+        source.checked = Instant::now();
+        let mut settings = source.settings.clone();
+        change(&mut settings);
+        if settings != source.settings
+            && let Ok(mut next) = Self::new(&source.url, source.options, settings)
+        {
+            // For the requests in flight.
+            next.secrets.extend(source.settings.secrets());
+            *self = next;
+        }
+    }
+}

@@ -1,0 +1,109 @@
+//! One partition's objects, read past the cache: which a manifest needs, and which are lost.
+
+use super::block::Block;
+use super::{Entry, Error, Home, Manifest, Store};
+use crate::types::tier::Pointer;
+use crate::types::{Offset, PartitionIndex};
+use bytes::Bytes;
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+/// Where a partition's manifests are.
+#[derive(Debug, Clone, Copy)]
+pub struct Objects<'a> {
+    pub store: &'a Store,
+    pub home: &'a Home,
+    pub index: PartitionIndex,
+}
+
+/// What a manifest lists, directly or through pages.
+#[derive(Debug, Default)]
+pub struct Inventory {
+    pub pages: Vec<Entry>,
+    /// In the order of their offsets.
+    pub blocks: Vec<Entry>,
+}
+
+impl Inventory {
+    pub fn entries(&self) -> impl Iterator<Item = &Entry> {
+        self.blocks.iter().chain(&self.pages)
+    }
+}
+
+impl Objects<'_> {
+    pub fn name(&self, entry: &Entry) -> String {
+        entry.home.as_deref().unwrap_or(self.home).object(self.index, entry)
+    }
+
+    pub async fn page(&self, entry: &Entry) -> Result<Manifest, Error> {
+        self.store.page(self.home, self.index, entry).await
+    }
+
+    /// The verified batches of a block, as readers get them.
+    pub async fn batches(&self, entry: &Entry) -> Result<Bytes, Error> {
+        let block =
+            self.store.load(self.home, self.index, entry, |it| Block::decode(entry, it)).await?;
+        let is_restored = entry.home.as_ref().is_some_and(|home| home.topic != self.home.topic);
+        Ok(if is_restored { block.restored() } else { block }.batches)
+    }
+
+    /// All of a manifest, with the manifest itself among the pages.
+    pub async fn inventory(&self, pointer: &Pointer) -> Result<Inventory, Error> {
+        self.within(&[Entry::root(pointer)], Offset(i64::MIN)..Offset(i64::MAX)).await
+    }
+
+    /// The part of `entries` that overlaps `offsets`.
+    pub async fn within(
+        &self,
+        entries: &[Entry],
+        offsets: Range<Offset>,
+    ) -> Result<Inventory, Error> {
+        let (mut found, mut pending) =
+            (Inventory::default(), Vec::from_iter(entries.iter().rev().cloned()));
+        while let Some(entry) = pending.pop() {
+            if entry.end <= offsets.start || entry.start >= offsets.end {
+                continue;
+            }
+            if entry.is_block() {
+                found.blocks.push(entry);
+            } else {
+                pending.extend(self.page(&entry).await?.entries().iter().rev().cloned());
+                found.pages.push(entry);
+            }
+        }
+        Ok(found)
+    }
+
+    /// The blocks whose objects are missing or too short. Those that are `listed` cost no request.
+    pub async fn lost(
+        &self,
+        blocks: &[Entry],
+        listed: &BTreeMap<String, u64>,
+    ) -> Result<Vec<Entry>, Error> {
+        let mut lost = Vec::new();
+        for run in Vec::from_iter(blocks.chunk_by(|one, next| one.home == next.home)) {
+            let home = run[0].home.as_deref().unwrap_or(self.home);
+            let unlisted =
+                run.iter().map(|it| self.name(it)).filter(|it| !listed.contains_key(it)).collect();
+            let sizes = self.store.of(home)?.sizes(&home.objects(self.index), unlisted).await?;
+            for block in run {
+                let (name, end) =
+                    (self.name(block), u64::from(block.position) + u64::from(block.length));
+                if listed.get(&name).or(sizes.get(&name)).is_none_or(|size| *size < end) {
+                    lost.push(block.clone());
+                }
+            }
+        }
+        Ok(lost)
+    }
+
+    /// Deletes the objects of these entries, wherever they are.
+    pub async fn remove(&self, entries: &[Entry]) -> Result<(), Error> {
+        for run in Vec::from_iter(entries.chunk_by(|one, next| one.home == next.home)) {
+            let mut names = Vec::from_iter(run.iter().map(|it| self.name(it)));
+            names.dedup();
+            self.store.of(run[0].home.as_deref().unwrap_or(self.home))?.remove(&names).await?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,189 @@
+//! Rebuilds a lost manifest from an earlier one, if there is any, and the data objects after that.
+//!
+//! An orphan may hold records that an unclean election discarded. So only the last leader of a
+//! generation counts, and a later generation replaces the offsets that it overlaps.
+
+use super::format::{self, Aborted, object_id};
+use super::{BlockBuilder, Entry, Error, Manifest, Objects, Summary};
+use crate::limits::remote::REBUILD_BASES_MAX;
+use crate::protocol::records::{BatchHeader, BatchIter};
+use crate::types::tier::{ObjectId, Pointer};
+use crate::types::{LeaderEpoch, Offset, TimestampMs};
+use bytes::Bytes;
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+struct Listed {
+    id: ObjectId,
+    name: String,
+    bytes: u64,
+}
+
+/// A manifest without pages from the start of `needed`, up to a gap or the pointer's
+/// end. Fails if that is not all of `needed`. Blocks without timestamps count their age from `now`.
+pub async fn rebuild(
+    objects: Objects<'_>,
+    pointer: &Pointer,
+    needed: Range<Offset>,
+    now: TimestampMs,
+) -> Result<Manifest, Error> {
+    let start = needed.start;
+    let sizes = objects.store.list(&objects.home.objects(objects.index)).await?;
+    let (data, indexes) = candidates(&sizes, pointer.manifest);
+    let (mut manifest, mut generation) = (Manifest::default(), 0);
+    for index in indexes.iter().rev().take(REBUILD_BASES_MAX) {
+        match base(objects, index, start, &sizes).await {
+            Ok(Some(base)) => {
+                (manifest, generation) = (base, index.id.generation);
+                break;
+            }
+            Err(error) if !error.is_loss() => return Err(error),
+            _ => {}
+        }
+    }
+    manifest.raise_start(start);
+    let mut rounds: BTreeMap<u64, Vec<Summary>> = BTreeMap::new();
+    for object in &data[data.partition_point(|it| it.id.generation <= generation)..] {
+        let bytes = objects.store.download(&object.name, object.bytes).await?;
+        let blocks =
+            blocks_of(object.id, bytes, now).ok_or_else(|| Error::Corrupt(object.name.clone()))?;
+        for block in &blocks {
+            // A batch's checksum omits its offset and epoch, so a second download has to agree.
+            objects.batches(&block.entry).await?;
+        }
+        rounds.entry(object.id.generation).or_default().extend(blocks);
+    }
+    rounds.into_values().for_each(|blocks| add(&mut manifest, blocks));
+    if manifest.end() < needed.end {
+        return Err(Error::Missing(format!("for offset {}", manifest.end())));
+    }
+    manifest.truncate(pointer.end.max(start));
+    Ok(manifest)
+}
+
+/// The data objects up to the generation of `lost`, and the indexes before it, in order.
+fn candidates(sizes: &BTreeMap<String, u64>, lost: ObjectId) -> (Vec<Listed>, Vec<Listed>) {
+    let listed = |(name, bytes): (&String, &u64)| {
+        Some(Listed { id: object_id(name)?, name: name.clone(), bytes: *bytes })
+    };
+    let mut all: Vec<_> = sizes.iter().filter_map(listed).collect();
+    all.retain(|it| it.id.generation <= lost.generation && it.id.leader_epoch <= lost.leader_epoch);
+    all.sort_by_key(|it| it.id);
+    let ids = all.iter().map(|it| it.id).chain([lost]);
+    let last: BTreeMap<u64, LeaderEpoch> = ids.map(|id| (id.generation, id.leader_epoch)).collect();
+    all.retain(|it| last[&it.id.generation] == it.id.leader_epoch);
+    let (data, mut indexes): (Vec<_>, Vec<_>) =
+        all.into_iter().partition(|it| it.name.ends_with(".data"));
+    indexes.retain(|it| it.id.generation < lost.generation);
+    (data, indexes)
+}
+
+/// The manifest in `index`, unfolded from `start` on, if all that it lists there exists.
+async fn base(
+    objects: Objects<'_>,
+    index: &Listed,
+    start: Offset,
+    sizes: &BTreeMap<String, u64>,
+) -> Result<Option<Manifest>, Error> {
+    let bytes = objects.store.download(&index.name, index.bytes).await?;
+    let Some(manifest) = format::unseal(&bytes).filter(Manifest::has_epochs) else {
+        return Ok(None);
+    };
+    let blocks: Vec<Entry> =
+        objects.within(manifest.entries(), start..manifest.end()).await?.blocks;
+    let is_whole = manifest.start() <= start && objects.lost(&blocks, sizes).await?.is_empty();
+    Ok(is_whole.then(|| manifest.with_entries(blocks)))
+}
+
+/// Adds one generation's blocks, up to a gap. Repeated uploads overlap.
+fn add(manifest: &mut Manifest, mut blocks: Vec<Summary>) {
+    blocks.sort_by_key(|it| it.entry.start);
+    if let Some(first) = blocks.first() {
+        manifest.truncate(first.entry.start.max(manifest.start()));
+    }
+    for mut block in blocks {
+        let end = manifest.end();
+        if (block.entry.start..block.entry.end).contains(&end) {
+            block.entry.start = end;
+            let begun = block.epochs.partition_point(|epoch| epoch.1 <= end);
+            block.epochs.drain(..begun.saturating_sub(1));
+            manifest.push(block);
+        }
+    }
+}
+
+/// `None` if the object is corrupt.
+fn blocks_of(id: ObjectId, mut rest: Bytes, now: TimestampMs) -> Option<Vec<Summary>> {
+    let (mut blocks, mut position) = (Vec::<Summary>::new(), 0);
+    let mut start = BatchHeader::parse(&rest).ok()?.base_offset;
+    while !rest.is_empty() {
+        let mut block = BlockBuilder::new(id, position, start);
+        while !format::is_sealed(&rest) {
+            let (header, batch) = BatchIter::new(&rest).next()?.ok()?;
+            let is_intact = crc32c::crc32c(&batch[BatchHeader::CRC_COVERS_FROM..]) == header.crc;
+            let is_next = (block.end()..Offset(i64::MAX / 2)).contains(&header.base_offset);
+            (is_intact && is_next).then_some(())?;
+            let length = batch.len();
+            block.push(rest.split_to(length));
+        }
+        let (aborted, length) = format::unseal_first::<Vec<Aborted>>(&rest)?;
+        rest = rest.slice(length..);
+        let (mut summary, _) = block.finish(&aborted, now);
+        summary.entry.ends_object = rest.is_empty();
+        (position, start) = (position + summary.entry.length, summary.entry.end);
+        blocks.push(summary);
+    }
+    Some(blocks)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::protocol::records::{BatchBuilder, Compression};
+
+    const NOW: TimestampMs = TimestampMs(1);
+
+    fn id(generation: u64) -> ObjectId {
+        ObjectId { generation, leader_epoch: LeaderEpoch(0), nonce: 0 }
+    }
+
+    /// A block with one batch for each offset.
+    fn block(offsets: Range<i64>) -> Vec<u8> {
+        let mut block = BlockBuilder::new(id(0), 0, Offset(offsets.start));
+        for offset in offsets {
+            let mut batch = BatchBuilder::new(Compression::None);
+            batch.set_position(Offset(offset), LeaderEpoch(0));
+            batch.append(NOW, None, Some(b"value"), &[]);
+            block.push(batch.build());
+        }
+        block.finish(&[], NOW).1.concat()
+    }
+
+    #[test]
+    fn a_later_generation_replaces_orphans_and_a_gap_ends_the_manifest() {
+        let mut manifest = Manifest::default();
+        for (generation, objects) in [(1, [0..2, 0..6]), (2, [4..7, 8..9])] {
+            let parse = |it| blocks_of(id(generation), block(it).into(), NOW).expect("intact");
+            add(&mut manifest, objects.into_iter().flat_map(parse).collect());
+        }
+        let ranges =
+            manifest.entries().iter().map(|it| (it.object.generation, it.start.0..it.end.0));
+        assert_eq!(Vec::from_iter(ranges), [(1, 0..2), (1, 2..4), (2, 4..7)]);
+    }
+
+    #[test]
+    fn a_damaged_object_never_passes_for_the_intact_one() {
+        let intact = [block(0..2), block(2..3)].concat();
+        let entries = |bytes: &[u8]| {
+            let blocks = blocks_of(id(1), Bytes::copy_from_slice(bytes), NOW)?;
+            Some(Vec::from_iter(blocks.into_iter().map(|it| it.entry)))
+        };
+        assert_eq!(entries(&intact).expect("intact")[1].position as usize, block(0..2).len());
+        for bit in 0..intact.len() * 8 {
+            let mut flipped = intact.clone();
+            flipped[bit / 8] ^= 1 << (bit % 8);
+            assert_ne!(entries(&flipped), entries(&intact));
+            assert_ne!(entries(&intact[..bit / 8]), entries(&intact));
+        }
+    }
+}

@@ -1,0 +1,64 @@
+//! Choosing the registry's entries for a restore of some topics.
+
+use super::format::{Snapshot, Topic};
+use serde_json::Value;
+use std::collections::BTreeSet;
+
+/// Where an entry names its subject: a version, a compatibility level or a mode.
+const SUBJECT_FIELDS: [&str; 3] = ["/version/subject", "/config/scope", "/mode/scope"];
+
+/// Gives a renamed topic subjects of its own. In the source cluster, also drops every entry that
+/// the topics do not need, because it may have been deleted on purpose. Another cluster gets all:
+/// a record can name any id.
+pub(super) fn select(snapshot: &mut Snapshot, rename: Option<&str>, target: &str) {
+    let own = |entry: &Value| {
+        let (field, subject) =
+            SUBJECT_FIELDS.iter().find_map(|it| Some((it, entry.pointer(it)?.as_str()?)))?;
+        let suffix = snapshot.topics.iter().find_map(|topic| suffix(topic, subject))?;
+        let mut entry = entry.clone();
+        if let Some(name) = rename {
+            *entry.pointer_mut(field)? = format!("{name}{suffix}").into();
+        }
+        Some(entry)
+    };
+    let own: Vec<Value> = snapshot.schemas.iter().filter_map(own).collect();
+    if snapshot.cluster == target {
+        snapshot.schemas = needed_by(&own, &snapshot.schemas);
+    } else if rename.is_none() {
+        return;
+    }
+    snapshot.schemas.extend(own);
+}
+
+/// What follows the topic's name in one of its subjects.
+fn suffix<'a>(topic: &Topic, subject: &'a str) -> Option<&'a str> {
+    let names_records = topic.configs.iter().any(|(key, value)| {
+        key.ends_with(".subject.name.strategy")
+            && (value == "topic_record" || value.contains("TopicRecord"))
+    });
+    let rest = subject.strip_prefix(&topic.name)?;
+    // A record's name has no dash, unlike the subjects of a topic with a longer name.
+    let is_own = matches!(rest, "-key" | "-value") || (names_records && rest.rfind('-') == Some(0));
+    is_own.then_some(rest)
+}
+
+/// The schemas of these versions, with all that they refer to. An entry follows what it needs.
+fn needed_by(own: &[Value], all: &[Value]) -> Vec<Value> {
+    let name = |it: &Value| (it["subject"].to_string(), it["version"].as_i64());
+    let mut ids: BTreeSet<_> = own.iter().filter_map(|it| it["version"]["id"].as_i64()).collect();
+    let (mut versions, mut needed) = (BTreeSet::new(), Vec::new());
+    for entry in all.iter().rev() {
+        let (schema, version) = (&entry["schema"], &entry["version"]);
+        if schema["id"].as_i64().is_some_and(|id| ids.contains(&id)) {
+            versions
+                .extend(schema["content"]["references"].as_array().into_iter().flatten().map(name));
+        } else if versions.contains(&name(version)) {
+            ids.extend(version["id"].as_i64());
+        } else {
+            continue;
+        }
+        needed.push(entry.clone());
+    }
+    needed.reverse();
+    needed
+}

@@ -1,0 +1,126 @@
+//! Repairs between the two tiers, and of the index.
+
+use super::site::{LOCAL, PENDING, Site, TIERED_TOPIC};
+use crate::audit::Transactional;
+use crate::common::wait::eventually;
+
+/// Twelve records in both tiers, in at least four objects.
+fn in_both_tiers(settings: &str) -> Site {
+    let mut site = Site::start(1, settings);
+    site.create(&[1], "remote.storage.enable=true segment.bytes=4096");
+    for end in [3, 6, 9, 12] {
+        site.write(end - 3..end);
+        site.wait_for(PENDING, end);
+    }
+    site.wait_for_exactly(0..12);
+    site
+}
+
+#[test]
+fn a_lost_or_truncated_object_is_uploaded_again_by_a_sweep_or_before_its_eviction() {
+    let site = in_both_tiers("");
+    let (name, bytes) = site.objects(".data").remove(1);
+    site.s3.put(&name, bytes.slice(..100));
+    site.alter(TIERED_TOPIC);
+    site.wait_tiered(12);
+    site.assert_log(0..12);
+
+    let site = in_both_tiers("purlin.remote.sweep.interval.ms=300");
+    site.s3.remove(&site.objects(".data")[1].0);
+    site.wait_for_exactly(0..12);
+    site.objects("/heads/").iter().for_each(|(name, _)| site.s3.remove(name));
+    site.wait_for_exactly(0..12);
+    site.cluster.wait_healthy();
+}
+
+#[test]
+fn a_sole_replica_is_repaired_from_the_bucket() {
+    let mut site = in_both_tiers("");
+    assert!(site.cluster.node(1).terminate().success());
+    let segment = site.cluster.node(1).data().join(format!("logs/t-0/{:020}.log", 3));
+    let intact = std::fs::read(&segment).unwrap();
+    let mut bytes = intact.clone();
+    bytes[1500] ^= 1;
+    std::fs::write(&segment, bytes).unwrap();
+    site.cluster.restart(1);
+    site.assert_log(0..12);
+    site.cluster.wait_healthy();
+    assert!(std::fs::read(&segment).unwrap() == intact);
+}
+
+#[test]
+fn a_lost_manifest_is_rebuilt_by_its_leader_and_by_a_restore() {
+    // With a grace period, earlier manifests are at hand.
+    for settings in ["", "purlin.remote.delete.grace.ms"] {
+        let mut site = Site::start(1, settings);
+        site.create(&[1], TIERED_TOPIC);
+        site.write(0..3);
+        site.wait_tiered(3);
+        let mut producer = Transactional::start(&site.cluster, "id");
+        producer.write(&site.cluster, "t", "key", Some("aborted"));
+        site.write(4..9);
+        producer.end(&site.cluster, false);
+        site.wait_for(PENDING, 10);
+        site.write(10..16);
+        site.wait_tiered(16);
+        let expected = Vec::from_iter((0..3).chain(4..9).chain(10..16));
+        let lose_manifest = |site: &mut Site| {
+            assert!(site.cluster.node(1).terminate().success());
+            site.s3.remove(&site.objects(".index").pop().unwrap().0);
+        };
+        lose_manifest(&mut site);
+        site.cluster.restart(1);
+        assert_eq!(site.numbers("t"), expected);
+        site.cluster.wait_healthy();
+
+        lose_manifest(&mut site);
+        let site = Site::start_on(site.s3, 1, "");
+        site.with_keys("cluster restore s3://bucket/prod");
+        assert_eq!(site.numbers("t"), expected);
+    }
+}
+
+#[test]
+fn a_restore_and_health_report_missing_objects() {
+    let mut site = in_both_tiers("");
+    site.cluster.node(1).kill_nine();
+    site.objects(".data").iter().for_each(|(name, _)| site.s3.remove(name));
+    let site = Site::start_on(site.s3, 1, "");
+    for flags in ["--dry-run -o json", "-o json"] {
+        let report = site.with_keys(&format!("cluster restore s3://bucket/prod {flags}"));
+        assert!(report.contains("t-0 are missing between offsets 0 and 12"), "{report}");
+    }
+    site.wait_for_finding("reads: 0 of 1 partitions");
+}
+
+#[test]
+fn a_restored_topic_that_owns_its_objects_deletes_them() {
+    let mut site = in_both_tiers("");
+    site.cluster.node(1).kill_nine();
+    let site = Site::start_on(site.s3, 1, "purlin.remote.delete.grace.ms=500");
+    site.with_keys("cluster restore s3://bucket/prod -c purlin.remote.delete.attached=true");
+    site.cluster.output("topic delete-records t --before 3");
+    eventually("the first deletion", || site.stored().into_iter().eq(3..12).then_some(()));
+    site.cluster.output("topic delete t");
+    eventually("the second", || site.stored().is_empty().then_some(()));
+}
+
+#[test]
+fn nothing_is_evicted_while_an_empty_bucket_stands_in() {
+    let mut site = in_both_tiers("");
+    site.alter(TIERED_TOPIC);
+    site.wait_tiered(12);
+    let (real, clear) = (site.s3.objects(), |site: &Site| {
+        site.s3.objects().keys().for_each(|it| site.s3.remove(it))
+    });
+    clear(&site);
+    site.write(12..21);
+    site.wait_for_finding("lost this cluster's marker");
+    assert_eq!(site.offset(LOCAL), 9);
+    site.cluster.node(1).kill_nine();
+    clear(&site);
+    real.into_iter().for_each(|(name, bytes)| site.s3.put(&name, bytes));
+    site.cluster.restart(1);
+    site.wait_tiered(21);
+    site.assert_log(0..21);
+}
