@@ -321,8 +321,11 @@ pub fn judge(facts: &Facts) -> Health {
     };
     let elects = metadata_works(&health);
     let unreadable: BTreeSet<_> = reports.values().flat_map(|report| &report.unreadable).collect();
-    let mut waiting = BTreeSet::new();
-    waiting.extend(reports.values().flat_map(|report| &report.stalled));
+    // By node: a former leader with stale metadata still reports the writes that it cannot commit.
+    let waiting: BTreeSet<_> = reports
+        .iter()
+        .flat_map(|(&node, report)| report.stalled.iter().map(move |name| (Some(node), name)))
+        .collect();
     for topic in topics.topics.values() {
         let minimum = min_isr.get(&topic.name).copied();
         for (number, one) in topic.partitions.iter().enumerate() {
@@ -343,7 +346,7 @@ pub fn judge(facts: &Facts) -> Health {
                 Access::All if one.isr.iter().any(|id| unwritable.contains(id)) => {
                     health.disk_blocked.push(name());
                 }
-                Access::All if waiting.is_empty() || !waiting.contains(&name()) => {}
+                Access::All if waiting.is_empty() || !waiting.contains(&(one.leader, &name())) => {}
                 Access::All | Access::Stalled => health.stalled.push(name()),
                 Access::BelowMinIsr => health.below_min_isr.push(name()),
                 Access::LeaderUnreachable => health.leader_unreachable.push(name()),

@@ -59,10 +59,10 @@ pub(super) fn facts(fenced: &[i32], isr: &[i32], min_isr: usize) -> Facts {
     }
 }
 
-/// Three nodes, of which node 2 reports one finding.
-pub fn with_finding(isr: &[i32], impact: Impact, message: &str) -> Health {
-    let report = Report {
-        findings: vec![Finding { code: "c".into(), impact, message: message.into() }],
+/// The report of a node without findings.
+pub(super) fn report() -> Report {
+    Report {
+        findings: Vec::new(),
         applied_count: 0,
         finalized: MetadataVersion::INITIAL,
         versions: Vec::new(),
@@ -70,6 +70,12 @@ pub fn with_finding(isr: &[i32], impact: Impact, message: &str) -> Health {
         stalled: Vec::new(),
         unreadable: Vec::new(),
         bucket_prefix: None,
-    };
+    }
+}
+
+/// Three nodes, of which node 2 reports one finding.
+pub fn with_finding(isr: &[i32], impact: Impact, message: &str) -> Health {
+    let findings = vec![Finding { code: "c".into(), impact, message: message.into() }];
+    let report = Report { findings, ..report() };
     judge(&Facts { reports: BTreeMap::from([(NodeId(2), report)]), ..facts(&[], isr, 2) })
 }

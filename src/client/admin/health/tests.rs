@@ -56,6 +56,19 @@ fn findings_of_nodes_count_by_their_impact() {
     assert_eq!(with(&[1, 3], Impact::Unwritable), ("degraded", 1));
 }
 
+#[test]
+fn only_the_current_leader_can_report_stalled_writes() {
+    let stalled = |node| {
+        let report =
+            super::Report { stalled: vec!["orders-0".to_owned()], ..super::samples::report() };
+        let mut facts = facts(&[], &[2, 3], 2);
+        facts.reports.insert(NodeId(node), report);
+        judge(&facts).stalled
+    };
+    assert_eq!(stalled(2), ["orders-0"]);
+    assert!(stalled(1).is_empty());
+}
+
 /// As a survivor tells it that heard nothing since: nobody fenced, the old ISR.
 fn survivor(isr: &[i32], unreachable: &[i32], min_isr: usize) -> Health {
     let mut facts = facts(&[], isr, min_isr);
