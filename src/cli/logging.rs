@@ -8,9 +8,10 @@ use tracing_subscriber::util::SubscriberInitExt as _;
 use tracing_subscriber::{EnvFilter, Layer as _, fmt, reload};
 
 /// Libraries that warn of normal events: openraft of late messages and, at every heartbeat, of an
-/// absent member; fuser of each unmount. Purlin logs what matters of that itself.
+/// absent member; fuser of each unmount; `object_store` of each retry. Purlin logs what matters of
+/// that itself.
 const LIBRARIES: &str = "openraft=error,openraft::replication=off,openraft::raft=off,\
-    openraft::core=off,sled=warn,tarpc=off,fuser=off,pg_walstream=warn";
+    openraft::core=off,sled=warn,tarpc=off,fuser=off,pg_walstream=warn,object_store=warn";
 
 /// The form of log lines.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
