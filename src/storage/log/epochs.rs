@@ -16,15 +16,23 @@ use crate::types::{LeaderEpoch, Offset};
 pub(super) const FILE: &str = "leader-epoch-checkpoint";
 
 /// The epoch at `offset`, by entries in order.
-pub(super) fn epoch_at(entries: &[(LeaderEpoch, Offset)], offset: Offset) -> Option<LeaderEpoch> {
+fn epoch_at(entries: &[(LeaderEpoch, Offset)], offset: Offset) -> Option<LeaderEpoch> {
     let later = entries.partition_point(|entry| entry.1 <= offset);
     later.checked_sub(1).map(|index| entries[index].0)
+}
+
+/// The epoch that a batch must have. The entries begin at the log start, which may lie inside it.
+pub(super) fn epoch_of(
+    entries: &[(LeaderEpoch, Offset)],
+    batch: &BatchHeader,
+) -> Option<LeaderEpoch> {
+    epoch_at(entries, batch.base_offset).or_else(|| epoch_at(entries, batch.last_offset()))
 }
 
 /// Whether the batch has another epoch than the entries say.
 pub(super) fn is_foreign(entries: &[(LeaderEpoch, Offset)], batch: &BatchHeader) -> bool {
     batch.leader_epoch != LeaderEpoch::NONE
-        && epoch_at(entries, batch.base_offset).is_some_and(|epoch| epoch != batch.leader_epoch)
+        && epoch_of(entries, batch).is_some_and(|epoch| epoch != batch.leader_epoch)
 }
 
 /// Whether `successor` shows that only the epoch field of a foreign batch is corrupt.

@@ -4,7 +4,7 @@
 use super::column::find_written;
 use super::config::AbortedTransaction;
 use super::core::Log;
-use super::epochs::{epoch_at, is_foreign, vouches};
+use super::epochs::{epoch_of, is_foreign, vouches};
 use super::error::Error;
 use super::files::FileKind;
 use super::gap_index::GapIndex;
@@ -310,7 +310,7 @@ impl ReadPlan {
     /// The leader epoch that a batch must have, if that is known.
     fn epoch_of(&self, batch: &BatchHeader) -> Option<LeaderEpoch> {
         let Source::Disk { epochs, .. } = &self.source else { return None };
-        epoch_at(epochs, batch.base_offset)
+        epoch_of(epochs, batch)
     }
 
     /// As [`Log::required_epochs`].
