@@ -115,6 +115,8 @@ fn seeds_that_once_failed_pass() {
             794_134_543_264,
             "a late registration of the previous process makes a node register again",
         ),
+        (380_210_474_395, "a batch that reaches across the log start has a corrupt epoch"),
+        (380_210_475_277, "a follower truncates into a segment file that was deleted"),
     ];
     for (seed, case) in found {
         let (what, _) = wrong(seed, Mode::State(Focus::default()), &BTreeSet::new());

@@ -129,7 +129,7 @@ impl Partition {
             // Nothing is wrong with the disk.
             Err(error) if error.is_shortage() => Err(ReplicaError::Busy),
             Err(error) => {
-                self.fail(&error.to_string());
+                self.fail_with(&error);
                 Err(ReplicaError::Storage)
             }
         }

@@ -369,7 +369,7 @@ impl Inner {
         {
             return (Err(FollowError::Refused(error.to_string())), Aftermath::default());
         }
-        self.stop(&error.to_string())
+        (Err(FollowError::Stopped(error.to_string())), self.fail_with(error))
     }
 
     fn stop(&mut self, reason: &str) -> (Result<Took, FollowError>, Aftermath) {

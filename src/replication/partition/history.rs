@@ -9,7 +9,7 @@
 
 use super::follow::view_of;
 use super::{Aftermath, Error, Inner, Partition};
-use crate::log::{self, Log, Removed};
+use crate::log::{Log, Removed};
 use crate::replica::Input;
 use crate::types::bounds::{Horizon, LogBounds};
 use crate::types::mutant::Planted;
@@ -204,14 +204,9 @@ impl Inner {
         };
         match adopted {
             Ok(aftermath) => Aftermath { wake: true, ..aftermath },
-            Err(error) => self.refuse_deleted(&error),
+            // A replica that cannot hide deleted records must not serve.
+            Err(error) => self.fail_with(&error),
         }
-    }
-
-    /// A replica that cannot hide deleted records must not serve. Reopening tries again.
-    fn refuse_deleted(&mut self, error: &log::Error) -> Aftermath {
-        self.has_yielded |= error.is_descriptor_shortage();
-        self.fail(&error.to_string())
     }
 
     /// Whether tombstones and markers below `limit` may be dropped now: a leader must not drop what

@@ -260,7 +260,7 @@ impl Partition {
     pub fn can_reopen(&self) -> bool {
         let inner = self.lock();
         let works =
-            |log: &Log| log.failed_for_shortage() || (inner.has_yielded && log.failure().is_none());
+            |log: &Log| log.is_reopenable() || (inner.has_yielded && log.failure().is_none());
         inner.failure.is_some() && inner.log.as_ref().is_some_and(works)
     }
 

@@ -64,8 +64,8 @@ pub use waiters::WatchGuard;
 
 use crate::env::clock::Clock;
 use crate::env::spawn;
-use crate::log::Log;
 use crate::log::flush::{FlushTarget, Flusher};
+use crate::log::{self, Log};
 use crate::log::{ActiveProducer, FlushJob};
 use crate::replica::{self, Effect, FlushReport, Input, IsrProposal};
 use crate::types::{LeaderEpoch, NodeId, Offset, TopicId, TopicPartition};
@@ -151,7 +151,7 @@ struct Inner {
     recovered_end: Offset,
     /// Whether the damage is of a kind that only truncating and fetching again repairs.
     must_refetch: bool,
-    /// Whether `failure` only served to hand the leadership of a damaged log to a peer.
+    /// Whether the disk works despite `failure`, as when a damaged log hands leadership to a peer.
     has_yielded: bool,
     /// Whether a flush found no file descriptor, and has to be repeated.
     is_flush_postponed: bool,
@@ -359,6 +359,11 @@ impl Partition {
         let aftermath = self.lock().fail(reason);
         self.finish(aftermath);
     }
+
+    fn fail_with(&self, error: &log::Error) {
+        let aftermath = self.lock().fail_with(error);
+        self.finish(aftermath);
+    }
 }
 
 impl Inner {
@@ -419,6 +424,15 @@ impl Inner {
             }
         }
         aftermath
+    }
+
+    /// Stops the replica. The node reopens it if `error` says nothing against the disk.
+    fn fail_with(&mut self, error: &log::Error) -> Aftermath {
+        if let (None, Some(log), log::Error::Io { source, .. }) = (&self.failure, &self.log, error)
+        {
+            self.has_yielded |= log.reopening_fixes(source);
+        }
+        self.fail(&error.to_string())
     }
 
     fn fail(&mut self, reason: &str) -> Aftermath {

@@ -195,7 +195,7 @@ impl Partition {
                 }
                 Err(error) if error.is_descriptor_shortage() => return Err(error.into()),
                 Err(error) => {
-                    let aftermath = inner.fail(&error.to_string());
+                    let aftermath = inner.fail_with(&error);
                     (Err(error.into()), aftermath)
                 }
             }

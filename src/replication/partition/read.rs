@@ -200,7 +200,7 @@ impl Partition {
             // Nothing is wrong with the disk.
             Err(error) if error.is_shortage() => Err(error.into()),
             Err(error) => {
-                self.fail(&error.to_string());
+                self.fail_with(&error);
                 Err(error.into())
             }
         }

@@ -81,7 +81,7 @@ impl Partition {
                 let is_fault = error.is_disk_fault() && !Planted::ScrubReadErrorIgnored.is_active();
                 if is_fault && self.lock().replica_count > 1 {
                     // In the ISR, it would count as a good copy.
-                    self.fail(&error.to_string());
+                    self.fail_with(&error);
                 }
                 Err(error.into())
             }

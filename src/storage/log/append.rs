@@ -335,8 +335,8 @@ impl Log {
         };
         spawn::in_place(|| self.back_up_headers(key, &begun, &gap_rows)).map_err(|error| {
             // The batches are on the log already, so they cannot be refused any more.
-            self.failed_for_shortage = matches!(&error, Error::Io { source, .. }
-                if is_full(source) || is_descriptor_shortage(source));
+            self.is_reopenable = matches!(&error, Error::Io { source, .. }
+                if self.reopening_fixes(source));
             self.fail(&error.to_string());
             AppendError::Failed(error.to_string())
         })
@@ -419,7 +419,7 @@ impl Log {
             // The marker is on the log already, so this cannot be refused any more.
             Err(error) => {
                 let why = format!("writing the transaction index: {error}");
-                self.failed_for_shortage = is_descriptor_shortage(&error) || is_full(&error);
+                self.is_reopenable = self.reopening_fixes(&error);
                 self.fail(&why);
                 Err(AppendError::Failed(why))
             }

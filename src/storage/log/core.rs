@@ -110,8 +110,8 @@ pub struct Log {
     /// While a flush is under way: up to where it may count, which truncation lowers.
     pub(super) flush_limit: Option<Offset>,
     pub(super) failure: Option<String>,
-    /// Whether `failure` is only a lack of file descriptors, so that the log can be reopened.
-    pub(super) failed_for_shortage: bool,
+    /// Whether reopening the log fixes `failure`.
+    pub(super) is_reopenable: bool,
     pub(super) damage: Ledger,
     /// What the file says of `damage`.
     pub(super) saved_damage: Ledger,
@@ -330,10 +330,10 @@ impl Log {
         &self.shared
     }
 
-    /// Whether the log failed only for lack of descriptors or disk space, so that it can be reopened.
+    /// Whether the log failed although its disk works, so that it can be reopened.
     #[doc(hidden)]
-    pub fn failed_for_shortage(&self) -> bool {
-        self.failed_for_shortage
+    pub fn is_reopenable(&self) -> bool {
+        self.is_reopenable
     }
 
     pub(super) fn check_failure(&self) -> Result<(), Error> {
@@ -367,13 +367,22 @@ impl Log {
         }
     }
 
+    /// Whether `error` says nothing against the disk: descriptors or space ran out, or a file was
+    /// deleted that peers can replace.
+    #[doc(hidden)]
+    pub fn reopening_fixes(&self, error: &std::io::Error) -> bool {
+        super::append::is_full(error)
+            || super::error::is_descriptor_shortage(error)
+            || (error.kind() == std::io::ErrorKind::NotFound
+                && self.has_peers
+                && matches!(self.disk.exists(&self.dir), Ok(true)))
+    }
+
     /// Marks the log as failed if this is an error.
     pub(super) fn or_fail<T>(&mut self, result: Result<T, Error>) -> Result<T, Error> {
         if let Err(error) = &result {
-            let is_full =
-                matches!(error, Error::Io { source, .. } if super::append::is_full(source));
-            self.failed_for_shortage |=
-                self.failure.is_none() && (is_full || error.is_descriptor_shortage());
+            self.is_reopenable |= self.failure.is_none()
+                && matches!(error, Error::Io { source, .. } if self.reopening_fixes(source));
             self.fail(&error.to_string());
         }
         result

@@ -128,7 +128,7 @@ impl Log {
             }
         }
         if let Some(error) = unopened {
-            self.failed_for_shortage = is_descriptor_shortage(&error);
+            self.is_reopenable = self.reopening_fixes(&error);
             self.fail(&format!("opening a segment to sync it: {error}"));
             return None;
         }

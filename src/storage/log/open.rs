@@ -165,7 +165,7 @@ impl Log {
             writing_epochs: false,
             flush_limit: None,
             failure: None,
-            failed_for_shortage: false,
+            is_reopenable: false,
             saved_damage: damage.clone(),
             damage,
             epochs_crc: 0,

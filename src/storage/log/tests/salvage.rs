@@ -393,7 +393,7 @@ fn descriptor_exhaustion_at_any_step_is_temporary() {
             println!("step {number} with {opens} descriptors");
             let (node, mut log) = exhausted(step, opens);
             if log.failure().is_some() {
-                assert!(may_reopen && log.failed_for_shortage(), "{:?}", log.failure());
+                assert!(may_reopen && log.is_reopenable(), "{:?}", log.failure());
                 log = node.open();
             }
             assert!(step(&mut log) && roll(&mut log));
@@ -482,7 +482,7 @@ fn a_log_whose_transaction_index_found_no_space_can_be_reopened() {
     node.room.disk.fail(OpKind::Write, ".txnindex", 0, std::io::ErrorKind::StorageFull);
     let abort = marker(1, ControlKind::Abort);
     assert!(log.append_as_leader(abort, LeaderEpoch(0), Origin::Coordinator).is_err());
-    assert!(log.failed_for_shortage());
+    assert!(log.is_reopenable());
     drop(log);
     assert_eq!(node.open().aborted_transactions(Offset(0), ALL).expect("read").len(), 1);
 }
