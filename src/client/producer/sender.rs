@@ -228,6 +228,10 @@ impl Sender {
         let leader = info.and_then(|info| info.partitions.get(partition)?.leader);
         let Some(node) = leader else {
             plan.leaderless = true;
+            if !self.refreshing {
+                // Nothing else may wake the loop before the batch expires.
+                plan.wake_at(self.refresh_not_before);
+            }
             return;
         };
         if !self.has_room(node, front, plan, now) {

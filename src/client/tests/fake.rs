@@ -160,7 +160,7 @@ pub(super) fn versions() -> ApiVersionsResponse {
     ApiVersionsResponse { api_keys: api_keys.collect(), ..Default::default() }
 }
 
-fn metadata(port: u16, usual: Usual) -> MetadataResponse {
+pub(super) fn metadata(port: u16, usual: Usual) -> MetadataResponse {
     let partition = |index| MetadataResponsePartition {
         partition_index: PartitionIndex(index),
         leader_id: NodeId(1),

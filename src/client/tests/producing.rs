@@ -1,10 +1,11 @@
 //! Order, sequences and retries of a producer.
 
 use super::cluster;
-use super::fake::{Answer, Asked, Fake, USUAL, Usual};
+use super::fake::{Answer, Asked, Fake, USUAL, Usual, metadata};
 use crate::client::producer::{Acks, Delivery};
-use crate::client::{Error, Producer, ProducerOptions, ProducerRecord};
+use crate::client::{Cluster, ClusterOptions, Error, Producer, ProducerOptions, ProducerRecord};
 use bytes::Bytes;
+use purlin_base::protocol::messages::metadata::MetadataRequest;
 use purlin_base::protocol::messages::produce::{
     LeaderIdAndEpoch, NodeEndpoint, PartitionProduceResponse, ProduceRequest, ProduceResponse,
     TopicProduceResponse,
@@ -224,6 +225,38 @@ async fn what_a_leader_that_stands_still_was_sent_goes_to_its_successor() {
     let (producer, _) = send(&former, options(), 5).await;
     assert_eq!(stored.lock().expect("fine").values, in_order(5), "once, and in order");
     assert_eq!(producer.totals().acknowledged, 5);
+}
+
+#[tokio::test]
+async fn a_producer_keeps_asking_until_a_partition_has_a_leader() {
+    let (stored, port) = (Store::default(), Arc::new(std::sync::OnceLock::new()));
+    let (theirs, own_port, mut leaderless) = (stored.clone(), port.clone(), 0..8);
+    let fake = Fake::start(USUAL, move |asked| match asked.api {
+        ApiKey::Metadata if leaderless.next().is_some() => {
+            let mut response = metadata(*own_port.wait(), USUAL);
+            let partition = &mut response.topics[0].partitions[0];
+            (partition.leader_id, partition.error_code) =
+                (NodeId(-1), ErrorCode::LeaderNotAvailable);
+            asked.answer::<MetadataRequest>(&response)
+        }
+        ApiKey::Produce => {
+            let request = asked.read();
+            store(asked, &request, &theirs)
+        }
+        _ => Answer::Usual,
+    });
+    port.set(fake.address.port).expect("unset");
+    // The backoff must outlast a response, or the response itself triggers the next request.
+    let slow = ClusterOptions {
+        bootstrap: vec![fake.address.clone()],
+        retry_backoff_ms: 200,
+        ..ClusterOptions::default()
+    };
+    let cluster = Cluster::connect(slow).await.expect("connects");
+    let producer = Producer::start(cluster, options()).await.expect("starts");
+    producer.send(ProducerRecord::new(Arc::<str>::from("t"), "0".to_owned())).await.expect("taken");
+    producer.flush().await;
+    assert_eq!(stored.lock().expect("fine").values, in_order(1));
 }
 
 #[tokio::test]
