@@ -117,6 +117,7 @@ fn seeds_that_once_failed_pass() {
         ),
         (380_210_474_395, "a batch that reaches across the log start has a corrupt epoch"),
         (380_210_475_277, "a follower truncates into a segment file that was deleted"),
+        (2_097_849_301_067, "an old snapshot shows a transaction whose marker was compacted"),
     ];
     for (seed, case) in found {
         let (what, _) = wrong(seed, Mode::State(Focus::default()), &BTreeSet::new());

@@ -12,7 +12,8 @@ use super::segment::Segment;
 use super::walk::{Item, Walker};
 use crate::limits;
 use crate::protocol::records::BatchHeader;
-use crate::types::{Offset, TimestampMs};
+use crate::types::{Offset, ProducerId, TimestampMs};
+use std::ops::Range;
 use std::sync::atomic::Ordering;
 
 impl Log {
@@ -96,7 +97,45 @@ impl Log {
             let index = index_from.is_some_and(|index_from| place >= index_from);
             self.replay_segment(place, from, index, now)?;
         }
+        self.close_compacted_transactions(first..from)
+    }
+
+    /// A snapshot can show a transaction as open whose batches and marker compaction has removed since.
+    /// `skipped` is the range that the snapshot stood in for.
+    fn close_compacted_transactions(&mut self, skipped: Range<Offset>) -> Result<(), Error> {
+        // One that began before the first segment can cost a scan of the whole log.
+        let lowest = if self.config.compact { Offset::ZERO } else { skipped.start };
+        for (start, id) in self.producers.open_within(lowest..skipped.end) {
+            let surviving = self.surviving_start(id, start)?;
+            self.producers.move_transaction(id, surviving);
+        }
         Ok(())
+    }
+
+    /// Where the open transaction of `id` begins if compacted batches do not count. `None` if no batch is left.
+    fn surviving_start(&self, id: ProducerId, start: Offset) -> Result<Option<Offset>, Error> {
+        let first = self.segment_at(start);
+        let (mut next, mut is_compacted) =
+            (self.segments.get(first).map_or(start, Segment::base).max(start), false);
+        for (place, segment) in self.segments.iter().enumerate().skip(first) {
+            let file = segment.files.log().map_err(segment.io())?;
+            let from = if next > segment.base() {
+                segment.scan_start(next).map_err(segment.io())?
+            } else {
+                0
+            };
+            let mut walker = Walker::at(&*file, self.extent(place), from).map_err(segment.io())?;
+            while let Some(item) = walker.seek(next).map_err(segment.io())? {
+                // A corrupt range may hold its batches.
+                let Item::Batch { header, .. } = item else { return Ok(Some(start)) };
+                is_compacted |= header.base_offset > next || header.record_count == 0;
+                next = header.next_offset();
+                if header.producer_id == id && header.is_transactional() && !header.is_control() {
+                    return Ok(Some(if is_compacted { header.base_offset } else { start }));
+                }
+            }
+        }
+        Ok((!is_compacted).then_some(start))
     }
 
     fn replay_segment(

@@ -248,6 +248,20 @@ impl Producers {
         }
     }
 
+    /// The open transactions that begin in `range`.
+    pub(super) fn open_within(&self, range: std::ops::Range<Offset>) -> Vec<(Offset, ProducerId)> {
+        self.open.range(range).map(|(start, id)| (*start, *id)).collect()
+    }
+
+    /// Lets the open transaction of `id` begin at `start`, or closes it.
+    pub(super) fn move_transaction(&mut self, id: ProducerId, start: Option<Offset>) {
+        let Some(producer) = self.by_id.get_mut(&id) else { return };
+        if let Some(before) = std::mem::replace(&mut producer.transaction_start, start) {
+            self.open.remove(&before);
+        }
+        self.open.extend(start.map(|start| (start, id)));
+    }
+
     /// Notes that a replay has skipped a corrupt range. A later marker may then belong to another
     /// transaction than the one that seems open.
     pub(super) fn note_hole(&mut self, end: Offset) {
