@@ -320,12 +320,8 @@ pub fn judge(facts: &Facts) -> Health {
         works: Vec::new(),
     };
     let elects = metadata_works(&health);
-    let unreadable: BTreeSet<_> = reports.values().flat_map(|report| &report.unreadable).collect();
-    // By node: a former leader with stale metadata still reports the writes that it cannot commit.
-    let waiting: BTreeSet<_> = reports
-        .iter()
-        .flat_map(|(&node, report)| report.stalled.iter().map(move |name| (Some(node), name)))
-        .collect();
+    let unreadable = by_reporter(reports, |report| &report.unreadable);
+    let waiting = by_reporter(reports, |report| &report.stalled);
     for topic in topics.topics.values() {
         let minimum = min_isr.get(&topic.name).copied();
         for (number, one) in topic.partitions.iter().enumerate() {
@@ -339,7 +335,7 @@ pub fn judge(facts: &Facts) -> Health {
             }
             let access = access(one, minimum, unreachable, &gone, elects);
             let is_led = !matches!(access, Access::Offline | Access::LeaderUnreachable);
-            if is_led && !unreadable.is_empty() && unreadable.contains(&name()) {
+            if is_led && !unreadable.is_empty() && unreadable.contains(&(one.leader, &name())) {
                 health.unreadable.push(name());
             }
             match access {
@@ -367,6 +363,18 @@ pub fn judge(facts: &Facts) -> Health {
         (false, true) => "impaired",
     };
     health
+}
+
+/// The listed partitions, each with its reporter. Only the current leader counts: a former one
+/// with stale metadata keeps reporting.
+fn by_reporter(
+    reports: &BTreeMap<NodeId, Report>,
+    list: fn(&Report) -> &[String],
+) -> BTreeSet<(Option<NodeId>, &String)> {
+    reports
+        .iter()
+        .flat_map(|(&node, report)| list(report).iter().map(move |name| (Some(node), name)))
+        .collect()
 }
 
 fn count_votes(quorum: &QuorumInfo, gone: &BTreeSet<NodeId>) -> Quorum {

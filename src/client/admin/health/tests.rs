@@ -69,6 +69,18 @@ fn only_the_current_leader_can_report_stalled_writes() {
     assert!(stalled(1).is_empty());
 }
 
+#[test]
+fn only_the_current_leader_can_report_unreadable_records() {
+    let unreadable = |node| {
+        let report = Report { unreadable: vec!["orders-0".to_owned()], ..super::samples::report() };
+        let mut facts = facts(&[], &[2, 3], 2);
+        facts.reports.insert(NodeId(node), report);
+        judge(&facts).unreadable
+    };
+    assert_eq!(unreadable(2), ["orders-0"]);
+    assert!(unreadable(1).is_empty());
+}
+
 /// As a survivor tells it that heard nothing since: nobody fenced, the old ISR.
 fn survivor(isr: &[i32], unreachable: &[i32], min_isr: usize) -> Health {
     let mut facts = facts(&[], isr, min_isr);
