@@ -8,6 +8,29 @@ use std::time::{Duration, Instant};
 /// How often the line is drawn anew.
 const DRAW_EVERY: Duration = Duration::from_millis(100);
 
+/// How long a bucket may be silent before a command says so, and then between reminders.
+const BUCKET_SILENCE_S: u64 = 3;
+const BUCKET_REMINDER_S: u64 = 30;
+
+/// Runs `work`, and says on stderr when its requests to a bucket get no response.
+pub(super) async fn noting_bucket_waits<T>(work: impl Future<Output = T>) -> T {
+    let (mut work, mut last, mut silent_s) = (Box::pin(work), None, 0);
+    loop {
+        if let Ok(done) = tokio::time::timeout(Duration::from_secs(1), &mut work).await {
+            return done;
+        }
+        let now = crate::bucket::waits::progress();
+        silent_s = if now.is_some() && now == last { silent_s + 1 } else { 0 };
+        last = now;
+        if silent_s % BUCKET_REMINDER_S == BUCKET_SILENCE_S {
+            let _ = writeln!(
+                std::io::stderr(),
+                "waiting for the bucket, which has completed no request for {silent_s} s"
+            );
+        }
+    }
+}
+
 /// Counts records and bytes, and shows them if somebody looks.
 #[derive(Debug)]
 pub(super) struct Progress {

@@ -64,6 +64,25 @@ impl Coordinators {
     /// Needs `Feature::Tiering`.
     #[doc(hidden)]
     pub async fn export(&self) -> Export {
+        let mut all = self.export_shards().await;
+
+        let mut by_shard = BTreeMap::<_, Vec<_>>::new();
+        for group in std::mem::take(&mut all.unread_share_groups) {
+            by_shard.entry(self.shares.runtime.partition_of(&group)).or_default().push(group);
+        }
+        all.merge(join_all(by_shard.values().map(|groups| self.export_shares(groups))).await);
+        all
+    }
+
+    /// The offsets of all consumer groups, unless a coordinator is unavailable.
+    #[doc(hidden)]
+    pub async fn export_offsets(&self) -> Option<Positions> {
+        Some(self.export_shards().await)
+            .filter(|it| it.unread_shards.is_empty())
+            .map(|it| it.positions)
+    }
+
+    async fn export_shards(&self) -> Export {
         let (mut all, mut by_leader) = (Export::default(), BTreeMap::<_, Vec<_>>::new());
         let image = self.groups.local.metadata.image();
         let shards = image.topic_by_name(OFFSETS_TOPIC).into_iter().flat_map(|it| it.partitions());
@@ -74,12 +93,6 @@ impl Coordinators {
             }
         }
         all.merge(join_all(by_leader.iter().map(|(node, led)| self.export_node(*node, led))).await);
-
-        let mut by_shard = BTreeMap::<_, Vec<_>>::new();
-        for group in std::mem::take(&mut all.unread_share_groups) {
-            by_shard.entry(self.shares.runtime.partition_of(&group)).or_default().push(group);
-        }
-        all.merge(join_all(by_shard.values().map(|groups| self.export_shares(groups))).await);
         all
     }
 

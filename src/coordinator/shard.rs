@@ -127,6 +127,10 @@ impl<M: Machine> Shard<M> {
         spawn::spawn("coordinator shard", Arc::clone(self).run());
     }
 
+    pub(super) fn epoch(&self) -> LeaderEpoch {
+        self.epoch
+    }
+
     pub(super) fn partition(&self) -> &Partition {
         &self.partition
     }

@@ -220,6 +220,21 @@ impl Image {
         tier::is_tiered(&self.state, &topic.name)
     }
 
+    /// Whether restore points copy the topic, which is then not tiered.
+    #[doc(hidden)]
+    pub fn has_snapshots(&self, topic: &Topic) -> bool {
+        tier::has_snapshots(&self.state, &topic.name)
+    }
+
+    /// The node that writes the catalog and removes deleted topics: the controller, unless it is cut
+    /// off from the bucket.
+    #[doc(hidden)]
+    pub fn bucket_keeper(&self) -> Option<NodeId> {
+        let (controller, others) = (self.controller?, self.brokers().map(|it| it.id));
+        let mut all = std::iter::once(controller).chain(others.filter(|id| self.is_alive(*id)));
+        all.find(|id| !self.state.bucket().is_cut_off(*id)).or(self.controller)
+    }
+
     /// The directory in the bucket under which this cluster writes.
     #[doc(hidden)]
     pub fn bucket_prefix(&self) -> ClusterId {

@@ -18,5 +18,5 @@ use purlin_net::{config, rpc};
 use purlin_replication::{partition, replica};
 use purlin_schema::schema;
 use purlin_security::security;
-use purlin_storage::{bucket, log};
+use purlin_storage::{bucket, log, remote};
 use purlin_tools::{backup, connect, jq, schema_client};

@@ -73,6 +73,19 @@ where
     spawn_boxed(task, future.boxed())
 }
 
+/// Runs `future` as a task of another runtime, and waits for it.
+pub async fn run_on<T: Send + 'static>(
+    runtime: &tokio::runtime::Handle,
+    task: &'static str,
+    future: impl Future<Output = T> + Send + 'static,
+) -> Option<T> {
+    let running = {
+        let _inside = runtime.enter();
+        spawn(task, future)
+    };
+    running.await.ok().flatten()
+}
+
 fn spawn_boxed<T: Send + 'static>(
     task: &'static str,
     future: BoxFuture<'static, T>,

@@ -22,9 +22,38 @@ pub enum Request {
     /// Lists the partitions of one topic, or of all.
     List { topic: Option<String> },
     /// Starts an audit on the partition's leader, or polls the one that was started with `token`.
-    Verify { topic: String, partition: i32, token: u64, bytes_per_second: Option<u64> },
+    Verify {
+        topic: String,
+        partition: i32,
+        token: u64,
+        bytes_per_second: Option<u64>,
+        #[serde(default)]
+        tier: TierCheck,
+    },
     /// Clears this node's findings of loss in these partitions, by topic, or in all.
     AcknowledgeLoss { partitions: Option<BTreeMap<String, Vec<i32>>> },
+}
+
+/// What is checked of a partition's objects in the bucket.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum TierCheck {
+    /// As releases before 0.1.2 ask.
+    #[default]
+    Nothing,
+    Sizes,
+    Checksums,
+}
+
+/// What that check found.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum TierStatus {
+    Intact,
+    /// An object is missing or corrupt.
+    Damaged,
+    /// The bucket did not respond.
+    Incomplete,
 }
 
 /// A broker's response.
@@ -83,6 +112,9 @@ pub struct Outcome {
     pub bytes: u64,
     /// Why the status is not `consistent`.
     pub detail: Option<String>,
+    /// Absent unless the partition has objects in the bucket.
+    #[serde(default)]
+    pub tier: Option<TierStatus>,
 }
 
 impl Outcome {
@@ -95,6 +127,7 @@ impl Outcome {
             start_offset: None,
             end_offset: None,
             bytes: 0,
+            tier: None,
             detail,
         }
     }

@@ -18,6 +18,7 @@ pub mod invariant;
 pub mod mutant;
 mod names;
 mod offsets;
+pub mod point;
 pub mod positions;
 pub mod queues;
 pub mod rebalance;

@@ -133,8 +133,11 @@ pub struct Attachment {
     pub url: String,
     pub cluster: ClusterId,
     pub topic: TopicId,
-    /// The `end` of one of its pointers. Later uploads are left out.
+    /// Later uploads are left out.
     pub end: Offset,
+    /// A retired head's pointer with a log start, to attach in place of the newest head.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub retired: Option<(Pointer, Offset)>,
 }
 
 /// The UpdateFeatures tagged field that carries a [`Resolution`] as JSON. The response has its

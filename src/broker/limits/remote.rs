@@ -73,6 +73,30 @@ pub const FLUSH_MS_MAX: u64 = 10_000;
 /// How long it keeps voting at least, for the uploads of nodes that stop with it.
 pub const FLUSH_LINGER_MS: u64 = 2_000;
 
+/// How long a call waits for a restore point's uploads before it has to be repeated.
+pub(crate) const POINT_POLL_MS: u64 = 1_500;
+
+/// A restore point that nobody has asked about for so long is given up.
+pub(crate) const POINT_ABANDONED_MS: u64 = 120_000;
+
+/// How long a restore point waits for open transactions to end, before it copies their records.
+pub(crate) const OPEN_TRANSACTION_WAIT_MS: u64 = 500;
+
+/// Snapshots that a node extends at once.
+pub(crate) const SNAPSHOTS_MAX: usize = 16;
+
+/// A snapshot is replaced after so many additions.
+pub(crate) const SNAPSHOT_GENERATIONS_MAX: u64 = 1_024;
+
+/// It is also replaced once it exceeds twice its log by this much.
+pub(crate) const SNAPSHOT_SLACK_BYTES: u64 = MIB;
+
+/// And at this age, if it holds more than its log, so that deleted values leave the bucket.
+pub(crate) const SNAPSHOT_AGE_MS_MAX: i64 = 86_400_000;
+
+/// Blocks that a verification downloads at once.
+pub(crate) const VERIFIED_BLOCKS_MAX: usize = 4;
+
 /// Threads that upload and download.
 pub(crate) const THREADS_MAX: usize = 4;
 

@@ -39,19 +39,20 @@ impl Tiering {
         let is_own = own.trim_end_matches('/') == attachment.url.trim_end_matches('/');
         let url = (!is_own).then(|| attachment.url.clone());
         let home = Home { url, cluster: attachment.cluster, topic: attachment.topic };
-        let head = heads::newest(&target.store, &home, target.index).await?;
-        let Some(head) = head.filter(|head| head.pointer.end >= attachment.end) else {
+        let newest = heads::newest(&target.store, &home, target.index).await?;
+        let head = attachment.retired.or(newest.map(|it| (it.pointer, it.start)));
+        let Some((pointer, start)) = head.filter(|head| head.0.end >= attachment.end) else {
             let heads = home.heads(target.index);
             return Err(Error::Refused(format!("the broker does not find {heads} in the bucket")));
         };
-        let manifest = match target.manifest_of(&home, &head.pointer).await {
+        let manifest = match target.manifest_of(&home, &pointer).await {
             Err(error) if error.is_loss() => {
-                target.rebuilt(&home, &head.pointer, head.start..attachment.end).await?
+                target.rebuilt(&home, &pointer, start..attachment.end).await?
             }
             manifest => manifest?,
         };
         let mut change = target.change(manifest);
-        change.manifest.raise_start(head.start);
+        change.manifest.raise_start(start);
         change.truncate(attachment.end).await?;
         change.manifest.restore();
         change.commit(true).await.map(drop)

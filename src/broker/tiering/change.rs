@@ -3,14 +3,14 @@
 use super::fence::Intent;
 use super::policy::Expiry;
 use super::{Error, Tiering};
-use crate::env::rng;
+
 use crate::limits::remote::ROUND_PAGES_MAX;
 use crate::metadata::state::bounds::Bound;
 use crate::partition::Partition;
 use crate::remote::{Entry, Home, Manifest, Objects, Store, settled};
 use crate::types::bounds::LogBounds;
-use crate::types::tier::ObjectId;
-use crate::types::{LeaderEpoch, Offset, PartitionIndex};
+use crate::types::tier::{ObjectId, Pointer};
+use crate::types::{ClusterId, LeaderEpoch, Offset, PartitionIndex};
 use bytes::Bytes;
 use std::sync::Arc;
 
@@ -23,6 +23,7 @@ pub(super) struct Target<'a> {
     pub(super) store: Store,
     pub(super) home: Home,
     pub(super) index: PartitionIndex,
+    prefix: ClusterId,
 }
 
 impl<'a> Target<'a> {
@@ -34,11 +35,27 @@ impl<'a> Target<'a> {
     ) -> Result<Self, Error> {
         let home = Home::new(tiering.host.metadata.image().bucket_prefix(), partition.topic_id());
         let index = partition.topic_partition().partition;
-        Ok(Self { tiering, partition, epoch, bounds, store: tiering.store()?, home, index })
+        Ok(Self {
+            tiering,
+            partition,
+            epoch,
+            bounds,
+            store: tiering.store()?,
+            prefix: home.cluster,
+            home,
+            index,
+        })
+    }
+
+    /// The partition's snapshot of this id, in place of its tier.
+    pub(super) fn in_snapshot(&self, id: ClusterId) -> Result<Self, Error> {
+        let (store, home) =
+            (self.tiering.store()?.snapshots(self.prefix)?, Home::new(id, self.home.topic));
+        Ok(Self { store, home, bounds: LogBounds::default(), ..*self })
     }
 
     pub(super) fn new_id(&self, generation: u64) -> ObjectId {
-        let nonce = u128::from_be_bytes(rng::id_bytes()) as u64;
+        let nonce = self.tiering.random();
         ObjectId { generation, leader_epoch: self.epoch, nonce }
     }
 
@@ -49,7 +66,7 @@ impl<'a> Target<'a> {
     /// Must precede every write and deletion.
     pub(super) async fn permit(&self) -> Result<(), Error> {
         let intent = Intent::Write(Some(self.home.topic));
-        self.tiering.fence.permit(self.tiering, self.home.cluster, intent).await
+        self.tiering.fence.permit(self.tiering, self.prefix, intent).await
     }
 
     pub(super) async fn put(&self, entry: &Entry, chunks: Vec<Bytes>) -> Result<(), Error> {
@@ -68,7 +85,8 @@ impl<'a> Target<'a> {
         Ok(settled(|| source.manifest()).await?)
     }
 
-    pub(super) fn change(&self, manifest: Manifest) -> Change<'_> {
+    pub(super) fn change(&self, mut manifest: Manifest) -> Change<'_> {
+        manifest.track_transactions(self.tiering.host.metadata.image().state().claims_bucket());
         let generation = self.bounds.generation() + 1;
         Change { target: self, generation, manifest, garbage: Vec::new() }
     }
@@ -121,9 +139,8 @@ impl Change<'_> {
         Ok(())
     }
 
-    /// Stores and commits the manifest, with `evict` also as the local start. Returns the objects
-    /// that may be deleted once its head is written.
-    pub(super) async fn commit(mut self, evict: bool) -> Result<Vec<Entry>, Error> {
+    /// Writes the manifest and its new pages.
+    pub(super) async fn store(&mut self) -> Result<Pointer, Error> {
         let target = self.target;
         while let Some((page, bytes)) = self.manifest.fold(target.new_id(self.generation)) {
             target.put(&page, vec![bytes]).await?;
@@ -131,6 +148,13 @@ impl Change<'_> {
         let id = target.new_id(self.generation);
         let (pointer, bytes) = self.manifest.seal(target.home.cluster, id);
         target.put(&Entry::root(&pointer), vec![bytes]).await?;
+        Ok(pointer)
+    }
+
+    /// Stores and commits the manifest, with `evict` also as the local start. Returns the objects
+    /// that may be deleted once its head is written.
+    pub(super) async fn commit(mut self, evict: bool) -> Result<Vec<Entry>, Error> {
+        let (target, pointer) = (self.target, self.store().await?);
         let source = target.partition.source(pointer);
         source.remember(self.manifest);
 

@@ -53,8 +53,8 @@ impl Collector {
         }
         let (mut due, mut new, mut done) = (self.vanished.clone(), Vec::new(), Vec::new());
         let grace = Grace::new(settings.grace_ms, clock);
-        let is_controller = image.controller() == Some(tiering.host.node_id);
-        for (id, topic) in bucket.deleted().iter().filter(|_| is_controller) {
+        let is_keeper = image.bucket_keeper() == Some(tiering.host.node_id);
+        for (id, topic) in bucket.deleted().iter().filter(|_| is_keeper) {
             match topic.since {
                 Some(since) => due.extend(grace.is_over(since).then_some(*id)),
                 None => new.push(*id),

@@ -1,10 +1,10 @@
 //! Commits the decisions of all partitions of a node together.
 
-use super::{Error, Tiering};
+use super::{Error, Proposal, Quorum, Tiering};
 use crate::env::spawn;
 use crate::limits::METADATA_PROPOSAL_TIMEOUT_MS;
 use crate::limits::remote::ROUNDS_MAX;
-use crate::metadata;
+
 use crate::metadata::state::bounds::{Advance, AdvanceBounds, Bound};
 use crate::partition::Partition;
 use crate::types::LeaderEpoch;
@@ -12,7 +12,6 @@ use crate::types::bounds::LogBounds;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Mutex, mpsc, oneshot};
-use tokio::time::Instant;
 
 type Job = (Vec<Advance>, oneshot::Sender<Result<(), String>>);
 
@@ -31,13 +30,11 @@ impl Default for Commits {
 
 impl Commits {
     /// Keeps one Raft entry in flight. What arrives meanwhile forms the next.
-    pub(super) async fn run(&self, metadata: &metadata::Handle) {
+    pub(super) async fn run(&self, metadata: &dyn Quorum) {
         let (mut jobs, mut batch) = (self.jobs.lock().await, Vec::new());
         while jobs.recv_many(&mut batch, ROUNDS_MAX).await > 0 {
             let command: AdvanceBounds = batch.iter().flat_map(|job| &job.0).copied().collect();
-            let deadline = Instant::now() + Duration::from_millis(METADATA_PROPOSAL_TIMEOUT_MS);
-            let result = metadata.advance_bounds(vec![command], deadline).await;
-            let result = result.map_err(|error| error.to_string());
+            let result = metadata.commit(Proposal::Bounds(command)).await;
             batch.drain(..).for_each(|(_, done)| drop(done.send(result.clone())));
         }
     }

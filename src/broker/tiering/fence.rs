@@ -4,11 +4,11 @@
 //! that the current metadata lacks is therefore the work of another history.
 
 use super::{Error, Tiering, lock};
-use crate::env::rng;
 use crate::limits::remote::{ADOPTIONS_MAX, CLAIM_CHECK_MS, CLAIM_RENEW_MS, LOOK_MS};
 use crate::metadata::Image;
 use crate::metadata::state::bucket::{Change, Comparison};
 use crate::remote::{self, Store, format, heads};
+use crate::types::mutant::Planted;
 use crate::types::tier::{Effects, Resolution};
 use crate::types::version::Feature;
 use crate::types::{ClusterId, TopicId};
@@ -40,6 +40,8 @@ pub(super) enum Intent {
     /// No earlier reading permits it: the last uploads may have gone to an empty mount point.
     Evict,
     Write(Option<TopicId>),
+    /// Only to learn whether this node can write.
+    Probe,
 }
 
 fn is_older(time: Instant, ms: u64) -> bool {
@@ -58,6 +60,7 @@ impl Fence {
         for ((id, index), generation) in listed {
             if let Some(topic) = image.topic_by_id(id)
                 && generation > topic.bounds(index).generation()
+                && !Planted::BucketAheadIgnored.is_active()
             {
                 return Err(Error::Fenced(format!(
                     "it has later uploads of {}-{index}",
@@ -89,13 +92,14 @@ impl Fence {
         }
         let renews = match intent {
             Intent::Read | Intent::Evict => false,
+            Intent::Probe => true,
             // A copy that lacks the topic must lack a claim too: it cannot judge the topic's heads.
             Intent::Write(Some(topic)) if proof.image.topic_by_id(topic).is_none() => true,
             Intent::Write(_) | Intent::Wait => is_older(proof.claimed, CLAIM_RENEW_MS),
         };
         let is_current = match intent {
             Intent::Wait => true,
-            Intent::Evict => proof.checked > asked,
+            Intent::Evict | Intent::Probe => proof.checked > asked,
             Intent::Read | Intent::Write(_) => !is_older(proof.checked, CLAIM_CHECK_MS),
         };
         if !renews && is_current {
@@ -139,7 +143,7 @@ async fn own_claim(
     if !is_own() {
         tiering.commits.submit(Vec::new()).await?;
     }
-    is_own()
+    (is_own() || Planted::BucketAheadIgnored.is_active())
         .then_some(found)
         .ok_or_else(|| Error::Fenced("another copy of this cluster has claimed it".to_owned()))
 }
@@ -155,7 +159,7 @@ async fn claim(
         return Err(Error::Superseded);
     }
     if image.state().claims_bucket() {
-        let new = u128::from_be_bytes(rng::id_bytes()) as u64;
+        let new = tiering.random();
         tiering.decide(Change::Claim { found, new }).await?;
         store.put(&format!("{prefix}/claim"), vec![format::seal(&new)]).await?;
     }
@@ -163,7 +167,7 @@ async fn claim(
 }
 
 /// Carries out an operator's choice, and returns its effects.
-pub(crate) async fn resolve(
+pub async fn resolve(
     tiering: &Tiering,
     choice: Resolution,
     is_dry_run: bool,
@@ -192,7 +196,7 @@ pub(crate) async fn resolve(
     if choice == Resolution::Leave {
         let mut place = "a new prefix".to_owned();
         if !is_dry_run {
-            let new = ClusterId(rng::id_bytes());
+            let new = ClusterId(tiering.host.metadata.random_id());
             tiering.decide(Change::Leave(new)).await?;
             place = format!("{url}/{new}");
         }

@@ -1,6 +1,7 @@
 //! What a partition's task shares with the rest of the node.
 
 use super::lock;
+use crate::remote::Entry;
 use crate::types::tier::TierConfig;
 use crate::types::{LeaderEpoch, Offset};
 use std::sync::{Arc, Mutex};
@@ -23,6 +24,8 @@ pub(super) struct Report {
     pub(super) pending_bytes: u64,
     pub(super) due_since_ms: Option<i64>,
     pub(super) problem: Option<String>,
+    /// The newest head in the bucket covers all that is kept below this.
+    pub(super) uploaded: Offset,
 }
 
 /// A request to upload without waiting for the interval.
@@ -38,6 +41,8 @@ pub(super) struct Shared {
     pub(super) orders: Mutex<Orders>,
     pub(super) report: Mutex<Report>,
     pub(super) flush: Mutex<Option<Flush>>,
+    /// What a verification has found, for the next sweep.
+    pub(super) lost: Mutex<Option<Vec<Entry>>>,
     pub(super) wake: Arc<Notify>,
 }
 
@@ -58,6 +63,23 @@ impl Handle {
             *lock(&self.shared.flush) = Some(Flush::Asked);
             self.shared.wake.notify_one();
         }
+    }
+
+    /// Returns whether everything below `end` is uploaded, and asks for that otherwise.
+    pub(super) fn flush_upto(&self, end: Offset) -> Result<bool, String> {
+        let Report { uploaded, problem, .. } = self.report();
+        if uploaded >= end {
+            return Ok(true);
+        }
+        lock(&self.shared.flush).get_or_insert(Flush::Upto(end));
+        self.shared.wake.notify_one();
+        problem.map_or(Ok(false), Err)
+    }
+
+    /// Has the task sweep now, and treat these blocks as lost.
+    pub(super) fn repair(&self, lost: Vec<Entry>) {
+        *lock(&self.shared.lost) = Some(lost);
+        self.shared.wake.notify_one();
     }
 
     pub(super) fn is_flushing(&self) -> bool {

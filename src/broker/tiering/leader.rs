@@ -37,6 +37,7 @@ pub(super) fn start(
         orders: Mutex::new(orders),
         report: Mutex::default(),
         flush: Mutex::default(),
+        lost: Mutex::default(),
         wake: Arc::default(),
     };
     let shared = Arc::new(shared);
@@ -169,6 +170,7 @@ impl Leader {
             return self.rebase(&target, pointer, &local).await.map(|()| true);
         }
         let uploaded = bounds.pointer().map_or(local.start, |it| it.end.max(local.start));
+        lock(&self.shared.report).uploaded = uploaded;
         lock(&self.shared.flush).take_if(|it| matches!(*it, Flush::Upto(end) if end <= uploaded));
         // A bucket that refuses to list or delete must not stop uploads.
         let swept = match self.tend(&target, &local).await {
@@ -406,6 +408,7 @@ impl Leader {
     ) -> Result<bool, Error> {
         let before = target.manifest().await.inspect_err(|_| self.published = None)?;
         let mut change = target.change(Manifest::clone(&before));
+        let unchanged = change.manifest.clone();
         change.manifest.raise_start(expiry.log_start);
         let mut outcome = change.expire(expiry).await;
         let (mut is_whole, mut is_done) = (false, false);
@@ -416,7 +419,7 @@ impl Leader {
             is_whole = change.manifest.end() >= end;
             is_done = is_whole || change.manifest.bytes() > bytes;
         }
-        if change.manifest == *before && !self.owes_commit {
+        if change.manifest == unchanged && !self.owes_commit {
             return outcome.map(|()| false);
         }
         let dropped = before.start()..change.manifest.start().min(before.end());
@@ -445,7 +448,8 @@ impl Leader {
 
     /// Sweeps if that is due, and returns the lost blocks.
     async fn sweep(&mut self, target: &Target<'_>) -> Result<Vec<Entry>, Error> {
-        if !self.until_sweep().is_zero() {
+        let corrupt = lock(&self.shared.lost).take();
+        if !self.until_sweep().is_zero() && corrupt.is_none() {
             return Ok(Vec::new());
         }
         let grace = Grace::new(self.orders.grace_ms, &*target.tiering.host.clock);
@@ -457,7 +461,9 @@ impl Leader {
         if !swept.has_head && self.published.take().is_some() {
             self.shared.wake.notify_one();
         }
-        Ok(swept.lost)
+        let mut lost = [swept.lost, corrupt.unwrap_or_default()].concat();
+        lost.sort_by_key(|it| it.start);
+        Ok(lost)
     }
 }
 
@@ -482,7 +488,7 @@ async fn evict(
         let blocks = objects.within(target.manifest().await?.entries(), offsets).await?.blocks;
         let lost = objects.lost(&blocks, &BTreeMap::new()).await?;
         target.tiering.fence.permit(target.tiering, target.home.cluster, Intent::Evict).await?;
-        if !lost.is_empty() {
+        if !lost.is_empty() && !Planted::EvictedUnchecked.is_active() {
             return Ok(lost);
         }
         let newest = spawn::in_place(|| target.partition.max_timestamp_below(upto));

@@ -17,18 +17,25 @@ mod commit;
 mod fence;
 mod handle;
 mod leader;
+mod point;
 mod policy;
+mod quorum;
+mod snapshot;
 mod supervise;
 mod sweep;
 mod upload;
+mod verify;
 
-pub(crate) use fence::resolve;
+pub use fence::resolve;
+pub use point::{Led, Order, Points, Surveyed};
+pub use quorum::{Proposal, Quorum};
+pub use verify::verify;
 
 use crate::bucket::Bucket;
 use crate::config::BrokerConfig;
 use crate::env::clock::Clock;
 use crate::limits::remote::{LOOK_MS, ROUNDS_MAX, UPLOAD_BYTES_MAX};
-use crate::metadata;
+
 use crate::metadata::state::bucket;
 use crate::metadata::state::configs::StaticConfigs;
 use crate::partition::{self, Table};
@@ -40,7 +47,7 @@ use tokio::sync::Semaphore;
 
 /// Why a partition's tier did not change.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum Error {
+pub enum Error {
     #[error(transparent)]
     Remote(#[from] remote::Error),
     #[error(transparent)]
@@ -60,6 +67,11 @@ pub(crate) enum Error {
 impl Error {
     pub(crate) fn is_retriable(&self) -> bool {
         !matches!(self, Self::Refused(_) | Self::Fenced(_))
+    }
+
+    /// Whether a request to the bucket failed.
+    pub fn is_unavailable(&self) -> bool {
+        matches!(self, Self::Remote(error) if !error.is_loss())
     }
 
     fn is_loss(&self) -> bool {
@@ -84,7 +96,7 @@ impl Error {
 #[derive(Debug)]
 pub struct Host {
     pub node_id: NodeId,
-    pub metadata: metadata::Handle,
+    pub metadata: Arc<dyn Quorum>,
     pub partitions: Arc<Table>,
     pub clock: Arc<dyn Clock>,
     pub statics: Arc<StaticConfigs>,
@@ -147,6 +159,7 @@ pub struct Tiering {
     leaders: Mutex<BTreeMap<(TopicId, PartitionIndex), handle::Handle>>,
     commits: commit::Commits,
     fence: fence::Fence,
+    points: Points,
     rounds: Semaphore,
     /// One permit for each byte.
     upload_memory: Semaphore,
@@ -164,6 +177,7 @@ impl Tiering {
             leaders: Mutex::default(),
             commits: commit::Commits::default(),
             fence: fence::Fence::default(),
+            points: Points::default(),
             rounds: Semaphore::new(ROUNDS_MAX),
             upload_memory: Semaphore::new(UPLOAD_BYTES_MAX as usize),
         })
@@ -192,8 +206,23 @@ impl Tiering {
             .map_err(|it| it.to_string())
     }
 
+    /// Reads and writes the bucket once.
+    pub async fn probe(&self) -> Result<(), Error> {
+        self.fence
+            .permit(self, self.host.metadata.image().bucket_prefix(), fence::Intent::Probe)
+            .await
+    }
+
+    pub fn points(&self) -> &Points {
+        &self.points
+    }
+
+    fn random(&self) -> u64 {
+        u128::from_be_bytes(self.host.metadata.random_id()) as u64
+    }
+
     async fn decide(&self, change: bucket::Change) -> Result<(), Error> {
-        self.host.metadata.change_bucket(change).await.map_err(|it| Error::Metadata(it.to_string()))
+        self.host.metadata.commit(Proposal::Bucket(change)).await.map_err(Error::Metadata)
     }
 
     /// Uploads the stable records of the led partitions, except where that fails. The caller bounds

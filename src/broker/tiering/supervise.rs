@@ -66,8 +66,9 @@ impl Tiering {
 
     async fn run_unboxed(self: Arc<Self>, mut stop: Shutdown) {
         tokio::select! {
+            biased;
             () = stop.wait() => {}
-            () = self.commits.run(&self.host.metadata) => {}
+            () = self.commits.run(&*self.host.metadata) => {}
             () = self.supervise() => {}
         }
         lock(&self.leaders).clear();
@@ -109,7 +110,7 @@ impl Tiering {
             drop(image);
             // Passes over all topics take a small share of the time.
             sleep(Duration::from_millis(LOOK_MS / 5).max(begun.elapsed() * 20)).await;
-            self.host.metadata.wait_beyond(applied, Duration::from_millis(BACKOFF_MS_MAX)).await;
+            self.host.metadata.changed(applied, Duration::from_millis(BACKOFF_MS_MAX)).await;
         }
     }
 
@@ -124,7 +125,9 @@ impl Tiering {
         if settings.url.is_none() && wanted.is_empty() && threads.0.is_none() {
             return Ok(());
         }
-        let runtime = threads.handle()?;
+        let is_simulated = self.host.metadata.simulated_bucket().is_some();
+        let runtime = if is_simulated { Handle::current() } else { threads.handle()? };
+        self.points.maintain(image, self.host.node_id);
         let _inside = runtime.enter();
         self.host.partitions.remote().maintain(&settings);
         if settings.url != lock(&self.access).url {
@@ -176,7 +179,12 @@ impl Tiering {
         let retry_timeout = Duration::from_millis(RETRY_MS);
         let options = ConnectOptions { instance_credentials, retry_timeout };
         let bucket = loop {
-            match Bucket::open(&url, options) {
+            match self
+                .host
+                .metadata
+                .simulated_bucket()
+                .map_or_else(|| Bucket::open(&url, options), Ok)
+            {
                 Ok(bucket) => break bucket,
                 Err(problem) => self.set_problem(Some(problem)),
             }
@@ -195,6 +203,7 @@ impl Tiering {
             };
             let is_void = || self.store().is_err() || scope(&self.host.metadata.image()) != proven;
             tokio::select! {
+                biased;
                 () = self.collect_topics(&store) => {}
                 () = until(is_void) => lock(&self.access).is_proven = false,
             }

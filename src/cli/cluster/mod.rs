@@ -15,6 +15,7 @@ use super::failure::Failure;
 use super::node::{NodeRow, node_rows};
 use super::output::{Output, table};
 use super::text::counted;
+use crate::cli::progress::noting_bucket_waits;
 use crate::client::Admin;
 use serde::Serialize;
 
@@ -59,8 +60,8 @@ pub(super) fn run(command: ClusterCommand) -> Result<(), Failure> {
         ClusterCommand::Health(args) => block_on(health::run(args)),
         ClusterCommand::Verify(args) => block_on(verify::run(args)),
         ClusterCommand::Config(command) => block_on(config::run(command)),
-        ClusterCommand::Backup(args) => block_on(backup::run(args)),
-        ClusterCommand::Restore(args) => block_on(restore::run(args)),
+        ClusterCommand::Backup(args) => block_on(noting_bucket_waits(backup::run(args))),
+        ClusterCommand::Restore(args) => block_on(noting_bucket_waits(restore::run(args))),
         ClusterCommand::Bucket(command) => block_on(bucket::run(command)),
         ClusterCommand::Rebalance(args) => block_on(rebalance::run(args)),
         ClusterCommand::Upgrade(command) => block_on(upgrade::run(command)),

@@ -23,6 +23,9 @@ pub(in crate::cli) struct RestoreArgs {
     /// Copy topics from a tier, with the records that were deleted after this time: a date, -90m, or now
     #[arg(long, value_name = "TIME", requires = "topics", conflicts_with = "snapshot", allow_hyphen_values = true, value_parser = time)]
     at: Option<TimestampMs>,
+    /// Which records to take that a tier got after its restore point
+    #[arg(long, value_name = "WHICH", default_value = "plain", conflicts_with_all = ["snapshot", "at"])]
+    later: Later,
     /// Replicas of every topic [default: as in the backup, at most one per broker]
     #[arg(short = 'r', long, value_name = "N", value_parser = clap::value_parser!(i16).range(1..))]
     replication_factor: Option<i16>,
@@ -40,6 +43,16 @@ pub(in crate::cli) struct RestoreArgs {
     dry_run: bool,
     #[command(flatten)]
     transfer: TransferArgs,
+}
+
+#[derive(Debug, Clone, Copy, clap::ValueEnum)]
+enum Later {
+    /// None: every partition ends at the point
+    None,
+    /// Those of partitions without a later transaction, which keeps exactly-once results exact
+    Plain,
+    /// All, although later transactions may be incomplete, and are repeated
+    All,
 }
 
 fn time(text: &str) -> Result<TimestampMs, String> {
@@ -69,6 +82,7 @@ pub(super) async fn run(args: RestoreArgs) -> Result<(), Failure> {
         dir,
         snapshot,
         at,
+        later,
         replication_factor,
         configs,
         rename,
@@ -79,6 +93,11 @@ pub(super) async fn run(args: RestoreArgs) -> Result<(), Failure> {
     let options = RestoreOptions {
         snapshot,
         at,
+        later: match later {
+            Later::None => backup::Later::None,
+            Later::Plain => backup::Later::Plain,
+            Later::All => backup::Later::All,
+        },
         replication_factor,
         topic_configs: configs,
         topics: transfer.topics(),

@@ -1,4 +1,4 @@
-//! `purlin cluster verify`: compares the replicas of each partition.
+//! `purlin cluster verify`: compares the replicas of each partition, and checks its objects.
 
 use super::ClusterArgs;
 use crate::cli::failure::Failure;
@@ -7,7 +7,7 @@ use crate::cli::progress::StatusLine;
 use crate::cli::text::{bytes_for_people, counted};
 use crate::client::{Admin, Error};
 use crate::types::NodeId;
-use crate::types::audit::{Outcome, Status, Target};
+use crate::types::audit::{Outcome, Status, Target, TierCheck, TierStatus};
 use futures::future::try_join_all;
 use serde::Serialize;
 use std::cell::Cell;
@@ -18,7 +18,8 @@ use std::collections::BTreeMap;
 #[command(
     after_help = "A replica that differs from the majority is quarantined and copied again. \
     Without a majority, nothing is discarded. The exit code is 0 only if all replicas were \
-    compared, and are equal."
+    compared, and are equal, and their objects in the bucket are intact. A damaged object is \
+    uploaded again if its records are on disk."
 )]
 pub(in crate::cli) struct VerifyArgs {
     /// The topic to verify [default: all, including internal ones]
@@ -26,6 +27,9 @@ pub(in crate::cli) struct VerifyArgs {
     /// Limit what each node reads to this many bytes per second [default: no limit]
     #[arg(long, value_name = "BYTES", value_parser = crate::cli::units::bytes::<u64>(65_536..=u64::MAX))]
     max_rate: Option<u64>,
+    /// Check only that the objects in the bucket exist, with their sizes
+    #[arg(long)]
+    no_download: bool,
     #[command(flatten)]
     cluster: ClusterArgs,
 }
@@ -47,14 +51,17 @@ pub(super) async fn run(args: VerifyArgs) -> Result<(), Failure> {
         return Err(Failure::new("the topic has just been created", "run this command again"));
     }
     let line = StatusLine::new();
-    let rows = verify_all(&admin, &targets, args.max_rate, &line).await;
+    let tier = if args.no_download { TierCheck::Sizes } else { TierCheck::Checksums };
+    let rows = verify_all(&admin, &targets, args.max_rate, tier, &line).await;
     line.finish();
     let rows = rows?;
-    let columns = ["topic", "partition", "status", "compared", "diverged", "end_offset", "detail"];
+    let mut columns = vec!["topic", "partition", "status", "compared", "diverged", "end_offset"];
+    columns.extend(rows.iter().any(|it| it.outcome.tier.is_some()).then_some("tier"));
+    columns.push("detail");
     let text = || Ok(format!("{}\n{}\n", table(&columns, &rows)?, summary(&rows)));
     // A closed pipe must not hide a difference from a script.
     let printed = args.cluster.output.list(&rows, text);
-    failure(&rows).map_or(printed, Err)
+    failure(&rows).or_else(|| tier_failure(&rows)).map_or(printed, Err)
 }
 
 /// Each leader audits one partition at a time.
@@ -62,6 +69,7 @@ async fn verify_all(
     admin: &Admin,
     targets: &[Target],
     max_rate: Option<u64>,
+    tier: TierCheck,
     line: &StatusLine,
 ) -> Result<Vec<Row>, Error> {
     let mut by_leader: BTreeMap<Option<NodeId>, Vec<Target>> = BTreeMap::new();
@@ -76,7 +84,7 @@ async fn verify_all(
             let (all, read) = (counted(targets.len(), "partition"), total_bytes.get());
             line.show(&format!("verified {} of {all}, {}", done.get(), bytes_for_people(read)));
         };
-        let outcome = admin.verify(&target, max_rate, &progress).await?;
+        let outcome = admin.verify(&target, max_rate, tier, &progress).await?;
         done.set(done.get() + 1);
         progress(outcome.bytes);
         Ok::<_, Error>(Row { topic: target.topic, partition: target.partition, outcome })
@@ -139,4 +147,20 @@ fn failure(rows: &[Row]) -> Option<Failure> {
     let (status, cause, next) = gravest_first.into_iter().find(|row| count(rows, row.0) > 0)?;
     let partitions = counted(count(rows, status), "partition");
     Some(Failure::new(format!("the replicas of {partitions} {cause}"), next))
+}
+
+fn tier_failure(rows: &[Row]) -> Option<Failure> {
+    let count = |status| rows.iter().filter(|row| row.outcome.tier == Some(status)).count();
+    let gravest_first = [
+        (
+            TierStatus::Damaged,
+            "are missing or corrupt; what is still on disk is being uploaded again",
+        ),
+        (TierStatus::Incomplete, "could not all be checked"),
+    ];
+    let (status, cause) = gravest_first.into_iter().find(|row| count(row.0) > 0)?;
+    Some(Failure::new(
+        format!("objects of {} {cause}", counted(count(status), "partition")),
+        "purlin cluster health; then run this command again",
+    ))
 }

@@ -9,7 +9,7 @@ use purlin_base::protocol::messages::describe_cluster::{
     DescribeClusterRequest, DescribeClusterResponse,
 };
 use purlin_base::types::NodeId;
-use purlin_base::types::audit::{Outcome, Reply, Request, Status, Target, VERIFY_TAG};
+use purlin_base::types::audit::{Outcome, Reply, Request, Status, Target, TierCheck, VERIFY_TAG};
 use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -33,11 +33,13 @@ impl Admin {
         &self,
         target: &Target,
         bytes_per_second: Option<u64>,
+        tier: TierCheck,
         progress: &dyn Fn(u64),
     ) -> Result<Outcome, Error> {
         let Target { topic, partition, mut leader } = target.clone();
         let token = u64::from(rng::positive_i32().unsigned_abs());
-        let request = request_for(&Request::Verify { topic, partition, token, bytes_per_second });
+        let request =
+            request_for(&Request::Verify { topic, partition, token, bytes_per_second, tier });
         let incomplete = |why: String| Ok(Outcome::bare(Status::Incomplete, Some(why)));
         let (mut backoff, mut heard) = (self.cluster.backoff(), Instant::now());
         loop {

@@ -596,6 +596,16 @@ impl Consumer {
                 }
                 Err(error) => {
                     fine = false;
+                    if error.code() == Some(crate::protocol::ErrorCode::KafkaStorageError)
+                        && position.reported.replace(part.offset) != Some(part.offset)
+                    {
+                        purlin_base::warn!(
+                            "waiting for the bucket, or for a broker's disk, at offset {} of {}-{}; see `purlin cluster health`",
+                            part.offset,
+                            key.0,
+                            key.1
+                        );
+                    }
                     let alone: Vec<Asked> =
                         asked.iter().filter(|one| one.is_of(&key)).cloned().collect();
                     self.bear(Some(&alone), &error)?;

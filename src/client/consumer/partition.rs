@@ -24,6 +24,8 @@ pub(super) struct Position {
     /// When a fetch last brought records.
     pub(super) served: Option<Instant>,
     pub(super) troubled_since: Option<Instant>,
+    /// The last offset that was reported as unreadable.
+    pub(super) reported: Option<Offset>,
 }
 
 impl Position {
@@ -38,6 +40,7 @@ impl Position {
             fetching: false,
             served: None,
             troubled_since: None,
+            reported: None,
         }
     }
 

@@ -4,6 +4,7 @@
 mod attempts;
 mod markers;
 mod network;
+mod pause;
 
 pub use network::Network;
 
@@ -26,7 +27,7 @@ use crate::protocol::{ErrorCode, Str};
 use crate::rpc::{Declined, Payload};
 use crate::types::mutant::Planted;
 use crate::types::version::Feature;
-use crate::types::{PartitionIndex, ProducerId, Sequence, TopicName, TopicPartition};
+use crate::types::{LeaderEpoch, PartitionIndex, ProducerId, Sequence, TopicName, TopicPartition};
 use futures::future::BoxFuture;
 use futures::future::join_all;
 use markers::Markers;
@@ -40,6 +41,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 pub struct Transactions {
     pub(super) runtime: Runtime<TxnShard>,
     markers: Arc<Markers>,
+    commits: Arc<pause::CommitGate>,
     /// Calls about share groups arrive through the same RPC.
     shares: Arc<Shares>,
 }
@@ -82,6 +84,7 @@ impl Transactions {
         Self {
             runtime: Runtime::new(local, spec, Arc::<Markers>::clone(&markers)),
             markers,
+            commits: Arc::default(),
             shares,
         }
     }
@@ -128,7 +131,12 @@ impl Transactions {
         loop {
             let completed = shard.effect_done();
             let request = txn::Request::Id { id: id.clone(), operation: operation.clone(), fresh };
-            match shard.call(request).await.map_err(Error::code)? {
+            let commits = matches!(operation, Operation::End { commit: true, .. })
+                && !Planted::PointDuringCommits.is_active();
+            let gate = if commits { Some(self.commits.enter().await) } else { None };
+            let response = shard.call(request).await;
+            drop(gate);
+            match response.map_err(Error::code)? {
                 txn::Response::Failed(ErrorCode::ConcurrentTransactions)
                     if waits && Instant::now() < deadline =>
                 {
@@ -143,6 +151,20 @@ impl Transactions {
                 response => return Ok(response),
             }
         }
+    }
+
+    /// Holds back commits for a restore point. Returns whether those under way have completed.
+    pub async fn pause_commits(
+        &self,
+        point: u64,
+        shards: &[(PartitionIndex, LeaderEpoch)],
+    ) -> bool {
+        self.commits.pause(point, &self.runtime, shards).await
+    }
+
+    /// Returns whether commits were held back until now.
+    pub fn resume_commits(&self, point: u64) -> bool {
+        self.commits.resume(point)
     }
 
     /// The ids of this node's shards that pass the filter, each with producer id and state.

@@ -112,7 +112,7 @@ impl Network {
         work: impl Future<Output = T> + Send + 'static,
     ) -> Option<T> {
         match self {
-            Self::Rpc(rpc) => run_on(&rpc.data, work).await,
+            Self::Rpc(rpc) => spawn::run_on(&rpc.data, "transaction call", work).await,
             Self::Simulated(_) => Some(work.await),
         }
     }
@@ -149,7 +149,7 @@ impl Connections {
         let slot = timeout(deadline, slots.acquire_owned()).await.ok()?.ok()?;
         let payload = Payload::encode(request);
         // The call may open the connection, which heartbeats share and a hung disk must not block.
-        let response = run_on(&self.control, async move {
+        let response = spawn::run_on(&self.control, "transaction call", async move {
             let _slot = slot;
             peer.transaction(payload, deadline).await
         });
@@ -158,15 +158,4 @@ impl Connections {
             .inspect_err(|error| purlin_base::debug!(%node, %error, "transaction call failed"))
             .ok()
     }
-}
-
-async fn run_on<T: Send + 'static>(
-    runtime: &Handle,
-    work: impl Future<Output = T> + Send + 'static,
-) -> Option<T> {
-    let task = {
-        let _inside = runtime.enter();
-        spawn::spawn("transaction call", work)
-    };
-    task.await.ok().flatten()
 }

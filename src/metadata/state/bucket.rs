@@ -9,9 +9,9 @@ use crate::limits::storage::{BUCKET_CLAIMS_KEPT, DELETED_TIERS_MAX};
 use crate::types::bounds::LogBounds;
 use crate::types::tier::{Effects, Head, Pointer, Tier};
 use crate::types::version::Feature;
-use crate::types::{ClusterId, Offset, PartitionIndex, TimestampMs, TopicId, TopicName};
+use crate::types::{ClusterId, NodeId, Offset, PartitionIndex, TimestampMs, TopicId, TopicName};
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// All defaults before `Feature::BucketClaims`.
@@ -25,6 +25,10 @@ pub struct BucketState {
     /// The latest claims that this history may have written, oldest first.
     claims: Vec<u64>,
     deleted: BTreeMap<TopicId, DeletedTier>,
+    /// The id of the latest restore point that this history may have written.
+    point: u64,
+    /// The nodes that cannot use the bucket, although another could.
+    cut_off: BTreeSet<NodeId>,
 }
 
 /// A deleted topic whose objects may still exist.
@@ -58,6 +62,9 @@ pub enum Change {
     Collected(Vec<TopicId>),
     Adopt(Vec<Adoption>),
     Leave(ClusterId),
+    /// Precedes the write of a restore point.
+    Point(u64),
+    CutOff(NodeId, bool),
 }
 
 impl BucketState {
@@ -72,6 +79,18 @@ impl BucketState {
 
     pub fn made(&self, claim: u64) -> bool {
         self.claims.contains(&claim)
+    }
+
+    pub fn point(&self) -> u64 {
+        self.point
+    }
+
+    pub fn is_cut_off(&self, node: NodeId) -> bool {
+        self.cut_off.contains(&node)
+    }
+
+    pub(super) fn has_cut_off_nodes(&self) -> bool {
+        !self.cut_off.is_empty()
     }
 
     pub fn deleted(&self) -> &BTreeMap<TopicId, DeletedTier> {
@@ -159,13 +178,18 @@ impl Comparison {
     }
 }
 
-pub(super) fn apply(state: &mut State, change: Change, delta: &mut Delta) {
+pub fn apply(state: &mut State, change: Change, delta: &mut Delta) {
     let bucket = Arc::make_mut(&mut state.bucket);
     match change {
         Change::Claim { found, new } => {
             bucket.claims.retain(|it| Some(*it) != found && *it != new);
             bucket.claims.extend(found.into_iter().chain([new]));
             bucket.claims.drain(..bucket.claims.len().saturating_sub(BUCKET_CLAIMS_KEPT));
+        }
+        Change::Point(id) => bucket.point = id,
+        Change::CutOff(node, is_cut_off) => {
+            bucket.cut_off.retain(|it| *it != node && state.nodes.contains_key(it));
+            bucket.cut_off.extend(is_cut_off.then_some(node));
         }
         Change::BeginGrace(topics, now) => {
             for id in topics {

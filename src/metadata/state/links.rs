@@ -1,6 +1,7 @@
-//! Moves leadership away from broken links. Links are the controller's knowledge, and not stored;
-//! only the moves are logged, so the order of their fields is a format.
+//! Moves leadership away from broken links, also those to the bucket. Links between nodes are the
+//! controller's knowledge, and not stored. The moves are logged, so their fields' order is a format.
 
+use super::configs::tier;
 use super::delta::Delta;
 use super::election::Standings;
 use super::model::{Partition, State, Topic};
@@ -48,9 +49,26 @@ impl Links {
         partition.isr.iter().filter(|other| !self.is_cut(node, **other)).count()
     }
 
-    /// The in-sync replica that should lead in place of `leader`: one that could commit without a
-    /// relay, if `leader` could not. It is then never moved from in turn.
+    /// The in-sync replica that should lead in place of `leader`. Writes come before uploads.
     pub(crate) fn better_leader(
+        &self,
+        state: &State,
+        topic: &Topic,
+        partition: &Partition,
+        leader: NodeId,
+    ) -> Option<NodeId> {
+        let better_linked = |node| self.better_linked(state, topic, partition, node);
+        better_linked(leader).or_else(|| {
+            let uploads =
+                || tier::is_tiered(state, &topic.name) || tier::has_snapshots(state, &topic.name);
+            (state.bucket().is_cut_off(leader) && uploads()).then_some(())?;
+            candidates(state, partition)
+                .find(|node| !state.bucket().is_cut_off(*node) && better_linked(*node).is_none())
+        })
+    }
+
+    /// One that could commit without a relay, if `leader` could not. It is never moved from in turn.
+    fn better_linked(
         &self,
         state: &State,
         topic: &Topic,
@@ -62,9 +80,8 @@ impl Links {
             return None;
         }
         let needed = state.insync_replicas_min(&topic.name, partition).max(2);
-        let may_lead = |node: &NodeId| state.is_active(*node) && !state.is_draining(*node);
-        let able = partition.isr.iter().copied().filter(may_lead);
-        let able = able.filter(|node| reach < needed && self.reach(*node, partition) >= needed);
+        let able = candidates(state, partition)
+            .filter(|node| reach < needed && self.reach(*node, partition) >= needed);
         // The first of the best, which spreads the leaders as the replica order does.
         able.min_by_key(|node| std::cmp::Reverse(self.reach(*node, partition)))
     }
@@ -72,7 +89,8 @@ impl Links {
     /// The moves that are due, as many as fit into one entry.
     pub(crate) fn leader_moves(&self, state: &State) -> Vec<LeaderMove> {
         let mut moves = Vec::new();
-        for topic in state.topics().take_while(|_| !self.relayed.is_empty()) {
+        let has_faults = !self.relayed.is_empty() || state.bucket().has_cut_off_nodes();
+        for topic in state.topics().take_while(|_| has_faults) {
             for (index, partition) in topic.partitions() {
                 let better = |leader| self.better_leader(state, topic, partition, leader);
                 moves.extend(partition.leader.and_then(better).map(|leader| LeaderMove {
@@ -86,6 +104,10 @@ impl Links {
         moves.truncate(BATCH_PARTITIONS_MAX);
         moves
     }
+}
+
+fn candidates(state: &State, partition: &Partition) -> impl Iterator<Item = NodeId> {
+    partition.isr.iter().copied().filter(|node| state.is_active(*node) && !state.is_draining(*node))
 }
 
 /// Applies the moves. Those whose partition has changed since are skipped.

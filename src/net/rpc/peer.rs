@@ -508,6 +508,12 @@ impl ControlPeer {
         call!(self.0, request, deadline, ClusterRequest, ClusterResponse, Audit)
     }
 
+    /// A call about the bucket or a restore point.
+    #[doc(hidden)]
+    pub async fn bucket(&self, request: Payload, deadline: Duration) -> Result<Payload, Error> {
+        call!(self.0, request, deadline, ClusterRequest, ClusterResponse, Bucket)
+    }
+
     /// Calls the schema registry's leader.
     #[doc(hidden)]
     pub async fn registry(&self, request: Payload, deadline: Duration) -> Result<Payload, Error> {

@@ -4,6 +4,7 @@ use super::{Error, Partition};
 use crate::log::compact::{self, Allowance, CompactTarget, Compacted, Dirtiness, Expiry};
 use crate::log::{self, Log};
 use crate::types::Offset;
+use crate::types::mutant::Planted;
 
 /// The log of a partition that is neither stopped nor about to end, while the expiry stays allowed.
 struct Target<'a>(&'a Partition, Expiry);
@@ -88,6 +89,10 @@ impl Partition {
         pace: &mut dyn FnMut(u64) -> bool,
     ) -> Result<Option<Compacted>, Error> {
         let Some(stable) = self.stable_offset() else { return Ok(None) };
+        // Only a round that is under way goes on beside a hold.
+        if self.is_held() && !Planted::PointOvertaken.is_active() {
+            return Ok(None);
+        }
         let stable = held_from.map_or(stable, |from| from.min(stable));
         let allowance = Allowance { stable, keys_bytes_max };
         let expiry = match expiry {

@@ -20,7 +20,7 @@ use crate::types::tier::Pointer;
 use crate::types::{LeaderEpoch, Offset, TimestampMs};
 use bytes::Bytes;
 use std::ops::Range;
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 use tokio::time::{Instant, timeout_at};
 
 /// A partition's access to the remote tier.
@@ -28,6 +28,8 @@ use tokio::time::{Instant, timeout_at};
 pub(super) struct Tiers {
     pub(super) remote: OnceLock<Arc<Remote>>,
     fault: Mutex<Option<Box<Fault>>>,
+    /// See [`super::Hold`].
+    pub(super) hold: Mutex<Weak<()>>,
 }
 
 /// The last failed read.
@@ -102,6 +104,13 @@ impl Partition {
     #[doc(hidden)]
     pub fn is_remote(&self, offset: Offset) -> bool {
         self.evicted().is_some_and(|evicted| evicted.offsets.contains(&offset))
+    }
+
+    /// Whether reading this offset would wait for the bucket.
+    #[doc(hidden)]
+    pub fn needs_download(&self, offset: Offset) -> bool {
+        let evicted = self.evicted().filter(|it| it.offsets.contains(&offset));
+        evicted.is_some_and(|it| !self.source(it.pointer).is_cached(offset))
     }
 
     /// As [`Self::read`], but waits for the download of remote records.

@@ -54,6 +54,15 @@ impl Partition {
         })
     }
 
+    /// The first local offset from `from` on, and the bytes from there to the log end.
+    #[doc(hidden)]
+    pub fn local_rest(&self, epoch: LeaderEpoch, from: Offset) -> Result<(Offset, u64), Error> {
+        let inner = self.lock();
+        let log = inner.led_log(epoch)?;
+        let from = from.max(log.log_start_offset());
+        Ok((from, log.bytes_from(log.position_of(from)?)))
+    }
+
     /// Verified batches, including those without records.
     #[doc(hidden)]
     pub fn read_for_upload(

@@ -60,7 +60,7 @@ pub(super) struct Vitals {
     pub(super) coordinators: Arc<Coordinators>,
     pub(super) delivery: Arc<Delivery>,
     pub(super) tiering: Arc<Tiering>,
-    pub(super) catalog: super::catalog::Backlog,
+    pub(super) catalog: super::catalog::Shared,
     pub(super) auditor: Arc<Auditor>,
     pub(super) clock: Arc<CheckedClock>,
     pub(super) links: Arc<super::links::Monitor>,
@@ -78,13 +78,14 @@ impl Vitals {
         broker: Arc<Broker>,
         auditor: Arc<Auditor>,
         control: &super::services::ControlService,
+        catalog: super::catalog::Shared,
     ) -> Self {
         let metadata = broker.metadata.clone();
         let phase = AtomicU8::new(Phase::Starting as u8);
         let lags = Arc::default();
         let tiering = Tiering::new(tiering::Host {
             node_id: broker.node_id(),
-            metadata: metadata.clone(),
+            metadata: Arc::new(metadata.clone()),
             partitions: Arc::clone(&reconciler.table),
             clock: Arc::clone(&reconciler.clock),
             statics: Arc::clone(&reconciler.statics),
@@ -92,7 +93,7 @@ impl Vitals {
         });
         Self {
             tiering,
-            catalog: Default::default(),
+            catalog,
             phase,
             started,
             kafka: Arc::default(),

@@ -248,7 +248,9 @@ impl RunningNode {
             }
             if has_bucket && parts.metadata.image().state().broker_count() == 1 {
                 // No other leader uploads what has arrived since.
-                let _ = tokio::time::timeout_at(flush_deadline, parts.vitals.tiering.flush()).await;
+                let _ =
+                    tokio::time::timeout_at(flush_deadline, super::catalog::flush(&parts.vitals))
+                        .await;
             }
             parts.background.begin();
             for task in parts.tasks {
@@ -284,16 +286,14 @@ impl RunningNode {
 }
 
 /// Uploads what a restore would lack, while this node still leads and votes.
-async fn flush_to_bucket(vitals: &Vitals, deadline: Instant) {
+async fn flush_to_bucket(vitals: &Arc<Vitals>, deadline: Instant) {
     let image = vitals.metadata.image();
-    let is_needed =
-        image.state().broker_count() > 1 && image.topics().any(|it| image.is_tiered(it));
+    let is_needed = image.state().broker_count() > 1
+        && image.topics().any(|it| image.is_tiered(it) || image.has_snapshots(it));
     let linger =
         tokio::time::sleep(Duration::from_millis(if is_needed { FLUSH_LINGER_MS } else { 0 }));
     let flushed = async {
-        // First, so that no offset is ahead of the records.
         super::catalog::flush(vitals).await;
-        vitals.tiering.flush().await;
         linger.await;
     };
     tokio::select! {

@@ -1,5 +1,6 @@
 //! What this node answers to other nodes.
 
+use super::admin::Vitals;
 use super::audit::Auditor;
 use super::clock::CheckedClock;
 use super::links;
@@ -14,7 +15,7 @@ use crate::rpc::replica::{
 use crate::rpc::{Caller, ControlHandler, Declined, Payload, RaftHandler, ReplicaHandler};
 use crate::types::{NodeId, TimestampMs};
 use bytes::Bytes;
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, OnceLock, Weak};
 
 /// Answers the members of the Raft group.
 #[derive(Debug)]
@@ -49,6 +50,7 @@ pub(super) struct ControlService {
     /// Set once the node has partitions.
     pub(super) auditor: OnceLock<Arc<Auditor>>,
     pub(super) registry: Arc<Registry>,
+    pub(super) vitals: OnceLock<Weak<Vitals>>,
     pub(super) metadata: metadata::Handle,
 }
 
@@ -68,6 +70,15 @@ impl ControlHandler for ControlService {
     async fn audit(&self, _: Caller, request: Payload) -> Result<Payload, Declined> {
         let starting = || Declined("this node is starting".to_owned());
         self.auditor.get().ok_or_else(starting)?.serve_peer(&request).await
+    }
+
+    async fn bucket(&self, _: Caller, request: Payload) -> Result<Payload, Declined> {
+        let starting = || Declined("this node is starting".to_owned());
+        super::catalog::serve_peer(
+            self.vitals.get().and_then(Weak::upgrade).ok_or_else(starting)?,
+            &request,
+        )
+        .await
     }
 
     async fn delivery(&self, _: Caller, request: Payload) -> Result<Payload, Declined> {

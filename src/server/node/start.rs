@@ -268,6 +268,7 @@ impl Startup {
             clock: Arc::clone(&self.checked_clock),
             links: Arc::new(super::links::Monitor::new(membership.broker.node_id())),
             auditor: OnceLock::new(),
+            vitals: OnceLock::new(),
             registry: Arc::clone(&registry.registry),
         });
         tasks.extend(self.serve_nodes(
@@ -288,6 +289,11 @@ impl Startup {
             let reconciler = Arc::clone(&reconciler);
             Arc::new(Auditor::new(reconciler, metadata.clone(), pool.clone(), control, data))
         }));
+        let catalog = super::catalog::Shared::new(
+            pool.clone(),
+            self.control.handle().clone(),
+            self.data.handle().clone(),
+        );
         let comparing = clock::compare(
             Arc::clone(&self.checked_clock),
             Arc::clone(&broker),
@@ -304,9 +310,11 @@ impl Startup {
             Arc::clone(&broker),
             auditor,
             &control,
+            catalog,
         );
         let vitals = Arc::clone(probes.vitals.get_or_init(|| Arc::new(vitals)));
         vitals.registry.get_or_init(|| registry);
+        control.vitals.get_or_init(|| Arc::downgrade(&vitals));
         let monitoring = outage::monitor(Arc::clone(&vitals), stop_background.clone());
         tasks.push(self.spawn_control("quorum monitor", monitoring));
         tasks.push({

@@ -12,6 +12,7 @@ mod lease;
 mod location;
 #[cfg(test)]
 mod tests;
+pub mod waits;
 
 pub use credentials::ConnectOptions;
 pub use lease::Lease;
@@ -98,6 +99,12 @@ impl Bucket {
         }
     }
 
+    /// The objects in one of its directories.
+    pub(crate) fn below(&self, name: &str) -> io::Result<Self> {
+        let directory = self.directory.as_ref().map(|it| it.join(name));
+        Ok(Self { client: Arc::clone(&self.client), prefix: self.key(name)?, directory })
+    }
+
     fn store(&self) -> Arc<dyn ObjectStore> {
         self.client().store()
     }
@@ -132,7 +139,7 @@ impl Bucket {
 
     /// `None` if there is no such object.
     pub async fn head(&self, name: &str) -> io::Result<Option<Object>> {
-        match self.store().head(&self.key(name)?).await {
+        match waits::noted(self.store().head(&self.key(name)?)).await {
             Err(object_store::Error::NotFound { .. }) => Ok(None),
             found => found.map(|meta| Some(self.object(meta))).map_err(|it| self.explain(it)),
         }
@@ -140,7 +147,7 @@ impl Bucket {
 
     /// The whole object, or `None` if there is none. Fails if it is larger than `limit`.
     pub async fn get(&self, name: &str, limit: u64) -> io::Result<Option<(Bytes, Version)>> {
-        let found = match self.store().get(&self.key(name)?).await {
+        let found = match waits::noted(self.store().get(&self.key(name)?)).await {
             Err(object_store::Error::NotFound { .. }) => return Ok(None),
             found => found.map_err(|it| self.explain(it))?,
         };
@@ -148,11 +155,16 @@ impl Bucket {
         if object.bytes > limit {
             return Err(ErrorKind::FileTooLarge.into());
         }
-        Ok(Some((found.bytes().await.map_err(|it| self.explain(it))?, object.version)))
+        Ok(Some((
+            waits::noted(found.bytes()).await.map_err(|it| self.explain(it))?,
+            object.version,
+        )))
     }
 
     pub async fn get_range(&self, name: &str, range: Range<u64>) -> io::Result<Bytes> {
-        self.store().get_range(&self.key(name)?, range).await.map_err(|it| self.explain(it))
+        waits::noted(self.store().get_range(&self.key(name)?, range))
+            .await
+            .map_err(|it| self.explain(it))
     }
 
     /// For names that are never used for other content, so that the request can be repeated.
@@ -189,8 +201,9 @@ impl Bucket {
         body: PutPayload,
         mode: PutMode,
     ) -> object_store::Result<PutResult> {
-        let attempt =
-            || async { self.store().put_opts(key, body.clone(), mode.clone().into()).await };
+        let attempt = || async {
+            waits::noted(self.store().put_opts(key, body.clone(), mode.clone().into())).await
+        };
         let patience =
             Duration::from_millis(HEDGE_MS + body.content_length() as u64 / HEDGE_BYTES_PER_MS);
         let second = async {
@@ -238,7 +251,7 @@ impl Bucket {
     /// Every object below `directory`, in no particular order.
     pub fn list(&self, directory: &str) -> io::Result<BoxStream<'_, io::Result<Object>>> {
         let listed = self.store().list(Some(&self.key(directory)?));
-        Ok(listed.map_ok(|meta| self.object(meta)).map_err(|it| self.explain(it)).boxed())
+        Ok(self.objects(listed))
     }
 
     /// As [`Self::list`], for the names after `name`.
@@ -248,12 +261,26 @@ impl Bucket {
         name: &str,
     ) -> io::Result<BoxStream<'_, io::Result<Object>>> {
         let listed = self.store().list_with_offset(Some(&self.key(directory)?), &self.key(name)?);
-        Ok(listed.map_ok(|meta| self.object(meta)).map_err(|it| self.explain(it)).boxed())
+        Ok(self.objects(listed))
+    }
+
+    fn objects(
+        &self,
+        listed: BoxStream<'static, object_store::Result<ObjectMeta>>,
+    ) -> BoxStream<'_, io::Result<Object>> {
+        let next = |mut rest: BoxStream<'static, _>| async {
+            Some((waits::noted(rest.next()).await?, rest))
+        };
+        stream::unfold(listed, next)
+            .map_ok(|meta| self.object(meta))
+            .map_err(|it| self.explain(it))
+            .boxed()
     }
 
     /// The names of the directories in `directory`.
     pub async fn directories(&self, directory: &str) -> io::Result<Vec<String>> {
-        let listed = self.store().list_with_delimiter(Some(&self.key(directory)?)).await;
+        let listed =
+            waits::noted(self.store().list_with_delimiter(Some(&self.key(directory)?))).await;
         let found = listed.map_err(|it| self.explain(it))?.common_prefixes;
         Ok(found.iter().filter_map(Key::filename).map(str::to_owned).collect())
     }
@@ -262,7 +289,7 @@ impl Bucket {
     pub async fn remove(&self, names: &[String]) -> io::Result<()> {
         let keys = names.iter().map(|name| self.key(name)).collect::<io::Result<Vec<_>>>()?;
         let mut results = self.store().delete_stream(stream::iter(keys).map(Ok).boxed());
-        while let Some(result) = results.next().await {
+        while let Some(result) = waits::noted(results.next()).await {
             match result {
                 Ok(_) | Err(object_store::Error::NotFound { .. }) => {}
                 Err(error) => return Err(self.explain(error)),

@@ -41,6 +41,24 @@ pub(crate) const CACHE_HOLD_MS: u64 = 5_000;
 /// How long an unused block stays cached.
 pub(crate) const CACHE_IDLE_MS: u64 = 30_000;
 
+/// How long an unread slice stays cached, and a partition's readers are remembered.
+pub(crate) const SLICE_IDLE_MS: u64 = 600_000;
+
+/// Smallest part of a block that is downloaded on its own.
+pub(crate) const SLICE_BYTES_MIN: u64 = 256 * 1024;
+
+/// Bytes that are downloaded ahead for all slow readers together.
+pub(crate) const SLOW_AHEAD_BYTES_MAX: u64 = 24 * MIB;
+
+/// Positions of readers that are remembered for one partition.
+pub(crate) const MARKS_MAX: usize = 16;
+
+/// The speed of a partition's readers is measured over one to two such windows.
+pub(crate) const SPEED_WINDOW_MS: u64 = 1_000;
+
+/// How long a download waits for memory before its reader has to ask again.
+pub(crate) const ROOM_WAIT_MS: u64 = 1_000;
+
 /// How long a failed download is reported before it is tried again.
 pub(crate) const FAILURE_MS: u64 = 1_000;
 

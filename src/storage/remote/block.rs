@@ -17,6 +17,7 @@ pub struct BlockBuilder {
     epochs: Vec<(LeaderEpoch, Offset)>,
     /// The epoch of each producer whose last batch is transactional; `None` after a marker.
     transactions: BTreeMap<ProducerId, Option<ProducerEpoch>>,
+    transactions_end: Offset,
 }
 
 /// What a manifest learns from a new block.
@@ -25,6 +26,8 @@ pub struct Summary {
     pub entry: Entry,
     pub(super) epochs: Vec<(LeaderEpoch, Offset)>,
     pub(super) transactions: BTreeMap<ProducerId, Option<Unfinished>>,
+    /// After the last transactional batch; zero without one.
+    pub(super) transactions_end: Offset,
 }
 
 impl BlockBuilder {
@@ -44,7 +47,13 @@ impl BlockBuilder {
             max_timestamp: TimestampMs::NONE,
             newest: TimestampMs::NONE,
         };
-        Self { entry, chunks: Vec::new(), epochs: Vec::new(), transactions: BTreeMap::new() }
+        Self {
+            entry,
+            chunks: Vec::new(),
+            epochs: Vec::new(),
+            transactions: BTreeMap::new(),
+            transactions_end: Offset::ZERO,
+        }
     }
 
     pub fn end(&self) -> Offset {
@@ -65,6 +74,7 @@ impl BlockBuilder {
             if header.is_transactional() {
                 let open = (!header.is_control()).then_some(header.producer_epoch);
                 self.transactions.insert(header.producer_id, open);
+                self.transactions_end = header.next_offset();
             }
             if !header.is_control() {
                 entry.max_timestamp = entry.max_timestamp.max(header.max_timestamp);
@@ -85,7 +95,7 @@ impl BlockBuilder {
     /// The block's bytes. Without timestamps, its age counts from `now`.
     pub fn finish(mut self, aborted: &[Aborted], now: TimestampMs) -> (Summary, Vec<Bytes>) {
         self.add(format::seal(&aborted));
-        let Self { mut entry, chunks, epochs, transactions } = self;
+        let Self { mut entry, chunks, epochs, transactions, transactions_end } = self;
         if entry.newest <= TimestampMs::NONE {
             entry.newest = now;
         }
@@ -97,12 +107,12 @@ impl BlockBuilder {
                 |producer_epoch| Unfinished { producer_id, producer_epoch, is_aborted };
             (producer_id, open.map(unfinished))
         });
-        (Summary { entry, epochs, transactions: transactions.collect() }, chunks)
+        (Summary { entry, epochs, transactions: transactions.collect(), transactions_end }, chunks)
     }
 }
 
 /// A downloaded block.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Block {
     pub(super) batches: Bytes,
     pub(super) aborted: Vec<Aborted>,

@@ -2,14 +2,14 @@
 //!
 //! Invariants:
 //! - Memory is reserved before a download starts. One item may exceed the limit, if it is alone.
-//! - A download goes on when its reader gives up.
+//! - A download goes on when its reader gives up, but does not wait for memory any longer.
 //! - An unread item is held for a while. More readers than the cache holds therefore take turns,
 //!   and do not evict each other's downloads.
 
 use super::Error;
 use crate::limits::remote::{
     CACHE_HOLD_MS, CACHE_IDLE_MS, CACHED_BYTES_MIN, DOWNLOADS_MAX, FAILURE_MS, LOAD_WAIT_MS,
-    LOADS_MAX,
+    LOADS_MAX, ROOM_WAIT_MS, SLICE_IDLE_MS,
 };
 use crate::types::TopicId;
 use crate::types::tier::ObjectId;
@@ -19,8 +19,8 @@ use std::time::Duration;
 use tokio::sync::{Notify, Semaphore, watch};
 use tokio::time::{Instant, timeout, timeout_at};
 
-/// The reading topic, the object, and the position in it.
-pub(super) type Key = (TopicId, ObjectId, u32);
+/// The reading topic, the object, the position in it, and for a slice its position in the block.
+pub(super) type Key = (TopicId, ObjectId, u32, Option<u32>);
 
 /// Why an item is not at hand.
 #[derive(Debug)]
@@ -74,7 +74,7 @@ struct State<T> {
     capacity: u64,
     /// Of the slots, and of the downloads in flight.
     used: u64,
-    /// Of the unread slots, and of all downloads.
+    /// Of the unread slots, and of all downloads, without slices.
     wanted: u64,
     serial: u64,
     slots: HashMap<Key, Slot<T>>,
@@ -83,12 +83,17 @@ struct State<T> {
     failed: HashMap<Key, (Error, Instant)>,
 }
 
+/// A slice holds only what a reader has asked for.
+fn speculative(key: &Key, bytes: u64) -> u64 {
+    if key.3.is_none() { bytes } else { 0 }
+}
+
 impl<T> State<T> {
     fn take(&mut self, key: &Key) -> Option<Slot<T>> {
         let slot = self.slots.remove(key)?;
         self.order.remove(&slot.rank);
         self.used -= slot.bytes;
-        self.wanted -= u64::from(slot.rank.is_unread) * slot.bytes;
+        self.wanted -= u64::from(slot.rank.is_unread) * speculative(key, slot.bytes);
         Some(slot)
     }
 
@@ -97,7 +102,7 @@ impl<T> State<T> {
         self.serial += 1;
         let rank = Rank { is_unread, used: Instant::now(), serial: self.serial };
         self.used += bytes;
-        self.wanted += u64::from(is_unread) * bytes;
+        self.wanted += u64::from(is_unread) * speculative(&key, bytes);
         self.order.insert(rank, key);
         self.slots.insert(key, Slot { value, bytes, loaded, rank });
     }
@@ -168,9 +173,11 @@ impl<T> Cache<T> {
 
     pub(super) fn drop_idle(&self) {
         let mut state = self.lock();
-        let is_idle = |rank: &Rank| rank.used.elapsed() > Duration::from_millis(CACHE_IDLE_MS);
-        let idle: Vec<Key> =
-            state.order.iter().filter(|it| is_idle(it.0)).map(|it| *it.1).collect();
+        let is_idle = |(rank, key): &(&Rank, &Key)| {
+            let ms = if rank.is_unread && key.3.is_some() { SLICE_IDLE_MS } else { CACHE_IDLE_MS };
+            rank.used.elapsed() > Duration::from_millis(ms)
+        };
+        let idle: Vec<Key> = state.order.iter().filter(is_idle).map(|it| *it.1).collect();
         idle.iter().for_each(|key| drop(state.take(key)));
     }
 
@@ -197,18 +204,29 @@ impl<T> Cache<T> {
         }
         let (bytes, (sender, done)) = (bytes.max(CACHED_BYTES_MIN), watch::channel(()));
         state.loading.insert(key, sender);
-        state.wanted += bytes;
+        state.wanted += speculative(&key, bytes);
         drop(state);
-        let outcome = Err(too_slow());
+        let outcome = Some(Err(too_slow()));
         start(Load { cache: Arc::clone(self), key, bytes, is_reserved: false, outcome });
         Err(Miss::Loading(done))
     }
 
-    /// Whether an item is missing and may be read ahead. Half of the cache is kept for demand.
-    pub(super) fn wants_ahead(&self, key: &Key, bytes: u64) -> bool {
+    pub(super) fn has(&self, key: &Key) -> bool {
+        self.lock().slots.contains_key(key)
+    }
+
+    /// Whether [`Self::get`] would start no download.
+    pub(super) fn knows(&self, key: &Key) -> bool {
         let state = self.lock();
-        !state.slots.contains_key(key)
-            && state.wanted + bytes <= state.capacity / 2
+        state.slots.contains_key(key)
+            || state.loading.contains_key(key)
+            || state.failure(key).is_some()
+    }
+
+    /// Whether so many more unread bytes stay within `limit`. Half of the cache is kept for demand.
+    pub(super) fn may_speculate(&self, bytes: u64, limit: u64) -> bool {
+        let state = self.lock();
+        state.wanted + bytes <= limit.min(state.capacity / 2)
             && state.loading.len() < DOWNLOADS_MAX / 2
     }
 
@@ -237,7 +255,8 @@ pub(super) struct Load<T> {
     key: Key,
     bytes: u64,
     is_reserved: bool,
-    outcome: Result<Arc<T>, Error>,
+    /// `None` if it found no memory. A reader that still waits asks again.
+    outcome: Option<Result<Arc<T>, Error>>,
 }
 
 impl<T> Load<T> {
@@ -250,10 +269,13 @@ impl<T> Load<T> {
                 let step = Duration::from_millis(CACHE_HOLD_MS / 20);
                 let _ = timeout(step, cache.freed.notified()).await;
             }
-            cache.downloads.acquire().await
         };
-        if let Ok(_permit) = timeout(Duration::from_millis(LOAD_WAIT_MS), admission).await {
-            self.outcome = download.await.map(Arc::new);
+        if timeout(Duration::from_millis(ROOM_WAIT_MS), admission).await.is_err() {
+            self.outcome = None;
+        } else if let Ok(_permit) =
+            timeout(Duration::from_millis(LOAD_WAIT_MS), cache.downloads.acquire()).await
+        {
+            self.outcome = Some(download.await.map(Arc::new));
         }
     }
 
@@ -269,10 +291,11 @@ impl<T> Drop for Load<T> {
     fn drop(&mut self) {
         let mut state = self.cache.lock();
         state.used -= u64::from(self.is_reserved) * self.bytes;
-        state.wanted -= self.bytes;
-        match self.outcome.clone() {
-            Ok(value) => state.put(self.key, value, self.bytes, Instant::now(), true),
-            Err(error) => drop(state.failed.insert(self.key, (error, Instant::now()))),
+        state.wanted -= speculative(&self.key, self.bytes);
+        match self.outcome.take() {
+            None => {}
+            Some(Ok(value)) => state.put(self.key, value, self.bytes, Instant::now(), true),
+            Some(Err(error)) => drop(state.failed.insert(self.key, (error, Instant::now()))),
         }
         state.loading.remove(&self.key);
         self.cache.freed.notify_one();

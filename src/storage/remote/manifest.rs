@@ -24,18 +24,42 @@ pub struct Manifest {
     /// The latest leader epochs, each with its first offset.
     epochs: Vec<(LeaderEpoch, Offset)>,
     unfinished: Vec<Unfinished>,
+    /// No transactional batch lies at or after it. Sealed separately, behind the rest.
+    #[serde(skip)]
+    plain_from: Option<Offset>,
 }
 
 impl Manifest {
     /// Reads the page that `entry` names. Its entries are valid wherever `entry` is.
     pub(super) fn decode(entry: &Entry, bytes: &[u8]) -> Option<Self> {
-        let mut page: Self = format::unseal(bytes)?;
+        let mut page = Self::unseal(bytes)?;
         let descends = page.entries.iter().all(|it| it.level < entry.level && it.start < it.end);
         let ascends = page.entries.is_sorted_by(|one, next| one.end <= next.start);
         if let Some(home) = &entry.home {
             page.move_from(home);
         }
         (descends && ascends).then_some(page)
+    }
+
+    pub(super) fn unseal(bytes: &[u8]) -> Option<Self> {
+        let (page, length) = format::unseal_first::<Self>(bytes)?;
+        let plain_from =
+            if length < bytes.len() { Some(format::unseal(&bytes[length..])?) } else { None };
+        Some(Self { plain_from, ..page })
+    }
+
+    /// Sets whether it records where transactions end, which needs metadata version 9.
+    pub fn track_transactions(&mut self, tracks: bool) {
+        self.plain_from = tracks.then_some(self.plain_from());
+    }
+
+    /// No transactional batch lies at or after this offset.
+    pub fn plain_from(&self) -> Offset {
+        self.plain_from.map_or(self.end, |it| it.min(self.end))
+    }
+
+    pub(super) fn epoch_at(&self, offset: Offset) -> Option<LeaderEpoch> {
+        self.epochs.iter().rfind(|it| it.1 <= offset).map(|it| it.0)
     }
 
     pub fn start(&self) -> Offset {
@@ -90,6 +114,7 @@ impl Manifest {
     pub fn push(&mut self, block: Summary) {
         assert_eq!(block.entry.start, self.end, "uploads are contiguous");
         self.end = block.entry.end;
+        self.plain_from = self.plain_from.map(|it| it.max(block.transactions_end));
         self.entries.push(block.entry);
         self.epochs.extend(block.epochs);
         self.epochs.dedup_by_key(|epoch| epoch.0);
@@ -155,18 +180,18 @@ impl Manifest {
 
     /// The object's bytes, and what the metadata says of them.
     pub fn seal(&self, cluster: ClusterId, manifest: ObjectId) -> (Pointer, Bytes) {
-        let bytes = format::seal(self);
-        let epoch =
-            |known: Option<&(LeaderEpoch, Offset)>| known.map_or(LeaderEpoch::NONE, |it| it.0);
+        let extension = self.plain_from.as_ref().map(format::seal).unwrap_or_default();
+        let bytes = Bytes::from([format::seal(self), extension].concat());
+
         let newest = self.entries.iter().map(|entry| entry.max_timestamp).max();
         let pointer = Pointer {
             cluster,
             manifest,
             length: u32::try_from(bytes.len()).expect("invariant: a manifest's lists are bounded"),
             crc: crc32c::crc32c(&bytes),
-            first: (self.start, epoch(self.epochs.iter().rfind(|it| it.1 <= self.start))),
+            first: (self.start, self.epoch_at(self.start).unwrap_or(LeaderEpoch::NONE)),
             end: self.end,
-            last_epoch: epoch(self.epochs.last()),
+            last_epoch: self.epochs.last().map_or(LeaderEpoch::NONE, |it| it.0),
             bytes: self.bytes(),
             max_timestamp: newest.unwrap_or(TimestampMs::NONE),
         };

@@ -18,8 +18,10 @@ mod manifest;
 mod objects;
 mod pace;
 mod read;
+mod readers;
 mod rebuild;
 mod search;
+mod slice;
 mod store;
 #[cfg(test)]
 mod tests;

@@ -41,10 +41,17 @@ impl Objects<'_> {
 
     /// The verified batches of a block, as readers get them.
     pub async fn batches(&self, entry: &Entry) -> Result<Bytes, Error> {
+        Ok(self.block(entry).await?.batches)
+    }
+
+    pub(super) async fn block(&self, entry: &Entry) -> Result<Block, Error> {
         let block =
             self.store.load(self.home, self.index, entry, |it| Block::decode(entry, it)).await?;
-        let is_restored = entry.home.as_ref().is_some_and(|home| home.topic != self.home.topic);
-        Ok(if is_restored { block.restored() } else { block }.batches)
+        Ok(if self.is_restored(entry) { block.restored() } else { block })
+    }
+
+    pub(super) fn is_restored(&self, entry: &Entry) -> bool {
+        entry.home.as_ref().is_some_and(|home| home.topic != self.home.topic)
     }
 
     /// All of a manifest, with the manifest itself among the pages.

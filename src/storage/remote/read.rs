@@ -1,18 +1,24 @@
 //! Reads of the remote tier. They never wait: what is not cached is downloaded in the background.
+//!
+//! No more is downloaded ahead of a partition's readers than they took in the last seconds, apart
+//! from a small allowance that all share. Otherwise they get *slices* of a block.
 
 use super::block::Block;
 use super::cache::{Cache, Key, Load};
+use super::readers::{Mark, Readers};
 use super::store::Usage;
-use super::{Counts, Entry, Error, Home, Manifest, Miss, Store};
+use super::{Counts, Entry, Error, Home, Manifest, Miss, Objects, Store, slice};
 use crate::bucket::{Bucket, ConnectOptions};
 use crate::env::spawn;
-use crate::limits::remote::{INDEX_CACHE_BYTES_MIN, READ_AHEAD_BLOCKS_MAX};
-use crate::protocol::records::BatchIter;
+use crate::limits::remote::{
+    INDEX_CACHE_BYTES_MIN, READ_AHEAD_BLOCKS_MAX, SLICE_BYTES_MIN, SLOW_AHEAD_BYTES_MAX,
+};
+use crate::protocol::records::{BatchHeader, BatchIter};
 use crate::types::tier::{Pointer, TierSettings};
 use crate::types::{Offset, PartitionIndex, ProducerId, TopicId};
 use bytes::Bytes;
 use std::ops::Range;
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use tokio::runtime::Handle;
 
 /// A decoded page is about this many times as large as its object.
@@ -28,6 +34,8 @@ pub(super) struct CachedBlock {
     pub(super) block: Block,
     /// How many blocks its reader gets ahead. It grows along a sequential read.
     ahead: usize,
+    /// Where the next slice begins. A slice without it could not be verified, and is empty.
+    next: Option<Mark>,
 }
 
 /// A node's access to the remote tier.
@@ -39,6 +47,7 @@ pub struct Remote {
     /// Apart, so that records cannot crowd out the pages that lead to them.
     pages: Arc<Cache<Manifest>>,
     blocks: Arc<Cache<CachedBlock>>,
+    readers: Mutex<Readers>,
 }
 
 impl Remote {
@@ -55,6 +64,11 @@ impl Remote {
         self.pages.maintain((settings.cache_bytes / 8).max(INDEX_CACHE_BYTES_MIN));
         self.blocks.maintain(settings.cache_bytes);
         self.blocks.drop_idle();
+        self.readers().drop_idle();
+    }
+
+    fn readers(&self) -> MutexGuard<'_, Readers> {
+        self.readers.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub fn counts(&self) -> Counts {
@@ -62,7 +76,8 @@ impl Remote {
         self.usage.count(|counts| Counts { cache_bytes, ..*counts })
     }
 
-    fn link(&self) -> Result<(Store, Handle), Error> {
+    /// The store, and the runtime for its requests.
+    pub fn link(&self) -> Result<(Store, Handle), Error> {
         let link = self.link.lock().unwrap_or_else(PoisonError::into_inner).clone();
         link.ok_or_else(|| Error::Unavailable("this node has no access to the bucket".to_owned()))
     }
@@ -90,23 +105,27 @@ pub struct Source {
 
 impl Source {
     fn key(&self, entry: &Entry) -> Key {
-        (self.topic, entry.object, entry.position)
+        (self.topic, entry.object, entry.position, None)
     }
 
-    fn cached<T: Send + Sync + 'static>(
+    fn slice_key(&self, entry: &Entry, from: Mark) -> Key {
+        (self.topic, entry.object, entry.position, Some(from.position))
+    }
+
+    fn cached<T: Send + Sync + 'static, F: Future<Output = Result<T, Error>> + Send + 'static>(
         &self,
         cache: &Arc<Cache<T>>,
-        entry: &Entry,
+        key: Key,
         bytes: u64,
-        decode: impl FnOnce(&Entry, &Bytes) -> Option<T> + Send + 'static,
+        download: impl FnOnce(Store, Home, PartitionIndex) -> F,
     ) -> Result<Arc<T>, Miss> {
         let (store, runtime) = self.remote.link()?;
-        cache.get(self.key(entry), bytes, |load: Load<T>| {
+        cache.get(key, bytes, |load: Load<T>| {
             let home = Home::new(self.pointer.cluster, self.topic);
-            let (entry, index, reader) = (entry.clone(), self.index, self.reader.clone());
+            let (download, reader) = (download(store, home, self.index), self.reader.clone());
             let _inside = runtime.enter();
             spawn::spawn("download", async move {
-                load.run(store.load(&home, index, &entry, |bytes| decode(&entry, bytes))).await;
+                load.run(download).await;
                 if let Some(reader) = reader.upgrade() {
                     reader.wake();
                 }
@@ -116,7 +135,10 @@ impl Source {
 
     pub(super) fn page(&self, entry: &Entry) -> Result<Arc<Manifest>, Miss> {
         let (cache, bytes) = (&self.remote.pages, u64::from(entry.length) * PAGE_GROWTH);
-        let page = self.cached(cache, entry, bytes, |it, bytes| Manifest::decode(it, bytes))?;
+        let page = self.cached(cache, self.key(entry), bytes, |store, home, index| {
+            let entry = entry.clone();
+            async move { store.page(&home, index, &entry).await }
+        })?;
         cache.release(self.key(entry));
         Ok(page)
     }
@@ -137,10 +159,91 @@ impl Source {
     }
 
     pub(super) fn block(&self, entry: &Entry, ahead: usize) -> Result<Arc<CachedBlock>, Miss> {
-        let is_restored = entry.home.as_ref().is_some_and(|home| home.topic != self.topic);
-        self.cached(&self.remote.blocks, entry, entry.length.into(), move |entry, bytes| {
-            let block = Block::decode(entry, bytes)?;
-            Some(CachedBlock { block: if is_restored { block.restored() } else { block }, ahead })
+        self.cached(
+            &self.remote.blocks,
+            self.key(entry),
+            entry.length.into(),
+            |store, home, index| {
+                let entry = entry.clone();
+                async move {
+                    let block = Objects { store: &store, home: &home, index }.block(&entry).await?;
+                    Ok(CachedBlock { block, ahead, next: None })
+                }
+            },
+        )
+    }
+
+    fn slice(&self, entry: &Entry, from: Mark, bytes: u64) -> Result<Arc<CachedBlock>, Miss> {
+        let (manifest, key) = (self.manifest()?, self.slice_key(entry, from));
+        let bytes = bytes.min(entry.bytes - u64::from(from.position));
+        self.cached(&self.remote.blocks, key, bytes, |store, home, index| {
+            let entry = entry.clone();
+            async move {
+                let objects = Objects { store: &store, home: &home, index };
+                let is_restored = objects.is_restored(&entry);
+                let fits = |it: &BatchHeader| {
+                    is_restored || manifest.epoch_at(it.base_offset) == Some(it.leader_epoch)
+                };
+                let (block, next) =
+                    slice::download(objects, &entry, (from, bytes), fits).await?.unzip();
+                let block = block.map(|it| if is_restored { it.restored() } else { it });
+                Ok(CachedBlock { block: block.unwrap_or_default(), ahead: 1, next })
+            }
+        })
+    }
+
+    fn mark_before(&self, entry: &Entry, offset: Offset) -> Mark {
+        let known =
+            self.remote.readers().of(self.topic, self.index).before(self.key(entry), offset);
+        known.unwrap_or(Mark { offset: entry.start, position: 0 })
+    }
+
+    fn note_mark(&self, entry: &Entry, mark: Mark) {
+        if u64::from(mark.position) < entry.bytes {
+            self.remote.readers().of(self.topic, self.index).note(self.key(entry), mark);
+        }
+    }
+
+    fn recent_bytes(&self) -> u64 {
+        self.remote.readers().of(self.topic, self.index).recent_bytes()
+    }
+
+    /// The block or the slice that holds `offset`.
+    fn part(
+        &self,
+        entry: &Entry,
+        offset: Offset,
+        bytes_max: usize,
+    ) -> Result<(Key, Arc<CachedBlock>), Miss> {
+        let (cache, mut from) = (&self.remote.blocks, self.mark_before(entry, offset));
+        let bytes = (bytes_max as u64).max(SLICE_BYTES_MIN).max(self.recent_bytes());
+        let is_new = from.position == 0 && !cache.knows(&self.slice_key(entry, from));
+        let is_whole = cache.knows(&self.key(entry))
+            || (is_new
+                && (bytes >= entry.bytes
+                    || cache.may_speculate(entry.length.into(), SLOW_AHEAD_BYTES_MAX)));
+        while !is_whole && u64::from(from.position) < entry.bytes {
+            let (key, slice) = (self.slice_key(entry, from), self.slice(entry, from, bytes)?);
+            let Some(next) = slice.next else {
+                cache.remove(&key);
+                break;
+            };
+            self.note_mark(entry, next);
+            if offset < next.offset {
+                return Ok((key, slice));
+            }
+            cache.release(key);
+            from = next;
+        }
+        Ok((self.key(entry), self.block(entry, 1)?))
+    }
+
+    /// Whether the records at `offset` are likely to be read without a download.
+    pub fn is_cached(&self, offset: Offset) -> bool {
+        let cache = &self.remote.blocks;
+        self.locate(offset).is_ok_and(|it| {
+            cache.has(&self.key(&it))
+                || cache.has(&self.slice_key(&it, self.mark_before(&it, offset)))
         })
     }
 
@@ -169,8 +272,9 @@ impl Source {
         at_least_one: bool,
     ) -> Result<Batches, Miss> {
         let entry = self.locate(offsets.start)?;
-        let cached = self.block(&entry, 1)?;
-        let (block, upto) = (&cached.block, offsets.end.min(entry.end));
+        let (key, cached) = self.part(&entry, offsets.start, bytes_max)?;
+        let end = cached.next.map_or(entry.end, |it| it.offset.min(entry.end));
+        let (block, upto) = (&cached.block, offsets.end.min(end));
         let (mut taken, mut next, mut is_finished) = (0..0, offsets.start, true);
         for (header, batch) in BatchIter::new(&block.batches).map_while(Result::ok) {
             let fits = taken.len() + batch.len() <= bytes_max || (at_least_one && taken.is_empty());
@@ -186,10 +290,14 @@ impl Source {
         }
         if is_finished {
             next = next.max(upto);
-            self.release(&entry);
+            self.remote.blocks.release(key);
+        } else if cached.next.is_none() && !taken.is_empty() {
+            // If the block is evicted, its reader needs only the rest.
+            self.note_mark(&entry, Mark { offset: next, position: taken.end as u32 });
         }
+        self.remote.readers().of(self.topic, self.index).served(taken.len() as u64);
         // A reader of a single record should not cause more downloads.
-        if cached.ahead > 1 || taken.end > block.batches.len() / 2 {
+        if cached.ahead > 1 || u64::from(key.3.unwrap_or(0)) + taken.end as u64 > entry.bytes / 2 {
             self.read_ahead(entry.end..offsets.end, cached.ahead);
         }
         self.remote.usage.count(|it| it.served_bytes += taken.len() as u64);
@@ -205,10 +313,13 @@ impl Source {
     }
 
     fn read_ahead(&self, mut offsets: Range<Offset>, blocks: usize) {
+        let (cache, mut earned) = (&self.remote.blocks, Some(self.recent_bytes()));
         for _ in 0..blocks {
             let next = (!offsets.is_empty()).then(|| self.locate(offsets.start));
             let Some(Ok(entry)) = next else { return };
-            if self.remote.blocks.wants_ahead(&self.key(&entry), entry.length.into()) {
+            earned = earned.and_then(|bytes| bytes.checked_sub(entry.bytes));
+            let limit = earned.map_or(SLOW_AHEAD_BYTES_MAX, |_| u64::MAX);
+            if !cache.has(&self.key(&entry)) && cache.may_speculate(entry.length.into(), limit) {
                 // The reader meets an error when it gets there.
                 let _ = self.block(&entry, (blocks * 4).min(READ_AHEAD_BLOCKS_MAX));
             }

@@ -41,6 +41,7 @@ pub async fn rebuild(
             _ => {}
         }
     }
+    manifest.track_transactions(true);
     manifest.raise_start(start);
     let mut rounds: BTreeMap<u64, Vec<Summary>> = BTreeMap::new();
     for object in &data[data.partition_point(|it| it.id.generation <= generation)..] {
@@ -86,7 +87,7 @@ async fn base(
     sizes: &BTreeMap<String, u64>,
 ) -> Result<Option<Manifest>, Error> {
     let bytes = objects.store.download(&index.name, index.bytes).await?;
-    let Some(manifest) = format::unseal(&bytes).filter(Manifest::has_epochs) else {
+    let Some(manifest) = Manifest::unseal(&bytes).filter(Manifest::has_epochs) else {
         return Ok(None);
     };
     let blocks: Vec<Entry> =

@@ -7,11 +7,12 @@ use crate::limits::remote::{
     ATTACHED_URLS_MAX, DELETE_BATCH, HEAD_BYTES_MAX, OBJECT_BYTES_MAX, REQUEST_BYTES_PER_MS_MIN,
     REQUEST_MS, SINGLE_LOOKUPS_MAX,
 };
-use crate::types::PartitionIndex;
+use crate::types::{ClusterId, PartitionIndex};
 use bytes::Bytes;
 use futures::TryStreamExt as _;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, ErrorKind};
+use std::ops::Range;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
@@ -67,6 +68,11 @@ impl Store {
         &self.bucket
     }
 
+    /// The snapshots of a cluster's restore points. Each is laid out as a cluster of its own.
+    pub fn snapshots(&self, cluster: ClusterId) -> Result<Self, Error> {
+        Ok(Self { bucket: self.bucket.below(&format!("{cluster}/snapshots"))?, ..self.clone() })
+    }
+
     /// The store that has the objects of `home`.
     pub fn of(&self, home: &Home) -> Result<Self, Error> {
         let Some(url) = &home.url else { return Ok(self.clone()) };
@@ -102,9 +108,25 @@ impl Store {
         entry: &Entry,
         decode: impl FnOnce(&Bytes) -> Option<T>,
     ) -> Result<T, Error> {
+        let bytes = self.range(home, index, entry, 0..entry.length.into()).await?;
+        let is_intact = bytes.len() == entry.length as usize && crc32c::crc32c(&bytes) == entry.crc;
+        is_intact.then(|| decode(&bytes)).flatten().ok_or_else(|| {
+            self.usage.count(|it| it.errors += 1);
+            Error::Corrupt(entry.home.as_deref().unwrap_or(home).object(index, entry))
+        })
+    }
+
+    /// A part of an entry, unverified.
+    pub(super) async fn range(
+        &self,
+        home: &Home,
+        index: PartitionIndex,
+        entry: &Entry,
+        part: Range<u64>,
+    ) -> Result<Bytes, Error> {
         let home = entry.home.as_deref().unwrap_or(home);
         let (store, name) = (self.of(home)?, home.object(index, entry));
-        let (position, length) = (u64::from(entry.position), u64::from(entry.length));
+        let (position, length) = (u64::from(entry.position) + part.start, part.end - part.start);
         if entry.is_block() {
             self.usage.downloads.admit(length).await;
         }
@@ -115,11 +137,7 @@ impl Store {
             _ => Error::Unavailable(format!("cannot read {name}: {error}")),
         })?;
         self.usage.count(|it| it.downloaded_bytes += bytes.len() as u64);
-        let is_intact = bytes.len() as u64 == length && crc32c::crc32c(&bytes) == entry.crc;
-        is_intact.then(|| decode(&bytes)).flatten().ok_or_else(|| {
-            self.usage.count(|it| it.errors += 1);
-            Error::Corrupt(name)
-        })
+        Ok(bytes)
     }
 
     /// Reads a manifest or index page past the cache.

@@ -156,6 +156,7 @@ fn topic(
         configs: configs.own.clone(),
         retention_ms: configs.retention_ms,
         delete_retention_ms: configs.delete_retention_ms,
+        edition: None,
         partitions: partitions.collect::<Result<_, client::Error>>()?,
     })
 }

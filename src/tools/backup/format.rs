@@ -115,6 +115,9 @@ pub(super) struct Topic {
     pub(super) retention_ms: i64,
     /// The effective `delete.retention.ms`.
     pub(super) delete_retention_ms: i64,
+    /// Identifies what is copied from a tier. Only the same records can continue such a copy.
+    #[serde(skip)]
+    pub(super) edition: Option<u32>,
     pub(super) partitions: Vec<Partition>,
 }
 

@@ -43,6 +43,7 @@ pub use format::Resource;
 pub use format::Summary;
 pub use meter::Meter;
 pub use meter::Progress;
+pub use restore::Later;
 pub use restore::RestoreOptions;
 pub use restore::RestoreReport;
 pub use restore::restore;

@@ -85,9 +85,10 @@ pub(super) fn has_flag(configs: &Configs, key: &str) -> bool {
 
 /// A topic's `purlin.restore`. In a live tier, a name may mean another topic by the next run.
 pub(super) fn topic_marker(marker: &str, topic: &Topic) -> String {
+    let edition = topic.edition.map(|it| format!(":{it:08x}")).unwrap_or_default();
     match marker.starts_with(ATTACH_MARKER) {
-        true => format!("{marker}:{}", topic.id),
-        false => marker.to_owned(),
+        true => format!("{marker}:{}{edition}", topic.id),
+        false => format!("{marker}{edition}"),
     }
 }
 

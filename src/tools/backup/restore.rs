@@ -29,6 +29,8 @@ pub struct RestoreOptions {
     pub snapshot: Option<u32>,
     /// For a tier: copy the records, with those that were deleted after this time.
     pub at: Option<TimestampMs>,
+    /// For a tier: which records from after its restore point to take.
+    pub later: Later,
     /// `None` keeps each topic's, up to the number of brokers.
     pub replication_factor: Option<i16>,
     /// Set on every topic, over the saved configs.
@@ -45,6 +47,15 @@ pub struct RestoreOptions {
     pub without_schemas: bool,
     /// Check the backup and the target, and change nothing.
     pub dry_run: bool,
+}
+
+/// The records that were uploaded after a tier's restore point.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Later {
+    None,
+    /// Those of partitions without a later transaction.
+    Plain,
+    All,
 }
 
 /// A finished restore.

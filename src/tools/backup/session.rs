@@ -44,6 +44,7 @@ pub struct Session<'a> {
     rate: Option<u64>,
     /// When the bytes so far are within the rate.
     paid_until: Cell<Instant>,
+    has_waited: Cell<bool>,
 }
 
 /// Turns an error code into an error.
@@ -76,7 +77,15 @@ impl<'a> Session<'a> {
         rate: Option<u64>,
     ) -> Self {
         let admin = Admin::new(Arc::clone(&cluster));
-        Self { cluster, admin, meter, retry_timeout, rate, paid_until: Cell::new(Instant::now()) }
+        Self {
+            cluster,
+            admin,
+            meter,
+            retry_timeout,
+            rate,
+            paid_until: Cell::new(Instant::now()),
+            has_waited: false.into(),
+        }
     }
 
     /// Repeats an idempotent step after transient errors, with fresh metadata of `topics`. `None`
@@ -91,6 +100,13 @@ impl<'a> Session<'a> {
         loop {
             match step().await {
                 Err(error) if may_pass(&error) && Instant::now() < deadline => {
+                    if error.code() == Some(ErrorCode::KafkaStorageError)
+                        && !self.has_waited.replace(true)
+                    {
+                        purlin_base::warn!(
+                            "waiting for the bucket, or for a broker's disk: {error}"
+                        );
+                    }
                     purlin_base::debug!(%error, "retrying");
                 }
                 result => return result,

@@ -64,6 +64,7 @@ fn snapshot(number: u32, partition: Partition) -> Snapshot {
         configs: [("retention.ms".to_owned(), "-1".to_owned())].into(),
         retention_ms: -1,
         delete_retention_ms: 1_000,
+        edition: None,
         partitions: vec![partition],
     };
     let (id, cluster) = (format!("id{number}"), "c".to_owned());

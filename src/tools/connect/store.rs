@@ -17,7 +17,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// The topic's name.
-pub const STATE_TOPIC: &str = "_purlin_connect";
+pub const STATE_TOPIC: &str = crate::types::point::PIPELINES_TOPIC;
 
 /// A dead instance's open transaction delays only the pipelines in its partition. This number is
 /// part of the format: partitions that are added later stay unused.

@@ -141,6 +141,18 @@ planted! {
     /// After a cold start, voters elect a controller without hearing the other nodes.
     #[doc(hidden)]
     ColdStartUnchecked,
+    /// Transactions commit while a restore point reads its offsets.
+    #[doc(hidden)]
+    PointDuringCommits,
+    /// The cleaner goes on between a restore point's cut and its copy.
+    #[doc(hidden)]
+    PointOvertaken,
+    /// A node uses a bucket that is ahead of its metadata.
+    #[doc(hidden)]
+    BucketAheadIgnored,
+    /// Local retention does not look for the objects that replace its segments.
+    #[doc(hidden)]
+    EvictedUnchecked,
     /// A node that has read only one other clock stamps with its own, which is behind.
     #[doc(hidden)]
     SlowClockStamps,

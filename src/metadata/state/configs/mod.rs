@@ -87,6 +87,7 @@ pub(super) const GATED: &[(&str, Feature)] = &[
     (tier::COPY_RATE, Feature::Tiering),
     (tier::DELETE_ATTACHED, Feature::Tiering),
     (tier::DELETE_GRACE, Feature::BucketClaims),
+    (crate::types::point::SNAPSHOT_CONFIG, Feature::BucketClaims),
     (tier::FETCH_RATE, Feature::Tiering),
     (tier::SWEEP_INTERVAL, Feature::Tiering),
     (tier::UPLOAD_INTERVAL, Feature::Tiering),

@@ -7,6 +7,7 @@ use super::effective::ConfigLayers;
 use super::{ConfigResource, defaults, remote_url};
 use crate::limits::storage::DELETE_GRACE_MS;
 use crate::types::TopicName;
+use crate::types::point::{PIPELINES_TOPIC, SNAPSHOT_CONFIG};
 use crate::types::restore::RESTORE_CONFIG;
 use crate::types::tier::{Retention, TierConfig, TierSettings};
 use crate::types::version::Feature;
@@ -41,6 +42,14 @@ pub(super) fn is_enabled(configs: Option<&ConfigMap>) -> bool {
 
 pub(crate) fn is_tiered(state: &State, topic: &TopicName) -> bool {
     is_enabled(state.configs(&ConfigResource::Topic(topic.clone())))
+}
+
+/// Whether restore points copy the topic.
+pub(crate) fn has_snapshots(state: &State, topic: &TopicName) -> bool {
+    let configs = state.configs(&ConfigResource::Topic(topic.clone()));
+    let by_default = topic.as_str() == PIPELINES_TOPIC
+        && configs.is_none_or(|it| !it.contains_key(SNAPSHOT_CONFIG));
+    (by_default || is_set(configs, SNAPSHOT_CONFIG)) && !is_enabled(configs)
 }
 
 pub(crate) fn deletes_attached(configs: Option<&ConfigMap>) -> bool {
@@ -131,19 +140,19 @@ pub(super) fn check(
         [current, next].iter().any(|it| it.get(RESTORE_CONFIG).is_some_and(|it| !it.is_empty()));
     let is_compacted =
         next.get("cleanup.policy").is_some_and(|it| defaults::has_policy(it, "compact"));
+    if is_set(Some(next), SNAPSHOT_CONFIG)
+        && !is_set(Some(current), SNAPSHOT_CONFIG)
+        && !is_restored
+    {
+        obstacle(state, topic, SNAPSHOT_CONFIG).map(refusal).map_or(Ok(()), Err)?;
+    }
     let problem = match (is_enabled(Some(current)), is_enabled(Some(next))) {
         (true, false) if !is_set(Some(next), DELETE_ON_DISABLE) => Some(format!(
             "turning off {ENABLE} deletes the remote data: confirm with {DELETE_ON_DISABLE}=true, \
              or keep the data readable with {ENABLE}=true and {COPY_DISABLE}=true"
         )),
         (_, false) => None,
-        (false, true) if INTERNAL_TOPICS.contains(&topic.as_str()) => {
-            Some(format!("{topic} is an internal topic, and cannot have {ENABLE}=true"))
-        }
-        (false, true) if remote_url::in_force(state).is_none() => Some(format!(
-            "{ENABLE}=true needs an object store: start the nodes with \
-             --set {URL}=s3://BUCKET/PREFIX"
-        )),
+        (false, true) if obstacle(state, topic, ENABLE).is_some() => obstacle(state, topic, ENABLE),
         // Its source may have got conflicting defaults after the topic was validated.
         (_, true) if is_restored && !is_compacted => None,
         (false, true) => conflicts(next).into_iter().next(),
@@ -156,6 +165,19 @@ pub(super) fn check(
     problem.map(refusal).map_or(Ok(()), Err)
 }
 
+/// Why `config` cannot put the topic into the bucket.
+fn obstacle(state: &State, topic: &TopicName, config: &str) -> Option<String> {
+    if INTERNAL_TOPICS.contains(&topic.as_str()) {
+        return Some(format!("{topic} is an internal topic, and cannot have {config}=true"));
+    }
+    remote_url::in_force(state).is_none().then(|| {
+        format!(
+            "{config}=true needs an object store: start the nodes with \
+             --set {URL}=s3://BUCKET/PREFIX"
+        )
+    })
+}
+
 /// The rules that a tiered topic with these configs breaks.
 fn conflicts(layers: &ConfigLayers<'_>) -> Vec<String> {
     let mut found = Vec::new();
@@ -163,7 +185,7 @@ fn conflicts(layers: &ConfigLayers<'_>) -> Vec<String> {
         let whose = if layers.topic_sets("cleanup.policy") { "" } else { "the default " };
         found.push(format!(
             "a topic with {ENABLE}=true cannot be compacted, but {whose}cleanup.policy has \
-             compact: set cleanup.policy=delete"
+             compact: set cleanup.policy=delete, or use {SNAPSHOT_CONFIG}=true instead"
         ));
     }
     for names @ [total_name, local_name, lag_name] in [BY_SIZE, BY_AGE] {

@@ -96,6 +96,14 @@ pub(super) static INTERNAL_TOPIC_CONFIGS: &[ConfigDef] = &[
         &[],
         "Whether retention also deletes the objects that a restore attached from another cluster.",
     ),
+    define(
+        crate::types::point::SNAPSHOT_CONFIG,
+        Boolean,
+        "false",
+        Valid::Any,
+        &[],
+        "Whether restore points include the topic although it is not tiered, as a compacted one cannot be.",
+    ),
     define(super::RESTORE, Text, "", Valid::Any, &[], "Marks a topic that a restore is filling."),
     define(
         super::LINEAGE,

@@ -327,6 +327,7 @@ impl Audit<'_> {
             start_offset: self.scope.map(|scope| scope.start),
             end_offset: self.scope.map(|scope| scope.end),
             bytes: self.bytes,
+            tier: None,
             detail: (!details.is_empty()).then(|| details.join("; ")),
         }
     }

@@ -1,15 +1,17 @@
 //! Serves `purlin cluster verify`. An audit runs as a task for as long as the command polls it.
 
 use super::super::losses;
-use super::compare::Pace;
+use super::compare::{Pace, Pacer};
 use super::{Auditor, Place};
 use crate::env::spawn;
 use crate::limits::audit::{ABANDONED_MS, POLL_MS, REQUESTS_MAX};
 use crate::metadata::Image;
+use crate::tiering::{self, Tiering};
 use crate::types::PartitionIndex;
-use crate::types::audit::{Reply, Request, Target};
+use crate::types::audit::{Outcome, Reply, Request, Target, TierCheck};
 use crate::types::version::Feature;
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::sync::watch;
@@ -30,7 +32,11 @@ struct Job {
 
 impl Auditor {
     /// Responds within about [`POLL_MS`].
-    pub(in crate::node) async fn serve_command(self: Arc<Self>, request: Request) -> Reply {
+    pub(in crate::node) async fn serve_command(
+        self: Arc<Self>,
+        tiering: Arc<Tiering>,
+        request: Request,
+    ) -> Reply {
         let image = self.metadata.image();
         let version = image.state().metadata_version();
         if let Err(message) = version.require(Feature::ReplicaAudit, "verifying replicas") {
@@ -43,17 +49,23 @@ impl Auditor {
                     losses::acknowledge(&self.metadata, &self.reconciler.shared, partitions);
                 cleared.await.map_or_else(Reply::Refused, Reply::Acknowledged)
             }
-            Request::Verify { topic, partition, token, bytes_per_second } => {
+            Request::Verify { topic, partition, token, bytes_per_second, tier } => {
                 let Some(topic) = image.topic_by_name(&topic) else { return Reply::NotLeader };
                 let pace = bytes_per_second.map_or(Pace::Unlimited, Pace::Limited);
-                self.poll(((topic.id, PartitionIndex(partition)), token), pace).await
+                self.poll(((topic.id, PartitionIndex(partition)), token), pace, (tiering, tier))
+                    .await
             }
         }
     }
 
-    async fn poll(self: &Arc<Self>, key: Key, pace: Pace) -> Reply {
+    async fn poll(
+        self: &Arc<Self>,
+        key: Key,
+        pace: Pace,
+        tier: (Arc<Tiering>, TierCheck),
+    ) -> Reply {
         let wait = Duration::from_millis(POLL_MS);
-        let Some(mut reply) = self.find_or_start(key, pace) else {
+        let Some(mut reply) = self.find_or_start(key, pace, tier) else {
             sleep(wait).await;
             return Reply::Running { bytes: 0 };
         };
@@ -69,7 +81,12 @@ impl Auditor {
     }
 
     /// `None` while too many audits run.
-    fn find_or_start(self: &Arc<Self>, key: Key, pace: Pace) -> Option<watch::Receiver<Reply>> {
+    fn find_or_start(
+        self: &Arc<Self>,
+        key: Key,
+        pace: Pace,
+        tier: (Arc<Tiering>, TierCheck),
+    ) -> Option<watch::Receiver<Reply>> {
         let polled_at_ms = self.reconciler.clock.monotonic_ms();
         let mut jobs = self.jobs();
         if let Some(job) = jobs.get_mut(&key) {
@@ -84,12 +101,21 @@ impl Auditor {
         let this = Arc::clone(self);
         let _inside = self.control.enter();
         spawn::spawn("requested audit", async move {
-            let pacer = |bytes| {
-                drop(this.jobs());
-                sender.send(Reply::Running { bytes }).map_or(Pace::Stop, |()| pace)
+            let (auditor, progress) = (Arc::clone(&this), sender.clone());
+            let pacer = move |bytes| {
+                drop(auditor.jobs());
+                progress.send(Reply::Running { bytes }).map_or(Pace::Stop, |()| pace)
             };
-            let outcome = this.audit(key.0, true, &pacer).await;
-            sender.send_replace(outcome.map_or(Reply::NotLeader, Reply::Done));
+            let Some(outcome) = this.audit(key.0, true, &pacer).await else {
+                return drop(sender.send(Reply::NotLeader));
+            };
+            // Checksums of downloads would delay Raft.
+            let runtime =
+                this.reconciler.table.remote().link().map_or_else(|_| this.data.clone(), |it| it.1);
+            let _inside = runtime.enter();
+            spawn::spawn("requested audit", async move {
+                sender.send_replace(Reply::Done(with_tier(outcome, key.0, tier, &pacer).await));
+            });
         });
         Some(reply)
     }
@@ -101,6 +127,27 @@ impl Auditor {
         jobs.retain(|_, job| now_ms - job.polled_at_ms < ABANDONED_MS);
         jobs
     }
+}
+
+async fn with_tier(
+    outcome: Outcome,
+    place: Place,
+    (tiering, check): (Arc<Tiering>, TierCheck),
+    pacer: Pacer<'_>,
+) -> Outcome {
+    let total = AtomicU64::new(outcome.bytes);
+    let pause = |bytes| match pacer(total.fetch_add(bytes, Ordering::Relaxed) + bytes) {
+        Pace::Stop => None,
+        Pace::Limited(rate) => Some(Duration::from_millis(bytes * 1_000 / rate.max(1))),
+        Pace::Unlimited => Some(Duration::ZERO),
+    };
+    let (tier, cause) = tiering::verify(&tiering, place, check, &pause).await.unzip();
+    let detail = outcome
+        .detail
+        .into_iter()
+        .chain(cause.flatten())
+        .reduce(|one, other| format!("{one}; {other}"));
+    Outcome { tier, detail, bytes: total.into_inner(), ..outcome }
 }
 
 fn targets(image: &Image, only: Option<&str>) -> Vec<Target> {

@@ -1,33 +1,63 @@
-//! Keeps the cluster's catalog in the bucket while this node is the controller.
+//! Keeps the cluster's catalog and restore point in the bucket, while this node is its *keeper*:
+//! the controller, unless that is cut off from the bucket.
 //!
 //! Invariants:
 //! - Without a change, it sends no request to the bucket.
-//! - What cannot be read keeps its last known value, also across a change of controller.
+//! - What cannot be read keeps its last known value, also across a change of keeper.
 
+mod cut;
 mod describe;
+mod peers;
+mod point;
+mod reach;
 mod writer;
+
+pub(super) use peers::serve_peer;
 
 use super::admin::Vitals;
 use crate::env::shutdown::Shutdown;
 use crate::env::spawn;
-use crate::limits::backup::{CATALOG_LOOK_MS, CATALOG_PAUSE_FACTOR, CATALOG_PAUSE_MS_MAX};
+use crate::limits::METADATA_PROPOSAL_TIMEOUT_MS;
+use crate::limits::backup::{
+    CATALOG_LOOK_MS, CATALOG_PAUSE_FACTOR, CATALOG_PAUSE_MS_MAX, FLUSH_RETRY_MS,
+};
 use crate::limits::remote::LOOK_MS;
+use crate::metadata::Image;
+use crate::rpc::Pool;
 use crate::types::tier::TierSettings;
+use peers::{Call, Peers};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::runtime::Handle;
-use tokio::sync::Notify;
+use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 use writer::Writer;
 
-/// Since when no update has been complete, and why.
+/// What the catalog's task shares with the rest of the node.
+#[derive(Debug)]
+pub(super) struct Shared {
+    peers: Peers,
+    pub(super) updates: Backlog,
+    pub(super) points: Backlog,
+    /// Why this node alone cannot use the bucket.
+    pub(super) reach: Backlog,
+    /// How many updates were asked for.
+    asked: watch::Sender<u64>,
+    /// How many of those have ended, and whether the last succeeded.
+    done: watch::Sender<(u64, bool)>,
+}
+
+impl Shared {
+    pub(super) fn new(pool: Pool, control: Handle, data: Handle) -> Self {
+        let (updates, points, reach, asked, done) = Default::default();
+        Self { peers: Peers::new(pool, control, data), updates, points, reach, asked, done }
+    }
+}
+
+/// Since when no attempt has succeeded, and why.
 #[derive(Debug, Default)]
 pub(super) struct Backlog {
     since: Mutex<Option<(Instant, String)>>,
-    /// Ends the pause before the next update.
-    asked: Notify,
-    /// An update that was asked for has ended.
-    done: Notify,
 }
 
 impl Backlog {
@@ -52,22 +82,64 @@ impl Backlog {
 /// The settings, while this node has to write the catalog.
 fn duty(vitals: &Vitals) -> Option<TierSettings> {
     let (image, node) = (vitals.metadata.image(), vitals.broker.node_id());
-    (image.controller() == Some(node) && vitals.tiering.bucket().is_some())
+    (image.bucket_keeper() == Some(node) && vitals.tiering.bucket().is_some())
         .then(|| image.tier_settings(node, &vitals.reconciler.statics()))
 }
 
-/// On the controller, updates the catalog now. The caller bounds the wait.
-pub(super) async fn flush(vitals: &Vitals) {
-    let Some(settings) = duty(vitals) else { return };
-    vitals.catalog.asked.notify_one();
+/// The metadata with all that was committed before the call.
+async fn current_image(vitals: &Vitals) -> Result<Arc<Image>, String> {
+    let deadline = Instant::now() + Duration::from_millis(METADATA_PROPOSAL_TIMEOUT_MS);
+    let barrier = vitals.metadata.advance_bounds(vec![std::iter::empty().collect()], deadline);
+    barrier.await.map(|()| vitals.metadata.image()).map_err(|error| error.to_string())
+}
+
+/// Has a restore point taken, and uploads this node's records. The caller bounds the wait.
+pub(super) async fn flush(vitals: &Arc<Vitals>) {
+    if vitals.metadata.image().state().claims_bucket() {
+        tokio::join!(ask_for_point(vitals), vitals.tiering.flush());
+    } else {
+        // First, so that no offset is ahead of the records.
+        flush_here(vitals).await;
+    }
+    vitals.tiering.flush().await;
+}
+
+/// The keeper may be changing, because another node has just stopped.
+async fn ask_for_point(vitals: &Arc<Vitals>) {
+    let begun = Instant::now();
+    while begun.elapsed() < Duration::from_millis(FLUSH_RETRY_MS) {
+        let keeper = vitals.metadata.image().bucket_keeper();
+        if let Some(keeper) = keeper
+            && peers::call::<()>(vitals, keeper, Call::Flush).await.is_ok()
+        {
+            return;
+        }
+        sleep(Duration::from_millis(LOOK_MS / 5)).await;
+    }
+    purlin_base::warn!("stopping without a new restore point");
+}
+
+/// Updates the catalog now. Returns false if that failed, or is not this node's duty.
+async fn flush_here(vitals: &Vitals) -> bool {
+    let Some(settings) = duty(vitals) else { return false };
+    let Shared { asked, done, .. } = &vitals.catalog;
+    asked.send_modify(|count| *count += 1);
+    let (ticket, mut done) = (*asked.borrow(), done.subscribe());
     tokio::select! {
-        () = vitals.catalog.done.notified() => {}
-        () = relieved(vitals, &settings) => {}
+        ended = done.wait_for(|it| it.0 >= ticket) => ended.is_ok_and(|it| it.1),
+        () = relieved(vitals, &settings) => false,
     }
 }
 
 /// Runs until the shutdown, on the data runtime.
-pub(super) async fn maintain(vitals: Arc<Vitals>, mut stop: Shutdown) {
+pub(super) async fn maintain(vitals: Arc<Vitals>, stop: Shutdown) {
+    tokio::select! {
+        () = keep(Arc::clone(&vitals), stop) => {}
+        () = reach::watch(&vitals) => {}
+    }
+}
+
+async fn keep(vitals: Arc<Vitals>, mut stop: Shutdown) {
     loop {
         tokio::select! {
             () = stop.wait() => return,
@@ -90,7 +162,8 @@ pub(super) async fn maintain(vitals: Arc<Vitals>, mut stop: Shutdown) {
             });
         };
         spawn::blocking("catalog", serving).await;
-        vitals.catalog.end(None);
+        vitals.catalog.updates.end(None);
+        vitals.catalog.points.end(None);
     }
 }
 
@@ -102,25 +175,34 @@ async fn relieved(vitals: &Vitals, settings: &TierSettings) {
     }
 }
 
-async fn serve(vitals: &Vitals) {
-    let (mut writer, mut is_asked) = (None, false);
+async fn serve(vitals: &Arc<Vitals>) {
+    let Shared { updates, points, asked, done, .. } = &vitals.catalog;
+    let (mut writer, mut ticket, mut asked) = (None, 0, asked.subscribe());
+    let is_taking_point =
+        |writer: &Option<Writer>| writer.as_ref().is_some_and(Writer::is_taking_point);
     while let Some(settings) = duty(vitals) {
-        vitals.catalog.begin();
+        // A request needs a cut that is made after it.
+        if !is_taking_point(&writer) {
+            ticket = *asked.borrow();
+        }
+        let is_asked = ticket > done.borrow().0;
+        updates.begin();
         let mut busy = Duration::ZERO;
         let update = async {
             let writer = match &mut writer {
                 Some(writer) => writer,
                 none => none.insert(Writer::take_over(vitals, &settings).await?),
             };
-            writer.update(vitals, &mut busy).await
+            writer.update(vitals, is_asked, &mut busy).await
         };
-        vitals.catalog.end(update.await.err());
-        if is_asked {
-            vitals.catalog.done.notify_one();
+        updates.end(update.await.err());
+        if !is_taking_point(&writer) {
+            done.send_replace((ticket, updates.get().or(points.get()).is_none()));
         }
         let interval = Duration::from_millis(CATALOG_LOOK_MS.min(settings.upload_interval_ms));
         let longest = Duration::from_millis(CATALOG_PAUSE_MS_MAX);
         let pause = (busy * CATALOG_PAUSE_FACTOR).clamp(interval, longest);
-        is_asked = tokio::time::timeout(pause, vitals.catalog.asked.notified()).await.is_ok();
+        let served = done.borrow().0;
+        drop(tokio::time::timeout(pause, asked.wait_for(|count| *count > served)).await);
     }
 }

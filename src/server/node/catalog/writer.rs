@@ -1,23 +1,30 @@
-//! One controller's versions of the catalog.
+//! One keeper's versions of the catalog.
 
 use super::super::admin::Vitals;
 use super::describe::describe;
+use super::point::{Look, Taker};
 use crate::backup::tier::catalog::{self, Catalog};
 use crate::bucket::{Bucket, ConnectOptions};
-use crate::limits::METADATA_PROPOSAL_TIMEOUT_MS;
 use crate::limits::remote::RETRY_MS;
+use crate::remote::Store;
 use crate::types::ClusterId;
 use crate::types::tier::TierSettings;
+use futures::{StreamExt as _, TryStreamExt as _};
 use std::collections::BTreeSet;
 use std::io;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
 /// Versions that stay in the bucket: a reader falls back if the newest is corrupt.
 const VERSIONS_KEPT: usize = 2;
 
+/// Snapshots that are deleted at once.
+const REMOVALS_MAX: usize = 16;
+
 pub(super) struct Writer {
     bucket: Bucket,
+    snapshots: Store,
     cluster: ClusterId,
     /// The last known state.
     known: Catalog,
@@ -26,6 +33,13 @@ pub(super) struct Writer {
     sequence: u64,
     /// The stored versions; `None` when only a listing can tell.
     versions: Option<BTreeSet<String>>,
+    /// Beyond the position in every earlier name. An adopted bucket can be ahead of the metadata log.
+    position_min: u64,
+    taker: Taker,
+    /// The snapshots that the stored versions name, the newest last.
+    named: [BTreeSet<ClusterId>; VERSIONS_KEPT],
+    /// The bucket may have others.
+    has_garbage: bool,
 }
 
 impl Writer {
@@ -43,17 +57,37 @@ impl Writer {
         let skipped = |name: &str| purlin_base::warn!(name, "a version of the catalog is corrupt");
         let known = Catalog::newest(&bucket, cluster, skipped).await;
         let known = known.map_err(|error| error.to_string())?.unwrap_or_default();
-        // An empty entry puts this node's image, and so its names, beyond every predecessor's.
-        let deadline = Instant::now() + Duration::from_millis(METADATA_PROPOSAL_TIMEOUT_MS);
-        let barrier = vitals.metadata.advance_bounds(vec![std::iter::empty().collect()], deadline);
-        barrier.await.map_err(|error| error.to_string())?;
-        Ok(Self { bucket, cluster, known, is_stored: false, sequence: 0, versions: None })
+        let versions =
+            catalog::versions(&bucket, cluster).await.map_err(|error| error.to_string())?;
+        let position_min = versions.last().map_or(0, |it| catalog::position(it).saturating_add(1));
+        // This puts its names beyond every predecessor's.
+        super::current_image(vitals).await?;
+        Ok(Self {
+            snapshots: Store::standalone(bucket.clone(), options)
+                .snapshots(cluster)
+                .map_err(|it| it.to_string())?,
+            named: [known.snapshots(), known.snapshots()],
+            bucket,
+            cluster,
+            known,
+            is_stored: false,
+            sequence: 0,
+            versions: Some(versions),
+            position_min,
+            taker: Taker::default(),
+            has_garbage: true,
+        })
+    }
+
+    pub(super) fn is_taking_point(&self) -> bool {
+        self.taker.is_pending()
     }
 
     /// Stores what has changed, and fails if that is not all. Adds its working time to `busy`.
     pub(super) async fn update(
         &mut self,
-        vitals: &Vitals,
+        vitals: &Arc<Vitals>,
+        is_asked: bool,
         busy: &mut Duration,
     ) -> Result<(), String> {
         let schemas = async {
@@ -61,40 +95,101 @@ impl Writer {
             let entries = vitals.registry.get()?.registry.entries().await.ok()?;
             Some((entries, begun.elapsed()))
         };
+        let now = vitals.reconciler.clock.now();
         let (groups, schemas) = tokio::join!(vitals.coordinators.export(), schemas);
         let unread = match (groups.is_complete(), &schemas) {
             (false, _) => Some("a group coordinator is unavailable"),
             (true, None) => Some("the schema registry is unavailable"),
             (true, Some(_)) => None,
         };
-        let (begun, now) = (Instant::now(), vitals.reconciler.clock.now());
+        let begun = Instant::now();
         let (image, node) = (vitals.metadata.image(), vitals.broker.node_id());
-        if image.controller() != Some(node) {
+        if image.bucket_keeper() != Some(node) {
             return Ok(());
         }
         let known = &self.known;
         let mut next = describe(&image, node, &vitals.reconciler.statics());
         next.set_groups(&groups.positions, known, |it| groups.lacks(&vitals.coordinators, it));
         let (schemas, reading) = schemas.unwrap_or_else(|| (known.schemas.clone(), Duration::ZERO));
-        (next.schemas, next.taken_ms) = (schemas, known.taken_ms);
+        (next.schemas, next.taken_ms) = (schemas, now);
         next.partial_since_ms = unread.map(|_| known.partial_since_ms.unwrap_or(now));
         next.deleted.clone_from(&known.deleted);
         let in_grace = || image.state().bucket().deleted().keys().map(ToString::to_string);
         next.deleted.extend(in_grace());
-        let is_due = !self.is_stored || next != *known;
         *busy += groups.busy.max(reading) + begun.elapsed();
+        if image.state().claims_bucket() {
+            let grace_ms = image.tier_settings(node, &vitals.reconciler.statics()).grace_ms;
+            next.keep_points(known, grace_ms, vitals.reconciler.clock.expiry_time(now));
+            let look = Look { image: &image, has_all_groups: groups.is_complete(), is_asked };
+            vitals.catalog.points.begin();
+            self.taker.step(vitals, look, &mut next, busy).await;
+            self.has_garbage |= self.taker.has_failed();
+            vitals.catalog.points.end(self.taker.delay());
+        }
+        next.taken_ms = known.taken_ms;
+        let is_due = !self.is_stored || next != *known;
 
         if is_due {
             next.taken_ms = now;
-            vitals.tiering.permit_write(self.cluster).await?;
+
             self.note_deleted(&mut next).await;
             next.deleted.extend(in_grace());
             (self.known, self.is_stored) = (next, false);
+            vitals.tiering.permit_write(self.cluster).await?;
             self.sequence += 1;
-            let name = catalog::version(self.cluster, image.applied_count(), self.sequence, node);
+            let name = catalog::version(
+                self.cluster,
+                image.applied_count().max(self.position_min),
+                self.sequence,
+                node,
+            );
             self.store(name, busy).await.map_err(|error| error.to_string())?;
+            self.named.rotate_left(1);
+            self.named[VERSIONS_KEPT - 1] = self.known.snapshots();
+            if !self.named[0].is_subset(&self.named[VERSIONS_KEPT - 1]) {
+                // One more version, and none names them.
+                (self.is_stored, self.has_garbage) = (false, true);
+            }
+            if self.has_garbage && self.known.point.is_some() && !self.taker.is_pending() {
+                let removed = self.remove_snapshots(vitals).await;
+                self.has_garbage = removed
+                    .inspect_err(|cause| {
+                        purlin_base::warn!(cause, "old snapshots were not removed")
+                    })
+                    .is_err()
+                    || !self.is_stored;
+            }
         }
         unread.map_or(Ok(()), |cause| Err(cause.to_owned()))
+    }
+
+    /// Deletes the snapshots that no stored version names.
+    async fn remove_snapshots(&self, vitals: &Vitals) -> Result<(), String> {
+        let mut garbage =
+            self.snapshots.bucket().directories("").await.map_err(|it| it.to_string())?;
+        garbage.retain(|it| {
+            ClusterId::parse(it).is_some_and(|id| !self.named.iter().any(|it| it.contains(&id)))
+        });
+        if garbage.is_empty() {
+            return Ok(());
+        }
+        // After the listing, so that it has nothing of a successor.
+        let image = super::current_image(vitals).await?;
+        let is_latest =
+            self.known.point.as_ref().is_some_and(|it| it.id == image.state().bucket().point());
+        if !is_latest || image.bucket_keeper() != Some(vitals.broker.node_id()) {
+            return Err("a later restore point may need them".to_owned());
+        }
+        let removals = futures::stream::iter(garbage).map(Ok);
+        removals
+            .try_for_each_concurrent(REMOVALS_MAX, async |snapshot| {
+                vitals.tiering.permit_write(self.cluster).await?;
+                let objects = self.snapshots.clear(&snapshot).await.map_err(|it| it.to_string())?;
+                let reason = "no restore point needs them";
+                purlin_base::info!(snapshot, objects, reason, "deleted objects from the bucket");
+                Ok(())
+            })
+            .await
     }
 
     /// Lists a deleted topic until its heads are gone.

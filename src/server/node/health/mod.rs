@@ -225,7 +225,7 @@ impl Reporter for Vitals {
     }
 
     fn verify(&self, request: Request) -> BoxFuture<'static, Reply> {
-        Box::pin(Arc::clone(&self.auditor).serve_command(request))
+        Box::pin(Arc::clone(&self.auditor).serve_command(Arc::clone(&self.tiering), request))
     }
 }
 

@@ -14,7 +14,12 @@ use crate::types::health::Finding;
 use crate::types::health::Impact::{Degraded, Impaired, Notice};
 
 pub(super) fn findings(vitals: &Vitals) -> Vec<Finding> {
-    let mut all = of_status(&vitals.tiering.status());
+    let mut status = vitals.tiering.status();
+    if vitals.metadata.image().state().bucket().is_cut_off(vitals.broker.node_id()) {
+        // It may have no partitions left that would report it.
+        status.problem = status.problem.or(vitals.catalog.reach.get().map(|it| it.1));
+    }
+    let mut all = of_status(&status);
     all.extend(differing_urls(vitals.metadata.image().state()));
     all
 }

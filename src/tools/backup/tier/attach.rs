@@ -1,15 +1,16 @@
-//! Attaching one partition: empty batches up to the uploaded end, the missing transaction markers,
-//! and then the request that puts the source's records in place of the empty batches. Records that
-//! their cluster is going to delete are copied instead.
+//! Attaching one partition: empty batches up to the attached end, the records that are copied, the
+//! missing transaction markers, and then the request that puts the source's records in place of the
+//! empty batches.
 
-use super::contents::{Contents, Key, Uploaded};
+use super::contents::{Contents, Key};
+use super::extent::Extent;
 use crate::backup::Error;
 use crate::backup::format::Topic;
 use crate::backup::load::{Loaded, Loader};
 use crate::backup::rewrite::Rewriter;
 use crate::backup::source::{Fetched, Source};
 use crate::protocol::records::{BatchHeader, BatchIter, ControlKind};
-use crate::remote::{Home, Objects};
+
 use crate::types::tier::Attachment;
 use crate::types::{Offset, PartitionIndex};
 use std::collections::BTreeSet;
@@ -19,7 +20,6 @@ pub(in crate::backup) struct Attachments<'a> {
     pub(super) contents: &'a Contents<'a>,
     /// By an earlier run.
     pub(super) attached: BTreeSet<Key>,
-    pub(super) copies: bool,
 }
 
 impl Attachments<'_> {
@@ -29,72 +29,71 @@ impl Attachments<'_> {
         loader: &Loader<'_>,
         restored: Offset,
     ) -> Result<Loaded, Error> {
-        let Contents { url, cluster, partitions, .. } = self.contents;
+        let Contents { url, cluster, extents, .. } = self.contents;
         let key = (loader.topic.id, PartitionIndex(loader.index));
-        let uploaded = partitions.get(&key).filter(|it| it.head.pointer.end > Offset::ZERO);
-        let Some(uploaded) = uploaded.filter(|_| !self.attached.contains(&key)) else {
+        let Some(extent) =
+            extents.get(&key).filter(|it| it.end > Offset::ZERO && !self.attached.contains(&key))
+        else {
             return Ok(Loaded::default());
         };
-        if self.copies {
-            return self.copy(loader, uploaded, restored).await;
-        }
-        let end = uploaded.head.pointer.end;
-        if restored > end {
+        let Extent { start, attached, end, .. } = *extent;
+        if restored > end && loader.topic.edition.is_none() {
             check_markers_begin_at(loader, end).await?;
         }
-        let mut rewriter = Rewriter::filled(restored, end);
-        add_markers(&mut rewriter, uploaded);
-        let sent_bytes = loader.send(rewriter.take()).await?;
-        let url = (*url).to_owned();
-        loader.attach(&Attachment { url, cluster: *cluster, topic: key.0, end }).await?;
-        Ok(Loaded { sent_bytes, aborted_transactions: 0 })
+        let mut rewriter = Rewriter::filled(restored, attached);
+        let mut sent_bytes = self.copy(loader, extent, &mut rewriter).await?;
+        rewriter.fill(end);
+        for (one, time) in &extent.markers {
+            let kind = if one.is_aborted { ControlKind::Abort } else { ControlKind::Commit };
+            rewriter.mark(one.producer_id, one.producer_epoch, kind, *time);
+        }
+        let aborted_transactions = rewriter.finish(end);
+        sent_bytes += loader.send(rewriter.take()).await?;
+        if attached > Offset::ZERO {
+            let (url, retired) = ((*url).to_owned(), extent.retired.map(|it| (it, start)));
+            loader
+                .attach(&Attachment {
+                    url,
+                    cluster: *cluster,
+                    topic: key.0,
+                    end: attached,
+                    retired,
+                })
+                .await?;
+        }
+        // A head may be older than the last deletion.
+        loader.set_start(start).await?;
+        Ok(Loaded { sent_bytes, aborted_transactions })
     }
 
+    /// Returns the bytes that it has sent.
     async fn copy(
         &self,
         loader: &Loader<'_>,
-        uploaded: &Uploaded,
-        restored: Offset,
-    ) -> Result<Loaded, Error> {
-        let (Contents { url, store, .. }, head) = (self.contents, &uploaded.head);
-        let failed = |error| Error::io(url.as_ref())(std::io::Error::other(error));
-        let home = &Home::new(head.pointer.cluster, loader.topic.id);
-        let objects = Objects { store, home, index: PartitionIndex(loader.index) };
-        let (mut rewriter, mut loaded) = (Rewriter::new(head.start, restored), Loaded::default());
-        let mut next = head.start;
-        for block in uploaded.blocks(objects).await.map_err(failed)? {
-            let batches = objects.batches(&block).await.map_err(failed)?;
-            for (header, batch) in BatchIter::new(&batches).flatten() {
-                // A manifest may use only a part of a block.
-                if header.next_offset() <= next.max(block.start) || header.base_offset >= block.end
-                {
-                    continue;
+        extent: &Extent,
+        rewriter: &mut Rewriter,
+    ) -> Result<u64, Error> {
+        let failed = |error| Error::io(self.contents.url.as_ref())(std::io::Error::other(error));
+        let (mut next, mut sent_bytes) = (extent.start.max(extent.attached), 0);
+        for blocks in &extent.copied {
+            for block in &blocks.entries {
+                let batches = blocks.objects().batches(block).await.map_err(failed)?;
+                for (header, batch) in BatchIter::new(&batches).flatten() {
+                    // A manifest may use only a part of a block.
+                    if header.next_offset() <= next.max(block.start)
+                        || header.base_offset >= block.end.min(extent.end)
+                    {
+                        continue;
+                    }
+                    if rewriter.buffered() + batch.len() > loader.session.request_bytes() {
+                        sent_bytes += loader.send(rewriter.take()).await?;
+                    }
+                    rewriter.push(&header, batch);
+                    next = header.next_offset();
                 }
-                if rewriter.buffered() + batch.len() > loader.session.request_bytes() {
-                    loaded.sent_bytes += loader.send(rewriter.take()).await?;
-                }
-                rewriter.push(&header, batch);
-                next = header.next_offset();
             }
         }
-        rewriter.fill(head.pointer.end);
-        add_markers(&mut rewriter, uploaded);
-        loaded.aborted_transactions = rewriter.finish(head.pointer.end);
-        loaded.sent_bytes += loader.send(rewriter.take()).await?;
-        loader.set_start(head.start).await?;
-        Ok(loaded)
-    }
-}
-
-fn add_markers(rewriter: &mut Rewriter, uploaded: &Uploaded) {
-    for one in uploaded.manifest.unfinished() {
-        let kind = if one.is_aborted { ControlKind::Abort } else { ControlKind::Commit };
-        rewriter.mark(
-            one.producer_id,
-            one.producer_epoch,
-            kind,
-            uploaded.head.pointer.max_timestamp,
-        );
+        Ok(sent_bytes)
     }
 }
 

@@ -3,6 +3,7 @@
 //! Invariant: versions are immutable, and the highest name counts. A name begins with the position
 //! in the metadata log, so a deposed controller can neither hide nor remove its successor's.
 
+use super::point::{Point, PointTopic};
 use crate::backup::Error;
 use crate::backup::access::Access;
 use crate::backup::format::{self, Configs, Group, GroupOffset, Resource, ResourceConfigs};
@@ -34,6 +35,12 @@ pub struct Catalog {
     pub(super) groups: Vec<Group>,
     pub(super) share_groups: Vec<ShareGroup>,
     pub(super) access: Access,
+    /// From metadata version 9 on.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub point: Option<Point>,
+    /// The last snapshots of topics that have left the restore points, and since when, by id.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(super) former: BTreeMap<String, (TimestampMs, PointTopic)>,
 }
 
 /// It has no offsets, so that an upload does not change the catalog.
@@ -106,6 +113,49 @@ impl Catalog {
         (self.groups, self.share_groups) = (groups, shares);
     }
 
+    /// Replaces the offsets of all consumer groups.
+    pub fn set_consumer_groups(&mut self, read: &Positions) {
+        let shares = std::mem::take(&mut self.share_groups);
+        self.set_groups(read, &Self::default(), |_| false);
+        self.share_groups = shares;
+    }
+
+    /// Takes over the restore point, and the snapshots that are within their grace period at `now`.
+    pub fn keep_points(&mut self, previous: &Self, grace_ms: u64, now: Option<TimestampMs>) {
+        (self.point, self.former) = (previous.point.clone(), previous.former.clone());
+        self.former.retain(|_, (since, _)| {
+            now.is_none_or(|now| now.0 < since.0.saturating_add_unsigned(grace_ms))
+        });
+    }
+
+    pub fn set_point(&mut self, point: Point) {
+        let before = self
+            .point
+            .take()
+            .into_iter()
+            .flat_map(|it| it.topics)
+            .filter(|it| it.1.facts.is_some());
+        self.former.extend(before.map(|(id, topic)| (id, (self.taken_ms, topic))));
+        self.former.retain(|id, _| point.topics.get(id).is_none_or(|it| it.facts.is_none()));
+        self.point = Some(point);
+    }
+
+    /// The topics of the restore point, after the former ones.
+    pub(super) fn point_topics(&self) -> impl Iterator<Item = (&String, &PointTopic)> {
+        self.former
+            .iter()
+            .map(|(id, it)| (id, &it.1))
+            .chain(self.point.iter().flat_map(|it| &it.topics))
+    }
+
+    /// The ids of all snapshots that it names.
+    pub fn snapshots(&self) -> BTreeSet<ClusterId> {
+        self.point_topics()
+            .flat_map(|it| &it.1.partitions)
+            .filter_map(|it| Some(it.snapshot?.pointer.cluster))
+            .collect()
+    }
+
     fn topic_ids(&self) -> BTreeMap<&str, TopicId> {
         let topics = self.topics.iter();
         topics.filter_map(|(id, it)| Some((it.facts.name.as_str(), TopicId::parse(id)?))).collect()
@@ -151,6 +201,11 @@ fn directory(cluster: ClusterId) -> String {
 /// The name of a writer's version, as of `applied` metadata entries.
 pub fn version(cluster: ClusterId, applied: u64, sequence: u64, writer: NodeId) -> String {
     format!("{}/{applied:020}-{sequence:020}-{writer}", directory(cluster))
+}
+
+/// The count of metadata entries in a version's name.
+pub fn position(version: &str) -> u64 {
+    version.rsplit('/').next().and_then(|it| it.split('-').next()?.parse().ok()).unwrap_or(0)
 }
 
 /// The names of the stored versions, oldest first.

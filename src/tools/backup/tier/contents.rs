@@ -3,6 +3,8 @@
 
 use super::Tier;
 use super::catalog::Catalog;
+use super::extent::{Extent, Source};
+use super::point::Point;
 use crate::backup::cut::THROTTLE_KEYS;
 use crate::backup::format::{Partition, Snapshot, Topic};
 use crate::backup::plan::{TIERED_CONFIG, has_flag, listed};
@@ -13,7 +15,7 @@ use crate::remote::heads::{self, Retired};
 use crate::remote::{self, Entry, Home, Manifest, Objects, Store};
 use crate::types::restore::RESTORE_CONFIG;
 use crate::types::tier::{Head, TopicFacts};
-use crate::types::{ClusterId, Offset, PartitionIndex, TimestampMs, TopicId};
+use crate::types::{ClusterId, PartitionIndex, TimestampMs, TopicId};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Not restored: the source's consent to delete its ancestor's objects does not cover its own.
@@ -32,10 +34,11 @@ pub(super) struct Uploaded {
 #[derive(Debug)]
 pub(super) struct Contents<'a> {
     pub(super) url: &'a str,
-    pub(super) store: &'a Store,
+    store: &'a Store,
     pub(super) cluster: ClusterId,
     pub(super) catalog: Option<Catalog>,
     pub(super) partitions: BTreeMap<Key, Uploaded>,
+    pub(super) extents: BTreeMap<Key, Extent>,
     /// Of the catalog or any head.
     pub(super) last_write: TimestampMs,
     topics: BTreeMap<TopicId, TopicFacts>,
@@ -59,6 +62,11 @@ fn topics(
             known.extend(TopicId::parse(id).map(|id| (id, (*taken_ms, topic.facts.clone()))));
         }
     }
+    for (id, topic) in catalog.iter().filter(|_| at.is_some()).flat_map(|it| it.point_topics()) {
+        if let Some((id, facts)) = TopicId::parse(id).zip(topic.facts.clone()) {
+            known.entry(id).or_insert((facts.created, facts));
+        }
+    }
     for ((id, _), Head { written, topic, .. }) in heads {
         let (time, facts) = known.entry(*id).or_insert_with(|| (*written, topic.clone()));
         let partitions = facts.partitions.max(topic.partitions);
@@ -76,7 +84,7 @@ fn topics(
 
 /// Follows a live source to its newer heads, unless this one `is_fixed`. `None` if the source
 /// deletes the partition meanwhile.
-async fn uploaded(
+pub(super) async fn uploaded(
     objects: Objects<'_>,
     mut head: Head,
     is_fixed: bool,
@@ -106,7 +114,7 @@ async fn uploaded(
 }
 
 impl Uploaded {
-    pub(super) async fn blocks(&self, objects: Objects<'_>) -> Result<Vec<Entry>, remote::Error> {
+    async fn blocks(&self, objects: Objects<'_>) -> Result<Vec<Entry>, remote::Error> {
         Ok(objects
             .within(self.manifest.entries(), self.head.start..self.head.pointer.end)
             .await?
@@ -192,7 +200,60 @@ impl<'a> Contents<'a> {
         });
         let found = concurrently(reads).await.map_err(|it| tier.failed(it))?;
         let partitions = found.into_iter().flatten().collect();
-        Ok(Self { url: &tier.url, store, cluster, catalog, partitions, last_write, topics })
+        let contents = Self {
+            url: &tier.url,
+            store,
+            cluster,
+            catalog,
+            partitions,
+            extents: BTreeMap::new(),
+            last_write,
+            topics,
+        };
+        Ok(Self { extents: contents.choose_extents(tier, options).await?, ..contents })
+    }
+
+    pub(super) fn point(&self) -> Option<&Point> {
+        self.catalog.as_ref()?.point.as_ref()
+    }
+
+    /// For the partitions of all topics that have a tier or snapshots.
+    async fn choose_extents(
+        &self,
+        tier: &Tier,
+        options: &RestoreOptions,
+    ) -> Result<BTreeMap<Key, Extent>, Error> {
+        let (copies, point) = (options.at.is_some(), self.point());
+        let unprocessed = &point.map(Point::unprocessed).unwrap_or_default();
+        let listed: Vec<_> = match &self.catalog {
+            Some(catalog) if copies => catalog.point_topics().collect(),
+            _ => point.iter().flat_map(|it| &it.topics).collect(),
+        };
+        let snapshots: &BTreeMap<_, _> =
+            &listed.into_iter().filter(|it| it.1.facts.is_some()).collect();
+        let places = self
+            .topics
+            .iter()
+            .flat_map(|(id, facts)| (0..facts.partitions).map(move |index| (*id, facts, index)));
+        let jobs = places.map(|(id, facts, index)| async move {
+let key = (id, PartitionIndex(index));
+let source = Source { store: self.store, cluster: self.cluster, key, tier: self.partitions.get(&key) };
+let extent = match (snapshots.get(&id.to_string()), point.filter(|_| !copies)) {
+(Some(topic), _) if source.tier.is_none() => source.snapshot(topic.partitions.get(index as usize).copied().unwrap_or_default()).await,
+_ if !has_flag(&facts.configs, TIERED_CONFIG) => return Ok(None),
+(_, None) => source.whole(copies).await,
+(_, Some(point)) => {
+let saved = point.saved(id, key.1);
+// The point's groups may be those of a namesake.
+let needed = unprocessed.get(&(&*facts.name, index)).copied().filter(|it| saved.is_some_and(|saved| *it < saved.cut.end));
+source.at_point(saved, needed, options.later).await
+} };
+extent.map(|it| Some((key, it))).map_err(|error| match error.is_loss() {
+true => Error::refused(format!("{}-{index} cannot be restored: {error}", facts.name),
+"if the source still runs, try again; otherwise bring the object back, or choose the other topics with --topic"),
+false => tier.failed(error),
+}) });
+        Ok(concurrently(jobs).await?.into_iter().flatten().collect())
     }
 
     /// A snapshot without chunks, whose groups are ahead of no partition.
@@ -221,6 +282,7 @@ impl<'a> Contents<'a> {
         };
         snapshot.topics.sort_by(|a, b| a.name.cmp(&b.name));
         self.drop_offsets_of_namesakes(&mut snapshot);
+        self.point().inspect(|point| point.rewind(&mut snapshot));
         snapshot.fit_groups();
         snapshot.check(self.url.as_ref())?;
         Ok(snapshot)
@@ -245,11 +307,18 @@ impl<'a> Contents<'a> {
         for key in THROTTLE_KEYS.into_iter().chain([RESTORE_CONFIG, DELETE_ATTACHED]) {
             configs.remove(key);
         }
+        let extent = |index| self.extents.get(&(id, PartitionIndex(index)));
         let partition = |index| {
-            let head = self.partitions.get(&(id, PartitionIndex(index))).map(|it| &it.head);
-            let end = head.map_or(Offset::ZERO, |it| it.pointer.end);
-            Partition::new(head.map_or(end, |it| it.start.min(end)), end, self.last_write)
+            let (start, end) = extent(index).map(|it| (it.start, it.end)).unwrap_or_default();
+            Partition::new(start, end, self.last_write)
         };
+        let extents = || (0..facts.partitions).filter_map(extent);
+        let edition = extents().any(|it| it.attached < it.end && it.start < it.end).then(|| {
+            let parts = extents().map(|it| {
+                (it.start, it.attached, it.end, it.copied_blocks().next().map(|it| it.object))
+            });
+            crc32c::crc32c(format!("{:?}", Vec::from_iter(parts)).as_bytes())
+        });
         let expires = configs.get("cleanup.policy").is_none_or(|it| it.contains("delete"));
         let retention_ms = configs.get("retention.ms").and_then(|it| it.trim().parse().ok());
         Topic {
@@ -259,6 +328,7 @@ impl<'a> Contents<'a> {
             configs,
             retention_ms: retention_ms.filter(|_| expires).unwrap_or(-1),
             delete_retention_ms: 0,
+            edition,
             partitions: (0..facts.partitions).map(partition).collect(),
         }
     }

@@ -8,7 +8,9 @@
 mod attach;
 pub mod catalog;
 mod contents;
+mod extent;
 mod locate;
+pub mod point;
 mod report;
 mod resume;
 
@@ -52,6 +54,12 @@ async fn restore_unboxed(
         session.require_bucket("a restore from a tier", NEEDS_BUCKET).await?;
     }
     let contents = Contents::read(tier, source, options, session.meter).await?;
+    if options.later == super::Later::None && contents.point().is_none() {
+        return Err(Error::refused(
+            format!("cluster {source} has no restore point"),
+            "this command without --later",
+        ));
+    }
     let mut snapshot = contents.snapshot(session.meter)?;
     if let Some(pattern) = options.topics.unmatched(&snapshot) {
         let cause = format!("cluster {source} has no topic that matches '{pattern}'");
@@ -67,11 +75,12 @@ async fn restore_unboxed(
         (marker, attached)
     };
 
+    snapshot.atomic = !copies && report::is_consistent(&contents);
     let job = Job { session, snapshot: &snapshot, options, marker };
     let plan = job.plan().await?;
     job.warn(&plan);
     let tier = Some(TierReport::new(&job, &contents));
-    let attachments = Attachments { contents: &contents, attached, copies };
+    let attachments = Attachments { contents: &contents, attached };
     Ok(RestoreReport { tier, ..job.finish(Origin::Tier(&attachments), plan).await? })
 }
 

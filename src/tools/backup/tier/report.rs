@@ -1,13 +1,15 @@
 //! What a restore from a tier brings, how old that is, and what it cannot bring.
 
 use super::contents::Contents;
+use super::extent::Departure;
 use crate::backup::format::Topic;
-use crate::backup::plan::{Job, TIERED_CONFIG, has_flag, listed};
+use crate::backup::plan::{Job, listed};
 use crate::env::clock::{Clock as _, SystemClock};
 use crate::limits::backup::SOURCE_SILENCE_MS;
 use crate::types::tier::Head;
 use crate::types::{PartitionIndex, TimestampMs};
 use serde::Serialize;
+use std::mem::discriminant;
 
 const NOT_RESTORED: &str = "not restored: records that were not uploaded, producer and \
     transactional ids, group members, delivery counts, replica placement, node settings and \
@@ -23,10 +25,16 @@ pub struct TierReport {
     pub attached_bytes: u64,
     /// When the source last changed its catalog.
     catalog_ms: Option<TimestampMs>,
+    /// The time of the restore point.
+    point_ms: Option<TimestampMs>,
+    /// Offsets that were uploaded after it, and are not restored.
+    left_out_offsets: i64,
+    /// Of snapshots, and of other records that do not stay in the bucket.
+    copied_bytes: u64,
     /// The earliest and the latest of the partitions' last writes.
     oldest_head_ms: Option<TimestampMs>,
     newest_head_ms: Option<TimestampMs>,
-    /// Topics that were not tiered.
+    /// Topics without a tier or a snapshot.
     empty_topics: Vec<String>,
     pub notes: Vec<String>,
 }
@@ -61,11 +69,13 @@ impl TierReport {
     /// Also gives the warnings.
     pub(super) fn new(job: &Job<'_>, contents: &Contents<'_>) -> Self {
         warn(job, contents);
+        warn_of_departures(job, contents);
         let all: Vec<_> = job.snapshot.topics.iter().flat_map(|it| heads(contents, it)).collect();
         let written = || all.iter().map(|head| head.written);
         let catalog_ms = contents.catalog.as_ref().map(|catalog| catalog.taken_ms);
         let url = format!("{}/{}", contents.url, contents.cluster);
-        let empty = names(job, |topic| !has_flag(&topic.configs, TIERED_CONFIG));
+        let empty =
+            names(job, |topic| !contents.extents.contains_key(&(topic.id, PartitionIndex(0))));
         let expiring =
             names(job, |it| retention_ms(job, it).is_some() && !heads(contents, it).is_empty());
 
@@ -82,25 +92,98 @@ impl TierReport {
                 None => format!("the records stay under {url}: do not delete it"),
             });
         }
+        let point_ms = contents.point().map(|it| it.taken_ms).filter(|_| job.options.at.is_none());
+        notes.extend(point_ms.map(|it| {
+            format!(
+                "groups, transactions and snapshots are as of the restore point, {} ago",
+                age(it)
+            )
+        }));
         if let Some(time) = catalog_ms {
-            notes.push(format!("everything except records was last saved {} ago", age(time)));
+            notes.push(format!(
+                "topics, configs, users and schemas were last saved {} ago",
+                age(time)
+            ));
         }
         if !empty.is_empty() {
             notes.push(format!("not tiered, so empty but with their configs: {}", listed(&empty)));
+            if !job.snapshot.groups.is_empty()
+                || contents.extents.values().any(|it| it.copied_blocks().next().is_some())
+            {
+                job.session.meter.warn(format!("applications continue at their saved positions, and do not refill the topics that come back empty: {}", listed(&empty)));
+            }
         }
         if !expiring.is_empty() {
             notes.push(format!("records older than retention.ms expire: {}", listed(&expiring)));
         }
-        notes.extend([NOT_RESTORED, TRANSACTIONS].map(str::to_owned));
+        notes.push(NOT_RESTORED.to_owned());
+        notes.extend((!job.snapshot.atomic).then(|| TRANSACTIONS.to_owned()));
         Self {
             url,
             attached_partitions: all.len(),
             attached_bytes: all.iter().map(|head| head.pointer.bytes).sum(),
             catalog_ms,
+            point_ms,
+            left_out_offsets: left_out(contents),
+            copied_bytes: contents
+                .extents
+                .values()
+                .flat_map(|it| it.copied_blocks())
+                .map(|it| it.bytes)
+                .sum(),
             oldest_head_ms: written().min(),
             newest_head_ms: written().max(),
             empty_topics: empty.into_iter().map(str::to_owned).collect(),
             notes,
+        }
+    }
+}
+
+/// Whether every transaction is restored in all its saved partitions or in none.
+pub(super) fn is_consistent(contents: &Contents<'_>) -> bool {
+    let mut all = contents.extents.values().flat_map(|it| &it.departures);
+    contents.point().is_some() && !all.any(|it| matches!(it, Departure::Ahead | Departure::Unsaved))
+}
+
+fn left_out(contents: &Contents<'_>) -> i64 {
+    let all = contents.extents.values().flat_map(|it| &it.departures);
+    all.map(|it| if let Departure::LeftOut(offsets) = it { *offsets } else { 0 }).sum()
+}
+
+fn warn_of_departures(job: &Job<'_>, contents: &Contents<'_>) {
+    if contents.point().is_none() && !job.snapshot.groups.is_empty() {
+        job.session.meter.warn("the bucket has no restore point, so a group's offsets can be ahead of the output that it wrote".to_owned());
+    }
+    let omission = format!(
+        "{} offsets that were uploaded after the restore point are left out, and --later all restores them",
+        left_out(contents)
+    );
+    for (kind, text) in [
+        (Departure::LeftOut(0), omission.as_str()),
+        (
+            Departure::Ahead,
+            "transactions from after the restore point may be incomplete, and their applications will repeat them",
+        ),
+        (
+            Departure::Unsaved,
+            "uploads were delayed, disabled or just enabled, so groups can be ahead of their output in these topics",
+        ),
+        (Departure::Deleted, "groups skip records that were deleted after the restore point"),
+        (
+            Departure::Undeleted,
+            "records that were deleted after the restore point are back, because a group had yet to process them",
+        ),
+    ] {
+        let topics = names(job, |topic| {
+            let extents = contents
+                .extents
+                .range((topic.id, PartitionIndex(0))..=(topic.id, PartitionIndex(i32::MAX)));
+            extents
+                .flat_map(|it| &it.1.departures)
+                .any(|it| discriminant(it) == discriminant(&kind))
+        });
+        if !topics.is_empty() {
+            job.session.meter.warn(format!("{text}: {}", listed(&topics)));
         }
     }
 }

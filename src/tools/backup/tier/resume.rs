@@ -41,7 +41,7 @@ pub(super) async fn fit_to_target(
     Ok(attached)
 }
 
-/// In a marked topic only attaching moves the local start, to the attached end.
+/// In a marked topic the local start moves last: to the attached end, or to the start of a copy.
 async fn keep_attached_ends(session: &Session<'_>, topic: &mut Topic) -> Result<Vec<Key>, Error> {
     let (name, count) = (topic.name.as_str(), topic.partitions.len());
     let partitions = || (0..).take(count).map(|index| (name, index));
@@ -51,7 +51,9 @@ async fn keep_attached_ends(session: &Session<'_>, topic: &mut Topic) -> Result<
     for (index, partition) in (0..).zip(&mut topic.partitions) {
         let end = offset_of(&local_starts, name, index)?;
         if end > Offset::ZERO {
-            (partition.start, partition.end) = (partition.start.min(end), end);
+            if topic.edition.is_none() {
+                (partition.start, partition.end) = (partition.start.min(end), end);
+            }
             attached.push((topic.id, PartitionIndex(index)));
         }
     }

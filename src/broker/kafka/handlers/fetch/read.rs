@@ -44,6 +44,14 @@ pub(super) struct Limits {
     pub(super) memory_deadline: Instant,
 }
 
+/// What the remaining partitions may add to a response.
+struct Room {
+    left: usize,
+    /// Bytes on their way from the bucket. No download starts for more than one response holds.
+    loading: usize,
+    at_least_one: bool,
+}
+
 /// One partition's data, and the offset after its records if it has any.
 type Found = (PartitionData, Option<Offset>);
 
@@ -116,16 +124,16 @@ impl Reader<'_> {
 
         // Without memory nothing is read; with little, less than was asked for.
         let paid = lease.as_ref().map_or(0, Lease::bytes);
-        let mut left = limits.bytes_max.min(paid);
-        let mut at_least_one = lease.is_some() && !limits.is_over_quota;
+        let at_least_one = lease.is_some() && !limits.is_over_quota;
+        let mut room = Room { left: limits.bytes_max.min(paid), loading: 0, at_least_one };
         let mode = Mode::of(self.broker, self.call);
         let mut total = 0;
         for ((key, wanted), slot) in wanted.iter().zip(rows).filter(|(_, row)| row.is_none()) {
-            let row =
-                self.read_partition(&image, mode.as_ref(), key, wanted, left, at_least_one).await;
+            let row = self.read_partition(&image, mode.as_ref(), key, wanted, &room).await;
             let bytes = row.record_bytes();
-            at_least_one &= bytes == 0;
-            left = left.saturating_sub(bytes);
+            room.at_least_one &= bytes == 0;
+            room.left = room.left.saturating_sub(bytes);
+            room.loading += row.backlog.filter(|_| row.is_loading).unwrap_or(0);
             total += bytes;
             *slot = Some(row);
         }
@@ -141,8 +149,7 @@ impl Reader<'_> {
         mode: Option<&Mode<'_>>,
         key: &PartitionKey,
         wanted: &Wanted,
-        left: usize,
-        at_least_one: bool,
+        room: &Room,
     ) -> Row {
         let name = match resolve(image, key) {
             Ok(name) if self.call.access.may_read(&name.topic) => name,
@@ -150,10 +157,10 @@ impl Reader<'_> {
             Err(code) => return Row::failed(key, self.deleted(image, key).unwrap_or(code)),
         };
         let limit = usize::try_from(wanted.bytes_max).unwrap_or(0);
-        let request = ReadRequest {
+        let mut request = ReadRequest {
             offset: wanted.fetch_offset,
-            bytes_max: limit.min(left),
-            at_least_one,
+            bytes_max: limit.min(room.left),
+            at_least_one: room.at_least_one,
             isolation: self.isolation,
             current_leader_epoch: wanted.current_leader_epoch,
         };
@@ -162,6 +169,9 @@ impl Reader<'_> {
             Err(code) => return self.failed(image, key, &name, code),
         };
         let seen = partition.change_count();
+        if room.loading >= room.left.max(1) && partition.needs_download(request.offset) {
+            (request.bytes_max, request.at_least_one) = (0, false);
+        }
         let read = match mode {
             Some(mode) if mode.covers(&partition) => {
                 self.read_known(image, mode, &partition, wanted, request).await

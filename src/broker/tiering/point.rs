@@ -1,0 +1,308 @@
+//! A leader's part in a restore point: it names its offsets, and then puts them into the bucket
+//! (decision 082). The messages travel between nodes, so the order of their fields is a format.
+
+use super::change::Target;
+use super::{Error, Tiering, lock, snapshot};
+use crate::env::spawn;
+use crate::limits::remote::{
+    LOOK_MS, OPEN_TRANSACTION_WAIT_MS, POINT_ABANDONED_MS, POINT_POLL_MS, SNAPSHOTS_MAX,
+};
+use crate::metadata::Image;
+use crate::partition::{Hold, Partition};
+use crate::remote;
+use crate::types::point::{Cut, Saved, Snapshot};
+use crate::types::{LeaderEpoch, NodeId, Offset, PartitionIndex, TopicId};
+use futures::{StreamExt as _, TryStreamExt as _, stream};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep, timeout};
+
+/// One leadership of a partition.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Led {
+    pub topic: TopicId,
+    pub index: PartitionIndex,
+    pub epoch: LeaderEpoch,
+}
+
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+pub struct Surveyed {
+    pub cut: Cut,
+    /// Saving this cut would write nothing.
+    pub is_saved: bool,
+    /// Its snapshot is due for a check.
+    pub wants_check: bool,
+}
+
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+pub struct Order {
+    pub led: Led,
+    pub cut: Cut,
+    pub previous: Option<Snapshot>,
+}
+
+/// `None` until it ends.
+type Progress = Option<Result<Vec<Saved>, String>>;
+
+/// The restore point that is being taken, and this node's latest snapshots.
+#[derive(Debug, Default)]
+pub struct Points {
+    current: Mutex<Option<Current>>,
+    snapshots: Mutex<BTreeMap<Led, Known>>,
+}
+
+#[derive(Debug)]
+struct Current {
+    id: u64,
+    asked: Instant,
+    holds: BTreeMap<Led, Hold>,
+    /// The uploads stop when the last receiver is dropped.
+    progress: Option<watch::Receiver<Progress>>,
+}
+
+#[derive(Debug, Clone, Copy)]
+struct Known {
+    saved: Saved,
+    checked: Instant,
+    is_damaged: bool,
+}
+
+/// How a partition's records get into a restore point.
+#[derive(Clone, Copy, PartialEq)]
+enum Way {
+    Snapshot,
+    Tier,
+    /// Its configs delay or stop uploads, so a point does not wait for them.
+    Delayed,
+}
+
+fn find(tiering: &Tiering, led: Led) -> Result<(Arc<Partition>, Way), Error> {
+    let partition = tiering.host.partitions.by_id(led.topic, led.index).ok_or(Error::Superseded)?;
+    let image = tiering.host.metadata.image();
+    let topic = image.topic_by_id(led.topic).ok_or(Error::Superseded)?;
+    let way = match image.tier_config(topic, tiering.host.node_id, &tiering.host.statics()) {
+        None if image.has_snapshots(topic) => Way::Snapshot,
+        None => return Err(Error::Superseded),
+        Some(config) if config.copy_disabled || config.copy_lag.is_some() => Way::Delayed,
+        Some(_) => Way::Tier,
+    };
+    Ok((partition, way))
+}
+
+fn explain(tiering: &Tiering, led: Led, error: &Error) -> String {
+    let image = tiering.host.metadata.image();
+    let name = image.topic_by_id(led.topic).map_or("a deleted topic", |it| it.name.as_str());
+    format!("{name}-{}: {error}", led.index)
+}
+
+impl Points {
+    /// Forgets an abandoned point, and former leaderships.
+    pub(super) fn maintain(&self, image: &Image, node: NodeId) {
+        lock(&self.current)
+            .take_if(|it| it.asked.elapsed() > Duration::from_millis(POINT_ABANDONED_MS));
+        lock(&self.snapshots).retain(|led, _| {
+            let topic = image.topic_by_id(led.topic).filter(|it| image.has_snapshots(it));
+            topic
+                .and_then(|it| it.partition(led.index))
+                .is_some_and(|it| (it.leader, it.leader_epoch) == (Some(node), led.epoch))
+        });
+    }
+
+    pub(super) fn snapshot(&self, led: Led) -> Option<Snapshot> {
+        lock(&self.snapshots).get(&led)?.saved.snapshot
+    }
+
+    /// Makes the next point take a new snapshot.
+    pub(super) fn note_damage(&self, led: Led) {
+        lock(&self.snapshots).entry(led).and_modify(|it| it.is_damaged = true);
+    }
+
+    /// What is known of a snapshot, unless it is due for a check.
+    fn checked(&self, led: Led, interval_ms: u64) -> Option<Known> {
+        let known = lock(&self.snapshots).get(&led).copied();
+        known.filter(|it| {
+            !it.is_damaged && it.checked.elapsed() < Duration::from_millis(interval_ms)
+        })
+    }
+
+    /// The offsets now. With the id of a point, they stay available for [`Self::save`]. May wait for
+    /// the disk.
+    pub fn survey(
+        &self,
+        tiering: &Tiering,
+        point: Option<u64>,
+        all: &[Led],
+    ) -> Result<Vec<Surveyed>, String> {
+        let image = tiering.host.metadata.image();
+        let (interval_ms, mut holds) =
+            (tiering.settings(&image).sweep_interval_ms, BTreeMap::new());
+        let mut one = |led: Led| {
+            let (partition, way) = find(tiering, led)?;
+            let (cut, hold) = partition.cut(led.epoch, point.is_some() && way == Way::Snapshot)?;
+            holds.extend(hold.map(|it| (led, it)));
+            let (known, is_empty) = (self.checked(led, interval_ms), cut.start == cut.end);
+            let pointer =
+                image.topic_by_id(led.topic).and_then(|it| it.bounds(led.index).pointer());
+            let is_saved = is_empty
+                || match way {
+                    Way::Snapshot => known.is_some_and(|it| it.saved.cut.end == cut.end),
+                    Way::Tier => pointer.is_some_and(|it| it.end >= cut.end),
+                    Way::Delayed => true,
+                };
+            Ok(Surveyed { cut, is_saved, wants_check: way == Way::Snapshot && known.is_none() })
+        };
+        let found = all
+            .iter()
+            .map(|led| one(*led).map_err(|it| explain(tiering, *led, &it)))
+            .collect::<Result<_, _>>()?;
+        if let Some(id) = point {
+            *lock(&self.current) =
+                Some(Current { id, asked: Instant::now(), holds, progress: None });
+        }
+        Ok(found)
+    }
+
+    pub fn abandon(&self, point: u64) {
+        lock(&self.current).take_if(|it| it.id == point);
+    }
+
+    /// Starts the uploads unless they run, and waits a little. `None` while they go on.
+    pub async fn save(
+        &self,
+        tiering: &Arc<Tiering>,
+        point: u64,
+        orders: Vec<Order>,
+    ) -> Result<Option<Vec<Saved>>, String> {
+        let mut progress = {
+            let (_, runtime) =
+                tiering.host.partitions.remote().link().map_err(|it| it.to_string())?;
+            let mut current = lock(&self.current);
+            let current =
+                current.as_mut().filter(|it| it.id == point).ok_or("a leader has given it up")?;
+            current.asked = Instant::now();
+            let _inside = runtime.enter();
+            let holds = std::mem::take(&mut current.holds);
+            current
+                .progress
+                .get_or_insert_with(|| start(Arc::clone(tiering), orders, holds))
+                .clone()
+        };
+        match timeout(Duration::from_millis(POINT_POLL_MS), progress.wait_for(Option::is_some))
+            .await
+        {
+            Ok(ended) => ended.map_err(|_| "a leader is stopping")?.clone().transpose(),
+            Err(_) => Ok(None),
+        }
+    }
+}
+
+fn start(
+    tiering: Arc<Tiering>,
+    orders: Vec<Order>,
+    holds: BTreeMap<Led, Hold>,
+) -> watch::Receiver<Progress> {
+    let (sender, progress) = watch::channel(None);
+    spawn::spawn("restore point", async move {
+        tokio::select! {
+            () = sender.closed() => {}
+            saved = save_all(&tiering, orders, holds) => drop(sender.send(Some(saved))),
+        }
+    });
+    progress
+}
+
+async fn save_all(
+    tiering: &Tiering,
+    orders: Vec<Order>,
+    mut holds: BTreeMap<Led, Hold>,
+) -> Result<Vec<Saved>, String> {
+    let sweep_ms = tiering.settings(&tiering.host.metadata.image()).sweep_interval_ms;
+    let settled = Instant::now() + Duration::from_millis(OPEN_TRANSACTION_WAIT_MS);
+    let jobs = stream::iter(orders).map(|order| {
+        let hold = holds.remove(&order.led);
+        async move {
+            let copied = copy(tiering, order, hold, settled, sweep_ms).await;
+            copied.map(|it| (order.led, it)).map_err(|it| explain(tiering, order.led, &it))
+        }
+    });
+    let copied: Vec<_> = jobs.buffered(SNAPSHOTS_MAX).try_collect().await?;
+    let mut all = Vec::new();
+    for (led, (mut saved, upto)) in copied {
+        if let Some(end) = upto {
+            let start =
+                uploaded(tiering, led, end).await.map_err(|it| explain(tiering, led, &it))?;
+            saved.cut.start = saved.cut.start.max(start);
+        }
+        all.push(saved);
+    }
+    Ok(all)
+}
+
+/// Takes the partition's snapshot if it needs one. Also returns the offset that its tier must reach.
+async fn copy(
+    tiering: &Tiering,
+    order: Order,
+    hold: Option<Hold>,
+    settled: Instant,
+    sweep_ms: u64,
+) -> Result<(Saved, Option<Offset>), Error> {
+    let Order { led, mut cut, previous } = order;
+    let (partition, way) = find(tiering, led)?;
+    let target = || Target::new(tiering, &partition, led.epoch, Default::default());
+    match way {
+        _ if hold.is_some() != (way == Way::Snapshot) => Err(Error::Superseded),
+        Way::Delayed => Ok((Saved { cut, snapshot: None }, None)),
+        Way::Snapshot => {
+            let points = &tiering.points;
+            let is_damaged = lock(&points.snapshots).get(&led).is_some_and(|it| it.is_damaged);
+            let known = points.checked(led, sweep_ms).filter(|it| it.saved.snapshot == previous);
+            let snapshot = snapshot::take(
+                &target()?,
+                cut.start..cut.end,
+                previous.filter(|_| !is_damaged),
+                known.is_none(),
+            )
+            .await?;
+            cut.start = snapshot.map_or(cut.end, |it| it.pointer.first.0.max(cut.start));
+            let (saved, checked) =
+                (Saved { cut, snapshot }, known.map_or_else(Instant::now, |it| it.checked));
+            lock(&points.snapshots).insert(led, Known { saved, checked, is_damaged: false });
+            Ok((saved, None))
+        }
+        Way::Tier => {
+            let is_open = || partition.led_offsets(led.epoch).map(|it| it.last_stable < cut.end);
+            while is_open()? && Instant::now() < settled {
+                sleep(Duration::from_millis(LOOK_MS / 10)).await;
+            }
+            let snapshot = match is_open()? {
+                true => snapshot::take(&target()?, cut.stable..cut.end, previous, true).await?,
+                false => None,
+            };
+            let upto = snapshot.map_or(cut.end, |it| it.pointer.first.0.max(cut.stable));
+            flush(tiering, led, upto)?;
+            Ok((Saved { cut, snapshot }, Some(upto)))
+        }
+    }
+}
+
+fn flush(tiering: &Tiering, led: Led, end: Offset) -> Result<bool, Error> {
+    let flushed = lock(&tiering.leaders).get(&(led.topic, led.index)).map(|it| it.flush_upto(end));
+    Ok(flushed.unwrap_or(Ok(false)).map_err(remote::Error::Unavailable)?)
+}
+
+/// Waits until the tier reaches `end`. Returns the log start then: what was deleted meanwhile may
+/// never have been uploaded.
+async fn uploaded(tiering: &Tiering, led: Led, end: Offset) -> Result<Offset, Error> {
+    loop {
+        let is_done = flush(tiering, led, end)?;
+        let (partition, Way::Tier) = find(tiering, led)? else { return Err(Error::Superseded) };
+        let start = partition.led_offsets(led.epoch)?.log_start;
+        if is_done {
+            return Ok(start);
+        }
+        sleep(Duration::from_millis(LOOK_MS / 20)).await;
+    }
+}

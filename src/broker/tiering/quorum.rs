@@ -1,0 +1,59 @@
+//! Where tiering reads and commits metadata: the quorum, or the deterministic simulation.
+
+use crate::bucket::Bucket;
+use crate::env::rng;
+use crate::limits::METADATA_PROPOSAL_TIMEOUT_MS;
+use crate::metadata::state::bounds::AdvanceBounds;
+use crate::metadata::state::bucket::Change;
+use crate::metadata::{self, Image};
+use futures::future::BoxFuture;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::Instant;
+
+#[derive(Debug)]
+pub enum Proposal {
+    Bounds(AdvanceBounds),
+    Bucket(Change),
+}
+
+/// The part of [`metadata::Handle`] that tiering uses, and what else a simulation replaces.
+pub trait Quorum: std::fmt::Debug + Send + Sync {
+    fn image(&self) -> Arc<Image>;
+
+    /// Waits for more than `applied` entries, or until the time is up.
+    fn changed(&self, applied: u64, within: Duration) -> BoxFuture<'_, bool>;
+
+    /// Succeeds once the proposal is applied on this node.
+    fn commit(&self, proposal: Proposal) -> BoxFuture<'_, Result<(), String>>;
+
+    fn random_id(&self) -> [u8; 16] {
+        rng::id_bytes()
+    }
+
+    /// With one, tiering starts no threads.
+    fn simulated_bucket(&self) -> Option<Bucket> {
+        None
+    }
+}
+
+impl Quorum for metadata::Handle {
+    fn image(&self) -> Arc<Image> {
+        Self::image(self)
+    }
+
+    fn changed(&self, applied: u64, within: Duration) -> BoxFuture<'_, bool> {
+        Box::pin(self.wait_beyond(applied, within))
+    }
+
+    fn commit(&self, proposal: Proposal) -> BoxFuture<'_, Result<(), String>> {
+        Box::pin(async move {
+            let deadline = Instant::now() + Duration::from_millis(METADATA_PROPOSAL_TIMEOUT_MS);
+            let result = match proposal {
+                Proposal::Bounds(command) => self.advance_bounds(vec![command], deadline).await,
+                Proposal::Bucket(change) => self.change_bucket(change).await,
+            };
+            result.map_err(|error| error.to_string())
+        })
+    }
+}

@@ -1,0 +1,125 @@
+//! Copies a partition's local records for a restore point, adding to its last snapshot if it can.
+//!
+//! Invariant: a snapshot that has a record also has the tombstone or marker that follows it.
+
+use super::Error;
+use super::change::Target;
+use super::policy::Upload;
+use crate::env::spawn;
+use crate::limits::remote::{
+    BLOCK_BYTES, SNAPSHOT_AGE_MS_MAX, SNAPSHOT_GENERATIONS_MAX, SNAPSHOT_SLACK_BYTES,
+};
+use crate::remote::{Entry, Manifest};
+use crate::types::point::Snapshot;
+use crate::types::{ClusterId, Offset};
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+/// A snapshot of the offsets that are still local; `None` if there are none. With `checks`, it
+/// first looks for the objects of `previous`.
+pub(super) async fn take(
+    target: &Target<'_>,
+    offsets: Range<Offset>,
+    previous: Option<Snapshot>,
+    checks: bool,
+) -> Result<Option<Snapshot>, Error> {
+    let Target { tiering, partition, epoch, .. } = *target;
+    let (start, bytes) = spawn::in_place(|| partition.local_rest(epoch, offsets.start))?;
+    if start >= offsets.end {
+        return Ok(None);
+    }
+    if let Some(previous) = previous
+        && continues(target, &previous, start..offsets.end)?
+        && !is_wasteful(target, &previous, bytes)
+    {
+        match extend(&target.in_snapshot(previous.pointer.cluster)?, previous, offsets.end, checks)
+            .await
+        {
+            // The cleaner may have got further meanwhile.
+            Ok(extended) if continues(target, &previous, start..offsets.end)? => {
+                return Ok(Some(extended));
+            }
+            Ok(_) => {}
+            Err(error) if error.is_loss() => {
+                purlin_base::error!(partition = %partition.topic_partition(), %error, "taking a new snapshot");
+            }
+            Err(error) => return Err(error),
+        }
+    }
+    let expiries = || partition.horizon().map(|it| it.expiries);
+    let (before, mut manifest) = (expiries(), Manifest::default());
+    manifest.raise_start(start);
+    let fresh = target.in_snapshot(ClusterId(tiering.host.metadata.random_id()))?;
+    let snapshot = add(&fresh, manifest, 1, offsets.end).await?;
+    if expiries() == before { Ok(Some(snapshot)) } else { Err(Error::Superseded) }
+}
+
+/// Whether the log has the same history, and every tombstone and marker since.
+fn continues(
+    target: &Target<'_>,
+    previous: &Snapshot,
+    offsets: Range<Offset>,
+) -> Result<bool, Error> {
+    let pointer = &previous.pointer;
+    let (epoch, end) = target.partition.epoch_end_offset(target.epoch, pointer.last_epoch)?;
+    Ok((pointer.first.0..pointer.end).contains(&offsets.start)
+        && epoch == pointer.last_epoch
+        && pointer.end <= end.min(offsets.end)
+        && target.partition.horizon().is_some_and(|it| it.offset <= pointer.end))
+}
+
+fn is_wasteful(target: &Target<'_>, previous: &Snapshot, log_bytes: u64) -> bool {
+    let (pointer, age_ms) =
+        (&previous.pointer, target.tiering.host.clock.now().since(previous.begun).0);
+    // What the log still has of the snapshot's offsets. Later records must not hide a deletion.
+    let later = spawn::in_place(|| target.partition.local_rest(target.epoch, pointer.end));
+    let kept_bytes = log_bytes.saturating_sub(later.map_or(0, |it| it.1));
+    pointer.manifest.generation >= SNAPSHOT_GENERATIONS_MAX
+        || pointer.bytes > 2 * log_bytes + SNAPSHOT_SLACK_BYTES
+        || (age_ms > SNAPSHOT_AGE_MS_MAX && pointer.bytes != kept_bytes)
+}
+
+async fn extend(
+    target: &Target<'_>,
+    previous: Snapshot,
+    end: Offset,
+    checks: bool,
+) -> Result<Snapshot, Error> {
+    let (objects, pointer) = (target.objects(), &previous.pointer);
+    if checks {
+        let blocks = objects.inventory(pointer).await?.blocks;
+        if let Some(lost) = objects.lost(&blocks, &BTreeMap::new()).await?.first() {
+            return Err(crate::remote::Error::Missing(objects.name(lost)).into());
+        }
+    }
+    if pointer.end == end {
+        return Ok(previous);
+    }
+    let manifest = target.page(&Entry::root(pointer)).await?;
+    Ok(Snapshot {
+        begun: previous.begun,
+        ..add(target, manifest, pointer.manifest.generation + 1, end).await?
+    })
+}
+
+async fn add(
+    target: &Target<'_>,
+    manifest: Manifest,
+    generation: u64,
+    end: Offset,
+) -> Result<Snapshot, Error> {
+    let (begun, mut change) = (target.tiering.host.clock.now(), target.change(manifest));
+    change.generation = generation;
+    while change.manifest.end() < end {
+        let from = change.manifest.end();
+        let (_, bytes) = spawn::in_place(|| target.partition.local_rest(target.epoch, from))?;
+        change
+            .upload(Upload { offsets: from..end, bytes, rest_bytes: 0, block_bytes: BLOCK_BYTES })
+            .await?;
+        if change.manifest.end() == from {
+            // Compaction has left nothing of the rest.
+            break;
+        }
+    }
+    Ok(Snapshot { pointer: change.store().await?, begun })
+}

@@ -1,0 +1,112 @@
+//! Checks a partition's objects for `purlin cluster verify`, and has the lost ones uploaded again.
+
+use super::change::Target;
+use super::{Error, Led, Tiering, lock};
+use crate::limits::remote::VERIFIED_BLOCKS_MAX;
+use crate::remote::{self, Entry, Home, Objects};
+use crate::types::audit::{TierCheck, TierStatus};
+use crate::types::tier::Pointer;
+use crate::types::{PartitionIndex, TopicId};
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// Is told of each download's size, and returns how long to pause; `None` stops.
+type Pacer<'a> = &'a (dyn Fn(u64) -> Option<Duration> + Sync);
+
+/// The result with its cause; `None` if the partition has no objects.
+pub async fn verify(
+    tiering: &Tiering,
+    (topic, index): (TopicId, PartitionIndex),
+    check: TierCheck,
+    pacer: Pacer<'_>,
+) -> Option<(TierStatus, Option<String>)> {
+    let partition =
+        tiering.host.partitions.by_id(topic, index).filter(|_| check != TierCheck::Nothing)?;
+    let led = Led { topic, index, epoch: partition.leader_epoch() };
+    let bounds = || Some(tiering.host.metadata.image().topic_by_id(topic)?.bounds(index));
+    let current = || bounds()?.pointer().or_else(|| Some(tiering.points.snapshot(led)?.pointer));
+    let is_tiered = bounds()?.pointer().is_some();
+    let (first, mut lost) = (current()?, Vec::new());
+    let checked = async {
+        let target = Target::new(tiering, &partition, led.epoch, Default::default())?;
+        let target = if is_tiered { target } else { target.in_snapshot(first.cluster)? };
+        let objects = Objects { home: &Home::new(first.cluster, topic), ..target.objects() };
+        lost = damaged(objects, &blocks(objects, &current).await?, check, pacer).await?;
+        if !lost.is_empty() {
+            // Expiry may have deleted them meanwhile.
+            let needed = blocks(objects, &current).await?;
+            lost.retain(|it| {
+                needed.binary_search_by_key(&(it.end, it.object), |it| (it.end, it.object)).is_ok()
+            });
+        }
+        Ok::<_, Error>(lost.first().zip(lost.last()).map(|(first, last)| {
+            format!(
+                "objects between offsets {} and {} are missing or corrupt, such as {}",
+                first.start,
+                last.end,
+                objects.name(first)
+            )
+        }))
+    };
+    let cause = match checked.await {
+        Ok(None) => return Some((TierStatus::Intact, None)),
+        Ok(Some(cause)) => cause,
+        Err(error) if error.is_loss() => error.to_string(),
+        Err(error) => return Some((TierStatus::Incomplete, Some(error.to_string()))),
+    };
+    tiering.points.note_damage(led);
+    lock(&tiering.leaders).get(&(topic, index)).filter(|_| is_tiered).inspect(|it| it.repair(lost));
+    Some((TierStatus::Damaged, Some(cause)))
+}
+
+/// The blocks of the current manifest, which an upload may replace and delete while it is read.
+async fn blocks(
+    objects: Objects<'_>,
+    current: &(dyn Fn() -> Option<Pointer> + Sync),
+) -> Result<Vec<Entry>, Error> {
+    const ATTEMPTS: usize = 8;
+    for _ in 0..ATTEMPTS {
+        let Some(pointer) = current().filter(|it| it.cluster == objects.home.cluster) else {
+            break;
+        };
+        match objects.inventory(&pointer).await {
+            Err(error) if error.is_loss() && current() != Some(pointer) => {}
+            inventory => return Ok(inventory?.blocks),
+        }
+    }
+    Err(Error::Superseded)
+}
+
+async fn damaged(
+    objects: Objects<'_>,
+    blocks: &[Entry],
+    check: TierCheck,
+    pacer: Pacer<'_>,
+) -> Result<Vec<Entry>, Error> {
+    let mut lost = objects.lost(blocks, &BTreeMap::new()).await?;
+    let exists = |block: &&Entry| lost.binary_search_by_key(&block.end, |it| it.end).is_err();
+    let present = Vec::from_iter(
+        blocks.iter().filter(exists).filter(|_| check == TierCheck::Checksums).cloned(),
+    );
+    for some in present.chunks(VERIFIED_BLOCKS_MAX) {
+        let read = futures::future::join_all(some.iter().map(|it| is_intact(objects, it))).await;
+        for (block, is_intact) in some.iter().zip(read) {
+            lost.extend((!is_intact?).then(|| block.clone()));
+        }
+        let pause = pacer(some.iter().map(|it| it.bytes).sum()).ok_or(Error::Superseded)?;
+        tokio::time::sleep(pause).await;
+    }
+    lost.sort_by_key(|it| it.start);
+    Ok(lost)
+}
+
+/// Tries twice, because a download can be corrupted on its way.
+async fn is_intact(objects: Objects<'_>, block: &Entry) -> Result<bool, remote::Error> {
+    for _ in 0..2 {
+        match objects.batches(block).await {
+            Err(error) if error.is_loss() => {}
+            read => return read.map(|_| true),
+        }
+    }
+    Ok(false)
+}

@@ -1,0 +1,84 @@
+//! Holds back commits while a restore point reads its offsets (decision 082).
+//!
+//! Invariant: if [`CommitGate::resume`] returns true, no transaction of the paused shards had a commit
+//! marker in only some of its partitions at any time since the pause returned.
+
+use crate::coordinator::runtime::Runtime;
+use crate::coordinator::txn::record::State;
+use crate::coordinator::txn::{Filter, Request, Response, TxnShard};
+use crate::env::spawn;
+use crate::limits::backup::{DRAIN_MS_MAX, PAUSE_MS_MAX};
+use crate::types::{LeaderEpoch, PartitionIndex};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+use tokio::sync::{OwnedRwLockWriteGuard, RwLock, RwLockReadGuard};
+use tokio::time::{sleep, timeout};
+
+/// Every decision to commit passes it.
+#[derive(Debug, Default)]
+pub(super) struct CommitGate {
+    lock: Arc<RwLock<()>>,
+    /// With the id of the restore point.
+    closed: Mutex<Option<(u64, OwnedRwLockWriteGuard<()>)>>,
+}
+
+impl CommitGate {
+    pub(super) async fn enter(&self) -> RwLockReadGuard<'_, ()> {
+        self.lock.read().await
+    }
+
+    /// Closes the gate for a limited time, once the decided commits of these shards are complete.
+    pub(super) async fn pause(
+        self: &Arc<Self>,
+        id: u64,
+        runtime: &Runtime<TxnShard>,
+        shards: &[(PartitionIndex, LeaderEpoch)],
+    ) -> bool {
+        let closing = async {
+            let guard = Arc::clone(&self.lock).write_owned().await;
+            for (index, epoch) in shards {
+                drain(runtime, *index, *epoch).await?;
+            }
+            Some(guard)
+        };
+        let Ok(Some(guard)) = timeout(Duration::from_millis(DRAIN_MS_MAX), closing).await else {
+            return false;
+        };
+        *self.closed.lock().unwrap_or_else(PoisonError::into_inner) = Some((id, guard));
+        let gate = Arc::clone(self);
+        spawn::spawn("commit pause", async move {
+            sleep(Duration::from_millis(PAUSE_MS_MAX)).await;
+            gate.resume(id);
+        });
+        true
+    }
+
+    /// Returns whether the gate was still closed for this id.
+    pub(super) fn resume(&self, id: u64) -> bool {
+        self.closed
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .take_if(|it| it.0 == id)
+            .is_some()
+    }
+}
+
+async fn drain(
+    runtime: &Runtime<TxnShard>,
+    index: PartitionIndex,
+    epoch: LeaderEpoch,
+) -> Option<()> {
+    let shard = runtime.loaded_shard(index).await.ok().filter(|it| it.epoch() == epoch)?;
+    let filter = Arc::new(Filter {
+        states: Some(vec![State::PrepareCommit]),
+        producer_ids: Default::default(),
+        older_than_ms: None,
+    });
+    loop {
+        let completed = shard.effect_done();
+        match shard.call(Request::List(Arc::clone(&filter))).await.ok()? {
+            Response::Listed(rows) if rows.is_empty() => return Some(()),
+            _ => completed.await,
+        }
+    }
+}

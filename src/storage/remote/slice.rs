@@ -1,0 +1,62 @@
+//! Downloads some batches of a block, for a reader that would not use all of it soon.
+//!
+//! The block's checksum cannot vouch for a part. Each batch has its own, which omits only the offset
+//! and the leader epoch. Those are compared with the manifest.
+
+use super::block::Block;
+use super::format::{self, Aborted};
+use super::readers::Mark;
+use super::{Entry, Error, Objects};
+use crate::protocol::records::{BatchHeader, BatchIter};
+use bytes::Bytes;
+
+/// A cut-off batch is completed if it is more than this part of the download.
+const WASTE_DIVISOR: usize = 8;
+
+/// About `bytes` of batches from `from` on, and where the next begins. `None` if they cannot be
+/// verified, as after corruption or a gap in the offsets: the whole block then decides.
+pub(super) async fn download(
+    objects: Objects<'_>,
+    entry: &Entry,
+    (from, bytes): (Mark, u64),
+    has_right_epoch: impl Fn(&BatchHeader) -> bool,
+) -> Result<Option<(Block, Mark)>, Error> {
+    let read = |range| objects.store.range(objects.home, objects.index, entry, range);
+    let start = u64::from(from.position);
+    let end = entry.bytes.min(start + bytes);
+    let trailer = async {
+        let empty = format::seal(&Vec::<Aborted>::new());
+        let is_empty = entry.bytes + empty.len() as u64 == u64::from(entry.length);
+        if is_empty { Ok(empty) } else { read(entry.bytes..entry.length.into()).await }
+    };
+    let (mut batches, trailer) = futures::try_join!(read(start..end), trailer)?;
+    let whole: usize = BatchIter::new(&batches).map_while(Result::ok).map(|it| it.1.len()).sum();
+    if batches.len() - whole > batches.len() / WASTE_DIVISOR
+        && let Ok(cut) = BatchHeader::parse(&batches[whole..])
+        && let rest = (end..entry.bytes.min(start + (whole + cut.total_bytes()) as u64))
+        && !rest.is_empty()
+    {
+        batches = [batches, read(rest).await?].concat().into();
+    }
+    Ok(verified(&batches, from, has_right_epoch).and_then(|(batches, next)| {
+        Some((Block { batches, aborted: format::unseal(&trailer)? }, next))
+    }))
+}
+
+/// The intact batches at the start of `bytes`, if there are any.
+fn verified(
+    bytes: &Bytes,
+    from: Mark,
+    has_right_epoch: impl Fn(&BatchHeader) -> bool,
+) -> Option<(Bytes, Mark)> {
+    let (mut offset, mut length) = (from.offset, 0);
+    for (header, batch) in BatchIter::new(bytes).map_while(Result::ok) {
+        let is_next = header.base_offset == offset && has_right_epoch(&header);
+        if !is_next || BatchHeader::parse_checked(batch).is_err() {
+            break;
+        }
+        (offset, length) = (header.next_offset(), length + batch.len());
+    }
+    let position = from.position + u32::try_from(length).ok()?;
+    (offset > from.offset).then(|| (bytes.slice(..length), Mark { offset, position }))
+}

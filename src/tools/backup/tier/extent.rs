@@ -1,0 +1,216 @@
+//! Chooses what a restore takes of each partition, from its tier and its part in the restore point.
+//!
+//! Transactions count only up to the point, where all partitions agree on them. Records without one
+//! contradict no point: groups go back to it, and at worst process them again.
+
+use super::contents::{Key, Uploaded, uploaded};
+use crate::backup::Later;
+use crate::remote::heads::Retired;
+use crate::remote::{self, Entry, Home, Objects, Store, Unfinished};
+use crate::types::point::{Saved, Snapshot};
+use crate::types::tier::Pointer;
+use crate::types::{ClusterId, Offset, PartitionIndex, TimestampMs};
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+/// The offsets `start..end` of one partition. Those below `attached` stay in the bucket.
+#[derive(Debug, Default)]
+pub(super) struct Extent {
+    pub(super) start: Offset,
+    pub(super) attached: Offset,
+    pub(super) end: Offset,
+    /// To attach in place of the newest head.
+    pub(super) retired: Option<Pointer>,
+    /// The rest, in order. They may overlap.
+    pub(super) copied: Vec<Blocks>,
+    /// Decided transactions whose markers lie beyond the end. All others there are aborted.
+    pub(super) markers: Vec<(Unfinished, TimestampMs)>,
+    pub(super) departures: Vec<Departure>,
+}
+
+#[derive(Debug)]
+pub(super) struct Blocks {
+    store: Store,
+    home: Home,
+    index: PartitionIndex,
+    pub(super) entries: Vec<Entry>,
+}
+
+/// What an operator should know about a partition.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Departure {
+    /// So many uploaded offsets are not restored.
+    LeftOut(i64),
+    /// It has transactions from after the point.
+    Ahead,
+    /// The point has not saved it, or its uploads do not reach the point.
+    Unsaved,
+    /// Records that a group had yet to process were deleted after the point.
+    Deleted,
+    /// As `Deleted`, but they were within their grace period.
+    Undeleted,
+}
+
+impl Blocks {
+    pub(super) fn objects(&self) -> Objects<'_> {
+        Objects { store: &self.store, home: &self.home, index: self.index }
+    }
+}
+
+/// One partition in the source's bucket.
+#[derive(Clone, Copy)]
+pub(super) struct Source<'a> {
+    pub(super) store: &'a Store,
+    pub(super) cluster: ClusterId,
+    pub(super) key: Key,
+    pub(super) tier: Option<&'a Uploaded>,
+}
+
+impl Source<'_> {
+    async fn blocks(
+        &self,
+        store: Store,
+        cluster: ClusterId,
+        entries: &[Entry],
+        offsets: Range<Offset>,
+    ) -> Result<Blocks, remote::Error> {
+        let empty = Blocks {
+            store,
+            home: Home::new(cluster, self.key.0),
+            index: self.key.1,
+            entries: Vec::new(),
+        };
+        let entries = if offsets.is_empty() {
+            Vec::new()
+        } else {
+            empty.objects().within(entries, offsets).await?.blocks
+        };
+        Ok(Blocks { entries, ..empty })
+    }
+
+    async fn of_tier(
+        &self,
+        tier: &Uploaded,
+        offsets: Range<Offset>,
+    ) -> Result<Blocks, remote::Error> {
+        self.blocks(self.store.clone(), tier.head.pointer.cluster, tier.manifest.entries(), offsets)
+            .await
+    }
+
+    /// Fails if an object is missing: a table with a gap would be wrong, not just short.
+    async fn of_snapshot(
+        &self,
+        snapshot: &Snapshot,
+        offsets: Range<Offset>,
+    ) -> Result<Blocks, remote::Error> {
+        let (store, pointer) = (self.store.snapshots(self.cluster)?, &snapshot.pointer);
+        let blocks = self.blocks(store, pointer.cluster, &[Entry::root(pointer)], offsets).await?;
+        match blocks.objects().lost(&blocks.entries, &BTreeMap::new()).await?.first() {
+            Some(lost) => Err(remote::Error::Missing(blocks.objects().name(lost))),
+            None => Ok(blocks),
+        }
+    }
+
+    /// All that is uploaded.
+    pub(super) async fn whole(&self, copies: bool) -> Result<Extent, remote::Error> {
+        let Some(tier) = self.tier else { return Ok(Extent::default()) };
+        let Pointer { end, max_timestamp, .. } = tier.head.pointer;
+        let (start, attached) = (tier.head.start.min(end), if copies { Offset::ZERO } else { end });
+        let markers = tier.manifest.unfinished().iter().map(|it| (*it, max_timestamp)).collect();
+        let copied = vec![self.of_tier(tier, start.max(attached)..end).await?];
+        Ok(Extent { start, attached, end, copied, markers, ..Extent::default() })
+    }
+
+    /// A partition without a tier.
+    pub(super) async fn snapshot(
+        &self,
+        Saved { cut, snapshot }: Saved,
+    ) -> Result<Extent, remote::Error> {
+        let mut extent = Extent { start: cut.start, end: cut.end, ..Extent::default() };
+        if let Some(snapshot) = snapshot {
+            extent.copied.push(self.of_snapshot(&snapshot, cut.start..cut.end).await?);
+        }
+        Ok(extent)
+    }
+
+    /// A tiered partition, in which some group needs the records from `unprocessed` on.
+    pub(super) async fn at_point(
+        &self,
+        saved: Option<Saved>,
+        unprocessed: Option<Offset>,
+        later: Later,
+    ) -> Result<Extent, remote::Error> {
+        let mut extent = self.whole(false).await?;
+        let uploaded_end = extent.end;
+        let reaches = |it: &Saved| {
+            uploaded_end.max(it.cut.start)
+                >= it.snapshot.map_or(it.cut.end, |it| it.pointer.first.0)
+        };
+        let Some(Saved { cut, snapshot }) = saved.filter(reaches) else {
+            extent.departures.push(Departure::Unsaved);
+            return Ok(extent);
+        };
+        let is_plain =
+            cut.stable == cut.end && self.tier.is_none_or(|it| it.manifest.plain_from() <= cut.end);
+        let goes_on =
+            uploaded_end > cut.end && (later == Later::All || (later == Later::Plain && is_plain));
+        if goes_on {
+            extent.departures.extend((!is_plain).then_some(Departure::Ahead));
+        } else {
+            // Later blocks call a transaction committed that was still open at the point.
+            (extent.attached, extent.end) = (cut.stable.min(uploaded_end), cut.end);
+            extent.markers.clear();
+            extent.departures.extend(
+                (uploaded_end > cut.end).then(|| Departure::LeftOut(uploaded_end.since(cut.end))),
+            );
+        }
+        extent.start = extent.start.max(cut.start).min(extent.end);
+        let mut earlier = None;
+        if let Some(offset) = unprocessed.filter(|it| *it < extent.start) {
+            earlier = self.before_deletion(offset).await?;
+            extent.departures.push(if earlier.is_some() {
+                Departure::Undeleted
+            } else {
+                Departure::Deleted
+            });
+            if let Some(Uploaded { head, .. }) = &earlier {
+                (extent.start, extent.retired) = (offset, Some(head.pointer));
+                extent.attached = extent.attached.min(head.pointer.end);
+            }
+        }
+        let rest = extent.start.max(extent.attached)..extent.end;
+        if extent.attached <= extent.start {
+            extent.attached = Offset::ZERO;
+        }
+        if let Some(earlier) = &earlier {
+            extent.copied.push(self.of_tier(earlier, rest.clone()).await?);
+        }
+        if let Some(tier) = self.tier {
+            extent.copied.push(self.of_tier(tier, rest.clone()).await?);
+        }
+        if let Some(snapshot) = &snapshot {
+            extent.copied.push(self.of_snapshot(snapshot, rest).await?);
+        }
+        extent.copied.sort_by_key(|it| it.entries.first().map(|it| it.start));
+        Ok(extent)
+    }
+
+    /// The last retired head that has `offset`.
+    async fn before_deletion(&self, offset: Offset) -> Result<Option<Uploaded>, remote::Error> {
+        let (store, home, index) = (self.store, &Home::new(self.cluster, self.key.0), self.key.1);
+        for retired in Retired::list(store, &home.retired(index)).await?.iter().rev() {
+            let mut head = retired.read(store).await?;
+            if (head.pointer.first.0..head.pointer.end).contains(&offset) {
+                head.start = offset;
+                return uploaded(Objects { store, home, index }, head, true).await;
+            }
+        }
+        Ok(None)
+    }
+}
+
+impl Extent {
+    pub(super) fn copied_blocks(&self) -> impl Iterator<Item = &Entry> {
+        self.copied.iter().flat_map(|it| &it.entries)
+    }
+}
