@@ -323,6 +323,7 @@ fn tools(options: &Options, site: &Site) -> Tools {
             Target::Own(own) => own.mutant.clone(),
             Target::Standing(_) => None,
         },
+        bucket: site.bucket.clone(),
         victim: nodes[nemesis::victim_index(options.seed, nodes.len())],
         nodes,
     }

@@ -34,7 +34,7 @@ const EXPECTED: [&str; 20] = [
 ];
 
 /// The same in a run with a bucket.
-const EXPECTED_TIERED: [&str; 21] = [
+const EXPECTED_TIERED: [&str; 22] = [
     "bucket fault hit a DELETE",
     "bucket fault hit a GET",
     "bucket fault hit a LIST",
@@ -56,6 +56,7 @@ const EXPECTED_TIERED: [&str; 21] = [
     "remote records read",
     "remote records read uncommitted",
     "uploads caught up",
+    "restore point restored",
 ];
 
 /// The anomalies that readings can show.

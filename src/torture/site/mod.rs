@@ -78,7 +78,7 @@ pub(super) struct Site {
     /// Before the disks: no process may have a file open when those go.
     pub(super) nodes: Vec<Node>,
     pub(super) links: Links,
-    pub(super) bucket: Option<s3::Server>,
+    pub(super) bucket: Option<std::sync::Arc<s3::Server>>,
     disks: Vec<PowerDisk>,
     plan: Plan,
 }
@@ -94,7 +94,7 @@ impl Site {
             true => Links::Apart(Network::new(plan.nodes + 1)?),
             false => Links::Relayed(Relays::new(plan.nodes + 1).await?),
         };
-        let bucket = plan.has_bucket.then(s3::Server::start).transpose()?;
+        let bucket = plan.has_bucket.then(s3::Server::start).transpose()?.map(Into::into);
         let mut site = Self { nodes: Vec::new(), links, bucket, disks: Vec::new(), plan };
         for number in 1..=site.plan.nodes {
             site.add(number).await?;

@@ -4,7 +4,7 @@ use super::super::{cluster_options, share};
 use super::readers::bounds;
 use super::scan::Replica;
 use super::{Role, Run, Topic};
-use crate::client::{Admin, Cluster};
+use crate::client::{Address, Admin, Cluster};
 use crate::torture::check::{BAD_BACKUP, DOUBT, Event, Reading, Source};
 use crate::types::TopicId;
 use serde::Deserialize;
@@ -22,24 +22,33 @@ const GROUPS_MAX: usize = 4;
 
 /// The part of a snapshot's manifest that says what it claims to hold.
 #[derive(Deserialize)]
-struct Manifest {
-    atomic: bool,
-    topics: Vec<SavedTopic>,
+pub(super) struct Manifest {
+    pub(super) atomic: bool,
+    pub(super) topics: Vec<SavedTopic>,
 }
 
 #[derive(Deserialize)]
-struct SavedTopic {
-    name: String,
-    id: String,
-    partitions: Vec<SavedPartition>,
+pub(super) struct SavedTopic {
+    pub(super) name: String,
+    pub(super) id: String,
+    pub(super) partitions: Vec<SavedPartition>,
 }
 
 #[derive(Deserialize)]
-struct SavedPartition {
-    end: i64,
+pub(super) struct SavedPartition {
+    pub(super) end: i64,
 }
 
-type Failure = Box<dyn Error + Send + Sync>;
+pub(super) type Failure = Box<dyn Error + Send + Sync>;
+
+pub(super) async fn connect_to_target(
+    address: Address,
+) -> Result<Arc<Cluster>, crate::client::Error> {
+    let mut options = cluster_options(vec![address], "torture-state");
+    // No fault touches this node, so only a busy machine delays it.
+    (options.request_timeout_ms, options.first_timeout_ms) = (60_000, 60_000);
+    Cluster::connect(options).await
+}
 
 impl Run {
     pub(super) async fn back_up_often(self) {
@@ -99,10 +108,7 @@ impl Run {
             words.extend(["-c", "remote.storage.enable=false"]);
         }
         let done = tools.run("restore", &words).await;
-        let mut options = cluster_options(vec![address], "torture-state");
-        // No fault touches this node, so only a busy machine delays it.
-        (options.request_timeout_ms, options.first_timeout_ms) = (60_000, 60_000);
-        let result = match (done.code, Cluster::connect(options).await) {
+        let result = match (done.code, connect_to_target(address).await) {
             (Some(0), Ok(cluster)) => self.read_restored(cluster, number, &taken).await,
             (Some(0), Err(error)) => Err(error.into()),
             _ => Err(done.said().into()),
@@ -127,6 +133,23 @@ impl Run {
         let text = fs::read_to_string(path)?;
         let manifest: Manifest = serde_json::from_str(text.split_once('\n').unwrap_or_default().1)?;
         let observer = format!("snapshot {number}");
+        self.read_restored_topics(&cluster, &manifest, &observer, taken).await?;
+        // A backup does not wait for the offsets of a transaction that is committing.
+        let groups: Vec<_> = self.known().groups.iter().rev().take(GROUPS_MAX).cloned().collect();
+        let admin = Admin::new(cluster);
+        for group in groups {
+            self.read_group(&admin, &group, Some((observer.as_str(), taken))).await?;
+        }
+        Ok(())
+    }
+
+    pub(super) async fn read_restored_topics(
+        &self,
+        cluster: &Arc<Cluster>,
+        manifest: &Manifest,
+        observer: &str,
+        taken: &Range<i64>,
+    ) -> Result<(), Failure> {
         let (mut readings, mut later) = (Vec::new(), Vec::new());
         let mut roles: Vec<Role> = self.lasting_topics().iter().map(|topic| topic.role).collect();
         roles.push(Role::Recreated);
@@ -143,9 +166,9 @@ impl Run {
             let topic = Topic { id: restored.id, ..original.clone() };
             for (index, partition) in (0..).zip(&saved.partitions) {
                 let place = original.place(index);
-                let bounds = bounds(&cluster, &place).await?;
+                let bounds = bounds(cluster, &place).await?;
                 let node = cluster.leader(&topic.name, index).ok_or("it has no leader")?.0;
-                let scan = Replica::on(&cluster, node, &topic, index).await?.scan(&bounds).await?;
+                let scan = Replica::on(cluster, node, &topic, index).await?.scan(&bounds).await?;
                 if scan.end < partition.end {
                     let (name, end, saved) = (&topic.name, scan.end, partition.end);
                     return Err(format!("{name}-{index} ends at {end}, before {saved}").into());
@@ -163,7 +186,7 @@ impl Run {
                 let stable = records.partition_point(|row| row.0 < end);
                 later.extend(records.drain(stable..).map(|row| row.1));
                 readings.push(Reading {
-                    observer: observer.clone(),
+                    observer: observer.to_owned(),
                     source: Source::Backup,
                     place,
                     began: taken.start,
@@ -175,12 +198,6 @@ impl Run {
             }
         }
         self.note(&Event::Restored { atomic: manifest.atomic, readings, later });
-        // A backup does not wait for the offsets of a transaction that is committing.
-        let groups: Vec<_> = self.known().groups.iter().rev().take(GROUPS_MAX).cloned().collect();
-        let admin = Admin::new(cluster);
-        for group in groups {
-            self.read_group(&admin, &group, Some((observer.as_str(), taken))).await?;
-        }
         Ok(())
     }
 }

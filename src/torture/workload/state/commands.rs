@@ -2,12 +2,13 @@
 
 use crate::client::Address;
 use crate::torture::nemesis::Running;
-use crate::torture::network;
+use crate::torture::{network, s3};
 use crate::types::NodeId;
 use std::fs::{self, File};
 use std::io;
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 const BACKUP: &str = "backup";
@@ -33,6 +34,7 @@ pub(in crate::torture) struct Tools {
     pub(in crate::torture) command_config: Option<PathBuf>,
     pub(in crate::torture) mutant: Option<String>,
     pub(in crate::torture) nodes: Vec<NodeId>,
+    pub(in crate::torture) bucket: Option<Arc<s3::Server>>,
     /// The node that composed faults give faulty storage.
     pub(in crate::torture) victim: NodeId,
 }
@@ -60,6 +62,11 @@ impl Done {
 impl Tools {
     pub(super) fn backup_folder(&self) -> PathBuf {
         self.folder.join(BACKUP)
+    }
+
+    /// For a second target, with files of its own.
+    pub(super) fn nested(&self) -> Self {
+        Self { folder: self.folder.join(WORK), ..self.clone() }
     }
 
     fn file(&self, name: &str, extension: &str) -> PathBuf {

@@ -6,6 +6,7 @@
 mod backups;
 mod commands;
 mod operator;
+mod points;
 mod readers;
 mod scan;
 mod swarm;
@@ -148,6 +149,9 @@ impl Run {
         if let Some(tiering) = tiering.filter(|it| role != Role::Log || !it.is_enabled_late) {
             configs.extend(tiering.configs().map(|(key, value)| (key, value.to_owned())));
         }
+        if self.world.load.tiering.is_some() && role.is_compacted() {
+            configs.push((crate::types::point::SNAPSHOT_CONFIG, true.to_string()));
+        }
         let new = NewTopic {
             name: self.name(role),
             partitions: Some(PARTITIONS),
@@ -193,6 +197,7 @@ impl Run {
         if let Some(tiering) = self.world.load.tiering {
             running.push(spawn::spawn("torture tiers", self.clone().watch_tiers()));
             running.push(spawn::spawn("torture seeks", self.clone().seek_often()));
+            running.push(spawn::spawn("torture points", self.clone().restore_points_often()));
             if tiering.is_enabled_late {
                 running.push(spawn::spawn("torture tiers", self.clone().enable_late(tiering)));
             }

@@ -1,0 +1,126 @@
+//! Restores the bucket as it is at a random moment, as if all nodes were lost then.
+
+use super::backups::{Failure, Manifest, SavedPartition, SavedTopic, connect_to_target};
+use super::{Role, Run};
+use crate::torture::check::{BAD_BACKUP, DOUBT};
+use bytes::Bytes;
+use serde::Deserialize;
+use serde::de::IgnoredAny;
+use std::collections::BTreeMap;
+use std::fs;
+
+/// The part of a catalog that says what its restore point claims to hold.
+#[derive(Deserialize)]
+struct Catalog {
+    topics: BTreeMap<String, IgnoredAny>,
+    point: Option<Point>,
+}
+
+#[derive(Deserialize)]
+struct Point {
+    id: u64,
+    topics: BTreeMap<String, PointTopic>,
+}
+
+#[derive(Deserialize)]
+struct PointTopic {
+    name: String,
+    partitions: Vec<Saved>,
+}
+
+#[derive(Deserialize)]
+struct Saved {
+    cut: SavedPartition,
+}
+
+impl Run {
+    pub(super) async fn restore_points_often(self) {
+        let mut chance = self.chance();
+        while self.rest(5_000 + chance.below(20_000)).await {
+            let objects = self.state.tools.bucket.iter().flat_map(|it| it.objects()).collect();
+            if let Err(error) = self.restore_point(&objects).await {
+                // Its files are left as they are.
+                return self.world.recorder.fault(
+                    BAD_BACKUP,
+                    format!("the bucket does not restore: {error}"),
+                    true,
+                );
+            }
+        }
+    }
+
+    /// This workload's topics in the newest point, unless that is from before they were saved.
+    fn newest_point(
+        &self,
+        objects: &BTreeMap<String, Bytes>,
+    ) -> Result<Option<(u64, Manifest)>, Failure> {
+        let Some((_, bytes)) = objects.iter().rfind(|it| it.0.contains("/catalog/")) else {
+            return Ok(None);
+        };
+        let json = str::from_utf8(bytes)?.split_once('\n').unwrap_or_default().1;
+        let Catalog { topics: current, point: Some(point) } = serde_json::from_str(json)? else {
+            return Ok(None);
+        };
+        let lasting = Vec::from_iter(self.lasting_topics().into_iter().map(|it| it.name));
+        let mut topics = Vec::new();
+        for (id, PointTopic { name, partitions }) in point.topics {
+            let is_own = lasting.contains(&name) || name == self.name(Role::Recreated);
+            if is_own && current.contains_key(&id) && !partitions.is_empty() {
+                topics.push(SavedTopic {
+                    name,
+                    id,
+                    partitions: partitions.into_iter().map(|it| it.cut).collect(),
+                });
+            }
+        }
+        let is_whole = lasting.iter().all(|name| topics.iter().any(|it| it.name == *name));
+        Ok(is_whole.then_some((point.id, Manifest { atomic: true, topics })))
+    }
+
+    async fn restore_point(&self, objects: &BTreeMap<String, Bytes>) -> Result<(), Failure> {
+        let (taken, tools) = (0..self.now(), self.state.tools.nested());
+        let Some((id, manifest)) = self.newest_point(objects)? else { return Ok(()) };
+        let folder = std::path::absolute(tools.backup_folder())?;
+        if folder.exists() {
+            fs::remove_dir_all(&folder)?;
+        }
+        let is_needed = |key: &str| {
+            !key.contains("..")
+                && (key.contains("/catalog/")
+                    || manifest.topics.iter().any(|it| key.contains(&it.id)))
+        };
+        for (key, bytes) in objects.iter().filter(|it| is_needed(it.0)) {
+            let path = folder.join(key.trim_start_matches('/'));
+            fs::create_dir_all(path.with_file_name(""))?;
+            fs::write(path, bytes)?;
+            tokio::task::yield_now().await;
+        }
+        let url = format!("file://{}/torture", folder.display());
+        let (_node, address) =
+            match tools.start_target(&[&format!("purlin.remote.url={url}")]).await {
+                Ok(target) => target,
+                Err(error) => {
+                    self.world.recorder.fault(
+                        DOUBT,
+                        format!("restore point {id} was not restored: {error}"),
+                        true,
+                    );
+                    return Ok(());
+                }
+            };
+        let target = address.to_string();
+        let mut words =
+            vec!["cluster", "restore", &url, "-b", &target, "--later", "none", "--without-groups"];
+        words.extend(["-c", "retention.ms=-1", "-c", "min.insync.replicas=1"]);
+        words.extend(manifest.topics.iter().flat_map(|it| ["--topic", &it.name]));
+        let done = tools.run("restore", &words).await;
+        if done.code != Some(0) {
+            return Err(done.said().into());
+        }
+        let (cluster, observer) =
+            (connect_to_target(address).await?, format!("restore point {id}"));
+        self.read_restored_topics(&cluster, &manifest, &observer, &taken).await?;
+        self.reached("restore point restored");
+        Ok(())
+    }
+}
