@@ -5,7 +5,7 @@
 
 use crate::simulation::plan::Mode;
 use crate::simulation::state::rare::Rare;
-use crate::simulation::state::swarm::{Features, Focus};
+use crate::simulation::state::swarm::{Feature, Features, Focus};
 use crate::{fail, number, replay, seed, wrong};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;
@@ -120,7 +120,11 @@ fn seeds_that_once_failed_pass() {
         (2_097_849_301_067, "an old snapshot shows a transaction whose marker was compacted"),
     ];
     for (seed, case) in found {
-        let (what, _) = wrong(seed, Mode::State(Focus::default()), &BTreeSet::new());
+        let (what, _) = wrong(
+            seed,
+            Mode::State(Focus { without: Features::of(&[Feature::Tiering]), ..Focus::default() }),
+            &BTreeSet::new(),
+        );
         assert_eq!(what, None, "seed {seed}: {case}");
     }
 }

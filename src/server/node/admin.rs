@@ -71,6 +71,17 @@ pub(super) struct Vitals {
     pub(super) registry: OnceLock<super::registry::Running>,
 }
 
+pub(super) fn tiering<F>(node: &Reconciler<F>, metadata: Arc<dyn tiering::Quorum>) -> Arc<Tiering> {
+    Tiering::new(tiering::Host {
+        node_id: node.node,
+        metadata,
+        partitions: Arc::clone(&node.table),
+        clock: Arc::clone(&node.clock),
+        statics: Arc::clone(&node.statics),
+        config: Arc::clone(&node.config),
+    })
+}
+
 impl Vitals {
     pub(super) fn new(
         started: Instant,
@@ -83,14 +94,7 @@ impl Vitals {
         let metadata = broker.metadata.clone();
         let phase = AtomicU8::new(Phase::Starting as u8);
         let lags = Arc::default();
-        let tiering = Tiering::new(tiering::Host {
-            node_id: broker.node_id(),
-            metadata: Arc::new(metadata.clone()),
-            partitions: Arc::clone(&reconciler.table),
-            clock: Arc::clone(&reconciler.clock),
-            statics: Arc::clone(&reconciler.statics),
-            config: Arc::clone(&reconciler.config),
-        });
+        let tiering = tiering(&reconciler, Arc::new(metadata.clone()));
         Self {
             tiering,
             catalog,

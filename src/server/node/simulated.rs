@@ -23,6 +23,7 @@ use crate::metadata::state::recovery::LogReports;
 use crate::metadata::{Command, Delta, Image, Response};
 use crate::partition::{Notices, Partition, Table};
 use crate::replica::{FlushReport, IsrProposal};
+use crate::tiering::{self, Tiering};
 use crate::types::version::VersionGate;
 use crate::types::{
     BrokerEpoch, ClusterId, IncarnationId, LeaderEpoch, NodeId, PartitionIndex, TopicId,
@@ -103,6 +104,12 @@ impl Host {
         reconciler.apply(&image, &Delta::everything(state));
         let broker_epoch = state.broker(node).map_or(BrokerEpoch::NONE, |broker| broker.epoch);
         Self { reconciler, image, clock: checked, broker_epoch, requests: VecDeque::new() }
+    }
+
+    /// This process's part in tiering. The caller runs it.
+    #[doc(hidden)]
+    pub fn tiering(&self, metadata: Arc<dyn tiering::Quorum>) -> Arc<Tiering> {
+        super::admin::tiering(&self.reconciler, metadata)
     }
 
     /// Follows another registration of the same process.

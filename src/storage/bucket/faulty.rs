@@ -32,14 +32,30 @@ pub enum Fault {
     IgnoreConditions,
 }
 
+/// Decides about each request of a client.
+pub trait Script: fmt::Debug + Send + Sync {
+    /// The time until the request takes effect; `None` if it fails.
+    fn admit(&self) -> Option<Duration>;
+    /// Whether this object is stored, and whether its PUT reports success.
+    fn put(&self, name: &str) -> (bool, bool);
+}
+
 /// The objects, shared by all clients.
 #[derive(Debug, Clone, Default)]
 pub struct Server(Arc<InMemory>);
 
 impl Server {
     pub fn client(&self, fault: Fault) -> Bucket {
+        self.connect(fault, None)
+    }
+
+    pub fn scripted(&self, script: Arc<dyn Script>) -> Bucket {
+        self.connect(Fault::None, Some(script))
+    }
+
+    fn connect(&self, fault: Fault, script: Option<Arc<dyn Script>>) -> Bucket {
         let (objects, requests, gate) = (Arc::clone(&self.0), Arc::default(), Arc::default());
-        let store = Arc::new(Client { objects, fault, requests, gate });
+        let store = Arc::new(Client { objects, fault, script, requests, gate });
         Bucket::new(super::Client::fixed(store, vec![SECRET.to_owned()]), Key::from("some/prefix"))
     }
 
@@ -52,6 +68,7 @@ impl Server {
 struct Client {
     objects: Arc<InMemory>,
     fault: Fault,
+    script: Option<Arc<dyn Script>>,
     requests: Arc<AtomicUsize>,
     /// Held during a pause, which so stops the client's other tasks too.
     gate: Arc<tokio::sync::Mutex<()>>,
@@ -63,6 +80,9 @@ fn injected() -> object_store::Error {
 
 impl Client {
     async fn admit(&self) -> Result<()> {
+        if let Some(script) = &self.script {
+            tokio::time::sleep(script.admit().ok_or_else(injected)?).await;
+        }
         let gate = self.gate.lock().await;
         match (self.fault, self.requests.fetch_add(1, Ordering::SeqCst)) {
             (Fault::FailFrom(first), request) if request >= first => return Err(injected()),
@@ -87,6 +107,15 @@ impl fmt::Display for Client {
 impl ObjectStore for Client {
     async fn put_opts(&self, key: &Key, body: PutPayload, how: PutOptions) -> Result<PutResult> {
         self.admit().await?;
+        if let Some((is_stored, succeeds)) = self.script.as_ref().map(|it| it.put(key.as_ref())) {
+            let objects = if is_stored { &*self.objects } else { &InMemory::new() };
+            return objects
+                .put_opts(key, body, how)
+                .await
+                .ok()
+                .filter(|_| succeeds)
+                .ok_or_else(injected);
+        }
         match self.fault {
             Fault::IgnoreConditions => {
                 self.objects.put_opts(key, body, PutOptions::default()).await

@@ -94,6 +94,11 @@ impl Group {
         }
     }
 
+    /// Without a controller, on a log of so many entries.
+    pub fn resumed(plan: &Plan, state: State, entries: usize) -> Self {
+        Self { log: vec![Entry { state }; entries], controller: None, ..Self::new(plan) }
+    }
+
     pub fn newest(&self) -> &State {
         &self.log.last().expect("never empty").state
     }
@@ -148,12 +153,10 @@ impl Sim {
         });
         let changes = changes.collect();
         self.apply(Command::ChangeFencing(ChangeFencing { changes }));
-        match self.plan.swarm.as_ref().map(|swarm| swarm.topics.len()) {
-            Some(topics) => (0..topics).for_each(|at| {
-                let (response, delta) = self.apply(self.creation(at));
-                assert!(!delta.topics.is_empty(), "the topic was not made: {response:?}");
-            }),
-            None => self.create_topic(),
+        // A tiered topic needs the bucket's URL, which the nodes publish.
+        let is_tiered = self.plan.swarm.as_ref().is_some_and(|it| it.has(Feature::Tiering));
+        if !is_tiered {
+            self.create_topics();
         }
         let views = self.group.views();
         self.group.liveness.step(0, Input::TermStarted(views));
@@ -166,6 +169,20 @@ impl Sim {
         }
         if self.state.is_some() {
             self.publish_defaults();
+        }
+        if is_tiered {
+            self.create_topics();
+            self.publish_defaults();
+        }
+    }
+
+    fn create_topics(&mut self) {
+        let Some(topics) = self.plan.swarm.as_ref().map(|swarm| swarm.topics.len()) else {
+            return self.create_topic();
+        };
+        for at in 0..topics {
+            let (response, delta) = self.apply(self.creation(at));
+            assert!(!delta.topics.is_empty(), "the topic was not made: {response:?}");
         }
     }
 
@@ -277,13 +294,13 @@ impl Sim {
         }
     }
 
-    fn can_commit(&self, controller: NodeId, term: u64) -> bool {
+    pub fn can_commit(&self, controller: NodeId, term: u64) -> bool {
         self.group.controller == Some(controller)
             && self.group.term == term
             && self.has_quorum(controller)
     }
 
-    fn replicate(&mut self, controller: NodeId, index: usize) {
+    pub fn replicate(&mut self, controller: NodeId, index: usize) {
         for node in (1..=self.plan.nodes).map(NodeId) {
             if self.passes(controller, node) {
                 let delay = 1 + self.below(self.plan.delay_ms_max * 2);

@@ -19,7 +19,7 @@ use purlin::metadata::state::Partition as Decided;
 use purlin::partition::{Isolation, OffsetSpec, Partition};
 use purlin::protocol::records::{BatchIter, Record, decode_records};
 use purlin::types::invariant::Invariant;
-use purlin::types::{LeaderEpoch, NodeId};
+use purlin::types::{LeaderEpoch, NodeId, Offset};
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::path::Path;
@@ -73,13 +73,21 @@ impl Sim {
         let (start, stable) = (offsets.log_start.0, offsets.last_stable.0);
         let mut contents = Contents { start, end: start, records: Vec::new() };
         while contents.end < stable {
-            let fetched = runtime.block_on(fetch(&partition, contents.end, 1_000));
+            let is_remote = partition.is_remote(Offset(contents.end));
+            // A follower sends its readers to the leader for those.
+            let leader = self.decided(place).and_then(|it| self.replica(it.leader?, place));
+            let leader = leader.filter(|_| is_remote && !partition.is_leader());
+            let (source, bytes_max) = leader.as_ref().map_or((&partition, 1_000), |it| (it, 1));
+            let fetched = runtime.block_on(fetch(source, contents.end, bytes_max));
             let fetched = fetched.map_err(|error| error.to_string())?;
             if fetched.next <= contents.end {
                 return Err(format!(
                     "a consumer is stuck at {} of {}",
                     contents.end, fetched.stable
                 ));
+            }
+            if is_remote && contents.end == start {
+                self.world().count(Rare::RemoteRead);
             }
             if fetched.aborted_batches > 0 {
                 self.world().count(Rare::AbortedSkipped);
@@ -125,7 +133,10 @@ impl Sim {
 
     pub(super) fn inspect_replica(&mut self, id: NodeId, place: Place) {
         let world = self.world();
-        let Some(replica) = self.replica(id, place) else { return };
+        let Some(replica) = self.replica(id, place).filter(|_| self.workload().copy.is_none())
+        else {
+            return;
+        };
         let node = self.node(id);
         let Some(process) = node.process.as_ref().filter(|_| node.paused_until_ms <= self.now_ms)
         else {
@@ -186,6 +197,9 @@ impl Sim {
     pub(super) fn review(&mut self) {
         self.after(REVIEW_MS, Event::State(Step::Review));
         self.operate();
+        if let Some(copy) = self.workload_mut().copy.take() {
+            return self.review_copy(copy);
+        }
         if self.now_ms < self.last_return_ms() && self.nodes.iter().any(|node| !node.up) {
             return;
         }
@@ -196,7 +210,12 @@ impl Sim {
         } else if let Some(client) = workload.clients.iter().position(Option::is_some) {
             (Err(format!("ClientStuck: client {client} cannot finish")), HEALED_MS)
         } else {
-            (self.converged().and_then(|()| self.judge_replicas()), HEALED_MS)
+            (
+                self.converged()
+                    .and_then(|()| self.uploaded())
+                    .and_then(|()| self.judge_replicas()),
+                HEALED_MS,
+            )
         };
         match missing {
             Ok(()) => self.healed(),
@@ -240,7 +259,7 @@ impl Sim {
     }
 
     /// Whether all replicas are in sync, with no open transaction, and health says so.
-    fn converged(&self) -> Result<(), String> {
+    pub(super) fn converged(&self) -> Result<(), String> {
         for place in self.all_places() {
             let name = self.world().named(place);
             let decided = self.decided(place).ok_or("NotHealed: a topic is missing")?;
@@ -331,6 +350,9 @@ impl Sim {
         self.nodes
             .iter_mut()
             .for_each(|node| node.late_until_ms = node.late_until_ms.min(self.now_ms));
+        if self.start_copy() {
+            return;
+        }
         let mut absent = None;
         match world.swarm.finale {
             Finale::Lose(node) if !self.workload().ending.in_finale => {
@@ -345,7 +367,11 @@ impl Sim {
         for client in coordinated::of_run(&world) {
             self.start_client(client);
         }
-        let probe = self.start_client(Box::pin(clients::probe(world)));
+        self.begin_finale(absent);
+    }
+
+    pub(super) fn begin_finale(&mut self, absent: Option<NodeId>) {
+        let probe = self.start_client(Box::pin(clients::probe(self.world())));
         self.workload_mut().ending =
             Ending { since_ms: self.now_ms, probe, in_finale: true, absent, ..Ending::default() };
     }

@@ -4,12 +4,14 @@
 mod clients;
 mod composed;
 mod coordinated;
+mod copies;
 mod judge;
 mod port;
 mod process;
 pub mod rare;
 mod records;
 pub mod swarm;
+mod tiers;
 mod upkeep;
 
 pub use process::Process;
@@ -66,6 +68,11 @@ pub enum Step {
         node: NodeId,
         place: Place,
     },
+    CommitTier {
+        controller: NodeId,
+        term: u64,
+        call: u64,
+    },
     /// Checks whether the cluster has healed.
     Review,
 }
@@ -88,6 +95,11 @@ pub struct Workload {
     hosted: BTreeMap<(NodeId, Place), bool>,
     /// Until when each node's cleaner stands still.
     cleaner_stalls: BTreeMap<NodeId, i64>,
+    proposals: BTreeMap<u64, tiers::Proposed>,
+    /// For the finale.
+    older: Option<copies::Directories>,
+    /// While it runs, the model sees nothing.
+    copy: Option<copies::Copy>,
     pub ending: judge::Ending,
 }
 
@@ -100,6 +112,9 @@ impl Workload {
             callers: BTreeMap::new(),
             hosted: BTreeMap::new(),
             cleaner_stalls: BTreeMap::new(),
+            proposals: BTreeMap::new(),
+            older: None,
+            copy: None,
             ending: judge::Ending::default(),
         }
     }
@@ -149,7 +164,9 @@ impl Sim {
         let topic = &world.swarm.topics[at];
         let places: Vec<Place> = world.places_of(at).collect();
         let assign = |place: &Place| {
-            world.model.borrow_mut().create(&world.named(*place), topic.policy);
+            if self.workload().copy.is_none() {
+                world.model.borrow_mut().create(&world.named(*place), topic.policy);
+            }
             let first = at as i32 + place.index.0 + i32::from(place.incarnation);
             (place.index, (0..3).map(|rank| NodeId(1 + (first + rank) % self.plan.nodes)).collect())
         };
@@ -243,6 +260,7 @@ impl Sim {
             Step::Pulse => self.pulse(),
             Step::Elected { node, place } => self.inspect_replica(node, place),
             Step::Review => self.review(),
+            Step::CommitTier { controller, term, call } => self.commit_tier(controller, term, call),
         }
     }
 
@@ -264,6 +282,8 @@ impl Sim {
                 self.note_replica(id, place);
             }
         }
+        self.trouble_bucket();
+        self.take_copy();
         self.inspect();
     }
 
@@ -340,7 +360,10 @@ impl Sim {
         let node = &mut self.nodes[id.0 as usize - 1];
         let Some(host) = &node.host else { return };
         let start = || Process::start(id, host, Arc::clone(&node.table), &world);
-        node.process.get_or_insert_with(start).follow(host, &self.group.log[node.applied].state);
+        let (process, state) =
+            (node.process.get_or_insert_with(start), &self.group.log[node.applied].state);
+        process.follow(host, state);
+        process.link.follow(state, node.applied, self.group.controller);
     }
 
     /// Lets the node's coordinators and requests run, and sends what they have to send.
@@ -354,6 +377,7 @@ impl Sim {
             return;
         }
         self.propose_bounds(id, advances);
+        self.carry_tier_proposals(id);
         for call in finished {
             let is_cut = match self.workload().callers.get(&call) {
                 Some(Caller::Peer(peer, _)) => !self.passes(id, *peer),

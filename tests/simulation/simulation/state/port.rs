@@ -4,6 +4,7 @@ use super::process::Server;
 use super::rare::{Counts, Rare};
 use super::reference::{self, Anomaly, Model};
 use super::swarm::Swarm;
+use super::tiers::Store;
 use futures::FutureExt as _;
 use futures::future::LocalBoxFuture;
 use purlin::env::rng::Seeded;
@@ -11,6 +12,7 @@ use purlin::metadata::state::bounds::AdvanceBounds;
 use purlin::types::{NodeId, PartitionIndex, TopicId};
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
+use std::sync::Arc;
 use std::task::Poll;
 
 /// What a request does on the node that it reaches.
@@ -74,6 +76,7 @@ pub struct World {
     pub wants: RefCell<Vec<Want>>,
     /// The log starts that the running process proposes.
     pub advances: RefCell<Vec<AdvanceBounds>>,
+    pub store: Arc<Store>,
     rng: RefCell<Seeded>,
     last_id: Cell<u64>,
 }
@@ -91,6 +94,7 @@ impl World {
             counts: RefCell::default(),
             wants: RefCell::default(),
             advances: RefCell::default(),
+            store: Store::new(seed),
             rng: RefCell::new(Seeded::new(seed ^ 0xc11e)),
             last_id: Cell::new(0),
         }

@@ -6,11 +6,15 @@
 use super::clients::Produced;
 use super::port::{Handler, Place, World};
 use super::rare::Rare;
+use super::swarm::Feature;
+use super::tiers::Link;
 use futures::future::LocalBoxFuture;
+use purlin::env::{shutdown, spawn};
 use purlin::metadata::state::State;
 use purlin::node::simulated::{Host, Services};
 use purlin::partition::{Appended, Partition, Table};
 use purlin::types::{NodeId, Offset};
+use purlin_broker::tiering::Tiering;
 use std::cell::RefCell;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -29,6 +33,7 @@ const TURNS: usize = 2;
 pub struct Server {
     pub node: NodeId,
     pub services: Services,
+    pub tiering: Arc<Tiering>,
     table: Arc<Table>,
     metadata: Rc<RefCell<State>>,
     world: Rc<World>,
@@ -84,7 +89,8 @@ impl Server {
 pub struct Process {
     serving: Vec<(u64, LocalBoxFuture<'static, ()>)>,
     pub server: Server,
-    has_coordinators: bool,
+    pub link: Arc<Link>,
+    has_tasks: bool,
     now_ms: i64,
     pub runtime: Runtime,
 }
@@ -94,10 +100,20 @@ impl Process {
         let mut builder = tokio::runtime::Builder::new_current_thread();
         let runtime = builder.enable_time().start_paused(true).build().expect("a runtime");
         let (services, metadata) = (Services::start(host), Rc::default());
+        let (link, is_tiered) = (Link::new(&world.store), world.swarm.has(Feature::Tiering));
+        let tiering = host.tiering(link.clone());
+        if is_tiered {
+            let (_inside, tiering) = (runtime.enter(), Arc::clone(&tiering));
+            spawn::spawn("tiering", async {
+                let (_never, stop) = shutdown::channel();
+                tiering.run(stop).await
+            });
+        }
         Self {
             serving: Vec::new(),
-            server: Server { node, services, table, metadata, world: Rc::clone(world) },
-            has_coordinators: world.swarm.topics.iter().any(|topic| topic.is_internal()),
+            server: Server { node, services, tiering, table, metadata, world: Rc::clone(world) },
+            link,
+            has_tasks: is_tiered || world.swarm.topics.iter().any(|topic| topic.is_internal()),
             now_ms: world.now(),
             runtime,
         }
@@ -117,7 +133,7 @@ impl Process {
     /// Runs tasks and requests up to `now_ms`. Returns the calls that have a response.
     pub fn run(&mut self, now_ms: i64, has_lease: bool) -> Vec<u64> {
         let mut finished = Vec::new();
-        if self.serving.is_empty() && !self.has_coordinators {
+        if self.serving.is_empty() && !self.has_tasks {
             return finished;
         }
         self.server.services.set_lease(has_lease);

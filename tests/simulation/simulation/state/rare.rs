@@ -52,6 +52,12 @@ rare! {
     StopInRepair "power lost during a repair",
     StopInCompaction "power lost during compaction",
     StopInRetention "power lost during retention",
+    RemoteRead "view includes records that only the bucket has",
+    DataLost "data object lost",
+    IndexLost "manifest or head lost",
+    CopyFenced "older copy of the cluster fenced",
+    CopyLeft "clone left the bucket to its original",
+    CopyAdopted "rolled-back cluster adopted the bucket",
 }
 
 /// How often each state was reached.

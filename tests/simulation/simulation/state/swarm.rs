@@ -49,6 +49,11 @@ features! {
     LateReturns 20,
     BootClock 10,
     StaleEpoch 10,
+    // Topics that are not compacted have a tier. The next three apply only with it.
+    Tiering 20,
+    BucketOutages 50,
+    LostObjects 60,
+    ClusterCopies 60,
 }
 
 /// A set of features.
@@ -115,6 +120,7 @@ pub struct Topic {
     pub policy: Policy,
     pub takes_deletions: bool,
     pub is_recreated: bool,
+    pub is_tiered: bool,
 }
 
 impl Topic {
@@ -188,10 +194,22 @@ impl Swarm {
         let tombstone_ms = pick(rng, &[150, 400, 900]);
         let idle_from = between(rng, 500, plan.calm_from_ms);
         let idle_for = if features.has(Feature::IdlePeriod) { between(rng, 800, 3_000) } else { 0 };
-        let good = vec![
+        let mut good = vec![
             ("log.retention.ms", "-1".to_owned()),
             ("log.cleaner.delete.retention.ms", tombstone_ms.to_string()),
         ];
+        if features.has(Feature::Tiering) {
+            good.extend(
+                [
+                    ("purlin.remote.url", "s3://simulated/tier"),
+                    ("purlin.remote.upload.interval.ms", pick(rng, &["100", "1500"])),
+                    ("purlin.remote.sweep.interval.ms", pick(rng, &["700", "3000"])),
+                    ("purlin.remote.delete.grace.ms", pick(rng, &["0", "2000", "86400000"])),
+                    ("log.retention.check.interval.ms", "500"),
+                ]
+                .map(|(name, value)| (name, value.to_owned())),
+            );
+        }
         let mut bad = good.clone();
         if features.has(Feature::OtherSettings) {
             let differences = [
@@ -237,7 +255,7 @@ impl Swarm {
         ];
         for (at, name) in ["t", "u"].into_iter().enumerate().take(count) {
             let mut wants = |feature| self.has(feature) && (at == 0 || rng.chance(50));
-            let compacts = wants(Feature::Compaction);
+            let compacts = wants(Feature::Compaction) && !(at == 0 && self.has(Feature::Tiering));
             let (expires, takes_deletions) =
                 (wants(Feature::Retention), wants(Feature::DeleteRecords));
             let mut configs = common.clone();
@@ -262,6 +280,13 @@ impl Swarm {
                     _ => ("retention.ms", retention_ms.to_string()),
                 });
             }
+            let is_tiered = self.has(Feature::Tiering) && !compacts;
+            if is_tiered {
+                configs.extend([
+                    ("remote.storage.enable", "true".to_owned()),
+                    ("local.retention.bytes", pick(rng, &["1", "1400"]).to_owned()),
+                ]);
+            }
             let partitions = if count == 1 && rng.chance(35) { 2 } else { 1 };
             let is_recreated = self.has(Feature::Recreation) && at + 1 == count;
             self.topics.push(Topic {
@@ -271,6 +296,7 @@ impl Swarm {
                 policy,
                 takes_deletions,
                 is_recreated,
+                is_tiered,
             });
         }
         for (name, feature) in
@@ -286,6 +312,7 @@ impl Swarm {
                     policy: Policy::default(),
                     takes_deletions: false,
                     is_recreated: false,
+                    is_tiered: false,
                 });
             }
         }
@@ -313,6 +340,10 @@ impl Plan {
         self.nodes = if features.has(Feature::Moves) { 4 } else { 3 };
         (self.partitions, self.producers, self.finalised, self.insync_min) = (0, 0, true, 2);
         self.calm_from_ms = pick(rng, &[2_500, 4_000, 6_000]);
+        if features.has(Feature::Tiering) {
+            // A leader looks at its tier twice a second.
+            self.calm_from_ms += 3_000;
+        }
         if !features.has(Feature::Network) {
             (self.loss_percent, self.repeat_percent) = (0, 0);
         }
