@@ -1,12 +1,13 @@
 //! Backup and restore with a real S3 server, SeaweedFS, on loopback.
 
-use crate::common::cluster::{Cluster, block_on};
+use crate::common::cluster::{Cluster, Plan, block_on};
 use crate::common::commands::{finish, purlin_at, well_text};
 use crate::common::load::native;
+use crate::common::pipeline::java_in;
 use crate::common::ports::Ports;
 use crate::common::shell::{Guard, run};
 use crate::common::wait::Wait;
-use crate::common::{binary, scratch, send_signal};
+use crate::common::{Node, Place, binary, scratch, send_signal};
 use purlin::client::{ProducerRecord, TransactionOptions, TransactionalProducer};
 use rustix::process::{Pid, Signal, kill_process_group};
 use serde_json::Value;
@@ -260,4 +261,117 @@ fn a_backup_in_a_bucket_follows_a_failover_and_keeps_a_compacted_transactional_t
     let count = |value| restored.values().filter(|it| it.to_string().contains(value)).count();
     assert_eq!(["first", "second", "aborted"].map(count), [10, 20, 0]);
     assert!(restored == table(&source).0);
+}
+
+/// Three nodes that upload every two seconds.
+fn tiered_cluster(server: &Server, dir: &std::path::Path) -> Cluster {
+    let keys = server.with_keys(Command::new("env"));
+    let keys = keys
+        .get_envs()
+        .map(|(name, value)| format!("{}={}", name.display(), value.unwrap().display()));
+    let within = Vec::from_iter(["env".to_owned()].into_iter().chain(keys));
+    let places = (1..=3)
+        .map(|id| Place { within: within.clone(), ..Place::loopback(&dir.join(id.to_string())) });
+    let settings = [
+        "purlin.remote.url=s3://bucket/prod",
+        "purlin.remote.upload.interval.ms=2000",
+        "log.cleaner.backoff.ms=200",
+        "offsets.topic.num.partitions=3",
+        "transaction.state.log.num.partitions=3",
+    ];
+    Cluster::start_plan(Plan {
+        places: places.collect(),
+        extra: settings.map(|it| format!("--set={it}")).into(),
+    })
+}
+
+#[test]
+fn a_streams_count_is_exact_after_all_nodes_are_destroyed_and_restored() {
+    let (server, dir) = (Server::start(), scratch("streams-restore-"));
+    let start_counting = |cluster: &Cluster, state: &str| {
+        let mut java = java_in("clients/transactions/streams", "192m");
+        java.args([
+            "WordCount",
+            &cluster.bootstrap(),
+            "lines",
+            "counts",
+            "topic.purlin.remote.snapshot.enable=true",
+        ]);
+        // Without the cache every update is emitted, so a lost or repeated one shows.
+        java.args([
+            "statestore.cache.max.bytes=0",
+            "commit.interval.ms=200",
+            "repartition.purge.interval.ms=1000",
+            "topic.segment.ms=500",
+        ]);
+        java.arg(format!("state.dir={}", dir.path().join(state).display()))
+            .env("ROCKSDB_SHAREDLIB_DIR", dir.path());
+        Guard(java.spawn().expect("java runs"))
+    };
+    let text: String = (0..50).map(|it| format!("a{} b{} all\n", it % 7, it % 11)).collect();
+    let feed = |cluster: &Cluster| with_file(cluster, "produce lines -q", "input", &text);
+    let read = |cluster: &Cluster, topic: &str| -> Vec<Value> {
+        let text = cluster.output(&format!("consume {topic} --from-beginning -e -q -o jsonl"));
+        text.lines().map(|line| serde_json::from_str(line).expect("JSON")).collect()
+    };
+
+    let mut old = tiered_cluster(&server, &dir.path().join("old"));
+    // Small segments make uploads run ahead of the restore points.
+    for topic in ["lines", "counts"] {
+        old.create_topic(
+            topic,
+            2,
+            3,
+            &[("remote.storage.enable", "true"), ("segment.bytes", "4096")],
+        );
+    }
+    let (new, application) =
+        (tiered_cluster(&server, &dir.path().join("new")), start_counting(&old, "first"));
+    WAIT.until("the first counts", || {
+        feed(&old);
+        !read(&old, "counts").is_empty()
+    });
+    let since = crate::common::now_ms() + 4_000;
+    WAIT.until("a later restore point", || {
+        feed(&old);
+        server.report(&new, "restore s3://bucket/prod --dry-run --topic lines")["tier"]["point_ms"]
+            .as_i64()
+            > Some(since)
+    });
+    let before = read(&old, "counts").len();
+    WAIT.until("counts after it", || {
+        feed(&old);
+        read(&old, "counts").len() > before
+    });
+    old.nodes_mut().iter_mut().for_each(Node::kill_nine);
+    drop((application, old));
+    std::fs::remove_dir_all(dir.path().join("old")).expect("removed");
+
+    let report = server.report(&new, "restore s3://bucket/prod");
+    let restored = read(&new, "counts").len();
+    assert!(report["atomic"] == true && restored > 0, "{report}");
+    feed(&new);
+    let mut expected = BTreeMap::<String, Vec<String>>::new();
+    let lines = read(&new, "lines");
+    for word in lines.iter().flat_map(|it| it["value"].as_str().unwrap().split(' ')) {
+        let counts = expected.entry(word.to_owned()).or_default();
+        counts.push((counts.len() + 1).to_string());
+    }
+    let _application = start_counting(&new, "second");
+    let mut found = BTreeMap::<String, Vec<String>>::new();
+    WAIT.until("all counts", || read(&new, "counts").len() >= 3 * lines.len());
+    // A repeated count would follow within a few commits.
+    std::thread::sleep(Duration::from_secs(2));
+    for record in read(&new, "counts") {
+        found
+            .entry(record["key"].as_str().unwrap().to_owned())
+            .or_default()
+            .push(record["value"].as_str().unwrap().to_owned());
+    }
+    assert!(found == expected, "the counts differ after {report}");
+    println!(
+        "{} counts are exact; {restored} were restored, and {} offsets left out",
+        3 * lines.len(),
+        report["tier"]["left_out_offsets"]
+    );
 }

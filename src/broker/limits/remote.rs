@@ -34,6 +34,9 @@ pub(crate) const ROUNDS_MAX: usize = 64;
 /// How long a fetch without any records waits for a download, if it asked for less.
 pub(crate) const FETCH_WAIT_MS: u64 = 500;
 
+/// Bytes that a fetch may have downloaded at once, however small its own limit.
+pub(crate) const FETCH_LOADING_BYTES_MIN: usize = 8 << 20;
+
 /// Partitions of one request that are looked up at once.
 pub(crate) const LOOKUPS_MAX: usize = 32;
 

@@ -214,6 +214,9 @@ pub async fn resolve(
         )));
     }
     effects.sentences.extend(unknown.values().map(|name| Comparison::advice(&url, prefix, name)));
+    if image.topics().any(|it| image.has_snapshots(it)) {
+        effects.sentences.push(format!("topics with snapshots keep this copy's records; within the grace period, this loads the bucket's: purlin cluster restore {url}/{prefix} --at {} --topic TOPIC --as NAME", tiering.host.clock.now().0));
+    }
     effects
         .sentences
         .push("any other running copy of this cluster stops using the bucket".to_owned());

@@ -190,6 +190,8 @@ pub fn apply(state: &mut State, change: Change, delta: &mut Delta) {
         Change::CutOff(node, is_cut_off) => {
             bucket.cut_off.retain(|it| *it != node && state.nodes.contains_key(it));
             bucket.cut_off.extend(is_cut_off.then_some(node));
+            // Wakes the controller, which moves the leaders.
+            delta.brokers.extend(state.broker(node).map(|it| it.id));
         }
         Change::BeginGrace(topics, now) => {
             for id in topics {

@@ -106,11 +106,11 @@ impl Partition {
         self.evicted().is_some_and(|evicted| evicted.offsets.contains(&offset))
     }
 
-    /// Whether reading this offset would wait for the bucket.
+    /// The size of the block that holds `offset`, if reading there would wait for the bucket.
     #[doc(hidden)]
-    pub fn needs_download(&self, offset: Offset) -> bool {
-        let evicted = self.evicted().filter(|it| it.offsets.contains(&offset));
-        evicted.is_some_and(|it| !self.source(it.pointer).is_cached(offset))
+    pub fn missing_bytes(&self, offset: Offset) -> Option<u64> {
+        self.source(self.evicted().filter(|it| it.offsets.contains(&offset))?.pointer)
+            .missing_bytes(offset)
     }
 
     /// As [`Self::read`], but waits for the download of remote records.

@@ -226,7 +226,9 @@ impl RunningNode {
         let can_hand_over = parts.vitals.is_serving() && !parts.vitals.is_without_quorum();
         parts.vitals.enter(Phase::Stopping);
         let flush_deadline = Instant::now() + Duration::from_millis(FLUSH_MS_MAX);
-        let has_bucket = can_hand_over && parts.vitals.tiering.bucket().is_some();
+        // A removed node leads nothing, and would go on serving stale metadata.
+        let is_member = parts.broker.standing().borrow().gone.is_none();
+        let has_bucket = can_hand_over && is_member && parts.vitals.tiering.bucket().is_some();
         if has_bucket {
             control.block_on(flush_to_bucket(&parts.vitals, flush_deadline));
         }

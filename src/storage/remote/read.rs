@@ -238,13 +238,11 @@ impl Source {
         Ok((self.key(entry), self.block(entry, 1)?))
     }
 
-    /// Whether the records at `offset` are likely to be read without a download.
-    pub fn is_cached(&self, offset: Offset) -> bool {
-        let cache = &self.remote.blocks;
-        self.locate(offset).is_ok_and(|it| {
-            cache.has(&self.key(&it))
-                || cache.has(&self.slice_key(&it, self.mark_before(&it, offset)))
-        })
+    /// The size of the block that holds `offset`, if reading there needs a download.
+    pub fn missing_bytes(&self, offset: Offset) -> Option<u64> {
+        let entry = self.locate(offset).ok()?;
+        let keys = [self.key(&entry), self.slice_key(&entry, self.mark_before(&entry, offset))];
+        (!keys.iter().any(|key| self.remote.blocks.has(key))).then_some(entry.bytes)
     }
 
     pub(super) fn release(&self, block: &Entry) {

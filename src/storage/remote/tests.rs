@@ -118,6 +118,31 @@ async fn a_sequential_reader_is_read_ahead_of_once_and_within_the_quota() {
     assert_eq!(source.remote.counts().gets, 1 + 40);
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_slice_never_serves_a_batch_with_a_flipped_bit() {
+    let offsets = Vec::from_iter(0..4_000);
+    let (summary, chunks) = block(Offset(0), &offsets);
+    for byte in std::iter::once(None).chain((0..70).map(Some)) {
+        let (source, mut bytes) = (tier([offsets.clone()], u64::MAX).await, chunks.concat());
+        byte.into_iter().for_each(|at| bytes[batch(0).len() + at] ^= 1);
+        let name = Home::new(source.pointer.cluster, source.topic).object(INDEX, &summary.entry);
+        source.remote.link().unwrap().0.put(&name, vec![bytes.into()]).await.unwrap();
+        assert_eq!(first_batch(&source, 0).await, batch(0));
+        assert!(
+            byte.is_some() || source.remote.counts().downloaded_bytes < summary.entry.bytes / 2
+        );
+        let second = settled(|| source.read(Offset(1)..source.pointer.end, 0, true)).await;
+        assert_eq!(
+            second.map(|it| it.bytes),
+            byte.map_or(Ok(batch(1)), |_| Err(Error::Corrupt(name))),
+            "{byte:?}"
+        );
+        if byte.is_none() {
+            assert_eq!(first_batch(&source, 3_999).await, batch(3_999));
+        }
+    }
+}
+
 #[test]
 fn damaged_bytes_are_refused_and_forged_ones_do_not_panic() {
     let (summary, chunks) = block(Offset(0), &[0, 1]);

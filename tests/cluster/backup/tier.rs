@@ -184,7 +184,10 @@ fn transactions_keep_their_outcome_through_two_restores_and_a_backup() {
         producers[1].commit().await.unwrap();
     });
     wait_uploaded(&source, &old, "t", &[2, 2]);
+    // Without a restore point, the manifests tell the outcomes.
     destroy(&mut source);
+
+    fs::remove_dir_all(old.join("catalog")).ok();
 
     // Nor does the second cluster upload them.
     let (mut second, middle) = start(1, dir.path());
@@ -194,6 +197,7 @@ fn transactions_keep_their_outcome_through_two_restores_and_a_backup() {
     assert_eq!(committed_values(&second), [["committed"]; 2]);
     wait_uploaded(&second, &middle, "t", &[2, 2]);
     destroy(&mut second);
+    fs::remove_dir_all(middle.join("catalog")).ok();
 
     let elsewhere = scratch("tier-");
     let (third, _) = start(1, elsewhere.path());

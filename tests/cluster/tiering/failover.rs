@@ -14,6 +14,8 @@ use purlin::protocol::messages::offset_for_leader_epoch::{
 use purlin::protocol::messages::produce::ProduceRequest;
 use purlin::protocol::{ErrorCode, Str};
 use purlin::types::{ProducerEpoch, ProducerId, Sequence};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 #[test]
 fn scenario_4_the_late_requests_of_a_deposed_leader_change_nothing() {
@@ -234,4 +236,38 @@ fn corrupt_local_records_are_repaired_before_they_are_uploaded() {
     site.assert_log(0..9);
     assert!(!committed(&site.cluster, "t").contains('!'));
     site.cluster.output("cluster verify");
+}
+
+#[test]
+fn a_node_that_alone_cannot_reach_the_bucket_yields_its_leaders_and_the_catalog() {
+    let mut site = Site::start(3, "leader.imbalance.check.interval.seconds=1");
+    site.create(&[1, 2, 3], TIERED_TOPIC);
+    site.write(0..6);
+    site.wait_tiered(6);
+    site.when(|it| it.access_key == "node-key-1", Action::Status(403));
+    site.write(6..12);
+    site.wait_for_leader(Some(2));
+    site.wait_tiered(12);
+    site.assert_log(0..12);
+    site.wait_for_finding("cannot use s3://bucket/prod");
+    eventually("a restore point", || site.point().to_string().contains("\"end\":12").then_some(()));
+    site.heal();
+    site.wait_for_leader(Some(1));
+    site.cluster.wait_healthy();
+
+    // Nobody would do better.
+    let epoch = site.look_up(0, -1).leader_epoch;
+    site.when(|_| true, Action::Status(403));
+    site.write(12..15);
+    let probes = Arc::new(AtomicUsize::new(0));
+    let counter = probes.clone();
+    site.when(
+        move |it| {
+            counter.fetch_add(usize::from(it.access_key == "node-key-3"), Ordering::SeqCst);
+            true
+        },
+        Action::Status(403),
+    );
+    eventually("probes", || (probes.load(Ordering::SeqCst) >= 4).then_some(()));
+    assert_eq!(site.look_up(0, -1).leader_epoch, epoch);
 }

@@ -1,7 +1,11 @@
 //! Repairs between the two tiers, and of the index.
 
+use super::s3::Action;
 use super::site::{LOCAL, PENDING, Site, TIERED_TOPIC};
 use crate::audit::Transactional;
+use crate::common::commands::purlin_at;
+use crate::common::scratch;
+use crate::common::shell::Guard;
 use crate::common::wait::eventually;
 
 /// Twelve records in both tiers, in at least four objects.
@@ -123,4 +127,54 @@ fn nothing_is_evicted_while_an_empty_bucket_stands_in() {
     site.cluster.restart(1);
     site.wait_tiered(21);
     site.assert_log(0..21);
+}
+
+#[test]
+fn verify_finds_a_corrupt_object_and_has_it_uploaded_again_while_the_disk_has_it() {
+    let site = in_both_tiers("");
+    let corrupt = || {
+        let (name, bytes) = site.objects(".data").remove(0);
+        site.s3.put(&name, [&bytes[..500], b"!", &bytes[501..]].concat().into());
+        site.cluster.output("cluster verify t --no-download");
+        let said = site.cluster.command(&["cluster", "verify", "t"]).unwrap_err();
+        assert!(said.contains("objects of 1 partition are missing or corrupt"), "{said}");
+    };
+    assert_eq!(site.cluster.json("cluster verify t")[0]["tier"], "intact");
+    corrupt();
+    eventually("the repair", || site.cluster.command(&["cluster", "verify"]).ok());
+    site.alter(&format!("{TIERED_TOPIC} retention.ms=-1"));
+    site.cluster.output("cluster config set purlin.remote.sweep.interval.ms=300");
+    site.wait_tiered(12);
+    site.wait_for_exactly(0..12);
+    site.cluster.output("cluster verify t");
+    corrupt();
+    site.wait_for_finding("remote records cannot be read");
+}
+
+#[test]
+fn commands_say_when_they_wait_for_the_bucket() {
+    let site = Site::with_topic(1, &[1]);
+    site.write(0..9);
+    site.wait_tiered(9);
+    site.when(|_| true, Action::Status(503));
+    let dir = scratch("waits-");
+    for line in [
+        "consume t --from-beginning",
+        "consume t -g g --from-beginning",
+        "cluster backup local",
+        "cluster restore s3://bucket/prod",
+    ] {
+        let (mut command, path) = (
+            purlin_at(&site.cluster.bootstrap(), &Vec::from_iter(line.split(' '))),
+            dir.path().join("stderr"),
+        );
+        command
+            .envs(site.s3.variables("operator-key"))
+            .current_dir(dir.path())
+            .stderr(std::fs::File::create(&path).unwrap());
+        let _running = Guard(command.spawn().unwrap());
+        eventually(line, || {
+            std::fs::read_to_string(&path).unwrap().contains("waiting for the bucket").then_some(())
+        });
+    }
 }

@@ -6,6 +6,7 @@ mod failover;
 mod grace;
 mod losses;
 mod operations;
+mod points;
 mod reads;
 mod retention;
 mod settings;

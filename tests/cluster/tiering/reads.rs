@@ -248,3 +248,30 @@ fn scenario_20_every_look_up_spans_both_tiers_and_local_data_needs_no_request() 
     assert_eq!(special(&site), [14, 8, 12, 12, 13, 14]);
     assert_eq!([91, 200, 201].map(|time| site.offset(time)), [12, 12, -1]);
 }
+
+#[test]
+fn a_slow_reader_of_many_cold_partitions_costs_at_most_twice_what_it_gets() {
+    const PARTITIONS: i32 = 24;
+    let site = Site::start(1, "purlin.remote.cache.bytes=16777216");
+    site.cluster.create_topic("t", PARTITIONS, 1, &[("retention.ms", "-1")]);
+    let batch = audit::record(1, "", Some(&"x".repeat(250_000))).build();
+    (0..PARTITIONS * 16).for_each(|at| _ = site.send_to(at / 16, batch.clone()));
+    site.alter("remote.storage.enable=true local.retention.ms=3600000");
+    for index in 0..PARTITIONS {
+        eventually("eviction", || (site.look_up(index, LOCAL).offset.0 == 16).then_some(()));
+    }
+    // It takes one batch of each partition in turn, as a consumer that merges them by time.
+    let before = site.s3.counts().downloaded_bytes;
+    for (offset, index) in
+        (0..4).flat_map(|offset| (0..PARTITIONS).map(move |index| (offset, index)))
+    {
+        let mut wanted = BTreeMap::from([(index, offset)]);
+        eventually("a batch", || {
+            fetch_all(&site, &mut wanted, 500);
+            (wanted[&index] == offset + 1).then_some(())
+        });
+    }
+    let (downloaded, served) =
+        (site.s3.counts().downloaded_bytes - before, 4 * PARTITIONS as u64 * batch.len() as u64);
+    assert!(downloaded <= 2 * served, "{downloaded} bytes for {served}");
+}

@@ -133,6 +133,25 @@ impl Site {
         well_text(&mut command)
     }
 
+    /// The restore point in the newest catalog, or null.
+    pub fn point(&self) -> serde_json::Value {
+        let bytes = self.objects("/catalog/").pop().unwrap_or_default().1;
+        let json = str::from_utf8(&bytes).unwrap().split_once('\n').unwrap_or_default().1;
+        serde_json::from_str(json)
+            .map(|mut it: serde_json::Value| it["point"].take())
+            .unwrap_or_default()
+    }
+
+    /// Restores a copy of the bucket as it is now into a new node. Also returns the report.
+    pub fn restored(&self, flags: &str) -> (Self, serde_json::Value) {
+        let s3 = Server::start().expect("a port");
+        self.s3.objects().into_iter().for_each(|(name, bytes)| s3.put(&name, bytes));
+        let site = Self::start_on(s3, 1, "offsets.topic.num.partitions=1");
+        let report =
+            site.with_keys(format!("cluster restore s3://bucket/prod -o json {flags}").trim());
+        (site, serde_json::from_str(&report).expect("JSON"))
+    }
+
     /// The numbers of a topic's committed records.
     pub fn numbers(&self, topic: &str) -> Vec<i64> {
         let read = audit::committed(&self.cluster, topic);

@@ -35,6 +35,8 @@ struct Pending {
     leaders: Leaders,
     orders: BTreeMap<NodeId, Vec<Order>>,
     begun: Instant,
+    /// Whether the last point is known to be of this history.
+    continues: bool,
 }
 
 #[derive(Default)]
@@ -92,7 +94,7 @@ impl Taker {
         let Some(pending) = self.pending.take() else { return };
         match self.complete(vitals, &pending).await {
             Ok(None) => self.pending = Some(pending),
-            Ok(Some(point)) => catalog.set_point(point),
+            Ok(Some(point)) => catalog.set_point(point, pending.continues),
             Err(cause) => {
                 pending.leaders.abandon(vitals, pending.point.id).await;
                 self.rest(pending.begun.elapsed());
@@ -157,8 +159,13 @@ impl Taker {
             let previous = last.as_ref().and_then(|it| it.saved(led.topic, led.index)?.snapshot);
             orders.entry(*node).or_default().push(Order { led: *led, cut: row.cut, previous });
         }
-        self.pending =
-            Some(Pending { point: draft(id, image, catalog, &survey), leaders, orders, begun });
+        self.pending = Some(Pending {
+            point: draft(id, image, catalog, &survey),
+            leaders,
+            orders,
+            begun,
+            continues: last.is_some(),
+        });
         Ok(())
     }
 

@@ -5,6 +5,7 @@ use super::describe::describe;
 use super::point::{Look, Taker};
 use crate::backup::tier::catalog::{self, Catalog};
 use crate::bucket::{Bucket, ConnectOptions};
+use crate::limits::backup::CATALOG_STALE_MS;
 use crate::limits::remote::RETRY_MS;
 use crate::remote::Store;
 use crate::types::ClusterId;
@@ -54,9 +55,22 @@ impl Writer {
         };
         let bucket = Bucket::open(settings.url.as_deref().unwrap_or_default(), options)?;
         let cluster = vitals.metadata.image().bucket_prefix();
-        let skipped = |name: &str| purlin_base::warn!(name, "a version of the catalog is corrupt");
+        let corrupt = std::cell::OnceCell::new();
+        let skipped = |name: &str| drop(corrupt.set(name.to_owned()));
         let known = Catalog::newest(&bucket, cluster, skipped).await;
         let known = known.map_err(|error| error.to_string())?.unwrap_or_default();
+        if let Some(name) = corrupt.get() {
+            // The download may be at fault, and an older state would give up the restore point.
+            let is_lasting = vitals
+                .catalog
+                .updates
+                .get()
+                .is_some_and(|it| it.0 > Duration::from_millis(CATALOG_STALE_MS));
+            if !is_lasting || vitals.tiering.probe().await.is_err() {
+                return Err(format!("{name} is corrupt"));
+            }
+            purlin_base::warn!(name, "a version of the catalog is corrupt");
+        }
         let versions =
             catalog::versions(&bucket, cluster).await.map_err(|error| error.to_string())?;
         let position_min = versions.last().map_or(0, |it| catalog::position(it).saturating_add(1));

@@ -38,9 +38,9 @@ pub struct Catalog {
     /// From metadata version 9 on.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub point: Option<Point>,
-    /// The last snapshots of topics that have left the restore points, and since when, by id.
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub(super) former: BTreeMap<String, (TimestampMs, PointTopic)>,
+    /// Snapshots that no point continues, oldest first: since when, the topic's id, and the topic.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    former: Vec<(TimestampMs, String, PointTopic)>,
 }
 
 /// It has no offsets, so that an upload does not change the catalog.
@@ -123,34 +123,35 @@ impl Catalog {
     /// Takes over the restore point, and the snapshots that are within their grace period at `now`.
     pub fn keep_points(&mut self, previous: &Self, grace_ms: u64, now: Option<TimestampMs>) {
         (self.point, self.former) = (previous.point.clone(), previous.former.clone());
-        self.former.retain(|_, (since, _)| {
+        self.former.retain(|(since, ..)| {
             now.is_none_or(|now| now.0 < since.0.saturating_add_unsigned(grace_ms))
         });
     }
 
-    pub fn set_point(&mut self, point: Point) {
-        let before = self
-            .point
-            .take()
-            .into_iter()
-            .flat_map(|it| it.topics)
-            .filter(|it| it.1.facts.is_some());
-        self.former.extend(before.map(|(id, topic)| (id, (self.taken_ms, topic))));
-        self.former.retain(|id, _| point.topics.get(id).is_none_or(|it| it.facts.is_none()));
+    /// Unless it `continues` the last point, that one's snapshots may be the only copy of their records.
+    pub fn set_point(&mut self, point: Point, continues: bool) {
+        let goes_on =
+            |id: &String| continues && point.topics.get(id).is_some_and(|it| it.facts.is_some());
+        let before = self.point.take().into_iter().flat_map(|it| it.topics);
+        let ended = before.filter(|(id, topic)| topic.facts.is_some() && !goes_on(id));
+        self.former.extend(ended.map(|(id, topic)| (self.taken_ms, id, topic)));
         self.point = Some(point);
     }
 
-    /// The topics of the restore point, after the former ones.
-    pub(super) fn point_topics(&self) -> impl Iterator<Item = (&String, &PointTopic)> {
-        self.former
-            .iter()
-            .map(|(id, it)| (id, &it.1))
-            .chain(self.point.iter().flat_map(|it| &it.topics))
+    /// The current and the former topics of restore points. Of one id, the state at `at` comes last.
+    pub(super) fn point_topics(
+        &self,
+        at: TimestampMs,
+    ) -> impl Iterator<Item = (&String, &PointTopic)> {
+        let former = move |is_later| {
+            self.former.iter().filter(move |it| (it.0 > at) == is_later).map(|it| (&it.1, &it.2))
+        };
+        former(false).chain(self.point.iter().flat_map(|it| &it.topics)).chain(former(true).rev())
     }
 
     /// The ids of all snapshots that it names.
     pub fn snapshots(&self) -> BTreeSet<ClusterId> {
-        self.point_topics()
+        self.point_topics(self.taken_ms)
             .flat_map(|it| &it.1.partitions)
             .filter_map(|it| Some(it.snapshot?.pointer.cluster))
             .collect()

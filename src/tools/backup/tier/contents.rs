@@ -13,6 +13,7 @@ use crate::backup::{Error, Meter, RestoreOptions};
 use crate::limits::backup::LIVE_READ_ATTEMPTS;
 use crate::remote::heads::{self, Retired};
 use crate::remote::{self, Entry, Home, Manifest, Objects, Store};
+use crate::types::point::{PIPELINES_TOPIC, SNAPSHOT_CONFIG};
 use crate::types::restore::RESTORE_CONFIG;
 use crate::types::tier::{Head, TopicFacts};
 use crate::types::{ClusterId, PartitionIndex, TimestampMs, TopicId};
@@ -62,7 +63,7 @@ fn topics(
             known.extend(TopicId::parse(id).map(|id| (id, (*taken_ms, topic.facts.clone()))));
         }
     }
-    for (id, topic) in catalog.iter().filter(|_| at.is_some()).flat_map(|it| it.point_topics()) {
+    for (id, topic) in catalog.zip(at).into_iter().flat_map(|(it, at)| it.point_topics(at)) {
         if let Some((id, facts)) = TopicId::parse(id).zip(topic.facts.clone()) {
             known.entry(id).or_insert((facts.created, facts));
         }
@@ -225,8 +226,8 @@ impl<'a> Contents<'a> {
     ) -> Result<BTreeMap<Key, Extent>, Error> {
         let (copies, point) = (options.at.is_some(), self.point());
         let unprocessed = &point.map(Point::unprocessed).unwrap_or_default();
-        let listed: Vec<_> = match &self.catalog {
-            Some(catalog) if copies => catalog.point_topics().collect(),
+        let listed: Vec<_> = match self.catalog.as_ref().zip(options.at) {
+            Some((catalog, at)) => catalog.point_topics(at).collect(),
             _ => point.iter().flat_map(|it| &it.topics).collect(),
         };
         let snapshots: &BTreeMap<_, _> =
@@ -240,7 +241,11 @@ let key = (id, PartitionIndex(index));
 let source = Source { store: self.store, cluster: self.cluster, key, tier: self.partitions.get(&key) };
 let extent = match (snapshots.get(&id.to_string()), point.filter(|_| !copies)) {
 (Some(topic), _) if source.tier.is_none() => source.snapshot(topic.partitions.get(index as usize).copied().unwrap_or_default()).await,
-_ if !has_flag(&facts.configs, TIERED_CONFIG) => return Ok(None),
+_ if !has_flag(&facts.configs, TIERED_CONFIG) => {
+// One that was created after the point was empty then.
+let opts_in = has_flag(&facts.configs, SNAPSHOT_CONFIG) || facts.name == PIPELINES_TOPIC;
+let is_new = point.is_some_and(|it| !it.topics.contains_key(&id.to_string()));
+return Ok((opts_in && is_new).then(|| (key, Extent::default()))); }
 (_, None) => source.whole(copies).await,
 (_, Some(point)) => {
 let saved = point.saved(id, key.1);

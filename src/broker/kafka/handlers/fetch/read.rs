@@ -47,7 +47,7 @@ pub(super) struct Limits {
 /// What the remaining partitions may add to a response.
 struct Room {
     left: usize,
-    /// Bytes on their way from the bucket. No download starts for more than one response holds.
+    /// Bytes on their way from the bucket. No download starts for much more than one response holds.
     loading: usize,
     at_least_one: bool,
 }
@@ -129,11 +129,11 @@ impl Reader<'_> {
         let mode = Mode::of(self.broker, self.call);
         let mut total = 0;
         for ((key, wanted), slot) in wanted.iter().zip(rows).filter(|(_, row)| row.is_none()) {
-            let row = self.read_partition(&image, mode.as_ref(), key, wanted, &room).await;
+            let row = self.read_partition(&image, mode.as_ref(), key, wanted, &mut room).await;
             let bytes = row.record_bytes();
             room.at_least_one &= bytes == 0;
             room.left = room.left.saturating_sub(bytes);
-            room.loading += row.backlog.filter(|_| row.is_loading).unwrap_or(0);
+
             total += bytes;
             *slot = Some(row);
         }
@@ -149,7 +149,7 @@ impl Reader<'_> {
         mode: Option<&Mode<'_>>,
         key: &PartitionKey,
         wanted: &Wanted,
-        room: &Room,
+        room: &mut Room,
     ) -> Row {
         let name = match resolve(image, key) {
             Ok(name) if self.call.access.may_read(&name.topic) => name,
@@ -169,7 +169,9 @@ impl Reader<'_> {
             Err(code) => return self.failed(image, key, &name, code),
         };
         let seen = partition.change_count();
-        if room.loading >= room.left.max(1) && partition.needs_download(request.offset) {
+        if room.loading >= room.left.max(limits::remote::FETCH_LOADING_BYTES_MIN)
+            && partition.missing_bytes(request.offset).is_some()
+        {
             (request.bytes_max, request.at_least_one) = (0, false);
         }
         let read = match mode {
@@ -186,6 +188,10 @@ impl Reader<'_> {
                 let has_more = next.unwrap_or(wanted.fetch_offset) < self.readable_end(&data);
                 let backlog = has_more.then_some(limit);
                 let is_loading = has_more && next.is_none() && partition.is_remote(request.offset);
+                if is_loading {
+                    room.loading +=
+                        limit.min(partition.missing_bytes(request.offset).unwrap_or(0) as usize);
+                }
                 Row { data, endpoint: None, backlog, is_loading, source: Some((partition, seen)) }
             }
             Err(code) => self.failed(image, key, &name, code),

@@ -1,0 +1,306 @@
+//! Restore points. A copy of the bucket stands for the loss of all nodes at that moment.
+
+use super::s3::Action;
+use super::site::{PENDING, Site, TIERED_TOPIC, is_put};
+use crate::audit::{self, Transactional};
+use crate::common::cluster::block_on;
+use crate::common::load::native;
+use crate::common::wait::{LIMIT, eventually};
+use crate::common::{now_ms, scratch};
+use purlin::client::{
+    Admin, GroupOffsets, ProducerRecord, TransactionOptions, TransactionalProducer,
+};
+use purlin::types::Offset;
+use serde_json::Value;
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::path::Path;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+const TIERED: [(&str, &str); 1] = [("remote.storage.enable", "true")];
+const TABLE: &str = "cleanup.policy=compact purlin.remote.snapshot.enable=true segment.ms=20 min.cleanable.dirty.ratio=0 delete.retention.ms=100";
+
+/// Waits for a point in which partition 0 of the topic has this end.
+fn wait_for_point(site: &Site, topic: &str, end: i64) {
+    eventually(&format!("a point at {end}"), || {
+        let is_there = |it: &Value| it["name"] == topic && it["partitions"][0]["cut"]["end"] == end;
+        site.point()["topics"].as_object()?.values().any(is_there).then_some(())
+    });
+}
+
+/// Keeps the current point the last.
+fn stop_points(site: &Site) {
+    site.when(|it| is_put(it, "/catalog/"), Action::Status(403));
+}
+
+fn lines(numbers: Range<i64>) -> String {
+    numbers.map(|it| format!("{it}\n")).collect()
+}
+
+fn values(site: &Site, topic: &str) -> Vec<String> {
+    site.cluster
+        .output(&format!("consume {topic} --from-beginning -e -q"))
+        .lines()
+        .map(str::to_owned)
+        .collect()
+}
+
+fn run_pipeline(site: &Site, dir: &Path, source: &str, sink: &str) {
+    let (path, text) = (
+        dir.join("pipeline.toml"),
+        format!("name = '{sink}'\n[source]\n{source}\n[sink]\ntype = 'topic'\ntopic = '{sink}'"),
+    );
+    std::fs::write(&path, text).unwrap();
+    site.cluster.output(&format!("connect run {} --exit-at-end", path.display()));
+}
+
+#[test]
+fn a_pipeline_whose_output_was_not_uploaded_skips_nothing() {
+    let (mut site, dir) = (Site::start(1, "purlin.remote.upload.interval.ms"), scratch("points-"));
+    site.cluster.create_topic("out", 1, 1, &TIERED);
+    site.create(&[1], "");
+    site.write(0..20);
+    site.alter("remote.storage.enable=true");
+    site.wait_for(PENDING, 20);
+    eventually("a catalog with the upload", || {
+        site.objects("/catalog/")
+            .pop()
+            .filter(|it| String::from_utf8_lossy(&it.1).contains("\"uploaded\":[0]"))
+    });
+    let copy = |site: &Site| run_pipeline(site, dir.path(), "type = 'topic'\ntopic = 't'", "out");
+    copy(&site);
+    eventually("its offset in the catalog", || {
+        site.objects("/catalog/")
+            .pop()
+            .filter(|it| String::from_utf8_lossy(&it.1).contains("\"offset\":20"))
+    });
+    let (site, _) = site.restored("");
+    copy(&site);
+    assert_eq!(site.numbers("out"), Vec::from_iter(0..20));
+}
+
+#[test]
+fn a_file_source_continues_exactly_after_a_loss_and_after_a_clean_stop_of_three_nodes() {
+    let (mut site, dir) = (Site::start(3, ""), scratch("points-"));
+    site.cluster.create_topic("t", 1, 3, &TIERED);
+    let import = |site: &Site, end| {
+        let path = dir.path().join("input");
+        std::fs::write(&path, lines(0..end)).unwrap();
+        run_pipeline(
+            site,
+            dir.path(),
+            &format!("type = 'file'\npaths = ['{}']", path.display()),
+            "t",
+        );
+        eventually("each line once", || {
+            values(site, "t").into_iter().eq(lines(0..end).lines()).then_some(())
+        });
+    };
+    import(&site, 10);
+    wait_for_point(&site, "t", site.offset(-1));
+    stop_points(&site);
+    import(&site, 20);
+    site.wait_for(PENDING, site.offset(-1));
+    let (exact, report) = eventually("the head", || {
+        Some(site.restored("")).filter(|it| it.1["tier"]["left_out_offsets"].as_i64() > Some(10))
+    });
+    assert!(report["warnings"].to_string().contains("--later all restores them: 't'"), "{report}");
+    assert_eq!((values(&exact, "t").len(), &report["atomic"]), (10, &true.into()));
+    import(&exact, 20);
+    let (all, report) = site.restored("--later all");
+    assert_eq!((values(&all, "t").len(), &report["atomic"]), (20, &false.into()));
+
+    site.heal();
+    site.cluster.output("cluster config set purlin.remote.upload.interval.ms=300000");
+    site.cluster.wait_healthy();
+    import(&site, 30);
+    Transactional::start(&site.cluster, "open").write(&site.cluster, "t", "key", Some("open"));
+    site.cluster.nodes().iter().for_each(|node| node.signal(rustix::process::Signal::TERM));
+    eventually("the stop", || {
+        site.cluster.nodes_mut().iter_mut().all(|node| !node.runs()).then_some(())
+    });
+    let (stopped, report) = site.restored("");
+    assert_eq!((values(&stopped, "t").len(), &report["aborted_transactions"]), (30, &1.into()));
+    import(&stopped, 40);
+}
+
+/// Commits the numbers from 1 on: each to both topics, and as an offset of the group `name`.
+async fn count(bootstrap: &str, name: &str, is_over: &AtomicBool) {
+    let cluster = native::connect(bootstrap, LIMIT).await;
+    let mut producer =
+        TransactionalProducer::init(cluster, TransactionOptions::new(name.to_owned()))
+            .await
+            .unwrap();
+    let begun = std::time::Instant::now();
+    for number in
+        (1..50_000).take_while(|_| !is_over.load(Ordering::SeqCst) && begun.elapsed() < 3 * LIMIT)
+    {
+        producer.begin().await.unwrap();
+        for topic in ["t", "table"] {
+            let mut record = ProducerRecord::new(topic.into(), format!("{name} {number}"));
+            record.key = Some(name.to_owned().into());
+            drop(producer.send(record).await.unwrap());
+        }
+        let mut offsets = GroupOffsets::new(name);
+        offsets.set("input", 0, Offset(number));
+        producer.send_offsets(&offsets).await.unwrap();
+        producer.commit().await.unwrap();
+    }
+}
+
+#[test]
+fn every_point_has_whole_transactions_and_the_offsets_that_they_committed() {
+    let (mut site, dir) = (Site::start(3, "log.cleaner.backoff.ms=200"), scratch("points-"));
+    site.create(&[2], TIERED_TOPIC);
+    audit::create(
+        &mut site.cluster,
+        "table",
+        &[3],
+        &TABLE.replace("segment.ms=20", "segment.ms=500"),
+    );
+    site.cluster.create_topic("input", 1, 1, &TIERED);
+    std::fs::write(dir.path().join("input"), lines(0..50_000)).unwrap();
+    site.cluster.output(&format!("produce input {}/input", dir.path().display()));
+    let (names, is_over, bootstrap) =
+        (["a", "b", "c", "d"], AtomicBool::new(false), site.cluster.bootstrap());
+    let restored: Vec<_> = std::thread::scope(|scope| {
+        scope.spawn(|| {
+            block_on(futures::future::join_all(names.map(|name| count(&bootstrap, name, &is_over))))
+        });
+        let next = |_| {
+            let last = site.point()["id"].clone();
+            eventually("another point", || {
+                Some(site.point()).filter(|it| it["id"] != last && it["groups"][3].is_object())
+            });
+            site.restored("").0
+        };
+        let restored = (0..5).map(next).collect();
+        is_over.store(true, Ordering::SeqCst);
+        restored
+    });
+    for site in restored {
+        let (log, table) = (values(&site, "t"), values(&site, "table"));
+        for name in names {
+            let committed = block_on(async {
+                Admin::new(native::connect(&site.cluster.bootstrap(), LIMIT).await)
+                    .committed(name)
+                    .await
+            });
+            let offset = committed.unwrap().values().next().unwrap().offset.0;
+            let expected = Vec::from_iter((1..=offset).map(|it| format!("{name} {it}")));
+            assert_eq!(
+                Vec::from_iter(log.iter().filter(|it| it.starts_with(name)).cloned()),
+                expected
+            );
+            assert_eq!(table.iter().rfind(|it| it.starts_with(name)), expected.last());
+        }
+    }
+}
+
+fn set(site: &Site, key: &str, value: Option<&str>) -> i64 {
+    site.send_to(0, audit::record(now_ms(), key, value).build()) + 1
+}
+
+fn records(site: &Site, topic: &str) -> Vec<Value> {
+    let text = site.cluster.output(&format!("consume {topic} --from-beginning -e -q -o jsonl"));
+    text.lines().map(|line| serde_json::from_str(line).unwrap()).collect()
+}
+
+/// `key=value …`, without the key `filler`.
+fn table(site: &Site, topic: &str) -> String {
+    let latest: BTreeMap<_, _> = records(site, topic)
+        .into_iter()
+        .map(|it| (it["key"].as_str().unwrap().to_owned(), it["value"].clone()))
+        .collect();
+    let pairs = latest
+        .iter()
+        .filter(|it| it.0 != "filler")
+        .filter_map(|(key, value)| Some(format!("{key}={}", value.as_str()?)));
+    Vec::from_iter(pairs).join(" ")
+}
+
+#[test]
+fn a_table_returns_as_of_the_point_although_it_is_overwritten_during_the_copy() {
+    let mut site = Site::start(1, "log.cleaner.backoff.ms=20");
+    site.create(&[1], TABLE);
+    wait_for_point(&site, "t", set(&site, "first", Some("kept")));
+    // The copy reads the last manifest before the log.
+    let copying =
+        site.when(|it| it.method == "GET" && it.key.contains("/snapshots/"), Action::Hang);
+    let end = set(&site, "key", Some("old"));
+    copying.wait_for(1);
+    for _ in 0..20 {
+        set(&site, "key", Some("new"));
+        std::thread::sleep(std::time::Duration::from_millis(30));
+    }
+    let is_later = |name: &str| name.contains("/snapshots/") && !name.contains("00002-");
+    site.when(move |it| it.method == "PUT" && is_later(&it.key), Action::Status(403));
+    wait_for_point(&site, "t", end);
+    assert_eq!(table(&site.restored("").0, "t"), "first=kept key=old");
+}
+
+#[test]
+fn a_snapshot_outlasts_expired_tombstones_a_failover_damage_and_the_deletion_of_its_topic() {
+    let mut site = Site::start(3, "log.cleaner.backoff.ms=20 purlin.remote.delete.grace.ms");
+    site.create(&[1, 2, 3], TABLE);
+    set(&site, "kept", Some("1"));
+    wait_for_point(&site, "t", set(&site, "erased", Some("secret")));
+    site.when(|it| is_put(it, "/snapshots/"), Action::Status(403));
+    set(&site, "erased", None);
+    eventually("the tombstone's expiry", || {
+        set(&site, "filler", Some(""));
+        records(&site, "t").iter().all(|it| it["key"] != "erased").then_some(())
+    });
+    site.heal();
+    site.crash_and_restart(1);
+    wait_for_point(&site, "t", set(&site, "later", Some("2")));
+    assert_eq!(table(&site.restored("").0, "t"), "kept=1 later=2");
+    eventually("the erasure", || {
+        site.objects(".data")
+            .iter()
+            .all(|it| !it.1.windows(6).any(|it| it == b"secret"))
+            .then_some(())
+    });
+
+    let damaged = site.objects(".data");
+    damaged.iter().for_each(|(name, bytes)| site.s3.put(name, vec![0; bytes.len()].into()));
+    eventually("a new snapshot", || {
+        site.cluster
+            .command(&["cluster", "verify", "t"])
+            .ok()
+            .filter(|_| site.objects(&damaged[0].0).is_empty())
+    });
+    site.cluster.output("topic delete t");
+    eventually("a point without it", || {
+        site.point()["topics"].as_object().filter(|it| it.is_empty()).map(drop)
+    });
+    site.with_keys("cluster restore s3://bucket/prod --at now --topic t --as back -c purlin.remote.snapshot.enable=false");
+    assert_eq!(table(&site, "back"), "kept=1 later=2");
+    site.cluster.output("cluster config set purlin.remote.delete.grace.ms=1");
+    eventually("the end of the grace period", || {
+        site.objects("/snapshots/").is_empty().then_some(())
+    });
+}
+
+#[test]
+fn records_that_a_group_purged_after_the_point_return_and_later_plain_ones_stay() {
+    let mut site = Site::start(1, "purlin.remote.delete.grace.ms");
+    site.create(&[1], TIERED_TOPIC);
+    site.write(0..6);
+    site.cluster.output("group seek readers --topic t --to 2");
+    eventually("a point with the group", || site.point()["groups"][0].as_object().map(drop));
+    stop_points(&site);
+    site.write(6..9);
+    site.wait_tiered(9);
+    site.cluster.output("topic delete-records t --before 7");
+    site.write(9..15);
+    site.wait_tiered(15);
+    eventually("the last head", || {
+        (site.restored("").0.numbers("t") == Vec::from_iter(2..15)).then_some(())
+    });
+    let (strict, report) = site.restored("--later none");
+    strict.assert_log(2..6);
+    assert!(report["warnings"].to_string().contains("are back"), "{report}");
+    site.objects("/retired/").iter().for_each(|(name, _)| site.s3.remove(name));
+    assert!(site.restored("").1["warnings"].to_string().contains("groups skip records"));
+}
