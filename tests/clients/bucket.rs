@@ -303,6 +303,7 @@ fn a_streams_count_is_exact_after_all_nodes_are_destroyed_and_restored() {
             "commit.interval.ms=200",
             "repartition.purge.interval.ms=1000",
             "topic.segment.ms=500",
+            "batch.size=2048",
         ]);
         java.arg(format!("state.dir={}", dir.path().join(state).display()))
             .env("ROCKSDB_SHAREDLIB_DIR", dir.path());

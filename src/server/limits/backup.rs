@@ -32,4 +32,10 @@ pub(crate) const PROBE_REST_MS: u64 = 30_000;
 /// Probes in a row that have to fail, or to succeed, before leaders move.
 pub(crate) const PROBES_NEEDED: u32 = 2;
 
+/// How long a replaced snapshot stays, unless the grace period is shorter.
+pub(crate) const SUPERSEDED_SNAPSHOT_MS_MAX: u64 = 3_600_000;
+
+/// Snapshots that one update of the catalog deletes.
+pub(crate) const SNAPSHOT_REMOVALS_MAX: usize = 128;
+
 const _: () = assert!(CATALOG_LOOK_MS <= CATALOG_PAUSE_MS_MAX);

@@ -21,7 +21,7 @@ pub struct BlockBuilder {
 }
 
 /// What a manifest learns from a new block.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub struct Summary {
     pub entry: Entry,
     pub(super) epochs: Vec<(LeaderEpoch, Offset)>,

@@ -54,7 +54,13 @@ pub async fn rebuild(
         }
         rounds.entry(object.id.generation).or_default().extend(blocks);
     }
-    rounds.into_values().for_each(|blocks| add(&mut manifest, blocks));
+    // A gap is from compaction, and not from a lost object, if no byte is missing.
+    let mut bridged = manifest.clone();
+    rounds.values().for_each(|blocks| add(&mut bridged, blocks.clone(), true));
+    if (bridged.end(), bridged.bytes()) == (pointer.end, pointer.bytes) && !has_overlaps(&rounds) {
+        return Ok(bridged);
+    }
+    rounds.into_values().for_each(|blocks| add(&mut manifest, blocks, false));
     if manifest.end() < needed.end {
         return Err(Error::Missing(format!("for offset {}", manifest.end())));
     }
@@ -96,15 +102,23 @@ async fn base(
     Ok(is_whole.then(|| manifest.with_entries(blocks)))
 }
 
-/// Adds one generation's blocks, up to a gap. Repeated uploads overlap.
-fn add(manifest: &mut Manifest, mut blocks: Vec<Summary>) {
+/// Bytes that count twice could make up for lost ones.
+fn has_overlaps(rounds: &BTreeMap<u64, Vec<Summary>>) -> bool {
+    let mut ranges =
+        Vec::from_iter(rounds.values().flatten().map(|it| (it.entry.start, it.entry.end)));
+    ranges.sort_unstable();
+    !ranges.is_sorted_by(|one, next| one.1 <= next.0)
+}
+
+/// Adds one generation's blocks, up to a gap unless it `bridges` those. Repeated uploads overlap.
+fn add(manifest: &mut Manifest, mut blocks: Vec<Summary>, bridges: bool) {
     blocks.sort_by_key(|it| it.entry.start);
     if let Some(first) = blocks.first() {
         manifest.truncate(first.entry.start.max(manifest.start()));
     }
     for mut block in blocks {
         let end = manifest.end();
-        if (block.entry.start..block.entry.end).contains(&end) {
+        if end < block.entry.end && (bridges || block.entry.start <= end) {
             block.entry.start = end;
             let begun = block.epochs.partition_point(|epoch| epoch.1 <= end);
             block.epochs.drain(..begun.saturating_sub(1));
@@ -165,7 +179,7 @@ mod tests {
         let mut manifest = Manifest::default();
         for (generation, objects) in [(1, [0..2, 0..6]), (2, [4..7, 8..9])] {
             let parse = |it| blocks_of(id(generation), block(it).into(), NOW).expect("intact");
-            add(&mut manifest, objects.into_iter().flat_map(parse).collect());
+            add(&mut manifest, objects.into_iter().flat_map(parse).collect(), false);
         }
         let ranges =
             manifest.entries().iter().map(|it| (it.object.generation, it.start.0..it.end.0));

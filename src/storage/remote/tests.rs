@@ -143,6 +143,19 @@ async fn a_slice_never_serves_a_batch_with_a_flipped_bit() {
     }
 }
 
+#[tokio::test]
+async fn a_rebuild_tells_the_gaps_of_compaction_from_a_lost_object() {
+    let source = tier([vec![3, 4], vec![7], vec![9]], u64::MAX).await;
+    let (store, home) =
+        (&source.remote.link().unwrap().0, &Home::new(source.pointer.cluster, source.topic));
+    let objects = Objects { store, home, index: INDEX };
+    let rebuilt = || rebuild(objects, &source.pointer, Offset(0)..Offset(10), TimestampMs(0));
+    let entries = rebuilt().await.unwrap().entries().to_vec();
+    assert_eq!(Vec::from_iter(entries.iter().map(|it| it.start.0..it.end.0)), [0..5, 5..8, 8..10]);
+    objects.remove(&entries[1..2]).await.unwrap();
+    assert!(rebuilt().await.is_err_and(|it| it.is_loss()));
+}
+
 #[test]
 fn damaged_bytes_are_refused_and_forged_ones_do_not_panic() {
     let (summary, chunks) = block(Offset(0), &[0, 1]);

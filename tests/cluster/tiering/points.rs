@@ -1,7 +1,7 @@
 //! Restore points. A copy of the bucket stands for the loss of all nodes at that moment.
 
 use super::s3::Action;
-use super::site::{PENDING, Site, TIERED_TOPIC, is_put};
+use super::site::{EARLIEST, PENDING, Site, TIERED_TOPIC, is_put};
 use crate::audit::{self, Transactional};
 use crate::common::cluster::block_on;
 use crate::common::load::native;
@@ -240,8 +240,8 @@ fn a_table_returns_as_of_the_point_although_it_is_overwritten_during_the_copy() 
 }
 
 #[test]
-fn a_snapshot_outlasts_expired_tombstones_a_failover_damage_and_the_deletion_of_its_topic() {
-    let mut site = Site::start(3, "log.cleaner.backoff.ms=20 purlin.remote.delete.grace.ms");
+fn a_snapshot_outlasts_expired_tombstones_a_failover_damage_a_wrong_retention_and_its_topic() {
+    let mut site = Site::start(3, "log.cleaner.backoff.ms=20");
     site.create(&[1, 2, 3], TABLE);
     set(&site, "kept", Some("1"));
     wait_for_point(&site, "t", set(&site, "erased", Some("secret")));
@@ -270,12 +270,22 @@ fn a_snapshot_outlasts_expired_tombstones_a_failover_damage_and_the_deletion_of_
             .ok()
             .filter(|_| site.objects(&damaged[0].0).is_empty())
     });
+    site.cluster.output("cluster config set purlin.remote.delete.grace.ms=3600000");
+    let before = now_ms();
+    site.alter("cleanup.policy=delete retention.ms=1");
+    site.wait_for(EARLIEST, site.offset(-1));
+    site.alter("retention.ms=-1");
+    wait_for_point(&site, "t", set(&site, "last", Some("3")));
     site.cluster.output("topic delete t");
     eventually("a point without it", || {
         site.point()["topics"].as_object().filter(|it| it.is_empty()).map(drop)
     });
-    site.with_keys("cluster restore s3://bucket/prod --at now --topic t --as back -c purlin.remote.snapshot.enable=false");
-    assert_eq!(table(&site, "back"), "kept=1 later=2");
+    for (at, expected) in [(before, "kept=1 later=2"), (now_ms(), "last=3")] {
+        let flags =
+            format!("--at {at} --topic t --as t{at} -c purlin.remote.snapshot.enable=false");
+        site.with_keys(&format!("cluster restore s3://bucket/prod {flags}"));
+        assert_eq!(table(&site, &format!("t{at}")), expected);
+    }
     site.cluster.output("cluster config set purlin.remote.delete.grace.ms=1");
     eventually("the end of the grace period", || {
         site.objects("/snapshots/").is_empty().then_some(())

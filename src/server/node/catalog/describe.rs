@@ -18,15 +18,22 @@ pub(super) fn describe(image: &Image, node: NodeId, statics: &StaticConfigs) -> 
     let (own, unset) = (image.config_layers(None, node, statics), StaticConfigs::default());
     let restorable = retention(&ConfigLayers { broker: None, statics: &unset, ..own });
     // As in a backup, what only the nodes' settings supply is saved with each topic. As in a head,
-    // a tiered topic always has its retention.
+    // a topic with saved records always has its retention.
     let in_force = image.in_force(None, node, statics, retention);
-    let (mut untiered, mut tiered) = (in_force.clone(), in_force);
+    let (mut untiered, mut tiered) = (in_force.clone(), in_force.clone());
     untiered.retain(|key, value| restorable.get(key) != Some(value));
     tiered.remove("cleanup.policy");
 
     let topics = image.topics().filter(|it| !INTERNAL_TOPICS.contains(&it.name.as_str()));
     let topics = topics.map(|it| {
-        let mut configs = if image.is_tiered(it) { &tiered } else { &untiered }.clone();
+        let mut configs = if image.is_tiered(it) {
+            &tiered
+        } else if image.has_snapshots(it) {
+            &in_force
+        } else {
+            &untiered
+        }
+        .clone();
         let set = state.configs(&ConfigResource::Topic(it.name.clone()));
         configs.extend(set.cloned().unwrap_or_default());
         (it.id.to_string(), topic(it, configs))

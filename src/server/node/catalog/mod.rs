@@ -10,6 +10,7 @@ mod describe;
 mod peers;
 mod point;
 mod reach;
+mod sweep;
 mod writer;
 
 pub(super) use peers::serve_peer;
@@ -39,6 +40,7 @@ pub(super) struct Shared {
     peers: Peers,
     pub(super) updates: Backlog,
     pub(super) points: Backlog,
+    pub(super) removals: Backlog,
     /// Why this node alone cannot use the bucket.
     pub(super) reach: Backlog,
     /// How many updates were asked for.
@@ -49,8 +51,16 @@ pub(super) struct Shared {
 
 impl Shared {
     pub(super) fn new(pool: Pool, control: Handle, data: Handle) -> Self {
-        let (updates, points, reach, asked, done) = Default::default();
-        Self { peers: Peers::new(pool, control, data), updates, points, reach, asked, done }
+        let (updates, points, removals, reach, asked, done) = Default::default();
+        Self {
+            peers: Peers::new(pool, control, data),
+            updates,
+            points,
+            removals,
+            reach,
+            asked,
+            done,
+        }
     }
 }
 
@@ -164,6 +174,7 @@ async fn keep(vitals: Arc<Vitals>, mut stop: Shutdown) {
         spawn::blocking("catalog", serving).await;
         vitals.catalog.updates.end(None);
         vitals.catalog.points.end(None);
+        vitals.catalog.removals.end(None);
     }
 }
 

@@ -3,6 +3,7 @@
 use super::super::admin::Vitals;
 use super::describe::describe;
 use super::point::{Look, Taker};
+use super::sweep::Sweeper;
 use crate::backup::tier::catalog::{self, Catalog};
 use crate::bucket::{Bucket, ConnectOptions};
 use crate::limits::backup::CATALOG_STALE_MS;
@@ -10,7 +11,6 @@ use crate::limits::remote::RETRY_MS;
 use crate::remote::Store;
 use crate::types::ClusterId;
 use crate::types::tier::TierSettings;
-use futures::{StreamExt as _, TryStreamExt as _};
 use std::collections::BTreeSet;
 use std::io;
 use std::sync::Arc;
@@ -20,12 +20,8 @@ use tokio::time::Instant;
 /// Versions that stay in the bucket: a reader falls back if the newest is corrupt.
 const VERSIONS_KEPT: usize = 2;
 
-/// Snapshots that are deleted at once.
-const REMOVALS_MAX: usize = 16;
-
 pub(super) struct Writer {
     bucket: Bucket,
-    snapshots: Store,
     cluster: ClusterId,
     /// The last known state.
     known: Catalog,
@@ -37,10 +33,7 @@ pub(super) struct Writer {
     /// Beyond the position in every earlier name. An adopted bucket can be ahead of the metadata log.
     position_min: u64,
     taker: Taker,
-    /// The snapshots that the stored versions name, the newest last.
-    named: [BTreeSet<ClusterId>; VERSIONS_KEPT],
-    /// The bucket may have others.
-    has_garbage: bool,
+    sweeper: Sweeper,
 }
 
 impl Writer {
@@ -76,11 +69,8 @@ impl Writer {
         let position_min = versions.last().map_or(0, |it| catalog::position(it).saturating_add(1));
         // This puts its names beyond every predecessor's.
         super::current_image(vitals).await?;
+        let snapshots = Store::standalone(bucket.clone(), options).snapshots(cluster);
         Ok(Self {
-            snapshots: Store::standalone(bucket.clone(), options)
-                .snapshots(cluster)
-                .map_err(|it| it.to_string())?,
-            named: [known.snapshots(), known.snapshots()],
             bucket,
             cluster,
             known,
@@ -89,7 +79,7 @@ impl Writer {
             versions: Some(versions),
             position_min,
             taker: Taker::default(),
-            has_garbage: true,
+            sweeper: Sweeper::new(cluster, snapshots.map_err(|it| it.to_string())?),
         })
     }
 
@@ -131,13 +121,15 @@ impl Writer {
         let in_grace = || image.state().bucket().deleted().keys().map(ToString::to_string);
         next.deleted.extend(in_grace());
         *busy += groups.busy.max(reading) + begun.elapsed();
+        let grace_ms = image.tier_settings(node, &vitals.reconciler.statics()).grace_ms;
         if image.state().claims_bucket() {
-            let grace_ms = image.tier_settings(node, &vitals.reconciler.statics()).grace_ms;
             next.keep_points(known, grace_ms, vitals.reconciler.clock.expiry_time(now));
             let look = Look { image: &image, has_all_groups: groups.is_complete(), is_asked };
             vitals.catalog.points.begin();
             self.taker.step(vitals, look, &mut next, busy).await;
-            self.has_garbage |= self.taker.has_failed();
+            if self.taker.has_failed() {
+                self.sweeper.expect_orphans();
+            }
             vitals.catalog.points.end(self.taker.delay());
         }
         next.taken_ms = known.taken_ms;
@@ -158,52 +150,11 @@ impl Writer {
                 node,
             );
             self.store(name, busy).await.map_err(|error| error.to_string())?;
-            self.named.rotate_left(1);
-            self.named[VERSIONS_KEPT - 1] = self.known.snapshots();
-            if !self.named[0].is_subset(&self.named[VERSIONS_KEPT - 1]) {
-                // One more version, and none names them.
-                (self.is_stored, self.has_garbage) = (false, true);
-            }
-            if self.has_garbage && self.known.point.is_some() && !self.taker.is_pending() {
-                let removed = self.remove_snapshots(vitals).await;
-                self.has_garbage = removed
-                    .inspect_err(|cause| {
-                        purlin_base::warn!(cause, "old snapshots were not removed")
-                    })
-                    .is_err()
-                    || !self.is_stored;
-            }
+        }
+        if self.taker.delay().is_none() {
+            self.sweeper.sweep(vitals, &self.known, grace_ms).await;
         }
         unread.map_or(Ok(()), |cause| Err(cause.to_owned()))
-    }
-
-    /// Deletes the snapshots that no stored version names.
-    async fn remove_snapshots(&self, vitals: &Vitals) -> Result<(), String> {
-        let mut garbage =
-            self.snapshots.bucket().directories("").await.map_err(|it| it.to_string())?;
-        garbage.retain(|it| {
-            ClusterId::parse(it).is_some_and(|id| !self.named.iter().any(|it| it.contains(&id)))
-        });
-        if garbage.is_empty() {
-            return Ok(());
-        }
-        // After the listing, so that it has nothing of a successor.
-        let image = super::current_image(vitals).await?;
-        let is_latest =
-            self.known.point.as_ref().is_some_and(|it| it.id == image.state().bucket().point());
-        if !is_latest || image.bucket_keeper() != Some(vitals.broker.node_id()) {
-            return Err("a later restore point may need them".to_owned());
-        }
-        let removals = futures::stream::iter(garbage).map(Ok);
-        removals
-            .try_for_each_concurrent(REMOVALS_MAX, async |snapshot| {
-                vitals.tiering.permit_write(self.cluster).await?;
-                let objects = self.snapshots.clear(&snapshot).await.map_err(|it| it.to_string())?;
-                let reason = "no restore point needs them";
-                purlin_base::info!(snapshot, objects, reason, "deleted objects from the bucket");
-                Ok(())
-            })
-            .await
     }
 
     /// Lists a deleted topic until its heads are gone.

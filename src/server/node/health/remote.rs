@@ -19,6 +19,7 @@ pub(super) fn findings(vitals: &Vitals) -> Vec<Finding> {
         // It may have no partitions left that would report it.
         status.problem = status.problem.or(vitals.catalog.reach.get().map(|it| it.1));
     }
+    status.uncollected = status.uncollected.or(vitals.catalog.removals.get().map(|it| it.1));
     let mut all = of_status(&status);
     all.extend(differing_urls(vitals.metadata.image().state()));
     all
@@ -78,8 +79,8 @@ fn of_status(status: &Status) -> Vec<Finding> {
     );
     let uncollected = status.uncollected.as_ref().map(|cause| {
         let message = format!(
-            "it cannot remove the objects of deleted topics: {cause}; check that it may list and \
-             delete in the object store"
+            "it cannot remove the objects of deleted topics or old snapshots: {cause}; check that \
+             it may list and delete in the object store"
         );
         finding("remote_cleanup_failing", Notice, message)
     });

@@ -128,12 +128,15 @@ impl Catalog {
         });
     }
 
-    /// Unless it `continues` the last point, that one's snapshots may be the only copy of their records.
+    /// Keeps the last snapshots of a topic whose configs have changed, perhaps to a wrong retention,
+    /// and of all topics unless the point `continues` their history.
     pub fn set_point(&mut self, point: Point, continues: bool) {
-        let goes_on =
-            |id: &String| continues && point.topics.get(id).is_some_and(|it| it.facts.is_some());
+        let goes_on = |id: &str, facts: &Option<TopicFacts>| {
+            continues && point.topics.get(id).is_some_and(|it| it.facts == *facts)
+        };
         let before = self.point.take().into_iter().flat_map(|it| it.topics);
-        let ended = before.filter(|(id, topic)| topic.facts.is_some() && !goes_on(id));
+        let ended =
+            before.filter(|(id, topic)| topic.facts.is_some() && !goes_on(id, &topic.facts));
         self.former.extend(ended.map(|(id, topic)| (self.taken_ms, id, topic)));
         self.point = Some(point);
     }

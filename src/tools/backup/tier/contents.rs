@@ -225,7 +225,8 @@ impl<'a> Contents<'a> {
         options: &RestoreOptions,
     ) -> Result<BTreeMap<Key, Extent>, Error> {
         let (copies, point) = (options.at.is_some(), self.point());
-        let unprocessed = &point.map(Point::unprocessed).unwrap_or_default();
+        let has_groups = !options.without_groups && options.rename.is_none();
+        let unprocessed = &point.filter(|_| has_groups).map(Point::unprocessed).unwrap_or_default();
         let listed: Vec<_> = match self.catalog.as_ref().zip(options.at) {
             Some((catalog, at)) => catalog.point_topics(at).collect(),
             _ => point.iter().flat_map(|it| &it.topics).collect(),

@@ -188,7 +188,9 @@ impl Source<'_> {
         if let Some(tier) = self.tier {
             extent.copied.push(self.of_tier(tier, rest.clone()).await?);
         }
-        if let Some(snapshot) = &snapshot {
+        if let Some(snapshot) =
+            snapshot.as_ref().filter(|_| uploaded_end < cut.end || earlier.is_some())
+        {
             extent.copied.push(self.of_snapshot(snapshot, rest).await?);
         }
         extent.copied.sort_by_key(|it| it.entries.first().map(|it| it.start));

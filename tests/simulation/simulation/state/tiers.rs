@@ -232,7 +232,7 @@ impl Sim {
         Some(self.node(id).process.as_ref()?.server.tiering.status())
     }
 
-    /// Whether every tiered partition is in the bucket to its end, and no node reports a problem.
+    /// Whether every tiered partition is in the bucket with its start and end, and no node reports a problem.
     pub(super) fn uploaded(&self) -> Result<(), String> {
         let world = self.world();
         for status in self.nodes.iter().filter_map(|node| self.tier_status(node.id)) {
@@ -256,7 +256,9 @@ impl Sim {
                 .bounds(place.index);
             let leader = self.decided(place).and_then(|it| self.replica(it.leader?, place));
             let end = leader.and_then(|it| it.offsets().ok()).ok_or("a leader is missing")?.log_end;
-            let pointer = bounds.pointer().filter(|it| it.end >= end && it.cluster == prefix);
+            let pointer = bounds
+                .pointer()
+                .filter(|it| it.first.0 >= bounds.start() && it.end >= end && it.cluster == prefix);
             if !pointer.is_some_and(|it| world.store.has_all(place, &it)) {
                 return Err(format!("NotUploaded: {place:?} ends at {end}, and has {bounds:?}"));
             }

@@ -1,0 +1,93 @@
+//! Deletes the snapshots that the catalog no longer names.
+
+use super::super::admin::Vitals;
+use crate::backup::tier::catalog::Catalog;
+use crate::limits::backup::{CATALOG_STALE_MS, SNAPSHOT_REMOVALS_MAX, SUPERSEDED_SNAPSHOT_MS_MAX};
+use crate::remote::Store;
+use crate::types::ClusterId;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+use tokio::time::Instant;
+
+pub(super) struct Sweeper {
+    cluster: ClusterId,
+    snapshots: Store,
+    named: BTreeSet<ClusterId>,
+    /// Since when each is known to be unused. A restore or a copy of the bucket may still read it.
+    unused: BTreeMap<ClusterId, Instant>,
+    /// A failed point or a predecessor may have left others.
+    may_have_orphans: bool,
+    failed: Option<Instant>,
+}
+
+impl Sweeper {
+    pub(super) fn new(cluster: ClusterId, snapshots: Store) -> Self {
+        Self {
+            cluster,
+            snapshots,
+            named: BTreeSet::new(),
+            unused: BTreeMap::new(),
+            may_have_orphans: true,
+            failed: None,
+        }
+    }
+
+    pub(super) fn expect_orphans(&mut self) {
+        self.may_have_orphans = true;
+    }
+
+    /// `stored` is in the bucket, and no point is being taken. Sends no request unless something is due.
+    pub(super) async fn sweep(&mut self, vitals: &Vitals, stored: &Catalog, grace_ms: u64) {
+        let Some(point) = &stored.point else { return };
+        let before = std::mem::replace(&mut self.named, stored.snapshots());
+        self.note(before);
+        if self.failed.is_none_or(|at| at.elapsed() > Duration::from_millis(CATALOG_STALE_MS)) {
+            let delay = Duration::from_millis(grace_ms.min(SUPERSEDED_SNAPSHOT_MS_MAX));
+            let removed = self.remove(vitals, point.id, delay).await;
+            self.failed = removed.is_err().then(Instant::now);
+            vitals.catalog.removals.begin();
+            vitals.catalog.removals.end(removed.err());
+        }
+    }
+
+    fn note(&mut self, found: impl IntoIterator<Item = ClusterId>) {
+        for id in found.into_iter().filter(|id| !self.named.contains(id)) {
+            self.unused.entry(id).or_insert_with(Instant::now);
+        }
+    }
+
+    async fn remove(&mut self, vitals: &Vitals, point: u64, delay: Duration) -> Result<(), String> {
+        if self.may_have_orphans {
+            let listed =
+                self.snapshots.bucket().directories("").await.map_err(|it| it.to_string())?;
+            self.note(listed.iter().filter_map(|it| ClusterId::parse(it)));
+            self.may_have_orphans = false;
+        }
+        let due = self
+            .unused
+            .iter()
+            .filter(|(id, since)| since.elapsed() >= delay && !self.named.contains(id));
+        let due = Vec::from_iter(due.map(|it| *it.0).take(SNAPSHOT_REMOVALS_MAX));
+        if due.is_empty() {
+            return Ok(());
+        }
+        // After the listing, so that it has nothing that a successor's point needs.
+        let image = super::current_image(vitals).await?;
+        if point != image.state().bucket().point()
+            || image.bucket_keeper() != Some(vitals.broker.node_id())
+        {
+            return Ok(());
+        }
+        vitals.tiering.permit_write(self.cluster).await?;
+        let removals = due.iter().map(async |snapshot| {
+            let objects =
+                self.snapshots.clear(&snapshot.to_string()).await.map_err(|it| it.to_string())?;
+            let reason = "no restore point needs them";
+            purlin_base::info!(%snapshot, objects, reason, "deleted objects from the bucket");
+            Ok::<_, String>(())
+        });
+        futures::future::try_join_all(removals).await?;
+        self.unused.retain(|id, _| !due.contains(id));
+        Ok(())
+    }
+}
