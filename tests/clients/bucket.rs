@@ -316,6 +316,7 @@ fn a_streams_count_is_exact_after_all_nodes_are_destroyed_and_restored() {
         text.lines().map(|line| serde_json::from_str(line).expect("JSON")).collect()
     };
 
+    WAIT.until("a volume", || server.request("PUT", "/ready", "yes").is_some());
     let mut old = tiered_cluster(&server, &dir.path().join("old"));
     // Small segments make uploads run ahead of the restore points.
     for topic in ["lines", "counts"] {
@@ -328,6 +329,10 @@ fn a_streams_count_is_exact_after_all_nodes_are_destroyed_and_restored() {
     }
     let (new, application) =
         (tiered_cluster(&server, &dir.path().join("new")), start_counting(&old, "first"));
+    WAIT.until("a catalog", || {
+        finish(&mut server.command(&new, "restore s3://bucket/prod --dry-run --topic lines"))
+            .success
+    });
     WAIT.until("the first counts", || {
         feed(&old);
         !read(&old, "counts").is_empty()
