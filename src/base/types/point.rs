@@ -34,4 +34,7 @@ pub struct Saved {
     pub cut: Cut,
     /// Of a tiered partition, only the records from the stable offset on.
     pub snapshot: Option<Snapshot>,
+    /// The log has lost records of the snapshot before.
+    #[serde(default)]
+    pub follows_loss: bool,
 }

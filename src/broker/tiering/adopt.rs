@@ -3,10 +3,11 @@
 
 use super::change::Target;
 use super::{Error, Tiering, lock};
+use crate::metadata::Image;
 use crate::partition::Partition;
-use crate::remote::{Entry, Home, Manifest, Objects, heads, rebuild};
+use crate::remote::{self, Entry, Home, Manifest, Objects, Store, heads, rebuild};
 use crate::types::tier::{Attachment, Pointer};
-use crate::types::{LeaderEpoch, Offset};
+use crate::types::{LeaderEpoch, Offset, PartitionIndex, TopicId};
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -57,6 +58,39 @@ impl Tiering {
         change.manifest.restore();
         change.commit(true).await.map(drop)
     }
+}
+
+/// Adopting a newer `pointer` evicts the local log, so it must have the objects for that.
+pub(super) async fn check_replacement(
+    tiering: &Tiering,
+    store: &Store,
+    image: &Image,
+    (id, index): (TopicId, PartitionIndex),
+    pointer: Pointer,
+) -> Result<(), Error> {
+    let Some(topic) = image.topic_by_id(id) else { return Ok(()) };
+    let own = topic.bounds(index);
+    // Records beyond its own uploads need the operator's consent.
+    let local = own.log_start.max(pointer.first.0)
+        ..own.pointer().map_or(Offset::ZERO, |it| it.end.min(pointer.end));
+    if local.is_empty() || pointer.manifest.generation <= own.generation() {
+        return Ok(());
+    }
+    let objects = Objects { store, home: &Home::new(pointer.cluster, id), index };
+    let checked = match objects.within(&[Entry::root(&pointer)], local.clone()).await {
+        Ok(found) => objects
+            .lost(&found.blocks, &Default::default())
+            .await?
+            .first()
+            .map_or(Ok(()), |it| Err(remote::Error::Missing(objects.name(it)))),
+        Err(error) if error.is_loss() => {
+            rebuild(objects, &pointer, local, tiering.host.clock.now()).await.map(drop)
+        }
+        Err(error) => Err(error),
+    };
+    checked.map_err(|error| match error.is_loss() {
+true => Error::Refused(format!("only this copy has some records of {}-{index}, because {error}; bring that back, use `leave`, or give them up with `purlin topic delete-records`", topic.name)),
+false => error.into() })
 }
 
 impl Target<'_> {

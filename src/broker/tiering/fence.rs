@@ -3,8 +3,9 @@
 //! A *claim* is a random number that is committed, and then written to the bucket. A claim or a head
 //! that the current metadata lacks is therefore the work of another history.
 
+use super::adopt::check_replacement;
 use super::{Error, Tiering, lock};
-use crate::limits::remote::{ADOPTIONS_MAX, CLAIM_CHECK_MS, CLAIM_RENEW_MS, LOOK_MS};
+use crate::limits::remote::{ADOPTIONS_MAX, CLAIM_CHECK_MS, CLAIM_RENEW_MS, LOOK_MS, LOOKUPS_MAX};
 use crate::metadata::Image;
 use crate::metadata::state::bucket::{Change, Comparison};
 use crate::remote::{self, Store, format, heads};
@@ -12,6 +13,7 @@ use crate::types::mutant::Planted;
 use crate::types::tier::{Effects, Resolution};
 use crate::types::version::Feature;
 use crate::types::{ClusterId, TopicId};
+use futures::{StreamExt as _, TryStreamExt as _, stream};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Mutex;
@@ -185,6 +187,7 @@ pub async fn resolve(
     let found = read_claim(&store, prefix).await?;
     tiering.commits.submit(Vec::new()).await?;
     let image = tiering.host.metadata.image();
+    let pointers = Vec::from_iter(heads.iter().map(|(place, head)| (*place, head.pointer)));
     let Comparison { adoptions, mut effects, unknown, unfit } =
         Comparison::of(image.state(), heads);
     if adoptions.is_empty()
@@ -213,6 +216,9 @@ pub async fn resolve(
             "topic '{name}' is not tiered here, or has more partitions in the bucket; change that with `purlin topic alter`"
         )));
     }
+    let checks = stream::iter(pointers)
+        .map(|(place, pointer)| check_replacement(tiering, &store, &image, place, pointer));
+    checks.buffer_unordered(LOOKUPS_MAX).try_collect::<()>().await?;
     effects.sentences.extend(unknown.values().map(|name| Comparison::advice(&url, prefix, name)));
     if image.topics().any(|it| image.has_snapshots(it)) {
         effects.sentences.push(format!("topics with snapshots keep this copy's records; within the grace period, this loads the bucket's: purlin cluster restore {url}/{prefix} --at {} --topic TOPIC --as NAME", tiering.host.clock.now().0));

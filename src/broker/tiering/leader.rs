@@ -107,6 +107,10 @@ impl Leader {
                 }
                 Err(error) => {
                     self.sweep_within_ms = self.sweep_within_ms.min(SWEEP_SOON_MS);
+                    // Only once the failure has lasted.
+                    if error.is_unavailable() && backoff_ms > LOOK_MS {
+                        Box::pin(partition.probe_reads()).await;
+                    }
                     let pause_ms = if error.is_race() { LOOK_MS } else { backoff_ms };
                     sleep(Duration::from_millis(pause_ms)).await;
                     backoff_ms = (2 * pause_ms).min(BACKOFF_MS_MAX);

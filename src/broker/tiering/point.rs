@@ -254,21 +254,35 @@ async fn copy(
     let target = || Target::new(tiering, &partition, led.epoch, Default::default());
     match way {
         _ if hold.is_some() != (way == Way::Snapshot) => Err(Error::Superseded),
-        Way::Delayed => Ok((Saved { cut, snapshot: None }, None)),
+        Way::Delayed => Ok((Saved { cut, ..Saved::default() }, None)),
         Way::Snapshot => {
-            let points = &tiering.points;
+            let (points, target) = (&tiering.points, target()?);
+            let follows_loss = previous
+                .map_or(Ok(false), |it| snapshot::has_lost(&target, &it, cut.start..cut.end))?;
+            if follows_loss {
+                purlin_base::error!(partition = %partition.topic_partition(), "the log lacks records of its snapshot; `purlin cluster restore --at` loads them within the grace period");
+            }
+            // Before the copy, which a corrupt range may fail.
+            partition.set_snapshot(
+                led.epoch,
+                target.home.cluster,
+                previous.filter(|_| !follows_loss),
+            );
             let is_damaged = lock(&points.snapshots).get(&led).is_some_and(|it| it.is_damaged);
             let known = points.checked(led, sweep_ms).filter(|it| it.saved.snapshot == previous);
             let snapshot = snapshot::take(
-                &target()?,
+                &target,
                 cut.start..cut.end,
                 previous.filter(|_| !is_damaged),
                 known.is_none(),
             )
             .await?;
+            partition.set_snapshot(led.epoch, target.home.cluster, snapshot);
             cut.start = snapshot.map_or(cut.end, |it| it.pointer.first.0.max(cut.start));
-            let (saved, checked) =
-                (Saved { cut, snapshot }, known.map_or_else(Instant::now, |it| it.checked));
+            let (saved, checked) = (
+                Saved { cut, snapshot, follows_loss },
+                known.map_or_else(Instant::now, |it| it.checked),
+            );
             lock(&points.snapshots).insert(led, Known { saved, checked, is_damaged: false });
             Ok((saved, None))
         }
@@ -283,7 +297,7 @@ async fn copy(
             };
             let upto = snapshot.map_or(cut.end, |it| it.pointer.first.0.max(cut.stable));
             flush(tiering, led, upto)?;
-            Ok((Saved { cut, snapshot }, Some(upto)))
+            Ok((Saved { cut, snapshot, follows_loss: false }, Some(upto)))
         }
     }
 }

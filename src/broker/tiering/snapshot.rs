@@ -54,6 +54,17 @@ pub(super) async fn take(
     if expiries() == before { Ok(Some(snapshot)) } else { Err(Error::Superseded) }
 }
 
+/// Whether a log with these offsets ends before the snapshot does, or has other records there.
+pub(super) fn has_lost(
+    target: &Target<'_>,
+    Snapshot { pointer, .. }: &Snapshot,
+    offsets: Range<Offset>,
+) -> Result<bool, Error> {
+    let (epoch, end) = target.partition.epoch_end_offset(target.epoch, pointer.last_epoch)?;
+    Ok(offsets.start < pointer.end
+        && (epoch != pointer.last_epoch || end.min(offsets.end) < pointer.end))
+}
+
 /// Whether the log has the same history, and every tombstone and marker since.
 fn continues(
     target: &Target<'_>,
@@ -61,10 +72,9 @@ fn continues(
     offsets: Range<Offset>,
 ) -> Result<bool, Error> {
     let pointer = &previous.pointer;
-    let (epoch, end) = target.partition.epoch_end_offset(target.epoch, pointer.last_epoch)?;
+
     Ok((pointer.first.0..pointer.end).contains(&offsets.start)
-        && epoch == pointer.last_epoch
-        && pointer.end <= end.min(offsets.end)
+        && !has_lost(target, previous, offsets)?
         && target.partition.horizon().is_some_and(|it| it.offset <= pointer.end))
 }
 

@@ -31,6 +31,16 @@ pub async fn verify(
         let target = Target::new(tiering, &partition, led.epoch, Default::default())?;
         let target = if is_tiered { target } else { target.in_snapshot(first.cluster)? };
         let objects = Objects { home: &Home::new(first.cluster, topic), ..target.objects() };
+        let directory = objects.home.heads(index);
+        let is_published = lock(&tiering.leaders)
+            .get(&(topic, index))
+            .is_some_and(|it| it.report().uploaded >= first.end);
+        if is_tiered
+            && is_published
+            && remote::heads::newest(objects.store, objects.home, index).await?.is_none()
+        {
+            return Err(remote::Error::Missing(directory).into());
+        }
         lost = damaged(objects, &blocks(objects, &current).await?, check, pacer).await?;
         if !lost.is_empty() {
             // Expiry may have deleted them meanwhile.

@@ -133,7 +133,10 @@ fn as_text(report: &RestoreReport) -> String {
     let (source, contents) = match &report.tier {
         None => (format!("snapshot {}", summary.snapshot), contents(summary)),
         Some(tier) => {
-            let records = format!("{} in the bucket", bytes_for_people(tier.attached_bytes));
+            let mut records = format!("{} in the bucket", bytes_for_people(tier.attached_bytes));
+            if tier.copied_bytes > 0 {
+                records += &format!(", {} to copy", bytes_for_people(tier.copied_bytes));
+            }
             (format!("cluster {}", summary.source_cluster), contents_with(summary, &records))
         }
     };

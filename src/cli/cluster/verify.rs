@@ -154,7 +154,7 @@ fn tier_failure(rows: &[Row]) -> Option<Failure> {
     let gravest_first = [
         (
             TierStatus::Damaged,
-            "are missing or corrupt; what is still on disk is being uploaded again",
+            "are missing or corrupt; only records that are still on disk can be uploaded again",
         ),
         (TierStatus::Incomplete, "could not all be checked"),
     ];

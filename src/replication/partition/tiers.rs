@@ -20,7 +20,7 @@ use crate::types::tier::Pointer;
 use crate::types::{LeaderEpoch, Offset, TimestampMs};
 use bytes::Bytes;
 use std::ops::Range;
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use tokio::time::{Instant, timeout_at};
 
 /// A partition's access to the remote tier.
@@ -28,8 +28,7 @@ use tokio::time::{Instant, timeout_at};
 pub(super) struct Tiers {
     pub(super) remote: OnceLock<Arc<Remote>>,
     fault: Mutex<Option<Box<Fault>>>,
-    /// See [`super::Hold`].
-    pub(super) hold: Mutex<Weak<()>>,
+    pub(super) point: Mutex<super::point::PointState>,
 }
 
 /// The last failed read.
@@ -127,7 +126,8 @@ impl Partition {
     /// uploaded and can be read.
     #[doc(hidden)]
     pub async fn read_uploaded(&self, offsets: Range<Offset>) -> Option<Bytes> {
-        let pointer = self.lock().history.bounds().pointer().filter(|it| offsets.end <= it.end)?;
+        let pointer = self.lock().history.bounds().pointer().filter(|it| offsets.end <= it.end);
+        let Some(pointer) = pointer else { return self.read_snapshot(offsets).await };
         let source = self.source(pointer);
         let read = settled(|| source.read(offsets.clone(), REPAIR_READ_BYTES_MAX, true)).await;
         Some(read.ok()?.bytes).filter(|batches| !batches.is_empty())
@@ -267,6 +267,24 @@ impl Partition {
     #[doc(hidden)]
     pub fn unreadable(&self) -> Option<String> {
         self.fault().as_ref().map(|fault| format!("offset {}: {}", fault.offset, fault.error))
+    }
+
+    /// Tries the bucket once, so that health knows before a reader does that it cannot be read.
+    #[doc(hidden)]
+    pub async fn probe_reads(&self) {
+        if let Some(Evicted { pointer, offsets, .. }) =
+            self.evicted().filter(|_| self.fault().is_none())
+            && let Ok((store, _)) = self.source(pointer).remote.link()
+            && let Err(error @ remote::Error::Unavailable(_)) = store
+                .page(
+                    &remote::Home::new(pointer.cluster, self.topic_id),
+                    self.name.partition,
+                    &remote::Entry::root(&pointer),
+                )
+                .await
+        {
+            self.note_fault(offsets.start, error);
+        }
     }
 
     /// Repeats the last failed read, so that health recovers without a client.

@@ -14,6 +14,7 @@ use crate::log::OfflineLogs;
 use crate::log::checkpoint::MetaProperties;
 use crate::metadata::state::bucket::{self, Adoption, Comparison};
 use crate::metadata::state::configs::remote_url;
+use crate::metadata::state::configs::tier;
 use crate::metadata::state::forced::{self, Fate};
 use crate::metadata::state::{Node, Topic};
 use crate::metadata::{self, Admission, Compared, Survivor};
@@ -185,6 +186,8 @@ impl Stopped {
                 let others = unknown.values().chain(unfit.values());
                 (plan.adoptions, plan.bucket) = (adoptions, effects.sentences);
                 plan.bucket.extend(others.map(|name| Comparison::advice(url, prefix, name)));
+let saved = state.topics().filter(|it| tier::has_snapshots(state, &it.name));
+plan.bucket.extend(saved.map(|it| format!("the snapshot of {}", Comparison::advice(url, prefix, it.name.as_str()))));
             }
             Err(cause) => plan.bucket.push(format!(
                 "uploads that this node has missed are left out, because {url} cannot be read: {cause}"

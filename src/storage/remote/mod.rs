@@ -39,6 +39,6 @@ pub use objects::{Inventory, Objects};
 pub use read::Remote;
 pub use read::Source;
 pub use read::Wake;
-pub use rebuild::rebuild;
+pub use rebuild::{newest_pointer, rebuild};
 pub use store::Counts;
 pub use store::Store;

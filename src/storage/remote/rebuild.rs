@@ -68,6 +68,20 @@ pub async fn rebuild(
     Ok(manifest)
 }
 
+/// The newest intact manifest, for a partition whose head is lost. It may never have been committed,
+/// but its records were.
+pub async fn newest_pointer(objects: Objects<'_>) -> Result<Option<Pointer>, Error> {
+    let sizes = objects.store.list(&objects.home.objects(objects.index)).await?;
+    let beyond = ObjectId { generation: u64::MAX, leader_epoch: LeaderEpoch(i32::MAX), nonce: 0 };
+    for index in candidates(&sizes, beyond).1.iter().rev().take(REBUILD_BASES_MAX) {
+        let bytes = objects.store.download(&index.name, index.bytes).await?;
+        if let Some(manifest) = Manifest::unseal(&bytes).filter(Manifest::has_epochs) {
+            return Ok(Some(manifest.seal(objects.home.cluster, index.id).0));
+        }
+    }
+    Ok(None)
+}
+
 /// The data objects up to the generation of `lost`, and the indexes before it, in order.
 fn candidates(sizes: &BTreeMap<String, u64>, lost: ObjectId) -> (Vec<Listed>, Vec<Listed>) {
     let listed = |(name, bytes): (&String, &u64)| {

@@ -156,3 +156,17 @@ fn a_forced_recovery_takes_the_uploads_that_the_survivor_missed() {
     site.wait_tiered(24);
     site.assert_log(0..24);
 }
+
+#[test]
+fn a_copy_does_not_adopt_a_bucket_that_has_lost_its_local_records() {
+    let mut site = Site::with_topic(1, &[1]);
+    let copy = outdated_copies(&site).remove(0);
+    site.cluster.node(1).kill_nine();
+    restore(&copy, site.cluster.node(1).data());
+    site.objects(".data").iter().for_each(|(name, _)| site.s3.remove(name));
+    site.cluster.restart(1);
+    site.wait_for_finding("purlin cluster bucket adopt");
+    let refusal = site.cluster.command(&["cluster", "bucket", "adopt", "--yes"]).unwrap_err();
+    assert!(refusal.contains("only this copy has some records of t-0"), "{refusal}");
+    assert_eq!(site.batches(6..9).len(), 3);
+}

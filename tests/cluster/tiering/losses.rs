@@ -157,6 +157,7 @@ fn commands_say_when_they_wait_for_the_bucket() {
     site.write(0..9);
     site.wait_tiered(9);
     site.when(|_| true, Action::Status(503));
+    site.wait_for_finding("reads: 0 of 1 partitions");
     let dir = scratch("waits-");
     for line in [
         "consume t --from-beginning",

@@ -314,3 +314,84 @@ fn records_that_a_group_purged_after_the_point_return_and_later_plain_ones_stay(
     site.objects("/retired/").iter().for_each(|(name, _)| site.s3.remove(name));
     assert!(site.restored("").1["warnings"].to_string().contains("groups skip records"));
 }
+
+#[test]
+fn a_group_that_was_caught_up_gets_all_that_retention_has_deleted_since_the_point() {
+    let mut site = Site::start(1, "purlin.remote.delete.grace.ms");
+    site.create(&[1], &format!("{TIERED_TOPIC} retention.bytes=4000"));
+    site.write(0..3);
+    site.cluster.output("group seek readers --topic t --to 3");
+    eventually("a point with the group", || site.point()["groups"][0].as_object().map(drop));
+    stop_points(&site);
+    for end in [12, 21, 30] {
+        site.write(end - 9..end);
+        site.wait_tiered(end);
+        site.wait_for(EARLIEST, end - 8);
+    }
+    let read = |site: Site| site.cluster.output("consume t -g readers -e -q").lines().count();
+    eventually("the last head", || (read(site.restored("").0) == 27).then_some(()));
+    site.objects("/retired/").iter().skip(1).for_each(|(name, _)| site.s3.remove(name));
+    assert!(site.restored("").1["warnings"].to_string().contains("groups skip records"));
+}
+
+#[test]
+fn a_snapshot_repairs_its_sole_replica_and_outlasts_the_loss_of_that() {
+    let mut site = Site::start(1, "purlin.remote.delete.grace.ms");
+    site.create(
+        &[1],
+        "cleanup.policy=compact purlin.remote.snapshot.enable=true segment.bytes=4096",
+    );
+    site.write(0..12);
+    assert!(site.cluster.node(1).terminate().success());
+    let folder = site.cluster.node(1).data().join("logs/t-0");
+    let segment = folder.join(format!("{:020}.log", 3));
+    let mut bytes = std::fs::read(&segment).unwrap();
+    bytes[1500] ^= 1;
+    std::fs::write(&segment, bytes).unwrap();
+    site.cluster.restart(1);
+    site.assert_log(0..12);
+
+    assert!(site.cluster.node(1).terminate().success());
+    let before = now_ms();
+    std::fs::remove_dir_all(folder).unwrap();
+    site.cluster.restart(1);
+    wait_for_point(&site, "t", set(&site, "later", Some("1")));
+    site.with_keys(&format!("cluster restore s3://bucket/prod --at {before} --topic t --as back"));
+    assert_eq!(site.numbers("back"), Vec::from_iter(0..12));
+}
+
+#[test]
+fn a_restore_needs_no_head_and_no_manifest_of_a_snapshot_and_a_lost_catalog_is_written_again() {
+    for (configs, lost) in [
+        ("purlin.remote.snapshot.enable=true", ".index"),
+        ("remote.storage.enable=true", "/heads/"),
+    ] {
+        let mut site = Site::start(1, "");
+        site.create(&[1], configs);
+        site.write(0..6);
+        wait_for_point(&site, "t", 6);
+        let remove = |site: &Site, part| {
+            site.objects(part).iter().for_each(|(name, _)| site.s3.remove(name))
+        };
+        remove(&site, "/catalog/");
+        site.cluster.output("cluster verify");
+        wait_for_point(&site, "t", 6);
+        remove(&site, lost);
+        site.restored("").0.assert_log(0..6);
+        assert!(
+            site.cluster.command(&["cluster", "verify"]).is_err() || !site.objects(lost).is_empty()
+        );
+        eventually("the repair", || site.objects(lost).pop());
+    }
+}
+
+#[test]
+fn a_restore_says_why_its_point_is_old() {
+    let mut site = Site::start(3, "");
+    site.create(&[3], TIERED_TOPIC);
+    for id in [3, 2] {
+        assert!(site.cluster.node(id).terminate().success());
+    }
+    let warnings = site.restored("--dry-run").1["warnings"].to_string();
+    assert!(warnings.contains("later restore points failed: t-0 has no leader"), "{warnings}");
+}

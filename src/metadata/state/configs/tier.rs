@@ -45,7 +45,7 @@ pub(crate) fn is_tiered(state: &State, topic: &TopicName) -> bool {
 }
 
 /// Whether restore points copy the topic.
-pub(crate) fn has_snapshots(state: &State, topic: &TopicName) -> bool {
+pub fn has_snapshots(state: &State, topic: &TopicName) -> bool {
     let configs = state.configs(&ConfigResource::Topic(topic.clone()));
     let by_default = topic.as_str() == PIPELINES_TOPIC
         && configs.is_none_or(|it| !it.contains_key(SNAPSHOT_CONFIG));

@@ -27,6 +27,7 @@ use crate::metadata::Image;
 use crate::rpc::Pool;
 use crate::types::tier::TierSettings;
 use peers::{Call, Peers};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::runtime::Handle;
@@ -38,6 +39,8 @@ use writer::Writer;
 #[derive(Debug)]
 pub(super) struct Shared {
     peers: Peers,
+    /// The next update reads the stored catalog first.
+    is_doubted: AtomicBool,
     pub(super) updates: Backlog,
     pub(super) points: Backlog,
     pub(super) removals: Backlog,
@@ -50,10 +53,16 @@ pub(super) struct Shared {
 }
 
 impl Shared {
+    /// Has the keeper check the stored catalog, and replace a damaged one.
+    pub(super) fn doubt(&self) {
+        self.is_doubted.store(true, Ordering::Relaxed);
+    }
+
     pub(super) fn new(pool: Pool, control: Handle, data: Handle) -> Self {
         let (updates, points, removals, reach, asked, done) = Default::default();
         Self {
             peers: Peers::new(pool, control, data),
+            is_doubted: false.into(),
             updates,
             points,
             removals,
@@ -114,6 +123,17 @@ pub(super) async fn flush(vitals: &Arc<Vitals>) {
     vitals.tiering.flush().await;
 }
 
+async fn pass_doubt_on(vitals: &Arc<Vitals>) {
+    let image = vitals.metadata.image();
+    if let Some(keeper) = image
+        .bucket_keeper()
+        .filter(|_| image.state().claims_bucket() && vitals.tiering.bucket().is_some())
+    {
+        // Otherwise its next sweep does.
+        let _ = peers::call::<()>(vitals, keeper, Call::Doubt).await;
+    }
+}
+
 /// The keeper may be changing, because another node has just stopped.
 async fn ask_for_point(vitals: &Arc<Vitals>) {
     let begun = Instant::now();
@@ -155,7 +175,12 @@ async fn keep(vitals: Arc<Vitals>, mut stop: Shutdown) {
             () = stop.wait() => return,
             () = sleep(Duration::from_millis(LOOK_MS)) => {}
         }
-        let Some(settings) = duty(&vitals) else { continue };
+        let Some(settings) = duty(&vitals) else {
+            if vitals.catalog.is_doubted.swap(false, Ordering::Relaxed) {
+                pass_doubt_on(&vitals).await;
+            }
+            continue;
+        };
         let (own, mut stop, runtime) = (Arc::clone(&vitals), stop.clone(), Handle::current());
         // A runtime that is abandoned drops this task before its timers, which would panic.
         let (_held, cancelled) = tokio::sync::oneshot::channel::<()>();

@@ -27,6 +27,8 @@ pub(super) enum Call {
     /// Asks the keeper for a restore point now.
     Flush,
     Probe,
+    /// Asks the keeper to check the stored catalog.
+    Doubt,
 }
 
 impl Call {
@@ -119,6 +121,10 @@ async fn respond(vitals: Arc<Vitals>, call: Call) -> Option<Payload> {
         }
         Call::Abandon(point) => {
             tiering.points().abandon(point);
+            Payload::encode(&Ok::<(), String>(()))
+        }
+        Call::Doubt => {
+            vitals.catalog.doubt();
             Payload::encode(&Ok::<(), String>(()))
         }
         Call::Flush => unless(super::flush_here(&vitals).await, "no restore point was taken"),

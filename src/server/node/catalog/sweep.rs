@@ -14,7 +14,8 @@ pub(super) struct Sweeper {
     snapshots: Store,
     named: BTreeSet<ClusterId>,
     /// Since when each is known to be unused. A restore or a copy of the bucket may still read it.
-    unused: BTreeMap<ClusterId, Instant>,
+    /// With the longest that it waits: an unknown one may be named by a lost catalog.
+    unused: BTreeMap<ClusterId, (Instant, u64)>,
     /// A failed point or a predecessor may have left others.
     may_have_orphans: bool,
     failed: Option<Instant>,
@@ -40,33 +41,31 @@ impl Sweeper {
     pub(super) async fn sweep(&mut self, vitals: &Vitals, stored: &Catalog, grace_ms: u64) {
         let Some(point) = &stored.point else { return };
         let before = std::mem::replace(&mut self.named, stored.snapshots());
-        self.note(before);
+        self.note(before, SUPERSEDED_SNAPSHOT_MS_MAX);
         if self.failed.is_none_or(|at| at.elapsed() > Duration::from_millis(CATALOG_STALE_MS)) {
-            let delay = Duration::from_millis(grace_ms.min(SUPERSEDED_SNAPSHOT_MS_MAX));
-            let removed = self.remove(vitals, point.id, delay).await;
+            let removed = self.remove(vitals, point.id, grace_ms).await;
             self.failed = removed.is_err().then(Instant::now);
             vitals.catalog.removals.begin();
             vitals.catalog.removals.end(removed.err());
         }
     }
 
-    fn note(&mut self, found: impl IntoIterator<Item = ClusterId>) {
+    fn note(&mut self, found: impl IntoIterator<Item = ClusterId>, wait_ms_max: u64) {
         for id in found.into_iter().filter(|id| !self.named.contains(id)) {
-            self.unused.entry(id).or_insert_with(Instant::now);
+            self.unused.entry(id).or_insert((Instant::now(), wait_ms_max));
         }
     }
 
-    async fn remove(&mut self, vitals: &Vitals, point: u64, delay: Duration) -> Result<(), String> {
+    async fn remove(&mut self, vitals: &Vitals, point: u64, grace_ms: u64) -> Result<(), String> {
         if self.may_have_orphans {
             let listed =
                 self.snapshots.bucket().directories("").await.map_err(|it| it.to_string())?;
-            self.note(listed.iter().filter_map(|it| ClusterId::parse(it)));
+            self.note(listed.iter().filter_map(|it| ClusterId::parse(it)), u64::MAX);
             self.may_have_orphans = false;
         }
-        let due = self
-            .unused
-            .iter()
-            .filter(|(id, since)| since.elapsed() >= delay && !self.named.contains(id));
+        let due = self.unused.iter().filter(|(id, (since, ms))| {
+            since.elapsed() >= Duration::from_millis(grace_ms.min(*ms)) && !self.named.contains(id)
+        });
         let due = Vec::from_iter(due.map(|it| *it.0).take(SNAPSHOT_REMOVALS_MAX));
         if due.is_empty() {
             return Ok(());

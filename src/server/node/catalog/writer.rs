@@ -14,6 +14,7 @@ use crate::types::tier::TierSettings;
 use std::collections::BTreeSet;
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -33,6 +34,8 @@ pub(super) struct Writer {
     /// Beyond the position in every earlier name. An adopted bucket can be ahead of the metadata log.
     position_min: u64,
     taker: Taker,
+    /// When the newest version was last known to exist.
+    checked: Instant,
     sweeper: Sweeper,
 }
 
@@ -79,6 +82,7 @@ impl Writer {
             versions: Some(versions),
             position_min,
             taker: Taker::default(),
+            checked: Instant::now(),
             sweeper: Sweeper::new(cluster, snapshots.map_err(|it| it.to_string())?),
         })
     }
@@ -111,6 +115,8 @@ impl Writer {
         if image.bucket_keeper() != Some(node) {
             return Ok(());
         }
+        let TierSettings { grace_ms, sweep_interval_ms, .. } =
+            image.tier_settings(node, &vitals.reconciler.statics());
         let known = &self.known;
         let mut next = describe(&image, node, &vitals.reconciler.statics());
         next.set_groups(&groups.positions, known, |it| groups.lacks(&vitals.coordinators, it));
@@ -121,7 +127,7 @@ impl Writer {
         let in_grace = || image.state().bucket().deleted().keys().map(ToString::to_string);
         next.deleted.extend(in_grace());
         *busy += groups.busy.max(reading) + begun.elapsed();
-        let grace_ms = image.tier_settings(node, &vitals.reconciler.statics()).grace_ms;
+
         if image.state().claims_bucket() {
             next.keep_points(known, grace_ms, vitals.reconciler.clock.expiry_time(now));
             let look = Look { image: &image, has_all_groups: groups.is_complete(), is_asked };
@@ -131,9 +137,20 @@ impl Writer {
                 self.sweeper.expect_orphans();
             }
             vitals.catalog.points.end(self.taker.delay());
+            let is_reported = |age| {
+                known.point_failure.is_some()
+                    || (self.taker.has_failed()
+                        && (is_asked || age > Duration::from_millis(CATALOG_STALE_MS)))
+            };
+            let failure = vitals.catalog.points.get().filter(|it| is_reported(it.0));
+            next.point_failure = failure.map(|it| known.point_failure.clone().unwrap_or(it.1));
         }
         next.taken_ms = known.taken_ms;
-        let is_due = !self.is_stored || next != *known;
+        let is_doubted = vitals.catalog.is_doubted.swap(false, Ordering::Relaxed);
+        let checks = is_asked
+            || is_doubted
+            || self.checked.elapsed() >= Duration::from_millis(sweep_interval_ms);
+        let is_due = !self.is_stored || next != *known || (checks && self.is_lost().await?);
 
         if is_due {
             next.taken_ms = now;
@@ -155,6 +172,18 @@ impl Writer {
             self.sweeper.sweep(vitals, &self.known, grace_ms).await;
         }
         unread.map_or(Ok(()), |cause| Err(cause.to_owned()))
+    }
+
+    async fn is_lost(&mut self) -> Result<bool, String> {
+        let stored = Catalog::newest(&self.bucket, self.cluster, |_| ())
+            .await
+            .map_err(|it| it.to_string())?;
+        self.checked = Instant::now();
+        let is_lost = stored.is_none_or(|it| it.taken_ms != self.known.taken_ms);
+        if is_lost {
+            purlin_base::error!("the catalog is missing or corrupt; writing it again");
+        }
+        Ok(is_lost)
     }
 
     /// Lists a deleted topic until its heads are gone.

@@ -225,6 +225,9 @@ impl Reporter for Vitals {
     }
 
     fn verify(&self, request: Request) -> BoxFuture<'static, Reply> {
+        if matches!(request, Request::List { .. }) {
+            self.catalog.doubt();
+        }
         Box::pin(Arc::clone(&self.auditor).serve_command(Arc::clone(&self.tiering), request))
     }
 }

@@ -38,6 +38,9 @@ pub struct Catalog {
     /// From metadata version 9 on.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub point: Option<Point>,
+    /// Why later points have failed, for long or while a node stopped.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub point_failure: Option<String>,
     /// Snapshots that no point continues, oldest first: since when, the topic's id, and the topic.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     former: Vec<(TimestampMs, String, PointTopic)>,
@@ -128,11 +131,14 @@ impl Catalog {
         });
     }
 
-    /// Keeps the last snapshots of a topic whose configs have changed, perhaps to a wrong retention,
-    /// and of all topics unless the point `continues` their history.
+    /// Keeps the last snapshots of a topic that has lost records, or whose configs have changed, perhaps
+    /// to a wrong retention; and of all topics unless the point `continues` their history.
     pub fn set_point(&mut self, point: Point, continues: bool) {
         let goes_on = |id: &str, facts: &Option<TopicFacts>| {
-            continues && point.topics.get(id).is_some_and(|it| it.facts == *facts)
+            continues
+                && point.topics.get(id).is_some_and(|it| {
+                    it.facts == *facts && !it.partitions.iter().any(|it| it.follows_loss)
+                })
         };
         let before = self.point.take().into_iter().flat_map(|it| it.topics);
         let ended =
@@ -160,7 +166,7 @@ impl Catalog {
             .collect()
     }
 
-    fn topic_ids(&self) -> BTreeMap<&str, TopicId> {
+    pub(super) fn topic_ids(&self) -> BTreeMap<&str, TopicId> {
         let topics = self.topics.iter();
         topics.filter_map(|(id, it)| Some((it.facts.name.as_str(), TopicId::parse(id)?))).collect()
     }

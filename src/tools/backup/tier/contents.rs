@@ -3,7 +3,7 @@
 
 use super::Tier;
 use super::catalog::Catalog;
-use super::extent::{Extent, Source};
+use super::extent::{Departure, Extent, Source};
 use super::point::Point;
 use crate::backup::cut::THROTTLE_KEYS;
 use crate::backup::format::{Partition, Snapshot, Topic};
@@ -29,6 +29,8 @@ pub(super) type Key = (TopicId, PartitionIndex);
 pub(super) struct Uploaded {
     pub(super) head: Head,
     pub(super) manifest: Manifest,
+    /// False if the head is lost, and was made from the newest manifest.
+    pub(super) has_head: bool,
 }
 
 /// What the bucket has of one cluster's selected topics.
@@ -93,7 +95,9 @@ pub(super) async fn uploaded(
     for _ in 0..LIVE_READ_ATTEMPTS {
         let lost = match objects.page(&Entry::root(&head.pointer)).await {
             Err(error) if error.is_loss() => error,
-            found => return found.map(|manifest| Some(Uploaded { head, manifest })),
+            found => {
+                return found.map(|manifest| Some(Uploaded { head, manifest, has_head: true }));
+            }
         };
         match heads::newest(objects.store, objects.home, objects.index).await? {
             None if !is_fixed => return Ok(None),
@@ -107,7 +111,7 @@ pub(super) async fn uploaded(
                 )
                 .await;
                 let manifest = rebuilt.map_err(|it| if it.is_loss() { lost } else { it })?;
-                return Ok(Some(Uploaded { head, manifest }));
+                return Ok(Some(Uploaded { head, manifest, has_head: true }));
             }
         }
     }
@@ -163,6 +167,40 @@ async fn go_back(
     Ok(warnings)
 }
 
+/// Adds a head for each partition that should have one and has a manifest. Returns those.
+async fn replace_lost_heads(
+    store: &Store,
+    cluster: ClusterId,
+    catalog: Option<&Catalog>,
+    topics: &BTreeMap<TopicId, TopicFacts>,
+    heads: &mut BTreeMap<Key, Head>,
+) -> Result<BTreeSet<Key>, remote::Error> {
+    let mut lost = BTreeSet::new();
+    let Some(catalog) = catalog else { return Ok(lost) };
+    for (id, facts) in topics {
+        let uploaded = catalog.topics.get(&id.to_string()).into_iter().flat_map(|it| &it.uploaded);
+        for index in uploaded.copied().map(PartitionIndex) {
+            if !heads.contains_key(&(*id, index))
+                && let Some(pointer) =
+                    remote::newest_pointer(Objects { store, home: &Home::new(cluster, *id), index })
+                        .await?
+            {
+                heads.insert(
+                    (*id, index),
+                    Head {
+                        pointer,
+                        start: pointer.first.0,
+                        written: catalog.taken_ms,
+                        topic: facts.clone(),
+                    },
+                );
+                lost.insert((*id, index));
+            }
+        }
+    }
+    Ok(lost)
+}
+
 impl<'a> Contents<'a> {
     pub(super) async fn read(
         tier: &'a Tier,
@@ -190,6 +228,9 @@ impl<'a> Contents<'a> {
         topics.retain(|_, topic| options.topics.includes(&topic.name));
         heads.retain(|(topic, _), _| topics.contains_key(topic));
         omitted.into_iter().filter(|it| topics.contains_key(&it.0)).for_each(|it| meter.warn(it.1));
+        let lost = &replace_lost_heads(store, cluster, catalog.as_ref(), &topics, &mut heads)
+            .await
+            .map_err(|it| tier.failed(it))?;
         let reads = heads.into_iter().map(|(key, head)| async move {
             let objects =
                 Objects { store, home: &Home::new(head.pointer.cluster, key.0), index: key.1 };
@@ -197,7 +238,7 @@ impl<'a> Contents<'a> {
                 return Ok(None);
             };
             found.check(objects).await.into_iter().for_each(|warning| meter.warn(warning));
-            Ok(Some((key, found)))
+            Ok(Some((key, Uploaded { has_head: !lost.contains(&key), ..found })))
         });
         let found = concurrently(reads).await.map_err(|it| tier.failed(it))?;
         let partitions = found.into_iter().flatten().collect();
@@ -226,7 +267,8 @@ impl<'a> Contents<'a> {
     ) -> Result<BTreeMap<Key, Extent>, Error> {
         let (copies, point) = (options.at.is_some(), self.point());
         let has_groups = !options.without_groups && options.rename.is_none();
-        let unprocessed = &point.filter(|_| has_groups).map(Point::unprocessed).unwrap_or_default();
+        let unprocessed = point.zip(self.catalog.as_ref()).filter(|_| has_groups);
+        let unprocessed = &unprocessed.map(|(point, it)| point.unprocessed(it)).unwrap_or_default();
         let listed: Vec<_> = match self.catalog.as_ref().zip(options.at) {
             Some((catalog, at)) => catalog.point_topics(at).collect(),
             _ => point.iter().flat_map(|it| &it.topics).collect(),
@@ -249,10 +291,7 @@ let is_new = point.is_some_and(|it| !it.topics.contains_key(&id.to_string()));
 return Ok((opts_in && is_new).then(|| (key, Extent::default()))); }
 (_, None) => source.whole(copies).await,
 (_, Some(point)) => {
-let saved = point.saved(id, key.1);
-// The point's groups may be those of a namesake.
-let needed = unprocessed.get(&(&*facts.name, index)).copied().filter(|it| saved.is_some_and(|saved| *it < saved.cut.end));
-source.at_point(saved, needed, options.later).await
+source.at_point(point.saved(id, key.1), unprocessed.get(&key).copied(), options.later).await
 } };
 extent.map(|it| Some((key, it))).map_err(|error| match error.is_loss() {
 true => Error::refused(format!("{}-{index} cannot be restored: {error}", facts.name),
@@ -325,6 +364,12 @@ false => tier.failed(error),
             });
             crc32c::crc32c(format!("{:?}", Vec::from_iter(parts)).as_bytes())
         });
+        if extents().any(|it| it.departures.contains(&Departure::Undeleted)) {
+            // Retention would delete them again before their group starts.
+            configs.extend(
+                ["retention.ms", "retention.bytes"].map(|it| (it.to_owned(), "-1".to_owned())),
+            );
+        }
         let expires = configs.get("cleanup.policy").is_none_or(|it| it.contains("delete"));
         let retention_ms = configs.get("retention.ms").and_then(|it| it.trim().parse().ok());
         Topic {

@@ -8,8 +8,9 @@ use crate::backup::Later;
 use crate::remote::heads::Retired;
 use crate::remote::{self, Entry, Home, Objects, Store, Unfinished};
 use crate::types::point::{Saved, Snapshot};
-use crate::types::tier::Pointer;
+use crate::types::tier::{Head, Pointer};
 use crate::types::{ClusterId, Offset, PartitionIndex, TimestampMs};
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::ops::Range;
 
@@ -104,11 +105,30 @@ impl Source<'_> {
         offsets: Range<Offset>,
     ) -> Result<Blocks, remote::Error> {
         let (store, pointer) = (self.store.snapshots(self.cluster)?, &snapshot.pointer);
-        let blocks = self.blocks(store, pointer.cluster, &[Entry::root(pointer)], offsets).await?;
-        match blocks.objects().lost(&blocks.entries, &BTreeMap::new()).await?.first() {
-            Some(lost) => Err(remote::Error::Missing(blocks.objects().name(lost))),
-            None => Ok(blocks),
-        }
+        let objects = Objects {
+            store: &store,
+            home: &Home::new(pointer.cluster, self.key.0),
+            index: self.key.1,
+        };
+        let missing = |entry| {
+            remote::Error::Missing(format!("{}/snapshots/{}", self.cluster, objects.name(entry)))
+        };
+        let root = Entry::root(pointer);
+        let all = match objects.inventory(pointer).await {
+            Err(error) if error.is_loss() => {
+                let rebuilt =
+                    remote::rebuild(objects, pointer, pointer.first.0..pointer.end, snapshot.begun)
+                        .await;
+                rebuilt
+                    .map_err(|it| if it.is_loss() { missing(&root) } else { it })?
+                    .entries()
+                    .to_vec()
+            }
+            inventory => inventory?.blocks,
+        };
+        let blocks = self.blocks(store.clone(), pointer.cluster, &all, offsets).await?;
+        let lost = objects.lost(&blocks.entries, &BTreeMap::new()).await?;
+        lost.first().map(missing).map_or(Ok(blocks), Err)
     }
 
     /// All that is uploaded.
@@ -118,13 +138,14 @@ impl Source<'_> {
         let (start, attached) = (tier.head.start.min(end), if copies { Offset::ZERO } else { end });
         let markers = tier.manifest.unfinished().iter().map(|it| (*it, max_timestamp)).collect();
         let copied = vec![self.of_tier(tier, start.max(attached)..end).await?];
-        Ok(Extent { start, attached, end, copied, markers, ..Extent::default() })
+        let retired = (!tier.has_head).then_some(tier.head.pointer);
+        Ok(Extent { start, attached, end, copied, markers, retired, ..Extent::default() })
     }
 
     /// A partition without a tier.
     pub(super) async fn snapshot(
         &self,
-        Saved { cut, snapshot }: Saved,
+        Saved { cut, snapshot, .. }: Saved,
     ) -> Result<Extent, remote::Error> {
         let mut extent = Extent { start: cut.start, end: cut.end, ..Extent::default() };
         if let Some(snapshot) = snapshot {
@@ -146,7 +167,7 @@ impl Source<'_> {
             uploaded_end.max(it.cut.start)
                 >= it.snapshot.map_or(it.cut.end, |it| it.pointer.first.0)
         };
-        let Some(Saved { cut, snapshot }) = saved.filter(reaches) else {
+        let Some(Saved { cut, snapshot, .. }) = saved.filter(reaches) else {
             extent.departures.push(Departure::Unsaved);
             return Ok(extent);
         };
@@ -165,49 +186,64 @@ impl Source<'_> {
             );
         }
         extent.start = extent.start.max(cut.start).min(extent.end);
-        let mut earlier = None;
-        if let Some(offset) = unprocessed.filter(|it| *it < extent.start) {
-            earlier = self.before_deletion(offset).await?;
-            extent.departures.push(if earlier.is_some() {
-                Departure::Undeleted
-            } else {
-                Departure::Deleted
-            });
-            if let Some(Uploaded { head, .. }) = &earlier {
-                (extent.start, extent.retired) = (offset, Some(head.pointer));
-                extent.attached = extent.attached.min(head.pointer.end);
-            }
+        let deleted = unprocessed.unwrap_or(extent.start)..extent.start;
+        let earlier = self.before_deletions(deleted.clone()).await?;
+        if let Some(Uploaded { head, .. }) = earlier.first() {
+            (extent.start, extent.retired) = (head.start, Some(head.pointer));
+            extent.attached = extent.attached.min(head.pointer.end);
+            extent.departures.push(Departure::Undeleted);
         }
         let rest = extent.start.max(extent.attached)..extent.end;
         if extent.attached <= extent.start {
             extent.attached = Offset::ZERO;
         }
-        if let Some(earlier) = &earlier {
-            extent.copied.push(self.of_tier(earlier, rest.clone()).await?);
-        }
-        if let Some(tier) = self.tier {
+        for tier in earlier.iter().chain(self.tier) {
             extent.copied.push(self.of_tier(tier, rest.clone()).await?);
         }
         if let Some(snapshot) =
-            snapshot.as_ref().filter(|_| uploaded_end < cut.end || earlier.is_some())
+            snapshot.as_ref().filter(|_| uploaded_end < cut.end || !earlier.is_empty())
         {
             extent.copied.push(self.of_snapshot(snapshot, rest).await?);
         }
         extent.copied.sort_by_key(|it| it.entries.first().map(|it| it.start));
+        let first = extent.start.max(extent.attached);
+        let covered = extent
+            .copied_blocks()
+            .fold(first, |end, it| if it.start <= end { end.max(it.end) } else { end });
+        if !deleted.is_empty() && (extent.start > deleted.start || covered < extent.end) {
+            extent.departures.push(Departure::Deleted);
+        }
         Ok(extent)
     }
 
-    /// The last retired head that has `offset`.
-    async fn before_deletion(&self, offset: Offset) -> Result<Option<Uploaded>, remote::Error> {
+    /// The fewest retired heads that have what is left of these offsets, in order.
+    async fn before_deletions(
+        &self,
+        mut offsets: Range<Offset>,
+    ) -> Result<Vec<Uploaded>, remote::Error> {
         let (store, home, index) = (self.store, &Home::new(self.cluster, self.key.0), self.key.1);
-        for retired in Retired::list(store, &home.retired(index)).await?.iter().rev() {
-            let mut head = retired.read(store).await?;
-            if (head.pointer.first.0..head.pointer.end).contains(&offset) {
-                head.start = offset;
-                return uploaded(Objects { store, home, index }, head, true).await;
-            }
+        let (mut heads, mut chosen) = (Vec::<Head>::new(), Vec::new());
+        let mut retired = if offsets.is_empty() {
+            Vec::new()
+        } else {
+            Retired::list(store, &home.retired(index)).await?
+        };
+        while let Some(last) = retired.pop()
+            && heads.last().is_none_or(|it| it.pointer.first.0 > offsets.start)
+        {
+            heads.push(last.read(store).await?);
         }
-        Ok(None)
+        let start = |head: &Head, from: Offset| head.pointer.first.0.max(from);
+        while let Some(head) = heads
+            .iter()
+            .filter(|it| start(it, offsets.start) < it.pointer.end.min(offsets.end))
+            .min_by_key(|it| (start(it, offsets.start), Reverse(it.pointer.end)))
+        {
+            let head = Head { start: start(head, offsets.start), ..head.clone() };
+            offsets.start = head.pointer.end;
+            chosen.extend(uploaded(Objects { store, home, index }, head, true).await?);
+        }
+        Ok(chosen)
     }
 }
 

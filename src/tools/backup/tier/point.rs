@@ -40,7 +40,9 @@ impl Point {
         has_snapshots: impl Fn(TopicId) -> bool,
     ) -> Self {
         let mut saved = BTreeMap::<_, Vec<_>>::new();
-        cuts.for_each(|(id, cut)| saved.entry(id).or_default().push(Saved { cut, snapshot: None }));
+        cuts.for_each(|(id, cut)| {
+            saved.entry(id).or_default().push(Saved { cut, ..Saved::default() })
+        });
         let topics = catalog.topics.iter().filter_map(|(key, it)| {
             let id = TopicId::parse(key)?;
             let facts = (saved.contains_key(&id) && has_snapshots(id)).then(|| it.facts.clone());
@@ -106,36 +108,37 @@ impl Point {
         })
     }
 
-    /// Each group's next offset in each partition, with that partition's cut.
-    fn positions(&self) -> impl Iterator<Item = ((&str, i32), Offset, Cut)> {
-        let topics = by_name(&self.topics);
-        let offsets = self
-            .groups
-            .iter()
-            .flat_map(|it| &it.offsets)
-            .map(|it| ((&*it.topic, it.partition), it.offset));
-        let starts = self
-            .share_groups
-            .iter()
-            .flat_map(|it| &it.partitions)
-            .map(|it| ((&*it.topic, it.partition), it.start));
-        offsets.chain(starts).filter_map(move |(place, offset)| {
-            Some((place, offset, topics.get(place.0)?.get(place.1 as usize)?.cut))
-        })
-    }
-
     /// The positions whose next record is not saved.
     pub fn overtaken_groups(&self) -> usize {
-        self.positions().filter(|(_, offset, cut)| *offset < cut.start.min(cut.end)).count()
+        let topics = by_name(&self.topics);
+        let start = |topic, index| {
+            topics.get(topic)?.get(index as usize).map(|it| it.cut.start.min(it.cut.end))
+        };
+        positions(&self.groups, &self.share_groups)
+            .filter(|((_, topic, index), offset)| Some(*offset) < start(*topic, *index))
+            .count()
     }
 
-    /// The first saved record of each partition that a group has yet to process.
-    pub(super) fn unprocessed(&self) -> BTreeMap<(&str, i32), Offset> {
-        let mut all = BTreeMap::new();
-        for (place, offset, _) in
-            self.positions().filter(|(_, offset, cut)| (cut.start..cut.end).contains(offset))
-        {
-            all.entry(place).and_modify(|it: &mut Offset| *it = offset.min(*it)).or_insert(offset);
+    /// For each partition, the lowest offset at which [`Self::rewind`] puts a group of `catalog`.
+    pub(super) fn unprocessed(
+        &self,
+        catalog: &Catalog,
+    ) -> BTreeMap<(TopicId, PartitionIndex), Offset> {
+        let then: BTreeMap<_, _> = positions(&self.groups, &self.share_groups).collect();
+        let (ids, mut all) = (catalog.topic_ids(), BTreeMap::new());
+        for (place @ (_, topic, index), _) in positions(&catalog.groups, &catalog.share_groups) {
+            let Some(key) = ids.get(topic).map(|id| (*id, PartitionIndex(index))) else { continue };
+            let Some(Saved { cut, .. }) = self.saved(key.0, key.1) else { continue };
+            let offset = then
+                .get(&place)
+                .filter(|_| self.topics.contains_key(&key.0.to_string()))
+                .map_or(cut.start, |it| *it);
+            // One that was behind the log start had lost its records before.
+            if offset >= cut.start {
+                all.entry(key)
+                    .and_modify(|it: &mut Offset| *it = offset.min(*it))
+                    .or_insert(offset);
+            }
         }
         all
     }
@@ -204,4 +207,17 @@ fn by_name(topics: &BTreeMap<String, PointTopic>) -> BTreeMap<&str, &[Saved]> {
         .filter(|it| !it.partitions.is_empty())
         .map(|it| (&*it.name, &*it.partitions))
         .collect()
+}
+
+/// The next offset, by group, topic and partition.
+fn positions<'a>(
+    groups: &'a [Group],
+    shares: &'a [ShareGroup],
+) -> impl Iterator<Item = ((&'a str, &'a str, i32), Offset)> {
+    let offsets = groups.iter().flat_map(|group| {
+        group.offsets.iter().map(|it| ((&*group.name, &*it.topic, it.partition), it.offset))
+    });
+    offsets.chain(shares.iter().flat_map(|group| {
+        group.partitions.iter().map(|it| ((&*group.name, &*it.topic, it.partition), it.start))
+    }))
 }

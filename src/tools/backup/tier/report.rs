@@ -30,7 +30,7 @@ pub struct TierReport {
     /// Offsets that were uploaded after it, and are not restored.
     left_out_offsets: i64,
     /// Of snapshots, and of other records that do not stay in the bucket.
-    copied_bytes: u64,
+    pub copied_bytes: u64,
     /// The earliest and the latest of the partitions' last writes.
     oldest_head_ms: Option<TimestampMs>,
     newest_head_ms: Option<TimestampMs>,
@@ -154,6 +154,12 @@ fn warn_of_departures(job: &Job<'_>, contents: &Contents<'_>) {
     if contents.point().is_none() && !job.snapshot.groups.is_empty() {
         job.session.meter.warn("the bucket has no restore point, so a group's offsets can be ahead of the output that it wrote".to_owned());
     }
+    if let Some(cause) = contents.catalog.as_ref().and_then(|it| it.point_failure.as_ref()) {
+        let since = contents
+            .point()
+            .map_or_else(|| "the start".to_owned(), |it| format!("{} ago", age(it.taken_ms)));
+        job.session.meter.warn(format!("snapshots and groups lack all changes since {since}, because later restore points failed: {cause}"));
+    }
     let omission = format!(
         "{} offsets that were uploaded after the restore point are left out, and --later all restores them",
         left_out(contents)
@@ -171,7 +177,7 @@ fn warn_of_departures(job: &Job<'_>, contents: &Contents<'_>) {
         (Departure::Deleted, "groups skip records that were deleted after the restore point"),
         (
             Departure::Undeleted,
-            "records that were deleted after the restore point are back, because a group had yet to process them",
+            "records that were deleted after the restore point are back for their groups, and retention is off until you set it again",
         ),
     ] {
         let topics = names(job, |topic| {

@@ -1,0 +1,80 @@
+//! A leader's part in restore points: its cut, and repairs from its snapshot.
+
+use super::{Error, Partition};
+use crate::protocol::records::BatchIter;
+use crate::remote::{Entry, Home, Objects};
+use crate::types::point::{Cut, Snapshot};
+use crate::types::{ClusterId, LeaderEpoch, Offset};
+use bytes::Bytes;
+use std::ops::Range;
+use std::sync::{Arc, MutexGuard, PoisonError, Weak};
+
+/// While it exists, no round of compaction begins, so no record after the cut replaces one before
+/// it. A partition has one at a time.
+#[derive(Debug)]
+pub struct Hold {
+    _alive: Arc<()>,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct PointState {
+    hold: Weak<()>,
+    /// With the leader epoch in which it matched the log, and its cluster's prefix.
+    snapshot: Option<Box<(LeaderEpoch, ClusterId, Snapshot)>>,
+}
+
+impl Partition {
+    fn point(&self) -> MutexGuard<'_, PointState> {
+        self.tiers.point.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Offers a snapshot for repairs.
+    #[doc(hidden)]
+    pub fn set_snapshot(&self, epoch: LeaderEpoch, prefix: ClusterId, snapshot: Option<Snapshot>) {
+        self.point().snapshot = snapshot.map(|it| Box::new((epoch, prefix, it)));
+    }
+
+    /// The first batches of a range. Below the horizon, they could bring back a deleted value.
+    pub(super) async fn read_snapshot(&self, offsets: Range<Offset>) -> Option<Bytes> {
+        let (epoch, prefix, Snapshot { pointer, .. }) = *self.point().snapshot.as_deref()?;
+        let first = self.horizon()?.offset.max(pointer.first.0);
+        (epoch == self.leader_epoch() && first <= offsets.start && offsets.end <= pointer.end)
+            .then_some(())?;
+        let store = &self.tiers.remote.get()?.link().ok()?.0.snapshots(prefix).ok()?;
+        let objects = Objects {
+            store,
+            home: &Home::new(pointer.cluster, self.topic_id),
+            index: self.name.partition,
+        };
+        let blocks = objects.within(&[Entry::root(&pointer)], offsets.clone()).await.ok()?.blocks;
+        let block = objects.batches(blocks.first()?).await.ok()?;
+        let wanted = BatchIter::new(&block)
+            .flatten()
+            .filter(|(it, _)| offsets.start < it.next_offset() && it.base_offset < offsets.end);
+        Some(Bytes::from(Vec::from_iter(wanted.map(|it| it.1)).concat()))
+            .filter(|it| !it.is_empty())
+    }
+
+    /// The leader's offsets now.
+    #[doc(hidden)]
+    pub fn cut(&self, epoch: LeaderEpoch, holds: bool) -> Result<(Cut, Option<Hold>), Error> {
+        let inner = self.lock();
+        let log = inner.led_log(epoch)?;
+        if !inner.replica.knows_high_watermark() {
+            return Err(Error::OffsetNotAvailable);
+        }
+        let (start, end) = (inner.log_start(log), inner.replica.high_watermark());
+        let cut = Cut { start, stable: log.last_stable_offset(end), end };
+        // Under the log's lock, so a round that misses it has read an earlier stable offset.
+        let hold = holds.then(|| {
+            let alive = Arc::new(());
+            self.point().hold = Arc::downgrade(&alive);
+            Hold { _alive: alive }
+        });
+        Ok((cut, hold))
+    }
+
+    pub(super) fn is_held(&self) -> bool {
+        self.point().hold.strong_count() > 0
+    }
+}
