@@ -46,7 +46,7 @@ const ARROWS: &[(&str, &str)] = &[
     (
         "node",
         "types env protocol metrics security config log rpc replica partition metadata \
-         coordinator kafka client console backup bucket tiering schema delivery registry",
+         coordinator kafka client console backup bucket remote tiering schema delivery registry",
     ),
     (
         "console",

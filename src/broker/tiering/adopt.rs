@@ -89,8 +89,13 @@ pub(super) async fn check_replacement(
         Err(error) => Err(error),
     };
     checked.map_err(|error| match error.is_loss() {
-true => Error::Refused(format!("only this copy has some records of {}-{index}, because {error}; bring that back, use `leave`, or give them up with `purlin topic delete-records`", topic.name)),
-false => error.into() })
+        true => Error::Refused(format!(
+            "only this copy has some records of {}-{index}, because {error}; bring that back, \
+             use `leave`, or give them up with `purlin topic delete-records`",
+            topic.name
+        )),
+        false => error.into(),
+    })
 }
 
 impl Target<'_> {

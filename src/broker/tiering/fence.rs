@@ -213,7 +213,8 @@ pub async fn resolve(
     }
     if let Some(name) = unfit.values().next() {
         return Err(Error::Refused(format!(
-            "topic '{name}' is not tiered here, or has more partitions in the bucket; change that with `purlin topic alter`"
+            "topic '{name}' is not tiered here, or has more partitions in the bucket; \
+             change that with `purlin topic alter`"
         )));
     }
     let checks = stream::iter(pointers)
@@ -221,7 +222,12 @@ pub async fn resolve(
     checks.buffer_unordered(LOOKUPS_MAX).try_collect::<()>().await?;
     effects.sentences.extend(unknown.values().map(|name| Comparison::advice(&url, prefix, name)));
     if image.topics().any(|it| image.has_snapshots(it)) {
-        effects.sentences.push(format!("topics with snapshots keep this copy's records; within the grace period, this loads the bucket's: purlin cluster restore {url}/{prefix} --at {} --topic TOPIC --as NAME", tiering.host.clock.now().0));
+        effects.sentences.push(format!(
+            "topics with snapshots keep this copy's records; within the grace period, \
+             this loads the bucket's: purlin cluster restore {url}/{prefix} --at {} \
+             --topic TOPIC --as NAME",
+            tiering.host.clock.now().0
+        ));
     }
     effects
         .sentences

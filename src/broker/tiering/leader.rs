@@ -363,7 +363,9 @@ impl Leader {
         if let Some(block) =
             lost.iter().find(|it| last_evicted(it) >= it.start.max(decided.start()))
         {
-            let error = remote::Error::Missing(target.objects().name(block));
+            let error = target.objects().batches(block).await.err().filter(remote::Error::is_loss);
+            let error =
+                error.unwrap_or_else(|| remote::Error::Missing(target.objects().name(block)));
             target.partition.note_fault(last_evicted(block), error);
         }
         let Some(block) = lost.iter().find(|it| it.end > local_start) else { return Ok(false) };

@@ -260,7 +260,7 @@ async fn copy(
             let follows_loss = previous
                 .map_or(Ok(false), |it| snapshot::has_lost(&target, &it, cut.start..cut.end))?;
             if follows_loss {
-                purlin_base::error!(partition = %partition.topic_partition(), "the log lacks records of its snapshot; `purlin cluster restore --at` loads them within the grace period");
+                purlin_base::error!(partition = %partition.topic_partition(), "the log lacks records of its snapshot");
             }
             // Before the copy, which a corrupt range may fail.
             partition.set_snapshot(

@@ -600,7 +600,8 @@ impl Consumer {
                         && position.reported.replace(part.offset) != Some(part.offset)
                     {
                         purlin_base::warn!(
-                            "waiting for the bucket, or for a broker's disk, at offset {} of {}-{}; see `purlin cluster health`",
+                            "waiting for the bucket, or for a broker's disk, at offset {} of \
+                             {}-{}; see `purlin cluster health`",
                             part.offset,
                             key.0,
                             key.1

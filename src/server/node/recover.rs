@@ -186,11 +186,14 @@ impl Stopped {
                 let others = unknown.values().chain(unfit.values());
                 (plan.adoptions, plan.bucket) = (adoptions, effects.sentences);
                 plan.bucket.extend(others.map(|name| Comparison::advice(url, prefix, name)));
-let saved = state.topics().filter(|it| tier::has_snapshots(state, &it.name));
-plan.bucket.extend(saved.map(|it| format!("the snapshot of {}", Comparison::advice(url, prefix, it.name.as_str()))));
+                let saved = state.topics().filter(|it| tier::has_snapshots(state, &it.name));
+                plan.bucket.extend(saved.map(|it| {
+                    format!("the snapshot of {}", Comparison::advice(url, prefix, it.name.as_str()))
+                }));
             }
             Err(cause) => plan.bucket.push(format!(
-                "uploads that this node has missed are left out, because {url} cannot be read: {cause}"
+                "uploads that this node has missed are left out, because {url} cannot be \
+                 read: {cause}"
             )),
         }
     }

@@ -70,7 +70,7 @@ impl Store {
 
     /// The snapshots of a cluster's restore points. Each is laid out as a cluster of its own.
     pub fn snapshots(&self, cluster: ClusterId) -> Result<Self, Error> {
-        Ok(Self { bucket: self.bucket.below(&format!("{cluster}/snapshots"))?, ..self.clone() })
+        Ok(Self { bucket: self.bucket.below(&format!("{cluster}/points"))?, ..self.clone() })
     }
 
     /// The store that has the objects of `home`.

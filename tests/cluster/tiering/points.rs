@@ -4,6 +4,7 @@ use super::s3::Action;
 use super::site::{EARLIEST, PENDING, Site, TIERED_TOPIC, is_put};
 use crate::audit::{self, Transactional};
 use crate::common::cluster::block_on;
+use crate::common::commands::{finish, purlin_at};
 use crate::common::load::native;
 use crate::common::wait::{LIMIT, eventually};
 use crate::common::{now_ms, scratch};
@@ -18,7 +19,8 @@ use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 const TIERED: [(&str, &str); 1] = [("remote.storage.enable", "true")];
-const TABLE: &str = "cleanup.policy=compact purlin.remote.snapshot.enable=true segment.ms=20 min.cleanable.dirty.ratio=0 delete.retention.ms=100";
+const TABLE: &str = "cleanup.policy=compact purlin.remote.snapshot.enable=true segment.ms=20 \
+    min.cleanable.dirty.ratio=0 delete.retention.ms=100";
 
 /// Waits for a point in which partition 0 of the topic has this end.
 fn wait_for_point(site: &Site, topic: &str, end: i64) {
@@ -225,15 +227,14 @@ fn a_table_returns_as_of_the_point_although_it_is_overwritten_during_the_copy() 
     site.create(&[1], TABLE);
     wait_for_point(&site, "t", set(&site, "first", Some("kept")));
     // The copy reads the last manifest before the log.
-    let copying =
-        site.when(|it| it.method == "GET" && it.key.contains("/snapshots/"), Action::Hang);
+    let copying = site.when(|it| it.method == "GET" && it.key.contains("/points/"), Action::Hang);
     let end = set(&site, "key", Some("old"));
     copying.wait_for(1);
     for _ in 0..20 {
         set(&site, "key", Some("new"));
         std::thread::sleep(std::time::Duration::from_millis(30));
     }
-    let is_later = |name: &str| name.contains("/snapshots/") && !name.contains("00002-");
+    let is_later = |name: &str| name.contains("/points/") && !name.contains("00002-");
     site.when(move |it| it.method == "PUT" && is_later(&it.key), Action::Status(403));
     wait_for_point(&site, "t", end);
     assert_eq!(table(&site.restored("").0, "t"), "first=kept key=old");
@@ -245,7 +246,7 @@ fn a_snapshot_outlasts_expired_tombstones_a_failover_damage_a_wrong_retention_an
     site.create(&[1, 2, 3], TABLE);
     set(&site, "kept", Some("1"));
     wait_for_point(&site, "t", set(&site, "erased", Some("secret")));
-    site.when(|it| is_put(it, "/snapshots/"), Action::Status(403));
+    site.when(|it| is_put(it, "/points/"), Action::Status(403));
     set(&site, "erased", None);
     eventually("the tombstone's expiry", || {
         set(&site, "filler", Some(""));
@@ -287,9 +288,7 @@ fn a_snapshot_outlasts_expired_tombstones_a_failover_damage_a_wrong_retention_an
         assert_eq!(table(&site, &format!("t{at}")), expected);
     }
     site.cluster.output("cluster config set purlin.remote.delete.grace.ms=1");
-    eventually("the end of the grace period", || {
-        site.objects("/snapshots/").is_empty().then_some(())
-    });
+    eventually("the end of the grace period", || site.objects("/points/").is_empty().then_some(()));
 }
 
 #[test]
@@ -352,11 +351,14 @@ fn a_snapshot_repairs_its_sole_replica_and_outlasts_the_loss_of_that() {
     site.assert_log(0..12);
 
     assert!(site.cluster.node(1).terminate().success());
-    let before = now_ms();
     std::fs::remove_dir_all(folder).unwrap();
     site.cluster.restart(1);
     wait_for_point(&site, "t", set(&site, "later", Some("1")));
-    site.with_keys(&format!("cluster restore s3://bucket/prod --at {before} --topic t --as back"));
+    let warnings = site.restored("--dry-run").1["warnings"].to_string();
+    let advice =
+        warnings.split_once("to load it: purlin ").unwrap().1.split_once("NAME").unwrap().0;
+    site.wait_for_finding(advice);
+    site.with_keys(&format!("{advice}back"));
     assert_eq!(site.numbers("back"), Vec::from_iter(0..12));
 }
 
@@ -394,4 +396,68 @@ fn a_restore_says_why_its_point_is_old() {
     }
     let warnings = site.restored("--dry-run").1["warnings"].to_string();
     assert!(warnings.contains("later restore points failed: t-0 has no leader"), "{warnings}");
+}
+
+#[test]
+fn a_bucket_that_is_copied_long_after_it_was_listed_restores() {
+    let mut site = Site::start(1, "purlin.remote.delete.grace.ms");
+    site.create(&[1], TIERED_TOPIC);
+    let write = |end| {
+        site.write(end - 3..end);
+        wait_for_point(&site, "t", end);
+    };
+    [3, 6].into_iter().for_each(write);
+    let listed = site.s3.objects();
+    [9, 12, 15].into_iter().for_each(write);
+    site.cluster.node(1).kill_nine();
+    site.s3
+        .objects()
+        .keys()
+        .filter(|it| !listed.contains_key(*it))
+        .for_each(|it| site.s3.remove(it));
+    site.restored("").0.assert_log(0..6);
+}
+
+#[test]
+fn a_group_that_was_behind_the_log_start_at_the_point_gets_what_it_read_afterwards() {
+    let mut site = Site::start(1, "purlin.remote.delete.grace.ms");
+    site.create(&[1], TIERED_TOPIC);
+    audit::create(&mut site.cluster, "table", &[1], TABLE);
+    site.write(0..6);
+    site.cluster.output("group seek readers --topic t --to 1");
+    site.cluster.output("topic delete-records t --before 2");
+    site.write(6..9);
+    wait_for_point(&site, "t", 9);
+    site.when(|it| is_put(it, "/points/"), Action::Status(403));
+    Transactional::start(&site.cluster, "blocks points").write(&site.cluster, "table", "key", None);
+    site.cluster.output("group seek readers --topic t --to 8");
+    site.cluster.output("topic delete-records t --before 8");
+    assert!(site.cluster.node(1).terminate().success());
+    assert_eq!(site.restored("").0.cluster.output("consume t -g readers -e -q").lines().count(), 7);
+}
+
+#[test]
+fn a_restore_does_not_resume_across_transactions_of_its_source() {
+    let mut source = Site::start(1, "");
+    source.create(&[1], TIERED_TOPIC);
+    source.write(0..3);
+    wait_for_point(&source, "t", 3);
+    let (target, report) = source.restored("");
+    // As a restore leaves it when it is killed before the end.
+    let id = source.point()["topics"].as_object().unwrap().keys().next().unwrap().clone();
+    target
+        .alter(&format!("purlin.restore=tier:{}:{id}", report["source_cluster"].as_str().unwrap()));
+    let mut producer = Transactional::start(&source.cluster, "writer");
+    producer.write(&source.cluster, "t", "key", Some("value"));
+    producer.end(&source.cluster, true);
+    wait_for_point(&source, "t", 5);
+    source.s3.objects().into_iter().for_each(|(name, bytes)| target.s3.put(&name, bytes));
+    let mut again =
+        purlin_at(&target.cluster.bootstrap(), &["cluster", "restore", "s3://bucket/prod"]);
+    let refused = finish(again.envs(target.s3.variables("operator-key")));
+    assert!(
+        refused.code == 1 && refused.all().contains("'t', with transactions"),
+        "{}",
+        refused.all()
+    );
 }

@@ -44,6 +44,8 @@ pub(super) struct Shared {
     pub(super) updates: Backlog,
     pub(super) points: Backlog,
     pub(super) removals: Backlog,
+    /// How to load what only an earlier snapshot has.
+    pub(super) last_copies: Backlog,
     /// Why this node alone cannot use the bucket.
     pub(super) reach: Backlog,
     /// How many updates were asked for.
@@ -59,13 +61,14 @@ impl Shared {
     }
 
     pub(super) fn new(pool: Pool, control: Handle, data: Handle) -> Self {
-        let (updates, points, removals, reach, asked, done) = Default::default();
+        let (updates, points, removals, last_copies, reach, asked, done) = Default::default();
         Self {
             peers: Peers::new(pool, control, data),
             is_doubted: false.into(),
             updates,
             points,
             removals,
+            last_copies,
             reach,
             asked,
             done,
@@ -94,7 +97,8 @@ impl Backlog {
 
     fn end(&self, problem: Option<String>) {
         let mut backlog = self.lock();
-        *backlog = backlog.take().map(|(since, _)| since).zip(problem);
+        let since = backlog.take().map_or_else(Instant::now, |(since, _)| since);
+        *backlog = problem.map(|it| (since, it));
     }
 }
 
@@ -200,6 +204,7 @@ async fn keep(vitals: Arc<Vitals>, mut stop: Shutdown) {
         vitals.catalog.updates.end(None);
         vitals.catalog.points.end(None);
         vitals.catalog.removals.end(None);
+        vitals.catalog.last_copies.end(None);
     }
 }
 

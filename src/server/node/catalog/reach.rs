@@ -30,7 +30,7 @@ pub(super) async fn watch(vitals: &Arc<Vitals>) {
             .filter(|it| it.is_unavailable())
             .map(|it| it.to_string());
         let is_cut_off = cause.is_some() && (is_recorded || another_reaches(vitals).await);
-        vitals.catalog.reach.begin();
+
         vitals.catalog.reach.end(cause.clone().filter(|_| is_cut_off));
         streak = if is_cut_off == is_recorded { 0 } else { streak + 1 };
         if streak >= PROBES_NEEDED

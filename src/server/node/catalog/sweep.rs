@@ -45,7 +45,7 @@ impl Sweeper {
         if self.failed.is_none_or(|at| at.elapsed() > Duration::from_millis(CATALOG_STALE_MS)) {
             let removed = self.remove(vitals, point.id, grace_ms).await;
             self.failed = removed.is_err().then(Instant::now);
-            vitals.catalog.removals.begin();
+
             vitals.catalog.removals.end(removed.err());
         }
     }

@@ -11,7 +11,7 @@ use crate::limits::remote::RETRY_MS;
 use crate::remote::Store;
 use crate::types::ClusterId;
 use crate::types::tier::TierSettings;
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, VecDeque};
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -20,6 +20,9 @@ use tokio::time::Instant;
 
 /// Versions that stay in the bucket: a reader falls back if the newest is corrupt.
 const VERSIONS_KEPT: usize = 2;
+
+/// How long others stay within a grace period, for a copy of the bucket that has listed them.
+const REPLACED_MS_MAX: u64 = 600_000;
 
 pub(super) struct Writer {
     bucket: Bucket,
@@ -36,6 +39,8 @@ pub(super) struct Writer {
     taker: Taker,
     /// When the newest version was last known to exist.
     checked: Instant,
+    /// When this writer replaced each version that has to stay.
+    replaced: VecDeque<Instant>,
     sweeper: Sweeper,
 }
 
@@ -83,6 +88,7 @@ impl Writer {
             position_min,
             taker: Taker::default(),
             checked: Instant::now(),
+            replaced: VecDeque::new(),
             sweeper: Sweeper::new(cluster, snapshots.map_err(|it| it.to_string())?),
         })
     }
@@ -115,7 +121,7 @@ impl Writer {
         if image.bucket_keeper() != Some(node) {
             return Ok(());
         }
-        let TierSettings { grace_ms, sweep_interval_ms, .. } =
+        let TierSettings { url, grace_ms, sweep_interval_ms, .. } =
             image.tier_settings(node, &vitals.reconciler.statics());
         let known = &self.known;
         let mut next = describe(&image, node, &vitals.reconciler.statics());
@@ -166,8 +172,10 @@ impl Writer {
                 self.sequence,
                 node,
             );
-            self.store(name, busy).await.map_err(|error| error.to_string())?;
+            self.store(name, grace_ms, busy).await.map_err(|error| error.to_string())?;
         }
+        let url = format!("{}/{}", url.unwrap_or_default(), self.cluster);
+        vitals.catalog.last_copies.end(self.known.last_copies(&url));
         if self.taker.delay().is_none() {
             self.sweeper.sweep(vitals, &self.known, grace_ms).await;
         }
@@ -197,12 +205,15 @@ impl Writer {
         next.deleted.extend(gone.cloned());
     }
 
-    async fn store(&mut self, name: String, busy: &mut Duration) -> io::Result<()> {
+    async fn store(&mut self, name: String, grace_ms: u64, busy: &mut Duration) -> io::Result<()> {
         let (versions, begun) = (self.versions.take(), Instant::now());
         let bytes = self.known.encode()?;
         *busy += begun.elapsed();
         self.bucket.put_private(&name, bytes).await?;
         self.is_stored = true;
+        self.replaced.push_back(Instant::now());
+        self.replaced
+            .retain(|at| at.elapsed() < Duration::from_millis(grace_ms.min(REPLACED_MS_MAX)));
         // The catalog is current all the same, and the next version tries again.
         match self.remove_older(versions, name).await {
             Ok(left) => self.versions = Some(left),
@@ -225,7 +236,7 @@ impl Writer {
         };
         versions.retain(|name| *name < newest);
         versions.insert(newest);
-        let excess = versions.len().saturating_sub(VERSIONS_KEPT);
+        let excess = versions.len().saturating_sub(VERSIONS_KEPT.max(self.replaced.len() + 1));
         let old: Vec<String> = (0..excess).filter_map(|_| versions.pop_first()).collect();
         self.bucket.remove(&old).await?;
         Ok(versions)

@@ -21,6 +21,9 @@ pub(super) fn findings(vitals: &Vitals) -> Vec<Finding> {
     }
     status.uncollected = status.uncollected.or(vitals.catalog.removals.get().map(|it| it.1));
     let mut all = of_status(&status);
+    all.extend(vitals.catalog.last_copies.get().map(|(_, advice)| {
+        finding("snapshot_last_copy", Notice, format!("until its grace period ends, {advice}"))
+    }));
     all.extend(differing_urls(vitals.metadata.image().state()));
     all
 }

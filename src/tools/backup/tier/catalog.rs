@@ -20,6 +20,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::Path;
 
+/// Commands that one finding lists.
+const ADVICE_MAX: usize = 5;
+
 /// A cluster without its records. Topic ids are spelled as in the bucket's names.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct Catalog {
@@ -41,9 +44,30 @@ pub struct Catalog {
     /// Why later points have failed, for long or while a node stopped.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub point_failure: Option<String>,
-    /// Snapshots that no point continues, oldest first: since when, the topic's id, and the topic.
+    /// Oldest first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    former: Vec<(TimestampMs, String, PointTopic)>,
+    pub(super) former: Vec<Former>,
+}
+
+/// A topic's snapshots that no point continues.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub(super) struct Former {
+    pub(super) since_ms: TimestampMs,
+    pub(super) id: String,
+    topic: PointTopic,
+    /// The logs have lost records that it has.
+    pub(super) is_last_copy: bool,
+}
+
+impl Former {
+    /// `url` ends with the cluster's id.
+    pub(super) fn advice(&self, url: &str) -> String {
+        let (name, at) = (&self.topic.name, self.since_ms.0 - 1);
+        format!(
+            "an earlier snapshot of '{name}' has more records; to load it: purlin cluster restore \
+             {url} --at {at} --topic {name} --as NAME"
+        )
+    }
 }
 
 /// It has no offsets, so that an upload does not change the catalog.
@@ -126,25 +150,31 @@ impl Catalog {
     /// Takes over the restore point, and the snapshots that are within their grace period at `now`.
     pub fn keep_points(&mut self, previous: &Self, grace_ms: u64, now: Option<TimestampMs>) {
         (self.point, self.former) = (previous.point.clone(), previous.former.clone());
-        self.former.retain(|(since, ..)| {
-            now.is_none_or(|now| now.0 < since.0.saturating_add_unsigned(grace_ms))
+        self.former.retain(|it| {
+            now.is_none_or(|now| now.0 < it.since_ms.0.saturating_add_unsigned(grace_ms))
         });
     }
 
     /// Keeps the last snapshots of a topic that has lost records, or whose configs have changed, perhaps
     /// to a wrong retention; and of all topics unless the point `continues` their history.
     pub fn set_point(&mut self, point: Point, continues: bool) {
-        let goes_on = |id: &str, facts: &Option<TopicFacts>| {
-            continues
-                && point.topics.get(id).is_some_and(|it| {
-                    it.facts == *facts && !it.partitions.iter().any(|it| it.follows_loss)
-                })
-        };
         let before = self.point.take().into_iter().flat_map(|it| it.topics);
-        let ended =
-            before.filter(|(id, topic)| topic.facts.is_some() && !goes_on(id, &topic.facts));
-        self.former.extend(ended.map(|(id, topic)| (self.taken_ms, id, topic)));
+        for (id, topic) in before.filter(|it| it.1.facts.is_some()) {
+            let next = point.topics.get(&id);
+            let is_last_copy =
+                next.is_some_and(|it| it.partitions.iter().any(|it| it.follows_loss));
+            if !continues || is_last_copy || next.is_none_or(|it| it.facts != topic.facts) {
+                self.former.push(Former { since_ms: self.taken_ms, id, topic, is_last_copy });
+            }
+        }
         self.point = Some(point);
+    }
+
+    /// How to load the snapshots with records that the logs have lost, if there are any.
+    pub fn last_copies(&self, url: &str) -> Option<String> {
+        let all =
+            self.former.iter().filter(|it| it.is_last_copy && self.topics.contains_key(&it.id));
+        all.take(ADVICE_MAX).map(|it| it.advice(url)).reduce(|one, next| format!("{one}; {next}"))
     }
 
     /// The current and the former topics of restore points. Of one id, the state at `at` comes last.
@@ -153,7 +183,10 @@ impl Catalog {
         at: TimestampMs,
     ) -> impl Iterator<Item = (&String, &PointTopic)> {
         let former = move |is_later| {
-            self.former.iter().filter(move |it| (it.0 > at) == is_later).map(|it| (&it.1, &it.2))
+            self.former
+                .iter()
+                .filter(move |it| (it.since_ms > at) == is_later)
+                .map(|it| (&it.id, &it.topic))
         };
         former(false).chain(self.point.iter().flat_map(|it| &it.topics)).chain(former(true).rev())
     }

@@ -22,6 +22,9 @@ use std::collections::{BTreeMap, BTreeSet};
 /// Not restored: the source's consent to delete its ancestor's objects does not cover its own.
 const DELETE_ATTACHED: &str = "purlin.remote.delete.attached";
 
+const AFTER_LOSS: &str = "if the source still runs, try again; otherwise bring the object back, \
+    or choose the other topics with --topic";
+
 pub(super) type Key = (TopicId, PartitionIndex);
 
 /// One partition in the bucket.
@@ -280,24 +283,45 @@ impl<'a> Contents<'a> {
             .iter()
             .flat_map(|(id, facts)| (0..facts.partitions).map(move |index| (*id, facts, index)));
         let jobs = places.map(|(id, facts, index)| async move {
-let key = (id, PartitionIndex(index));
-let source = Source { store: self.store, cluster: self.cluster, key, tier: self.partitions.get(&key) };
-let extent = match (snapshots.get(&id.to_string()), point.filter(|_| !copies)) {
-(Some(topic), _) if source.tier.is_none() => source.snapshot(topic.partitions.get(index as usize).copied().unwrap_or_default()).await,
-_ if !has_flag(&facts.configs, TIERED_CONFIG) => {
-// One that was created after the point was empty then.
-let opts_in = has_flag(&facts.configs, SNAPSHOT_CONFIG) || facts.name == PIPELINES_TOPIC;
-let is_new = point.is_some_and(|it| !it.topics.contains_key(&id.to_string()));
-return Ok((opts_in && is_new).then(|| (key, Extent::default()))); }
-(_, None) => source.whole(copies).await,
-(_, Some(point)) => {
-source.at_point(point.saved(id, key.1), unprocessed.get(&key).copied(), options.later).await
-} };
-extent.map(|it| Some((key, it))).map_err(|error| match error.is_loss() {
-true => Error::refused(format!("{}-{index} cannot be restored: {error}", facts.name),
-"if the source still runs, try again; otherwise bring the object back, or choose the other topics with --topic"),
-false => tier.failed(error),
-}) });
+            let key = (id, PartitionIndex(index));
+            let source = Source {
+                store: self.store,
+                cluster: self.cluster,
+                key,
+                tier: self.partitions.get(&key),
+            };
+            let extent = match (snapshots.get(&id.to_string()), point.filter(|_| !copies)) {
+                (Some(topic), _) if source.tier.is_none() => {
+                    source
+                        .snapshot(topic.partitions.get(index as usize).copied().unwrap_or_default())
+                        .await
+                }
+                _ if !has_flag(&facts.configs, TIERED_CONFIG) => {
+                    // One that was created after the point was empty then.
+                    let opts_in =
+                        has_flag(&facts.configs, SNAPSHOT_CONFIG) || facts.name == PIPELINES_TOPIC;
+                    let is_new = point.is_some_and(|it| !it.topics.contains_key(&id.to_string()));
+                    return Ok((opts_in && is_new).then(|| (key, Extent::default())));
+                }
+                (_, None) => source.whole(copies).await,
+                (_, Some(point)) => {
+                    source
+                        .at_point(
+                            point.saved(id, key.1),
+                            unprocessed.get(&key).copied(),
+                            options.later,
+                        )
+                        .await
+                }
+            };
+            extent.map(|it| Some((key, it))).map_err(|error| match error.is_loss() {
+                true => Error::refused(
+                    format!("{}-{index} cannot be restored: {error}", facts.name),
+                    AFTER_LOSS,
+                ),
+                false => tier.failed(error),
+            })
+        });
         Ok(concurrently(jobs).await?.into_iter().flatten().collect())
     }
 

@@ -111,7 +111,7 @@ impl Source<'_> {
             index: self.key.1,
         };
         let missing = |entry| {
-            remote::Error::Missing(format!("{}/snapshots/{}", self.cluster, objects.name(entry)))
+            remote::Error::Missing(format!("{}/points/{}", self.cluster, objects.name(entry)))
         };
         let root = Entry::root(pointer);
         let all = match objects.inventory(pointer).await {

@@ -72,6 +72,7 @@ async fn restore_unboxed(
     } else {
         let marker = format!("{ATTACH_MARKER}{source}");
         let attached = resume::fit_to_target(session, &mut snapshot, &marker).await?;
+        resume::check_kept_ends(session, &snapshot, &contents)?;
         (marker, attached)
     };
 

@@ -24,7 +24,7 @@ pub struct Point {
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(super) struct PointTopic {
-    name: String,
+    pub(super) name: String,
     /// For a topic that has snapshots, and so no heads to describe it.
     pub(super) facts: Option<TopicFacts>,
     /// Empty if its records are not saved.
@@ -126,15 +126,17 @@ impl Point {
     ) -> BTreeMap<(TopicId, PartitionIndex), Offset> {
         let then: BTreeMap<_, _> = positions(&self.groups, &self.share_groups).collect();
         let (ids, mut all) = (catalog.topic_ids(), BTreeMap::new());
-        for (place @ (_, topic, index), _) in positions(&catalog.groups, &catalog.share_groups) {
+        for (place @ (_, topic, index), latest) in positions(&catalog.groups, &catalog.share_groups)
+        {
             let Some(key) = ids.get(topic).map(|id| (*id, PartitionIndex(index))) else { continue };
             let Some(Saved { cut, .. }) = self.saved(key.0, key.1) else { continue };
             let offset = then
                 .get(&place)
                 .filter(|_| self.topics.contains_key(&key.0.to_string()))
                 .map_or(cut.start, |it| *it);
-            // One that was behind the log start had lost its records before.
-            if offset >= cut.start {
+            // One that stays behind the log start is abandoned.
+            if offset >= cut.start || latest != offset {
+                let offset = offset.max(cut.start);
                 all.entry(key)
                     .and_modify(|it: &mut Offset| *it = offset.min(*it))
                     .or_insert(offset);

@@ -110,7 +110,11 @@ impl TierReport {
             if !job.snapshot.groups.is_empty()
                 || contents.extents.values().any(|it| it.copied_blocks().next().is_some())
             {
-                job.session.meter.warn(format!("applications continue at their saved positions, and do not refill the topics that come back empty: {}", listed(&empty)));
+                job.session.meter.warn(format!(
+                    "applications continue at their saved positions, and do not refill the topics \
+             that come back empty: {}",
+                    listed(&empty)
+                ));
             }
         }
         if !expiring.is_empty() {
@@ -145,6 +149,14 @@ pub(super) fn is_consistent(contents: &Contents<'_>) -> bool {
     contents.point().is_some() && !all.any(|it| matches!(it, Departure::Ahead | Departure::Unsaved))
 }
 
+fn departures<'a>(
+    contents: &'a Contents<'_>,
+    topic: &Topic,
+) -> impl Iterator<Item = &'a Departure> + use<'a> {
+    let all = (topic.id, PartitionIndex(0))..=(topic.id, PartitionIndex(i32::MAX));
+    contents.extents.range(all).flat_map(|it| &it.1.departures)
+}
+
 fn left_out(contents: &Contents<'_>) -> i64 {
     let all = contents.extents.values().flat_map(|it| &it.departures);
     all.map(|it| if let Departure::LeftOut(offsets) = it { *offsets } else { 0 }).sum()
@@ -152,13 +164,31 @@ fn left_out(contents: &Contents<'_>) -> i64 {
 
 fn warn_of_departures(job: &Job<'_>, contents: &Contents<'_>) {
     if contents.point().is_none() && !job.snapshot.groups.is_empty() {
-        job.session.meter.warn("the bucket has no restore point, so a group's offsets can be ahead of the output that it wrote".to_owned());
+        job.session.meter.warn(
+            "the bucket has no restore point, so a group's offsets can be ahead of the \
+             output that it wrote"
+                .to_owned(),
+        );
     }
     if let Some(cause) = contents.catalog.as_ref().and_then(|it| it.point_failure.as_ref()) {
         let since = contents
             .point()
             .map_or_else(|| "the start".to_owned(), |it| format!("{} ago", age(it.taken_ms)));
-        job.session.meter.warn(format!("snapshots and groups lack all changes since {since}, because later restore points failed: {cause}"));
+        job.session.meter.warn(format!(
+            "snapshots and groups lack all changes since {since}, because later restore \
+             points failed: {cause}"
+        ));
+    }
+    for former in contents.catalog.iter().flat_map(|it| &it.former) {
+        let mut own = job.snapshot.topics.iter().filter(|it| it.id.to_string() == former.id);
+        let is_missed = |topic| departures(contents, topic).any(|it| *it == Departure::Unsaved);
+        if job.options.at.is_none_or(|at| at >= former.since_ms)
+            && own.any(|topic| former.is_last_copy || is_missed(topic))
+        {
+            job.session
+                .meter
+                .warn(former.advice(&format!("{}/{}", contents.url, contents.cluster)));
+        }
     }
     let omission = format!(
         "{} offsets that were uploaded after the restore point are left out, and --later all restores them",
@@ -168,25 +198,23 @@ fn warn_of_departures(job: &Job<'_>, contents: &Contents<'_>) {
         (Departure::LeftOut(0), omission.as_str()),
         (
             Departure::Ahead,
-            "transactions from after the restore point may be incomplete, and their applications will repeat them",
+            "transactions from after the restore point may be incomplete, and their \
+             applications will repeat them",
         ),
         (
             Departure::Unsaved,
-            "uploads were delayed, disabled or just enabled, so groups can be ahead of their output in these topics",
+            "uploads were delayed, disabled or just enabled, so groups can be ahead of \
+             their output in these topics",
         ),
         (Departure::Deleted, "groups skip records that were deleted after the restore point"),
         (
             Departure::Undeleted,
-            "records that were deleted after the restore point are back for their groups, and retention is off until you set it again",
+            "records that were deleted after the restore point are back for their groups, \
+             and retention is off until you set it again",
         ),
     ] {
         let topics = names(job, |topic| {
-            let extents = contents
-                .extents
-                .range((topic.id, PartitionIndex(0))..=(topic.id, PartitionIndex(i32::MAX)));
-            extents
-                .flat_map(|it| &it.1.departures)
-                .any(|it| discriminant(it) == discriminant(&kind))
+            departures(contents, topic).any(|it| discriminant(it) == discriminant(&kind))
         });
         if !topics.is_empty() {
             job.session.meter.warn(format!("{text}: {}", listed(&topics)));
@@ -218,7 +246,8 @@ fn warn(job: &Job<'_>, contents: &Contents<'_>) {
     }
     let Some(catalog) = &contents.catalog else {
         let warning = "the bucket has no catalog, so only topics with uploaded records are \
-                       restored, without groups, users, ACLs or schemas";
+                       restored, without snapshots, groups, users, ACLs or schemas; if the source \
+                       had just been restored, restore its predecessor instead";
         return meter.warn(warning.to_owned());
     };
     if let Some(since) = catalog.partial_since_ms {

@@ -1,8 +1,8 @@
 //! Continuing an interrupted restore, although a live source may have moved on since.
 
-use super::contents::Key;
+use super::contents::{Contents, Key};
 use crate::backup::format::{Configs, Resource, Snapshot, Topic};
-use crate::backup::plan::topic_marker;
+use crate::backup::plan::{listed, topic_marker};
 use crate::backup::session::{Bound, offset_of};
 use crate::backup::{Error, Session};
 use crate::types::restore::{Ancestor, LINEAGE_CONFIG, RESTORE_CONFIG};
@@ -39,6 +39,37 @@ pub(super) async fn fit_to_target(
     }
     snapshot.fit_groups();
     Ok(attached)
+}
+
+/// An earlier run may have fixed ends that lie before the current restore point.
+pub(super) fn check_kept_ends(
+    session: &Session<'_>,
+    snapshot: &Snapshot,
+    contents: &Contents<'_>,
+) -> Result<(), Error> {
+    let (mut torn, mut short) = (Vec::new(), Vec::new());
+    for (topic, index, kept) in snapshot.partitions() {
+        let key = (topic.id, PartitionIndex(index));
+        let saved = contents.point().and_then(|it| it.saved(key.0, key.1));
+        let needed =
+            saved.zip(contents.extents.get(&key)).map(|(saved, it)| saved.cut.end.min(it.end));
+        if let Some(tier) = contents.partitions.get(&key).filter(|_| Some(kept.end) < needed) {
+            let names = if tier.manifest.plain_from() > kept.end { &mut torn } else { &mut short };
+            names.push(topic.name.as_str());
+            names.dedup();
+        }
+    }
+    let cause = |names: &[&str]| {
+        format!("the source has moved on since the last run attached {}", listed(names))
+    };
+    if !torn.is_empty() {
+        let next = "delete these topics in the target; then run this command again";
+        return Err(Error::refused(format!("{}, with transactions", cause(&torn)), next));
+    }
+    if !short.is_empty() {
+        session.meter.warn(format!("{}, so groups can be ahead of that output", cause(&short)));
+    }
+    Ok(())
 }
 
 /// In a marked topic the local start moves last: to the attached end, or to the start of a copy.

@@ -104,7 +104,7 @@ impl Lineage {
             }
             // A partition that the backup lacks shares no records with the ancestor.
             end = end.min(ancestor.ends.get(*index as usize).copied().unwrap_or(Offset::ZERO));
-            if let Some(stored) = stored.filter(|stored| own.is_none() && *stored > end) {
+            if let Some(stored) = stored.filter(|stored| next.is_none() && *stored > end) {
                 purlin_base::warn!(
                     "{topic}-{index} was restored up to offset {end}, but the sink had read to \
                      {stored}; continuing at {end}, so records that are produced again are repeated"
