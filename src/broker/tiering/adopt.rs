@@ -4,7 +4,7 @@
 use super::change::Target;
 use super::{Error, Tiering, lock};
 use crate::metadata::Image;
-use crate::partition::Partition;
+use crate::partition::{LocalLog, Partition};
 use crate::remote::{self, Entry, Home, Manifest, Objects, Store, heads, rebuild};
 use crate::types::tier::{Attachment, Pointer};
 use crate::types::{LeaderEpoch, Offset, PartitionIndex, TopicId};
@@ -135,9 +135,10 @@ impl Target<'_> {
     pub(super) async fn rebase(
         &self,
         known: Pointer,
-        local_start: Offset,
+        local: &LocalLog,
         may_rebuild: bool,
     ) -> Result<(), Error> {
+        let local_start = local.start;
         let home = Home::new(known.cluster, self.home.topic);
         let head = heads::newest(&self.store, &home, self.index).await?;
         let newer = head.map(|it| it.pointer);
@@ -164,6 +165,7 @@ impl Target<'_> {
             home != self.home && self.tiering.host.metadata.image().state().bucket().has_left();
         change.truncate(if is_leaving { local_start } else { local_start.max(known.end) }).await?;
         change.manifest.raise_start(self.bounds.start());
+        change.refill(local).await?;
         change.commit(false).await.map(drop)
     }
 }

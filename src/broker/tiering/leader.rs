@@ -315,7 +315,7 @@ impl Leader {
     ) -> Result<(), Error> {
         let pause = Duration::from_millis(REBUILD_RETRY_MS);
         let may_rebuild = self.rebuild_failed.is_none_or(|at| at.elapsed() >= pause);
-        let result = target.rebase(pointer, local.start, may_rebuild).await;
+        let result = target.rebase(pointer, local, may_rebuild).await;
         if may_rebuild && result.as_ref().is_err_and(Error::is_loss) {
             self.rebuild_failed = Some(Instant::now());
         }
@@ -347,7 +347,7 @@ impl Leader {
         }
     }
 
-    /// Reports the lost blocks that have left the disks, and cuts the manifest before the others.
+    /// Reports the lost blocks that have left the disks, and replaces the others.
     async fn upload_again(
         &mut self,
         target: &Target<'_>,
@@ -371,12 +371,12 @@ impl Leader {
         let Some(block) = lost.iter().find(|it| it.end > local_start) else { return Ok(false) };
         let mut change = target.change(Manifest::clone(&*target.manifest().await?));
         change.truncate(block.start.max(local_start)).await?;
+        change.refill(local).await?;
         self.retire(target).await?;
         change.commit(false).await?;
         let (partition, object) =
             (target.partition.topic_partition(), target.objects().name(block));
-        purlin_base::error!(%partition, object, "an object is lost; uploading again from there");
-        self.schedule = Schedule::default();
+        purlin_base::error!(%partition, object, "an object was lost; uploaded again from there");
         Ok(true)
     }
 

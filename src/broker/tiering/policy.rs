@@ -19,6 +19,14 @@ pub(super) struct Upload {
     pub(super) block_bytes: u64,
 }
 
+impl Upload {
+    pub(super) fn whole(offsets: Range<Offset>, bytes: u64, local: &LocalLog) -> Self {
+        // Retention deletes whole blocks, and should be no coarser than with segments.
+        let block_bytes = BLOCK_BYTES.min(local.segment_bytes).max(1);
+        Self { offsets, bytes, rest_bytes: 0, block_bytes }
+    }
+}
+
 /// Uploads full objects at once, and every record within an interval.
 #[derive(Debug)]
 pub(super) struct Schedule {
@@ -54,10 +62,10 @@ impl Schedule {
         self.wait_ms = interval_ms.checked_sub(waited_ms);
         let is_urgent = waited_ms >= interval_ms || local.evict_upto > offsets.start;
         let rest_bytes = if is_urgent { 0 } else { OBJECT_BYTES.min(local.segment_bytes) };
-        // Retention deletes whole blocks, and should be no coarser than with segments.
-        let block_bytes = BLOCK_BYTES.min(local.segment_bytes).max(1);
+
         let bytes = local.pending_bytes;
-        (bytes >= rest_bytes).then_some(Upload { offsets, bytes, rest_bytes, block_bytes })
+        (bytes >= rest_bytes)
+            .then_some(Upload { rest_bytes, ..Upload::whole(offsets, bytes, local) })
     }
 
     /// Notes that all records of the last [`Upload`] are in the bucket.

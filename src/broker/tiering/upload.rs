@@ -7,10 +7,10 @@ use crate::env::spawn;
 use crate::limits::remote::{
     OBJECT_BLOCKS_MAX, OBJECT_BYTES, PARTITION_UPLOADS_MAX, READ_BYTES, ROUND_OBJECTS_MAX,
 };
-use crate::partition::Partition;
+use crate::partition::{LocalLog, Partition};
 use crate::remote::{BlockBuilder, Summary};
 use crate::types::mutant::Planted;
-use crate::types::tier::ObjectId;
+use crate::types::tier::{ObjectId, Pointer};
 use crate::types::{LeaderEpoch, TimestampMs};
 use bytes::Bytes;
 use futures::{StreamExt as _, stream};
@@ -121,6 +121,28 @@ impl Change<'_> {
         let mut uploaded = puts.buffered(PARTITION_UPLOADS_MAX).boxed();
         while let Some(blocks) = uploaded.next().await {
             blocks?.into_iter().for_each(|block| self.manifest.push(block));
+        }
+        Ok(())
+    }
+
+    /// Uploads the local records that a repair has cut off the committed manifest. Committing
+    /// without them would take the tier back behind its restore point.
+    pub(super) async fn refill(&mut self, local: &LocalLog) -> Result<(), Error> {
+        let Target { partition, epoch, bounds, home, .. } = self.target;
+        let Some(Pointer { end, .. }) = bounds.pointer().filter(|it| it.cluster == home.cluster)
+        else {
+            return Ok(());
+        };
+        while self.manifest.end() < end {
+            if partition.led_offsets(*epoch)?.high_watermark < end {
+                return Err(Error::Superseded);
+            }
+            let start = self.manifest.end();
+            let (_, bytes) = spawn::in_place(|| partition.local_rest(*epoch, start))?;
+            let round = self.upload(Upload::whole(start..end, bytes, local)).await;
+            if self.manifest.end() == start {
+                return round;
+            }
         }
         Ok(())
     }

@@ -1,7 +1,7 @@
 //! Repairs between the two tiers, and of the index.
 
 use super::s3::Action;
-use super::site::{LOCAL, PENDING, Site, TIERED_TOPIC};
+use super::site::{LOCAL, PENDING, Site, TIERED_TOPIC, is_get, is_put};
 use crate::audit::Transactional;
 use crate::common::commands::purlin_at;
 use crate::common::scratch;
@@ -177,5 +177,31 @@ fn commands_say_when_they_wait_for_the_bucket() {
         eventually(line, || {
             std::fs::read_to_string(&path).unwrap().contains("waiting for the bucket").then_some(())
         });
+    }
+}
+
+#[test]
+fn corrupt_downloads_never_shorten_what_the_bucket_restores() {
+    for corrupted in [".index", ".data"] {
+        let mut site = in_both_tiers("");
+        let (refused, uploads) = std::sync::mpsc::channel();
+        site.s3.set_rule(move |request| match request {
+            it if is_get(it, corrupted) => Action::FlipBit,
+            it if is_put(it, ".data") => {
+                let _ = refused.send(());
+                Action::Status(403)
+            }
+            _ => Action::Serve,
+        });
+        site.crash_and_restart(1);
+        eventually("an attempt to repair", || {
+            site.cluster.command(&["cluster", "verify", "t"]).err()?;
+            uploads.try_recv().ok()
+        });
+        assert_eq!(site.restored("").0.numbers("t"), Vec::from_iter(0..12));
+        site.heal();
+        site.write(12..15);
+        site.wait_for(PENDING, 15);
+        site.cluster.wait_healthy();
     }
 }

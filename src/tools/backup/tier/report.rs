@@ -112,7 +112,7 @@ impl TierReport {
             {
                 job.session.meter.warn(format!(
                     "applications continue at their saved positions, and do not refill the topics \
-             that come back empty: {}",
+                     that come back empty: {}",
                     listed(&empty)
                 ));
             }
