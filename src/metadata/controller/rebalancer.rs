@@ -4,6 +4,7 @@ mod healer;
 
 use super::super::peers::Peers;
 use super::super::proposer::{self, Proposer, Written};
+use super::super::raft::Contacts;
 use super::super::state::configs::ConfigResource;
 use super::super::state::proposal::Extension;
 use super::super::state::rebalance::{Action, Change, Driver, Plan, Sizes};
@@ -41,14 +42,25 @@ pub trait LocalNode: Send + Sync + fmt::Debug {
 pub(in crate::metadata) struct Rebalancer {
     proposer: Arc<Proposer>,
     peers: Arc<dyn Peers>,
+    contacts: Arc<Contacts>,
     node: OnceLock<Arc<dyn LocalNode>>,
     /// As of the latest step on this node, while it is the controller.
     healing: Mutex<HealingStatus>,
 }
 
 impl Rebalancer {
-    pub(super) fn new(proposer: Arc<Proposer>, peers: Arc<dyn Peers>) -> Arc<Self> {
-        Arc::new(Self { proposer, peers, node: OnceLock::new(), healing: Mutex::default() })
+    pub(super) fn new(
+        proposer: Arc<Proposer>,
+        peers: Arc<dyn Peers>,
+        contacts: Arc<Contacts>,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            proposer,
+            peers,
+            contacts,
+            node: OnceLock::new(),
+            healing: Mutex::default(),
+        })
     }
 
     /// Runs for one term of this controller, until it is aborted.
@@ -71,7 +83,7 @@ impl Rebalancer {
                 Action::Wait => {}
                 Action::Plan => {
                     if let Some(plan) = self.with_sizes(Plan::new).await {
-                        driver.planned(plan);
+                        driver.planned(plan.around(&self.contacts.links(), image.state()));
                     }
                 }
                 Action::Propose(change) => {

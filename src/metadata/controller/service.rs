@@ -49,7 +49,8 @@ impl Service {
     ) -> Self {
         let (shell, messages) = mpsc::channel(CONTROLLER_QUEUE_MAX);
         let elector = Elector::start(Arc::clone(&proposer), Arc::clone(&peers), Arc::clone(&clock));
-        let rebalancer = Rebalancer::new(Arc::clone(&proposer), Arc::clone(&peers));
+        let rebalancer =
+            Rebalancer::new(Arc::clone(&proposer), Arc::clone(&peers), Arc::clone(&contacts));
         let task = Shell {
             proposer: Arc::clone(&proposer),
             rebalancer: Arc::clone(&rebalancer),

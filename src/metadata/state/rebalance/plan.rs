@@ -5,6 +5,7 @@ use super::super::{Partition, State, Topic};
 use super::disks::{self, Usage};
 use super::planner::{self, Capacity, Item};
 use super::run::Move;
+use crate::metadata::state::links::Links;
 use crate::types::rebalance::{NodeLoad, NodeRow, Preview};
 use crate::types::{NodeId, PartitionIndex, TopicId};
 use std::collections::BTreeMap;
@@ -98,6 +99,16 @@ impl Plan {
         });
         let provisional = sizes.incomplete || state.has_live_reassignments();
         Self { moves: moves.collect(), provisional }
+    }
+
+    /// Without the elections that the controller would undo because of broken links.
+    pub(crate) fn around(mut self, links: &Links, state: &State) -> Self {
+        let is_undone = |one: &Move| {
+            let (topic, partition) = one.find(state).filter(|_| one.added().next().is_none())?;
+            links.better_leader(state, topic, partition, *one.to.first()?)
+        };
+        self.moves.retain(|one| is_undone(one).is_none());
+        self
     }
 
     /// The plan for people. Partitions that are moving count where they will be.

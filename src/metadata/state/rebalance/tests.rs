@@ -337,3 +337,17 @@ fn raising_the_replication_factor_spreads_the_leaders_of_each_topic() {
         assert_eq!(world.pins("t"), [] as [i32; 0]);
     }
 }
+
+#[test]
+fn a_rebalance_does_not_return_leaders_to_broken_links() {
+    let mut world = World::founded(3);
+    world.topic("t", 6, 3);
+    let (state, mut links) = (&mut world.script.state, links::Links::default());
+    links.cut(NodeId(1), NodeId(2));
+    links.cut(NodeId(1), NodeId(3));
+    let moves = links.leader_moves(state);
+    links::move_leaders(state, &moves, &mut Delta::default());
+    let plan = || Plan::new(state, &Sizes::default());
+    assert_eq!(plan().around(&links::Links::default(), state).moves.len(), 2);
+    assert_eq!(plan().around(&links, state).moves, []);
+}
