@@ -184,11 +184,11 @@ fn commands_say_when_they_wait_for_the_bucket() {
 fn corrupt_downloads_never_shorten_what_the_bucket_restores() {
     for corrupted in [".index", ".data"] {
         let mut site = in_both_tiers("");
-        let (refused, uploads) = std::sync::mpsc::channel();
+        let (refused, uploads) = std::sync::mpsc::sync_channel(1);
         site.s3.set_rule(move |request| match request {
             it if is_get(it, corrupted) => Action::FlipBit,
             it if is_put(it, ".data") => {
-                let _ = refused.send(());
+                let _ = refused.try_send(());
                 Action::Status(403)
             }
             _ => Action::Serve,
