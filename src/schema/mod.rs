@@ -5,6 +5,7 @@
 //! - The stored text of a schema parses, and prints as itself.
 //! - Stack, memory and time are bounded for any schema and payload, by `limits::schema`.
 
+mod allowance;
 mod avro;
 mod compatibility;
 mod diff;
@@ -18,6 +19,7 @@ mod tests;
 mod text;
 mod wire;
 
+pub use allowance::{Allowance, Exceeded};
 pub use compatibility::Level;
 pub use compatibility::Policy;
 pub use diff::Change;
@@ -140,12 +142,29 @@ impl Schema {
     }
 
     /// Checks that the payload is one whole value of this schema.
-    pub fn validate(&self, body: &Body<'_>) -> Result<(), Error> {
+    pub fn validate_within(&self, body: &Body<'_>, allowance: &Allowance<'_>) -> Result<(), Error> {
+        let verdict = match &self.0.model {
+            Model::Avro(avro) => avro.validate(body.payload, allowance),
+            Model::Protobuf(protobuf) => protobuf.validate(body, allowance),
+            Model::Json(json) => json.validate(body.payload, allowance),
+        };
+        allowance.check().and(verdict)
+    }
+
+    #[cfg(test)]
+    fn validate(&self, body: &Body<'_>) -> Result<(), Error> {
+        self.validate_within(body, &Allowance::unlimited())
+    }
+
+    /// As [`Self::decode`], unless that would take more than about `bytes_max` beside the result.
+    pub fn decode_within(&self, body: &Body<'_>, bytes_max: usize) -> Result<String, Error> {
+        let allowance = Allowance::new(bytes_max, &|| false);
         match &self.0.model {
-            Model::Avro(avro) => avro.validate(body.payload),
-            Model::Protobuf(protobuf) => protobuf.validate(body),
-            Model::Json(json) => json.validate(body.payload),
+            Model::Avro(_) => {}
+            Model::Protobuf(protobuf) => protobuf.reserve_tree(body, &allowance)?,
+            Model::Json(_) => json::reserve_tree(body.payload, &allowance)?,
         }
+        self.decode(body)
     }
 
     /// The payload as JSON on one line, which `Schema::encode` turns back into the same value.
@@ -164,7 +183,7 @@ impl Schema {
             Model::Protobuf(protobuf) => protobuf.encode(json, path),
             Model::Json(schema) => {
                 let text = json::compact(json)?;
-                schema.validate(text.as_bytes())?;
+                schema.validate(text.as_bytes(), &Allowance::unlimited())?;
                 Ok(text.into_bytes())
             }
         }

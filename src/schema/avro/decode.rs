@@ -7,6 +7,7 @@ use super::model::{Avro, Binary, Field, Temporal, Type, TypeId};
 use crate::limits::schema::{
     DECIMAL_DIGITS_MAX, DEPTH_MAX, OUTPUT_BYTES_MAX, VALUES_FREE, VALUES_PER_BYTE,
 };
+use crate::schema::Allowance;
 use crate::schema::document::{self, write_float, write_string};
 use crate::schema::error::Mismatch;
 use crate::schema::source::Guid;
@@ -20,9 +21,10 @@ pub(super) fn decode(
     avro: &Avro,
     payload: &[u8],
     json: Option<&mut String>,
+    allowance: &Allowance<'_>,
 ) -> Result<(), Mismatch> {
     let values_left = VALUES_FREE + payload.len() * VALUES_PER_BYTE;
-    let mut decoder = Decoder { avro, rest: payload, json, values_left };
+    let mut decoder = Decoder { avro, rest: payload, json, values_left, allowance };
     decoder.value(avro.root, 0)?;
     match decoder.rest.len() {
         0 => Ok(()),
@@ -35,6 +37,7 @@ struct Decoder<'a> {
     rest: &'a [u8],
     json: Option<&'a mut String>,
     values_left: usize,
+    allowance: &'a Allowance<'a>,
 }
 
 impl<'a> Decoder<'a> {
@@ -79,9 +82,10 @@ impl<'a> Decoder<'a> {
     }
 
     fn value(&mut self, id: TypeId, depth: usize) -> Result<(), Mismatch> {
-        self.values_left = self.values_left.checked_sub(1).ok_or_else(|| {
-            Mismatch::limit("the payload holds too many empty values for its size")
-        })?;
+        self.values_left =
+            self.values_left.checked_sub(1).filter(|_| self.allowance.spend(1)).ok_or_else(
+                || Mismatch::limit("the payload holds too many empty values for its size"),
+            )?;
         if self.json.as_ref().is_some_and(|json| json.len() > OUTPUT_BYTES_MAX) {
             return Err(Mismatch::limit(format!("the JSON exceeds {OUTPUT_BYTES_MAX} bytes")));
         }
@@ -202,8 +206,7 @@ impl<'a> Decoder<'a> {
         let decimal = match meaning {
             Binary::Decimal { scale, .. } => Decimal::from_bytes(bytes, scale as i64),
             Binary::BigDecimal => {
-                let mut inner =
-                    Decoder { avro: self.avro, rest: bytes, json: None, values_left: 0 };
+                let mut inner = Decoder { rest: bytes, json: None, values_left: 0, ..*self };
                 let (unscaled, scale) = (inner.bytes()?, inner.long()?);
                 i32::try_from(scale).ok().and_then(|s| Decimal::from_bytes(unscaled, s.into()))
             }

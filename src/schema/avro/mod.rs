@@ -14,6 +14,7 @@ mod resolution;
 
 pub(super) use model::Avro;
 
+use super::Allowance;
 use super::compatibility::Findings;
 use super::document;
 use super::error::Error;
@@ -46,14 +47,14 @@ impl Avro {
     }
 
     /// Checks that `payload` is one datum.
-    pub(super) fn validate(&self, payload: &[u8]) -> Result<(), Error> {
-        Ok(decode::decode(self, payload, None)?)
+    pub(super) fn validate(&self, payload: &[u8], allowance: &Allowance<'_>) -> Result<(), Error> {
+        Ok(decode::decode(self, payload, None, allowance)?)
     }
 
     /// The datum as JSON.
     pub(super) fn decode(&self, payload: &[u8]) -> Result<String, Error> {
         let mut json = String::new();
-        decode::decode(self, payload, Some(&mut json))?;
+        decode::decode(self, payload, Some(&mut json), &Allowance::unlimited())?;
         Ok(json)
     }
 

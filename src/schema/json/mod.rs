@@ -1,8 +1,10 @@
 //! JSON Schema. `jsonschema` checks schemas and validates payloads.
 
 mod graph;
+mod metered;
 mod rules;
 
+use super::Allowance;
 use super::compatibility::{Findings, Policy};
 use super::document::{self, Node};
 use super::error::{Error, Mismatch, cause, quoted};
@@ -13,6 +15,7 @@ use crate::limits::schema::{
 };
 use graph::Graph;
 use jsonschema::{Draft, PatternOptions, Registry, Retrieve, Uri, Validator};
+use metered::{Metered, MeteredJson};
 use serde_json::Value;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -22,7 +25,7 @@ const BASE: &str = "registry:///";
 
 /// A JSON Schema with its references resolved.
 pub(super) struct JsonSchema {
-    validator: Validator,
+    validator: Validator<MeteredJson>,
     graph: Graph,
     title: Option<String>,
     /// The deepest payload that the validator has enough stack for.
@@ -124,7 +127,7 @@ impl JsonSchema {
         let patterns = PatternOptions::fancy_regex()
             .backtrack_limit(PATTERN_BACKTRACKS_MAX)
             .size_limit(PATTERN_BYTES_MAX);
-        let validator = jsonschema::options()
+        let validator = jsonschema::options_for()
             .with_draft(draft)
             .with_base_uri(BASE)
             .with_retriever(declared)
@@ -147,7 +150,9 @@ impl JsonSchema {
     }
 
     /// Checks that `payload` is JSON that this schema accepts.
-    pub(super) fn validate(&self, payload: &[u8]) -> Result<(), Error> {
+    pub(super) fn validate(&self, payload: &[u8], allowance: &Allowance<'_>) -> Result<(), Error> {
+        reserve_tree(payload, allowance)?;
+        allowance.spend(payload.len());
         let text = document::payload_text(payload)?;
         let value: Value = serde_json::from_str(text)
             .map_err(|error| Error::Payload(document::malformed(text, 0, &error)))?;
@@ -155,26 +160,34 @@ impl JsonSchema {
             let limit = self.depth_max;
             return Err(Error::Payload(format!("the JSON is nested more than {limit} deep")));
         }
-        if self.validator.is_valid(&value) {
+        if self.validator.is_valid(Metered(&value, allowance)) {
             return Ok(());
         }
+        allowance.check()?;
         // The verdict is memoised, but the errors of nested choices multiply.
         let mut budget = EXPLAIN_STEPS_MAX;
         if self.graph.charge_errors(self.graph.root, &value, &mut budget).is_none() {
             let cause = "the JSON does not match the schema, and is too complex to say where";
             return Err(Error::Payload(cause.to_owned()));
         }
-        self.validator.validate(&value).map_err(|error| {
-            // Quoting a whole object would push the cause out of the message.
-            let large = error.instance().is_object() || error.instance().is_array();
-            let cause = if large { cause(&error.masked_with("the value")) } else { cause(&error) };
-            let mismatch = Mismatch::new(cause);
-            match document::parse(text) {
-                Ok(root) => root.locate(follow(&root, error.instance_path().as_str()).at, mismatch),
-                Err(_) => mismatch,
-            }
-            .into()
-        })
+        let Err((mismatch, path)) =
+            self.validator.validate(Metered(&value, allowance)).map_err(|error| {
+                // Quoting a whole object would push the cause out of the message.
+                let large = error.instance().is_object() || error.instance().is_array();
+                let cause =
+                    if large { cause(&error.masked_with("the value")) } else { cause(&error) };
+                (Mismatch::new(cause), error.instance_path().clone())
+            })
+        else {
+            return Ok(());
+        };
+        // The allowance covers one tree.
+        drop(value);
+        Err(match document::parse(text) {
+            Ok(root) => root.locate(follow(&root, path.as_str()).at, mismatch),
+            Err(_) => mismatch,
+        }
+        .into())
     }
 
     /// Whether this schema accepts all that `writer` does, as far as the rules can tell.
@@ -186,6 +199,28 @@ impl JsonSchema {
     ) -> bool {
         rules::reads(&self.graph, &writer.graph, policy, findings)
     }
+}
+
+/// Fails if the parsed payload would exceed the allowance.
+pub(super) fn reserve_tree(payload: &[u8], allowance: &Allowance<'_>) -> Result<(), Error> {
+    // The first node of a map.
+    const OBJECT_BYTES: usize = 640;
+    if allowance.covers(payload.len() * OBJECT_BYTES) {
+        return Ok(());
+    }
+    let (mut bytes, mut in_string, mut rest) = (payload.len(), false, payload.iter());
+    while let Some(byte) = rest.next() {
+        match byte {
+            b'"' => in_string = !in_string,
+            b'\\' => _ = rest.next(),
+            _ if in_string => {}
+            b'{' => bytes += OBJECT_BYTES,
+            b'[' => bytes += 160,
+            b',' | b':' => bytes += 80,
+            _ => {}
+        }
+    }
+    allowance.reserve(bytes)
 }
 
 /// A JSON payload on one line.

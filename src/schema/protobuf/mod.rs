@@ -6,6 +6,7 @@ mod compile;
 mod payload;
 mod print;
 mod rules;
+mod walk;
 
 use super::compatibility::Findings;
 use super::error::{Error, cause, quoted};

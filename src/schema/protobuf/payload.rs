@@ -1,7 +1,9 @@
 //! Protobuf messages to and from JSON, in the standard mapping with the file's own field names.
 
+use super::walk::{TREE_BYTES_PER_BYTE_MAX, Walked, walk};
 use super::{Protobuf, guarded};
 use crate::limits::schema::{DEPTH_MAX, OUTPUT_BYTES_MAX};
+use crate::schema::Allowance;
 use crate::schema::document::{self, write_float, write_string};
 use crate::schema::error::{Error, Mismatch, cause};
 use crate::schema::text::offset_of;
@@ -24,8 +26,42 @@ impl Protobuf {
     }
 
     /// Checks that the payload is a message with all its required fields.
-    pub(in crate::schema) fn validate(&self, body: &Body<'_>) -> Result<(), Error> {
+    pub(in crate::schema) fn validate(
+        &self,
+        body: &Body<'_>,
+        allowance: &Allowance<'_>,
+    ) -> Result<(), Error> {
+        let walked = self.walk(body, allowance)?;
+        if !walked.may_be_incomplete {
+            return Ok(());
+        }
+        allowance.reserve(walked.tree_bytes)?;
         guarded(Error::Payload, || Ok(check_required(&self.read(body)?, &self.required)?))
+    }
+
+    /// Fails if the decoded message would exceed the allowance.
+    pub(in crate::schema) fn reserve_tree(
+        &self,
+        body: &Body<'_>,
+        allowance: &Allowance<'_>,
+    ) -> Result<(), Error> {
+        if allowance.covers(body.payload.len() * TREE_BYTES_PER_BYTE_MAX) {
+            return Ok(());
+        }
+        allowance.reserve(self.walk(body, allowance)?.tree_bytes)
+    }
+
+    fn walk(&self, body: &Body<'_>, allowance: &Allowance<'_>) -> Result<Walked, Error> {
+        let descriptor = self.message(&body.path)?;
+        guarded(Error::Payload, || {
+            walk(&descriptor, body.payload, &self.required, allowance).map_err(|mismatch| {
+                Error::Payload(format!(
+                    "it is not a {}: {}",
+                    descriptor.full_name(),
+                    Error::from(mismatch)
+                ))
+            })
+        })
     }
 
     /// The message as JSON. Fields without presence appear also when they have their default.

@@ -111,6 +111,17 @@ fn a_mutated_payload_is_refused_or_survives_a_round_trip() {
                 continue;
             };
             let (valid, decoded) = (schema.validate(&body), schema.decode(&body));
+            if schema.format() == crate::schema::Format::Protobuf {
+                // The walk and the library agree on what is well-formed.
+                let is_malformed = |error: Option<&crate::schema::Error>| {
+                    error.is_some_and(|it| it.to_string().starts_with("it is not a"))
+                };
+                assert_eq!(
+                    is_malformed(valid.as_ref().err()),
+                    is_malformed(decoded.as_ref().err()),
+                    "{valid:?} {decoded:?}"
+                );
+            }
             if valid.is_ok() && body.path.is_empty() {
                 let json = decoded.expect("a valid payload decodes");
                 assert_eq!(round_trip(&schema, &json), json);

@@ -1,0 +1,71 @@
+//! The time and memory that payloads may cost.
+
+use super::Error;
+use std::cell::Cell;
+
+/// Steps between two looks at the time. A step reads one value, or one byte for a pattern.
+const STEPS_PER_CHECK: usize = 16 * 1024;
+
+/// The time is for all payloads together, and the memory for each.
+pub struct Allowance<'a> {
+    bytes_max: usize,
+    is_late: &'a dyn Fn() -> bool,
+    steps: Cell<usize>,
+    exceeded: Cell<Option<Exceeded>>,
+}
+
+/// What ran out.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Exceeded {
+    Time,
+    Memory,
+}
+
+impl<'a> Allowance<'a> {
+    pub fn new(bytes_max: usize, is_late: &'a dyn Fn() -> bool) -> Self {
+        Self { bytes_max, is_late, steps: Cell::new(0), exceeded: Cell::new(None) }
+    }
+
+    pub fn unlimited() -> Self {
+        Self::new(usize::MAX, &|| false)
+    }
+
+    pub fn exceeded(&self) -> Option<Exceeded> {
+        self.exceeded.get()
+    }
+
+    /// Counts work, and returns whether it may go on.
+    pub(super) fn spend(&self, steps: usize) -> bool {
+        self.steps.set(self.steps.get() + steps);
+        if self.steps.get() >= STEPS_PER_CHECK {
+            self.steps.set(0);
+            self.exceeded.set(self.exceeded().or((self.is_late)().then_some(Exceeded::Time)));
+        }
+        self.exceeded().is_none()
+    }
+
+    pub(super) fn covers(&self, bytes: usize) -> bool {
+        bytes <= self.bytes_max
+    }
+
+    pub(super) fn reserve(&self, bytes: usize) -> Result<(), Error> {
+        if !self.covers(bytes) {
+            self.exceeded.set(Some(Exceeded::Memory));
+        }
+        self.check()
+    }
+
+    /// Fails if work was cut short, so that its result means nothing.
+    pub(super) fn check(&self) -> Result<(), Error> {
+        Err(Error::TooLarge(match self.exceeded() {
+            None => return Ok(()),
+            Some(Exceeded::Time) => {
+                "its batch takes too long to validate; send smaller batches, or simplify the schema"
+                    .to_owned()
+            }
+            Some(Exceeded::Memory) => {
+                format!("it needs more than {} bytes of memory to decode", self.bytes_max)
+            }
+        }))
+    }
+}

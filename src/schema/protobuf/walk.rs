@@ -1,0 +1,167 @@
+//! Checks a message in place. Decoding it would take up to 200 times its size.
+
+use super::payload::Required;
+use crate::limits::schema::DEPTH_MAX;
+use crate::schema::Allowance;
+use crate::schema::error::{Mismatch, cause};
+use prost_reflect::prost::DecodeError;
+use prost_reflect::prost::encoding::{
+    DecodeContext, WireType, decode_key, decode_varint, skip_field,
+};
+use prost_reflect::{FieldDescriptor, Kind, MessageDescriptor};
+use std::collections::BTreeSet;
+
+/// Memory of a decoded message with up to 11 fields, and of any other value.
+const MESSAGE_BYTES: usize = 700;
+const VALUE_BYTES: usize = 96;
+
+/// The most memory that one byte decodes to.
+pub(super) const TREE_BYTES_PER_BYTE_MAX: usize = (MESSAGE_BYTES + VALUE_BYTES) / 2;
+
+/// What a well-formed message showed.
+#[derive(Default)]
+pub(super) struct Walked {
+    /// About the memory that decoding takes.
+    pub(super) tree_bytes: usize,
+    /// A message lacks a required field, unless another part of it has that.
+    pub(super) may_be_incomplete: bool,
+}
+
+pub(super) fn walk(
+    descriptor: &MessageDescriptor,
+    mut payload: &[u8],
+    required: &Required,
+    allowance: &Allowance<'_>,
+) -> Result<Walked, Mismatch> {
+    let mut walk = Walk {
+        required,
+        allowance,
+        found: Walked { tree_bytes: payload.len(), ..Walked::default() },
+    };
+    walk.message(descriptor, &mut payload, None, 0).map(|()| walk.found)
+}
+
+struct Walk<'a> {
+    required: &'a Required,
+    allowance: &'a Allowance<'a>,
+    found: Walked,
+}
+
+struct Field {
+    number: u32,
+    kind: Kind,
+    is_list: bool,
+    is_group: bool,
+}
+
+impl Field {
+    fn of(message: &MessageDescriptor, number: u32) -> Option<Self> {
+        let own = message.get_field(number).map(|it| (it.kind(), it.is_list(), it.is_group()));
+        let extension =
+            || message.get_extension(number).map(|it| (it.kind(), it.is_list(), it.is_group()));
+        own.or_else(extension).map(|(kind, is_list, is_group)| Self {
+            number,
+            kind,
+            is_list,
+            is_group,
+        })
+    }
+}
+
+impl From<DecodeError> for Mismatch {
+    fn from(error: DecodeError) -> Self {
+        Self::new(cause(&error))
+    }
+}
+
+fn delimited<'a>(rest: &mut &'a [u8]) -> Result<&'a [u8], Mismatch> {
+    let length = usize::try_from(decode_varint(rest)?).unwrap_or(usize::MAX);
+    rest.split_off(..length).ok_or_else(|| Mismatch::new("it is cut short"))
+}
+
+impl Walk<'_> {
+    /// Reads all of `rest`, or up to the end of `group`.
+    fn message(
+        &mut self,
+        message: &MessageDescriptor,
+        rest: &mut &[u8],
+        group: Option<u32>,
+        depth: usize,
+    ) -> Result<(), Mismatch> {
+        if depth > DEPTH_MAX {
+            return Err(Mismatch::limit(format!("messages are nested more than {DEPTH_MAX} deep")));
+        }
+        let required = self.required.get(message.full_name()).into_iter().flatten();
+        let mut missing: BTreeSet<u32> = required.map(FieldDescriptor::number).collect();
+        if message.is_map_entry() && !self.required.is_empty() {
+            // An absent value is an empty message.
+            missing.insert(message.map_entry_value_field().number());
+        }
+        self.found.tree_bytes += MESSAGE_BYTES;
+        if message.full_name() == "google.protobuf.Any" {
+            // Printing decodes its contents too.
+            self.found.tree_bytes += rest.len() * TREE_BYTES_PER_BYTE_MAX;
+        }
+        self.allowance.spend(missing.len());
+        while (group.is_some() || !rest.is_empty()) && self.allowance.spend(1) {
+            let (number, wire) = decode_key(rest)?;
+            if wire == WireType::EndGroup && group == Some(number) {
+                break;
+            }
+            missing.remove(&number);
+            self.found.tree_bytes += VALUE_BYTES;
+            let read = match Field::of(message, number) {
+                Some(field) => self.field(&field, wire, rest, depth),
+                None => self.skip(number, wire, rest),
+            };
+            let name =
+                || message.get_field(number).map_or(number.to_string(), |it| it.name().to_owned());
+            read.map_err(|mismatch| mismatch.in_field(&name()))?;
+        }
+        self.found.may_be_incomplete |= !missing.is_empty();
+        Ok(())
+    }
+
+    fn field(
+        &mut self,
+        field: &Field,
+        wire: WireType,
+        rest: &mut &[u8],
+        depth: usize,
+    ) -> Result<(), Mismatch> {
+        let expected = if field.is_group { WireType::StartGroup } else { field.kind.wire_type() };
+        // The decoder ignores the wire type of a map.
+        let is_map = field.kind.as_message().is_some_and(MessageDescriptor::is_map_entry);
+        if wire != expected && !is_map {
+            if !field.is_list || field.is_group || wire != WireType::LengthDelimited {
+                return Err(Mismatch::new(format!("its wire type is {wire:?}, not {expected:?}")));
+            }
+            let mut packed = delimited(rest)?;
+            while !packed.is_empty() && self.allowance.spend(1) {
+                self.found.tree_bytes += VALUE_BYTES;
+                self.skip(field.number, expected, &mut packed)?;
+            }
+            return Ok(());
+        }
+        match &field.kind {
+            Kind::Message(inner) if field.is_group => {
+                self.message(inner, rest, Some(field.number), depth + 1)
+            }
+            Kind::Message(inner) => self.message(inner, &mut delimited(rest)?, None, depth + 1),
+            Kind::String => str::from_utf8(delimited(rest)?)
+                .map(drop)
+                .map_err(|_| Mismatch::new("the string is not UTF-8")),
+            _ => self.skip(field.number, wire, rest),
+        }
+    }
+
+    fn skip(&mut self, number: u32, wire: WireType, rest: &mut &[u8]) -> Result<(), Mismatch> {
+        let before = rest.len();
+        skip_field(wire, number, rest, DecodeContext::default())?;
+        if wire == WireType::StartGroup {
+            // Decoding keeps each field of an unknown group.
+            self.found.tree_bytes += (before - rest.len()) * VALUE_BYTES;
+        }
+        Ok(())
+    }
+}
