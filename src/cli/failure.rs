@@ -4,6 +4,7 @@ use super::output::printable;
 use crate::client::Error;
 use crate::client::connection::LOGIN;
 use crate::protocol::ErrorCode;
+use crate::types::text::shell_word;
 use crate::{config, node};
 use std::io::{self, Write as _};
 
@@ -138,16 +139,20 @@ fn next_step(error: &Error) -> Option<String> {
             }
         }
         Error::UnknownTopic { topic, .. } => {
-            return Some(format!("purlin topic list; or: purlin topic create {topic}"));
+            return Some(format!(
+                "purlin topic list; or: purlin topic create {}",
+                shell_word(topic)
+            ));
         }
         Error::UnknownPartition { topic, .. } => {
-            return Some(format!("purlin topic describe {topic}"));
+            return Some(format!("purlin topic describe {}", shell_word(topic)));
         }
         Error::OffsetOutOfRange { .. } => "earliest, latest, @TIMESTAMP, or a number in that range",
         Error::Corrupt { .. } => {
             "purlin log dump --deep on the segment in the broker's data directory"
         }
         Error::Unread { group, .. } => {
+            let group = shell_word(group);
             return Some(format!(
                 "purlin group describe {group} --members, to see who has them; or run this again"
             ));

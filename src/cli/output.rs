@@ -1,6 +1,8 @@
 //! Listings: a table for people, JSON for programs.
 
 use super::failure::Failure;
+use crate::types::text::is_unprintable;
+pub(super) use crate::types::text::printable;
 use comfy_table::{Table, presets};
 use serde::Serialize;
 use serde_json::Value;
@@ -122,25 +124,6 @@ pub(super) fn table<T: Serialize>(columns: &[&str], rows: &[T]) -> Result<String
         text.push('\n');
     }
     Ok(text)
-}
-
-/// A name as it can be shown on one line: clients choose names of groups and of themselves, and a
-/// control character in one must not command a terminal.
-pub(super) fn printable(text: &str) -> String {
-    let mut shown = String::with_capacity(text.len());
-    for character in text.chars() {
-        if is_unprintable(character) {
-            shown.extend(character.escape_default());
-        } else {
-            shown.push(character);
-        }
-    }
-    shown
-}
-
-/// Control characters, and those that reorder or break the text around them.
-fn is_unprintable(character: char) -> bool {
-    character.is_control() || matches!(character, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
 }
 
 /// Formats the message and fields of a log event as usual, with control characters escaped.

@@ -4,6 +4,7 @@ use super::connect::Connect;
 use super::failure::{Failure, did_you_mean, warn};
 use crate::client::Cluster;
 use crate::schema_client::{Error, Outside, Registry};
+use crate::types::text::shell_word;
 use std::sync::Arc;
 
 const VARIABLE: &str = "PURLIN_SCHEMA_REGISTRY_URL";
@@ -99,7 +100,7 @@ pub(super) async fn explain(registry: &Registry, subject: &str, error: Error) ->
         }
         Some(Error::VERSION_NOT_FOUND) => Failure::new(
             format!("subject '{subject}' has no such version"),
-            format!("purlin schema list {subject} --deleted"),
+            format!("purlin schema list {} --deleted", shell_word(subject)),
         ),
         _ => error.into(),
     }

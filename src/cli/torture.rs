@@ -13,6 +13,7 @@ use crate::torture::{
     Bounds, Error, Extras, FaultKind, FileSystem, Options, Own, Scenario, Target, Verdict, Who,
     Workload, check, history, network, report, run_with,
 };
+use crate::types::text::shell_word;
 use clap::ValueEnum as _;
 use clap::builder::{PossibleValue, PossibleValuesParser};
 use std::collections::BTreeMap;
@@ -297,20 +298,11 @@ fn again(seed: u64) -> String {
     if !words.iter().any(|word| is_seed(word)) {
         words.extend(["--seed".to_owned(), seed.to_string()]);
     }
-    words.iter().map(|word| quoted(word)).collect::<Vec<_>>().join(" ")
+    words.iter().map(shell_word).collect::<Vec<_>>().join(" ")
 }
 
 fn is_seed(word: &str) -> bool {
     word == "--seed" || word.starts_with("--seed=")
-}
-
-/// A word as a shell takes it for one.
-fn quoted(word: &str) -> String {
-    let is_plain = |letter: char| letter.is_alphanumeric() || "-_./,:=@+%".contains(letter);
-    if !word.is_empty() && word.chars().all(is_plain) {
-        return word.to_owned();
-    }
-    format!("'{}'", word.replace('\'', r"'\''"))
 }
 
 /// A directory that no run has used yet.

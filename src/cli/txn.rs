@@ -7,6 +7,7 @@ use crate::client::Admin;
 use crate::client::admin::{TransactionFilter, TransactionInfo};
 use crate::env::clock::{Clock as _, SystemClock};
 use crate::protocol::ErrorCode;
+use crate::types::text::shell_word;
 use crate::types::{Offset, TimestampMs};
 use serde::Serialize;
 use serde_json::json;
@@ -249,7 +250,7 @@ async fn abort_by_id(admin: &Admin, id: &str, output: &Output) -> Result<(), Fai
             &format!("'{shown}' has no open transaction; its state is {state}"),
         );
     }
-    let look = format!("purlin txn describe {shown}");
+    let look = format!("purlin txn describe {}", shell_word(id));
     admin.fence_producer(id).await.map_err(|error| Failure::of_change(error, &look))?;
     output.done(
         &result(true),
@@ -264,7 +265,7 @@ async fn abort_hanging(
     output: &Output,
 ) -> Result<(), Failure> {
     let shown = format!("offset {} of {topic}-{}", place.1, place.0);
-    let look = format!("purlin txn list --hanging --topic {topic}");
+    let look = format!("purlin txn list --hanging --topic {}", shell_word(topic));
     let hanging = admin.hanging_transactions(Some(topic)).await?;
     if let Some(one) = hanging.iter().find(|one| (one.partition, one.start_offset) == place) {
         admin.abort_hanging(one).await.map_err(|error| Failure::of_change(error, &look))?;
@@ -283,6 +284,6 @@ async fn abort_hanging(
             "the transaction at {shown} is not hanging; aborting it in one partition would break \
              its atomicity"
         ),
-        owner.map_or(look, |one| format!("purlin txn abort {}", printable(&one.transactional_id))),
+        owner.map_or(look, |one| format!("purlin txn abort {}", shell_word(&one.transactional_id))),
     ))
 }

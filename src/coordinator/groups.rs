@@ -121,6 +121,10 @@ impl Machine for Groups {
         }
     }
 
+    fn memory_bytes(&self) -> usize {
+        self.bytes()
+    }
+
     fn postpone(&mut self, by_ms: i64) {
         Self::postpone(self, by_ms);
     }

@@ -44,6 +44,9 @@ pub(super) trait Machine: Debug + Send + Sized + 'static {
     /// What the shard must check before and after `request`.
     fn access(request: &Self::Request) -> Access;
 
+    /// About the memory that the state takes.
+    fn memory_bytes(&self) -> usize;
+
     /// Reports that the shard could not write for `_by_ms`.
     fn postpone(&mut self, _by_ms: i64) {}
 

@@ -21,6 +21,7 @@
 //!
 //! Must never: decide about a group or a transaction outside of its state machine.
 
+pub mod admission;
 mod batch;
 mod changes;
 mod error;
@@ -73,6 +74,7 @@ pub struct Coordinators {
     groups: Arc<Runtime<Groups>>,
     transactions: Arc<Transactions>,
     shares: Arc<Shares>,
+    admission: admission::Admission,
 }
 
 /// A committed offset, for metrics.
@@ -125,7 +127,7 @@ impl Coordinators {
         let shares = Arc::new(Shares::new(Arc::clone(&groups), config, network.clone()));
         let transactions =
             Arc::new(Transactions::new(Arc::clone(&groups), config, network, Arc::clone(&shares)));
-        Arc::new(Self { groups, transactions, shares })
+        Arc::new(Self { groups, transactions, shares, admission: admission::Admission::default() })
     }
 
     /// Share groups and their stored delivery state.
@@ -239,6 +241,50 @@ impl Coordinators {
     pub fn open_transactions(&self) -> usize {
         let shards = self.transactions.runtime.all();
         shards.iter().filter_map(|shard| shard.inspect(txn::TxnShard::open_count)).sum()
+    }
+
+    #[doc(hidden)]
+    pub fn admission(&self) -> &admission::Admission {
+        &self.admission
+    }
+
+    /// False if a request adds to the stored state, and `owner` may add no more.
+    #[doc(hidden)]
+    pub fn admits_group(
+        &self,
+        group: &str,
+        owner: &str,
+        addition: admission::Addition<'_>,
+    ) -> bool {
+        let name_of =
+            |id| Some(self.groups.local.metadata.image().topic_by_id(id)?.name.as_str().into());
+        let growth = |it: &Groups| Some((it.growth(group, addition, name_of)?, it.is_crowded()));
+        self.groups
+            .inspect(group, growth)
+            .is_none_or(|(bytes, is_crowded)| self.admit(owner, bytes, is_crowded))
+    }
+
+    /// The same for a transactional id.
+    #[doc(hidden)]
+    pub fn admits_transactional_id(&self, id: &str, owner: &str) -> bool {
+        self.transactions
+            .runtime
+            .inspect(id, |it| it.crowding(id))
+            .is_none_or(|it| self.admit(owner, id.len(), it))
+    }
+
+    /// See [`admission::Admission::admit`].
+    #[doc(hidden)]
+    pub fn admit(&self, owner: &str, bytes: usize, is_crowded: bool) -> bool {
+        self.admission.admit(owner, bytes, is_crowded, self.groups.local.clock.monotonic_ms())
+    }
+
+    /// About the memory of groups, transactional ids and share state. May wait for the disk.
+    #[doc(hidden)]
+    pub fn memory_bytes(&self) -> usize {
+        self.groups.memory_bytes()
+            + self.transactions.runtime.memory_bytes()
+            + self.shares.runtime.memory_bytes()
     }
 
     /// The partitions that cannot be loaded because of a malformed record, each with the cause.

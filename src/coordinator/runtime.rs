@@ -58,6 +58,15 @@ impl<M: Machine> Runtime<M> {
         topic::partition_for(key, i32::try_from(count).ok()?)
     }
 
+    pub(super) fn memory_bytes(&self) -> usize {
+        self.all().iter().filter_map(|shard| shard.inspect(M::memory_bytes)).sum()
+    }
+
+    /// Looks at the state that holds `key`, if it is loaded here.
+    pub(super) fn inspect<T>(&self, key: &str, look: impl FnOnce(&M) -> Option<T>) -> Option<T> {
+        self.shard(self.partition_of(key)?)?.inspect(look)?
+    }
+
     /// The loaded shard that holds `key`.
     pub(super) async fn shard_of(&self, key: &str) -> Result<Arc<Shard<M>>, Error> {
         self.loaded_shard(self.partition_of(key).ok_or(Error::Unavailable)?).await

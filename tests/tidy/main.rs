@@ -26,7 +26,10 @@ const ARROWS: &[(&str, &str)] = &[
     ("replica", "types"),
     ("partition", "types env protocol metrics config log rpc replica remote"),
     ("metadata::state", "types protocol security"),
-    ("delivery", "types env protocol metrics config log rpc partition metadata coordinator"),
+    (
+        "delivery",
+        "types env protocol metrics config security log rpc partition metadata coordinator",
+    ),
     ("tiering", "types env metrics config bucket remote log partition metadata delivery"),
     ("delivery::state", "types"),
     (
@@ -36,7 +39,7 @@ const ARROWS: &[(&str, &str)] = &[
     ),
     (
         "registry",
-        "types env protocol metrics security config schema rpc metadata coordinator kafka",
+        "types env protocol metrics security config log schema rpc metadata coordinator kafka",
     ),
     ("jq", "types env protocol client schema"),
     ("connect", "types env protocol metrics security config client jq schema schema_client"),

@@ -237,8 +237,13 @@ pub struct RealDisk;
 const FILE_SYSTEMS_WITH_SYNCFS: [u32; 2] = [0xef53 /* ext4 */, 0x5846_5342 /* xfs */];
 
 /// `f_type` of the file systems on which a write to allocated blocks may need new ones.
-const COPY_ON_WRITE_FILE_SYSTEMS: [u32; 3] =
-    [0x9123_683e /* btrfs */, 0x2fc1_2fc1 /* zfs */, 0xca45_1a4e /* bcachefs */];
+/// An overlay does not tell what lies below it.
+const COPY_ON_WRITE_FILE_SYSTEMS: [u32; 4] = [
+    0x9123_683e, // btrfs
+    0x2fc1_2fc1, // zfs
+    0xca45_1a4e, // bcachefs
+    0x794c_7630, // overlayfs
+];
 
 /// The first Linux whose `syncfs` tells of errors that happened while writing back.
 const SYNCFS_TELLS_ERRORS_SINCE: (u32, u32) = (5, 8);

@@ -31,6 +31,9 @@ pub struct Sample {
     pub slowest: Duration,
     /// Whether an operation failed for lack of space or quota.
     pub out_of_space: bool,
+    /// The syncs that finished, and their time together.
+    pub syncs: u32,
+    pub sync_time: Duration,
 }
 
 impl Activity {
@@ -60,6 +63,9 @@ impl Activity {
         if let Some(observer) = &self.1 {
             observer.observe(scope, start.elapsed());
         }
+        let finished = &mut self.lock().finished;
+        finished.syncs = finished.syncs.saturating_add(1);
+        finished.sync_time += start.elapsed();
         result
     }
 

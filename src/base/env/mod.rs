@@ -24,5 +24,6 @@ pub mod page_cache;
 pub mod rng;
 pub mod shutdown;
 pub mod spawn;
+pub mod turns;
 pub mod usage;
 pub mod wakeups;

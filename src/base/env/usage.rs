@@ -65,6 +65,36 @@ pub fn free_memory_bytes() -> Option<u64> {
     bytes_of(&fs::read_to_string("/proc/meminfo").ok()?, "MemAvailable:")
 }
 
+/// The least of the machine's memory, and the limits of this process and of its control groups.
+pub fn memory_limit_bytes() -> Option<u64> {
+    use rustix::process::{Resource, getrlimit};
+    let read = |path: &str| fs::read_to_string(path).ok();
+    let machine = read("/proc/meminfo").and_then(|text| bytes_of(&text, "MemTotal:"));
+    let process = [Resource::As, Resource::Data].map(|it| getrlimit(it).current);
+    [machine, control_group_limit(&read)].into_iter().chain(process).flatten().min()
+}
+
+/// A container may see its own group as the root, so a file may be missing at any level.
+fn control_group_limit(read: &dyn Fn(&str) -> Option<String>) -> Option<u64> {
+    let limit = |line: &str| {
+        let (controllers, path) = line.split_once(':')?.1.split_once(':')?;
+        let (mount, file) = match controllers {
+            "" => ("", "memory.max"),
+            "memory" => ("/memory", "memory.limit_in_bytes"),
+            _ => return None,
+        };
+        let levels = std::iter::successors(Some(path), |it| Some(it.rsplit_once('/')?.0));
+        let texts = levels.filter_map(|it| read(&format!("/sys/fs/cgroup{mount}{it}/{file}")));
+        texts.filter_map(|text| text.trim().parse::<u64>().ok()).min()
+    };
+    read("/proc/self/cgroup")?.lines().filter_map(limit).min()
+}
+
+/// CPU time of the calling thread.
+pub fn thread_time() -> std::time::Duration {
+    rustix::time::clock_gettime(rustix::time::ClockId::ThreadCPUTime).try_into().unwrap_or_default()
+}
+
 /// CPU time of the whole machine since it started.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Machine {
@@ -89,6 +119,24 @@ pub fn of_machine() -> Option<Machine> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_lowest_limit_of_any_enclosing_control_group_counts() {
+        let limit = |groups: &str| {
+            control_group_limit(&|path| {
+                let text = match path {
+                    "/proc/self/cgroup" => groups,
+                    "/sys/fs/cgroup/pod/app/memory.max" => "max\n",
+                    "/sys/fs/cgroup/pod/memory.max" => "2000\n",
+                    "/sys/fs/cgroup/memory/memory.limit_in_bytes" => "1000\n",
+                    _ => return None,
+                };
+                Some(text.to_owned())
+            })
+        };
+        let groups = ["0::/pod/app\n", "5:cpu:/\n4:memory:/docker/1\n", "0::/\n"];
+        assert_eq!(groups.map(limit), [Some(2000), Some(1000), None]);
+    }
 
     #[test]
     fn a_program_may_be_called_anything() {

@@ -1,5 +1,6 @@
 //! One scrape, in Prometheus's text format.
 
+use crate::types::text::printable;
 use prometheus_client::encoding::{EncodeGaugeValue, EncodeMetric, MetricEncoder, prometheus_text};
 use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::metrics::gauge::ConstGauge;
@@ -83,7 +84,10 @@ struct Series<M, const N: usize> {
 impl<M: EncodeMetric + TypedMetric, const N: usize> EncodeMetric for Series<M, N> {
     fn encode(&self, mut encoder: MetricEncoder<'_>) -> fmt::Result {
         self.rows.iter().try_for_each(|(values, metric)| {
-            let labels: Vec<_> = self.labels.into_iter().zip(values).collect();
+            // The format has an escape for line feeds, and for no other control character.
+            let shown =
+                |value: &String| Vec::from_iter(value.split('\n').map(printable)).join("\n");
+            let labels: Vec<_> = self.labels.into_iter().zip(values.iter().map(shown)).collect();
             metric.encode(encoder.encode_family(&labels)?)
         })
     }

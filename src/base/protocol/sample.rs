@@ -12,13 +12,52 @@ use bytes::Bytes;
 #[derive(Debug, Clone)]
 pub struct Tape<'a> {
     rest: &'a [u8],
+    vocabulary: Option<&'a Vocabulary>,
+    /// `Struct.field`
+    field: &'static str,
 }
+
+/// Values that mean something to a running cluster. The first entry whose key is a part of
+/// `Struct.field` applies.
+#[doc(hidden)]
+#[derive(Debug, Default)]
+#[non_exhaustive]
+pub struct Vocabulary {
+    pub numbers: Choices<i64>,
+    pub texts: Choices<String>,
+    pub bytes: Choices<Bytes>,
+    pub ids: Choices<[u8; 16]>,
+    pub tags: Choices<(u32, Bytes)>,
+}
+
+type Choices<T> = Vec<(&'static str, Vec<T>)>;
 
 impl<'a> Tape<'a> {
     /// Reads `bytes`, and zeros for ever after.
     #[must_use]
     pub fn new(bytes: &'a [u8]) -> Self {
-        Self { rest: bytes }
+        Self { rest: bytes, vocabulary: None, field: "" }
+    }
+
+    /// A tape that takes its values from `vocabulary`, and keeps arrays short.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with(self, vocabulary: &'a Vocabulary) -> Self {
+        Self { vocabulary: Some(vocabulary), ..self }
+    }
+
+    #[doc(hidden)]
+    pub fn enter(&mut self, field: &'static str) {
+        self.field = field;
+    }
+
+    fn pick<T: Clone>(&mut self, kind: fn(&Vocabulary) -> &Choices<T>) -> Option<T> {
+        let (_, values) = kind(self.vocabulary?).iter().find(|it| self.field.contains(it.0))?;
+        Some(values[usize::from(self.byte()).checked_rem(values.len())?].clone())
+    }
+
+    pub(crate) fn id(&mut self) -> [u8; 16] {
+        self.pick(|it| &it.ids).unwrap_or_else(|| std::array::from_fn(|_| self.byte()))
     }
 
     /// The next byte.
@@ -34,6 +73,9 @@ impl<'a> Tape<'a> {
 
     /// A number of up to 64 bits, often one at an edge of its type.
     pub fn number(&mut self) -> i64 {
+        if let Some(number) = self.pick(|it| &it.numbers) {
+            return number;
+        }
         match self.byte() {
             0 => 0,
             1 => 1,
@@ -57,6 +99,7 @@ impl<'a> Tape<'a> {
     pub fn length(&mut self) -> usize {
         match self.byte() {
             0 => 0,
+            byte if self.vocabulary.is_some() => [0, 1, 1, 1, 2][usize::from(byte % 5)],
             255 => 130 + usize::from(self.byte()),
             other => usize::from(other % 4),
         }
@@ -64,6 +107,9 @@ impl<'a> Tape<'a> {
 
     /// Bytes, sometimes enough of them to be shared rather than copied.
     pub fn bytes(&mut self) -> Bytes {
+        if let Some(bytes) = self.pick(|it| &it.bytes) {
+            return bytes;
+        }
         let repeat = if self.byte() == 255 { 20 } else { 1 };
         let block: Vec<u8> = (0..self.length()).map(|_| self.byte()).collect();
         Bytes::from(block.repeat(repeat))
@@ -72,6 +118,9 @@ impl<'a> Tape<'a> {
     /// Text, not only ASCII.
     pub fn text(&mut self) -> Str {
         const CHARS: [char; 8] = ['a', 'b', '-', '.', '_', '0', 'ß', '語'];
+        if let Some(text) = self.pick(|it| &it.texts) {
+            return text.into();
+        }
         let length = self.length();
         let text: String =
             (0..length).map(|_| CHARS[usize::from(self.byte()) % CHARS.len()]).collect();
@@ -84,6 +133,9 @@ impl<'a> Tape<'a> {
         if layout.flexible && self.byte() > 200 {
             for tag in 0..=u32::from(self.byte() % 2) {
                 fields.push(1000 + tag, self.bytes());
+            }
+            if let Some((tag, bytes)) = self.pick(|it| &it.tags) {
+                fields.push(tag, bytes);
             }
         }
         fields

@@ -204,7 +204,7 @@ macro_rules! wire_uuid {
                 Self::ZERO
             }
             fn sample(tape: &mut Tape<'_>, _: Layout) -> Self {
-                Self(std::array::from_fn(|_| tape.byte()))
+                Self(tape.id())
             }
         }
     )*};
@@ -448,8 +448,10 @@ macro_rules! schema {
                 let mut value = Self::default();
                 $(if ($versions).contains(&version) {
                     let nullable = $crate::protocol::schema::holds!(version $(, $nullable)?);
+                    tape.enter(concat!(stringify!($name), ".", stringify!($field)));
                     value.$field = <$ty as Wire>::sample(tape, Layout { nullable, ..layout });
                 })*
+                tape.enter(stringify!($name));
                 value.unknown_tagged_fields = tape.tagged_fields(layout);
                 value
             }

@@ -72,6 +72,8 @@ pub enum Feature {
     CheckedHeaders,
     /// Nodes claim their bucket, and delete there only by recorded decisions, after a grace period.
     BucketClaims,
+    /// Nodes publish the condition of their storage, and dead letters are written with a user's rights.
+    Isolation,
 }
 
 impl Feature {
@@ -99,7 +101,8 @@ impl Feature {
             | Self::RetainedDefaults
             | Self::RandomProducerIds
             | Self::CheckedHeaders
-            | Self::BucketClaims => 9,
+            | Self::BucketClaims
+            | Self::Isolation => 9,
         })
     }
 }

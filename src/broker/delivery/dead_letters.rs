@@ -3,6 +3,7 @@
 //! Nothing is ever given up here. A letter that cannot be written keeps its record in Archiving,
 //! and the reason becomes a health finding.
 
+use super::author::Author;
 use super::deposit::{Deposit, Deposited, Failure};
 use super::letter::Source;
 use super::queue::Queue;
@@ -119,7 +120,7 @@ impl Queue {
         let mut oversized = Oversized::new();
         let (mut failing_since, mut pause_ms) = (None, RETRY_MS);
         loop {
-            match self.dead_letter_step(delivery, &mut oversized).await {
+            match Box::pin(self.dead_letter_step(delivery, &mut oversized)).await {
                 Ok(Progress::Made) => (failing_since, pause_ms) = (None, RETRY_MS),
                 Ok(Progress::Waits) => self.letters.notified().await,
                 Ok(Progress::Done) => {
@@ -166,7 +167,8 @@ impl Queue {
             let Some(config) = config else { return Ok(Progress::Done) };
             config
         };
-        let target = delivery.target(&config).await?;
+        let target =
+            delivery.target(&config, self.partition.topic_partition().topic.as_str()).await?;
         let route = self.lock().state.route(target.id);
         match route {
             Route::Wait => {
@@ -283,7 +285,7 @@ impl Queue {
     ) -> Result<Deposited, Failure> {
         let (from, is_last) = (Some(mark.offset), mark.is_sealed);
         let deposit = Deposit { from, is_last, batch, ..self.probe(mark.topic, mark.partition) };
-        let result = delivery.deposit(deposit).await?;
+        let result = Box::pin(delivery.deposit(deposit)).await?;
         let mut inner = self.lock();
         inner.state.archive(&result.finished);
         inner.state.dead_lettered(&result.written, result.searched_to);
@@ -293,9 +295,15 @@ impl Queue {
 }
 
 impl Delivery {
-    /// Checks the rules that take the place of a Write ACL, and creates the topic if allowed.
-    async fn target(&self, config: &DeadLetters) -> Result<Target, Failure> {
+    /// Checks the name and the rights, and creates the topic if allowed.
+    async fn target(&self, config: &DeadLetters, source: &str) -> Result<Target, Failure> {
         config.check_name().map_err(Failure::Refused)?;
+        if let Some(author) = config.author.as_deref().map(Author::decode) {
+            let policy = self.host.config.access_policy();
+            author
+                .check(&policy, &self.host.metadata.image(), config, &[source])
+                .map_err(Failure::Refused)?;
+        }
         let name = &config.topic;
         if config.auto_create && self.host.metadata.image().topic_by_name(name).is_none() {
             self.create_topic(name).await?;

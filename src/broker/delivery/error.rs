@@ -25,8 +25,8 @@ pub(crate) enum Error {
     #[error("the coordinator cannot store more delivery state; delete unused share groups")]
     StoreFull,
     #[error(
-        "this node leads {SHARE_PARTITIONS_MAX} share-partitions already; delete unused share \
-         groups, or add nodes"
+        "this node leads {SHARE_PARTITIONS_MAX} share-partitions already, or this user's part of \
+         them; delete unused share groups, or add nodes"
     )]
     TooManyQueues,
     #[error("the partition cannot be read: {0}")]

@@ -12,6 +12,7 @@
 //!   leader cannot deliver what its successor has confirmed as accepted.
 //! - No lock that another layer takes is acquired under a queue's lock.
 
+pub(crate) mod author;
 mod dead_letters;
 mod deposit;
 mod error;
@@ -42,11 +43,14 @@ use crate::coordinator::share::{Key, Shares};
 use crate::env::clock::Clock;
 use crate::env::shutdown::Shutdown;
 use crate::env::spawn;
+use crate::env::turns::Turns;
 use crate::limits::delivery::{DEAD_LETTER_LOCKS, DECODERS_MAX, SHARE_PARTITIONS_MAX};
 use crate::metadata;
 use crate::metadata::state::configs::StaticConfigs;
 use crate::partition::{Partition, Table};
+use crate::types::memory::Pool;
 use crate::types::{NodeId, PartitionIndex, TopicId};
+use futures::FutureExt as _;
 use state::{Owner, Totals};
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -78,6 +82,8 @@ type Retired = BTreeMap<[String; 2], Totals>;
 pub struct Delivery {
     host: Host,
     queues: Mutex<BTreeMap<Key, Slot>>,
+    /// With ACLs, the last quarter of the places, of which each user gets a fifth.
+    last_places: Option<Turns>,
     sessions: Mutex<sessions::Sessions>,
     /// Kept while another queue of the same group and topic is open, so that their sum never falls.
     retired: Arc<Mutex<Retired>>,
@@ -105,25 +111,34 @@ fn is_over(slot: &Slot) -> bool {
 impl Delivery {
     /// [`Self::oversee`] has to run beside it.
     pub fn new(host: Host) -> Arc<Self> {
+        let bytes = host.config.memory_budget().share(Pool::DECODING);
+        let decoders = (bytes / crate::limits::DECOMPRESSED_BYTES_MAX).clamp(1, DECODERS_MAX);
+        let has_tenants = host.config.access_policy().is_enabled();
         Arc::new(Self {
             host,
+            last_places: has_tenants
+                .then(|| Turns::new(SHARE_PARTITIONS_MAX / 4, SHARE_PARTITIONS_MAX / 20)),
             queues: Mutex::default(),
             sessions: Mutex::default(),
             retired: Arc::default(),
             store_full_at_ms: Mutex::default(),
-            decoders: Arc::new(Semaphore::new(DECODERS_MAX)),
+            decoders: Arc::new(Semaphore::new(decoders)),
             deposits: (0..DEAD_LETTER_LOCKS).map(|_| tokio::sync::Mutex::default()).collect(),
         })
     }
 
     /// The queue of a partition that this node leads. The first call loads it.
-    pub(crate) async fn queue(self: &Arc<Self>, key: &Key) -> Result<Arc<Queue>, Error> {
+    pub(crate) async fn queue(
+        self: &Arc<Self>,
+        key: &Key,
+        user: &str,
+    ) -> Result<Arc<Queue>, Error> {
         let known = lock(&self.queues).get(key).and_then(loaded);
         // A queue of an earlier epoch closes itself here.
         if let Some(queue) = known.filter(|queue| queue.check_leader().is_ok()) {
             return Ok(queue);
         }
-        let mut slot = self.slot(key, self.led(key)?)?;
+        let mut slot = self.slot(key, self.led(key)?, user)?;
         let result = slot.wait_for(Option::is_some).await.map(|result| result.clone());
         result.ok().flatten().unwrap_or(Err(Error::Unavailable))
     }
@@ -133,19 +148,33 @@ impl Delivery {
         partition.filter(|partition| partition.is_leader()).ok_or(Error::NotLeader)
     }
 
-    fn slot(self: &Arc<Self>, key: &Key, partition: Arc<Partition>) -> Result<Slot, Error> {
+    fn slot(
+        self: &Arc<Self>,
+        key: &Key,
+        partition: Arc<Partition>,
+        user: &str,
+    ) -> Result<Slot, Error> {
         let mut queues = lock(&self.queues);
         match queues.get(key) {
             Some(slot) if !is_over(slot) => return Ok(slot.clone()),
             None if queues.len() >= SHARE_PARTITIONS_MAX => return Err(Error::TooManyQueues),
             _ => {}
         }
+        // A queue that is loaded again must not lose its place.
+        let is_new = !queues.contains_key(key);
+        let contested = self.contested_places(queues.len()).filter(|_| is_new);
+        let place = contested
+            .map(|it| {
+                tokio::task::unconstrained(it.take(user)).now_or_never().ok_or(Error::TooManyQueues)
+            })
+            .transpose()?;
         let (sender, slot) = watch::channel(None);
         queues.insert(key.clone(), slot.clone());
         drop(queues);
         let (this, key) = (Arc::clone(self), key.clone());
         // In a task of its own, so that the load outlives the request that began it.
         drop(spawn::spawn("share-partition", async move {
+            let _place = place;
             let on_download = || drop(sender.send_replace(Some(Err(Error::Downloading))));
             let result = Queue::load(&this, key, partition, on_download).await;
             this.note(result.as_ref().err());
@@ -155,6 +184,15 @@ impl Delivery {
             }
         }));
         Ok(slot)
+    }
+
+    fn contested_places(&self, queues: usize) -> Option<&Turns> {
+        self.last_places.as_ref().filter(|_| queues >= SHARE_PARTITIONS_MAX / 4 * 3)
+    }
+
+    /// Whether users with many queues may open no more.
+    pub fn is_crowded(&self) -> bool {
+        self.contested_places(lock(&self.queues).len()).is_some()
     }
 
     fn all(&self) -> Vec<Arc<Queue>> {

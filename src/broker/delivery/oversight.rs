@@ -64,7 +64,7 @@ impl Delivery {
         }
         listed.sort_by_key(|one| !one.has_archiving);
         for some in listed.chunks(DISCOVERY_LOADS_MAX) {
-            let loads: Vec<_> = some.iter().map(|one| self.queue(&one.key)).collect();
+            let loads: Vec<_> = some.iter().map(|one| self.queue(&one.key, "")).collect();
             // The next round tries the failed ones again.
             join_all(loads).await;
         }
@@ -140,7 +140,7 @@ impl Queue {
         if is_remote && is_recent {
             return Ok(());
         }
-        let read = self.read(offset, 0, true, Isolation::ReadUncommitted).await;
+        let read = self.read(offset, 0, true, Isolation::ReadUncommitted, None).await;
         if read.as_ref().is_ok_and(|read| read.bytes.is_empty()) {
             return Err(Error::Downloading);
         }

@@ -7,6 +7,7 @@ use crate::limits::DECOMPRESSED_BYTES_MAX;
 use crate::limits::delivery::{
     CHECK_MS, FIRST_READ_BYTES, KEYS_MAX, READ_BYTES_MAX, READS_PER_TURN_MAX,
 };
+use crate::log::BatchLimit;
 use crate::partition::{Isolation, ReadRequest, Records, next_offset};
 use crate::protocol::records::{
     BatchError, BatchHeader, BatchIter, Compression, RawRecords, unpack_records,
@@ -16,10 +17,12 @@ use bytes::Bytes;
 use std::collections::BTreeSet;
 use std::hash::{DefaultHasher, Hasher as _};
 use std::ops::Range;
+use std::sync::Arc;
 
 /// What a fetch may still take.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Limits {
+pub(crate) struct Limits<'a> {
+    pub(crate) batch: &'a Arc<BatchLimit>,
     pub(crate) records_max: i64,
     /// Whether `records_max` holds within a batch too.
     pub(crate) is_exact: bool,
@@ -187,16 +190,18 @@ impl Queue {
         bytes_max: usize,
         at_least_one: bool,
         isolation: Isolation,
+        limit: Option<&Arc<BatchLimit>>,
     ) -> Result<Read, Error> {
         let found =
             self.partition.read(self.request(offset, bytes_max, at_least_one, isolation))?;
         let mut aborted = found.aborted.unwrap_or_default();
         aborted.sort_unstable_by_key(|(_, first)| *first);
-        Ok(Read { bytes: self.partition.load(found.records).await?, aborted })
+        let records = limit.into_iter().fold(found.records, Records::within);
+        Ok(Read { bytes: self.partition.load(records).await?, aborted })
     }
 
     /// Acquires records for a member. The caller has confirmed the queue since its request came.
-    pub(crate) async fn take(&self, owner: Owner, limits: Limits) -> Result<Taken, Error> {
+    pub(crate) async fn take(&self, owner: Owner, limits: Limits<'_>) -> Result<Taken, Error> {
         let mut sizes = self.turn.lock().await;
         let mut take = Take::new(owner, limits.records_max, limits.is_exact, limits.is_first);
         let mut chunks = Vec::new();
@@ -225,7 +230,7 @@ impl Queue {
     async fn take_more(
         &self,
         take: &mut Take,
-        limits: &Limits,
+        limits: &Limits<'_>,
         sizes: &mut Sizes,
         chunks: &mut Vec<Bytes>,
     ) -> Result<bool, Error> {
@@ -239,7 +244,9 @@ impl Queue {
         let bytes_max = sizes.bytes_for(&offsets).min(bytes_left);
         // A batch may be larger than the estimate, and still fit.
         let at_least_one = may_exceed || bytes_max < bytes_left;
-        let read = self.read(offsets.start, bytes_max, at_least_one, isolation).await?;
+        let read = self
+            .read(offsets.start, bytes_max, at_least_one, isolation, Some(limits.batch))
+            .await?;
         let bytes = read.bytes.clone();
         if bytes.is_empty() && at_least_one {
             if !self.partition.is_remote(offsets.start) {

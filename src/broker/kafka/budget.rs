@@ -3,7 +3,10 @@
 //! Invariant: the bytes out on lease never exceed the budget, and a lease that is dropped is
 //! paid back, whatever way its owner ended.
 
+use crate::limits::quorum::FRAME_STEP_MS_MAX;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::time::Duration;
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
@@ -15,6 +18,21 @@ const UNIT_BYTES: usize = 1024;
 pub(super) struct Budget {
     units: Arc<Semaphore>,
     units_max: usize,
+    waits: Arc<Waits>,
+}
+
+#[derive(Debug, Default)]
+struct Waits {
+    current: AtomicUsize,
+    served: AtomicUsize,
+}
+
+struct Waiting<'a>(&'a AtomicUsize);
+
+impl Drop for Waiting<'_> {
+    fn drop(&mut self) {
+        self.0.fetch_sub(1, Relaxed);
+    }
 }
 
 /// Bytes taken out of a budget, until dropped.
@@ -25,13 +43,21 @@ impl Budget {
     /// A budget of `bytes`.
     pub(super) fn new(bytes: usize) -> Self {
         let units_max = bytes.div_ceil(UNIT_BYTES);
-        Self { units: Arc::new(Semaphore::new(units_max)), units_max }
+        Self { units: Arc::new(Semaphore::new(units_max)), units_max, waits: Arc::default() }
     }
 
     /// Takes `bytes` (at most the whole budget), in the order of asking.
     pub(super) async fn take(&self, bytes: usize) -> Lease {
+        // A client that never waits must still yield to other tasks.
+        tokio::task::consume_budget().await;
+        if let Some(lease) = self.try_take(bytes) {
+            return lease;
+        }
+        self.waits.current.fetch_add(1, Relaxed);
+        let _waiting = Waiting(&self.waits.current);
         let units = self.units_of(bytes);
         let permit = Arc::clone(&self.units).acquire_many_owned(units).await;
+        self.waits.served.fetch_add(1, Relaxed);
         Lease(permit.expect("invariant: the semaphore is never closed"))
     }
 
@@ -40,23 +66,40 @@ impl Budget {
         Arc::clone(&self.units).try_acquire_many_owned(self.units_of(bytes)).ok().map(Lease)
     }
 
-    /// Takes `bytes`, or what is left if that is less, but at least `least`, for which it waits.
+    /// Takes `bytes`, or half of what is left if that is less, but at least `least`.
+    pub(super) fn try_take_some(&self, bytes: usize, least: usize) -> Option<Lease> {
+        self.try_take(bytes.min((self.left() / 2).max(least)))
+    }
+
+    /// As [`Self::try_take_some`], but waits for `least`.
     pub(super) async fn take_some(&self, bytes: usize, least: usize) -> Lease {
-        let mut units = self.units_of(bytes);
-        let least_units = self.units_of(least.min(bytes));
+        match self.try_take_some(bytes, least) {
+            Some(lease) => lease,
+            None => self.take(least.min(bytes)).await,
+        }
+    }
+
+    pub(super) fn has_waiters(&self) -> bool {
+        self.waits.current.load(Relaxed) > 0
+    }
+
+    /// Resolves once there are waiters, and none has been served for a while.
+    pub(super) async fn stagnation(&self) {
+        let look = || self.has_waiters().then(|| self.waits.served.load(Relaxed));
         loop {
-            if let Ok(permit) = Arc::clone(&self.units).try_acquire_many_owned(units) {
-                return Lease(permit);
-            }
-            units /= 2;
-            if units < least_units {
-                return self.take(least.min(bytes)).await;
+            let before = look();
+            tokio::time::sleep(Duration::from_millis(FRAME_STEP_MS_MAX)).await;
+            if before.is_some() && before == look() {
+                return;
             }
         }
     }
 
+    pub(super) fn held(&self) -> usize {
+        self.units_max * UNIT_BYTES - self.left()
+    }
+
     /// Bytes that are not out on lease.
-    #[cfg(test)]
     pub(super) fn left(&self) -> usize {
         self.units.available_permits() * UNIT_BYTES
     }

@@ -16,9 +16,13 @@
 //!
 //! Must never: know what a request means.
 
+use super::Pools;
+use super::frame::Leases;
+use crate::limits::quorum::{FRAME_STEP_MS_MAX, LARGE_RESPONSE_BYTES, WRITE_STEPS_MAX};
 use std::io::{self, IoSlice};
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
 
 use bytes::{Buf as _, Bytes};
@@ -31,7 +35,7 @@ use tokio::time::timeout;
 
 use super::budget::{Budget, Lease};
 use super::frame::{FrameBudgets, FrameError, FrameOptions, FrameReader};
-use super::intake::Intake;
+
 use crate::env::shutdown::Shutdown;
 use crate::limits;
 use crate::security::tls::Stream;
@@ -45,7 +49,6 @@ pub(super) struct Answer {
     /// Written one after the other; record bytes are shared, not copied.
     pub(super) chunks: Vec<Bytes>,
     /// What the answer was paid with, if it is large. Held until it is written.
-    #[expect(dead_code, reason = "paid back when dropped")]
     pub(super) lease: Option<Lease>,
 }
 
@@ -105,20 +108,24 @@ pub(super) trait Service: Send + Sync {
 /// Settings of a connection.
 #[derive(Debug, Clone)]
 pub(super) struct ConnectionOptions {
-    /// Budget of request bytes shared by all connections of the node.
-    pub(super) request_budget: Budget,
-    /// The part of it that incomplete requests may take.
-    pub(super) intake: Intake,
+    pub(super) pools: Arc<Pools>,
     /// How large requests may be, and how slow.
     pub(super) frames: FrameOptions,
     /// Time without progress after which a reader is given up.
     pub(super) write_stall_max: Duration,
 }
 
+/// What a connection holds beside its current request and response.
+struct Backlog {
+    answers: Budget,
+    /// It has sent an oversized request, so it may hold the one place for those.
+    has_oversize: AtomicBool,
+}
+
 struct Queued {
     outcome: QueuedOutcome,
     /// Pays for the request until its answer is written.
-    _request: [Lease; 2],
+    _request: Leases,
     /// Pays for the answer while it waits.
     _response: Option<Lease>,
 }
@@ -139,21 +146,27 @@ pub(super) async fn run(
     let (read_half, write_half) = stream.into_split();
     service.opened(write_half.socket());
     let budgets = FrameBudgets {
-        node: options.request_budget.clone(),
-        intake: options.intake.clone(),
+        node: options.pools.requests.clone(),
+        intake: options.pools.intake.clone(),
         connection: Budget::new(limits::CONNECTION_REQUEST_BYTES_IN_FLIGHT_MAX),
     };
     let mut frames = FrameReader::new(read_half, budgets, options.frames);
     let (sender, receiver) = mpsc::channel(limits::CONNECTION_REQUESTS_IN_FLIGHT_MAX);
 
-    let writer = write_answers(write_half, receiver, options.write_stall_max);
+    let backlog = Backlog {
+        answers: Budget::new(limits::CONNECTION_RESPONSE_BYTES_QUEUED_MAX),
+        has_oversize: AtomicBool::new(false),
+    };
+    let writer = write_answers(write_half, receiver, options, &backlog);
     tokio::pin!(writer);
-    let reader = read_requests(&mut frames, service, sender, shutdown);
+    let reader = read_requests(&mut frames, service, sender, &backlog, &options.pools, shutdown)
+        .map(|why| why.unwrap_or_else(|| options.pools.evict(peer)));
 
     let why = tokio::select! {
         // The writer only ends first when the socket failed.
         result = &mut writer => match result {
             Ok(()) => "closed".to_owned(),
+            Err(error) if error.kind() == io::ErrorKind::OutOfMemory => options.pools.evict(peer),
             Err(error) => format!("responses could not be written: {error}"),
         },
         why = reader => {
@@ -166,19 +179,20 @@ pub(super) async fn run(
     purlin_base::debug!(%peer, why, "connection ended");
 }
 
-/// Reads and handles requests until the connection has to end; says why.
+/// Reads and handles requests until the connection has to end; says why, unless it is evicted.
 async fn read_requests(
     frames: &mut FrameReader<impl AsyncRead + Unpin>,
     service: &impl Service,
     sender: mpsc::Sender<Queued>,
+    backlog: &Backlog,
+    pools: &Pools,
     mut shutdown: Shutdown,
-) -> String {
-    let waiting_answers = Budget::new(limits::CONNECTION_RESPONSE_BYTES_QUEUED_MAX);
+) -> Option<String> {
     loop {
         let login_bytes_max = match service.next() {
             Next::Request => None,
             Next::Login { bytes_max } => Some(bytes_max),
-            Next::Close(why) => return why,
+            Next::Close(why) => return Some(why),
         };
         let next = async {
             if let Some(left) = service.muted_for() {
@@ -191,23 +205,31 @@ async fn read_requests(
         };
         let frame = tokio::select! {
             frame = next => frame,
-            () = shutdown.wait() => return "the node is shutting down".to_owned(),
+            () = shutdown.wait() => return Some("the node is shutting down".to_owned()),
         };
-        let frame = match frame {
+        let mut frame = match frame {
             Ok(frame) => frame,
             Err(error) => {
                 if !matches!(error, FrameError::Closed | FrameError::Idle(_)) {
                     purlin_base::info!(%error, "closing a client connection");
                 }
-                return error.to_string();
+                return Some(error.to_string());
             }
         };
         let may_abandon = !service.outlives_peer(&frame.bytes);
+        let may_evict = may_abandon && frame.leases.1.bytes() > limits::FRAME_BYTES_FREE;
+        if may_abandon && !may_evict {
+            // It may wait for minutes, and a connection has only one such request at a time.
+            frame.leases.1.shrink_to(0);
+        }
+        let is_oversize = frame.leases.2.is_some();
+        backlog.has_oversize.fetch_or(is_oversize, Relaxed);
         let outcome = tokio::select! {
             biased;
             outcome = service.call(frame.bytes) => outcome,
-            () = frames.peer_gone(), if may_abandon => return "the client left while waiting".to_owned(),
-            () = shutdown.wait() => return "the node is shutting down".to_owned(),
+            () = async { Box::pin(pools.request_stagnation(is_oversize)).await }, if may_evict => return None,
+            () = frames.peer_gone(), if may_abandon => return Some("the client left while waiting".to_owned()),
+            () = shutdown.wait() => return Some("the node is shutting down".to_owned()),
         };
         let outcome = match outcome {
             Outcome::Answer(answer) => QueuedOutcome::Answer(answer),
@@ -215,17 +237,17 @@ async fn read_requests(
             Outcome::Nothing => continue,
             Outcome::Close(why) => {
                 purlin_base::info!(why, "closing a client connection");
-                return why;
+                return Some(why);
             }
         };
         // Until there is room for the answer, no further request is read.
         let response = match &outcome {
-            QueuedOutcome::Answer(answer) => Some(waiting_answers.take(answer.bytes()).await),
+            QueuedOutcome::Answer(answer) => Some(backlog.answers.take(answer.bytes()).await),
             QueuedOutcome::Later(_) => None,
         };
         let queued = Queued { outcome, _request: frame.leases, _response: response };
         if sender.send(queued).await.is_err() {
-            return "the writer ended".to_owned();
+            return Some("the writer ended".to_owned());
         }
     }
 }
@@ -234,7 +256,8 @@ async fn read_requests(
 async fn write_answers(
     mut socket: impl AsyncWrite + Unpin,
     mut queue: mpsc::Receiver<Queued>,
-    stall_max: Duration,
+    options: &ConnectionOptions,
+    backlog: &Backlog,
 ) -> io::Result<()> {
     let mut next = queue.recv().await;
     while let Some(mut first) = next.take() {
@@ -254,8 +277,15 @@ async fn write_answers(
                 }
             }
         }
-        write_all(&mut socket, &mut answers, stall_max).await?;
-        drop(paid);
+        let left = AtomicUsize::new(answers.iter().map(Answer::bytes).sum());
+        let leased = answers.iter().flat_map(|it| &it.lease).map(Lease::bytes).sum();
+        let eviction = async { Box::pin(eviction(&options.pools, &left, leased, backlog)).await };
+        tokio::select! {
+            biased;
+            written = write_all(&mut socket, &mut answers, &left, options.write_stall_max) => written?,
+            () = eviction => return Err(io::ErrorKind::OutOfMemory.into()),
+        }
+        drop((paid, answers));
         if next.is_none() {
             next = queue.recv().await;
         }
@@ -283,10 +313,43 @@ impl Queued {
     }
 }
 
+/// Resolves when a reader with `left` bytes to go makes too little progress while others need its memory.
+async fn eviction(pools: &Pools, left: &AtomicUsize, leased: usize, backlog: &Backlog) {
+    let responses = async {
+        let mut debt = None;
+        loop {
+            let before = left.load(Relaxed);
+            tokio::time::sleep(Duration::from_millis(FRAME_STEP_MS_MAX)).await;
+            let now = left.load(Relaxed);
+            // Only records are paid for ahead. Other responses count once they stay.
+            drop(debt.take());
+            debt = pools.responses.try_take(now.max(backlog.answers.held()).saturating_sub(leased));
+            let is_large = now.max(leased) > LARGE_RESPONSE_BYTES;
+            let is_slow = now == before || (is_large && now > (before - now) * WRITE_STEPS_MAX);
+            if is_slow && (debt.is_none() || pools.responses.has_waiters()) {
+                return;
+            }
+        }
+    };
+    let requests = async {
+        // The oversized request may arrive while this write is stalled.
+        let period = Duration::from_millis(2 * FRAME_STEP_MS_MAX);
+        while timeout(period, pools.request_stagnation(backlog.has_oversize.load(Relaxed)))
+            .await
+            .is_err()
+        {}
+    };
+    tokio::select! {
+        () = responses => {}
+        () = requests => {}
+    }
+}
+
 /// Writes all chunks, many to a call.
 async fn write_all(
     socket: &mut (impl AsyncWrite + Unpin),
     answers: &mut [Answer],
+    left: &AtomicUsize,
     stall_max: Duration,
 ) -> io::Result<()> {
     let mut chunks: std::collections::VecDeque<Bytes> = answers
@@ -303,6 +366,7 @@ async fn write_all(
         if written == 0 {
             return Err(io::ErrorKind::WriteZero.into());
         }
+        left.fetch_sub(written, Relaxed);
         while let Some(front) = chunks.front_mut() {
             if written < front.len() {
                 front.advance(written);

@@ -3,6 +3,7 @@
 use super::*;
 use crate::env::{shutdown, spawn};
 use crate::kafka::frame::FrameOptions;
+use crate::kafka::intake::Intake;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use tokio::io::AsyncReadExt as _;
@@ -62,7 +63,7 @@ struct Setup {
 
 async fn setup(script: Script, frames: FrameOptions) -> Setup {
     let budget = Budget::new(limits::REQUEST_BYTES_IN_FLIGHT_MAX);
-    let intake = Intake::new(limits::quorum::INCOMPLETE_REQUEST_BYTES_MAX);
+    let intake = Intake::within(limits::REQUEST_BYTES_IN_FLIGHT_MAX);
     setup_sharing(script, frames, (budget, intake)).await
 }
 
@@ -78,8 +79,7 @@ async fn setup_sharing(
     let script = Arc::new(script);
     let (trigger, shutdown) = shutdown::channel();
     let options = ConnectionOptions {
-        request_budget: budget.clone(),
-        intake,
+        pools: Arc::new(Pools { requests: budget.clone(), intake, ..Pools::default() }),
         frames,
         write_stall_max: Duration::from_millis(300),
     };
@@ -281,7 +281,7 @@ const MIB: usize = 1024 * 1024;
 
 /// Budgets for requests of up to 4 MiB, in the proportions of a node's.
 fn small_budgets() -> (Budget, Intake) {
-    (Budget::new(10 * MIB), Intake::new(5 * MIB))
+    (Budget::new(10 * MIB), Intake::new(5 * MIB, 4 * MIB))
 }
 
 fn largest_frame() -> Vec<u8> {

@@ -13,7 +13,7 @@ use bytes::Bytes;
 
 use super::access::{Access, Restrictions};
 use super::apis;
-use super::budget::{Budget, Lease};
+use super::budget::Lease;
 use super::connection::{Answer, Outcome, Service};
 use super::context::Context;
 use super::fetch_session::SessionCache;
@@ -28,7 +28,7 @@ use crate::protocol::{
     ApiKey, DecodeError, Message as _, Reader, Request, RequestHeader, ResponseHeader, Str, Writer,
 };
 use crate::security::access::{Meters, Policy, Principal, Session};
-use crate::{delivery, limits, metrics};
+use crate::{delivery, metrics};
 
 /// What all connections share.
 #[derive(Debug)]
@@ -38,8 +38,7 @@ pub(super) struct Broker {
     pub(super) hooks: super::Hooks,
     /// Remembered fetches.
     pub(super) sessions: SessionCache,
-    /// Pays for fetched records on their way out.
-    pub(super) responses: Budget,
+
     /// Ids for idempotent producers.
     pub(super) producer_ids: ProducerIds,
     /// Topics that are being created because a Metadata request named them.
@@ -57,7 +56,7 @@ impl Broker {
             context,
             hooks,
             sessions: SessionCache::default(),
-            responses: Budget::new(limits::RESPONSE_BYTES_IN_FLIGHT_MAX),
+
             producer_ids: ProducerIds::default(),
             appends: Handover::default(),
             auto_creations: handlers::AutoCreations::default(),
@@ -104,6 +103,15 @@ pub(super) struct Call {
 }
 
 impl Call {
+    /// Who shared resources are accounted to: the user, or without a login `otherwise`.
+    pub(super) fn owner<'a>(&'a self, otherwise: &'a str) -> &'a str {
+        if self.session.principal.is_anonymous() {
+            otherwise
+        } else {
+            self.session.principal.as_str()
+        }
+    }
+
     /// The answer to this call as it goes onto the wire.
     pub(super) fn answer<R: Request>(&self, response: &R::Response) -> Answer {
         self.paid_answer::<R>(response, None)

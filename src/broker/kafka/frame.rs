@@ -62,13 +62,16 @@ pub(super) enum FrameError {
     Io(#[from] io::Error),
 }
 
+/// Of the connection's budget, of the node's, and for an oversized request.
+pub(super) type Leases = (Lease, Lease, Option<Lease>);
+
 /// One request, and what it was paid with.
 #[derive(Debug)]
 pub(super) struct Frame {
     /// The bytes after the length.
     pub(super) bytes: Bytes,
     /// Held until the request is answered.
-    pub(super) leases: [Lease; 2],
+    pub(super) leases: Leases,
 }
 
 /// What a reader must not exceed.
@@ -147,13 +150,13 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
         self.ahead = (length + FIRST_READ_BYTES).min(limits::FRAME_BYTES_FREE);
 
         let connection = self.budgets.connection.take(length * weight).await;
-        let (bytes, node) = if is_free {
-            let node = self.budgets.node.take(length * weight).await;
-            (self.buffer.split_to(length), node)
+        let (bytes, node, oversize) = if is_free {
+            let node = self.budgets.intake.admit_small(&self.budgets.node, length * weight).await;
+            (self.buffer.split_to(length), node, None)
         } else {
             self.large(length, weight).await?
         };
-        Ok(Frame { bytes: bytes.freeze(), leases: [connection, node] })
+        Ok(Frame { bytes: bytes.freeze(), leases: (connection, node, oversize) })
     }
 
     /// The next frame of a client that has not logged in. It may be a bare SASL message, and takes
@@ -170,7 +173,8 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
         while self.buffer.len() < length {
             self.read(FIRST_READ_BYTES).await?;
         }
-        let leases = [self.budgets.connection.take(0).await, self.budgets.connection.take(0).await];
+        let leases =
+            (self.budgets.connection.take(0).await, self.budgets.connection.take(0).await, None);
         Ok(Frame { bytes: self.buffer.split_to(length).freeze(), leases })
     }
 
@@ -179,7 +183,7 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
         &mut self,
         length: usize,
         weight: usize,
-    ) -> Result<(BytesMut, Lease), FrameError> {
+    ) -> Result<(BytesMut, Lease, Option<Lease>), FrameError> {
         let FrameBudgets { node, intake, .. } = &self.budgets;
         let announced = Planted::BudgetByAnnouncedLength.is_active();
         let mut lease = node.take(if announced { length * weight } else { 0 }).await;
@@ -189,8 +193,9 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
         let (mut frame, mut arrival) = (BytesMut::new(), Arrival::default());
         while frame.len() < length {
             let step = FRAME_STEP_BYTES.min(length - frame.len());
-            intake.admit(&mut arrival, step * weight).await;
-            lease.merge(node.take(step * weight).await);
+            if intake.admit(&mut arrival, step * weight).await {
+                lease.merge(node.take(step * weight).await);
+            }
             let end = frame.len() + step;
             if end > frame.capacity() {
                 // Capacity that is not written yet takes address space, but no memory.
@@ -201,7 +206,7 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
             }
             frame.put((&mut self.buffer).take(step));
             let deadline = Instant::now() + time_left;
-            let mut eviction = pin!(intake.eviction());
+            let mut eviction = pin!(intake.eviction(arrival.oversize.is_some()));
             while frame.len() < end {
                 let missing = end - frame.len();
                 let until = deadline.min(Instant::now() + self.options.stall_max);
@@ -216,7 +221,7 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
             time_left = deadline.saturating_duration_since(Instant::now());
         }
         self.last_large = length;
-        Ok((frame, lease))
+        Ok((frame, lease, arrival.oversize))
     }
 
     /// Waits until the peer is gone, reading ahead a little meanwhile.

@@ -14,6 +14,7 @@ use tokio::net::tcp::OwnedWriteHalf;
 pub struct Hooks {
     pub registry: Option<Arc<dyn super::Registry>>,
     pub sockets: Arc<ClientSockets>,
+    pub pools: Arc<super::Pools>,
     pub read_only: Arc<super::ReadOnly>,
     pub reporter: Option<Arc<dyn Reporter>>,
     /// Issues join tokens and rotates the CA, on a secure node.

@@ -7,8 +7,7 @@
 
 use super::budget::{Budget, Lease};
 use crate::limits::quorum::FRAME_STEP_MS_MAX;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+
 use std::time::Duration;
 
 /// The share of a node's request budget that incomplete requests may take. Clones share it.
@@ -17,7 +16,12 @@ pub(super) struct Intake {
     share: Budget,
     /// Its one holder may exceed the share.
     overdraft: Budget,
-    waiting: Arc<AtomicUsize>,
+    /// The most that one request takes of the budget.
+    largest: usize,
+    /// Its one holder may go on beyond that, outside the budget.
+    oversize: Budget,
+    /// For small requests, while large ones queue for the budget.
+    reserve: Budget,
 }
 
 /// One request's part of the intake, until it is complete.
@@ -25,43 +29,74 @@ pub(super) struct Intake {
 pub(super) struct Arrival {
     steps: Vec<Lease>,
     overdraft: Option<Lease>,
-}
-
-struct Waiting<'a>(&'a AtomicUsize);
-
-impl Drop for Waiting<'_> {
-    fn drop(&mut self) {
-        self.0.fetch_sub(1, Ordering::Relaxed);
-    }
+    admitted: usize,
+    /// To be held until the response is written.
+    pub(super) oversize: Option<Lease>,
 }
 
 impl Intake {
-    pub(super) fn new(bytes: usize) -> Self {
-        Self { share: Budget::new(bytes), overdraft: Budget::new(1), waiting: Arc::default() }
+    pub(super) fn new(share: usize, largest: usize) -> Self {
+        let [overdraft, oversize] = [1, 1].map(Budget::new);
+        Self {
+            share: Budget::new(share),
+            overdraft,
+            largest,
+            oversize,
+            reserve: Budget::new(share / 16),
+        }
     }
 
-    /// Waits until a request may grow by `bytes`.
-    pub(super) async fn admit(&self, arrival: &mut Arrival, bytes: usize) {
+    /// Leaves enough of a request budget for one request that finishes regardless, and for complete ones.
+    pub(super) fn within(budget: usize) -> Self {
+        let largest = budget / 64 * 25;
+        Self::new(budget - largest - budget / 32, largest)
+    }
+
+    /// Pays for a request that has arrived at once.
+    pub(super) async fn admit_small(&self, node: &Budget, bytes: usize) -> Lease {
+        match node.try_take(bytes).or_else(|| self.reserve.try_take(bytes)) {
+            Some(lease) => lease,
+            None => node.take(bytes).await,
+        }
+    }
+
+    /// Waits until a request may grow by `bytes`. Returns whether the budget has to pay for them.
+    pub(super) async fn admit(&self, arrival: &mut Arrival, bytes: usize) -> bool {
+        arrival.admitted += bytes;
+        if arrival.admitted > self.largest {
+            if arrival.oversize.is_none() {
+                arrival.oversize = Some(self.oversize.take(1).await);
+            }
+            return false;
+        }
         if arrival.overdraft.is_some() {
-            return;
+            return true;
         }
         if let Some(step) = self.share.try_take(bytes) {
-            return arrival.steps.push(step);
+            arrival.steps.push(step);
+            return true;
         }
-        self.waiting.fetch_add(1, Ordering::Relaxed);
-        let _waiting = Waiting(&self.waiting);
         tokio::select! {
             biased;
             step = self.share.take(bytes) => arrival.steps.push(step),
             overdraft = self.overdraft.take(1) => arrival.overdraft = Some(overdraft),
         }
+        true
+    }
+
+    /// Resolves once requests wait for memory that nobody gives back.
+    pub(super) async fn stagnation(&self, node: &Budget, is_oversize: bool) {
+        tokio::select! {
+            () = node.stagnation() => {}
+            () = self.oversize.stagnation(), if is_oversize => {}
+        }
     }
 
     /// Resolves when a step that begins now is late, and other requests need its memory.
-    pub(super) async fn eviction(&self) {
+    pub(super) async fn eviction(&self, is_oversize: bool) {
         loop {
             tokio::time::sleep(Duration::from_millis(FRAME_STEP_MS_MAX)).await;
-            if self.waiting.load(Ordering::Relaxed) > 0 {
+            if self.share.has_waiters() || (is_oversize && self.oversize.has_waiters()) {
                 return;
             }
         }

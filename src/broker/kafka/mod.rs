@@ -18,6 +18,7 @@ mod audit;
 mod budget;
 mod connection;
 mod context;
+mod decoders;
 mod dispatch;
 mod errors;
 mod fetch_session;
@@ -29,6 +30,7 @@ mod intake;
 mod listener;
 mod login;
 mod metrics;
+mod pools;
 mod producer_ids;
 mod read_only;
 mod registry;
@@ -41,6 +43,8 @@ mod trust;
 mod view;
 
 pub use context::Context;
+pub(crate) use decoders::Decoder;
+pub use decoders::decoder_threads;
 pub use hooks::ClientSockets;
 pub use hooks::Hooks;
 pub use hooks::Reporter;
@@ -48,6 +52,7 @@ pub use login::Listener;
 pub use login::Sasl;
 pub use login::Tls;
 pub use metrics::Metrics;
+pub use pools::Pools;
 pub use read_only::Outage;
 pub use read_only::ReadOnly;
 pub(crate) use registry::{Registry, Rejection};
@@ -67,7 +72,9 @@ use crate::limits;
 /// [`limits::DRAIN_MS_MAX`] milliseconds.
 pub async fn serve(context: Context, listener: TcpListener, shutdown: Shutdown) {
     let open = Listener { name: Arc::clone(&context.listener_name), tls: None, sasl: None };
-    serve_with(context, Hooks::default(), vec![(listener, open)], shutdown).await;
+    let pools = Arc::new(Pools::new(context.config.memory_budget()));
+    serve_with(context, Hooks { pools, ..Hooks::default() }, vec![(listener, open)], shutdown)
+        .await;
 }
 
 /// As [`serve`], on several listeners that share the node's budgets, and connected to the node's health checks.
@@ -96,8 +103,7 @@ async fn serve_with_unboxed(
     };
     let descriptors = || Shares::current().clients();
     let options = connection::ConnectionOptions {
-        request_budget: budget::Budget::new(limits::REQUEST_BYTES_IN_FLIGHT_MAX),
-        intake: intake::Intake::new(limits::quorum::INCOMPLETE_REQUEST_BYTES_MAX),
+        pools: Arc::clone(&hooks.pools),
         frames: frame::FrameOptions {
             bytes_max: context.config.request_bytes_max(),
             idle_max: Duration::from_millis(context.config.connection_idle_ms_max()),

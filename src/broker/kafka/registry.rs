@@ -15,12 +15,13 @@ pub trait Registry: Debug + Send + Sync {
     /// Serves a request of the REST API.
     fn call<'a>(&'a self, session: &'a Session, request: Request) -> BoxFuture<'a, Reply>;
 
-    /// Checks a produced batch. It may decode all of it without yielding.
+    /// Checks a produced batch.
     fn validate<'a>(
         &'a self,
         partition: &'a TopicPartition,
         rules: Validation,
         batch: &'a [u8],
+        decoder: super::Decoder<'a>,
     ) -> BoxFuture<'a, Result<(), Rejection>>;
 }
 

@@ -9,10 +9,14 @@ pub(crate) const FRAME_STEP_MS_MAX: u64 = 1_000;
 /// First capacity of a large request's buffer; typical produce requests never outgrow it.
 pub(crate) const FRAME_CAPACITY_BYTES_MIN: usize = 2 * 1024 * 1024;
 
-/// Bytes of incomplete requests on a node. The rest of the request budget covers one request that
-/// finishes regardless, and 8 MiB of complete ones.
-pub(crate) const INCOMPLETE_REQUEST_BYTES_MAX: usize =
-    super::REQUEST_BYTES_IN_FLIGHT_MAX - super::REQUEST_BYTES_MAX - 8 * 1024 * 1024;
+/// Under memory pressure, a reader with more than this left must finish within [`WRITE_STEPS_MAX`].
+pub(crate) const LARGE_RESPONSE_BYTES: usize = 4 * 1024 * 1024;
+
+/// Steps of [`FRAME_STEP_MS_MAX`], at the reader's current rate.
+pub(crate) const WRITE_STEPS_MAX: usize = 4;
+
+/// Records that a fetch may return without waiting for memory. They fit a socket's buffer.
+pub(crate) const SMALL_RESPONSE_BYTES: usize = 16 * 1024;
 
 /// Idle time of a client socket before the first TCP keepalive probe.
 pub(crate) const KEEPALIVE_IDLE_S: u64 = 60;

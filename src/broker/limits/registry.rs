@@ -26,7 +26,7 @@ pub(crate) const CATCH_UP_MS_MAX: u64 = 2_000;
 /// A node's calls to the leader at once: this many reads, writes, and lookups for validation.
 pub(crate) const CALLS_MAX: usize = 16;
 
-/// Threads that parse and compare schemas, and as many again for listings.
+/// Threads that parse and compare schemas for one user, and as many again for listings.
 pub(crate) const COMPUTATIONS_MAX: usize = 2;
 
 /// Registrations under subjects with the same hash take turns.
@@ -81,8 +81,8 @@ pub(crate) const REJECTED_RECORDS_MAX: usize = 100;
 /// A batch that is decompressed for validation.
 pub(crate) const DECOMPRESSED_BYTES_MAX: usize = 64 * 1024 * 1024;
 
-/// Batches that are decompressed or decoded at once.
-pub(crate) const DECODINGS_MAX: usize = 8;
+/// CPU time for validating or recompressing one batch.
+pub(crate) const BATCH_CPU_MS_MAX: u64 = 2_000;
 
 /// Producers whose next batch must wait for one that they were told to retry.
 pub(crate) const POSTPONED_MAX: usize = 10_000;

@@ -16,9 +16,6 @@ pub(crate) const OBJECT_BLOCKS_MAX: usize = 64;
 /// Bytes that an upload reads from the log at a time.
 pub(crate) const READ_BYTES: u64 = MIB;
 
-/// Memory for a node's uploads.
-pub(crate) const UPLOAD_BYTES_MAX: u64 = 128 * MIB;
-
 /// Objects that one partition uploads at once.
 pub(crate) const PARTITION_UPLOADS_MAX: usize = 4;
 
@@ -104,4 +101,3 @@ pub(crate) const VERIFIED_BLOCKS_MAX: usize = 4;
 pub(crate) const THREADS_MAX: usize = 4;
 
 const _: () = assert!(READ_BYTES <= BLOCK_BYTES && BLOCK_BYTES <= OBJECT_BYTES);
-const _: () = assert!(OBJECT_BYTES <= UPLOAD_BYTES_MAX);

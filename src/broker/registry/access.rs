@@ -35,6 +35,10 @@ impl Caller {
         }
     }
 
+    pub(super) fn user(&self) -> &str {
+        &self.user
+    }
+
     /// The node itself.
     pub(super) fn node() -> Self {
         let address = IpAddr::from([0; 4]);
@@ -88,6 +92,10 @@ impl Caller {
 }
 
 impl Rights {
+    pub(super) fn is_restricted(&self) -> bool {
+        self.0.is_some()
+    }
+
     /// Decides silently, for listings.
     pub(super) fn allows(&self, operation: Operation, subject: &str) -> bool {
         self.0.as_ref().is_none_or(|(policy, rules, session)| {

@@ -7,6 +7,7 @@ use super::validation::{Found, Lookup};
 use crate::coordinator::SCHEMAS_TOPIC;
 use crate::coordinator::schemas::{Error, View, code};
 use crate::env::spawn;
+use crate::env::turns::Turns;
 use crate::limits::registry::{CALLS_MAX, CATCH_UP_MS_MAX, REQUEST_MS_MAX, RETRY_MS};
 use crate::rpc::{Declined, Payload, Pool};
 use crate::types::registry::Request;
@@ -17,7 +18,7 @@ use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::runtime::Handle;
-use tokio::sync::Semaphore;
+
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 /// A call to the leader, whose response is `Result<Answer, Error>`. Variants are only ever appended.
@@ -65,7 +66,7 @@ pub struct Peers {
     control: Handle,
     data: Handle,
     /// For reads, lookups and writes.
-    slots: [Arc<Semaphore>; 3],
+    slots: [Turns; 3],
 }
 
 async fn run_on<T: Send + 'static>(
@@ -81,7 +82,7 @@ async fn run_on<T: Send + 'static>(
 
 impl Peers {
     pub fn new(pool: Pool, control: Handle, data: Handle) -> Self {
-        let slots = std::array::from_fn(|_| Arc::new(Semaphore::new(CALLS_MAX)));
+        let slots = std::array::from_fn(|_| Turns::new(CALLS_MAX, CALLS_MAX / 4 * 3));
         Self { pool, control, data, slots }
     }
 
@@ -123,7 +124,8 @@ impl Registry {
             Needs::Lookup => &self.peers.slots[1],
             Needs::Write | Needs::Deletion => &self.peers.slots[2],
         };
-        let slot = Arc::clone(slots).acquire_owned().await.map_err(no_leader)?;
+        let slot =
+            slots.take(if let Call::Api { caller, .. } = call { caller.user() } else { "" }).await;
         if !self.has_topic() {
             self.catch_up().await?;
         }

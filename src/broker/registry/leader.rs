@@ -4,14 +4,16 @@ use super::access::Rights;
 use super::forward::{Answer, Call};
 use super::route::{Needs, Op, Route};
 use super::{Registry, to_json, validation};
+use crate::coordinator::Coordinators;
 use crate::coordinator::schemas::subject::{Name, context_of, qualify, split_prefix};
 use crate::coordinator::schemas::{Change, Content, Error, Outcome, Referenced, Store, View, code};
 use crate::env::spawn;
+use crate::env::turns::Turns;
 use crate::limits::registry::{COMPUTATIONS_MAX, RESPONSE_BYTES_MAX, SUBJECT_LOCKS};
 use crate::schema::{Reference, Schema};
 use serde::de::DeserializeOwned;
 use std::sync::Arc;
-use tokio::sync::{Mutex, MutexGuard, Semaphore};
+use tokio::sync::{Mutex, MutexGuard};
 use tokio::time::Instant;
 
 /// Bounds the slow work of a node.
@@ -25,11 +27,11 @@ pub(super) struct Work {
 
 /// A few threads of the blocking pool.
 #[derive(Debug)]
-pub(super) struct Lane(Arc<Semaphore>);
+pub(super) struct Lane(Turns);
 
 impl Default for Work {
     fn default() -> Self {
-        let lane = || Lane(Arc::new(Semaphore::new(COMPUTATIONS_MAX)));
+        let lane = || Lane(Turns::new(COMPUTATIONS_MAX + 1, COMPUTATIONS_MAX));
         let subjects = std::array::from_fn(|_| Mutex::new(()));
         Self { parsing: lane(), reading: lane(), subjects }
     }
@@ -45,9 +47,10 @@ impl Work {
 impl Lane {
     pub(super) async fn run<T: Send + 'static>(
         &self,
+        owner: &str,
         work: impl FnOnce() -> Result<T, Error> + Send + 'static,
     ) -> Result<T, Error> {
-        let slot = Arc::clone(&self.0).acquire_owned().await;
+        let slot = self.0.take(owner).await;
         let done = spawn::blocking("schema registry", move || {
             let _slot = slot;
             work()
@@ -63,6 +66,8 @@ pub(super) struct Task<'a> {
     pub(super) work: &'a Work,
     pub(super) route: &'a Route,
     pub(super) rights: Rights,
+    pub(super) user: &'a str,
+    pub(super) coordinators: &'a Coordinators,
     pub(super) body: &'a str,
     pub(super) deadline: Instant,
 }
@@ -138,8 +143,16 @@ impl Registry {
         };
         let route = Route::parse(&request.method, &request.path)?;
         let rights = caller.rights(&self.metadata);
-        let task =
-            Task { view, work: &self.work, route: &route, rights, body: &request.body, deadline };
+        let task = Task {
+            view,
+            work: &self.work,
+            route: &route,
+            rights,
+            user: caller.user(),
+            coordinators: &self.coordinators,
+            body: &request.body,
+            deadline,
+        };
         let result = task.run().await;
         match (&result, &route.op) {
             (Err(error), _) if error.status() >= 500 => {}

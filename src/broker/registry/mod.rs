@@ -40,6 +40,7 @@ use futures::future::BoxFuture;
 use route::{Op, Probe, Route};
 use serde::Serialize;
 use serde_json::json;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -52,6 +53,7 @@ pub struct Registry {
     /// `None` without `--schema-registry`.
     url: Option<Url>,
     schemas: Schemas,
+    coordinators: Arc<Coordinators>,
     peers: Peers,
     work: leader::Work,
     validator: validation::Validator,
@@ -83,7 +85,7 @@ fn reply(result: Result<String, Error>) -> Reply {
 impl Registry {
     pub fn new(
         metadata: metadata::Handle,
-        coordinators: &Coordinators,
+        coordinators: &Arc<Coordinators>,
         peers: Peers,
         policy: Policy,
         url: Option<Url>,
@@ -94,6 +96,7 @@ impl Registry {
             policy,
             url,
             schemas: Schemas::new(coordinators),
+            coordinators: Arc::clone(coordinators),
             peers,
             work: leader::Work::default(),
             validator: validation::Validator::default(),
@@ -139,7 +142,12 @@ impl Registry {
         let call = Call::Api { caller, request };
         let result = self.on_leader(call, route.needs(), deadline).await;
         let result = result.and_then(forward::Answer::into_body);
-        self.status.note(result.as_ref().err());
+        // A user's own costly requests can time out on a registry that works.
+        if !(self.policy.restricts(&session.principal)
+            && result.as_ref().is_err_and(|it| it.code == code::TIMEOUT))
+        {
+            self.status.note(result.as_ref().err());
+        }
         audit.finish(result.as_ref().err());
         result
     }
@@ -193,7 +201,8 @@ impl kafka::Registry for Registry {
         partition: &'a TopicPartition,
         rules: Validation,
         batch: &'a [u8],
+        decoder: kafka::Decoder<'a>,
     ) -> BoxFuture<'a, Result<(), Rejection>> {
-        Box::pin(self.validate_batch(partition, rules, batch))
+        Box::pin(self.validate_batch(partition, rules, batch, decoder))
     }
 }

@@ -110,7 +110,8 @@ impl Task<'_> {
         {
             let content = Arc::clone(&item.content);
             let bundle = self.view.read(|store| Bundle::new(store, context, content))?;
-            serialized = self.work.reading.run(move || Ok(bundle.parse()?.serialized())).await?;
+            serialized =
+                self.work.reading.run(self.user, move || Ok(bundle.parse()?.serialized())).await?;
         }
         let mut shown = item.shown();
         shown.schema = serialized.as_deref().unwrap_or(shown.schema);
@@ -156,7 +157,10 @@ impl Task<'_> {
 
     pub(super) async fn list(&self, listing: Listing) -> Result<String, Error> {
         let (view, route, rights) = (self.view.clone(), self.route.clone(), self.rights.clone());
-        self.work.reading.run(move || Lister { view, route, rights }.list(&listing)).await
+        self.work
+            .reading
+            .run(self.user, move || Lister { view, route, rights }.list(&listing))
+            .await
     }
 }
 

@@ -9,9 +9,11 @@ use crate::coordinator::schemas::{
     Basis, Change, Config, Content, Error, Mode, Outcome, Registration, Selector, Store,
     VersionEntry, check_mode, code,
 };
+use crate::limits::registry::STORE_BYTES_MAX;
 use crate::limits::registry::{ANNOTATION_BYTES_MAX, MESSAGES_MAX};
 use crate::limits::schema::REFERENCES_MAX;
 use crate::schema::{self, Format, Guid, Level, Reference, Schema};
+use crate::security::access::Principal;
 use crate::security::access::{Operation, Resource};
 use serde::Deserialize;
 use serde_json::value::RawValue;
@@ -115,7 +117,7 @@ fn predecessors(store: &Store, subject: &str, level: Level) -> Vec<VersionEntry>
 impl Task<'_> {
     async fn sent(&self) -> Result<Sent, Error> {
         let body = self.body.to_owned();
-        self.work.parsing.run(move || Sent::read(&body)).await
+        self.work.parsing.run(self.user, move || Sent::read(&body)).await
     }
 
     /// Resolves the references, and parses the schema. One that `is_known` to some registry may
@@ -171,7 +173,7 @@ impl Task<'_> {
             };
             Ok(Candidate { schema, forms, basis })
         };
-        self.work.parsing.run(parse).await
+        self.work.parsing.run(self.user, parse).await
     }
 
     /// Why `new` may not follow these versions. Stops at the first one that it conflicts with.
@@ -206,7 +208,7 @@ impl Task<'_> {
             }
             Ok(Vec::new())
         };
-        self.work.parsing.run(compare).await
+        self.work.parsing.run(self.user, compare).await
     }
 
     pub(super) async fn register(&self, subject: &Name) -> Result<String, Error> {
@@ -260,6 +262,19 @@ impl Task<'_> {
         }
         let Candidate { mut forms, basis, .. } = candidate;
         let (guid, content) = forms.swap_remove(0);
+        let is_crowded = self.view.read(|store| Ok(store.bytes() > STORE_BYTES_MAX / 4 * 3))?;
+        if self.rights.is_restricted()
+            && !self.coordinators.admit(
+                Principal::user(self.user).as_str(),
+                content.bytes(),
+                is_crowded,
+            )
+        {
+            return Err(Error::new(
+                code::TOO_LARGE,
+                "This user has had their share of the registry's memory; hard-delete unused versions.",
+            ));
+        }
         let registration = Registration {
             subject: Arc::clone(subject),
             content: Arc::clone(&content),

@@ -42,6 +42,11 @@ impl Status {
 }
 
 impl Registry {
+    /// The size of the schemas, on their leader. May wait for the disk.
+    pub fn memory_bytes(&self) -> usize {
+        self.schemas.figures().map_or(0, |it| it.bytes)
+    }
+
     /// May wait for the disk.
     pub fn findings(&self) -> Vec<Finding> {
         let mut all = Vec::new();

@@ -39,7 +39,7 @@ impl Task<'_> {
             })?;
             Ok(to_json(&page))
         };
-        self.work.reading.run(list).await
+        self.work.reading.run(self.user, list).await
     }
 
     pub(super) async fn import(&self) -> Result<String, Error> {
@@ -53,7 +53,7 @@ impl Task<'_> {
             entries.iter().try_for_each(Entry::check)?;
             Ok(entries)
         };
-        let entries = self.work.parsing.run(read).await?;
+        let entries = self.work.parsing.run(self.user, read).await?;
         let count = entries.len();
         let imported = match self.route.flag("dryRun") {
             true => self.view.read(|store| store.check_import(entries))?,

@@ -34,7 +34,8 @@ pub use verify::verify;
 use crate::bucket::Bucket;
 use crate::config::BrokerConfig;
 use crate::env::clock::Clock;
-use crate::limits::remote::{LOOK_MS, ROUNDS_MAX, UPLOAD_BYTES_MAX};
+use crate::limits::remote::{LOOK_MS, OBJECT_BYTES, ROUNDS_MAX};
+use crate::types::memory::Pool;
 
 use crate::metadata::state::bucket;
 use crate::metadata::state::configs::StaticConfigs;
@@ -163,6 +164,7 @@ pub struct Tiering {
     rounds: Semaphore,
     /// One permit for each byte.
     upload_memory: Semaphore,
+    upload_bytes_max: usize,
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -171,6 +173,8 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 
 impl Tiering {
     pub fn new(host: Host) -> Arc<Self> {
+        let upload_bytes_max =
+            host.config.memory_budget().share(Pool::UPLOADS).max(OBJECT_BYTES as usize);
         Arc::new(Self {
             host,
             access: Mutex::default(),
@@ -179,8 +183,26 @@ impl Tiering {
             fence: fence::Fence::default(),
             points: Points::default(),
             rounds: Semaphore::new(ROUNDS_MAX),
-            upload_memory: Semaphore::new(UPLOAD_BYTES_MAX as usize),
+            upload_memory: Semaphore::new(upload_bytes_max),
+            upload_bytes_max,
         })
+    }
+
+    /// The held bytes and the limit of each pool.
+    pub fn memory(&self) -> [(Pool, usize, usize); 2] {
+        let cache_bytes_max = self.settings(&self.host.metadata.image()).cache_bytes;
+        [
+            (
+                Pool::UPLOADS,
+                self.upload_bytes_max - self.upload_memory.available_permits(),
+                self.upload_bytes_max,
+            ),
+            (
+                Pool::REMOTE_CACHE,
+                self.status().counts.cache_bytes as usize,
+                cache_bytes_max as usize,
+            ),
+        ]
     }
 
     /// The root of `purlin.remote.url`, once this node may write there.

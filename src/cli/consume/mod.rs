@@ -19,6 +19,7 @@ use crate::client::group::Next;
 use crate::env::clock::{Clock as _, SystemClock};
 use crate::env::spawn;
 use crate::jq;
+use crate::types::text::shell_word;
 use decode::Decoding;
 use printer::Printer;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
@@ -186,7 +187,8 @@ impl ConsumeArgs {
             Some(text) => match start_at(text, SystemClock.now()).map_err(bad)? {
                 StartAt::Offset(_) if self.group.is_some() || self.share.is_some() => {
                     Err(bad(format!(
-                        "a group resumes at its committed offsets; purlin group seek GROUP --to {text} moves it"
+                        "a group resumes at its committed offsets; purlin group seek GROUP --to {} moves it",
+                        shell_word(text)
                     )))
                 }
                 start => Ok(start),

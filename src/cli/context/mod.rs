@@ -8,6 +8,7 @@ use super::command_config::{BOOTSTRAP, ClientSettings, CommandConfig, bootstrap_
 use super::failure::Failure;
 use super::output::Output;
 use crate::client::Address;
+use crate::types::text::shell_word;
 use serde_json::{Value, json};
 use store::Store;
 
@@ -106,7 +107,7 @@ fn add(store: &Store, args: AddArgs) -> Result<(), Failure> {
     let text = if is_current {
         format!("saved context {name}, which is the current one")
     } else {
-        format!("saved context {name}; to switch to it: purlin context use {name}")
+        format!("saved context {name}; to switch to it: purlin context use {}", shell_word(name))
     };
     args.output.done(&row(store, name, is_current), &text)
 }

@@ -13,6 +13,7 @@ use super::selection::Selection;
 use crate::client::admin::{SHARE, TopicPartition};
 use crate::client::{Admin, Error};
 use crate::protocol::ErrorCode;
+use crate::types::text::shell_word;
 use futures::StreamExt as _;
 use partitions::Lags;
 use serde::Serialize;
@@ -164,7 +165,7 @@ async fn delete_one(
         if topics.iter().any(|wanted| !wanted.partitions.is_empty()) {
             return Err(Failure::new(
                 format!("'{shown}' is a share group, whose offsets are deleted by whole topics"),
-                format!("--topic TOPIC, or purlin group seek {shown}"),
+                format!("--topic TOPIC, or purlin group seek {}", shell_word(group)),
             ));
         }
         let known = admin.share_offsets(group).await?.into_keys();
@@ -175,7 +176,7 @@ async fn delete_one(
         if !existed && !if_exists {
             return Err(Failure::new(
                 format!("group '{shown}' has no offsets there"),
-                format!("purlin group describe {shown}"),
+                format!("purlin group describe {}", shell_word(group)),
             ));
         }
         if existed { admin.delete_share_offsets(group, &chosen).await } else { Ok(()) }
@@ -188,7 +189,7 @@ async fn delete_one(
         if chosen.is_empty() && !if_exists {
             return Err(Failure::new(
                 format!("group '{shown}' has committed nothing there"),
-                format!("purlin group describe {shown}"),
+                format!("purlin group describe {}", shell_word(group)),
             ));
         }
         existed = !chosen.is_empty();
@@ -207,7 +208,7 @@ async fn delete_one(
 
 /// For [`explained`]: what a change of a group failed with.
 fn changed(group: &str) -> impl FnOnce(Error) -> Failure {
-    let look = format!("purlin group describe {group}");
+    let look = format!("purlin group describe {}", shell_word(group));
     move |error| Failure::of_change(error, &look)
 }
 
@@ -230,7 +231,10 @@ async fn explained(
         Some(ErrorCode::NonEmptyGroup | ErrorCode::UnknownMemberId) => has_members(group, None),
         Some(ErrorCode::GroupSubscribedToTopic) => Failure::new(
             format!("group '{group}' has members that read this topic"),
-            format!("stop them first; purlin group describe {group} --members shows them"),
+            format!(
+                "stop them first; purlin group describe {} --members shows them",
+                shell_word(group)
+            ),
         ),
         _ => other(error),
     }
@@ -246,7 +250,8 @@ fn has_members(group: &str, count: Option<usize>) -> Failure {
         format!("group '{group}' has {members}, and cannot be changed while they read"),
         format!(
             "stop them first (one that was killed stays for its session, 45 s unless set otherwise); \
-             purlin group describe {group} --members shows them"
+             purlin group describe {} --members shows them",
+            shell_word(group)
         ),
     )
 }

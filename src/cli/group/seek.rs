@@ -12,6 +12,7 @@ use crate::client::{Admin, StartAt};
 use crate::env::clock::{Clock as _, SystemClock};
 use crate::protocol::ErrorCode;
 use crate::types::Offset;
+use crate::types::text::shell_word;
 use serde::Serialize;
 use std::collections::BTreeMap;
 
@@ -85,7 +86,11 @@ pub(super) async fn run(args: SeekArgs) -> Result<(), Failure> {
     if chosen.is_empty() {
         return Err(Failure::new(
             format!("group '{group}' has committed nothing yet"),
-            format!("purlin group seek {group} --to {} --topic TOPIC", args.to),
+            format!(
+                "purlin group seek {} --to {} --topic TOPIC",
+                shell_word(group),
+                shell_word(&args.to)
+            ),
         ));
     }
     let mut offsets: BTreeMap<TopicPartition, Offset> = BTreeMap::new();

@@ -10,6 +10,7 @@ use crate::log::checkpoint::META_PROPERTIES;
 use crate::log::{self, DamageKind, OfflineLogs};
 use crate::metadata;
 use crate::types::TopicPartition;
+use crate::types::text::shell_word;
 use serde::Serialize;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -90,7 +91,7 @@ pub(super) fn verify(args: &VerifyArgs) -> Result<(), Failure> {
     if rows.iter().all(|row| row.status == Status::Ok) {
         return Ok(());
     }
-    let dir = args.data_dir.display();
+    let dir = shell_word(args.data_dir.display());
     let next = format!("{PREFER_PEERS}; otherwise run `purlin log repair --data-dir {dir}`");
     Err(Failure::new("corruption was found", next))
 }

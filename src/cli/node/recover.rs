@@ -6,6 +6,7 @@ use super::super::output::{Output, printable, table};
 use super::super::progress::StatusLine;
 use crate::config::HostPort;
 use crate::node::recover::{Plan, Refused, Stopped, TopicPlan, list};
+use crate::types::text::shell_word;
 use crate::types::{NodeId, TopicPartition};
 use serde::Serialize;
 use serde_json::json;
@@ -94,7 +95,7 @@ async fn rejoin(args: &RecoverArgs, node: &Stopped, seed: &HostPort) -> Result<(
 const DRY_RUN: &str = "Nothing was changed. Add --yes to proceed; it cannot be undone.";
 
 fn start_command(args: &RecoverArgs) -> String {
-    format!("Start the node: purlin node start --data-dir {}", args.data_dir.display())
+    format!("Start the node: purlin node start --data-dir {}", shell_word(args.data_dir.display()))
 }
 
 fn describe(plan: &Plan) -> Result<String, Failure> {

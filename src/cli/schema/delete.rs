@@ -5,6 +5,7 @@ use crate::cli::confirm::Confirm;
 use crate::cli::failure::Failure;
 use crate::cli::text::counted;
 use crate::schema_client::Selector;
+use crate::types::text::shell_word;
 use serde_json::json;
 
 /// Flags of `schema delete`.
@@ -52,7 +53,7 @@ pub(super) async fn run(args: DeleteArgs) -> Result<(), Failure> {
     if let Some(chosen) = &mut chosen {
         chosen.retain(|(one, _)| number.is_none_or(|number| number == *one));
         if chosen.is_empty() {
-            let next = format!("purlin schema list {subject} --deleted");
+            let next = format!("purlin schema list {} --deleted", shell_word(subject));
             return Err(Failure::new(format!("{what} does not exist"), next));
         }
         chosen.retain(|(_, is_deleted)| args.permanent || !is_deleted);

@@ -5,6 +5,7 @@ use crate::cli::failure::Failure;
 use crate::limits::schema::TEXT_BYTES_MAX;
 use crate::schema::{self, Format, Reference, Source};
 use crate::schema_client::{Error, Registry, Selector, beside, optional};
+use crate::types::text::shell_word;
 use serde_json::Value;
 use std::io::Read;
 use std::path::Path;
@@ -181,7 +182,7 @@ impl SchemaFile {
         let cause = format!("{}, read as {}: {error}", self.name, source.format);
         let is_missing = |name: &String| source.references.iter().all(|given| given.name != *name);
         let missing = schema::imports(source.format, &self.text).into_iter().find(is_missing);
-        let reference = missing.map(|name| {
+        let reference = missing.map(shell_word).map(|name| {
             format!(
                 "if another file defines {name}: purlin schema register {name} FILE; or name its \
                  subject with --reference {name}=SUBJECT"

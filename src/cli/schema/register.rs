@@ -4,6 +4,7 @@ use super::file::{FileFlags, describe};
 use super::{Common, about, subject_name};
 use crate::cli::failure::Failure;
 use crate::schema_client::{Error, Selector};
+use crate::types::text::shell_word;
 use serde_json::json;
 use std::path::PathBuf;
 
@@ -108,6 +109,6 @@ pub(super) async fn check(args: CheckArgs) -> Result<(), Failure> {
     }
     Err(Failure::new(
         format!("{} is incompatible with '{subject}'", file.name),
-        format!("purlin schema diff {subject} --file {}", file.name),
+        format!("purlin schema diff {} --file {}", shell_word(subject), shell_word(&file.name)),
     ))
 }

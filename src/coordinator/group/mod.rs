@@ -42,6 +42,7 @@ pub use config::GroupConfig;
 pub use record::OffsetKey as WhoseOffset;
 pub use step::{Effects, Now, Topic, Topics};
 
+use super::admission::Addition;
 use crate::protocol::messages::offset_commit::OffsetCommitRequest;
 use crate::protocol::{ErrorCode, Str};
 use crate::types::{Offset, ProducerId, TopicId};
@@ -101,6 +102,56 @@ impl Groups {
             timers: Timers::default(),
             members_bytes: 0,
         }
+    }
+
+    /// About the memory that the shard takes.
+    pub(super) fn bytes(&self) -> usize {
+        self.groups.len() * super::admission::ITEM_BYTES + self.members_bytes + self.offsets.bytes()
+    }
+
+    /// About the bytes that a request adds; `None` if too few to count.
+    pub(super) fn growth(
+        &self,
+        group: &str,
+        addition: Addition<'_>,
+        name_of: impl Fn(crate::types::TopicId) -> Option<Str>,
+    ) -> Option<usize> {
+        /// Members come and go, so they count only beyond this in a shard.
+        const MEMBERS_BYTES_FREE: usize = 256 * 1024;
+        const UPDATE_BYTES_FREE: usize = 16 * 1024;
+        let bytes = match addition {
+            Addition::Member(bytes) if self.members_bytes + bytes > MEMBERS_BYTES_FREE => bytes,
+            Addition::Member(_) => 0,
+            Addition::Update(bytes) => match self.groups.get(group) {
+                Some(Group::Classic(it)) => {
+                    bytes.saturating_sub(2 * it.counted_bytes + UPDATE_BYTES_FREE)
+                }
+                _ => 0,
+            },
+            Addition::Queues(count) => count * super::admission::ITEM_BYTES,
+            Addition::Offsets(topics) => topics
+                .iter()
+                .filter_map(|topic| {
+                    let name =
+                        if topic.name.is_empty() { &name_of(topic.topic_id)? } else { &topic.name };
+                    Some(self.offsets.growth(group, name, &topic.partitions))
+                })
+                .sum(),
+        };
+        (bytes > 0 || !self.groups.contains_key(group)).then_some(bytes + group.len())
+    }
+
+    /// Whether the shard is nearly full.
+    pub(super) fn is_crowded(&self) -> bool {
+        use crate::limits::{
+            GROUP_OFFSETS_BYTES_MAX, GROUP_SHARD_MEMBERS_BYTES_MAX, GROUPS_PER_SHARD_MAX,
+        };
+        let uses = [
+            (self.groups.len(), GROUPS_PER_SHARD_MAX),
+            (self.members_bytes, GROUP_SHARD_MEMBERS_BYTES_MAX),
+            (self.offsets.bytes(), GROUP_OFFSETS_BYTES_MAX),
+        ];
+        uses.iter().any(|(used, max)| *used > max / 4 * 3)
     }
 
     /// Decides what one request does. Its answer is among the effects, now or in those of a later

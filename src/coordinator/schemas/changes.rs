@@ -166,7 +166,7 @@ fn register(store: &Store, registration: Registration) -> Result<Plan, Error> {
     let exhausted = |what| Error::new(code::NOT_PERMITTED, format!("No higher {what} is left."));
     let id = match id.or_else(|| store.ids_of(context, guid, &content).first().copied()) {
         Some(id) => id,
-        None => store.highest_id(context).checked_add(1).ok_or_else(|| exhausted("id"))?,
+        None => store.free_id(context).ok_or_else(|| exhausted("id"))?,
     };
     let highest = store.versions(&subject, true).next_back().map_or(0, |it| it.version);
     let next = highest.checked_add(1);

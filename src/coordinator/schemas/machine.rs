@@ -92,6 +92,10 @@ impl Machine for SchemaShard {
         None
     }
 
+    fn memory_bytes(&self) -> usize {
+        self.store.bytes()
+    }
+
     fn access(request: &Request) -> Access {
         match *request {
             Request::Confirm { must_be_current } => Access { is_read: true, must_be_current },

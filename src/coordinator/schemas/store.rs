@@ -143,7 +143,7 @@ impl Store {
     }
 
     /// The size that counts against the limit.
-    pub(crate) fn bytes(&self) -> usize {
+    pub fn bytes(&self) -> usize {
         self.bytes
     }
 
@@ -179,6 +179,18 @@ impl Store {
     pub fn highest_id(&self, context: &str) -> i32 {
         let last = self.schemas.range(..=(Name::from(context), i32::MAX)).next_back();
         last.filter(|((other, _), _)| &**other == context).map_or(0, |((_, id), _)| *id)
+    }
+
+    /// An id that a context never had: the next one, or the first of the widest gap if an import took the last.
+    pub(super) fn free_id(&self, context: &str) -> Option<i32> {
+        self.highest_id(context).checked_add(1).or_else(|| {
+            let all =
+                self.schemas.range((Name::from(context), 1)..=(Name::from(context), i32::MAX));
+            let ids = all.map(|((_, id), _)| *id);
+            let gaps = [0].into_iter().chain(ids.clone()).zip(ids);
+            let (below, above) = gaps.max_by_key(|(below, above)| above - below)?;
+            Some(below + 1).filter(|id| *id < above)
+        })
     }
 
     /// The contexts that have an id.

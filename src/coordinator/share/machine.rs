@@ -54,6 +54,10 @@ impl Machine for Store {
         self.needs_sweep().then_some(i64::MIN)
     }
 
+    fn memory_bytes(&self) -> usize {
+        self.bytes
+    }
+
     fn access(operations: &Vec<Operation>) -> Access {
         // A deposed shard would report a reset state as current, or a new one as missing.
         Access { is_read: operations.iter().all(Operation::is_read), must_be_current: true }

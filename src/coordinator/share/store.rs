@@ -26,7 +26,7 @@ pub struct Store {
     topics: BTreeMap<(Arc<str>, TopicId), TopicState>,
     last_token: i64,
     /// An estimate of the memory that `topics` takes.
-    bytes: usize,
+    pub(super) bytes: usize,
     /// Entries of `topics` whose topic was deleted.
     obsolete: BTreeSet<(Arc<str>, TopicId)>,
 }

@@ -103,6 +103,11 @@ fn bytes_of(id: &str, transaction: &Transaction) -> usize {
 }
 
 impl TxnShard {
+    /// Whether the shard is nearly full; `None` if it has the id.
+    pub(super) fn crowding(&self, id: &str) -> Option<bool> {
+        (!self.ids.contains_key(id)).then_some(self.bytes > self.config.bytes_max / 4 * 3)
+    }
+
     pub(super) fn new(config: Config) -> Self {
         let (ids, timers) = Default::default();
         Self { config, ids, timers, bytes: 0, expiration_ms_min: Some(0) }
@@ -278,6 +283,10 @@ impl Machine for TxnShard {
     fn limit_expiry(&mut self, cluster: &state::State, is_clock_trusted: bool) {
         let longest = || defaults::largest(cluster, defaults::TRANSACTIONAL_ID_EXPIRATION);
         self.expiration_ms_min = is_clock_trusted.then(longest);
+    }
+
+    fn memory_bytes(&self) -> usize {
+        self.bytes
     }
 
     fn access(request: &Request) -> Access {

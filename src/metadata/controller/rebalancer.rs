@@ -7,7 +7,7 @@ use super::super::proposer::{self, Proposer, Written};
 use super::super::raft::Contacts;
 use super::super::state::configs::ConfigResource;
 use super::super::state::proposal::Extension;
-use super::super::state::rebalance::{Action, Change, Driver, Plan, Sizes};
+use super::super::state::rebalance::{Action, Change, Driver, LinkPause, Plan, Sizes};
 use super::super::state::{AlterReassignments, Command, Response, State};
 use super::super::{Error, Handle, wire};
 use super::messages::{ControlAnswer, ControlCall, ReplicaSizes};
@@ -70,6 +70,7 @@ impl Rebalancer {
 
     async fn rebalance(&self) {
         let (began, mut driver) = (Instant::now(), Driver::default());
+        let mut pause = LinkPause::default();
         loop {
             sleep(Duration::from_millis(STEP_MS)).await;
             // The node's own settings are not known yet.
@@ -78,6 +79,9 @@ impl Rebalancer {
             }
             let image = self.proposer.publisher.image();
             let now_ms = u64::try_from(began.elapsed().as_millis()).unwrap_or(u64::MAX);
+            if pause.holds(now_ms, image.state(), &self.contacts.links()) {
+                continue;
+            }
             let automatic = image.state().rebalances_on_join(self.auto_setting(image.state()));
             match driver.next(now_ms, image.state(), automatic) {
                 Action::Wait => {}

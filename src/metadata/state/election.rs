@@ -18,6 +18,7 @@
 //! committed stays with someone who may lead.
 
 use super::command::LeaderRecoveryState;
+use super::configs::condition::Condition;
 use super::model::{Partition, State};
 use crate::types::mutant::Mutant;
 use crate::types::{LeaderEpoch, NodeId, PartitionEpoch};
@@ -32,6 +33,8 @@ pub(super) struct Standing {
     pub(super) stopping: bool,
     /// To lead only where nobody else can.
     pub(super) draining: bool,
+    /// To be in sync only where the minimum needs it.
+    pub(super) slow: bool,
 }
 
 impl Standing {
@@ -54,7 +57,8 @@ impl Standings {
         let standing = |broker: &super::model::Broker| Standing {
             unfenced: !broker.fenced || Mutant::FencedBrokerCounts.is_active(),
             stopping: broker.in_controlled_shutdown,
-            draining: state.is_draining(broker.id),
+            draining: state.is_avoided(broker.id),
+            slow: Condition::of(state, broker.id) == Some(Condition::Slow),
         };
         let brokers = state.brokers().map(|broker| (broker.id, standing(broker))).collect();
         Self { brokers, need_reports: state.holds_recovery_elections() }
@@ -126,6 +130,7 @@ impl Election<'_> {
         partition.offline.retain(|id| replicas.contains(id));
         self.settle_isr(partition, before);
         self.complete_reassignment(partition);
+        self.drop_slow(partition);
         self.settle_elr(partition, before, excluded);
         self.settle_leader(partition, before);
         let enough = partition.isr.len() >= self.insync_min(partition);
@@ -168,6 +173,19 @@ impl Election<'_> {
             .filter(|id| usable(id))
             .filter(|id| self.standings.is_active(*id) || (!others && before.leader == Some(*id)))
             .collect();
+    }
+
+    fn drop_slow(&self, partition: &mut Partition) {
+        // A reassignment waits for the replicas that it keeps.
+        let may_go = |partition: &Partition, id: &NodeId| {
+            self.standings.get(*id).slow
+                && (!partition.is_reassigning() || partition.removing.contains(id))
+        };
+        while partition.isr.len() > self.insync_min(partition)
+            && let Some(place) = partition.isr.iter().rposition(|id| may_go(partition, id))
+        {
+            partition.isr.remove(place);
+        }
     }
 
     /// A reassignment is over once all that it adds is in sync, and what it removes is not needed:

@@ -114,6 +114,9 @@ fn prefer(election: &Election<'_>, partition: &mut Partition) -> Result<(), Refu
         return refuse(format!("the preferred replica, on broker {preferred}, is not in sync"));
     }
     let drained = partition.leader.is_some_and(|id| !election.standings.get(id).draining);
+    if standing.slow && drained {
+        return refuse(format!("the disk of broker {preferred} is slow"));
+    }
     if standing.draining && drained {
         return refuse(format!(
             "broker {preferred} is being drained; `purlin node drain {preferred} --undo` ends that"

@@ -150,7 +150,7 @@ impl Topic {
 /// Reassignments that restore reduced replication factors, as far as the active brokers allow.
 /// At most `count_max` are returned.
 pub fn replenish(state: &State, count_max: usize) -> Vec<Reassignment> {
-    let usable = |broker: &&Arc<Broker>| broker.is_active() && !state.is_draining(broker.id);
+    let usable = |broker: &&Arc<Broker>| broker.is_active() && !state.is_avoided(broker.id);
     let brokers = state.brokers().filter(usable).count();
     let due = |topic: &Topic| {
         let factor = usize::try_from(topic.replenish_to?).ok()?.min(brokers);

@@ -49,6 +49,14 @@ fn alter_one(
     let election = sweep::election(&config, standings);
     if election.settle(&mut next, &before, &change.lost) {
         sweep::put(state, delta, &topic, vec![(change.partition, next.clone())]);
+    } else if let Some(id) =
+        isr.iter().find(|id| standings.get(**id).slow && !next.isr.contains(id))
+    {
+        // Without a new partition epoch, only a refusal ends the leader's proposal.
+        return Err(Refusal::new(
+            RefusalKind::IneligibleReplica,
+            format!("the disk of broker {id} is slow"),
+        ));
     }
     Ok(next)
 }

@@ -39,6 +39,10 @@ impl Links {
         }
     }
 
+    pub(crate) fn has_relays(&self) -> bool {
+        !self.relayed.is_empty()
+    }
+
     /// Whether the link is broken in either direction.
     pub fn is_cut(&self, one: NodeId, other: NodeId) -> bool {
         self.relayed.binary_search(&(one.min(other), one.max(other))).is_ok()
@@ -89,7 +93,7 @@ impl Links {
     /// The moves that are due, as many as fit into one entry.
     pub(crate) fn leader_moves(&self, state: &State) -> Vec<LeaderMove> {
         let mut moves = Vec::new();
-        let has_faults = !self.relayed.is_empty() || state.bucket().has_cut_off_nodes();
+        let has_faults = self.has_relays() || state.bucket().has_cut_off_nodes();
         for topic in state.topics().take_while(|_| has_faults) {
             for (index, partition) in topic.partitions() {
                 let better = |leader| self.better_leader(state, topic, partition, leader);
@@ -107,7 +111,7 @@ impl Links {
 }
 
 fn candidates(state: &State, partition: &Partition) -> impl Iterator<Item = NodeId> {
-    partition.isr.iter().copied().filter(|node| state.is_active(*node) && !state.is_draining(*node))
+    partition.isr.iter().copied().filter(|node| state.is_active(*node) && !state.is_avoided(*node))
 }
 
 /// Applies the moves. Those whose partition has changed since are skipped.

@@ -251,6 +251,11 @@ impl State {
         self.has_flag(id, super::configs::DRAIN) || self.is_in_maintenance(id)
     }
 
+    /// Whether the broker leads and gets replicas only as a last resort: it is drained, or its storage is unfit.
+    pub(crate) fn is_avoided(&self, id: NodeId) -> bool {
+        self.is_draining(id) || super::configs::condition::Condition::of(self, id).is_some()
+    }
+
     pub(crate) fn is_in_maintenance(&self, id: NodeId) -> bool {
         self.has_flag(id, crate::types::rebalance::MAINTENANCE_CONFIG)
     }

@@ -36,7 +36,7 @@ impl Candidate {
             id: broker.id,
             rack: broker.rack.clone(),
             active: broker.is_active(),
-            draining: state.is_draining(broker.id),
+            draining: state.is_avoided(broker.id),
             disk_bytes: state.disk_size(broker.id),
             crowded: state.is_crowded(broker.id),
         };

@@ -33,7 +33,7 @@ impl LayoutBroker {
             id: broker.id,
             rack: broker.rack.clone(),
             active: broker.is_active(),
-            draining: state.is_draining(broker.id),
+            draining: state.is_avoided(broker.id),
         };
         state.brokers().map(broker).collect()
     }
@@ -192,7 +192,7 @@ pub fn plan_preferred_leaders(
             *elsewhere += u64::from(partition.leader != Some(*preferred));
         }
     }
-    let may_lead = |id: NodeId| state.is_active(id) && !state.is_draining(id);
+    let may_lead = |id: NodeId| state.is_active(id) && !state.is_avoided(id);
     counts.retain(|id, (all, elsewhere)| {
         *elsewhere > 0
             && *elsewhere * 100 > u64::from(imbalance_percent_max) * *all

@@ -2,6 +2,8 @@
 
 use crate::limits;
 use crate::types::direct_writes::DirectWrites;
+use crate::types::memory::{self, MemoryBudget};
+use purlin_base::env::usage;
 use std::collections::BTreeMap;
 
 const CONSOLE_ACTIONS: &str = "purlin.console.actions.enable";
@@ -192,6 +194,15 @@ impl BrokerConfig {
     #[must_use]
     pub fn page_cache_bytes(&self) -> u64 {
         self.number("purlin.page.cache.bytes", u64::MAX)
+    }
+
+    /// `purlin.memory.bytes`, or the budget that fits the container or the machine.
+    #[doc(hidden)]
+    pub fn memory_budget(&self) -> MemoryBudget {
+        static LIMIT: std::sync::LazyLock<Option<u64>> =
+            std::sync::LazyLock::new(usage::memory_limit_bytes);
+        let default = LIMIT.map(MemoryBudget::within).unwrap_or_default();
+        MemoryBudget::new(self.number(memory::CONFIG, default.bytes()))
     }
 
     /// `purlin.metadata.voters`: how many nodes vote in the metadata group, once there are so many.

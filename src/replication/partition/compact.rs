@@ -6,6 +6,22 @@ use crate::log::{self, Log};
 use crate::types::Offset;
 use crate::types::mutant::Planted;
 
+/// The dirty ratio that is enough while the disk is nearly full.
+const URGENT_RATIO: f64 = 0.1;
+
+/// The smallest segment that is sealed early then.
+const URGENT_SEGMENT_BYTES_MIN: u64 = 256 * 1024;
+
+/// What a log needs of the cleaner.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct CompactionNeed {
+    pub due: Option<Dirtiness>,
+    /// A segment was sealed, and can be compacted once it is flushed.
+    pub has_sealed: bool,
+    /// The disk may fill if the round has to wait.
+    pub lacks_space: bool,
+}
+
 /// The log of a partition that is neither stopped nor about to end, while the expiry stays allowed.
 struct Target<'a>(&'a Partition, Expiry);
 
@@ -35,21 +51,36 @@ impl Partition {
     /// # Errors
     /// [`Error::Storage`] and [`Error::Corrupt`], when the log cannot be looked at.
     pub fn compaction_due(&self) -> Result<Option<Dirtiness>, Error> {
-        let Some(stable) = self.stable_offset() else { return Ok(None) };
+        Ok(self.compaction_need(u64::MAX)?.due)
+    }
+
+    /// As [`Self::compaction_due`], on a disk with `usable_bytes` left.
+    #[doc(hidden)]
+    pub fn compaction_need(&self, usable_bytes: u64) -> Result<CompactionNeed, Error> {
+        let Some(stable) = self.stable_offset() else { return Ok(CompactionNeed::default()) };
         let look = |log: &mut Log| {
             if !log.config().compact {
-                return Ok(None);
+                return Ok(CompactionNeed::default());
             }
-            log.roll_for_compaction()?;
-            let ratio_min = log.config().dirty_ratio_min;
-            let found = log.dirtiness(stable)?;
-            Ok(found.filter(|found| {
+            // A round needs space for what stays of a segment, so it has to come before the disk is full.
+            let is_urgent = log.size_bytes() >= usable_bytes / 2;
+            let has_sealed =
+                log.seal_for_compaction((usable_bytes / 2).max(URGENT_SEGMENT_BYTES_MIN))?;
+            let ratio_min =
+                log.config().dirty_ratio_min.min(if is_urgent { URGENT_RATIO } else { 1.0 });
+            let due = log.dirtiness(stable)?.filter(|found| {
                 found.dirty_bytes > 0 && (found.is_overdue || found.ratio() > ratio_min)
-            }))
+            });
+            let lacks_space = due.is_some_and(|found| found.dirty_bytes >= usable_bytes / 2);
+            Ok(CompactionNeed { due, has_sealed, lacks_space })
         };
-        let looked: Result<_, log::Error> =
-            Target(self, Expiry::Deferred).with_log(look).unwrap_or(Ok(None));
-        looked.map_err(|error| self.compaction_failed(error))
+        let looked: Option<Result<_, log::Error>> = Target(self, Expiry::Deferred).with_log(look);
+        let need =
+            looked.transpose().map_err(|error| self.compaction_failed(error))?.unwrap_or_default();
+        if need.has_sealed {
+            self.request_flush();
+        }
+        Ok(need)
     }
 
     /// Does one round of compaction, with at most so many bytes of memory for keys. `pace` is called

@@ -25,6 +25,7 @@ mod error;
 pub mod fetcher;
 mod follow;
 mod history;
+mod holdings;
 pub mod inspect;
 mod lifecycle;
 mod offsets;
@@ -155,7 +156,7 @@ struct Inner {
     must_refetch: bool,
     /// Whether the disk works despite `failure`, as when a damaged log hands leadership to a peer.
     has_yielded: bool,
-    /// Whether a flush found no file descriptor, and has to be repeated.
+    /// Whether a flush found no file descriptor or space, and has to be repeated.
     is_flush_postponed: bool,
     /// Whether the node has yet to be told of `failure`.
     is_failure_unreported: bool,
@@ -524,7 +525,7 @@ impl FlushTarget for Partition {
             let Some(log) = inner.log.as_mut() else { return };
             match log.finish_flush(job, result) {
                 Ok(upto) => inner.step(Input::Flushed { upto }),
-                Err(error) if error.is_descriptor_shortage() => {
+                Err(error) if error.is_postponed() => {
                     inner.is_flush_postponed = true;
                     return;
                 }

@@ -53,6 +53,15 @@ pub enum Records {
 }
 
 impl Records {
+    #[doc(hidden)]
+    #[must_use]
+    pub fn within(mut self, limit: &std::sync::Arc<log::BatchLimit>) -> Self {
+        if let Self::Cold(plan) = &mut self {
+            plan.set_limit(limit);
+        }
+        self
+    }
+
     /// Whether there is nothing to read for certain.
     #[must_use]
     pub fn is_empty(&self) -> bool {

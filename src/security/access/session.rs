@@ -20,6 +20,10 @@ impl Principal {
         Self::user("ANONYMOUS")
     }
 
+    pub fn is_anonymous(&self) -> bool {
+        self.name() == "ANONYMOUS"
+    }
+
     pub fn as_str(&self) -> &str {
         &self.0
     }

@@ -7,36 +7,38 @@ use super::error::Error;
 use super::worker::start_thread;
 use crate::env::shutdown::Shutdown;
 use crate::env::spawn;
+use crate::env::turns::{Turn, Turns};
 use crate::limits::console::{NODE_WAIT_MS, SEARCH_NICENESS, SEARCHES_MAX};
 use futures::future::LocalBoxFuture;
 use futures::{FutureExt as _, StreamExt as _};
 use std::panic::AssertUnwindSafe;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
+use tokio::sync::mpsc;
 
 /// Creates a future on the thread that runs it.
 pub(super) type Work = Box<dyn FnOnce() -> LocalBoxFuture<'static, ()> + Send>;
 
-type Job = (Work, OwnedSemaphorePermit);
-
 pub(super) struct Searches {
-    turns: Arc<Semaphore>,
-    jobs: Mutex<Option<mpsc::Sender<Job>>>,
+    turns: Turns,
+    jobs: Mutex<Option<mpsc::Sender<Work>>>,
     shutdown: Shutdown,
 }
 
 impl Searches {
     pub(super) fn new(shutdown: Shutdown) -> Self {
-        Self { turns: Arc::new(Semaphore::new(SEARCHES_MAX)), jobs: Mutex::default(), shutdown }
+        Self { turns: Turns::new(SEARCHES_MAX, SEARCHES_MAX / 2), jobs: Mutex::default(), shutdown }
     }
 
-    /// Starts a search, unless too many are running.
-    pub(super) async fn start(&self, search: Work) -> Result<(), Error> {
-        // One that was just cancelled needs a moment to end.
-        let turn = Arc::clone(&self.turns).acquire_owned();
-        let turn = tokio::time::timeout(Duration::from_millis(NODE_WAIT_MS), turn).await;
-        let turn = turn.ok().and_then(Result::ok).ok_or(Error::Busy)?;
+    /// The right to run one search. One that was cancelled, or has to yield, needs a moment to end.
+    pub(super) async fn turn(&self, user: &str) -> Result<Turn, Error> {
+        tokio::time::timeout(Duration::from_millis(NODE_WAIT_MS), self.turns.take(user))
+            .await
+            .map_err(|_| Error::Busy)
+    }
+
+    /// Starts a search that holds a turn.
+    pub(super) fn start(&self, search: Work) -> Result<(), Error> {
         let mut jobs = self.jobs.lock().unwrap_or_else(PoisonError::into_inner);
         // A thread that could not start is tried again.
         jobs.take_if(|sender| sender.is_closed());
@@ -46,18 +48,17 @@ impl Searches {
             start_thread("purlin-search", Box::new(move || serve(jobs, shutdown).boxed_local()));
             sender
         });
-        jobs.try_send((search, turn)).map_err(|_| Error::Internal)
+        jobs.try_send(search).map_err(|_| Error::Internal)
     }
 }
 
-async fn serve(mut jobs: mpsc::Receiver<Job>, mut shutdown: Shutdown) {
+async fn serve(mut jobs: mpsc::Receiver<Work>, mut shutdown: Shutdown) {
     // On Linux this concerns only this thread, and the jq processes that it starts.
     let _ = rustix::process::nice(SEARCH_NICENESS);
-    let run = |(search, turn): Job| async move {
+    let run = |search: Work| async move {
         if let Err(panic) = AssertUnwindSafe(search()).catch_unwind().await {
             spawn::count_panic("console search", panic.as_ref());
         }
-        drop(turn);
     };
     let jobs = futures::stream::poll_fn(|context| jobs.poll_recv(context));
     tokio::select! {

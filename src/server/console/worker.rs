@@ -7,6 +7,7 @@ use super::session::Sessions;
 use super::{Host, api};
 use crate::env::shutdown::Shutdown;
 use crate::env::spawn;
+use crate::env::turns::Turns;
 use crate::limits::console::{
     METADATA_AGE_MS, RECORD_READS_MAX, REQUEST_MS_MAX, REQUESTS_MAX, SESSION_IDLE_MS,
 };
@@ -18,13 +19,13 @@ use std::convert::Infallible;
 use std::panic::AssertUnwindSafe;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
-use tokio::sync::{Semaphore, mpsc, oneshot};
+use tokio::sync::{mpsc, oneshot};
 
 /// The state that requests share.
 pub(super) struct Console {
     pub(super) host: Arc<dyn Host>,
     pub(super) sessions: Sessions,
-    pub(super) record_reads: Semaphore,
+    pub(super) record_reads: Turns,
     pub(super) searches: Searches,
     queues: Cached<ClusterQueues>,
 }
@@ -101,7 +102,7 @@ async fn serve(host: Arc<dyn Host>, mut jobs: mpsc::Receiver<Job>, mut shutdown:
     let console = Console {
         host,
         sessions: Sessions::default(),
-        record_reads: Semaphore::new(RECORD_READS_MAX),
+        record_reads: Turns::new(RECORD_READS_MAX, RECORD_READS_MAX - 1),
         searches: Searches::new(shutdown.clone()),
         queues: Cached::default(),
     };

@@ -37,8 +37,14 @@ pub(crate) const PAUSE_MS_MAX: u64 = 20_000;
 /// Milliseconds without a call after which a replica forgets an audit, and compacts again.
 pub(crate) const SESSION_MS: i64 = 60_000;
 
-/// Milliseconds after which a background audit gives way to the cleaner, so that the disk cannot fill.
+/// Milliseconds that the cleaner waits for an audit, which runs at full speed meanwhile.
 pub(crate) const COMPACTION_PAUSE_MS_MAX: i64 = 3_600_000;
+
+/// The same once `max.compaction.lag.ms` has passed.
+pub(crate) const OVERDUE_PAUSE_MS_MAX: i64 = 60_000;
+
+/// Milliseconds after its last attempt for which a waiting cleaner goes before the next audit.
+pub(crate) const CLEANER_CLAIM_MS: i64 = 5_000;
 
 /// Audits that one node takes part in at a time.
 pub(crate) const SESSIONS_MAX: usize = 64;
@@ -49,10 +55,10 @@ pub(crate) const BUSY_MS_MAX: u64 = 60_000;
 /// Milliseconds between two calls to such a replica.
 pub(crate) const BUSY_RETRY_MS: u64 = 50;
 
-/// Keys in memory for all audits on a node, at about 40 bytes each. One audit gets half of the rest.
-pub(crate) const KEYS_MAX: usize = 2 * 1024 * 1024;
+/// About the memory of one key. An audit gets half of what the others have left.
+pub(crate) const KEY_BYTES: usize = 40;
 
-/// Keys that an audit may hold even if others have used up [`KEYS_MAX`].
+/// Keys that an audit may hold even if others have used up the memory.
 pub(crate) const KEYS_MIN: usize = 8 * 1024;
 
 /// How often the keys of a log are compared again because retention overtook the audit.

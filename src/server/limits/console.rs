@@ -39,7 +39,7 @@ pub(crate) const GROUPS_PER_REQUEST: usize = 100;
 /// Groups that can be sorted by lag, which reads the offsets of all of them.
 pub(crate) const LAG_SORT_GROUPS_MAX: usize = 2_000;
 
-/// Record requests served at once.
+/// Record requests served at once. One user may have all but one.
 pub(crate) const RECORD_READS_MAX: usize = 4;
 
 /// Partitions that one record request reads together.
@@ -75,8 +75,14 @@ pub(crate) const NAME_BYTES_MAX: usize = i16::MAX as usize;
 /// Milliseconds for which a produced record is retried.
 pub(crate) const DELIVERY_MS_MAX: u64 = 12_000;
 
-/// Searches that a node runs at once.
-pub(crate) const SEARCHES_MAX: usize = 2;
+/// Searches that a node runs at once. One user may run half of them.
+pub(crate) const SEARCHES_MAX: usize = 4;
+
+/// Milliseconds after which a search may be ended for a user who has none.
+pub(crate) const SEARCH_TURN_MS: u64 = 1_000;
+
+/// Memory for decoding one key or value with its schema.
+pub(crate) const DECODING_BYTES_MAX: usize = 64 * 1024 * 1024;
 
 /// How much nicer than the node's other threads theirs is.
 pub(crate) const SEARCH_NICENESS: i32 = 10;

@@ -54,6 +54,7 @@ pub(super) struct Vitals {
     phase: AtomicU8,
     pub(super) started: Instant,
     pub(super) kafka: Arc<kafka::Metrics>,
+    pub(super) pools: Arc<kafka::Pools>,
     pub(super) reconciler: Arc<Reconciler>,
     pub(super) metadata: metadata::Handle,
     pub(super) broker: Arc<Broker>,
@@ -67,6 +68,7 @@ pub(super) struct Vitals {
     /// How far groups are behind.
     pub(super) lags: Arc<Lags>,
     pub(super) conditions: Conditions,
+    pub(super) memory: super::memory::State,
     pub(super) outage: outage::State,
     pub(super) registry: OnceLock<super::registry::Running>,
 }
@@ -101,6 +103,8 @@ impl Vitals {
             phase,
             started,
             kafka: Arc::default(),
+            pools: Arc::new(kafka::Pools::new(reconciler.config.memory_budget())),
+            memory: super::memory::State::default(),
             reconciler,
             metadata,
             broker,

@@ -4,18 +4,20 @@
 //! writes no faster than it may, and rests when nothing is due. All settings are looked up anew for
 //! each turn.
 
-use super::audit::Sessions;
+use super::admin::Vitals;
+use crate::limits::audit::{COMPACTION_PAUSE_MS_MAX, OVERDUE_PAUSE_MS_MAX};
+use crate::types::memory::Pool;
+
 use super::history;
 use super::reconcile::Reconciler;
 use crate::delivery::DeadLetterTopics;
 use crate::env::shutdown::Shutdown;
 use crate::env::spawn;
-use crate::limits::{CLEANER_BACKOFF_MS_DEFAULT, COMPACT_KEYS_BYTES_DEFAULT};
+use crate::limits::CLEANER_BACKOFF_MS_DEFAULT;
 use crate::log::compact::Compacted;
 use crate::metadata;
 use crate::partition::Partition;
-use crate::types::{PartitionIndex, TopicId};
-use std::collections::BTreeSet;
+
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -24,6 +26,9 @@ const NAP_MAX: Duration = Duration::from_millis(20);
 
 /// The longest wait that a rate may ask for at one time.
 const WAIT_MAX: Duration = Duration::from_secs(60);
+
+/// Time between two looks at a log that waits for a flush or an audit, and at the free space.
+const RETRY: Duration = Duration::from_millis(500);
 
 /// What the cleaner may do, by Kafka's names.
 #[derive(Debug, Clone, Copy, PartialEq)]
@@ -44,7 +49,7 @@ impl Settings {
         let statics = reconciler.statics();
         let layers = image.config_layers(None, reconciler.node, &statics);
         let number = |name: &str| layers.broker_number(name);
-        let bytes = number("log.cleaner.dedupe.buffer.size").map(usize::try_from);
+        let bytes = layers.given_bytes("log.cleaner.dedupe.buffer.size");
         let rate = layers.broker_value("log.cleaner.io.max.bytes.per.second");
         let backoff_ms = number("log.cleaner.backoff.ms").map(u64::try_from);
         Self {
@@ -52,129 +57,130 @@ impl Settings {
             backoff: Duration::from_millis(
                 backoff_ms.and_then(Result::ok).unwrap_or(CLEANER_BACKOFF_MS_DEFAULT).max(1),
             ),
-            keys_bytes_max: bytes.and_then(Result::ok).unwrap_or(COMPACT_KEYS_BYTES_DEFAULT),
+            keys_bytes_max: bytes
+                .unwrap_or_else(|| reconciler.config.memory_budget().share(Pool::COMPACTION)),
             bytes_per_second: rate.and_then(|rate| rate.trim().parse().ok()).unwrap_or(f64::MAX),
         }
     }
 }
 
+pub(super) fn keys_bytes_max(vitals: &Vitals) -> usize {
+    Settings::look_up(&vitals.reconciler, &vitals.metadata).keys_bytes_max
+}
+
 /// Compacts whatever is due, until the shutdown.
-pub(super) async fn clean(
-    reconciler: Arc<Reconciler>,
-    metadata: metadata::Handle,
-    audits: Arc<Sessions>,
-    mut shutdown: Shutdown,
-) {
+pub(super) async fn clean(vitals: Arc<Vitals>, mut shutdown: Shutdown) {
+    let Vitals { reconciler, metadata, conditions, .. } = &*vitals;
+    let (mut unfinished, mut surveyed) = (Vec::new(), Instant::now());
+    let mut usable_before = 0;
     loop {
-        let settings = Settings::look_up(&reconciler, &metadata);
-        tokio::select! {
-            () = shutdown.wait() => return,
-            () = tokio::time::sleep(settings.backoff) => {}
+        let backoff = Settings::look_up(reconciler, metadata).backoff;
+        if !super::maintenance::sleep(backoff.min(RETRY), &mut shutdown).await {
+            return;
         }
-        history::advance_horizons(&reconciler.table, &metadata, &mut shutdown).await;
-        let (reconciler, metadata) = (Arc::clone(&reconciler), metadata.clone());
-        let (audits, stopping) = (Arc::clone(&audits), shutdown.clone());
-        let turn = move || take_turn(&reconciler, &metadata, &audits, &stopping);
-        spawn::blocking("cleaner", turn).await;
+        let usable = conditions.usable_bytes();
+        // A burst does not wait for the back-off.
+        if surveyed.elapsed() >= backoff || usable < usable_before / 2 {
+            history::advance_horizons(&reconciler.table, metadata, &mut shutdown).await;
+            (unfinished, surveyed, usable_before) =
+                (reconciler.table.all(), Instant::now(), usable);
+        }
+        usable_before = usable_before.max(usable);
+        if !unfinished.is_empty() {
+            let (vitals, stopping) = (Arc::clone(&vitals), shutdown.clone());
+            let turn = move || take_turn(&vitals, unfinished, &stopping);
+            unfinished = spawn::blocking("cleaner", turn).await.unwrap_or_default();
+        }
     }
 }
 
-/// Compacts one log after another until none is due. One that fails waits for the next turn.
+/// Gives each of these logs one round if it is due, so that a busy one starves no other. Returns
+/// those to look at again soon.
 fn take_turn(
-    reconciler: &Reconciler,
-    metadata: &metadata::Handle,
-    audits: &Sessions,
+    vitals: &Vitals,
+    partitions: Vec<Arc<Partition>>,
     stopping: &Shutdown,
-) {
-    let counts = &reconciler.petitions.counts;
-    let mut set_aside = BTreeSet::new();
+) -> Vec<Arc<Partition>> {
+    let Vitals { reconciler, metadata, auditor, .. } = vitals;
+    let may_go = || !stopping.has_begun() && Settings::look_up(reconciler, metadata).enabled;
+    let (mut due, mut unfinished) = (Vec::new(), Vec::new());
+    if !may_go() {
+        return unfinished;
+    }
+    let usable = reconciler.shared.usable_bytes().unwrap_or(u64::MAX);
+    for partition in partitions {
+        match partition.compaction_need(usable) {
+            Ok(need) => match need.due {
+                Some(found) => due.push((found, need, partition)),
+                None => unfinished.extend(need.has_sealed.then_some(partition)),
+            },
+            Err(error) => purlin_base::warn!(
+                partition = %partition.topic_partition(), %error,
+                "cannot look at what there is to compact"
+            ),
+        }
+    }
+    due.sort_by(|(a, ..), (b, ..)| {
+        b.is_overdue.cmp(&a.is_overdue).then(b.ratio().total_cmp(&a.ratio()))
+    });
     let mut compacted_any = false;
-    while !stopping.has_begun() {
-        let settings = Settings::look_up(reconciler, metadata);
-        if !settings.enabled {
-            break;
-        }
-        let Some(partition) = dirtiest(reconciler, &mut set_aside) else { break };
-        let Some(_compacting) = audits.begin_compaction(place_of(&partition)) else {
-            set_aside.insert(place_of(&partition));
-            continue;
+    for (found, need, partition) in due.into_iter().take_while(|_| may_go()) {
+        let wait_ms = if need.lacks_space {
+            0
+        } else if found.is_overdue {
+            OVERDUE_PAUSE_MS_MAX
+        } else {
+            COMPACTION_PAUSE_MS_MAX
         };
-        let began = Instant::now();
-        let mut throttle = Throttle::new(settings.bytes_per_second);
-        let mut pace = |bytes: u64| {
-            counts.cleaner_bytes.add(bytes);
-            // A large log takes long, and whoever changes the settings meanwhile means this one too.
-            let settings = Settings::look_up(reconciler, metadata);
-            throttle.set(settings.bytes_per_second);
-            settings.enabled && throttle.pass(bytes, stopping)
-        };
-        let expiry = history::expiry(&metadata.image(), &partition);
-        let held_from =
-            DeadLetterTopics::of(&metadata.image(), reconciler.node, &reconciler.statics)
-                .held_from(&partition);
-        if held_from.is_some() {
-            // It may stay due for as long as it is held.
-            set_aside.insert(place_of(&partition));
-        }
-        match partition.compact_below(held_from, settings.keys_bytes_max, expiry, &mut pace) {
-            Ok(Some(done)) => {
-                compacted_any = true;
-                counts.cleaner_rounds.add_one();
-                counts.cleaner_records_removed.add(done.records_removed);
-                tell(&partition, &done, began.elapsed());
-            }
-            Ok(None) => {
-                set_aside.insert(place_of(&partition));
-            }
-            Err(error) => {
-                counts.cleaner_failures.add_one();
-                set_aside.insert(place_of(&partition));
-                purlin_base::warn!(
-                    partition = %partition.topic_partition(), %error,
-                    "compaction failed; the log is as it was, and tried again"
-                );
-            }
-        }
+        let place = (partition.topic_id(), partition.topic_partition().partition);
+        let compacted = auditor
+            .sessions
+            .begin_compaction(place, wait_ms)
+            .map(|_turn| compact(vitals, &partition, stopping));
+        compacted_any |= compacted == Some(true);
+        unfinished.extend((compacted != Some(false) || need.has_sealed).then_some(partition));
     }
     if compacted_any {
         // So that the next start goes on from here.
         reconciler.write_checkpoints();
     }
+    unfinished
 }
 
-fn place_of(partition: &Partition) -> (TopicId, PartitionIndex) {
-    (partition.topic_id(), partition.topic_partition().partition)
-}
-
-/// Of the logs that are due, one with a record that has waited for too long, else the one of which
-/// the largest part is dirty.
-fn dirtiest(
-    reconciler: &Reconciler,
-    set_aside: &mut BTreeSet<(TopicId, PartitionIndex)>,
-) -> Option<Arc<Partition>> {
-    let mut best: Option<((bool, f64), Arc<Partition>)> = None;
-    for partition in reconciler.table.all() {
-        if set_aside.contains(&place_of(&partition)) {
-            continue;
+/// One round. Returns whether it was done.
+fn compact(vitals: &Vitals, partition: &Partition, stopping: &Shutdown) -> bool {
+    let Vitals { reconciler, metadata, .. } = vitals;
+    let (counts, settings) =
+        (&reconciler.petitions.counts, Settings::look_up(reconciler, metadata));
+    let began = Instant::now();
+    let mut throttle = Throttle::new(settings.bytes_per_second);
+    let mut pace = |bytes: u64| {
+        counts.cleaner_bytes.add(bytes);
+        // A large log takes long, and whoever changes the settings meanwhile means this one too.
+        let settings = Settings::look_up(reconciler, metadata);
+        throttle.set(settings.bytes_per_second);
+        settings.enabled && throttle.pass(bytes, stopping)
+    };
+    let expiry = history::expiry(&metadata.image(), partition);
+    let held_from = DeadLetterTopics::of(&metadata.image(), reconciler.node, &reconciler.statics)
+        .held_from(partition);
+    match partition.compact_below(held_from, settings.keys_bytes_max, expiry, &mut pace) {
+        Ok(Some(done)) => {
+            counts.cleaner_rounds.add_one();
+            counts.cleaner_records_removed.add(done.records_removed);
+            tell(partition, &done, began.elapsed());
+            true
         }
-        match partition.compaction_due() {
-            Ok(None) => {}
-            Ok(Some(found)) => {
-                let rank = (found.is_overdue, found.ratio());
-                if best.as_ref().is_none_or(|(other, _)| rank > *other) {
-                    best = Some((rank, partition));
-                }
-            }
-            Err(error) => {
-                set_aside.insert(place_of(&partition));
-                purlin_base::warn!(
-                    partition = %partition.topic_partition(), %error,
-                    "cannot look at what there is to compact"
-                );
-            }
+        Ok(None) => false,
+        Err(error) => {
+            counts.cleaner_failures.add_one();
+            purlin_base::warn!(
+                partition = %partition.topic_partition(), %error,
+                "compaction failed; the log is as it was, and tried again"
+            );
+            false
         }
     }
-    best.map(|(_, partition)| partition)
 }
 
 fn tell(partition: &Partition, done: &Compacted, took: Duration) {

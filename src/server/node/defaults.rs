@@ -1,9 +1,11 @@
-//! Publishes this node's defaults for retention, cleanup and expiry.
+//! Publishes this node's defaults for retention, cleanup and expiry, and the condition of its storage.
 
+use super::admin::Vitals;
 use super::reconcile::{Fetchers, Reconciler};
 use crate::env::shutdown::Shutdown;
 use crate::limits::CONTROL_RETRY_MS;
 use crate::limits::audit::DEFAULTS_CHECK_MS;
+use crate::metadata::state::configs::condition::Condition;
 use crate::metadata::state::configs::defaults;
 use crate::metadata::{self, Command, Image};
 use std::sync::Arc;
@@ -29,15 +31,20 @@ pub(super) async fn publish(reconciler: &Reconciler, metadata: &metadata::Handle
 }
 
 /// Publishes again after a reload or an upgrade of the metadata version, until the shutdown.
-pub(super) async fn maintain(
-    reconciler: Arc<Reconciler>,
-    metadata: metadata::Handle,
-    mut shutdown: Shutdown,
-) {
+pub(super) async fn maintain(vitals: Arc<Vitals>, mut shutdown: Shutdown) {
+    let Vitals { reconciler, metadata, .. } = &*vitals;
     let publishing = async {
         loop {
+            let failed = reconciler.shared.wal_stats().is_unread.then_some(Condition::Failed);
+            let condition = failed.or(vitals.conditions.slow_sync_ms().map(|_| Condition::Slow));
+            if let Some(command) =
+                Condition::publication(metadata.image().state(), reconciler.node, condition)
+                && let Err(error) = metadata.propose(command).await
+            {
+                purlin_base::debug!(%error, "cannot publish the condition of the storage; retrying");
+            }
             sleep(Duration::from_millis(DEFAULTS_CHECK_MS)).await;
-            publish(&reconciler, &metadata).await;
+            publish(reconciler, metadata).await;
         }
     };
     tokio::select! {

@@ -3,6 +3,7 @@
 
 use crate::config;
 use crate::types::ClusterId;
+use crate::types::text::shell_word;
 use std::io;
 use std::path::PathBuf;
 
@@ -13,7 +14,7 @@ pub enum Error {
     #[error(
         "{} holds node {node_id} of cluster {cluster_id} already; \
          start it with: purlin node start --data-dir {}",
-        .dir.display(), .dir.display()
+        .dir.display(), shell_word(.dir.display())
     )]
     AlreadyInitialised {
         /// The directory.
@@ -38,7 +39,7 @@ pub enum Error {
     #[error(
         "{} holds no node; make a new cluster with: purlin node init --data-dir {}; or let this \
          machine join one: purlin node join --seed HOST:PORT --data-dir {}",
-        .dir.display(), .dir.display(), .dir.display()
+        .dir.display(), shell_word(.dir.display()), shell_word(.dir.display())
     )]
     NotInitialised {
         /// The directory.
@@ -47,7 +48,8 @@ pub enum Error {
     /// `node start` where a join did not come to its end.
     #[error(
         "the join of {} did not come to its end; go on with: purlin node join --seed HOST:PORT \
-         --data-dir {}", .dir.display(), .dir.display()
+         --data-dir {}",
+        .dir.display(), shell_word(.dir.display())
     )]
     JoinUnfinished {
         /// The directory.
@@ -155,7 +157,7 @@ pub enum Error {
     #[error(
         "the node at {seed} belongs to cluster {cluster_id} already, and a second cluster would be \
          made beside it; let this machine join: purlin node join --seed {seed} --data-dir {}; if a \
-         second cluster is meant, leave that node out of --seed (PURLIN_SEED)", .dir.display()
+         second cluster is meant, leave that node out of --seed (PURLIN_SEED)", shell_word(.dir.display())
     )]
     ClusterExists {
         /// Who answered.

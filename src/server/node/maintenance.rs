@@ -1,11 +1,11 @@
-//! What a node does by the clock: checkpoints, ISR upkeep, second attempts, memory that is free.
+//! What a node does by the clock: checkpoints, ISR upkeep, second attempts.
 
 mod integrity;
 
 use super::petitions::Petitions;
 use super::reconcile::Reconciler;
 use crate::env::shutdown::Shutdown;
-use crate::env::{memory, spawn, usage};
+use crate::env::spawn;
 use crate::limits;
 use crate::log::Shared;
 use crate::metadata;
@@ -23,9 +23,6 @@ use tokio::time::Instant;
 const UPKEEP_INTERVAL: Duration = Duration::from_secs(5);
 /// Looks for followers that fell behind, in the time that they may be behind for.
 const LOOKS_PER_LAG_MAX: u64 = 4;
-
-/// Time between two looks at how much memory there is.
-const MEMORY_INTERVAL: Duration = Duration::from_secs(30);
 
 /// How soon a moved log start is checkpointed. Others that move meanwhile are written along.
 const CHECKPOINT_SOON: Duration = Duration::from_millis(500);
@@ -169,19 +166,6 @@ async fn tick(reconciler: Arc<Reconciler>, metadata: metadata::Handle, mut shutd
             let retry = move || reconciler.retry_failed(|| metadata.image());
             spawn::blocking("open partition", retry).await;
         }
-    }
-}
-
-/// Gives memory back that a burst needed, until the shutdown.
-pub(super) async fn give_memory_back(mut shutdown: Shutdown) {
-    let resident_bytes = || usage::of(None).map_or(0, |usage| usage.resident_bytes);
-    let mut settled_bytes = 0;
-    while sleep(MEMORY_INTERVAL, &mut shutdown).await {
-        if resident_bytes() > settled_bytes + limits::MEMORY_GROWTH_BYTES_MAX {
-            spawn::blocking("memory", memory::give_back).await;
-            settled_bytes = resident_bytes();
-        }
-        settled_bytes = settled_bytes.min(resident_bytes());
     }
 }
 

@@ -36,6 +36,7 @@ pub(super) fn render(vitals: &Vitals, findings: &[Finding]) -> String {
         follower_lag(&mut out, vitals);
         integrity(&mut out, vitals);
         storage(&mut out, vitals);
+        super::memory::metrics(&mut out, vitals);
         if let Some(running) = vitals.registry.get() {
             running.registry.export_metrics(&mut out);
         }
@@ -101,7 +102,7 @@ fn storage(out: &mut Page, vitals: &Vitals) {
         out.gauge("purlin_disk_size_bytes", "Size of the data disk.", space.total_bytes);
         out.gauge("purlin_disk_free_bytes", "Free space of the data disk.", space.available_bytes);
     }
-    let WalStats { bytes, rejections } = vitals.reconciler.shared.wal_stats();
+    let WalStats { bytes, rejections, .. } = vitals.reconciler.shared.wal_stats();
     out.gauge("purlin_wal_bytes", "Size of the write-ahead log's files.", bytes);
     let help = "Writes that the write-ahead log could not take, because it was full or failed.";
     out.counter("purlin_wal_rejections", help, rejections);

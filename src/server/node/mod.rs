@@ -36,6 +36,7 @@ mod links;
 mod listeners;
 mod losses;
 mod maintenance;
+mod memory;
 mod metrics;
 mod outage;
 mod peers;

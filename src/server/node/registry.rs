@@ -63,7 +63,7 @@ pub(super) struct Inputs<'a> {
     /// `None` on a plaintext node.
     pub(super) trust: Option<Arc<Trust>>,
     pub(super) metadata: metadata::Handle,
-    pub(super) coordinators: &'a Coordinators,
+    pub(super) coordinators: &'a Arc<Coordinators>,
     pub(super) peers: Peers,
 }
 

@@ -54,6 +54,7 @@ use crate::partition::serve::ReplicaServer;
 use crate::rpc::{self, Own, Pool};
 use crate::security::trust::Trust;
 use crate::types::IncarnationId;
+use crate::types::memory::Pool as MemoryPool;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
@@ -117,7 +118,11 @@ fn launch(mut config: NodeConfig, security: secure::Options) -> Result<Launched,
     let dir = DataDir::take(&config, Arc::clone(&disk))?;
     let security = Security::plan(security, &mut config, &dir)?;
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
-    let data = runtime("purlin-data", cores.min(DATA_THREADS_MAX), DATA_BLOCKING_THREADS_MAX)?;
+    let data = runtime(
+        "purlin-data",
+        cores.min(DATA_THREADS_MAX),
+        DATA_BLOCKING_THREADS_MAX + kafka::decoder_threads(),
+    )?;
 
     // Listeners first: a port that is taken should be said before anything is changed.
     let listeners = data.block_on(Listeners::bind(&config))?;
@@ -449,18 +454,25 @@ impl Startup {
         let notices = Arc::new(NodeNotices::default());
         let page_window_bytes = self.config.broker.page_cache_bytes();
         let open_files_max = Shares::current().sealed_segments;
-        let bounds = SharedBounds { open_files_max, page_window_bytes, ..SharedBounds::default() };
+        let budget = self.config.broker.memory_budget();
+        let tail_bytes_max = budget.share(MemoryPool::TAIL_CACHE);
+        let bounds = SharedBounds {
+            open_files_max,
+            tail_bytes_max,
+            page_window_bytes,
+            ..SharedBounds::default()
+        };
         // The write-ahead log and the other files of the whole node always stay open.
         let logs_disk = FileCache::global().wrap(Arc::clone(&self.disk));
         let reconciler = Arc::new(Reconciler {
             node,
             incarnation: self.incarnation,
-            shared: Shared::with_bounds(Arc::clone(&self.disk), self.dir.root(), bounds)
+            shared: Shared::within(Arc::clone(&self.disk), self.dir.root(), bounds, budget)
                 .gated(self.dir.version_gate())
                 .with_wal(
                     (Arc::clone(&self.disk), Arc::clone(&self.clock)),
                     (self.dir.root(), &self.dir.logs_dir()),
-                    WalBounds::NODE,
+                    WalBounds::within(budget),
                 )
                 .with_direct_writes(self.config.broker.direct_writes()),
             logs_dir: self.dir.logs_dir(),
@@ -553,7 +565,7 @@ impl Startup {
     fn registry(
         &mut self,
         membership: &Membership,
-        coordinators: &Coordinators,
+        coordinators: &Arc<Coordinators>,
         stop: &Shutdown,
     ) -> Result<(registry::Running, Task), Error> {
         let (control, data) = (self.control.handle().clone(), self.data.handle().clone());
@@ -647,6 +659,7 @@ impl Startup {
         let hooks = kafka::Hooks {
             registry: parts.vitals.registry.get().map(|it| Arc::clone(&it.registry) as _),
             sockets: Arc::clone(&sockets),
+            pools: Arc::clone(&parts.vitals.pools),
             read_only: Arc::clone(&parts.vitals.outage.read_only),
             reporter: Some(Arc::<Vitals>::clone(&parts.vitals)),
             trust: upkeep.map(|upkeep| upkeep as _),
@@ -679,8 +692,7 @@ impl Startup {
             .map_err(|error| Error::System { what: "the disk monitor's threads", error })?;
         let auditing = Arc::clone(&vitals.auditor).run(stop.clone());
         parts.tasks.push(self.spawn_control("replica audit", auditing));
-        let (reconciler, metadata) = (Arc::clone(&parts.reconciler), parts.metadata.clone());
-        let publishing = defaults::maintain(reconciler, metadata, stop.clone());
+        let publishing = defaults::maintain(Arc::clone(&vitals), stop.clone());
         parts.tasks.push(self.spawn_control("defaults", publishing));
         let checking = health::metadata_check::run(vitals, stop);
         parts.tasks.push(self.spawn_control("metadata check", checking));
@@ -704,9 +716,7 @@ impl Startup {
         );
         let keep_up =
             maintenance::keep_up(Arc::clone(&parts.reconciler), parts.metadata.clone(), stop());
-        let audits = Arc::clone(&parts.vitals.auditor.sessions);
-        let clean =
-            cleaner::clean(Arc::clone(&parts.reconciler), parts.metadata.clone(), audits, stop());
+        let clean = cleaner::clean(Arc::clone(&parts.vitals), stop());
         [
             spawn::spawn("compaction", clean),
             spawn::spawn("retention", retain),
@@ -716,7 +726,7 @@ impl Startup {
                 outage::record_watermarks(Arc::clone(&parts.vitals), stop()),
             ),
             spawn::spawn("upkeep", keep_up),
-            spawn::spawn("memory", maintenance::give_memory_back(stop())),
+            spawn::spawn("memory", super::memory::watch(Arc::clone(&parts.vitals), stop())),
         ]
     }
 

@@ -367,6 +367,19 @@ impl Log {
         }
     }
 
+    #[doc(hidden)]
+    pub fn producer_count(&self) -> usize {
+        self.producers.len()
+    }
+
+    /// Expires the producers that have been idle for `idle_ms`, ahead of their usual time.
+    #[doc(hidden)]
+    pub fn forget_producers(&mut self, idle_ms: i64, high_watermark: Offset) {
+        if let Some(now) = self.clock.expiry_time(self.clock.now()) {
+            self.producers.expire(now, idle_ms, high_watermark);
+        }
+    }
+
     /// Whether `error` says nothing against the disk: descriptors or space ran out, or a file was
     /// deleted that peers can replace.
     #[doc(hidden)]

@@ -65,6 +65,16 @@ pub(super) fn is_shortage(error: &io::Error) -> bool {
         .any(|errno| error.raw_os_error() == Some(errno.raw_os_error()))
 }
 
+/// A sync did not begin, because staged bytes found no space despite their reservation. They are still in memory.
+#[derive(Debug, thiserror::Error)]
+#[error(transparent)]
+pub(super) struct Unwritten(pub(super) io::Error);
+
+/// Whether a failed sync may be repeated.
+pub(super) fn is_postponed(error: &io::Error) -> bool {
+    is_descriptor_shortage(error) || error.get_ref().is_some_and(|inner| inner.is::<Unwritten>())
+}
+
 /// Whether a file could not be opened for lack of descriptors. The operation has done nothing.
 pub(super) fn is_descriptor_shortage(error: &io::Error) -> bool {
     use rustix::io::Errno;
@@ -73,6 +83,12 @@ pub(super) fn is_descriptor_shortage(error: &io::Error) -> bool {
 }
 
 impl Error {
+    /// Whether a failed flush may be repeated.
+    #[doc(hidden)]
+    pub fn is_postponed(&self) -> bool {
+        matches!(self, Self::Io { source, .. } if is_postponed(source))
+    }
+
     #[doc(hidden)]
     pub fn is_descriptor_shortage(&self) -> bool {
         matches!(self, Self::Io { source, .. } if is_descriptor_shortage(source))
@@ -167,7 +183,7 @@ pub enum AppendError {
         /// Where the batches begin.
         got: Offset,
     },
-    /// Nothing was written, to keep the disk's reserve or for lack of file descriptors. Try again later.
+    /// Nothing was written, to keep the disk's reserve or for lack of file descriptors or memory. Try again later.
     #[error("the disk is full: {0}")]
     DiskFull(String),
     /// A write or sync failed, now or before, and the log takes nothing any more.

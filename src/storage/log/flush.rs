@@ -15,7 +15,7 @@ pub use super::flusher::{FlushTarget, Flusher};
 use super::core::Log;
 use super::durable::DurableUpdate;
 use super::epoch_starts::EpochStarts;
-use super::error::{Error, is_descriptor_shortage};
+use super::error::{Error, is_postponed};
 use super::wal::{Entry, Member};
 use crate::env::disk::{Disk, DiskFile};
 use crate::types::Offset;
@@ -163,10 +163,10 @@ impl Log {
     ///
     /// # Errors
     /// [`Error::Failed`] when the sync failed: the log then takes no more writes, for good.
-    /// [`Error::Io`] when there was no file descriptor for a sync: flush again.
+    /// [`Error::Io`] when there was no file descriptor or space for a sync: flush again.
     pub fn finish_flush(&mut self, job: FlushJob, result: io::Result<()>) -> Result<Offset, Error> {
         let limit = self.flush_limit.take().unwrap_or(Offset::ZERO);
-        if result.as_ref().is_err_and(is_descriptor_shortage) {
+        if result.as_ref().is_err_and(is_postponed) {
             self.unsynced_files.extend(job.files);
             self.names_changed = true;
             return result.map(|()| self.flushed).map_err(Error::io(&self.dir));

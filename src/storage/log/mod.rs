@@ -98,6 +98,7 @@ pub use lifecycle::CheckpointJob;
 pub use offline::OfflineLogs;
 pub use placeholder::is_filler;
 pub use quarantine::{Quarantined, Reason, list_quarantine, list_strays};
+pub use read::BatchLimit;
 pub use read::ReadPlan;
 pub use removed::remove_dir;
 pub use repair::RepairJob;

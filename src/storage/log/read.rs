@@ -22,7 +22,7 @@ use crate::types::{LeaderEpoch, Offset};
 use bytes::Bytes;
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
 /// One segment as it was when the plan was made.
 #[derive(Debug)]
@@ -45,6 +45,35 @@ enum Source {
     },
 }
 
+/// Keeps a read from loading a batch that its reader has no memory for.
+#[derive(Debug, Default)]
+pub struct BatchLimit {
+    allowed: AtomicUsize,
+    refused: AtomicUsize,
+}
+
+impl BatchLimit {
+    /// Sets the limit, and forgets refusals.
+    pub fn allow(&self, bytes: usize) {
+        self.allowed.store(bytes, Ordering::Relaxed);
+        self.refused.store(0, Ordering::Relaxed);
+    }
+
+    /// The size of the largest batch that was left unread.
+    #[must_use]
+    pub fn refused(&self) -> Option<usize> {
+        Some(self.refused.load(Ordering::Relaxed)).filter(|bytes| *bytes > 0)
+    }
+
+    fn admits(&self, bytes: usize) -> bool {
+        let fits = bytes <= self.allowed.load(Ordering::Relaxed);
+        if !fits {
+            self.refused.fetch_max(bytes, Ordering::Relaxed);
+        }
+        fits
+    }
+}
+
 /// Where the batches of one read are; made under the log's lock, executed without it.
 #[derive(Debug)]
 pub struct ReadPlan {
@@ -53,6 +82,7 @@ pub struct ReadPlan {
     pub(super) upto: Offset,
     pub(super) bytes_max: usize,
     pub(super) at_least_one: bool,
+    limit: Option<Arc<BatchLimit>>,
     readers: Arc<Readers>,
     moves: Arc<AtomicU64>,
     pub(super) moves_before: u64,
@@ -99,6 +129,7 @@ impl Log {
             upto,
             bytes_max,
             at_least_one: at_least_one_batch,
+            limit: None,
             readers: Arc::clone(&self.readers),
             moves: Arc::clone(&self.moves),
             moves_before: self.moves.load(Ordering::Acquire),
@@ -160,7 +191,13 @@ impl ReadPlan {
         if from >= self.upto {
             return None;
         }
-        log.read(from, self.upto, self.bytes_max, self.at_least_one).ok()
+        let plan = log.read(from, self.upto, self.bytes_max, self.at_least_one).ok()?;
+        Some(Self { limit: self.limit.clone(), ..plan })
+    }
+
+    #[doc(hidden)]
+    pub fn set_limit(&mut self, limit: &Arc<BatchLimit>) {
+        self.limit = Some(Arc::clone(limit));
     }
 
     /// The offset that was asked for.
@@ -289,7 +326,9 @@ impl ReadPlan {
         first: &BatchHeader,
     ) -> io::Result<Option<Bytes>> {
         let need = first.total_bytes();
-        if need > self.bytes_max && !self.at_least_one {
+        if need > self.bytes_max
+            && !(self.at_least_one && self.limit.as_ref().is_none_or(|it| it.admits(need)))
+        {
             return Ok(Some(Bytes::new()));
         }
         let want = need.max(self.bytes_max);

@@ -126,6 +126,26 @@ impl Segment {
     }
 }
 
+impl super::Log {
+    /// Disk space that is set aside for later appends.
+    #[doc(hidden)]
+    pub fn unused_bytes(&self) -> u64 {
+        self.segments.back().map_or(0, |active| active.blocks_end.saturating_sub(active.size))
+    }
+
+    /// Gives that space back. After an error it stays set aside.
+    #[doc(hidden)]
+    pub fn release_unused(&mut self) -> io::Result<()> {
+        if self.failure.is_some() || self.unused_bytes() == 0 {
+            return Ok(());
+        }
+        let active = self.active();
+        // No batch changes, so nothing new needs a sync.
+        let was_dirty = active.dirty;
+        active.trim().map(|()| active.dirty = was_dirty)
+    }
+}
+
 /// Whether a file has nothing but zeros between two positions.
 pub(in crate::log) fn is_room(file: &dyn DiskFile, from: u64, end: u64) -> io::Result<bool> {
     let mut buffer = vec![0; SCAN_BUFFER_BYTES];

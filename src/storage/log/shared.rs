@@ -19,6 +19,7 @@ use crate::env::clock::Clock;
 use crate::env::disk::Disk;
 use crate::limits;
 use crate::types::direct_writes::DirectWrites;
+use crate::types::memory::{MemoryBudget, Pool};
 use crate::types::version::{Feature, VersionGate};
 use crate::types::{PartitionIndex, TopicId};
 use std::path::Path;
@@ -87,6 +88,8 @@ pub struct Shared {
     pub(super) buffers: Arc<Buffers>,
     /// Room for bytes that are read before anybody asks.
     pub(super) ahead_bytes: Arc<Semaphore>,
+    ahead_bytes_max: usize,
+    producers_max: AtomicU64,
     pub(super) durable: Slots<Durable>,
     pub(super) epoch_starts: Arc<EpochStarts>,
     pub(super) quarantine: Quarantine,
@@ -109,6 +112,19 @@ impl Shared {
     /// For the logs under `data_dir`, with bounds of one's own.
     #[must_use]
     pub fn with_bounds(disk: Arc<dyn Disk>, data_dir: &Path, bounds: SharedBounds) -> Arc<Self> {
+        Self::within(disk, data_dir, bounds, MemoryBudget::default())
+    }
+
+    /// As [`Self::with_bounds`], with the read buffers that `budget` allows.
+    #[doc(hidden)]
+    pub fn within(
+        disk: Arc<dyn Disk>,
+        data_dir: &Path,
+        bounds: SharedBounds,
+        budget: MemoryBudget,
+    ) -> Arc<Self> {
+        let half = budget.share(Pool::DISK_READS) / 2;
+        let ahead_bytes_max = limits::READ_AHEAD_BYTES_MAX.min(half);
         Arc::new(Self {
             open_files: OpenFiles::new(bounds.open_files_max),
             tails: TailBudget::new(bounds.tail_bytes_max),
@@ -123,11 +139,34 @@ impl Shared {
             gate: OnceLock::new(),
             space: Space::new(disk, data_dir, bounds.reserve_bytes),
             removed: RemovedFiles::new(),
-            buffers: Buffers::new(limits::READ_BUFFER_BYTES_KEPT_MAX),
-            ahead_bytes: Arc::new(Semaphore::new(limits::READ_AHEAD_BYTES_MAX)),
+            buffers: Buffers::new(limits::READ_BUFFER_BYTES_KEPT_MAX.min(half)),
+            ahead_bytes: Arc::new(Semaphore::new(ahead_bytes_max)),
+            ahead_bytes_max,
+            producers_max: AtomicU64::new(u64::MAX),
             segments: AtomicU64::new(0),
             flushed_bytes: AtomicU64::new(0),
         })
+    }
+
+    /// The bytes in the logs' pools.
+    #[doc(hidden)]
+    pub fn memory(&self) -> [(Pool, usize); 3] {
+        let ahead = self.ahead_bytes_max - self.ahead_bytes.available_permits();
+        [
+            (Pool::TAIL_CACHE, self.tails.bytes()),
+            (Pool::WRITE_STAGE, self.wal.get().map_or(0, |wal| wal.stage.bytes() as usize)),
+            (Pool::DISK_READS, ahead + self.buffers.bytes()),
+        ]
+    }
+
+    /// Makes the logs that know this many producers refuse new ones.
+    #[doc(hidden)]
+    pub fn limit_producers(&self, count: usize) {
+        self.producers_max.store(count as u64, Ordering::Relaxed);
+    }
+
+    pub(super) fn producers_max(&self) -> usize {
+        self.producers_max.load(Ordering::Relaxed) as usize
     }
 
     /// All that was appended to any of the logs, and flushed, since the start.

@@ -15,6 +15,9 @@ use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 /// The part of the room that may be set aside at a time: others may do so before the disk is asked again.
 const SET_ASIDE_DIVISOR: u64 = 16;
 
+/// Unused blocks are granted up to this part of the usable space, and given back at twice as much.
+const UNUSED_DIVISOR: u64 = 8;
+
 /// The guard of one data directory.
 #[derive(Debug)]
 pub(super) struct Space {
@@ -25,6 +28,8 @@ pub(super) struct Space {
     granted: AtomicI64,
     /// What could be appended when the disk was last asked.
     usable_bytes: AtomicU64,
+    /// No fewer than the bytes that are set aside and unused.
+    unused_bytes: AtomicU64,
     /// Whether the last look found too little room, so that the change is logged, once.
     full: AtomicBool,
     /// Whether an append was rejected since the disk monitor last asked.
@@ -37,6 +42,19 @@ impl super::Shared {
     pub fn take_space_rejection(&self) -> bool {
         self.space.rejected.swap(false, Ordering::Relaxed)
     }
+
+    /// The free bytes beyond the reserve, if the disk tells. May wait for it.
+    #[doc(hidden)]
+    pub fn usable_bytes(&self) -> Option<u64> {
+        Some(self.space.available_bytes()?.saturating_sub(self.space.reserve_bytes))
+    }
+
+    /// Takes the sum of all logs' unused blocks, and returns whether they must be given back.
+    #[doc(hidden)]
+    pub fn count_unused(&self, bytes: u64) -> bool {
+        self.space.unused_bytes.store(bytes, Ordering::Relaxed);
+        bytes > 0 && self.usable_bytes().is_some_and(|usable| bytes / 2 >= usable / UNUSED_DIVISOR)
+    }
 }
 
 impl Space {
@@ -47,6 +65,7 @@ impl Space {
             reserve_bytes,
             granted: AtomicI64::new(0),
             usable_bytes: AtomicU64::new(0),
+            unused_bytes: AtomicU64::new(0),
             full: AtomicBool::new(false),
             rejected: AtomicBool::new(false),
         }
@@ -88,8 +107,17 @@ impl Space {
 
     /// The free bytes beyond the reserve; none if the disk does not say.
     pub(super) fn usable_now(&self) -> u64 {
-        let space = self.disk.space(&self.dir);
-        space.map_or(0, |space| space.available_bytes.saturating_sub(self.reserve_bytes))
+        self.available_bytes().map_or(0, |bytes| bytes.saturating_sub(self.reserve_bytes))
+    }
+
+    fn available_bytes(&self) -> Option<u64> {
+        Some(self.disk.space(&self.dir).ok()?.available_bytes)
+    }
+
+    /// Whether the cleaner may write `bytes`. It frees space, so it may use half of the reserve.
+    pub(super) fn admits_cleaner(&self, bytes: u64) -> bool {
+        self.can_spare(bytes)
+            || self.available_bytes().is_none_or(|free| free >= self.reserve_bytes / 2 + bytes)
     }
 
     /// Takes bytes of what may be appended before the disk is asked again, if there are as many.
@@ -104,8 +132,11 @@ impl Space {
         // With a margin, so that the unused blocks of many logs cannot make the disk count as full.
         let spare =
             self.usable_bytes.load(Ordering::Relaxed).saturating_sub(self.reserve_bytes / 2);
-        let has_room = spare / SET_ASIDE_DIVISOR >= bytes;
+        let unused = self.unused_bytes.load(Ordering::Relaxed);
+        let has_room =
+            spare / SET_ASIDE_DIVISOR >= bytes && spare / UNUSED_DIVISOR >= unused + bytes;
         if has_room {
+            self.unused_bytes.fetch_add(bytes, Ordering::Relaxed);
             self.granted.store(0, Ordering::Relaxed);
         }
         has_room

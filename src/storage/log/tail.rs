@@ -120,6 +120,10 @@ impl TailBudget {
         Self { queue: Mutex::default(), bytes_max }
     }
 
+    pub(super) fn bytes(&self) -> usize {
+        self.queue.lock().unwrap_or_else(PoisonError::into_inner).bytes
+    }
+
     /// Adds one appended batch to its log's tail, and drops the oldest of all logs where the
     /// budget asks for it.
     pub(super) fn push(&self, log: &Arc<Tail>, base: Offset, last: Offset, bytes: Bytes) {

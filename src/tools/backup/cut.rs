@@ -73,13 +73,20 @@ async fn try_cut(session: &Session<'_>, filter: &TopicFilter) -> Result<(Snapsho
     let listed = session.retrying(Some(&[]), async || session.all_topics().await).await?;
     let infos: Vec<_> = listed.topics.into_values().filter(|it| is_wanted(it, filter)).collect();
     let names: Vec<&str> = infos.iter().map(|topic| topic.name.as_str()).collect();
-    let topic_configs = session.describe(Resource::Topic, &names, TopicConfigs::from).await?;
-    if let Some((name, _)) = topic_configs.iter().find(|(_, c)| c.own.contains_key(RESTORE_CONFIG))
-    {
+    let mut topic_configs = session.describe(Resource::Topic, &names, TopicConfigs::from).await?;
+    let restoring = topic_configs
+        .iter_mut()
+        .filter_map(|(name, it)| it.own.remove(RESTORE_CONFIG).map(|_| name.clone()));
+    let restoring = Vec::from_iter(restoring);
+    // One tenant's restore must not prevent the backup of the others.
+    if let Some(name) = restoring.first().filter(|_| restoring.len() == topic_configs.len()) {
         return Err(Error::refused(
             format!("topic '{name}' is being restored"),
             "finish the restore or delete the topic, then run this command again",
         ));
+    }
+    for name in restoring {
+        session.meter.warn(format!("topic '{name}' is being restored, so it may be incomplete"));
     }
     let configs = session.resource_configs().await?;
     let listed = session.list_groups().await?;

@@ -13,6 +13,8 @@ use crate::types::restore::{LINEAGE_CONFIG, RESTORE_CONFIG};
 use crate::types::tier::ATTACH_MARKER;
 use std::collections::BTreeMap;
 
+const DEAD_LETTER_TOPIC: &str = "errors.deadletterqueue.topic.name";
+
 /// In force while a topic is loaded. Nothing expires or is compacted, the log start can be set,
 /// and an acknowledged batch is on disk.
 const LOADING_CONFIGS: [(&str, &str); 4] = [
@@ -284,6 +286,12 @@ impl<'a> Job<'a> {
                         resource.label(&name)
                     )),
                 }
+            }
+            if !self.snapshot.access.is_empty()
+                && let Some((_, Some(topic))) = values.iter().find(|it| it.0 == DEAD_LETTER_TOPIC)
+            {
+                let group = resource.label(&name);
+                warnings.push(format!("{group} will write dead letters to {topic:?} with your rights, until its owner sets that topic again"));
             }
             if !values.is_empty() {
                 changes.push(Change { resource, name, values });

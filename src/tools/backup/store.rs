@@ -12,6 +12,7 @@ use crate::bucket::{Bucket, ConnectOptions, Location};
 use crate::env::disk::{Disk, RealDisk};
 use crate::limits::backup::MANIFEST_BYTES_MAX;
 use crate::types::TopicId;
+use crate::types::text::shell_word;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::collections::{HashMap, HashSet};
@@ -198,7 +199,7 @@ impl Store {
         let (Some(oldest), Some(newest)) = (index.snapshots.first(), index.snapshots.last()) else {
             return Err(Error::refused(
                 format!("the backup in {root} is incomplete: no run has finished"),
-                format!("purlin cluster backup {root}, to resume it"),
+                format!("purlin cluster backup {}, to resume it", shell_word(&root)),
             ));
         };
         let number = number.unwrap_or(newest.number);

@@ -68,11 +68,19 @@ pub struct Decoded {
 
 /// Decodes with the schema that each record names.
 #[derive(Debug, Clone)]
-pub struct Decoder(Registry);
+pub struct Decoder {
+    registry: Registry,
+    bytes_max: usize,
+}
 
 impl Decoder {
     pub fn new(registry: Registry) -> Self {
-        Self(registry)
+        Self::within(registry, usize::MAX)
+    }
+
+    /// Refuses a part that takes more memory than `bytes_max` to decode.
+    pub fn within(registry: Registry, bytes_max: usize) -> Self {
+        Self { registry, bytes_max }
     }
 
     /// `None` for a part that is null or names no schema. [`Error::Invalid`] for an unknown id, or
@@ -96,7 +104,7 @@ impl Decoder {
     ) -> Result<Option<Decoded>, Error> {
         let Some(framed) = part.framed(bytes, headers).transpose()? else { return Ok(None) };
         let id = framed.id;
-        let schema = match self.0.schema(id).await {
+        let schema = match self.registry.schema(id).await {
             Ok(schema) => schema,
             // Small big-endian numbers, which are common keys, start like this.
             Err(Error::Refused { .. }) if matches!(id, SchemaId::Id(..=0)) => return Ok(None),
@@ -108,8 +116,13 @@ impl Decoder {
             }
             Err(error) => return Err(error),
         };
-        let json = framed.body(schema.format()).and_then(|body| schema.decode(&body));
+        let json = framed
+            .body(schema.format())
+            .and_then(|body| schema.decode_within(&body, self.bytes_max));
         let json = json.map_err(|error| {
+            if let crate::schema::Error::TooLarge(cause) = error {
+                return Error::Invalid(cause);
+            }
             Error::Invalid(format!("it does not fit the schema with {id}: {error}"))
         })?;
         Ok(Some(Decoded {

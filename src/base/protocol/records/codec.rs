@@ -9,6 +9,7 @@
 use super::{BatchError, Compression};
 use crate::limits;
 use std::io::{self, Read, Write};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 
 /// First bytes of Xerial's framing. The two version numbers that follow are big-endian.
 const XERIAL_MAGIC: [u8; 8] = [0x82, b'S', b'N', b'A', b'P', b'P', b'Y', 0];
@@ -19,6 +20,12 @@ const XERIAL_BLOCK_BYTES: usize = 32 * 1024;
 /// No snappy element gives more than 64 bytes for 3: a claim beyond this ratio is a lie, and is
 /// refused before memory is taken for it.
 const SNAPPY_RATIO_MAX: usize = 22;
+
+/// Output from which a decoder needs [`LARGE_WINDOW`].
+const SMALL_WINDOW_BYTES: usize = 8 * 1024 * 1024;
+
+/// A few kB of Zstandard can fill a window of 128 MiB, so one decoder at a time may do that.
+static LARGE_WINDOW: Mutex<()> = Mutex::new(());
 
 const DAMAGED: BatchError = BatchError::Malformed("compressed records cannot be decompressed");
 
@@ -88,6 +95,8 @@ fn xerial(plain: &[u8]) -> Vec<u8> {
 pub(super) struct Unpacker<'a> {
     inner: Codec<'a>,
     left: usize,
+    produced: usize,
+    large: Option<MutexGuard<'static, ()>>,
 }
 
 enum Codec<'a> {
@@ -134,7 +143,7 @@ impl<'a> Unpacker<'a> {
                 Codec::Zstd(decoder)
             }
         };
-        Ok(Self { inner, left: bytes_max })
+        Ok(Self { inner, left: bytes_max, produced: 0, large: None })
     }
 }
 
@@ -148,8 +157,14 @@ impl Read for Unpacker<'_> {
             Codec::Gzip(decoder) => decoder.read(out)?,
             Codec::Snappy(decoder) => decoder.read(out, self.left)?,
             Codec::Lz4(decoder) => decoder.read(out)?,
-            Codec::Zstd(decoder) => decoder.read(out)?,
+            Codec::Zstd(decoder) => {
+                if self.produced > SMALL_WINDOW_BYTES && self.large.is_none() {
+                    self.large = Some(LARGE_WINDOW.lock().unwrap_or_else(PoisonError::into_inner));
+                }
+                decoder.read(out)?
+            }
         };
+        self.produced += count;
         self.left = self.left.checked_sub(count).ok_or_else(over_limit)?;
         Ok(count)
     }

@@ -10,11 +10,11 @@ use crate::protocol::messages::alter_configs::{
 /// Answers the request.
 pub(in crate::kafka) async fn handle(
     broker: &Broker,
-    _: &Call,
+    call: &Call,
     request: AlterConfigsRequest,
 ) -> AlterConfigsResponse {
     let asked = request.resources.into_iter().map(read).collect();
-    let rows = resources::alter(broker, asked, request.validate_only).await;
+    let rows = resources::alter(broker, call, asked, request.validate_only).await;
     let rows = rows.into_iter().map(|row| AlterConfigsResourceResponse {
         error_code: row.error_code,
         error_message: row.error_message,

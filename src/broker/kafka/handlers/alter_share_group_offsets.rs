@@ -1,6 +1,7 @@
 //! AlterShareGroupOffsets: sets the start offsets of an empty share group (KIP-932).
 
 use super::groups;
+use crate::coordinator::admission::Addition;
 use crate::coordinator::share::{Refusal, Reset};
 use crate::kafka::dispatch::{Broker, Call};
 use crate::protocol::ErrorCode;
@@ -12,7 +13,7 @@ use crate::types::TopicId;
 
 pub(in crate::kafka) async fn handle(
     broker: &Broker,
-    _: &Call,
+    call: &Call,
     request: AlterShareGroupOffsetsRequest,
 ) -> AlterShareGroupOffsetsResponse {
     let image = broker.context.metadata.image();
@@ -42,7 +43,10 @@ pub(in crate::kafka) async fn handle(
             ..Default::default()
         });
     }
-    let reset = broker.context.coordinators.shares().reset(&request.group_id, resets);
+    let reset = async {
+        groups::admit(broker, call, &request.group_id, Addition::Queues(resets.len()))?;
+        broker.context.coordinators.shares().reset(&request.group_id, resets).await
+    };
     match groups::with_quorum(broker, reset).await {
         Ok(results) => {
             let rows = responses.iter_mut().flat_map(|topic| &mut topic.partitions);

@@ -224,7 +224,15 @@ async fn fetch(
     let isolation = Isolation::from_wire(request.isolation_level);
     let rack = &*request.rack_id;
     let watch = Arc::clone(&plan.watch);
-    let reader = Reader { broker, call, version: call.version, isolation, rack, watch: &watch };
+    let reader = Reader {
+        broker,
+        call,
+        version: call.version,
+        isolation,
+        rack,
+        watch: &watch,
+        batch_limit: Arc::default(),
+    };
     let memory_deadline = deadline.max(Instant::now() + MEMORY_WAIT_MIN);
     let limits = Limits { bytes_max, is_over_quota: quota_bytes == 0, memory_deadline };
 

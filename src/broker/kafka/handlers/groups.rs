@@ -1,5 +1,6 @@
 //! What the handlers of group APIs share: the way to the coordinator, and what its silence means.
 
+use crate::coordinator::admission::Addition;
 use crate::coordinator::share::Refusal;
 use crate::coordinator::{Caller, Error, Request, Response};
 use crate::env::rng;
@@ -35,6 +36,32 @@ fn uuid_text(bytes: [u8; 16]) -> String {
     [hex(&[a, b, c, d]), hex(&[e, f]), hex(&[g, h]), hex(&[i, j]), hex(&tail)].join("-")
 }
 
+/// Refuses to store more if memory is short, and the caller has added much.
+pub(super) fn admit(
+    broker: &Broker,
+    call: &Call,
+    group: &str,
+    addition: Addition<'_>,
+) -> Result<(), ErrorCode> {
+    match addition {
+        _ if broker.context.coordinators.admits_group(
+            group,
+            call.owner(&call.client_host),
+            addition,
+        ) =>
+        {
+            Ok(())
+        }
+        Addition::Offsets(_) => Err(ErrorCode::InvalidCommitOffsetSize),
+        _ => Err(ErrorCode::GroupMaxSizeReached),
+    }
+}
+
+/// What a member's request may add.
+pub(super) fn member(call: &Call, is_new: bool) -> Addition<'static> {
+    if is_new { Addition::Member(call.frame_bytes) } else { Addition::Update(call.frame_bytes) }
+}
+
 /// Asks the coordinator of `group`, and takes the answer out of its envelope.
 pub(super) async fn ask<T>(
     broker: &Broker,
@@ -47,6 +74,14 @@ pub(super) async fn ask<T>(
         // The group may have moved on with a coordinator in the majority.
         return Err(ErrorCode::NotCoordinator);
     }
+    let addition = match &request {
+        Request::JoinGroup(it) => Some(member(call, it.member_id.is_empty())),
+        Request::SyncGroup(_) => Some(member(call, false)),
+        Request::ConsumerGroupHeartbeat(it) => Some(member(call, it.member_epoch == 0)),
+        Request::OffsetCommit(it) => Some(Addition::Offsets(&it.topics)),
+        _ => None,
+    };
+    addition.map_or(Ok(()), |it| admit(broker, call, group, it))?;
     let matches_patterns = matches!(request, Request::ConsumerGroupHeartbeat(_));
     let viewer = matches_patterns.then(|| call.access.viewer()).flatten();
     let answer = tokio::select! {

@@ -16,7 +16,7 @@ pub(in crate::kafka) async fn handle(
     call: &Call,
     request: InitProducerIdRequest,
 ) -> InitProducerIdResponse {
-    match allocate(broker, &request).await {
+    match allocate(broker, call, &request).await {
         Ok(producer) => InitProducerIdResponse {
             producer_id: producer.id,
             producer_epoch: producer.epoch,
@@ -31,7 +31,11 @@ pub(in crate::kafka) async fn handle(
     }
 }
 
-async fn allocate(broker: &Broker, request: &InitProducerIdRequest) -> Result<Producer, ErrorCode> {
+async fn allocate(
+    broker: &Broker,
+    call: &Call,
+    request: &InitProducerIdRequest,
+) -> Result<Producer, ErrorCode> {
     // A producer knows both its id and its epoch, or neither.
     let knows_id = request.producer_id != ProducerId::NONE;
     if knows_id != (request.producer_epoch != ProducerEpoch::NONE) {
@@ -44,6 +48,14 @@ async fn allocate(broker: &Broker, request: &InitProducerIdRequest) -> Result<Pr
             Ok(Producer { id, epoch: ProducerEpoch::ZERO })
         }
         Some(id) if id.is_empty() => Err(ErrorCode::InvalidRequest),
+        Some(id)
+            if !broker
+                .context
+                .coordinators
+                .admits_transactional_id(id, call.owner(&call.client_host)) =>
+        {
+            Err(ErrorCode::PolicyViolation)
+        }
         Some(id) => {
             let held = Producer { id: request.producer_id, epoch: request.producer_epoch };
             let (timeout_ms, held) = (request.transaction_timeout_ms, knows_id.then_some(held));

@@ -120,6 +120,18 @@ async fn look_up(
         .filter(|spec| version >= first_version(*spec))
         .ok_or(ErrorCode::UnsupportedVersion)?;
     let partition = common::hosted_by_name(&broker.context, image, name, asked.partition_index)?;
+    let pools = &broker.hooks.pools;
+    let _turn = match spec {
+        OffsetSpec::Timestamp(_) | OffsetSpec::MaxTimestamp => {
+            let turns = if is_tiered(image, name, asked) {
+                &pools.tiered_lookups
+            } else {
+                &pools.local_lookups
+            };
+            Some(turns.take(call.owner(name)).await)
+        }
+        _ => None,
+    };
     let Some(isolation) = isolation else {
         let listed = partition.list_local_offset(spec, asked.current_leader_epoch).await;
         return listed.map_err(|error| errors::list_offsets_code(&error, version));

@@ -7,6 +7,7 @@
 mod schemas;
 mod verify;
 
+use crate::log::Incoming;
 use std::future::poll_fn;
 use std::pin::pin;
 use std::sync::Arc;
@@ -247,9 +248,12 @@ async fn append(
     let partition = writable(broker, call, image, name)?;
     let batch = one_batch(records, call.version)?;
     let guard = verified.guard(name, &batch)?;
-    schemas::validate(broker, image, name, &batch).await?;
+    let decoder = broker.hooks.pools.decoders.of(call.owner(name.topic.as_str()));
+    schemas::validate(broker, image, name, &batch, decoder).await?;
     let batch_bytes = batch.len() as u64;
-    let batch = recompress::for_topic(&broker.context, image, &name.topic, batch).await?;
+    let batch = recompress::for_topic(&broker.context, image, &name.topic, batch, decoder).await?;
+    // The log decompresses it.
+    let _turn = if Incoming::is_slow(&batch) { Some(decoder.turn().await) } else { None };
     let rejected = broker.context.partitions.rejected();
     if sent.is_some_and(|sent| !rejected.admits(sent, &partition)) {
         return Err(match partition.is_leader() {

@@ -1,10 +1,14 @@
 //! Applies a topic's `compression.type` and `max.decompressed.message.bytes` to a produced batch.
 //!
-//! With the defaults, a batch passes through without a copy or a wait. Otherwise the work runs on
-//! the blocking pool, a few batches at a time. Invalid batches pass through too: the log rejects
+//! With the defaults, a batch passes through without a copy or a wait. Otherwise the work takes a
+//! [`Decoder`]'s turn. Invalid batches pass through too: the log rejects
 //! them with the same errors on every topic.
 
-use crate::env::spawn;
+use crate::env::usage;
+use crate::kafka::Decoder;
+use crate::limits::registry::BATCH_CPU_MS_MAX;
+use std::time::Duration;
+
 use crate::kafka::context::Context;
 use crate::kafka::errors::ProduceFailure;
 use crate::metadata::Image;
@@ -15,14 +19,13 @@ use crate::protocol::records::{
 };
 use crate::types::TopicName;
 use bytes::Bytes;
-use std::io::{self, Write as _};
-use tokio::sync::Semaphore;
+use std::io;
 
-/// Decompressed size of a batch. With [`SLOTS`], this bounds the memory used here.
+/// Decompressed size of a batch.
 const DECOMPRESSED_BYTES_MAX: usize = 64 * 1024 * 1024;
 
-/// Batches in progress. Each waiter is a connection, so the queue is bounded as well.
-static SLOTS: Semaphore = Semaphore::const_new(4);
+/// Bytes that are compressed between two looks at the time.
+const STEP_BYTES: usize = 128 * 1024;
 
 /// The work that a topic's configs require for one batch.
 #[derive(Debug, Clone, Copy)]
@@ -39,18 +42,17 @@ pub(super) async fn for_topic(
     image: &Image,
     topic: &TopicName,
     batch: Bytes,
+    decoder: Decoder<'_>,
 ) -> Result<Bytes, ProduceFailure> {
     let topic = image.topic_by_name(topic.as_str());
     let statics = context.statics();
     let layers = image.config_layers(topic, context.node_id, &statics);
     let Some(job) = Job::of(&layers, &batch) else { return Ok(batch) };
-    let slot = SLOTS.acquire().await;
-    let work = move || {
-        let _slot = slot;
-        job.run(batch)
-    };
-    let done = spawn::blocking("recompression", work).await;
-    done.unwrap_or_else(|| Err(ErrorCode::NotLeaderOrFollower.into()))
+    // Half of the allowance is for the result.
+    let work = |bytes: usize| job.run(batch.clone(), DECOMPRESSED_BYTES_MAX.min(bytes / 2));
+    decoder
+        .run(work, |done| done.as_ref().is_err_and(|it| it.code == ErrorCode::MessageTooLarge))
+        .await
 }
 
 fn rejected(code: ErrorCode, message: String) -> ProduceFailure {
@@ -82,13 +84,13 @@ impl Job {
         })
     }
 
-    fn run(self, batch: Bytes) -> Result<Bytes, ProduceFailure> {
+    fn run(self, batch: Bytes, bytes_max: usize) -> Result<Bytes, ProduceFailure> {
         // A new checksum must not hide a wrong one, nor compression an oversized batch.
         let header = match BatchHeader::parse_checked(&batch) {
             Ok(header) if batch.len() <= self.batch_bytes_max => header,
             _ => return Ok(batch),
         };
-        let (records, count) = match unpack_records(&batch, DECOMPRESSED_BYTES_MAX) {
+        let (records, count) = match unpack_records(&batch, bytes_max) {
             Ok(decompressed) => decompressed,
             Err(BatchError::TooLarge(max)) => {
                 let message = format!("the batch decompresses to more than {max} bytes");
@@ -100,9 +102,12 @@ impl Job {
             check_sizes(RawRecords::new(&records, count), max)?;
         }
         let Some((target, level)) = self.target else { return Ok(batch.clone()) };
-        let body = compress(target, level, &records).map_err(|error| {
-            rejected(ErrorCode::UnknownServerError, format!("compression failed: {error}"))
-        })?;
+        // The records matter more than the level.
+        let body = compress(target, level, &records)
+            .or_else(|_| compress(target, 1, &records))
+            .map_err(|error| {
+                rejected(ErrorCode::UnknownServerError, format!("compression failed: {error}"))
+            })?;
         Ok(assemble(header, target, &body))
     }
 }
@@ -124,16 +129,35 @@ fn check_sizes(records: RawRecords<'_>, max: usize) -> Result<(), ProduceFailure
 
 fn compress(target: Compression, level: i32, records: &[u8]) -> io::Result<Vec<u8>> {
     match (target, u32::try_from(level)) {
-        (Compression::Zstd, _) => zstd::bulk::compress(records, level),
+        (Compression::Zstd, _) => {
+            let mut zstd = zstd::Encoder::new(Vec::new(), level)?;
+            zstd.set_pledged_src_size(Some(records.len() as u64))?;
+            // The tables of the highest levels take about 17 times the window.
+            zstd.window_log(20)?;
+            feed(&mut zstd, records)?;
+            zstd.finish()
+        }
         // Level -1 selects gzip's default.
         (Compression::Gzip, Ok(level)) => {
             let mut gzip =
                 flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::new(level));
-            gzip.write_all(records)?;
+            feed(&mut gzip, records)?;
             gzip.finish()
         }
         _ => Ok(codec::compress(target, records)),
     }
+}
+
+/// Fails once the batch has used up its time.
+fn feed(encoder: &mut impl io::Write, records: &[u8]) -> io::Result<()> {
+    let until = usage::thread_time() + Duration::from_millis(BATCH_CPU_MS_MAX);
+    records.chunks(STEP_BYTES).try_for_each(|step| {
+        if usage::thread_time() > until {
+            Err(io::ErrorKind::TimedOut.into())
+        } else {
+            encoder.write_all(step)
+        }
+    })
 }
 
 /// A batch with the header's producer, sequence and timestamps around a new body.

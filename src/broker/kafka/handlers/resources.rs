@@ -1,10 +1,11 @@
 //! The resources that have configs, as the config APIs name them, and how their changes are
 //! proposed.
 
+mod dead_letters;
 pub(super) mod loggers;
 pub(super) mod named;
 
-use super::super::dispatch::Broker;
+use super::super::dispatch::{Broker, Call};
 use super::super::errors;
 use crate::metadata::state::Refusal;
 use crate::metadata::state::configs::ConfigResource;
@@ -145,7 +146,12 @@ pub(super) fn described_resource(
 
 /// Proposes the alterations that were understood, and gives every resource its outcome, in the
 /// order asked.
-pub(super) async fn alter(broker: &Broker, asked: Vec<Asked>, validate_only: bool) -> Vec<Altered> {
+pub(super) async fn alter(
+    broker: &Broker,
+    call: &Call,
+    asked: Vec<Asked>,
+    validate_only: bool,
+) -> Vec<Altered> {
     let mut counts: HashMap<(i8, Str), usize> = HashMap::new();
     for Asked { kind, name, .. } in &asked {
         *counts.entry((*kind, name.clone())).or_default() += 1;
@@ -180,7 +186,7 @@ pub(super) async fn alter(broker: &Broker, asked: Vec<Asked>, validate_only: boo
         names.push((kind, name));
     }
     let mut results = propose(broker, resources, validate_only).await;
-    results.extend(named::alter(&broker.context, &named, validate_only).await);
+    results.extend(named::alter(broker, call, &named, validate_only).await);
     for (place, result) in places.into_iter().chain(named_places).zip(results) {
         outcomes[place] = result;
     }

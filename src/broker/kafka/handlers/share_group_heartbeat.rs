@@ -11,7 +11,15 @@ pub(in crate::kafka) async fn handle(
     call: &Call,
     request: ShareGroupHeartbeatRequest,
 ) -> ShareGroupHeartbeatResponse {
-    let heartbeat = broker.context.coordinators.shares().heartbeat(groups::caller(call), request);
+    let heartbeat = async {
+        groups::admit(
+            broker,
+            call,
+            &request.group_id,
+            groups::member(call, request.member_epoch == 0),
+        )?;
+        broker.context.coordinators.shares().heartbeat(groups::caller(call), request).await
+    };
     groups::with_quorum(broker, heartbeat).await.unwrap_or_else(|refusal| {
         ShareGroupHeartbeatResponse {
             error_code: refusal.code,

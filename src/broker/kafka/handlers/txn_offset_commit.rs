@@ -2,6 +2,7 @@
 
 use super::offset_commit;
 use super::transactions;
+use crate::coordinator::admission::Addition;
 use crate::coordinator::transactions::Writer;
 use crate::coordinator::txn::Producer;
 use crate::kafka::dispatch::{Broker, Call};
@@ -36,7 +37,14 @@ pub(in crate::kafka) async fn handle(
         topics: topics.clone(),
         ..Default::default()
     };
-    let response = match transactions::coordinator(broker) {
+    let response = match super::groups::admit(
+        broker,
+        call,
+        &commit.group_id,
+        Addition::Offsets(&commit.topics),
+    )
+    .and(transactions::coordinator(broker))
+    {
         Ok(coordinator) => coordinator.commit_offsets(&writer, call.version, commit).await,
         Err(error) => Err(error),
     };

@@ -12,13 +12,17 @@ use super::Registry;
 use super::forward::{Call, timed_out};
 use super::route::Needs;
 use crate::coordinator::schemas::Error;
+use crate::env::usage;
+use crate::kafka::Decoder;
 use crate::kafka::Rejection;
 use crate::limits::registry::{
-    DECODINGS_MAX, DECOMPRESSED_BYTES_MAX, POSTPONED_MAX, REVALIDATE_WAIT_MS, VALIDATION_MS_MAX,
+    BATCH_CPU_MS_MAX, DECOMPRESSED_BYTES_MAX, POSTPONED_MAX, REVALIDATE_WAIT_MS, VALIDATION_MS_MAX,
     VALIDATION_PAUSE_MS,
 };
+use crate::log::Incoming;
 use crate::metadata::state::configs::validation::Validation;
-use crate::protocol::records::{BatchError, BatchHeader, Compression, unpack_records};
+use crate::protocol::records::{BatchError, BatchHeader, unpack_records};
+use crate::schema::{Allowance, Exceeded};
 use crate::types::{LeaderEpoch, ProducerEpoch, ProducerId, TopicPartition};
 use cache::{Cache, Known};
 use scan::{Missing, Scan};
@@ -26,17 +30,17 @@ use std::collections::BTreeMap;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
-use tokio::sync::Semaphore;
+
 use tokio::time::Instant;
 
 /// One producer in one partition, during one leadership.
 type Writer = (ProducerId, ProducerEpoch, TopicPartition, Option<LeaderEpoch>);
 
 /// A node's state for validation.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Validator {
     cache: Cache,
-    decodings: Semaphore,
+
     /// The first sequence that a producer was told to send again. A log accepts any sequence from
     /// a producer that is new to it, so a later batch with a known id could overtake that one.
     postponed: Mutex<BTreeMap<Writer, i32>>,
@@ -44,28 +48,17 @@ pub(super) struct Validator {
     paused: Mutex<Option<(Instant, Error)>>,
 }
 
-impl Default for Validator {
-    fn default() -> Self {
-        Self {
-            cache: Cache::default(),
-            decodings: Semaphore::new(DECODINGS_MAX),
-            postponed: Mutex::default(),
-            paused: Mutex::default(),
-        }
-    }
-}
-
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl Registry {
-    /// Decoding happens on the caller's thread, which Produce has taken out of the runtime.
     pub(super) async fn validate_batch(
         &self,
         partition: &TopicPartition,
         rules: Validation,
         batch: &[u8],
+        decoder: Decoder<'_>,
     ) -> Result<(), Rejection> {
         // The log rejects a malformed or corrupt batch, with the same error on every topic.
         let Ok(header) = BatchHeader::parse(batch) else { return Ok(()) };
@@ -82,7 +75,7 @@ impl Registry {
             Some(first) if first < sequence => {
                 Err(Rejection::Unavailable("an earlier batch waits for it".to_owned()))
             }
-            _ => self.check_batch(partition, rules, &header, batch).await,
+            _ => self.check_batch(partition, rules, batch, decoder).await,
         };
         let outcome = match &result {
             Ok(()) => 0,
@@ -107,20 +100,28 @@ impl Registry {
         &self,
         partition: &TopicPartition,
         rules: Validation,
-        header: &BatchHeader,
         batch: &[u8],
+        decoder: Decoder<'_>,
     ) -> Result<(), Rejection> {
-        let is_heavy = rules.is_full || header.compression() != Ok(Compression::None);
+        let is_heavy = rules.is_full || Incoming::is_slow(batch);
         let mut scan = Scan::new(partition.topic.as_str(), rules, &self.validator.cache);
         let mut deadline = None;
         loop {
-            let pass = {
-                let _slot =
-                    if is_heavy { self.validator.decodings.acquire().await.ok() } else { None };
-                let unpacked = unpack_records(batch, DECOMPRESSED_BYTES_MAX);
-                unpacked.and_then(|(records, count)| scan.pass(&records, count))
+            let mut walk = |bytes: usize| {
+                let (records, count) = unpack_records(batch, bytes.min(DECOMPRESSED_BYTES_MAX))?;
+                // CPU time, so that a busy node refuses no batch that an idle one accepts.
+                let begun = std::cell::LazyCell::new(usage::thread_time);
+                let is_late =
+                    || *begun + Duration::from_millis(BATCH_CPU_MS_MAX) < usage::thread_time();
+                let allowance = Allowance::new(bytes.saturating_sub(records.len()), &is_late);
+                Ok((scan.pass(&records, count, &allowance)?, allowance.exceeded()))
             };
-            let pass = pass.map_err(|error| match error {
+            let needs_more = |it: &_| {
+                matches!(it, Err(BatchError::TooLarge(_)) | Ok((_, Some(Exceeded::Memory))))
+            };
+            let pass =
+                if is_heavy { decoder.run(walk, needs_more).await } else { walk(usize::MAX) };
+            let (pass, _) = pass.map_err(|error| match error {
                 BatchError::TooLarge(max) => Rejection::TooLarge(max),
                 other => Rejection::Malformed(other.to_string()),
             })?;
@@ -133,7 +134,7 @@ impl Registry {
             let wait = Duration::from_millis(VALIDATION_MS_MAX);
             let deadline = *deadline.get_or_insert_with(|| Instant::now() + wait);
             for missing in pass.missing {
-                match self.resolve(&missing, deadline).await {
+                match self.resolve(&missing, decoder.owner(), deadline).await {
                     Err(error) if error.status() >= 500 => {
                         return Err(Rejection::Unavailable(error.message));
                     }
@@ -144,7 +145,12 @@ impl Registry {
     }
 
     /// Asks the leader about an id, and updates the cache.
-    async fn resolve(&self, missing: &Missing, deadline: Instant) -> Result<Arc<Known>, Error> {
+    async fn resolve(
+        &self,
+        missing: &Missing,
+        owner: &str,
+        deadline: Instant,
+    ) -> Result<Arc<Known>, Error> {
         let Missing { lookup, stale, .. } = missing;
         let cache = &self.validator.cache;
         let soon = Instant::now() + Duration::from_millis(REVALIDATE_WAIT_MS);
@@ -170,7 +176,7 @@ impl Registry {
         let (schema, bytes) = match (found.bundle, stale) {
             (Some(bundle), _) => {
                 let bytes = bundle.bytes();
-                (Some(self.work.reading.run(move || bundle.parse()).await?), bytes)
+                (Some(self.work.reading.run(owner, move || bundle.parse()).await?), bytes)
             }
             (None, Some(known)) => (known.schema.clone(), known.text_bytes),
             (None, None) => (None, 0),

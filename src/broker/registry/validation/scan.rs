@@ -4,6 +4,7 @@ use super::cache::{Cache, Known, Lookup, Subjects};
 use crate::limits::registry::{LOOKUPS_PER_PASS_MAX, REJECTED_RECORDS_MAX};
 use crate::metadata::state::configs::validation::{SubjectStrategy, Validation};
 use crate::protocol::records::{BatchError, RecordView};
+use crate::schema::Allowance;
 use crate::schema::{Framed, KEY_HEADER, SchemaId, VALUE_HEADER};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -84,7 +85,12 @@ impl<'a> Scan<'a> {
     }
 
     /// The batch is valid if the result is empty.
-    pub(super) fn pass(&mut self, mut records: &[u8], count: usize) -> Result<Pass, BatchError> {
+    pub(super) fn pass(
+        &mut self,
+        mut records: &[u8],
+        count: usize,
+        allowance: &Allowance<'_>,
+    ) -> Result<Pass, BatchError> {
         let mut pass = Pass::default();
         for index in 0..count {
             let record = RecordView::take(&mut records)?;
@@ -98,13 +104,16 @@ impl<'a> Scan<'a> {
                     continue;
                 }
                 let header = record.last_header([KEY_HEADER, VALUE_HEADER][part.index])?;
-                if let Err(reason) = part.check(self.cache, header, data, &mut pass.missing) {
+                if let Err(reason) =
+                    part.check(self.cache, header, data, allowance, &mut pass.missing)
+                {
                     let reason = format!("the {} is invalid: {reason}", NAMES[part.index]);
                     pass.rejected.push((index, reason));
                     break;
                 }
             }
-            if pass.rejected.len() >= REJECTED_RECORDS_MAX
+            if allowance.exceeded().is_some()
+                || pass.rejected.len() >= REJECTED_RECORDS_MAX
                 || pass.missing.len() >= LOOKUPS_PER_PASS_MAX
             {
                 break;
@@ -133,6 +142,7 @@ impl Part {
         cache: &Cache,
         header: Option<&[u8]>,
         data: &[u8],
+        allowance: &Allowance<'_>,
         missing: &mut Vec<Missing>,
     ) -> Result<(), String> {
         let framed = Framed::parse(header, data).map_err(|error| error.to_string())?;
@@ -176,7 +186,7 @@ impl Part {
         }
         // With a missing id, another pass follows.
         if self.is_full && missing.is_empty() {
-            schema.validate(&body).map_err(|error| explain(&error))?;
+            schema.validate_within(&body, allowance).map_err(|error| explain(&error))?;
         }
         Ok(())
     }

@@ -104,7 +104,7 @@ pub(in crate::coordinator::group) struct ClassicGroup {
     /// Bytes of assignments.
     pub(super) assignments_bytes: usize,
     /// How much of both the shard has counted.
-    pub(super) counted_bytes: usize,
+    pub(in super::super) counted_bytes: usize,
     /// What was written last.
     #[cfg(test)]
     pub(super) written: Option<Box<ClassicGroupValue>>,

@@ -32,6 +32,7 @@ pub(super) mod tests;
 
 use super::record::{OffsetKey, OffsetValue};
 use super::{Group, Groups};
+use crate::protocol::messages::offset_commit::OffsetCommitPartition;
 use crate::protocol::{ErrorCode, Str};
 use crate::types::mutant::Planted;
 use crate::types::{Offset, ProducerId, TopicId};
@@ -46,6 +47,22 @@ pub(super) struct Offsets {
 }
 
 impl Offsets {
+    pub(super) fn bytes(&self) -> usize {
+        self.store.bytes() + self.pending.bytes()
+    }
+
+    /// The bytes that a commit adds. Short metadata may vary for free.
+    pub(super) fn growth(&self, group: &str, topic: &str, rows: &[OffsetCommitPartition]) -> usize {
+        let growth = |row: &OffsetCommitPartition| {
+            let bytes = row.committed_metadata.as_ref().map_or(0, |it| it.len());
+            match self.store.get(group, topic, row.partition_index) {
+                Some(old) => bytes.saturating_sub(old.metadata().len().max(store::OFFSET_BYTES)),
+                None => store::OFFSET_BYTES + bytes,
+            }
+        };
+        rows.iter().map(growth).sum()
+    }
+
     /// Every committed offset.
     pub(super) fn all(&self) -> impl Iterator<Item = (OffsetKey, Offset)> {
         self.store.all().map(|(key, committed)| (key, committed.offset))

@@ -40,6 +40,7 @@ impl Rebalancer {
             sizes.take_if(|(taken, _)| taken.elapsed() >= SIZES_AGE_MAX);
             if !is_idle {
                 idle = Some((Instant::now(), image.applied_count()));
+                healer.note_failed(now_ms(), image.state(), self.timeout_setting());
             }
             if !is_idle && healer.has_work(image.state()) {
                 if sizes.is_none() {
@@ -76,7 +77,7 @@ impl Rebalancer {
         if let Heal::Moves(moves) = &change {
             purlin_base::info!(
                 partitions = moves.len(),
-                "moving replicas off dead nodes or full disks"
+                "moving replicas off dead nodes, or failed or full disks"
             );
         }
         let reason = match self.propose(Change::Heal(change)).await.map(|done| done.response) {

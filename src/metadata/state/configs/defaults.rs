@@ -23,7 +23,8 @@ pub(super) const PUBLISHED: &str = "purlin.published.defaults";
 pub const RETAINED: &str = "purlin.retained.defaults";
 
 /// The broker configs that only their node sets.
-pub(crate) const HIDDEN: [&str; 3] = [PUBLISHED, remote_url::OWN, remote_url::INHERITED];
+pub(crate) const HIDDEN: [&str; 4] =
+    [PUBLISHED, super::condition::CONFIG, remote_url::OWN, remote_url::INHERITED];
 
 pub(super) static DEFINITION: ConfigDef = ConfigDef {
     name: PUBLISHED,
@@ -110,11 +111,18 @@ pub fn publication(state: &State, node: NodeId, statics: &StaticConfigs) -> Opti
     if version.supports(Feature::Tiering) {
         wanted.extend(remote_url::publication(state, statics));
     }
+    version.supports(Feature::ReplicaAudit).then(|| publish(state, node, wanted))?
+}
+
+/// The command that sets or deletes those of a node's [`HIDDEN`] configs that differ.
+pub(super) fn publish(
+    state: &State,
+    node: NodeId,
+    mut wanted: Vec<(&str, Option<&str>)>,
+) -> Option<Command> {
     let stored = |name: &str| Some(dynamic(state, node)?.get(name)?.as_str());
     wanted.retain(|(name, value)| stored(name) != *value);
-    let is_due = version.supports(Feature::ReplicaAudit)
-        && state.broker(node).is_some()
-        && !wanted.is_empty();
+    let is_due = state.broker(node).is_some() && !wanted.is_empty();
     is_due.then(|| {
         let op = |(name, value): (&str, Option<&str>)| ConfigOp {
             name: name.into(),

@@ -179,6 +179,13 @@ impl<'a> ConfigLayers<'a> {
         self.broker_value(name)?.trim().parse().ok()
     }
 
+    /// A broker config that counts bytes, unless it is at its default.
+    #[doc(hidden)]
+    pub fn given_bytes(&self, name: &str) -> Option<usize> {
+        let (value, source) = self.broker_value_and_source(broker_definition(name)?);
+        value.filter(|_| source != ConfigSource::Default)?.trim().parse().ok()
+    }
+
     /// A broker config that is on or off.
     #[must_use]
     pub fn broker_flag(&self, name: &str) -> Option<bool> {

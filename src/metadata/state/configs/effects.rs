@@ -5,6 +5,7 @@ use super::super::election::{Standings, insync_min};
 use super::super::model::{ConfigMap, Partition, State, Topic};
 use super::super::response::{Refusal, RefusalKind};
 use super::super::sweep::{self, shared_config};
+use super::condition::Condition;
 use super::{ConfigResource, SharedConfig};
 use crate::types::NodeId;
 
@@ -18,7 +19,7 @@ use crate::types::NodeId;
 ///   down may have acknowledged records that it never synced, so where another one leads it leaves
 ///   the ELR now. (Where nobody leads the change is refused: [`check_caching`].) Those that live
 ///   sync at once.
-/// - `purlin.drain` moves leaderships away.
+/// - `purlin.drain` moves leaderships away, and so does a [`Condition`].
 pub(super) fn carry_out<'a>(
     before: &State,
     state: &mut State,
@@ -41,6 +42,9 @@ pub(super) fn carry_out<'a>(
             }
             ConfigResource::Broker(id) => {
                 drain |= before.is_draining(*id) != state.is_draining(*id);
+                drain |= state
+                    .brokers()
+                    .any(|it| Condition::of(before, it.id) != Condition::of(state, it.id));
             }
         }
     }
@@ -48,6 +52,7 @@ pub(super) fn carry_out<'a>(
         let standings = Standings::of(state);
         let concerned = |partition: &Partition| {
             partition.leader.is_some_and(|leader| standings.get(leader).draining)
+                || partition.isr.iter().any(|id| standings.get(*id).slow)
         };
         sweep::sweep(state, delta, &standings, concerned, |election, _, partition| {
             let before = partition.clone();

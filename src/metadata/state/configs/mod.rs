@@ -2,6 +2,7 @@
 
 mod broker;
 mod change;
+pub mod condition;
 pub mod defaults;
 mod definition;
 mod effective;
@@ -54,6 +55,7 @@ const LINEAGE: &str = crate::types::restore::LINEAGE_CONFIG;
 /// Configs that can be stored in the metadata only from a later version on. An older binary would
 /// reject the command that sets one.
 pub(super) const GATED: &[(&str, Feature)] = &[
+    (condition::CONFIG, Feature::Isolation),
     (defaults::PUBLISHED, Feature::ReplicaAudit),
     (defaults::RETAINED, Feature::RetainedDefaults),
     (super::recovery::WAIT_CONFIG, Feature::Witnesses),

@@ -22,8 +22,8 @@ use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::sync::Arc;
 
-/// Named resources that may have configs. [`set`] reads it, so it never changes.
-const RESOURCES_MAX: usize = 10_000;
+/// Named resources that may have configs. `set` reads it, so it never changes.
+pub const RESOURCES_MAX: usize = 10_000;
 
 /// A resource that is neither a topic nor a broker. The order of variants is the stored format.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -38,6 +38,24 @@ pub struct NamedUpdate {
     resource: Named,
     before: ConfigMap,
     after: ConfigMap,
+}
+
+impl NamedUpdate {
+    /// Whether it gives a resource its first configs.
+    pub fn is_first(&self) -> bool {
+        self.before.is_empty() && !self.after.is_empty()
+    }
+
+    /// A group's dead-letter settings before and after.
+    pub fn dead_letters(&self, broker: &ConfigLayers<'_>) -> [Option<share::DeadLetters>; 2] {
+        [&self.before, &self.after].map(|own| share::DeadLetters::of(own, broker))
+    }
+
+    /// `Some` needs `Feature::Isolation`.
+    pub fn set_author(&mut self, author: Option<String>) {
+        self.after.remove(share::DEAD_LETTER_AUTHOR);
+        self.after.extend(author.map(|it| (share::DEAD_LETTER_AUTHOR.to_owned(), it)));
+    }
 }
 
 impl Named {
@@ -124,9 +142,13 @@ pub fn validate(
     state.metadata_version().require(Feature::KafkaConfigs, &subject).map_err(invalid_config)?;
     let unknown = |name: &str| format!("{resource} has no config named {name:?}");
     let before = state.named_configs(resource).cloned().unwrap_or_default();
-    let after = change::merged(&before, change, |name| {
+    let mut after = change::merged(&before, change, |name| {
         resource.definition(name).ok_or_else(|| invalid_config(unknown(name)))
     })?;
+    // A client cannot name it, so only the stored one may be here.
+    if after.get(share::DEAD_LETTER_AUTHOR) == before.get(share::DEAD_LETTER_AUTHOR) {
+        after.remove(share::DEAD_LETTER_AUTHOR);
+    }
     let is_group = matches!(resource, Named::Group(_));
     let rejected =
         |message| if is_group { invalid_config(message) } else { invalid_request(message) };
@@ -147,7 +169,11 @@ pub fn validate(
     if is_group {
         share::check(state.metadata_version(), broker, &before, &after).map_err(invalid_config)?;
     }
-    Ok(NamedUpdate { resource: resource.clone(), before, after })
+    let mut update = NamedUpdate { resource: resource.clone(), before, after };
+    if let [Some(before), Some(_)] = update.dead_letters(broker) {
+        update.set_author(before.author);
+    }
+    Ok(update)
 }
 
 fn check_timeouts(broker: &ConfigLayers<'_>, configs: &ConfigMap) -> Result<(), String> {

@@ -15,10 +15,13 @@ pub(super) const BACKOFF: &str = "purlin.share.retry.backoff.ms";
 pub(super) const BACKOFF_MAX: &str = "purlin.share.retry.backoff.max.ms";
 pub(super) const ORDERING: &str = "purlin.share.ordering";
 pub(super) const OFFSET_RESET: &str = "share.auto.offset.reset";
-pub(super) const DEAD_LETTER_TOPIC: &str = "errors.deadletterqueue.topic.name";
+pub const DEAD_LETTER_TOPIC: &str = "errors.deadletterqueue.topic.name";
 pub(super) const DEAD_LETTER_COPY: &str = "errors.deadletterqueue.copy.record.enable";
 pub(super) const DEAD_LETTER_PREFIX: &str = "errors.deadletterqueue.topic.name.prefix";
 pub(super) const DEAD_LETTER_CREATE: &str = "errors.deadletterqueue.auto.create.topics.enable";
+/// Stored with a group's configs, and never shown: see [`DeadLetters::author`].
+pub const DEAD_LETTER_AUTHOR: &str = "purlin.share.dead.letters.author";
+
 /// The topic config that lets share groups write dead letters to a topic.
 pub const DEAD_LETTER_TOPIC_FLAG: &str = "errors.deadletterqueue.group.enable";
 
@@ -82,6 +85,8 @@ pub struct DeadLetters {
     /// The prefix that the cluster requires of such topics.
     pub(crate) prefix: String,
     pub auto_create: bool,
+    /// Whose rights the letters are written with. `None` if they were set up without a check.
+    pub author: Option<String>,
 }
 
 /// A group's own configs over the broker's.
@@ -122,6 +127,7 @@ impl Layers<'_> {
             topic: topic.to_owned(),
             copies_record: self.flag(DEAD_LETTER_COPY).unwrap_or(false),
             prefix: dead_letter_prefix(self.broker),
+            author: self.own?.get(DEAD_LETTER_AUTHOR).cloned(),
             auto_create: self.broker.broker_flag(DEAD_LETTER_CREATE).unwrap_or(false),
         })
     }
@@ -174,7 +180,11 @@ impl OffsetReset {
 }
 
 impl DeadLetters {
-    /// The broker writes dead letters as itself, so these rules take the place of a Write ACL.
+    pub(super) fn of(own: &ConfigMap, broker: &ConfigLayers<'_>) -> Option<Self> {
+        Layers { own: Some(own), broker }.dead_letters()
+    }
+
+    /// The rules that hold with or without ACLs.
     pub fn check_name(&self) -> Result<(), String> {
         let Self { topic, prefix, .. } = self;
         check_not_reserved(topic)?;

@@ -26,6 +26,7 @@ impl World {
             unfenced: !self.down.contains(&id),
             stopping: self.stopping.contains(&id),
             draining: self.draining.contains(&id),
+            slow: false,
         };
         let brokers = (1..=9).map(|id| (NodeId(id), standing(id))).collect();
         Standings { brokers, need_reports: false }

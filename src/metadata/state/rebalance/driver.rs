@@ -4,6 +4,7 @@
 //! replicated state.
 
 use super::super::State;
+use super::super::links::Links;
 use super::plan::Plan;
 use super::run::{Change, Move, Rebalancing, Step};
 use crate::limits::rebalance::{
@@ -32,6 +33,24 @@ pub(crate) struct Driver {
     /// The latest plan found nothing to do.
     balanced: bool,
     unsettled: Option<Unsettled>,
+}
+
+/// Pauses an automatic rebalance while a broken link is new, since that moves leaders too.
+#[derive(Debug, Default)]
+pub(crate) struct LinkPause {
+    broken_since_ms: Option<u64>,
+}
+
+impl LinkPause {
+    /// A link that stays broken must not prevent rebalances.
+    const MS_MAX: u64 = 60_000;
+
+    pub(crate) fn holds(&mut self, now_ms: u64, state: &State, links: &Links) -> bool {
+        self.broken_since_ms = links.has_relays().then(|| self.broken_since_ms.unwrap_or(now_ms));
+        let run = &state.rebalancing.run;
+        (run.phase != Phase::Running || run.automatic)
+            && self.broken_since_ms.is_some_and(|since| now_ms - since < Self::MS_MAX)
+    }
 }
 
 /// The usable nodes differ from those planned for.

@@ -14,7 +14,7 @@ mod run;
 
 pub use disks::Disk;
 pub(super) use disks::shares;
-pub(crate) use driver::{Action, Driver};
+pub(crate) use driver::{Action, Driver, LinkPause};
 pub(crate) use heal::{Heal, Healer};
 pub(super) use heal::{Healing, forget};
 pub(super) use pins::{Pins, pin_new};

@@ -101,13 +101,16 @@ impl Plan {
         Self { moves: moves.collect(), provisional }
     }
 
-    /// Without the elections that the controller would undo because of broken links.
+    /// Without its elections, if the controller would undo one because of broken links.
     pub(crate) fn around(mut self, links: &Links, state: &State) -> Self {
         let is_undone = |one: &Move| {
             let (topic, partition) = one.find(state).filter(|_| one.added().next().is_none())?;
             links.better_leader(state, topic, partition, *one.to.first()?)
         };
-        self.moves.retain(|one| is_undone(one).is_none());
+        if self.moves.iter().any(|one| is_undone(one).is_some()) {
+            // Elections balance only together. The next pass would reverse a part of them.
+            self.moves.retain(|one| one.added().next().is_some());
+        }
         self
     }
 

@@ -32,7 +32,7 @@ pub(in super::super) struct Rebalancing {
 pub(super) struct Run {
     pub(super) number: u64,
     pub(super) phase: Phase,
-    automatic: bool,
+    pub(super) automatic: bool,
     throttle: Option<u64>,
     done: Work,
     pub(super) queued: Work,
@@ -147,7 +147,7 @@ impl Move {
 impl State {
     /// Whether a rebalance may give this node replicas or leaderships.
     pub(super) fn takes_replicas(&self, id: NodeId) -> bool {
-        self.is_active(id) && !self.is_draining(id)
+        self.is_active(id) && !self.is_avoided(id)
     }
 
     pub(super) fn usable_nodes(&self) -> BTreeSet<NodeId> {

@@ -350,4 +350,10 @@ fn a_rebalance_does_not_return_leaders_to_broken_links() {
     let plan = || Plan::new(state, &Sizes::default());
     assert_eq!(plan().around(&links::Links::default(), state).moves.len(), 2);
     assert_eq!(plan().around(&links, state).moves, []);
+    let mut pause = super::LinkPause::default();
+    assert!(!pause.holds(0, state, &links::Links::default()));
+    assert_eq!(
+        [1_000, 60_000, 61_000].map(|ms| pause.holds(ms, state, &links)),
+        [true, true, false]
+    );
 }

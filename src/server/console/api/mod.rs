@@ -38,6 +38,11 @@ struct Call<'a> {
 }
 
 impl Call<'_> {
+    /// Who shared resources are accounted to.
+    fn user(&self) -> &str {
+        self.caller.login.as_ref().map_or("", |login| &login.user)
+    }
+
     async fn session(&self) -> Result<Arc<Session>, Error> {
         self.console.sessions.open(&self.local, self.caller).await
     }

@@ -137,7 +137,7 @@ pub(super) async fn read(call: &Call<'_>, name: &str) -> Result<String, Error> {
             None => drop(failed.insert(number, "it has no leader".to_owned())),
         }
     }
-    let _turn = call.console.record_reads.acquire().await.map_err(|_| Error::Internal)?;
+    let _turn = call.console.record_reads.take(call.user()).await;
     let reads = by_leader.values().map(|partitions| {
         let limit = Duration::from_millis(RECORD_READ_MS_MAX);
         tokio::time::timeout(limit, plan.read(&session.cluster, partitions))

@@ -77,15 +77,16 @@ export const printable = (text) => text.replace(UNPRINTABLE, (one) => ({ '\n': '
 export const printableLines = (text) => text.replace(UNPRINTABLE, (one) => ('\n\t'.includes(one) ? one : printable(one)))
 
 /**
- * One shell word, whatever it contains.
- * @param {string} word
+ * One word for bash, zsh and fish, by the rules of `shell_word` in the Rust code.
+ * @param {string} text
  */
-export function quoted(word) {
-  if (/^[\w@%+:,./-]+$/.test(word)) return word
-  if (word.search(UNPRINTABLE) < 0) return `'${word.replaceAll("'", "'\\''")}'`
+export function quoted(text) {
+  const word = text.replaceAll('\0', '\\0').replace(/\n+$/, (feeds) => '\\n'.repeat(feeds.length))
+  if (/^(?!%)[\w@%+:,./-]+$/.test(word)) return word
+  if (word.search(UNPRINTABLE) < 0) return `'${word.replace(/['\\]/g, "'\\$&'")}'`
   /** @param {string} character */
-  const inHex = (character) => [...new TextEncoder().encode(character)].map((byte) => `\\x${hex(byte)}`).join('')
-  return `$'${word.replace(/['\\!]/g, inHex).replace(UNPRINTABLE, inHex)}'`
+  const inOctal = (character) => [...new TextEncoder().encode(character)].map((byte) => `\\${byte.toString(8).padStart(3, '0')}`).join('')
+  return `"$(printf '${word.replace(/[^A-Za-z0-9]/gu, inOctal)}')"`
 }
 
 /** @param {number} byte */

@@ -210,7 +210,7 @@ impl Audit<'_> {
         let step =
             |bytes_per_second| Call::Step(Step { method, from, upto, committed, bytes_per_second });
         loop {
-            let (mut views, mut pause_ms_max) = (Vec::new(), 0);
+            let (mut views, mut pause_ms_max, mut must_hurry) = (Vec::new(), 0, false);
             for (node, response) in self.call_all(step).await? {
                 let Response::Stepped { view, bytes, pause_ms } = response else {
                     self.obstacles.push(format!("node {node} sent an unexpected response"));
@@ -221,8 +221,9 @@ impl Audit<'_> {
                 }
                 views.extend(view.map(|view| (node, view)));
                 pause_ms_max = pause_ms.max(pause_ms_max);
+                must_hurry |= pause_ms == 0;
             }
-            if pause_ms_max > 0 {
+            if !must_hurry {
                 sleep(Duration::from_millis(pause_ms_max.min(PAUSE_MS_MAX))).await;
             }
             if views.len() == self.nodes.len() {

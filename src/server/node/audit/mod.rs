@@ -84,7 +84,10 @@ impl Auditor {
         data: Handle,
     ) -> Self {
         Self {
-            sessions: Arc::new(Sessions::new(Arc::clone(&reconciler.clock))),
+            sessions: Arc::new(Sessions::new(
+                Arc::clone(&reconciler.clock),
+                reconciler.config.memory_budget().share(crate::types::memory::Pool::AUDIT),
+            )),
             reconciler,
             metadata,
             pool,

@@ -57,10 +57,12 @@ impl Auditor {
         let deleted = from.max(position.log_start);
         let began_earlier = deleted > Offset::ZERO && position.last_stable <= deleted;
         let is_stable = position.last_stable >= upto || began_earlier;
+        // A pause of 0 asks the leader to hurry.
+        let pause_ms = bytes_per_second.map(|rate| self.sessions.charge(cost, rate).max(1));
         Ok(Response::Stepped {
             view: digest.map(|digest| View { digest, is_stable }),
             bytes,
-            pause_ms: bytes_per_second.map_or(0, |rate| self.sessions.charge(cost, rate)),
+            pause_ms: pause_ms.filter(|_| !self.sessions.is_awaited(id)).unwrap_or(0),
         })
     }
 

@@ -1,14 +1,14 @@
 //! The audits that this node's replicas take part in, and their exclusion with the cleaner.
 //!
 //! Invariant: between a successful [`Sessions::open`] and the end of the session, no round of
-//! compaction runs on that partition.
+//! compaction runs on that partition. While the cleaner waits, the audit ignores its rate.
 
 use super::Place;
 use super::digest::KeyScan;
 use super::messages::AuditId;
 use crate::env::clock::Clock;
 use crate::limits::audit::{
-    COMPACTION_PAUSE_MS_MAX, KEYS_MAX, KEYS_MIN, PAUSE_MS_MAX, SESSION_MS, SESSIONS_MAX,
+    CLEANER_CLAIM_MS, KEY_BYTES, KEYS_MIN, PAUSE_MS_MAX, SESSION_MS, SESSIONS_MAX,
 };
 use crate::partition::inspect::Obstacle;
 use crate::types::Offset;
@@ -20,6 +20,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 #[derive(Debug)]
 pub(in crate::node) struct Sessions {
     clock: Arc<dyn Clock>,
+    keys_max: usize,
     state: Mutex<State>,
 }
 
@@ -27,6 +28,8 @@ pub(in crate::node) struct Sessions {
 struct State {
     open: BTreeMap<Place, Session>,
     compacting: Option<Place>,
+    /// When the cleaner was last turned away from a partition.
+    claims: BTreeMap<Place, i64>,
     /// When all rate-limited reads so far are paid for, in monotonic microseconds.
     paid_at_us: i64,
 }
@@ -34,9 +37,10 @@ struct State {
 #[derive(Debug)]
 struct Session {
     id: AuditId,
-    opened_at_ms: i64,
+    /// Since when the cleaner has been waiting for it.
+    awaited_since_ms: Option<i64>,
     expires_at_ms: i64,
-    /// Its share of [`KEYS_MAX`], once it scans keys.
+    /// Its share of the keys, once it scans keys.
     keys_max: usize,
     scan: Option<(u32, KeyScan)>,
 }
@@ -67,8 +71,8 @@ impl State {
 }
 
 impl Sessions {
-    pub(super) fn new(clock: Arc<dyn Clock>) -> Self {
-        Self { clock, state: Mutex::default() }
+    pub(super) fn new(clock: Arc<dyn Clock>, bytes_max: usize) -> Self {
+        Self { clock, keys_max: bytes_max / KEY_BYTES, state: Mutex::default() }
     }
 
     /// The state, without expired sessions.
@@ -76,6 +80,7 @@ impl Sessions {
         let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
         let now_ms = self.clock.monotonic_ms();
         state.open.retain(|_, session| session.expires_at_ms > now_ms);
+        state.claims.retain(|_, at_ms| now_ms - *at_ms < CLEANER_CLAIM_MS);
         state
     }
 
@@ -84,16 +89,27 @@ impl Sessions {
         drop(self.state());
     }
 
-    /// Lets the cleaner work on a partition, unless that is being audited.
-    pub(in crate::node) fn begin_compaction(&self, place: Place) -> Option<Compacting<'_>> {
-        let mut state = self.state();
-        let paused_ms = |session: &Session| self.clock.monotonic_ms() - session.opened_at_ms;
-        let has_priority = |session: &Session| {
-            session.id.is_requested || paused_ms(session) < COMPACTION_PAUSE_MS_MAX
-        };
-        if state.open.get(&place).is_some_and(has_priority) {
-            return None;
+    /// The bytes that audits may use for keys, and whether the cleaner is at work.
+    pub(in crate::node) fn memory(&self) -> (usize, bool) {
+        let state = self.state();
+        (state.open.values().map(|it| it.keys_max * KEY_BYTES).sum(), state.compacting.is_some())
+    }
+
+    /// Lets the cleaner work on a partition. An audit of it ends if it has made the cleaner wait for `wait_ms`.
+    pub(in crate::node) fn begin_compaction(
+        &self,
+        place: Place,
+        wait_ms: i64,
+    ) -> Option<Compacting<'_>> {
+        let (mut state, now_ms) = (self.state(), self.clock.monotonic_ms());
+        if let Some(session) = state.open.get_mut(&place) {
+            let waited_ms = now_ms - *session.awaited_since_ms.get_or_insert(now_ms);
+            if waited_ms < wait_ms || (session.id.is_requested && wait_ms > 0) {
+                state.claims.insert(place, now_ms);
+                return None;
+            }
         }
+        state.claims.remove(&place);
         state.open.remove(&place);
         state.compacting = Some(place);
         Some(Compacting(self))
@@ -108,16 +124,28 @@ impl Sessions {
         match state.open.get(&id.place()).map(|session| session.id) {
             Some(other) if other == id => {}
             Some(other) if rank(other) >= rank(id) => return busy("is in another audit"),
+            None if state.claims.contains_key(&id.place()) => {
+                return busy("is about to be compacted");
+            }
             None if state.open.len() >= SESSIONS_MAX => return busy("is in too many audits"),
             _ => {
-                let opened_at_ms = self.clock.monotonic_ms();
-                let session =
-                    Session { id, opened_at_ms, expires_at_ms: 0, keys_max: 0, scan: None };
+                let session = Session {
+                    id,
+                    awaited_since_ms: None,
+                    expires_at_ms: 0,
+                    keys_max: 0,
+                    scan: None,
+                };
                 state.open.insert(id.place(), session);
             }
         }
         state.renew(id, self.clock.monotonic_ms())?;
         if state.compacting == Some(id.place()) { busy("is being compacted") } else { Ok(()) }
+    }
+
+    /// Whether the cleaner waits for this audit.
+    pub(super) fn is_awaited(&self, id: AuditId) -> bool {
+        self.state().open.get(&id.place()).is_some_and(|session| session.awaited_since_ms.is_some())
     }
 
     /// Extends a session, or fails if it has ended.
@@ -136,7 +164,7 @@ impl Sessions {
         let taken: usize = state.open.values().map(|session| session.keys_max).sum();
         let session = state.renew(id, self.clock.monotonic_ms())?;
         if session.keys_max == 0 {
-            session.keys_max = (KEYS_MAX.saturating_sub(taken) / 2).max(KEYS_MIN);
+            session.keys_max = (self.keys_max.saturating_sub(taken) / 2).max(KEYS_MIN);
         }
         let running = session.scan.take().filter(|(running, _)| *running == number);
         Ok(running.map_or_else(|| KeyScan::new(range, session.keys_max), |(_, scan)| scan))
@@ -171,6 +199,7 @@ impl Sessions {
 mod tests {
     use super::*;
     use crate::env::clock::ManualClock;
+    use crate::limits::audit::COMPACTION_PAUSE_MS_MAX;
     use crate::types::{LeaderEpoch, PartitionIndex, TopicId};
 
     const ID: AuditId = AuditId {
@@ -184,23 +213,26 @@ mod tests {
     #[test]
     fn an_audit_and_the_cleaner_exclude_each_other_until_the_session_expires() {
         let clock = ManualClock::default();
-        let sessions = Sessions::new(Arc::new(clock.clone()));
-        let round = sessions.begin_compaction(ID.place());
+        let sessions = Sessions::new(Arc::new(clock.clone()), 0);
+        let round = sessions.begin_compaction(ID.place(), COMPACTION_PAUSE_MS_MAX);
         assert!(matches!(sessions.open(ID), Err(Obstacle::Busy(_))));
         drop(round);
-        assert!(sessions.begin_compaction(ID.place()).is_none(), "the audit is next");
+        assert!(
+            sessions.begin_compaction(ID.place(), COMPACTION_PAUSE_MS_MAX).is_none(),
+            "the audit is next"
+        );
         assert_eq!(sessions.open(ID), Ok(()));
         clock.advance(SESSION_MS);
-        assert!(sessions.begin_compaction(ID.place()).is_some());
+        assert!(sessions.begin_compaction(ID.place(), COMPACTION_PAUSE_MS_MAX).is_some());
         assert!(sessions.renew(ID).is_err() && !sessions.close(ID));
     }
 
     #[test]
     fn a_long_background_audit_gives_way_to_the_cleaner() {
         let clock = ManualClock::default();
-        let sessions = Sessions::new(Arc::new(clock.clone()));
+        let sessions = Sessions::new(Arc::new(clock.clone()), 0);
         assert_eq!(sessions.open(ID), Ok(()));
-        while sessions.begin_compaction(ID.place()).is_none() {
+        while sessions.begin_compaction(ID.place(), COMPACTION_PAUSE_MS_MAX).is_none() {
             assert!(clock.monotonic_ms() < COMPACTION_PAUSE_MS_MAX);
             clock.advance(SESSION_MS / 2);
             assert_eq!(sessions.renew(ID), Ok(()));
@@ -211,7 +243,7 @@ mod tests {
 
     #[test]
     fn a_requested_audit_displaces_the_background_audit() {
-        let sessions = Sessions::new(Arc::new(ManualClock::default()));
+        let sessions = Sessions::new(Arc::new(ManualClock::default()), 0);
         let requested = AuditId { is_requested: true, number: 2, ..ID };
         assert_eq!((sessions.open(ID), sessions.open(requested)), (Ok(()), Ok(())));
         assert!(sessions.open(ID).is_err() && !sessions.close(ID));
@@ -222,7 +254,7 @@ mod tests {
     #[test]
     fn all_audits_of_a_node_share_the_rate() {
         let clock = ManualClock::default();
-        let sessions = Sessions::new(Arc::new(clock.clone()));
+        let sessions = Sessions::new(Arc::new(clock.clone()), 0);
         assert_eq!([sessions.charge(500, 1_000), sessions.charge(500, 1_000)], [500, 1_000]);
         clock.advance(60_000);
         assert_eq!(sessions.charge(500, 1_000), 500, "idle time is not saved up");

@@ -4,6 +4,7 @@ use crate::backup::tier::catalog::{Catalog, CatalogTopic};
 use crate::backup::{RETENTION_KEYS, Resource};
 use crate::metadata::Image;
 use crate::metadata::state::configs::named::Named;
+use crate::metadata::state::configs::share::DEAD_LETTER_AUTHOR;
 use crate::metadata::state::configs::{ConfigLayers, ConfigResource, StaticConfigs};
 use crate::metadata::state::{ConfigMap, INTERNAL_TOPICS, Topic};
 use crate::types::NodeId;
@@ -51,7 +52,8 @@ pub(super) fn describe(image: &Image, node: NodeId, statics: &StaticConfigs) -> 
             Named::Group(_) => Resource::Group,
             Named::ClientMetrics(_) => Resource::ClientMetrics,
         };
-        let values = state.named_configs(named).cloned().unwrap_or_default();
+        let mut values = state.named_configs(named).cloned().unwrap_or_default();
+        values.remove(DEAD_LETTER_AUTHOR);
         catalog.add_configs(resource, named.name(), values);
     }
     catalog

@@ -4,6 +4,7 @@
 
 use super::super::admin::Vitals;
 use super::disk_state::{DiskFault, DiskState, Observation};
+use super::sync_speed::SyncSpeed;
 use crate::env::disk::{Disk, OpenMode};
 use crate::env::disk_watch::Activity;
 use crate::env::shutdown::Shutdown;
@@ -35,8 +36,15 @@ pub(in crate::node) fn start(
         }
     })?;
     let state = DiskState::default();
-    let monitor =
-        Monitor { activity, clients, requests, results, state, available_bytes: u64::MAX };
+    let monitor = Monitor {
+        activity,
+        clients,
+        requests,
+        results,
+        state,
+        speed: SyncSpeed::default(),
+        available_bytes: u64::MAX,
+    };
     let vitals = Arc::downgrade(vitals);
     spawn::thread("disk-monitor", move || monitor.run(&vitals, &shutdown)).map(drop)
 }
@@ -60,6 +68,7 @@ struct Monitor {
     requests: mpsc::SyncSender<bool>,
     results: mpsc::Receiver<io::Result<u64>>,
     state: DiskState,
+    speed: SyncSpeed,
     available_bytes: u64,
 }
 
@@ -78,7 +87,11 @@ impl Monitor {
         let statics = vitals.reconciler.statics();
         let configs = image.config_layers(None, node, &statics);
         let probed = self.results.try_recv().ok().and_then(Result::ok);
-        self.available_bytes = probed.unwrap_or(self.available_bytes);
+        if let Some(bytes) = probed {
+            self.available_bytes = bytes;
+            vitals.conditions.lock().usable_bytes =
+                bytes.saturating_sub(crate::limits::DISK_RESERVE_BYTES);
+        }
         let sample = self.activity.take_sample();
         let seen = Observation {
             // Syncs that each stay below the timeout can still queue up for much longer.
@@ -88,8 +101,17 @@ impl Monitor {
             out_of_space: vitals.reconciler.shared.take_space_rejection() || sample.out_of_space,
             probed: probed.is_some(),
         };
-        let fault = self.state.step(ms(vitals.started.elapsed()), seen);
-        let _ = self.requests.try_send(fault.is_some());
+        let now_ms = ms(vitals.started.elapsed());
+        let fault = self.state.step(now_ms, seen);
+        let sync_ms =
+            self.speed.step(now_ms, sample.syncs.into(), ms(sample.sync_time), seen.timeout_ms);
+        let _ = self.requests.try_send(fault.is_some() || self.speed.is_in_doubt());
+        if std::mem::replace(&mut vitals.conditions.lock().slow_sync_ms, sync_ms) != sync_ms {
+            match sync_ms {
+                Some(sync_ms) => purlin_base::warn!(sync_ms, "the disk is slow"),
+                None => purlin_base::info!("the disk is fast again"),
+            }
+        }
         if std::mem::replace(&mut vitals.conditions.lock().disk, fault) != fault {
             vitals.broker.set_disk_healthy(fault.is_none());
             match fault {

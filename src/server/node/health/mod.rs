@@ -11,6 +11,7 @@ pub(super) mod metadata_check;
 pub(super) mod partitions;
 mod queues;
 mod remote;
+mod sync_speed;
 mod transactions;
 
 use super::admin::Vitals;
@@ -40,6 +41,8 @@ pub(super) struct Conditions {
 #[derive(Debug, Clone, Copy, Default)]
 struct Found {
     disk: Option<DiskFault>,
+    slow_sync_ms: Option<u64>,
+    usable_bytes: u64,
     /// The applied count at which metadata stalled.
     stalled_at: Option<u64>,
     diverged: bool,
@@ -48,6 +51,16 @@ struct Found {
 impl Conditions {
     fn lock(&self) -> MutexGuard<'_, Found> {
         self.found.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The mean time of a sync, if the disk counts as slow.
+    pub(super) fn slow_sync_ms(&self) -> Option<u64> {
+        self.lock().slow_sync_ms
+    }
+
+    /// The free space beyond the reserve, at the last probe.
+    pub(super) fn usable_bytes(&self) -> u64 {
+        self.lock().usable_bytes
     }
 
     /// Whether taking a partition lock may block indefinitely.
@@ -110,6 +123,22 @@ pub(super) fn node_findings(vitals: &Vitals) -> Vec<Finding> {
             "the disk is full; delete topics, shorten retention, or enlarge it",
         ),
         None => {}
+    }
+    if let (None, Some(ms)) = (found.disk, found.slow_sync_ms) {
+        add(
+            "disk_slow",
+            Impact::Degraded,
+            &format!(
+                "its syncs take {ms} ms, so it is avoided where faster nodes suffice; check the device"
+            ),
+        );
+    }
+    if vitals.reconciler.shared.wal_stats().is_unread {
+        add(
+            "wal_unreadable",
+            Impact::Degraded,
+            "it cannot read its write-ahead log, so no replica opens; the node's log names the file",
+        );
     }
     let standing = vitals.broker.standing().borrow().clone();
     if let Some(reason) = vitals.metadata.status().failure {
@@ -186,6 +215,7 @@ async fn assess(vitals: &Arc<Vitals>) -> (Vec<Finding>, Vec<String>) {
         all.extend(expiry::findings(&*vitals.reconciler, &vitals.metadata.image(), &vitals.clock));
         all.extend(audit::findings(vitals));
         all.extend(queues::findings(vitals));
+        all.extend(super::memory::findings(vitals));
         all.extend(catalog::findings(vitals));
         all.extend(remote::findings(vitals));
         all.extend(super::advertise::findings(vitals));

@@ -143,7 +143,7 @@ fn restores(image: &Image, node: NodeId) -> Option<Finding> {
     });
     let names = topics.map(|topic| topic.name.to_string()).collect();
     let next = "if `purlin cluster restore` is not running, repeat it";
-    listing("restore_unfinished", Impaired, "read-only until restored", names, next)
+    listing("restore_unfinished", Notice, "read-only until restored", names, next)
 }
 
 /// Elections of this node's partitions that wait for a replica, or that may have lost records.
@@ -173,7 +173,7 @@ fn elections(image: &Image, node: NodeId, now: TimestampMs) -> [Option<Finding>;
 }
 
 /// One finding for all `items` of a kind, if there are any.
-pub(super) fn listing(
+pub(in crate::node) fn listing(
     code: &str,
     impact: Impact,
     what: &str,

@@ -118,11 +118,12 @@ fn repair_one(reconciler: &Reconciler, image: &Image, partition: &Partition, sto
     }
 }
 
-/// Retries postponed flushes, and reopens replicas that stopped although their disk works.
+/// Gives reserved space back, retries postponed flushes, and reopens replicas that stopped although their disk works.
 async fn resume(reconciler: &Arc<Reconciler>, metadata: &metadata::Handle, mut shutdown: Shutdown) {
     while sleep(repair_interval(reconciler), &mut shutdown).await {
         let (reconciler, metadata) = (Arc::clone(reconciler), metadata.clone());
         spawn::blocking("resume", move || {
+            reconciler.release_unused();
             let image = metadata.image();
             for partition in reconciler.table.all() {
                 partition.retry_flush();

@@ -169,6 +169,14 @@ impl<F: Fetchers> Reconciler<F> {
         }
     }
 
+    /// Takes back the disk space that logs have set aside, if it is needed for records.
+    pub(in crate::node) fn release_unused(&self) {
+        let all = self.table.all();
+        if self.shared.count_unused(all.iter().map(|it| it.unused_bytes()).sum()) {
+            all.iter().for_each(|it| it.release_unused());
+        }
+    }
+
     /// Whether a replica is stopped although its disk works: by its own account, or because its
     /// directory was removed and peers can refill it.
     pub(in crate::node) fn can_reopen(&self, image: &Image, partition: &Partition) -> bool {

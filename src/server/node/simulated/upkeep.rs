@@ -106,6 +106,7 @@ impl Upkeep {
     /// Those of the disk.
     pub fn sync_evidence(&self) -> Result<(), log::Error> {
         let Reconciler { shared, table, node, .. } = &*self.reconciler;
+        self.reconciler.release_unused();
         shared.refresh_quarantine()?;
         shared.sync_durable_offsets(|topic, index| {
             let decided = self.image.topic_by_id(topic).and_then(|topic| topic.partition(index));

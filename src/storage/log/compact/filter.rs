@@ -65,6 +65,11 @@ impl Aborted {
             })
     }
 
+    /// Whether a transaction begins before `offset`, and has its marker there or later.
+    pub(super) fn spans(&self, offset: Offset) -> bool {
+        self.0.values().any(|one| one.first_offset < offset && offset <= one.last_offset)
+    }
+
     fn ended_by(&self, header: &BatchHeader) -> Option<AbortedTransaction> {
         self.0.get(&(header.producer_id, header.last_offset())).copied()
     }
@@ -91,6 +96,8 @@ pub(super) struct Filter {
     /// Whether an expired tombstone or marker was among them.
     pub(super) has_expired_any: bool,
     pub(super) expiring: Expiring,
+    /// Earlier segments are left out. They may hold what a tombstone or marker ends, so its time must not begin.
+    pub(super) is_partial: bool,
 }
 
 impl Filter {
@@ -121,6 +128,7 @@ impl Filter {
             records_removed: 0,
             has_expired_any: false,
             expiring: Expiring::default(),
+            is_partial: false,
         }
     }
 
@@ -231,7 +239,7 @@ impl Filter {
         if kept_count == 0 {
             return Ok(None);
         }
-        let needs_horizon = has_tombstone && !header.has_delete_horizon();
+        let needs_horizon = has_tombstone && !header.has_delete_horizon() && !self.is_partial;
         if kept_count == count && !needs_horizon {
             return Ok(Some(Judged { fate: Fate::Keep, timestamp: max }));
         }
@@ -301,6 +309,7 @@ impl Filter {
             _ if header.record_count == 0 && remembered => keep(header),
             _ if header.record_count == 0 => dropped(),
             Some(ControlKind::Other(_)) | None => keep(header),
+            _ if self.is_partial => keep(header),
             _ if !header.has_delete_horizon() => self.marker_with_horizon(header, batch),
             _ if !self.has_expired(header) => keep(header),
             _ => {

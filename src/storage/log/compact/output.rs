@@ -4,7 +4,7 @@ use super::filter::{Fate, Judged, placeholder};
 use super::plan::{Plan, Source};
 use crate::env::disk::{DiskFile, OpenMode};
 use crate::limits::{COMPACT_SEGMENTS_MERGED_MAX, COMPACT_SYNC_BYTES, COMPACT_WRITE_BYTES};
-use crate::log::config::{AbortedTransaction, Origin};
+use crate::log::config::AbortedTransaction;
 use crate::log::error::Error;
 use crate::log::files::{FileKind, path_of};
 use crate::log::index::Entry;
@@ -93,6 +93,8 @@ impl<'a> Output<'a> {
         self.sources.len() < COMPACT_SEGMENTS_MERGED_MAX
             && self.size() + source.size <= self.plan.segment_bytes.min(SPAN_MAX)
             && u64::try_from(span).is_ok_and(|span| span <= SPAN_MAX)
+// The old segments are freed only once this one is complete.
+&& self.plan.shared.usable_bytes().is_none_or(|usable| usable >= source.size)
     }
 
     /// All of a segment's batches were added.
@@ -145,12 +147,9 @@ impl<'a> Output<'a> {
 
     fn write(&mut self) -> Result<(), Error> {
         let path = cleaned_path(&self.plan.dir, self.base, FileKind::Log);
-        // The reserve is for the metadata, here as everywhere.
-        self.plan
-            .shared
-            .space
-            .admit(self.buffer.len(), Origin::Replica)
-            .map_err(|why| Error::io(&path)(io::Error::new(io::ErrorKind::StorageFull, why)))?;
+        if !self.plan.shared.space.admits_cleaner(self.buffer.len() as u64) {
+            return Err(Error::io(&path)(io::ErrorKind::StorageFull.into()));
+        }
         self.file.write_all_at(&self.buffer, self.written).map_err(Error::io(&path))?;
         self.written += self.buffer.len() as u64;
         self.unsynced += self.buffer.len() as u64;

@@ -37,6 +37,8 @@ pub(super) struct Plan {
     pub(super) first_dirty: Offset,
     /// No round of this process has confirmed `first_dirty`.
     pub(super) is_hint: bool,
+    /// The first segments are left out, so nothing expires and the log stays dirty.
+    pub(super) is_partial: bool,
     pub(super) segment_bytes: u64,
     pub(super) index_interval_bytes: u64,
     pub(super) delete_retention_ms: i64,
@@ -53,6 +55,18 @@ pub(super) struct Plan {
 }
 
 impl Plan {
+    /// Leaves out at least `count` segments. `None` if none remains.
+    pub(super) fn skipping(mut self, count: usize) -> Option<Self> {
+        if count > 0 {
+            // A marker whose records are not seen loses its entry in the transaction index.
+            let first = (count..self.sources.len())
+                .find(|it| !self.aborted.spans(self.sources[*it].files.base))?;
+            self.sources.drain(..first);
+            self.is_partial = true;
+        }
+        Some(self)
+    }
+
     /// Whether the log was cut or given up since the round was planned.
     pub(super) fn is_stale(&self) -> bool {
         self.moves.load(Ordering::Acquire) != self.moves_seen
@@ -97,7 +111,8 @@ impl Log {
         let count = self.compactable(stable)?;
         let first_dirty = self.first_dirty();
         let mut found = Dirtiness { clean_bytes: 0, dirty_bytes: 0, is_overdue: false };
-        let overdue = self.clock.now().0.saturating_sub(self.config.compaction_lag_ms_max);
+        let now = self.clock.now();
+        let overdue = now.0.saturating_sub(self.config.compaction_lag_ms_max);
         for (place, segment) in self.segments.iter().enumerate().take(count) {
             if self.segment_end(place) <= first_dirty {
                 found.clean_bytes += segment.size;
@@ -106,8 +121,7 @@ impl Log {
             found.dirty_bytes += segment.size;
             // Costs a read, which nobody pays for where no lag is too long.
             if self.config.compaction_lag_ms_max < i64::MAX {
-                let first = segment.first_timestamp()?.filter(|time| *time > TimestampMs::NONE);
-                found.is_overdue |= first.unwrap_or(segment.created).0 < overdue;
+                found.is_overdue |= begun(segment, now)?.0 < overdue;
             }
         }
         Ok(Some(found))
@@ -119,19 +133,21 @@ impl Log {
     /// # Errors
     /// Those of the disk.
     pub fn roll_for_compaction(&mut self) -> Result<(), Error> {
+        self.seal_for_compaction(u64::MAX).map(drop)
+    }
+
+    /// As [`Self::roll_for_compaction`], and also from a size on. After `true`, the log needs a flush.
+    #[doc(hidden)]
+    pub fn seal_for_compaction(&mut self, bytes_max: u64) -> Result<bool, Error> {
         self.check_failure()?;
-        let now = self.clock.now();
-        let roll_ms = self.config.roll_ms();
-        let end = self.end;
+        let (now, roll_ms, end) = (self.clock.now(), self.config.roll_ms(), self.end);
         let active = self.active();
-        if active.size == 0 {
-            return Ok(());
-        }
-        let first = active.first_timestamp()?.filter(|time| *time > TimestampMs::NONE);
-        if now.since(first.unwrap_or(active.created)).0 > roll_ms {
+        let is_due = active.size > 0
+            && (active.size >= bytes_max || now.since(begun(active, now)?).0 > roll_ms);
+        if is_due {
             self.roll(end).map_err(Error::io(&self.dir.clone()))?;
         }
-        Ok(())
+        Ok(is_due)
     }
 
     fn first_dirty(&self) -> Offset {
@@ -189,6 +205,7 @@ impl Log {
             sources,
             first_dirty,
             is_hint: self.is_compacted_hint,
+            is_partial: false,
             epochs: self.epochs.clone(),
             required_epochs: self.required_epochs(),
             segment_bytes: u64::from(self.config.segment_bytes),
@@ -205,4 +222,10 @@ impl Log {
             moves_seen: self.moves.load(Ordering::Acquire),
         }))
     }
+}
+
+/// The time of a segment's first record. A timestamp in the future must not delay compaction.
+fn begun(segment: &Segment, now: TimestampMs) -> Result<TimestampMs, Error> {
+    let first = segment.first_timestamp()?;
+    Ok(first.filter(|time| TimestampMs::NONE < *time && *time <= now).unwrap_or(segment.created))
 }

@@ -7,6 +7,7 @@ use super::plan::{Plan, Source};
 use super::replace::mark_path;
 use super::{Allowance, CompactTarget, Compacted, Expiry};
 use crate::limits::{COMPACT_BATCH_BYTES_MAX, COMPACT_PACE_BYTES};
+use crate::log::append::is_full;
 use crate::log::error::Error;
 use crate::log::files::FileKind;
 use crate::log::gap_index::GapIndex;
@@ -65,8 +66,30 @@ pub fn compact_with(
     expiry: Expiry,
     pace: &mut dyn FnMut(u64) -> bool,
 ) -> Result<Option<Compacted>, Error> {
+    let lacks_space = |result: &Result<_, Error>| matches!(result, Err(Error::Io { source, .. }) if is_full(source));
+    let whole = round(target, allowance, expiry, 0, pace);
+    if !lacks_space(&whole) {
+        return whole;
+    }
+    // The live records of the first segments may not fit, although later ones are mostly garbage.
+    let mut skips =
+        (0..usize::BITS).map(|power| round(target, allowance, Expiry::Deferred, 1 << power, pace));
+    match skips.find(|result| !lacks_space(result)) {
+        Some(Ok(Some(done))) if done.bytes_after < done.bytes_before => Ok(Some(done)),
+        Some(Err(error)) => Err(error),
+        _ => whole,
+    }
+}
+
+fn round(
+    target: &impl CompactTarget,
+    allowance: &Allowance,
+    expiry: Expiry,
+    skipped: usize,
+    pace: Pace<'_>,
+) -> Result<Option<Compacted>, Error> {
     let planned = target.with_log(|log| log.plan_compaction(allowance)).ok_or(Error::Moved)?;
-    let Some(mut plan) = planned? else { return Ok(None) };
+    let Some(mut plan) = planned?.and_then(|plan| plan.skipping(skipped)) else { return Ok(None) };
     let mut meter = Meter { pace, bytes: 0 };
     let done = run(target, &mut plan, allowance, expiry, &mut meter);
     meter.end();
@@ -93,6 +116,7 @@ fn run(
     let aborted: Aborted = std::mem::take(&mut plan.aborted);
     let times = (plan.now, plan.delete_retention_ms, expiry);
     let mut filter = Filter::new(keys, upto, times, (&plan.producers, plan.settled), aborted);
+    filter.is_partial = plan.is_partial;
     let count = plan.sources.iter().take_while(|source| source.files.base < upto).count();
     let mut at = 0;
     while at < count {
@@ -119,7 +143,7 @@ fn run(
     done.records_removed = filter.records_removed;
     let noted = target.with_log(|log| {
         let is_current = !plan.is_stale();
-        if is_current {
+        if is_current && !plan.is_partial {
             log.compacted = upto;
             log.is_compacted_hint = false;
             log.expiring = filter.expiring;

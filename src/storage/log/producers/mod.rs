@@ -343,6 +343,17 @@ impl Producers {
         open.into_iter().chain(ended).chain(undecided).fold(high_watermark, Offset::min)
     }
 
+    pub(super) fn len(&self) -> usize {
+        self.by_id.len()
+    }
+
+    /// Whether the batch is from a new producer, and `count_max` are known already.
+    pub(super) fn is_surplus(&self, header: &BatchHeader, count_max: usize) -> bool {
+        self.len() >= count_max
+            && header.has_producer()
+            && !self.by_id.contains_key(&header.producer_id)
+    }
+
     pub(super) fn is_empty(&self) -> bool {
         self.by_id.is_empty()
     }

@@ -7,6 +7,7 @@ use crate::limits::wal::{
     DIRECT_ALIGNMENT_BYTES, DIRECT_WRITE_BYTES_MIN, STAGE_WRITE_BYTES_MAX, UNCOPIED_BATCH_BYTES_MIN,
 };
 use crate::log::append::is_full;
+use crate::log::error::Unwritten;
 use crate::log::error::is_descriptor_shortage;
 use crate::types::mutant::Planted;
 use bytes::Bytes;
@@ -280,7 +281,9 @@ impl DiskFile for StagedFile {
 
     fn sync_data(&self) -> io::Result<()> {
         if !Planted::StagedNotSynced.is_active() {
-            self.write_queue(true)?;
+            self.write_queue(true).map_err(|error| {
+                if is_full(&error) { io::Error::new(error.kind(), Unwritten(error)) } else { error }
+            })?;
         }
         self.file.sync_data()
     }

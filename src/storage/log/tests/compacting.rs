@@ -350,7 +350,7 @@ fn on_a_full_disk_the_log_stays_as_it_is() {
     seal(&mut log);
     let used = 1_u64 << 40;
     let free = room.disk.space(Path::new("/data")).expect("known").available_bytes;
-    room.disk.set_capacity(used - free + 300);
+    room.disk.set_capacity(used - free + 30);
     let (log, done) = try_round(log);
     let error = done.expect_err("no room");
     assert!(
@@ -358,10 +358,33 @@ fn on_a_full_disk_the_log_stays_as_it_is() {
         "{error}"
     );
     assert_eq!((log.failure(), offsets(&log).len()), (None, 6));
-    room.disk.set_capacity(u64::MAX);
+    // Less than the result needs: the first segment is freed before the second is written.
+    room.disk.set_capacity(used - free + 300);
     let (log, done) = try_round(log);
     done.expect("there is room again").expect("something to do");
     assert_eq!(offsets(&log), [4, 5]);
+}
+
+#[test]
+fn a_round_that_skips_segments_frees_space_but_does_not_age_tombstones() {
+    let room = compacted_room();
+    let mut log = room.open();
+    let long = "x".repeat(800);
+    for records in [
+        [("gone", Some("old")), ("live", Some(&*long))],
+        [("gone", None), ("a", Some(&*long))],
+        [("a", Some("new")), ("b", Some("new"))],
+    ] {
+        append(&mut log, keyed(&records).build());
+        seal(&mut log);
+    }
+    let free = room.disk.space(Path::new("/data")).expect("known").available_bytes;
+    room.disk.set_capacity((1 << 40) - free + 400);
+    let (log, done) = try_round(log);
+    done.expect("compacts");
+    assert_eq!(offsets(&log), [0, 1, 2, 4, 5]);
+    room.clock.advance(5_000);
+    assert_eq!(offsets(&try_round(log).0), [1, 2, 4, 5]);
 }
 
 /// What cannot be looked into stays, and so does what it overtakes.

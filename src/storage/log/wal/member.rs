@@ -3,7 +3,7 @@
 use super::entry::{Entry, Place};
 use super::{Wal, lock};
 use crate::env::disk::DiskFile;
-use crate::log::error::{Error, is_descriptor_shortage};
+use crate::log::error::{Error, is_postponed};
 use crate::types::mutant::{Mutant, Planted};
 use crate::types::{Offset, TopicId};
 use bytes::Bytes;
@@ -153,7 +153,7 @@ impl Member {
 
     fn note_sync(&self, synced: Option<Unsynced>, result: io::Result<()>) -> io::Result<()> {
         if let Err(error) = result {
-            if !is_descriptor_shortage(&error) && !Mutant::SyncErrorIgnored.is_active() {
+            if !is_postponed(&error) && !Mutant::SyncErrorIgnored.is_active() {
                 self.failure.get_or_init(|| (error.kind(), error.to_string()));
             }
             return Err(error);

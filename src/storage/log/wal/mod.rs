@@ -36,6 +36,7 @@ use super::stage::Stage;
 use crate::env::clock::Clock;
 use crate::env::disk::Disk;
 use crate::limits::wal as limits;
+use crate::types::memory::{MemoryBudget, Pool};
 use crate::types::mutant::Planted;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -73,6 +74,11 @@ impl WalBounds {
         is_threaded: true,
     };
 
+    /// A node's bounds, with the write stage's share of `budget`.
+    pub fn within(budget: MemoryBudget) -> Self {
+        Self { stage_bytes_max: budget.share(Pool::WRITE_STAGE) as u64, ..Self::NODE }
+    }
+
     /// So small that a few batches reach every limit.
     pub const SIMULATED: Self = Self {
         entry_bytes_max: 400,
@@ -93,6 +99,8 @@ pub struct WalStats {
     pub bytes: u64,
     /// Writes that failed or found it full. Their logs synced their segments instead.
     pub rejections: u64,
+    /// The previous run's files could not be read yet, so no log opens.
+    pub is_unread: bool,
 }
 
 /// The write-ahead log of one data directory.
@@ -114,6 +122,7 @@ pub(super) struct Wal {
     /// Set while no file has space, until the next reclaim.
     is_full: AtomicBool,
     is_reclaiming: AtomicBool,
+    is_unread: AtomicBool,
     /// Copies of the writer's figures, for readers that must not wait for a sync.
     sealed_files: AtomicUsize,
     bytes: AtomicU64,
@@ -147,6 +156,7 @@ impl Wal {
             next_generation: AtomicU64::new(1),
             is_full: AtomicBool::new(false),
             is_reclaiming: AtomicBool::new(false),
+            is_unread: AtomicBool::new(true),
             sealed_files: AtomicUsize::new(0),
             bytes: AtomicU64::new(0),
             rejections: AtomicU64::new(0),
@@ -158,6 +168,7 @@ impl Wal {
         WalStats {
             bytes: bytes.load(Ordering::Relaxed),
             rejections: rejections.load(Ordering::Relaxed),
+            is_unread: self.is_unread.load(Ordering::Relaxed),
         }
     }
 

@@ -216,6 +216,7 @@ impl Wal {
         let live = |name: &String| (name.clone(), Live { member: None, last_file });
         writer.live.extend(streams.keys().map(live));
         *unreplayed = Some(streams);
+        self.is_unread.store(false, Ordering::Relaxed);
         Ok(unreplayed)
     }
 

@@ -6,6 +6,7 @@ use crate::backup::Error;
 use crate::backup::plan::listed;
 use crate::bucket::{Bucket, ConnectOptions, Location};
 use crate::remote::{self, Store, heads};
+use crate::types::text::shell_word;
 use crate::types::tier::Head;
 use crate::types::{ClusterId, PartitionIndex, TopicId};
 use std::collections::{BTreeMap, BTreeSet};
@@ -147,7 +148,7 @@ impl Tier {
                 }
                 Err(Error::refused(
                     format!("{url} holds several clusters: {}", rows.join("; ")),
-                    format!("purlin cluster restore {url}/CLUSTER_ID"),
+                    format!("purlin cluster restore {}/CLUSTER_ID", shell_word(url)),
                 ))
             }
         }

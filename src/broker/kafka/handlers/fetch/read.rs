@@ -1,5 +1,6 @@
 //! Reads the partitions of a fetch, within its limits.
 
+use crate::log::BatchLimit;
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
@@ -64,6 +65,7 @@ pub(super) struct Reader<'a> {
     /// Where the client is; empty if it does not say.
     pub(super) rack: &'a str,
     pub(super) watch: &'a Watch,
+    pub(super) batch_limit: std::sync::Arc<BatchLimit>,
 }
 
 impl Reader<'_> {
@@ -109,7 +111,6 @@ impl Reader<'_> {
         wanted: &[(PartitionKey, Wanted)],
         rows: &mut [Option<Row>],
     ) -> Option<Lease> {
-        let image = self.broker.context.metadata.image();
         let asked = wanted
             .iter()
             .zip(&*rows)
@@ -117,15 +118,45 @@ impl Reader<'_> {
             .map(|((_, wanted), _)| usize::try_from(wanted.bytes_max).unwrap_or(0))
             .reduce(usize::saturating_add)?;
         // A batch that is larger than all limits is returned alone, so one batch is paid for.
-        let bytes = asked.min(limits.bytes_max).max(limits::BATCH_BYTES_MAX_DEFAULT as usize);
-        let budget = &self.broker.responses;
-        let take = budget.take_some(bytes, limits::BATCH_BYTES_MAX_DEFAULT as usize);
-        let mut lease = timeout_at(limits.memory_deadline, take).await.ok();
+        let mut least = limits::BATCH_BYTES_MAX_DEFAULT as usize;
+        let budget = &self.broker.hooks.pools.responses;
+        let mut lease = budget.try_take_some(asked.min(limits.bytes_max).max(least), least);
+        if lease.is_none() {
+            // A reader that is nearly caught up does not queue behind those with a backlog.
+            let left = limits.bytes_max.min(limits::quorum::SMALL_RESPONSE_BYTES);
+            Box::pin(self.fill(wanted, rows, Room { left, loading: 0, at_least_one: false })).await;
+            rows.iter().flatten().find(|row| row.backlog.is_some())?;
+            rows.iter_mut().for_each(|slot| drop(slot.take_if(|row| !row.is_idle())));
+            lease = timeout_at(limits.memory_deadline, budget.take(least)).await.ok();
+        }
 
-        // Without memory nothing is read; with little, less than was asked for.
-        let paid = lease.as_ref().map_or(0, Lease::bytes);
-        let at_least_one = lease.is_some() && !limits.is_over_quota;
-        let mut room = Room { left: limits.bytes_max.min(paid), loading: 0, at_least_one };
+        let total = loop {
+            // Without memory nothing is read; with little, less than was asked for.
+            let paid = lease.as_ref().map_or(0, Lease::bytes);
+            let at_least_one = lease.is_some() && !limits.is_over_quota;
+            let room = Room { left: limits.bytes_max.min(paid), loading: 0, at_least_one };
+            self.batch_limit.allow(paid.max(least));
+            let total = self.fill(wanted, rows, room).await;
+            let Some(larger) = self.batch_limit.refused() else { break total };
+            rows.iter_mut().for_each(|slot| drop(slot.take_if(|row| !row.is_idle())));
+            drop(lease);
+            (least, lease) =
+                (larger, timeout_at(limits.memory_deadline, budget.take(larger)).await.ok());
+        };
+        if let Some(lease) = &mut lease {
+            lease.shrink_to(total);
+        }
+        lease
+    }
+
+    /// Returns the bytes of the records that it read.
+    async fn fill(
+        &self,
+        wanted: &[(PartitionKey, Wanted)],
+        rows: &mut [Option<Row>],
+        mut room: Room,
+    ) -> usize {
+        let image = self.broker.context.metadata.image();
         let mode = Mode::of(self.broker, self.call);
         let mut total = 0;
         for ((key, wanted), slot) in wanted.iter().zip(rows).filter(|(_, row)| row.is_none()) {
@@ -137,10 +168,7 @@ impl Reader<'_> {
             total += bytes;
             *slot = Some(row);
         }
-        if let Some(lease) = &mut lease {
-            lease.shrink_to(total);
-        }
-        lease
+        total
     }
 
     async fn read_partition(
@@ -286,7 +314,7 @@ impl Reader<'_> {
     }
 
     async fn load(&self, partition: &Partition, answer: ReadAnswer) -> Result<Found, ErrorCode> {
-        let records = partition.load(answer.records).await;
+        let records = partition.load(answer.records.within(&self.batch_limit)).await;
         let records = records.map_err(|error| errors::fetch_code(&error, self.version))?;
         if self.version < ZSTD_SINCE && has_zstd(&records) {
             return Err(ErrorCode::UnsupportedCompressionType);

@@ -1,5 +1,6 @@
 //! Rejects batches whose records lack a registered schema, on the topics that ask for it.
 
+use crate::kafka::Decoder;
 use crate::kafka::Rejection;
 use crate::kafka::dispatch::Broker;
 use crate::kafka::errors::ProduceFailure;
@@ -14,10 +15,11 @@ pub(super) async fn validate(
     image: &Image,
     name: &TopicPartition,
     batch: &[u8],
+    decoder: Decoder<'_>,
 ) -> Result<(), ProduceFailure> {
     let Some(rules) = Validation::of(image.state(), &name.topic) else { return Ok(()) };
     let verdict = match &broker.hooks.registry {
-        Some(registry) => registry.validate(name, rules, batch).await,
+        Some(registry) => registry.validate(name, rules, batch, decoder).await,
         None => Err(Rejection::Unavailable("this node has none".to_owned())),
     };
     verdict.map_err(failure)

@@ -2,6 +2,7 @@
 
 use super::Refused;
 use crate::kafka::context::Context;
+use crate::kafka::dispatch::{Broker, Call};
 use crate::metadata::Image;
 use crate::metadata::state::configs::named::{self, Named};
 use crate::metadata::state::configs::{ConfigDef, ConfigSource, canonical};
@@ -60,12 +61,24 @@ pub(in super::super) fn describe(
     resource.definitions(set).map(row).collect()
 }
 
+/// Keeps the last quarter of the places from users who have added much.
+fn admit(node: &Broker, call: &Call, count: usize) -> Result<(), Refused> {
+    let is_crowded = count > named::RESOURCES_MAX / 4 * 3;
+    if node.context.coordinators.admit(call.owner(&call.client_host), 0, is_crowded) {
+        return Ok(());
+    }
+    let message = "this user may configure no more groups; delete unused configs".to_owned();
+    Err(Refused { code: crate::protocol::ErrorCode::PolicyViolation, message })
+}
+
 /// Applies the changes, and returns one outcome for each.
 pub(super) async fn alter(
-    context: &Context,
+    node: &Broker,
+    call: &Call,
     changes: &[(Named, ConfigChange)],
     validate_only: bool,
 ) -> Vec<Result<(), Refused>> {
+    let context = &node.context;
     let mut outcomes = vec![Ok(()); changes.len()];
     let mut pending: Vec<usize> = (0..changes.len()).collect();
     for _ in 0..ATTEMPTS {
@@ -73,14 +86,27 @@ pub(super) async fn alter(
         let statics = context.statics();
         let broker = image.config_layers(None, context.node_id, &statics);
         let (mut places, mut updates) = (Vec::new(), Vec::new());
+        let count = image.state().named_resources().count();
         for place in std::mem::take(&mut pending) {
             let (resource, change) = &changes[place];
-            match named::validate(image.state(), &broker, resource, change) {
+            let checked = async {
+                let mut update = named::validate(image.state(), &broker, resource, change)?;
+                if update.is_first() && !validate_only && call.access.is_restricted() {
+                    admit(node, call, count + updates.len())?;
+                }
+                let letters = update.dead_letters(&broker);
+                update.set_author(
+                    super::dead_letters::author(node, call, resource.name(), change, letters)
+                        .await?,
+                );
+                Ok(update)
+            };
+            match checked.await {
                 Ok(update) => {
                     places.push(place);
                     updates.push(update);
                 }
-                Err(refusal) => outcomes[place] = Err(refusal.into()),
+                Err(refusal) => outcomes[place] = Err(refusal),
             }
         }
         if validate_only || updates.is_empty() {

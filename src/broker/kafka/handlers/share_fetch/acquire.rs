@@ -1,5 +1,6 @@
 //! Acquires records from the partitions of a session, at once or as soon as there are some.
 
+use crate::log::BatchLimit;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -126,7 +127,14 @@ pub(super) async fn acquire(scope: &Scope<'_>, wish: &Wish) -> (Vec<Slot>, Optio
         let has_failed = slots.iter().any(|slot| slot.outcome.is_some());
         let is_last = has_failed || Instant::now() >= wish.deadline;
         if slots.iter().any(|slot| slot.has_records) && (is_last || has_enough(&slots, wish)) {
-            lease = take(scope, wish, &mut slots, &wake).await;
+            // A batch that is larger than all limits is returned alone, so one batch is paid for.
+            let mut least = BATCH_BYTES_MAX_DEFAULT as usize;
+            lease = loop {
+                match take(scope, wish, &mut slots, &wake, least).await {
+                    Ok(lease) => break lease,
+                    Err(larger) => least = larger,
+                }
+            };
         }
         if is_last || slots.iter().any(|slot| slot.outcome.is_some()) {
             break;
@@ -158,13 +166,21 @@ fn has_enough(slots: &[Slot], wish: &Wish) -> bool {
         })
 }
 
-async fn take(scope: &Scope<'_>, wish: &Wish, slots: &mut [Slot], wake: &Notify) -> Option<Lease> {
-    // A batch that is larger than all limits is returned alone, so one batch is paid for.
-    let least = BATCH_BYTES_MAX_DEFAULT as usize;
-    let paying = scope.broker.responses.take_some(wish.bytes_max.max(least), least);
+/// Fails with the size of the first batch, if that exceeds both `least` and what it paid for.
+async fn take(
+    scope: &Scope<'_>,
+    wish: &Wish,
+    slots: &mut [Slot],
+    wake: &Notify,
+    least: usize,
+) -> Result<Option<Lease>, usize> {
+    let paying = scope.broker.hooks.pools.responses.take_some(wish.bytes_max.max(least), least);
     let until = wish.deadline.max(Instant::now() + Duration::from_millis(MEMORY_WAIT_MS));
-    let mut lease = timeout_at(until, paying).await.ok()?;
+    let Ok(mut lease) = timeout_at(until, paying).await else { return Ok(None) };
+    let batch = &Arc::new(BatchLimit::default());
+    batch.allow(lease.bytes().max(least));
     let mut limits = Limits {
+        batch,
         records_max: wish.records_max,
         is_exact: wish.is_exact,
         bytes_max: wish.bytes_max.min(lease.bytes()),
@@ -193,7 +209,10 @@ async fn take(scope: &Scope<'_>, wish: &Wish, slots: &mut [Slot], wake: &Notify)
             }
             Err(error) => slot.fail(scope, error),
         }
+        if let Some(larger) = batch.refused().filter(|_| total == 0) {
+            return Err(larger);
+        }
     }
     lease.shrink_to(total);
-    Some(lease)
+    Ok(Some(lease))
 }

@@ -172,7 +172,7 @@ impl Scope<'_> {
 
     pub(super) async fn queue(&self, id: PartitionId) -> Result<Arc<Queue>, delivery::Error> {
         let key = Key { group: Arc::clone(&self.member.group), topic: id.0, partition: id.1 };
-        self.delivery.queue(&key).await
+        self.delivery.queue(&key, self.call.owner(&self.call.client_host)).await
     }
 
     /// The error for a client. A deleted topic also shows as lost leadership or state.

@@ -1,4 +1,4 @@
-//! Self-healing: replicas leave nodes that stay down, and disks that pass their threshold.
+//! Self-healing: replicas leave nodes that stay down, failed storage, and disks that pass their threshold.
 //!
 //! `timers` decides which nodes are dead, and `moves` where their replicas go. A move is an ordinary
 //! reassignment, and each step is planned from the partitions as they are. So only the timers and
@@ -8,6 +8,7 @@
 //! added and committed records do not depend on it. A partition that is pinned or has no leader is
 //! never changed.
 
+mod failed;
 mod moves;
 mod timers;
 
@@ -148,6 +149,7 @@ fn start(state: &mut State, moves: &[Move], delta: &mut Delta) -> Vec<Result<(),
 #[derive(Debug, Default)]
 pub(crate) struct Healer {
     timers: Timers,
+    failed: failed::FailedReplicas,
     /// When each crowded node was last seen with a move in flight.
     shed_at_ms: BTreeMap<NodeId, u64>,
     /// As of the latest plan.
@@ -167,6 +169,11 @@ impl Healer {
         self.timers.tick(now_ms, state, setting).map(Heal::Absences)
     }
 
+    /// Advances the timers of offline replicas. Visits every partition.
+    pub(crate) fn note_failed(&mut self, now_ms: u64, state: &State, setting: Option<i64>) {
+        self.failed.update(now_ms, state, setting);
+    }
+
     /// Whether [`Self::plan`] may find something to do.
     pub(crate) fn has_work(&self, state: &State) -> bool {
         let is_emptied = |id: NodeId| {
@@ -175,13 +182,14 @@ impl Healer {
                 && !partitions.any(|(_, partition)| partition.replicas.contains(&id))
         };
         let mut ids = state.brokers().map(|broker| broker.id);
-        ids.any(|id| state.sheds(id) || (state.is_dead(id) && !is_emptied(id)))
+        !self.failed.overdue().is_empty()
+            || ids.any(|id| state.sheds(id) || (state.is_dead(id) && !is_emptied(id)))
     }
 
     /// The moves to start now, if any.
     pub(crate) fn plan(&mut self, now_ms: u64, state: &State, sizes: &Sizes) -> Option<Heal> {
         let mut planner = Planner::new(state, sizes);
-        planner.rebuild(&self.timers.overdue());
+        planner.rebuild(&self.timers.overdue(), self.failed.overdue());
         for id in state.brokers().map(|broker| broker.id).filter(|id| state.sheds(*id)) {
             let last_ms = self.shed_at_ms.get(&id);
             let is_due = last_ms.is_none_or(|at| now_ms.saturating_sub(*at) >= SHED_PAUSE_MS);

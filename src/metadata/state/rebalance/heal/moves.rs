@@ -4,6 +4,7 @@ use super::super::super::{Partition, State, Topic};
 use super::super::disks::{self, Usage};
 use super::super::plan::Sizes;
 use super::super::run::Move;
+use super::failed::Replica;
 use crate::limits::rebalance::{BLOCKED_EXAMPLES_MAX, COPIES_PER_NODE_MAX, MOVES_MAX};
 use crate::types::rebalance::{Blocked, Obstacle, Progress};
 use crate::types::{NodeId, PartitionIndex, TopicId};
@@ -98,16 +99,18 @@ impl<'a> Planner<'a> {
         (self.moves, self.progress)
     }
 
-    /// Replaces the replicas on dead nodes, starting with the partitions that have the fewest in
+    /// Replaces `failed` replicas and those on dead nodes, starting with the partitions that have the fewest in
     /// sync. A copy to an `overdue` node does not wait for that node's own timeout.
-    pub(super) fn rebuild(&mut self, overdue: &BTreeSet<NodeId>) {
+    pub(super) fn rebuild(&mut self, overdue: &BTreeSet<NodeId>, failed: &BTreeSet<Replica>) {
         let lost = |place: &Place<'_>| -> Vec<NodeId> {
             let partition = place.partition;
             let is_lost = |id: &NodeId| {
                 let is_stuck = partition.adding.contains(id)
                     && (overdue.contains(id) || partition.offline.contains(id))
                     && self.is_healing(partition);
-                is_stuck || (self.dead.contains(id) && !partition.removing.contains(id))
+                let is_gone =
+                    self.dead.contains(id) || failed.contains(&(place.topic.id, place.index, *id));
+                is_stuck || (is_gone && !partition.removing.contains(id))
             };
             partition.replicas.iter().copied().filter(is_lost).collect()
         };
@@ -233,7 +236,10 @@ impl<'a> Planner<'a> {
     }
 
     fn is_healing(&self, partition: &Partition) -> bool {
-        partition.removing.iter().any(|id| self.sources.contains(id))
+        partition
+            .removing
+            .iter()
+            .any(|id| self.sources.contains(id) || partition.offline.contains(id))
     }
 
     /// A node that has just joined gets nothing until it has reported its disk.

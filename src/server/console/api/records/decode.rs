@@ -67,7 +67,12 @@ struct State {
 
 impl<'a> Decoding<'a> {
     pub(super) fn new(local: &Local, registry: &Registry, may: &'a Permissions) -> Self {
-        let pair = || (registry.clone(), Decoder::new(registry.clone()));
+        let pair = || {
+            (
+                registry.clone(),
+                Decoder::within(registry.clone(), crate::limits::console::DECODING_BYTES_MAX),
+            )
+        };
         Self { registry: local.has_schemas().then(pair), may, state: Mutex::default() }
     }
 

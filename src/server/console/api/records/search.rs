@@ -13,6 +13,7 @@ use crate::console::api::{Call, topics};
 use crate::console::error::Error;
 use crate::console::login::Permissions;
 use crate::console::{Local, fields, login};
+use crate::env::turns::Turn;
 use crate::limits::console as limits;
 use crate::schema_client::Registry;
 use crate::security::access::{Operation, Resource};
@@ -41,13 +42,14 @@ pub(in crate::console::api) async fn start(
     let (lines, mut received) = mpsc::channel(limits::SEARCH_LINES_MAX);
     let (local, login) = (call.local.clone(), call.caller.login.clone());
     let may = Permissions::of(&local, call.caller);
+    let turn = call.console.searches.turn(call.user()).await?;
     let search = move || async move {
         tokio::select! {
-            () = run(&query, &local, login.as_ref(), &may, &lines) => {}
+            () = run(&query, &local, login.as_ref(), &may, &lines, turn) => {}
             () = lines.closed() => {}
         }
     };
-    call.console.searches.start(Box::new(move || search().boxed_local())).await?;
+    call.console.searches.start(Box::new(move || search().boxed_local()))?;
     let first = received.recv().await.ok_or(Error::Internal)?;
     let rest = futures::stream::poll_fn(move |context| received.poll_recv(context));
     let body = Body::from_stream(futures::stream::iter([Ok(first?)]).chain(rest));
@@ -62,6 +64,7 @@ async fn run(
     login: Option<&AdminLogin>,
     may: &Permissions,
     lines: &Lines,
+    turn: Turn,
 ) {
     let open = async {
         let cluster = login::connect(local, login).await?;
@@ -79,13 +82,21 @@ async fn run(
             sleep(Duration::from_millis(limits::SEARCH_PROGRESS_MS)).await;
         }
     };
+    let wanted = async {
+        loop {
+            sleep(Duration::from_millis(limits::SEARCH_TURN_MS)).await;
+            if turn.is_wanted() {
+                break;
+            }
+        }
+    };
     let outcome: Result<&str, Error> = tokio::select! {
         biased;
         () = report => return,
-        () = sleep(Duration::from_millis(limits::SEARCH_MS_MAX)) => Ok("time_limit"),
+        _ = timeout(Duration::from_millis(limits::SEARCH_MS_MAX), wanted) => Ok("time_limit"),
         outcome = scan.read(query, &decoding, &tally, lines) => outcome,
     };
-    drop(scan);
+    drop((scan, turn));
     let last = json!({
         "progress": tally.borrow().to_json(),
         "end": outcome.as_ref().unwrap_or(&"failed"),

@@ -1,0 +1,134 @@
+//! A semaphore that is fair among owners: a free turn goes to the owner who holds the fewest, and
+//! then to the one who has gone longest without a new one.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use tokio::sync::oneshot;
+
+/// Clones share the turns. The caller bounds the number of waiters.
+#[derive(Debug, Clone)]
+pub struct Turns(Arc<Mutex<State>>);
+
+#[derive(Debug)]
+struct State {
+    free: usize,
+    per_owner: usize,
+    /// Only those who hold a turn or wait for one.
+    owners: BTreeMap<Arc<str>, Owner>,
+    tickets: u64,
+}
+
+#[derive(Debug, Default)]
+struct Owner {
+    held: usize,
+    /// The ticket count at its arrival or its last turn.
+    since: u64,
+    waiting: BTreeMap<u64, oneshot::Sender<()>>,
+}
+
+/// Held until it is dropped.
+#[derive(Debug)]
+pub struct Turn {
+    turns: Turns,
+    owner: Arc<str>,
+    ticket: u64,
+}
+
+impl State {
+    fn grant(&mut self) {
+        let may_go = |it: &&mut Owner| it.held < self.per_owner && !it.waiting.is_empty();
+        if self.free > 0
+            && let Some(next) =
+                self.owners.values_mut().filter(may_go).min_by_key(|it| (it.held, it.since))
+            && let Some((_, waiter)) = next.waiting.pop_first()
+        {
+            (self.free, self.tickets) = (self.free - 1, self.tickets + 1);
+            (next.held, next.since) = (next.held + 1, self.tickets);
+            // A waiter that has gone returns the turn when it is dropped.
+            let _ = waiter.send(());
+        }
+    }
+}
+
+impl Turns {
+    /// With `per_owner` below `count`, one owner cannot make another wait.
+    pub fn new(count: usize, per_owner: usize) -> Self {
+        Self(Arc::new(Mutex::new(State {
+            free: count,
+            per_owner,
+            owners: BTreeMap::new(),
+            tickets: 0,
+        })))
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub async fn take(&self, owner: &str) -> Turn {
+        let (waiter, granted) = oneshot::channel();
+        let turn = self.enqueue(owner.into(), waiter);
+        let _ = granted.await;
+        turn
+    }
+
+    fn enqueue(&self, owner: Arc<str>, waiter: oneshot::Sender<()>) -> Turn {
+        let mut state = self.state();
+        state.tickets += 1;
+        let ticket = state.tickets;
+        let arrived = Owner { since: ticket, ..Owner::default() };
+        state.owners.entry(Arc::clone(&owner)).or_insert(arrived).waiting.insert(ticket, waiter);
+        state.grant();
+        Turn { turns: self.clone(), owner, ticket }
+    }
+
+    /// The turns that are held.
+    pub fn held(&self) -> usize {
+        self.state().owners.values().map(|it| it.held).sum()
+    }
+}
+
+impl Turn {
+    /// Whether an owner without a turn waits, and nobody holds more than this one's owner.
+    pub fn is_wanted(&self) -> bool {
+        let state = self.turns.state();
+        let held = || state.owners.values().map(|it| it.held);
+        held().min() == Some(0) && held().max() == state.owners.get(&self.owner).map(|it| it.held)
+    }
+}
+
+impl Drop for Turn {
+    fn drop(&mut self) {
+        let state = &mut *self.turns.state();
+        let Some(owner) = state.owners.get_mut(&self.owner) else { return };
+        if owner.waiting.remove(&self.ticket).is_none() {
+            (owner.held, state.free) = (owner.held - 1, state.free + 1);
+        }
+        if owner.held == 0 && owner.waiting.is_empty() {
+            state.owners.remove(&self.owner);
+        }
+        state.grant();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use futures::FutureExt as _;
+
+    #[test]
+    fn a_newcomer_goes_before_the_backlog_of_others_and_a_cancelled_wait_holds_nothing() {
+        let turns = Turns::new(3, 2);
+        let take = |owner| turns.take(owner).now_or_never();
+        let [first, second, refused, other] = ["a", "a", "a", "b"].map(take);
+        assert!(refused.is_none());
+        let [mut backlog, mut newcomer] = ["a", "c"].map(|it| turns.take(it).boxed());
+        assert!((&mut backlog).now_or_never().or((&mut newcomer).now_or_never()).is_none());
+        assert_eq!([&first, &other].map(|it| it.as_ref().unwrap().is_wanted()), [true, false]);
+        drop(first);
+        assert!((&mut backlog).now_or_never().is_none() && newcomer.now_or_never().is_some());
+        drop((backlog, second, other));
+        assert!(turns.state().owners.is_empty());
+        assert_eq!(turns.state().free, 3);
+    }
+}

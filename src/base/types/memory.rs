@@ -1,0 +1,71 @@
+//! A node's memory budget, and its division among the pools.
+//!
+//! The shares add up to 55/64. The rest is for replication, the quorum, partitions and connections.
+
+/// The setting that gives the budget.
+pub const CONFIG: &str = "purlin.memory.bytes";
+
+/// The smallest budget.
+pub const BYTES_MIN: u64 = 128 * MIB;
+
+const MIB: u64 = 1024 * 1024;
+const PARTS: u64 = 64;
+
+/// One use of memory.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Pool {
+    /// Its label in metrics.
+    pub name: &'static str,
+    parts: u64,
+    /// More would gain nothing.
+    mib_max: u64,
+}
+
+impl Pool {
+    pub const REQUESTS: Self = Self::new("requests", 8, 256);
+    pub const RESPONSES: Self = Self::new("responses", 8, 256);
+    pub const DECODING: Self = Self::new("decoding", 12, 768);
+    pub const TAIL_CACHE: Self = Self::new("tail_cache", 3, 64);
+    pub const WRITE_STAGE: Self = Self::new("write_stage", 3, 48);
+    pub const DISK_READS: Self = Self::new("disk_reads", 2, 32);
+    pub const REMOTE_CACHE: Self = Self::new("remote_cache", 5, 256);
+    pub const UPLOADS: Self = Self::new("uploads", 3, 128);
+    pub const COMPACTION: Self = Self::new("compaction", 3, 128);
+    pub const AUDIT: Self = Self::new("audit", 1, 80);
+    pub const COORDINATORS: Self = Self::new("coordinators", 4, u64::MAX);
+    pub const PRODUCERS: Self = Self::new("producers", 3, u64::MAX);
+
+    const fn new(name: &'static str, parts: u64, mib_max: u64) -> Self {
+        Self { name, parts, mib_max }
+    }
+}
+
+/// The memory that a node may use. The default limits nothing.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct MemoryBudget(u64);
+
+impl Default for MemoryBudget {
+    fn default() -> Self {
+        Self(u64::MAX)
+    }
+}
+
+impl MemoryBudget {
+    pub fn new(bytes: u64) -> Self {
+        Self(bytes.max(BYTES_MIN))
+    }
+
+    /// Leaves a quarter of `limit` to the page cache and to sockets.
+    pub fn within(limit: u64) -> Self {
+        Self::new(limit / 4 * 3)
+    }
+
+    pub fn bytes(self) -> u64 {
+        self.0
+    }
+
+    pub fn share(self, pool: Pool) -> usize {
+        let bytes = (self.0 / PARTS * pool.parts).min(pool.mib_max.saturating_mul(MIB));
+        usize::try_from(bytes).unwrap_or(usize::MAX)
+    }
+}

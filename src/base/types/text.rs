@@ -1,0 +1,48 @@
+//! Users' text in terminals, metrics and shell commands.
+
+use std::fmt::{Display, Write as _};
+
+/// `text` on one line, with nothing that could command a terminal.
+pub fn printable(text: &str) -> String {
+    let mut shown = String::with_capacity(text.len());
+    for character in text.chars() {
+        if is_unprintable(character) {
+            shown.extend(character.escape_default());
+        } else {
+            shown.push(character);
+        }
+    }
+    shown
+}
+
+/// Control characters, and those that reorder or break the text around them.
+pub fn is_unprintable(character: char) -> bool {
+    character.is_control() || matches!(character, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
+}
+
+/// One word for bash, zsh and fish, on one line. The console's `quoted` follows the same rules.
+///
+/// No such word can hold a NUL or end in a line feed, so those become their escapes as plain text.
+pub fn shell_word(word: impl Display) -> String {
+    let word = word.to_string().replace('\0', r"\0");
+    let body = word.trim_end_matches('\n');
+    let word = body.to_owned() + &r"\n".repeat(word.len() - body.len());
+    let is_plain = |it: char| it.is_ascii_alphanumeric() || "-_./,:=@+%".contains(it);
+    if !word.is_empty() && !word.starts_with(['=', '%']) && word.chars().all(is_plain) {
+        return word;
+    }
+    if word.contains(is_unprintable) {
+        let mut format = String::new();
+        for byte in word.bytes() {
+            if byte.is_ascii_alphanumeric() {
+                format.push(byte.into());
+            } else {
+                _ = write!(format, r"\{byte:03o}");
+            }
+        }
+        return format!(r#""$(printf '{format}')""#);
+    }
+    // Only fish has escapes within single quotes, so backslashes stand outside too.
+    let parts = word.split('\'').map(|part| part.replace('\\', r"'\\'"));
+    format!("'{}'", Vec::from_iter(parts).join(r"'\''"))
+}

@@ -1,0 +1,93 @@
+//! Turns for work whose cost a producer controls: decompression, validation and recompression.
+//!
+//! Work begins with a small allowance of memory. What exceeds it starts again in a second lane, so
+//! that a few huge batches delay only each other.
+
+use crate::env::spawn;
+use crate::env::turns::{Turn, Turns};
+
+const SMALL_BYTES_MIN: usize = 8 * 1024 * 1024;
+const LARGE_BYTES_MAX: usize = 256 * 1024 * 1024;
+const CORES_MAX: usize = 16;
+
+/// The most threads that this work occupies.
+pub fn decoder_threads() -> usize {
+    2 * cores() + 2
+}
+
+fn cores() -> usize {
+    std::thread::available_parallelism().map_or(1, usize::from).min(CORES_MAX)
+}
+
+#[derive(Debug)]
+pub(super) struct Decoders {
+    small: Lane,
+    large: Lane,
+}
+
+#[derive(Debug)]
+struct Lane {
+    turns: Turns,
+    /// The allowance of one turn.
+    bytes: usize,
+}
+
+impl Lane {
+    fn new(bytes: usize, count: usize) -> Self {
+        Self {
+            turns: Turns::new(count, count.div_ceil(2)),
+            bytes: (bytes / count).min(LARGE_BYTES_MAX),
+        }
+    }
+
+    async fn run<T>(&self, owner: &str, work: impl FnOnce(usize) -> T) -> T {
+        let _turn = self.turns.take(owner).await;
+        spawn::in_place(|| work(self.bytes))
+    }
+}
+
+impl Decoders {
+    pub(super) fn new(bytes: usize) -> Self {
+        let (small, large) = (bytes / 3, bytes / 3 * 2);
+        Self {
+            small: Lane::new(small, (small / SMALL_BYTES_MIN).clamp(2, 2 * cores())),
+            large: Lane::new(large, (large / LARGE_BYTES_MAX).max(1)),
+        }
+    }
+
+    pub(super) fn held(&self) -> usize {
+        [&self.small, &self.large].iter().map(|lane| lane.turns.held() * lane.bytes).sum()
+    }
+
+    pub(super) fn of<'a>(&'a self, owner: &'a str) -> Decoder<'a> {
+        Decoder { lanes: self, owner }
+    }
+}
+
+/// One owner's access to the turns.
+#[derive(Debug, Clone, Copy)]
+pub struct Decoder<'a> {
+    lanes: &'a Decoders,
+    owner: &'a str,
+}
+
+impl Decoder<'_> {
+    pub(crate) fn owner(&self) -> &str {
+        self.owner
+    }
+
+    /// A turn for work that reads a batch as a stream.
+    pub(super) async fn turn(self) -> Turn {
+        self.lanes.small.turns.take(self.owner).await
+    }
+
+    /// Runs `work` with an allowance of bytes, and with a larger one if it `needs_more`.
+    pub(crate) async fn run<T>(
+        self,
+        mut work: impl FnMut(usize) -> T,
+        needs_more: fn(&T) -> bool,
+    ) -> T {
+        let first = self.lanes.small.run(self.owner, &mut work).await;
+        if needs_more(&first) { self.lanes.large.run(self.owner, work).await } else { first }
+    }
+}

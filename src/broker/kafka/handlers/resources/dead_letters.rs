@@ -1,0 +1,57 @@
+//! Authorises a change of a group's dead-letter configs.
+
+use super::Refused;
+use crate::delivery::author::Author;
+use crate::kafka::dispatch::{Broker, Call};
+use crate::metadata::state::ConfigChange;
+use crate::metadata::state::configs::share::{DEAD_LETTER_TOPIC, DeadLetters};
+use crate::protocol::ErrorCode;
+use crate::types::version::Feature;
+
+/// The author to store. A change that sends letters or copies to a new place needs the rights for
+/// that. Setting the same topic again takes the letters over, if the caller has them.
+pub(super) async fn author(
+    broker: &Broker,
+    call: &Call,
+    group: &str,
+    change: &ConfigChange,
+    [before, after]: [Option<DeadLetters>; 2],
+) -> Result<Option<String>, Refused> {
+    let Some(after) = after else { return Ok(None) };
+    let is_new = before
+        .is_none_or(|it| it.topic != after.topic || (after.copies_record && !it.copies_record));
+    let is_repeated = match change {
+        ConfigChange::Incremental(ops) => ops.iter().any(|op| op.name == DEAD_LETTER_TOPIC),
+        ConfigChange::Replace(_) => true,
+    };
+    if !is_new && !is_repeated {
+        return Ok(after.author);
+    }
+    match check(broker, call, group, &after).await {
+        Err(_) if !is_new => Ok(after.author),
+        checked => checked,
+    }
+}
+
+async fn check(
+    broker: &Broker,
+    call: &Call,
+    group: &str,
+    letters: &DeadLetters,
+) -> Result<Option<String>, Refused> {
+    let (image, shares) = (broker.context.metadata.image(), broker.context.coordinators.shares());
+    let mut sources = Vec::new();
+    if call.access.is_restricted() && letters.copies_record && shares.check_enabled().is_ok() {
+        let rows = shares.progress(group).await;
+        let rows = rows.map_err(|it| Refused { code: it.code, message: it.message.to_string() })?;
+        sources.extend(
+            rows.iter().filter_map(|it| Some(image.topic_by_id(it.0.topic)?.name.as_str())),
+        );
+    }
+    let author = Author::of(&broker.policy, &call.session);
+    let denied = |message| Refused { code: ErrorCode::TopicAuthorizationFailed, message };
+    author.check(&broker.policy, &image, letters, &sources).map_err(denied)?;
+    let is_stored =
+        broker.policy.is_enabled() && image.state().metadata_version().supports(Feature::Isolation);
+    Ok(is_stored.then(|| author.encode()))
+}

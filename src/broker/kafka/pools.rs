@@ -1,0 +1,72 @@
+//! The memory that all clients of a node share.
+
+use super::budget::Budget;
+use super::decoders::Decoders;
+use super::intake::Intake;
+use crate::env::turns::Turns;
+use crate::limits::remote::LOOKUPS_MAX;
+use crate::types::memory::{MemoryBudget, Pool};
+use std::net::SocketAddr;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+#[derive(Debug)]
+pub struct Pools {
+    /// Pays for a request until its response is written.
+    pub(super) requests: Budget,
+    /// The part of it that incomplete requests may take.
+    pub(super) intake: Intake,
+    /// Pays for responses on their way out.
+    pub(super) responses: Budget,
+    pub(super) decoders: Decoders,
+    /// Searches by time decompress a batch on a blocking thread.
+    pub(super) local_lookups: Turns,
+    /// Those in tiered partitions mostly wait for the bucket.
+    pub(super) tiered_lookups: Turns,
+    pub(super) evictions: AtomicU64,
+}
+
+impl Default for Pools {
+    fn default() -> Self {
+        Self::new(MemoryBudget::default())
+    }
+}
+
+impl Pools {
+    pub fn new(budget: MemoryBudget) -> Self {
+        Self {
+            requests: Budget::new(budget.share(Pool::REQUESTS)),
+            intake: Intake::within(budget.share(Pool::REQUESTS)),
+            responses: Budget::new(budget.share(Pool::RESPONSES)),
+            decoders: Decoders::new(budget.share(Pool::DECODING)),
+            local_lookups: Turns::new(8, 2),
+            tiered_lookups: Turns::new(2 * LOOKUPS_MAX, LOOKUPS_MAX),
+            evictions: AtomicU64::new(0),
+        }
+    }
+
+    /// The bytes in each pool.
+    pub fn memory(&self) -> [(Pool, usize); 3] {
+        [
+            (Pool::REQUESTS, self.requests.held()),
+            (Pool::RESPONSES, self.responses.held()),
+            (Pool::DECODING, self.decoders.held()),
+        ]
+    }
+
+    /// Connections that were closed for their memory.
+    pub fn evictions(&self) -> u64 {
+        self.evictions.load(Ordering::Relaxed)
+    }
+
+    pub(super) async fn request_stagnation(&self, is_oversize: bool) {
+        self.intake.stagnation(&self.requests, is_oversize).await;
+    }
+
+    /// Notes that a connection is closed for its memory, and returns the reason.
+    pub(super) fn evict(&self, peer: SocketAddr) -> String {
+        self.evictions.fetch_add(1, Ordering::Relaxed);
+        let why = "it made too little progress while others waited for its memory";
+        purlin_base::info!(%peer, why, "closing a client connection");
+        why.to_owned()
+    }
+}

@@ -1,0 +1,106 @@
+//! Decides who may create more stored state once its memory is short: all but those who have
+//! created much of it lately.
+
+use crate::protocol::messages::offset_commit::OffsetCommitTopic;
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+/// What anyone may create: about 1,000 groups or transactional ids.
+const FREE_BYTES: usize = 1024 * 1024;
+
+/// What one item counts beside its own size.
+pub(super) const ITEM_BYTES: usize = 1024;
+
+/// The tallies are halved this often.
+const HALF_LIFE_MS: i64 = 24 * 3_600_000;
+
+/// Owners that are remembered. The smallest makes way.
+const OWNERS_MAX: usize = 1024;
+
+/// How long health names an owner after a refusal.
+const REFUSAL_SHOWN_MS: i64 = 60_000;
+
+/// What a request may add to its group.
+#[derive(Debug, Clone, Copy)]
+pub enum Addition<'a> {
+    /// A new member of this size.
+    Member(usize),
+    /// A subscription or an assignment of this size, which replaces an earlier one.
+    Update(usize),
+    /// The state of this many share-partitions.
+    Queues(usize),
+    Offsets(&'a [OffsetCommitTopic]),
+}
+
+#[derive(Debug, Default)]
+pub struct Admission {
+    is_short: AtomicBool,
+    tallies: Mutex<BTreeMap<String, Tally>>,
+}
+
+#[derive(Debug)]
+struct Tally {
+    bytes: usize,
+    halved_ms: i64,
+    refused_ms: Option<i64>,
+}
+
+impl Admission {
+    fn tallies(&self) -> MutexGuard<'_, BTreeMap<String, Tally>> {
+        self.tallies.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub fn set_short(&self, is_short: bool) {
+        self.is_short.store(is_short, Ordering::Relaxed);
+    }
+
+    /// Counts one new item, unless it is refused. `is_crowded` says that its own store is nearly full.
+    pub fn admit(&self, owner: &str, bytes: usize, is_crowded: bool, now_ms: i64) -> bool {
+        let mut tallies = self.tallies();
+        if tallies.len() >= OWNERS_MAX && !tallies.contains_key(owner) {
+            let least = tallies.values().map(|it| it.bytes).min();
+            tallies.retain(|_, it| Some(it.bytes) > least);
+        }
+        let tally = tallies.entry(owner.to_owned()).or_insert(Tally {
+            bytes: 0,
+            halved_ms: now_ms,
+            refused_ms: None,
+        });
+        while now_ms - tally.halved_ms >= HALF_LIFE_MS {
+            (tally.bytes, tally.halved_ms) = (tally.bytes / 2, tally.halved_ms + HALF_LIFE_MS);
+        }
+        if tally.bytes >= FREE_BYTES && (is_crowded || self.is_short.load(Ordering::Relaxed)) {
+            tally.refused_ms = Some(now_ms);
+            return false;
+        }
+        tally.bytes += ITEM_BYTES + bytes;
+        true
+    }
+
+    /// The owners beyond their free part, with their bytes, and whether they were refused lately.
+    pub fn heavy_owners(&self, now_ms: i64) -> Vec<(String, usize, bool)> {
+        let is_refused =
+            |it: &Tally| it.refused_ms.is_some_and(|at| now_ms - at < REFUSAL_SHOWN_MS);
+        let tallies = self.tallies();
+        let heavy = tallies.iter().filter(|(_, it)| it.bytes >= FREE_BYTES);
+        heavy.map(|(owner, it)| (owner.clone(), it.bytes, is_refused(it))).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_heavy_owner_is_refused_and_only_while_memory_is_short() {
+        let admission = Admission::default();
+        assert!((0..1500).all(|_| admission.admit("heavy", 0, false, 0)));
+        assert!(!admission.admit("heavy", 0, true, 0));
+        admission.set_short(true);
+        assert!((0..2 * OWNERS_MAX).all(|it| admission.admit(&it.to_string(), 0, false, 0)));
+        assert!(!admission.admit("heavy", 0, false, 0));
+        assert_eq!(admission.heavy_owners(0), [("heavy".to_owned(), 1500 * ITEM_BYTES, true)]);
+        assert!(admission.admit("heavy", 0, false, HALF_LIFE_MS));
+    }
+}

@@ -1,0 +1,47 @@
+//! The condition of each node's storage, as that node publishes it.
+//!
+//! A node with either condition leads, and gets new replicas, only where no other can. A slow one
+//! also stays out of the ISRs that do not need it.
+
+use super::super::{Command, State};
+use super::{ConfigResource, defaults};
+use crate::types::NodeId;
+use crate::types::version::Feature;
+
+pub(super) const CONFIG: &str = "purlin.published.condition";
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Condition {
+    /// Its syncs hold writes up.
+    Slow,
+    /// It can open no log.
+    Failed,
+}
+
+impl Condition {
+    fn name(self) -> &'static str {
+        match self {
+            Self::Slow => "slow",
+            Self::Failed => "failed",
+        }
+    }
+
+    fn is_published(self, state: &State, node: NodeId) -> bool {
+        let configs = state.configs(&ConfigResource::Broker(node));
+        configs.and_then(|it| it.get(CONFIG)).is_some_and(|text| text == self.name())
+    }
+
+    /// The condition in force. If most nodes are slow, avoiding them gains nothing.
+    pub(crate) fn of(state: &State, node: NodeId) -> Option<Self> {
+        let found =
+            [Self::Slow, Self::Failed].into_iter().find(|it| it.is_published(state, node))?;
+        let alike = || state.brokers().filter(|it| found.is_published(state, it.id)).count();
+        (found == Self::Failed || 2 * alike() <= state.broker_count()).then_some(found)
+    }
+
+    /// The command that publishes a node's condition, unless the metadata has it or is too old.
+    pub fn publication(state: &State, node: NodeId, condition: Option<Self>) -> Option<Command> {
+        state.metadata_version().supports(Feature::Isolation).then_some(())?;
+        defaults::publish(state, node, vec![(CONFIG, condition.map(Self::name))])
+    }
+}

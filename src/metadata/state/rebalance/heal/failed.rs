@@ -1,0 +1,41 @@
+//! Decides which offline replicas of running nodes are replaced. A new controller counts afresh.
+
+use super::timers::timeout_ms;
+use crate::metadata::state::State;
+use crate::types::{NodeId, PartitionIndex, TopicId};
+use std::collections::{BTreeMap, BTreeSet};
+
+pub(super) type Replica = (TopicId, PartitionIndex, NodeId);
+
+#[derive(Debug, Default)]
+pub(super) struct FailedReplicas {
+    since_ms: BTreeMap<Replica, u64>,
+    overdue: BTreeSet<Replica>,
+}
+
+impl FailedReplicas {
+    /// Visits every partition.
+    pub(super) fn update(&mut self, now_ms: u64, state: &State, setting: Option<i64>) {
+        let before = std::mem::take(self).since_ms;
+        for topic in state.topics() {
+            for (index, partition) in topic.partitions() {
+                let runs = |id: &&NodeId| state.is_active(**id) && !state.is_in_maintenance(**id);
+                for id in partition.offline.iter().filter(runs) {
+                    let replica = (topic.id, index, *id);
+                    let since_ms = before.get(&replica).copied().unwrap_or(now_ms);
+                    self.since_ms.insert(replica, since_ms);
+                    if timeout_ms(state, Some(*id), setting)
+                        .is_some_and(|ms| now_ms - since_ms >= ms)
+                    {
+                        self.overdue.insert(replica);
+                    }
+                }
+            }
+        }
+    }
+
+    /// Those that have been offline for the node timeout.
+    pub(super) fn overdue(&self) -> &BTreeSet<Replica> {
+        &self.overdue
+    }
+}

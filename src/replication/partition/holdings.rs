@@ -1,0 +1,35 @@
+//! The disk space and memory that a partition can be made to give back.
+
+use super::Partition;
+use crate::log::Log;
+
+impl Partition {
+    /// Disk space that is set aside for later appends.
+    #[doc(hidden)]
+    pub fn unused_bytes(&self) -> u64 {
+        self.lock().log.as_ref().map_or(0, Log::unused_bytes)
+    }
+
+    /// May wait for the disk.
+    #[doc(hidden)]
+    pub fn release_unused(&self) {
+        if let Some(Err(error)) = self.lock().log.as_mut().map(Log::release_unused) {
+            purlin_base::debug!(partition = %self.name, %error, "reserved space was not given back");
+        }
+    }
+
+    #[doc(hidden)]
+    pub fn producer_count(&self) -> usize {
+        self.lock().log.as_ref().map_or(0, Log::producer_count)
+    }
+
+    /// Expires the producers that have been idle for `idle_ms`.
+    #[doc(hidden)]
+    pub fn forget_producers(&self, idle_ms: i64) {
+        let mut inner = self.lock();
+        let high_watermark = inner.replica.high_watermark();
+        if let Some(log) = &mut inner.log {
+            log.forget_producers(idle_ms, high_watermark);
+        }
+    }
+}

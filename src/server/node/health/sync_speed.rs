@@ -1,0 +1,82 @@
+//! Decides whether a working disk is too slow to wait for. Pure.
+
+/// Syncs are judged in windows of this length, by their mean time.
+const WINDOW_MS: u64 = 5_000;
+
+/// Windows in a row that change the verdict, so that one burst does not.
+const WINDOWS_TO_SLOW: u32 = 4;
+const WINDOWS_TO_RECOVER: u32 = 4;
+
+/// A disk that is slow only under load recovers once it has none, so each relapse doubles its wait.
+const DOUBLINGS_MAX: u32 = 6;
+
+/// A sync is slow from this part of `purlin.disk.timeout.ms` on.
+const TIMEOUT_PARTS: u64 = 6;
+
+#[derive(Debug, Default)]
+pub(super) struct SyncSpeed {
+    window_start_ms: u64,
+    syncs: u64,
+    sync_ms: u64,
+    /// Windows in a row that contradict the verdict.
+    contrary: u32,
+    recoveries: u32,
+    slow_ms: Option<u64>,
+}
+
+impl SyncSpeed {
+    /// Adds finished syncs and their time together. Returns the mean time of a slow disk.
+    pub(super) fn step(
+        &mut self,
+        now_ms: u64,
+        syncs: u64,
+        sync_ms: u64,
+        timeout_ms: u64,
+    ) -> Option<u64> {
+        (self.syncs, self.sync_ms) = (self.syncs + syncs, self.sync_ms + sync_ms);
+        if now_ms - self.window_start_ms < WINDOW_MS || self.syncs == 0 {
+            return self.slow_ms;
+        }
+        let (mean_ms, limit_ms) = (self.sync_ms / self.syncs, timeout_ms / TIMEOUT_PARTS);
+        (self.window_start_ms, self.syncs, self.sync_ms) = (now_ms, 0, 0);
+        let (contradicts, needed) = match self.slow_ms {
+            None => (mean_ms >= limit_ms, WINDOWS_TO_SLOW),
+            Some(_) => {
+                (mean_ms < limit_ms / 2, WINDOWS_TO_RECOVER << self.recoveries.min(DOUBLINGS_MAX))
+            }
+        };
+        self.contrary = if contradicts { self.contrary + 1 } else { 0 };
+        if self.contrary >= needed {
+            self.recoveries += u32::from(self.slow_ms.is_some());
+            (self.slow_ms, self.contrary) = (self.slow_ms.xor(Some(mean_ms)), 0);
+        }
+        self.slow_ms
+    }
+
+    /// Whether an idle disk should be probed, to reach a verdict.
+    pub(super) fn is_in_doubt(&self) -> bool {
+        (self.slow_ms.is_some() || self.contrary > 0) && self.syncs == 0
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_burst_passes_and_a_relapse_lasts_longer() {
+        let (mut speed, mut now_ms) = (SyncSpeed::default(), 0);
+        let mut pass = |(seconds, sync_ms): (u64, u64)| {
+            (0..seconds).fold(None, |_, _| {
+                now_ms += 1000;
+                speed.step(now_ms, 1, sync_ms, 3000)
+            })
+        };
+        assert_eq!(
+            [(15, 2000), (5, 1), (15, 2000), (5, 2000)].map(&mut pass),
+            [None, None, None, Some(2000)]
+        );
+        assert_eq!([(60, 300), (20, 1)].map(&mut pass), [Some(2000), None]);
+        assert_eq!([(20, 600), (35, 1), (5, 1)].map(&mut pass), [Some(600), Some(600), None]);
+    }
+}
