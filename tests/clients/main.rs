@@ -20,6 +20,7 @@ mod schema_oracles;
 mod schemas_page;
 mod serializers;
 mod share_clients;
+mod shells;
 mod transactions;
 
 use purlin_test_support as common;

@@ -1,6 +1,6 @@
 //! The console's API: paging, the guards on record contents, and ACLs. tests/console has the pages.
 
-mod posts;
+pub mod posts;
 
 use crate::common::cluster::Cluster;
 use crate::common::commands::{purlin_at, well_text};
@@ -21,7 +21,7 @@ use std::time::Duration;
 const LIMIT: Duration = Duration::from_secs(90);
 
 /// Sends a request with these headers, and returns the status, the head and the body.
-fn exchange(stream: impl Read + Write, line: &str, headers: &str) -> (u16, String, String) {
+pub fn exchange(stream: impl Read + Write, line: &str, headers: &str) -> (u16, String, String) {
     send(stream, &format!("{line} HTTP/1.1\r\n{headers}\r\nConnection: close\r\n\r\n"))
 }
 
@@ -68,7 +68,7 @@ fn column(items: &Value, field: &str) -> Value {
     items.as_array().unwrap().iter().map(|item| item[field].clone()).collect()
 }
 
-fn with_input(mut command: Command, text: &str) -> Command {
+pub fn with_input(mut command: Command, text: &str) -> Command {
     let mut input = tempfile::tempfile().unwrap();
     input.write_all(text.as_bytes()).unwrap();
     input.rewind().unwrap();
@@ -259,7 +259,7 @@ fn bad_requests_are_explained_and_nothing_can_be_changed() {
 }
 
 /// A TLS connection from a chosen loopback address.
-fn connect_from(node: &Node, from: [u8; 4]) -> impl Read + Write + use<> {
+pub fn connect_from(node: &Node, from: [u8; 4]) -> impl Read + Write + use<> {
     let mut roots = rustls::RootCertStore::empty();
     let certificates = CertificateDer::pem_file_iter(node.data().join("tls/ca.pem")).unwrap();
     roots.add_parsable_certificates(certificates.map(Result::unwrap));
@@ -277,7 +277,7 @@ fn connect_from(node: &Node, from: [u8; 4]) -> impl Read + Write + use<> {
     rustls::StreamOwned::new(tls.unwrap(), TcpStream::from(socket))
 }
 
-fn login_headers(login: &str) -> String {
+pub fn login_headers(login: &str) -> String {
     format!("Host: console.example.com\r\nAuthorization: Basic {}", STANDARD.encode(login))
 }
 

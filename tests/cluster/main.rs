@@ -12,6 +12,7 @@ mod forced_recovery;
 mod harness;
 mod health;
 mod history;
+mod isolation;
 mod lifecycle;
 mod listeners;
 mod nodes;

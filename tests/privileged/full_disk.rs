@@ -1,11 +1,125 @@
 //! A real file system that runs out of space.
 
 use crate::common::cluster::Cluster;
+use crate::common::neighbours::{connect, megabyte, write};
+use crate::common::share::{configure, records_in};
+use crate::common::wait::eventually;
+use crate::common::wire::{Client, Topic};
 use crate::common::{Node, Place, purlin, scratch};
+use std::path::Path;
 use std::process::Stdio;
 use std::time::Duration;
 
 const LIMIT: Duration = Duration::from_secs(60);
+
+/// A place on a file system that only the node sees. `mount` is a script that mounts it at `$0`.
+fn mounted(folder: &Path, mount: &str) -> Place {
+    let small = folder.join("small");
+    std::fs::create_dir(&small).expect("made");
+    let script = format!("{mount} && exec \"$@\"");
+    let words = [
+        "unshare",
+        "--mount",
+        "--propagation",
+        "private",
+        "sh",
+        "-c",
+        &script,
+        small.to_str().expect("UTF-8"),
+    ];
+    Place { within: words.map(str::to_owned).to_vec(), ..Place::loopback(&small.join("data")) }
+}
+
+fn ballast(node: &Node) -> String {
+    format!("/proc/{}/root{}", node.pid(), node.data().with_file_name("ballast").display())
+}
+
+fn alone(folder: &Path, mount: &str, setting: &str) -> (Node, Client) {
+    let node = Node::start_at(
+        mounted(folder, mount),
+        &["init"],
+        vec!["--set".to_owned(), setting.to_owned()],
+    );
+    let client = connect(node.bootstrap());
+    (node, client)
+}
+
+/// Writes to each partition in turn until one refuses. Returns the megabytes that were acknowledged.
+fn fill(client: &mut Client, topic: &Topic, partitions: i32) -> i32 {
+    let batch = megabyte();
+    (0..2000)
+        .find(|number| !write(client, topic, number % partitions, &batch).is_ok())
+        .expect("a full disk")
+}
+
+#[test]
+fn the_cleaner_frees_a_disk_that_a_compacted_topic_has_filled() {
+    let folder = scratch("full-");
+    let (_node, mut client) = alone(
+        folder.path(),
+        "mount -t tmpfs -o size=256m none \"$0\"",
+        "log.cleaner.backoff.ms=1000",
+    );
+    let topic = client.create_named(
+        "t",
+        1,
+        &[("cleanup.policy", "compact"), ("min.compaction.lag.ms", "3600000")],
+    );
+    assert!(fill(&mut client, &topic, 1) > 100);
+    configure(&mut client, 2, "t", &[("min.compaction.lag.ms", "0")]);
+    let batch = megabyte();
+    for _ in 0..300 {
+        eventually("free space", || write(&mut client, &topic, 0, &batch).is_ok().then_some(()));
+    }
+}
+
+#[test]
+fn reservations_are_given_back_before_the_disk_counts_as_full() {
+    let folder = scratch("full-");
+    let (_node, mut client) = alone(
+        folder.path(),
+        "mount -t tmpfs -o size=1g none \"$0\"",
+        "purlin.scrub.bytes.per.second=0",
+    );
+    let topic = client.create_named("t", 100, &[]);
+    let megabytes = fill(&mut client, &topic, 100);
+    assert!(megabytes > 900, "full at {megabytes} MB");
+}
+
+#[test]
+fn direct_writes_resume_after_overlayfs_on_btrfs_was_full() {
+    let mount = "cd \"$0/..\" && truncate -s 400M image && mkfs.btrfs -q image >&2 && mkdir disk lower && \
+                 mount -o loop image disk && mkdir disk/upper disk/work && \
+                 mount -t overlay -o lowerdir=lower,upperdir=disk/upper,workdir=disk/work none \"$0\"";
+    let folder = scratch("full-");
+    let (node, mut client) = alone(folder.path(), mount, "purlin.direct.writes=all");
+    let (topic, batch) = (client.create_named("t", 1, &[]), megabyte());
+    let mut acknowledged = 0;
+    for _ in 0..4 {
+        for _ in 0..5 {
+            eventually("a write", || write(&mut client, &topic, 0, &batch).is_ok().then_some(()));
+        }
+        // At once, so that writes are admitted before the node sees it.
+        let (file, mut size) = (std::fs::File::create(ballast(&node)).expect("made"), 0);
+        for step in (12..26).rev().map(|bits| 1 << bits) {
+            while rustix::fs::fallocate(&file, rustix::fs::FallocateFlags::empty(), size, step)
+                .is_ok()
+            {
+                size += step;
+            }
+        }
+        acknowledged += 5 + i64::from(fill(&mut client, &topic, 1));
+        file.set_len(0).expect("room is made");
+        rustix::fs::syncfs(&file).expect("synced");
+    }
+    eventually("a write", || write(&mut client, &topic, 0, &batch).is_ok().then_some(()));
+    for number in 0..=acknowledged {
+        assert_eq!(
+            records_in(&client.fetch(&topic, 100 * number).records.expect("records")).len(),
+            100
+        );
+    }
+}
 
 /// A follower that has no room leaves the ISR, costs nobody an acknowledgement, and comes back by
 /// itself once there is room.
@@ -14,18 +128,14 @@ fn a_follower_without_disk_space_leaves_the_isr_and_comes_back() {
     let folder = scratch("full-");
     // A file system of its own, seen by that process alone, with a ballast to be taken away.
     let mount = "mount -t tmpfs -o size=160m none \"$0\" && \
-                 head -c 70000000 /dev/zero > \"$0/ballast\" && exec \"$@\"";
-    let small = folder.path().join("small");
-    std::fs::create_dir(&small).expect("made");
-    let small_text = small.to_string_lossy().into_owned();
-    let words = ["unshare", "--mount", "--propagation", "private", "sh", "-c", mount, &small_text];
-    let within: Vec<String> = words.iter().map(|word| (*word).to_owned()).collect();
+                 head -c 70000000 /dev/zero > \"$0/ballast\"";
+    let tight = mounted(folder.path(), mount);
     let extra: Vec<String> = ["--set", "replica.lag.time.max.ms=2000"].map(str::to_owned).to_vec();
     let place = |name: &str| Place::loopback(&folder.path().join(name));
     let first = Node::start_at(place("1"), &["init"], extra.clone());
     let seed = first.ready().rpc.clone();
     let second = Node::start_at(place("2"), &["join", "--seed", &seed], extra.clone());
-    let tight = Place { data: small.join("data"), ip: "127.0.0.1".to_owned(), within };
+
     let third = Node::start_at(tight, &["join", "--seed", &seed], extra);
     let cluster = Cluster::of(vec![first, second, third]);
     cluster.create_topic("orders", 1, 3, &[]);
@@ -49,8 +159,6 @@ fn a_follower_without_disk_space_leaves_the_isr_and_comes_back() {
     let log = cluster.nodes()[2].log();
     assert!(log.contains("orders-0") && log.contains("space"), "its log says why:\n{log}");
 
-    let pid = cluster.nodes()[2].pid();
-    let inside = format!("/proc/{pid}/root{}/ballast", small.display());
-    std::fs::remove_file(inside).expect("room is made");
+    std::fs::remove_file(ballast(&cluster.nodes()[2])).expect("room is made");
     cluster.wait_in_sync(LIMIT);
 }

@@ -143,6 +143,7 @@ fn write_properties(path: &Path, port: u16, controller: u16, data: &Path) {
          transaction.state.log.min.isr=1\ngroup.initial.rebalance.delay.ms=0\n\
          group.consumer.min.session.timeout.ms=1000\ngroup.consumer.session.timeout.ms=10000\n\
          group.consumer.min.heartbeat.interval.ms=500\n\
+         share.coordinator.state.topic.replication.factor=1\nshare.coordinator.state.topic.min.isr=1\n\
          group.consumer.heartbeat.interval.ms=1000\nlog.dirs={}\n",
         data.display()
     );

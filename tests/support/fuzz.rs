@@ -32,6 +32,10 @@ use purlin::protocol::messages::{
     alter_client_quotas, alter_user_scram_credentials, create_acls, delete_acls, describe_acls,
     describe_client_quotas, describe_user_scram_credentials,
 };
+use purlin::protocol::messages::{
+    alter_partition_reassignments, alter_replica_log_dirs, describe_quorum, elect_leaders,
+    list_config_resources, list_partition_reassignments, unregister_broker, update_features,
+};
 use purlin::protocol::records::{
     BatchError, BatchHeader, BatchIter, Compression, ControlRecord, Record, codec, decode_records,
     scan_records,
@@ -49,7 +53,7 @@ use std::sync::Arc;
 pub const UNPACKED_BYTES_MAX: usize = 1 << 20;
 
 /// Something to do with the request type of one API.
-trait Visitor {
+pub trait Visitor {
     type Output;
     fn visit<R: Request>(self) -> Self::Output;
 }
@@ -63,7 +67,8 @@ macro_rules! visit {
     };
 }
 
-fn visit<V: Visitor>(key: ApiKey, visitor: V) -> Option<V::Output> {
+/// `None` if the API is not listed here.
+pub fn visit<V: Visitor>(key: ApiKey, visitor: V) -> Option<V::Output> {
     visit!(
         key,
         visitor,
@@ -122,6 +127,14 @@ fn visit<V: Visitor>(key: ApiKey, visitor: V) -> Option<V::Output> {
             describe_share_group_offsets::DescribeShareGroupOffsetsRequest,
             alter_share_group_offsets::AlterShareGroupOffsetsRequest,
             delete_share_group_offsets::DeleteShareGroupOffsetsRequest,
+            alter_partition_reassignments::AlterPartitionReassignmentsRequest,
+            alter_replica_log_dirs::AlterReplicaLogDirsRequest,
+            describe_quorum::DescribeQuorumRequest,
+            elect_leaders::ElectLeadersRequest,
+            list_config_resources::ListConfigResourcesRequest,
+            list_partition_reassignments::ListPartitionReassignmentsRequest,
+            unregister_broker::UnregisterBrokerRequest,
+            update_features::UpdateFeaturesRequest,
         ]
     )
 }

@@ -13,6 +13,7 @@ pub mod history;
 pub mod link;
 pub mod load;
 mod msg;
+pub mod neighbours;
 pub mod network;
 mod paths;
 #[cfg(feature = "librdkafka")]

@@ -13,7 +13,7 @@ use std::process::Stdio;
 const JSON: &str = "Content-Type: application/json";
 
 /// HTTP/1.0, so that a stream is not chunked.
-fn request(path: &str, headers: &str, body: &Value) -> String {
+pub fn request(path: &str, headers: &str, body: &Value) -> String {
     let body = body.to_string();
     format!(
         "POST /api/v1/{path} HTTP/1.0\r\n{headers}\r\nContent-Length: {}\r\n\r\n{body}",

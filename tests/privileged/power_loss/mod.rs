@@ -9,5 +9,6 @@ mod faults;
 #[cfg(feature = "librdkafka")]
 mod rounds;
 mod sick_disk;
+mod slow_follower;
 mod slow_quorum;
 mod wal;

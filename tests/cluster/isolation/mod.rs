@@ -1,0 +1,7 @@
+//! One client, tenant, disk or background job must not hurt the rest.
+
+mod memory;
+mod random;
+mod site;
+mod storage;
+mod tenants;

@@ -1,0 +1,193 @@
+//! What a tenant can do with all rights on her own prefix.
+
+use super::site::{GROUP, Site, TOPIC, set};
+use crate::common::msg;
+use crate::common::neighbours::{connect, registry};
+use crate::common::rest::simple;
+use crate::common::share::{OK, Queue, REJECT};
+use crate::common::wait::eventually;
+use crate::common::wire::{Client, Topic};
+use purlin::protocol::ErrorCode;
+use serde_json::{Value, json};
+use std::collections::BTreeSet;
+
+const LETTERS: &str = "errors.deadletterqueue.topic.name";
+const COPY: &str = "errors.deadletterqueue.copy.record.enable";
+const TAKES_LETTERS: (&str, &str) = ("errors.deadletterqueue.group.enable", "true");
+const DENIED: ErrorCode = ErrorCode::TopicAuthorizationFailed;
+
+#[test]
+fn others_register_after_the_highest_schema_id_was_imported() {
+    let mut site = Site::start(&[]);
+    let register = |site: &Site, name: &str| {
+        registry(&mut site.login("root"), &format!("POST /subjects/{name}/versions"), &simple(name))
+            .id()
+    };
+    let first = register(&site, "a");
+    let (mut eve, mut body) = (site.login("eve"), simple("Hers"));
+    registry(&mut eve, "PUT /mode/eve-s", &json!({ "mode": "IMPORT" })).ok();
+    body["id"] = json!(i32::MAX);
+    assert_eq!(registry(&mut eve, "POST /subjects/eve-s/versions", &body).id(), i32::MAX);
+    let deleted = register(&site, "b");
+    for line in ["DELETE /subjects/b", "DELETE /subjects/b?permanent=true"] {
+        registry(&mut site.login("root"), line, &Value::Null).ok();
+    }
+    site.node.kill_nine();
+    site.node.restart();
+    assert_eq!(
+        BTreeSet::from([first, i32::MAX, deleted, register(&site, "c"), register(&site, "d")])
+            .len(),
+        5
+    );
+}
+
+fn queue(mut client: Client, topic: &str, group: &str) -> Queue {
+    let topic = client.create_named(topic, 1, &[]);
+    let mut queue = Queue { client, group: group.into(), topic };
+    queue.coordinator();
+    queue.seek(0);
+    queue
+}
+
+fn reject(queue: &mut Queue, client: Client, offset: i64) {
+    queue.fill(1, 1);
+    let mut member = queue.member_on(client);
+    member.fetch(1);
+    member.ack(offset..offset + 1, REJECT);
+}
+
+fn expect_end(client: &mut Client, topic: &Topic, end: i64) {
+    eventually("the letters", || (client.fetch(topic, 0).high_watermark.0 == end).then_some(()));
+}
+
+#[test]
+fn dead_letters_need_their_authors_rights() {
+    let site = Site::start(&[]);
+    let (mut root, mut eve) = (site.login("root"), site.login("eve"));
+    let theirs = root.create_named("dlq.theirs", 1, &[TAKES_LETTERS]);
+    let mut jobs = queue(site.login("eve"), "eve-jobs", "eve-g");
+    assert_eq!(set(&mut eve, GROUP, "eve-g", LETTERS, "dlq.theirs"), DENIED);
+    assert_ne!(set(&mut eve, GROUP, "eve-g", "purlin.share.dead.letters.author", ""), OK);
+
+    site.run("acl add --user eve --operation write --topic dlq.theirs");
+    queue(site.login("root"), "secrets", "eve-spy");
+    assert_eq!(set(&mut eve, GROUP, "eve-spy", LETTERS, "dlq.theirs"), OK);
+    assert_eq!(set(&mut eve, GROUP, "eve-spy", COPY, "true"), DENIED);
+    assert_eq!(set(&mut eve, GROUP, "eve-g", LETTERS, "dlq.theirs"), OK);
+    reject(&mut jobs, site.login("eve"), 0);
+    expect_end(&mut root, &theirs, 1);
+
+    assert_eq!(
+        set(&mut root, TOPIC, "dlq.theirs", "confluent.value.schema.validation", "true"),
+        OK
+    );
+    assert_eq!(set(&mut eve, GROUP, "eve-g", COPY, "true"), DENIED);
+    assert_eq!(
+        set(&mut root, TOPIC, "dlq.theirs", "confluent.value.schema.validation", "false"),
+        OK
+    );
+
+    site.run("acl add --user eve --deny --operation write --topic dlq.theirs");
+    reject(&mut jobs, site.login("eve"), 1);
+    assert_eq!(site.status_with("dead_letters_blocked"), "healthy");
+    expect_end(&mut root, &theirs, 1);
+    assert_eq!(set(&mut root, GROUP, "eve-g", LETTERS, "dlq.theirs"), OK);
+    expect_end(&mut root, &theirs, 2);
+}
+
+#[test]
+fn dead_letters_without_an_author_work_on_with_a_warning() {
+    let mut node = crate::common::Node::init(&[
+        "--set",
+        "offsets.topic.num.partitions=1",
+        "--set",
+        "share.coordinator.state.topic.num.partitions=1",
+    ]);
+    let mut jobs = queue(connect(node.bootstrap()), "jobs", "g");
+    let letters = jobs.client.create_named("dlq.jobs", 1, &[TAKES_LETTERS]);
+    jobs.configure(&[(LETTERS, "dlq.jobs")]);
+    node.terminate();
+    node.restart_with(&[
+        "--set",
+        "authorizer.class.name=standard",
+        "--set",
+        "allow.everyone.if.no.acl.found=true",
+    ]);
+    jobs.client = connect(node.bootstrap());
+    jobs.expect_progress(0, 0);
+    reject(&mut jobs, connect(node.bootstrap()), 0);
+    expect_end(&mut jobs.client, &letters, 1);
+    let warns = || node.admin_get("/healthz").1.contains("dead_letters_unchecked");
+    eventually("a warning", || warns().then_some(()));
+    jobs.configure(&[(LETTERS, "dlq.jobs")]);
+    eventually("no warning", || (!warns()).then_some(()));
+}
+
+#[test]
+fn her_mistakes_are_warnings_and_stop_no_backup() {
+    let site = Site::start(&[]);
+    let mut eve = site.login("eve");
+    site.run("acl add --user eve --operation all --prefix --topic dlq.eve-");
+    let mut jobs = queue(site.login("eve"), "eve-jobs", "eve-g");
+    assert_eq!(set(&mut eve, GROUP, "eve-g", LETTERS, "dlq.eve-typo"), OK);
+    reject(&mut jobs, site.login("eve"), 0);
+    assert_eq!(site.status_with("dead_letters_blocked"), "healthy");
+    eve.create_named("eve-restored", 1, &[("purlin.restore", "x")]);
+    assert_eq!(site.status_with("restore_unfinished"), "healthy");
+    eve.create_named("eve-typed", 1, &[("confluent.value.schema.validation", "true")]);
+    assert_eq!(site.status_with("schemas_missing"), "healthy");
+    site.run(&format!("cluster backup {}", site.folder.path().join("backup").display()));
+}
+
+#[test]
+fn her_slow_searches_leave_the_administrator_a_turn() {
+    let site = Site::start(&[]);
+    site.feed("produce eve-t --create", &"1\n".repeat(200));
+    let search = |user: &str, filter: &str| {
+        site.post(user, "topics/eve-t/search", &json!({ "filter": filter }))
+    };
+    let hers = [(); 3].map(|()| search("eve", "last(repeat(1))"));
+    assert_eq!(hers.each_ref().map(|it| it.0), [200, 200, 429]);
+    let (status, rest) = search("root", "true");
+    assert_eq!(status, 200);
+    assert!(std::io::BufRead::lines(rest).any(|line| line.unwrap().contains("\"end\"")));
+}
+
+#[test]
+fn her_names_put_no_control_character_into_metrics() {
+    let site = Site::start(&[]);
+    let mut jobs = queue(site.login("eve"), "eve-jobs", "eve-\x1b[2J\r\u{9b}\n\"\\-end");
+    reject(&mut jobs, site.login("eve"), 0);
+    let page = eventually("her group", || {
+        Some(site.get("root", "/metrics").1).filter(|it| it.contains("-end"))
+    });
+    assert_eq!(page.split('\n').find(|line| line.contains(char::is_control)), None);
+}
+
+#[test]
+fn she_cannot_use_up_the_memory_for_groups() {
+    let site = Site::start(&["purlin.memory.bytes=134217728"]);
+    let mut jobs = queue(site.login("eve"), "eve-t", "eve-g");
+    let commit_to = |client: &mut Client, group: &str, index: i32| {
+        let partitions = vec![msg!(offset_commit::OffsetCommitPartition {
+            partition_index: purlin::types::PartitionIndex(index),
+            committed_metadata: Some("x".repeat(4000).into())
+        })];
+        let topics =
+            vec![msg!(offset_commit::OffsetCommitTopic { name: "eve-t".into(), partitions })];
+        client
+            .call(&msg!(offset_commit::OffsetCommitRequest { group_id: group.into(), topics }), 8)
+            .topics[0]
+            .partitions[0]
+            .error_code
+    };
+    let commit = |client: &mut Client, group: &str| commit_to(client, group, 0);
+    assert!((0..20_000).any(|number| commit(&mut jobs.client, &format!("eve-{number}")) != OK));
+    assert_eq!(site.status_with("memory_short"), "healthy");
+    assert_eq!(
+        [commit(&mut jobs.client, "eve-0"), commit(&mut site.login("root"), "theirs")],
+        [OK; 2]
+    );
+    site.run("topic alter eve-t --partitions 2");
+    assert_eq!(commit_to(&mut jobs.client, "eve-0", 1), ErrorCode::InvalidCommitOffsetSize);
+}
