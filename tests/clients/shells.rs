@@ -66,7 +66,7 @@ fn hints_quote_every_name() {
         )
         .id();
         let output =
-            finish(&mut purlin_at(node.bootstrap(), &["schema", "get", name, "--version", "9"]))
+            finish(&mut purlin_at(node.bootstrap(), &["schema", "show", name, "--version", "9"]))
                 .all();
         let hint = output.lines().find_map(|line| line.trim().strip_prefix("try: "));
         assert_arguments(hint.unwrap_or_else(|| panic!("{output}")), &[name]);
