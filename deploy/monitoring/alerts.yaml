@@ -272,7 +272,7 @@ groups:
           runbook: docs/operating/MONITORING.md#purlinpanic
 
       - alert: PurlinNodeUnhealthy
-        expr: purlin_health_finding{code!~"under_replicated|below_min_isr|offline|possible_loss|disk_(full|hung|shedding|crowded)|records_.*|committed_truncated|replica_failed|replica_diverged|replicas_disagree|clock_.*|transaction_hanging|dead_letters_blocked|node_replacing|replacement_.*|address_shared|remote_upload_lagging|remote_unreadable"} == 1
+        expr: purlin_health_finding{code!~"under_replicated|below_min_isr|offline|possible_loss|disk_full|disk_hung|disk_shedding|disk_crowded|records_.*|committed_truncated|replica_failed|replica_diverged|replicas_disagree|clock_.*|transaction_hanging|dead_letters_blocked|node_replacing|replacement_.*|address_shared|remote_upload_lagging|remote_unreadable"} == 1
         for: 10m
         labels:
           severity: warning
