@@ -108,14 +108,20 @@ fn a_node_without_settings_keeps_members_and_offsets_through_a_restart() {
     let mut group = Group::at(node.address(), 2);
     assert_eq!(group.seek(3, &[(5, 6)]).error_code, OK);
     let epoch = group.heartbeat("a", JOIN).member_epoch;
-    let (members, offsets) = (group.describe(), group.offsets());
+    // A restarted leader claims the state with its new epoch, at a time of its own.
+    let stored = |group: &mut Group| {
+        let mut rows = eventually(|| Some(group.offsets()).filter(|rows| rows[0].lag >= 0));
+        rows.iter_mut().for_each(|row| row.leader_epoch.0 = 0);
+        rows
+    };
+    let (members, offsets) = (group.describe(), stored(&mut group));
     assert_eq!(offsets[0].finished.len(), 1);
 
     node.restart();
     group.client = node.client();
     group.await_coordinator();
     assert_eq!(group.describe(), members);
-    eventually(|| (group.offsets() == offsets).then_some(()));
+    assert_eq!(stored(&mut group), offsets);
     let response = group.heartbeat("a", epoch);
     assert_eq!((response.error_code, response.member_epoch), (OK, epoch));
 }
