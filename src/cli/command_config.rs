@@ -1,9 +1,11 @@
 //! `--command-config` and `-X`: the client settings of a command.
 
 use super::failure::{Failure, warn};
+use super::sourced::{Sourced, WithSource};
 use crate::client::Security;
 use crate::config::read_client_file;
 use crate::schema_client::Outside;
+use clap::builder::PathBufValueParser;
 use std::path::PathBuf;
 
 pub(super) const BOOTSTRAP: &str = "bootstrap.servers";
@@ -19,8 +21,9 @@ const VARIABLES: [(&str, &str); 2] =
 #[derive(Clone, Default, clap::Args)]
 pub(super) struct CommandConfig {
     /// Client settings for TLS and SASL, with librdkafka's or Java's keys
-    #[arg(long, env = "PURLIN_COMMAND_CONFIG", value_name = "FILE")]
-    pub(super) command_config: Option<PathBuf>,
+    #[arg(long, env = "PURLIN_COMMAND_CONFIG", value_name = "FILE", value_hint = clap::ValueHint::AnyPath,
+          value_parser = WithSource(PathBufValueParser::new()))]
+    command_config: Option<Sourced<PathBuf>>,
     /// One client setting, such as sasl.username=alice; may be repeated
     #[arg(short = 'X', value_name = "KEY=VALUE")]
     pub(super) client_setting: Vec<String>,
@@ -45,6 +48,8 @@ pub(super) struct ClientSettings {
 pub(super) struct Given {
     file: Vec<(String, String)>,
     flags: Vec<(String, String)>,
+    /// The variable that named the file.
+    variable: Option<String>,
 }
 
 impl CommandConfig {
@@ -54,7 +59,7 @@ impl CommandConfig {
 
     pub(super) fn read(&self) -> Result<Given, Failure> {
         let (mut file, mut flags) = (Vec::new(), Vec::new());
-        if let Some(path) = &self.command_config {
+        if let Some(Sourced { value: path, .. }) = &self.command_config {
             file = read_client_file(path)
                 .map_err(|why| Failure::Usage(format!("cannot use {}: {why}", path.display())))?;
             if file.is_empty() {
@@ -69,13 +74,57 @@ impl CommandConfig {
         }
         file.iter().try_for_each(|(key, _)| check_key(key, false))?;
         flags.iter().try_for_each(|(key, _)| check_key(key, true))?;
-        Ok(Given { file, flags })
+        Ok(Given {
+            file,
+            flags,
+            variable: self.command_config.as_ref().and_then(|it| it.variable.clone()),
+        })
     }
 }
 
 impl Given {
-    pub(super) fn bootstrap(&self) -> Option<&str> {
-        bootstrap_of(&self.flags).or(bootstrap_of(&self.file))
+    pub(super) fn bootstrap(&self) -> Option<Sourced<String>> {
+        let sourced = |entries, variable| {
+            Some(Sourced { value: bootstrap_of(entries)?.to_owned(), variable })
+        };
+        sourced(&self.flags, None).or_else(|| sourced(&self.file, self.variable.clone()))
+    }
+
+    /// The file's settings, if a variable named it, and that variable.
+    pub(super) fn exported(&self) -> Option<(&str, &[(String, String)])> {
+        Some((self.variable.as_deref()?, &self.file))
+    }
+
+    /// The variables of a login that take effect, each with whether it replaces a different value.
+    pub(super) fn login_variables(&self) -> Vec<(&'static str, bool)> {
+        let active = self.login().filter(|(_, key, _)| last(&self.flags, &[key]).is_none());
+        let has_jaas = last(&self.file, &["sasl.jaas.config"]).is_some();
+        let is_other_user = self.login().any(|(_, key, value)| {
+            key == "sasl.username" && last(&self.flags, &[key]).is_some_and(|own| own != value)
+        });
+        active
+            .map(|(name, key, value)| {
+                (
+                    name,
+                    has_jaas
+                        || is_other_user
+                        || last(&self.file, &[key]).is_some_and(|own| own != value),
+                )
+            })
+            .collect()
+    }
+
+    /// Name, key and value of each variable. They must not affect a command that reaches a plaintext cluster.
+    fn login(&self) -> impl Iterator<Item = (&'static str, &'static str, String)> + use<> {
+        let is_secure =
+            self.file.iter().chain(&self.flags).any(|(key, _)| key == "security.protocol");
+        VARIABLES.into_iter().filter_map(move |(name, key)| {
+            Some((
+                name,
+                key,
+                std::env::var(name).ok().filter(|value| is_secure && !value.is_empty())?,
+            ))
+        })
     }
 
     /// Puts a context's settings first. A file's login replaces the context's whole, so that one
@@ -93,15 +142,8 @@ impl Given {
 
     /// The file, then the variables, then `-X`; the last value of a key counts.
     pub(super) fn merged(self) -> Vec<(String, String)> {
-        let Self { file: mut entries, flags } = self;
-        // The variables must not affect a command that reaches a plaintext cluster.
-        if entries.iter().chain(&flags).any(|(key, _)| key == "security.protocol") {
-            entries.extend(VARIABLES.into_iter().filter_map(|(name, key)| {
-                Some((key.to_owned(), std::env::var(name).ok().filter(|value| !value.is_empty())?))
-            }));
-        }
-        entries.extend(flags);
-        entries
+        let login = self.login().map(|(_, key, value)| (key.to_owned(), value));
+        self.file.into_iter().chain(login).chain(self.flags).collect()
     }
 }
 
@@ -112,6 +154,12 @@ fn last<'a>(entries: &'a [(String, String)], keys: &[&str]) -> Option<&'a str> {
 
 pub(super) fn bootstrap_of(entries: &[(String, String)]) -> Option<&str> {
     last(entries, &[BOOTSTRAP, "metadata.broker.list"])
+}
+
+pub(super) fn registry_of(entries: &[(String, String)]) -> Option<&str> {
+    last(entries, &[REGISTRY_URL])
+        .map(|urls| urls.trim_end_matches('/'))
+        .filter(|urls| !urls.is_empty())
 }
 
 /// This process's arguments for a report, without the secrets of `-X`.
@@ -223,8 +271,13 @@ pub(super) struct JavaArgs {
 
 /// Prints the settings as a Java client reads them.
 pub(super) fn print_java(args: JavaArgs) -> Result<(), Failure> {
-    let config =
-        CommandConfig { command_config: args.file.or(args.config.command_config), ..args.config };
+    let config = CommandConfig {
+        command_config: args
+            .file
+            .map(|value| Sourced { value, variable: None })
+            .or(args.config.command_config),
+        ..args.config
+    };
     if config.command_config.is_none() && config.client_setting.is_empty() {
         return Err(Failure::Usage("name a file: purlin config java admin.properties".to_owned()));
     }

@@ -2,12 +2,16 @@
 
 use super::command_config::{ClientSettings, CommandConfig};
 use super::context::ContextFlag;
+use super::context::{Selection, conflict};
 use super::failure::Failure;
+use super::failure::warn;
 use super::output::printable;
 use super::progress::note;
+use super::sourced::{Sourced, WithSource};
 use crate::client::{Address, Cluster, ClusterOptions, Error, Security};
 use crate::config::KAFKA_ADDRESS_DEFAULT;
 use crate::schema_client::Outside;
+use clap::builder::StringValueParser;
 use std::future::Future;
 use std::sync::{Arc, OnceLock};
 
@@ -20,9 +24,10 @@ pub(super) struct Connect {
         long,
         visible_alias = "bootstrap-server",
         env = "PURLIN_BOOTSTRAP",
-        value_name = "HOST:PORT,…"
+        value_name = "HOST:PORT,…",
+        value_parser = WithSource(StringValueParser::new())
     )]
-    bootstrap: Option<String>,
+    bootstrap: Option<Sourced<String>>,
     /// Seconds to wait for a broker to respond
     #[arg(long, value_name = "SECONDS", default_value_t = 3.0, value_parser = super::units::fractional_seconds)]
     connect_timeout: f64,
@@ -38,8 +43,7 @@ pub(super) struct Connect {
 #[derive(Debug, Clone)]
 struct Loaded {
     settings: ClientSettings,
-    /// The context that the settings build on.
-    context: Option<String>,
+    selection: Selection,
 }
 
 impl Connect {
@@ -64,10 +68,26 @@ impl Connect {
         self.cluster().await
     }
 
-    /// Names the context on stderr, if one is in use.
+    /// Names the context on stderr, if one is in use, and the variables that override it.
     pub(super) fn show_context(&self) -> Result<(), Failure> {
-        if let Some(name) = &self.loaded()?.context {
+        let selection = &self.loaded()?.selection;
+        selection.overrides.iter().for_each(|line| warn(line));
+        if let Some(name) = &selection.context {
             note(&format!("context: {name} ({})", printable(self.addresses()?)));
+        }
+        Ok(())
+    }
+
+    /// Refuses a variable that replaces the registry of a named context, and reports that for the current one.
+    pub(super) fn check_registry_override(&self, variable: &str) -> Result<(), Failure> {
+        match &self.loaded()?.selection {
+            Selection { context: Some(name), is_requested: true, .. } => {
+                return Err(conflict(variable, "a schema registry", name));
+            }
+            Selection { context: Some(name), .. } => {
+                warn(&format!("{variable} overrides the schema registry of context {name}"))
+            }
+            _ => {}
         }
         Ok(())
     }
@@ -87,14 +107,18 @@ impl Connect {
             return Ok(loaded);
         }
         let mut given = self.config.read()?;
-        let context = self.context.apply(self.bootstrap.as_deref(), &mut given)?;
+        let selection = self.context.apply(self.bootstrap.as_ref(), &mut given)?;
         let settings = ClientSettings::new(given.merged())?;
         settings.warn_of_unused();
-        Ok(self.loaded.get_or_init(|| Loaded { settings, context }))
+        Ok(self.loaded.get_or_init(|| Loaded { settings, selection }))
     }
 
     fn addresses(&self) -> Result<&str, Failure> {
-        let list = self.bootstrap.as_deref().or(self.loaded()?.settings.bootstrap());
+        let list = self
+            .bootstrap
+            .as_ref()
+            .map(|it| it.value.as_str())
+            .or(self.loaded()?.settings.bootstrap());
         Ok(list.unwrap_or(KAFKA_ADDRESS_DEFAULT))
     }
 

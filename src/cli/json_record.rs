@@ -7,12 +7,13 @@
 //!
 //! Bytes that are not UTF-8 are written as base64, and the field gets a neighbour that says so:
 //! `"value_encoding":"base64"`. A decoded key or value is JSON itself, and its neighbour names the
-//! schema: `"value_schema_id":7`.
+//! schema or the format: `"value_schema_id":7`, `"value_format":"long"`.
 
 use super::text::absolute_time;
 use crate::client::consumer::ConsumerRecord;
 use crate::protocol::records::{Header, TimestampKind};
 use crate::schema::SchemaId;
+use crate::typed::{NumberFormat, Written};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
@@ -24,11 +25,11 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::io::{self, Write};
 
-/// The schemas by which a record's key and value were decoded.
+/// The schemas or formats by which a record's key and value were decoded.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) struct Schemas {
-    pub(super) key: Option<SchemaId>,
-    pub(super) value: Option<SchemaId>,
+    pub(super) key: Option<Written>,
+    pub(super) value: Option<Written>,
 }
 
 #[derive(Serialize)]
@@ -51,11 +52,15 @@ struct JsonRecord<'a> {
     key_encoding: Option<&'static str>,
     #[serde(skip_serializing_if = "Option::is_none")]
     key_schema_id: Option<Value>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    key_format: Option<&'static str>,
     value: Option<Content<'a>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     value_encoding: Option<&'static str>,
     #[serde(skip_serializing_if = "Option::is_none")]
     value_schema_id: Option<Value>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    value_format: Option<&'static str>,
     headers: Vec<JsonHeader<'a>>,
 }
 
@@ -89,7 +94,7 @@ fn optional_text(bytes: Option<&Bytes>) -> (Option<Cow<'_, str>>, Option<&'stati
 
 fn content(
     bytes: Option<&Bytes>,
-    schema: Option<SchemaId>,
+    schema: Option<Written>,
 ) -> io::Result<(Option<Content<'_>>, Option<&'static str>)> {
     if let Some(json) = bytes.filter(|_| schema.is_some()) {
         return Ok((Some(Content::Decoded(serde_json::from_slice(json)?)), None));
@@ -124,6 +129,12 @@ pub(super) fn write(
             value_encoding,
         }
     };
+    let id = |written| {
+        if let Some(Written::Schema(id, _)) = written { Some(id_value(id)) } else { None }
+    };
+    let format = |written| {
+        if let Some(Written::Number(format)) = written { Some(format.name()) } else { None }
+    };
     let stamped = record.timestamp_kind == TimestampKind::LogAppendTime;
     let json = JsonRecord {
         topic: &record.topic,
@@ -133,10 +144,12 @@ pub(super) fn write(
         timestamp_type: stamped.then_some("log_append_time"),
         key,
         key_encoding,
-        key_schema_id: schemas.key.map(id_value),
+        key_schema_id: id(schemas.key),
+        key_format: format(schemas.key),
         value,
         value_encoding,
-        value_schema_id: schemas.value.map(id_value),
+        value_schema_id: id(schemas.value),
+        value_format: format(schemas.value),
         headers: record.headers.iter().map(header).collect(),
     };
     Ok(serde_json::to_writer(out, &json)?)
@@ -153,7 +166,7 @@ pub(super) struct Read {
 }
 
 /// Fields that a record may have. Topic and offset are given anew, and read over.
-const FIELDS: [&str; 12] = [
+const FIELDS: [&str; 14] = [
     "topic",
     "partition",
     "offset",
@@ -165,6 +178,8 @@ const FIELDS: [&str; 12] = [
     "value",
     "value_encoding",
     "value_schema_id",
+    "key_format",
+    "value_format",
     "headers",
 ];
 
@@ -212,8 +227,12 @@ pub(super) fn read(line: &[u8], typed: Typed) -> Result<Read, String> {
     Ok(Read {
         partition,
         timestamp_ms,
-        key: part(&fields, ["key", "key_encoding", "key_schema_id"], typed.key)?,
-        value: part(&fields, ["value", "value_encoding", "value_schema_id"], typed.value)?,
+        key: part(&fields, ["key", "key_encoding", "key_schema_id", "key_format"], typed.key)?,
+        value: part(
+            &fields,
+            ["value", "value_encoding", "value_schema_id", "value_format"],
+            typed.value,
+        )?,
         headers: fields.get("headers").map_or(Ok(Vec::new()), |text| headers(text))?,
     })
 }
@@ -331,9 +350,16 @@ fn string(fields: &Fields<'_>, field: &str) -> Result<Option<String>, String> {
 /// A key or value. One that was decoded stays JSON, where `null` is a value and no tombstone.
 fn part(
     fields: &Fields<'_>,
-    [field, encoding, schema_id]: [&str; 3],
+    [field, encoding, schema_id, format]: [&str; 4],
     is_typed: bool,
 ) -> Result<Option<Bytes>, String> {
+    if let Some(name) = string(fields, format)?.filter(|_| !is_typed)
+        && !fields.contains_key(encoding)
+    {
+        let format: NumberFormat = name.parse().map_err(|cause| format!("'{format}' {cause}"))?;
+        let encoded = fields.get(field).map(|json| format.encode(json.as_bytes()).map(Bytes::from));
+        return encoded.transpose().map_err(|cause| format!("'{field}': {cause}"));
+    }
     let was_decoded = fields.contains_key(schema_id);
     if !is_typed && !was_decoded {
         return bytes(fields, field, encoding);

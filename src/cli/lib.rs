@@ -15,5 +15,5 @@ use purlin_security::security;
 use purlin_server::node;
 use purlin_server::version;
 use purlin_storage::{bucket, log};
-use purlin_tools::{backup, bench, connect, jq, schema_client};
+use purlin_tools::{backup, bench, connect, jq, schema_client, typed};
 use purlin_torture::torture;

@@ -36,6 +36,9 @@ impl RegistryFlag {
         let variable = || std::env::var(VARIABLE).ok().filter(|urls| !urls.is_empty());
         if let Some(urls) = self.schema_registry.clone().or_else(variable) {
             let is_same = urls.trim_end_matches('/') == settings.urls.trim_end_matches('/');
+            if !is_same && !self.is_given() {
+                connect.check_registry_override(VARIABLE)?;
+            }
             if !settings.urls.is_empty() && !is_same {
                 if !urls.is_empty() && (settings.user_info.is_some() || settings.token.is_some()) {
                     warn("the login in the client settings is another registry's, and is not sent");

@@ -132,6 +132,7 @@ pub(super) struct Findings {
     direction: Direction,
     path: Vec<String>,
     messages: Vec<String>,
+    alterations: Vec<String>,
     steps: usize,
     depth: usize,
     exhausted: bool,
@@ -142,7 +143,17 @@ impl Findings {
     pub(super) fn new(direction: Direction) -> Findings {
         let (reader, writer) = direction.reader_and_writer("the new schema", "the old schema");
         let (path, messages) = (Vec::new(), Vec::new());
-        Findings { reader, writer, direction, path, messages, steps: 0, depth: 0, exhausted: false }
+        Findings {
+            reader,
+            writer,
+            direction,
+            path,
+            messages,
+            alterations: Vec::new(),
+            steps: 0,
+            depth: 0,
+            exhausted: false,
+        }
     }
 
     /// Counts work. False once the comparison must stop, which makes the pair incompatible.
@@ -178,12 +189,29 @@ impl Findings {
     /// Records an incompatibility at the current path. Returns false, the verdict.
     pub(super) fn refuse(&mut self, cause: fmt::Arguments<'_>) -> bool {
         if self.messages.len() < MESSAGES_MAX {
-            let path = self.path.join(".").replace(".[", "[");
-            self.spend(self.path.len());
-            let cause = shortened(&cause.to_string(), 8 * QUOTED_CHARS_MAX);
-            self.messages.push(if path.is_empty() { cause } else { format!("{path}: {cause}") });
+            let message = self.located(cause);
+            self.messages.push(message);
         }
         false
+    }
+
+    /// Records a compatible change that alters values.
+    pub(super) fn alters(&mut self, cause: fmt::Arguments<'_>) {
+        if self.alterations.len() < MESSAGES_MAX {
+            let message = self.located(cause);
+            self.alterations.push(message);
+        }
+    }
+
+    fn located(&mut self, cause: fmt::Arguments<'_>) -> String {
+        let path = self.path.join(".").replace(".[", "[");
+        self.spend(self.path.len());
+        let cause = shortened(&cause.to_string(), 8 * QUOTED_CHARS_MAX);
+        if path.is_empty() { cause } else { format!("{path}: {cause}") }
+    }
+
+    pub(super) fn into_alterations(self) -> Vec<String> {
+        self.alterations
     }
 
     /// A point to [`Findings::retract`] to, if an alternative turns out to be compatible.

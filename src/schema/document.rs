@@ -36,6 +36,11 @@ pub(super) fn parse(text: &str) -> Result<Node, String> {
     build(text, raw.get(), 0)
 }
 
+/// Parses a JSON payload.
+pub(super) fn parse_payload(bytes: &[u8]) -> Result<Node, Error> {
+    parse(payload_text(bytes)?).map_err(Error::Payload)
+}
+
 /// The text of a JSON payload.
 pub(super) fn payload_text(bytes: &[u8]) -> Result<&str, Error> {
     let text = std::str::from_utf8(bytes).map_err(|error| {
@@ -320,14 +325,4 @@ pub(super) fn write_string(out: &mut String, text: &str) {
     }
     out.push_str(&text[copied..]);
     out.push('"');
-}
-
-/// Appends a number in its shortest exact form. JSON has no NaN or infinity, so those are strings.
-pub(super) fn write_float(out: &mut String, value: impl Into<f64> + fmt::Debug + Copy) {
-    match value.into() {
-        wide if wide.is_nan() => out.push_str("\"NaN\""),
-        f64::INFINITY => out.push_str("\"Infinity\""),
-        f64::NEG_INFINITY => out.push_str("\"-Infinity\""),
-        _ => _ = write!(out, "{value:?}"),
-    }
 }

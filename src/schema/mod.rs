@@ -7,6 +7,7 @@
 
 mod allowance;
 mod avro;
+mod cells;
 mod compatibility;
 mod diff;
 mod document;
@@ -17,6 +18,7 @@ mod source;
 #[cfg(test)]
 mod tests;
 mod text;
+mod value;
 mod wire;
 
 pub use allowance::{Allowance, Exceeded};
@@ -32,6 +34,7 @@ pub use source::Guid;
 pub use source::Reference;
 pub use source::Source;
 pub use text::text_of_file;
+pub use value::{Encoded, Input, Json, parse_float};
 pub(crate) use wire::Body;
 pub use wire::Framed;
 pub use wire::KEY_HEADER;
@@ -112,6 +115,27 @@ impl Schema {
         Source { format: self.format(), text: Arc::clone(text), references }
     }
 
+    /// As [`Self::stored`], but with every Protobuf map as a `map<>` field in its place. Version 0.1.1
+    /// stored this form, in which Java numbers nested messages differently.
+    pub fn stored_with_map_fields(&self, normalize: bool) -> Source {
+        let mut source = self.stored(normalize);
+        if let Model::Protobuf(protobuf) = &self.0.model
+            && let Some(printed) = protobuf.with_map_fields()
+        {
+            source.text = Arc::clone(if normalize { &printed.normalized } else { &printed.plain });
+        }
+        source
+    }
+
+    /// The parts of a valid schema that do not have their apparent effect.
+    pub fn warnings(&self) -> Vec<String> {
+        match &self.0.model {
+            Model::Avro(avro) => avro.warnings(),
+            Model::Protobuf(protobuf) => protobuf.warnings(),
+            Model::Json(_) => Vec::new(),
+        }
+    }
+
     /// A Protobuf schema as a `FileDescriptorProto` in base64.
     pub fn serialized(&self) -> Option<String> {
         match &self.0.model {
@@ -156,44 +180,69 @@ impl Schema {
         self.validate_within(body, &Allowance::unlimited())
     }
 
-    /// As [`Self::decode`], unless that would take more than about `bytes_max` beside the result.
-    pub fn decode_within(&self, body: &Body<'_>, bytes_max: usize) -> Result<String, Error> {
+    /// The payload as JSON, which encodes to the same value again. Fails if that would take more than
+    /// about `bytes_max` beside the result.
+    pub fn decode_within(&self, body: &Body<'_>, bytes_max: usize) -> Result<Json, Error> {
         let allowance = Allowance::new(bytes_max, &|| false);
         match &self.0.model {
-            Model::Avro(_) => {}
-            Model::Protobuf(protobuf) => protobuf.reserve_tree(body, &allowance)?,
-            Model::Json(_) => json::reserve_tree(body.payload, &allowance)?,
-        }
-        self.decode(body)
-    }
-
-    /// The payload as JSON on one line, which `Schema::encode` turns back into the same value.
-    pub fn decode(&self, body: &Body<'_>) -> Result<String, Error> {
-        match &self.0.model {
             Model::Avro(avro) => avro.decode(body.payload),
-            Model::Protobuf(protobuf) => protobuf.decode(body),
-            Model::Json(_) => json::compact(body.payload),
-        }
-    }
-
-    /// The bare payload for a JSON value. `path` selects a Protobuf message; empty is the first.
-    pub(crate) fn encode(&self, json: &[u8], path: &[u32]) -> Result<Vec<u8>, Error> {
-        match &self.0.model {
-            Model::Avro(avro) => avro.encode(json),
-            Model::Protobuf(protobuf) => protobuf.encode(json, path),
-            Model::Json(schema) => {
-                let text = json::compact(json)?;
-                schema.validate(text.as_bytes(), &Allowance::unlimited())?;
-                Ok(text.into_bytes())
+            Model::Protobuf(protobuf) => protobuf.decode(body, &allowance),
+            Model::Json(_) => {
+                json::reserve_tree(body.payload, &allowance)?;
+                Ok(document::parse_payload(body.payload)?.compact().into())
             }
         }
     }
 
-    /// The payload for a JSON value, behind the prefix with `id`.
-    pub fn encode_framed(&self, id: i32, json: &[u8], path: &[u32]) -> Result<Vec<u8>, Error> {
-        let mut framed = wire::prefix(id, self.format(), path);
-        framed.extend(self.encode(json, path)?);
-        Ok(framed)
+    #[cfg(test)]
+    fn decode(&self, body: &Body<'_>) -> Result<String, Error> {
+        Ok(self.decode_within(body, usize::MAX)?.text)
+    }
+
+    /// The payload for a value, behind the prefix with `id`. `path` selects a Protobuf message; empty is the first.
+    pub fn encode_within(
+        &self,
+        id: i32,
+        input: Input<'_>,
+        path: &[u32],
+        allowance: &Allowance<'_>,
+    ) -> Result<Encoded, Error> {
+        let column = |name: Option<&str>| match &self.0.model {
+            Model::Avro(avro) => avro.column(name),
+            Model::Protobuf(protobuf) => protobuf.column(path, name),
+            Model::Json(json) => json.column(name),
+        };
+        let (node, size) = match input {
+            Input::Json(json) => (document::parse_payload(json)?, json.len()),
+            Input::Row { json, key_column } => {
+                (cells::row(document::parse_payload(json)?, key_column, &column)?, json.len())
+            }
+            Input::Cell { name, text } => (cells::single(name, text, &column)?, text.len()),
+        };
+        let mut encoded = match &self.0.model {
+            Model::Avro(avro) => avro.encode(&node, size)?,
+            Model::Protobuf(protobuf) => {
+                Encoded { bytes: protobuf.encode(&node, path)?, warning: None }
+            }
+            Model::Json(schema) => {
+                let bytes = node.compact().into_bytes();
+                let verdict = schema.validate(&bytes, allowance);
+                allowance.check().and(verdict)?;
+                Encoded { bytes, warning: None }
+            }
+        };
+        encoded.bytes.splice(..0, wire::prefix(id, self.format(), path));
+        Ok(encoded)
+    }
+
+    #[cfg(test)]
+    fn encode_framed(&self, id: i32, json: &[u8], path: &[u32]) -> Result<Vec<u8>, Error> {
+        Ok(self.encode_within(id, Input::Json(json), path, &Allowance::unlimited())?.bytes)
+    }
+
+    #[cfg(test)]
+    fn encode(&self, json: &[u8], path: &[u32]) -> Result<Vec<u8>, Error> {
+        Ok(self.encode_framed(0, json, path)?.split_off(wire::prefix(0, self.format(), path).len()))
     }
 }
 
@@ -215,6 +264,24 @@ pub fn imports(format: Format, text: &str) -> Vec<String> {
 /// Why `new` may not follow `old` in the directions of `level`; empty if it may. For a transitive
 /// level, the caller passes each earlier version in turn.
 pub fn incompatibilities(new: &Schema, old: &Schema, level: Level, policy: Policy) -> Vec<String> {
+    compare(new, old, level, policy, Findings::into_messages)
+}
+
+/// The changes that count as compatible, but by which a reader gets other values than were written.
+pub fn alterations(new: &Schema, old: &Schema, level: Level) -> Vec<String> {
+    if new.format() != old.format() {
+        return Vec::new();
+    }
+    compare(new, old, level, Policy::Lenient, |findings, _| findings.into_alterations())
+}
+
+fn compare(
+    new: &Schema,
+    old: &Schema,
+    level: Level,
+    policy: Policy,
+    report: fn(Findings, bool) -> Vec<String>,
+) -> Vec<String> {
     let mut messages = Vec::new();
     for &direction in level.directions() {
         let (reader, writer) = direction.reader_and_writer(&new.0.model, &old.0.model);
@@ -232,7 +299,7 @@ pub fn incompatibilities(new: &Schema, old: &Schema, level: Level, policy: Polic
                 return vec![format!("the schema type changed from {old} to {new}")];
             }
         };
-        messages.extend(findings.into_messages(compatible));
+        messages.extend(report(findings, compatible));
     }
     messages.truncate(MESSAGES_MAX);
     messages

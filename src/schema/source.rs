@@ -121,6 +121,35 @@ impl Source {
         Guid(digest.finalize().into())
     }
 
+    /// The text without comments, spacing and the order of JSON keys. It identifies a schema that does not parse.
+    pub fn tokens(&self) -> String {
+        let text = document::without_comments(self.text.trim_start_matches('\u{feff}'));
+        if let Ok(mut root) = document::parse(&text) {
+            root.sort_keys();
+            return root.compact();
+        }
+        let is_word = |letter: char| letter.is_alphanumeric() || letter == '_';
+        let (mut tokens, mut letters, mut quote, mut after_space) =
+            (String::new(), text.chars(), None, false);
+        while let Some(letter) = letters.next() {
+            if quote.is_none() && letter.is_whitespace() {
+                after_space = true;
+                continue;
+            }
+            if std::mem::take(&mut after_space) && is_word(letter) && tokens.ends_with(is_word) {
+                tokens.push(' ');
+            }
+            tokens.push(letter);
+            match letter {
+                '\\' => tokens.extend(letters.next()),
+                '"' | '\'' if quote.is_none() => quote = Some(letter),
+                _ if quote == Some(letter) => quote = None,
+                _ => {}
+            }
+        }
+        tokens
+    }
+
     /// All that this schema refers to, each after its own references. A name appears once.
     pub(super) fn dependencies(
         &self,

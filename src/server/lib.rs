@@ -19,4 +19,4 @@ use purlin_replication::{partition, replica};
 use purlin_schema::schema;
 use purlin_security::security;
 use purlin_storage::{bucket, log, remote};
-use purlin_tools::{backup, connect, jq, schema_client};
+use purlin_tools::{backup, connect, jq, schema_client, typed};

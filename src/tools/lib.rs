@@ -8,6 +8,7 @@ pub mod connect;
 pub mod jq;
 pub mod limits;
 pub mod schema_client;
+pub mod typed;
 
 #[cfg(test)]
 use purlin_base::testing::seed;

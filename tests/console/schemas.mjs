@@ -111,14 +111,38 @@ export async function schemas() {
     await lookNarrow('records-decoded', '.origin')
     assert.match(await runShownCommand(), /"total":"12.30"/)
 
-    for (const query of ['key=grace', 'text=hopper', `filter=${encodeURIComponent('.value.total | tonumber > 100')}`]) {
+    for (const query of ['key=grace', 'text=hopper', `filter=${encodeURIComponent('.value.total > 100')}`]) {
       await open('topics')
       await open(`topics/orders/search?${query}`)
       await shows('.pager', /^Done1 match/)
       await showsRow('"grace"', '"150.00"')
       assert.equal(JSON.parse(await runShownCommand()).value.customer, 'Hopper')
     }
+    await shows('.notice', '1 record could not be decoded')
     await look('search-decoded')
+  })
+
+  await step('schemas: produce with a subject, and binary numbers', async () => {
+    const dialog = page.getByRole('dialog')
+    const field = (label) => dialog.getByLabel(label, { exact: true })
+    await run(['topic', 'create', 'counts', '-p', '1'])
+    await register('counts-key', 'avro', '"long"')
+    await open('topics/counts/records')
+    await click('Produce')
+    await field('Subject of the key').waitFor()
+    await field('Key').fill('7')
+    await field('Value').fill('9007199254740993')
+    await field('Format').selectOption('Long')
+    await look('produce-typed')
+    await runShownCommand(await dialog.locator('.command code').textContent())
+    await dialog.locator('[type=submit]').click()
+    await dialog.waitFor({ state: 'detached' })
+    await main.getByLabel('Values as').selectOption('long')
+    await showsRow('9007199254740993')
+    await look('records-numbers')
+    assert.equal((await runShownCommand()).match(/"key":7,"key_schema_id":\d+,"value":9007199254740993,/g).length, 2)
+    await open('topics/counts/search?value_format=long&text=740993')
+    await shows('.pager', /^Done2 matches/)
   })
 }
 

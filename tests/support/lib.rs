@@ -22,6 +22,7 @@ pub mod pki;
 pub mod ports;
 pub mod rest;
 pub mod scale;
+pub mod script;
 pub mod share;
 pub mod shell;
 #[cfg(feature = "librdkafka")]

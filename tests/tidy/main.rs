@@ -41,8 +41,12 @@ const ARROWS: &[(&str, &str)] = &[
         "registry",
         "types env protocol metrics security config log schema rpc metadata coordinator kafka",
     ),
-    ("jq", "types env protocol client schema"),
-    ("connect", "types env protocol metrics security config client jq schema schema_client"),
+    ("typed", "env protocol client schema schema_client"),
+    ("jq", "types env protocol client schema typed"),
+    (
+        "connect",
+        "types env protocol metrics security config client jq schema schema_client typed bucket",
+    ),
     ("backup", "types env protocol security client schema bucket remote schema_client"),
     ("bench", "types env protocol plot client"),
     ("schema_client", "types env protocol security schema client"),
@@ -54,7 +58,7 @@ const ARROWS: &[(&str, &str)] = &[
     (
         "console",
         "types env protocol metrics security config log partition metadata coordinator kafka \
-         client jq connect schema delivery registry schema_client",
+         client jq connect schema delivery registry schema_client typed",
     ),
 ];
 

@@ -4,6 +4,7 @@ use super::forward::timed_out;
 use super::leader::{Bundle, Task, from_json};
 use super::read::{Item, no_schema};
 use super::route::Op;
+use crate::coordinator::schemas::View;
 use crate::coordinator::schemas::subject::{Name, context_of, qualify};
 use crate::coordinator::schemas::{
     Basis, Change, Config, Content, Error, Mode, Outcome, Registration, Selector, Store,
@@ -12,6 +13,7 @@ use crate::coordinator::schemas::{
 use crate::limits::registry::STORE_BYTES_MAX;
 use crate::limits::registry::{ANNOTATION_BYTES_MAX, MESSAGES_MAX};
 use crate::limits::schema::REFERENCES_MAX;
+use crate::limits::schema::TEXT_BYTES_MAX;
 use crate::schema::{self, Format, Guid, Level, Reference, Schema};
 use crate::security::access::Principal;
 use crate::security::access::{Operation, Resource};
@@ -43,11 +45,18 @@ struct Sent {
 
 /// The same, parsed.
 struct Candidate {
-    schema: Schema,
+    /// Only a schema that the subject lacks must be valid.
+    schema: Result<Schema, Error>,
+    /// Why not even a schema from another registry would parse.
+    unparsable: Option<Error>,
     /// The forms in which it may be stored already. A new version gets the first.
-    forms: Vec<(Guid, Arc<Content>)>,
+    forms: Vec<Form>,
+    /// Those that version 0.1.1 stored, if they differ. They mislead Java, so a registration replaces them.
+    former: Vec<Form>,
     basis: Basis,
 }
+
+type Form = (Guid, Arc<Content>);
 
 fn invalid(cause: impl std::fmt::Display) -> Error {
     Error::new(code::INVALID_SCHEMA, format!("Invalid schema: {cause}"))
@@ -97,11 +106,40 @@ impl Sent {
 
 impl Candidate {
     /// The versions of the subject that have this schema, newest first for each of its ids.
-    fn existing<'a>(&self, store: &'a Store, subject: &'a Name) -> Vec<&'a VersionEntry> {
+    fn existing<'a>(
+        &self,
+        store: &'a Store,
+        subject: &'a Name,
+        or_former: bool,
+    ) -> Vec<&'a VersionEntry> {
         let context = context_of(subject);
-        let ids = self.forms.iter().flat_map(|(guid, form)| store.ids_of(context, *guid, form));
+        let ids = self
+            .forms
+            .iter()
+            .chain(self.former.iter().filter(|_| or_former))
+            .flat_map(|(guid, form)| store.ids_of(context, *guid, form));
         ids.flat_map(|id| store.uses_under(subject, id).rev()).collect()
     }
+}
+
+/// The versions of a subject that differ from `sent` only in spacing and comments.
+fn spelled_alike(
+    view: &View,
+    subject: &str,
+    sent: &Content,
+    deadline: Instant,
+) -> Result<Vec<Form>, Error> {
+    let mut all: Vec<Form> = view.read(|store| {
+        let schemas = store.versions(subject, true).filter_map(|it| store.schema_of(it));
+        Ok(schemas.filter_map(|it| Some((it.guid, it.content.clone()?))).collect())
+    })?;
+    let tokens = sent.source().tokens();
+    all.retain(|(_, held)| {
+        Instant::now() < deadline
+            && **held == Content { schema: Arc::clone(&held.schema), ..sent.clone() }
+            && held.source().tokens() == tokens
+    });
+    Ok(all)
 }
 
 /// The versions that a new one is compared with, newest first.
@@ -121,7 +159,7 @@ impl Task<'_> {
     }
 
     /// Resolves the references, and parses the schema. One that `is_known` to some registry may
-    /// refer to soft-deleted versions, and is parsed leniently.
+    /// refer to soft-deleted versions.
     async fn candidate(
         &self,
         subject: &Name,
@@ -142,6 +180,9 @@ impl Task<'_> {
                     -1 => store.select(&name, Selector::Latest, false),
                     number => store.select(&name, Selector::Number(number), is_known),
                 };
+                if target.is_err() && is_known && self.route.flag("keepInvalid") {
+                    continue;
+                }
                 let target =
                     target.map_err(|_| schema::Error::MissingReference(reference.clone()))?;
                 reference.version = target.version;
@@ -154,24 +195,37 @@ impl Task<'_> {
         let is_import = is_known && matches!(self.route.op, Op::Register(_));
         let normalize =
             self.route.flag("normalize") || (!is_import && basis.config.normalize == Some(true));
+        let (view, subject, deadline) = (self.view.clone(), Arc::clone(subject), self.deadline);
         let parse = move || {
-            let schema = bundle.parse_as(!is_known)?;
-            let form = |normalize| {
-                let stored = schema.stored(normalize);
+            let schema = match bundle.parse_as(true) {
+                Err(error) if bundle.content.schema.len() > TEXT_BYTES_MAX => return Err(error),
+                result => result,
+            };
+            let lenient = schema.clone().or_else(|_| bundle.parse());
+            let form = |stored: schema::Source| {
                 let (schema, references) = (stored.text, stored.references);
                 let content = Content { schema, references, ..Content::clone(&bundle.content) };
                 (content.guid(), Arc::new(content))
             };
-            // A normalized text has another plain form: that of proto2 gains a `syntax` line.
-            let is_normal = schema.stored(true) == bundle.content.source();
-            let forms = if normalize || (is_normal && is_known) {
-                vec![form(true), form(false)]
-            } else if is_normal {
-                vec![form(false), form(true)]
-            } else {
-                vec![form(false)]
-            };
-            Ok(Candidate { schema, forms, basis })
+            let (mut forms, mut former) = (Vec::new(), Vec::new());
+            if let Ok(schema) = &lenient {
+                // A normalized text has another plain form: that of proto2 gains a `syntax` line.
+                let is_normal = schema.stored(true) == bundle.content.source();
+                let first = normalize || (is_normal && is_known);
+                for normalize in
+                    [first, !first].into_iter().take(1 + usize::from(normalize || is_normal))
+                {
+                    let (stored, before) =
+                        (schema.stored(normalize), schema.stored_with_map_fields(normalize));
+                    former.extend((before != stored).then(|| form(before)));
+                    forms.push(form(stored));
+                }
+            }
+            if schema.is_err() {
+                forms.push(form(bundle.content.source()));
+                forms.extend(spelled_alike(&view, &subject, &bundle.content, deadline)?);
+            }
+            Ok(Candidate { schema, unparsable: lenient.err(), forms, former, basis })
         };
         self.work.parsing.run(self.user, parse).await
     }
@@ -200,7 +254,14 @@ impl Task<'_> {
                 })?;
                 // It was hard-deleted meanwhile.
                 let Some(old) = old else { continue };
-                let reasons = schema::incompatibilities(&new, &old.parse()?, level, policy);
+                let reasons = match old.parse() {
+                    Ok(old) => schema::incompatibilities(&new, &old, level, policy),
+                    Err(_) if level == Level::None => continue,
+                    Err(error) => vec![format!(
+                        "it cannot be compared ({}); set the level to NONE",
+                        error.message
+                    )],
+                };
                 if !reasons.is_empty() {
                     let name = |reason| format!("version {}: {reason}", version.version);
                     return Ok(reasons.into_iter().take(MESSAGES_MAX).map(name).collect());
@@ -238,8 +299,13 @@ impl Task<'_> {
                     && id.is_none_or(|id| id == it.id)
                     && sent.version.is_none_or(|version| version == it.version)
             };
-            let existing = candidate.existing(store, subject).into_iter().find(is_it);
-            let level = config.level.filter(|_| id.is_none() && existing.is_none());
+            let existing =
+                candidate.existing(store, subject, mode != Mode::ReadWrite).into_iter().find(is_it);
+            // Another layout of a version is as compatible as that version.
+            let is_held = candidate.existing(store, subject, true).iter().any(|it| !it.deleted);
+            let level = config.level.filter(|_| {
+                id.is_none() && existing.is_none() && (candidate.former.is_empty() || !is_held)
+            });
             Ok((
                 existing.map(|it| Item::of_version(store, it)).transpose()?,
                 predecessors(store, subject, level.unwrap_or(Level::None)),
@@ -250,7 +316,11 @@ impl Task<'_> {
             return Ok(existing);
         }
         allowed?;
-        let conflicts = self.conflicts(&candidate.schema, predecessors, config).await?;
+        let conflicts = match (id, &candidate.unparsable) {
+            (None, _) => self.conflicts(&candidate.schema.clone()?, predecessors, config).await?,
+            (Some(_), Some(error)) if !self.route.flag("keepInvalid") => return Err(error.clone()),
+            (Some(_), _) => Vec::new(),
+        };
         if !conflicts.is_empty() {
             let message = format!(
                 "Schema being registered is incompatible with an earlier schema for subject \
@@ -297,9 +367,12 @@ impl Task<'_> {
         self.view.read(|store| store.select(subject, Selector::Latest, deleted).map(drop))?;
         let candidate = self.candidate(subject, &sent, true).await?;
         let item = self.view.read(|store| {
-            let all = candidate.existing(store, subject).into_iter();
+            let all = candidate.existing(store, subject, true).into_iter();
             let found = all.filter(|it| deleted || !it.deleted).min_by_key(|it| it.deleted);
-            Item::of_version(store, found.ok_or_else(no_schema)?)
+            Item::of_version(
+                store,
+                found.ok_or_else(|| candidate.unparsable.clone().unwrap_or_else(no_schema))?,
+            )
         })?;
         self.show(&item, context_of(subject), false).await
     }
@@ -323,7 +396,14 @@ impl Task<'_> {
             Ok((config, versions))
         })?;
         let candidate = self.candidate(subject, &sent, false).await?;
-        let messages = self.conflicts(&candidate.schema, versions, config).await?;
+        let is_held = |store: &Store| {
+            Ok(candidate.existing(store, subject, true).iter().any(|it| !it.deleted))
+        };
+        let messages = match &candidate.schema {
+            Ok(schema) => self.conflicts(schema, versions, config).await?,
+            Err(_) if self.view.read(is_held)? => Vec::new(),
+            Err(error) => return Err(error.clone()),
+        };
         let mut verdict = json!({ "is_compatible": messages.is_empty() });
         if self.route.flag("verbose") {
             verdict["messages"] = messages.into();

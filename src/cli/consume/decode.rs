@@ -1,34 +1,44 @@
-//! `consume --decode`: keys and values become JSON before they are filtered and printed.
+//! `consume --decode` and the number formats: keys and values become JSON before they are filtered and printed.
 
 use crate::cli::failure::{Failure, warn};
 use crate::cli::json_record::Schemas;
 use crate::cli::text::counted;
 use crate::client::consumer::ConsumerRecord;
-use crate::schema_client::{Decoder, Error, Part, Registry};
+use crate::schema_client::{Error, Registry};
+use crate::typed::{Decoder, NumberFormats, Numbers, Part};
 
 pub(super) struct Decoding {
     decoder: Decoder,
-    /// Records with a part that names a schema, but could not be decoded.
+    parts: Vec<Part>,
+    /// Records with a part that could not be decoded.
     failed: usize,
 }
 
 impl Decoding {
-    pub(super) fn new(registry: Registry) -> Self {
-        Self { decoder: Decoder::new(registry), failed: 0 }
+    /// `None` if nothing is to be decoded.
+    pub(super) fn new(registry: Option<Registry>, formats: NumberFormats) -> Option<Self> {
+        let mut parts = vec![Part::Key, Part::Value];
+        parts.retain(|part| registry.is_some() || formats.of(*part).is_some());
+        (!parts.is_empty()).then(|| Self {
+            decoder: Decoder::new(registry, formats),
+            parts,
+            failed: 0,
+        })
     }
 
     /// A part that cannot be decoded stays as it is, so that one bad record stops no reader.
-    pub(super) async fn apply(&mut self, record: &mut ConsumerRecord) -> Result<Schemas, Failure> {
+    pub(super) async fn apply(
+        &mut self,
+        record: &mut ConsumerRecord,
+    ) -> Result<(Schemas, Numbers), Failure> {
         let (mut schemas, mut has_failed) = (Schemas::default(), false);
-        for part in [Part::Key, Part::Value] {
+        let mut numbers = Numbers::default();
+        for &part in &self.parts {
             match self.decoder.decode(record, part).await {
                 Ok(None) => {}
                 Ok(Some(decoded)) => {
-                    let (bytes, schema) = match part {
-                        Part::Key => (&mut record.key, &mut schemas.key),
-                        Part::Value => (&mut record.value, &mut schemas.value),
-                    };
-                    (*bytes, *schema) = (Some(decoded.json), Some(decoded.schema.id));
+                    *part.pick(&mut schemas.key, &mut schemas.value) = Some(decoded.written);
+                    decoded.apply(part, record, &mut numbers);
                     // In a copy of the output, it would describe bytes that are gone.
                     record.headers.retain(|header| !part.is_named_by(header));
                 }
@@ -45,7 +55,7 @@ impl Decoding {
             }
         }
         self.failed += usize::from(has_failed);
-        Ok(schemas)
+        Ok((schemas, numbers))
     }
 
     pub(super) fn finish(&self) {

@@ -8,6 +8,7 @@ mod source;
 
 use super::connect::{Connect, block_on};
 use super::failure::Failure;
+use super::formats::FormatArgs;
 use super::framing::FramingArgs;
 use super::interrupt::Interrupts;
 use super::registry::RegistryFlag;
@@ -78,6 +79,8 @@ pub(super) struct ConsumeArgs {
     decode: bool,
     #[command(flatten)]
     registry: RegistryFlag,
+    #[command(flatten)]
+    formats: FormatArgs,
     /// Partitions to read [default: all]
     #[arg(short = 'p', long, value_name = "N,…", value_delimiter = ',', conflicts_with = "group")]
     partition: Vec<i32>,
@@ -243,10 +246,11 @@ async fn consume(
         None => None,
     };
     let cluster = args.connect.cluster().await?;
-    let decoding = match args.decode {
-        true => Some(Decoding::new(args.registry.open_beside(&args.connect, &cluster).await?)),
+    let registry = match args.decode {
+        true => Some(args.registry.open_beside(&args.connect, &cluster).await?),
         false => None,
     };
+    let decoding = Decoding::new(registry, args.formats.get());
     if let Some(group) = &args.share {
         let start = (args.from_beginning || args.offset.is_some()).then_some(start);
         let queue = share::Queue::join(&cluster, &args, group, start).await?;

@@ -129,6 +129,11 @@ impl Queue {
             }
             None => {}
         }
+        if args.filter.is_some() {
+            warn(
+                "jobs that --filter does not select are finished for the whole group; to only look, leave out --share",
+            );
+        }
         let options = ShareOptions::new(group, args.topics.clone());
         let records_max = options.records_max;
         Ok(Self {

@@ -29,6 +29,8 @@ pub(super) struct Sink {
     shares_terminal: bool,
     /// Records that may still be printed.
     left: u64,
+    /// Records of a queue that the filter did not select.
+    unselected: usize,
     /// The partition of the batch in progress.
     place: Option<(Arc<str>, i32)>,
     /// Its records before this offset are printed or filtered out.
@@ -55,6 +57,7 @@ impl Sink {
             progress: Progress::new(shows_progress),
             shares_terminal: shows_progress && is_terminal,
             left: args.count.unwrap_or(u64::MAX),
+            unselected: 0,
             place: None,
             done_to: Offset::ZERO,
         }
@@ -98,10 +101,11 @@ impl Sink {
     pub(super) async fn print_now(&mut self, record: ConsumerRecord) -> Result<bool, Failure> {
         let failures =
             |sink: &Self| sink.filter.as_ref().and_then(Filter::failures).map(|(count, _)| count);
-        let before = failures(self);
+        let (before, left) = (failures(self), self.left);
         self.add(record).await?;
         self.print_matches().await?;
         self.flush()?;
+        self.unselected += usize::from(self.left == left && failures(self) == before);
         Ok(failures(self) == before)
     }
 
@@ -109,15 +113,15 @@ impl Sink {
     async fn add(&mut self, mut record: ConsumerRecord) -> Result<(), Failure> {
         let length = |field: &Option<Bytes>| field.as_ref().map_or(0, Bytes::len);
         self.progress.add(1, (length(&record.key) + length(&record.value)) as u64);
-        let schemas = match &mut self.decoding {
+        let (schemas, numbers) = match &mut self.decoding {
             Some(decoding) => decoding.apply(&mut record).await?,
-            None => Schemas::default(),
+            None => Default::default(),
         };
         let Some(filter) = &mut self.filter else { return Ok(self.write(&record, schemas)?) };
         if schemas != Schemas::default() {
             self.schemas.insert(record.offset, schemas);
         }
-        if filter.offer(record) {
+        if filter.offer(record, numbers) {
             self.print_matches().await?;
         }
         Ok(())
@@ -160,6 +164,12 @@ impl Sink {
         // Bytes that could not be written are not tried again when the buffer is dropped.
         let _ = self.out.into_parts();
         self.decoding.iter().for_each(Decoding::finish);
+        if self.unselected > 0 {
+            warn(&format!(
+                "finished {} unprocessed, which --filter did not select",
+                counted(self.unselected, "job")
+            ));
+        }
         if let Some((count, first)) = self.filter.as_ref().and_then(Filter::failures) {
             let records = counted(count, "record");
             warn(&format!("skipped {records} that made the filter fail; the first is {first}"));

@@ -4,15 +4,15 @@ mod select;
 mod store;
 
 use super::client_file;
-use super::command_config::{BOOTSTRAP, ClientSettings, CommandConfig, bootstrap_of};
-use super::failure::Failure;
+use super::command_config::{BOOTSTRAP, ClientSettings, CommandConfig, Given, bootstrap_of};
+use super::failure::{Failure, warn};
 use super::output::Output;
 use crate::client::Address;
 use crate::types::text::shell_word;
 use serde_json::{Value, json};
 use store::Store;
 
-pub(super) use select::ContextFlag;
+pub(super) use select::{ContextFlag, Selection, conflict};
 
 /// Commands about contexts.
 #[derive(Debug, clap::Subcommand)]
@@ -90,7 +90,11 @@ fn add(store: &Store, args: AddArgs) -> Result<(), Failure> {
     if !args.replace && names.contains(&args.name) {
         return Err(Failure::new(format!("context '{name}' already exists"), "add --replace"));
     }
-    let mut entries = args.config.read()?.merged();
+    let given = args.config.read()?;
+    if let Some(address) = args.bootstrap.clone().or(given.bootstrap().map(|it| it.value)) {
+        check_variables(name, &address, &given)?;
+    }
+    let mut entries = given.merged();
     entries.extend(args.bootstrap.map(|list| (BOOTSTRAP.to_owned(), list)));
     let settings = ClientSettings::new(entries.clone())?;
     settings.request_timeout_ms()?;
@@ -110,6 +114,29 @@ fn add(store: &Store, args: AddArgs) -> Result<(), Failure> {
         format!("saved context {name}; to switch to it: purlin context use {}", shell_word(name))
     };
     args.output.done(&row(store, name, is_current), &text)
+}
+
+/// Keeps the exported login of one cluster out of the context of another.
+fn check_variables(name: &str, address: &str, given: &Given) -> Result<(), Failure> {
+    let is_other = |list: &str| !select::overlap(list, address);
+    let shell_is_other = std::env::var("PURLIN_BOOTSTRAP").ok().map(|list| is_other(&list));
+    let file = given.exported().map(|(variable, file)| {
+        (variable, bootstrap_of(file).map(is_other).or(shell_is_other).unwrap_or(true))
+    });
+    let login = given
+        .login_variables()
+        .into_iter()
+        .map(|(variable, replaces)| (variable, replaces || shell_is_other == Some(true)));
+    let all: Vec<_> = file.into_iter().chain(login).collect();
+    if let Some((variable, _)) = all.iter().find(|(_, is_foreign)| *is_foreign) {
+        return Err(Failure::Usage(format!(
+            "{variable} may belong to another cluster than context {name}; unset it, and give the \
+             login with --command-config or -X"
+        )));
+    }
+    all.iter()
+        .for_each(|(variable, _)| warn(&format!("context {name} takes settings from {variable}")));
+    Ok(())
 }
 
 fn select(store: &Store, args: &UseArgs) -> Result<(), Failure> {

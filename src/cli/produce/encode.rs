@@ -1,19 +1,23 @@
-//! `produce --schema`: JSON becomes Avro, Protobuf or checked JSON, after its schema's id.
+//! `produce --schema`: JSON becomes Avro, Protobuf or checked JSON, after its schema's id. Number
+//! formats take the place of a schema.
 
 use crate::cli::connect::Connect;
-use crate::cli::failure::Failure;
+use crate::cli::failure::{Failure, warn};
+use crate::cli::formats::FormatArgs;
 use crate::cli::json_record::Typed;
 use crate::cli::registry::{RegistryFlag, explain};
 use crate::client::{Cluster, ProducerRecord};
-use crate::schema_client::{Encoder, Part, Selector};
-use bytes::Bytes;
+use crate::schema::{Allowance, Encoded, Input};
+use crate::schema_client::Selector;
+use crate::typed::{Encoder, Part};
+
 use serde::de::IgnoredAny;
 use std::sync::Arc;
 
 #[derive(Debug, clap::Args)]
 pub(super) struct SchemaArgs {
     /// Read each value as JSON, and encode it with this subject's schema
-    #[arg(long, value_name = "SUBJECT")]
+    #[arg(long, value_name = "SUBJECT", conflicts_with = "value_format")]
     schema: Option<String>,
     /// The version of that subject [default: latest]
     #[arg(long, value_name = "VERSION", requires = "schema")]
@@ -22,7 +26,7 @@ pub(super) struct SchemaArgs {
     #[arg(long, value_name = "NAME", requires = "schema")]
     message: Option<String>,
     /// The same as --schema, for keys
-    #[arg(long, value_name = "SUBJECT")]
+    #[arg(long, value_name = "SUBJECT", conflicts_with = "key_format")]
     key_schema: Option<String>,
     /// The version of the keys' subject [default: latest]
     #[arg(long, value_name = "VERSION", requires = "key_schema")]
@@ -32,6 +36,8 @@ pub(super) struct SchemaArgs {
     key_message: Option<String>,
     #[command(flatten)]
     registry: RegistryFlag,
+    #[command(flatten)]
+    pub(super) formats: FormatArgs,
 }
 
 impl SchemaArgs {
@@ -52,22 +58,33 @@ impl SchemaArgs {
         connect: &Connect,
         cluster: &Arc<Cluster>,
     ) -> Result<Encoders, Failure> {
+        let [key, value] =
+            [Part::Key, Part::Value].map(|part| self.formats.get().of(part).map(Encoder::from));
         if !self.is_used() {
-            return Ok(Encoders::default());
+            return Ok(Encoders { key, value });
         }
         let registry = self.registry.open_beside(connect, cluster).await?;
         let load = async |subject: &Option<String>, version: Option<Selector>, message| {
             let Some(subject) = subject else { return Ok(None) };
             let version = version.unwrap_or(Selector::Latest);
             match Encoder::new(&registry, subject, version, message).await {
-                Ok(encoder) => Ok(Some(encoder)),
+                Ok(encoder) => {
+                    encoder
+                        .warnings()
+                        .iter()
+                        .for_each(|warning| warn(&format!("subject '{subject}': {warning}")));
+                    Ok(Some(encoder))
+                }
                 Err(error) => Err(explain(&registry, subject, error).await),
             }
         };
         Ok(Encoders {
             key: load(&self.key_schema, self.key_schema_version, self.key_message.as_deref())
-                .await?,
-            value: load(&self.schema, self.schema_version, self.message.as_deref()).await?,
+                .await?
+                .or(key),
+            value: load(&self.schema, self.schema_version, self.message.as_deref())
+                .await?
+                .or(value),
         })
     }
 }
@@ -96,42 +113,47 @@ impl Encoders {
         if matches!(values.next(), Some(Ok(_))) { values.byte_offset() } else { 0 }
     }
 
-    /// Encodes the key and the value, unless they are null.
-    pub(super) fn apply(&self, record: &mut ProducerRecord) -> Result<(), String> {
+    /// Encodes the key and the value, unless they are null. Returns a warning about them.
+    pub(super) fn apply(
+        &self,
+        record: &mut ProducerRecord,
+        csv: Option<&crate::typed::csv::Options>,
+    ) -> Result<Option<String>, String> {
+        let (mut warning, key_column) = (None, csv.and_then(|csv| csv.key_column.as_deref()));
         let parts = [
             (Part::Key, &self.key, &mut record.key),
             (Part::Value, &self.value, &mut record.value),
         ];
         for (part, encoder, bytes) in parts {
             if let (Some(encoder), Some(json)) = (encoder, bytes) {
-                *json = encode(encoder, part, json)?;
+                let input = match (part, key_column) {
+                    (Part::Key, Some(name)) => {
+                        Input::Cell { name, text: &String::from_utf8_lossy(json) }
+                    }
+                    (Part::Value, _) if csv.is_some() => Input::Row { json, key_column },
+                    _ => Input::Json(json),
+                };
+                let encoded = encode(encoder, part, input)?;
+                (*json, warning) = (encoded.bytes.into(), warning.or(encoded.warning));
                 // Readers would prefer such a header to the new prefix.
                 record.headers.retain(|header| !part.is_named_by(header));
             }
         }
-        Ok(())
+        Ok(warning)
     }
 }
 
-fn encode(encoder: &Encoder, part: Part, json: &[u8]) -> Result<Bytes, String> {
-    let cause = match encoder.encode(json) {
-        Ok(encoded) => return Ok(encoded),
-        Err(cause) => cause,
+fn encode(encoder: &Encoder, part: Part, input: Input<'_>) -> Result<Encoded, String> {
+    let target = if encoder.has_schema() { "schema" } else { "format" };
+    let unfit = |cause| format!("the {} does not fit the {target}: {cause}", part.name());
+    let (cause, json) = match (encoder.encode(part, input, &Allowance::unlimited()), input) {
+        (Err(cause), Input::Json(json))
+            if encoder.has_schema() && (part == Part::Value || json.starts_with(b"{")) =>
+        {
+            (cause, json)
+        }
+        (result, _) => return result.map_err(unfit),
     };
-    let unfit = |cause| format!("the {} does not fit the schema: {cause}", part.name());
-    // `consume -o jsonl` prints the JSON of a plain topic as a string.
-    if let Ok(inner) = serde_json::from_slice::<String>(json) {
-        return match encoder.encode(inner.as_bytes()) {
-            Err(cause) if inner.starts_with(['{', '[']) => Err(unfit(cause)),
-            result => result.map_err(|_| unfit(cause)),
-        };
-    }
-    let is_structured = matches!(json.trim_ascii_start(), [b'{' | b'[' | b'"', ..]);
-    // Keys are usually written without quotes.
-    if let (Part::Key, false, Ok(text)) = (part, is_structured, std::str::from_utf8(json)) {
-        let quoted = serde_json::Value::from(text).to_string();
-        return encoder.encode(quoted.as_bytes()).map_err(|_| unfit(cause));
-    }
     Err(match serde_json::from_slice::<IgnoredAny>(json) {
         Err(error) => format!("the {} is not JSON: {}", part.name(), syntax_error(json, &error)),
         Ok(_) if json.trim_ascii_start().starts_with(b"[") => {

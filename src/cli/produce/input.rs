@@ -1,6 +1,8 @@
 //! Reading the input of `produce`, on a thread of its own.
 
 mod lines;
+mod rows;
+mod unicode;
 
 use super::encode::Encoders;
 use crate::cli::failure::{Failure, warn};
@@ -23,6 +25,7 @@ use tokio::sync::mpsc;
 pub(super) struct Shape {
     pub(super) topic: Arc<str>,
     pub(super) json: bool,
+    pub(super) csv: Option<crate::typed::csv::Options>,
     pub(super) framing: Framing,
     pub(super) key_delimiter: Option<Vec<u8>>,
     pub(super) key: Option<Bytes>,
@@ -53,6 +56,13 @@ impl fmt::Display for Place {
 pub(super) struct Chunk {
     pub(super) records: Vec<(Place, ProducerRecord)>,
     pub(super) bytes: u64,
+}
+
+impl Chunk {
+    fn is_full(&self) -> bool {
+        self.records.len() >= limits::CLI_RECORDS_PER_HANDOVER
+            || self.bytes >= limits::CLI_BYTES_PER_HANDOVER as u64
+    }
 }
 
 /// An open input.
@@ -91,7 +101,11 @@ pub(super) fn read_all(
         warn(&warning);
     }
     for input in inputs {
-        if let Err(failure) = read_one(input, shape, sender) {
+        let read = match &shape.csv {
+            Some(options) => rows::read(input, shape, options, sender),
+            None => read_one(input, shape, sender),
+        };
+        if let Err(failure) = read {
             if let Some(failure) = failure {
                 // Nobody listens any more: nothing to tell.
                 let _ = sender.blocking_send(Err(failure));
@@ -146,9 +160,7 @@ fn read_one(
             }
         }
         chunk.bytes += bytes as u64;
-        let full = chunk.records.len() >= limits::CLI_RECORDS_PER_HANDOVER
-            || chunk.bytes >= limits::CLI_BYTES_PER_HANDOVER as u64;
-        if full {
+        if chunk.is_full() {
             hand_over(&mut chunk, sender)?;
         }
     }
@@ -161,7 +173,7 @@ fn checked_record(
     number: u64,
     mut frame: Frame,
 ) -> Result<Option<ProducerRecord>, String> {
-    if lines::is_lines(&shape.framing) {
+    if shape.csv.is_none() && lines::is_lines(&shape.framing) {
         frame.value = Some(lines.clean(number, frame.value.unwrap_or_default())?);
     }
     let length = frame.value.as_ref().map_or(0, Bytes::len);
@@ -171,7 +183,10 @@ fn checked_record(
         lines.lacks_key(number, length == 0);
     }
     lines.check_timestamp(number, &record);
-    shape.encoders.apply(&mut record)?;
+    lines.check_quotes(number, &record);
+    if let Some(warning) = shape.encoders.apply(&mut record, shape.csv.as_ref())? {
+        lines.doubts_field(number, &warning);
+    }
     Ok(Some(record))
 }
 
@@ -253,6 +268,7 @@ mod tests {
         Shape {
             topic: Arc::from("t"),
             json: false,
+            csv: None,
             framing: Framing::Delimiter(vec![b'\n']),
             key_delimiter: Some(b"::".to_vec()),
             key: None,

@@ -20,6 +20,7 @@ use crate::env::clock::{Clock as _, SystemClock};
 use crate::env::spawn;
 use crate::limits;
 use crate::protocol::records::Header;
+use crate::typed::csv;
 use bytes::Bytes;
 use encode::{Encoders, SchemaArgs};
 use input::{Chunk, Shape};
@@ -34,6 +35,7 @@ use tokio::sync::mpsc;
     purlin produce logs < app.log\n  \
     purlin produce users -K : -z zstd users.txt\n  \
     purlin consume a -o jsonl --exit-at-end | purlin produce b -i jsonl\n  \
+    purlin produce customers -i csv --key-column id customers.csv\n  \
     purlin produce orders --transactional-id import orders.txt\n  \
     purlin produce orders --schema orders-value orders.jsonl\n  \
     find . -print0 | purlin produce paths -0")]
@@ -44,9 +46,19 @@ pub(super) struct ProduceArgs {
     /// Files to read one after the other [default: stdin]
     #[arg(value_name = "FILE")]
     files: Vec<PathBuf>,
-    /// What the input is: raw records, or JSON lines as consume -o jsonl prints them
+    /// What the input is: raw records, JSON lines as consume -o jsonl prints them, or CSV, whose
+    /// rows become JSON objects by the header
     #[arg(short = 'i', long, value_enum, default_value_t = InputKind::Raw, value_name = "KIND")]
     input: InputKind,
+    /// The CSV column that is also the record's key
+    #[arg(long, value_name = "NAME", conflicts_with = "key")]
+    key_column: Option<String>,
+    /// The character between CSV cells [default: the comma, semicolon, tab or | of the header]
+    #[arg(long, value_name = "CHAR", value_parser = csv::parse_delimiter)]
+    csv_delimiter: Option<u8>,
+    /// The line of the CSV header; those above it are skipped [default: the first that is not empty]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
+    header_line: Option<u64>,
     #[command(flatten)]
     framing: FramingArgs,
     #[command(flatten)]
@@ -114,6 +126,7 @@ pub(super) struct ProduceArgs {
 enum InputKind {
     Raw,
     Jsonl,
+    Csv,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
@@ -155,6 +168,35 @@ impl ProduceArgs {
             create_topics: self.create,
             ..ProducerOptions::default()
         }
+    }
+
+    fn csv(&self) -> Result<Option<csv::Options>, Failure> {
+        let (delimiter, header_line, key_column) =
+            (self.csv_delimiter, self.header_line, self.key_column.clone());
+        let is_csv = self.input == InputKind::Csv;
+        if !is_csv && (delimiter.is_some() || header_line.is_some() || key_column.is_some()) {
+            return Err(Failure::Usage(
+                "--key-column, --csv-delimiter and --header-line need -i csv".to_owned(),
+            ));
+        }
+        if is_csv
+            && (self.framing.is_given()
+                || self.key_delimiter.is_some()
+                || self.schemas.formats.get().value.is_some())
+        {
+            let what = "CSV takes --key-column and --csv-delimiter, and its values are objects: leave \
+                        --framing, --delimiter, --nul, --key-delimiter and --value-format out";
+            return Err(Failure::Usage(what.to_owned()));
+        }
+        let names =
+            csv::OptionNames { delimiter: "--csv-delimiter", header_line: "--header-line " };
+        Ok(is_csv.then_some(csv::Options {
+            delimiter,
+            header_line,
+            key_column,
+            checks_title: true,
+            names,
+        }))
     }
 
     fn shape(&self) -> Result<Shape, Failure> {
@@ -207,6 +249,7 @@ impl ProduceArgs {
         Ok(Shape {
             topic: Arc::from(self.topic.as_str()),
             json,
+            csv: self.csv()?,
             framing: self.framing.framing()?,
             key_delimiter,
             key: self.key.as_ref().map(|key| Bytes::copy_from_slice(key.as_bytes())),
@@ -299,7 +342,7 @@ async fn feed(
         let count = records.len() as u64;
         for (place, record) in records {
             producer.send(record).await.map_err(|error| {
-                let mut failure = Failure::from(error);
+                let mut failure = explain(error);
                 if let Failure::Failed { cause, .. } = &mut failure {
                     *cause = format!("{place}: {cause}");
                 }
@@ -322,7 +365,7 @@ fn conclude(
 ) -> Result<(), Failure> {
     let totals = producer.totals();
     if let Some(error) = totals.first_error {
-        let failure = Failure::from(error);
+        let failure = explain(error);
         let Failure::Failed { cause, next } = failure else { return Err(failure) };
         let (done, not) = (totals.acknowledged, totals.failed);
         let cause = format!("{cause} ({done} records acknowledged, {not} not)");
@@ -338,4 +381,14 @@ fn conclude(
         let _ = writeln!(std::io::stderr(), "{text}");
     }
     args.print_totals(totals.acknowledged, progress.bytes, None)
+}
+
+fn explain(error: crate::client::Error) -> Failure {
+    match error {
+        crate::client::Error::UnknownPartition { .. } => Failure::new(
+            error.to_string(),
+            "give the topic more partitions; or, for those that JSON lines name, --ignore-partition",
+        ),
+        error => error.into(),
+    }
 }

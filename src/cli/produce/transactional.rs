@@ -155,7 +155,7 @@ fn explain(error: TransactionError) -> Failure {
             "it probably timed out: raise --transaction-timeout, or add --commit-every"
         }
         TransactionError::Abortable(cause) | TransactionError::Fatal(cause) => {
-            return cause.clone().into();
+            return super::explain(cause.clone());
         }
         TransactionError::Fenced(_) => "give each producer its own --transactional-id",
         _ => "purlin txn describe ID, for the outcome; purlin cluster health",

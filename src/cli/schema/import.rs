@@ -107,6 +107,7 @@ pub(super) async fn run(args: ImportArgs) -> Result<(), Failure> {
         "deleted": plan.deletions.len(),
         "configs": plan.configs.len(),
         "skipped": plan.skipped,
+        "unparsable": plan.unparsable,
         "dry_run": args.dry_run,
     });
     let text = format!(
@@ -134,9 +135,25 @@ async fn copy(
     let plan = Plan::new(contents, target).await?;
     if !plan.conflicts.is_empty() {
         return Err(Failure::new(
-            format!("nothing was copied, because ids conflict:{}", listed(&plan.conflicts)),
+            format!(
+                "nothing was copied, because ids or modes conflict:{}",
+                listed(&plan.conflicts)
+            ),
             "import into a registry in which no client has registered yet",
         ));
+    }
+    if !plan.unparsable.is_empty() {
+        status.finish();
+        warn(&format!(
+            "these versions keep their ids, but Purlin cannot decode their records:{}",
+            listed(&plan.unparsable)
+        ));
+    }
+    if args.dry_run && !plan.refused.is_empty() {
+        return Err(Failure::plain(format!(
+            "all would be copied, except:{}",
+            listed(&plan.refused)
+        )));
     }
     if args.dry_run {
         return Ok((subjects, plan));

@@ -3,6 +3,9 @@
 use super::file::{FileFlags, describe};
 use super::{Common, about, subject_name};
 use crate::cli::failure::Failure;
+use crate::cli::failure::warn;
+use crate::schema::{self, Level, Source};
+use crate::schema_client::Registry;
 use crate::schema_client::{Error, Selector};
 use crate::types::text::shell_word;
 use serde_json::json;
@@ -49,6 +52,35 @@ pub(in crate::cli) struct CheckArgs {
     common: Common,
 }
 
+/// What the schema does not do as it seems, and how it alters the values of `version`. Empty where the
+/// user may not read what that takes.
+async fn warnings(
+    registry: &Registry,
+    subject: &str,
+    source: &Source,
+    version: Option<Selector>,
+) -> Vec<String> {
+    let Ok(new) = registry.parse(subject, source).await else { return Vec::new() };
+    let mut all = new.warnings();
+    if let Some(version) = version
+        && let Ok(version) = registry.version(subject, version, false).await
+        && let Ok(old) = registry.parse(subject, &version.source).await
+    {
+        let config = registry.effective_config(subject).await.unwrap_or_default();
+        let level = config
+            .get("compatibility")
+            .and_then(|name| Level::from_name(name.as_str()?))
+            .filter(|level| *level != Level::None);
+        let alterations = schema::alterations(&new, &old, level.unwrap_or_default());
+        all.extend(
+            alterations.iter().map(|it| {
+                format!("the change from version {} alters values: {it}", version.version)
+            }),
+        );
+    }
+    all
+}
+
 pub(super) async fn register(args: RegisterArgs) -> Result<(), Failure> {
     let (subject, output) = (args.subject.as_str(), &args.common.output);
     let file = args.flags.read(&args.file)?;
@@ -60,8 +92,11 @@ pub(super) async fn register(args: RegisterArgs) -> Result<(), Failure> {
         Err(error @ (Error::Absent | Error::Unavailable(_))) => return Err(error.into()),
         result => result.ok().flatten(),
     };
+    let warnings =
+        warnings(&registry, subject, &source, before.is_none().then_some(Selector::Latest)).await;
     let id = registry.register(subject, &source, args.normalize).await;
     let id = id.map_err(|error| file.failure(&source, error))?;
+    warnings.iter().for_each(|warning| warn(&format!("{}: {warning}", file.name)));
     let created = before.is_none();
     let version = if created { look_up().await } else { before }.map(|found| found.version);
     source.references.iter().for_each(|reference| output.step(&describe(reference)));
@@ -89,12 +124,23 @@ pub(super) async fn check(args: CheckArgs) -> Result<(), Failure> {
     };
     let reasons = match is_new {
         true => registry.parse_new(subject, &source).await.map(|_| Vec::new()),
+        false
+            if args.number.is_none()
+                && matches!(registry.look_up(subject, &source, false).await, Ok(Some(_))) =>
+        {
+            Ok(Vec::new())
+        }
         false => registry.incompatibilities(subject, args.number, &source).await,
     };
     let reasons = match reasons {
         Err(error) if !error.is_not_found() => return Err(file.failure(&source, error)),
         result => about(&registry, subject, result).await?,
     };
+    for warning in
+        warnings(&registry, subject, &source, args.number.or(Some(Selector::Latest))).await
+    {
+        warn(&format!("{}: {warning}", file.name));
+    }
     let result =
         json!({ "subject": subject, "compatible": reasons.is_empty(), "reasons": reasons });
     args.common.output.one(&result, |_| {

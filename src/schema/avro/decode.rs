@@ -8,9 +8,10 @@ use crate::limits::schema::{
     DECIMAL_DIGITS_MAX, DEPTH_MAX, OUTPUT_BYTES_MAX, VALUES_FREE, VALUES_PER_BYTE,
 };
 use crate::schema::Allowance;
-use crate::schema::document::{self, write_float, write_string};
+use crate::schema::document::{self, write_string};
 use crate::schema::error::Mismatch;
 use crate::schema::source::Guid;
+use crate::schema::value::Json;
 use crate::schema::wire::read_zigzag;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -20,7 +21,7 @@ use std::fmt::Write;
 pub(super) fn decode(
     avro: &Avro,
     payload: &[u8],
-    json: Option<&mut String>,
+    json: Option<&mut Json>,
     allowance: &Allowance<'_>,
 ) -> Result<(), Mismatch> {
     let values_left = VALUES_FREE + payload.len() * VALUES_PER_BYTE;
@@ -35,13 +36,13 @@ pub(super) fn decode(
 struct Decoder<'a> {
     avro: &'a Avro,
     rest: &'a [u8],
-    json: Option<&'a mut String>,
+    json: Option<&'a mut Json>,
     values_left: usize,
     allowance: &'a Allowance<'a>,
 }
 
 impl<'a> Decoder<'a> {
-    fn print(&mut self, write: impl FnOnce(&mut String)) {
+    fn print(&mut self, write: impl FnOnce(&mut Json)) {
         if let Some(json) = &mut self.json {
             write(json);
         }
@@ -150,10 +151,7 @@ impl<'a> Decoder<'a> {
         let avro = self.avro;
         self.print(|json| {
             if is_ambiguous(avro, branches, position, &json[start..]) {
-                let mut wrapper = String::from("{");
-                write_key(&mut wrapper, 0, avro.types[branches[position]].label());
-                json.insert_str(start, &wrapper);
-                json.push('}');
+                json.wrap(start, avro.types[branches[position]].label());
             }
         });
         Ok(())
@@ -175,11 +173,11 @@ impl<'a> Decoder<'a> {
             }
             Type::Float => {
                 let value = f32::from_le_bytes(self.array()?);
-                self.print(|json| write_float(json, value));
+                self.print(|json| json.push_float(value));
             }
             Type::Double => {
                 let value = f64::from_le_bytes(self.array()?);
-                self.print(|json| write_float(json, value));
+                self.print(|json| json.push_float(value));
             }
             Type::String { .. } => {
                 let text = self.string()?;
@@ -218,7 +216,7 @@ impl<'a> Decoder<'a> {
         let decimal = decimal.ok_or_else(|| {
             Mismatch::new(format!("the decimal has more than {DECIMAL_DIGITS_MAX} digits"))
         })?;
-        self.print(|json| write_string(json, &decimal.format()));
+        self.print(|json| json.push_quoted_number(decimal.format()));
         Ok(())
     }
 }
@@ -253,16 +251,32 @@ fn write_binary(json: &mut String, bytes: &[u8], meaning: Binary) {
     }
 }
 
+/// Whether the object that continues with `members` has the form `{"TYPE": value}`.
+fn names_branch(avro: &Avro, branches: &[TypeId], members: &str) -> bool {
+    let Some((key, rest)) = members.strip_prefix('"').and_then(|rest| rest.split_once("\":"))
+    else {
+        return false;
+    };
+    let Some(named) = avro.branch_named(branches, key) else { return false };
+    let may_fit = match avro.types[branches[named]] {
+        Type::Record { .. } | Type::Map(_) => rest.starts_with('{'),
+        Type::Null => rest.starts_with('n'),
+        _ => true,
+    };
+    let mut values = serde_json::Deserializer::from_str(rest).into_iter::<serde::de::IgnoredAny>();
+    may_fit && values.next().is_some() && !rest[values.byte_offset()..].starts_with(',')
+}
+
 /// Whether encoding `bare`, the JSON of the branch at `position`, might select another branch.
 fn is_ambiguous(avro: &Avro, branches: &[TypeId], position: usize, bare: &str) -> bool {
     let kind = |branch: &TypeId| &avro.types[*branch];
     let own = kind(&branches[position]);
     if let Some(members) = bare.strip_prefix('{') {
         // Encoding an object again would make nested unions quadratic, so its keys decide.
-        let first_key = members.split('"').nth(1);
+
         let rivals =
             if matches!(own, Type::Fixed { .. }) { branches } else { &branches[..position] };
-        return first_key.is_some_and(|key| avro.branch_named(branches, key).is_some())
+        return names_branch(avro, branches, members)
             || rivals.iter().any(|rival| match (kind(rival), own) {
                 (Type::Record { index, .. }, Type::Record { fields, .. }) => {
                     fields.iter().all(|field| index.contains_key(&field.name))

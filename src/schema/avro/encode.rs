@@ -4,8 +4,9 @@ use super::logical::{DURATION_PARTS, Decimal};
 use super::model::{Avro, Binary, Field, Temporal, Type, TypeId};
 use crate::limits::schema::{DEPTH_MAX, ENCODE_STEPS_FREE, OUTPUT_BYTES_MAX, VALUES_PER_BYTE};
 use crate::schema::document::{Node, Value};
-use crate::schema::error::{Mismatch, quoted};
+use crate::schema::error::{Error, Mismatch, quoted};
 use crate::schema::source::Guid;
+use crate::schema::value::{Encoded, parse_float, parse_integer};
 use crate::schema::wire::write_zigzag;
 use base64::Engine;
 use base64::engine::general_purpose::{STANDARD_NO_PAD, URL_SAFE_NO_PAD};
@@ -29,18 +30,22 @@ pub(super) struct Encoder<'a> {
     out: Vec<u8>,
     steps_left: usize,
     depth: usize,
+    /// Counts the fields that the input lacked.
+    filled: usize,
+    /// The first value that is probably a mistake.
+    doubt: Option<Mismatch>,
 }
 
 impl<'a> Encoder<'a> {
     /// An encoder with the budget for a JSON text of this length.
     pub(super) fn new(avro: &'a Avro, json_bytes: usize) -> Encoder<'a> {
         let steps_left = ENCODE_STEPS_FREE + json_bytes * VALUES_PER_BYTE;
-        Encoder { avro, out: Vec::new(), steps_left, depth: 0 }
+        Encoder { avro, out: Vec::new(), steps_left, depth: 0, filled: 0, doubt: None }
     }
 
     /// The bytes that were written.
-    pub(super) fn finish(self) -> Vec<u8> {
-        self.out
+    pub(super) fn finish(self) -> Encoded {
+        Encoded { bytes: self.out, warning: self.doubt.map(|doubt| Error::from(doubt).to_string()) }
     }
 
     fn spend(&mut self, steps: usize) -> Result<(), Mismatch> {
@@ -103,6 +108,8 @@ impl<'a> Encoder<'a> {
         }
         let natural = notation == Notation::Natural;
         for (field, given) in fields.iter().zip(given) {
+            self.filled += usize::from(natural && given.is_none());
+            let had_doubt = self.doubt.is_some();
             let result = match (given, &field.default) {
                 (Some(value), _) => self.value(field.kind, value, notation),
                 (None, Some(default)) => self.value(
@@ -116,15 +123,15 @@ impl<'a> Encoder<'a> {
                 (None, None) => Err(Mismatch::new("it is missing, and has no default")),
             };
             result.map_err(|mismatch| mismatch.in_field(&field.name))?;
+            if !had_doubt {
+                self.doubt = self.doubt.take().map(|doubt| doubt.in_field(&field.name));
+            }
         }
         Ok(())
     }
 
     fn is_nullable(&self, id: TypeId) -> bool {
-        match &self.avro.types[id] {
-            Type::Union(branches) => branches.iter().any(|&branch| self.is_nullable(branch)),
-            kind => matches!(kind, Type::Null),
-        }
+        self.avro.branches(&id).any(|kind| matches!(kind, Type::Null))
     }
 
     fn array(&mut self, item: TypeId, items: &[Node], notation: Notation) -> Result<(), Mismatch> {
@@ -157,7 +164,7 @@ impl<'a> Encoder<'a> {
     }
 
     /// Appends `node` as the branch that it names, or else as the best one that it fits. Returns
-    /// the position of that branch.
+    /// the position of that branch. A record with missing fields must be the only record that fits.
     pub(super) fn union(
         &mut self,
         branches: &[TypeId],
@@ -175,11 +182,24 @@ impl<'a> Encoder<'a> {
             candidates.extend(rank.map(|rank| (if natural { rank } else { 1 }, at, node)));
         }
         candidates.sort_by_key(|&(rank, at, _)| (rank, at));
-        let start = self.out.len();
+        let (start, filled, had_doubt) = (self.out.len(), self.filled, self.doubt.is_some());
         let mut closest: Option<Mismatch> = None;
-        for &(_, at, value) in &candidates {
+        let is_record = |at: usize| matches!(self.avro.types[branches[at]], Type::Record { .. });
+        let has_rivals = candidates.iter().filter(|it| it.0 > 0 && is_record(it.1)).count() > 1;
+        let mut partial = Vec::new();
+        for &(rank, at, value) in &candidates {
+            if !partial.is_empty() && !is_record(at) {
+                continue;
+            }
             write_zigzag(&mut self.out, at as i64);
             match self.value(branches[at], value, notation) {
+                Ok(()) if has_rivals && rank > 0 && is_record(at) && self.filled > filled => {
+                    partial.push((
+                        at,
+                        self.out.split_off(start),
+                        self.doubt.take_if(|_| !had_doubt),
+                    ));
+                }
                 Ok(()) => return Ok(at),
                 Err(mismatch) if mismatch.fatal => return Err(mismatch),
                 Err(mismatch)
@@ -187,6 +207,20 @@ impl<'a> Encoder<'a> {
                 Err(mismatch) => closest = Some(mismatch),
             }
             self.out.truncate(start);
+            self.filled = filled;
+            self.doubt.take_if(|_| !had_doubt);
+        }
+        if partial.len() > 1 {
+            let labels =
+                self.avro.labels(&partial.iter().map(|it| branches[it.0]).collect::<Vec<_>>());
+            return Err(Mismatch::limit(format!(
+                "the object is ambiguous: it fits each of {labels}; write {{\"TYPE\": value}}"
+            )));
+        }
+        if let Some((at, bytes, doubt)) = partial.pop() {
+            self.out.extend(bytes);
+            (self.filled, self.doubt) = (filled + 1, self.doubt.take().or(doubt));
+            return Ok(at);
         }
         Err(closest.filter(|c| candidates.len() == 1 || c.depth() > 0).unwrap_or_else(|| {
             let labels = self.avro.labels(branches);
@@ -200,24 +234,25 @@ impl<'a> Encoder<'a> {
         match (kind, &node.value) {
             (Type::Null, Value::Null) => {}
             (Type::Boolean, Value::Bool(value)) => out.push(u8::from(*value)),
-            (Type::Int(temporal), _) => {
-                let value = integer(node, *temporal, notation, "an int")?;
-                write_zigzag(out, i32::try_from(value).or(Err("an int of 32 bits"))?.into());
+            (Type::Int(temporal) | Type::Long(temporal), _) => {
+                let is_int = matches!(kind, Type::Int(_));
+                let value =
+                    integer(node, *temporal, notation, if is_int { "an int" } else { "a long" })?;
+                if is_int && i32::try_from(value).is_err() {
+                    return Err("an int of 32 bits".to_owned());
+                }
+                write_zigzag(out, value);
+                if self.doubt.is_none() && notation == Notation::Natural && node.as_str().is_none()
+                {
+                    self.doubt =
+                        temporal.and_then(|temporal| temporal.doubt(value)).map(Mismatch::new);
+                }
             }
-            (Type::Long(temporal), _) => {
-                write_zigzag(out, integer(node, *temporal, notation, "a long")?);
+            (Type::Float, Value::Number(text) | Value::String(text)) => {
+                out.extend(float::<f32>(text, notation)?.to_le_bytes())
             }
-            (Type::Float | Type::Double, Value::Number(text) | Value::String(text)) => {
-                let special = matches!(text.as_str(), "NaN" | "Infinity" | "-Infinity");
-                let fits = |finite: bool| finite || special || notation != Notation::Natural;
-                let bytes = if matches!(kind, Type::Float) {
-                    let value = text.parse::<f32>().ok().filter(|value| fits(value.is_finite()));
-                    value.ok_or("a float")?.to_le_bytes().to_vec()
-                } else {
-                    let value = text.parse::<f64>().ok().filter(|value| fits(value.is_finite()));
-                    value.ok_or("a double")?.to_le_bytes().to_vec()
-                };
-                out.extend(bytes);
+            (Type::Double, Value::Number(text) | Value::String(text)) => {
+                out.extend(float::<f64>(text, notation)?.to_le_bytes())
             }
             (Type::Bytes(_) | Type::Fixed { .. } | Type::Enum { .. }, Value::String(_))
                 if notation == Notation::DefaultShape => {}
@@ -292,6 +327,16 @@ fn write_bytes(out: &mut Vec<u8>, bytes: &[u8]) {
     out.extend_from_slice(bytes);
 }
 
+/// A default is rounded, as Java rounds it.
+fn float<F: std::str::FromStr + Into<f64> + std::fmt::Debug + Copy>(
+    text: &str,
+    notation: Notation,
+) -> Result<F, String> {
+    parse_float(text).or_else(|expected| {
+        text.parse().ok().filter(|_| notation != Notation::Natural).ok_or(expected)
+    })
+}
+
 /// JavaScript writes large integers as strings, and data frames write `1.0`, so both are accepted.
 fn integer(
     node: &Node,
@@ -303,9 +348,9 @@ fn integer(
         (Some(value), ..) => Ok(value),
         _ if notation != Notation::Natural => Err(expected),
         (_, Value::String(text), Some(temporal)) => temporal.parse(text),
-        (_, Value::Number(text) | Value::String(text), _) => Decimal::parse(text)
-            .and_then(|decimal| i64::try_from(decimal.rescaled(0)?).ok())
-            .ok_or(expected),
+        (_, Value::Number(text) | Value::String(text), _) => {
+            parse_integer(text).and_then(|number| number.try_into().ok()).ok_or(expected)
+        }
         _ => Err(temporal.map_or(expected, Temporal::example)),
     }
 }

@@ -3,6 +3,7 @@
 use super::model::{Binary, Temporal, Type};
 use crate::limits::schema::DECIMAL_DIGITS_MAX;
 use crate::schema::document::Node;
+use crate::schema::error::quoted;
 use jiff::SignedDuration;
 use jiff::civil::{Date, DateTime, Time};
 use jiff::fmt::temporal::Pieces;
@@ -60,7 +61,109 @@ pub(super) fn binary(node: &Node, size: Option<usize>) -> Binary {
     }
 }
 
+/// What the stored numbers or bytes of a type stand for, if not for themselves.
+pub(super) fn meaning(kind: &Type) -> Option<String> {
+    Some(match kind {
+        Type::Int(temporal) | Type::Long(temporal) => match (*temporal)? {
+            Temporal::Date => "a date".to_owned(),
+            Temporal::Time(digits) => format!("a time in {}", unit(digits)),
+            Temporal::Timestamp(digits) => format!("a timestamp in {}", unit(digits)),
+            Temporal::LocalTimestamp(digits) => format!("a local timestamp in {}", unit(digits)),
+        },
+        Type::Bytes(meaning) | Type::Fixed { meaning, .. } => match meaning {
+            Binary::Plain => return None,
+            Binary::Decimal { scale, .. } => format!("a decimal of scale {scale}"),
+            Binary::BigDecimal => "a big-decimal".to_owned(),
+            Binary::Uuid => "a UUID".to_owned(),
+            Binary::Duration => "a duration".to_owned(),
+        },
+        _ => return None,
+    })
+}
+
+fn unit(digits: u32) -> &'static str {
+    ["seconds", "milliseconds", "microseconds", "nanoseconds"][digits as usize / 3]
+}
+
+/// The member of `node` that is meant to name a logical type.
+fn declaration(node: &Node) -> Option<&(String, Node)> {
+    let spellings = ["logicalType", "logical_type", "logical-type"];
+    node.members().iter().find(|(key, _)| spellings.iter().any(|it| key.eq_ignore_ascii_case(it)))
+}
+
+fn is_logical(kind: &Type) -> bool {
+    meaning(kind).is_some() || matches!(kind, Type::String { uuid: true })
+}
+
+/// Why the logical type of `node`, which was read as `kind`, is ignored.
+pub(super) fn ignored_in_type(node: &Node, kind: &Type) -> Option<String> {
+    let (key, name) = declaration(node).filter(|_| !is_logical(kind))?;
+    let is_quoted = |key| node.get(key).is_some_and(|number| number.as_str().is_some());
+    let cause = match kind {
+        _ if key != "logicalType" => format!("write {} as \"logicalType\"", quoted(key)),
+        Type::Bytes(_) | Type::Fixed { .. } if name.as_str() == Some("decimal") => {
+            match is_quoted("precision") || is_quoted("scale") {
+                true => "its precision and scale must be numbers, without quotes".to_owned(),
+                false => format!(
+                    "it needs a precision from 1 to {DECIMAL_DIGITS_MAX}, and a scale from 0 to that"
+                ),
+            }
+        }
+        _ => format!("Avro does not define it for this {}", kind.keyword()),
+    };
+    Some(format!("the logical type {} has no effect: {cause}", name.describe()))
+}
+
+/// The same for a field, whose type has these branches.
+pub(super) fn ignored_in_field<'a>(
+    node: &Node,
+    mut branches: impl Iterator<Item = &'a Type>,
+) -> Option<String> {
+    let what = match branches.find(|kind| is_logical(kind)) {
+        None => format!("the logical type {}", declaration(node)?.1.describe()),
+        Some(
+            Type::Bytes(Binary::Decimal { scale: 0, .. })
+            | Type::Fixed { meaning: Binary::Decimal { scale: 0, .. }, .. },
+        ) => {
+            format!("the scale {}", node.get("scale")?.describe())
+        }
+        Some(_) => return None,
+    };
+    Some(format!(
+        "{what} has no effect on a field; move it into the type: \"type\": {{\"type\": ..., \"logicalType\": ...}}"
+    ))
+}
+
 impl Temporal {
+    /// Why a stored number was probably meant in another unit.
+    pub(super) fn doubt(self, value: i64) -> Option<String> {
+        // The years 2001 to 2099.
+        const USUAL_SECONDS: std::ops::Range<i64> = 1_000_000_000..4_102_444_800;
+        match self {
+            Temporal::Timestamp(digits) | Temporal::LocalTimestamp(digits) => {
+                let meant = [0, 3, 6, 9].into_iter().find(|meant| {
+                    *meant != digits && USUAL_SECONDS.contains(&(value / 10i64.pow(*meant)))
+                })?;
+                let read = self.format(value).unwrap_or_else(|| "far in the future".to_owned());
+                Some(format!(
+                    "timestamp {value} looks like {}, but is read as {}: {read}",
+                    unit(meant),
+                    unit(digits)
+                ))
+            }
+            _ if self.format(value).is_some() => None,
+            Temporal::Date => Some(format!(
+                "{value} is read as days since 1970, outside the years 1 to 9999; write {}",
+                self.example()
+            )),
+            Temporal::Time(digits) => Some(format!(
+                "{value} is read as {} since midnight, outside the day; write {}",
+                unit(digits),
+                self.example()
+            )),
+        }
+    }
+
     fn unit_nanos(self) -> i128 {
         match self {
             Temporal::Date => DAY_NANOS,
@@ -130,7 +233,7 @@ impl Temporal {
 }
 
 /// A decimal number: `unscaled` divided by ten to the power of `scale`.
-pub(super) struct Decimal {
+pub(in crate::schema) struct Decimal {
     pub(super) unscaled: BigInt,
     pub(super) scale: i64,
 }
@@ -145,7 +248,7 @@ impl Decimal {
     }
 
     /// From digits with an optional sign, point and exponent.
-    pub(super) fn parse(text: &str) -> Option<Decimal> {
+    pub(in crate::schema) fn parse(text: &str) -> Option<Decimal> {
         let (mantissa, exponent) = text.split_once(['e', 'E']).unwrap_or((text, "0"));
         let (whole, fraction) = mantissa.split_once('.').unwrap_or((mantissa, ""));
         let unsigned = whole.strip_prefix(['+', '-']).unwrap_or(whole);
@@ -158,7 +261,7 @@ impl Decimal {
     }
 
     /// The unscaled value at another scale. `None` if that would lose digits.
-    pub(super) fn rescaled(self, scale: i64) -> Option<BigInt> {
+    pub(in crate::schema) fn rescaled(self, scale: i64) -> Option<BigInt> {
         let factor = BigInt::from(10).pow(u32::try_from(scale.abs_diff(self.scale)).ok()?);
         if scale >= self.scale {
             return Some(self.unscaled * factor);

@@ -12,11 +12,16 @@ mod parse;
 mod print;
 mod resolution;
 
+pub(super) use logical::Decimal;
 pub(super) use model::Avro;
 
 use super::Allowance;
+use super::cells::{Column, Empty, Kind};
 use super::compatibility::Findings;
-use super::document;
+use super::document::Node;
+use super::value::{Encoded, Json};
+use model::{Binary, Temporal, Type};
+
 use super::error::Error;
 use super::source::{Dependency, Printed};
 
@@ -52,18 +57,61 @@ impl Avro {
     }
 
     /// The datum as JSON.
-    pub(super) fn decode(&self, payload: &[u8]) -> Result<String, Error> {
-        let mut json = String::new();
+    pub(super) fn decode(&self, payload: &[u8]) -> Result<Json, Error> {
+        let mut json = Json::default();
         decode::decode(self, payload, Some(&mut json), &Allowance::unlimited())?;
         Ok(json)
     }
 
     /// The datum for a JSON value.
-    pub(super) fn encode(&self, json: &[u8]) -> Result<Vec<u8>, Error> {
-        let value = document::parse(document::payload_text(json)?).map_err(Error::Payload)?;
-        let mut encoder = encode::Encoder::new(self, json.len());
-        encoder.value(self.root, &value, encode::Notation::Natural)?;
+    pub(super) fn encode(&self, value: &Node, json_bytes: usize) -> Result<Encoded, Error> {
+        let mut encoder = encode::Encoder::new(self, json_bytes);
+        encoder.value(self.root, value, encode::Notation::Natural)?;
         Ok(encoder.finish())
+    }
+
+    pub(super) fn warnings(&self) -> Vec<String> {
+        self.warnings.clone()
+    }
+
+    /// What the field `name` takes, or the whole value.
+    pub(super) fn column(&self, name: Option<&str>) -> Option<Column> {
+        let (id, has_default) = match name {
+            None => (&self.root, false),
+            Some(name) => self.branches(&self.root).find_map(|kind| match kind {
+                Type::Record { fields, index, .. } => {
+                    index.get(name).map(|&at| (&fields[at].kind, fields[at].default.is_some()))
+                }
+                Type::Map(value) => Some((value, false)),
+                _ => None,
+            })?,
+        };
+        let kinds = self.branches(id).filter_map(|kind| {
+            Some(match kind {
+                Type::Null => return None,
+                Type::Int(None) | Type::Long(None) => Kind::Integer,
+                Type::Record { .. } => Kind::Record,
+                Type::String { .. }
+                | Type::Enum { .. }
+                | Type::Int(Some(Temporal::Date))
+                | Type::Bytes(Binary::Plain)
+                | Type::Fixed { meaning: Binary::Plain | Binary::Uuid, .. } => Kind::Text,
+                Type::Int(_) | Type::Long(_) => Kind::Time,
+                Type::Bytes(meaning) | Type::Fixed { meaning, .. } => match meaning {
+                    Binary::Decimal { scale: 0, precision: ..=38 } => Kind::Integer,
+                    Binary::Decimal { .. } | Binary::BigDecimal => Kind::Decimal,
+                    _ => Kind::Json,
+                },
+                _ => Kind::Json,
+            })
+        });
+        let empty = match &self.types[*id] {
+            _ if self.branches(id).any(|kind| matches!(kind, Type::Null)) => Empty::Null,
+            Type::String { uuid: false } | Type::Bytes(Binary::Plain) => Empty::Text,
+            _ if has_default => Empty::Absent,
+            _ => Empty::Text,
+        };
+        Some(Column { kind: kinds.min().unwrap_or(Kind::Text), empty })
     }
 
     /// Whether this schema reads all data of `writer`.

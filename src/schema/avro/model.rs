@@ -11,6 +11,8 @@ pub(super) type TypeId = usize;
 pub(in crate::schema) struct Avro {
     pub(super) types: Vec<Type>,
     pub(super) root: TypeId,
+    /// Of the logical types that have no effect.
+    pub(super) warnings: Vec<String>,
 }
 
 /// An Avro type.
@@ -130,6 +132,15 @@ impl Type {
 }
 
 impl Avro {
+    /// The branches of a union, or any other type alone.
+    pub(super) fn branches<'a>(&'a self, id: &'a TypeId) -> impl Iterator<Item = &'a Type> {
+        let ids = match &self.types[*id] {
+            Type::Union(branches) => branches,
+            _ => std::slice::from_ref(id),
+        };
+        ids.iter().map(|&id| &self.types[id])
+    }
+
     /// The position of the branch that the key of `{"TYPE": value}` names.
     pub(super) fn branch_named(&self, branches: &[TypeId], key: &str) -> Option<usize> {
         let types = || branches.iter().map(|&branch| &self.types[branch]);

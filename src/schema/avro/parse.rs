@@ -8,6 +8,7 @@ use super::logical;
 use super::model::{
     Avro, Field, Name, PRIMITIVES, Type, TypeId, defined_name, full_name, split_name,
 };
+use crate::limits::schema::MESSAGES_MAX;
 use crate::limits::schema::NAME_BYTES_MAX;
 use crate::schema::document::{self, Node, Value};
 use crate::schema::error::{Error, cause, quoted};
@@ -23,6 +24,7 @@ pub(super) struct Parser {
     /// The first type of the current document.
     first: TypeId,
     strict: bool,
+    warnings: Vec<Fault>,
     /// If present, unknown names are collected here, and are no error.
     undefined: Option<BTreeSet<String>>,
 }
@@ -39,6 +41,8 @@ impl Parser {
         (self.first, self.strict) = (self.avro.types.len(), strict);
         let located = |(at, cause)| Error::Invalid(format!("{}: {cause}", position(text, at)));
         self.avro.root = self.schema(&root, "").map_err(located)?;
+        let warnings = self.warnings.drain(..).take(MESSAGES_MAX);
+        self.avro.warnings = warnings.map(|warning| located(warning).to_string()).collect();
         if strict {
             self.check_defaults(text.len()).map_err(located)?;
         }
@@ -65,6 +69,14 @@ impl Parser {
     }
 
     fn schema(&mut self, node: &Node, namespace: &str) -> Result<TypeId, Fault> {
+        let id = self.kind(node, namespace)?;
+        self.warnings.extend(
+            logical::ignored_in_type(node, &self.avro.types[id]).map(|cause| (node.at, cause)),
+        );
+        Ok(id)
+    }
+
+    fn kind(&mut self, node: &Node, namespace: &str) -> Result<TypeId, Fault> {
         let keyword = match &node.value {
             Value::String(name) => return self.named(name, node, namespace),
             Value::Array(branches) => return self.union(branches, namespace),
@@ -200,6 +212,10 @@ impl Parser {
 
     fn field(&mut self, node: &Node, namespace: &str) -> Result<Field, Fault> {
         let kind = self.schema(member(node, "type", "a field")?, namespace)?;
+        self.warnings.extend(
+            logical::ignored_in_field(node, self.avro.branches(&kind))
+                .map(|cause| (node.at, cause)),
+        );
         if let Some(order) = node.get("order") {
             let known = |name: &&str| order.as_str().is_some_and(|o| o.eq_ignore_ascii_case(name));
             if !["ascending", "descending", "ignore"].iter().any(known) {

@@ -1,6 +1,7 @@
 //! Whether one Avro schema reads all data of another: the specification's resolution rules.
-//! As in Java, logical types play no part.
+//! As in Java, logical types play no part in the verdict.
 
+use super::logical::meaning;
 use super::model::{Avro, Field, Type, TypeId};
 use crate::schema::compatibility::Findings;
 use crate::schema::error::quoted;
@@ -32,6 +33,22 @@ fn corresponds(reader: &Type, writer: &Type) -> bool {
         _ => reader.name().zip(writer.name()).is_none_or(|(reader, writer)| {
             reader.short() == writer.short() || reader.aliases.contains(&writer.full)
         }),
+    }
+}
+
+/// How values change between types that correspond.
+fn alteration(reader: &Type, writer: &Type) -> Option<&'static str> {
+    match (reader, writer) {
+        _ if meaning(reader) != meaning(writer) => Some("without any conversion"),
+        (Type::Float, Type::Int(_) | Type::Long(_)) | (Type::Double, Type::Long(_)) => {
+            Some("which rounds large numbers")
+        }
+        (Type::String { .. }, Type::Bytes(_)) => Some("which holds only UTF-8"),
+        (Type::Enum { index, has_default: true, .. }, Type::Enum { symbols, .. }) => symbols
+            .iter()
+            .any(|symbol| !index.contains_key(symbol))
+            .then_some("which turns the symbols that it lacks into its default"),
+        _ => None,
     }
 }
 
@@ -67,6 +84,14 @@ impl Resolution<'_> {
     fn compare(&mut self, reader_id: TypeId, writer_id: TypeId) -> bool {
         let (reader, writer) = (&self.reader.types[reader_id], &self.writer.types[writer_id]);
         let (reads, wrote) = (self.findings.reader, self.findings.writer);
+        if corresponds(reader, writer)
+            && let Some(effect) = alteration(reader, writer)
+        {
+            let [own, written] =
+                [reader, writer].map(|kind| meaning(kind).unwrap_or_else(|| describe(kind)));
+            self.findings
+                .alters(format_args!("{written} in {wrote} is read as {own} in {reads}, {effect}"));
+        }
         match (reader, writer) {
             (_, Type::Union(branches)) => {
                 branches.iter().fold(true, |all, &branch| self.pair(reader_id, branch) & all)
@@ -102,6 +127,7 @@ impl Resolution<'_> {
                         lost.join(", ")
                     ))
             }
+            (_, Type::Enum { symbols, .. }) => self.findings.spend(symbols.len()),
             (Type::Record { fields, .. }, Type::Record { fields: written, index, .. }) => {
                 fields.iter().fold(true, |all, field| self.field(field, written, index) & all)
             }
@@ -116,7 +142,10 @@ impl Resolution<'_> {
         let writer = &self.writer.types[writer_id];
         let mark = self.findings.mark();
         let mut tried = false;
-        for &branch in branches {
+        // A reader prefers the writer's own type to a promotion.
+        let same =
+            branches.iter().find(|&&branch| self.reader.types[branch].label() == writer.label());
+        for &branch in same.into_iter().chain(branches) {
             if corresponds(&self.reader.types[branch], writer) {
                 tried = true;
                 if self.pair(branch, writer_id) {

@@ -35,7 +35,7 @@ pub(super) struct Node {
 }
 
 /// The keywords without subschemas that the compatibility rules compare.
-const CONSTRAINTS: [&str; 18] = [
+const CONSTRAINTS: [&str; 20] = [
     "type",
     "enum",
     "const",
@@ -50,6 +50,8 @@ const CONSTRAINTS: [&str; 18] = [
     "minItems",
     "maxItems",
     "uniqueItems",
+    "minContains",
+    "maxContains",
     "minProperties",
     "maxProperties",
     "required",
@@ -86,6 +88,17 @@ impl Node {
     pub(super) fn map(&self, keyword: &str) -> &BTreeMap<String, NodeId> {
         static NONE: BTreeMap<String, NodeId> = BTreeMap::new();
         self.maps.get(keyword).unwrap_or(&NONE)
+    }
+
+    /// The values of a constraint that has one, or a list of them.
+    pub(super) fn values(&self, keyword: &str) -> &[Value] {
+        self.constraints.get(keyword).map_or(&[], |value| {
+            value.as_array().map_or(std::slice::from_ref(value), Vec::as_slice)
+        })
+    }
+
+    pub(super) fn lists(&self, keyword: &str, name: &str) -> bool {
+        self.values(keyword).iter().any(|value| value == name)
     }
 
     /// Whether it restricts values by other means than `allOf`, `anyOf` and `oneOf`.
@@ -127,6 +140,9 @@ impl Graph {
             if modern || children.is_empty() {
                 node.constraints = constraints(schema);
                 for (keyword, key, child) in subschemas(schema) {
+                    if !modern && keyword.starts_with("unevaluated") {
+                        continue;
+                    }
                     let inner = resolver.in_subresource(draft.create_resource_ref(child));
                     children.push((keyword, key, (child, inner.map_err(invalid)?, draft)));
                 }
@@ -155,6 +171,19 @@ impl Graph {
         let graph = Graph { nodes, root: if *root == Value::Bool(false) { FALSE } else { 2 } };
         graph.check_patterns()?;
         Ok(graph)
+    }
+
+    /// A subschema, and those that may describe the same value through it.
+    pub(super) fn applied(&self, id: NodeId) -> impl Iterator<Item = &Node> {
+        self.applied_by(&self.nodes[id])
+    }
+
+    pub(super) fn applied_by<'a>(&'a self, node: &'a Node) -> impl Iterator<Item = &'a Node> {
+        let mut pending = Vec::new();
+        std::iter::successors(Some(node), move |node| {
+            pending.extend(node.in_place().filter(|id| !node.list("not").contains(id)));
+            pending.pop().map(|id| &self.nodes[id])
+        })
     }
 
     fn check_patterns(&self) -> Result<(), Error> {
@@ -259,6 +288,9 @@ fn constraints(schema: &Value) -> Map<String, Value> {
             let moved = flag.then(|| constraints.remove(bound)).flatten();
             constraints.extend(moved.map(|value| (exclusive.to_owned(), value)));
         }
+    }
+    if schema.get("contains").is_some() {
+        constraints.entry("minContains").or_insert(1.into());
     }
     if let Some(all) = schema.get("dependencies").and_then(Value::as_object) {
         let lists = all.iter().filter(|(_, names)| names.is_array());

@@ -2,9 +2,11 @@
 
 mod graph;
 mod metered;
+mod pattern;
 mod rules;
 
 use super::Allowance;
+use super::cells::{Column, Empty, Kind};
 use super::compatibility::{Findings, Policy};
 use super::document::{self, Node};
 use super::error::{Error, Mismatch, cause, quoted};
@@ -77,6 +79,7 @@ fn read(text: &str) -> Result<(Node, Value, Draft), Error> {
     if let Some(members) = value.as_object_mut() {
         members.insert("$schema".to_owned(), address.into());
     }
+    pattern::translate_all(&mut value);
     Ok((root, value, draft))
 }
 
@@ -147,6 +150,54 @@ impl JsonSchema {
     /// The schema's `title`.
     pub(super) fn title(&self) -> Option<String> {
         self.title.clone()
+    }
+
+    /// What the property `name` takes, or the whole value.
+    pub(super) fn column(&self, name: Option<&str>) -> Option<Column> {
+        let graph = &self.graph;
+        let mut subschemas: Vec<_> = graph.applied(graph.root).collect();
+        let is_required =
+            subschemas.iter().any(|node| name.is_some_and(|name| node.lists("required", name)));
+        if let Some(name) = name {
+            let mut ids: Vec<_> = subschemas
+                .iter()
+                .filter_map(|node| node.map("properties").get(name).copied())
+                .collect();
+            if ids.is_empty() {
+                ids.extend(subschemas.iter().map(|node| node.single("additionalProperties")));
+            }
+            if ids.contains(&graph::FALSE) {
+                return None;
+            }
+            subschemas = ids.into_iter().flat_map(|id| graph.applied(id)).collect();
+        }
+        let has = |kind| subschemas.iter().any(|node| node.lists("type", kind));
+        let listed = || {
+            subschemas
+                .iter()
+                .flat_map(|node| node.values("enum").iter().chain(node.values("const")))
+        };
+        let kind = match () {
+            () if has("string") || listed().any(Value::is_string) => Kind::Text,
+            () if has("number") || has("boolean") || has("array") || listed().next().is_some() => {
+                Kind::Json
+            }
+            () if has("object")
+                || subschemas.iter().any(|node| !node.map("properties").is_empty()) =>
+            {
+                Kind::Record
+            }
+            () if has("integer") => Kind::Integer,
+            () => Kind::Text,
+        };
+        let empty = if has("null") {
+            Empty::Null
+        } else if is_required {
+            Empty::Text
+        } else {
+            Empty::Absent
+        };
+        Some(Column { kind, empty })
     }
 
     /// Checks that `payload` is JSON that this schema accepts.
@@ -221,11 +272,6 @@ pub(super) fn reserve_tree(payload: &[u8], allowance: &Allowance<'_>) -> Result<
         }
     }
     allowance.reserve(bytes)
-}
-
-/// A JSON payload on one line.
-pub(super) fn compact(payload: &[u8]) -> Result<String, Error> {
-    Ok(document::parse(document::payload_text(payload)?).map_err(Error::Payload)?.compact())
 }
 
 fn depth(value: &Value) -> usize {

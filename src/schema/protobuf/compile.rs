@@ -1,5 +1,6 @@
 //! Turns Protobuf text or a descriptor, and its imports, into a linked file.
 
+use super::layout::Layout;
 use super::{built_in, checks};
 use crate::limits::schema::{NAME_BYTES_MAX, OPTION_DEPTH_MAX, REFERENCE_DEPTH_MAX};
 use crate::schema::error::{Error, cause, quoted};
@@ -22,20 +23,63 @@ const ROOT: &str = "default";
 /// The field `dependency` of a file's descriptor.
 const IMPORT_TAG: i32 = 3;
 
-/// The linked file, and its descriptor as it was written: with relative names, options in order.
+/// What a file may contain.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Checks {
+    /// What protoc accepts.
+    Strict,
+    /// What can be linked.
+    Lenient,
+    /// Also unknown options, as other registries allow. The linked file lacks those that do not affect payloads.
+    AnyOptions,
+}
+
+pub(super) struct Compiled {
+    pub(super) file: FileDescriptor,
+    /// With relative names, and options in order.
+    pub(super) written: FileDescriptorProto,
+    pub(super) layout: Layout,
+}
+
 pub(super) fn compile(
     text: &str,
     dependencies: &[Dependency],
-    strict: bool,
-) -> Result<(FileDescriptor, FileDescriptorProto), Error> {
+    checks: Checks,
+) -> Result<Compiled, Error> {
     let unit = Unit::parse(ROOT, text)?;
-    let mut linker = Linker { pool: DescriptorPool::new(), dependencies, chain: Vec::new() };
+    let mut linker =
+        Linker { pool: DescriptorPool::new(), dependencies, checks, chain: Vec::new() };
     linker.link(&unit)?;
     let file = linker.pool.get_file_by_name(ROOT).expect("invariant: the file was just linked");
-    if strict {
+    if checks == Checks::Strict {
         checks::check(&file).map_err(|(path, cause)| unit.error(&path, cause))?;
     }
-    Ok((file, unit.descriptor))
+    let layout = Layout::of(&file, &unit.descriptor, unit.encoded.is_some());
+    Ok(Compiled { file, written: unit.descriptor, layout })
+}
+
+/// Removes the uninterpreted options that do not affect payloads from a descriptor, at any depth.
+fn drop_options(descriptor: &mut DynamicMessage) {
+    let matters = |option: &Value| {
+        let option = option
+            .as_message()
+            .and_then(|it| it.transcode_to::<UninterpretedOption>().ok())
+            .unwrap_or_default();
+        let names = ["packed", "map_entry", "allow_alias", "default", "json_name"];
+        matches!(&option.name[..], [name] if !name.is_extension && names.contains(&name.name_part.as_str()))
+    };
+    for (field, value) in descriptor.fields_mut() {
+        match value {
+            Value::List(options) if field.name() == "uninterpreted_option" => {
+                options.retain(matters)
+            }
+            Value::List(items) => {
+                items.iter_mut().filter_map(Value::as_message_mut).for_each(drop_options)
+            }
+            Value::Message(inner) => drop_options(inner),
+            _ => {}
+        }
+    }
 }
 
 /// The import paths of a text; none if it does not parse.
@@ -119,6 +163,7 @@ fn syntax_error(name: &str, text: &str, error: &protox::Error) -> Error {
 struct Linker<'a> {
     pool: DescriptorPool,
     dependencies: &'a [Dependency],
+    checks: Checks,
     /// The files that are waiting for their imports.
     chain: Vec<String>,
 }
@@ -152,6 +197,11 @@ impl Linker<'_> {
         self.chain.pop();
         match &unit.encoded {
             Some(encoded) => self.pool.decode_file_descriptor_proto(encoded.as_slice()),
+            None if self.checks == Checks::AnyOptions => {
+                let mut descriptor = unit.descriptor.transcode_to_dynamic();
+                drop_options(&mut descriptor);
+                self.pool.decode_file_descriptor_proto(descriptor.encode_to_vec().as_slice())
+            }
             None => self.pool.add_file_descriptor_proto(unit.descriptor.clone()),
         }
         .map_err(|error| {

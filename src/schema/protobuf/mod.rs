@@ -3,22 +3,31 @@
 mod built_in;
 mod checks;
 mod compile;
+mod encode;
+mod layout;
 mod payload;
 mod print;
 mod rules;
 mod walk;
 
+use super::cells::Column;
 use super::compatibility::Findings;
+use super::document::Node;
 use super::error::{Error, cause, quoted};
 use super::source::{Dependency, Printed, check_size};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use compile::{Checks, Compiled};
+use layout::Layout;
 use prost_reflect::{FileDescriptor, MessageDescriptor};
 
 /// A linked `.proto` file.
 pub(super) struct Protobuf {
     file: FileDescriptor,
     required: payload::Required,
+    layout: Layout,
+    /// The texts with `map<>` for every map, if those are others than the stored ones.
+    with_map_fields: Option<Printed>,
 }
 
 /// The imports of a text that are not built in.
@@ -36,18 +45,73 @@ impl Protobuf {
         strict: bool,
     ) -> Result<(Protobuf, Printed), Error> {
         guarded(Error::Invalid, || {
-            let (mut file, mut written) = compile::compile(text, dependencies, strict)?;
-            let mut plain = print::print(&file, &written, false);
+            let checks = if strict { Checks::Strict } else { Checks::Lenient };
+            let mut compiled = match compile::compile(text, dependencies, checks) {
+                Err(_) if !strict => {
+                    let compiled = compile::compile(text, dependencies, Checks::AnyOptions)?;
+                    return Ok((Protobuf::new(compiled, None), Printed::new(text, text)?));
+                }
+                result => result?,
+            };
+            let plain = print::print(&compiled.file, &compiled.written, &compiled.layout, false);
             // A descriptor can say what no text can. The schema in use is the one that is stored.
             if plain != text {
                 check_size(&plain)?;
-                (file, written) = compile::compile(&plain, dependencies, strict)?;
-                plain = print::print(&file, &written, false);
+                compiled = Compiled {
+                    layout: compiled.layout,
+                    ..compile::compile(&plain, dependencies, checks)?
+                };
             }
-            let printed = Printed::new(&plain, &print::print(&file, &written, true))?;
-            let required = payload::required_fields(file.parent_pool());
-            Ok((Protobuf { file, required }, printed))
+            let texts = |layout| {
+                let [plain, normalized] = [false, true].map(|normalize| {
+                    print::print(&compiled.file, &compiled.written, layout, normalize)
+                });
+                Printed::new(&plain, &normalized)
+            };
+            let (printed, fields) = (texts(&compiled.layout)?, Layout::default());
+            let with_map_fields =
+                compiled.layout.declares_entries().then(|| texts(&fields)).transpose()?;
+            Ok((Protobuf::new(compiled, with_map_fields), printed))
         })
+    }
+
+    fn new(Compiled { file, layout, .. }: Compiled, with_map_fields: Option<Printed>) -> Self {
+        Self {
+            required: payload::required_fields(file.parent_pool()),
+            file,
+            layout,
+            with_map_fields,
+        }
+    }
+
+    pub(super) fn with_map_fields(&self) -> Option<&Printed> {
+        self.with_map_fields.as_ref()
+    }
+
+    pub(super) fn warnings(&self) -> Vec<String> {
+        Vec::from_iter(self.layout.warning())
+    }
+
+    /// What the field `name` of the message at `path` takes.
+    pub(super) fn column(&self, path: &[u32], name: Option<&str>) -> Option<Column> {
+        encode::column(&self.message(path).ok()?, name?)
+    }
+
+    /// The message at `path` for a JSON value.
+    pub(super) fn encode(&self, value: &Node, path: &[u32]) -> Result<Vec<u8>, Error> {
+        let message = self.message(path)?;
+        let is_assumed = || path.is_empty() && self.file.messages().nth(1).is_some();
+        match guarded(Error::Payload, || Ok(encode::encode(&message, value, &self.required)?)) {
+            Err(Error::Payload(cause))
+                if cause.starts_with(encode::UNKNOWN_FIELD) && is_assumed() =>
+            {
+                Err(Error::Payload(format!(
+                    "{cause}; no message was named, so the value is a {}",
+                    message.full_name()
+                )))
+            }
+            result => result,
+        }
     }
 
     /// The file's descriptor in base64.
@@ -57,13 +121,9 @@ impl Protobuf {
 
     /// The message that a record's path leads to. The empty path is the first message.
     pub(super) fn message(&self, path: &[u32]) -> Result<MessageDescriptor, Error> {
-        let (&first, rest) = path.split_first().unwrap_or((&0, &[]));
         // Most serializers count the hidden entry messages of maps, but Java's can leave them out.
         let follow = |count_entries: bool| {
-            rest.iter().try_fold(self.file.messages().nth(first as usize)?, |outer, &index| {
-                let nested = outer.child_messages();
-                nested.filter(|m| count_entries || !m.is_map_entry()).nth(index as usize)
-            })
+            layout::follow(&self.file, path, |m| count_entries || !m.is_map_entry())
         };
         follow(true).filter(|m| !m.is_map_entry()).or_else(|| follow(false)).ok_or_else(|| {
             Error::Payload(match path {

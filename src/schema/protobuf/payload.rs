@@ -1,28 +1,37 @@
-//! Protobuf messages to and from JSON, in the standard mapping with the file's own field names.
+//! Protobuf messages as JSON, in the standard mapping with the file's own field names.
 
 use super::walk::{TREE_BYTES_PER_BYTE_MAX, Walked, walk};
 use super::{Protobuf, guarded};
 use crate::limits::schema::{DEPTH_MAX, OUTPUT_BYTES_MAX};
 use crate::schema::Allowance;
-use crate::schema::document::{self, write_float, write_string};
+use crate::schema::document::write_string;
 use crate::schema::error::{Error, Mismatch, cause};
-use crate::schema::text::offset_of;
+use crate::schema::value::Json;
 use crate::schema::wire::Body;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use prost_reflect::prost::Message;
+
 use prost_reflect::{
-    DescriptorPool, DynamicMessage, FieldDescriptor, Kind, MapKey, ReflectMessage, Value,
+    DescriptorPool, DynamicMessage, FieldDescriptor, Kind, MapKey, MessageDescriptor,
+    ReflectMessage, Value,
 };
 use std::collections::BTreeMap;
 use std::fmt::Write;
 
 impl Protobuf {
-    fn read(&self, body: &Body<'_>) -> Result<DynamicMessage, Error> {
-        let descriptor = self.message(&body.path)?;
-        DynamicMessage::decode(descriptor.clone(), body.payload).map_err(|error| {
-            Error::Payload(format!("it is not a {}: {}", descriptor.full_name(), cause(&error)))
-        })
+    /// The message that a record holds. Where clients differ on a path, Java's reading applies only
+    /// if the payload fits it alone.
+    fn message_of(
+        &self,
+        body: &Body<'_>,
+        allowance: &Allowance<'_>,
+    ) -> Result<MessageDescriptor, Error> {
+        let usual = self.message(&body.path)?;
+        let fits = |message: &MessageDescriptor| {
+            self.walk(message, body, allowance).is_ok_and(|it| !it.has_unknown_fields)
+        };
+        let java = self.layout.message_for_java(&self.file, &body.path);
+        Ok(java.filter(|java| *java != usual && !fits(&usual) && fits(java)).unwrap_or(usual))
     }
 
     /// Checks that the payload is a message with all its required fields.
@@ -31,30 +40,23 @@ impl Protobuf {
         body: &Body<'_>,
         allowance: &Allowance<'_>,
     ) -> Result<(), Error> {
-        let walked = self.walk(body, allowance)?;
+        let descriptor = self.message_of(body, allowance)?;
+        let walked = self.walk(&descriptor, body, allowance)?;
         if !walked.may_be_incomplete {
             return Ok(());
         }
         allowance.reserve(walked.tree_bytes)?;
-        guarded(Error::Payload, || Ok(check_required(&self.read(body)?, &self.required)?))
+        guarded(Error::Payload, || Ok(check_required(&read(&descriptor, body)?, &self.required)?))
     }
 
-    /// Fails if the decoded message would exceed the allowance.
-    pub(in crate::schema) fn reserve_tree(
+    fn walk(
         &self,
+        descriptor: &MessageDescriptor,
         body: &Body<'_>,
         allowance: &Allowance<'_>,
-    ) -> Result<(), Error> {
-        if allowance.covers(body.payload.len() * TREE_BYTES_PER_BYTE_MAX) {
-            return Ok(());
-        }
-        allowance.reserve(self.walk(body, allowance)?.tree_bytes)
-    }
-
-    fn walk(&self, body: &Body<'_>, allowance: &Allowance<'_>) -> Result<Walked, Error> {
-        let descriptor = self.message(&body.path)?;
+    ) -> Result<Walked, Error> {
         guarded(Error::Payload, || {
-            walk(&descriptor, body.payload, &self.required, allowance).map_err(|mismatch| {
+            walk(descriptor, body.payload, &self.required, allowance).map_err(|mismatch| {
                 Error::Payload(format!(
                     "it is not a {}: {}",
                     descriptor.full_name(),
@@ -65,38 +67,27 @@ impl Protobuf {
     }
 
     /// The message as JSON. Fields without presence appear also when they have their default.
-    pub(in crate::schema) fn decode(&self, body: &Body<'_>) -> Result<String, Error> {
+    pub(in crate::schema) fn decode(
+        &self,
+        body: &Body<'_>,
+        allowance: &Allowance<'_>,
+    ) -> Result<Json, Error> {
+        let descriptor = self.message_of(body, allowance)?;
+        if !allowance.covers(body.payload.len() * TREE_BYTES_PER_BYTE_MAX) {
+            allowance.reserve(self.walk(&descriptor, body, allowance)?.tree_bytes)?;
+        }
         guarded(Error::Payload, || {
-            let mut json = String::new();
-            write_message(&mut json, &self.read(body)?, 0)?;
+            let mut json = Json::default();
+            write_message(&mut json, &read(&descriptor, body)?, 0)?;
             Ok(json)
         })
     }
+}
 
-    /// The message at `path` for a JSON value.
-    pub(in crate::schema) fn encode(&self, json: &[u8], path: &[u32]) -> Result<Vec<u8>, Error> {
-        let descriptor = self.message(path)?;
-        let text = document::payload_text(json)?;
-        let root = document::parse(text).map_err(Error::Payload)?;
-        guarded(Error::Payload, || {
-            let mut deserializer = serde_json::Deserializer::from_str(text);
-            let message = DynamicMessage::deserialize(descriptor.clone(), &mut deserializer)
-                .map_err(|e| {
-                    let mut reason = document::without_position(&e);
-                    // An unknown name is reported before its value, where the previous field ends.
-                    if e.to_string().starts_with("unrecognized field") {
-                        if path.is_empty() && self.file.messages().nth(1).is_some() {
-                            let name = descriptor.full_name();
-                            _ = write!(reason, "; no message was named, so the value is a {name}");
-                        }
-                        return Mismatch::new(reason);
-                    }
-                    root.locate(offset_of(text, e.line(), e.column()), Mismatch::new(reason))
-                })?;
-            check_required(&message, &self.required)?;
-            Ok(message.encode_to_vec())
-        })
-    }
+fn read(descriptor: &MessageDescriptor, body: &Body<'_>) -> Result<DynamicMessage, Error> {
+    DynamicMessage::decode(descriptor.clone(), body.payload).map_err(|error| {
+        Error::Payload(format!("it is not a {}: {}", descriptor.full_name(), cause(&error)))
+    })
 }
 
 /// The required fields of each message that has any, by its full name.
@@ -134,43 +125,40 @@ fn check_required(message: &DynamicMessage, required: &Required) -> Result<(), M
 }
 
 /// The messages of `google.protobuf` that are not objects of their fields in JSON.
-const SPECIAL: [&str; 16] = [
-    "Any",
-    "Timestamp",
-    "Duration",
-    "Struct",
-    "Value",
-    "ListValue",
-    "FieldMask",
-    "DoubleValue",
-    "FloatValue",
-    "Int64Value",
-    "UInt64Value",
-    "Int32Value",
-    "UInt32Value",
-    "BoolValue",
-    "StringValue",
-    "BytesValue",
-];
+pub(super) enum Special {
+    Any,
+    /// Stands for its only field.
+    Wrapper(FieldDescriptor),
+    /// Any JSON value.
+    Value,
+    /// A string of its own format.
+    Text,
+}
 
-fn special(message: &DynamicMessage) -> Option<&'static str> {
-    let descriptor = message.descriptor();
-    let name = descriptor.full_name().strip_prefix("google.protobuf.")?;
-    SPECIAL.into_iter().find(|special| *special == name)
+pub(super) fn special(message: &MessageDescriptor) -> Option<Special> {
+    Some(match message.full_name().strip_prefix("google.protobuf.")? {
+        "Any" => Special::Any,
+        "Value" => Special::Value,
+        "Timestamp" | "Duration" | "FieldMask" => Special::Text,
+        "Struct" | "ListValue" | "DoubleValue" | "FloatValue" | "Int64Value" | "UInt64Value"
+        | "Int32Value" | "UInt32Value" | "BoolValue" | "StringValue" | "BytesValue" => {
+            Special::Wrapper(message.get_field(1)?)
+        }
+        _ => return None,
+    })
 }
 
 // The library's own serializer recurses without bound through `Any`, fails on an `Any` of an
 // unknown type, and prints maps in random order. It serves only for the special messages.
-fn write_message(
-    json: &mut String,
-    message: &DynamicMessage,
-    depth: usize,
-) -> Result<(), Mismatch> {
+fn write_message(json: &mut Json, message: &DynamicMessage, depth: usize) -> Result<(), Mismatch> {
     if depth >= DEPTH_MAX {
         return Err(Mismatch::limit(format!("messages are nested more than {DEPTH_MAX} deep")));
     }
-    match special(message) {
-        Some("Any") => write_any(json, message, depth),
+    match special(&message.descriptor()) {
+        Some(Special::Wrapper(field)) if field.kind().as_message().is_none() => {
+            write_value(json, &message.get_field(&field), &field.kind(), depth)
+        }
+        Some(Special::Any) => write_any(json, message, depth),
         Some(_) => {
             let value = serde_json::to_value(message).map_err(|e| Mismatch::new(cause(&e)))?;
             _ = write!(json, "{value}");
@@ -184,7 +172,7 @@ fn write_message(
 }
 
 /// Writes the members of an object that has been opened, and closes it.
-fn write_fields(json: &mut String, message: &DynamicMessage, depth: usize) -> Result<(), Mismatch> {
+fn write_fields(json: &mut Json, message: &DynamicMessage, depth: usize) -> Result<(), Mismatch> {
     let mut member = |name: &str, value: &Value, kind: Kind| {
         write_key(json, name);
         write_value(json, value, &kind, depth + 1).map_err(|mismatch| mismatch.in_field(name))
@@ -201,7 +189,7 @@ fn write_fields(json: &mut String, message: &DynamicMessage, depth: usize) -> Re
     Ok(())
 }
 
-fn write_any(json: &mut String, any: &DynamicMessage, depth: usize) -> Result<(), Mismatch> {
+fn write_any(json: &mut Json, any: &DynamicMessage, depth: usize) -> Result<(), Mismatch> {
     let (url, bytes) = (any.get_field_by_number(1), any.get_field_by_number(2));
     let url = url.as_deref().and_then(Value::as_str).unwrap_or_default();
     let bytes = bytes.as_deref().and_then(Value::as_bytes).cloned().unwrap_or_default();
@@ -211,7 +199,9 @@ fn write_any(json: &mut String, any: &DynamicMessage, depth: usize) -> Result<()
     let name = url.rsplit('/').next().unwrap_or_default();
     let known = any.descriptor().parent_pool().get_message_by_name(name);
     match known.and_then(|descriptor| DynamicMessage::decode(descriptor, bytes.clone()).ok()) {
-        Some(inner) if special(&inner).is_none() => return write_fields(json, &inner, depth),
+        Some(inner) if special(&inner.descriptor()).is_none() => {
+            return write_fields(json, &inner, depth);
+        }
         Some(inner) => {
             write_key(json, "value");
             write_message(json, &inner, depth + 1)?;
@@ -225,7 +215,7 @@ fn write_any(json: &mut String, any: &DynamicMessage, depth: usize) -> Result<()
     Ok(())
 }
 
-fn write_key(json: &mut String, key: &str) {
+fn write_key(json: &mut Json, key: &str) {
     if !json.ends_with('{') {
         json.push(',');
     }
@@ -233,12 +223,7 @@ fn write_key(json: &mut String, key: &str) {
     json.push(':');
 }
 
-fn write_value(
-    json: &mut String,
-    value: &Value,
-    kind: &Kind,
-    depth: usize,
-) -> Result<(), Mismatch> {
+fn write_value(json: &mut Json, value: &Value, kind: &Kind, depth: usize) -> Result<(), Mismatch> {
     if json.len() > OUTPUT_BYTES_MAX {
         return Err(Mismatch::limit(format!("the JSON exceeds {OUTPUT_BYTES_MAX} bytes")));
     }
@@ -267,15 +252,15 @@ fn write_value(
     Ok(())
 }
 
-fn write_scalar(json: &mut String, value: &Value, kind: &Kind) {
+fn write_scalar(json: &mut Json, value: &Value, kind: &Kind) {
     match (value, kind) {
         (Value::Bool(value), _) => _ = write!(json, "{value}"),
         (Value::I32(value), _) => _ = write!(json, "{value}"),
         (Value::U32(value), _) => _ = write!(json, "{value}"),
-        (Value::I64(value), _) => _ = write!(json, "\"{value}\""),
-        (Value::U64(value), _) => _ = write!(json, "\"{value}\""),
-        (Value::F32(value), _) => write_float(json, *value),
-        (Value::F64(value), _) => write_float(json, *value),
+        (Value::I64(value), _) => json.push_quoted_number(value),
+        (Value::U64(value), _) => json.push_quoted_number(value),
+        (Value::F32(value), _) => json.push_float(*value),
+        (Value::F64(value), _) => json.push_float(*value),
         (Value::String(text), _) => write_string(json, text),
         (Value::Bytes(bytes), _) => write_string(json, &STANDARD.encode(bytes)),
         (Value::EnumNumber(number), Kind::Enum(values))

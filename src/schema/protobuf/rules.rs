@@ -1,6 +1,7 @@
 //! Whether one Protobuf file reads all data of another. Messages correspond by name, and fields
 //! by number.
 
+use super::encode::integer_range;
 use super::messages;
 use crate::schema::compatibility::Findings;
 use crate::schema::error::quoted;
@@ -89,6 +90,47 @@ fn type_name(field: &FieldDescriptor) -> String {
     }
 }
 
+/// The name without its package. A message that moves to another package is compared by its fields.
+fn local_name(message: &MessageDescriptor) -> &str {
+    message.full_name()[message.package_name().len()..].trim_start_matches('.')
+}
+
+fn range(kind: &Kind) -> Option<(i128, i128)> {
+    if *kind == Kind::Bool { Some((0, 1)) } else { integer_range(kind) }
+}
+
+/// How values change between fields with the same encoding.
+fn alteration(
+    field: &FieldDescriptor,
+    written: &FieldDescriptor,
+    findings: &mut Findings,
+) -> Option<String> {
+    match (field.kind(), written.kind()) {
+        _ if written.is_list() && !field.is_list() && !field.is_map() => {
+            Some("a list becomes one value".to_owned())
+        }
+        (Kind::String, Kind::Bytes) => Some("a string holds only UTF-8".to_owned()),
+        (Kind::Enum(own), Kind::Enum(other)) => {
+            other.values().take_while(|_| findings.spend(1)).find_map(|value| {
+                let moved = own
+                    .get_value_by_name(value.name())
+                    .filter(|it| it.number() != value.number())?;
+                Some(format!(
+                    "{} is written as {}, but expected as {}",
+                    value.name(),
+                    value.number(),
+                    moved.number()
+                ))
+            })
+        }
+        (own, other) => {
+            let ((least, most), written) = range(&own).zip(range(&other))?;
+            (written.0 < least || written.1 > most)
+                .then(|| format!("numbers outside {least} to {most} change"))
+        }
+    }
+}
+
 fn oneof(field: &FieldDescriptor) -> Option<OneofDescriptor> {
     field.containing_oneof().filter(|_| !field.field_descriptor_proto().proto3_optional())
 }
@@ -124,6 +166,12 @@ impl Rules<'_> {
             }
         }
         for field in reader.fields() {
+            if let Some(moved) =
+                writer.get_field_by_name(field.name()).filter(|it| it.number() != field.number())
+            {
+                let (name, own, other) = (field.name(), field.number(), moved.number());
+                self.findings.alters(format_args!("field {name} has number {other} in {wrote}, but {own} in {reads}, so it loses its value"));
+            }
             if let Some(written) = writer.get_field(field.number()) {
                 compatible &= self.field(&field, &written);
             }
@@ -133,6 +181,14 @@ impl Rules<'_> {
 
     fn field(&mut self, field: &FieldDescriptor, written: &FieldDescriptor) -> bool {
         let (reads, wrote) = (self.findings.reader, self.findings.writer);
+        if encoding(field) == encoding(written)
+            && let Some(effect) = alteration(field, written, self.findings)
+        {
+            let (name, own, other) = (field.name(), type_name(field), type_name(written));
+            self.findings.alters(format_args!(
+                "field {name} is {other} in {wrote}, and is read as {own} in {reads}: {effect}"
+            ));
+        }
         let mut differs = |own: &str, other: &str| {
             let (name, number) = (field.name(), field.number());
             self.findings.refuse(format_args!(
@@ -147,7 +203,7 @@ impl Rules<'_> {
                 // A map is a list of entries, whose message takes its name from the field.
                 let entries = (field.is_map() && (written.is_map() || written.is_list()))
                     || (written.is_map() && field.is_list());
-                if !entries && own.full_name() != other.full_name() {
+                if !entries && local_name(&own) != local_name(&other) {
                     return differs(&type_name(field), &type_name(written));
                 }
                 self.enqueue(own, other);

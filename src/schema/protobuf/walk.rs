@@ -25,6 +25,7 @@ pub(super) struct Walked {
     pub(super) tree_bytes: usize,
     /// A message lacks a required field, unless another part of it has that.
     pub(super) may_be_incomplete: bool,
+    pub(super) has_unknown_fields: bool,
 }
 
 pub(super) fn walk(
@@ -112,7 +113,10 @@ impl Walk<'_> {
             self.found.tree_bytes += VALUE_BYTES;
             let read = match Field::of(message, number) {
                 Some(field) => self.field(&field, wire, rest, depth),
-                None => self.skip(number, wire, rest),
+                None => {
+                    self.found.has_unknown_fields = true;
+                    self.skip(number, wire, rest)
+                }
             };
             let name =
                 || message.get_field(number).map_or(number.to_string(), |it| it.name().to_owned());

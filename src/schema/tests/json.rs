@@ -186,3 +186,67 @@ fn recursive_schemas_are_compared_and_validated() {
     let not_blank = parse(Json, r#"{"pattern":"^(?!\\s*$).+"}"#);
     assert!(not_blank.encode(br#""a""#, &[]).is_ok() && not_blank.encode(br#"" ""#, &[]).is_err());
 }
+
+#[test]
+fn patterns_are_read_as_javascript_reads_them() {
+    for (pattern, valid, invalid) in [
+        (r"^[\w-.]+@[\w-.]+$", "a-b.c@d", "a,b@d"),
+        (r"^[+-\d]{2}$", "-1", ",1"),
+        (r"^\<a\>$", "<a>", "a"),
+        (r"^{\p{L}+}$", "{é}", "é"),
+    ] {
+        let text =
+            serde_json::json!({ "properties": { "default": { "pattern": pattern } } }).to_string();
+        let fits = |value| {
+            parse(Json, &text)
+                .encode(serde_json::json!({ "default": value }).to_string().as_bytes(), &[])
+                .is_ok()
+        };
+        assert_eq!(
+            (fits(valid), fits(invalid), stored(Json, &text, false)),
+            (true, false, text.clone())
+        );
+    }
+}
+
+#[test]
+fn unevaluated_keywords_and_counts_of_contains_are_compared() {
+    let (id, note) = (
+        r#""properties":{"id":{"type":"string"}}"#,
+        r#""properties":{"id":{"type":"string"},"note":{"type":"string"}}"#,
+    );
+    let closed = r#""unevaluatedProperties":false"#;
+    for (both, old, new, refusal) in [
+        (closed, id, note, ""),
+        (closed, note, id, "is closed and lacks"),
+        (
+            &format!(r#"{closed},"allOf":[{{"properties":{{"note":true}}}}]"#),
+            id,
+            note,
+            "restricts the property",
+        ),
+        (
+            r#""unevaluatedItems":false"#,
+            r#""prefixItems":[true]"#,
+            r#""prefixItems":[true,{"type":"null"}]"#,
+            "",
+        ),
+        (
+            r#""unevaluatedItems":false"#,
+            r#""prefixItems":[true,true]"#,
+            r#""prefixItems":[true]"#,
+            "allows no value",
+        ),
+        (
+            r#""contains":{"const":1}"#,
+            r#""maxContains":9"#,
+            r#""minContains":3"#,
+            "minContains is 3",
+        ),
+    ] {
+        let [old, new] = [old, new].map(|own| {
+            format!(r#"{{"$schema":"https://json-schema.org/draft/2020-12/schema",{both},{own}}}"#)
+        });
+        check_change(Json, &old, &new, refusal);
+    }
+}

@@ -262,3 +262,20 @@ fn an_unknown_field_names_the_message_that_was_assumed() {
     let schema = parse(Protobuf, &proto3("message A {} message B { int32 n = 1; }"));
     fails(schema.encode(br#"{"n":1}"#, &[]), "no message was named, so the value is a p.A");
 }
+
+#[test]
+fn an_imported_message_may_move_to_another_package() {
+    let with = |package: &str, kind: &str| {
+        let import = format!("syntax = 'proto3'; package {package}; message Q {{ {kind} a = 1; }}");
+        parse_with(
+            Protobuf,
+            &proto3(&format!("import 'q.proto'; message M {{ {package}.Q q = 1; }}")),
+            &[("q.proto", &import)],
+        )
+        .expect("resolves")
+    };
+    let check = |kind| {
+        reasons(&with("v2", kind), &with("v1", "int32"), Level::Backward, Policy::Strict).len()
+    };
+    assert_eq!((check("int32"), check("string")), (0, 1));
+}

@@ -54,6 +54,11 @@ pub(crate) trait SourceConnector: Send + Sync {
         committed: watch::Receiver<Positions>,
     ) -> Reply<'a, Box<dyn Source>>;
 
+    /// How it reads CSV, if its values are rows of text.
+    fn csv(&self) -> Option<&crate::typed::csv::Options> {
+        None
+    }
+
     /// Work that lasts as long as the instance, also while no source is open.
     fn watch(&self) -> Option<BoxFuture<'static, ()>> {
         None

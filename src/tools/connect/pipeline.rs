@@ -92,10 +92,22 @@ impl Pipeline {
         if decode.is_some() && route.topics().is_empty() {
             return Err(top.invalid("decode", "needs a topic as the source"));
         }
+        let mut schemas = Schemas::parse(decode, encode, schema_registry)?;
+        let transform =
+            transform.map(|table| jq::Program::parse(table, schemas.encodes_key())).transpose()?;
+        if let Route::Import(source, _) = &route
+            && let Some(csv) = source.csv()
+        {
+            schemas.read_rows(
+                csv.key_column
+                    .clone()
+                    .filter(|_| !transform.as_ref().is_some_and(jq::Program::sets_key)),
+            );
+        }
         Ok(Self {
             name,
-            schemas: Schemas::parse(decode, encode, schema_registry)?,
-            transform: transform.map(jq::Program::parse).transpose()?,
+            schemas,
+            transform,
             dead_letter: dead_letter.map(|table| parse_dead_letter(table, &route)).transpose()?,
             route,
             record_bytes_max: record_bytes_max

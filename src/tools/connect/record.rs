@@ -14,6 +14,8 @@ pub(crate) struct Record {
     pub(crate) key: Option<Bytes>,
     /// The value; `None` is a tombstone.
     pub(crate) value: Option<Bytes>,
+    /// Where a decoded value has strings that stand for numbers.
+    pub(crate) numbers: Vec<u32>,
     /// The headers, in order.
     pub(crate) headers: Vec<Header>,
     /// Milliseconds since 1970; the time of writing if `None`.
@@ -30,7 +32,16 @@ impl Record {
     /// A record without headers or timestamp.
     pub(crate) fn new(key: Option<Bytes>, value: Option<Bytes>, origin: Origin) -> Self {
         let headers = Vec::new();
-        Self { key, value, headers, timestamp_ms: None, origin, fault: None, broadcast: false }
+        Self {
+            key,
+            value,
+            numbers: Vec::new(),
+            headers,
+            timestamp_ms: None,
+            origin,
+            fault: None,
+            broadcast: false,
+        }
     }
 
     /// The size of its key, value and headers.

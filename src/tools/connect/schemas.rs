@@ -7,10 +7,11 @@ use super::error::Error;
 use super::record::Record;
 use super::settings::Settings;
 use crate::client::Cluster;
-use crate::schema::SchemaId;
-use crate::schema_client::{self as schemas, Decoder, Encoder, Outside, Part, Registry, Selector};
+use crate::schema::{Allowance, Input, SchemaId};
+use crate::schema_client::{self as schemas, Outside, Registry, Selector};
+use crate::typed::{Decoder, Encoder, NumberFormats, Part};
 use bytes::Bytes;
-use std::sync::Arc;
+use std::sync::{Arc, Once};
 
 /// The sections `[decode]`, `[encode]` and `[schema_registry]`.
 #[derive(Default)]
@@ -21,6 +22,11 @@ pub(super) struct Schemas {
     /// Whether a key or value that names no schema passes unchanged.
     passes_plain: bool,
     encoded: Vec<Target>,
+    decoded_formats: NumberFormats,
+    encoded_formats: NumberFormats,
+    /// Whether values are rows of text, and the column from which the key comes.
+    has_rows: bool,
+    key_column: Option<String>,
 }
 
 /// The schema that a key or value is encoded with.
@@ -47,17 +53,29 @@ impl Schemas {
         let mut schemas = Self::default();
         if let Some(mut settings) = decode {
             let (key, value) = (settings.boolean("key")?, settings.boolean("value")?);
+            let formats = parse_formats(&mut settings)?;
+            schemas.decoded_formats = formats;
             let plain = settings.choice("without_schema", &[("reject", false), ("pass", true)])?;
             settings.finish()?;
+            for (name, is_on, format) in
+                [("key", key, formats.key), ("value", value, formats.value)]
+            {
+                if is_on == Some(false) && format.is_some() {
+                    return Err(
+                        settings.invalid(name, format!("cannot be false beside `{name}_format`"))
+                    );
+                }
+            }
             schemas.passes_plain = plain.unwrap_or(false);
-            schemas.decoded.extend(key.unwrap_or(false).then_some(Part::Key));
+            schemas.decoded.extend(key.unwrap_or(formats.key.is_some()).then_some(Part::Key));
             schemas.decoded.extend(value.unwrap_or(true).then_some(Part::Value));
             if schemas.decoded.is_empty() {
                 return Err(settings.invalid("value", "leaves nothing to decode; set key = true"));
             }
         }
-        if let Some(settings) = encode {
-            schemas.encoded = parse_targets(settings)?;
+        if let Some(mut settings) = encode {
+            schemas.encoded_formats = parse_formats(&mut settings)?;
+            schemas.encoded = parse_targets(settings, schemas.encoded_formats)?;
         }
         if let Some(mut settings) = registry {
             schemas.outside = Some(parse_outside(&mut settings)?);
@@ -75,7 +93,21 @@ impl Schemas {
 
     /// Whether there is an `[encode]`.
     pub(super) fn encodes(&self) -> bool {
+        !self.encoded.is_empty() || !self.encoded_formats.is_empty()
+    }
+
+    pub(super) fn encodes_key(&self) -> bool {
+        self.encoded_formats.key.is_some() || self.encoded.iter().any(|it| it.part == Part::Key)
+    }
+
+    /// Makes the encoders give text the types of the schema.
+    pub(super) fn read_rows(&mut self, key_column: Option<String>) {
+        (self.has_rows, self.key_column) = (true, key_column);
+    }
+
+    fn uses_registry(&self) -> bool {
         !self.encoded.is_empty()
+            || self.decoded.iter().any(|part| self.decoded_formats.of(*part).is_none())
     }
 
     /// Reaches the registry, and fetches the schemas to encode with. `None` if none is used.
@@ -83,9 +115,12 @@ impl Schemas {
         let registry = match &self.outside {
             _ if !self.decodes() && !self.encodes() => return Ok(None),
             Some(outside) => Registry::outside(outside)?,
+            None if !self.uses_registry() => Registry::through(cluster),
             None => Registry::of_cluster(cluster).await?,
         };
-        let mut encoders = Vec::new();
+        let with_format = |part| Some((part, Encoder::from(self.encoded_formats.of(part)?)));
+        let mut encoders: Vec<_> =
+            [Part::Key, Part::Value].into_iter().filter_map(with_format).collect();
         for Target { part, subject, version, message } in &self.encoded {
             let encoder = Encoder::new(&registry, subject, *version, message.as_deref()).await;
             let encoder = encoder.map_err(|error| match error {
@@ -95,17 +130,25 @@ impl Schemas {
                 )),
                 error => error.into(),
             })?;
+            for warning in encoder.warnings() {
+                purlin_base::warn!("subject {subject:?}: {warning}");
+            }
             encoders.push((*part, encoder));
         }
-        Ok(Some(Codec { schemas: self, decoder: Decoder::new(registry), encoders }))
+        Ok(Some(Codec {
+            schemas: self,
+            decoder: Decoder::new(Some(registry), self.decoded_formats),
+            encoders,
+            warned: Once::new(),
+        }))
     }
 
     /// Tests the registry and the subjects, and says what was found.
     pub(super) async fn check(&self, cluster: &Arc<Cluster>) -> Result<Vec<String>, Error> {
-        if self.open(cluster).await?.is_none() {
+        if !self.uses_registry() || self.open(cluster).await?.is_none() {
             return Ok(Vec::new());
         }
-        if let (Some(outside), false) = (&self.outside, self.encodes()) {
+        if let (Some(outside), []) = (&self.outside, &self.encoded[..]) {
             // Decoding alone makes no request before the first record. No schema has this id.
             if let Err(error) = Registry::outside(outside)?.source(SchemaId::Id(0)).await
                 && !matches!(error.code().map(|code| code / 100), Some(403 | 404))
@@ -120,12 +163,25 @@ impl Schemas {
     }
 }
 
-fn parse_targets(mut settings: Settings<'_>) -> Result<Vec<Target>, Error> {
+fn parse_formats(settings: &mut Settings<'_>) -> Result<NumberFormats, Error> {
+    Ok(NumberFormats {
+        key: settings.parsed("key_format", str::parse)?,
+        value: settings.parsed("value_format", str::parse)?,
+    })
+}
+
+fn parse_targets(mut settings: Settings<'_>, formats: NumberFormats) -> Result<Vec<Target>, Error> {
     let (mut targets, mut lacking) = (Vec::new(), None);
     for (part, [subject_key, version_key, message_key]) in ENCODE_KEYS {
         let version = settings.integer(version_key, 1..=i32::MAX as u64)?;
         let message = settings.string(message_key)?;
         match settings.string(subject_key)? {
+            Some(_) if formats.of(part).is_some() => {
+                return Err(settings.invalid(
+                    subject_key,
+                    format!("cannot be used with `{}_format`", part.name()),
+                ));
+            }
             Some(subject) => {
                 let version = version.map_or(Selector::Latest, |n| Selector::Number(n as i32));
                 targets.push(Target { part, subject, version, message });
@@ -135,7 +191,7 @@ fn parse_targets(mut settings: Settings<'_>) -> Result<Vec<Target>, Error> {
         }
     }
     settings.finish()?;
-    match lacking.or(targets.is_empty().then_some("subject")) {
+    match lacking.or((targets.is_empty() && formats.is_empty()).then_some("subject")) {
         Some(key) => Err(settings.missing(key, &format!("{key} = \"orders-value\""))),
         None => Ok(targets),
     }
@@ -176,6 +232,7 @@ pub(super) struct Codec<'a> {
     schemas: &'a Schemas,
     decoder: Decoder,
     encoders: Vec<(Part, Encoder)>,
+    warned: Once,
 }
 
 impl Codec<'_> {
@@ -187,6 +244,9 @@ impl Codec<'_> {
             let cause = match self.decoder.decode_bytes(part, bytes, &record.headers).await {
                 Ok(Some(decoded)) if decoded.json.len() <= bytes_max => {
                     results.push((part, decoded.json));
+                    if part == Part::Value {
+                        record.numbers = decoded.numbers;
+                    }
                     continue;
                 }
                 Ok(None) if self.schemas.passes_plain => continue,
@@ -209,14 +269,22 @@ impl Codec<'_> {
         let mut results = Vec::new();
         for (part, encoder) in &self.encoders {
             let Some(json) = usable(record, *part) else { continue };
-            let encoded = encoder.encode(json).or_else(|cause| {
-                // Sources and the transform write a key that is a string without quotes.
-                let is_bare = *part == Part::Key && !json.starts_with(b"{");
-                let text = std::str::from_utf8(json).ok().filter(|_| is_bare).ok_or(cause)?;
-                encoder.encode(serde_json::Value::from(text).to_string().as_bytes())
-            });
-            match encoded {
-                Ok(bytes) => results.push((*part, bytes)),
+            let key_column = self.schemas.key_column.as_deref();
+            let input = match (part, key_column) {
+                (Part::Key, Some(name)) => {
+                    Input::Cell { name, text: &String::from_utf8_lossy(json) }
+                }
+                (Part::Value, _) if self.schemas.has_rows => Input::Row { json, key_column },
+                _ => Input::Json(json),
+            };
+            match encoder.encode(*part, input, &Allowance::unlimited()) {
+                Ok(encoded) => {
+                    if let Some(warning) = encoded.warning {
+                        self.warned
+                            .call_once(|| purlin_base::warn!("{}: {warning}", record.origin));
+                    }
+                    results.push((*part, encoded.bytes.into()));
+                }
                 Err(cause) => {
                     record.fault =
                         Some(format!("cannot encode the {}: {cause}", part.name()).into());

@@ -116,10 +116,27 @@ impl<'a> Settings<'a> {
         Ok(Some(PathBuf::from(path)))
     }
 
-    /// Rejects a path that was written for a shell.
+    /// A string that `parse` reads. Its error continues a sentence that starts with the key.
+    pub(crate) fn parsed<T>(
+        &mut self,
+        key: &'static str,
+        parse: fn(&str) -> Result<T, &'static str>,
+    ) -> Result<Option<T>, Error> {
+        let text =
+            self.typed(key, "a string in quotes", |value| value.as_str().map(str::to_owned))?;
+        text.map(|text| parse(&text).map_err(|cause| self.invalid(key, cause))).transpose()
+    }
+
+    /// Rejects a path that was written for a shell, or for another machine.
     pub(crate) fn check_path(&self, key: &str, path: &str) -> Result<(), Error> {
         if path.starts_with("~/") || path.starts_with('$') || path.contains("${") {
             return Err(self.invalid(key, "must be spelled out: ~ and $NAME are not expanded"));
+        }
+        if let Some(cause) = foreign_path(path) {
+            return Err(self.invalid(
+                key,
+                format!("{cause}, but must be a local path; begin such a path with ./"),
+            ));
         }
         if path.contains(char::is_control) || path.trim() != path {
             let cause = "must not contain control characters, or start or end with a space";
@@ -224,6 +241,22 @@ pub(super) fn read_text(path: &Path) -> io::Result<String> {
         return Err(io::Error::other(format!("it is larger than {FILE_BYTES_MAX} bytes")));
     }
     crate::config::decode_text(&bytes).map_err(io::Error::other)
+}
+
+/// A path whose first part exists is local: an earlier release may have created it.
+fn foreign_path(path: &str) -> Option<&'static str> {
+    let first = path.split('/').next().unwrap_or_default();
+    match first.split_once(':') {
+        _ if Path::new(first).exists() => None,
+        _ if first.starts_with(r"\\")
+            || matches!(first.as_bytes(), [_, b':'] | [_, b':', b'\\', ..]) =>
+        {
+            Some("is a Windows path")
+        }
+        _ if crate::bucket::url_scheme(path).is_some() => Some("is a URL"),
+        Some((host, _)) if host.contains('@') => Some("names another host"),
+        _ => None,
+    }
 }
 
 fn text_of(value: &DeValue<'_>) -> Option<String> {

@@ -15,6 +15,11 @@ pub(crate) fn put(message: &mut Vec<u8>, field: Option<&[u8]>) {
     message.extend_from_slice(field.unwrap_or_default());
 }
 
+pub(crate) fn put_offsets(message: &mut Vec<u8>, offsets: &[u32]) {
+    message.extend_from_slice(&(offsets.len() as u32).to_le_bytes());
+    message.extend(offsets.iter().flat_map(|offset| offset.to_le_bytes()));
+}
+
 pub(super) fn send(to: &mut impl Write, message: &[u8]) -> io::Result<()> {
     to.write_all(&(message.len() as u32).to_le_bytes())?;
     to.write_all(message)?;
@@ -51,6 +56,10 @@ impl Fields {
 
     pub(crate) fn number(&mut self) -> Option<i64> {
         self.0.try_get_i64_le().ok()
+    }
+
+    pub(crate) fn offsets(&mut self) -> Option<Vec<u32>> {
+        (0..self.0.try_get_u32_le().ok()?).map(|_| self.0.try_get_u32_le().ok()).collect()
     }
 
     pub(crate) fn field(&mut self) -> Option<Option<Bytes>> {

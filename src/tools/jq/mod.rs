@@ -5,6 +5,8 @@
 
 mod filter;
 pub(crate) mod frame;
+mod json;
+pub(crate) mod numbers;
 pub mod process;
 pub(crate) mod program;
 pub(crate) mod sandbox;

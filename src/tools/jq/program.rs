@@ -1,16 +1,61 @@
 //! Compiles and evaluates jq programs with jaq, without any limits.
 
-use jaq_core::data::JustLut;
+use super::numbers::{self, QuotedNumbers};
+use jaq_core::data::{DataT, HasLut};
+use jaq_core::load::parse::Def;
 use jaq_core::load::{self, Arena, File, Loader};
-use jaq_core::{Compiler, Ctx, Vars};
+use jaq_core::{Compiler, Ctx, Filter, Lut, Vars};
 use jaq_json::Val;
 
-pub(crate) type Compiled = jaq_core::Filter<JustLut<Val>>;
+pub(crate) struct Compiled {
+    plain: Filter<Data>,
+    /// For records with quoted numbers. `None` for a program with a module header.
+    rewritten: Option<Filter<Data>>,
+}
+
+/// Tells jaq the types of values, and of the data that functions get.
+pub(super) struct Data;
+
+#[derive(Clone)]
+pub(super) struct Context<'a> {
+    lut: &'a Lut<Data>,
+    pub(super) numbers: &'a QuotedNumbers,
+}
+
+impl DataT for Data {
+    type V<'a> = Val;
+    type Data<'a> = Context<'a>;
+}
+
+impl<'a> HasLut<'a, Data> for Context<'a> {
+    fn lut(&self) -> &'a Lut<Data> {
+        self.lut
+    }
+}
 
 /// Compiles a program, or says what is wrong with it.
 pub(crate) fn compile(code: &str, variables: &[&'static str]) -> Result<Compiled, String> {
-    let definitions = jaq_core::defs().chain(jaq_std::defs()).chain(jaq_json::defs());
-    let functions = jaq_core::funs().chain(jaq_std::funs()).chain(jaq_json::funs());
+    let plain = compile_after(Vec::new(), code, variables)?;
+    let call = if variables.is_empty() {
+        "_main".to_owned()
+    } else {
+        format!("_main({})", variables.join(";"))
+    };
+    let rewritten =
+        numbers::definitions(code, variables).map(|all| compile_after(all, &call, variables));
+    Ok(Compiled { plain, rewritten: rewritten.transpose()? })
+}
+
+fn compile_after(
+    own: Vec<Def<&str>>,
+    code: &str,
+    variables: &[&'static str],
+) -> Result<Filter<Data>, String> {
+    let mut definitions: Vec<Def<&str>> =
+        jaq_core::defs().chain(jaq_std::defs()).chain(jaq_json::defs()).collect();
+    definitions.extend(own);
+    let functions =
+        jaq_core::funs().chain(jaq_std::funs()).chain(jaq_json::funs()).chain(numbers::functions());
     let arena = Arena::default();
     let modules =
         Loader::new(definitions).load(&arena, File { code, path: () }).map_err(|errors| {
@@ -43,8 +88,11 @@ pub(crate) fn evaluate<'a>(
     filter: &'a Compiled,
     value: Val,
     variables: &[Val],
+    numbers: &'a QuotedNumbers,
 ) -> impl Iterator<Item = Result<Val, String>> + use<'a> {
-    let context = Ctx::<JustLut<Val>>::new(&filter.lut, Vars::new(variables.to_vec()));
+    let filter = filter.rewritten.as_ref().filter(|_| !numbers.is_empty()).unwrap_or(&filter.plain);
+    let context =
+        Ctx::<Data>::new(Context { lut: &filter.lut, numbers }, Vars::new(variables.to_vec()));
     filter.id.run((context, value)).map(|result| {
         result.map_err(|exception| match exception.get_err() {
             Ok(error) => format!("jq: {error}"),

@@ -319,8 +319,25 @@ impl Registry {
             }
         }
         (body["id"], body["version"]) = (version.id.into(), version.version.into());
-        let path = format!("/subjects/{}/versions", encoded(&version.subject));
+        let path = format!("/subjects/{}/versions?keepInvalid=true", encoded(&version.subject));
         Ok(self.call::<Registered>("POST", path, Some(body)).await?.id)
+    }
+
+    /// The highest id that the context of this version has given out, if its schema is deleted for good.
+    pub(super) async fn highest_lost_id(&self, known: &Version) -> Result<Option<i32>, Error> {
+        let read = async |id| {
+            optional(
+                self.get::<Value>(format!(
+                    "/schemas/ids/{id}?fetchMaxId=true&subject={}",
+                    encoded(&super::beside(&known.subject, ""))
+                ))
+                .await,
+            )
+        };
+        let highest =
+            read(known.id).await?.and_then(|it| i32::try_from(it["maxId"].as_i64()?).ok());
+        let Some(highest) = highest.filter(|id| *id > known.id) else { return Ok(None) };
+        Ok(read(highest).await?.is_none().then_some(highest))
     }
 
     /// The version of the subject that has this schema.

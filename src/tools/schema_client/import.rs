@@ -7,16 +7,26 @@
 use super::error::optional;
 use super::{Config, Error, Mode, Registry, Version, beside, context};
 use crate::limits::schema_client::{IMPORT_BYTES_MAX, READS_MAX};
+use crate::schema::{Guid, Level, Policy};
 use futures::{StreamExt as _, TryStreamExt as _};
+use purlin_schema::limits::schema::{REFERENCES_MAX, TEXT_BYTES_MAX};
+use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 
-const CONFIG_KEYS: [&str; 3] = ["compatibility", "compatibilityPolicy", "normalize"];
+fn is_copied(key: &str, value: &Value) -> bool {
+    match key {
+        "compatibility" => value.as_str().and_then(Level::from_name).is_some(),
+        "compatibilityPolicy" => value.as_str().and_then(Policy::from_name).is_some(),
+        _ => key == "normalize",
+    }
+}
 
 /// A subject and a version's number.
 type Place = (String, i32);
 
 /// All that a registry holds.
 pub struct Contents {
+    registry: Registry,
     versions: BTreeMap<Place, Version>,
     /// `None` is the registry's own.
     configs: BTreeMap<Option<String>, Config>,
@@ -33,7 +43,12 @@ impl Contents {
             let config = registry.config(Some(&scope)).await?;
             configs.insert(Some(scope), config);
         }
-        let mut contents = Self { versions: BTreeMap::new(), configs, subjects: names.len() };
+        let mut contents = Self {
+            registry: registry.clone(),
+            versions: BTreeMap::new(),
+            configs,
+            subjects: names.len(),
+        };
         let read = |subject: String| async move {
             let versions = optional(registry.history(&subject).await)?.unwrap_or_default();
             let config = registry.config(Some(&subject)).await?;
@@ -56,6 +71,23 @@ impl Contents {
         Ok(contents)
     }
 
+    /// Ids above all listed ones, each with its context. Records may still name them.
+    async fn lost_ids(&self) -> Result<Vec<(String, i32)>, Error> {
+        let mut versions: Vec<_> = self.versions.values().collect();
+        versions.sort_by_key(|version| version.id);
+        let mut lost = Vec::new();
+        for (name, highest) in
+            versions.into_iter().map(|it| (context(&it.subject), it)).collect::<BTreeMap<_, _>>()
+        {
+            lost.extend(
+                unless_refused(self.registry.highest_lost_id(highest).await)?
+                    .flatten()
+                    .map(|id| (name.to_owned(), id)),
+            );
+        }
+        Ok(lost)
+    }
+
     pub fn subjects(&self) -> usize {
         self.subjects
     }
@@ -75,6 +107,52 @@ pub struct Plan {
     pub skipped: Vec<String>,
     /// Ids and versions that mean something else in the target.
     pub conflicts: Vec<String>,
+    /// Versions that are copied, but whose records Purlin cannot decode.
+    pub unparsable: Vec<String>,
+    /// Versions that exceed a limit. Only their ids are kept.
+    pub refused: Vec<String>,
+    /// Entries that keep ids from being given out.
+    reservations: Vec<Value>,
+    /// The GUID that each of `versions` gets.
+    guids: Vec<Guid>,
+}
+
+/// `None` if a registry lacks the route, or the user the right.
+fn unless_refused<T>(result: Result<T, Error>) -> Result<Option<T>, Error> {
+    match result {
+        Err(Error::Refused { .. }) => Ok(None),
+        result => result.map(Some),
+    }
+}
+
+/// The entry of an export for an id without a schema.
+fn reservation(context: &str, id: i32, guid: Guid) -> Value {
+    let context = if context.is_empty() { String::new() } else { format!(".{context}") };
+    json!({ "schema": { "context": context, "id": id, "guid": guid.to_string(), "content": null } })
+}
+
+/// The GUIDs of the ids that are deleted for good, by context and id. Only Purlin lists them.
+async fn retired_ids(target: &Registry) -> Result<BTreeMap<(String, i64), Value>, Error> {
+    let (mut retired, mut after) = (BTreeMap::new(), Some(0));
+    while let Some(start) = after
+        && let Some((entries, next)) = unless_refused(target.export(start).await)?
+    {
+        retired.extend(
+            entries.iter().map(|it| &it["schema"]).filter(|it| it["content"].is_null()).filter_map(
+                |it| {
+                    Some((
+                        (
+                            it["context"].as_str()?.trim_start_matches('.').to_owned(),
+                            it["id"].as_i64()?,
+                        ),
+                        it["guid"].clone(),
+                    ))
+                },
+            ),
+        );
+        after = next.filter(|next| *next > start);
+    }
+    Ok(retired)
 }
 
 fn owner(scope: &Option<String>) -> String {
@@ -92,6 +170,14 @@ impl Plan {
             held.versions.values().map(|one| ((context(&one.subject), one.id), one)).collect();
         let mut plan = Self::default();
         let mut missing = BTreeSet::new();
+        let retired = retired_ids(target).await?;
+        for (name, id) in source.lost_ids().await? {
+            if !by_id.contains_key(&(&name, id))
+                && !retired.contains_key(&(name.clone(), id.into()))
+            {
+                plan.reservations.push(reservation(&name, id, Guid([0; 16])));
+            }
+        }
         for (place, version) in &source.versions {
             let (name, id) = (named(version), version.id);
             match (held.versions.get(place), by_id.get(&(context(&version.subject), id))) {
@@ -113,22 +199,85 @@ impl Plan {
                 plan.deletions.push(version.clone());
             }
             if missing.contains(&place) {
-                plan.versions.push(version);
+                let former =
+                    retired.get(&(context(&version.subject).to_owned(), version.id.into()));
+                plan.add(version, &source.registry, former).await?;
             }
         }
         plan.deletions.reverse();
         for (scope, mut config) in source.configs {
-            let is_copied = |key: &str| CONFIG_KEYS.contains(&key);
-            let others = config.iter().filter(|(key, value)| !is_copied(key) && **value != false);
+            let others =
+                config.iter().filter(|(key, value)| !is_copied(key, value) && **value != false);
             plan.skipped.extend(others.map(|(key, _)| format!("{key} of {}", owner(&scope))));
-            config.retain(|key, _| is_copied(key));
+            config.retain(|key, value| is_copied(key, value));
             let there = held.configs.get(&scope);
             config.retain(|key, value| there.and_then(|there| there.get(key)) != Some(&*value));
             if !config.is_empty() {
                 plan.configs.push((scope, config));
             }
         }
+        plan.check_modes(target).await?;
         Ok(plan)
+    }
+
+    /// `former` is the GUID that the version's id once had in the target.
+    async fn add(
+        &mut self,
+        version: Version,
+        source: &Registry,
+        former: Option<&Value>,
+    ) -> Result<(), Error> {
+        let (name, id, mut guid) = (named(&version), version.id, version.source.guid());
+        let is_too_large = version.source.text.len() > TEXT_BYTES_MAX
+            || version.source.references.len() > REFERENCES_MAX;
+        match source.parse(&version.subject, &version.source).await {
+            Ok(schema) if schema.stored(true) == version.source => {}
+            Ok(schema) => guid = schema.stored(false).guid(),
+            Err(Error::Invalid(cause)) if is_too_large => {
+                self.refused.push(format!("{name}: {cause}"))
+            }
+            Err(Error::Invalid(cause)) => self.unparsable.push(format!("{name}: {cause}")),
+            Err(error) => return Err(error),
+        }
+        if former.is_some_and(|former| *former != guid.to_string()) {
+            self.conflicts.push(format!("{name} has id {id}, which once was another schema here"));
+        } else if is_too_large {
+            self.reservations.push(reservation(context(&version.subject), id, guid));
+        } else {
+            self.versions.push(version);
+            self.guids.push(guid);
+        }
+        Ok(())
+    }
+
+    /// The mode of a subject or context overrides the registry's import mode.
+    async fn check_modes(&mut self, target: &Registry) -> Result<(), Error> {
+        let changed = self
+            .deletions
+            .iter()
+            .map(|it| &it.subject)
+            .chain(self.configs.iter().filter_map(|it| it.0.as_ref()));
+        let all = changed
+            .map(|name| (name, false))
+            .chain(self.versions.iter().map(|it| (&it.subject, true)));
+        for (subject, gains_versions) in all.collect::<BTreeMap<_, _>>() {
+            for scope in
+                [subject.clone(), beside(subject, "")].iter().filter(|scope| !scope.is_empty())
+            {
+                let Some(mode) = unless_refused(target.mode(Some(scope)).await)?.flatten() else {
+                    continue;
+                };
+                if mode != Mode::Import.name() && (gains_versions || mode != Mode::ReadWrite.name())
+                {
+                    self.conflicts.push(format!(
+                        "'{scope}' has its own mode {mode} here; reset that with purlin schema mode"
+                    ));
+                }
+                break;
+            }
+        }
+        self.conflicts.dedup();
+        Ok(())
     }
 
     /// Applies the plan, and returns what the target refused. The target stays in import mode.
@@ -138,7 +287,7 @@ impl Plan {
         target: &Registry,
         report: &dyn Fn(usize),
     ) -> Result<Vec<String>, Error> {
-        let mut refusals = Vec::new();
+        let (mut refusals, mut reservations) = (self.refused.clone(), self.reservations.clone());
         let mut note = |what: String, result: Result<(), Error>| match result {
             Err(error @ Error::Refused { .. }) if !error.is_forbidden() => {
                 refusals.push(format!("{what}: {error}"));
@@ -155,6 +304,13 @@ impl Plan {
                 let moved = Error::Refused { code: Error::NOT_PERMITTED, message };
                 if id == version.id { Ok(()) } else { Err(moved) }
             });
+            if registered.is_err() {
+                reservations.push(reservation(
+                    context(&version.subject),
+                    version.id,
+                    self.guids[done],
+                ));
+            }
             note(named(version), registered)?;
             report(done + 1);
         }
@@ -165,6 +321,14 @@ impl Plan {
         for (scope, config) in &self.configs {
             let set = target.set_config(scope.as_deref(), config).await;
             note(format!("the config of {}", owner(scope)), set)?;
+        }
+        for entry in reservations {
+            match target.import_entries(std::slice::from_ref(&entry), false).await {
+                Err(error @ Error::Refused { .. }) => {
+                    purlin_base::warn!("id {} cannot be reserved: {error}", entry["id"])
+                }
+                result => result?,
+            }
         }
         Ok(refusals)
     }
@@ -177,7 +341,7 @@ async fn is_same(target: &Registry, new: &Version, held: &Version) -> Result<boo
     }
     let normal =
         async |version: &Version| match target.parse(&version.subject, &version.source).await {
-            Ok(schema) => Ok(Some(schema.stored(true))),
+            Ok(schema) => Ok(Some(schema.stored_with_map_fields(true))),
             Err(Error::Invalid(_)) => Ok(None),
             Err(error) => Err(error),
         };

@@ -1,11 +1,11 @@
-//! A client of the Confluent schema registry API, with a decoder and an encoder of records.
+//! A client of the Confluent schema registry API.
 //!
 //! The cluster's own registry is reached through the Kafka port, with that connection's TLS and
 //! login. Another registry is reached over HTTP, and gets only the login given for it.
 
 mod api;
 mod cache;
-mod codec;
+
 mod error;
 mod http;
 pub mod import;
@@ -17,10 +17,7 @@ pub use api::Config;
 pub use api::Mode;
 pub use api::Selector;
 pub use api::Version;
-pub use codec::Decoded;
-pub use codec::Decoder;
-pub use codec::Encoder;
-pub use codec::Part;
+
 pub use error::Error;
 pub use error::optional;
 pub use outside::Outside;
@@ -148,7 +145,7 @@ impl Registry {
     }
 
     /// The schema that a record names.
-    async fn schema(&self, id: SchemaId) -> Result<Schema, Error> {
+    pub(crate) async fn schema(&self, id: SchemaId) -> Result<Schema, Error> {
         if let Some(cached) = self.cache.get(id) {
             return cached;
         }

@@ -165,3 +165,52 @@ fn inserts_happen_once_through_kills_and_moved_offsets() {
     well(&mut sink.command("delete"));
     assert_eq!(server.sql("copy", &format!("{counts}; TABLE purlin_offsets")), "5000|5000");
 }
+
+#[test]
+fn debeziums_default_encodings_keep_their_values_or_are_refused() {
+    let (broker, server) = (Broker::start(), Postgres::start());
+    server.sql("copy", "CREATE TABLE t (day date PRIMARY KEY, span interval, at timestamp, at3 timestamp(3), clock time, \
+        days date[], free numeric, price numeric(10, 2))");
+    let topic = Topic::create(broker.bootstrap(), "t", &["-p", "1"]);
+    let sink = |settings| {
+        Pipeline::sink(
+            broker.bootstrap(),
+            &["t"],
+            &server.url("copy"),
+            &format!("table = 't'\n{settings}"),
+        )
+    };
+    let event = |fields: &str| {
+        format!(r#"{{"op":"c","source":{{"schema":"public","table":"t"}},"after":{{{fields}}}}}"#)
+    };
+    topic.produce(&[
+        &event(r#""day":20513,"span":86400000000,"at":1772366400000001,"at3":1772366400001,"clock":86400000000,"days":[-719163,null],"free":{"scale":3,"value":"+y4="}"#),
+        &event(r#""day":-1,"span":-90000500000,"at":9223372036825200000"#),
+        &event(r#""day":1"#),
+        "{\"day\":1}\t",
+    ]);
+    sink("").catch_up();
+    let rows = |columns| {
+        server.sql("copy", &format!("SET DateStyle = ISO; SET IntervalStyle = postgres; SELECT {columns} FROM t ORDER BY day"))
+    };
+    assert_eq!(
+        rows("*"),
+        "1969-12-31|-1 days -01:00:00.5|infinity|||||\n\
+        2026-03-01|1 day|2026-03-01 12:00:00.000001|2026-03-01 12:00:00.001|24:00:00|{\"0001-12-31 BC\",NULL}|-1.234|"
+    );
+    for (record, column, value) in [
+        (event(r#""day":-1,"price":"BM4=""#), "price", "12.30"),
+        (event(r#""day":-1,"at":1772366400000"#), "at", "1970-01-21 12:19:26.4"),
+        (event(r#""day":-1,"at":253402214400000"#), "at", "1978-01-11 21:30:14.4"),
+        (event(r#""day":-1,"at3":1772366400"#), "at3", "1970-01-21 12:19:26.4"),
+        (r#"{"day":"1969-12-31","span":86400000000}"#.to_owned(), "span", "1 day"),
+    ] {
+        topic.produce(&[&record]);
+        assert_mentions(&sink("").failure("run"), &format!("column {column}"));
+        sink("debezium_types = true").catch_up();
+        assert_eq!(rows(column).lines().next(), Some(value));
+    }
+    topic.produce(&[&event(r#""day":"1969-12-31","price":"1200""#)]);
+    sink("debezium_types = false").catch_up();
+    assert_eq!(rows("price").lines().next(), Some("1200.00"));
+}

@@ -1,9 +1,11 @@
-//! The registry's Avro verdicts and texts compared with Avro for Java, and its Protobuf parsing
-//! with protoc. `PURLIN_TEST_SEED` changes the generated schemas, and `PURLIN_ORACLE_CASES` their number.
+//! The registry's Avro verdicts and texts compared with Avro for Java, its Protobuf parsing
+//! with protoc, and values with both. `PURLIN_TEST_SEED` changes the generated schemas, and `PURLIN_ORACLE_CASES` their number.
 
 mod avro;
 mod protobuf;
 mod registry;
+mod samples;
+mod values;
 
 use crate::common::shell::run_well;
 use std::process::Command;

@@ -110,7 +110,7 @@ fn generate(chance: &mut Chance) -> String {
     format!("syntax = 'proto{syntax}'; {HEAD}\nmessage M {{\n{body}}}\n{rest}")
 }
 
-fn protoc(cases: &[Value]) -> Vec<Value> {
+pub(super) fn protoc(cases: &[Value]) -> Vec<Value> {
     let mut python = Command::new(tools::kafka_python().unwrap());
     python.arg(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/clients/schema_oracles/protoc.py"));
     serde_json::from_str(&ask(python, &json!(cases).to_string())).unwrap()
@@ -146,7 +146,14 @@ fn protobuf_parsing_agrees_with_protoc() {
                 let other =
                     other.unwrap_or_else(|cause| panic!("the descriptor of {file}: {cause}"));
                 ours.push(json!({ "descriptor": registry.serialized(&subject) }));
-                ours.extend([stored, other].map(|text| json!({ "text": text })));
+                ours.push(json!({ "text": stored }));
+                // protoc refuses a text that declares the entry of a map.
+                ours.push(match other.contains("option map_entry") {
+                    true => {
+                        json!({ "descriptor": registry.serialized(&format!("descriptor-{index}")) })
+                    }
+                    false => json!({ "text": other }),
+                });
                 origins.extend([(file, &expected["canonical"]); 3]);
             }
             (Ok(_), None) => differences.push(format!("only protoc refuses {file}")),

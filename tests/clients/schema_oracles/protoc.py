@@ -2,6 +2,7 @@
 
 Usage: protoc.py FILE. FILE holds a JSON list of {"text": source} or {"descriptor": base64}. The output
 has one entry for each: null if protoc refuses it, or else {"descriptor": base64, "canonical": text}.
+For an entry that also has "values", a list of JSON texts, it has those as the message M, in hex.
 """
 
 import base64
@@ -10,7 +11,7 @@ import sys
 import tempfile
 from pathlib import Path
 
-from google.protobuf import descriptor_pb2, text_format
+from google.protobuf import descriptor_pb2, descriptor_pool, json_format, message_factory, text_format
 from grpc_tools import protoc
 
 
@@ -18,9 +19,9 @@ def compile_text(text, folder):
     (folder / "default").write_text(text, encoding="utf-8")
     built_in = Path(protoc.__file__).parent / "_proto"
     output = folder / "output"
-    if protoc.main(["protoc", f"-I{folder}", f"-I{built_in}", f"-o{output}", "default"]) != 0:
+    if protoc.main(["protoc", f"-I{folder}", f"-I{built_in}", f"-o{output}", "--include_imports", "default"]) != 0:
         return None
-    return descriptor_pb2.FileDescriptorSet.FromString(output.read_bytes()).file[0]
+    return descriptor_pb2.FileDescriptorSet.FromString(output.read_bytes()).file[-1]
 
 
 def canonicalise(message):
@@ -57,6 +58,14 @@ def describe(file):
     return {"descriptor": descriptor, "canonical": canonical}
 
 
+def encode(values, folder):
+    pool = descriptor_pool.DescriptorPool()
+    for file in descriptor_pb2.FileDescriptorSet.FromString((folder / "output").read_bytes()).file:
+        pool.Add(file)
+    message = message_factory.GetMessageClass(pool.FindMessageTypeByName("M"))
+    return [json_format.Parse(value, message(), descriptor_pool=pool).SerializeToString().hex() for value in values]
+
+
 def main():
     results = []
     with tempfile.TemporaryDirectory() as folder:
@@ -65,7 +74,10 @@ def main():
                 file = compile_text(case["text"], Path(folder))
             else:
                 file = descriptor_pb2.FileDescriptorProto.FromString(base64.b64decode(case["descriptor"]))
-            results.append(None if file is None else describe(file))
+            if "values" in case:
+                results.append(encode(case["values"], Path(folder)))
+            else:
+                results.append(None if file is None else describe(file))
     json.dump(results, sys.stdout)
 
 

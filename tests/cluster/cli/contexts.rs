@@ -72,7 +72,12 @@ fn contexts_choose_the_cluster_unless_a_flag_or_variable_does() {
     user.says(&format!("topic list -b {}", prod.bootstrap()), 0, "of-prod");
     let overridden =
         finish(user.command("topic list --context test").env("PURLIN_BOOTSTRAP", prod.bootstrap()));
-    assert_says(&overridden, 1, "overrides the address of context test");
+    assert_says(&overridden, 2, "unset PURLIN_BOOTSTRAP");
+    user.says(
+        &format!("topic list --context test -b {}", prod.bootstrap()),
+        1,
+        "overrides the address of context test",
+    );
 
     user.run("user create orders --client-file orders.properties");
     assert_eq!(mode(&home.path().join("orders.properties")), 0o600);
@@ -118,4 +123,42 @@ fn a_context_keeps_its_settings_whole_or_is_refused() {
     user.says("topic list --context on", 1, "does not exist");
     user.run("context use --none");
     assert_eq!(user.json("context list")[0]["current"], false);
+}
+
+#[test]
+fn exported_variables_never_redirect_a_named_context() {
+    let (prod, local) = (Node::init(&["--secure"]), Node::init(&[]));
+    let shell = crate::common::script::Shell::new(local.bootstrap())
+        .with("FILE", prod.data().join("admin.properties").display().to_string());
+    let ends = |script: &str, code, words: &[&str]| {
+        shell.ends(&format!("LOCAL=$PURLIN_BOOTSTRAP; unset PURLIN_BOOTSTRAP; export PURLIN_COMMAND_CONFIG=$FILE; {script}"), code, words);
+    };
+    shell.run("purlin context add local -b $PURLIN_BOOTSTRAP");
+    ends("purlin topic create t --connect-timeout 30", 0, &[]);
+    for script in [
+        "purlin topic delete t --context local",
+        "PURLIN_CONTEXT=local purlin topic delete t",
+        "purlin context add other -b $LOCAL",
+        "grep -v ^bootstrap $FILE > login; PURLIN_COMMAND_CONFIG=login purlin topic list --context local",
+    ] {
+        ends(script, 2, &["PURLIN_COMMAND_CONFIG"]);
+    }
+    ends(
+        "PURLIN_SASL_PASSWORD=other purlin context add prod --command-config $FILE",
+        2,
+        &["PURLIN_SASL_PASSWORD"],
+    );
+    shell.ends(
+        "PURLIN_SASL_USERNAME=a PURLIN_SASL_PASSWORD=b purlin context add c -b $PURLIN_BOOTSTRAP \
+        -X security.protocol=SASL_PLAINTEXT -X sasl.mechanism=PLAIN -X sasl.username=c",
+        2,
+        &["PURLIN_SASL_PASSWORD"],
+    );
+    shell.ends("PURLIN_SCHEMA_REGISTRY_URL=http://$PURLIN_BOOTSTRAP purlin schema delete s --context local", 2, &["unset PURLIN_SCHEMA_REGISTRY_URL"]);
+    ends("purlin context add prod; purlin topic describe t --context prod", 0, &[]);
+    ends(
+        "purlin topic delete t",
+        0,
+        &["PURLIN_COMMAND_CONFIG overrides the current context local"],
+    );
 }

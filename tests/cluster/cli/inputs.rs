@@ -80,7 +80,11 @@ fn keyed_lines_are_read_as_text_and_unkeyed_lines_as_bytes() {
         "anna=first;bert=second;NULL=NULL;",
         "line 3: no key delimiter ',', so it is sent as an empty record",
     );
-    produce(&broker, "raw", &[], b"\xef\xbb\xbfa\r\n\n").expect(0, "NULL=\u{feff}a\r;NULL=;", "");
+    produce(&broker, "raw", &[], b"\xef\xbb\xbfa\r\n\n").expect(
+        0,
+        "NULL=\u{feff}a\r;NULL=;",
+        "byte order mark",
+    );
 }
 
 #[test]

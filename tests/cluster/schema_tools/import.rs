@@ -2,6 +2,7 @@
 
 use super::{NOTE, Shell, Site, record};
 use crate::common::http_get;
+use crate::common::rest::{Rest, framed};
 use serde_json::{Value, json};
 
 fn contents(site: &Site) -> Vec<Value> {
@@ -78,4 +79,67 @@ fn an_import_keeps_guids_and_the_configs_of_contexts() {
     assert_eq!(new.json("purlin schema import $OLD")["subjects"], 2);
     assert_eq!(contents(&target), contents(&source));
     assert_eq!(new.json("purlin schema compatibility :.team:plain")["compatibility"], "NONE");
+}
+
+#[test]
+fn schemas_that_only_other_registries_accept_keep_their_ids_and_producers() {
+    let (source, target) = (Site::start(&[]), Site::start(&[]));
+    let (old, new) = (Rest(source.address.clone()), Rest(target.address.clone()));
+    let schemas = [
+        (
+            "AVRO",
+            r#"{"type": "record", "name": "User", "fields": [{"name": "note", "type": "string", "default": null}]}"#,
+        ),
+        ("PROTOBUF", r#"syntax = "proto3"; message User { string email = 1 [(pii) = true]; }"#),
+        ("PROTOBUF", r#"edition = "2023"; message User { string email = 1; }"#),
+        ("JSON", r#"{"type": "object", "required": true}"#),
+        ("AVRO", r#""int""#),
+    ];
+    source.shell().run("purlin schema mode --set import");
+    for (id, (format, text)) in (1..).zip(schemas) {
+        old.call(
+            &format!("POST /subjects/s{id}/versions?keepInvalid=true"),
+            &json!({ "schemaType": format, "schema": text, "id": id }),
+        )
+        .ok();
+    }
+    old.purge("/subjects/s5");
+    let shell = target.shell().with("OLD", source.url());
+    for flags in ["--dry-run", ""] {
+        shell.ends(
+            &format!("purlin schema import $OLD {flags}"),
+            0,
+            &["4 versions", "cannot decode", "'s3'", "'s4'"],
+        );
+    }
+    assert_eq!(contents(&target), contents(&source));
+    for (id, (format, text)) in (1..5).zip(schemas) {
+        let sent = json!({ "schemaType": format, "schema": text.replace(' ', "\n ") });
+        assert_eq!(new.register(&format!("s{id}"), &sent).id(), id);
+        assert_eq!(new.call(&format!("POST /subjects/s{id}"), &sent).id(), id);
+        new.register("fresh", &sent).fails(42201);
+    }
+    assert_eq!(new.register("next", &json!({ "schema": "\"long\"" })).id(), 6);
+    shell.write("in", framed(2, b"\0\x0a\x01a"));
+    assert_eq!(
+        shell.run("purlin produce t --create -D END in; purlin consume t -e --decode"),
+        "{\"email\":\"a\"}\n"
+    );
+}
+
+#[test]
+fn a_dry_run_finds_what_would_stop_the_import() {
+    let (source, target) = (Site::start(&[]), Site::start(&[]));
+    let new = target.shell().with("OLD", source.url());
+    source.shell().run(
+        r#"echo '"int"' | purlin schema register a -; echo '"long"' | purlin schema register b -"#,
+    );
+    new.run(r#"echo '"bytes"' | purlin schema register x -; purlin schema delete x --permanent; purlin schema mode b --set readonly"#);
+    for flags in ["--dry-run", ""] {
+        new.ends(
+            &format!("purlin schema import $OLD {flags}"),
+            1,
+            &["nothing was copied", "once was another schema", "'b' has its own mode"],
+        );
+    }
 }

@@ -20,6 +20,8 @@ pub(super) struct Lines<'a> {
     crlf: bool,
     warned_of_cr: bool,
     warned_of_mark: bool,
+    warned_of_quote: bool,
+    warned_of_field: bool,
     warned_of_timestamp: bool,
     without_key: usize,
 }
@@ -33,6 +35,8 @@ impl<'a> Lines<'a> {
             crlf: false,
             warned_of_cr: false,
             warned_of_mark: false,
+            warned_of_quote: false,
+            warned_of_field: false,
             warned_of_timestamp,
             without_key: 0,
         }
@@ -55,6 +59,12 @@ impl<'a> Lines<'a> {
             self.crlf = line.ends_with(b"\r");
         }
         if !is_text {
+            if line.starts_with(UTF_8_BOM) && !std::mem::replace(&mut self.warned_of_mark, true) {
+                warn(&format!(
+                    "{}, line {number}: it starts with a byte order mark; it is sent as it is",
+                    self.name
+                ));
+            }
             return Ok(line);
         }
         // Concatenated files have a mark on later lines too, and each has its own line ends.
@@ -110,6 +120,33 @@ impl<'a> Lines<'a> {
             && let Some(warning) = record.timestamp_ms.and_then(timestamp_warning)
         {
             self.warned_of_timestamp = true;
+            warn(&format!("{}, line {number}: {warning}", self.name));
+        }
+    }
+
+    /// Warns if a key delimiter or a line end has cut through a quoted CSV cell.
+    pub(super) fn check_quotes(&mut self, number: u64, record: &ProducerRecord) {
+        let Some(&[delimiter @ (b',' | b';' | b'\t' | b'|')]) = self.shape.key_delimiter.as_deref()
+        else {
+            return;
+        };
+        let is_cut = |part: &Bytes| {
+            !part.starts_with(b"{")
+                && !part.contains(&b'\\')
+                && part.iter().filter(|byte| **byte == b'"').count() % 2 == 1
+                && part.split(|byte| *byte == delimiter).any(|cell| cell.starts_with(b"\""))
+        };
+        if !self.warned_of_quote && record.key.iter().chain(&record.value).any(is_cut) {
+            self.warned_of_quote = true;
+            warn(&format!(
+                "{}, line {number}: a quoted cell is cut in two, because -K does not read CSV; use -i csv --key-column NAME",
+                self.name
+            ));
+        }
+    }
+
+    pub(super) fn doubts_field(&mut self, number: u64, warning: &str) {
+        if !std::mem::replace(&mut self.warned_of_field, true) {
             warn(&format!("{}, line {number}: {warning}", self.name));
         }
     }

@@ -85,7 +85,9 @@ fn values(node: &Node) -> Option<&[Value]> {
 }
 
 /// Keywords that limit a size, from above (`Greater`) or below, and the type that they apply to.
-const SIZES: [(&str, Ordering, Types); 6] = [
+const SIZES: [(&str, Ordering, Types); 8] = [
+    ("maxContains", Ordering::Greater, Types::ARRAY),
+    ("minContains", Ordering::Less, Types::ARRAY),
     ("maxLength", Ordering::Greater, Types::STRING),
     ("minLength", Ordering::Less, Types::STRING),
     ("maxItems", Ordering::Greater, Types::ARRAY),

@@ -1,7 +1,7 @@
 //! Whether one JSON Schema accepts all that another does.
 //!
-//! The check compares keywords by rule, and is no proof: `format`, `contains`, `propertyNames`,
-//! `if` and the `unevaluated` keywords are not compared. A schema is a conjunction of parts, and
+//! The check compares keywords by rule, and is no proof: `format`, `propertyNames`, `if`
+//! and the subschema of `contains` are not compared. A schema is a conjunction of parts, and
 //! each part of the reader must follow from one part of the writer.
 
 mod keywords;
@@ -56,6 +56,28 @@ fn parts(graph: &Graph, id: NodeId, findings: &mut Findings) -> Vec<Part> {
         pending.extend(node.list("allOf").iter().rev());
     }
     parts
+}
+
+const OTHER_PROPERTIES: [&str; 2] = ["additionalProperties", "unevaluatedProperties"];
+
+/// The subschema for a property or item that `node` does not list. The second keyword, which is an
+/// `unevaluated` one, applies unless another subschema of the same value may evaluate it.
+fn remainder(
+    graph: &Graph,
+    node: &Node,
+    keywords: [&str; 2],
+    findings: &mut Findings,
+    evaluates: impl Fn(&Node) -> bool,
+) -> NodeId {
+    let ([], &[unevaluated]) = (node.list(keywords[0]), node.list(keywords[1])) else {
+        return node.single(keywords[0]);
+    };
+    let is_evaluated = graph.applied_by(node).skip(1).any(|other| {
+        !findings.spend(1)
+            || evaluates(other)
+            || keywords.iter().any(|keyword| !other.list(keyword).is_empty())
+    });
+    if is_evaluated { TRUE } else { unevaluated }
 }
 
 fn names(list: Option<&Value>) -> BTreeSet<&str> {
@@ -209,18 +231,24 @@ impl<'a> Rules<'a> {
     }
 
     fn items(&mut self, reader: &Node, writer: &Node) -> bool {
-        let item = |node: &Node, index: usize| {
-            node.list("prefixItems").get(index).copied().unwrap_or(node.single("items"))
+        let mut rest = |graph, node| {
+            remainder(graph, node, ["items", "unevaluatedItems"], self.findings, |other| {
+                ["prefixItems", "contains"].iter().any(|keyword| !other.list(keyword).is_empty())
+            })
+        };
+        let rests = (rest(self.reader, reader), rest(self.writer, writer));
+        let item = |node: &Node, index: usize, rest| {
+            node.list("prefixItems").get(index).copied().unwrap_or(rest)
         };
         let listed = reader.list("prefixItems").len().max(writer.list("prefixItems").len());
         (0..=listed).fold(true, |all, index| {
             let name = if index < listed { format!("[{index}]") } else { "[]".to_owned() };
-            self.within(&name, item(reader, index), item(writer, index)) & all
+            self.within(&name, item(reader, index, rests.0), item(writer, index, rests.1)) & all
         })
     }
 
     /// The subschema for a property that `node` does not list.
-    fn unlisted(&mut self, node: &'a Node, name: &str) -> NodeId {
+    fn unlisted(&mut self, graph: &Graph, node: &'a Node, name: &str) -> NodeId {
         for (pattern, &id) in node.map("patternProperties") {
             self.findings.spend(1 + pattern.len() * name.len() / 64);
             let regex = self.patterns.entry(pattern).or_insert_with(|| Regex::new(pattern).ok());
@@ -228,7 +256,9 @@ impl<'a> Rules<'a> {
                 return id;
             }
         }
-        node.single("additionalProperties")
+        remainder(graph, node, OTHER_PROPERTIES, self.findings, |other| {
+            other.map("properties").contains_key(name) || !other.map("patternProperties").is_empty()
+        })
     }
 
     fn properties(&mut self, reader: &'a Node, writer: &'a Node) -> bool {
@@ -239,7 +269,10 @@ impl<'a> Rules<'a> {
         }
         let mut compatible = true;
         for (name, &property) in own {
-            let before = written.get(name).copied().unwrap_or_else(|| self.unlisted(writer, name));
+            let before = written
+                .get(name)
+                .copied()
+                .unwrap_or_else(|| self.unlisted(self.writer, writer, name));
             if written.contains_key(name) || !parts(self.writer, before, self.findings).is_empty() {
                 compatible &= self.within(name, property, before);
             } else if self.policy == Policy::Strict
@@ -254,7 +287,7 @@ impl<'a> Rules<'a> {
             }
         }
         for (name, &property) in written.iter().filter(|(name, _)| !own.contains_key(*name)) {
-            compatible &= match self.unlisted(reader, name) {
+            compatible &= match self.unlisted(self.reader, reader, name) {
                 FALSE if property != FALSE => self.findings.refuse(format_args!(
                     "{reads} is closed and lacks the property {}, which {wrote} allows",
                     quoted(name)
@@ -263,7 +296,9 @@ impl<'a> Rules<'a> {
             };
         }
         let (own, written) = (reader.map("patternProperties"), writer.map("patternProperties"));
-        let rest = (reader.single("additionalProperties"), writer.single("additionalProperties"));
+        let mut rest =
+            |graph, node| remainder(graph, node, OTHER_PROPERTIES, self.findings, |_| false);
+        let rest = (rest(self.reader, reader), rest(self.writer, writer));
         for pattern in own.keys().chain(written.keys().filter(|key| !own.contains_key(*key))) {
             let pair =
                 (own.get(pattern).unwrap_or(&rest.0), written.get(pattern).unwrap_or(&rest.1));

@@ -6,6 +6,7 @@
 mod options;
 
 use super::compile::options as written_options;
+use super::layout::Layout;
 use options::{bracketed, literal, options, text};
 use prost_reflect::prost_types::field_descriptor_proto::{Label, Type};
 use prost_reflect::prost_types::{
@@ -25,9 +26,10 @@ const FIELD_NUMBER_MAX: i32 = (1 << 29) - 1;
 pub(super) fn print(
     file: &FileDescriptor,
     written: &FileDescriptorProto,
+    layout: &Layout,
     normalize: bool,
 ) -> String {
-    let printer = Printer { normalize, proto3: file.syntax() == Syntax::Proto3 };
+    let printer = Printer { layout, normalize, proto3: file.syntax() == Syntax::Proto3 };
     let mut out = String::new();
     if printer.proto3 || !normalize {
         out += &format!("syntax = \"proto{}\";\n", if printer.proto3 { 3 } else { 2 });
@@ -81,7 +83,8 @@ fn block(head: &str, parts: impl IntoIterator<Item = String>) -> String {
     format!("{head} {{{}}}\n", indent(&sections(parts)))
 }
 
-struct Printer {
+struct Printer<'a> {
+    layout: &'a Layout,
     normalize: bool,
     proto3: bool,
 }
@@ -137,7 +140,7 @@ struct Extends {
     late: String,
 }
 
-impl Printer {
+impl Printer<'_> {
     fn statements(&self, resolved: &DynamicMessage, written: &[UninterpretedOption]) -> String {
         let all = options(resolved, written, self.normalize);
         all.iter().flat_map(|option| ["option ", option, ";\n"]).collect()
@@ -155,7 +158,11 @@ impl Printer {
     ) -> String {
         let member = |written| {
             let field = message.get_field(FieldDescriptorProto::number(written).unsigned_abs())?;
-            Some(field_member(&field, written))
+            let is_spelled_out = field
+                .kind()
+                .as_message()
+                .is_some_and(|entry| self.layout.spells_out(entry, self.normalize));
+            Some(field_member(&field, written, field.is_map() && !is_spelled_out))
         };
         let mut fields: Vec<Member<'_>> = written.field.iter().filter_map(member).collect();
         if self.normalize {
@@ -165,6 +172,9 @@ impl Printer {
         let nested = message.child_messages().zip(&written.nested_type);
         let mut scope = Scope::new(nested, fields.iter().chain(&extensions));
 
+        if self.layout.puts_maps_last(message, self.normalize) {
+            scope.slots.make_contiguous().sort_by_key(Option::is_none);
+        }
         let mut plain = String::new();
         let mut by_oneof: BTreeMap<i32, Vec<&Member<'_>>> = BTreeMap::new();
         for field in &fields {
@@ -372,14 +382,18 @@ impl Printer {
     }
 }
 
-fn field_member<'a>(field: &FieldDescriptor, written: &'a FieldDescriptorProto) -> Member<'a> {
+fn field_member<'a>(
+    field: &FieldDescriptor,
+    written: &'a FieldDescriptorProto,
+    is_map: bool,
+) -> Member<'a> {
     Member {
         linked: field.field_descriptor_proto().clone(),
         written,
         kind: field.kind(),
         options: field.options(),
         default: written.default_value.is_some().then(|| field.default_value()),
-        is_map: field.is_map(),
+        is_map,
     }
 }
 

@@ -103,7 +103,10 @@ pub(super) async fn read(call: &Call<'_>, name: &str) -> Result<String, Error> {
         "limit",
         "isolation",
         "field_bytes",
+        "key_format",
+        "value_format",
     ])?;
+    let formats = decode::formats(params.text("key_format"), params.text("value_format"))?;
     let (seek, limit) = (Seek::parse(&params)?, params.limit()?);
     let isolation = match params.choice("isolation", &["read_committed", "read_uncommitted"])? {
         "read_committed" => Isolation::ReadCommitted,
@@ -125,7 +128,7 @@ pub(super) async fn read(call: &Call<'_>, name: &str) -> Result<String, Error> {
     };
     let budget_bytes = RECORD_BYTES_MAX / chosen.len().max(1);
     let field_bytes = field_bytes.unwrap_or(FIELD_BYTES_DEFAULT).min(budget_bytes / 3);
-    let decoding = &Decoding::new(&call.local, &session.registry, &call.may);
+    let decoding = &Decoding::new(&call.local, &session.registry, &call.may, formats);
     let plan =
         Plan { topic: name, seek: &seek, limit, isolation, field_bytes, budget_bytes, decoding };
 

@@ -1,6 +1,7 @@
 // Keys, values and headers as JSON, text or hex.
 
 /** @import { Child, Field, Maybe } from './types' */
+import { option } from './caller.js'
 import { h } from './dom.js'
 import { hex, printable, printableLines } from './format.js'
 import { muted, tag } from './widgets.js'
@@ -10,6 +11,18 @@ const HEX_BYTES_MAX = 65536
 /** Larger documents are shown as text. */
 const JSON_CHARACTERS_MAX = 262144
 const INDENT_MAX = 32
+
+/** Kafka's serializers for numbers, each with its label. */
+export const NUMBER_FORMATS = [['int', 'Integer'], ['long', 'Long'], ['double', 'Double'], ['short', 'Short'], ['float', 'Float']]
+
+/**
+ * The number formats in a page's address, as the API takes them.
+ * @param {URLSearchParams} query
+ */
+export const formatsOf = (query) => ({ key_format: query.get('key_format'), value_format: query.get('value_format') })
+
+/** @param {URLSearchParams} query */
+export const formatFlags = (query) => [...option('--key-format', query.get('key_format')), ...option('--value-format', query.get('value_format'))]
 
 /** @param {Field} field */
 function bytesOf({ data, encoding }) {

@@ -3,7 +3,7 @@
 /** @import { Field, Maybe, Records, TopicRecord, View } from './types' */
 import { get } from './api.js'
 import { h, icon } from './dom.js'
-import { formsOf, inFull, preview } from './field.js'
+import { formatsOf, formsOf, inFull, preview } from './field.js'
 import { bytes, count, formatName, printable, time } from './format.js'
 import { copyButton, muted, notice, subjectLink, tag } from './widgets.js'
 
@@ -89,7 +89,7 @@ export class RecordTable {
       const { partition, offset } = record
       /** @type {Records} */
       const { records: [whole] } = await get(`topics/${this.topic}/records`,
-        { partition, offset, limit: 1, field_bytes: FIELD_BYTES_MAX, isolation: 'read_uncommitted' }, this.view.closed)
+        { partition, offset, limit: 1, field_bytes: FIELD_BYTES_MAX, isolation: 'read_uncommitted', ...formatsOf(this.view.query) }, this.view.closed)
       if (whole?.offset === offset) Object.assign(record, whole)
       forms.grown = 'true'
       forms.error = ''

@@ -7,6 +7,7 @@ mod keeper;
 mod multiline;
 mod names;
 mod position;
+mod rows;
 mod sink;
 mod source;
 mod tail;

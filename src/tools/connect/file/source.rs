@@ -1,4 +1,4 @@
-//! The file source: one record for each line, or for each group of lines.
+//! The file source: one record for each line, group of lines or CSV row.
 
 use super::follower::{Follower, Options};
 use super::found::open_regular;
@@ -12,6 +12,7 @@ use crate::connect::error::Error;
 use crate::connect::report::lock;
 use crate::connect::settings::Settings;
 use crate::limits::connect as limits;
+use crate::typed::csv;
 use futures::future::BoxFuture;
 use std::path::Path;
 use std::sync::{Arc, Mutex};
@@ -22,6 +23,7 @@ struct FileSource {
     globs: Arc<[Glob]>,
     rotate_wait: Duration,
     multiline: Option<Multiline>,
+    csv: Option<csv::Options>,
     open_files: Arc<Mutex<OpenFiles>>,
 }
 
@@ -32,6 +34,10 @@ pub(in crate::connect) fn parse(
     let paths = settings.strings("paths")?;
     let rotate_wait = settings.duration("rotate_wait")?;
     let multiline = Multiline::parse(settings)?;
+    let csv = super::rows::parse(settings)?;
+    if csv.is_some() && multiline.is_some() {
+        return Err(settings.invalid("format", "cannot be \"csv\" beside a multiline pattern"));
+    }
     let mut globs = Vec::new();
     for path in paths.ok_or_else(|| settings.missing("paths", "paths = [\"logs/*.log\"]"))? {
         settings.check_path("paths", &path)?;
@@ -50,6 +56,7 @@ pub(in crate::connect) fn parse(
         globs: globs.into(),
         rotate_wait,
         multiline,
+        csv,
         open_files: Arc::default(),
     }))
 }
@@ -74,7 +81,7 @@ impl SourceConnector for FileSource {
         let options = Options {
             globs: self.globs.clone(),
             rotate_wait: self.rotate_wait,
-            framing: Framing { bytes_max, multiline },
+            framing: Framing { bytes_max, multiline, csv: self.csv.clone() },
         };
         let (report, open_files) = (context.report.clone(), self.open_files.clone());
         Box::pin(blocking(move || {
@@ -87,6 +94,10 @@ impl SourceConnector for FileSource {
             let source = Lines { follower: Arc::new(Mutex::new(follower)), idle_until: None };
             Ok(Box::new(source) as Box<dyn Source>)
         }))
+    }
+
+    fn csv(&self) -> Option<&csv::Options> {
+        self.csv.as_ref()
     }
 
     fn watch(&self) -> Option<BoxFuture<'static, ()>> {

@@ -3,9 +3,11 @@
 use super::found::Found;
 use super::multiline::Multiline;
 use super::position::{self, FileId, Mark, Position};
+use super::rows::Rows;
 use crate::connect::connector::{Batch, PositionChanges};
 use crate::connect::record::{Origin, Record};
 use crate::limits::connect as limits;
+use crate::typed::csv;
 use bytes::Bytes;
 use std::fs::{File, Metadata};
 use std::io::{self, BufRead as _};
@@ -34,6 +36,7 @@ impl Stamp {
 pub(super) struct Framing {
     pub(super) bytes_max: usize,
     pub(super) multiline: Option<Multiline>,
+    pub(super) csv: Option<csv::Options>,
 }
 
 /// The result of [`Tail::read`].
@@ -66,8 +69,9 @@ pub(super) struct Tail {
     pub(super) is_waiting: bool,
     /// Whether its content must be compared with the position again.
     pub(super) is_suspect: bool,
-    /// Such a file is not read: its newlines are not single bytes.
-    pub(super) is_utf16: bool,
+    /// Why the rest of the file is not read, as it continues a sentence about the file.
+    pub(super) refusal: Option<String>,
+    rows: Rows,
     /// See [`Found::archive`].
     pub(super) archive: Option<String>,
     pub(super) is_unpacked: bool,
@@ -95,7 +99,8 @@ impl Tail {
             retired_at: None,
             is_waiting: false,
             is_suspect: true,
-            is_utf16: false,
+            refusal: None,
+            rows: Rows::default(),
             archive,
             is_unpacked,
         }
@@ -187,13 +192,31 @@ impl Tail {
                 self.is_suspect = true;
                 return Ok(Read::Truncated);
             };
-            self.is_utf16 = mark.offset == 0 && is_utf16(&buffer);
-            if self.is_utf16 {
-                break;
-            }
-            let has_all = (buffer.len() - window) as u64 == unread;
-            let (records, count) =
-                self.split(&buffer.slice(window..), framing, is_complete && has_all);
+            let (new, has_all) = (buffer.slice(window..), (buffer.len() - window) as u64 == unread);
+            let split = match &framing.csv {
+                // Its newlines are not single bytes.
+                _ if mark.offset == 0 && is_utf16(&buffer) => {
+                    Err("is UTF-16, and is not read; convert it with iconv -f UTF-16 -t UTF-8"
+                        .to_owned())
+                }
+                None => Ok(self.split(&new, framing, is_complete && has_all)),
+                Some(options) => {
+                    let resumed = self.rows.resume(&self.file, mark.offset, options)?;
+                    match resumed.and_then(|()| {
+                        self.rows.split(&new, &before, options, is_complete && has_all)
+                    }) {
+                        // Where such a row ends is unknown.
+                        Ok((_, 0)) if new.len() > 2 * framing.bytes_max && !has_all => {
+                            Err("a row exceeds max_record_bytes, or a quote is never closed"
+                                .to_owned())
+                        }
+                        result => result,
+                    }
+                    .map_err(|cause| format!("is not read after byte {}: {cause}", mark.offset))
+                }
+            };
+            self.refusal = split.as_ref().err().cloned();
+            let Ok((records, count)) = split else { break };
             if count == 0 && has_all {
                 break;
             }
@@ -224,7 +247,7 @@ impl Tail {
 
     /// Returns the records of `new`, and how many bytes they take.
     fn split(&mut self, new: &Bytes, framing: &Framing, is_last: bool) -> (Vec<Record>, usize) {
-        let Framing { bytes_max, multiline } = framing;
+        let Framing { bytes_max, multiline, .. } = framing;
         let (path, offset) = (Arc::<str>::from(&*self.position.path), self.position.mark.offset);
         let record = |bytes: Range<usize>| {
             let origin = Origin::File { path: path.clone(), byte: offset + bytes.start as u64 };

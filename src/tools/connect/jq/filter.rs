@@ -1,8 +1,10 @@
 //! Runs a transform's jq programs on one record.
 
 use super::Program;
+use crate::jq::numbers::QuotedNumbers;
 use crate::jq::program::{self, Compiled, evaluate};
 use crate::limits::connect as limits;
+use crate::typed::text::without_bom;
 use bytes::Bytes;
 use jaq_json::{Num, Val};
 use std::io::Write as _;
@@ -17,6 +19,7 @@ pub(super) fn compile(code: &str) -> Result<Compiled, String> {
 /// A record with a value.
 pub(super) struct Input {
     pub(super) value: Bytes,
+    pub(super) numbers: Vec<u32>,
     pub(super) key: Option<Bytes>,
     pub(super) source: Bytes,
 }
@@ -27,6 +30,7 @@ pub(super) struct Filters {
     key: Option<Compiled>,
     is_text_input: bool,
     is_text_output: bool,
+    is_json_key: bool,
     result_bytes_max: usize,
 }
 
@@ -37,6 +41,7 @@ impl Filters {
             key: program.key.as_deref().map(compile).transpose()?,
             is_text_input: program.is_text_input,
             is_text_output: program.is_text_output,
+            is_json_key: program.is_json_key,
             result_bytes_max: limits::JQ_RESULT_BYTES_MAX + record_bytes_max,
         })
     }
@@ -48,17 +53,18 @@ impl Filters {
         input: &Input,
         mut emit: impl FnMut(Option<&[u8]>, &[u8]),
     ) -> Result<usize, String> {
-        let Some(parsed) = self.parse(&input.value)? else { return Ok(0) };
+        let mut numbers = QuotedNumbers::default();
+        let Some(parsed) = self.parse(input, &mut numbers)? else { return Ok(0) };
         let key = input.key.clone().map_or(Val::Null, Val::utf8_str);
         let variables = [key, Val::utf8_str(input.source.clone()), parsed.clone()];
         let Some(filter) = &self.value else {
-            emit(self.key_of(input, &parsed, &variables)?.as_deref(), &input.value);
+            emit(self.key_of(input, &parsed, &variables, &numbers)?.as_deref(), &input.value);
             return Ok(1);
         };
         let (mut count, mut bytes, mut text) = (0, 0, Vec::new());
-        for result in evaluate(filter, parsed, &variables) {
+        for result in evaluate(filter, parsed, &variables, &numbers) {
             let result = result?;
-            let key = self.key_of(input, &result, &variables)?;
+            let key = self.key_of(input, &result, &variables, &numbers)?;
             text.clear();
             write(&mut text, &result, self.is_text_output)?;
             (count, bytes) = (count + 1, bytes + text.len() + key.as_ref().map_or(0, Bytes::len));
@@ -75,11 +81,16 @@ impl Filters {
     }
 
     /// `None` for a blank value, which jq does not take for an input either.
-    fn parse(&self, value: &Bytes) -> Result<Option<Val>, String> {
+    fn parse(&self, input: &Input, numbers: &mut QuotedNumbers) -> Result<Option<Val>, String> {
+        let json = without_bom(&input.value);
         if self.is_text_input {
-            return Ok(Some(Val::utf8_str(value.clone())));
+            return Ok(Some(Val::utf8_str(input.value.slice_ref(json))));
         }
-        let json = value.strip_prefix("\u{feff}".as_bytes()).unwrap_or(value);
+        if !input.numbers.is_empty()
+            && let Some(value) = numbers.parse(&input.value, &input.numbers)
+        {
+            return Ok(Some(value));
+        }
         if json.trim_ascii().is_empty() {
             return Ok(None);
         }
@@ -93,9 +104,10 @@ impl Filters {
         input: &Input,
         result: &Val,
         variables: &[Val; 3],
+        numbers: &QuotedNumbers,
     ) -> Result<Option<Bytes>, String> {
         let Some(filter) = &self.key else { return Ok(input.key.clone()) };
-        let mut keys = evaluate(filter, result.clone(), variables);
+        let mut keys = evaluate(filter, result.clone(), variables, numbers);
         let (Some(key), None) = (keys.next().transpose()?, keys.next()) else {
             return Err("the key filter must give exactly one result; null means no key".to_owned());
         };
@@ -103,7 +115,7 @@ impl Filters {
             return Ok(None);
         }
         let mut text = Vec::new();
-        write(&mut text, &key, true)?;
+        write(&mut text, &key, !self.is_json_key)?;
         Ok(Some(text.into()))
     }
 }

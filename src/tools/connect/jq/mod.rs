@@ -27,14 +27,17 @@ pub(super) struct Program {
     is_text_input: bool,
     /// As `jq -r`.
     is_text_output: bool,
+    /// Whether a key that is a string keeps its quotes, for an encoder.
+    is_json_key: bool,
 }
 
 impl Program {
-    pub(super) fn parse(mut settings: Settings<'_>) -> Result<Self, Error> {
+    pub(super) fn parse(mut settings: Settings<'_>, is_json_key: bool) -> Result<Self, Error> {
         let formats = [("json", false), ("text", true)];
         let program = Self {
             value: settings.string("jq")?,
             key: settings.string("key")?,
+            is_json_key,
             is_text_input: settings.choice("input", &formats)?.unwrap_or(false),
             is_text_output: settings.choice("output", &formats)?.unwrap_or(false),
         };
@@ -48,6 +51,10 @@ impl Program {
             }
         }
         Ok(program)
+    }
+
+    pub(super) fn sets_key(&self) -> bool {
+        self.key.is_some()
     }
 }
 
@@ -118,6 +125,7 @@ fn encode(input: &VecDeque<Record>, count_max: usize) -> (Vec<u8>, usize) {
         frame::put(&mut request, value);
         frame::put(&mut request, value.and(record.key.as_deref()));
         frame::put(&mut request, Some(record.origin.name().as_bytes()));
+        frame::put_offsets(&mut request, &record.numbers);
         count += 1;
         if request.len() >= limits::BATCH_BYTES {
             break;
@@ -132,6 +140,7 @@ fn decode(mut response: frame::Fields, input: &mut VecDeque<Record>) -> Option<V
         match tag {
             worker::RESULT => {
                 let (key, value) = (response.field()?, response.field()?);
+                input.front_mut()?.numbers.clear();
                 output.push(Record { key, value, ..input.front()?.clone() });
             }
             worker::DONE => drop(input.pop_front()?),

@@ -1,6 +1,6 @@
 //! The jq process: runs a program on the records from stdin, within limits of time and memory.
 //!
-//! A request has value, key and source name of several records. Its response covers one or more of
+//! A request has value, key, source name and quoted numbers of several records. Its response covers one or more of
 //! them, in order.
 
 use super::Program;
@@ -39,11 +39,16 @@ pub fn serve() -> io::Result<()> {
     while let Some(request) = sandbox.receive()? {
         let mut request = frame::Fields::new(request);
         let (mut response, mut results, started) = (Vec::new(), 0, Instant::now());
-        while let (Some(value), Some(key), Some(source)) =
-            (request.field(), request.field(), request.field())
+        while let (Some(value), Some(key), Some(source), Some(numbers)) =
+            (request.field(), request.field(), request.field(), request.offsets())
         {
             sandbox.begin_record();
-            let input = value.map(|value| Input { value, key, source: source.unwrap_or_default() });
+            let input = value.map(|value| Input {
+                value,
+                numbers,
+                key,
+                source: source.unwrap_or_default(),
+            });
             results += respond(&filters, input, &mut response);
             // The runner sends the rest again. That bounds its memory, and its wait.
             if response.len() >= limits::WRITE_BYTES

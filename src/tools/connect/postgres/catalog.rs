@@ -27,6 +27,8 @@ pub(super) struct Column {
     pub(super) number: i16,
     pub(super) name: String,
     pub(super) type_oid: u32,
+    /// `atttypmod`, which holds a declared precision or scale.
+    pub(super) modifier: Option<i32>,
     pub(super) format: Format,
     /// The base type as SQL, without a length: an explicit cast to `varchar(n)` would truncate.
     pub(super) type_sql: String,
@@ -105,7 +107,8 @@ impl Table {
         const COLUMNS: &str = "
             SELECT attnum, attname::text, atttypid, nullif(attcollation, 0)::regcollation::text,
                 attgenerated <> '', attidentity = 'a',
-                attnotnull AND NOT atthasdef AND attidentity = ''
+                attnotnull AND NOT atthasdef AND attidentity = '',
+                   nullif(greatest(atttypmod, (SELECT typtypmod FROM pg_type WHERE oid = atttypid)), -1)
             FROM pg_attribute WHERE attrelid = $1 AND attnum > 0 AND NOT attisdropped
             ORDER BY attnum";
         let action = "read the catalog";
@@ -125,6 +128,7 @@ impl Table {
                 is_generated: row.get(4),
                 is_identity: row.get(5),
                 is_required: row.get(6),
+                modifier: row.get(7),
             })
             .collect();
         let numbers: Option<Vec<i16>> = table.get(3);

@@ -15,16 +15,20 @@ pub(super) const UNCHANGED: &str = "__debezium_unavailable_value";
 /// How a column's values appear in JSON.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(super) struct Format {
-    kind: Kind,
+    pub(super) kind: Kind,
     is_array: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-enum Kind {
+pub(super) enum Kind {
     Boolean,
     Number,
     Bytes,
     Timestamp,
+    Date,
+    Time,
+    Interval,
+    Decimal,
     Json,
     #[default]
     Text,
@@ -51,6 +55,10 @@ impl Format {
             }
             Type::BYTEA => Kind::Bytes,
             Type::TIMESTAMP | Type::TIMESTAMPTZ => Kind::Timestamp,
+            Type::DATE => Kind::Date,
+            Type::TIME => Kind::Time,
+            Type::INTERVAL => Kind::Interval,
+            Type::NUMERIC => Kind::Decimal,
             Type::JSON | Type::JSONB => Kind::Json,
             _ => Kind::Text,
         };

@@ -4,16 +4,17 @@
 //! `select(.key == 1)` work. A record that makes the filter fail, or ends its process, is counted
 //! and does not match. The filter is also compiled in that process, since it may nest too deeply.
 
-mod json;
 mod shortcut;
 mod worker;
 
 pub use worker::serve;
 
 use super::frame;
+use super::json;
 use super::process::{Ended, Process};
 use crate::client::consumer::ConsumerRecord;
 use crate::limits::jq as limits;
+use crate::typed::Numbers;
 use bytes::Bytes;
 use shortcut::Shortcut;
 use std::collections::VecDeque;
@@ -39,7 +40,7 @@ pub struct Filter {
     code: String,
     shortcut: Option<Shortcut>,
     process: Option<Process>,
-    waiting: VecDeque<ConsumerRecord>,
+    waiting: VecDeque<(ConsumerRecord, Numbers)>,
     waiting_bytes: usize,
     /// For the front of `waiting`.
     verdicts: VecDeque<Verdict>,
@@ -83,12 +84,12 @@ impl Filter {
 
     /// Queues a record, or drops it if it certainly does not match. Returns whether the queue is
     /// full, and must be emptied with [`Self::next`].
-    pub fn offer(&mut self, record: ConsumerRecord) -> bool {
-        if self.shortcut.as_ref().is_some_and(|shortcut| shortcut.rejects(&record)) {
+    pub fn offer(&mut self, record: ConsumerRecord, numbers: Numbers) -> bool {
+        if self.shortcut.as_ref().is_some_and(|shortcut| shortcut.rejects(&record, &numbers)) {
             return false;
         }
         self.waiting_bytes += record_bytes(&record);
-        self.waiting.push_back(record);
+        self.waiting.push_back((record, numbers));
         self.waiting.len() >= limits::CHUNK_RECORDS_MAX || self.waiting_bytes >= limits::CHUNK_BYTES
     }
 
@@ -97,7 +98,7 @@ impl Filter {
         while self.verdicts.is_empty() && !self.waiting.is_empty() {
             self.judge().await?;
         }
-        let Some((record, verdict)) = self.waiting.pop_front().zip(self.verdicts.pop_front())
+        let Some(((record, _), verdict)) = self.waiting.pop_front().zip(self.verdicts.pop_front())
         else {
             return Ok(None);
         };
@@ -119,12 +120,13 @@ impl Filter {
     /// Adds verdicts for the oldest records. It may add none, but repeated calls make progress.
     async fn judge(&mut self) -> Result<(), Error> {
         let is_alone = self.suspects > 0;
-        let fits = |record: &&ConsumerRecord| record_bytes(record) <= limits::RECORD_BYTES_MAX;
+        let fits =
+            |(record, _): &&(ConsumerRecord, _)| record_bytes(record) <= limits::RECORD_BYTES_MAX;
         let (mut request, mut sent) = (Vec::new(), 0);
-        for record in
+        for (record, numbers) in
             self.waiting.iter().take(if is_alone { 1 } else { usize::MAX }).take_while(fits)
         {
-            worker::encode(record, &mut request);
+            worker::encode(record, numbers, &mut request);
             sent += 1;
         }
         if sent == 0 {

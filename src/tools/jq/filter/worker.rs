@@ -7,9 +7,12 @@ use super::shortcut::Shortcut;
 use super::{Verdict, json};
 use crate::client::consumer::ConsumerRecord;
 use crate::jq::frame::{self, Fields};
+use crate::jq::numbers::QuotedNumbers;
 use crate::jq::program::{self, Compiled};
 use crate::jq::sandbox::Sandbox;
 use crate::limits::jq as limits;
+use crate::typed::Numbers;
+use crate::typed::text::without_bom;
 use bytes::Bytes;
 use jaq_json::{Map, Val};
 use std::collections::VecDeque;
@@ -63,8 +66,11 @@ fn judge_all(filter: &Compiled, request: Bytes, sandbox: &mut Sandbox) -> Vec<u8
     response
 }
 
-pub(super) fn judge(filter: &Compiled, record: Val) -> Result<bool, String> {
-    for result in program::evaluate(filter, record, &[]) {
+pub(super) fn judge(
+    filter: &Compiled,
+    (record, numbers): (Val, QuotedNumbers),
+) -> Result<bool, String> {
+    for result in program::evaluate(filter, record, &[], &numbers) {
         if !matches!(result?, Val::Null | Val::Bool(false)) {
             return Ok(true);
         }
@@ -72,9 +78,11 @@ pub(super) fn judge(filter: &Compiled, record: Val) -> Result<bool, String> {
     Ok(false)
 }
 
-pub(super) fn encode(record: &ConsumerRecord, request: &mut Vec<u8>) {
+pub(super) fn encode(record: &ConsumerRecord, numbers: &Numbers, request: &mut Vec<u8>) {
     frame::put(request, record.key.as_deref());
+    frame::put_offsets(request, &numbers.key);
     frame::put(request, record.value.as_deref());
+    frame::put_offsets(request, &numbers.value);
     request.extend((record.headers.len() as i64).to_le_bytes());
     for header in &record.headers {
         frame::put(request, Some(&header.key));
@@ -86,11 +94,18 @@ pub(super) fn encode(record: &ConsumerRecord, request: &mut Vec<u8>) {
 }
 
 /// The next record of a request, as the filter sees it.
-pub(super) fn input(request: &mut Fields) -> Option<Val> {
+pub(super) fn input(request: &mut Fields) -> Option<(Val, QuotedNumbers)> {
     let name = |name: &'static str| Val::utf8_str(name);
     let mut record = Map::with_capacity_and_hasher(6, Default::default());
-    record.insert(name("key"), parsed(request.field()?));
-    record.insert(name("value"), parsed(request.field()?));
+    let mut numbers = QuotedNumbers::default();
+    for part in ["key", "value"] {
+        let (field, offsets) = (request.field()?, request.offsets()?);
+        let decoded = field
+            .as_ref()
+            .filter(|_| !offsets.is_empty())
+            .and_then(|json| numbers.parse(json, &offsets));
+        record.insert(name(part), decoded.unwrap_or_else(|| parsed(field)));
+    }
     let mut headers = Map::default();
     for _ in 0..request.number()? {
         headers.insert(Val::utf8_str(request.field()??), parsed(request.field()?));
@@ -99,12 +114,13 @@ pub(super) fn input(request: &mut Fields) -> Option<Val> {
     for field in ["partition", "offset", "timestamp"] {
         record.insert(name(field), Val::from(request.number()? as isize));
     }
-    Some(Val::obj(record))
+    Some((Val::obj(record), numbers))
 }
 
 /// jaq alone would also parse text such as `007`, `NaN` or `1 # one`.
 fn parsed(field: Option<Bytes>) -> Val {
     let Some(bytes) = field else { return Val::Null };
+    let bytes = bytes.slice_ref(without_bom(&bytes));
     let value = json::valid(&bytes).and_then(|text| jaq_json::read::parse_single(text).ok());
     value.unwrap_or_else(|| Val::utf8_str(bytes))
 }

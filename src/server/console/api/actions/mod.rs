@@ -4,6 +4,7 @@
 //! change as the caller, within [`audited`].
 
 mod access;
+mod encode;
 mod offsets;
 mod produce;
 mod topics;

@@ -1,5 +1,6 @@
 //! Writes one record.
 
+use super::encode::{self, Encoding};
 use super::{Call, Error, audited};
 use crate::client::{Producer, ProducerOptions, ProducerRecord};
 use crate::console::api::topics;
@@ -7,6 +8,7 @@ use crate::console::fields::Fields;
 use crate::limits::console::{DELIVERY_MS_MAX, NODE_WAIT_MS};
 use crate::protocol::records::Header;
 use crate::security::access::{Operation, Resource};
+use crate::typed::Part;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
@@ -33,13 +35,13 @@ fn header(value: &Value) -> Result<Header, Error> {
 
 pub(super) async fn produce(call: &Call<'_>, body: &Value) -> Result<Value, Error> {
     let known = ["topic", "partition", "key", "key_encoding", "value", "value_encoding", "headers"];
-    let fields = Fields::of(body, &known)?;
+    let fields = Fields::of(body, &[&known[..], &encode::FIELDS].concat())?;
     let topic = fields.required("topic")?;
     // A forgotten value must not delete a key.
     if !fields.has("value") {
         return Err(Error::BadRequest("value must be given; null is a tombstone".to_owned()));
     }
-    let record = ProducerRecord {
+    let mut record = ProducerRecord {
         topic: topic.into(),
         partition: fields.int("partition", 0)?,
         timestamp_ms: None,
@@ -49,6 +51,15 @@ pub(super) async fn produce(call: &Call<'_>, body: &Value) -> Result<Value, Erro
     };
     call.may.require(Operation::Write, Resource::topic(topic), "write to this topic")?;
     let (session, ..) = topics::find(call, topic).await?;
+    let mut encoding = Encoding::new(call, &session.registry, fields);
+    for (part, bytes) in [(Part::Key, &mut record.key), (Part::Value, &mut record.value)] {
+        if let Some(bytes) = bytes
+            && let Some(encoded) = encoding.encode(part, bytes.clone()).await?
+        {
+            *bytes = encoded;
+            record.headers.retain(|header| !part.is_named_by(header));
+        }
+    }
     let options = ProducerOptions {
         linger_ms: 0,
         request_timeout_ms: 2 * NODE_WAIT_MS,
@@ -59,5 +70,10 @@ pub(super) async fn produce(call: &Call<'_>, body: &Value) -> Result<Value, Erro
     let kind = if record.value.is_some() { "record" } else { "tombstone" };
     let send = async { producer.send(record).await?.wait().await };
     let stored = audited(call, "produce", &[format!("topic {topic}: 1 {kind}")], send).await?;
-    Ok(json!({ "partition": stored.partition, "offset": stored.offset.0 }))
+    let mut result = json!({ "partition": stored.partition, "offset": stored.offset.0 });
+    let warnings = encoding.into_warnings();
+    if !warnings.is_empty() {
+        result["warnings"] = warnings.into();
+    }
+    Ok(result)
 }

@@ -1,4 +1,4 @@
-//! Decodes the keys and values that name a schema, as far as the caller may read that schema.
+//! Decodes the keys and values that have a number format, or a schema that the caller may read.
 
 use crate::client::consumer::ConsumerRecord;
 use crate::console::Local;
@@ -7,9 +7,10 @@ use crate::console::login::Permissions;
 use crate::console::survey::NODE_WAIT;
 use crate::limits::console::DECODED_SCHEMAS_MAX;
 use crate::schema::{Format, SchemaId};
-use crate::schema_client::{self as schemas, Decoded, Decoder, Part, Registry};
+use crate::schema_client::{self as schemas, Registry};
 use crate::security::access::{Operation, Resource, ResourceType};
-use bytes::Bytes;
+use crate::typed::{Decoded, Decoder, NumberFormats, Numbers, Part, Written};
+
 use serde::Serialize;
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -27,7 +28,7 @@ pub(super) struct Origin {
 }
 
 /// Nothing for a part that names no schema; else its JSON, or why there is none.
-pub(super) type Outcome = Option<Result<(Bytes, Origin), String>>;
+pub(super) type Outcome = Option<Result<(Decoded, Option<Origin>), String>>;
 
 /// The outcomes for a record's key and value.
 #[derive(Default)]
@@ -37,22 +38,39 @@ pub(super) struct Parts {
 }
 
 impl Parts {
-    /// The record as criteria and filters see it, if that differs.
-    pub(super) fn applied_to(&self, record: &ConsumerRecord) -> Option<ConsumerRecord> {
-        let json = |outcome: &Outcome| Some(outcome.as_ref()?.as_ref().ok()?.0.clone());
-        let (key, value) = (json(&self.key), json(&self.value));
-        (key.is_some() || value.is_some()).then(|| ConsumerRecord {
-            key: key.or_else(|| record.key.clone()),
-            value: value.or_else(|| record.value.clone()),
-            ..record.clone()
-        })
+    /// The record as criteria and filters see it.
+    pub(super) fn apply(self, record: &ConsumerRecord) -> (ConsumerRecord, Numbers) {
+        let (mut record, mut numbers) = (record.clone(), Numbers::default());
+        for (part, outcome) in [(Part::Key, self.key), (Part::Value, self.value)] {
+            if let Some(Ok((decoded, _))) = outcome {
+                decoded.apply(part, &mut record, &mut numbers);
+            }
+        }
+        (record, numbers)
     }
+
+    /// The first part that could not be decoded, and the cause.
+    pub(super) fn failure(&self) -> Option<(Part, &String)> {
+        [(Part::Key, &self.key), (Part::Value, &self.value)]
+            .into_iter()
+            .find_map(|(part, outcome)| Some((part, outcome.as_ref()?.as_ref().err()?)))
+    }
+}
+
+/// Reads `key_format` and `value_format`.
+pub(super) fn formats(key: Option<&str>, value: Option<&str>) -> Result<NumberFormats, Error> {
+    let parse = |name, text: Option<&str>| {
+        text.map(str::parse)
+            .transpose()
+            .map_err(|cause| Error::BadRequest(format!("{name} {cause}")))
+    };
+    Ok(NumberFormats { key: parse("key_format", key)?, value: parse("value_format", value)? })
 }
 
 /// The decoder of one request.
 pub(super) struct Decoding<'a> {
-    /// `None` if no schema was ever stored.
-    registry: Option<(Registry, Decoder)>,
+    registry: Registry,
+    decoder: Decoder,
     may: &'a Permissions,
     state: Mutex<State>,
 }
@@ -66,19 +84,20 @@ struct State {
 }
 
 impl<'a> Decoding<'a> {
-    pub(super) fn new(local: &Local, registry: &Registry, may: &'a Permissions) -> Self {
-        let pair = || {
-            (
-                registry.clone(),
-                Decoder::within(registry.clone(), crate::limits::console::DECODING_BYTES_MAX),
-            )
-        };
-        Self { registry: local.has_schemas().then(pair), may, state: Mutex::default() }
+    pub(super) fn new(
+        local: &Local,
+        registry: &Registry,
+        may: &'a Permissions,
+        formats: NumberFormats,
+    ) -> Self {
+        let decoder = Decoder::new(local.has_schemas().then(|| registry.clone()), formats)
+            .within(crate::limits::console::DECODING_BYTES_MAX);
+        Self { registry: registry.clone(), decoder, may, state: Mutex::default() }
     }
 
     /// Whether the record's key or value may need decoding.
     pub(super) fn has_work(&self, record: &ConsumerRecord) -> bool {
-        self.applies(record, Part::Key) || self.applies(record, Part::Value)
+        self.decoder.applies(record, Part::Key) || self.decoder.applies(record, Part::Value)
     }
 
     /// Fails if the registry is unavailable, since a search would then miss records.
@@ -96,12 +115,8 @@ impl<'a> Decoding<'a> {
         Parts { key, value: self.part_promptly(record, Part::Value).await }
     }
 
-    fn applies(&self, record: &ConsumerRecord, part: Part) -> bool {
-        self.registry.is_some() && part.names_schema(record)
-    }
-
     async fn part_promptly(&self, record: &ConsumerRecord, part: Part) -> Outcome {
-        if !self.applies(record, part) {
+        if !self.decoder.applies(record, part) {
             return None;
         }
         let late = || Some(Err("the schema registry did not respond in time".to_owned()));
@@ -120,15 +135,23 @@ impl<'a> Decoding<'a> {
     }
 
     async fn part(&self, record: &ConsumerRecord, part: Part) -> Result<Outcome, schemas::Error> {
-        let Some((registry, decoder)) = &self.registry else { return Ok(None) };
+        if !self.decoder.applies(record, part) {
+            return Ok(None);
+        }
         let decoded = async {
-            let Some(decoded) = decoder.decode(record, part).await? else { return Ok(None) };
-            let origin = self.origin(registry, &record.topic, part, &decoded).await?;
-            let hidden = || format!("you may not read the schema with {}", decoded.schema.id);
-            Ok(Some(origin.map(|origin| (decoded.json.clone(), origin)).ok_or_else(hidden)))
+            let Some(decoded) = self.decoder.decode(record, part).await? else { return Ok(None) };
+            let Written::Schema(id, format) = decoded.written else {
+                return Ok(Some(Ok((decoded, None))));
+            };
+            Ok(Some(match self.origin(&record.topic, part, id, format).await? {
+                None => Err(format!("you may not read the schema with {id}")),
+                origin => Ok((decoded, origin)),
+            }))
         };
         match decoded.await {
-            Err(schemas::Error::Absent) => Ok(None),
+            Err(schemas::Error::Absent) => Ok(Some(Err(
+                "it starts like a schema id, but this cluster has no schemas".to_owned(),
+            ))),
             Err(error) if !error.is_retriable() => Ok(Some(Err(error.to_string()))),
             result => result,
         }
@@ -138,16 +161,15 @@ impl<'a> Decoding<'a> {
     /// does not see the browser's address.
     async fn origin(
         &self,
-        registry: &Registry,
         topic: &str,
         part: Part,
-        decoded: &Decoded,
+        id: SchemaId,
+        format: Format,
     ) -> Result<Option<Origin>, schemas::Error> {
-        let id = decoded.schema.id;
         if let Some(known) = self.lock().origins.get(&(id, part.name())) {
             return Ok(known.clone());
         }
-        let (places, is_allowed) = match registry.places(id).await {
+        let (places, is_allowed) = match self.registry.places(id).await {
             Err(error) if error.is_retriable() => return Err(error),
             Err(error) if error.is_forbidden() => (Vec::new(), false),
             Ok(mut places) if !places.is_empty() => {
@@ -167,7 +189,7 @@ impl<'a> Decoding<'a> {
         let origin = is_allowed.then(|| Origin {
             id: number,
             guid,
-            format: decoded.schema.format,
+            format,
             subject: place.map(|(name, _)| name.clone()),
             version: place.map(|(_, version)| *version),
         });

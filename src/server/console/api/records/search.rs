@@ -68,7 +68,7 @@ async fn run(
 ) {
     let open = async {
         let cluster = login::connect(local, login).await?;
-        let decoding = Decoding::new(local, &Registry::through(&cluster), may);
+        let decoding = Decoding::new(local, &Registry::through(&cluster), may, query.formats);
         Ok::<_, Error>((Scan::open(query, cluster).await?, decoding))
     };
     let (mut scan, tally, decoding) = match open.await {

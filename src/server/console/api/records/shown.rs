@@ -33,7 +33,7 @@ struct Field {
     /// The size before truncation.
     bytes: usize,
     truncated: bool,
-    /// The field as JSON, if it was written with a schema.
+    /// The field as JSON, if it was written with a schema or has a number format.
     #[serde(skip_serializing_if = "Option::is_none")]
     decoded: Option<Box<Field>>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -63,9 +63,9 @@ impl Field {
 
     fn with(mut self, outcome: Outcome, bytes_max: usize) -> Self {
         match outcome {
-            Some(Ok((json, origin))) => {
-                self.decoded = Some(Box::new(Self::of(&json, bytes_max)));
-                self.schema = Some(Box::new(origin));
+            Some(Ok((decoded, origin))) => {
+                self.decoded = Some(Box::new(Self::of(&decoded.json, bytes_max)));
+                self.schema = origin.map(Box::new);
             }
             Some(Err(cause)) => self.decode_error = Some(cause),
             None => {}

@@ -1,16 +1,60 @@
 // Produces a record, and creates, configures and deletes a topic.
 
-/** @import { Action, Config, TopicDetail } from '../types' */
+/** @import { Action, Config, Subjects, TopicDetail } from '../types' */
 import { act, get } from '../api.js'
-import { option } from '../caller.js'
+import { decodeFlag, option } from '../caller.js'
 import { toast } from '../dialog.js'
 import { h } from '../dom.js'
+import { NUMBER_FORMATS } from '../field.js'
 import { choice, labelled, numberOf, pairsOf, side, textArea, textInput, tick } from '../form.js'
-import { count, counted, printable, withQuery } from '../format.js'
+import { count, counted, printable, sentence, withQuery } from '../format.js'
 import { name, notice } from '../widgets.js'
 
 /** Configs by which a topic can lose records. */
 const DESTRUCTIVE = /retention|^cleanup\.policy$|compaction\.lag|^unclean\.|^write\.caching$|^remote\./
+
+/**
+ * The choice of how a key or value is written. It starts at the topic's subject, if that exists.
+ * @param {string} topic
+ * @param {'key' | 'value'} part
+ * @param {string[][]} others formats of this part alone
+ */
+function encoding(topic, part, others) {
+  const [usual, hasSchemas, flag] = [`${topic}-${part}`, decodeFlag().length > 0, part === 'key' ? '--key-' : '--']
+  const format = choice([['text', 'Text'], ...(hasSchemas ? [['schema', 'With a schema']] : []), ['base64', 'Base64'], ...NUMBER_FORMATS, ...others])
+  const [subject, message] = [textInput({ value: usual }), textInput({ placeholder: 'The first' })]
+  const version = textInput({ type: 'number', min: 1, placeholder: 'Latest' })
+  const details = side(labelled(`Subject of the ${part}`, subject), labelled('Version', version), labelled('Protobuf message', message))
+  let isChosen = false
+  format.oninput = () => (isChosen = true)
+  // Until this responds, the node looks for the subject.
+  if (hasSchemas) get('subjects', { search: usual }).then((/** @type {Subjects} */ { subjects }) => {
+    if (isChosen || !subjects.items.some((one) => one.name === usual)) return
+    format.value = 'schema'
+    format.dispatchEvent(new Event('input', { bubbles: true }))
+  }, () => {})
+  return {
+    format,
+    details,
+    /**
+     * The fields that `produce -i jsonl` reads.
+     * @param {string} text
+     */
+    line: (text) => ({
+      [part]: format.value === 'base64' ? text.replace(/\s/g, '') : text,
+      [`${part}_encoding`]: format.value === 'base64' ? 'base64' : undefined,
+      [`${part}_format`]: NUMBER_FORMATS.find(([name]) => name === format.value)?.[0],
+    }),
+    flags() {
+      details.hidden = format.value !== 'schema'
+      return details.hidden ? [] : [...option(`${flag}schema`, subject.value || usual), ...option(`${flag}schema-version`, version.value), ...option(`${flag}message`, message.value)]
+    },
+    /** What the API takes beside those fields. */
+    request: () => format.value === 'schema'
+      ? { [`${part}_subject`]: subject.value || usual, [`${part}_version`]: numberOf(version), [`${part}_message`]: message.value }
+      : isChosen && ['text', 'json'].includes(format.value) ? { [`${part}_encoding`]: 'utf8' } : {},
+  }
+}
 
 /**
  * @param {string} topic
@@ -19,7 +63,8 @@ const DESTRUCTIVE = /retention|^cleanup\.policy$|compaction\.lag|^unclean\.|^wri
 export function produce(topic) {
   const [key, value, headers] = [textInput(), textArea({ rows: 6 }), textArea({ placeholder: 'name=value' })]
   const partition = textInput({ type: 'number', min: 0, placeholder: 'By key' })
-  const format = choice([['text', 'Text'], ['json', 'JSON'], ['base64', 'Base64'], ['null', 'Null (tombstone)']])
+  const [ofKey, ofValue] = [encoding(topic, 'key', []), encoding(topic, 'value', [['json', 'JSON'], ['null', 'Null (tombstone)']])]
+  const { format } = ofValue
   function record() {
     value.disabled = format.value === 'null'
     try {
@@ -31,25 +76,25 @@ export function produce(topic) {
     const all = pairsOf(headers).map(([key, value]) => ({ key, value }))
     return {
       partition: numberOf(partition) ?? undefined,
-      key: key.value || undefined,
-      value: value.disabled ? null : format.value === 'base64' ? value.value.replace(/\s/g, '') : value.value,
-      value_encoding: format.value === 'base64' ? 'base64' : undefined,
+      ...(key.value ? ofKey.line(key.value) : {}),
+      ...(value.disabled ? { value: null } : ofValue.line(value.value)),
       headers: all.length > 0 ? all : undefined,
     }
   }
   return {
     title: ['Produce to topic ', name(topic)],
     label: 'Produce',
-    fields: [labelled('Key', key, 'Leave it empty for no key.'), labelled('Value', value),
-      side(labelled('Format', format), labelled('Partition', partition)), labelled('Headers', headers, 'One on each line.')],
-    command: () => [['produce'], [topic], ['-i', 'jsonl'], [JSON.stringify(record())]],
+    fields: [side(labelled('Key', key, 'Leave it empty for no key.'), labelled('Key as', ofKey.format)), ofKey.details, labelled('Value', value),
+      side(labelled('Format', format), labelled('Partition', partition)), ofValue.details, labelled('Headers', headers, 'One on each line.')],
+    command: () => [['produce'], [topic], ['-i', 'jsonl', ...ofKey.flags(), ...ofValue.flags()], [JSON.stringify(record())]],
     review: async () => value.disabled
       && notice('warn', h('strong', {}, 'Produce a tombstone? '), 'In a compacted topic, it deletes the earlier records with this key.'),
     async run() {
-      /** @type {{ partition: number, offset: number }} */
-      const stored = await act('produce', { topic, ...record() })
+      /** @type {{ partition: number, offset: number, warnings?: string[] }} */
+      const stored = await act('produce', { topic, ...record(), ...ofKey.request(), ...ofValue.request() })
       const href = withQuery(`#/topics/${topic}/records`, { partition: stored.partition, from: 'offset', at: stored.offset })
       toast(`Produced to partition ${stored.partition} at offset ${count(stored.offset)}. `, h('a', { href }, 'Show the record'))
+      return stored.warnings?.map((warning) => notice('warn', `${sentence(printable(warning))}.`))
     },
   }
 }

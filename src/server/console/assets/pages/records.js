@@ -3,6 +3,8 @@
 /** @import { Child, Maybe, Page, Query, Records, TopicDetail, TopicRecord, View } from '../types' */
 import { decodeFlag } from '../caller.js'
 import { h, update } from '../dom.js'
+import { NUMBER_FORMATS, formatFlags, formatsOf } from '../field.js'
+import { choice } from '../form.js'
 import { counted, printable, time } from '../format.js'
 import { RecordTable, placeOf } from '../record-table.js'
 import { card, checkbox, empty, notice } from '../widgets.js'
@@ -66,7 +68,11 @@ class Browser {
       event.preventDefault()
       this.seek()
     }
-    this.form = h('form', { class: 'tools', onsubmit }, this.partitionInput, this.from, this.at, this.seekButton,
+    const formats = [['key_format', 'Keys'], ['value_format', 'Values']].map(([name, label]) => {
+      const input = choice([['', 'Automatic'], ...NUMBER_FORMATS].map(([value, text]) => [value, `${label}: ${text}`]), this.parameter(name))
+      return Object.assign(input, { ariaLabel: `${label} as`, onchange: () => view.set({ [name]: input.value }) })
+    })
+    this.form = h('form', { class: 'tools', onsubmit }, this.partitionInput, this.from, this.at, this.seekButton, formats,
       checkbox(view, 'uncommitted', 'Include aborted and open transactions'), h('span', { class: 'push' }), this.tailButton)
   }
 
@@ -124,8 +130,8 @@ class Browser {
     const offset = { earliest: 'earliest', offset: at, time: `@${at}` }[this.parameter('from')]
     const range = this.isLive ? [] : offset ? ['--offset', offset, '-n', String(PAGE_RECORDS), '-e'] : ['--offset', `-${PAGE_RECORDS}`, '-e']
     const filters = [...(this.partition ? ['-p', this.partition] : []), ...(this.isolation ? ['--read-uncommitted'] : [])]
-    const isDecoded = this.records.some(({ key, value }) => key?.decoded || value?.decoded)
-    return [['consume'], [this.topic], [...(isDecoded ? decodeFlag() : []), ...filters, ...range, '-o', 'jsonl']]
+    const isDecoded = this.records.some(({ key, value }) => key?.schema || value?.schema)
+    return [['consume'], [this.topic], [...(isDecoded ? decodeFlag() : []), ...formatFlags(this.view.query), ...filters, ...range, '-o', 'jsonl']]
   }
 
   /**
@@ -133,7 +139,7 @@ class Browser {
    * @returns {Promise<Records>}
    */
   fetch(query) {
-    return this.view.get(`topics/${this.topic}/records`, { partition: this.partition, isolation: this.isolation, limit: PAGE_RECORDS, ...query })
+    return this.view.get(`topics/${this.topic}/records`, { partition: this.partition, isolation: this.isolation, limit: PAGE_RECORDS, ...formatsOf(this.view.query), ...query })
   }
 
   async load() {
@@ -143,7 +149,7 @@ class Browser {
       const { topic } = await this.view.get(`topics/${this.topic}`, { limit: 1 })
       this.showPartitionInput((this.partitionCount = topic.partitions))
     }
-    const wanted = [this.partition, this.isolation, this.parameter('from'), this.parameter('at')].join()
+    const wanted = [this.partition, this.isolation, this.parameter('from'), this.parameter('at'), formatFlags(this.view.query)].join()
     const isSame = wanted === this.loadedFor && this.page !== null
     const wasLive = this.list.classList.contains('live')
     if (isSame && this.isLive && wasLive) await this.follow()

@@ -4,6 +4,7 @@
 import { ApiError, stream } from '../api.js'
 import { decodeFlag, option } from '../caller.js'
 import { h, update } from '../dom.js'
+import { NUMBER_FORMATS, formatFlags, formatsOf } from '../field.js'
 import { choice, labelled, numberOf, textInput, tick, timeOf } from '../form.js'
 import { count, counted, printable, sentence, time } from '../format.js'
 import { RecordTable, placeOf } from '../record-table.js'
@@ -58,7 +59,7 @@ class Search {
   /** Of the latest request. @type {Maybe<SearchProgress>} */
   progress = null
   /** Of the requests before it. */
-  earlier = { searched: 0, failed: 0, dropped: 0, firstFailure: /** @type {Maybe<string>} */ (null) }
+  earlier = { searched: 0, failed: 0, undecoded: 0, dropped: 0, firstFailure: /** @type {Maybe<string>} */ (null), firstUndecoded: /** @type {Maybe<string>} */ (null) }
   /** @type {Maybe<{ message: string, next: string, code: string }>} */
   error = null
   running = new AbortController()
@@ -95,6 +96,7 @@ class Search {
     })
     showBounds([query.get('from'), query.get('until')])
     range.onchange = () => showBounds([])
+    const formats = Object.values(formatsOf(query)).map((chosen) => choice([['', 'Automatic'], ...NUMBER_FORMATS], chosen))
     const uncommitted = tick('Include aborted and open transactions', query.has('uncommitted'))
     /** @param {Event} event */
     const onsubmit = (event) => {
@@ -102,14 +104,15 @@ class Search {
       const [from, until] = bounds.map(range.value === 'time' ? timeOf : numberOf)
       this.isDue = true
       view.set({
-        text: text.value, key: key.value, header: header.value, filter: filter.value.trim(),
+        text: text.value, key: key.value, header: header.value, filter: filter.value.trim(), key_format: formats[0].value, value_format: formats[1].value,
         partition: this.partition.value, range: range.value, from, until, uncommitted: uncommitted.input.checked,
       })
     }
     this.form = h('form', { class: 'criteria', onsubmit },
       h('div', { class: 'side' }, labelled('Text', text), labelled('Key', key), labelled('Header', header)),
       labelled('jq filter', filter, 'Sees .key, .value, .headers, .partition, .offset and .timestamp, with JSON parsed. A record must match every field that you fill in.'),
-      h('div', { class: 'side range' }, labelled('Partition', this.partition), labelled('Range', range), boundFields),
+      h('div', { class: 'side range' }, labelled('Keys as', formats[0]), labelled('Values as', formats[1]),
+        labelled('Partition', this.partition), labelled('Range', range), boundFields),
       h('div', { class: 'tools' }, h('button', { type: 'submit', class: 'primary' }, 'Search'), uncommitted.element))
     this.isDue = query.size > 0
   }
@@ -119,7 +122,7 @@ class Search {
     const { query } = this.view
     const [from, until] = ['from', 'until'].map((name) => query.has(name) ? `${query.get('range') === 'time' ? '@' : ''}${query.get(name)}` : null)
     return [['consume'], [this.topic], [
-      ...decodeFlag(), ...option('--filter', asFilter(query)), ...option('-p', query.get('partition')), ...option('--offset', from),
+      ...decodeFlag(), ...formatFlags(query), ...option('--filter', asFilter(query)), ...option('-p', query.get('partition')), ...option('--offset', from),
       ...(until ? option('--until', until) : ['-e']), ...(query.has('uncommitted') ? ['--read-uncommitted'] : []), '-o', 'jsonl',
     ]]
   }
@@ -135,7 +138,7 @@ class Search {
       this.isDue = false
       this.records = []
       this.progress = null
-      this.earlier = { searched: 0, failed: 0, dropped: 0, firstFailure: null }
+      this.earlier = { searched: 0, failed: 0, undecoded: 0, dropped: 0, firstFailure: null, firstUndecoded: null }
       this.table.expanded.clear()
       this.run()
     }
@@ -150,7 +153,7 @@ class Search {
     const unit = query.get('range') === 'time' ? 'time' : 'offset'
     const number = (/** @type {string} */ name) => (query.has(name) ? Number(query.get(name)) : null)
     const request = {
-      ...Object.fromEntries(CRITERIA.map((name) => [name, query.get(name)])),
+      ...Object.fromEntries(CRITERIA.map((name) => [name, query.get(name)])), ...formatsOf(query),
       partition: number('partition'), [`from_${unit}`]: number('from'), [`until_${unit}`]: number('until'),
       isolation: query.has('uncommitted') ? 'read_uncommitted' : null, limit: MATCHES_PER_REQUEST, after: before?.after,
     }
@@ -164,6 +167,8 @@ class Search {
         earlier.dropped += this.records.splice(0, this.records.length - MATCHES_SHOWN_MAX).length
         if (line.progress && before && this.progress === before) {
           earlier.searched += before.searched
+          earlier.undecoded += before.undecoded
+          earlier.firstUndecoded ??= before.first_undecoded
           earlier.failed += before.failed
           earlier.firstFailure ??= before.first_failure
         }
@@ -191,11 +196,14 @@ class Search {
     this.frame = 0
     const { progress, earlier, error, state, records } = this
     const failed = earlier.failed + (progress?.failed ?? 0)
+    const undecoded = earlier.undecoded + (progress?.undecoded ?? 0)
     const unavailable = progress?.unavailable ?? []
     update(this.notices,
       error && h('div', { role: 'alert' }, notice('bad', h('strong', {}, `${sentence(printable(error.message))}. `), error.code !== 'bad_request' && error.next)),
       failed > 0 && notice('warn', h('strong', {}, `Skipped ${counted(failed, 'record')} that made the filter fail. `),
         `The first is ${printable(earlier.firstFailure ?? progress?.first_failure ?? '')}.`),
+      undecoded > 0 && notice('warn', h('strong', {}, `${counted(undecoded, 'record')} could not be decoded, so matches may be missing. `),
+        `The first is ${printable(earlier.firstUndecoded ?? progress?.first_undecoded ?? '')}.`),
       unavailable.length > 0 && notice('warn', h('strong', {}, `${counted(unavailable.length, 'partition')} could not be searched. `), `Partition ${unavailable[0]} has no leader.`),
       progress?.read_only && notice('warn', h('strong', {}, 'Read from a replica without a quorum. '), 'Newer records may exist.'))
     if (!state || (error && !progress)) return update(this.list)
@@ -214,7 +222,7 @@ class Search {
         h('span', { class: 'progress' }, h('strong', {}, STATES[isOver && !error ? 'complete' : state]), meter(total > 0 ? searched / total : Number(isOver)),
           h('span', {}, summary, earlier.dropped > 0 && `; the last ${count(records.length)} are shown`)),
         h('div', { class: 'tools' }, button)),
-      records.length > 0 ? this.table.render(shown) : empty(isOver ? 'No record matches' : 'No match so far'))
+      records.length > 0 ? this.table.render(shown) : empty(!isOver ? 'No match so far' : undecoded > 0 ? 'No match among the decoded records' : 'No record matches'))
   }
 }
 

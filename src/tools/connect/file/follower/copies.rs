@@ -20,7 +20,7 @@ impl Follower {
         let Some(tail) = self.tails.get_mut(&id) else { return Ok(()) };
         let (old, path) = (tail.position.clone(), tail.path.clone());
         (tail.position.mark, tail.position.in_long_line) = (Mark::default(), false);
-        (tail.is_waiting, tail.is_utf16) = (false, false);
+        (tail.is_waiting, tail.refusal) = (false, None);
         self.changes.extend([tail.store()]);
         self.round.clear();
         self.report.raise_gauge("file_truncations", "Truncations since the instance started", 1);

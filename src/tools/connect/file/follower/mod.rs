@@ -153,17 +153,14 @@ impl Follower {
                 self.round.pop_front();
                 continue;
             };
-            let (is_complete, was_utf16) =
-                (is_complete(tail, self.options.rotate_wait), tail.is_utf16);
+            let (is_complete, was_refused) =
+                (is_complete(tail, self.options.rotate_wait), tail.refusal.is_some());
             let read = tail.read(&self.options.framing, is_complete);
             match read.map_err(|error| failure("read", &tail.path, &error))? {
                 Read::Batch(batch) => return Ok(batch),
-                Read::End if tail.is_utf16 => {
-                    if !was_utf16 {
-                        purlin_base::warn!(
-                            "{} is UTF-16, and is not read; convert it with iconv -f UTF-16 -t UTF-8",
-                            tail.path.display()
-                        );
+                Read::End if tail.refusal.is_some() => {
+                    if let Some(refusal) = tail.refusal.as_ref().filter(|_| !was_refused) {
+                        purlin_base::warn!("{} {refusal}", tail.path.display());
                     }
                     self.round.pop_front();
                     self.count_unreadable();
@@ -190,7 +187,7 @@ impl Follower {
     /// Reads a file's last record of several lines, once it has ended. Rotation may have put its
     /// last lines in the next file, which therefore waits.
     fn read_last_record(&mut self, id: FileId) -> Result<Option<Batch>, Error> {
-        let Framing { bytes_max, multiline: Some(rule) } = &self.options.framing else {
+        let Framing { bytes_max, multiline: Some(rule), .. } = &self.options.framing else {
             return Ok(None);
         };
         let tail = &self.tails[&id];
@@ -324,7 +321,7 @@ impl Follower {
         let is_finished = |tail: &Tail| {
             !tail.is_listed
                 && is_complete(tail, self.options.rotate_wait)
-                && (tail.unread_bytes() == 0 || tail.is_utf16)
+                && (tail.unread_bytes() == 0 || tail.refusal.is_some())
                 && committed.get(&tail.id.key()) == Some(&tail.position.to_json())
         };
         let finished: Vec<FileId> =
@@ -373,7 +370,7 @@ impl Follower {
         };
         let has_lines = |tail: &&Tail| {
             tail.unread_bytes() > 0
-                && (!tail.is_waiting || (!tail.is_utf16 && may_have_ended(tail)))
+                && (!tail.is_waiting || (tail.refusal.is_none() && may_have_ended(tail)))
         };
         let mut due: Vec<&Tail> = self.tails.values().filter(has_lines).collect();
         due.sort_by_cached_key(|tail| order(tail));
@@ -391,7 +388,8 @@ impl Follower {
     }
 
     fn count_unreadable(&self) {
-        let count = self.unreadable.len() + self.tails.values().filter(|it| it.is_utf16).count();
+        let count =
+            self.unreadable.len() + self.tails.values().filter(|it| it.refusal.is_some()).count();
         let help = "Files and directories that the source cannot read";
         self.report.set_gauge("unreadable_files", help, count as u64);
     }
@@ -431,9 +429,13 @@ impl Follower {
     fn report_unfinished(&self) {
         let what = match self.options.framing.multiline {
             Some(_) => "its last record waits for the next one, a newline or multiline_wait",
+            None if self.options.framing.csv.is_some() => {
+                "its last row waits for a newline or a closing quote, or its header for a row"
+            }
             None => "its last line waits for a newline",
         };
-        let is_held = |tail: &&Tail| tail.is_waiting && !tail.is_utf16 && tail.unread_bytes() > 0;
+        let is_held =
+            |tail: &&Tail| tail.is_waiting && tail.refusal.is_none() && tail.unread_bytes() > 0;
         let held = self.tails.values().filter(is_held).take(UNFINISHED_SHOWN_MAX);
         let note = |tail: &Tail| {
             format!("{} has {} unread bytes: {what}", tail.path.display(), tail.unread_bytes())

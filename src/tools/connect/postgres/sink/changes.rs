@@ -2,6 +2,7 @@
 //!
 //! Names in a record only select among the configured tables and their columns.
 
+use super::debezium::Producer;
 use super::stand_in::{self, StandIns};
 use crate::connect::postgres::TABLE_HEADER;
 use crate::connect::postgres::catalog::{Table, list};
@@ -121,6 +122,8 @@ pub(super) struct Decoder {
     pub(super) mode: Mode,
     /// Whether deletes, tombstones and truncations are applied.
     pub(super) deletes: bool,
+    /// See [`Producer::Declared`].
+    pub(super) has_debezium_types: Option<bool>,
 }
 
 impl Decoder {
@@ -211,6 +214,15 @@ impl Decoder {
             None if has_header => (value.as_ref(), Documents::Either, &StandIns::of_row(record)),
             None => (value.as_ref(), Documents::Inline, &StandIns::of_row(record)),
         };
+        let producer = match &event {
+            _ if has_header => Producer::Other,
+            _ if self.has_debezium_types == Some(false) => Producer::Other,
+            _ if self.has_debezium_types == Some(true) => Producer::Declared,
+            Some(event) if event.place.is_none() => Producer::Debezium,
+            // A tombstone has only its key.
+            None if value.is_none() => Producer::Debezium,
+            _ => Producer::Other,
+        };
         let mut fields = Vec::with_capacity(table.columns.len());
         for field @ (name, json) in row.iter().flat_map(|row| &row.0) {
             if !stand_ins.omits(name, json, self.mode == Mode::Insert)? {
@@ -225,7 +237,7 @@ impl Decoder {
             }
         }
         let key_only = is_deletion && keyless_event.is_none();
-        fill(table, fields.into_iter(), documents, key_only, &mut change.cells)?;
+        fill(table, fields.into_iter(), documents, producer, key_only, &mut change.cells)?;
         // After a change of key, Purlin's source omits values only if a later event removes the row.
         change.needs_row = change.is_partial && (change.is_update || change.place.is_none());
         let lacking = |cells: &[Cell<'_>]| {
@@ -244,6 +256,7 @@ impl Decoder {
                     table,
                     before.unwrap_or_default().0.iter(),
                     documents,
+                    producer,
                     false,
                     &mut change.before,
                 )?;
@@ -254,7 +267,7 @@ impl Decoder {
                 return Err("the event has neither a key nor a `before` row".to_owned());
             }
         } else if has_key && lacking(&change.cells).is_some() {
-            fill_from_key(table, record.key.as_deref(), &mut change.cells)?;
+            fill_from_key(table, record.key.as_deref(), producer, &mut change.cells)?;
             match lacking(&change.cells).map(|column| &table.columns[column]) {
                 None => {}
                 // The server draws the key, as for a serial column.
@@ -365,6 +378,7 @@ fn fill<'a, 'b>(
     table: &Table,
     fields: impl Iterator<Item = &'b (Cow<'a, str>, &'a RawValue)>,
     documents: Documents,
+    producer: Producer,
     key_only: bool,
     cells: &mut [Cell<'a>],
 ) -> Result<(), String>
@@ -385,7 +399,12 @@ where
         })?;
         let column = &table.columns[index];
         if !column.is_generated {
-            let text = column.format.text(json, documents);
+            let text = producer.convert(column, json, 0).and_then(|converted| match converted {
+                Some(json) => {
+                    Ok(column.format.text(&json, documents)?.map(|text| text.into_owned().into()))
+                }
+                None => column.format.text(json, documents),
+            });
             let text = text.map_err(|cause| format!("column {name}: {cause}"))?;
             cells[index] = text.map_or(Cell::Null, Cell::Text);
         }
@@ -397,12 +416,13 @@ where
 fn fill_from_key<'a>(
     table: &Table,
     key: Option<&'a [u8]>,
+    producer: Producer,
     cells: &mut [Cell<'a>],
 ) -> Result<(), String> {
     let Some(key) = key else { return Ok(()) };
     if let Ok(object) = Object::parse(key) {
         let mut found = vec![Cell::Absent; cells.len()];
-        fill(table, object.0.iter(), Documents::Quoted, true, &mut found)?;
+        fill(table, object.0.iter(), Documents::Quoted, producer, true, &mut found)?;
         for (cell, found) in cells.iter_mut().zip(found) {
             if cell.text().is_none() && found.text().is_some() {
                 *cell = found;
@@ -478,7 +498,7 @@ struct Object<'a>(Vec<(Cow<'a, str>, &'a RawValue)>);
 
 impl<'a> Object<'a> {
     fn parse(json: &'a [u8]) -> Result<Self, serde_json::Error> {
-        serde_json::from_slice(json)
+        serde_json::from_slice(crate::typed::text::without_bom(json))
     }
 
     fn get(&self, name: &str) -> Option<&'a RawValue> {
@@ -542,7 +562,12 @@ mod tests {
             columns: vec![column("id", Type::INT4, false), column("b", Type::BYTEA, true)],
             key: vec![0],
         };
-        let decoder = Decoder { tables: vec![table], mode: Mode::Upsert, deletes: true };
+        let decoder = Decoder {
+            tables: vec![table],
+            mode: Mode::Upsert,
+            deletes: true,
+            has_debezium_types: None,
+        };
         let check = |value: Vec<u8>| {
             let origin = Origin::Topic { topic: "t".into(), partition: 0, offset: 0 };
             let record = Record::new(None, Some(value.into()), origin);

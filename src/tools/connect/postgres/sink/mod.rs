@@ -1,6 +1,7 @@
 //! The PostgreSQL sink: one database transaction for each batch, with its rows and its offsets.
 
 mod changes;
+mod debezium;
 mod plan;
 mod rules;
 mod stand_in;
@@ -32,6 +33,7 @@ pub(super) struct Connector {
     tables: Vec<String>,
     mode: Mode,
     deletes: bool,
+    has_debezium_types: Option<bool>,
     /// Whether triggers and foreign keys are to act on change events too.
     triggers: bool,
 }
@@ -43,6 +45,7 @@ impl Connector {
         Ok(Self {
             mode: settings.choice("mode", &modes)?.unwrap_or(Mode::Upsert),
             deletes: settings.boolean("deletes")?.unwrap_or(true),
+            has_debezium_types: settings.boolean("debezium_types")?,
             triggers: settings.boolean("triggers")?.unwrap_or(false),
             tables: catalog::table_names(settings)?,
             database: Database::parse(settings)?,
@@ -63,7 +66,12 @@ impl Connector {
                 table.require_delete_policy(client).await?;
             }
         }
-        Ok(Decoder { tables, mode: self.mode, deletes: self.deletes })
+        Ok(Decoder {
+            tables,
+            mode: self.mode,
+            deletes: self.deletes,
+            has_debezium_types: self.has_debezium_types,
+        })
     }
 }
 

@@ -8,21 +8,54 @@ use super::value::{Kind, Value};
 use crate::client::consumer::ConsumerRecord;
 use crate::jq::filter::json;
 use crate::limits::jq::{SHORTCUT_DEPTH_MAX, SHORTCUT_SCANS_MAX, SHORTCUT_STEP_BYTES};
+use crate::typed::Numbers;
+use crate::typed::text::without_bom;
 use std::cell::Cell;
+use std::cmp::Ordering;
 
 /// Takes each result.
 type Emit<'a> = &'a mut dyn FnMut(Value<'_>) -> Option<()>;
 
 pub(super) struct Evaluation<'a> {
     record: &'a ConsumerRecord,
+    numbers: &'a Numbers,
     bytes_left: Cell<usize>,
     depth: Cell<usize>,
 }
 
 impl<'a> Evaluation<'a> {
-    pub(super) fn new(record: &'a ConsumerRecord, bytes: usize) -> Self {
+    pub(super) fn new(record: &'a ConsumerRecord, numbers: &'a Numbers, bytes: usize) -> Self {
         let bytes_left = Cell::new(SHORTCUT_SCANS_MAX * (bytes + 4 * SHORTCUT_STEP_BYTES));
-        Self { record, bytes_left, depth: Cell::new(0) }
+        Self { record, numbers, bytes_left, depth: Cell::new(0) }
+    }
+
+    /// Whether it is a string that stands for a number.
+    fn is_quoted(&self, value: Value<'_>) -> bool {
+        let Value::Text(text) = value else { return false };
+        [(&self.record.key, &self.numbers.key), (&self.record.value, &self.numbers.value)]
+            .into_iter()
+            .any(|(json, offsets)| {
+                let at = json
+                    .as_ref()
+                    .and_then(|json| text.as_ptr().addr().checked_sub(json.as_ptr().addr() + 1));
+                at.is_some_and(|at| {
+                    offsets.binary_search_by_key(&at, |offset| *offset as usize).is_ok()
+                })
+            })
+    }
+
+    fn compare(&self, left: Value<'_>, right: Value<'_>) -> Option<Ordering> {
+        let is_numeric = |value: Value<'_>| value.kind() == Kind::Number || self.is_quoted(value);
+        if !((self.is_quoted(left) && is_numeric(right))
+            || (self.is_quoted(right) && is_numeric(left)))
+        {
+            return left.compare(right);
+        }
+        let rounded = |value: Value<'_>| {
+            if let Value::Text(text) = value { Value::number(text)?.float() } else { value.float() }
+        };
+        // Rounding keeps the order, but can make two numbers equal.
+        rounded(left)?.partial_cmp(&rounded(right)?).filter(|order| order.is_ne())
     }
 
     fn charge(&self, bytes: usize) -> Option<()> {
@@ -57,7 +90,7 @@ impl<'a> Evaluation<'a> {
             Expression::Compare(both, outcomes) => self.run(&both[0], input, &mut |left| {
                 self.run(&both[1], input, &mut |right| {
                     self.charge(right.size())?;
-                    emit(Value::Bool(outcomes[(left.compare(right)? as isize + 1) as usize]))
+                    emit(Value::Bool(outcomes[(self.compare(left, right)? as isize + 1) as usize]))
                 })
             }),
             Expression::Calculate(both, operator) => self.run(&both[0], input, &mut |left| {
@@ -117,6 +150,9 @@ impl<'a> Evaluation<'a> {
             (E::Has(name), Value::Headers) => emit(Value::Bool(self.header(name)?.is_some())),
             (E::Has(name), Value::Object(text)) => {
                 emit(Value::Bool(json::member(text, name.as_bytes())?.is_some()))
+            }
+            (E::ToString, Value::Text(text)) if self.is_quoted(input) => {
+                emit(Value::Text(&Box::<[u8]>::from(text)))
             }
             (E::Only(kind), _) if *kind != input.kind() => Some(()),
             (E::Only(_), _)
@@ -198,7 +234,7 @@ impl<'a> Evaluation<'a> {
         field: Option<&[u8]>,
         emit: Emit<'_>,
     ) -> Option<()> {
-        let Some(text) = field else { return self.walk(steps, Value::Null, emit) };
+        let Some(text) = field.map(without_bom) else { return self.walk(steps, Value::Null, emit) };
         self.charge(text.len())?;
         // One scan both validates the text and finds the member.
         if let [(Step::Name(name), _), rest @ ..] = steps

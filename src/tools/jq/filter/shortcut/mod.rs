@@ -13,6 +13,7 @@ mod value;
 use super::record_bytes;
 use crate::client::consumer::ConsumerRecord;
 use crate::limits::jq::SHORTCUT_RECORD_BYTES_MAX;
+use crate::typed::Numbers;
 use evaluate::Evaluation;
 use expression::Expression;
 use serde::{Deserialize, Serialize};
@@ -28,10 +29,12 @@ impl Shortcut {
         Expression::of(&term, 0).map(Self)
     }
 
-    pub(super) fn rejects(&self, record: &ConsumerRecord) -> bool {
+    pub(super) fn rejects(&self, record: &ConsumerRecord, numbers: &Numbers) -> bool {
         let bytes = record_bytes(record);
         let mut is_false = |result: Value<'_>| (!result.is_true()).then_some(());
         bytes <= SHORTCUT_RECORD_BYTES_MAX
-            && Evaluation::new(record, bytes).run(&self.0, Value::Record, &mut is_false).is_some()
+            && Evaluation::new(record, numbers, bytes)
+                .run(&self.0, Value::Record, &mut is_false)
+                .is_some()
     }
 }

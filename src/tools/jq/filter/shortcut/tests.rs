@@ -6,6 +6,7 @@ use crate::env::rng::Seeded;
 use crate::jq::filter::worker;
 use crate::jq::{frame, program};
 use crate::protocol::records::{Header, TimestampKind};
+use crate::typed::Numbers;
 use crate::types::{LeaderEpoch, Offset, TimestampMs};
 use bytes::Bytes;
 
@@ -76,9 +77,13 @@ fn jq_neither_matches_nor_fails_on_a_rejected_record() {
         let code = format!("{root} | {} | {test}", term(&mut random, round % 4));
         let Some(shortcut) = shortcut(&code) else { continue };
         let filter = program::compile(&code, &[]).expect(&code);
-        for record in records.iter().filter(|record| shortcut.rejects(record)) {
+        let typed = Numbers { key: Vec::new(), value: vec![5, 17] };
+        let decoded = record(br#"{"a":"7.00","b":["0.5"]}"#, None);
+        let all =
+            records.iter().map(|record| (record, Numbers::default())).chain([(&decoded, typed)]);
+        for (record, numbers) in all.filter(|(record, numbers)| shortcut.rejects(record, numbers)) {
             let mut request = Vec::new();
-            worker::encode(record, &mut request);
+            worker::encode(record, &numbers, &mut request);
             let input = worker::input(&mut frame::Fields::new(request.into())).unwrap();
             assert_eq!(
                 worker::judge(&filter, input),
@@ -106,7 +111,7 @@ fn common_filters_take_the_shortcut() {
         ".value.items | length != 1",
         &[".value.id == 7"; 50].join(" or "),
     ] {
-        assert!(shortcut(code).unwrap().rejects(&order), "{code}");
+        assert!(shortcut(code).unwrap().rejects(&order, &Numbers::default()), "{code}");
     }
 }
 
@@ -117,6 +122,9 @@ fn a_costly_filter_is_left_to_the_jq_process() {
         format!("{}false{}", "any(".repeat(50), ")".repeat(50)),
         format!(".key{}", ".a".repeat(5_000)),
     ] {
-        assert!(!shortcut(&code).unwrap().rejects(&record(&[b'x'; 100_000], None)), "{code}");
+        assert!(
+            !shortcut(&code).unwrap().rejects(&record(&[b'x'; 100_000], None), &Numbers::default()),
+            "{code}"
+        );
     }
 }

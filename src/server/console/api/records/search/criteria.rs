@@ -4,6 +4,9 @@ use crate::client::consumer::ConsumerRecord;
 use crate::console::error::Error;
 use crate::console::fields::Fields;
 use crate::limits::console::SEARCH_TEXT_BYTES_MAX;
+use crate::typed::NumberFormat;
+use crate::typed::text::unescaped;
+use serde_json::Value;
 
 /// A record must satisfy all that are given.
 pub(super) struct Criteria {
@@ -11,12 +14,17 @@ pub(super) struct Criteria {
     text: Option<String>,
     /// The whole key.
     key: Option<String>,
+    /// The same, if it is a JSON object. A decoded key may differ from it in spacing and order.
+    key_object: Option<Value>,
     /// A header's name, and its whole value.
     header: Option<(String, Option<String>)>,
 }
 
 impl Criteria {
-    pub(super) fn parse(fields: Fields<'_>) -> Result<Self, Error> {
+    pub(super) fn parse(
+        fields: Fields<'_>,
+        key_format: Option<NumberFormat>,
+    ) -> Result<Self, Error> {
         let text = fields.text("text")?;
         if text.is_some_and(|text| text.len() > SEARCH_TEXT_BYTES_MAX) {
             let limit = format!("text must be at most {SEARCH_TEXT_BYTES_MAX} bytes");
@@ -26,11 +34,16 @@ impl Criteria {
             Some((name, value)) => (name.to_owned(), Some(value.to_owned())),
             None => (header.to_owned(), None),
         });
-        Ok(Self {
-            text: text.map(str::to_owned),
-            key: fields.text("key")?.map(str::to_owned),
-            header,
-        })
+        let key = match (fields.text("key")?, key_format) {
+            (Some(key), Some(format)) => {
+                let printed = format.encode(key.as_bytes()).and_then(|bytes| format.decode(&bytes));
+                Some(printed.map_err(|cause| Error::BadRequest(format!("key: {cause}")))?.text)
+            }
+            (key, _) => key.map(str::to_owned),
+        };
+        let key_object =
+            key.as_ref().and_then(|key| serde_json::from_str(key).ok()).filter(Value::is_object);
+        Ok(Self { text: text.map(str::to_owned), key, key_object, header })
     }
 
     /// A key that was decoded to a JSON string also matches without its quotes.
@@ -43,15 +56,42 @@ impl Criteria {
             headers.any(|one| one.key == name.as_bytes() && equals(value, one.value.as_deref()))
         };
         let has_text = |text: &String| {
-            let has = |field: Option<&[u8]>| field.is_some_and(|it| contains(it, text.as_bytes()));
+            let has = |field: Option<&[u8]>| {
+                field.is_some_and(|it| {
+                    contains(it, text.as_bytes())
+                        || unescaped(it, text).any(|it| contains(&it, text.as_bytes()))
+                })
+            };
             has(record.value.as_deref())
                 || has(record.key.as_deref())
                 || record.headers.iter().any(|one| has(one.value.as_deref()))
         };
-        let unquoted = || serde_json::from_slice::<String>(record.key.as_deref()?).ok();
-        (equals(&self.key, record.key.as_deref()) || (has_json_key && unquoted() == self.key))
+        let has_key = |json: &[u8]| match &self.key_object {
+            Some(wanted) if json.starts_with(b"{") => {
+                serde_json::from_slice(json).is_ok_and(|key| is_same(&key, wanted))
+            }
+            _ => json.starts_with(b"\"") && serde_json::from_slice(json).ok() == self.key,
+        };
+        (equals(&self.key, record.key.as_deref())
+            || (has_json_key && record.key.as_deref().is_some_and(has_key)))
             && self.header.as_ref().is_none_or(has_header)
             && self.text.as_ref().is_none_or(has_text)
+    }
+}
+
+/// A 64-bit Protobuf integer is decoded as a string, and may be asked for as a number.
+fn is_same(decoded: &Value, wanted: &Value) -> bool {
+    match (decoded, wanted) {
+        (Value::String(digits), Value::Number(number)) => {
+            digits.parse::<serde_json::Number>().is_ok_and(|it| it == *number)
+        }
+        (Value::Object(own), Value::Object(other)) => {
+            own.len() == other.len()
+                && own
+                    .iter()
+                    .all(|(name, it)| other.get(name).is_some_and(|other| is_same(it, other)))
+        }
+        _ => decoded == wanted,
     }
 }
 

@@ -3,16 +3,19 @@
 use super::criteria::Criteria;
 use crate::client::StartAt;
 use crate::client::consumer::Isolation;
+use crate::console::api::records::decode;
 use crate::console::api::records::{Cursor, parse_cursor};
 use crate::console::error::Error;
 use crate::console::fields::Fields;
 use crate::limits::console::{PAGE_ROWS_DEFAULT, PAGE_ROWS_MAX};
+use crate::typed::NumberFormats;
 use crate::types::{Offset, TimestampMs};
 use serde_json::Value;
 
 pub(super) struct Query {
     pub(super) topic: String,
     pub(super) criteria: Criteria,
+    pub(super) formats: NumberFormats,
     pub(super) filter: Option<String>,
     pub(super) partition: Option<i32>,
     pub(super) from: StartAt,
@@ -37,6 +40,8 @@ impl Query {
             "after",
             "isolation",
             "limit",
+            "key_format",
+            "value_format",
         ];
         let fields = Fields::of(body, &known)?;
         let bad = |message: &str| Error::BadRequest(message.to_owned());
@@ -49,9 +54,11 @@ impl Query {
         let cursor =
             |text| parse_cursor(text).ok_or_else(|| bad("after must be a cursor from a search"));
         let limit = fields.number("limit", 1..=PAGE_ROWS_MAX as i64)?;
+        let formats = decode::formats(fields.text("key_format")?, fields.text("value_format")?)?;
         Ok(Self {
+            formats,
             topic: topic.to_owned(),
-            criteria: Criteria::parse(fields)?,
+            criteria: Criteria::parse(fields, formats.key)?,
             filter: fields.text("filter")?.map(str::to_owned),
             partition: fields.int("partition", 0)?,
             from: bound("from_offset", "from_time")?.unwrap_or(StartAt::Earliest),

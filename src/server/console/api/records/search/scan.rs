@@ -10,6 +10,7 @@ use crate::console::error::Error;
 use crate::jq::{self, Filter};
 use crate::limits::console as limits;
 use crate::limits::jq::CHUNK_BYTES;
+use crate::typed::Numbers;
 use crate::types::Offset;
 use serde_json::{Value, json};
 use std::cell::RefCell;
@@ -42,6 +43,9 @@ pub(super) struct Tally {
     matched: usize,
     failed: usize,
     first_failure: Option<String>,
+    /// Records of which only the bytes were searched.
+    undecoded: usize,
+    first_undecoded: Option<String>,
 }
 
 impl Tally {
@@ -61,6 +65,8 @@ impl Tally {
             "matched": self.matched,
             "failed": self.failed,
             "first_failure": self.first_failure,
+            "undecoded": self.undecoded,
+            "first_undecoded": self.first_undecoded,
             "unavailable": self.unavailable.keys().collect::<Vec<_>>(),
             "read_only": self.is_read_only,
             "after": (!after.is_empty()).then(|| format_cursor(&after)),
@@ -149,7 +155,7 @@ impl Scan {
                 } else if !query.criteria.matches(&record, false) {
                     false
                 } else if let Some(filter) = &mut self.filter {
-                    filter.offer(record) && found.drain(filter).await?
+                    filter.offer(record, Numbers::default()) && found.drain(filter).await?
                 } else {
                     found.add(&record).await?
                 };
@@ -194,13 +200,22 @@ impl Found<'_> {
         filter: Option<&mut Filter>,
     ) -> Result<bool, Error> {
         let parts = self.decoding.fully(&record).await?;
-        let decoded = parts.applied_to(&record).unwrap_or_else(|| record.clone());
-        if !criteria.matches(&decoded, matches!(parts.key, Some(Ok(_)))) {
+        if let Some((part, cause)) = parts.failure() {
+            let (mut tally, ConsumerRecord { topic, partition, offset, .. }) =
+                (self.tally.borrow_mut(), &record);
+            tally.undecoded += 1;
+            tally.first_undecoded.get_or_insert_with(|| {
+                format!("the {} of {topic}-{partition} at offset {offset}: {cause}", part.name())
+            });
+        }
+        let has_json_key = matches!(parts.key, Some(Ok(_)));
+        let (decoded, numbers) = parts.apply(&record);
+        if !criteria.matches(&decoded, has_json_key) {
             return Ok(false);
         }
         let Some(filter) = filter else { return self.add(&record).await };
         self.stored.insert(record.offset, record);
-        Ok(filter.offer(decoded) && self.drain(filter).await?)
+        Ok(filter.offer(decoded, numbers) && self.drain(filter).await?)
     }
 
     async fn add(&self, record: &ConsumerRecord) -> Result<bool, Error> {

@@ -70,7 +70,7 @@ fn nested(text: &[u8], at: usize, depth: usize) -> Option<usize> {
 }
 
 /// Passes each name, without its quotes, and its value to `each`.
-fn object<'a>(
+pub(super) fn object<'a>(
     text: &'a [u8],
     at: usize,
     depth: usize,

@@ -1,9 +1,10 @@
-//! Records to JSON, and JSON to records.
+//! Keys and values as JSON.
 
-use super::{Error, Registry, Selector};
+use super::{NumberFormat, NumberFormats};
 use crate::client::consumer::ConsumerRecord;
 use crate::protocol::records::Header;
-use crate::schema::{Format, Framed, KEY_HEADER, Schema, SchemaId, VALUE_HEADER};
+use crate::schema::{Format, Framed, Json, KEY_HEADER, SchemaId, VALUE_HEADER};
+use crate::schema_client::{Error, Registry};
 use bytes::Bytes;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -14,10 +15,11 @@ pub enum Part {
 
 impl Part {
     pub fn name(self) -> &'static str {
-        match self {
-            Self::Key => "key",
-            Self::Value => "value",
-        }
+        self.pick("key", "value")
+    }
+
+    pub fn pick<T>(self, key: T, value: T) -> T {
+        if self == Self::Key { key } else { value }
     }
 
     /// Whether the header names this part's schema.
@@ -45,46 +47,74 @@ impl Part {
             }
         }
     }
-
-    /// Whether decoding this part would involve a schema.
-    pub fn names_schema(self, record: &ConsumerRecord) -> bool {
-        self.of(record).is_some_and(|bytes| self.framed(bytes, &record.headers).is_some())
-    }
 }
 
-/// The schema that a key or value was written with.
+/// How a key or value was written.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Written {
-    pub id: SchemaId,
-    pub format: Format,
+pub enum Written {
+    Schema(SchemaId, Format),
+    Number(NumberFormat),
 }
 
 #[derive(Debug, Clone)]
 pub struct Decoded {
     /// One line.
     pub json: Bytes,
-    pub schema: Written,
+    /// See [`Json::numbers`].
+    pub numbers: Vec<u32>,
+    pub written: Written,
 }
 
-/// Decodes with the schema that each record names.
+impl Decoded {
+    fn new(Json { text, numbers }: Json, written: Written) -> Self {
+        Self { json: text.into(), numbers, written }
+    }
+
+    /// Replaces the part of the record that it was decoded from.
+    pub fn apply(self, part: Part, record: &mut ConsumerRecord, numbers: &mut Numbers) {
+        *part.pick(&mut record.key, &mut record.value) = Some(self.json);
+        *part.pick(&mut numbers.key, &mut numbers.value) = self.numbers;
+    }
+}
+
+/// [`Json::numbers`] of a record's key and value.
+#[derive(Debug, Clone, Default)]
+pub struct Numbers {
+    pub(crate) key: Vec<u32>,
+    pub(crate) value: Vec<u32>,
+}
+
+/// Decodes with the given formats, or else with the schema that each record names.
 #[derive(Debug, Clone)]
 pub struct Decoder {
-    registry: Registry,
+    registry: Option<Registry>,
+    formats: NumberFormats,
     bytes_max: usize,
 }
 
 impl Decoder {
-    pub fn new(registry: Registry) -> Self {
-        Self::within(registry, usize::MAX)
+    pub fn new(registry: Option<Registry>, formats: NumberFormats) -> Self {
+        Self { registry, formats, bytes_max: usize::MAX }
     }
 
     /// Refuses a part that takes more memory than `bytes_max` to decode.
-    pub fn within(registry: Registry, bytes_max: usize) -> Self {
-        Self { registry, bytes_max }
+    pub fn within(self, bytes_max: usize) -> Self {
+        Self { bytes_max, ..self }
+    }
+
+    /// Whether the part has a format, or seems to name a schema.
+    pub fn applies(&self, record: &ConsumerRecord, part: Part) -> bool {
+        part.of(record).is_some_and(|bytes| {
+            self.formats.of(part).is_some()
+                || match part.framed(bytes, &record.headers) {
+                    Some(Ok(framed)) => self.registry.is_some() || !is_like_a_number(framed.id),
+                    framed => framed.is_some(),
+                }
+        })
     }
 
     /// `None` for a part that is null or names no schema. [`Error::Invalid`] for an unknown id, or
-    /// a payload that does not fit its schema.
+    /// a payload that does not fit. [`Error::Absent`] for an id without a registry.
     pub async fn decode(
         &self,
         record: &ConsumerRecord,
@@ -102,12 +132,17 @@ impl Decoder {
         bytes: &[u8],
         headers: &[Header],
     ) -> Result<Option<Decoded>, Error> {
+        if let Some(format) = self.formats.of(part) {
+            return Ok(Some(Decoded::new(
+                format.decode(bytes).map_err(Error::Invalid)?,
+                Written::Number(format),
+            )));
+        }
         let Some(framed) = part.framed(bytes, headers).transpose()? else { return Ok(None) };
         let id = framed.id;
-        let schema = match self.registry.schema(id).await {
+        let schema = match self.registry.as_ref().ok_or(Error::Absent)?.schema(id).await {
             Ok(schema) => schema,
-            // Small big-endian numbers, which are common keys, start like this.
-            Err(Error::Refused { .. }) if matches!(id, SchemaId::Id(..=0)) => return Ok(None),
+            Err(Error::Refused { .. }) if is_like_a_number(id) => return Ok(None),
             Err(error) if error.is_not_found() => {
                 return Err(Error::Invalid(format!("the registry has no schema with {id}")));
             }
@@ -125,40 +160,11 @@ impl Decoder {
             }
             Error::Invalid(format!("it does not fit the schema with {id}: {error}"))
         })?;
-        Ok(Some(Decoded {
-            json: Bytes::from(json),
-            schema: Written { id, format: schema.format() },
-        }))
+        Ok(Some(Decoded::new(json, Written::Schema(id, schema.format()))))
     }
 }
 
-/// Encodes with one version of a subject.
-#[derive(Debug, Clone)]
-pub struct Encoder {
-    schema: Schema,
-    id: i32,
-    /// Of the Protobuf message.
-    path: Vec<u32>,
-}
-
-impl Encoder {
-    /// `message` names a Protobuf message; by default it is the first one.
-    pub async fn new(
-        registry: &Registry,
-        subject: &str,
-        version: Selector,
-        message: Option<&str>,
-    ) -> Result<Self, Error> {
-        let version = registry.version(subject, version, false).await?;
-        let schema = registry.parse(subject, &version.source).await?;
-        let path = message.map(|name| schema.message_path(name)).transpose();
-        let path = path.map_err(|error| Error::Invalid(error.to_string()))?;
-        Ok(Self { schema, id: version.id, path: path.unwrap_or_default() })
-    }
-
-    /// The id's prefix and the payload. The error names the field and the cause.
-    pub fn encode(&self, json: &[u8]) -> Result<Bytes, String> {
-        let encoded = self.schema.encode_framed(self.id, json, &self.path);
-        encoded.map(Bytes::from).map_err(|error| error.to_string())
-    }
+/// Small big-endian numbers, which are common keys, start like such an id.
+fn is_like_a_number(id: SchemaId) -> bool {
+    matches!(id, SchemaId::Id(..=0))
 }

@@ -1,0 +1,19 @@
+//! The flags for keys and values from Kafka's serializers for numbers.
+
+use crate::typed::{NumberFormat, NumberFormats};
+
+#[derive(Debug, clap::Args)]
+pub(super) struct FormatArgs {
+    /// Keys are binary numbers, as Kafka's serializers write them: short, int, long, float or double
+    #[arg(long, value_name = "FORMAT")]
+    key_format: Option<NumberFormat>,
+    /// The same for values
+    #[arg(long, value_name = "FORMAT")]
+    value_format: Option<NumberFormat>,
+}
+
+impl FormatArgs {
+    pub(super) fn get(&self) -> NumberFormats {
+        NumberFormats { key: self.key_format, value: self.value_format }
+    }
+}

@@ -1,0 +1,44 @@
+//! Flags that can also be variables. A variable may be left over from work on another cluster.
+
+use clap::builder::TypedValueParser;
+use clap::parser::ValueSource;
+use clap::{Arg, Command, Error};
+use std::ffi::OsStr;
+
+#[derive(Debug, Clone)]
+pub(super) struct Sourced<T> {
+    pub(super) value: T,
+    /// The variable's name, unless the value was on the command line.
+    pub(super) variable: Option<String>,
+}
+
+/// Adds the source to the values of another parser.
+#[derive(Clone)]
+pub(super) struct WithSource<P>(pub(super) P);
+
+impl<P: TypedValueParser> TypedValueParser for WithSource<P> {
+    type Value = Sourced<P::Value>;
+
+    fn parse_ref(
+        &self,
+        command: &Command,
+        flag: Option<&Arg>,
+        text: &OsStr,
+    ) -> Result<Self::Value, Error> {
+        Ok(Sourced { value: self.0.parse_ref(command, flag, text)?, variable: None })
+    }
+
+    fn parse_ref_(
+        &self,
+        command: &Command,
+        flag: Option<&Arg>,
+        text: &OsStr,
+        source: ValueSource,
+    ) -> Result<Self::Value, Error> {
+        let variable = flag.and_then(Arg::get_env).filter(|_| source == ValueSource::EnvVariable);
+        Ok(Sourced {
+            variable: variable.map(|name| name.display().to_string()),
+            ..self.parse_ref(command, flag, text)?
+        })
+    }
+}

@@ -1,0 +1,84 @@
+//! Rewrites the patterns that JavaScript and Java read literally where the validator sees syntax.
+
+use serde_json::Value;
+
+/// Keywords whose members are subschemas under any names.
+const NAMED: [&str; 6] =
+    ["properties", "patternProperties", "definitions", "$defs", "dependentSchemas", "dependencies"];
+
+pub(super) fn translate_all(schema: &mut Value) {
+    let members = match schema {
+        Value::Array(items) => return items.iter_mut().for_each(translate_all),
+        Value::Object(members) => members,
+        _ => return,
+    };
+    for (keyword, value) in members {
+        match (keyword.as_str(), value) {
+            ("const" | "enum" | "default" | "examples", _) => {}
+            ("pattern", Value::String(pattern)) => *pattern = translate(pattern),
+            (keyword, Value::Object(named)) if NAMED.contains(&keyword) => {
+                if keyword == "patternProperties" {
+                    *named = std::mem::take(named)
+                        .into_iter()
+                        .map(|(key, it)| (translate(&key), it))
+                        .collect();
+                }
+                named.values_mut().for_each(translate_all);
+            }
+            (_, value) => translate_all(value),
+        }
+    }
+}
+
+/// The length of the class, such as `\w` or `\p{L}`, that starts `text`.
+fn class_escape(text: &str) -> Option<usize> {
+    match text.as_bytes() {
+        [b'\\', b'p' | b'P', b'{', ..] => Some(text.find('}').map_or(text.len(), |end| end + 1)),
+        [b'\\', letter, ..] if b"dDsSwW".contains(letter) => Some(2),
+        _ => None,
+    }
+}
+
+/// Whether a brace before `text` opens a count of repetitions.
+fn is_count(text: &str) -> bool {
+    text.trim_start().starts_with(|first: char| first.is_ascii_digit())
+        && text
+            .trim_start_matches(|it: char| it.is_ascii_digit() || ", ".contains(it))
+            .starts_with('}')
+}
+
+fn translate(pattern: &str) -> String {
+    let (mut out, mut letters) = (String::new(), pattern.chars());
+    let (mut in_brackets, mut in_braces, mut after_class) = (false, false, false);
+    loop {
+        if let Some(length) = class_escape(letters.as_str()) {
+            let (class, rest) = letters.as_str().split_at(length);
+            out.push_str(class);
+            (letters, after_class) = (rest.chars(), true);
+            continue;
+        }
+        let Some(letter) = letters.next() else { return out };
+        let rest = letters.as_str();
+        match letter {
+            '\\' if rest.starts_with(|next: char| "<>".contains(next) || !next.is_ascii()) => {
+                out.extend(letters.next())
+            }
+            '\\' => {
+                let length = if rest.starts_with("u{") || rest.starts_with("x{") { 2 } else { 1 };
+                in_braces = length == 2;
+                out.extend(['\\'].into_iter().chain(letters.by_ref().take(length)));
+            }
+            '-' if in_brackets && (after_class || class_escape(rest).is_some()) => {
+                out.push_str(r"\-")
+            }
+            '{' if !in_brackets && !is_count(rest) => out.push_str(r"\{"),
+            '}' if !in_braces => out.push_str(r"\}"),
+            _ => {
+                in_braces = (in_braces || (letter == '{' && !in_brackets)) && letter != '}';
+                in_brackets = (in_brackets || letter == '[') && letter != ']';
+                out.push(letter);
+            }
+        }
+        after_class = false;
+    }
+}

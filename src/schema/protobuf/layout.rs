@@ -1,0 +1,99 @@
+//! Where the entries of maps stand among nested messages.
+//!
+//! A record names a nested message by its index. Purlin, like protoc, counts the entry message of
+//! every map. Java counts the `message` declarations of the text, so it skips a `map<>` field. An entry
+//! that was declared as a message therefore stays one, if any other message follows it.
+
+use super::compile::options;
+use prost_reflect::prost_types::{DescriptorProto, FileDescriptorProto};
+use prost_reflect::{FileDescriptor, MessageDescriptor};
+use std::collections::BTreeSet;
+
+/// The entries that precede a nested message, by full name.
+#[derive(Default)]
+pub(super) struct Layout {
+    /// Those that the text or the descriptor declares as messages.
+    declared: BTreeSet<String>,
+    /// Those of `map<>` fields.
+    hidden: BTreeSet<String>,
+    is_descriptor: bool,
+}
+
+impl Layout {
+    pub(super) fn of(
+        file: &FileDescriptor,
+        written: &FileDescriptorProto,
+        is_descriptor: bool,
+    ) -> Self {
+        let mut layout = Self { is_descriptor, ..Self::default() };
+        file.messages()
+            .zip(&written.message_type)
+            .for_each(|(message, written)| layout.add(&message, written));
+        layout
+    }
+
+    fn add(&mut self, outer: &MessageDescriptor, written: &DescriptorProto) {
+        let nested: Vec<_> = outer.child_messages().zip(&written.nested_type).collect();
+        for (message, written) in
+            nested.iter().rev().skip_while(|(message, _)| message.is_map_entry())
+        {
+            if !message.is_map_entry() {
+                self.add(message, written);
+            } else if self.is_descriptor || !options!(written).is_empty() {
+                self.declared.insert(message.full_name().to_owned());
+            } else {
+                self.hidden.insert(message.full_name().to_owned());
+            }
+        }
+    }
+
+    pub(super) fn declares_entries(&self) -> bool {
+        !self.declared.is_empty()
+    }
+
+    /// Whether this entry is printed as a message.
+    pub(super) fn spells_out(&self, entry: &MessageDescriptor, normalize: bool) -> bool {
+        !normalize && self.declared.contains(entry.full_name())
+    }
+
+    /// Whether the nested messages are printed before the maps. Only Java declares entries in a text,
+    /// and it stops counting them when it normalizes.
+    pub(super) fn puts_maps_last(&self, outer: &MessageDescriptor, normalize: bool) -> bool {
+        normalize
+            && !self.is_descriptor
+            && outer.child_messages().any(|it| self.declared.contains(it.full_name()))
+    }
+
+    /// What Java means by a path, if that can differ from other clients.
+    pub(super) fn message_for_java(
+        &self,
+        file: &FileDescriptor,
+        path: &[u32],
+    ) -> Option<MessageDescriptor> {
+        if self.hidden.is_empty() || path.len() < 2 {
+            return None;
+        }
+        follow(file, path, |it| !self.hidden.contains(it.full_name()))
+            .filter(|it| !it.is_map_entry())
+    }
+
+    pub(super) fn warning(&self) -> Option<String> {
+        let (outer, _) = self.hidden.first()?.rsplit_once('.')?;
+        Some(format!(
+            "in {outer}, a map precedes nested messages, which Java then numbers differently from other \
+             clients; if they are written as records of their own, declare them before the map"
+        ))
+    }
+}
+
+/// The message at `path`, among those that `counts`. The empty path is the first message.
+pub(super) fn follow(
+    file: &FileDescriptor,
+    path: &[u32],
+    counts: impl Fn(&MessageDescriptor) -> bool,
+) -> Option<MessageDescriptor> {
+    let (&first, rest) = path.split_first().unwrap_or((&0, &[]));
+    rest.iter().try_fold(file.messages().nth(first as usize)?, |outer, &index| {
+        outer.child_messages().filter(&counts).nth(index as usize)
+    })
+}

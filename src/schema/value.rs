@@ -1,0 +1,118 @@
+//! The values that go into an encoder, and come out of a decoder.
+
+use super::avro::Decimal;
+use super::document::write_string;
+use std::fmt::{Debug, Display, Write as _};
+use std::ops::{Deref, DerefMut};
+use std::str::FromStr;
+
+/// A decoded value.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Json {
+    /// One line.
+    pub text: String,
+    /// Where the strings begin that stand for numbers, such as decimals, in ascending order.
+    pub numbers: Vec<u32>,
+}
+
+/// A value to encode.
+#[derive(Clone, Copy, Debug)]
+pub enum Input<'a> {
+    /// JSON with the types of the schema.
+    Json(&'a [u8]),
+    /// A row of a table, as an object of strings. The schema need not have its key column.
+    Row { json: &'a [u8], key_column: Option<&'a str> },
+    /// One cell, as the whole value or as the field with its column's name.
+    Cell { name: &'a str, text: &'a str },
+}
+
+/// An encoded value.
+#[derive(Clone, Debug)]
+pub struct Encoded {
+    pub bytes: Vec<u8>,
+    /// The first field that is valid, but probably a mistake.
+    pub warning: Option<String>,
+}
+
+impl Json {
+    /// Appends a number that readers of JSON would round or refuse, as a string.
+    pub(super) fn push_quoted_number(&mut self, number: impl Display) {
+        self.numbers.push(self.text.len() as u32);
+        _ = write!(self.text, "\"{number}\"");
+    }
+
+    /// Appends a number in its shortest exact form.
+    pub fn push_float(&mut self, value: impl Into<f64> + Debug + Copy) {
+        match value.into() {
+            wide if wide.is_nan() => self.push_quoted_number("NaN"),
+            f64::INFINITY => self.push_quoted_number("Infinity"),
+            f64::NEG_INFINITY => self.push_quoted_number("-Infinity"),
+            _ => _ = write!(self.text, "{value:?}"),
+        }
+    }
+
+    /// Makes the last value, which begins at `start`, the only member of an object.
+    pub(super) fn wrap(&mut self, start: usize, key: &str) {
+        let mut opening = String::from("{");
+        write_string(&mut opening, key);
+        opening.push(':');
+        self.text.insert_str(start, &opening);
+        self.text.push('}');
+        let within = self.numbers.iter_mut().rev().take_while(|at| **at as usize >= start);
+        within.for_each(|at| *at += opening.len() as u32);
+    }
+}
+
+impl From<String> for Json {
+    fn from(text: String) -> Self {
+        Self { text, numbers: Vec::new() }
+    }
+}
+
+impl Deref for Json {
+    type Target = String;
+
+    fn deref(&self) -> &String {
+        &self.text
+    }
+}
+
+impl DerefMut for Json {
+    fn deref_mut(&mut self) -> &mut String {
+        &mut self.text
+    }
+}
+
+/// Reads a float or a double. A fraction becomes the nearest one, but a whole number must keep its
+/// value, and no number may become zero or infinite. The error says what was expected.
+pub fn parse_float<F: FromStr + Into<f64> + Debug + Copy>(text: &str) -> Result<F, String> {
+    let name = if size_of::<F>() == 4 { "float" } else { "double" };
+    let value: F = text.parse().map_err(|_| format!("a {name}"))?;
+    let wide: f64 = value.into();
+    let is_zero = || {
+        !text
+            .bytes()
+            .take_while(|byte| !b"eE".contains(byte))
+            .any(|byte| matches!(byte, b'1'..=b'9'))
+    };
+    if matches!(text, "NaN" | "Infinity" | "-Infinity") {
+        return Ok(value);
+    }
+    if !wide.is_finite() || (wide == 0.0 && !is_zero()) {
+        return Err(format!("a {name} within its range"));
+    }
+    if text.len() > f32::DIGITS as usize && !text.contains(['.', 'e', 'E']) {
+        let whole = |text: &str| Decimal::parse(text)?.rescaled(0);
+        if whole(text) != whole(&format!("{wide:.0}"))
+            && whole(text) != whole(&format!("{value:?}"))
+        {
+            return Err(format!("a number that a {name} holds exactly, such as {wide:.0}"));
+        }
+    }
+    Ok(value)
+}
+
+/// Reads a whole number, also as data frames write it: `1.0` or `1e3`.
+pub(super) fn parse_integer(text: &str) -> Option<i128> {
+    text.parse().ok().or_else(|| Decimal::parse(text)?.rescaled(0)?.try_into().ok())
+}

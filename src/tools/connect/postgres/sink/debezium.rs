@@ -1,0 +1,174 @@
+//! Debezium's default encodings: times as numbers, and decimals as bytes.
+//!
+//! An event without a schema names neither a unit nor a scale. Those follow from the source column, for
+//! which the target column stands in. A value that suggests another source column is refused.
+
+use crate::connect::postgres::catalog::Column;
+use crate::connect::postgres::values::{Kind, string};
+use crate::limits::postgres::ARRAY_DIMENSIONS_MAX;
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use bigdecimal::num_bigint::BigInt;
+use jiff::SignedDuration;
+use jiff::civil::DateTime;
+use serde_json::value::{RawValue, to_raw_value};
+
+const EPOCH: DateTime = DateTime::constant(1970, 1, 1, 0, 0, 0, 0);
+const DAY_MICROS: i64 = 86_400_000_000;
+/// From 1970 to 2100.
+const USUAL_MILLIS: u64 = 4_102_444_800_000;
+/// From 1970 to the end of 9999.
+const MILLIS_MAX: u64 = 253_402_300_800_000;
+/// The timestamps `infinity` and `-infinity`, as the JDBC driver gives them.
+const INFINITIES: [i64; 2] = [9_223_372_036_825_200_000, -9_223_372_036_832_400_000];
+/// Holds the 147,455 digits of the largest `numeric`.
+const DECIMAL_BYTES_MAX: usize = 64 * 1024;
+const REMEDY: &str = "for Debezium's default encodings, give the column the source's type, and set debezium_types = true";
+
+/// What wrote a record.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Producer {
+    /// Purlin's source, or a plain row.
+    Other,
+    /// It has the form of Debezium's.
+    Debezium,
+    /// The user says that it has Debezium's default encodings, for columns like the target's.
+    Declared,
+}
+
+/// A `numeric` without a declared scale.
+#[derive(serde::Deserialize)]
+struct VariableScale {
+    scale: i32,
+    value: String,
+}
+
+impl Producer {
+    /// The value in PostgreSQL's own notation; `None` if it is in that already.
+    pub(super) fn convert(
+        self,
+        column: &Column,
+        json: &RawValue,
+        depth: usize,
+    ) -> Result<Option<Box<RawValue>>, String> {
+        let converted = match (column.format.kind, json.get().parse()) {
+            (Kind::Boolean | Kind::Number | Kind::Bytes | Kind::Json | Kind::Text, _) => None,
+            _ if json.get().starts_with('[') && depth < ARRAY_DIMENSIONS_MAX => {
+                let items: Vec<&RawValue> =
+                    serde_json::from_str(json.get()).map_err(|error| error.to_string())?;
+                let convert = |item: &RawValue| {
+                    Ok(self.convert(column, item, depth + 1)?.unwrap_or_else(|| item.to_owned()))
+                };
+                return Ok(to_raw_value(
+                    &items.into_iter().map(convert).collect::<Result<Vec<_>, String>>()?,
+                )
+                .ok());
+            }
+            (Kind::Decimal, _) => self.decimal(column, json)?,
+            (_, Ok(number)) => self.time(column, number)?,
+            _ => None,
+        };
+        Ok(converted.and_then(|text| to_raw_value(&text).ok()))
+    }
+
+    fn time(self, column: &Column, number: i64) -> Result<Option<String>, String> {
+        let is_millis = column.modifier.is_some_and(|precision| precision <= 3);
+        let since = if is_millis {
+            SignedDuration::from_millis(number)
+        } else {
+            SignedDuration::from_micros(number)
+        };
+        let unclear = || format!("the unit of {number} is unclear; {REMEDY}");
+        let may_be_millis = |most| {
+            self == Self::Debezium && !is_millis && (1..most).contains(&number.unsigned_abs())
+        };
+        Ok(match column.format.kind {
+            // The server reads a number as seconds. A row that was taken from an event has microseconds.
+            Kind::Interval
+                if self == Self::Other
+                    && number != 0
+                    && (number % 100_000 == 0 || number.unsigned_abs() >= 1_000_000_000) =>
+            {
+                return Err(unclear());
+            }
+            _ if self == Self::Other => None,
+            Kind::Interval => {
+                let (sign, rest) =
+                    (if number < 0 { '-' } else { '+' }, (number % DAY_MICROS).abs());
+                Some(format!(
+                    "{} days {sign}{}.{:06} seconds",
+                    number / DAY_MICROS,
+                    rest / 1_000_000,
+                    rest % 1_000_000
+                ))
+            }
+            Kind::Date => after_epoch(SignedDuration::from_secs(number.saturating_mul(86_400))),
+            Kind::Time
+                if may_be_millis(86_400_001)
+                    || !(0..=DAY_MICROS.into()).contains(&since.as_micros()) =>
+            {
+                return Err(unclear());
+            }
+            Kind::Time => Some(format!(
+                "{}:{}:{}.{:06}",
+                since.as_hours(),
+                since.as_mins() % 60,
+                since.as_secs() % 60,
+                since.subsec_micros()
+            )),
+            _ if INFINITIES.contains(&number) => {
+                Some(if number > 0 { "infinity" } else { "-infinity" }.to_owned())
+            }
+            // Times before 1978 were not measured in fractions of a second.
+            _ if may_be_millis(if number % 1_000_000 == 0 { USUAL_MILLIS } else { MILLIS_MAX }) => {
+                return Err(unclear());
+            }
+            _ if self == Self::Debezium
+                && (1..USUAL_MILLIS / 1000).contains(&number.unsigned_abs()) =>
+            {
+                return Err(unclear());
+            }
+            _ => Some(after_epoch(since).ok_or_else(unclear)?),
+        })
+    }
+
+    fn decimal(self, column: &Column, json: &RawValue) -> Result<Option<String>, String> {
+        let digits = |base64: &str| {
+            let bytes = STANDARD
+                .decode(base64)
+                .ok()
+                .filter(|bytes| (1..=DECIMAL_BYTES_MAX).contains(&bytes.len()));
+            bytes.map(|bytes| BigInt::from_signed_bytes_be(&bytes))
+        };
+        let scaled = |digits: BigInt, scale: i32| format!("{digits}e{}", -i64::from(scale));
+        if json.get().starts_with('{') {
+            let parsed = serde_json::from_str::<VariableScale>(json.get()).ok();
+            return Ok(parsed.and_then(|it| Some(scaled(digits(&it.value)?, it.scale))));
+        }
+        let Some(text) = string(json).filter(|_| self != Self::Other) else { return Ok(None) };
+        // The scale is in the low 11 bits, with a sign.
+        match (digits(&text), column.modifier.map(|modifier| (modifier - 4) << 21 >> 21)) {
+            (Some(digits), Some(scale)) if self == Self::Declared => {
+                Ok(Some(scaled(digits, scale)))
+            }
+            // Digits alone are base64 too, but the text of a column with a scale has a point.
+            (Some(_), scale)
+                if text != "Infinity"
+                    && (self == Self::Declared
+                        || scale > Some(0)
+                        || !text.bytes().all(|byte| byte.is_ascii_digit())) =>
+            {
+                Err(format!(
+                    "the decimal is in bytes, without its scale; {REMEDY}; if it is text, set that to false"
+                ))
+            }
+            _ => Ok(None),
+        }
+    }
+}
+
+fn after_epoch(since: SignedDuration) -> Option<String> {
+    let at = EPOCH.checked_add(since).ok()?;
+    let (year, era) = if at.year() > 0 { (at.year(), "") } else { (1 - at.year(), " BC") };
+    Some(format!("{year:04}-{:02}-{:02} {}+00{era}", at.month(), at.day(), at.time()))
+}

@@ -1,0 +1,99 @@
+//! Text as keys and values.
+
+use super::{NumberFormat, Part};
+use crate::schema::{Allowance, Encoded, Input, Schema};
+use crate::schema_client::{Error, Registry, Selector};
+
+/// Encodes keys or values, as numbers or with one version of a subject.
+#[derive(Debug, Clone)]
+pub struct Encoder(Target);
+
+#[derive(Debug, Clone)]
+enum Target {
+    Number(NumberFormat),
+    /// The path is that of the Protobuf message.
+    Schema {
+        schema: Schema,
+        id: i32,
+        path: Vec<u32>,
+    },
+}
+
+impl From<NumberFormat> for Encoder {
+    fn from(format: NumberFormat) -> Self {
+        Self(Target::Number(format))
+    }
+}
+
+impl Encoder {
+    /// `message` names a Protobuf message; by default it is the first one.
+    pub async fn new(
+        registry: &Registry,
+        subject: &str,
+        version: Selector,
+        message: Option<&str>,
+    ) -> Result<Self, Error> {
+        let version = registry.version(subject, version, false).await?;
+        let schema = registry.parse(subject, &version.source).await?;
+        let path = message.map(|name| schema.message_path(name)).transpose();
+        let path = path.map_err(|error| Error::Invalid(error.to_string()))?;
+        Ok(Self(Target::Schema { schema, id: version.id, path: path.unwrap_or_default() }))
+    }
+
+    pub fn has_schema(&self) -> bool {
+        matches!(self.0, Target::Schema { .. })
+    }
+
+    /// The schema's warnings that concern these records.
+    pub fn warnings(&self) -> Vec<String> {
+        match &self.0 {
+            Target::Schema { schema, path, .. }
+                if schema.format() != crate::schema::Format::Protobuf || path.len() > 1 =>
+            {
+                schema.warnings()
+            }
+            _ => Vec::new(),
+        }
+    }
+
+    /// The error names the field and the cause.
+    pub fn encode(
+        &self,
+        part: Part,
+        input: Input<'_>,
+        allowance: &Allowance<'_>,
+    ) -> Result<Encoded, String> {
+        let (cause, json) = match (self.exactly(input, allowance), input) {
+            (Err(cause), Input::Json(json)) if self.has_schema() => (cause, json),
+            (result, _) => return result,
+        };
+        let instead = |json: &str| self.exactly(Input::Json(json.as_bytes()), allowance);
+        match (serde_json::from_slice::<String>(json), str::from_utf8(json)) {
+            // `consume -o jsonl` prints the JSON of a plain topic as a string.
+            (Ok(inner), _) if inner.starts_with(['{', '[']) => instead(&inner),
+            (Ok(inner), _) => instead(&inner).or(Err(cause)),
+            // Keys are usually written without quotes.
+            (_, Ok(text)) if part == Part::Key && !text.trim_start().starts_with('{') => {
+                let is_json = serde_json::from_str::<serde::de::IgnoredAny>(text).is_ok();
+                instead(&serde_json::Value::from(text).to_string())
+                    .map_err(|as_text| if is_json { cause } else { as_text })
+            }
+            _ => Err(cause),
+        }
+    }
+
+    fn exactly(&self, input: Input<'_>, allowance: &Allowance<'_>) -> Result<Encoded, String> {
+        let bytes = match (&self.0, input) {
+            (Target::Schema { schema, id, path }, _) => {
+                return schema
+                    .encode_within(*id, input, path, allowance)
+                    .map_err(|error| error.to_string());
+            }
+            (Target::Number(format), Input::Json(json) | Input::Row { json, .. }) => {
+                format.encode(json)?
+            }
+            (Target::Number(format), Input::Cell { text, .. }) => format.encode(text.as_bytes())?,
+        };
+        Ok(Encoded { bytes, warning: None })
+    }
+}

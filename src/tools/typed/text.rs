@@ -1,0 +1,71 @@
+//! The text that a key or value shows.
+
+/// The bytes after a byte order mark, which Windows programs put before the first line of a file.
+pub fn without_bom(bytes: &[u8]) -> &[u8] {
+    bytes.strip_prefix("\u{feff}".as_bytes()).unwrap_or(bytes)
+}
+
+/// A user's text for a message: short, and safe for a terminal.
+pub(super) fn quoted(text: &str) -> String {
+    format!("{:?}", format!("{text:.40}"))
+}
+
+/// Levels of JSON within JSON strings.
+const NESTING_MAX: usize = 3;
+
+/// Text that holds JSON, with one more level of escapes replaced each time, while that may reveal `wanted`.
+pub fn unescaped(text: &[u8], wanted: &str) -> impl Iterator<Item = Vec<u8>> {
+    let first = unescape(text, wanted);
+    let is_nested =
+        first.is_some() && text.windows(3).any(|it| matches!(it, [b'{' | b'[', b'\\', b'"']));
+    std::iter::successors(first, move |outer| is_nested.then(|| unescape(outer, wanted))?)
+        .take(NESTING_MAX)
+}
+
+fn unescape(json: &[u8], wanted: &str) -> Option<Vec<u8>> {
+    let matters =
+        |letter| letter == '\\' || wanted.chars().any(|it| it.eq_ignore_ascii_case(&letter));
+    if !escapes(json).any(|(_, letter)| matters(letter)) || !json.contains(&b'"') {
+        return None;
+    }
+    let (mut plain, mut copied) = (Vec::with_capacity(json.len()), 0);
+    for (place, letter) in escapes(json) {
+        plain.extend_from_slice(&json[copied..place.start]);
+        plain.extend_from_slice(letter.encode_utf8(&mut [0; 4]).as_bytes());
+        copied = place.end;
+    }
+    plain.extend_from_slice(&json[copied..]);
+    Some(plain)
+}
+
+fn escapes(json: &[u8]) -> impl Iterator<Item = (std::ops::Range<usize>, char)> {
+    let mut end = 0;
+    memchr::memchr_iter(b'\\', json).filter_map(move |at| {
+        let (letter, length) = escape(&json[at..]).filter(|_| at >= end)?;
+        end = at + length;
+        Some((at..end, letter))
+    })
+}
+
+/// The character of the escape that starts `text`, and its length.
+fn escape(text: &[u8]) -> Option<(char, usize)> {
+    if let Some(index) = b"\"\\/bfnrt".iter().position(|letter| Some(letter) == text.get(1)) {
+        return Some((b"\"\\/\x08\x0c\n\r\t"[index].into(), 2));
+    }
+    let unit = |escape: &[u8]| {
+        u16::from_str_radix(str::from_utf8(escape.strip_prefix(b"\\u")?).ok()?, 16).ok()
+    };
+    let letter = char::decode_utf16(text.chunks_exact(6).map_while(unit)).next()?.ok()?;
+    Some((letter, 6 * letter.len_utf16()))
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn json_is_unescaped_within_lines_and_strings() {
+        for text in [r#"INFO {"n":"M\u00fcller"}"#, r#"{"p":"{\"n\":\"M\\u00fcller\"}"}"#] {
+            let plain = super::unescaped(text.as_bytes(), "ü").last().unwrap();
+            assert!(String::from_utf8(plain).unwrap().contains("Müller"));
+        }
+    }
+}
