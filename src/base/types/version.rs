@@ -74,6 +74,10 @@ pub enum Feature {
     BucketClaims,
     /// Nodes publish the condition of their storage, and dead letters are written with a user's rights.
     Isolation,
+    /// Share groups keep many waiting and delayed records, and store the locks of keyed ones.
+    WaitingJobs,
+    /// An import may keep a schema that cannot be parsed.
+    UnparsedSchemas,
 }
 
 impl Feature {
@@ -102,7 +106,9 @@ impl Feature {
             | Self::RandomProducerIds
             | Self::CheckedHeaders
             | Self::BucketClaims
-            | Self::Isolation => 9,
+            | Self::Isolation
+            | Self::WaitingJobs
+            | Self::UnparsedSchemas => 9,
         })
     }
 }
