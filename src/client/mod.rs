@@ -23,6 +23,8 @@ pub mod error;
 pub mod group;
 pub mod partitioner;
 pub mod producer;
+#[doc(hidden)]
+pub mod redrive;
 pub mod security;
 pub mod share;
 

@@ -144,7 +144,7 @@ impl Coordinators {
         let limit = Duration::from_millis(CATALOG_CALL_MS + SURVEY_MS_MAX);
         for group in groups {
             let begun = Instant::now();
-            let Ok(rows) = timeout(limit, self.shares.progress(group)).await else { break };
+            let Ok(rows) = timeout(limit, self.shares.progress(group, true)).await else { break };
             let Ok(rows) = rows else { continue };
             // Without a lag, it may have waited for a partition's leader.
             if rows.iter().all(|(row, lag)| row.start.is_none() || lag.is_some()) {

@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { once } from 'node:events'
-import { click, cluster, look, lookNarrow, main, open, runShownCommand, shows, showsRow, step } from './browser.mjs'
+import { click, cluster, look, lookNarrow, main, open, page, runShownCommand, shows, showsRow, step } from './browser.mjs'
 import { MARKUP } from './cluster.mjs'
 import { admin, run } from './schemas.mjs'
 
@@ -46,5 +46,32 @@ export async function shareGroups() {
     await shows('.empty', 'No consumer groups')
     assert.equal(await main.locator('tbody tr').count(), 0)
     second.kill('SIGKILL')
+  })
+
+  await step('share groups: dead letters are listed and redriven, and a group is deleted', async () => {
+    const confirm = (name) => page.getByRole('dialog').getByRole('button', { name, exact: true }).click()
+    await run(['topic', 'create', 'mail', 'dlq.mail', '-p', '1', '-c', 'errors.deadletterqueue.group.enable=true'])
+    await run(['group', 'alter', 'senders', '-c', 'errors.deadletterqueue.topic.name=dlq.mail'])
+    await run(['produce', 'mail', '-q'], 'gone\nbad\ngood\n')
+    await run(['consume', 'mail', '--share', 'senders', '--from-beginning', '-e', '--filter', 'if .value == "good" then true else error end'])
+    await run(['topic', 'delete-records', 'mail', '--before', '1'])
+    await open('share-group?id=senders')
+    await showsRow('mail-0 at 1', 'rejected by client')
+    await look('dead-letters')
+    await click('Redrive')
+    await confirm('Redrive')
+    await page.getByRole('dialog').getByText('Skipped 1 letter whose record is gone').waitFor()
+    await page.keyboard.press('Escape')
+    assert.equal(await run(['consume', 'mail', '-e', '-q']), 'bad\ngood\nbad\n')
+    await click('Redrive')
+    await page.getByLabel('Give up the letters that are skipped').check()
+    await confirm('Redrive')
+    await page.getByRole('dialog').getByText('Sent 0 records').waitFor()
+    await page.keyboard.press('Escape')
+    await shows('.empty', 'No dead letters')
+    await click('Delete group')
+    await confirm('Delete')
+    await showsRow('mailers')
+    assert.doesNotMatch(await run(['group', 'list']), /^senders/m)
   })
 }

@@ -12,6 +12,7 @@ import (
 	"log"
 	"os"
 	"slices"
+	"strconv"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -31,6 +32,9 @@ var (
 	members   = flag.Int("members", 1, "members of the group")
 	rate      = flag.Int("rate", 0, "write this many records a second, and measure their delivery")
 	limit     = flag.Duration("time", time.Hour, "how long to measure at most")
+	delay     = flag.Duration("delay", 0, "records are due this much later, and their delivery is timed from then")
+	spread    = flag.Duration("spread", 0, "their times are spread over this span, out of order")
+	every     = flag.Int64("every", 1, "delay only one record in so many")
 
 	failedAcks atomic.Int64
 )
@@ -53,8 +57,14 @@ func write(count int64, perSecond int) {
 			time.Sleep(time.Until(begun.Add(time.Duration(sent) * time.Second / time.Duration(perSecond))))
 		}
 		value := make([]byte, recordBytes)
-		binary.BigEndian.PutUint64(value, uint64(time.Now().UnixNano()))
-		client.Produce(context.Background(), kgo.SliceRecord(value), func(_ *kgo.Record, err error) {
+		record, due := kgo.SliceRecord(value), time.Now()
+		if *delay > 0 && sent%*every == 0 {
+			due = due.Add(*delay + *spread/time.Duration(count)*time.Duration(sent*7919%count)).Truncate(time.Millisecond)
+			record.Key = strconv.AppendInt(nil, begun.UnixNano()+sent, 36)
+			record.Headers = []kgo.RecordHeader{{Key: "purlin-deliver-at", Value: strconv.AppendInt(nil, due.UnixMilli(), 10)}}
+		}
+		binary.BigEndian.PutUint64(value, uint64(due.UnixNano()))
+		client.Produce(context.Background(), record, func(_ *kgo.Record, err error) {
 			if err != nil {
 				log.Fatal(err)
 			}
@@ -110,6 +120,8 @@ func main() {
 		// The last records get time to arrive.
 		*limit += 30 * time.Second
 		go write(*records, *rate)
+	} else if *delay > 0 {
+		write(*records, 0)
 	}
 	fmt.Println("begin")
 	begun := time.Now()
@@ -128,7 +140,7 @@ func main() {
 					} else {
 						first++
 					}
-					if *rate > 0 {
+					if *rate > 0 || *delay > 0 {
 						delays[number] = append(delays[number], time.Duration(now-int64(binary.BigEndian.Uint64(record.Value))))
 					}
 				})
@@ -147,6 +159,10 @@ func main() {
 		"redelivered": redelivered.Load(), "failed_acks": failedAcks.Load(), "wanted": *records}
 	if all := slices.Sorted(slices.Values(slices.Concat(delays...))); len(all) > 0 {
 		outcome["delivery_p99_ms"] = all[len(all)*99/100].Seconds() * 1000
+		outcome["delivery_min_ms"], outcome["delivery_max_ms"] = all[0].Seconds()*1000, all[len(all)-1].Seconds()*1000
+		if first := delays[0]; len(first) > 0 {
+			outcome["last_quarter_max_ms"] = slices.Max(first[len(first)*3/4:]).Seconds() * 1000
+		}
 	}
 	if err := json.NewEncoder(os.Stdout).Encode(outcome); err != nil {
 		log.Fatal(err)

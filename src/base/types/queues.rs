@@ -24,7 +24,32 @@ pub struct QueueFigures {
     pub dead_letters: u64,
     /// Why dead letters wait.
     pub problem: Option<String>,
+    /// It travels beside the others, because release 0.1.1 lacks it.
+    #[serde(skip)]
+    pub waits: Waits,
 }
+
+/// The records of a share-partition that wait, and those that retention threatens or took.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Waits {
+    pub delayed: u64,
+    pub behind_key: u64,
+    /// No more may wait, so later records are not delivered.
+    pub is_full: bool,
+    /// Why retention may delete unfinished records.
+    pub retention_risk: Option<String>,
+    /// Unfinished offsets that were deleted since the leader loaded the share-partition.
+    pub expired: u64,
+    pub has_expired_recently: bool,
+    /// The offset of a recent record whose [`DELIVER_AT`] is no time.
+    pub malformed_at: Option<i64>,
+}
+
+/// The header with the time before which a record is not delivered.
+pub const DELIVER_AT: &str = "purlin-deliver-at";
+
+/// With a group's name, the share group that has finished the redriven dead letters.
+pub const REDRIVE_PREFIX: &str = "purlin-redrive-";
 
 /// The figures of all leaders.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -4,15 +4,16 @@
 //! and the reason becomes a health finding.
 
 use super::author::Author;
+use super::batches::Read;
 use super::deposit::{Deposit, Deposited, Failure};
 use super::letter::Source;
+use super::packer::Packer;
 use super::queue::Queue;
-use super::state::{DeadLetter, Mark, Route};
+use super::state::{Mark, Route};
 use super::{Delivery, Error, decode};
 use crate::env::rng;
-use crate::limits::DECOMPRESSED_BYTES_MAX;
 use crate::limits::delivery::{
-    DEAD_LETTER_BYTES_MAX, DEAD_LETTER_CALL_BYTES, DEAD_LETTER_GRACE_MS, DEAD_LETTER_RETRY_MS_MAX,
+    DEAD_LETTER_BYTES_MAX, DEAD_LETTER_GRACE_MS, DEAD_LETTER_RETRY_MS_MAX,
     DEAD_LETTERS_PER_CALL_MAX, READ_BYTES_MAX, READS_PER_TURN_MAX, RETRY_MS,
 };
 use crate::metadata::state::configs::share::{
@@ -20,13 +21,8 @@ use crate::metadata::state::configs::share::{
 };
 use crate::metadata::state::{Command, CreateTopics, NewTopic, Response};
 use crate::partition::{Isolation, next_offset};
-use crate::protocol::records::{
-    BatchBuilder, BatchError, BatchHeader, BatchIter, Compression, Record, decode_records,
-    record_bytes,
-};
-use crate::types::{Offset, PartitionIndex, TimestampMs, TopicId};
+use crate::types::{Offset, PartitionIndex, TopicId};
 use bytes::Bytes;
-use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 use tokio::time::sleep;
 
@@ -36,9 +32,6 @@ struct Target {
     partitions: usize,
     batch_bytes_max: usize,
 }
-
-/// Letters that exceeded the topic's limit, with their sizes, so that they are not built again.
-type Oversized = BTreeMap<Offset, usize>;
 
 enum Progress {
     Made,
@@ -53,79 +46,17 @@ impl From<Error> for Failure {
     }
 }
 
-/// One batch of letters in the making.
-struct Packer {
-    source: Source,
-    source_id: TopicId,
-    due: VecDeque<DeadLetter>,
-    batch: BatchBuilder,
-    bytes_max: usize,
-    oversized: Oversized,
-}
-
-impl Packer {
-    fn next_offset(&self) -> Option<Offset> {
-        self.due.front().map(|due| due.offset)
-    }
-
-    /// Adds the next letter. If the batch is full, the rest is left for the next call.
-    fn add(&mut self, copy: Record) {
-        let Some(due) = self.due.pop_front() else { return };
-        let Record { key, value, headers, .. } = self.source.letter(self.source_id, due, copy);
-        let bytes = record_bytes(key.as_deref(), value.as_deref(), &headers);
-        let total = self.batch.estimated_bytes() + bytes;
-        if BatchHeader::SIZE + bytes > self.bytes_max {
-            self.oversized.insert(due.offset, BatchHeader::SIZE + bytes);
-        } else if self.batch.is_empty() || total <= self.bytes_max.min(DEAD_LETTER_CALL_BYTES) {
-            // The leader of the partition sets the time.
-            self.batch.append(TimestampMs(0), key.as_deref(), value.as_deref(), &headers);
-        } else {
-            self.due.clear();
-        }
-    }
-
-    /// Adds the letters below `end` with their headers alone.
-    fn add_bare(&mut self, end: Offset) {
-        while self.next_offset().is_some_and(|next| next < end) {
-            self.add(Record::default());
-        }
-    }
-
-    /// Adds the letters up to the end of these batches. A record that compaction has removed still
-    /// gets one.
-    fn add_copies(&mut self, batches: &Bytes) -> Result<(), BatchError> {
-        for batch in BatchIter::new(batches) {
-            let (header, bytes) = batch?;
-            if self.next_offset().is_some_and(|next| next < header.next_offset()) {
-                for record in decode_records(&batches.slice_ref(bytes), DECOMPRESSED_BYTES_MAX)? {
-                    let record = record?;
-                    let offset = header.base_offset.plus(record.offset_delta.into());
-                    self.add_bare(offset);
-                    match self.next_offset() {
-                        Some(next) if next == offset => self.add(record),
-                        Some(_) => {}
-                        None => break,
-                    }
-                }
-                self.add_bare(header.next_offset());
-            }
-        }
-        Ok(())
-    }
-}
-
 impl Queue {
     /// Never returns.
     pub(super) async fn write_dead_letters(&self, delivery: &Delivery) {
-        let mut oversized = Oversized::new();
         let (mut failing_since, mut pause_ms) = (None, RETRY_MS);
         loop {
-            match Box::pin(self.dead_letter_step(delivery, &mut oversized)).await {
+            match Box::pin(self.dead_letter_step(delivery)).await {
                 Ok(Progress::Made) => (failing_since, pause_ms) = (None, RETRY_MS),
                 Ok(Progress::Waits) => self.letters.notified().await,
                 Ok(Progress::Done) => {
                     (failing_since, pause_ms) = (None, RETRY_MS);
-                    oversized.clear();
+
                     self.lock().problem = None;
                     self.letters.notified().await;
                 }
@@ -155,11 +86,7 @@ impl Queue {
         Source { group: self.key.group.to_string(), partition }
     }
 
-    async fn dead_letter_step(
-        &self,
-        delivery: &Delivery,
-        oversized: &mut Oversized,
-    ) -> Result<Progress, Failure> {
+    async fn dead_letter_step(&self, delivery: &Delivery) -> Result<Progress, Failure> {
         let config = {
             let inner = self.current()?;
             let is_due = inner.state.dead_letters().next().is_some();
@@ -175,9 +102,7 @@ impl Queue {
                 self.work.notify_one();
                 Ok(Progress::Waits)
             }
-            Route::Send(mark) => {
-                self.send_letters(delivery, &config, &target, mark, oversized).await
-            }
+            Route::Send(mark) => self.send_letters(delivery, &config, &target, mark).await,
             Route::Leave(mark) => {
                 let exists = delivery.current_image().await?.topic_by_id(mark.topic).is_some();
                 if !exists || self.deposit(delivery, mark, Bytes::new()).await?.is_complete {
@@ -212,65 +137,37 @@ impl Queue {
         config: &DeadLetters,
         target: &Target,
         mark: Mark,
-        oversized: &mut Oversized,
     ) -> Result<Progress, Failure> {
-        let bytes_max = target.batch_bytes_max;
-        oversized.retain(|_, bytes| config.copies_record && *bytes > bytes_max);
-        let due: VecDeque<_> = {
-            let inner = self.lock();
-            let due = inner.state.dead_letters().filter(|due| !oversized.contains_key(&due.offset));
-            due.take(DEAD_LETTERS_PER_CALL_MAX).collect()
-        };
-        let had_due = !due.is_empty();
-        let batch = BatchBuilder::new(Compression::None);
-        let mut packer = Packer {
-            source: self.source(),
-            source_id: self.key.topic,
-            due,
-            batch,
-            bytes_max,
-            oversized: Oversized::new(),
-        };
+        let due = self.lock().state.dead_letters().take(DEAD_LETTERS_PER_CALL_MAX).collect();
+        let mut packer = Packer::new(self.source(), self.key.topic, due, target.batch_bytes_max);
         if config.copies_record {
             packer = self.copy_records(packer).await?;
         } else {
             packer.add_bare(Offset(i64::MAX));
         }
-        oversized.append(&mut packer.oversized);
-        let has_letters = !packer.batch.is_empty();
-        let batch = if has_letters { packer.batch.build() } else { Bytes::new() };
-        // Also without letters: an oversized one may be there from before the limit was lowered.
-        let Deposited { written, .. } = self.deposit(delivery, mark, batch).await?;
-        oversized.retain(|offset, _| !written.contains(offset));
-        match oversized.first_key_value() {
-            Some((offset, bytes)) => {
-                let why = format!(
-                    "the letter for offset {offset} has {bytes} bytes, but {} takes {bytes_max}: \
-                     raise its max.message.bytes, or turn errors.deadletterqueue.copy.record.enable off",
-                    config.topic
-                );
-                if !(has_letters || (had_due && config.copies_record)) {
-                    return Err(Failure::Refused(why));
-                }
-                self.report(why);
-            }
-            None => self.lock().problem = None,
-        }
+        self.deposit(delivery, mark, packer.build()).await?;
+        self.lock().problem = None;
         Ok(Progress::Made)
     }
 
     /// Fills the batch with letters that have their records' contents.
     async fn copy_records(&self, mut packer: Packer) -> Result<Packer, Error> {
         for _ in 0..READS_PER_TURN_MAX {
-            let log_start = self.check_leader()?.log_start;
+            let offsets = self.check_leader()?;
             // Retention has deleted these.
-            packer.add_bare(log_start);
+            packer.add_bare(offsets.log_start);
             let Some(next) = packer.next_offset() else { break };
-            let request = self.request(next, READ_BYTES_MAX, true, Isolation::ReadUncommitted);
+            let isolation = if next < offsets.last_stable {
+                Isolation::ReadCommitted
+            } else {
+                Isolation::ReadUncommitted
+            };
+            let request = self.request(next, READ_BYTES_MAX, true, isolation);
             let found = self.partition.read_loaded(request).await?;
             let batches = self.partition.load(found.records).await?;
             next_offset(&batches).ok_or(Error::Unavailable)?;
-            let add = move || packer.add_copies(&batches).map(|()| packer);
+            let read = Read::new(batches, found.aborted);
+            let add = move || packer.add_copies(&read, isolation).map(|()| packer);
             packer = decode(&self.decoders, add).await?;
         }
         Ok(packer)

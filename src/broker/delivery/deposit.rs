@@ -13,7 +13,7 @@ use crate::coordinator::share::{Key, Range, Token};
 use crate::limits::delivery::{DEAD_LETTER_COMMIT_MS, DEAD_LETTER_SCAN_BYTES_MAX, READ_BYTES_MAX};
 use crate::log::AppendError;
 use crate::partition::{self, Isolation, Offsets, Partition, ReadRequest, next_offset};
-use crate::protocol::records::{BatchBuilder, BatchError, Compression};
+use crate::protocol::records::{BatchBuilder, BatchError, BatchHeader};
 use crate::types::{LeaderEpoch, Offset, PartitionIndex, TopicId};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -103,27 +103,42 @@ impl Delivery {
             return Ok(result);
         }
 
-        let mut letters = source.letters_in(&batch)?;
-        let due = self.host.shares.due_letters(owner.0, owner.1, topic).await;
+        let (of, all) = (source.clone(), batch.clone());
+        let mut letters =
+            BTreeSet::from_iter(decode(&self.decoders, move || of.offsets_in(&all)).await?);
+        let (Some(&first), Some(&last)) = (letters.first(), letters.last()) else {
+            return Ok(result);
+        };
+        let due = self.host.shares.due_letters(owner.0, owner.1, topic, [first, last]).await;
         let due = due.map_err(Error::from)?;
-        letters.retain(|(offset, _)| is_missing(&result.written, *offset));
-        result.finished = letters.iter().map(|it| it.0).filter(|at| !is_due(&due, *at)).collect();
-        letters.retain(|(offset, _)| !result.finished.contains(offset));
+        letters.retain(|offset| is_missing(&result.written, *offset));
+        (letters, result.finished) = letters.into_iter().partition(|offset| is_due(&due, *offset));
         if letters.is_empty() {
             return Ok(result);
         }
-        let mut missing = BatchBuilder::with_capacity(Compression::None, batch.len());
-        let now = self.host.clock.now();
-        for (_, letter) in &letters {
-            missing.append(now, letter.key.as_deref(), letter.value.as_deref(), &letter.headers);
-        }
-        let missing = missing.build();
+        let (now, of, wanted) = (self.host.clock.now(), source.clone(), letters.clone());
+        let rebuild = move || {
+            let mut missing = BatchBuilder::with_capacity(
+                BatchHeader::parse(&batch)?.compression()?,
+                batch.len(),
+            );
+            for (_, letter) in of.letters_in(&batch)?.iter().filter(|(at, _)| wanted.contains(at)) {
+                missing.append(
+                    now,
+                    letter.key.as_deref(),
+                    letter.value.as_deref(),
+                    &letter.headers,
+                );
+            }
+            Ok(missing.build())
+        };
+        let missing = decode(&self.decoders, rebuild).await?;
         let bytes = missing.len() as u64;
         let appended = partition.append_in(missing, offsets.leader_epoch)?;
         let name = partition.topic_partition().topic.as_str();
         crate::metrics::produced(name, letters.len() as u64, bytes);
         partition.committed(&appended, deadline()).await?;
-        result.written.extend(letters.iter().map(|(offset, _)| *offset));
+        result.written.extend(letters);
         // The lock has kept other letters of this source out of the offsets in between.
         result.searched_to = appended.last_offset.next();
         Ok(result)

@@ -19,6 +19,12 @@ const MESSAGE: &str = "__dlq.errors.message";
 /// Not in Kafka. It tells the source from a later topic of the same name.
 const TOPIC_ID: &str = "__dlq.errors.topic.id";
 
+/// A header, not in Kafka, that only some letters have.
+pub(super) type Remark = (&'static str, &'static str);
+pub(super) const COPY_OMITTED: Remark = ("__dlq.errors.copy", "omitted: too large");
+pub(super) const ABORTED: Remark = ("__dlq.errors.transaction", "aborted");
+pub(super) const UNDECIDED: Remark = ("__dlq.errors.transaction", "undecided");
+
 /// The share-partition that a letter comes from.
 #[derive(Debug, Clone, Hash, Serialize, Deserialize)]
 pub(super) struct Source {
@@ -28,7 +34,13 @@ pub(super) struct Source {
 
 impl Source {
     /// The letter for a record. `copy` is the record itself, or empty.
-    pub(super) fn letter(&self, topic_id: TopicId, due: DeadLetter, mut copy: Record) -> Record {
+    pub(super) fn letter(
+        &self,
+        topic_id: TopicId,
+        due: DeadLetter,
+        mut copy: Record,
+        remark: Option<Remark>,
+    ) -> Record {
         let message = match due.cause {
             Cause::Rejected => "Offset rejected by client.",
             Cause::DeliveryLimit => "Offset delivery count exceeded the threshold.",
@@ -43,6 +55,7 @@ impl Source {
             (TOPIC_ID, topic_id.to_string()),
         ];
         copy.headers.retain(|header| !header.key.starts_with(PREFIX.as_bytes()));
+        let own = own.into_iter().chain(remark.map(|(key, value)| (key, value.to_owned())));
         copy.headers.extend(own.map(|(key, value)| Header {
             key: Bytes::from_static(key.as_bytes()),
             value: Some(value.into()),

@@ -6,19 +6,23 @@
 //! a search may need it. `sessions` knows the members.
 //!
 //! Invariants:
-//! - A queue lasts for one leader epoch and one token of the store.
-//! - An acknowledgement is confirmed only once it is stored.
+//! - A queue lasts for one unbroken leadership and one token of the store.
+//! - An acknowledgement is confirmed only once it is stored. With key order, so is a lock.
 //! - A fetch gets records only if the store accepted the token after the fetch arrived. So a deposed
 //!   leader cannot deliver what its successor has confirmed as accepted.
 //! - No lock that another layer takes is acquired under a queue's lock.
 
 pub(crate) mod author;
+mod batches;
 mod dead_letters;
 mod deposit;
 mod error;
+mod hazards;
 mod holds;
 mod letter;
+mod memory;
 mod oversight;
+mod packer;
 mod peers;
 mod queue;
 mod read;
@@ -28,6 +32,7 @@ mod simulation;
 pub mod state;
 mod store;
 mod stored;
+mod unpacked;
 mod waiters;
 
 pub(crate) use error::Error;
@@ -54,7 +59,7 @@ use futures::FutureExt as _;
 use state::{Owner, Totals};
 use std::borrow::Cow;
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use tokio::sync::{Semaphore, watch};
 
 /// The parts of the node that delivery uses.
@@ -85,12 +90,16 @@ pub struct Delivery {
     /// With ACLs, the last quarter of the places, of which each user gets a fifth.
     last_places: Option<Turns>,
     sessions: Mutex<sessions::Sessions>,
+    clients_stop: OnceLock<Shutdown>,
     /// Kept while another queue of the same group and topic is open, so that their sum never falls.
     retired: Arc<Mutex<Retired>>,
     /// When the store last refused something for lack of space, on the monotonic clock.
     store_full_at_ms: Mutex<Option<i64>>,
     /// Bounds the memory of decompressed batches.
     decoders: Arc<Semaphore>,
+    waiting_memory: Arc<memory::WaitingMemory>,
+    /// The bytes of [`Pool::JOB_BATCHES`].
+    batch_memory: Arc<Semaphore>,
     deposits: Vec<tokio::sync::Mutex<()>>,
 }
 
@@ -111,7 +120,8 @@ fn is_over(slot: &Slot) -> bool {
 impl Delivery {
     /// [`Self::oversee`] has to run beside it.
     pub fn new(host: Host) -> Arc<Self> {
-        let bytes = host.config.memory_budget().share(Pool::DECODING);
+        let budget = host.config.memory_budget();
+        let bytes = budget.share(Pool::DECODING);
         let decoders = (bytes / crate::limits::DECOMPRESSED_BYTES_MAX).clamp(1, DECODERS_MAX);
         let has_tenants = host.config.access_policy().is_enabled();
         Arc::new(Self {
@@ -120,7 +130,10 @@ impl Delivery {
                 .then(|| Turns::new(SHARE_PARTITIONS_MAX / 4, SHARE_PARTITIONS_MAX / 20)),
             queues: Mutex::default(),
             sessions: Mutex::default(),
+            clients_stop: OnceLock::new(),
             retired: Arc::default(),
+            waiting_memory: memory::WaitingMemory::new(budget.share(Pool::WAITING_JOBS)),
+            batch_memory: Arc::new(Semaphore::new(budget.share(Pool::JOB_BATCHES))),
             store_full_at_ms: Mutex::default(),
             decoders: Arc::new(Semaphore::new(decoders)),
             deposits: (0..DEAD_LETTER_LOCKS).map(|_| tokio::sync::Mutex::default()).collect(),
@@ -195,6 +208,15 @@ impl Delivery {
         self.contested_places(lock(&self.queues).len()).is_some()
     }
 
+    /// The bytes in use.
+    pub fn memory(&self) -> [(Pool, usize); 2] {
+        let batches = self.host.config.memory_budget().share(Pool::JOB_BATCHES);
+        [
+            (Pool::WAITING_JOBS, self.waiting_memory.bytes()),
+            (Pool::JOB_BATCHES, batches.saturating_sub(self.batch_memory.available_permits())),
+        ]
+    }
+
     fn all(&self) -> Vec<Arc<Queue>> {
         lock(&self.queues).values().filter_map(loaded).collect()
     }
@@ -208,9 +230,17 @@ impl Delivery {
         slots.filter_map(|(_, slot)| loaded(slot)).take(count).collect()
     }
 
+    /// Names the signal at which the node closes its clients' connections.
+    pub(crate) fn serve_until(&self, stop: Shutdown) {
+        self.clients_stop.get_or_init(|| stop);
+    }
+
     /// Releases a member's records in all partitions, also in those that left its session.
     fn release_all(&self, group: &Arc<str>, owner: Owner) {
-        self.of_group(group, usize::MAX).iter().for_each(|queue| queue.release_all(owner));
+        // The members of a node that stops are still at work.
+        if !self.clients_stop.get().is_some_and(Shutdown::has_begun) {
+            self.of_group(group, usize::MAX).iter().for_each(|queue| queue.release_all(owner));
+        }
     }
 
     /// How long the group's records stay locked.

@@ -1,6 +1,7 @@
 //! Work that no client asks for: loading the share-partitions that this node has come to lead, so
 //! that their dead letters get written, and keeping the figures current.
 
+use super::hazards::Backlog;
 use super::queue::Queue;
 use super::state::Totals;
 use super::{Delivery, Error, is_over, lock};
@@ -11,6 +12,7 @@ use crate::limits::delivery::{
 use crate::partition::Isolation;
 use crate::protocol::records::BatchHeader;
 use crate::types::queues::QueueFigures;
+use crate::types::queues::Waits;
 use crate::types::{NodeId, TimestampMs};
 use futures::future::BoxFuture;
 use futures::future::join_all;
@@ -41,6 +43,10 @@ impl Delivery {
                 for queue in self.all() {
                     // A queue that is no longer led closes itself here.
                     let _ = queue.refresh().await;
+                    self.assess(&queue);
+                    if let Ok(mut reader) = queue.turn.try_lock() {
+                        reader.recent.expire(self.host.clock.monotonic_ms());
+                    }
                     tokio::task::coop::consume_budget().await;
                 }
             }
@@ -68,6 +74,36 @@ impl Delivery {
             // The next round tries the failed ones again.
             join_all(loads).await;
         }
+    }
+
+    /// Finds out what retention has taken from a queue, and what it is about to take.
+    fn assess(&self, queue: &Queue) {
+        let (host, image) = (&self.host, self.host.metadata.image());
+        let (oldest, offsets, records) = {
+            let mut inner = queue.lock();
+            let total = inner.state.totals().expired;
+            (
+                inner.oldest,
+                inner.offsets,
+                inner.hazards.note_expired(total, host.clock.monotonic_ms()),
+            )
+        };
+        if records > 0 {
+            let (group, partition) = (&*queue.key.group, queue.partition.topic_partition());
+            purlin_base::warn!(?group, %partition, records, below = offsets.log_start.0, "unfinished records were deleted");
+        }
+        let (Some((oldest, time)), Some(topic)) = (oldest, image.topic_by_id(queue.key.topic))
+        else {
+            return queue.lock().hazards.clear_risk();
+        };
+        let config = image.topic_config(topic, host.node_id, &self.statics());
+        let remote_bytes = topic.bounds(queue.key.partition).pointer().map_or(0, |it| it.bytes);
+        // An estimate, by the share of the offsets.
+        let part = offsets.log_end.since(oldest) as f64
+            / offsets.log_end.since(offsets.log_start).max(1) as f64;
+        let bytes = (part * queue.partition.size_bytes().max(remote_bytes) as f64) as u64;
+        let age_ms = if time.0 < 0 { 0 } else { host.clock.now().since(time).0 };
+        queue.lock().hazards.assess(&config, &Backlog { oldest, age_ms, bytes });
     }
 
     fn forget_retired(&self) {
@@ -152,7 +188,10 @@ impl Queue {
         } else {
             header.record_timestamp(0)
         };
-        self.lock().oldest = Some((offset, first));
+        let mut inner = self.lock();
+        // A marker at the end is no job.
+        inner.oldest = (!header.is_control() || offset.next() < inner.offsets.high_watermark)
+            .then_some((offset, first));
         Ok(())
     }
 
@@ -176,6 +215,12 @@ impl Queue {
             redeliveries: totals.redelivered,
             dead_letters: totals.dead_lettered,
             problem: inner.problem.clone(),
+            waits: Waits {
+                delayed: counts.delayed,
+                behind_key: counts.behind_key,
+                is_full: inner.state.is_full(inner.readable_end()),
+                ..inner.hazards.figures(self.clock.monotonic_ms())
+            },
         }
     }
 }

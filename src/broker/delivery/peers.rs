@@ -6,6 +6,7 @@ use crate::env::spawn;
 use crate::limits::delivery::{DEAD_LETTER_CALL_MS, FIGURES_CALL_MS, PEER_CALLS_MAX};
 use crate::rpc::{Declined, Payload, Pool};
 use crate::types::NodeId;
+use crate::types::queues::Waits;
 use crate::types::queues::{ClusterQueues, QueueFigures};
 use crate::types::version::Feature;
 use futures::future::BoxFuture;
@@ -25,6 +26,8 @@ enum Request {
     Deposit(Deposit),
     /// The response is `Vec<QueueFigures>`.
     Figures,
+    /// The response is `Vec<(Waits, QueueFigures)>`. Needs `Feature::WaitingJobs`.
+    FiguresWithWaits,
 }
 
 /// The connections to other nodes, and the node's two runtimes.
@@ -70,6 +73,9 @@ impl Delivery {
             match request {
                 Request::Deposit(deposit) => Payload::encode(&this.deposit_here(deposit).await),
                 Request::Figures => Payload::encode(&this.figures()),
+                Request::FiguresWithWaits => Payload::encode(&Vec::from_iter(
+                    this.figures().into_iter().map(|it| (it.waits.clone(), it)),
+                )),
             }
         });
         response.await.ok_or_else(|| Declined("this node is stopping".to_owned()))
@@ -119,6 +125,15 @@ impl Delivery {
         response.map_err(|why| failed(&why))?
     }
 
+    async fn figures_of(&self, node: NodeId) -> Result<Vec<QueueFigures>, String> {
+        if !self.host.shares.has_waiting_jobs() {
+            return self.call(node, &Request::Figures, FIGURES_CALL_MS).await;
+        }
+        let all: Vec<(Waits, QueueFigures)> =
+            self.call(node, &Request::FiguresWithWaits, FIGURES_CALL_MS).await?;
+        Ok(all.into_iter().map(|(waits, figures)| QueueFigures { waits, ..figures }).collect())
+    }
+
     /// The figures of all nodes that are alive.
     pub async fn cluster_figures(&self) -> ClusterQueues {
         let image = self.host.metadata.image();
@@ -127,9 +142,9 @@ impl Delivery {
             return all;
         }
         let others = image.brokers_alive().map(|broker| broker.id);
-        let calls = others.filter(|node| *node != self.host.node_id).map(|node| async move {
-            (node, self.call::<Vec<QueueFigures>>(node, &Request::Figures, FIGURES_CALL_MS).await)
-        });
+        let calls = others
+            .filter(|node| *node != self.host.node_id)
+            .map(|node| async move { (node, self.figures_of(node).await) });
         for (node, figures) in join_all(calls.collect::<Vec<_>>()).await {
             match figures {
                 Ok(figures) => all.partitions.extend(figures),

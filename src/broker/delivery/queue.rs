@@ -1,16 +1,21 @@
 //! One loaded share-partition: its state machine behind a lock, and those who wait for it.
 
-use super::state::{Ack, Owner, Policy, SharePartition};
+use super::hazards::Hazards;
+use super::memory::Account;
+use super::state::{Ack, Owner, Policy, SharePartition, Stored};
+use super::unpacked::Recent;
 use super::waiters::{Waiters, Waiting};
 use super::{Delivery, Error, Retired, lock, read, stored};
 use crate::coordinator::share::{Key, Shares, Token};
 use crate::env::clock::Clock;
-use crate::limits::delivery::SEARCH_RETRY_MS;
+use crate::env::spawn;
+use crate::limits::delivery::{SEARCH_RETRY_MS, TRACKED_RECORDS_MIN};
 use crate::metadata;
 use crate::metadata::state::configs::share::{OffsetReset, ShareSettings};
 use crate::partition::{Isolation, OffsetSpec, Offsets, Partition};
+use crate::types::version::Feature;
 use crate::types::{LeaderEpoch, Offset, TimestampMs};
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI32, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 use tokio::sync::{Notify, Semaphore, oneshot};
@@ -18,13 +23,13 @@ use tokio::sync::{Notify, Semaphore, oneshot};
 /// Gets the outcome of the next call to the store.
 pub(super) type Receipt = oneshot::Sender<Result<(), Error>>;
 
-/// One group's delivery from one partition, in one leader epoch.
+/// One group's delivery from one partition, while this node leads it without a break.
 #[derive(Debug)]
 pub(crate) struct Queue {
     pub(super) key: Key,
     pub(super) token: Token,
     pub(super) partition: Arc<Partition>,
-    pub(super) epoch: LeaderEpoch,
+    leader_epoch: AtomicI32,
     pub(super) shares: Arc<Shares>,
     pub(super) clock: Arc<dyn Clock>,
     pub(super) decoders: Arc<Semaphore>,
@@ -33,7 +38,7 @@ pub(crate) struct Queue {
     inner: Mutex<Inner>,
     is_closed: AtomicBool,
     /// Held while a fetch reads, so that members do not all read the same batches.
-    pub(super) turn: tokio::sync::Mutex<read::Sizes>,
+    pub(super) turn: tokio::sync::Mutex<read::Reader>,
     pub(super) waiters: Arc<Waiters>,
     /// Wakes the task that talks to the store.
     pub(super) work: Notify,
@@ -60,6 +65,8 @@ pub(super) struct Inner {
     pub(super) oldest_downloaded_at_ms: Option<i64>,
     /// Why dead letters wait.
     pub(super) problem: Option<String>,
+    pub(super) hazards: Hazards,
+    memory: Account,
 }
 
 impl Inner {
@@ -76,13 +83,15 @@ impl Inner {
         }
     }
 
-    fn receipt(&mut self) -> oneshot::Receiver<Result<(), Error>> {
+    pub(super) fn receipt(&mut self) -> oneshot::Receiver<Result<(), Error>> {
         // Clients that left while the store was down.
         if self.receipts.len() == self.receipts.capacity() {
             self.receipts.retain(|receipt| !receipt.is_closed());
         }
         let (sender, receiver) = oneshot::channel();
-        self.receipts.push(sender);
+        if self.closed.is_none() {
+            self.receipts.push(sender);
+        }
         receiver
     }
 }
@@ -91,7 +100,7 @@ fn isolation(settings: &ShareSettings) -> Isolation {
     if settings.read_committed { Isolation::ReadCommitted } else { Isolation::ReadUncommitted }
 }
 
-fn policy(settings: &ShareSettings) -> Policy {
+fn policy(settings: &ShareSettings, memory: &Account, has_waiting_jobs: bool) -> Policy {
     Policy {
         lock_ms: settings.lock_duration_ms,
         delivery_limit: settings.delivery_limit,
@@ -100,6 +109,9 @@ fn policy(settings: &ShareSettings) -> Policy {
         backoff_ms: settings.backoff_ms,
         backoff_ms_max: settings.backoff_ms_max,
         is_ordered: settings.key_order,
+        has_delays: settings.delays,
+        stores_locks: has_waiting_jobs,
+        tracked_max: if has_waiting_jobs { memory.records_max() } else { TRACKED_RECORDS_MIN },
         has_dead_letters: settings.dead_letters.is_some(),
     }
 }
@@ -157,14 +169,24 @@ impl Queue {
                 first_offset(&partition, &settings, epoch, host.clock.now(), on_download).await?
             }
         };
-        let stored = stored::of_claim(&claimed, start);
+        let token = claimed.token;
         if claimed.start.is_none() {
-            host.shares.write(stored::to_write(&stored, key.clone(), claimed.token, 1)).await?;
+            let stored = Stored { start, ranges: Vec::new(), mark: None };
+            host.shares.write(stored::to_write(&stored, key.clone(), token, 1)).await?;
         }
         let offsets = partition.led_offsets(epoch)?;
         let now_ms = host.clock.monotonic_ms();
+        let mut memory = delivery.waiting_memory.account();
+        let policy = policy(&settings, &memory, host.shares.has_waiting_jobs());
+        let load = move || {
+            SharePartition::load(stored::of_claim(&claimed, start), policy, offsets.log_end, now_ms)
+        };
+        let state = spawn::blocking("load share state", load).await.ok_or(Error::Unavailable)?;
+        memory.set(state.waiting_records());
         let inner = Inner {
-            state: SharePartition::load(&stored, policy(&settings), offsets.log_end, now_ms),
+            state,
+            memory,
+            hazards: Hazards::default(),
             settings,
             applied_count: None,
             offsets,
@@ -177,9 +199,9 @@ impl Queue {
         };
         Ok(Arc::new(Self {
             key,
-            token: claimed.token,
+            token,
             partition,
-            epoch,
+            leader_epoch: AtomicI32::new(epoch.0),
             shares: Arc::clone(&host.shares),
             clock: Arc::clone(&host.clock),
             decoders: Arc::clone(&delivery.decoders),
@@ -187,7 +209,10 @@ impl Queue {
             retired: Arc::clone(&delivery.retired),
             inner: Mutex::new(inner),
             is_closed: AtomicBool::new(false),
-            turn: tokio::sync::Mutex::default(),
+            turn: tokio::sync::Mutex::new(read::Reader {
+                sizes: read::Sizes::default(),
+                recent: Recent::new(Arc::clone(&delivery.batch_memory)),
+            }),
             waiters: Arc::default(),
             work: Notify::new(),
             letters: Notify::new(),
@@ -234,7 +259,18 @@ impl Queue {
     }
 
     pub(super) fn check_leader(&self) -> Result<Offsets, Error> {
-        let offsets = self.partition.led_offsets(self.epoch).map_err(Error::from);
+        let known = self.leader_epoch.load(Ordering::Acquire);
+        let offsets = self.partition.led_offsets(LeaderEpoch::NONE).map_err(Error::from).and_then(
+            |offsets| {
+                match offsets.leader_epoch.0 - known {
+                    0 => {}
+                    // Nobody led in between, as when a follower is removed, so the locks stay valid.
+                    1 => drop(self.leader_epoch.fetch_max(known + 1, Ordering::AcqRel)),
+                    _ => return Err(Error::NotLeader),
+                }
+                Ok(offsets)
+            },
+        );
         offsets.inspect_err(|error| self.close(error.clone()))
     }
 
@@ -244,7 +280,8 @@ impl Queue {
             self.close(Error::Fenced);
         }
         let offsets = self.check_leader()?;
-        let applied_count = Some(self.metadata.image().applied_count());
+        let image = self.metadata.image();
+        let applied_count = Some(image.applied_count());
         let mut inner = self.lock();
         if let Some(error) = &inner.closed {
             return Err(error.clone());
@@ -254,8 +291,21 @@ impl Queue {
         if inner.applied_count != applied_count {
             let settings = self.shares.settings(&self.key.group);
             has_changed = settings != inner.settings;
-            inner.state.set_policy(policy(&settings));
+
             (inner.settings, inner.applied_count) = (settings, applied_count);
+        }
+        let Inner { state, settings, memory, .. } = &mut *inner;
+        memory.set(state.waiting_records());
+        state.set_policy(policy(
+            settings,
+            memory,
+            image.state().metadata_version().supports(Feature::WaitingJobs),
+        ));
+        // The earliest of the cluster's clocks, if this node's is in doubt.
+        if settings.delays
+            && let Some(time) = self.clock.expiry_time(self.clock.now())
+        {
+            state.set_time(time);
         }
         if inner.state.advance(self.clock.monotonic_ms(), offsets.log_start) || has_changed {
             self.work.notify_one();
@@ -296,7 +346,10 @@ impl Queue {
         self.outcome(receipt).await
     }
 
-    async fn outcome(&self, receipt: oneshot::Receiver<Result<(), Error>>) -> Result<(), Error> {
+    pub(super) async fn outcome(
+        &self,
+        receipt: oneshot::Receiver<Result<(), Error>>,
+    ) -> Result<(), Error> {
         self.work.notify_one();
         receipt.await.unwrap_or(Err(Error::NotLeader))
     }

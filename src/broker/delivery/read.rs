@@ -1,23 +1,23 @@
 //! Reads the log for a fetch, and offers the batches to the state machine.
 
+use super::batches::{Parsed, Read};
 use super::queue::{Inner, Queue};
 use super::state::{Acquired, Batch, Owner, Take};
+use super::unpacked::{self, Recent, Unpacked};
 use super::{Error, decode};
-use crate::limits::DECOMPRESSED_BYTES_MAX;
 use crate::limits::delivery::{
-    CHECK_MS, FIRST_READ_BYTES, KEYS_MAX, READ_BYTES_MAX, READS_PER_TURN_MAX,
+    CHECK_MS, FIRST_READ_BYTES, READ_BYTES_MAX, READS_PER_TURN_MAX, STORE_WAIT_MS,
 };
 use crate::log::BatchLimit;
 use crate::partition::{Isolation, ReadRequest, Records, next_offset};
-use crate::protocol::records::{
-    BatchError, BatchHeader, BatchIter, Compression, RawRecords, unpack_records,
-};
-use crate::types::{Offset, ProducerId};
+use crate::protocol::records::BatchError;
+use crate::types::{LeaderEpoch, Offset};
 use bytes::Bytes;
-use std::collections::BTreeSet;
-use std::hash::{DefaultHasher, Hasher as _};
 use std::ops::Range;
 use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::oneshot;
+use tokio::time::timeout;
 
 /// What a fetch may still take.
 #[derive(Debug, Clone, Copy)]
@@ -34,7 +34,7 @@ pub(crate) struct Limits<'a> {
 /// What a fetch got from one partition.
 #[derive(Debug, Default)]
 pub(crate) struct Taken {
-    /// The whole batches that hold the acquired records.
+    /// The batches that hold the acquired records.
     pub(crate) batches: Bytes,
     pub(crate) acquired: Vec<Acquired>,
     pub(crate) records: i64,
@@ -42,6 +42,15 @@ pub(crate) struct Taken {
     pub(crate) is_alone: bool,
     /// The turn ended before the deliverable records did.
     pub(crate) has_more: bool,
+    /// See [`Queue::hand_over`].
+    locks_stored: Option<oneshot::Receiver<Result<(), Error>>>,
+}
+
+/// What one fetch leaves to the next.
+#[derive(Debug)]
+pub(super) struct Reader {
+    pub(super) sizes: Sizes,
+    pub(super) recent: Recent,
 }
 
 /// The sizes in the last read, so that the next one is not much larger than needed.
@@ -68,78 +77,9 @@ impl Sizes {
     }
 }
 
-/// The batches of one read.
-pub(super) struct Read {
-    pub(super) bytes: Bytes,
-    /// Aborted transactions by their first offset.
-    aborted: Vec<(ProducerId, Offset)>,
-}
-
-impl Read {
-    /// Each batch, and where it lies in `bytes`. Keys are read from `keys_from` on.
-    fn parse(&self, keys_from: Option<Offset>) -> Result<Parsed, BatchError> {
-        let (mut batches, mut places) = (Vec::new(), Vec::<Range<usize>>::new());
-        let (mut upcoming, mut aborting) = (self.aborted.iter().peekable(), BTreeSet::new());
-        let mut keys_left = KEYS_MAX;
-        for batch in BatchIter::new(&self.bytes) {
-            let (header, bytes) = batch?;
-            while let Some((producer, _)) = upcoming.next_if(|one| one.1 <= header.last_offset()) {
-                aborting.insert(*producer);
-            }
-            let is_aborted = header.is_transactional() && aborting.contains(&header.producer_id);
-            if header.is_control() {
-                aborting.remove(&header.producer_id);
-            }
-            let is_deliverable = !is_aborted && !header.is_control() && header.record_count > 0;
-            let from = keys_from.filter(|from| is_deliverable && header.next_offset() > *from);
-            if from.is_some() && keys_left == 0 {
-                break;
-            }
-            let keys = from.map(|from| keys_of(&header, bytes, from)).transpose()?;
-            keys_left = keys_left.saturating_sub(keys.as_ref().map_or(0, Vec::len));
-            let at = places.last().map_or(0, |place| place.end);
-            places.push(at..at + bytes.len());
-            let offsets = header.base_offset..header.next_offset();
-            batches.push(Batch { offsets, is_deliverable, keys });
-        }
-        Ok(Parsed { batches, places })
-    }
-
-    fn is_compressed(&self) -> bool {
-        let mut headers = BatchIter::new(&self.bytes).flatten();
-        headers.any(|(header, _)| header.compression() != Ok(Compression::None))
-    }
-}
-
-struct Parsed {
-    batches: Vec<Batch>,
-    places: Vec<Range<usize>>,
-}
-
-fn keys_of(
-    header: &BatchHeader,
-    batch: &[u8],
-    from: Offset,
-) -> Result<Vec<(Offset, Option<u64>)>, BatchError> {
-    let (records, count) = unpack_records(batch, DECOMPRESSED_BYTES_MAX)?;
-    let mut keys = Vec::new();
-    for record in RawRecords::new(&records, count) {
-        let record = record?;
-        let offset = header.base_offset.plus(record.offset_delta.into());
-        if keys.len() > KEYS_MAX {
-            break;
-        }
-        if offset >= from {
-            keys.push((offset, record.key.map(hash)));
-        }
-    }
-    Ok(keys)
-}
-
-fn hash(key: &[u8]) -> u64 {
-    let mut hasher = DefaultHasher::new();
-    hasher.write(key);
-    hasher.finish()
+/// The offsets that `take` should scan now.
+fn unread(inner: &Inner, take: &Take) -> Option<Range<Offset>> {
+    inner.state.unread(take).filter(|offsets| offsets.start < inner.readable_end())
 }
 
 /// The offsets that `take` should read now.
@@ -151,7 +91,8 @@ impl Queue {
     /// The first offset that a fetch would read now.
     fn next_read(&self) -> Result<Option<(Offset, Isolation, Offset)>, Error> {
         let inner = self.current()?;
-        let wanted = wanted(&inner, &Take::new(Owner(0), 1, false, true));
+        let any = Take::new(Owner { member: 0, session: 0 }, 1, false, true);
+        let wanted = wanted(&inner, &any).or_else(|| unread(&inner, &any));
         Ok(wanted.map(|offsets| (offsets.start, inner.isolation(), inner.readable_end())))
     }
 
@@ -180,7 +121,14 @@ impl Queue {
         at_least_one: bool,
         isolation: Isolation,
     ) -> ReadRequest {
-        ReadRequest { offset, bytes_max, at_least_one, isolation, current_leader_epoch: self.epoch }
+        // Only committed records are read, which are the same in every epoch.
+        ReadRequest {
+            offset,
+            bytes_max,
+            at_least_one,
+            isolation,
+            current_leader_epoch: LeaderEpoch::NONE,
+        }
     }
 
     /// Reads committed batches from `offset` on. Remote ones are missing until they are downloaded.
@@ -194,21 +142,23 @@ impl Queue {
     ) -> Result<Read, Error> {
         let found =
             self.partition.read(self.request(offset, bytes_max, at_least_one, isolation))?;
-        let mut aborted = found.aborted.unwrap_or_default();
-        aborted.sort_unstable_by_key(|(_, first)| *first);
+
         let records = limit.into_iter().fold(found.records, Records::within);
-        Ok(Read { bytes: self.partition.load(records).await?, aborted })
+        Ok(Read::new(self.partition.load(records).await?, found.aborted))
     }
 
     /// Acquires records for a member. The caller has confirmed the queue since its request came.
     pub(crate) async fn take(&self, owner: Owner, limits: Limits<'_>) -> Result<Taken, Error> {
-        let mut sizes = self.turn.lock().await;
+        let mut reader = self.turn.lock().await;
         let mut take = Take::new(owner, limits.records_max, limits.is_exact, limits.is_first);
+        self.current()?.state.begin(&mut take);
+        // Records that are ready do not wait for later ones that cannot be read.
+        let scanned = self.scan(&take, limits.batch, &mut reader.sizes).await;
         let mut chunks = Vec::new();
         let mut has_more = true;
         for _ in 0..READS_PER_TURN_MAX {
-            has_more = match self.take_more(&mut take, &limits, &mut sizes, &mut chunks).await {
-                Ok(has_more) => has_more,
+            has_more = match self.take_more(&mut take, &limits, &mut reader, &mut chunks).await {
+                Ok(has_more) => has_more || take.try_again(),
                 Err(error) if chunks.is_empty() => return Err(error),
                 // The records that are locked already must reach their owner.
                 Err(_) => false,
@@ -217,13 +167,96 @@ impl Queue {
                 break;
             }
         }
+        let locks_stored = {
+            let mut inner = self.lock();
+            // The store's task sleeps no longer than its checks are apart.
+            let soon_ms = self.clock.monotonic_ms() + CHECK_MS.cast_signed();
+            let must_wait = inner.state.end(&take);
+            if must_wait
+                || inner.state.needs_write()
+                || inner.state.due_at_ms().is_some_and(|at| at < soon_ms)
+            {
+                self.work.notify_one();
+            }
+            must_wait.then(|| inner.receipt())
+        };
+        if chunks.is_empty() {
+            has_more |= scanned?;
+        }
         Ok(Taken {
             batches: if chunks.len() == 1 { chunks.remove(0) } else { chunks.concat().into() },
             acquired: take.acquired().to_vec(),
             records: take.records(),
             is_alone: take.is_last_attempt(),
             has_more,
+            locks_stored,
         })
+    }
+
+    /// Waits until the locks that key order rests on are stored. After an error, the records are
+    /// free again and must not be sent.
+    pub(crate) async fn hand_over(&self, owner: Owner, taken: &mut Taken) -> Result<(), Error> {
+        let Some(receipt) = taken.locks_stored.take() else { return Ok(()) };
+        let result = timeout(Duration::from_millis(STORE_WAIT_MS), self.outcome(receipt)).await;
+        result.unwrap_or(Err(Error::Unavailable)).inspect_err(|_| {
+            self.lock().state.revoke(owner, &taken.acquired);
+            self.work.notify_one();
+        })
+    }
+
+    /// Reads keys and delivery times until enough records are ready. Returns whether its turn ended first.
+    async fn scan(
+        &self,
+        take: &Take,
+        limit: &Arc<BatchLimit>,
+        sizes: &mut Sizes,
+    ) -> Result<bool, Error> {
+        for _ in 0..READS_PER_TURN_MAX {
+            let (offsets, isolation) = {
+                let inner = self.lock();
+                let Some(offsets) = unread(&inner, take) else { return Ok(false) };
+                (offsets, inner.isolation())
+            };
+            let read = self
+                .read(offsets.start, sizes.bytes_for(&offsets), true, isolation, Some(limit))
+                .await?;
+            if read.bytes.is_empty() {
+                return self.check_missing(offsets.start).map(|()| false);
+            }
+            sizes.learn(read.bytes.len(), &read.parse()?.batches);
+            let is_large = read.bytes.len() > FIRST_READ_BYTES;
+            let (scan, remarks) =
+                self.unpack(read.is_compressed(), move || read.scan(offsets.start)).await?;
+            {
+                let mut inner = self.current()?;
+                inner.state.learn(take, &scan);
+                if inner.settings.delays {
+                    inner.hazards.note(&remarks, self.clock.monotonic_ms());
+                }
+            }
+            if is_large {
+                tokio::task::yield_now().await;
+            }
+        }
+        Ok(true)
+    }
+
+    async fn unpack<T: Send + 'static>(
+        &self,
+        is_compressed: bool,
+        work: impl FnOnce() -> Result<T, BatchError> + Send + 'static,
+    ) -> Result<T, Error> {
+        if is_compressed { decode(&self.decoders, work).await } else { Ok(work()?) }
+    }
+
+    /// Succeeds if a read found nothing because its records are being downloaded.
+    fn check_missing(&self, offset: Offset) -> Result<(), Error> {
+        if !self.partition.is_remote(offset) {
+            // Compaction or retention has replaced the segment meanwhile.
+            return Err(Error::Unavailable);
+        }
+        // The end of a download wakes the fetch. A member takes an empty response for a recovery.
+        Ok(self.partition.check_download(offset)?)
     }
 
     /// One read. Returns whether another may bring more.
@@ -231,57 +264,81 @@ impl Queue {
         &self,
         take: &mut Take,
         limits: &Limits<'_>,
-        sizes: &mut Sizes,
+        reader: &mut Reader,
         chunks: &mut Vec<Bytes>,
     ) -> Result<bool, Error> {
-        let (offsets, isolation, keys_from) = {
-            let inner = self.current()?;
+        let (offsets, isolation) = {
+            let inner = self.lock();
             let Some(offsets) = wanted(&inner, take) else { return Ok(false) };
-            (offsets, inner.isolation(), inner.state.keys_wanted_from())
+            (offsets, inner.isolation())
         };
         let bytes_left = limits.bytes_max.saturating_sub(chunks.iter().map(Bytes::len).sum());
         let may_exceed = limits.is_first && chunks.is_empty();
-        let bytes_max = sizes.bytes_for(&offsets).min(bytes_left);
+        let bytes_max = reader.sizes.bytes_for(&offsets).min(bytes_left);
         // A batch may be larger than the estimate, and still fit.
         let at_least_one = may_exceed || bytes_max < bytes_left;
-        let read = self
-            .read(offsets.start, bytes_max, at_least_one, isolation, Some(limits.batch))
-            .await?;
-        let bytes = read.bytes.clone();
-        if bytes.is_empty() && at_least_one {
-            if !self.partition.is_remote(offsets.start) {
-                // Compaction or retention has replaced the segment meanwhile.
-                return Err(Error::Unavailable);
+        reader.recent.expire(self.clock.monotonic_ms());
+        let read = match reader.recent.get(offsets.start, isolation) {
+            Some(batch) => Read::new(batch.stored(), None),
+            None => {
+                self.read(offsets.start, bytes_max, at_least_one, isolation, Some(limits.batch))
+                    .await?
             }
-            // The end of a download wakes the fetch. A member takes an empty response for a recovery.
-            self.partition.check_download(offsets.start)?;
+        };
+        let bytes = &read.bytes;
+        if bytes.is_empty() && at_least_one {
+            self.check_missing(offsets.start)?;
         }
         if bytes.is_empty() || (bytes.len() > bytes_left && !may_exceed) {
             return Ok(false);
         }
-        let Parsed { batches, places } = if keys_from.is_some() && read.is_compressed() {
-            decode(&self.decoders, move || read.parse(keys_from)).await?
-        } else {
-            read.parse(keys_from)?
-        };
-        sizes.learn(places.last().map_or(0, |place| place.end), &batches);
+        let Parsed { batches, places } = read.parse()?;
+        reader.sizes.learn(places.last().map_or(0, |place| place.end), &batches);
 
-        let mut inner = self.current()?;
-        inner.oldest_downloaded_at_ms = None;
-        if inner.state.keys_wanted_from().zip(keys_from).is_some_and(|(now, then)| now < then) {
-            // Key order was switched off and on meanwhile, so these lists of keys are incomplete.
-            return Ok(true);
+        let (used, has_more) = {
+            let mut inner = self.current()?;
+            inner.oldest_downloaded_at_ms = None;
+            let used =
+                inner.state.acquire(take, offsets.start, &batches, self.clock.monotonic_ms());
+            (used, wanted(&inner, take).is_some())
+        };
+        let part = |at: usize| {
+            (at, unpacked::part_of(&batches[at].offsets, places[at].len(), take.acquired()))
+        };
+        let used: Vec<_> = used.into_iter().map(part).collect();
+        let chunked: Vec<_> =
+            used.chunk_by(|a, b| a.0 + 1 == b.0 && a.1.is_none() && b.1.is_none()).collect();
+        for adjacent in chunked {
+            let ((first, part), (last, _)) = (&adjacent[0], &adjacent[adjacent.len() - 1]);
+            let whole = bytes.slice(places[*first].start..places[*last].end);
+            chunks.push(match part {
+                Some(part) => self
+                    .trim(&whole, part, &mut reader.recent, bytes.len(), isolation)
+                    .await
+                    .unwrap_or(whole),
+                None => whole,
+            });
         }
-        let used = inner.state.acquire(take, offsets.start, &batches, self.clock.monotonic_ms());
-        // The store's task sleeps no longer than its checks are apart.
-        let expires_soon = inner.settings.lock_duration_ms.unsigned_abs() < CHECK_MS;
-        if expires_soon || inner.state.needs_write() {
-            self.work.notify_one();
+        Ok(has_more)
+    }
+
+    async fn trim(
+        &self,
+        batch: &Bytes,
+        part: &[Range<Offset>],
+        recent: &mut Recent,
+        read_bytes: usize,
+        isolation: Isolation,
+    ) -> Result<Bytes, Error> {
+        if let Some(known) =
+            recent.get(part[0].start, isolation).filter(|it| it.stored().len() == batch.len())
+        {
+            return Ok(known.trimmed(part)?);
         }
-        for adjacent in used.chunk_by(|a, b| a + 1 == *b) {
-            let (first, last) = (adjacent[0], adjacent[adjacent.len() - 1]);
-            chunks.push(bytes.slice(places[first].start..places[last].end));
-        }
-        Ok(wanted(&inner, take).is_some())
+        let read = Read::new(batch.clone(), None);
+        let unpacked = self.unpack(read.is_compressed(), || Unpacked::new(read.bytes)).await?;
+        let trimmed = unpacked.trimmed(part)?;
+        recent.keep(unpacked, read_bytes, isolation, self.clock.monotonic_ms());
+        Ok(trimmed)
     }
 }

@@ -85,6 +85,13 @@ impl Drop for Connection {
     }
 }
 
+/// FNV-1a, because the hash is stored.
+fn hash(member: &str) -> u64 {
+    member.bytes().fold(0xcbf2_9ce4_8422_2325, |hash, byte| {
+        (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3)
+    })
+}
+
 impl Sessions {
     fn next_id(&mut self) -> u64 {
         self.last_id += 1;
@@ -96,7 +103,7 @@ impl Sessions {
         let owner = match self.by_name.get(name) {
             Some(replaced) => replaced.owner,
             None if self.by_name.len() >= limit => return Err(SessionError::LimitReached(limit)),
-            None => Owner(id),
+            None => Owner { member: hash(&name.1), session: id },
         };
         let partitions = BTreeSet::new();
         let session = Session { id, owner, connection, next_epoch: OPEN, partitions, fetches: 0 };

@@ -4,12 +4,16 @@ use super::state::{Mark, Stored, StoredRange, StoredState};
 use crate::coordinator::share::{Claimed, DeadLetterMark, Key, Range, RecordState, Token, Write};
 use crate::types::Offset;
 
-pub(super) fn of_claim(claimed: &Claimed, start: Offset) -> Stored {
-    let range = |range: &Range| StoredRange {
+pub(super) fn of_claim(
+    claimed: &Claimed,
+    start: Offset,
+) -> Stored<impl Iterator<Item = StoredRange>> {
+    let range = |range: Range| StoredRange {
         offsets: range.first..Offset(range.last.0.saturating_add(1)),
         state: match range.state {
             RecordState::Available => StoredState::Available,
             RecordState::Archiving => StoredState::Archiving,
+            RecordState::Acquired(id) => StoredState::Acquired { member: u64::from_be_bytes(id) },
             RecordState::Acknowledged | RecordState::Archived => StoredState::Finished,
         },
         deliveries: range.deliveries,
@@ -20,11 +24,7 @@ pub(super) fn of_claim(claimed: &Claimed, start: Offset) -> Stored {
         offset,
         is_sealed,
     };
-    Stored {
-        start,
-        ranges: claimed.ranges.iter().map(range).collect(),
-        mark: claimed.mark.map(mark),
-    }
+    Stored { start, ranges: claimed.ranges.iter().map(range), mark: claimed.mark.map(mark) }
 }
 
 pub(super) fn to_write(stored: &Stored, key: Key, token: Token, sequence: u64) -> Write {
@@ -34,6 +34,7 @@ pub(super) fn to_write(stored: &Stored, key: Key, token: Token, sequence: u64) -
         state: match range.state {
             StoredState::Available => RecordState::Available,
             StoredState::Archiving => RecordState::Archiving,
+            StoredState::Acquired { member } => RecordState::Acquired(member.to_be_bytes()),
             StoredState::Finished => RecordState::Acknowledged,
         },
         deliveries: range.deliveries,

@@ -112,6 +112,9 @@ async fn serve_with_unboxed(
         write_stall_max: Duration::from_millis(limits::WRITE_STALL_MS_MAX),
     };
     let metrics = Arc::clone(&context.metrics);
+    if let Some(delivery) = &hooks.delivery {
+        delivery.serve_until(shutdown.clone());
+    }
     let broker = Arc::new(dispatch::Broker::new(context, hooks));
     let port = Arc::new(login::Port::new(options, shutdown.clone()));
     let (sockets, listeners): (Vec<_>, Vec<_>) =

@@ -1,17 +1,47 @@
 //! Bounds of share sessions, record locks and dead letters.
 
+/// Records of one share-partition that are locked, about to be, or being stored.
+pub(crate) const ACTIVE_RECORDS_MAX: i64 = 16_000;
+
 /// Unfinished records that one share-partition tracks. Its stored state has at most twice as many
 /// ranges.
-pub(crate) const UNFINISHED_RECORDS_MAX: i64 = 16_000;
+pub(crate) const TRACKED_RECORDS_MAX: i64 = 1_500_000;
 
-/// Unfinished records whose keys an ordered share-partition holds.
-pub(crate) const KEYS_MAX: usize = 10_000;
+/// The same without free memory, or before `Feature::WaitingJobs`.
+pub(crate) const TRACKED_RECORDS_MIN: i64 = 16_000;
 
-/// It reads on only below this many, so that a large batch is not decoded for every record.
-pub(crate) const KEYS_REFILL: usize = 8_000;
+/// The memory that a waiting record is charged.
+pub(crate) const WAITING_RECORD_BYTES: usize = 64;
 
-/// Offsets that one read for keys covers at least.
-pub(crate) const KEY_SCAN_RECORDS_MIN: i64 = 1_000;
+/// Ready records that are active beyond those that a fetch asks for.
+pub(crate) const READY_RECORDS_SPARE: i64 = 256;
+
+/// Unstored ranges at which finishing deleted records pauses for the next write.
+pub(crate) const UNSTORED_RANGES_MAX: usize = 8_000;
+
+/// Records whose keys and times one read extracts.
+pub(crate) const SCAN_RECORDS_MAX: usize = 32_768;
+
+/// It needs space for this many, so that a large batch is not decoded for every record.
+pub(crate) const SCAN_RECORDS_MIN: i64 = 2_000;
+
+/// Fetches in a row that may get only the next records of busy keys.
+pub(crate) const BUSY_KEY_FETCHES_MAX: u8 = 8;
+
+/// How long the next record of a key waits for its predecessor's dead letter.
+pub(crate) const LETTER_KEY_WAIT_MS: i64 = 1_000;
+
+/// A smaller batch is always sent whole.
+pub(crate) const TRIMMED_BYTES_MIN: usize = 512;
+
+/// Batches that one share-partition keeps unpacked, because it delivers them in parts.
+pub(crate) const UNPACKED_BATCHES_MAX: usize = 64;
+
+/// How long it keeps one. Compaction takes effect that much later.
+pub(crate) const UNPACKED_MS_MAX: i64 = 5_000;
+
+/// How long health reports deleted records, and malformed delivery times.
+pub(crate) const INCIDENT_REPORT_MS: i64 = 3_600_000;
 
 /// Deliverable records that are further apart are read separately.
 pub(crate) const READ_GAP_RECORDS_MAX: i64 = 500;
@@ -23,7 +53,7 @@ pub const SHARE_PARTITIONS_MAX: usize = 20_000;
 pub(crate) const SESSION_PARTITIONS_MAX: usize = 10_000;
 
 /// Ranges that one request acknowledges in one partition.
-pub(crate) const ACK_RANGES_MAX: usize = 2 * UNFINISHED_RECORDS_MAX as usize;
+pub(crate) const ACK_RANGES_MAX: usize = 2 * ACTIVE_RECORDS_MAX as usize;
 
 /// Characters of a member id, as in Kafka.
 pub(crate) const MEMBER_ID_CHARS_MAX: usize = 36;
@@ -109,6 +139,5 @@ pub(crate) const HOLDS_CALL_MS: u64 = 4_000;
 /// Deadline of a call for another node's figures.
 pub(crate) const FIGURES_CALL_MS: u64 = 2_000;
 
-const _: () = assert!(KEYS_REFILL < KEYS_MAX && (KEYS_MAX as i64) <= UNFINISHED_RECORDS_MAX);
 const _: () = assert!(2 * DEAD_LETTER_COMMIT_MS < DEAD_LETTER_CALL_MS);
 const _: () = assert!(DEAD_LETTER_BYTES_MAX < super::RPC_FRAME_BYTES_MAX);

@@ -34,6 +34,7 @@ pub(super) struct Shape {
     pub(super) partition: Option<i32>,
     pub(super) ignore_partition: bool,
     pub(super) timestamp_ms: Option<i64>,
+    pub(super) schedule: super::schedule::Schedule,
     pub(super) encoders: Encoders,
 }
 
@@ -230,7 +231,7 @@ impl Shape {
             timestamp_ms: self.timestamp_ms,
             key: key.or_else(|| self.key.clone()),
             value,
-            headers: self.headers.clone(),
+            headers: self.schedule.apply(self.headers.clone()),
         }))
     }
 
@@ -250,7 +251,7 @@ impl Shape {
             timestamp_ms: self.timestamp_ms.or(read.timestamp_ms),
             key: read.key.filter(|key| !empty(key)).or_else(|| self.key.clone()),
             value: read.value.filter(|value| !empty(value)),
-            headers,
+            headers: self.schedule.apply(headers),
         }))
     }
 }
@@ -266,6 +267,7 @@ mod tests {
 
     fn shape() -> Shape {
         Shape {
+            schedule: Default::default(),
             topic: Arc::from("t"),
             json: false,
             csv: None,

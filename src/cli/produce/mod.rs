@@ -2,6 +2,7 @@
 
 mod encode;
 mod input;
+mod schedule;
 mod transactional;
 
 use super::connect::{Connect, block_on};
@@ -84,6 +85,8 @@ pub(super) struct ProduceArgs {
     /// Timestamp of every record: milliseconds since 1970, or a date [default: now]
     #[arg(long, value_name = "WHEN", allow_hyphen_values = true)]
     timestamp: Option<String>,
+    #[command(flatten)]
+    schedule: schedule::Schedule,
     /// How keys find their partition: as Java's client does, or as librdkafka does
     #[arg(long, value_enum, default_value_t = PartitionerName::Murmur2, value_name = "HOW")]
     partitioner: PartitionerName,
@@ -258,6 +261,7 @@ impl ProduceArgs {
             partition: self.partition,
             ignore_partition: self.ignore_partition,
             timestamp_ms,
+            schedule: self.schedule,
             encoders: Encoders::default(),
         })
     }
@@ -276,6 +280,9 @@ async fn produce(
     inputs: Vec<input::Input>,
 ) -> Result<(), Failure> {
     let cluster = args.connect.cluster().await?;
+    if args.create && args.schedule.is_given() {
+        cluster.require_or_create_topic(&args.topic).await?;
+    }
     if !args.create {
         let topic = cluster.require_topic(&args.topic).await?;
         let count = topic.partitions.len();
@@ -286,6 +293,7 @@ async fn produce(
             return Err(crate::client::Error::UnknownPartition { topic, partition, count }.into());
         }
     }
+    args.schedule.check(&crate::client::Admin::new(cluster.clone()), &args.topic).await?;
     shape.encoders = args.schemas.encoders(&args.connect, &cluster).await?;
     let (sender, mut chunks) = mpsc::channel(limits::CLI_HANDOVERS_MAX);
     let read = || spawn::thread("read-input", move || input::read_all(inputs, &shape, &sender));

@@ -4,6 +4,9 @@ use super::groups::host;
 use super::{Admin, GroupInfo, GroupListing, GroupMember, TopicPartition, check, left_out};
 use crate::client::Error;
 use crate::client::group::coordinator::Coordinator;
+use crate::protocol::messages::describe_share_group_offsets::{
+    DescribedSharePartition, FinishedRange,
+};
 use purlin_base::protocol::messages::alter_share_group_offsets::{
     AlterShareGroupOffsetsRequest, AlterShareGroupOffsetsResponse, AlterSharePartition,
     AlterShareTopic,
@@ -23,6 +26,9 @@ use std::collections::BTreeMap;
 
 /// The type of a share group, in listings and descriptions.
 pub const SHARE: &str = "share";
+
+/// More than a cluster takes that would let a second request replace the first.
+const RANGES_PER_REQUEST_MAX: usize = 100_000;
 
 /// How far a share group has come in one partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -82,12 +88,28 @@ impl Admin {
         &self,
         group: &str,
     ) -> Result<BTreeMap<TopicPartition, ShareOffset>, Error> {
+        let offset = |one: DescribedSharePartition| ShareOffset {
+            start: (one.start_offset.0 >= 0).then_some(one.start_offset),
+            lag: (one.lag >= 0 && one.error_code.is_ok()).then_some(one.lag),
+        };
+        let rows = self.share_partitions(group, false).await?;
+        Ok(rows.into_iter().map(|(place, one)| (place, offset(one))).collect())
+    }
+
+    /// A share group's state as the broker describes it, with all finished ranges in `finished`.
+    #[doc(hidden)]
+    pub async fn share_partitions(
+        &self,
+        group: &str,
+        include_finished: bool,
+    ) -> Result<BTreeMap<TopicPartition, DescribedSharePartition>, Error> {
         let coordinator = Coordinator::new(self.cluster.clone(), group);
         let group_id = coordinator.group.clone();
         let request = DescribeShareGroupOffsetsRequest {
             groups: vec![DescribeShareOffsetsGroup {
                 group_id,
                 topics: None,
+                include_finished,
                 ..Default::default()
             }],
             ..Default::default()
@@ -98,20 +120,17 @@ impl Admin {
             })
             .await?;
         let what = format!("the start offsets of share group '{group}'");
-        let Some(found) = response.groups.first() else { return Err(left_out(what)) };
+        let Some(found) = response.groups.into_iter().next() else { return Err(left_out(what)) };
         check(what.clone(), found.error_code, found.error_message.as_deref())?;
         let mut offsets = BTreeMap::new();
-        for topic in &found.topics {
-            for one in &topic.partitions {
+        for topic in found.topics {
+            for mut one in topic.partitions {
                 // A partition whose leader is away must not hide the others.
-                if !one.error_code.is_retriable() {
+                if include_finished || !one.error_code.is_retriable() {
                     check(what.clone(), one.error_code, one.error_message.as_deref())?;
                 }
-                let offset = ShareOffset {
-                    start: (one.start_offset.0 >= 0).then_some(one.start_offset),
-                    lag: (one.lag >= 0 && one.error_code.is_ok()).then_some(one.lag),
-                };
-                offsets.insert((topic.topic_name.to_string(), one.partition_index.0), offset);
+                one.finished.append(&mut one.more_finished);
+                offsets.insert((topic.topic_name.to_string(), one.partition_index.0), one);
             }
         }
         Ok(offsets)
@@ -128,13 +147,49 @@ impl Admin {
         group: &str,
         offsets: &BTreeMap<TopicPartition, Offset>,
     ) -> Result<(), Error> {
-        let coordinator = Coordinator::new(self.cluster.clone(), group);
         let mut topics: BTreeMap<&str, Vec<AlterSharePartition>> = BTreeMap::new();
         for ((topic, partition), &start_offset) in offsets {
             let partition_index = PartitionIndex(*partition);
             let one = AlterSharePartition { partition_index, start_offset, ..Default::default() };
             topics.entry(topic).or_default().push(one);
         }
+        self.alter_share_offsets(group, topics).await
+    }
+
+    /// Sets the start offset in one partition, and the first and last offsets of finished ranges.
+    #[doc(hidden)]
+    pub async fn set_share_progress(
+        &self,
+        group: &str,
+        (topic, partition): (&str, i32),
+        start_offset: Offset,
+        finished: &[[Offset; 2]],
+        keeps_finished: bool,
+    ) -> Result<(), Error> {
+        let range = |&[first_offset, last_offset]: &[Offset; 2]| FinishedRange {
+            first_offset,
+            last_offset,
+            ..Default::default()
+        };
+        for from in (0..finished.len().max(1)).step_by(RANGES_PER_REQUEST_MAX) {
+            let one = AlterSharePartition {
+                partition_index: PartitionIndex(partition),
+                start_offset,
+                finished: finished[from..].iter().take(RANGES_PER_REQUEST_MAX).map(range).collect(),
+                keeps_finished: keeps_finished || from > 0,
+                ..Default::default()
+            };
+            self.alter_share_offsets(group, BTreeMap::from([(topic, vec![one])])).await?;
+        }
+        Ok(())
+    }
+
+    async fn alter_share_offsets(
+        &self,
+        group: &str,
+        topics: BTreeMap<&str, Vec<AlterSharePartition>>,
+    ) -> Result<(), Error> {
+        let coordinator = Coordinator::new(self.cluster.clone(), group);
         let topic = |(name, partitions): (&str, _)| AlterShareTopic {
             topic_name: Str::from(name),
             partitions,

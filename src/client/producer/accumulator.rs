@@ -54,9 +54,9 @@ pub(super) struct State {
 
 /// A producer id and its epoch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Identity {
-    pub(super) id: ProducerId,
-    pub(super) epoch: ProducerEpoch,
+pub(in crate::client) struct Identity {
+    pub(in crate::client) id: ProducerId,
+    pub(in crate::client) epoch: ProducerEpoch,
 }
 
 #[derive(Debug)]

@@ -11,7 +11,7 @@ mod accumulator;
 mod answers;
 mod batch;
 mod outcome;
-mod sender;
+pub(super) mod sender;
 mod transaction;
 
 pub use outcome::{Acknowledged, Delivery};

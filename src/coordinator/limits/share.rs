@@ -15,14 +15,32 @@ pub(crate) const HOLD_MS_MAX: i64 = 10_000;
 /// Interval at which a member's heartbeat verifies that its topics have stored state.
 pub(crate) const STATE_VERIFY_MS: i64 = 30_000;
 
-/// Ranges in one write, and in the state of one share-partition.
-pub(crate) const RANGES_MAX: usize = 32_768;
+/// Ranges in the state of one share-partition: two for each unfinished record.
+pub(crate) const RANGES_MAX: usize = 3_200_000;
+
+/// The same before `Feature::WaitingJobs`. A record with more ranges has them packed.
+pub(crate) const PLAIN_RANGES_MAX: usize = 32_768;
+
+/// Bytes of the packed ranges of one share-partition, which a snapshot has in one record.
+pub(crate) const PACKED_BYTES_MAX: usize = 8 * 1024 * 1024;
+
+/// Ranges that are packed together, and rewritten if one of them changes.
+pub(crate) const BLOCK_RANGES_MAX: usize = 128;
+
+/// Finished ranges that a summary of a share-partition lists exactly.
+pub(crate) const SUMMARY_RANGES_MAX: usize = 1_024;
+
+/// Partitions up to which a member gets more than its even share.
+pub(crate) const SHARED_PARTITIONS_MAX: usize = 64;
+
+/// Partitions per member up to which each partition has a second member.
+pub(crate) const PAIRED_PARTITIONS_MAX: usize = 1_000;
 
 /// A state with at most this many ranges is always written as a snapshot.
 pub(crate) const SNAPSHOT_RANGES_SMALL: usize = 16;
 
-/// Updates between two snapshots of a share-partition.
-pub(crate) const UPDATES_PER_SNAPSHOT_MAX: i16 = 64;
+/// Updates between two snapshots of a small share-partition, and of a large one.
+pub(crate) const UPDATES_PER_SNAPSHOT: [usize; 2] = [64, 4_096];
 
 /// Memory for the delivery state of one shard.
 pub(crate) const SHARD_BYTES_MAX: usize = 128 * 1024 * 1024;

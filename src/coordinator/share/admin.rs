@@ -7,7 +7,7 @@ use super::Shares;
 use super::api::{Key, Operation, Outcome, Progress, Range, RecordState, StateError};
 use crate::coordinator::group::{Caller, MemberLimits, ShareRequest, ShareResponse};
 use crate::coordinator::groups::{GroupRequest, GroupResponse};
-use crate::limits::share::RANGES_MAX;
+use crate::limits::share::{PLAIN_RANGES_MAX, RANGES_MAX};
 use crate::limits::{GROUP_ANSWER_BYTES_MAX, GROUP_NAME_BYTES_MAX};
 use crate::protocol::messages::share_group_describe::DescribedShareGroup;
 use crate::protocol::messages::share_group_heartbeat::{
@@ -61,24 +61,30 @@ pub struct Reset {
     pub start: Offset,
     /// Inclusive ranges to skip.
     pub finished: Vec<(Offset, Offset)>,
+    /// Whether what is finished stays so. Ignored before `Feature::WaitingJobs`.
+    pub keeps_finished: bool,
 }
 
 impl Reset {
-    fn into_operation(self, group: Arc<str>) -> Result<Operation, Refusal> {
-        let Self { topic, partition, start, finished } = self;
-        let is_valid = finished.len() <= RANGES_MAX
+    fn into_operation(self, group: Arc<str>, has_waiting_jobs: bool) -> Result<Operation, Refusal> {
+        let Self { topic, partition, start, finished, keeps_finished } = self;
+        let ranges_max = if has_waiting_jobs { RANGES_MAX } else { PLAIN_RANGES_MAX };
+        let is_valid = finished.len() <= ranges_max
             && finished.iter().all(|(first, last)| first <= last && last.0 < i64::MAX)
             && finished.is_sorted_by(|before, after| before.1 < after.0);
         if !is_valid {
-            let message = format!("finished ranges must ascend, and number at most {RANGES_MAX}");
+            let message = format!("finished ranges must ascend, and number at most {ranges_max}");
             return Err(Refusal::new(ErrorCode::InvalidRequest, message));
         }
         let range =
             |(first, last)| Range { first, last, state: RecordState::Archived, deliveries: 0 };
-        Ok(Operation::Reset {
-            key: Key { group, topic, partition },
-            start: (start.0 >= 0).then_some(start),
-            finished: finished.into_iter().map(range).collect(),
+        let (key, finished) =
+            (Key { group, topic, partition }, finished.into_iter().map(range).collect());
+        Ok(match (start.0 >= 0).then_some(start) {
+            Some(start) if keeps_finished && has_waiting_jobs => {
+                Operation::Finish { key, start, finished }
+            }
+            start => Operation::Reset { key, start, finished },
         })
     }
 }
@@ -158,9 +164,11 @@ impl Shares {
     }
 
     /// The group's progress in every partition of its topics, each with its lag where known.
+    /// The finished ranges are exact only `with_finished`.
     pub async fn progress(
         self: &Arc<Self>,
         group: &str,
+        with_finished: bool,
     ) -> Result<Vec<(Progress, Option<i64>)>, Refusal> {
         if group.is_empty() {
             return Ok(Vec::new());
@@ -174,7 +182,12 @@ impl Shares {
                 return Err(Refusal::new(ErrorCode::MessageTooLarge, message));
             }
             let after = all.last().map(|row| (row.topic, row.partition));
-            match self.run(Operation::Describe { group: group.into(), after }).await? {
+            let operation = if with_finished || !self.has_waiting_jobs() {
+                Operation::Describe { group: group.into(), after }
+            } else {
+                Operation::Summarize { group: group.into(), after }
+            };
+            match self.run(operation).await? {
                 Outcome::Described { rows, is_last } => {
                     all.extend(rows);
                     is_done = is_last;
@@ -223,7 +236,10 @@ impl Shares {
         let name: Arc<str> = group.as_str().into();
         let created = self.ensure_topic().await;
         let reset = |reset: Reset| {
-            let (this, operation) = (Arc::clone(self), reset.into_operation(Arc::clone(&name)));
+            let (this, operation) = (
+                Arc::clone(self),
+                reset.into_operation(Arc::clone(&name), self.has_waiting_jobs()),
+            );
             async move {
                 created?;
                 this.run(operation?).await?;

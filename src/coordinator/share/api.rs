@@ -1,13 +1,17 @@
 //! The operations on stored delivery state, and their outcomes. They travel between nodes, so
 //! variants are only ever appended.
 
+use super::ranges::Ranges;
 use crate::types::{LeaderEpoch, Offset, PartitionIndex, TopicId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// Bytes that a range takes at most, in memory or encoded.
-pub(super) const RANGE_BYTES: usize = 24;
+pub(super) const RANGE_BYTES: usize = 32;
+
+/// About the bytes of a stored range, with its share of a block.
+pub(super) const STORED_RANGE_BYTES: usize = 6;
 
 /// Bytes of an operation or a row, besides its group's name and its ranges.
 pub(super) const ROW_BYTES: usize = 128;
@@ -20,7 +24,7 @@ pub struct Key {
     pub partition: PartitionIndex,
 }
 
-/// The stored state of a record. Acquisitions are not stored.
+/// The stored state of a record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RecordState {
     Available,
@@ -28,9 +32,33 @@ pub enum RecordState {
     /// Its dead letter is not known to be written yet.
     Archiving,
     Archived,
+    /// Locked to the member whose id has this hash. Needs `Feature::WaitingJobs`.
+    Acquired([u8; 8]),
 }
 
 impl RecordState {
+    /// Kafka's number for the state.
+    pub(super) fn number(self) -> u8 {
+        match self {
+            Self::Available => 0,
+            Self::Acquired(_) => 1,
+            Self::Acknowledged => 2,
+            Self::Archiving => 3,
+            Self::Archived => 4,
+        }
+    }
+
+    pub(super) fn of_number(number: u8, member: impl FnOnce() -> Option<[u8; 8]>) -> Option<Self> {
+        Some(match number {
+            0 => Self::Available,
+            1 => Self::Acquired(member()?),
+            2 => Self::Acknowledged,
+            3 => Self::Archiving,
+            4 => Self::Archived,
+            _ => return None,
+        })
+    }
+
     pub(super) fn is_finished(self) -> bool {
         matches!(self, Self::Acknowledged | Self::Archived)
     }
@@ -44,6 +72,12 @@ pub struct Range {
     pub state: RecordState,
     /// Not kept for finished records.
     pub deliveries: u16,
+}
+
+impl Range {
+    pub(super) fn len(&self) -> i64 {
+        self.last.since(self.first) + 1
+    }
 }
 
 /// The position from which a new leader searches for dead letters that were already written.
@@ -65,13 +99,24 @@ pub struct Token(pub(super) i64);
 
 /// A share-partition's state, as its new owner receives it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Claimed {
+pub struct Claimed<R = Ranges> {
     pub token: Token,
     /// `None` until a leader has resolved `share.auto.offset.reset`.
     pub start: Option<Offset>,
     /// Sorted, disjoint and at or above the start. An offset in no range was never delivered.
-    pub ranges: Vec<Range>,
+    pub ranges: R,
     pub mark: Option<DeadLetterMark>,
+}
+
+impl<R> Claimed<R> {
+    pub(super) fn map<T>(self, convert: impl FnOnce(R) -> T) -> Claimed<T> {
+        Claimed {
+            token: self.token,
+            start: self.start,
+            ranges: convert(self.ranges),
+            mark: self.mark,
+        }
+    }
 }
 
 /// A change to one share-partition.
@@ -164,6 +209,30 @@ pub enum Operation {
     },
     /// Reads the shard's `Holds`. It belongs to no group.
     Holds,
+    /// A claim whose ranges come packed. This and the following need `Feature::WaitingJobs`.
+    Load {
+        key: Key,
+        leader_epoch: LeaderEpoch,
+    },
+    /// Like `Describe`, but only the number of finished offsets is exact.
+    Summarize {
+        group: Arc<str>,
+        after: Option<(TopicId, PartitionIndex)>,
+    },
+    /// Like `DueLetters`, for the offsets from `first` to `last`.
+    DueLettersIn {
+        key: Key,
+        token: Token,
+        topic: TopicId,
+        first: Offset,
+        last: Offset,
+    },
+    /// Like `Reset`, but what is finished stays so.
+    Finish {
+        key: Key,
+        start: Offset,
+        finished: Vec<Range>,
+    },
 }
 
 /// The outcome of an operation that succeeded.
@@ -171,10 +240,11 @@ pub enum Operation {
 pub enum Outcome {
     Done,
     Unfinished,
-    Claimed(Claimed),
+    Claimed(Claimed<Vec<Range>>),
     Described { rows: Vec<Progress>, is_last: bool },
     DueLetters(Vec<Range>),
     Holds(Holds),
+    Loaded(Claimed),
 }
 
 impl Operation {
@@ -182,27 +252,31 @@ impl Operation {
         match self {
             Self::Initialize { group, .. }
             | Self::Delete { group, .. }
-            | Self::Describe { group, .. } => group,
+            | Self::Describe { group, .. }
+            | Self::Summarize { group, .. } => group,
             Self::Claim { key, .. }
             | Self::Write(Write { key, .. })
             | Self::Check { key, .. }
             | Self::DueLetters { key, .. }
-            | Self::Reset { key, .. } => &key.group,
+            | Self::Reset { key, .. }
+            | Self::Load { key, .. }
+            | Self::DueLettersIn { key, .. }
+            | Self::Finish { key, .. } => &key.group,
             Self::Holds => "",
         }
     }
 
     pub(super) fn is_read(&self) -> bool {
-        matches!(self, Self::Check { .. } | Self::Describe { .. })
+        matches!(self, Self::Check { .. } | Self::Describe { .. } | Self::Summarize { .. })
     }
 
     /// An upper bound of its encoded size.
     pub(super) fn bytes(&self) -> usize {
         let items = match self {
             Self::Initialize { topics, .. } => topics.len(),
-            Self::Write(Write { ranges, .. }) | Self::Reset { finished: ranges, .. } => {
-                ranges.len()
-            }
+            Self::Write(Write { ranges, .. })
+            | Self::Reset { finished: ranges, .. }
+            | Self::Finish { finished: ranges, .. } => ranges.len(),
             _ => 0,
         };
         ROW_BYTES + self.group().len() + items * RANGE_BYTES
@@ -215,6 +289,7 @@ impl Outcome {
         match self {
             Self::Done | Self::Unfinished => 0,
             Self::Claimed(claimed) => ROW_BYTES + claimed.ranges.len() * RANGE_BYTES,
+            Self::Loaded(claimed) => ROW_BYTES + claimed.ranges.packed_bytes(),
             Self::DueLetters(ranges) => ranges.len() * RANGE_BYTES,
             Self::Holds(holds) => holds.len() * ROW_BYTES,
             Self::Described { rows, .. } => rows.iter().map(Progress::bytes).sum(),
@@ -224,7 +299,7 @@ impl Outcome {
 
 impl Progress {
     pub(super) fn bytes(&self) -> usize {
-        ROW_BYTES + self.finished.len() * RANGE_BYTES
+        ROW_BYTES + size_of_val(self.finished.as_slice())
     }
 
     /// Follows retention, and returns the unfinished offsets below `end`; `None` without a start.

@@ -32,6 +32,7 @@ pub use api::Token;
 pub use api::Write;
 pub(crate) use api::{Holds, Listed};
 pub(super) use calls::ShareCall;
+pub use ranges::Ranges;
 
 use super::SHARE_STATE_TOPIC;
 use super::group::Groups;
@@ -40,9 +41,10 @@ use super::topic::{Replicas, TopicSpec};
 use super::transactions::Network;
 use crate::config::BrokerConfig;
 use crate::limits::INTERNAL_REPLICAS_MAX;
-use crate::limits::share::{RANGES_MAX, SEGMENT_BYTES};
+use crate::limits::share::SEGMENT_BYTES;
 use crate::metadata::state::configs::StaticConfigs;
 use crate::metadata::state::configs::share::ShareSettings;
+use crate::types::Offset;
 use crate::types::version::Feature;
 use crate::types::{LeaderEpoch, NodeId, TopicId};
 use api::{Operation, Outcome};
@@ -93,6 +95,17 @@ impl Shares {
         version.require(Feature::ShareGroups, "a share group")
     }
 
+    /// Whether the metadata version enables `Feature::WaitingJobs`.
+    pub fn has_waiting_jobs(&self) -> bool {
+        self.runtime
+            .local
+            .metadata
+            .image()
+            .state()
+            .metadata_version()
+            .supports(Feature::WaitingJobs)
+    }
+
     /// The settings in force for a group.
     pub fn settings(&self, group: &str) -> ShareSettings {
         let local = &self.runtime.local;
@@ -116,17 +129,20 @@ impl Shares {
         key: Key,
         leader_epoch: LeaderEpoch,
     ) -> Result<Claimed, StateError> {
-        match self.run(Operation::Claim { key, leader_epoch }).await? {
-            Outcome::Claimed(claimed) => Ok(claimed),
+        let operation = if self.has_waiting_jobs() {
+            Operation::Load { key, leader_epoch }
+        } else {
+            Operation::Claim { key, leader_epoch }
+        };
+        match self.run(operation).await? {
+            Outcome::Loaded(claimed) => Ok(claimed),
+            Outcome::Claimed(claimed) => Ok(claimed.map(|ranges| Ranges::from(&*ranges))),
             _ => Err(StateError::Unavailable),
         }
     }
 
     /// Stores a change. `Ok` means that it is replicated.
     pub async fn write(self: &Arc<Self>, write: Write) -> Result<(), StateError> {
-        if write.ranges.len() > RANGES_MAX {
-            return Err(StateError::Full);
-        }
         self.run(Operation::Write(write)).await.map(drop)
     }
 
@@ -135,14 +151,21 @@ impl Shares {
         self.run(Operation::Check { key, token }).await.map(drop)
     }
 
-    /// The ranges whose dead letters the owner may write to `topic`, in ascending order.
+    /// The ranges whose dead letters the owner may write to `topic`, in ascending order. Those
+    /// outside `first..=last` may be missing.
     pub async fn due_letters(
         self: &Arc<Self>,
         key: Key,
         token: Token,
         topic: TopicId,
+        [first, last]: [Offset; 2],
     ) -> Result<Vec<Range>, StateError> {
-        match self.run(Operation::DueLetters { key, token, topic }).await? {
+        let operation = if self.has_waiting_jobs() {
+            Operation::DueLettersIn { key, token, topic, first, last }
+        } else {
+            Operation::DueLetters { key, token, topic }
+        };
+        match self.run(operation).await? {
             Outcome::DueLetters(ranges) => Ok(ranges),
             _ => Err(StateError::Unavailable),
         }

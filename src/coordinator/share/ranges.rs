@@ -1,40 +1,265 @@
-//! Lays changed ranges over the stored ones.
+//! The stored ranges of one share-partition, packed into a few bytes each.
+//!
+//! A block is a sequence of ranges, and its offsets count from 0. FORMAT.md has the layout.
 
 use super::api::{Range, RecordState};
+use crate::limits::share::BLOCK_RANGES_MAX;
 use crate::types::Offset;
+use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
+use std::sync::Arc;
 
-/// The state after a write: sorted, disjoint and coalesced, with the start past any finished prefix.
-pub(super) fn overlay(stored: &[Range], changes: &[Range], start: Offset) -> (Offset, Vec<Range>) {
-    let mut runs = changes.chunk_by(|before, after| before.last < after.first);
-    let first = merge(stored, runs.next().unwrap_or_default(), start);
-    let mut ranges = runs.fold(first, |ranges, run| merge(&ranges, run, start));
-    let mut start = start;
-    let is_prefix = |range: &&Range| {
-        let is_next = range.first == start && range.state.is_finished();
-        if is_next {
+const STATE_BITS: u8 = 0b111;
+const HAS_GAP: u8 = 1 << 3;
+const HAS_LENGTH: u8 = 1 << 4;
+const DELIVERIES_SHIFT: u8 = 5;
+/// In the three highest bits: the count follows.
+const MANY_DELIVERIES: u16 = 7;
+
+/// Sorted, disjoint ranges. A change costs only the blocks that it touches.
+#[derive(Debug, Clone, Default)]
+pub struct Ranges {
+    blocks: Vec<Block>,
+    len: usize,
+    bytes: usize,
+}
+
+#[derive(Debug, Clone)]
+struct Block {
+    last: Offset,
+    len: usize,
+    /// Offsets in finished ranges.
+    finished: i64,
+    has_archiving: bool,
+    bytes: Arc<[u8]>,
+}
+
+fn put_varint(out: &mut Vec<u8>, mut value: u64) {
+    while value >= 0x80 {
+        out.push(value as u8 | 0x80);
+        value >>= 7;
+    }
+    out.push(value as u8);
+}
+
+/// At most 63 bits.
+fn take_varint(bytes: &mut &[u8]) -> Option<i64> {
+    let mut value = 0;
+    for shift in (0..63).step_by(7) {
+        let byte = *bytes.split_off_first()?;
+        value |= i64::from(byte & 0x7f) << shift;
+        if byte < 0x80 {
+            return Some(value);
+        }
+    }
+    None
+}
+
+/// Reads the range that follows `next`, and moves that past it.
+fn take_range(bytes: &mut &[u8], next: &mut i64) -> Option<Range> {
+    let head = *bytes.split_off_first()?;
+    let mut field = |flag| if head & flag == 0 { Some(0) } else { take_varint(bytes) };
+    let first = next.checked_add(field(HAS_GAP)?)?;
+    let last = first.checked_add(field(HAS_LENGTH)?)?;
+    *next = last.checked_add(1)?;
+    let deliveries = match u16::from(head >> DELIVERIES_SHIFT) {
+        MANY_DELIVERIES => take_varint(bytes)?.try_into().ok()?,
+        few => few,
+    };
+    let state =
+        RecordState::of_number(head & STATE_BITS, || bytes.split_off(..8)?.try_into().ok())?;
+    Some(Range { first: Offset(first), last: Offset(last), state, deliveries })
+}
+
+impl Block {
+    fn new(ranges: &[Range]) -> Self {
+        let (mut bytes, mut next) = (Vec::with_capacity(4 * ranges.len()), Offset::ZERO);
+        for range in ranges {
+            let fields = [(HAS_GAP, range.first.since(next)), (HAS_LENGTH, range.len() - 1)];
+            let at = bytes.len();
+            bytes.push(
+                range.state.number()
+                    | (range.deliveries.min(MANY_DELIVERIES) as u8) << DELIVERIES_SHIFT,
+            );
+            for (flag, value) in fields.into_iter().filter(|(_, value)| *value > 0) {
+                bytes[at] |= flag;
+                put_varint(&mut bytes, value.unsigned_abs());
+            }
+            if range.deliveries >= MANY_DELIVERIES {
+                put_varint(&mut bytes, range.deliveries.into());
+            }
+            if let RecordState::Acquired(member) = range.state {
+                bytes.extend(member);
+            }
+            next = range.last.next();
+        }
+        Self {
+            last: next.plus(-1),
+            len: ranges.len(),
+            finished: ranges.iter().filter(|it| it.state.is_finished()).map(Range::len).sum(),
+            has_archiving: ranges.iter().any(|it| it.state == RecordState::Archiving),
+            bytes: bytes.into(),
+        }
+    }
+
+    fn iter(&self) -> impl Iterator<Item = Range> {
+        let (mut bytes, mut next) = (&*self.bytes, 0);
+        std::iter::from_fn(move || take_range(&mut bytes, &mut next))
+    }
+}
+
+impl Ranges {
+    pub fn iter(&self) -> impl Iterator<Item = Range> {
+        self.blocks.iter().flat_map(Block::iter)
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.len
+    }
+
+    pub(super) fn packed_bytes(&self) -> usize {
+        self.bytes
+    }
+
+    pub(super) fn finished_offsets(&self) -> i64 {
+        self.blocks.iter().map(|block| block.finished).sum()
+    }
+
+    /// The ranges in Archiving that end at or above `from`.
+    pub(super) fn archiving(&self, from: Offset) -> impl Iterator<Item = Range> {
+        let blocks = self.blocks[self.place(from)..].iter().filter(|block| block.has_archiving);
+        blocks
+            .flat_map(Block::iter)
+            .filter(move |it| it.state == RecordState::Archiving && it.last >= from)
+    }
+
+    fn place(&self, offset: Offset) -> usize {
+        self.blocks.partition_point(|block| block.last < offset)
+    }
+
+    /// Lays `changes` over the ranges, in order, and drops what is below the start. Returns the
+    /// start, past any finished prefix.
+    pub(super) fn overlay(&mut self, changes: &[Range], mut start: Offset) -> Offset {
+        for mut sorted in changes.chunk_by(|before, after| before.last < after.first) {
+            while let Some(change) = sorted.first() {
+                // With the blocks of both neighbours, so that equal ranges always join.
+                let first =
+                    self.place(change.first.plus(-1)).min(self.blocks.len().saturating_sub(1));
+                let reach = self.blocks.get(first + 1).map_or(Offset(i64::MAX), |block| block.last);
+                let count = sorted.partition_point(|it| it.first <= reach).max(1);
+                let (these, rest) = sorted.split_at(count);
+                let last = self.place(these[count - 1].last.next());
+                self.rewrite(first..last + 1, these, start);
+                sorted = rest;
+            }
+        }
+        for range in self.blocks[self.place(start)..].iter().flat_map(Block::iter) {
+            if range.last < start {
+                continue;
+            }
+            if range.first > start || !range.state.is_finished() {
+                break;
+            }
             start = range.last.next();
         }
-        is_next
-    };
-    let finished = ranges.iter().take_while(is_prefix).count();
-    ranges.drain(..finished);
-    (start, ranges)
+        if self.iter().next().is_some_and(|range| range.first < start) {
+            self.replace(0..self.place(start), &[]);
+            self.rewrite(0..1, &[], start);
+        }
+        start
+    }
+
+    fn rewrite(&mut self, mut places: std::ops::Range<usize>, changes: &[Range], start: Offset) {
+        // A block that has shrunk joins the next.
+        let is_small =
+            self.blocks.get(places.start).is_some_and(|it| it.len < BLOCK_RANGES_MAX / 4);
+        places.end = (places.end + usize::from(is_small)).min(self.blocks.len());
+        let below = self.blocks[places.clone()].iter().flat_map(Block::iter);
+        self.replace(places, &merge(below, changes, start));
+    }
+
+    fn replace(&mut self, places: std::ops::Range<usize>, ranges: &[Range]) {
+        let size = ranges.len().div_ceil(ranges.len().div_ceil(BLOCK_RANGES_MAX).max(1));
+        let new: Vec<Block> = ranges.chunks(size.max(1)).map(Block::new).collect();
+        self.len += ranges.len();
+        self.bytes += new.iter().map(|block| block.bytes.len()).sum::<usize>();
+        for old in self.blocks.splice(places, new) {
+            self.len -= old.len;
+            self.bytes -= old.bytes.len();
+        }
+    }
+
+    /// Each block after its length.
+    pub(super) fn pack(&self) -> Vec<u8> {
+        let mut out = Vec::with_capacity(self.bytes + 2 * self.blocks.len());
+        for block in &self.blocks {
+            put_varint(&mut out, block.bytes.len() as u64);
+            out.extend_from_slice(&block.bytes);
+        }
+        out
+    }
+
+    /// `None` if the bytes are malformed.
+    pub(super) fn unpack(mut bytes: &[u8]) -> Option<Self> {
+        let (mut all, mut ranges) = (Self::default(), Vec::new());
+        while !bytes.is_empty() {
+            let length = usize::try_from(take_varint(&mut bytes)?).ok()?;
+            let (mut block, mut next) = (bytes.split_off(..length)?, 0);
+            ranges.clear();
+            while !block.is_empty() {
+                ranges.push(take_range(&mut block, &mut next)?);
+            }
+            if all.blocks.last().map(|it| it.last) >= Some(ranges.first()?.first) {
+                return None;
+            }
+            all.replace(all.blocks.len()..all.blocks.len(), &ranges);
+        }
+        Some(all)
+    }
+}
+
+impl From<&[Range]> for Ranges {
+    fn from(ranges: &[Range]) -> Self {
+        let mut all = Self::default();
+        all.replace(0..0, &merge(std::iter::empty(), ranges, Offset::ZERO));
+        all
+    }
+}
+
+impl PartialEq for Ranges {
+    fn eq(&self, other: &Self) -> bool {
+        self.iter().eq(other.iter())
+    }
+}
+
+impl Eq for Ranges {}
+
+impl Serialize for Ranges {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.serialize_bytes(&self.pack())
+    }
+}
+
+impl<'de> Deserialize<'de> for Ranges {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        Self::unpack(&bytes::Bytes::deserialize(deserializer)?)
+            .ok_or_else(|| de::Error::custom("malformed ranges"))
+    }
 }
 
 /// Both inputs are sorted and disjoint.
-fn merge(below: &[Range], above: &[Range], start: Offset) -> Vec<Range> {
-    let mut merged = Merged { ranges: Vec::with_capacity(below.len() + above.len()), next: start };
-    let mut below = below.iter().peekable();
+fn merge(below: impl Iterator<Item = Range>, above: &[Range], start: Offset) -> Vec<Range> {
+    let mut merged = Merged { ranges: Vec::new(), next: start };
+    let mut below = below.peekable();
     for range in above {
         while let Some(old) = below.next_if(|old| old.last < range.first) {
-            merged.push(*old);
+            merged.push(old);
         }
         if let Some(old) = below.peek().filter(|old| old.first < range.first) {
-            merged.push(Range { last: range.first.plus(-1), ..**old });
+            merged.push(Range { last: range.first.plus(-1), ..*old });
         }
         merged.push(*range);
     }
-    below.for_each(|old| merged.push(*old));
+    below.for_each(|old| merged.push(old));
     merged.ranges
 }
 

@@ -53,6 +53,8 @@ schema! {
         ranges: Vec<RangeLayout>, 0..;
         /// Where to search for dead letters.
         mark: Option<MarkLayout>, 0.., nullable 0..;
+        /// The ranges of a large snapshot, in place of `ranges`.
+        packed: Bytes, 0.., tag 0;
     }
 
     /// A range of offsets.
@@ -65,6 +67,8 @@ schema! {
         state: i8, 0..;
         /// The delivery count.
         deliveries: u16, 0..;
+        /// The hash of the member that has acquired it.
+        member: i64, 0.., tag 0;
     }
 
     /// A position in a dead-letter topic.
@@ -126,28 +130,29 @@ pub(super) fn read_value<M: Message>(bytes: Bytes) -> Result<M, DecodeError> {
     M::decode(&mut reader, 0)
 }
 
-impl From<&Range> for RangeLayout {
-    fn from(&Range { first, last, state, deliveries }: &Range) -> Self {
-        let state = match state {
-            RecordState::Available => 0,
-            RecordState::Acknowledged => 2,
-            RecordState::Archiving => 3,
-            RecordState::Archived => 4,
+impl From<Range> for RangeLayout {
+    fn from(Range { first, last, state, deliveries }: Range) -> Self {
+        let member = match state {
+            RecordState::Acquired(member) => i64::from_be_bytes(member),
+            _ => 0,
         };
-        Self { first, last, state, deliveries, ..Default::default() }
+        Self {
+            first,
+            last,
+            state: state.number().cast_signed(),
+            deliveries,
+            member,
+            ..Default::default()
+        }
     }
 }
 
 impl RangeLayout {
     pub(super) fn parse(&self) -> Result<Range, Malformed> {
-        let state = match self.state {
-            _ if self.first > self.last || self.last.0 == i64::MAX => return Err(Malformed::Range),
-            0 => RecordState::Available,
-            2 => RecordState::Acknowledged,
-            3 => RecordState::Archiving,
-            4 => RecordState::Archived,
-            _ => return Err(Malformed::Range),
-        };
+        let is_valid = self.first <= self.last && self.last.0 < i64::MAX;
+        let state =
+            RecordState::of_number(self.state.cast_unsigned(), || Some(self.member.to_be_bytes()));
+        let state = state.filter(|_| is_valid).ok_or(Malformed::Range)?;
         Ok(Range { first: self.first, last: self.last, state, deliveries: self.deliveries })
     }
 }

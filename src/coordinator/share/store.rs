@@ -3,18 +3,20 @@
 
 use super::api::{
     Claimed, DeadLetterMark, Holds, Key, Listed, Operation, Outcome, Progress, RANGE_BYTES,
-    ROW_BYTES, Range, RecordState, StateError, Token, Write,
+    ROW_BYTES, Range, STORED_RANGE_BYTES, StateError, Token, Write,
 };
-use super::ranges::overlay;
+use super::ranges::Ranges;
 use super::record::{self, Count, KeyLayout, Malformed, RangeLayout, StateValue, read_value};
 use crate::coordinator::group::Topics;
 use crate::coordinator::group::record::Encoded;
 use crate::limits::share::{
-    RANGES_MAX, SHARD_BYTES_MAX, SNAPSHOT_RANGES_SMALL, STEP_BYTES, UPDATES_PER_SNAPSHOT_MAX,
+    PACKED_BYTES_MAX, PLAIN_RANGES_MAX, RANGES_MAX, SHARD_BYTES_MAX, SNAPSHOT_RANGES_SMALL,
+    STEP_BYTES, SUMMARY_RANGES_MAX, UPDATES_PER_SNAPSHOT,
 };
 use crate::types::{LeaderEpoch, Offset, PartitionIndex, TopicId};
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 /// The token of a share-partition without an owner.
@@ -44,10 +46,12 @@ struct Stored {
     leader_epoch: LeaderEpoch,
     sequence: u64,
     start: Option<Offset>,
-    ranges: Vec<Range>,
+    ranges: Ranges,
     mark: Option<DeadLetterMark>,
     /// Updates since the snapshot.
     updates: i16,
+    /// Ranges in those updates.
+    updated_ranges: usize,
     /// Update slots that have been used, and that a deletion must clear.
     slots: i16,
 }
@@ -78,9 +82,10 @@ impl TopicState {
             leader_epoch: LeaderEpoch(0),
             sequence: 0,
             start: (i64::from(partition.0) >= self.initial_count).then_some(Offset(0)),
-            ranges: Vec::new(),
+            ranges: Ranges::default(),
             mark: None,
             updates: 0,
+            updated_ranges: 0,
             slots: 0,
         }
     }
@@ -91,38 +96,79 @@ impl TopicState {
 }
 
 impl Stored {
-    fn archiving(&self) -> impl Iterator<Item = Range> {
-        self.ranges.iter().copied().filter(|range| range.state == RecordState::Archiving)
+    fn has_archiving(&self) -> bool {
+        self.ranges.archiving(Offset::ZERO).next().is_some()
     }
 
     fn bytes(&self) -> usize {
-        ROW_BYTES + self.ranges.len() * RANGE_BYTES
+        ROW_BYTES + self.ranges.len() * STORED_RANGE_BYTES
     }
 
-    fn value(&self, ranges: &[Range]) -> StateValue {
+    /// The record for `changes`, which are applied already. A snapshot comes when the updates have
+    /// cost about as much.
+    fn record(&mut self, key: &Key, changes: &[Range]) -> Encoded {
+        let ([least, most], len) = (UPDATES_PER_SNAPSHOT, self.ranges.len());
+        self.updated_ranges += changes.len();
+        if len <= SNAPSHOT_RANGES_SMALL.max(2 * changes.len()).max(self.updated_ranges / 2)
+            || changes.len() > PLAIN_RANGES_MAX
+            || usize::from(self.updates.unsigned_abs()) >= (len / 16).clamp(least, most)
+        {
+            return self.snapshot(key);
+        }
+        let layout = KeyLayout::of(key, self.updates);
+        self.updates += 1;
+        self.slots = self.slots.max(self.updates);
+        layout.with(record::UPDATE, &self.value(changes.iter().copied()))
+    }
+
+    fn snapshot(&mut self, key: &Key) -> Encoded {
+        (self.updates, self.updated_ranges) = (0, 0);
+        let value = if self.ranges.len() > PLAIN_RANGES_MAX {
+            StateValue { packed: self.ranges.pack().into(), ..self.value(std::iter::empty()) }
+        } else {
+            self.value(self.ranges.iter())
+        };
+        KeyLayout::of(key, 0).with(record::SNAPSHOT, &value)
+    }
+
+    /// Beyond `count` ranges, one more stands for the number of the remaining offsets.
+    fn finished(&self, count: usize) -> Vec<(Offset, Offset)> {
+        let mut all = self.ranges.iter().filter(|range| range.state.is_finished());
+        let mut listed: Vec<_> = all.by_ref().take(count).map(|it| (it.first, it.last)).collect();
+        if let Some(next) = all.next() {
+            let known: i64 = listed.iter().map(|(first, last)| last.since(*first) + 1).sum();
+            listed.push((next.first, next.first.plus(self.ranges.finished_offsets() - known - 1)));
+        }
+        listed
+    }
+
+    fn value(&self, ranges: impl Iterator<Item = Range>) -> StateValue {
         StateValue {
             token: self.token.0,
             leader_epoch: self.leader_epoch,
             sequence: self.sequence.cast_signed(),
             slots: self.slots,
             start: self.start.unwrap_or(Offset::NONE),
-            ranges: ranges.iter().map(RangeLayout::from).collect(),
+            ranges: ranges.map(RangeLayout::from).collect(),
             mark: self.mark.map(Into::into),
             ..Default::default()
         }
     }
 
-    fn parse(value: StateValue) -> Result<Self, Malformed> {
-        Ok(Self {
+    /// With the ranges that are not packed.
+    fn parse(value: StateValue) -> Result<(Self, Vec<Range>), Malformed> {
+        let stored = Self {
             token: Token(value.token),
             leader_epoch: value.leader_epoch,
             sequence: value.sequence.cast_unsigned(),
             start: (value.start.0 >= 0).then_some(value.start),
-            ranges: value.ranges.iter().map(RangeLayout::parse).collect::<Result<_, _>>()?,
+            ranges: Ranges::unpack(&value.packed).ok_or(Malformed::Range)?,
             mark: value.mark.map(Into::into),
             updates: 0,
+            updated_ranges: 0,
             slots: value.slots,
-        })
+        };
+        Ok((stored, value.ranges.iter().map(RangeLayout::parse).collect::<Result<_, _>>()?))
     }
 }
 
@@ -150,22 +196,41 @@ impl Store {
                 }
                 Outcome::Done
             }
-            Operation::Claim { key, leader_epoch } => self.claim(&key, leader_epoch, batch)?,
+            Operation::Claim { key, leader_epoch } => {
+                // The caller has yet to learn of the metadata version.
+                if self.stored(&key).is_some_and(|it| it.ranges.len() > PLAIN_RANGES_MAX) {
+                    return Err(StateError::Unavailable);
+                }
+                Outcome::Claimed(
+                    self.claim(&key, leader_epoch, batch)?.map(|it| it.iter().collect()),
+                )
+            }
+            Operation::Load { key, leader_epoch } => {
+                Outcome::Loaded(self.claim(&key, leader_epoch, batch)?)
+            }
             Operation::Write(write) => self.write(&write, batch)?,
             Operation::Check { key, token } => self.owned(&key, token).map(|_| Outcome::Done)?,
             Operation::Reset { key, start, finished } => {
                 self.initialize(topics, &key.group, key.topic, batch)?;
-                self.reset(&key, start, &finished, batch)?
+                self.reset(&key, start, Ranges::default(), &finished, batch)?
+            }
+            Operation::Finish { key, start, finished } => {
+                self.initialize(topics, &key.group, key.topic, batch)?;
+                let old = self.topic_entry(&key).get(key.partition);
+                self.reset(&key, old.start.max(Some(start)), old.ranges, &finished, batch)?
             }
             Operation::Delete { group, topic } => self.delete(&group, topic, batch)?,
-            Operation::Describe { group, after } => self.describe(topics, &group, after),
+            Operation::Describe { group, after } => {
+                self.describe(topics, &group, after, usize::MAX)
+            }
+            Operation::Summarize { group, after } => {
+                self.describe(topics, &group, after, SUMMARY_RANGES_MAX)
+            }
             Operation::DueLetters { key, token, topic } => {
-                let stored = self.owned(&key, token)?;
-                if stored.mark.is_none_or(|it| it.topic != topic || it.is_sealed) {
-                    return Err(StateError::Fenced);
-                }
-                self.write_last_token(batch);
-                Outcome::DueLetters(stored.archiving().collect())
+                self.due_letters(&key, token, topic, Offset::ZERO..=Offset(i64::MAX), batch)?
+            }
+            Operation::DueLettersIn { key, token, topic, first, last } => {
+                self.due_letters(&key, token, topic, first..=last, batch)?
             }
             Operation::Holds => {
                 self.write_last_token(batch);
@@ -205,7 +270,7 @@ impl Store {
         key: &Key,
         leader_epoch: LeaderEpoch,
         batch: &mut Batch,
-    ) -> Result<Outcome, StateError> {
+    ) -> Result<Claimed, StateError> {
         let old = self.topics.get(&key.of_topic()).ok_or(StateError::Gone)?.get(key.partition);
         if leader_epoch < old.leader_epoch {
             return Err(StateError::Fenced);
@@ -216,7 +281,24 @@ impl Store {
         self.snapshot(key, Stored { token, leader_epoch, sequence: 0, ..old }, batch)?;
         self.last_token = token.0;
         self.write_last_token(batch);
-        Ok(Outcome::Claimed(claimed))
+        Ok(claimed)
+    }
+
+    fn due_letters(
+        &self,
+        key: &Key,
+        token: Token,
+        topic: TopicId,
+        offsets: RangeInclusive<Offset>,
+        batch: &mut Batch,
+    ) -> Result<Outcome, StateError> {
+        let stored = self.owned(key, token)?;
+        if stored.mark.is_none_or(|it| it.topic != topic || it.is_sealed) {
+            return Err(StateError::Fenced);
+        }
+        self.write_last_token(batch);
+        let due = stored.ranges.archiving(*offsets.start());
+        Ok(Outcome::DueLetters(due.take_while(|it| it.first <= *offsets.end()).collect()))
     }
 
     /// Also makes a read linearizable without a lease: a deposed shard cannot commit the record.
@@ -228,7 +310,7 @@ impl Store {
     fn holds(&self) -> Holds {
         let mut holds = Holds::new();
         for stored in self.topics.values().flat_map(|topic| topic.partitions.values()) {
-            if let Some(mark) = stored.mark.filter(|_| stored.archiving().next().is_some()) {
+            if let Some(mark) = stored.mark.filter(|_| stored.has_archiving()) {
                 let lowest = holds.entry((mark.topic, mark.partition)).or_insert(mark.offset);
                 *lowest = mark.offset.min(*lowest);
             }
@@ -251,19 +333,20 @@ impl Store {
         let start = write.start.max(old.start.unwrap_or(Offset(0)));
         let mut changes = write.ranges.clone();
         changes.retain(|range| range.first <= range.last);
-        let (start, ranges) = overlay(&old.ranges, &changes, start);
-        let mut new =
-            Stored { sequence: *sequence, start: Some(start), ranges, mark: *mark, ..*old };
-        let is_small = new.ranges.len() <= SNAPSHOT_RANGES_SMALL.max(2 * changes.len());
-        if is_small || new.updates >= UPDATES_PER_SNAPSHOT_MAX {
-            self.snapshot(key, new, batch)?;
-            return Ok(Outcome::Done);
+        // A change adds at most two ranges. Only near a limit is it worth trying on a copy.
+        let added = 2 * changes.len();
+        if self.bytes >= SHARD_BYTES_MAX
+            || old.ranges.len() + added > RANGES_MAX
+            || old.ranges.packed_bytes() + added * RANGE_BYTES > PACKED_BYTES_MAX
+        {
+            let mut trial = old.clone();
+            trial.ranges.overlay(&changes, start);
+            self.check_capacity(key, &trial)?;
         }
-        self.check_capacity(key, &new)?;
-        let layout = KeyLayout::of(key, new.updates);
-        new.updates += 1;
-        new.slots = new.slots.max(new.updates);
-        batch.push(layout.with(record::UPDATE, &new.value(&changes)));
+        let mut new = self.remove(key).ok_or(StateError::Fenced)?;
+        new.start = Some(new.ranges.overlay(&changes, start));
+        (new.sequence, new.mark) = (*sequence, *mark);
+        batch.push(new.record(key, &changes));
         self.put(key, new);
         Ok(Outcome::Done)
     }
@@ -272,27 +355,39 @@ impl Store {
         &mut self,
         key: &Key,
         start: Option<Offset>,
+        mut ranges: Ranges,
         finished: &[Range],
         batch: &mut Batch,
     ) -> Result<Outcome, StateError> {
         let old = self.topic_entry(key).get(key.partition);
-        let (start, ranges) = start.map(|start| overlay(&[], finished, start)).unzip();
-        let ranges = ranges.unwrap_or_default();
+        let start = start.map(|start| ranges.overlay(finished, start));
         let new = Stored { token: NO_OWNER, sequence: 0, start, ranges, mark: None, ..old };
         self.snapshot(key, new, batch).map(|()| Outcome::Done)
     }
 
-    fn snapshot(&mut self, key: &Key, new: Stored, batch: &mut Batch) -> Result<(), StateError> {
+    fn snapshot(
+        &mut self,
+        key: &Key,
+        mut new: Stored,
+        batch: &mut Batch,
+    ) -> Result<(), StateError> {
         self.check_capacity(key, &new)?;
-        batch.push(KeyLayout::of(key, 0).with(record::SNAPSHOT, &new.value(&new.ranges)));
-        self.put(key, Stored { updates: 0, ..new });
+        batch.push(new.snapshot(key));
+        self.put(key, new);
         Ok(())
     }
 
     /// A full shard still accepts changes that do not grow it.
     fn check_capacity(&self, key: &Key, new: &Stored) -> Result<(), StateError> {
-        let grows = || self.stored(key).is_none_or(|old| old.bytes() < new.bytes());
-        if new.ranges.len() > RANGES_MAX || (self.bytes >= SHARD_BYTES_MAX && grows()) {
+        let grows = || {
+            self.stored(key).is_none_or(|old| {
+                old.bytes() < new.bytes()
+                    || old.ranges.packed_bytes().max(PACKED_BYTES_MAX) < new.ranges.packed_bytes()
+            })
+        };
+        let is_too_large =
+            new.ranges.len() > RANGES_MAX || new.ranges.packed_bytes() > PACKED_BYTES_MAX;
+        if (is_too_large || self.bytes >= SHARD_BYTES_MAX) && grows() {
             return Err(StateError::Full);
         }
         Ok(())
@@ -377,6 +472,7 @@ impl Store {
         topics: &dyn Topics,
         group: &Arc<str>,
         after: Option<(TopicId, PartitionIndex)>,
+        ranges_max: usize,
     ) -> Outcome {
         let (mut rows, mut bytes) = (Vec::new(), 0);
         for (topic, state) in self.of_group(group, after.map_or(TopicId::ZERO, |(id, _)| id)) {
@@ -386,9 +482,9 @@ impl Store {
                 if bytes >= STEP_BYTES {
                     return Outcome::Described { rows, is_last: false };
                 }
-                let Stored { start, leader_epoch, ranges, .. } = state.get(partition);
-                let finished = ranges.iter().filter(|range| range.state.is_finished());
-                let finished = finished.map(|range| (range.first, range.last)).collect();
+                let stored = state.get(partition);
+                let (start, leader_epoch, finished) =
+                    (stored.start, stored.leader_epoch, stored.finished(ranges_max));
                 let row = Progress { topic, partition, start, leader_epoch, finished };
                 bytes += row.bytes();
                 rows.push(row);
@@ -406,7 +502,7 @@ impl Store {
                     continue;
                 };
                 let key = Key { group: Arc::clone(group), topic: *topic, partition: *partition };
-                let has_archiving = stored.archiving().next().is_some();
+                let has_archiving = stored.has_archiving();
                 listed.push(Listed { key, start, has_archiving });
             }
         }
@@ -442,16 +538,20 @@ impl Store {
                 self.topic_entry(&key).initial_count = read_value::<Count>(value)?.count;
             }
             (record::TOPIC, None) => self.remove_topic(&key),
-            (record::SNAPSHOT, Some(value)) => self.put(&key, Stored::parse(read_value(value)?)?),
+            (record::SNAPSHOT, Some(value)) => {
+                let (mut stored, ranges) = Stored::parse(read_value(value)?)?;
+                stored.start = stored.start.map(|start| stored.ranges.overlay(&ranges, start));
+                self.put(&key, stored);
+            }
             (record::SNAPSHOT, None) => drop(self.remove(&key)),
             (record::UPDATE, Some(value)) => {
-                let update = Stored::parse(read_value(value)?)?;
+                let (update, changes) = Stored::parse(read_value(value)?)?;
                 // Without a snapshot before it, the update is older than the one that follows.
-                if let Some(old) = self.stored(&key) {
-                    let start = update.start.unwrap_or(Offset(0));
-                    let (start, ranges) = overlay(&old.ranges, &update.ranges, start);
-                    let updates = layout.slot.saturating_add(1);
-                    self.put(&key, Stored { start: Some(start), ranges, updates, ..update });
+                if let Some(Stored { mut ranges, updated_ranges, .. }) = self.remove(&key) {
+                    let start = Some(ranges.overlay(&changes, update.start.unwrap_or(Offset(0))));
+                    let (updates, updated_ranges) =
+                        (layout.slot.saturating_add(1), updated_ranges + changes.len());
+                    self.put(&key, Stored { start, ranges, updates, updated_ranges, ..update });
                 }
             }
             _ => {}

@@ -10,11 +10,12 @@ use proptest::prelude::*;
 use std::collections::BTreeMap;
 
 const TOPIC: TopicId = TopicId([7; 16]);
-const STATES: [RecordState; 4] = [
+const STATES: [RecordState; 5] = [
     RecordState::Available,
     RecordState::Acknowledged,
     RecordState::Archiving,
     RecordState::Archived,
+    RecordState::Acquired([9; 8]),
 ];
 
 struct OneTopic;
@@ -57,7 +58,11 @@ impl Shard {
         self.apply(Operation::Initialize { group: key(0).group, topics: vec![TOPIC] }).unwrap();
     }
 
-    fn claim(&mut self, partition: i32, epoch: i32) -> Result<super::Claimed, StateError> {
+    fn claim(
+        &mut self,
+        partition: i32,
+        epoch: i32,
+    ) -> Result<super::Claimed<Vec<Range>>, StateError> {
         let operation = Operation::Claim { key: key(partition), leader_epoch: LeaderEpoch(epoch) };
         match self.apply(operation)? {
             Outcome::Claimed(claimed) => Ok(claimed),
@@ -146,6 +151,46 @@ fn compaction_bounds_the_log_and_a_deleted_topic_leaves_only_the_token_counter()
 }
 
 #[test]
+fn a_large_state_is_packed_and_a_change_to_it_stays_small() {
+    let mut shard = Shard::default();
+    shard.initialize();
+    let token = shard.claim(0, 0).unwrap().token;
+    shard.write(token, 1, (1..=50_000).map(|at| accepted(3 * at, 3 * at + 1)).collect()).unwrap();
+    for sequence in 2..200_u32 {
+        let offset = 600 * i64::from(sequence) + 2;
+        shard.write(token, sequence.into(), vec![accepted(offset, offset)]).unwrap();
+    }
+    let bytes: usize = shard.log.iter().flat_map(|it| &it.value).map(Bytes::len).sum();
+    assert!(bytes < 4 * 50_000, "{bytes}");
+    shard.assert_replays();
+    let summary = shard.apply(Operation::Summarize { group: key(0).group, after: None });
+    let Ok(Outcome::Described { mut rows, .. }) = summary else { panic!("{summary:?}") };
+    assert_eq!(
+        (rows[0].finished.len(), rows[0].lag(Offset(0), Offset(150_002))),
+        (1_025, Some(50_002 - 198))
+    );
+}
+
+#[test]
+fn a_late_finish_undoes_nothing() {
+    let mut shard = Shard::default();
+    for (start, at) in [(5, 9), (2, 7)] {
+        shard
+            .apply(Operation::Finish {
+                key: key(0),
+                start: Offset(start),
+                finished: vec![accepted(at, at)],
+            })
+            .unwrap();
+    }
+    let claimed = shard.claim(0, 0).unwrap();
+    assert_eq!(
+        (claimed.start, Vec::from_iter(claimed.ranges.iter().map(|it| it.first.0))),
+        (Some(Offset(5)), vec![7, 9])
+    );
+}
+
+#[test]
 fn lag_skips_finished_and_deleted_records() {
     let lag = |log_start, end| {
         let mut progress = Progress {
@@ -171,7 +216,7 @@ proptest! {
     #[test]
     fn writes_match_a_model_and_their_replay(
         writes in prop::collection::vec(
-            prop::collection::vec((0..300_i64, 0..6_i64, 0..4_usize, 0..3_u16), 0..4),
+            prop::collection::vec((0..2_000_i64, 0..6_i64, 0..5_usize, prop::sample::select(vec![0, 1, 7_u16])), 0..24),
             1..150,
         ),
     ) {
@@ -179,7 +224,10 @@ proptest! {
         shard.initialize();
         let token = shard.claim(0, 0).unwrap().token;
         let (mut model, mut start) = (BTreeMap::new(), 0);
-        for (write, sequence) in writes.into_iter().zip(1..) {
+        for (mut write, sequence) in writes.into_iter().zip(1..) {
+            if sequence % 2 == 0 {
+                write.sort_unstable();
+            }
             let mut ranges = Vec::new();
             for (first, more, state, deliveries) in write {
                 let state = STATES[state];
@@ -202,6 +250,15 @@ proptest! {
         };
         let stored: Vec<_> = claimed.ranges.iter().flat_map(each).collect();
         prop_assert_eq!((claimed.start, stored), (Some(Offset(start)), Vec::from_iter(model)));
+    }
+
+    #[test]
+    fn any_bytes_that_unpack_pack_again(block in prop::collection::vec(any::<u8>(), 1..100)) {
+        for part in block.chunks(3).chain(block.chunks(12)) {
+            if let Some(ranges) = super::Ranges::unpack(&[&[part.len() as u8], part].concat()) {
+                prop_assert_eq!(super::Ranges::unpack(&ranges.pack()), Some(ranges));
+            }
+        }
     }
 
     #[test]

@@ -9,6 +9,7 @@ macro_rules! assets {
 
 const ASSETS: &[(&str, &[u8])] = assets![
     "actions/access.js",
+    "actions/groups.js",
     "actions/offsets.js",
     "actions/topics.js",
     "api.js",

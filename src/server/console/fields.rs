@@ -66,6 +66,12 @@ impl<'a> Fields<'a> {
         self.text(name)?.ok_or_else(|| invalid(name, "given"))
     }
 
+    pub(super) fn flag(self, name: &str) -> Result<bool, Error> {
+        self.get(name)
+            .map_or(Some(false), Value::as_bool)
+            .ok_or_else(|| invalid(name, "true or false"))
+    }
+
     pub(super) fn number(
         self,
         name: &str,

@@ -137,7 +137,10 @@ pub(super) fn metrics(out: &mut Page, vitals: &Vitals) {
         (Pool::PRODUCERS, producers * PRODUCER_BYTES),
         (Pool::AUDIT, audit_bytes),
     ];
-    let derived = [vitals.pools.memory(), logs.shared.memory(), state].concat().into_iter();
+    let derived = [vitals.pools.memory(), logs.shared.memory(), state]
+        .concat()
+        .into_iter()
+        .chain(vitals.delivery.memory());
     let mut pools = Vec::from_iter(derived.map(|(pool, held)| (pool, held, budget.share(pool))));
     let keys = super::cleaner::keys_bytes_max(vitals);
     pools.push((Pool::COMPACTION, if is_compacting { keys } else { 0 }, keys));

@@ -225,6 +225,10 @@ fn share_groups(out: &mut Page, vitals: &Vitals) {
     out.gauges("purlin_share_in_flight_records", help, labels, sums(|it| it.in_flight));
     let help = "Records that wait for their next delivery.";
     out.gauges("purlin_share_backing_off_records", help, labels, sums(|it| it.backing_off));
+    let help = "Records that wait for their delivery time.";
+    out.gauges("purlin_share_delayed_records", help, labels, sums(|it| it.waits.delayed));
+    let help = "Records that wait for an earlier one of their key.";
+    out.gauges("purlin_share_behind_key_records", help, labels, sums(|it| it.waits.behind_key));
     let help = "Records whose dead letter is not written yet.";
     out.gauges(
         "purlin_share_dead_letters_waiting",
@@ -244,6 +248,8 @@ fn share_groups(out: &mut Page, vitals: &Vitals) {
     out.counters("purlin_share_accepted_records", help, labels, counts(|it| it.accepted));
     let help = "Deliveries of a record after its first.";
     out.counters("purlin_share_redeliveries", help, labels, counts(|it| it.redelivered));
+    let help = "Unfinished offsets that retention or DeleteRecords removed.";
+    out.counters("purlin_share_expired_records", help, labels, counts(|it| it.expired));
     let help = "Dead letters that were written.";
     out.counters("purlin_share_dead_letters", help, labels, counts(|it| it.dead_lettered));
 }

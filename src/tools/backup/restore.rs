@@ -12,7 +12,7 @@ use super::tier::{Attachments, TierReport};
 use super::transactions::warn_unless_atomic;
 use super::verify::{verify_snapshot, warn_of_pending, warn_unless_caught_up};
 use super::{Error, Session, Store, TopicFilter};
-use crate::client::{self, group::coordinator::Coordinator};
+use crate::client::{self};
 use crate::env::clock::{Clock as _, SystemClock};
 use crate::protocol::ErrorCode;
 use crate::types::restore::RESTORE_CONFIG;
@@ -20,7 +20,6 @@ use crate::types::{TimestampMs, TopicId};
 use futures::future::LocalBoxFuture;
 use serde::Serialize;
 use std::collections::{BTreeSet, HashSet};
-use std::sync::Arc;
 
 /// How to restore.
 #[derive(Debug)]
@@ -289,9 +288,8 @@ impl<'a> Job<'a> {
         }))
         .await?;
         for group in &self.snapshot.share_groups {
-            let coordinator = Coordinator::new(Arc::clone(&session.cluster), &group.name);
             let saved = group.partitions.iter().filter(|entry| names.contains(&entry.topic));
-            let jobs = saved.map(|entry| session.restore_share(&coordinator, &group.name, entry));
+            let jobs = saved.map(|entry| session.restore_share(&group.name, entry));
             concurrently(jobs).await.map_err(|error| explain_members(&group.name, error))?;
             session.meter.advance(1, 0);
         }

@@ -1,20 +1,11 @@
 //! Saving and restoring what share groups have finished.
 
 use super::Session;
-use super::session::{check, concurrently, omitted};
-use crate::client::Error;
+use super::session::concurrently;
 use crate::client::admin::GroupListing;
-use crate::client::group::coordinator::Coordinator;
-use crate::protocol::messages::alter_share_group_offsets::{
-    AlterShareGroupOffsetsRequest, AlterShareGroupOffsetsResponse, AlterSharePartition,
-    AlterShareTopic,
-};
-use crate::protocol::messages::describe_share_group_offsets::{
-    DescribeShareGroupOffsetsRequest, DescribeShareGroupOffsetsResponse, DescribeShareOffsetsGroup,
-    FinishedRange,
-};
-use crate::protocol::{ErrorCode, Str};
-use crate::types::{Offset, PartitionIndex};
+use crate::client::{Admin, Error};
+use crate::protocol::ErrorCode;
+use crate::types::Offset;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
@@ -75,38 +66,17 @@ impl Session<'_> {
     }
 
     async fn try_read_share_group(&self, name: &str) -> Result<ShareGroup, Error> {
-        let coordinator = Coordinator::new(Arc::clone(&self.cluster), name);
-        let group = DescribeShareOffsetsGroup {
-            group_id: name.into(),
-            topics: None,
-            include_finished: true,
-            ..Default::default()
+        let rows = match Admin::new(Arc::clone(&self.cluster)).share_partitions(name, true).await {
+            Err(error) if error.code() == Some(ErrorCode::GroupIdNotFound) => Default::default(),
+            rows => rows?,
         };
-        let request =
-            DescribeShareGroupOffsetsRequest { groups: vec![group], ..Default::default() };
-        let code = |response: &DescribeShareGroupOffsetsResponse| {
-            response.groups.first().map_or(ErrorCode::None, |group| group.error_code)
-        };
-        let response = coordinator.call("reading the offsets", &request, 0..=1, code).await?;
-        let what = || format!("reading the offsets of share group '{name}'");
-        let group = response.groups.first().ok_or_else(|| omitted(what()))?;
-        if group.error_code != ErrorCode::GroupIdNotFound {
-            check(group.error_code, group.error_message.as_deref(), what)?;
-        }
         let mut partitions = Vec::new();
-        for topic in &group.topics {
-            for row in &topic.partitions {
-                check(row.error_code, row.error_message.as_deref(), what)?;
-                if row.start_offset >= Offset::ZERO {
-                    let finished = row.finished.iter().map(|it| [it.first_offset, it.last_offset]);
-                    partitions.push(SharePartition {
-                        topic: topic.topic_name.to_string(),
-                        partition: row.partition_index.0,
-                        start: row.start_offset,
-                        finished: finished.collect(),
-                    });
-                }
-            }
+        for ((topic, partition), row) in
+            rows.into_iter().filter(|(_, row)| row.start_offset >= Offset::ZERO)
+        {
+            let finished =
+                row.finished.iter().map(|it| [it.first_offset, it.last_offset]).collect();
+            partitions.push(SharePartition { topic, partition, start: row.start_offset, finished });
         }
         Ok(ShareGroup { name: name.to_owned(), partitions })
     }
@@ -114,40 +84,14 @@ impl Session<'_> {
     /// Replaces the group's progress in one partition, whose ranges alone can fill a request.
     pub(super) async fn restore_share(
         &self,
-        coordinator: &Coordinator,
+
         group: &str,
         saved: &SharePartition,
     ) -> Result<(), Error> {
-        let finished = saved.finished.iter().map(|&[first_offset, last_offset]| FinishedRange {
-            first_offset,
-            last_offset,
-            ..Default::default()
-        });
-        let partition = AlterSharePartition {
-            partition_index: PartitionIndex(saved.partition),
-            start_offset: saved.start,
-            finished: finished.collect(),
-            ..Default::default()
-        };
-        let topic = AlterShareTopic {
-            topic_name: Str::from(&saved.topic),
-            partitions: vec![partition],
-            ..Default::default()
-        };
-        let request = AlterShareGroupOffsetsRequest {
-            group_id: group.into(),
-            topics: vec![topic],
-            ..Default::default()
-        };
-        let code = |response: &AlterShareGroupOffsetsResponse| {
-            let rows = response.responses.iter().flat_map(|topic| &topic.partitions);
-            let mut codes = [response.error_code].into_iter().chain(rows.map(|row| row.error_code));
-            codes.find(|code| code.is_err()).unwrap_or(ErrorCode::None)
-        };
+        let (admin, place) =
+            (Admin::new(Arc::clone(&self.cluster)), (saved.topic.as_str(), saved.partition));
         let alter = async || {
-            let response = coordinator.call("setting offsets", &request, 0..=0, code).await?;
-            let what = || format!("setting the offsets of share group '{group}'");
-            check(code(&response), response.error_message.as_deref(), what)
+            admin.set_share_progress(group, place, saved.start, &saved.finished, false).await
         };
         self.retrying(Some(&[]), alter).await
     }

@@ -124,7 +124,7 @@ fn dead_letters_go_back_once_with_or_without_a_copy() {
     assert_eq!(redrive("plain --dry-run"), json!([["plain", 3, 0, 1]]));
     assert_eq!(redrive("plain"), json!([["plain", 3, 2, 1]]));
     assert_eq!(redrive("copied"), json!([["copied", 3, 3, 0]]));
-    assert_eq!((redrive("plain"), redrive("copied")), (json!([]), json!([])));
+    assert_eq!((redrive("plain"), redrive("copied")), (json!([["plain", 1, 0, 1]]), json!([])));
     reject_all("copied", &["a/1", "b/1", "c/1"]);
     reject_all("plain", &["b/1", "c/1"]);
 

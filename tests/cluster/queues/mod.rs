@@ -2,7 +2,10 @@
 
 mod commands;
 mod consumer;
+mod jobs;
+mod redrive;
 mod repair;
+mod waiting;
 
 use crate::common::cluster::Cluster;
 use crate::common::load::native;

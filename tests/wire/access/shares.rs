@@ -27,9 +27,9 @@ fn share_fetches_are_charged_to_the_fetch_quota() {
     let mut queue = Queue::on(login(node(), "admin").expect("a login"), topic, &[]);
     user.add(ALLOW, &[(READ, GROUP, &queue.group)]);
     queue.fill(2, 10_000);
-    for expected in [vec![(0..1, 1)], vec![]] {
+    for expected in [vec![(0..2_000, 1)], vec![]] {
         let mut member = queue.member_on(login(node(), &user.name).expect("a login"));
-        let request = member.fetch_request(1, 0);
+        let request = member.fetch_request(2_000, 0);
         let response = member.call(&request);
         assert_eq!(got(&response), expected);
         assert!(response.throttle_time_ms > 0);

@@ -125,7 +125,7 @@ fn health_says_why_a_compacted_topic_refuses_a_letter() {
 }
 
 #[test]
-fn scenario_22_letters_are_split_to_fit_and_an_oversized_one_waits() {
+fn scenario_22_letters_are_split_to_fit_and_an_oversized_one_is_compressed() {
     let limit = ("max.message.bytes", "20000");
     let dead = Client::connect(node().0).create("dlq.small", 1, &[ENABLED, limit]);
     let mut queue = Queue::new(&[(TOPIC_NAME, &dead.name), COPY]);
@@ -137,14 +137,10 @@ fn scenario_22_letters_are_split_to_fit_and_an_oversized_one_waits() {
     let mut member = queue.member();
     assert_eq!(member.fetch(99), [(0..30, 1)]);
     member.ack(0..30, REJECT);
-    queue.expect_progress(7, 1);
-    expect_blocked(node().1, &queue, "raise its max.message.bytes");
-    let batches = queue.client.fetch(&dead, 0).records.expect("records");
-    assert_eq!(BatchIter::new(&batches).count(), 10, "three letters fit a batch");
-
-    configure(&mut queue.client, 2, &dead.name, &[("max.message.bytes", "5000000")]);
     queue.expect_progress(30, 0);
-    let expected: Vec<i64> = (0..7).chain(8..30).chain([7]).collect();
+    let batches = queue.client.fetch(&dead, 0).records.expect("records");
+    assert_eq!(BatchIter::new(&batches).count(), 12, "three letters fit a batch");
+    let expected: Vec<i64> = (0..30).collect();
     assert_eq!(sources(&letters(&mut queue.client, &dead)), expected);
 }
 

@@ -24,7 +24,7 @@ struct Case {
 
 impl Case {
     fn new(mut client: Client, admin: SocketAddr, configs: &[(&str, &str)]) -> Self {
-        let usual = [ENABLED, ("max.message.bytes", "1500"), ("segment.bytes", "4096")];
+        let usual = [ENABLED, ("max.message.bytes", "100"), ("segment.bytes", "4096")];
         let configs = [&usual[..], configs].concat();
         let [dead, twin] = ["dlq.jobs", "dlq.twin"].map(|stem| client.create(stem, 1, &configs));
         let topic = client.create("jobs", 1, &[]);
@@ -34,7 +34,7 @@ impl Case {
         let connection = Client::connect(queue.coordinator());
         let mut member = queue.member_on(connection);
         assert_eq!(member.fetch(9), [(0..2, 1)]);
-        // The oversized letter keeps the mark in the store.
+        // The refused letter keeps the mark in the store.
         member.ack(0..1, REJECT);
         expect_blocked(admin, &queue, "max.message.bytes");
         configure(&mut queue.client, 2, &dead.name, &[(ENABLED.0, "false")]);
@@ -48,9 +48,12 @@ impl Case {
                 value: Some(value.to_owned().into()),
             });
         for topic in [&dead, &twin] {
+            configure(&mut queue.client, 2, &topic.name, &[("max.message.bytes", "1500")]);
             for at in 0..WRITTEN {
                 let batch = sized(1_000, if at == 0 { &headers } else { &[] });
-                assert_eq!(queue.client.produce(topic, batch).error_code, OK);
+                eventually(|| {
+                    (queue.client.produce(topic, batch.clone()).error_code == OK).then_some(())
+                });
             }
         }
         Self { queue, dead, twin }

@@ -1,7 +1,7 @@
 //! One share-partition through the changes and crashes of its leaders, on three nodes.
 
 use purlin::node::RunningNode;
-use purlin::protocol::ErrorCode::{CoordinatorNotAvailable, NotLeaderOrFollower};
+use purlin::protocol::ErrorCode::{CoordinatorNotAvailable, MessageTooLarge, NotLeaderOrFollower};
 use purlin::protocol::records::{BatchBuilder, Compression, Header};
 use purlin::types::{NodeId, PartitionIndex};
 
@@ -120,8 +120,8 @@ fn scenario_09_10_21_08_accepts_and_dead_letters_survive_their_leaders() {
     queue.client = Client::connect(queue.coordinator());
     queue.seek(0);
     let mut batch = BatchBuilder::new(Compression::None);
-    for at in 0..12 {
-        batch.append(now(), None, Some(&vec![0; if at == 5 { 2_000 } else { 9 }]), &[]);
+    for _ in 0..12 {
+        batch.append(now(), None, Some(&[0; 9]), &[]);
     }
     eventually(|| nodes.leads(2, &queue.topic).then_some(()));
     assert_eq!(nodes.client(2).produce(&queue.topic, batch.build()).error_code, OK);
@@ -143,15 +143,29 @@ fn scenario_09_10_21_08_accepts_and_dead_letters_survive_their_leaders() {
         (ann.send(&late).current_leader.leader_id == NodeId(3)).then_some(())
     });
 
-    // 21: offset 5 stays in Archiving, because its letter is too large. The letter for 6 is
+    // 21: offset 5 stays in Archiving, because its letter is refused. The letter for 6 is
     // written. The one for 7 is put there by the test, like a write whose response was lost.
     bob.ack(0..2, ACCEPT);
-    cat.ack(5..7, REJECT);
-    expect_blocked(nodes.node(3).admin_address(), &queue, "max.message.bytes");
+    cat.ack(6..7, REJECT);
     queue.expect_metric(nodes.node(3).admin_address(), "dead_letters_total", 1);
+    // The partition's leader applies a limit a moment after the metadata has it.
+    let limit = |bytes, is_refused| {
+        configure(&mut nodes.client(1), 2, &dead.name, &[("max.message.bytes", bytes)]);
+        // It is malformed, so it is never stored.
+        let probe = crate::harness::patched(&keyed(Compression::None, &[""; 20]), 57, &[0; 4]);
+        eventually(|| {
+            ((nodes.client(1).produce(&dead, probe.clone()).error_code == MessageTooLarge)
+                == is_refused)
+                .then_some(())
+        });
+    };
+    limit("100", true);
+    cat.ack(5..6, REJECT);
+    expect_blocked(nodes.node(3).admin_address(), &queue, "max.message.bytes");
     configure(&mut nodes.client(3), 2, &dead.name, &[(ENABLED.0, "false")]);
     expect_blocked(nodes.node(3).admin_address(), &queue, ENABLED.0);
     cat.ack(7..8, REJECT);
+    limit("1000", false);
     let mut letter = letters(&mut nodes.client(1), &dead).remove(0);
     let is_offset = |header: &&mut Header| header.key == "__dlq.errors.offset";
     letter.headers.iter_mut().find(is_offset).expect("an offset").value = Some("7".into());

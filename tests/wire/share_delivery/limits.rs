@@ -15,12 +15,14 @@ fn health_reports_state_that_cannot_be_stored() {
     let mut queue = Queue::on(connect(), connect().create("jobs", 1, &[]), &[]);
     queue.fill(1, 2);
     // As many ranges as a share-partition may have, in the way that a restore stores them.
-    let mut full = AlterSharePartition::default();
-    full.finished.resize_with(32_768, Default::default);
-    for (at, range) in (10..).step_by(2).zip(&mut full.finished) {
-        (range.first_offset, range.last_offset) = (Offset(at), Offset(at));
+    for first in (10..).step_by(200_000).take(32) {
+        let mut part = AlterSharePartition { keeps_finished: true, ..Default::default() };
+        part.finished.resize_with(100_000, Default::default);
+        for (at, range) in (first..).step_by(2).zip(&mut part.finished) {
+            (range.first_offset, range.last_offset) = (Offset(at), Offset(at));
+        }
+        queue.reset(vec![part]);
     }
-    queue.reset(vec![full]);
     let mut member = queue.member_on(connect());
     assert_eq!(member.fetch(9), [(0..2, 1)]);
     assert!(!reports(&node, "share_state_full"));

@@ -11,6 +11,8 @@ struct Claim {
     until_ms: i64,
     /// Its acknowledgement has no response yet.
     is_pending: bool,
+    /// Its member has tried to end it, or is gone, so it binds no other leader.
+    is_over: bool,
 }
 
 #[derive(Debug, Default)]
@@ -20,6 +22,10 @@ pub(super) struct Judge {
     pub(super) records: BTreeMap<i64, Option<u64>>,
     /// Records that retention or compaction has removed.
     pub(super) removed: BTreeSet<i64>,
+    /// The times before which records are not due.
+    pub(super) delays: BTreeMap<i64, i64>,
+    /// Records that a member has rejected, or has had for the last time.
+    pub(super) given_up: BTreeSet<i64>,
     /// By leader and offset.
     claims: BTreeMap<(usize, i64), Claim>,
     /// An accept without a confirmation may take effect too.
@@ -65,13 +71,26 @@ impl Judge {
         if self.confirmed.get(&offset).is_some_and(|step| *step < it.asked_in) {
             return Err(format!("{offset} returned after its accept was confirmed"));
         }
+        if self.delays.get(&offset).is_some_and(|at| it.now_ms < *at) {
+            return Err(format!("{offset} was delivered before its time"));
+        }
         if self.is_ordered && key.is_some() && !self.removed.contains(&offset) {
+            let mut held = self
+                .claims
+                .iter()
+                .filter(|(_, claim)| !claim.is_over && claim.until_ms > it.now_ms);
+            if let Some(((_, other), _)) = held.find(|((_, at), _)| self.records[at] == key) {
+                return Err(format!("{offset} was delivered during a lock on {other} of its key"));
+            }
             let same = self.records.iter().filter(|(at, other)| **at != offset && **other == key);
             for (&other, _) in same {
                 let was_delivered = self.delivered.get(&other).is_some_and(|at| *at < it.asked_in);
                 if self.is_held(leader, other, it.now_ms) {
                     return Err(format!("{offset} is in flight beside {other} of its key"));
-                } else if other < offset && !self.is_resolved(other) {
+                } else if other < offset
+                    && !self.is_resolved(other)
+                    && !self.given_up.contains(&other)
+                {
                     return Err(format!("{offset} overtook {other} of its key"));
                 } else if other > offset && was_delivered && !self.removed.contains(&other) {
                     return Err(format!("{offset} came after {other} of its key"));
@@ -79,7 +98,10 @@ impl Judge {
             }
         }
         self.delivered.entry(offset).or_insert(it.step);
-        self.claims.insert((leader, offset), Claim { member, until_ms, is_pending: false });
+        self.claims.insert(
+            (leader, offset),
+            Claim { member, until_ms, is_pending: false, is_over: false },
+        );
         Ok(())
     }
 
@@ -89,7 +111,7 @@ impl Judge {
 
     pub(super) fn renew(&mut self, at: (usize, usize, i64), now_ms: i64, until_ms: i64) {
         if let Some(claim) = self.claim(at.0, at.1, at.2).filter(|it| it.until_ms > now_ms) {
-            claim.until_ms = until_ms;
+            claim.until_ms = until_ms.max(claim.until_ms);
         }
     }
 
@@ -97,6 +119,11 @@ impl Judge {
     pub(super) fn acknowledge(&mut self, at: (usize, usize, i64), is_accept: bool, now_ms: i64) {
         if let Some(claim) = self.claim(at.0, at.1, at.2).filter(|it| it.until_ms > now_ms) {
             claim.is_pending = true;
+        }
+        let own =
+            self.claims.iter_mut().filter(|((_, offset), it)| (it.member, *offset) == (at.1, at.2));
+        for (_, claim) in own {
+            claim.is_over = true;
             self.accepted.extend(is_accept.then_some(at.2));
         }
     }
@@ -123,7 +150,7 @@ impl Judge {
     }
 
     pub(super) fn dead_letter(&mut self, offset: i64) -> Verdict {
-        if !self.delivered.contains_key(&offset) {
+        if !self.delivered.contains_key(&offset) && !self.given_up.contains(&offset) {
             return Err(format!("{offset} has a dead letter, but was never delivered"));
         }
         if !self.lettered.insert(offset) {

@@ -1,4 +1,4 @@
-//! Runs the state machines of delivery and of the store through crashes, leader changes, and calls
+//! Runs the state machines of delivery and of the store through crashes, planned moves, and calls
 //! that are lost, late or repeated. Deposed leaders keep running until the store fences them.
 //!
 //! `PURLIN_TEST_SEED` sets the first seed, and `PURLIN_SIMULATION_SECONDS` makes it a soak.
@@ -70,4 +70,14 @@ fn a_letter_repeats_without_any_one_of_its_defences() {
         println!("without {defence:?}: seed {seed:?}");
         assert!(seed.is_some(), "no seed needs {defence:?}");
     }
+}
+
+#[test]
+fn a_planned_move_breaks_key_order_without_stored_locks() {
+    let breaks = |seed| {
+        let mut world = World::new(seed);
+        world.policy.stores_locks = false;
+        world.run().is_err_and(|violation| violation.contains("during a lock"))
+    };
+    assert!((1..=SEEDS).any(breaks));
 }

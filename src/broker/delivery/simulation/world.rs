@@ -10,7 +10,9 @@ use super::judge::{Delivery, Judge, Verdict};
 use crate::coordinator::group::{Topic, Topics};
 use crate::coordinator::share::pure::{self, Operation, Outcome, Store};
 use crate::coordinator::share::{Key, StateError, Token};
+use crate::delivery::state::{KeyHash, Scan, Seen};
 use crate::env::rng::Seeded;
+use crate::types::TimestampMs;
 use crate::types::{LeaderEpoch, Offset, PartitionIndex, TopicId};
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
@@ -23,7 +25,12 @@ const STEPS_WITH_FAULTS: u64 = 1_500;
 const STEPS_MAX: u64 = 100_000;
 
 /// States that the runs must reach.
-pub(super) const RARE: [&str; 11] = [
+pub(super) const RARE: [&str; 16] = [
+    "a delayed record is delivered",
+    "a letter is redriven",
+    "a lock is taken back",
+    "a member follows a planned move",
+    "too many records wait",
     "a deletion is held back",
     "a late letter is refused",
     "a letter is deleted",
@@ -53,6 +60,7 @@ struct DeadLetterLog {
     /// `None` is a deleted letter, or a record of another source.
     letters: Vec<Option<Offset>>,
     settled: usize,
+    redriven: usize,
 }
 
 struct OneTopic;
@@ -73,10 +81,15 @@ fn key() -> Key {
     Key { group: "workers".into(), topic: TOPIC, partition: PartitionIndex(0) }
 }
 
+fn owner(member: usize) -> Owner {
+    Owner { member: member as u64, session: 1 + member as u64 }
+}
+
 /// A request that waits for a call to the store.
 enum Receipt {
+    Locks { member: usize, asked_in: u64, until_ms: i64, take: Take },
     Fetch { member: usize, asked_in: u64 },
-    Acks { member: usize, acks: Vec<(i64, AckKind)> },
+    Acks { member: usize, acks: Vec<(i64, AckKind)>, now_ms: i64 },
 }
 
 struct Call {
@@ -97,6 +110,8 @@ struct Leader {
     deposit: Option<u64>,
     /// Fetches that may take records: the member, and the step that it asked in.
     confirmed: Vec<(usize, u64)>,
+    /// Records that reach their members at the end of this step.
+    sent: Vec<Delivery>,
     /// The offsets that each member has yet to acknowledge.
     held: [BTreeSet<i64>; MEMBERS],
 }
@@ -120,7 +135,7 @@ enum Message {
 
 pub(super) struct World {
     random: Seeded,
-    policy: Policy,
+    pub(super) policy: Policy,
     has_faults: bool,
     step: u64,
     now_ms: i64,
@@ -157,6 +172,9 @@ impl World {
             backoff_ms_max: 60,
             is_ordered: random.chance(50),
             has_dead_letters: true,
+            has_delays: random.chance(50),
+            stores_locks: true,
+            tracked_max: if random.chance(30) { 12 } else { 1_000 },
         };
         let mut world = Self {
             random,
@@ -229,6 +247,7 @@ impl World {
         let place = self.below(self.leaders.len());
         let id = *self.leaders.keys().nth(place).unwrap();
         let (now_ms, log_start) = (self.now_ms, Offset(self.log_start));
+        self.leader(id).state.set_time(TimestampMs(now_ms));
         self.leader(id).state.advance(now_ms, log_start);
         let member = self.below(MEMBERS);
         match self.below(100) {
@@ -250,6 +269,14 @@ impl World {
             95.. if self.has_faults => self.fault(id, member),
             _ => {}
         }
+        let sent: Vec<_> = self.leaders.values_mut().flat_map(|it| it.sent.drain(..)).collect();
+        for one in sent {
+            self.judge.deliver(&one)?;
+            self.leader(one.leader).held[one.member].insert(one.offset);
+            if self.judge.delays.contains_key(&one.offset) {
+                self.reach("a delayed record is delivered");
+            }
+        }
         Ok(())
     }
 
@@ -260,10 +287,10 @@ impl World {
     fn elect(&mut self) {
         // Otherwise the same node loads the share-partition again.
         self.epoch += i32::from(self.random.chance(80));
-        let claim = Operation::Claim { key: key(), leader_epoch: LeaderEpoch(self.epoch) };
-        let Ok(Outcome::Claimed(claimed)) = self.apply(claim) else { panic!("no claim") };
+        let claim = Operation::Load { key: key(), leader_epoch: LeaderEpoch(self.epoch) };
+        let Ok(Outcome::Loaded(claimed)) = self.apply(claim) else { panic!("no claim") };
         let stored = stored::of_claim(&claimed, claimed.start.unwrap());
-        let state = SharePartition::load(&stored, self.policy, Offset(self.log_end), self.now_ms);
+        let state = SharePartition::load(stored, self.policy, Offset(self.log_end), self.now_ms);
         if state.dead_letters().next().is_some() {
             self.reach("a new leader finds dead letters due");
         }
@@ -277,6 +304,7 @@ impl World {
             destination: self.destination,
             deposit: None,
             confirmed: Vec::new(),
+            sent: Vec::new(),
             held: Default::default(),
         };
         self.leaders.insert(self.current, leader);
@@ -288,9 +316,37 @@ impl World {
         for offset in offsets.clone().filter(|_| is_deliverable) {
             let key = self.random.below(6).checked_sub(1);
             self.judge.records.insert(offset, key);
+            if self.policy.has_delays && self.random.chance(30) {
+                self.judge
+                    .delays
+                    .insert(offset, self.now_ms + self.random.below(600).cast_signed());
+            }
         }
         self.log_end = offsets.end;
         self.log.push((offsets, is_deliverable));
+    }
+
+    /// The old leader stops at once, and its members take their records to the new one.
+    fn move_leader(&mut self) {
+        let old = self.leaders.remove(&self.current);
+        self.elect();
+        if let Some(old) = old.filter(|_| self.policy.is_ordered) {
+            self.leader(self.current).held = old.held;
+            self.reach("a member follows a planned move");
+        }
+    }
+
+    /// Appends the record of the next letter again, as a job of its own.
+    fn redrive(&mut self, topic: TopicId) {
+        let log = self.dead_log(topic);
+        let Some(&letter) = log.letters.get(log.redriven) else { return };
+        log.redriven += 1;
+        if let Some(Offset(offset)) = letter {
+            self.judge.records.insert(self.log_end, self.judge.records[&offset]);
+            self.log.push((self.log_end..self.log_end + 1, true));
+            self.log_end += 1;
+            self.reach("a letter is redriven");
+        }
     }
 
     fn fault(&mut self, id: usize, member: usize) {
@@ -303,7 +359,8 @@ impl World {
                     self.store.replay(key, value).unwrap();
                 }
             }
-            20..40 => self.end_call(id, Err(StateError::Unavailable)),
+            20..24 if self.current != self.step as usize => self.move_leader(),
+            24..40 => self.end_call(id, Err(StateError::Unavailable)),
             40..52 => self.leader(id).deposit = None,
             52..62 if !self.network.is_empty() => {
                 let place = self.below(self.network.len());
@@ -316,8 +373,19 @@ impl World {
             }
             78..86 => {
                 let leader = self.leader(id);
-                leader.state.release_all(Owner(member as u64));
+                leader.state.release_all(owner(member));
                 leader.held[member].clear();
+                // Its responses are lost with its connection.
+                let lists = leader
+                    .call
+                    .iter_mut()
+                    .map(|call| &mut call.receipts)
+                    .chain([&mut leader.receipts]);
+                lists.for_each(|all| {
+                    all.retain(
+                        |it| !matches!(it, Receipt::Locks { member: to, .. } if *to == member),
+                    )
+                });
                 self.judge.disconnect(id, member);
             }
             86..90 => self.now_ms += self.policy.lock_ms,
@@ -350,32 +418,48 @@ impl World {
         }
     }
 
-    fn read(&mut self, from: Offset, keys_from: Option<Offset>) -> Vec<Batch> {
+    fn read(&mut self, from: Offset) -> Vec<Batch> {
         let count = 1 + self.below(4);
-        let Judge { records, removed, .. } = &self.judge;
+
         let batch = |(offsets, is_deliverable): &(Range<i64>, bool)| Batch {
             offsets: Offset(offsets.start)..Offset(offsets.end),
             is_deliverable: *is_deliverable,
-            keys: keys_from.map(|from| {
-                let all = records.range(offsets.clone());
-                let present = all.filter(|(at, _)| **at >= from.0 && !removed.contains(at));
-                present.map(|(at, key)| (Offset(*at), *key)).collect()
-            }),
         };
         self.log.iter().filter(|(offsets, _)| offsets.end > from.0).take(count).map(batch).collect()
+    }
+
+    fn scan(&mut self, from: Offset) -> Option<Scan> {
+        let end = self.read(from).last()?.offsets.end;
+        let Judge { records, removed, delays, .. } = &self.judge;
+        let present = records.range(from.0..end.0).filter(|(at, _)| !removed.contains(at));
+        let seen = |(at, key): (&i64, &Option<u64>)| Seen {
+            offset: Offset(*at),
+            key: key.and_then(|key| KeyHash::new(key + 1)),
+            deliver_at: delays.get(at).copied().map(TimestampMs),
+        };
+        Some(Scan { offsets: from..end, records: present.map(seen).collect() })
     }
 
     fn take(&mut self, id: usize) -> Verdict {
         let Some((member, asked_in)) = self.leader(id).confirmed.pop() else { return Ok(()) };
         let (count, is_exact) = (1 + self.below(8) as i64, self.random.chance(50));
-        let mut take = Take::new(Owner(member as u64), count, is_exact, self.random.chance(90));
-        let (now_ms, step) = (self.now_ms, self.step);
+        let mut take = Take::new(owner(member), count, is_exact, self.random.chance(90));
+        let (now_ms, end) = (self.now_ms, Offset(self.log_end));
+        self.leader(id).state.begin(&mut take);
+        while let Some(scan) =
+            self.leader(id).state.unread(&take).and_then(|it| self.scan(it.start))
+        {
+            self.leader(id).state.learn(&take, &scan);
+        }
+        if self.leader(id).state.is_full(end) {
+            self.reach("too many records wait");
+        }
         while let Some(wanted) = self.leader(id).state.wanted(&take) {
             if wanted.start.0 < self.log_start {
                 return Err(format!("a read at {} is below the log start", wanted.start));
             }
-            let keys_from = self.leader(id).state.keys_wanted_from();
-            let batches = self.read(wanted.start, keys_from);
+
+            let batches = self.read(wanted.start);
             if batches.is_empty() {
                 break;
             }
@@ -385,16 +469,26 @@ impl World {
             return Err(format!("{} records exceed the limit of {count}", take.records()));
         }
         let until_ms = now_ms + self.policy.lock_ms;
-        for offset in take.acquired().iter().flat_map(|it| it.offsets.start.0..it.offsets.end.0) {
-            let delivery =
-                Delivery { leader: id, member, offset, asked_in, step, now_ms, until_ms };
-            self.judge.deliver(&delivery)?;
-            self.leader(id).held[member].insert(offset);
+        let last = take.acquired().iter().filter(|it| it.deliveries >= self.policy.delivery_limit);
+        self.judge.given_up.extend(last.flat_map(|it| it.offsets.start.0..it.offsets.end.0));
+        let must_wait = self.leader(id).state.end(&take);
+        let receipt = Receipt::Locks { member, asked_in, until_ms, take };
+        if must_wait {
+            self.leader(id).receipts.push(receipt);
+        } else {
+            self.respond(id, receipt, true);
         }
         Ok(())
     }
 
     fn acknowledge(&mut self, id: usize, member: usize) {
+        // A connection has one request in flight.
+        let leader = self.leader(id);
+        let mut receipts =
+            leader.call.iter().flat_map(|call| &call.receipts).chain(&leader.receipts);
+        if receipts.any(|it| matches!(it, Receipt::Locks { member: to, .. } if *to == member)) {
+            return;
+        }
         let mut acks = Vec::new();
         for offset in self.leader(id).held[member].clone() {
             let kind = match self.below(100) {
@@ -410,7 +504,7 @@ impl World {
         let ranges = acks.iter().map(|(at, kind)| (Offset(*at)..Offset(at + 1), *kind));
         let (ranges, now_ms): (Vec<_>, _) = (ranges.collect(), self.now_ms);
         let leader = self.leader(id);
-        let result = leader.state.acknowledge(Owner(member as u64), &ranges, now_ms);
+        let result = leader.state.acknowledge(owner(member), &ranges, now_ms);
         for (offset, _) in acks.iter().filter(|ack| result.is_err() || ack.1 != AckKind::Renew) {
             leader.held[member].remove(offset);
         }
@@ -419,16 +513,16 @@ impl World {
         };
         for (offset, kind) in acks.clone() {
             let at = (id, member, offset);
-            match kind {
-                AckKind::Renew => self.judge.renew(at, now_ms, now_ms + self.policy.lock_ms),
-                _ => self.judge.acknowledge(at, kind == AckKind::Accept, now_ms),
+            self.judge.given_up.extend((kind == AckKind::Reject).then_some(offset));
+            if kind != AckKind::Renew {
+                self.judge.acknowledge(at, kind == AckKind::Accept, now_ms);
             }
             if kind == AckKind::Gap {
                 self.reach("a removed record is acknowledged");
             }
         }
-        acks.retain(|(_, kind)| *kind != AckKind::Renew);
-        let receipt = Receipt::Acks { member, acks };
+
+        let receipt = Receipt::Acks { member, acks, now_ms };
         if needs_write {
             self.leader(id).receipts.push(receipt);
         } else {
@@ -477,9 +571,37 @@ impl World {
                 self.leader(id).confirmed.push((member, asked_in));
             }
             Receipt::Fetch { .. } => {}
-            Receipt::Acks { member, acks } => {
+            Receipt::Locks { member, asked_in, until_ms, take }
+                if is_ok && until_ms > self.now_ms =>
+            {
+                let (step, now_ms) = (self.step, self.now_ms);
+                let offsets =
+                    take.acquired().iter().flat_map(|it| it.offsets.start.0..it.offsets.end.0);
+                self.leader(id).sent.extend(offsets.map(|offset| Delivery {
+                    leader: id,
+                    member,
+                    offset,
+                    asked_in,
+                    step,
+                    now_ms,
+                    until_ms,
+                }));
+            }
+            Receipt::Locks { member, take, .. } => {
+                self.leader(id).state.revoke(owner(member), take.acquired());
+                self.reach("a lock is taken back");
+            }
+            Receipt::Acks { member, acks, now_ms } => {
                 for (offset, kind) in acks {
-                    if is_ok {
+                    if kind == AckKind::Renew {
+                        if is_ok {
+                            self.judge.renew(
+                                (id, member, offset),
+                                now_ms,
+                                now_ms + self.policy.lock_ms,
+                            );
+                        }
+                    } else if is_ok {
                         self.judge.confirm(
                             (id, member, offset),
                             kind == AckKind::Accept,
@@ -501,7 +623,8 @@ impl World {
 
     fn disturb_dead_letters(&mut self, id: usize) {
         let topic = DEAD_LETTERS[self.below(2)];
-        match self.below(10) {
+        match self.below(11) {
+            10 => self.redrive(topic),
             0..2 => self.destination = topic,
             2..4 => self.leader(id).destination = self.destination,
             4..6 => {

@@ -32,27 +32,31 @@ pub(crate) enum AckError {
 
 impl SharePartition {
     /// Applies `acks`, which ascend and do not overlap. Returns whether the response must wait for
-    /// the next write.
+    /// the next call to the store.
     pub(crate) fn acknowledge(
         &mut self,
         owner: Owner,
         acks: &[Ack],
         now_ms: i64,
     ) -> Result<bool, AckError> {
-        acks.iter().try_for_each(|ack| self.check(owner, ack))?;
-        let (policy, keys) = (self.policy, &mut self.keys);
+        let start = self.start();
+        acks.iter().try_for_each(|ack| self.check(owner, start, ack))?;
+        let policy = self.policy;
         let mut needs_write = false;
         self.runs.update(acks, |run, kind| {
             let Some(lock) = run.lock_of(owner) else { return };
             let state = match kind {
                 AckKind::Renew => {
                     let until_ms = now_ms.saturating_add(policy.lock_ms);
-                    run.state = State::Acquired(Lock { owner, until_ms });
+                    run.state = State::Acquired(Lock { until_ms, ..lock });
+                    // A successor's copy of the lock must not have started before the renewal.
+                    needs_write |=
+                        policy.stores_locks && (run.key.is_some() || lock.is_inherited());
                     return;
                 }
                 AckKind::Accept if Planted::ShareAcceptNotStored.is_active() => {
                     (run.state, run.durability) = (State::Finished, Durability::Stored);
-                    keys.iter_mut().for_each(|keys| keys.remove(&run.offsets));
+
                     return;
                 }
                 AckKind::Gap | AckKind::Accept => State::Finished,
@@ -65,32 +69,38 @@ impl SharePartition {
             run.undo = Some(Undo { lock, is_accept: kind == AckKind::Accept });
             needs_write = true;
         });
-        self.runs.tidy();
+        self.tidy();
         Ok(needs_write)
     }
 
-    fn check(&self, owner: Owner, (offsets, kind): &Ack) -> Result<(), AckError> {
+    fn check(&self, owner: Owner, start: Offset, (offsets, kind): &Ack) -> Result<(), AckError> {
         if *kind == AckKind::Renew && !self.policy.may_renew {
             return Err(AckError::RenewDisabled);
         }
         // Records below either start are gone, so a late or repeated acknowledgement succeeds.
-        let offsets = offsets.start.max(self.runs.start()).max(self.log_start)..offsets.end;
+        let offsets = offsets.start.max(start).max(self.log_start)..offsets.end;
         if offsets.is_empty() {
             return Ok(());
         }
-        if self.runs.start() == self.runs.end() {
+        if start == self.runs.end() {
             return Err(AckError::NotAcquired(offsets.start));
         }
         if offsets.end > self.runs.end() {
             return Err(AckError::PastEnd(offsets.start.max(self.runs.end())));
         }
-        let foreign = self.runs.overlapping(&offsets).iter().find(|run| {
-            let is_known_gap = *kind == AckKind::Gap && run.state == State::Finished;
-            run.lock_of(owner).is_none() && !is_known_gap
-        });
-        match foreign {
-            Some(run) => Err(AckError::NotAcquired(overlap(&run.offsets, &offsets).start)),
-            None => Ok(()),
+        // A gap may cover finished offsets.
+        let is_gap = *kind == AckKind::Gap;
+        let mut next = offsets.start;
+        for run in self.runs.overlapping(&offsets) {
+            if run.offsets.start > next && !is_gap {
+                break;
+            }
+            if run.lock_of(owner).is_none() && !(is_gap && run.state == State::Finished) {
+                return Err(AckError::NotAcquired(overlap(&run.offsets, &offsets).start));
+            }
+            next = run.offsets.end;
         }
+        let foreign = if is_gap { self.waiting.offsets(offsets.start).next() } else { Some(next) };
+        foreign.filter(|at| *at < offsets.end).map_or(Ok(()), |at| Err(AckError::NotAcquired(at)))
     }
 }

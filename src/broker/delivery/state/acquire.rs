@@ -3,10 +3,11 @@
 //! The shell asks what to read ([`SharePartition::wanted`]), reads without the state's lock, and
 //! offers the batches ([`SharePartition::acquire`]), which decides again from the current state.
 
-use super::runs::{AT_ONCE, Lock, Owner, Run, State};
+use super::runs::{AT_ONCE, Durability, Lock, Owner, Run, State, Turn};
+use super::waiting::Class;
 use super::{SharePartition, len, overlap};
 use crate::limits::delivery::{
-    KEY_SCAN_RECORDS_MIN, KEYS_MAX, KEYS_REFILL, READ_GAP_RECORDS_MAX, UNFINISHED_RECORDS_MAX,
+    ACTIVE_RECORDS_MAX, BUSY_KEY_FETCHES_MAX, READ_GAP_RECORDS_MAX, READY_RECORDS_SPARE,
 };
 use crate::types::Offset;
 use crate::types::mutant::Planted;
@@ -18,9 +19,6 @@ pub(crate) struct Batch {
     pub(crate) offsets: Range<Offset>,
     /// False for markers, empty batches, and aborted records under `read_committed`.
     pub(crate) is_deliverable: bool,
-    /// Its records with the hashes of their keys, from [`SharePartition::keys_wanted_from`] on. At
-    /// least [`KEYS_MAX`] + 1 of them, if it has as many.
-    pub(crate) keys: Option<Vec<(Offset, Option<u64>)>>,
 }
 
 /// Offsets that a member now owns.
@@ -44,6 +42,9 @@ pub(crate) struct Take {
     /// The delivery count of its records, if one of them is suspected to be poison.
     suspect: Option<u16>,
     is_last_attempt: bool,
+    /// It passes over the next records of busy keys, so that other keys get their turn.
+    passes_busy_keys: bool,
+    has_other_keys: bool,
     acquired: Vec<Acquired>,
 }
 
@@ -57,6 +58,8 @@ impl Take {
             cursor: Offset::ZERO,
             suspect: None,
             is_last_attempt: false,
+            passes_busy_keys: false,
+            has_other_keys: false,
             acquired: Vec::new(),
         }
     }
@@ -74,6 +77,15 @@ impl Take {
     /// this one.
     pub(crate) fn is_last_attempt(&self) -> bool {
         self.is_last_attempt
+    }
+
+    /// Starts again if it got nothing because it passed over records. Returns whether it does.
+    pub(crate) fn try_again(&mut self) -> bool {
+        let goes_back = self.passes_busy_keys && self.acquired.is_empty();
+        if goes_back {
+            (self.passes_busy_keys, self.cursor) = (false, Offset::ZERO);
+        }
+        goes_back
     }
 
     fn add(&mut self, offsets: Range<Offset>, deliveries: u16) {
@@ -101,43 +113,110 @@ struct Capacity {
 const ALL: Range<Offset> = Offset::ZERO..Offset(i64::MAX);
 
 fn is_ready(run: &Run) -> bool {
-    match run.state {
-        State::Available { at_ms } => at_ms == AT_ONCE && run.undo.is_none(),
-        State::Acquired(_) => Planted::ShareLockIgnored.is_active(),
-        State::Archiving(_) | State::Finished => false,
-    }
+    matches!(run.turn, Turn::Free | Turn::Next)
+        && match run.state {
+            State::Available { at_ms } => at_ms == AT_ONCE && run.undo.is_none(),
+            State::Acquired(_) => Planted::ShareLockIgnored.is_active(),
+            State::Delayed { .. } | State::Archiving(_) | State::Finished => false,
+        }
 }
 
 impl SharePartition {
-    /// By default, the lock limit bounds the span of offsets, as in Kafka. With back-off or key
-    /// order it bounds the locks, so that waiting records do not stop the others.
+    /// Makes records ready for a fetch.
+    pub(crate) fn begin(&mut self, take: &mut Take) {
+        take.passes_busy_keys = self.busy_key_fetches >= BUSY_KEY_FETCHES_MAX;
+        if take.passes_busy_keys {
+            self.busy_key_fetches = 0;
+        }
+        self.wake_for(take);
+    }
+
+    /// Ends a fetch. Returns whether its response must wait for the next write.
+    pub(crate) fn end(&mut self, take: &Take) -> bool {
+        if take.acquired.is_empty() {
+            return false;
+        }
+        self.busy_key_fetches =
+            if take.has_other_keys { 0 } else { self.busy_key_fetches.saturating_add(1) };
+        let mut runs = take.acquired.iter().flat_map(|it| self.runs.overlapping(&it.offsets));
+        self.policy.stores_locks
+            && runs.any(|run| run.key.is_some() && run.durability != Durability::Stored)
+    }
+
+    /// Takes back records that were not sent. That uses up no delivery.
+    pub(crate) fn revoke(&mut self, owner: Owner, acquired: &[Acquired]) {
+        let ranges: Vec<_> =
+            acquired.iter().map(|it| (it.offsets.clone(), it.deliveries)).collect();
+        self.runs.update(&ranges, |run, deliveries| {
+            if run.lock_of(owner).is_some() && run.deliveries == deliveries {
+                run.deliveries -= 1;
+                run.change(State::Available { at_ms: AT_ONCE });
+            }
+        });
+    }
+
+    pub(super) fn wake_for(&mut self, take: &Take) {
+        self.wake(take.records_left.min(self.policy.locks_max));
+    }
+
+    /// Returns whether a record became ready where none was.
+    pub(super) fn wake_if_idle(&mut self) -> bool {
+        let is_idle = self.waiting.count(Class::Fetch) > 0 && !self.runs.iter().any(is_ready);
+        if is_idle {
+            self.wake(0);
+        }
+        is_idle
+    }
+
+    fn wake(&mut self, count: i64) {
+        if self.waiting.count(Class::Fetch) > 0 {
+            let ready: i64 = self.runs.iter().filter(|run| is_ready(run)).map(Run::len).sum();
+            self.runs.insert(self.waiting.take(Class::Fetch, count + READY_RECORDS_SPARE - ready));
+            self.tidy();
+        }
+    }
+
+    pub(super) fn needs_more(&self, take: &Take) -> bool {
+        let ready: i64 = self.ready(ALL, take.passes_busy_keys).map(|(it, _)| len(&it)).sum();
+        ready + self.waiting.count(Class::Fetch) < take.records_left.min(self.capacity().locks)
+    }
+
+    /// By default, the lock limit bounds the span of offsets, as in Kafka. Where records can wait,
+    /// it bounds the locks, so that they do not stop the others. Dead letters count for neither.
     fn capacity(&self) -> Capacity {
-        let (mut busy, mut unsettled) = (0, 0);
-        for run in self.runs.iter().filter(|run| !run.is_settled()) {
-            unsettled += run.len();
-            let is_busy = matches!(run.state, State::Acquired(_) | State::Archiving(_));
-            if is_busy || run.undo.is_some() {
-                busy += run.len();
+        let (mut busy, mut active, mut first) = (0, 0, self.runs.end());
+        for run in self.runs.iter() {
+            active += run.len();
+            let is_busy = run.lock().is_some();
+            busy += if is_busy { run.len() } else { 0 };
+            if is_busy || is_ready(run) {
+                first = first.min(run.offsets.start);
             }
         }
-        let window_max = UNFINISHED_RECORDS_MAX - unsettled;
-        if self.policy.backoff_ms > 0 || self.policy.is_ordered {
+        // A scan tracks the new records itself.
+        let window_max = if self.policy.scans() {
+            0
+        } else {
+            (ACTIVE_RECORDS_MAX - active).min(self.vacancies())
+        };
+        if self.policy.backoff_ms > 0 || self.policy.scans() {
             Capacity { locks: self.policy.locks_max - busy, window: window_max, window_max }
         } else {
-            let window = self.policy.locks_max - self.runs.end().since(self.runs.start());
+            let window = self.policy.locks_max - self.runs.end().since(first);
             Capacity { locks: i64::MAX, window: window.min(window_max), window_max }
         }
     }
 
-    /// The tracked records within `offsets` that may be delivered now.
-    fn ready(&self, offsets: Range<Offset>) -> impl Iterator<Item = (Range<Offset>, &Run)> {
-        let runs = self.runs.overlapping(&offsets).iter().filter(|run| is_ready(run));
-        runs.flat_map(move |run| {
-            let part = overlap(&run.offsets, &offsets);
-            let whole = self.keys.is_none().then(|| part.clone());
-            let heads = self.keys.iter().flat_map(move |keys| keys.heads(part.clone()));
-            whole.into_iter().chain(heads.map(|head| head..head.next())).map(move |it| (it, run))
-        })
+    /// The active records within `offsets` that may be delivered now.
+    fn ready(
+        &self,
+        offsets: Range<Offset>,
+        passes_busy_keys: bool,
+    ) -> impl Iterator<Item = (Range<Offset>, &Run)> {
+        let runs = self.runs.overlapping(&offsets).iter();
+        let runs =
+            runs.filter(move |run| is_ready(run) && !(passes_busy_keys && run.turn == Turn::Next));
+        runs.map(move |run| (overlap(&run.offsets, &offsets), run))
     }
 
     /// The offsets to read next for `take`. They may lie beyond the end of the log.
@@ -147,14 +226,10 @@ impl SharePartition {
         if left <= 0 {
             return None;
         }
-        let (unseen, count) = match &self.keys {
-            Some(keys) if keys.len() >= KEYS_REFILL => (keys.scanned(), 0),
-            Some(keys) => (keys.scanned().max(self.start()), left.max(KEY_SCAN_RECORDS_MIN)),
-            None => (self.runs.end(), left.min(capacity.window)),
-        };
+        let (unseen, count) = (self.runs.end(), left.min(capacity.window));
         let unseen = (count > 0 && take.cursor <= unseen).then(|| unseen..unseen.plus(count));
         let from = take.cursor.max(self.log_start);
-        let ready = self.ready(from..ALL.end).map(|(offsets, _)| offsets);
+        let ready = self.ready(from..ALL.end, take.passes_busy_keys).map(|(offsets, _)| offsets);
         let mut span: Option<Range<Offset>> = None;
         for offsets in ready.chain(unseen) {
             let is_far =
@@ -162,16 +237,11 @@ impl SharePartition {
             if left <= 0 || span.as_ref().is_some_and(is_far) {
                 break;
             }
-            let count = if self.keys.is_some() { len(&offsets) } else { len(&offsets).min(left) };
+            let count = len(&offsets).min(left);
             left -= count;
             span = Some(span.map_or(offsets.start, |span| span.start)..offsets.start.plus(count));
         }
         span
-    }
-
-    /// Batches that end above this offset need their keys.
-    pub(crate) fn keys_wanted_from(&self) -> Option<Offset> {
-        self.keys.as_ref().filter(|keys| keys.len() < KEYS_REFILL).map(|keys| keys.scanned())
     }
 
     /// Offers all batches of a read from `from` on. Locks records for `take`, and finishes the
@@ -202,7 +272,7 @@ impl SharePartition {
                     break;
                 }
                 let count = picks.len();
-                self.track(take, &mut capacity, at, batch);
+                self.track(take, &mut capacity, batch);
                 self.pick(take, &mut capacity, at..batch.offsets.end, &mut picks);
                 if picks.len() > count {
                     used.push(place);
@@ -221,11 +291,7 @@ impl SharePartition {
             return;
         }
         self.runs.extend_to(offsets.end);
-        if let Some(keys) = &mut self.keys
-            && keys.scanned().max(self.runs.start()) >= offsets.start
-        {
-            keys.skip_to(offsets.end);
-        }
+
         self.runs.update(&[(offsets, ())], |run, ()| {
             if matches!(run.state, State::Available { .. }) && run.undo.is_none() {
                 run.change(State::Finished);
@@ -234,11 +300,9 @@ impl SharePartition {
     }
 
     /// Starts to track as much of a batch as the limits allow.
-    fn track(&mut self, take: &Take, capacity: &mut Capacity, at: Offset, batch: &Batch) {
+    fn track(&mut self, take: &Take, capacity: &mut Capacity, batch: &Batch) {
         let (end, unseen) = (self.runs.end(), batch.offsets.end.since(self.runs.end()));
-        if self.keys.is_some() {
-            self.learn_keys(at, batch);
-        } else if unseen > 0 && capacity.window > 0 {
+        if unseen > 0 && capacity.window > 0 {
             let allowed = if take.is_exact {
                 capacity.window.min(take.records_left)
             } else {
@@ -251,34 +315,6 @@ impl SharePartition {
         }
     }
 
-    fn learn_keys(&mut self, at: Offset, batch: &Batch) {
-        let (Some(keys), Some(records)) = (&self.keys, &batch.keys) else { return };
-        let mut next = keys.scanned().max(self.runs.start());
-        if next < at {
-            return;
-        }
-        for &(offset, key) in records {
-            if offset < next {
-                continue;
-            }
-            self.skip(next..offset);
-            next = offset.next();
-            let Some(keys) = self.keys.as_mut().filter(|keys| keys.len() < KEYS_MAX) else {
-                return;
-            };
-            self.runs.extend_to(next);
-            if self.runs.overlapping(&(offset..next)).iter().all(Run::is_settled) {
-                keys.skip_to(next);
-            } else {
-                keys.push(offset, key);
-            }
-        }
-        // A longer list may have been cut short.
-        if records.len() <= KEYS_MAX {
-            self.skip(next..batch.offsets.end);
-        }
-    }
-
     /// Chooses the records of one batch.
     fn pick(
         &self,
@@ -287,12 +323,12 @@ impl SharePartition {
         offsets: Range<Offset>,
         picks: &mut Vec<(Range<Offset>, ())>,
     ) {
-        for (ready, run) in self.ready(offsets) {
+        for (ready, run) in self.ready(offsets, take.passes_busy_keys) {
             if !self.admits(take, run) {
                 take.records_left = 0;
                 return;
             }
-            let is_exact = take.is_exact || take.suspect.is_some() || self.keys.is_some();
+            let is_exact = take.is_exact || take.suspect.is_some() || self.policy.scans();
             let quota = if is_exact { take.records_left.min(capacity.locks) } else { i64::MAX };
             let count = len(&ready).min(quota);
             if count <= 0 {
@@ -301,6 +337,7 @@ impl SharePartition {
             let picked = ready.start..ready.start.plus(count);
             take.add(picked.clone(), run.deliveries.saturating_add(1));
             capacity.locks -= count;
+            take.has_other_keys |= run.turn != Turn::Next;
             picks.push((picked, ()));
         }
     }
@@ -331,16 +368,19 @@ impl SharePartition {
     fn lock(&mut self, take: &Take, picks: &[(Range<Offset>, ())], now_ms: i64) {
         let lock = Lock { owner: take.owner, until_ms: now_ms.saturating_add(self.policy.lock_ms) };
         let among = u16::try_from(take.records()).unwrap_or(u16::MAX);
-        let totals = &mut self.totals;
+        let (totals, stores_locks) = (&mut self.totals, self.policy.stores_locks);
         self.runs.update(picks, |run, ()| {
             if run.deliveries > 0 {
                 totals.redelivered += run.len().unsigned_abs();
             }
-            // Acquisition is not stored, as in Kafka.
+            // Other locks are not stored, as in Kafka.
+            if stores_locks && run.key.is_some() {
+                run.durability = Durability::Unwritten;
+            }
             run.state = State::Acquired(lock);
             run.deliveries = run.deliveries.saturating_add(1);
             run.delivered_among = among;
         });
-        self.runs.tidy();
+        self.tidy();
     }
 }

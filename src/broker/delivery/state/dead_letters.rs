@@ -9,6 +9,7 @@
 
 use super::SharePartition;
 use super::runs::{Cause, Durability, State};
+use super::waiting::{Class, Wait};
 use crate::types::mutant::Planted;
 use crate::types::{Offset, PartitionIndex, TopicId};
 use std::collections::BTreeSet;
@@ -50,15 +51,11 @@ pub(crate) fn is_missing(found: &BTreeSet<Offset>, offset: Offset) -> bool {
 impl SharePartition {
     /// The records that are stored as Archiving, in ascending order.
     pub(crate) fn dead_letters(&self) -> impl Iterator<Item = DeadLetter> {
-        let stored = self.runs.iter().filter(|run| run.durability == Durability::Stored);
-        let archiving = stored.filter_map(|run| match run.state {
-            State::Archiving(cause) => Some((run, cause)),
+        self.waiting.of_class(Class::Letter).filter_map(|job| match job.wait {
+            Wait::Letter(cause) => {
+                Some(DeadLetter { offset: job.offset, deliveries: job.deliveries, cause })
+            }
             _ => None,
-        });
-        archiving.flat_map(|(run, cause)| {
-            let letter =
-                move |at| DeadLetter { offset: Offset(at), deliveries: run.deliveries, cause };
-            (run.offsets.start.0..run.offsets.end.0).map(letter)
         })
     }
 
@@ -91,6 +88,11 @@ impl SharePartition {
     /// failed and was undone here, took effect in the store after all.
     pub(crate) fn archive(&mut self, offsets: &BTreeSet<Offset>) -> u64 {
         let ranges: Vec<_> = offsets.iter().map(|offset| (*offset..offset.next(), ())).collect();
+        let due = offsets.iter().filter_map(|offset| {
+            self.waiting.get(*offset).filter(|job| job.class() == Class::Letter)?;
+            self.waiting.remove(*offset)
+        });
+        self.runs.insert(due.collect());
         let mut count = 0;
         self.runs.update(&ranges, |run, ()| {
             if matches!(run.state, State::Archiving(_)) && run.undo.is_none() {
@@ -98,7 +100,7 @@ impl SharePartition {
                 count += 1;
             }
         });
-        self.runs.tidy();
+        self.tidy();
         count
     }
 
@@ -110,7 +112,7 @@ impl SharePartition {
         // A successor can write the letter of a record whose write is still unanswered here. The
         // next search must find that letter again.
         let is_needed = archiving().any(|run| written.range(run.offsets.clone()).next().is_some());
-        if archiving().next().is_none() {
+        if archiving().next().is_none() && self.waiting.count(Class::Letter) == 0 {
             self.set_mark(None);
         } else if let Some(mark) = self.mark.as_mut().filter(|_| !is_needed) {
             self.has_mark_moved |= mark.offset != searched_to;

@@ -6,33 +6,44 @@
 //!     └─release, expiry──┘
 //! ```
 //!
+//! An unfinished record is either *active* (`runs`), or it *waits* (`waiting`). Requests work through
+//! the few active ones only.
+//!
 //! Invariants:
 //! - An offset has at most one owner.
 //! - An acknowledgement has no effect on delivery until it is stored, and is undone if that fails.
-//! - The start offset, and the next record of a key, move only over records stored as finished.
+//! - The start offset moves only over records stored as finished.
+//! - The next record of a key follows only one that is stored as finished or given up.
 //! - A record that needs a dead letter is finished only once the letter is replicated.
-//! - Work is proportional to ranges, not records, unless the group is ordered by key.
+//! - Work is proportional to ranges, not records, unless records wait.
 
 mod acknowledge;
 mod acquire;
+mod blocks;
 mod dead_letters;
 mod keys;
 mod persist;
 mod runs;
+mod scan;
 #[cfg(test)]
 mod tests;
+mod waiting;
 
 pub(crate) use acknowledge::{Ack, AckError, AckKind};
 pub(crate) use acquire::{Acquired, Batch, Take};
 pub(crate) use dead_letters::{DeadLetter, Mark, Route, is_missing};
+pub(crate) use keys::KeyHash;
 pub(crate) use persist::{Stored, StoredRange, StoredState};
 pub(crate) use runs::{Cause, Owner};
+pub(crate) use scan::{Scan, Seen};
 
-use crate::types::Offset;
+use crate::limits::delivery::UNSTORED_RANGES_MAX;
 use crate::types::mutant::Planted;
+use crate::types::{Offset, TimestampMs};
 use keys::Keys;
-use runs::{Durability, Run, Runs, State};
+use runs::{Durability, Run, Runs, State, Turn};
 use std::ops::Range;
+use waiting::{Class, Time, Waiting};
 
 /// The group's settings that decide about delivery.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -45,9 +56,28 @@ pub(crate) struct Policy {
     pub(crate) backoff_ms_max: i64,
     pub(crate) is_ordered: bool,
     pub(crate) has_dead_letters: bool,
+    pub(crate) has_delays: bool,
+    /// Whether the locks that key order rests on outlive their leader.
+    pub(crate) stores_locks: bool,
+    /// Unfinished records beyond which no more are read.
+    pub(crate) tracked_max: i64,
 }
 
 impl Policy {
+    /// Whether a record must be read before its delivery.
+    fn scans(&self) -> bool {
+        self.is_ordered || self.has_delays
+    }
+
+    /// Ends a lock without a result. An inherited one never gives its record up, because clients
+    /// cannot acknowledge across a change of leader.
+    fn unlock(&self, run: &mut Run, retry_at_ms: i64) {
+        if run.lock().is_some_and(|lock| lock.is_inherited()) {
+            run.deliveries = run.deliveries.min(self.delivery_limit.saturating_sub(1));
+        }
+        run.change(self.released(run.deliveries, retry_at_ms));
+    }
+
     /// The wait after `deliveries` failed deliveries.
     fn backoff_after(&self, deliveries: u16) -> i64 {
         let Some(doublings) = deliveries.checked_sub(1) else { return 0 };
@@ -89,11 +119,14 @@ pub struct Totals {
     pub accepted: u64,
     pub redelivered: u64,
     pub dead_lettered: u64,
+    /// Unfinished offsets that retention or DeleteRecords removed.
+    pub expired: u64,
 }
 
 impl Totals {
     pub(crate) fn add(&mut self, other: Self) {
         self.accepted += other.accepted;
+        self.expired += other.expired;
         self.redelivered += other.redelivered;
         self.dead_lettered += other.dead_lettered;
     }
@@ -102,11 +135,13 @@ impl Totals {
 /// Records by state.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct Counts {
-    /// All unfinished offsets, including the three kinds below.
+    /// All unfinished offsets, including the kinds below.
     pub(crate) backlog: u64,
     pub(crate) acquired: u64,
     pub(crate) backing_off: u64,
     pub(crate) archiving: u64,
+    pub(crate) delayed: u64,
+    pub(crate) behind_key: u64,
 }
 
 /// One group's progress through one partition. Times are monotonic.
@@ -114,8 +149,13 @@ pub(crate) struct Counts {
 pub(crate) struct SharePartition {
     policy: Policy,
     runs: Runs,
-    /// Present if the group is ordered by key.
-    keys: Option<Keys>,
+    waiting: Waiting,
+    keys: Keys,
+    /// No record below it is `Turn::Unread`.
+    scanned: Offset,
+    /// Fetches in a row that got only `Turn::Next` records.
+    busy_key_fetches: u8,
+    now: Time,
     log_start: Offset,
     mark: Option<Mark>,
     /// Of the mark's destination. Its offset may lag in the store, which only lengthens a search.
@@ -127,7 +167,24 @@ pub(crate) struct SharePartition {
 
 impl SharePartition {
     pub(crate) fn start(&self) -> Offset {
-        self.runs.start()
+        self.unsettled_from(Offset::ZERO)
+    }
+
+    /// The first offset from `from` on that is not stored as finished.
+    fn unsettled_from(&self, from: Offset) -> Offset {
+        let active =
+            self.runs.overlapping(&(from..self.runs.end())).first().map(|run| run.offsets.start);
+        let first = self.waiting.offsets(from).take(1).chain(active).min();
+        first.unwrap_or(self.runs.end()).max(from)
+    }
+
+    pub(crate) fn waiting_records(&self) -> i64 {
+        self.waiting.len()
+    }
+
+    /// Sets the time of day, which the next [`Self::advance`] releases delayed records by.
+    pub(crate) fn set_time(&mut self, time: TimestampMs) {
+        self.now.wall_ms = time.0;
     }
 
     pub(crate) fn totals(&self) -> Totals {
@@ -136,64 +193,99 @@ impl SharePartition {
 
     /// Applies changed settings. Running locks and back-offs keep their deadlines.
     pub(crate) fn set_policy(&mut self, policy: Policy) {
-        self.policy = policy;
-        if policy.is_ordered != self.keys.is_some() {
-            self.keys = policy.is_ordered.then(|| Keys::new(self.runs.start()));
+        let old = std::mem::replace(&mut self.policy, policy);
+        if (old.is_ordered, old.has_delays) != (policy.is_ordered, policy.has_delays) {
+            self.forget_scan();
         }
     }
 
-    /// Expires locks and back-offs, and finishes what retention has deleted. Returns whether
+    /// Ends the locks and waits that are over, and finishes what retention has deleted. Returns whether
     /// anything changed.
     pub(crate) fn advance(&mut self, now_ms: i64, log_start: Offset) -> bool {
+        self.now.monotonic_ms = now_ms;
+        if log_start > self.log_start {
+            self.runs.extend_to(log_start);
+            self.mark_gone(&[(self.log_start..log_start, ())]);
+            self.log_start = log_start;
+        }
+        let released = self.waiting.expire(self.now);
+        let mut has_changed = !released.is_empty();
+        self.release_keys(released);
+        let unwanted =
+            [Some(Class::Gone), (!self.policy.has_dead_letters).then_some(Class::Letter)];
+        if let Some(class) = unwanted.into_iter().flatten().find(|it| self.waiting.count(*it) > 0) {
+            let runs = self.waiting.take(class, self.write_capacity() as i64);
+            self.runs.insert(runs);
+        }
         let policy = self.policy;
-        let mut has_changed = false;
-        for run in self.runs.iter_mut() {
+        for run in self.runs.iter_mut().filter(|run| run.undo.is_none()) {
+            if matches!(run.state, State::Acquired(lock) if lock.until_ms <= now_ms) {
+                policy.unlock(run, policy.retry_at_ms(run.deliveries, now_ms));
+                has_changed = true;
+            }
             match run.state {
-                State::Acquired(lock) if lock.until_ms <= now_ms => {
-                    let retry_at_ms = policy.retry_at_ms(run.deliveries, now_ms);
-                    run.change(policy.released(run.deliveries, retry_at_ms));
+                State::Archiving(_) if !policy.has_dead_letters => run.change(State::Finished),
+                // A dead letter that is due is still written, and a lock still holds back its key.
+                State::Archiving(_) | State::Finished => continue,
+                State::Acquired(_) if policy.is_ordered => continue,
+                _ if run.turn == Turn::Gone => {
+                    self.totals.expired +=
+                        len(&overlap(&run.offsets, &(Offset::ZERO..self.log_start))).unsigned_abs();
+                    run.change(State::Finished);
                 }
                 State::Available { at_ms } if at_ms != runs::AT_ONCE && at_ms <= now_ms => {
                     run.state = State::Available { at_ms: runs::AT_ONCE };
-                }
-                State::Archiving(_) if !policy.has_dead_letters && run.undo.is_none() => {
-                    run.change(State::Finished);
                 }
                 _ => continue,
             }
             has_changed = true;
         }
-        self.log_start = self.log_start.max(log_start);
-        if self.log_start > self.runs.start() {
-            has_changed |= self.drop_deleted();
-        }
         if has_changed {
-            self.runs.tidy();
+            self.tidy();
         }
-        has_changed
+        self.wake_if_idle() || has_changed
     }
 
-    /// A dead letter that is due is still written, and a locked record still holds back its key.
-    fn drop_deleted(&mut self) -> bool {
-        let deleted = self.runs.start()..self.log_start;
-        let keeps_locks = self.policy.is_ordered;
-        self.runs.extend_to(deleted.end);
-        if let Some(keys) = &mut self.keys {
-            keys.skip_to(deleted.end);
+    fn mark_gone(&mut self, ranges: &[(Range<Offset>, ())]) {
+        self.runs.update(ranges, |run, ()| run.turn = Turn::Gone);
+        for (offsets, ()) in ranges {
+            self.waiting.update(offsets, |job| job.turn = Turn::Gone);
         }
-        let mut has_changed = false;
-        self.runs.update(&[(deleted, ())], |run, ()| {
-            let is_dropped = match run.state {
-                State::Available { .. } => run.undo.is_none(),
-                State::Acquired(_) => !keeps_locks,
-                State::Archiving(_) | State::Finished => false,
-            };
-            if is_dropped {
-                run.change(State::Finished);
-                has_changed = true;
+    }
+
+    /// The ranges that work without a member may add to the next write.
+    fn write_capacity(&self) -> usize {
+        let unstored = self.runs.iter().filter(|run| run.durability != Durability::Stored);
+        UNSTORED_RANGES_MAX.saturating_sub(unstored.count())
+    }
+
+    /// Forgets settled records, and sets aside those that wait.
+    fn tidy(&mut self) {
+        let mut released = Vec::new();
+        for run in self.runs.tidy() {
+            if run.is_settled() {
+                released.extend(run.key.zip(Some(run.offsets.start)));
+            } else {
+                self.waiting.put_run(&run, self.now.monotonic_ms);
             }
-        });
-        has_changed
+        }
+        self.release_keys(released);
+    }
+
+    /// Lets the next record of each of these keys go.
+    fn release_keys(&mut self, records: Vec<(KeyHash, Offset)>) {
+        let next = |turn| if turn == Turn::Behind { Turn::Next } else { turn };
+        for first in records.into_iter().filter_map(|(key, offset)| self.keys.remove(key, offset)) {
+            match self.waiting.get(first) {
+                Some(mut job) => {
+                    job.turn = next(job.turn);
+                    self.waiting.put(job);
+                }
+                None => self
+                    .runs
+                    .update(&[(first..first.next(), ())], |run, ()| run.turn = next(run.turn)),
+            }
+        }
     }
 
     /// Ends the locks of a member whose session has ended. That uses up a delivery, but starts no
@@ -202,8 +294,9 @@ impl SharePartition {
         let policy = self.policy;
         let mut has_changed = false;
         for run in self.runs.iter_mut() {
-            if run.lock_of(owner).is_some() {
-                run.change(policy.released(run.deliveries, runs::AT_ONCE));
+            // An inherited lock was never part of this session.
+            if run.lock_of(owner).is_some_and(|lock| !lock.is_inherited()) {
+                policy.unlock(run, runs::AT_ONCE);
                 has_changed = true;
             } else if let Some(undo) = run.undo.as_mut().filter(|undo| undo.lock.owner == owner) {
                 undo.lock.until_ms = i64::MIN;
@@ -219,13 +312,21 @@ impl SharePartition {
             State::Available { at_ms } if at_ms != runs::AT_ONCE => Some(at_ms),
             _ => None,
         };
-        self.runs.iter().filter_map(due).min()
+        self.runs.iter().filter_map(due).chain(self.waiting.due_at_ms(self.now)).min()
     }
 
     /// The counts for a log that ends at `end`.
     pub(crate) fn counts(&self, end: Offset) -> Counts {
         let untracked = end.since(self.runs.end()).max(0).unsigned_abs();
-        let mut counts = Counts { backlog: untracked, ..Counts::default() };
+        let waiting = |class| self.waiting.count(class).unsigned_abs();
+        let mut counts = Counts {
+            backlog: untracked + self.waiting.len().unsigned_abs(),
+            acquired: 0,
+            backing_off: waiting(Class::Backoff),
+            archiving: waiting(Class::Letter),
+            delayed: waiting(Class::Delay),
+            behind_key: waiting(Class::Key),
+        };
         for run in self.runs.iter().filter(|run| run.state != State::Finished) {
             let records = run.len().unsigned_abs();
             counts.backlog += records;
@@ -235,6 +336,7 @@ impl SharePartition {
                     counts.backing_off += records;
                 }
                 State::Archiving(_) => counts.archiving += records,
+                State::Delayed { .. } => counts.delayed += records,
                 State::Available { .. } | State::Finished => {}
             }
         }
@@ -244,7 +346,8 @@ impl SharePartition {
     /// The first unfinished offset, which may not exist yet.
     pub(crate) fn oldest(&self) -> Offset {
         let unfinished = self.runs.iter().find(|run| run.state != State::Finished);
-        unfinished.map_or(self.runs.end(), |run| run.offsets.start)
+        let active = unfinished.map_or(self.runs.end(), |run| run.offsets.start);
+        self.waiting.offsets(Offset::ZERO).take(1).fold(active, Offset::min)
     }
 }
 

@@ -2,7 +2,8 @@
 
 use super::dead_letters::Mark;
 use super::keys::Keys;
-use super::runs::{Cause, Durability, Run, Runs, State};
+use super::runs::{Cause, Durability, Lock, Owner, Run, Runs, State, Turn};
+use super::waiting::{Job, Time, Waiting};
 use super::{Policy, SharePartition, Totals, overlap};
 use crate::types::Offset;
 use crate::types::mutant::Planted;
@@ -11,6 +12,7 @@ use std::ops::Range;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum StoredState {
     Available,
+    Acquired { member: u64 },
     Archiving,
     Finished,
 }
@@ -24,35 +26,57 @@ pub(crate) struct StoredRange {
 
 /// What a load finds, or what a write lays over that.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Stored {
+pub(crate) struct Stored<R = Vec<StoredRange>> {
     pub(crate) start: Offset,
     /// Ascending. In a load, an offset without a range was never acknowledged.
-    pub(crate) ranges: Vec<StoredRange>,
+    pub(crate) ranges: R,
     pub(crate) mark: Option<Mark>,
 }
 
 impl SharePartition {
-    /// The state of a new leader. It has no locks, and back-offs start again.
+    /// The state of a new leader. Back-offs and stored locks start again, and other locks are lost.
     ///
     /// The stored state passes `log_end` only if the log lost records. Their offsets will be used
     /// again, so it is disregarded there.
-    pub(crate) fn load(stored: &Stored, policy: Policy, log_end: Offset, now_ms: i64) -> Self {
-        let mut runs = Runs::new(stored.start.min(log_end));
-        for range in &stored.ranges {
-            let offsets = overlap(&range.offsets, &(runs.end()..log_end));
+    pub(crate) fn load(
+        stored: Stored<impl IntoIterator<Item = StoredRange>>,
+        policy: Policy,
+        log_end: Offset,
+        now_ms: i64,
+    ) -> Self {
+        let mut this = Self {
+            policy,
+            runs: Runs::new(stored.start.min(log_end)),
+            waiting: Waiting::default(),
+            keys: Keys::default(),
+            scanned: Offset::ZERO,
+            busy_key_fetches: 0,
+            now: Time { monotonic_ms: now_ms, wall_ms: 0 },
+            log_start: Offset::ZERO,
+            mark: stored.mark,
+            mark_durability: Durability::Stored,
+            has_mark_moved: false,
+            totals: Totals::default(),
+        };
+        for range in stored.ranges {
+            let offsets = overlap(&range.offsets, &(this.runs.end()..log_end));
             if offsets.is_empty() {
                 continue;
             }
-            let mut hole = Run::fresh(runs.end()..offsets.start);
+            let mut hole = Run::fresh(this.runs.end()..offsets.start);
             if Planted::ShareRecoverySkipsHoles.is_active() {
                 hole.state = State::Finished;
             }
-            runs.push(hole);
+            this.restore(hole);
             let deliveries = range.deliveries;
             let state = match range.state {
                 StoredState::Available => {
                     State::Available { at_ms: policy.retry_at_ms(deliveries, now_ms) }
                 }
+                StoredState::Acquired { member } => State::Acquired(Lock {
+                    owner: Owner { member, session: 0 },
+                    until_ms: now_ms.saturating_add(policy.lock_ms),
+                }),
                 // The cause is not stored.
                 StoredState::Archiving if deliveries >= policy.delivery_limit => {
                     State::Archiving(Cause::DeliveryLimit)
@@ -60,19 +84,26 @@ impl SharePartition {
                 StoredState::Archiving => State::Archiving(Cause::Rejected),
                 StoredState::Finished => State::Finished,
             };
-            runs.push(Run { state, deliveries, ..Run::fresh(offsets) });
+            this.restore(Run { state, deliveries, ..Run::fresh(offsets) });
         }
-        runs.tidy();
-        Self {
-            policy,
-            keys: policy.is_ordered.then(|| Keys::new(runs.start())),
-            runs,
-            log_start: Offset::ZERO,
-            mark: stored.mark,
-            mark_durability: Durability::Stored,
-            has_mark_moved: false,
-            totals: Totals::default(),
+        this.tidy();
+        this
+    }
+
+    fn restore(&mut self, mut run: Run) {
+        if self.policy.scans() {
+            run.turn = Turn::Unread;
         }
+        // Beyond the limit, it takes whichever form is smaller.
+        let fits = run.len()
+            <= (self.policy.tracked_max - self.waiting.len())
+                .max((size_of::<Run>() / size_of::<Job>()) as i64);
+        match run.state {
+            State::Finished => {}
+            _ if run.lock().is_some() || !fits => return self.runs.push(run),
+            _ => self.waiting.put_run(&run, self.now.monotonic_ms),
+        }
+        self.runs.pass_to(run.offsets.end);
     }
 
     pub(crate) fn needs_write(&self) -> bool {
@@ -95,7 +126,14 @@ impl SharePartition {
         for run in self.runs.iter_mut().filter(|run| run.durability == Durability::Unwritten) {
             run.durability = Durability::Writing;
             let (state, deliveries) = match run.state {
-                State::Available { .. } => (StoredState::Available, run.deliveries),
+                State::Delayed { .. } | State::Available { .. } => {
+                    (StoredState::Available, run.deliveries)
+                }
+                State::Acquired(lock)
+                    if self.policy.stores_locks && (run.key.is_some() || lock.is_inherited()) =>
+                {
+                    (StoredState::Acquired { member: lock.owner.member }, run.deliveries)
+                }
                 State::Acquired(_) => (StoredState::Available, run.deliveries.saturating_sub(1)),
                 State::Archiving(_) => (StoredState::Archiving, run.deliveries),
                 State::Finished => (StoredState::Finished, 0),
@@ -128,10 +166,7 @@ impl SharePartition {
                 Some(undo) if undo.is_accept => self.totals.accepted += run.len().unsigned_abs(),
                 _ => {}
             }
-            if let Some(keys) = self.keys.as_mut().filter(|_| run.is_settled()) {
-                keys.remove(&run.offsets);
-            }
         }
-        self.runs.tidy();
+        self.tidy();
     }
 }

@@ -1,6 +1,7 @@
-//! The tracked offsets, as adjacent ranges of records in the same state.
+//! The active records, as ranges of records in the same state.
 
-use crate::types::Offset;
+use super::keys::KeyHash;
+use crate::types::{Offset, TimestampMs};
 use std::ops::Range;
 
 /// The retry time of a record that need not wait.
@@ -8,12 +9,41 @@ pub(super) const AT_ONCE: i64 = i64::MIN;
 
 /// A member, for as long as it has a session on this node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Owner(pub(crate) u64);
+pub(crate) struct Owner {
+    /// A hash of its id, which is the same on every node.
+    pub(crate) member: u64,
+    /// 0 in a lock that an earlier leader granted.
+    pub(crate) session: u64,
+}
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Lock {
     pub(super) owner: Owner,
     pub(super) until_ms: i64,
+}
+
+impl Lock {
+    pub(super) fn is_inherited(&self) -> bool {
+        self.owner.session == 0
+    }
+
+    pub(super) fn is_of(&self, owner: Owner) -> bool {
+        self.owner == owner || (self.is_inherited() && self.owner.member == owner.member)
+    }
+}
+
+/// Whether the log, and the other records of its key, let a record be delivered.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Turn {
+    Free,
+    /// Free, after it was `Behind`.
+    Next,
+    /// An earlier record of its key is unfinished.
+    Behind,
+    /// Its key and time are not known yet.
+    Unread,
+    /// The log no longer has it.
+    Gone,
 }
 
 /// Why a record becomes a dead letter.
@@ -27,6 +57,9 @@ pub(crate) enum Cause {
 pub(super) enum State {
     Available {
         at_ms: i64,
+    },
+    Delayed {
+        at: TimestampMs,
     },
     Acquired(Lock),
     Archiving(Cause),
@@ -59,6 +92,9 @@ pub(super) struct Run {
     pub(super) durability: Durability,
     /// Set while an acknowledgement waits for the store.
     pub(super) undo: Option<Undo>,
+    /// Set in an ordered share-partition. The run then has one record.
+    pub(super) key: Option<KeyHash>,
+    pub(super) turn: Turn,
 }
 
 impl Run {
@@ -71,6 +107,8 @@ impl Run {
             delivered_among: 0,
             durability: Durability::Stored,
             undo: None,
+            key: None,
+            turn: Turn::Free,
         }
     }
 
@@ -86,7 +124,7 @@ impl Run {
 
     pub(super) fn lock_of(&self, owner: Owner) -> Option<Lock> {
         match self.state {
-            State::Acquired(lock) if lock.owner == owner => Some(lock),
+            State::Acquired(lock) if lock.is_of(owner) => Some(lock),
             _ => None,
         }
     }
@@ -96,12 +134,34 @@ impl Run {
         self.state == State::Finished && self.durability == Durability::Stored
     }
 
+    /// Whether it belongs among the waiting records.
+    fn waits(&self) -> bool {
+        self.durability == Durability::Stored
+            && match self.state {
+                State::Available { at_ms } => at_ms != AT_ONCE || self.turn == Turn::Behind,
+                State::Delayed { .. } | State::Archiving(_) => true,
+                State::Acquired(_) | State::Finished => false,
+            }
+    }
+
+    /// Whether a member may be working on it.
+    pub(super) fn lock(&self) -> Option<Lock> {
+        match self.state {
+            State::Acquired(lock) => Some(lock),
+            _ => self.undo.map(|undo| undo.lock),
+        }
+    }
+
+    /// Whether `other` continues it.
     fn is_like(&self, other: &Self) -> bool {
+        if self.key.or(other.key).is_some() || self.offsets.end != other.offsets.start {
+            return false;
+        }
         let has_same_history = (self.state == State::Finished && self.undo.is_none())
             || (self.deliveries, self.delivered_among) == (other.deliveries, other.delivered_among);
         has_same_history
-            && (self.state, self.durability, self.undo)
-                == (other.state, other.durability, other.undo)
+            && (self.state, self.durability, self.undo, self.turn)
+                == (other.state, other.durability, other.undo, other.turn)
     }
 
     fn part(&self, offsets: Range<Offset>) -> Self {
@@ -109,24 +169,34 @@ impl Run {
     }
 }
 
-/// Runs that cover `start()..end()` without holes. Later offsets were never delivered.
+/// Ascending runs below `end()`. An offset between them is settled or waits, and later offsets were
+/// never delivered.
 #[derive(Debug)]
 pub(super) struct Runs {
-    start: Offset,
+    end: Offset,
     list: Vec<Run>,
 }
 
 impl Runs {
-    pub(super) fn new(start: Offset) -> Self {
-        Self { start, list: Vec::new() }
-    }
-
-    pub(super) fn start(&self) -> Offset {
-        self.start
+    pub(super) fn new(end: Offset) -> Self {
+        Self { end, list: Vec::new() }
     }
 
     pub(super) fn end(&self) -> Offset {
-        self.list.last().map_or(self.start, |run| run.offsets.end)
+        self.end
+    }
+
+    /// Moves the end over offsets that are not active.
+    pub(super) fn pass_to(&mut self, end: Offset) {
+        self.end = self.end.max(end);
+    }
+
+    /// Adds runs that have waited.
+    pub(super) fn insert(&mut self, runs: Vec<Run>) {
+        if !runs.is_empty() {
+            self.list.extend(runs);
+            self.list.sort_by_key(|run| run.offsets.start);
+        }
     }
 
     pub(super) fn iter(&self) -> std::slice::Iter<'_, Run> {
@@ -141,6 +211,7 @@ impl Runs {
     /// Appends a run that begins at the end.
     pub(super) fn push(&mut self, run: Run) {
         assert_eq!(run.offsets.start, self.end(), "runs are adjacent");
+        self.pass_to(run.offsets.end);
         match self.list.last_mut() {
             _ if run.offsets.is_empty() => {}
             Some(last) if last.is_like(&run) => last.offsets.end = run.offsets.end,
@@ -195,8 +266,8 @@ impl Runs {
         self.list.splice(places, parts);
     }
 
-    /// Merges equal neighbours, and moves the start over settled records.
-    pub(super) fn tidy(&mut self) {
+    /// Merges equal neighbours. Removes and returns the runs that are settled or wait.
+    pub(super) fn tidy(&mut self) -> Vec<Run> {
         self.list.dedup_by(|later, earlier| {
             let is_like = earlier.is_like(later);
             if is_like {
@@ -204,8 +275,6 @@ impl Runs {
             }
             is_like
         });
-        if self.list.first().is_some_and(Run::is_settled) {
-            self.start = self.list.remove(0).offsets.end;
-        }
+        self.list.extract_if(.., |run| run.is_settled() || run.waits()).collect()
     }
 }

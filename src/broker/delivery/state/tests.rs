@@ -1,13 +1,13 @@
 //! The state machine alone, with a log of ranges and a clock that the tests set.
 
 use super::*;
-use crate::limits::delivery::{KEYS_MAX, UNFINISHED_RECORDS_MAX};
+use crate::limits::delivery::LETTER_KEY_WAIT_MS;
 use crate::types::{PartitionIndex, TopicId};
 use AckKind::{Accept, Gap, Reject, Release, Renew};
 use std::collections::BTreeSet;
 
-const ANN: Owner = Owner(1);
-const BOB: Owner = Owner(2);
+const ANN: Owner = Owner { member: 1, session: 1 };
+const BOB: Owner = Owner { member: 2, session: 2 };
 const LOCK_MS: i64 = 30_000;
 
 const KAFKA: Policy = Policy {
@@ -19,6 +19,9 @@ const KAFKA: Policy = Policy {
     backoff_ms_max: 300_000,
     is_ordered: false,
     has_dead_letters: false,
+    has_delays: false,
+    stores_locks: true,
+    tracked_max: 20_000,
 };
 const ORDERED: Policy = Policy { is_ordered: true, ..KAFKA };
 
@@ -32,6 +35,7 @@ struct Fixture {
     /// The deliverable batches. Offsets between them are gaps.
     log: Vec<Range<i64>>,
     key_of: fn(i64) -> Option<u64>,
+    time_of: fn(i64) -> Option<i64>,
     now_ms: i64,
 }
 
@@ -51,28 +55,35 @@ impl Fixture {
             state: *state,
             deliveries: *deliveries,
         };
-        let stored =
-            Stored { start: Offset(0), ranges: ranges.iter().map(range).collect(), mark: None };
+        let stored = Stored { start: Offset(0), ranges: ranges.iter().map(range), mark: None };
         Self {
-            state: SharePartition::load(&stored, policy, Offset(records), 0),
+            state: SharePartition::load(stored, policy, Offset(records), 0),
             log: (0..records / batch).map(|at| at * batch..(at + 1) * batch).collect(),
             key_of: |_| None,
+            time_of: |_| None,
             now_ms: 0,
         }
     }
 
     fn take(&mut self, mut take: Take) -> Vec<(Range<i64>, u16)> {
+        self.state.begin(&mut take);
+        while let Some(unread) = self.state.unread(&take)
+            && let Some(batch) = self.log.iter().find(|it| it.end > unread.start.0)
+        {
+            let seen = |at| Seen {
+                offset: Offset(at),
+                key: (self.key_of)(at).and_then(|key| KeyHash::new(key + 1)),
+                deliver_at: (self.time_of)(at).map(TimestampMs),
+            };
+            let records = batch.clone().map(seen).collect();
+            self.state.learn(&take, &Scan { offsets: unread.start..Offset(batch.end), records });
+        }
         while let Some(wanted) = self.state.wanted(&take) {
-            let keys_from = self.state.keys_wanted_from();
             let first = self.log.partition_point(|batch| batch.end <= wanted.start.0);
             let count = self.log[first..].partition_point(|batch| batch.start < wanted.end.0);
             let batch = |batch: &Range<i64>| Batch {
                 offsets: offsets(batch.clone()),
                 is_deliverable: true,
-                keys: keys_from.map(|from| {
-                    let all = (batch.start.max(from.0)..batch.end).take(KEYS_MAX + 1);
-                    all.map(|at| (Offset(at), (self.key_of)(at))).collect()
-                }),
             };
             let batches: Vec<_> = self.log[first..].iter().take(count.max(1)).map(batch).collect();
             if batches.is_empty() {
@@ -80,6 +91,10 @@ impl Fixture {
             }
             self.state.acquire(&mut take, wanted.start, &batches, self.now_ms);
         }
+        if take.try_again() {
+            return self.take(take);
+        }
+        self.state.end(&take);
         let range = |one: &Acquired| (one.offsets.start.0..one.offsets.end.0, one.deliveries);
         take.acquired().iter().map(range).collect()
     }
@@ -107,6 +122,7 @@ impl Fixture {
 
     fn wait(&mut self, ms: i64) {
         self.now_ms += ms;
+        self.state.set_time(TimestampMs(self.now_ms));
         self.state.advance(self.now_ms, Offset(0));
     }
 }
@@ -261,6 +277,7 @@ fn scenario_15_the_start_follows_the_log_but_waits_for_dead_letters() {
     assert_eq!(it.send(ANN, &[(3..10, Accept)]), Ok(false));
     it.write(true);
     assert_eq!((it.state.start(), it.state.counts(Offset(100)).backlog), (Offset(2), 46));
+    assert_eq!(it.state.totals().expired, 54);
     assert_eq!(it.fetch(ANN, 5), [(55..60, 1)]);
 }
 
@@ -299,13 +316,13 @@ fn the_back_off_doubles_up_to_its_maximum() {
 }
 
 #[test]
-fn a_waiting_record_blocks_nothing_and_costs_two_ranges() {
+fn a_waiting_record_blocks_nothing_and_costs_one_entry() {
     let mut it = Fixture::new(Policy { backoff_ms: 100, ..KAFKA }, 1_000_000, 500);
     it.fetch(ANN, 1);
     it.ack(ANN, 0..1, Release);
     while let [(range, 1)] = &it.fetch(ANN, 500)[..] {
         it.ack(ANN, range.clone(), Accept);
-        assert_eq!(it.state.runs.iter().count(), 2);
+        assert_eq!((it.state.runs.iter().count(), it.state.waiting.len()), (0, 1));
     }
     assert_eq!(it.state.counts(Offset(1_000_000)).backlog, 1);
 }
@@ -316,7 +333,8 @@ fn waiting_records_and_locks_are_bounded() {
     while let [(range, 1)] = &it.fetch(ANN, 500)[..] {
         it.ack(ANN, range.clone(), Release);
     }
-    assert_eq!(it.state.counts(Offset(0)).backing_off, UNFINISHED_RECORDS_MAX.unsigned_abs());
+    assert_eq!(it.state.counts(Offset(0)).backing_off, 20_000);
+    assert!(it.state.is_full(Offset(100_000)));
     it.wait(100);
     assert_eq!(it.fetch(ANN, 100_000), [(0..2_000, 2)]);
 }
@@ -344,8 +362,11 @@ fn a_key_has_one_record_in_flight_while_others_proceed() {
 fn a_hot_key_is_passed_within_the_look_ahead_and_no_further() {
     let mut it = Fixture::new(ORDERED, 30_000, 30_000);
     it.key_of = |at| Some(if at % 6_000 == 5_999 { at.unsigned_abs() } else { 0 });
-    assert_eq!(it.fetch(ANN, 500), [(0..1, 1), (5_999..6_000, 1)]);
-    assert_eq!(it.state.keys.as_ref().unwrap().len(), KEYS_MAX);
+    assert_eq!(
+        it.fetch(ANN, 500),
+        [(0..1, 1), (5_999..6_000, 1), (11_999..12_000, 1), (17_999..18_000, 1)]
+    );
+    assert!(it.state.is_full(Offset(30_000)));
     assert_eq!(it.fetch(ANN, 500), []);
     assert_eq!(it.state.counts(Offset(30_000)).backlog, 30_000);
 }
@@ -392,4 +413,61 @@ fn a_mark_stays_below_a_successors_letter_for_a_record_that_is_being_stored() {
     it.state.end_write(true);
     assert_eq!(it.state.dead_letters().count(), 1);
     assert_eq!(it.state.mark(), Some((mark, true)));
+}
+
+#[test]
+fn a_busy_key_leaves_turns_to_others_even_with_one_record_a_fetch() {
+    let mut it = Fixture::new(ORDERED, 1_000, 100);
+    it.key_of = |at| Some((at == 999).into());
+    let mut order = Vec::new();
+    while let [(range, 1)] = &it.fetch(ANN, 1)[..] {
+        order.push(range.start);
+        it.ack(ANN, range.clone(), Accept);
+    }
+    assert_eq!(order.remove(9), 999);
+    assert!(order.into_iter().eq(0..999));
+}
+
+#[test]
+fn a_letter_that_is_not_written_holds_back_neither_the_window_nor_its_key() {
+    for policy in [KAFKA, ORDERED] {
+        let mut it =
+            Fixture::new(Policy { has_dead_letters: true, locks_max: 10, ..policy }, 50, 5);
+        it.key_of = |_| Some(1);
+        for at in 0..50 {
+            assert_eq!(it.fetch(ANN, 1), [(at..at + 1, 1)]);
+            it.ack(ANN, at..at + 1, Reject);
+            it.wait(LETTER_KEY_WAIT_MS);
+        }
+        assert_eq!((it.state.start(), it.state.dead_letters().count()), (Offset(0), 50));
+    }
+}
+
+#[test]
+fn a_delayed_record_holds_back_only_its_key_until_its_time_or_a_change_of_settings() {
+    let mut it = Fixture::new(Policy { has_delays: true, ..ORDERED }, 4, 4);
+    it.key_of = |at| Some(at.max(1).unsigned_abs());
+    it.time_of = |at| [Some(500), None, Some(i64::MAX), Some(-1)][at as usize];
+    assert_eq!((it.fetch(ANN, 9), it.state.due_at_ms()), (vec![(3..4, 1)], Some(500)));
+    it.wait(499);
+    assert_eq!(it.fetch(ANN, 9), []);
+    it.wait(1);
+    assert_eq!(it.fetch(ANN, 9), [(0..1, 1)]);
+    it.state.set_policy(ORDERED);
+    assert_eq!(it.fetch(ANN, 9), [(2..3, 1)]);
+    it.state.set_policy(KAFKA);
+    assert_eq!(it.fetch(ANN, 9), [(1..2, 1)]);
+}
+
+#[test]
+fn a_stored_lock_serves_its_member_and_never_gives_its_record_up() {
+    let mut it =
+        Fixture::loaded(ORDERED, 4, 4, &[(0..2, StoredState::Acquired { member: ANN.member }, 5)]);
+    it.key_of = |at| Some(at.unsigned_abs() % 2);
+    assert_eq!(it.fetch(BOB, 9), []);
+    assert_eq!(it.send(BOB, &[(0..1, Accept)]), Err(AckError::NotAcquired(Offset(0))));
+    it.ack(ANN, 0..1, Accept);
+    assert_eq!(it.fetch(BOB, 9), [(2..3, 1)]);
+    it.wait(LOCK_MS);
+    assert_eq!(it.fetch(BOB, 9), [(1..2, 5)]);
 }

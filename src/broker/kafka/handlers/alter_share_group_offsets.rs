@@ -29,7 +29,13 @@ pub(in crate::kafka) async fn handle(
             if topic.is_some_and(|topic| topic.partition(partition).is_some()) {
                 let finished = it.finished.iter().map(|it| (it.first_offset, it.last_offset));
                 let (start, finished) = (it.start_offset, finished.collect());
-                resets.push(Reset { topic: topic_id, partition, start, finished });
+                resets.push(Reset {
+                    topic: topic_id,
+                    partition,
+                    start,
+                    finished,
+                    keeps_finished: it.keeps_finished,
+                });
             } else {
                 refuse(&mut row, ErrorCode::UnknownTopicOrPartition.into());
             }

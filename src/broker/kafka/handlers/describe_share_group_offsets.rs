@@ -22,7 +22,13 @@ pub(in crate::kafka) async fn handle(
     let mut allowance = Allowance::new();
     for (done, asked) in request.groups.into_iter().enumerate() {
         let progress = match allowance.check() {
-            Ok(()) => groups::with_quorum(broker, shares.progress(&asked.group_id)).await,
+            Ok(()) => {
+                groups::with_quorum(
+                    broker,
+                    shares.progress(&asked.group_id, asked.include_finished),
+                )
+                .await
+            }
             Err(code) => Err(code.into()),
         };
         let mut row =
@@ -53,13 +59,15 @@ fn topics(
             last_offset,
             ..Default::default()
         };
-        let finished = progress.finished.into_iter().filter(|_| asked.include_finished);
+        let mut finished =
+            progress.finished.into_iter().filter(|_| asked.include_finished).map(range);
         let row = DescribedSharePartition {
             partition_index: progress.partition,
             start_offset: progress.start.unwrap_or(Offset::NONE),
             leader_epoch: progress.leader_epoch,
             lag: lag.unwrap_or(-1),
-            finished: finished.map(range).collect(),
+            finished: finished.by_ref().take(purlin_base::limits::ARRAY_ENTRIES_MAX).collect(),
+            more_finished: finished.collect(),
             ..Default::default()
         };
         known.entry(progress.topic).or_default().insert(progress.partition, row);
@@ -87,7 +95,8 @@ fn topics(
                 // The ranges go out once, however often a request names the partition.
                 Some(row) => {
                     let finished = std::mem::take(&mut row.finished);
-                    DescribedSharePartition { finished, ..row.clone() }
+                    let more_finished = std::mem::take(&mut row.more_finished);
+                    DescribedSharePartition { finished, more_finished, ..row.clone() }
                 }
                 None => DescribedSharePartition {
                     partition_index,

@@ -11,6 +11,8 @@ use std::collections::BTreeMap;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct GroupOffsets {
     pub(super) group: String,
+    /// Committed with each offset.
+    pub(in crate::client) metadata: String,
     /// Member id and epoch.
     pub(in crate::client) member: Option<(String, i32)>,
     pub(super) topics: BTreeMap<String, BTreeMap<i32, (Offset, LeaderEpoch)>>,
@@ -20,7 +22,7 @@ impl GroupOffsets {
     /// No offsets yet, for a consumer that assigns its own partitions.
     #[must_use]
     pub fn new(group: impl Into<String>) -> Self {
-        Self { group: group.into(), member: None, topics: BTreeMap::new() }
+        Self { group: group.into(), member: None, metadata: String::new(), topics: BTreeMap::new() }
     }
 
     /// Sets the offset of the next record to read from a partition.

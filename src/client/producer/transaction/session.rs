@@ -181,7 +181,7 @@ impl Session {
                     partition_index: PartitionIndex(*partition),
                     committed_offset: *offset,
                     committed_leader_epoch: *leader_epoch,
-                    committed_metadata: Some(Str::EMPTY),
+                    committed_metadata: Some(Str::from(&offsets.metadata)),
                     ..TxnOffsetCommitRequestPartition::default()
                 }
             });

@@ -14,6 +14,7 @@ use jiff::fmt::temporal::SpanParser;
 pub(super) const BACKOFF: &str = "purlin.share.retry.backoff.ms";
 pub(super) const BACKOFF_MAX: &str = "purlin.share.retry.backoff.max.ms";
 pub(super) const ORDERING: &str = "purlin.share.ordering";
+pub(super) const DELAYS: &str = "purlin.share.delay.enable";
 pub(super) const OFFSET_RESET: &str = "share.auto.offset.reset";
 pub const DEAD_LETTER_TOPIC: &str = "errors.deadletterqueue.topic.name";
 pub(super) const DEAD_LETTER_COPY: &str = "errors.deadletterqueue.copy.record.enable";
@@ -58,6 +59,7 @@ pub struct ShareSettings {
     /// Never below `backoff_ms`.
     pub backoff_ms_max: i64,
     pub key_order: bool,
+    pub delays: bool,
     pub dead_letters: Option<DeadLetters>,
     pub session_timeout_ms: i32,
     pub heartbeat_interval_ms: i32,
@@ -151,6 +153,7 @@ impl ShareSettings {
             backoff_ms_max: (layers.number(BACKOFF_MAX).unwrap_or(BACKOFF_MAX_DEFAULT_MS))
                 .max(backoff_ms),
             key_order: layers.text(ORDERING) == Some("key"),
+            delays: layers.flag(DELAYS).unwrap_or(false),
             dead_letters: layers.dead_letters(),
             session_timeout_ms: int(SESSION_TIMEOUT),
             heartbeat_interval_ms: int(HEARTBEAT_INTERVAL),
@@ -233,6 +236,9 @@ pub(super) fn check(
     let new = |name: &str| layers.text(name).filter(|_| is_changed(name));
     for name in [BACKOFF, BACKOFF_MAX, ORDERING].into_iter().filter(|name| new(name).is_some()) {
         version.require(Feature::ShareGroups, name)?;
+    }
+    if new(DELAYS).is_some() {
+        version.require(Feature::WaitingJobs, DELAYS)?;
     }
     for setting in BOUNDED {
         let name = format!("share.{setting}");

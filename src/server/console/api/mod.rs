@@ -3,6 +3,7 @@
 mod access;
 mod actions;
 mod connectors;
+mod dead_letters;
 mod groups;
 mod health;
 mod nodes;
@@ -115,6 +116,7 @@ async fn read(call: &Call<'_>, path: &[&str]) -> Result<String, Error> {
         ["group"] => groups::show(call).await,
         ["share-groups"] => share_groups::list(call).await,
         ["share-group"] => share_groups::show(call).await,
+        ["dead-letters"] => dead_letters::list(call).await,
         ["subjects"] => schemas::list(call).await,
         ["subject"] => schemas::show(call).await,
         ["transactions"] => transactions::list(call).await,

@@ -101,7 +101,18 @@ export interface GroupDetail {
   }>
 }
 
+export interface DeadLetter {
+  partition: number; offset: number; timestamp: number; source_topic: string; source_partition: number; source_offset: number
+  deliveries: Maybe<number>; cause: Maybe<string>; has_copy: boolean
+}
+export interface DeadLetters { topic: Maybe<string>; letters: DeadLetter[]; has_more: boolean }
+export interface Redriven {
+  partitions: Record<'sent' | 'missing' | 'uncommitted' | 'superseded' | 'refused', number>[]
+  foreign: number; refusal: Maybe<string>; has_more: boolean
+}
+
 export interface QueueFigures {
+  delayed: Maybe<number>; behind_key: Maybe<number>; expired: Maybe<number>; retention_risk: Maybe<string>
   backlog: Maybe<number>; in_flight: Maybe<number>; backing_off: Maybe<number>; dead_letters_waiting: Maybe<number>
   oldest_age_ms: Maybe<number>; accepted: Maybe<number>; redeliveries: Maybe<number>; dead_letters: Maybe<number>; problem: Maybe<string>
 }

@@ -8,20 +8,54 @@ use crate::metadata::state::configs::share::{DEAD_LETTER_AUTHOR, DEAD_LETTER_TOP
 use crate::types::health::Finding;
 use crate::types::health::Impact::Impaired;
 use crate::types::health::Impact::Notice;
+use crate::types::queues::{QueueFigures, REDRIVE_PREFIX};
 use crate::types::version::Feature;
 
 pub(super) fn findings(vitals: &Vitals) -> Vec<Finding> {
-    let blocked = vitals.delivery.figures().into_iter().filter_map(|queue| {
-        let (group, why) = (queue.group.escape_debug(), queue.problem.as_ref()?);
-        Some(format!("group {group} on {}-{} ({why})", queue.topic, queue.partition))
-    });
-    let blocked = listing(
-        "dead_letters_blocked",
-        Notice,
-        "dead letters cannot be written",
-        blocked.collect(),
-        "their records wait, and hold back later ones; see docs/using/QUEUES.md",
-    );
+    let mut queues = vitals.delivery.figures();
+    // These have no jobs, only a position.
+    queues.retain(|queue| !queue.group.starts_with(REDRIVE_PREFIX));
+    let of_queues = |code, what, why: fn(&QueueFigures) -> Option<String>, next| {
+        let item = |queue: &QueueFigures| {
+            let (group, why) = (queue.group.escape_debug(), why(queue)?);
+            Some(format!("group {group} on {}-{} ({why})", queue.topic, queue.partition))
+        };
+        listing(code, Notice, what, queues.iter().filter_map(item).collect(), next)
+    };
+    let of_jobs = [
+        of_queues(
+            "dead_letters_blocked",
+            "dead letters cannot be written",
+            |queue| queue.problem.clone(),
+            "their records wait; see docs/using/QUEUES.md",
+        ),
+        of_queues(
+            "share_waiting_full",
+            "so many jobs wait that later ones are not delivered",
+            |queue| queue.waits.is_full.then(|| format!("{} unfinished", queue.backlog)),
+            "fix the failing jobs, add partitions, or raise purlin.memory.bytes",
+        ),
+        of_queues(
+            "share_retention_near",
+            "retention may delete unfinished jobs",
+            |queue| queue.waits.retention_risk.clone(),
+            "raise the topic's retention, add workers, or delete a group that is not used",
+        ),
+        of_queues(
+            "share_records_expired",
+            "retention or DeleteRecords removed unfinished jobs",
+            |QueueFigures { waits, .. }| {
+                waits.has_expired_recently.then(|| waits.expired.to_string())
+            },
+            "raise the topic's retention, and produce them again",
+        ),
+        of_queues(
+            "share_delay_malformed",
+            "jobs were not delayed, because their purlin-deliver-at header is no time",
+            |queue| queue.waits.malformed_at.map(|offset| format!("offset {offset}")),
+            "have the producer write epoch milliseconds, or RFC 3339 with a zone",
+        ),
+    ];
     let full = vitals.delivery.is_full().then(|| {
         let message = format!(
             "it leads {SHARE_PARTITIONS_MAX} share-partitions, and refuses more; delete unused \
@@ -36,7 +70,7 @@ finding("share_partitions_exhausted", Notice, message) }));
         let message = "a coordinator cannot store more delivery state; delete unused share groups";
         finding("share_state_full", Impaired, message)
     });
-    [blocked, full, unstored, unchecked(vitals)].into_iter().flatten().collect()
+    of_jobs.into_iter().chain([full, unstored, unchecked(vitals)]).flatten().collect()
 }
 
 /// On the controller: the groups whose dead letters were set up before ACLs applied to that.

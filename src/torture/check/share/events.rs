@@ -23,6 +23,9 @@ pub(crate) struct Queue {
     pub(crate) is_compacted: bool,
     pub(crate) has_transactions: bool,
     pub(crate) copies_records: bool,
+    /// Whether the cluster delays jobs, stores the locks of keyed ones, and is asked to redrive.
+    #[serde(default)]
+    pub(crate) has_waiting_jobs: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -42,6 +45,11 @@ pub(crate) enum Event {
     Written(Vec<Job>),
     /// The ids of records whose transaction never asked to commit.
     Aborted(Vec<u64>),
+    /// The record with this id is not due before then.
+    Delayed {
+        id: u64,
+        until: u64,
+    },
     /// One fetch, with delivery counts.
     Acquired {
         session: Session,

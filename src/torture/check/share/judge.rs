@@ -2,7 +2,7 @@
 //!
 //! Invariant: a rule fires only on certain knowledge. An acknowledgement without a definite outcome
 //! may have applied. A lock is known to be held only while its time has not run out, its session is
-//! known to live, and one leader epoch is known to last.
+//! known to live, and one leader epoch is known to last or the lock is stored.
 
 use super::events::{Ack, At, Event, Job, Queue, Session};
 use std::collections::{BTreeMap, BTreeSet};
@@ -29,6 +29,10 @@ pub(crate) enum Kind {
     AbortedDelivered,
     /// Not the committed record at its offset.
     WrongRecord,
+    /// Delivered before its time.
+    Early,
+    RedrivenTwice,
+    NotRedriven,
 }
 
 #[derive(Debug)]
@@ -65,6 +69,26 @@ struct Drained {
     dead_letters: BTreeMap<At, Vec<(i16, Option<u64>)>>,
 }
 
+impl Drained {
+    /// After a last redrive, a job is in its topic once, and once more for each of its letters.
+    fn check_redriven(&self, found: &mut impl FnMut(Kind, &[u64], String)) {
+        let mut jobs = BTreeMap::<u64, (At, usize, usize)>::new();
+        for &(at, id, _) in self.records.values() {
+            let (_, records, letters) = jobs.entry(id).or_insert((at, 0, 0));
+            *records += 1;
+            *letters += self.dead_letters.get(&at).map_or(0, Vec::len);
+        }
+        for (at, records, letters) in jobs.into_values().filter(|it| it.1 != it.2 + 1) {
+            let kind = if records > letters { Kind::RedrivenTwice } else { Kind::NotRedriven };
+            found(
+                kind,
+                &[self.entry],
+                format!("{} was redriven {} times for {letters} letters", shown(at), records - 1),
+            );
+        }
+    }
+}
+
 /// A queue and a partition.
 type Partition = (u8, i32);
 
@@ -73,6 +97,8 @@ pub(crate) struct History {
     queues: BTreeMap<u8, Queue>,
     written: BTreeMap<At, (u64, Job)>,
     aborted: BTreeSet<u64>,
+    /// The delivery times, by id.
+    delays: BTreeMap<u64, u64>,
     deliveries: BTreeMap<At, Vec<Delivery>>,
     acks: BTreeMap<At, Vec<Acknowledgement>>,
     /// The latest time at which each session is known to have lived.
@@ -92,6 +118,7 @@ impl History {
             Event::Created(queue) => drop(self.queues.insert(queue.number, queue)),
             Event::Written(jobs) => self.written.extend(jobs.iter().map(|it| (it.0, (entry, *it)))),
             Event::Aborted(ids) => self.aborted.extend(ids),
+            Event::Delayed { id, until } => drop(self.delays.insert(id, until)),
             Event::Acquired { session, node, requested, received, jobs } => {
                 self.lived(session, requested);
                 for (job, count) in jobs {
@@ -157,6 +184,9 @@ impl History {
             if let Some(drained) = drained {
                 self.check_finished(queue, drained, &mut found);
                 self.check_dead_letters(queue, drained, &mut found);
+                if queue.has_waiting_jobs && !queue.is_compacted {
+                    drained.check_redriven(&mut found);
+                }
             }
             if queue.is_ordered {
                 self.check_order(queue, drained, &mut found);
@@ -196,9 +226,11 @@ impl History {
     /// Whether two deliveries from one partition certainly held their locks at the same time.
     fn overlap(&self, queue: &Queue, a: &Delivery, b: &Delivery) -> bool {
         let both = a.received.max(b.received);
-        a.node == b.node
-            && both < self.held_until(queue, a).min(self.held_until(queue, b))
-            && self.has_one_leader(a.job.0, a.node, a.requested.min(b.requested), both)
+        let is_stored = queue.has_waiting_jobs && queue.is_ordered && a.job.2.is_some();
+        both < self.held_until(queue, a).min(self.held_until(queue, b))
+            && (is_stored
+                || a.node == b.node
+                    && self.has_one_leader(a.job.0, a.node, a.requested.min(b.requested), both))
     }
 
     fn check_deliveries(
@@ -223,12 +255,20 @@ impl History {
             } else if stored.map_or(must_be_stored, |job| *job != one.job) {
                 report(Kind::WrongRecord, None, "was delivered as a record that is not there");
             }
+            if queue.has_waiting_jobs
+                && self
+                    .delays
+                    .get(&one.job.1)
+                    .is_some_and(|until| one.received + TIMER_SLACK < *until)
+            {
+                report(Kind::Early, None, "was delivered before its time");
+            }
             if one.count > queue.delivery_limit {
                 report(Kind::BadRetry, None, "was delivered more often than the limit");
             }
             if let Some(other) = deliveries[..place].iter().find(|it| self.overlap(queue, it, one))
             {
-                report(Kind::TwoOwners, Some(other.entry), "was locked twice under one leader");
+                report(Kind::TwoOwners, Some(other.entry), "was locked twice at once");
             }
             for ack in self.acks_of(at) {
                 if ack.confirmed.is_none_or(|confirmed| confirmed >= one.requested) {
@@ -394,6 +434,7 @@ mod tests {
                 is_compacted: false,
                 has_transactions: false,
                 copies_records: true,
+                has_waiting_jobs: false,
             };
             Self(queue, Vec::new()).led(0, 1)
         }
@@ -505,6 +546,32 @@ mod tests {
         let early = ordered().gets(1, 1, 0).gets(2, 2, 1).says(3, 1, 0, Ack::Accept);
         assert_eq!(finish(early), [Kind::KeyOrder]);
         assert_eq!(ordered().gets(1, 1, 1).gets(2, 2, 0).kinds(), [Kind::KeyOrder]);
+    }
+
+    #[test]
+    fn delays_stored_locks_and_redrives_are_judged() {
+        let story =
+            || Story::new().with(|queue| (queue.has_waiting_jobs, queue.is_ordered) = (true, true));
+        let delayed = |time| {
+            story().then(Event::Delayed { id: 0, until: 2 * SECOND }).gets(time, 1, 0).kinds()
+        };
+        assert_eq!((delayed(1), delayed(2)), (vec![Kind::Early], vec![]));
+        let both = story().gets(1, 1, 0).gets(2, 2, 0).says(3, 2, 0, Ack::Release);
+        assert_eq!(both.says(4, 1, 0, Ack::Release).led(9, 2).kinds(), [Kind::TwoOwners]);
+        let redriven = |times| {
+            let records = (0..=times).map(|at| ((0, 0, at), 0, Some(7))).collect();
+            let end = Event::Drained {
+                queue: 0,
+                ends: vec![1],
+                records,
+                dead_letters: vec![(job(0).0, 1, Some(0))],
+            };
+            story().gets(1, 1, 0).says(2, 1, 0, Ack::Reject).then(end).kinds()
+        };
+        assert_eq!(
+            [0, 1, 2].map(redriven),
+            [vec![Kind::NotRedriven], vec![], vec![Kind::RedrivenTwice]]
+        );
     }
 
     #[test]

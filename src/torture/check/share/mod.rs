@@ -12,13 +12,16 @@ use judge::{History, Kind};
 pub(in crate::torture) const SHARE: &str = "share";
 
 /// Rare states that are listed even if a run never reaches them.
-pub(super) const EXPECTED: [&str; 7] = [
+pub(super) const EXPECTED: [&str; 10] = [
     "acknowledgement indeterminate",
+    "dead letters redriven",
+    "delayed job delivered",
     "delivery limit reached",
     "lock lost",
     "lock renewed",
     "member crashed",
     "queue compacted",
+    "redrive interrupted",
     "transaction aborted",
 ];
 
@@ -35,11 +38,11 @@ const COVERED: [Anomaly; 7] = [
 
 fn anomaly_of(kind: Kind) -> Anomaly {
     match kind {
-        Kind::Unfinished => Anomaly::Unhandled,
+        Kind::NotRedriven | Kind::Unfinished => Anomaly::Unhandled,
         Kind::TwoOwners => Anomaly::OwnedTwice,
         Kind::Returned => Anomaly::CommitRegress,
-        Kind::KeyOrder | Kind::BadRetry => Anomaly::NonmonotonicPoll,
-        Kind::DeadLetterTwice => Anomaly::Duplicate,
+        Kind::KeyOrder | Kind::Early | Kind::BadRetry => Anomaly::NonmonotonicPoll,
+        Kind::RedrivenTwice | Kind::DeadLetterTwice => Anomaly::Duplicate,
         Kind::WrongDeadLetter | Kind::WrongRecord => Anomaly::PhantomRead,
         Kind::AbortedDelivered => Anomaly::AbortedRead,
     }

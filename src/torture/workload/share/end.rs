@@ -53,6 +53,13 @@ impl Run {
 
     async fn read_back(&self, ends: Vec<i64>, patience: Duration) -> Result<(), String> {
         let until = Instant::now() + patience;
+        while let Err(error) = self.redrive().await {
+            if Instant::now() >= until {
+                return Err(format!("the last redrive failed: {error}"));
+            }
+            tokio::time::sleep(REST).await;
+        }
+        let until = Instant::now() + patience;
         let (records, letters) = loop {
             let (name, dead) = (self.name(), self.dead_letter_topic());
             match futures::future::try_join(self.read(&name, PARTITIONS), self.read(&dead, 1)).await

@@ -1,9 +1,10 @@
-//! The workload `share`: share groups work off queues, with retries and dead letters.
+//! The workload `share`: share groups work off queues, with delays, retries, dead letters and redrives.
 //!
 //! Each queue has its own topic, group and dead-letter topic, and features that the seed draws.
 
 mod end;
 mod members;
+mod redrives;
 mod writers;
 
 use super::tier::{LOCAL_START, Leader};
@@ -59,6 +60,8 @@ pub(in crate::torture) struct Share {
     begun: Instant,
     ids: AtomicU64,
     has_accepted: AtomicBool,
+    /// False if the cluster is too old for that.
+    has_waiting_jobs: AtomicBool,
 }
 
 impl Share {
@@ -75,12 +78,14 @@ impl Share {
             is_compacted: number > 1 && chance.chance(75),
             has_transactions: chance.chance(60),
             copies_records: chance.chance(50),
+            has_waiting_jobs: true,
         };
         Arc::new(Self {
             queues: (0..QUEUES).map(queue).collect(),
             begun: Instant::now(),
             ids: AtomicU64::new(1),
             has_accepted: AtomicBool::new(false),
+            has_waiting_jobs: AtomicBool::new(false),
         })
     }
 
@@ -154,13 +159,22 @@ impl Run {
         let set = |(key, value): (&str, String)| ConfigChange::Set(key.to_owned(), value);
         let changes: Vec<_> = configs.into_iter().map(set).collect();
         admin.alter_group_configs(&self.name(), &changes, false).await?;
-        self.note(&Event::Created(queue));
+        let delays = [set(("purlin.share.delay.enable", "true".to_owned()))];
+        let has_waiting_jobs =
+            match admin.alter_group_configs(&self.name(), &delays, !self.has_delays()).await {
+                Err(error) if error.code() == Some(ErrorCode::InvalidConfig) => false,
+                result => result.map(|()| true)?,
+            };
+        self.share.has_waiting_jobs.store(has_waiting_jobs, Ordering::Relaxed);
+
+        self.note(&Event::Created(Queue { has_waiting_jobs, ..queue }));
         Ok(())
     }
 
     /// Starts the processes. They end after [`World::stop`].
     pub(super) fn start(&self) -> Vec<JoinHandle<Option<()>>> {
         let mut running = vec![spawn::spawn("torture jobs", self.clone().write())];
+        running.push(spawn::spawn("torture redrives", self.clone().keep_redriving()));
         if self.queue.has_transactions {
             running.push(spawn::spawn("torture jobs", self.clone().transact()));
         }
@@ -172,6 +186,11 @@ impl Run {
         }
         running.extend((0..MEMBERS).map(|_| spawn::spawn("torture worker", self.clone().work())));
         running
+    }
+
+    /// The second queue keeps to the path that opens no batch.
+    fn has_delays(&self) -> bool {
+        self.queue.number != 1
     }
 
     fn is_tiered(&self) -> bool {

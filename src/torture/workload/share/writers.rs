@@ -5,8 +5,11 @@ use super::super::{PATIENCE_MS, txn};
 use super::{PARTITIONS, QUEUES, Run};
 use crate::client::producer::{Delivery, TransactionVersion};
 use crate::client::{Admin, Producer, ProducerOptions, ProducerRecord, TransactionalProducer};
+use crate::env::clock::{Clock as _, SystemClock};
 use crate::env::rng::Seeded;
+use crate::protocol::records::Header;
 use crate::torture::check::share::events::{Event, Job};
+use crate::types::queues::DELIVER_AT;
 use bytes::Bytes;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -34,7 +37,21 @@ impl Run {
         let id = self.share.ids.fetch_add(1, Ordering::Relaxed);
         let has_key = self.queue.is_compacted || chance.chance(90);
         let key = has_key.then(|| id / 20 + chance.below(KEYS));
+        let (now, time_ms) = (self.now(), SystemClock.now().0);
+        let header = |key: &'static str, ms: i64| Header {
+            key: key.into(),
+            value: Some(ms.to_string().into()),
+        };
+        // A redriven record keeps this header, but not its timestamp.
+        let mut headers = vec![header("written", time_ms)];
+        if self.has_delays() && chance.chance(15) {
+            let delay_ms = chance.below(3_000);
+            self.note(&Event::Delayed { id, until: now + 1_000 * delay_ms });
+            headers.push(header(DELIVER_AT, time_ms + delay_ms.cast_signed()));
+        }
         let record = ProducerRecord {
+            headers,
+            timestamp_ms: Some(time_ms),
             partition: i32::try_from(chance.below(PARTITIONS.unsigned_abs().into())).ok(),
             key: key.map(|key| Bytes::from(key.to_string())),
             ..ProducerRecord::new(Arc::from(self.name()), id.to_string())

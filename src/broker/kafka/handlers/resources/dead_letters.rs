@@ -42,7 +42,7 @@ async fn check(
     let (image, shares) = (broker.context.metadata.image(), broker.context.coordinators.shares());
     let mut sources = Vec::new();
     if call.access.is_restricted() && letters.copies_record && shares.check_enabled().is_ok() {
-        let rows = shares.progress(group).await;
+        let rows = shares.progress(group, false).await;
         let rows = rows.map_err(|it| Refused { code: it.code, message: it.message.to_string() })?;
         sources.extend(
             rows.iter().filter_map(|it| Some(image.topic_by_id(it.0.topic)?.name.as_str())),

@@ -187,7 +187,7 @@ async fn take(
         is_first: true,
     };
     let mut total = 0;
-    for slot in slots {
+    for slot in &mut *slots {
         let Some(queue) = slot.ready() else { continue };
         match queue.take(scope.member.owner, limits).await {
             Ok(taken) if taken.records > 0 => {
@@ -214,5 +214,13 @@ async fn take(
         }
     }
     lease.shrink_to(total);
+    for slot in slots {
+        if let (Some(queue), Some(Ok(taken))) = (slot.ready(), &mut slot.outcome)
+            && let Err(error) = queue.hand_over(scope.member.owner, taken).await
+        {
+            slot.outcome = None;
+            slot.fail(scope, error);
+        }
+    }
     Ok(Some(lease))
 }

@@ -49,6 +49,8 @@ pub(super) static GROUP_CONFIGS: &[ConfigDef] = &[
         "Whether a dead letter carries the record's key, value and headers."),
     define(share::DEAD_LETTER_TOPIC, Text, "", Valid::Any,
         "The topic for records that this share group rejects, or fails to process within the delivery limit."),
+    define(share::DELAYS, Boolean, "false", Valid::Any,
+        "Whether a record with the header purlin-deliver-at waits until that time."),
     define(share::ORDERING, Text, "none", Valid::OneOf(&["none", "key"]),
         "With key, at most one record per key and partition is in flight, in log order."),
     define(share::BACKOFF_MAX, Int, "300000", FROM_0,

@@ -5,6 +5,7 @@
 
 mod access;
 mod encode;
+mod groups;
 mod offsets;
 mod produce;
 mod topics;
@@ -39,6 +40,8 @@ pub(super) async fn run(call: &Call<'_>, name: &str, body: Body) -> Result<Strin
         "delete-topic" => topics::delete(call, body).await?,
         "preview-offsets" => offsets::preview(call, body).await?,
         "reset-offsets" => offsets::reset(call, body).await?,
+        "delete-group" => groups::delete(call, body).await?,
+        "redrive" => groups::redrive(call, body).await?,
         "create-user" => access::set_password(call, body, true).await?,
         "set-password" => access::set_password(call, body, false).await?,
         "delete-user" => access::delete_user(call, body).await?,
@@ -94,10 +97,12 @@ fn failure(error: client::Error) -> Error {
     let message = error.to_string();
     match error.code() {
         _ if is_unknown(&error) => Error::OutcomeUnknown(message),
-        Some(ErrorCode::TopicAlreadyExists | ErrorCode::UnknownMemberId) => {
-            Error::Conflict(message)
+        Some(
+            ErrorCode::TopicAlreadyExists | ErrorCode::UnknownMemberId | ErrorCode::NonEmptyGroup,
+        ) => Error::Conflict(message),
+        Some(ErrorCode::UnknownTopicOrPartition | ErrorCode::GroupIdNotFound) => {
+            Error::NotFound(message)
         }
-        Some(ErrorCode::UnknownTopicOrPartition) => Error::NotFound(message),
         Some(ErrorCode::InvalidTopicException) => Error::BadRequest(message),
         _ if error.is_retriable() => Error::Unavailable(message),
         _ => match Error::from(error) {

@@ -1,6 +1,7 @@
 // Consumer groups and their lag.
 
 /** @import { Group, GroupDetail, Maybe, Page, Paged, Rights, ShareGroups, View } from '../types' */
+import { deleteGroup } from '../actions/groups.js'
 import { resetOffsets } from '../actions/offsets.js'
 import { Chart } from '../chart.js'
 import { actionButton } from '../dialog.js'
@@ -99,7 +100,10 @@ export function groupPage(view) {
     async actions() {
       /** @type {Rights} */
       const { operations } = await view.get('permissions', { group: id })
-      return actionButton(view, 'Reset offsets', operations.includes('Read') ? null : 'Read on the group and its topics', () => resetOffsets(id, topics))
+      return [
+        actionButton(view, 'Reset offsets', operations.includes('Read') ? null : 'Read on the group and its topics', () => resetOffsets(id, topics)),
+        actionButton(view, 'Delete group', operations.includes('Delete') ? null : 'Delete on the group', () => deleteGroup(id, '#/groups')),
+      ]
     },
     body: [h('div', { class: 'split' }, stats, chart.element), lists],
     async load() {

@@ -1,0 +1,171 @@
+//! What the batches of one read hold: which are deliverable, and their records' keys and times.
+
+use super::state::{Batch, KeyHash, Scan, Seen};
+use crate::limits::DECOMPRESSED_BYTES_MAX;
+use crate::limits::delivery::SCAN_RECORDS_MAX;
+use crate::protocol::records::{
+    BatchError, BatchHeader, BatchIter, Compression, RawRecords, RecordView, unpack_records,
+};
+use crate::types::queues::DELIVER_AT;
+use crate::types::{Offset, ProducerId, TimestampMs};
+use bytes::Bytes;
+use std::collections::BTreeSet;
+use std::hash::{DefaultHasher, Hasher as _};
+use std::ops::Range;
+
+pub(super) struct Read {
+    pub(super) bytes: Bytes,
+    /// Aborted transactions by their first offset.
+    aborted: Vec<(ProducerId, Offset)>,
+}
+
+/// Each batch, and where it lies in the read.
+pub(super) struct Parsed {
+    pub(super) batches: Vec<Batch>,
+    pub(super) places: Vec<Range<usize>>,
+}
+
+/// Delivery times that an operator may have to know of.
+#[derive(Debug, Default)]
+pub(super) struct Remarks {
+    pub(super) malformed_at: Option<Offset>,
+    /// Milliseconds from a record's timestamp to its delivery time, and its offset.
+    pub(super) longest_delay: Option<(i64, Offset)>,
+}
+
+impl Read {
+    pub(super) fn new(bytes: Bytes, aborted: Option<Vec<(ProducerId, Offset)>>) -> Self {
+        let mut aborted = aborted.unwrap_or_default();
+        aborted.sort_unstable_by_key(|(_, first)| *first);
+        Self { bytes, aborted }
+    }
+
+    /// Each batch, with whether it is deliverable.
+    pub(super) fn iter(
+        &self,
+    ) -> impl Iterator<Item = Result<(BatchHeader, &[u8], bool), BatchError>> {
+        let (mut upcoming, mut aborting) = (self.aborted.iter().peekable(), BTreeSet::new());
+        BatchIter::new(&self.bytes).map(move |batch| {
+            let (header, bytes) = batch?;
+            while let Some((producer, _)) = upcoming.next_if(|one| one.1 <= header.last_offset()) {
+                aborting.insert(*producer);
+            }
+            let is_aborted = header.is_transactional() && aborting.contains(&header.producer_id);
+            if header.is_control() {
+                aborting.remove(&header.producer_id);
+            }
+            let is_deliverable = !is_aborted && !header.is_control() && header.record_count > 0;
+            Ok((header, bytes, is_deliverable))
+        })
+    }
+
+    pub(super) fn parse(&self) -> Result<Parsed, BatchError> {
+        let (mut batches, mut places, mut at) = (Vec::new(), Vec::new(), 0);
+        for batch in self.iter() {
+            let (header, bytes, is_deliverable) = batch?;
+            batches
+                .push(Batch { offsets: header.base_offset..header.next_offset(), is_deliverable });
+            places.push(at..at + bytes.len());
+            at += bytes.len();
+        }
+        Ok(Parsed { batches, places })
+    }
+
+    /// The records from `from` on, which is where the read began.
+    pub(super) fn scan(&self, from: Offset) -> Result<(Scan, Remarks), BatchError> {
+        let (mut scan, mut remarks) =
+            (Scan { offsets: from..from, records: Vec::new() }, Remarks::default());
+        for batch in self.iter() {
+            let (header, bytes, is_deliverable) = batch?;
+            scan.offsets.end = header.next_offset();
+            if !is_deliverable {
+                continue;
+            }
+            let (records, count) = unpack_records(bytes, DECOMPRESSED_BYTES_MAX)?;
+            for record in RawRecords::new(&records, count) {
+                let mut record = record?;
+                let offset = header.base_offset.plus(record.offset_delta.into());
+                if offset < from {
+                    continue;
+                }
+                if scan.records.len() == SCAN_RECORDS_MAX {
+                    scan.offsets.end = offset;
+                    return Ok((scan, remarks));
+                }
+                let text = RecordView::take(&mut record.bytes)?.last_header(DELIVER_AT)?;
+                let deliver_at = text.and_then(parse_time);
+                if let Some(at) = deliver_at {
+                    let delay_ms =
+                        at.0.saturating_sub(header.record_timestamp(record.timestamp_delta).0);
+                    remarks.longest_delay = remarks.longest_delay.max(Some((delay_ms, offset)));
+                } else if text.is_some() {
+                    remarks.malformed_at = Some(offset);
+                }
+                scan.records.push(Seen { offset, key: record.key.map(hash), deliver_at });
+            }
+        }
+        Ok((scan, remarks))
+    }
+
+    pub(super) fn is_compressed(&self) -> bool {
+        let mut headers = BatchIter::new(&self.bytes).flatten();
+        headers.any(|(header, _)| header.compression() != Ok(Compression::None))
+    }
+}
+
+fn hash(key: &[u8]) -> KeyHash {
+    let mut hasher = DefaultHasher::new();
+    hasher.write(key);
+    KeyHash::new(hasher.finish()).unwrap_or(KeyHash::MIN)
+}
+
+/// Epoch milliseconds as text or from Java's `LongSerializer`, or RFC 3339. Fractions round up.
+fn parse_time(value: &[u8]) -> Option<TimestampMs> {
+    if let Ok(long @ [0, 0, ..]) = <[u8; 8]>::try_from(value) {
+        return Some(TimestampMs(i64::from_be_bytes(long)));
+    }
+    let text = std::str::from_utf8(value).ok()?.trim();
+    let (whole, fraction) = text.split_once('.').unwrap_or((text, ""));
+    let (ms, has_fraction) = match whole.parse::<i64>() {
+        Ok(ms) if fraction.bytes().all(|it| it.is_ascii_digit()) => {
+            (ms, fraction.bytes().any(|it| it != b'0'))
+        }
+        _ => {
+            let time: jiff::Timestamp = text.parse().ok()?;
+            (time.as_millisecond(), time.subsec_nanosecond() % 1_000_000 > 0)
+        }
+    };
+    Some(TimestampMs(ms.saturating_add(has_fraction.into())))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_time_is_epoch_milliseconds_or_has_a_zone() {
+        let ms = 1_800_000_000_001_i64;
+        let texts = [
+            "1800000000001",
+            " 1800000000001.0\n",
+            "1800000000000.25",
+            "2027-01-15T08:00:00.001Z",
+            "2027-01-15 09:00:00.0001+01:00",
+            "2027-01-15t08:00:00.001z",
+        ];
+        for value in texts.map(str::as_bytes).into_iter().chain([&ms.to_be_bytes()[..]]) {
+            assert_eq!(parse_time(value), Some(TimestampMs(ms)), "{value:?}");
+        }
+        for text in [
+            "",
+            "tomorrow",
+            "10m",
+            "1.8e12",
+            "2027-01-15",
+            "2027-01-15T08:00:00",
+            "99999999999999999999",
+        ] {
+            assert_eq!(parse_time(text.as_bytes()), None, "{text}");
+        }
+    }
+}

@@ -1,0 +1,71 @@
+//! Divides a node's memory for waiting records among its share-partitions.
+
+use crate::limits::delivery::{TRACKED_RECORDS_MAX, TRACKED_RECORDS_MIN, WAITING_RECORD_BYTES};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, Ordering};
+
+#[derive(Debug)]
+pub(super) struct WaitingMemory {
+    records_max: i64,
+    records: AtomicI64,
+}
+
+impl WaitingMemory {
+    pub(super) fn new(bytes: usize) -> Arc<Self> {
+        Arc::new(Self {
+            records_max: (bytes / WAITING_RECORD_BYTES) as i64,
+            records: AtomicI64::new(0),
+        })
+    }
+
+    pub(super) fn bytes(&self) -> usize {
+        self.records.load(Ordering::Relaxed) as usize * WAITING_RECORD_BYTES
+    }
+
+    pub(super) fn account(self: &Arc<Self>) -> Account {
+        Account { memory: Arc::clone(self), records: 0 }
+    }
+}
+
+/// One share-partition's part.
+#[derive(Debug)]
+pub(super) struct Account {
+    memory: Arc<WaitingMemory>,
+    records: i64,
+}
+
+impl Account {
+    pub(super) fn set(&mut self, records: i64) {
+        if records != self.records {
+            self.memory.records.fetch_add(records - self.records, Ordering::Relaxed);
+            self.records = records;
+        }
+    }
+
+    /// It leaves a quarter of what it could take to those that come later.
+    pub(super) fn records_max(&self) -> i64 {
+        let others = self.memory.records.load(Ordering::Relaxed) - self.records;
+        ((self.memory.records_max - others) / 4 * 3).clamp(TRACKED_RECORDS_MIN, TRACKED_RECORDS_MAX)
+    }
+}
+
+impl Drop for Account {
+    fn drop(&mut self) {
+        self.set(0);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_share_partition_leaves_memory_to_others_and_returns_its_own() {
+        let memory = WaitingMemory::new(64 * 400_000);
+        let (mut first, second) = (memory.account(), memory.account());
+        first.set(first.records_max());
+        assert_eq!([first.records_max(), second.records_max()], [300_000, 75_000]);
+        drop(first);
+        assert_eq!((second.records_max(), memory.bytes()), (300_000, 0));
+    }
+}

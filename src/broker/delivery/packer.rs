@@ -1,0 +1,120 @@
+//! Builds one batch of dead letters that their topic can take.
+//!
+//! A letter that is too large goes alone and compressed, or else without its copy.
+
+use super::batches::Read;
+use super::letter::{ABORTED, COPY_OMITTED, Remark, Source, UNDECIDED};
+use super::state::DeadLetter;
+use crate::limits::DECOMPRESSED_BYTES_MAX;
+use crate::limits::delivery::DEAD_LETTER_CALL_BYTES;
+use crate::partition::Isolation;
+use crate::protocol::records::{
+    BatchBuilder, BatchError, BatchHeader, Compression, Record, decode_records, record_bytes,
+};
+use crate::types::{Offset, TimestampMs, TopicId};
+use bytes::Bytes;
+use std::collections::VecDeque;
+
+/// The leader of the dead-letter partition sets the time.
+const NO_TIME: TimestampMs = TimestampMs(0);
+
+pub(super) struct Packer {
+    source: Source,
+    source_id: TopicId,
+    due: VecDeque<DeadLetter>,
+    batch: BatchBuilder,
+    compressed: Option<Bytes>,
+    bytes_max: usize,
+}
+
+impl Packer {
+    pub(super) fn new(
+        source: Source,
+        source_id: TopicId,
+        due: VecDeque<DeadLetter>,
+        bytes_max: usize,
+    ) -> Self {
+        Self {
+            source,
+            source_id,
+            due,
+            batch: BatchBuilder::new(Compression::None),
+            compressed: None,
+            bytes_max,
+        }
+    }
+
+    pub(super) fn next_offset(&self) -> Option<Offset> {
+        self.due.front().map(|due| due.offset)
+    }
+
+    /// Adds the next letter. If the batch is full, the rest is left for the next call.
+    fn add(&mut self, copy: Option<Record>, remark: Option<Remark>) {
+        let Some(&due) = self.due.front() else { return };
+        let has_copy = copy.is_some();
+        let Record { key, value, headers, .. } =
+            self.source.letter(self.source_id, due, copy.unwrap_or_default(), remark);
+        let (key, value) = (key.as_deref(), value.as_deref());
+        let bytes = record_bytes(key, value, &headers);
+        let fits =
+            self.batch.estimated_bytes() + bytes <= self.bytes_max.min(DEAD_LETTER_CALL_BYTES);
+        if !fits && !self.batch.is_empty() {
+            return self.due.clear();
+        }
+        if !has_copy || BatchHeader::SIZE + bytes <= self.bytes_max {
+            self.batch.append(NO_TIME, key, value, &headers);
+            self.due.pop_front();
+            return;
+        }
+        let mut alone = BatchBuilder::new(Compression::Zstd);
+        alone.append(NO_TIME, key, value, &headers);
+        self.compressed = Some(alone.build())
+            .filter(|it| it.len() <= self.bytes_max && bytes <= DECOMPRESSED_BYTES_MAX);
+        match self.compressed {
+            Some(_) => self.due.clear(),
+            None => self.add(None, Some(COPY_OMITTED)),
+        }
+    }
+
+    /// Adds the letters below `end` with their headers alone.
+    pub(super) fn add_bare(&mut self, end: Offset) {
+        while self.next_offset().is_some_and(|next| next < end) {
+            self.add(None, None);
+        }
+    }
+
+    /// Adds the letters up to the end of a read. A record that compaction has removed still gets one.
+    pub(super) fn add_copies(
+        &mut self,
+        read: &Read,
+        isolation: Isolation,
+    ) -> Result<(), BatchError> {
+        for batch in read.iter() {
+            let (header, bytes, is_committed) = batch?;
+            if self.next_offset().is_none_or(|next| next >= header.next_offset()) {
+                continue;
+            }
+            let remark = match isolation {
+                Isolation::ReadUncommitted => header.is_transactional().then_some(UNDECIDED),
+                Isolation::ReadCommitted => (!is_committed).then_some(ABORTED),
+            };
+            for record in decode_records(&read.bytes.slice_ref(bytes), DECOMPRESSED_BYTES_MAX)? {
+                let record = record?;
+                let offset = header.base_offset.plus(record.offset_delta.into());
+                self.add_bare(offset);
+                match self.next_offset() {
+                    Some(next) if next == offset => self.add(Some(record), remark),
+                    Some(_) => {}
+                    None => break,
+                }
+            }
+            self.add_bare(header.next_offset());
+        }
+        Ok(())
+    }
+
+    /// Empty if there is no letter.
+    pub(super) fn build(self) -> Bytes {
+        if self.batch.is_empty() { self.compressed.unwrap_or_default() } else { self.batch.build() }
+    }
+}

@@ -1,0 +1,197 @@
+//! A sorted set in blocks. It takes little more memory than its entries, where a B-tree takes up to
+//! twice as much, and a summary of each block lets a search skip it.
+
+use std::fmt::Debug;
+
+const BLOCK_ENTRIES_MAX: usize = 256;
+
+/// Entries by which a block's allocation grows.
+const GROWTH: usize = 8;
+
+pub(super) trait Entry: Copy {
+    type Key: Ord + Copy + Debug;
+    /// Covers a block's entries, and maybe former ones.
+    type Summary: Default + Debug;
+
+    fn sort_key(&self) -> Self::Key;
+
+    fn add_to(&self, _summary: &mut Self::Summary) {}
+}
+
+#[derive(Debug)]
+struct Block<T: Entry> {
+    /// At least its highest key, and below those of the next block.
+    bound: T::Key,
+    summary: T::Summary,
+    entries: Vec<T>,
+}
+
+impl<T: Entry> Block<T> {
+    fn new(bound: T::Key, entries: Vec<T>) -> Self {
+        let mut block = Self { bound, summary: T::Summary::default(), entries };
+        block.summarize();
+        block
+    }
+
+    fn summarize(&mut self) {
+        self.summary = T::Summary::default();
+        self.entries.iter().for_each(|entry| entry.add_to(&mut self.summary));
+    }
+
+    fn find(&self, key: T::Key) -> Result<usize, usize> {
+        self.entries.binary_search_by_key(&key, T::sort_key)
+    }
+}
+
+#[derive(Debug)]
+pub(super) struct Blocks<T: Entry>(Vec<Block<T>>);
+
+impl<T: Entry> Default for Blocks<T> {
+    fn default() -> Self {
+        Self(Vec::new())
+    }
+}
+
+impl<T: Entry> Blocks<T> {
+    fn place(&self, key: T::Key) -> usize {
+        self.0.partition_point(|block| block.bound < key)
+    }
+
+    /// The entries from `key` on.
+    pub(super) fn from(&self, key: T::Key) -> impl Iterator<Item = &T> {
+        self.0[self.place(key)..].iter().flat_map(move |block| {
+            let (Ok(at) | Err(at)) = block.find(key);
+            &block.entries[at..]
+        })
+    }
+
+    pub(super) fn summaries(&self) -> impl Iterator<Item = (&T::Summary, &[T])> {
+        self.0.iter().map(|block| (&block.summary, &*block.entries))
+    }
+
+    /// Returns the entry that it replaces.
+    pub(super) fn insert(&mut self, entry: T) -> Option<T> {
+        let key = entry.sort_key();
+        let place = match self.0.last_mut() {
+            Some(last) if last.bound >= key => self.place(key),
+            Some(last) if last.entries.len() < BLOCK_ENTRIES_MAX => {
+                entry.add_to(&mut last.summary);
+                last.entries.reserve_exact(BLOCK_ENTRIES_MAX - last.entries.len());
+                last.entries.push(entry);
+                last.bound = key;
+                return None;
+            }
+            _ => {
+                self.0.push(Block::new(key, vec![entry]));
+                return None;
+            }
+        };
+        let block = &mut self.0[place];
+        entry.add_to(&mut block.summary);
+        let at = match block.find(key) {
+            Ok(at) => return Some(std::mem::replace(&mut block.entries[at], entry)),
+            Err(at) => at,
+        };
+        if block.entries.len() == block.entries.capacity() {
+            block.entries.reserve_exact(GROWTH);
+        }
+        block.entries.insert(at, entry);
+        if block.entries.len() > BLOCK_ENTRIES_MAX {
+            let (lower, upper) = block.entries.split_at(BLOCK_ENTRIES_MAX / 2);
+            let halves = [(lower[lower.len() - 1].sort_key(), lower), (block.bound, upper)];
+            let halves = halves.map(|(bound, entries)| Block::new(bound, entries.to_vec()));
+            self.0.splice(place..=place, halves);
+        }
+        None
+    }
+
+    pub(super) fn remove(&mut self, key: T::Key) -> Option<T> {
+        let place = self.place(key);
+        let block = self.0.get_mut(place)?;
+        let entry = block.entries.remove(block.find(key).ok()?);
+        self.compact(place);
+        Some(entry)
+    }
+
+    /// Lets `revise` change and remove entries in the blocks from `key` on whose summary is wanted,
+    /// until it returns false.
+    pub(super) fn revise(
+        &mut self,
+        key: T::Key,
+        is_wanted: impl Fn(&T::Summary) -> bool,
+        mut revise: impl FnMut(&mut Vec<T>) -> bool,
+    ) {
+        let (mut place, mut goes_on) = (self.place(key), true);
+        while goes_on
+            && let Some(skipped) = self.0[place..].iter().position(|it| is_wanted(&it.summary))
+        {
+            place += skipped;
+            goes_on = revise(&mut self.0[place].entries);
+            self.0[place].summarize();
+            place += usize::from(self.compact(place));
+        }
+    }
+
+    /// Frees the memory of a block that has shrunk. Returns whether the block is still there.
+    fn compact(&mut self, place: usize) -> bool {
+        let len = self.0[place].entries.len();
+        let joins = place > 0 && self.0[place - 1].entries.len() + len <= BLOCK_ENTRIES_MAX / 2;
+        if len > 0 && !joins {
+            if self.0[place].entries.capacity() > len + 2 * GROWTH && place + 1 < self.0.len() {
+                self.0[place].entries.shrink_to_fit();
+            }
+            return true;
+        }
+        let Block { bound, entries, .. } = self.0.remove(place);
+        if len > 0 {
+            self.0[place - 1] = Block::new(bound, [&*self.0[place - 1].entries, &entries].concat());
+        }
+        false
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::collections::BTreeSet;
+
+    impl Entry for u32 {
+        type Key = Self;
+        type Summary = bool;
+
+        fn sort_key(&self) -> Self {
+            *self
+        }
+
+        fn add_to(&self, has_odd: &mut bool) {
+            *has_odd |= self % 2 == 1;
+        }
+    }
+
+    #[test]
+    fn it_matches_a_b_tree_in_little_memory() {
+        let (mut blocks, mut model) = (Blocks::default(), BTreeSet::new());
+        for step in 1..=90_000_u64 {
+            let key = (step.pow(3) % 1_000_003 % 30_000) as u32;
+            if step < 40_000 || step % 5 == 0 {
+                assert_eq!(blocks.insert(key), model.replace(key));
+            } else {
+                assert_eq!(blocks.remove(key), model.take(&key));
+            }
+            if step % 10_000 == 0 {
+                model.retain(|key| key % 2 == 0);
+                blocks.revise(
+                    0,
+                    |has_odd| *has_odd,
+                    |keys| {
+                        keys.retain(|key| key % 2 == 0);
+                        true
+                    },
+                );
+                assert!(blocks.from(key).eq(model.range(key..)) && blocks.from(0).eq(&model));
+                let capacity: usize = blocks.0.iter().map(|it| it.entries.capacity()).sum();
+                assert!(capacity < model.len() * 5 / 4, "{capacity} for {}", model.len());
+            }
+        }
+    }
+}

@@ -1,0 +1,164 @@
+//! Learns the keys and delivery times of records, in log order.
+//!
+//! Neither is stored: a new leader reads them again, for the unfinished records only.
+
+use super::keys::{KeyHash, Keys};
+use super::runs::{AT_ONCE, Run, State, Turn};
+use super::waiting::{Class, Job, Wait};
+use super::{SharePartition, Take};
+use crate::limits::delivery::{READ_GAP_RECORDS_MAX, SCAN_RECORDS_MAX, SCAN_RECORDS_MIN};
+use crate::types::{Offset, TimestampMs};
+use std::ops::Range;
+
+/// One record of the log.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Seen {
+    pub(crate) offset: Offset,
+    pub(crate) key: Option<KeyHash>,
+    pub(crate) deliver_at: Option<TimestampMs>,
+}
+
+/// All deliverable records in a range of offsets.
+#[derive(Debug)]
+pub(crate) struct Scan {
+    pub(crate) offsets: Range<Offset>,
+    pub(crate) records: Vec<Seen>,
+}
+
+/// Whether it is locked for a key that only an earlier leader has read.
+fn holds_unknown_key(run: &Run) -> bool {
+    run.key.is_none() && run.lock().is_some_and(|lock| lock.is_inherited())
+}
+
+impl SharePartition {
+    /// How many more records may be tracked. Unread ones do not count, or they could keep earlier
+    /// ones out for good.
+    pub(super) fn vacancies(&self) -> i64 {
+        let known =
+            self.runs.iter().filter(|run| run.turn != Turn::Unread && run.state != State::Finished);
+        let waiting = self.waiting.len() - self.waiting.unread();
+        self.policy.tracked_max - waiting - known.map(Run::len).sum::<i64>()
+    }
+
+    fn has_space(&self) -> bool {
+        self.vacancies() > SCAN_RECORDS_MIN.min(self.policy.tracked_max / 8)
+    }
+
+    fn first_unread(&self) -> Offset {
+        self.unsettled_from(self.scanned.max(self.log_start))
+    }
+
+    /// Whether records below `end` are left out because too many wait.
+    pub(crate) fn is_full(&self, end: Offset) -> bool {
+        let first = if self.policy.scans() { self.first_unread() } else { self.runs.end() };
+        first < end && self.waiting.len() > 0 && !self.has_space()
+    }
+
+    /// The offsets to scan next, if `take` needs more records. They may lie beyond the log's end.
+    pub(crate) fn unread(&self, take: &Take) -> Option<Range<Offset>> {
+        // Any later record may have the key of a locked one that is gone.
+        let is_blind = || {
+            self.policy.is_ordered
+                && self.runs.iter().any(|run| run.turn == Turn::Gone && holds_unknown_key(run))
+        };
+        if !self.policy.scans()
+            || !self.needs_more(take)
+            || !self.has_space()
+            || self.write_capacity() == 0
+            || is_blind()
+        {
+            return None;
+        }
+        let first = self.first_unread();
+        if self.waiting.get(first).is_none() {
+            return Some(first..first.plus(SCAN_RECORDS_MAX as i64));
+        }
+        let mut end = first;
+        for offset in self.waiting.offsets(first).take(SCAN_RECORDS_MAX) {
+            if offset.since(end) > READ_GAP_RECORDS_MAX {
+                break;
+            }
+            end = offset.next();
+        }
+        Some(first..end)
+    }
+
+    /// Takes in as much of a scan as the limits allow.
+    pub(crate) fn learn(&mut self, take: &Take, scan: &Scan) {
+        let mut next = self.first_unread();
+        if !self.policy.scans() || !scan.offsets.contains(&next) {
+            return;
+        }
+        let (mut vacancies, gaps_max) = (self.vacancies(), self.write_capacity());
+        let (mut gaps, mut active) = (Vec::new(), Vec::new());
+        let records = &scan.records[scan.records.partition_point(|it| it.offset < next)..];
+        for seen in records.iter().map(Some).chain([None]) {
+            let gap = next..seen.map_or(scan.offsets.end, |it| it.offset);
+            next = gap.end;
+            if !gap.is_empty() {
+                let is_blind = self.runs.overlapping(&gap).iter().any(holds_unknown_key);
+                self.runs.extend_to(gap.end);
+                gaps.push((gap, ()));
+                if is_blind || gaps.len() >= gaps_max {
+                    break;
+                }
+            }
+            let Some(seen) = seen.filter(|_| vacancies > 0) else { break };
+            let offsets = next..next.next();
+            next = offsets.end;
+            let job = if seen.offset >= self.runs.end() {
+                self.runs.pass_to(next);
+                Some(Job::of(&Run::fresh(offsets.clone()), seen.offset, self.now.monotonic_ms))
+            } else {
+                self.waiting.get(seen.offset)
+            };
+            if job.is_none() && self.runs.overlapping(&offsets).is_empty() {
+                continue;
+            }
+            vacancies -= 1;
+            let key = seen.key.filter(|_| self.policy.is_ordered);
+            let turn = key.map_or(Turn::Free, |key| self.keys.push(key, seen.offset));
+            let delay =
+                seen.deliver_at.filter(|at| self.policy.has_delays && at.0 > self.now.wall_ms);
+            let Some(mut job) = job else {
+                active.push((offsets, (key, turn, delay)));
+                continue;
+            };
+            (job.key, job.turn) = (key, turn);
+            if let Some(at) = delay.filter(|_| job.class() != Class::Letter) {
+                (job.wait, job.due_ms) = (Wait::Delay, at.0);
+            }
+            self.waiting.put(job);
+        }
+        self.scanned = next;
+        self.runs.update(&active, |run, (key, turn, delay)| {
+            (run.key, run.turn) = (key, turn);
+            if let (Some(at), State::Available { .. }) = (delay, run.state) {
+                run.state = State::Delayed { at };
+            }
+        });
+        self.mark_gone(&gaps);
+        self.wake_for(take);
+        self.advance(self.now.monotonic_ms, self.log_start);
+        self.tidy();
+    }
+
+    /// Starts again, after key order or delays were switched.
+    pub(super) fn forget_scan(&mut self) {
+        (self.keys, self.scanned) = (Keys::default(), Offset::ZERO);
+        let initial = if self.policy.scans() { Turn::Unread } else { Turn::Free };
+        let reset = |turn| if turn == Turn::Gone { turn } else { initial };
+        for run in self.runs.iter_mut() {
+            (run.key, run.turn) = (None, reset(run.turn));
+            if matches!(run.state, State::Delayed { .. }) {
+                run.state = State::Available { at_ms: AT_ONCE };
+            }
+        }
+        self.waiting.update(&(Offset::ZERO..self.runs.end()), |job| {
+            (job.key, job.turn) = (None, reset(job.turn));
+            if job.wait == Wait::Delay {
+                job.wait = Wait::None;
+            }
+        });
+    }
+}

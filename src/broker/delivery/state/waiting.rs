@@ -1,0 +1,293 @@
+//! The records that wait: for their time, their back-off, their key or their dead letter.
+//!
+//! Their state is stored, and nobody has a lock on them. An operation reads the summaries of all
+//! blocks at most, and only the blocks that it concerns.
+
+use super::blocks::{Blocks, Entry};
+use super::keys::KeyHash;
+use super::runs::{AT_ONCE, Cause, Run, State, Turn};
+use crate::limits::delivery::LETTER_KEY_WAIT_MS;
+use crate::types::{Offset, TimestampMs};
+use std::ops::Range;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Wait {
+    None,
+    /// Until `due_ms` on the wall clock.
+    Delay,
+    /// Until `due_ms` on the monotonic clock.
+    Backoff,
+    /// It holds back its key until `due_ms` on the monotonic clock.
+    Letter(Cause),
+}
+
+#[derive(Debug, Clone, Copy)]
+#[repr(C, packed(2))]
+pub(super) struct Job {
+    pub(super) offset: Offset,
+    pub(super) key: Option<KeyHash>,
+    pub(super) due_ms: i64,
+    pub(super) deliveries: u16,
+    delivered_among: u16,
+    pub(super) wait: Wait,
+    pub(super) turn: Turn,
+}
+
+const _: () = assert!(size_of::<Job>() == 30);
+
+/// What a job waits for first.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Class {
+    Letter,
+    Gone,
+    Delay,
+    Backoff,
+    Scan,
+    Key,
+    Fetch,
+}
+
+impl Job {
+    /// One record of a run that is neither locked nor finished.
+    pub(super) fn of(run: &Run, offset: Offset, now_ms: i64) -> Self {
+        let (wait, due_ms) = match run.state {
+            State::Archiving(cause) => (Wait::Letter(cause), now_ms + LETTER_KEY_WAIT_MS),
+            State::Delayed { at } => (Wait::Delay, at.0),
+            State::Available { at_ms } if at_ms != AT_ONCE => (Wait::Backoff, at_ms),
+            _ => (Wait::None, AT_ONCE),
+        };
+        let Run { key, deliveries, delivered_among, turn, .. } = *run;
+        Self { offset, key, due_ms, deliveries, delivered_among, wait, turn }
+    }
+
+    pub(super) fn into_run(self) -> Run {
+        let Self { offset, key, due_ms, deliveries, delivered_among, wait, turn } = self;
+        let state = match wait {
+            Wait::None => State::Available { at_ms: AT_ONCE },
+            Wait::Delay => State::Delayed { at: TimestampMs(due_ms) },
+            Wait::Backoff => State::Available { at_ms: due_ms },
+            Wait::Letter(cause) => State::Archiving(cause),
+        };
+        Run { state, key, deliveries, delivered_among, turn, ..Run::fresh(offset..offset.next()) }
+    }
+
+    pub(super) fn class(&self) -> Class {
+        match (self.wait, self.turn) {
+            (Wait::Letter(_), _) => Class::Letter,
+            (_, Turn::Gone) => Class::Gone,
+            (Wait::Delay, _) => Class::Delay,
+            (Wait::Backoff, _) => Class::Backoff,
+            (_, Turn::Unread) => Class::Scan,
+            (_, Turn::Behind) => Class::Key,
+            (_, Turn::Free | Turn::Next) => Class::Fetch,
+        }
+    }
+
+    fn due(&self) -> Time {
+        match self.wait {
+            Wait::Delay => Time { wall_ms: self.due_ms, ..Time::default() },
+            Wait::Letter(_) if { self.key }.is_none() => Time::default(),
+            Wait::Backoff | Wait::Letter(_) => {
+                Time { monotonic_ms: self.due_ms, ..Time::default() }
+            }
+            Wait::None => Time::default(),
+        }
+    }
+}
+
+/// A reading of both clocks, or a deadline on either. The default is never.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Time {
+    pub(super) monotonic_ms: i64,
+    pub(super) wall_ms: i64,
+}
+
+impl Default for Time {
+    fn default() -> Self {
+        Self { monotonic_ms: i64::MAX, wall_ms: i64::MAX }
+    }
+}
+
+impl Time {
+    fn min(self, other: Self) -> Self {
+        Self {
+            monotonic_ms: self.monotonic_ms.min(other.monotonic_ms),
+            wall_ms: self.wall_ms.min(other.wall_ms),
+        }
+    }
+
+    fn has_come(self, now: Self) -> bool {
+        self.monotonic_ms <= now.monotonic_ms || self.wall_ms <= now.wall_ms
+    }
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Summary {
+    due: Time,
+    classes: u8,
+}
+
+impl Summary {
+    fn has(&self, class: Class) -> bool {
+        self.classes & 1 << class as u8 != 0
+    }
+}
+
+impl Entry for Job {
+    type Key = Offset;
+    type Summary = Summary;
+
+    fn sort_key(&self) -> Offset {
+        self.offset
+    }
+
+    fn add_to(&self, summary: &mut Summary) {
+        summary.due = summary.due.min(self.due());
+        summary.classes |= 1 << self.class() as u8;
+    }
+}
+
+#[derive(Debug, Default)]
+struct Tally {
+    by_class: [i64; 7],
+    unread: i64,
+    /// At or before the first deadline.
+    due: Time,
+}
+
+impl Tally {
+    fn add(&mut self, job: &Job, count: i64) {
+        self.by_class[job.class() as usize] += count;
+        self.unread += count * i64::from(job.turn == Turn::Unread);
+        self.due = self.due.min(job.due());
+    }
+
+    fn change(&mut self, job: &mut Job, change: impl FnOnce(&mut Job)) {
+        self.add(job, -1);
+        change(job);
+        self.add(job, 1);
+    }
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Waiting {
+    jobs: Blocks<Job>,
+    tally: Tally,
+}
+
+impl Waiting {
+    pub(super) fn len(&self) -> i64 {
+        self.tally.by_class.iter().sum()
+    }
+
+    pub(super) fn count(&self, class: Class) -> i64 {
+        self.tally.by_class[class as usize]
+    }
+
+    pub(super) fn unread(&self) -> i64 {
+        self.tally.unread
+    }
+
+    pub(super) fn offsets(&self, from: Offset) -> impl Iterator<Item = Offset> {
+        self.jobs.from(from).map(|job| job.offset)
+    }
+
+    pub(super) fn get(&self, offset: Offset) -> Option<Job> {
+        self.jobs.from(offset).next().copied().filter(|job| job.sort_key() == offset)
+    }
+
+    pub(super) fn of_class(&self, class: Class) -> impl Iterator<Item = &Job> {
+        let blocks = self.jobs.summaries().filter(move |(summary, _)| summary.has(class));
+        blocks
+            .flat_map(|(_, jobs)| jobs)
+            .filter(move |job| job.class() == class)
+            .take(self.count(class) as usize)
+    }
+
+    /// Adds a job, or replaces it.
+    pub(super) fn put(&mut self, job: Job) {
+        self.tally.add(&job, 1);
+        if let Some(old) = self.jobs.insert(job) {
+            self.tally.add(&old, -1);
+        }
+    }
+
+    pub(super) fn put_run(&mut self, run: &Run, now_ms: i64) {
+        (run.offsets.start.0..run.offsets.end.0)
+            .for_each(|at| self.put(Job::of(run, Offset(at), now_ms)));
+    }
+
+    pub(super) fn remove(&mut self, offset: Offset) -> Option<Run> {
+        self.jobs.remove(offset).inspect(|job| self.tally.add(job, -1)).map(Job::into_run)
+    }
+
+    /// Removes the first `count` jobs of a class.
+    pub(super) fn take(&mut self, class: Class, count: i64) -> Vec<Run> {
+        let count = usize::try_from(count.min(self.count(class))).unwrap_or(0);
+        let mut taken = Vec::with_capacity(count);
+        if count > 0 {
+            self.jobs.revise(
+                Offset::ZERO,
+                |summary| summary.has(class),
+                |jobs| {
+                    for job in
+                        jobs.extract_if(.., |job| job.class() == class).take(count - taken.len())
+                    {
+                        self.tally.add(&job, -1);
+                        taken.push(job.into_run());
+                    }
+                    taken.len() < count
+                },
+            );
+        }
+        taken
+    }
+
+    pub(super) fn update(&mut self, offsets: &Range<Offset>, change: impl Fn(&mut Job)) {
+        if self.offsets(offsets.start).next().is_none_or(|first| first >= offsets.end) {
+            return;
+        }
+        self.jobs.revise(
+            offsets.start,
+            |_| true,
+            |jobs| {
+                let within = jobs.iter_mut().filter(|job| offsets.contains(&job.sort_key()));
+                within.for_each(|job| self.tally.change(job, &change));
+                jobs.last().is_some_and(|job| job.sort_key() < offsets.end)
+            },
+        );
+    }
+
+    /// Ends the waits that are over. Returns the dead letters that no longer hold back their keys.
+    pub(super) fn expire(&mut self, now: Time) -> Vec<(KeyHash, Offset)> {
+        let mut released = Vec::new();
+        if self.tally.due.has_come(now) {
+            self.jobs.revise(
+                Offset::ZERO,
+                |summary| summary.due.has_come(now),
+                |jobs| {
+                    for job in jobs.iter_mut().filter(|job| job.due().has_come(now)) {
+                        if job.class() == Class::Letter {
+                            released.extend(job.key.zip(Some(job.offset)));
+                            job.key = None;
+                        } else {
+                            self.tally.change(job, |job| job.wait = Wait::None);
+                        }
+                    }
+                    true
+                },
+            );
+            self.tally.due =
+                self.jobs.summaries().fold(Time::default(), |due, it| due.min(it.0.due));
+        }
+        released
+    }
+
+    /// When [`Self::expire`] may next have work, on the monotonic clock.
+    pub(super) fn due_at_ms(&self, now: Time) -> Option<i64> {
+        let Time { monotonic_ms, wall_ms } = self.tally.due;
+        let delay = (wall_ms < i64::MAX)
+            .then(|| wall_ms.saturating_sub(now.wall_ms).saturating_add(now.monotonic_ms));
+        delay.into_iter().chain((monotonic_ms < i64::MAX).then_some(monotonic_ms)).min()
+    }
+}

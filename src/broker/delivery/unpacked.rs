@@ -1,0 +1,142 @@
+//! Cuts batches down to the records that a member has acquired, so that a job does not cost its
+//! whole batch. The result looks like a batch after compaction.
+
+use super::state::Acquired;
+use crate::limits::DECOMPRESSED_BYTES_MAX;
+use crate::limits::delivery::{TRIMMED_BYTES_MIN, UNPACKED_BATCHES_MAX, UNPACKED_MS_MAX};
+use crate::partition::Isolation;
+use crate::protocol::records::{BatchError, BatchHeader, RawRecords, pack_records, unpack_records};
+use crate::types::Offset;
+use bytes::Bytes;
+use std::borrow::Cow;
+use std::collections::VecDeque;
+use std::ops::Range;
+use std::sync::Arc;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+
+/// The acquired offsets of a batch, if they are few enough to send them alone.
+pub(super) fn part_of(
+    batch: &Range<Offset>,
+    bytes: usize,
+    acquired: &[Acquired],
+) -> Option<Vec<Range<Offset>>> {
+    let later = &acquired[acquired.partition_point(|it| it.offsets.end <= batch.start)..];
+    let within = later.iter().take_while(|it| it.offsets.start < batch.end);
+    let part = within.map(|it| it.offsets.start.max(batch.start)..it.offsets.end.min(batch.end));
+    let count: i64 = part.clone().map(|it| it.end.since(it.start)).sum();
+    (bytes >= TRIMMED_BYTES_MIN && 2 * count <= batch.end.since(batch.start))
+        .then(|| part.collect())
+}
+
+/// A batch with an index of its records.
+#[derive(Debug)]
+pub(super) struct Unpacked {
+    stored: Bytes,
+    header: BatchHeader,
+    records: Bytes,
+    /// Each record's offset delta, and its position in `records`.
+    index: Vec<(i32, u32)>,
+    /// What it takes beyond `stored`.
+    bytes: usize,
+}
+
+impl Unpacked {
+    pub(super) fn new(stored: Bytes) -> Result<Self, BatchError> {
+        // A part gets a new checksum, which must not hide corruption from the client.
+        let header = BatchHeader::parse_checked(&stored)?;
+        let (bytes, records, count) = match unpack_records(&stored, DECOMPRESSED_BYTES_MAX)? {
+            (Cow::Borrowed(records), count) => (0, stored.slice_ref(records), count),
+            (Cow::Owned(records), count) => (records.capacity(), records.into(), count),
+        };
+        let (mut index, mut at) = (Vec::new(), 0);
+        for record in RawRecords::new(&records, count) {
+            let record = record?;
+            index.push((record.offset_delta, at));
+            at += record.bytes.len() as u32;
+        }
+        Ok(Self { bytes: bytes + 8 * index.capacity(), stored, header, records, index })
+    }
+
+    pub(super) fn stored(&self) -> Bytes {
+        self.stored.clone()
+    }
+
+    /// An uncompressed batch with these offsets, or the stored one if that is no larger.
+    pub(super) fn trimmed(&self, part: &[Range<Offset>]) -> Result<Bytes, BatchError> {
+        let place = |offset: Offset| {
+            self.index.partition_point(|it| i64::from(it.0) < offset.since(self.header.base_offset))
+        };
+        let position = |place| {
+            self.index.get(place).map_or(self.records.len(), |it: &(i32, u32)| it.1 as usize)
+        };
+        let (mut records, mut record_count) = (Vec::new(), 0);
+        for offsets in part {
+            let (first, end) = (place(offsets.start), place(offsets.end));
+            let more = &self.records[position(first)..position(end)];
+            if BatchHeader::SIZE + records.len() + more.len() >= self.stored.len() {
+                return Ok(self.stored());
+            }
+            records.extend_from_slice(more);
+            record_count += (end - first) as i32;
+        }
+        if record_count == 0 {
+            return Ok(self.stored());
+        }
+        let attributes = self.header.attributes & !self.header.compression()?.bits();
+        pack_records(&BatchHeader { attributes, record_count, ..self.header.clone() }, &records)
+            .map(Bytes::from)
+    }
+}
+
+#[derive(Debug)]
+struct Kept {
+    batch: Arc<Unpacked>,
+    /// Under which it is deliverable.
+    isolation: Isolation,
+    since_ms: i64,
+    _memory: OwnedSemaphorePermit,
+}
+
+/// The batches that a share-partition last delivered a part of, oldest first.
+#[derive(Debug)]
+pub(super) struct Recent {
+    kept: VecDeque<Kept>,
+    /// The node's bytes for this purpose.
+    memory: Arc<Semaphore>,
+}
+
+impl Recent {
+    pub(super) fn new(memory: Arc<Semaphore>) -> Self {
+        Self { kept: VecDeque::new(), memory }
+    }
+
+    pub(super) fn get(&self, offset: Offset, isolation: Isolation) -> Option<Arc<Unpacked>> {
+        let has = |it: &&Kept| {
+            it.isolation == isolation
+                && (it.batch.header.base_offset..it.batch.header.next_offset()).contains(&offset)
+        };
+        self.kept.iter().find(has).map(|it| Arc::clone(&it.batch))
+    }
+
+    /// Keeps a batch if there is memory for it, and for the read of `read_bytes` that it is part of.
+    pub(super) fn keep(
+        &mut self,
+        batch: Unpacked,
+        read_bytes: usize,
+        isolation: Isolation,
+        since_ms: i64,
+    ) {
+        let bytes = u32::try_from(batch.bytes + read_bytes).unwrap_or(u32::MAX);
+        while (self.kept.len() >= UNPACKED_BATCHES_MAX
+            || self.memory.available_permits() < bytes as usize)
+            && self.kept.pop_front().is_some()
+        {}
+        if let Ok(_memory) = Arc::clone(&self.memory).try_acquire_many_owned(bytes) {
+            self.kept.push_back(Kept { batch: Arc::new(batch), isolation, since_ms, _memory });
+        }
+    }
+
+    pub(super) fn expire(&mut self, now_ms: i64) {
+        self.kept.retain(|it| now_ms - it.since_ms < UNPACKED_MS_MAX);
+    }
+}

@@ -1,0 +1,81 @@
+//! `--delay` and `--at`: the time before which a share group does not deliver a record.
+
+use crate::cli::failure::{Failure, warn};
+use crate::cli::text::{absolute_time, span_ms, unit_mistaken_for_ms};
+use crate::client::Admin;
+use crate::client::admin::Resource;
+use crate::env::clock::{Clock as _, SystemClock};
+use crate::protocol::records::Header;
+use crate::types::queues::DELIVER_AT;
+
+#[derive(Debug, Clone, Copy, Default, clap::Args)]
+pub(super) struct Schedule {
+    /// Share groups with purlin.share.delay.enable=true get each record this much later, such as 10m
+    #[arg(long, value_name = "DURATION", value_parser = delay, conflicts_with = "at")]
+    delay: Option<i64>,
+    /// The same for a point in time: milliseconds since 1970, or a date, in UTC unless it has a zone
+    #[arg(long, value_name = "TIME", value_parser = time)]
+    at: Option<i64>,
+}
+
+fn delay(text: &str) -> Result<i64, &'static str> {
+    match text.trim().parse::<f64>() {
+        Ok(number) => (number == 0.0).then_some(0),
+        Err(_) => span_ms(text),
+    }
+    .ok_or("write a duration with its unit, such as 500ms, 30s, 10m, 2h or 1d")
+}
+
+fn time(text: &str) -> Result<i64, String> {
+    match text.trim().parse().ok().and_then(unit_mistaken_for_ms) {
+        Some((unit, meant)) => {
+            Err(format!("it looks like {unit}; write milliseconds, as in {meant}"))
+        }
+        None => absolute_time(text).map(|time| time.0),
+    }
+}
+
+impl Schedule {
+    pub(super) fn is_given(self) -> bool {
+        self.at.or(self.delay).is_some()
+    }
+
+    /// For a record that is read now.
+    fn due_ms(self) -> Option<i64> {
+        self.at.or_else(|| Some(self.delay?.saturating_add(SystemClock.now().0)))
+    }
+
+    pub(super) fn apply(self, mut headers: Vec<Header>) -> Vec<Header> {
+        if let Some(ms) = self.due_ms() {
+            headers.retain(|header| header.key != DELIVER_AT);
+            headers.push(Header { key: DELIVER_AT.into(), value: Some(ms.to_string().into()) });
+        }
+        headers
+    }
+
+    /// Refuses a time that the records would not live to see, if the topic's configs can be read.
+    pub(super) async fn check(self, admin: &Admin, topic: &str) -> Result<(), Failure> {
+        let Some(wait_ms) = self.due_ms().map(|ms| ms - SystemClock.now().0) else { return Ok(()) };
+        if wait_ms < 0 && self.at.is_some() {
+            warn("--at is in the past, so the records are due at once");
+        }
+        let configs = admin
+            .describe_configs(&Resource::Topic(topic.to_owned()), false)
+            .await
+            .unwrap_or_default();
+        let value = |name| configs.iter().find(|it| it.name == name)?.value.as_deref();
+        let deletes = value("cleanup.policy").is_some_and(|it| it.contains("delete"));
+        match value("retention.ms").and_then(|ms| ms.parse().ok()) {
+            Some(ms) if deletes && (0..wait_ms).contains(&ms) => Err(Failure::new(
+                format!(
+                    "topic '{topic}' has retention.ms={ms}, and would delete the records before their time"
+                ),
+                format!(
+                    "purlin topic alter {topic} -c retention.ms={}d",
+                    wait_ms / 3 / 21_600_000 + 1
+                ),
+            )),
+            _ => Ok(()),
+        }
+    }
+}

@@ -1,0 +1,157 @@
+//! What the runs for one group have done, and what the last one was about to do.
+//!
+//! A share group has the letters that are done, because its state does not expire. The intent is the
+//! metadata of a committed offset, and its transaction fences earlier runs.
+
+use super::intent::Intent;
+use super::letters::Done;
+use crate::client::admin::TopicPartition;
+use crate::client::group::coordinator::Coordinator;
+use crate::client::group::offsets::{Committed, fetch_as};
+use crate::client::{
+    Admin, Cluster, Error, GroupOffsets, TransactionError, TransactionOptions,
+    TransactionalProducer,
+};
+use crate::protocol::ErrorCode;
+use crate::types::Offset;
+use purlin_base::types::queues::REDRIVE_PREFIX;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// One partition of the dead-letter topic.
+#[derive(Default)]
+pub(super) struct Entry {
+    pub(super) done: Done,
+    pub(super) intent: Option<Intent>,
+}
+
+pub(super) struct Ledger {
+    admin: Admin,
+    /// The transactional id, and the share group.
+    name: String,
+    /// The consumer group with the intents.
+    running: Coordinator,
+    topic: String,
+    /// Without one, nothing is written.
+    producer: Option<TransactionalProducer>,
+}
+
+fn or_none<T: Default>(found: Result<T, Error>) -> Result<T, Error> {
+    match found {
+        Err(error) if error.code() == Some(ErrorCode::GroupIdNotFound) => Ok(T::default()),
+        found => found,
+    }
+}
+
+impl Ledger {
+    /// If it `writes`, this fences another run and settles its transaction.
+    pub(super) async fn open(
+        cluster: &Arc<Cluster>,
+        group: &str,
+        topic: &str,
+        writes: bool,
+    ) -> Result<Self, Error> {
+        let name = format!("{REDRIVE_PREFIX}{group}");
+        let producer = match writes {
+            true => Some(
+                TransactionalProducer::init(Arc::clone(cluster), TransactionOptions::new(&name))
+                    .await?,
+            ),
+            false => None,
+        };
+        Ok(Self {
+            admin: Admin::new(Arc::clone(cluster)),
+            name,
+            running: Coordinator::new(Arc::clone(cluster), &format!("purlin-redriving-{group}")),
+            topic: topic.to_owned(),
+            producer,
+        })
+    }
+
+    async fn committed(
+        &self,
+        is_stable: bool,
+    ) -> Result<BTreeMap<TopicPartition, Committed>, Error> {
+        let mut all = BTreeMap::new();
+        for (place, found) in or_none(fetch_as(&self.running, None, None, is_stable).await)? {
+            let found = found.map_err(|code| Error::refused("the last redrive", code, None))?;
+            all.extend(found.map(|it| ((place.topic.to_string(), place.partition), it)));
+        }
+        Ok(all)
+    }
+
+    pub(super) async fn read(&self) -> Result<BTreeMap<i32, Entry>, Error> {
+        // In this order, since a run writes the second before it deletes the first.
+        let running = self.committed(self.producer.is_some()).await?;
+        let kept = or_none(self.admin.share_partitions(&self.name, true).await)?;
+        let mut all = BTreeMap::<i32, Entry>::new();
+        for ((_, partition), at) in running.into_iter().filter(|it| it.0.0 == self.topic) {
+            let entry = all.entry(partition).or_default();
+            entry.intent = at.metadata.as_deref().and_then(Intent::parse);
+            // Release 0.1.1 kept its position here.
+            if entry.intent.is_none() {
+                entry.done.add(Offset::ZERO..at.offset);
+            }
+        }
+        for ((_, partition), row) in kept.into_iter().filter(|it| it.0.0 == self.topic) {
+            let done = &mut all.entry(partition).or_default().done;
+            done.add(Offset::ZERO..row.start_offset);
+            row.finished.iter().for_each(|it| done.add(it.first_offset..it.last_offset.next()));
+        }
+        Ok(all)
+    }
+
+    /// Replaces the last intent, whose outcome must be saved.
+    pub(super) async fn announce(
+        &mut self,
+        partition: i32,
+        done: &Done,
+        intent: &Intent,
+    ) -> Result<(), TransactionError> {
+        let Some(producer) = &mut self.producer else { return Ok(()) };
+        let mut position = GroupOffsets::new(self.running.group.as_str());
+        position.set(&self.topic, partition, done.next_open(Offset::ZERO));
+        position.metadata = intent.to_text();
+        producer.begin().await?;
+        producer.send_offsets(&position).await?;
+        producer.commit().await
+    }
+
+    pub(super) async fn save(&self, partition: i32, done: &Done) -> Result<(), Error> {
+        if self.producer.is_none() {
+            return Ok(());
+        }
+        let (place, start) = ((self.topic.as_str(), partition), done.next_open(Offset::ZERO));
+        self.admin.set_share_progress(&self.name, place, start, &done.later(), true).await
+    }
+
+    /// Saves the end of a partition's pass. Kafka keeps only a position, so that passes the
+    /// skipped letters there.
+    pub(super) async fn conclude(&self, partition: i32, mut done: Done) -> Result<(), Error> {
+        self.save(partition, &done).await?;
+        if let Some(&[_, last]) = done.later().last()
+            && self.read().await?.get(&partition).is_some_and(|it| it.done.next_open(last) == last)
+        {
+            done.add(Offset::ZERO..last);
+            self.save(partition, &done).await?;
+        }
+        Ok(())
+    }
+
+    /// Deletes the intents, unless they are another run's or another dead-letter topic's.
+    pub(super) async fn close(mut self) -> Option<()> {
+        let mut producer = self.producer.take()?;
+        let running = self.committed(true).await.ok()?;
+        running.keys().all(|place| place.0 == self.topic).then_some(())?;
+        let ((topic, partition), _) = running.first_key_value()?;
+        let mut position = GroupOffsets::new(self.running.group.as_str());
+        position.set(topic, *partition, Offset::ZERO);
+        // Fails if this run was fenced.
+        producer.begin().await.ok()?;
+        producer.send_offsets(&position).await.ok()?;
+        producer.commit().await.ok()?;
+        // Waits for the marker, which would keep the group.
+        self.committed(true).await.ok()?;
+        self.admin.delete_group(self.running.group.as_str()).await.ok()
+    }
+}

@@ -1,0 +1,126 @@
+//! A group's dead letters (KIP-1191), and which of them are done.
+
+use super::log::{Log, READ_THROUGH_MAX, Stored};
+use crate::client::admin::TopicPartition;
+use crate::client::consumer::ConsumerRecord;
+use crate::client::{Consumer, Error};
+use crate::protocol::records::Compression;
+use crate::types::Offset;
+use std::collections::{BTreeMap, VecDeque};
+use std::ops::Range;
+
+/// The prefix of the headers that the broker adds.
+const PREFIX: &[u8] = b"__dlq.errors.";
+
+#[derive(Debug)]
+pub struct Letter {
+    /// As it is in the dead-letter topic, without the broker's headers.
+    pub record: ConsumerRecord,
+    pub source: TopicPartition,
+    pub source_offset: Offset,
+    pub deliveries: Option<u32>,
+    pub cause: Option<String>,
+    /// None in Kafka's dead letters.
+    pub(super) source_id: Option<String>,
+    /// Its record's transaction had not committed when it was written.
+    pub(super) was_uncommitted: bool,
+    pub(super) compression: Compression,
+}
+
+impl Letter {
+    /// None if the record is no dead letter of this group.
+    pub(super) fn of(group: &str, (mut record, compression): Stored) -> Option<Self> {
+        let own: Vec<_> = record.headers.extract_if(.., |it| it.key.starts_with(PREFIX)).collect();
+        let header = |name: &str| {
+            let found = own.iter().rfind(|it| it.key[PREFIX.len()..] == *name.as_bytes());
+            std::str::from_utf8(found?.value.as_deref()?).ok()
+        };
+        header("group").filter(|it| *it == group)?;
+        Some(Self {
+            record,
+            source: (header("topic")?.to_owned(), header("partition")?.parse().ok()?),
+            source_offset: Offset(header("offset")?.parse().ok()?),
+            deliveries: header("delivery.count").and_then(|count| count.parse().ok()),
+            cause: header("message").map(str::to_owned),
+            source_id: header("topic.id").map(str::to_owned),
+            was_uncommitted: header("transaction").is_some(),
+            compression,
+        })
+    }
+
+    pub fn has_copy(&self) -> bool {
+        self.record.key.is_some() || self.record.value.is_some() || !self.record.headers.is_empty()
+    }
+}
+
+/// The offsets of one dead-letter partition that need no redrive, as ranges that do not touch.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Done(BTreeMap<Offset, Offset>);
+
+impl Done {
+    pub(super) fn add(&mut self, Range { mut start, mut end }: Range<Offset>) {
+        if start < end {
+            while let Some((&first, &after)) =
+                self.0.range(..=end).next_back().filter(|it| *it.1 >= start)
+            {
+                self.0.remove(&first);
+                (start, end) = (start.min(first), end.max(after));
+            }
+            self.0.insert(start, end);
+        }
+    }
+
+    /// The first offset from `from` on that is not done.
+    pub(super) fn next_open(&self, from: Offset) -> Offset {
+        self.0.range(..=from).next_back().map_or(from, |(_, end)| from.max(*end))
+    }
+
+    /// The first and last offsets of the ranges above the first open offset.
+    pub(super) fn later(&self) -> Vec<[Offset; 2]> {
+        self.0.range(Offset(1)..).map(|(first, end)| [*first, end.plus(-1)]).collect()
+    }
+}
+
+/// Reads the letters of one partition that are not done.
+pub(super) struct Pending {
+    consumer: Consumer,
+    read: VecDeque<Letter>,
+    /// What is left to return.
+    offsets: Range<Offset>,
+}
+
+impl Pending {
+    pub(super) async fn new(log: &Log, done: &Done) -> Result<Self, Error> {
+        let consumer = log.consumer(done.next_open(log.offsets().start)).await?;
+        Ok(Self { consumer, read: VecDeque::new(), offsets: Offset::ZERO..log.offsets().end })
+    }
+
+    /// The next letter. The offsets that it passes become done.
+    pub(super) async fn next(
+        &mut self,
+        group: &str,
+        done: &mut Done,
+    ) -> Result<Option<Letter>, Error> {
+        while self.read.is_empty()
+            && let Some(batch) = self.consumer.next().await?
+        {
+            let ((topic, partition), reached) = (batch.place(), batch.header.next_offset());
+            let compression = batch.header.compression().unwrap_or(Compression::None);
+            for record in batch {
+                let record = record?;
+                if done.next_open(record.offset) == record.offset {
+                    self.read.extend(Letter::of(group, (record, compression)));
+                }
+            }
+            let next = done.next_open(reached).min(self.offsets.end);
+            if next.since(reached) > READ_THROUGH_MAX {
+                self.consumer.seek(&topic, partition, next);
+            }
+        }
+        let letter = self.read.pop_front();
+        let reached = letter.as_ref().map_or(self.offsets.end, |it| it.record.offset);
+        done.add(self.offsets.start..reached);
+        self.offsets.start = reached.next();
+        Ok(letter)
+    }
+}

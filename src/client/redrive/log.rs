@@ -1,0 +1,91 @@
+//! Reads parts of one partition.
+
+use crate::client::admin::TopicPartition;
+use crate::client::consumer::{ConsumerRecord, Isolation, OffsetQuery, list_offsets};
+use crate::client::{Cluster, Consumer, ConsumerOptions, Error, StartAt};
+use crate::protocol::records::Compression;
+use crate::types::Offset;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+use std::sync::Arc;
+
+/// Offsets between two wanted records that are read rather than skipped with a new fetch.
+pub(super) const READ_THROUGH_MAX: i64 = 1_000;
+
+/// A partition, as far as it reached when it was opened.
+pub(super) struct Log {
+    cluster: Arc<Cluster>,
+    place: TopicPartition,
+    isolation: Isolation,
+    offsets: Range<Offset>,
+}
+
+/// A record, and the compression of its batch.
+pub(super) type Stored = (ConsumerRecord, Compression);
+
+impl Log {
+    pub(super) async fn open(
+        cluster: &Arc<Cluster>,
+        place: &TopicPartition,
+        isolation: Isolation,
+    ) -> Result<Self, Error> {
+        let mut bounds = [Offset::ZERO; 2];
+        for (bound, query) in bounds.iter_mut().zip([OffsetQuery::Earliest, OffsetQuery::Latest]) {
+            let found = list_offsets(cluster, &place.0, &[place.1], query, isolation).await?;
+            *bound = found.into_values().next().unwrap_or(Offset::ZERO);
+        }
+        Ok(Self {
+            cluster: Arc::clone(cluster),
+            place: place.clone(),
+            isolation,
+            offsets: bounds[0]..bounds[1],
+        })
+    }
+
+    pub(super) fn offsets(&self) -> Range<Offset> {
+        self.offsets.clone()
+    }
+
+    /// Reads to the end.
+    pub(super) async fn consumer(&self, from: Offset) -> Result<Consumer, Error> {
+        let options = ConsumerOptions {
+            isolation: self.isolation,
+            fetch_wait_ms_max: 50,
+            ..Default::default()
+        };
+        let mut consumer = Consumer::new(Arc::clone(&self.cluster), options);
+        let start = StartAt::Offset(from.min(self.offsets.end).max(self.offsets.start));
+        consumer.assign(&self.place.0, &[self.place.1], start).await?;
+        consumer.stop_at(&self.place.0, self.place.1, self.offsets.end);
+        Ok(consumer)
+    }
+
+    /// The records that it has at these offsets.
+    pub(super) async fn records(
+        &self,
+        mut wanted: BTreeSet<Offset>,
+    ) -> Result<BTreeMap<Offset, Stored>, Error> {
+        let mut found = BTreeMap::new();
+        wanted.retain(|offset| self.offsets.contains(offset));
+        let Some(&first) = wanted.first() else { return Ok(found) };
+        let mut consumer = self.consumer(first).await?;
+        while let Some(batch) = consumer.next().await? {
+            let (name, reached) = (batch.place().0, batch.header.next_offset());
+            let compression = batch.header.compression().unwrap_or(Compression::None);
+            for record in batch {
+                let record = record?;
+                if wanted.contains(&record.offset) {
+                    found.insert(record.offset, (record, compression));
+                }
+            }
+            match wanted.range(reached..).next() {
+                Some(&next) if next.since(reached) > READ_THROUGH_MAX => {
+                    consumer.seek(&name, self.place.1, next)
+                }
+                Some(_) => {}
+                None => break,
+            }
+        }
+        Ok(found)
+    }
+}

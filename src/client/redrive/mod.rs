@@ -1,0 +1,166 @@
+//! Sends a share group's dead letters back to their source partitions, each once.
+//!
+//! For each batch, a run announces an intent, writes the batch, and saves its letters as done. The
+//! next run completes an open intent first. The records are in no transaction, because a
+//! `read_uncommitted` group would run those of an aborted one.
+
+mod intent;
+mod ledger;
+mod letters;
+mod log;
+mod run;
+mod source;
+
+pub use letters::Letter;
+
+use crate::client::admin::TopicPartition;
+use crate::client::consumer::Isolation;
+use crate::client::{Admin, Cluster, Error, TransactionError};
+use ledger::Ledger;
+use letters::Pending;
+use log::Log;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Instant;
+
+/// The group config that names the dead-letter topic.
+pub const TOPIC_CONFIG: &str = "errors.deadletterqueue.topic.name";
+
+/// Why a run stopped. The next one continues.
+#[derive(Debug, thiserror::Error)]
+pub enum Stopped {
+    #[error(transparent)]
+    Client(#[from] Error),
+    #[error(transparent)]
+    Transaction(#[from] TransactionError),
+}
+
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Options {
+    pub is_dry_run: bool,
+    /// Sends uncommitted and superseded records too.
+    pub forces: bool,
+    /// No later run returns to the letters that this one skips.
+    pub discards: bool,
+    /// When to leave the rest to the next run.
+    pub deadline: Option<Instant>,
+}
+
+/// Why a letter was not sent.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Skip {
+    Missing,
+    Uncommitted,
+    Superseded,
+    Refused,
+}
+
+/// The dead letters of one source partition.
+#[derive(Debug, Default, serde::Serialize)]
+pub struct Row {
+    pub topic: String,
+    pub partition: i32,
+    pub dead_letters: usize,
+    pub sent: usize,
+    /// Without a copy of the record, which the source no longer has.
+    pub missing: usize,
+    /// Of a transaction that was aborted, or is open.
+    pub uncommitted: usize,
+    /// In a compacted topic, its key was deleted or written since.
+    pub superseded: usize,
+    pub refused: usize,
+}
+
+#[derive(Debug, Default)]
+pub struct Report {
+    pub rows: BTreeMap<TopicPartition, Row>,
+    /// The number of letters that name each topic that the group does not consume.
+    pub foreign: BTreeMap<String, usize>,
+    /// Why the first refused record was.
+    pub refusal: Option<Error>,
+    /// The deadline came first.
+    pub has_more: bool,
+}
+
+impl Report {
+    pub fn total(&self, of: fn(&Row) -> usize) -> usize {
+        self.rows.values().map(of).sum()
+    }
+}
+
+/// One group's dead letters in one topic.
+#[derive(Debug)]
+pub struct DeadLetters {
+    cluster: Arc<Cluster>,
+    group: String,
+    topic: String,
+    partitions: usize,
+    sources: BTreeSet<String>,
+}
+
+impl DeadLetters {
+    /// `None` if neither `topic` nor the group names a dead-letter topic.
+    pub async fn open(
+        cluster: Arc<Cluster>,
+        group: &str,
+        mut topic: Option<String>,
+    ) -> Result<Option<Self>, Error> {
+        let admin = Admin::new(Arc::clone(&cluster));
+        if topic.is_none() {
+            let entry = admin
+                .describe_group_configs(group)
+                .await?
+                .into_iter()
+                .find(|it| it.name == TOPIC_CONFIG);
+            topic = entry
+                .and_then(|it| Some(it.value?.trim().to_owned()))
+                .filter(|name| !name.is_empty());
+        }
+        let Some(topic) = topic else { return Ok(None) };
+        let partitions = cluster.require_topic(&topic).await?.partitions.len();
+        let sources =
+            admin.share_offsets(group).await?.into_keys().map(|(topic, _)| topic).collect();
+        Ok(Some(Self { cluster, group: group.to_owned(), topic, partitions, sources }))
+    }
+
+    pub fn topic(&self) -> &str {
+        &self.topic
+    }
+
+    /// The topics that the group consumes. Whoever can write a dead letter must not choose another.
+    pub fn sources(&self) -> &BTreeSet<String> {
+        &self.sources
+    }
+
+    async fn log(&self, partition: i32) -> Result<Log, Error> {
+        Log::open(&self.cluster, &(self.topic.clone(), partition), Isolation::ReadCommitted).await
+    }
+
+    /// Shows `visit` the letters that were not redriven, until it returns false.
+    pub async fn list(
+        &self,
+        visit: &mut (dyn FnMut(Letter) -> bool + Send),
+    ) -> Result<(), Stopped> {
+        let mut entries =
+            Ledger::open(&self.cluster, &self.group, &self.topic, false).await?.read().await?;
+        for partition in (0..).take(self.partitions) {
+            let mut done = entries.remove(&partition).unwrap_or_default().done;
+            let mut pending = Pending::new(&self.log(partition).await?, &done).await?;
+            while let Some(letter) = pending.next(&self.group, &mut done).await? {
+                if !visit(letter) {
+                    return Ok(());
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Stops at the present end, because a record that fails again returns as a new dead letter.
+    pub fn redrive<'a>(
+        &'a self,
+        options: Options,
+        progress: &'a (dyn Fn(&Report) + Sync),
+    ) -> futures::future::BoxFuture<'a, Result<Report, Stopped>> {
+        Box::pin(run::run(self, options, progress))
+    }
+}

@@ -1,0 +1,240 @@
+//! One run, a partition of the dead-letter topic at a time.
+
+use super::intent::{Intent, Refusal};
+use super::ledger::{Entry, Ledger};
+use super::letters::{Done, Letter, Pending};
+use super::log::{Log, Stored};
+use super::source::Sources;
+use super::{DeadLetters, Options, Report, Row, Skip, Stopped};
+use crate::client::Error;
+use crate::client::admin::TopicPartition;
+use crate::client::consumer::ConsumerRecord;
+use crate::client::partitioner::Partitioner;
+use crate::protocol::ErrorCode;
+use crate::protocol::records::record_bytes;
+use crate::types::Offset;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Instant;
+
+/// Dead letters whose records are in memory together. Their offsets fit an offset's metadata.
+const CHUNK_LETTERS_MAX: usize = 180;
+
+/// Bytes of a batch, unless one record is larger.
+const BATCH_BYTES_MAX: usize = 512 * 1024;
+
+struct Pass<'a> {
+    of: &'a DeadLetters,
+    options: Options,
+    ledger: &'a mut Ledger,
+    report: &'a mut Report,
+    sources: Sources,
+    partition: i32,
+    done: Done,
+}
+
+fn bytes(record: &ConsumerRecord) -> usize {
+    record_bytes(record.key.as_deref(), record.value.as_deref(), &record.headers)
+}
+
+pub(super) async fn run(
+    of: &DeadLetters,
+    options: Options,
+    progress: &(dyn Fn(&Report) + Sync),
+) -> Result<Report, Stopped> {
+    let mut ledger = Ledger::open(&of.cluster, &of.group, &of.topic, !options.is_dry_run).await?;
+    let (mut entries, mut report, mut logs) = (ledger.read().await?, Report::default(), Vec::new());
+    for partition in (0..).take(of.partitions) {
+        logs.push((partition, of.log(partition).await?));
+    }
+    for (partition, log) in logs {
+        let Entry { done, intent } = entries.remove(&partition).unwrap_or_default();
+        let sources = Sources::new(Arc::clone(&of.cluster), options.forces);
+        let mut pass = Pass {
+            of,
+            options,
+            ledger: &mut ledger,
+            report: &mut report,
+            sources,
+            partition,
+            done,
+        };
+        if let Some(intent) = intent {
+            pass.complete(&log, &intent).await?;
+        }
+        // Also shows a missing permission before a record is written.
+        pass.done.add(Offset::ZERO..log.offsets().start);
+        pass.ledger.save(partition, &pass.done).await?;
+        let mut pending = Pending::new(&log, &pass.done).await?;
+        while let chunk = pass.next_chunk(&mut pending).await?
+            && !chunk.is_empty()
+        {
+            if options.deadline.is_some_and(|at| at <= Instant::now()) {
+                pass.report.has_more = true;
+                break;
+            }
+            for (target, letters) in chunk {
+                pass.send(&target, letters).await?;
+            }
+            progress(pass.report);
+        }
+        pass.ledger.conclude(partition, pass.done).await?;
+    }
+    // If this fails, the intents expire later.
+    ledger.close().await;
+    Ok(report)
+}
+
+impl Pass<'_> {
+    /// Finds the last batch of an interrupted run, or sends it again: it may still be on its way.
+    async fn complete(&mut self, log: &Log, intent: &Intent) -> Result<(), Error> {
+        if intent.letters.iter().all(|at| self.done.next_open(*at) > *at) {
+            return Ok(());
+        }
+        if intent.is_written(&self.of.cluster).await? {
+            intent.letters.iter().for_each(|at| self.done.add(*at..at.next()));
+            return Ok(());
+        }
+        let mut letters = Vec::new();
+        for stored in log.records(intent.letters.iter().copied().collect()).await?.into_values() {
+            if let Some(letter) = Letter::of(&self.of.group, stored)
+                && self.done.next_open(letter.record.offset) == letter.record.offset
+                && self.target(&letter).await?.as_ref() == Some(&intent.target)
+            {
+                letters.push(letter);
+            }
+        }
+        if self.options.is_dry_run || letters.len() < intent.letters.len() {
+            return Ok(());
+        }
+        let records: Result<Vec<_>, _> =
+            self.sources.resolve(&intent.target, &letters).await?.into_iter().collect();
+        if let Ok(records) = records
+            && intent.write(&self.of.cluster, &records).await?.is_none()
+        {
+            letters.iter().for_each(|letter| self.count(letter, Ok(())));
+        }
+        Ok(())
+    }
+
+    /// `None` if the group does not consume its topic.
+    async fn target(&self, letter: &Letter) -> Result<Option<TopicPartition>, Error> {
+        let (name, partition) = &letter.source;
+        if !self.of.sources.contains(name) {
+            return Ok(None);
+        }
+        let topic = match self.of.cluster.topic(name) {
+            Some(topic) => topic,
+            None => self.of.cluster.require_topic(name).await?,
+        };
+        if topic.partition(*partition).is_some() {
+            return Ok(Some(letter.source.clone()));
+        }
+        // The topic was created again with fewer partitions.
+        let by_key =
+            Partitioner::Murmur2.by_key(letter.record.key.as_deref(), topic.partitions.len());
+        Ok(Some((name.clone(), by_key.map_or(0, |it| it.0))))
+    }
+
+    async fn next_chunk(
+        &mut self,
+        pending: &mut Pending,
+    ) -> Result<BTreeMap<TopicPartition, Vec<Letter>>, Error> {
+        let (mut chunk, mut count, mut size) = (BTreeMap::<_, Vec<_>>::new(), 0, 0);
+        while count < CHUNK_LETTERS_MAX
+            && size < 16 * BATCH_BYTES_MAX
+            && let Some(letter) = pending.next(&self.of.group, &mut self.done).await?
+        {
+            if let Some(target) = self.target(&letter).await? {
+                (count, size) = (count + 1, size + bytes(&letter.record));
+                chunk.entry(target).or_default().push(letter);
+                continue;
+            }
+            // ACLs hide a topic from the group's offsets too.
+            if !self.report.foreign.contains_key(&letter.source.0)
+                && let Err(error) = self.of.cluster.require_topic(&letter.source.0).await
+                && error.code() == Some(ErrorCode::TopicAuthorizationFailed)
+            {
+                return Err(error);
+            }
+            if self.options.discards {
+                self.done.add(letter.record.offset..letter.record.offset.next());
+            }
+            *self.report.foreign.entry(letter.source.0).or_default() += 1;
+        }
+        Ok(chunk)
+    }
+
+    async fn send(&mut self, target: &TopicPartition, letters: Vec<Letter>) -> Result<(), Stopped> {
+        let (resolved, mut valid) = (self.sources.resolve(target, &letters).await?, Vec::new());
+        for (letter, record) in letters.iter().zip(resolved) {
+            match record {
+                Ok(record) if !self.options.is_dry_run => valid.push((letter, record)),
+                outcome => self.count(letter, outcome.map(drop)),
+            }
+        }
+        // The next batch is last. One that is too large, or refused as a whole, is halved.
+        let mut batches = vec![valid];
+        while let Some(mut batch) = batches.pop() {
+            if batch.is_empty() {
+                continue;
+            }
+            if batch.len() == 1
+                || batch.iter().map(|it| bytes(&it.1.0)).sum::<usize>() <= BATCH_BYTES_MAX
+            {
+                let Some(Refusal { cause, culprits }) = self.write(target, &batch).await? else {
+                    continue;
+                };
+                let (count, mut places) = (batch.len(), 0..);
+                for (letter, _) in batch.extract_if(.., |_| {
+                    count == 1 || places.next().is_some_and(|at| culprits.contains(&at))
+                }) {
+                    self.count(letter, Err(Skip::Refused));
+                }
+                if batch.len() < count {
+                    self.report.refusal.get_or_insert(cause);
+                }
+            }
+            batches.extend([batch.split_off(batch.len() / 2), batch]);
+        }
+        Ok(())
+    }
+
+    async fn write(
+        &mut self,
+        target: &TopicPartition,
+        batch: &[(&Letter, Stored)],
+    ) -> Result<Option<Refusal>, Stopped> {
+        let (letters, records): (_, Vec<_>) =
+            batch.iter().map(|(letter, record)| (letter.record.offset, record.clone())).unzip();
+        let intent = Intent::new(&self.of.cluster, target, letters).await?;
+        self.ledger.announce(self.partition, &self.done, &intent).await?;
+        let refusal = intent.write(&self.of.cluster, &records).await?;
+        if refusal.is_none() {
+            self.sources.note_own(intent.producer);
+            batch.iter().for_each(|(letter, _)| self.count(letter, Ok(())));
+            self.ledger.save(self.partition, &self.done).await?;
+        }
+        Ok(refusal)
+    }
+
+    fn count(&mut self, letter: &Letter, outcome: Result<(), Skip>) {
+        let (topic, partition) = letter.source.clone();
+        let row = self.report.rows.entry(letter.source.clone()).or_insert(Row {
+            topic,
+            partition,
+            ..Row::default()
+        });
+        row.dead_letters += 1;
+        match outcome {
+            Ok(()) => row.sent += usize::from(!self.options.is_dry_run),
+            Err(Skip::Missing) => row.missing += 1,
+            Err(Skip::Uncommitted) => row.uncommitted += 1,
+            Err(Skip::Superseded) => row.superseded += 1,
+            Err(Skip::Refused) => row.refused += 1,
+        }
+        if outcome.is_ok() || self.options.discards {
+            self.done.add(letter.record.offset..letter.record.offset.next());
+        }
+    }
+}

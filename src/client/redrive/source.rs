@@ -1,0 +1,166 @@
+//! Finds the records that dead letters stand for, and whether their topic should have them again.
+
+use super::Skip;
+use super::letters::Letter;
+use super::log::{Log, Stored};
+use crate::client::admin::{Resource, TopicPartition};
+use crate::client::consumer::Isolation;
+use crate::client::{Admin, Cluster, Error};
+use crate::protocol::ErrorCode;
+use crate::types::{Offset, ProducerId};
+use std::collections::{BTreeMap, BTreeSet};
+use std::hash::{DefaultHasher, Hasher as _};
+use std::ops::Range;
+use std::sync::Arc;
+
+/// Keys that are remembered from one chunk of letters to the next. Beyond that, each reads the log.
+const KEYS_MAX: usize = 1_000_000;
+
+fn hash(key: &[u8]) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    hasher.write(key);
+    hasher.finish()
+}
+
+/// The last record of each key in a part of a log: its offset, and whether it is a tombstone.
+#[derive(Default)]
+struct Latest {
+    offsets: Option<Range<Offset>>,
+    by_key: BTreeMap<u64, (Offset, bool)>,
+}
+
+/// The source topics, as one run sees them.
+pub(super) struct Sources {
+    cluster: Arc<Cluster>,
+    /// Whether records that are not valid are sent too.
+    forces: bool,
+    latest: BTreeMap<TopicPartition, Latest>,
+    /// This run's own records replace no others.
+    own: BTreeSet<ProducerId>,
+}
+
+impl Sources {
+    pub(super) fn new(cluster: Arc<Cluster>, forces: bool) -> Self {
+        Self { cluster, forces, latest: BTreeMap::new(), own: BTreeSet::new() }
+    }
+
+    pub(super) fn note_own(&mut self, producer: ProducerId) {
+        self.own.insert(producer);
+    }
+
+    /// `None` without the right to know.
+    async fn is_compacted(&self, topic: &str) -> Result<Option<bool>, Error> {
+        let admin = Admin::new(Arc::clone(&self.cluster));
+        match admin.describe_configs(&Resource::Topic(topic.to_owned()), false).await {
+            Err(error) if error.code() == Some(ErrorCode::TopicAuthorizationFailed) => Ok(None),
+            configs => {
+                let policy = configs?.into_iter().find(|it| it.name == "cleanup.policy");
+                Ok(policy.and_then(|it| it.value).map(|it| it.contains("compact")))
+            }
+        }
+    }
+
+    /// The record to send to `target` for each letter.
+    pub(super) async fn resolve(
+        &mut self,
+        target: &TopicPartition,
+        letters: &[Letter],
+    ) -> Result<Vec<Result<Stored, Skip>>, Error> {
+        let id = self.cluster.require_topic(&target.0).await?.id.to_string();
+        let is_compacted = self.is_compacted(&target.0).await?;
+        let mut wanted: BTreeSet<_> = letters.iter().map(|it| it.source_offset).collect();
+        let log = Log::open(&self.cluster, target, Isolation::ReadCommitted).await?;
+        let committed = log.records(wanted.clone()).await?;
+        wanted.retain(|offset| !committed.contains_key(offset));
+        let uncommitted = Log::open(&self.cluster, target, Isolation::ReadUncommitted)
+            .await?
+            .records(wanted)
+            .await?;
+        // Each with the offset from which another record of its key replaces it.
+        let resolve = |letter: &Letter| {
+            let at = letter.source_offset;
+            let is_same_topic = letter.source_id.as_ref().is_none_or(|it| *it == id);
+            // A restore changes the topic's id too, but keeps the records and their timestamps.
+            let is_it = |(found, _): &&Stored| {
+                letter.source == *target
+                    && match letter.has_copy() {
+                        true => {
+                            (&found.key, &found.value) == (&letter.record.key, &letter.record.value)
+                        }
+                        false => is_same_topic || found.timestamp <= letter.record.timestamp,
+                    }
+            };
+            let found = committed.get(&at).or(uncommitted.get(&at)).filter(is_it);
+            let doubt = match found {
+                Some(_) => uncommitted.contains_key(&at).then_some(Skip::Uncommitted),
+                None if !letter.has_copy() => return Err(Skip::Missing),
+                None if letter.was_uncommitted => Some(Skip::Uncommitted),
+                // Its key's tombstone may be gone by now.
+                None => (is_same_topic && is_compacted.unwrap_or(log.offsets().contains(&at)))
+                    .then_some(Skip::Superseded),
+            };
+            if let Some(skip) = doubt.filter(|_| !self.forces) {
+                return Err(skip);
+            }
+            Ok(found.map_or_else(
+                || ((letter.record.clone(), letter.compression), Offset::ZERO),
+                |it| (it.clone(), at.next()),
+            ))
+        };
+        let mut all: Vec<_> = letters.iter().map(resolve).collect();
+        let keys: Vec<_> = all
+            .iter()
+            .flatten()
+            .filter_map(|((record, _), from)| Some((*from, hash(record.key.as_ref()?))))
+            .collect();
+        if let Some(&(from, _)) =
+            keys.iter().min().filter(|_| !self.forces && is_compacted != Some(false))
+        {
+            let wanted = keys.iter().map(|it| it.1).collect();
+            let latest = self.read_keys(target, &log, from, &wanted).await?;
+            for one in &mut all {
+                if let Ok(((record, _), from)) = one
+                    && let Some(&(at, is_tombstone)) =
+                        record.key.as_ref().and_then(|key| latest.by_key.get(&hash(key)))
+                    && at >= *from
+                    && (is_tombstone || is_compacted.is_some())
+                {
+                    *one = Err(Skip::Superseded);
+                }
+            }
+        }
+        Ok(all.into_iter().map(|one| one.map(|(stored, _)| stored)).collect())
+    }
+
+    /// Reads up to the end of the log. The result has at least the wanted keys.
+    async fn read_keys(
+        &mut self,
+        target: &TopicPartition,
+        log: &Log,
+        from: Offset,
+        wanted: &BTreeSet<u64>,
+    ) -> Result<&Latest, Error> {
+        if self.latest.values().map(|it| it.by_key.len()).sum::<usize>() >= KEYS_MAX {
+            self.latest.clear();
+        }
+        let latest = self.latest.entry(target.clone()).or_default();
+        let known = latest.offsets.take().filter(|it| it.start <= from).unwrap_or(from..from);
+        let mut consumer = log.consumer(known.end).await?;
+        while let Some(batch) = consumer.next().await? {
+            if self.own.contains(&batch.header.producer_id) {
+                continue;
+            }
+            for record in batch {
+                let record = record?;
+                let key = record
+                    .key
+                    .as_deref()
+                    .map(hash)
+                    .filter(|key| latest.by_key.len() < KEYS_MAX || wanted.contains(key));
+                latest.by_key.extend(key.map(|key| (key, (record.offset, record.value.is_none()))));
+            }
+        }
+        latest.offsets = Some(known.start..log.offsets().end);
+        Ok(latest)
+    }
+}

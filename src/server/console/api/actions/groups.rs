@@ -1,0 +1,52 @@
+//! Deletes groups, and redrives dead letters.
+
+use super::{Call, Error, audited};
+use crate::client::redrive::{Options, TOPIC_CONFIG};
+use crate::console::api::dead_letters;
+use crate::console::fields::Fields;
+use crate::limits::console::REQUEST_MS_MAX;
+use crate::security::access::{Operation, Resource};
+use crate::types::queues::REDRIVE_PREFIX;
+use serde_json::{Value, json};
+use std::time::{Duration, Instant};
+
+pub(super) async fn delete(call: &Call<'_>, body: &Value) -> Result<Value, Error> {
+    let group = Fields::of(body, &["group"])?.required("group")?;
+    call.may.require(Operation::Delete, Resource::group(group), "delete this group")?;
+    let session = call.session().await?;
+    audited(call, "delete-group", &[format!("group {group}")], session.admin.delete_group(group))
+        .await?;
+    Ok(json!({}))
+}
+
+pub(super) async fn redrive(call: &Call<'_>, body: &Value) -> Result<Value, Error> {
+    let fields = Fields::of(body, &["group", "force", "discard_skipped"])?;
+    let group = fields.required("group")?;
+    let options = Options {
+        is_dry_run: false,
+        forces: fields.flag("force")?,
+        discards: fields.flag("discard_skipped")?,
+        deadline: Some(Instant::now() + Duration::from_millis(REQUEST_MS_MAX / 2)),
+    };
+    let letters = dead_letters::open(call, group).await?;
+    let letters =
+        letters.ok_or_else(|| Error::BadRequest(format!("the group has no {TOPIC_CONFIG}")))?;
+    let what = "redrive these dead letters";
+    call.may.require(
+        Operation::Read,
+        Resource::group(&format!("{REDRIVE_PREFIX}{group}")),
+        what,
+    )?;
+    for topic in letters.sources() {
+        call.may.require(Operation::Read, Resource::topic(topic), what)?;
+        call.may.require(Operation::Write, Resource::topic(topic), what)?;
+    }
+    let run = async { letters.redrive(options, &|_| ()).await.map_err(dead_letters::cause) };
+    let report = audited(call, "redrive", &[format!("group {group}")], run).await?;
+    Ok(json!({
+        "partitions": Vec::from_iter(report.rows.values()),
+        "foreign": report.foreign.values().sum::<usize>(),
+        "refusal": report.refusal.map(|error| error.to_string()),
+        "has_more": report.has_more,
+    }))
+}

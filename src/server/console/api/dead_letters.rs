@@ -1,0 +1,78 @@
+//! A share group's dead letters that were not redriven. The records' resource has their contents.
+
+use super::{Call, Error, to_json};
+use crate::client;
+use crate::client::redrive::{DeadLetters, Letter, Stopped};
+use crate::protocol::ErrorCode;
+use crate::security::access::{Operation, Resource};
+use crate::types::queues::REDRIVE_PREFIX;
+use serde_json::json;
+use std::sync::Arc;
+
+/// `None` if the group has no dead-letter topic.
+pub(super) async fn open(call: &Call<'_>, group: &str) -> Result<Option<DeadLetters>, Error> {
+    call.may.require(Operation::Describe, Resource::group(group), "describe this group")?;
+    call.may.require(
+        Operation::DescribeConfigs,
+        Resource::group(group),
+        "see this group's configs",
+    )?;
+    let letters =
+        DeadLetters::open(Arc::clone(&call.session().await?.cluster), group, None).await?;
+    if let Some(letters) = &letters {
+        call.may.require(
+            Operation::Read,
+            Resource::topic(letters.topic()),
+            "read the dead letters",
+        )?;
+        call.may.require(
+            Operation::Describe,
+            Resource::group(&format!("{REDRIVE_PREFIX}{group}")),
+            "see which letters were redriven",
+        )?;
+    }
+    Ok(letters)
+}
+
+pub(super) fn cause(error: Stopped) -> client::Error {
+    match error {
+        Stopped::Client(error) => error,
+        Stopped::Transaction(error) => {
+            let code = error
+                .cause()
+                .and_then(client::Error::code)
+                .unwrap_or(ErrorCode::CoordinatorNotAvailable);
+            client::Error::refused("the redrive", code, Some(&error.to_string()))
+        }
+    }
+}
+
+pub(super) async fn list(call: &Call<'_>) -> Result<String, Error> {
+    call.check_exposure()?;
+    let params = call.params(&["id", "skip", "limit"])?;
+    let id = params.text("id").ok_or_else(|| Error::BadRequest("id is required".to_owned()))?;
+    let (skip, limit) = (params.number("skip", 0..=1_000_000)?.unwrap_or(0), params.limit()?);
+    let (letters, mut rows, mut seen) = (open(call, id).await?, Vec::new(), 0);
+    let mut visit = |letter: Letter| {
+        if (skip..skip + limit).contains(&seen) {
+            rows.push(json!({
+                "partition": letter.record.partition,
+                "offset": letter.record.offset.0,
+                "timestamp": letter.record.timestamp.0,
+                "source_topic": format!("{:.249}", letter.source.0),
+                "source_partition": letter.source.1,
+                "source_offset": letter.source_offset.0,
+                "deliveries": letter.deliveries,
+                "cause": letter.cause.as_ref().map(|it| format!("{it:.500}")),
+                "has_copy": letter.has_copy(),
+            }));
+        }
+        seen += 1;
+        seen <= skip + limit
+    };
+    if let Some(letters) = &letters {
+        letters.list(&mut visit).await.map_err(cause)?;
+    }
+    let topic = letters.as_ref().map(DeadLetters::topic);
+    to_json(&json!({ "topic": topic, "letters": rows, "has_more": seen > skip + limit }))
+}

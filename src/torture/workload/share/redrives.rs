@@ -1,0 +1,41 @@
+//! An operator who redrives dead letters, and is often interrupted.
+
+use super::Run;
+use crate::client::redrive::{DeadLetters, Options, Stopped};
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+use tokio::time::{sleep, timeout};
+
+const RUN_MS_MAX: u64 = 10_000;
+
+impl Run {
+    pub(super) async fn keep_redriving(self) {
+        let (mut chance, mut usual_ms) = (self.chance(), 0);
+        while self.rest().await {
+            sleep(Duration::from_millis(chance.below(3_000))).await;
+            let limit_ms = if chance.chance(60) { chance.below(usual_ms + 1) } else { RUN_MS_MAX };
+            let begun = Instant::now();
+            match timeout(Duration::from_millis(limit_ms), self.redrive()).await {
+                Ok(Ok(())) => usual_ms = begun.elapsed().as_millis() as u64,
+                _ => self.reached("redrive interrupted"),
+            }
+        }
+    }
+
+    pub(super) async fn redrive(&self) -> Result<(), Stopped> {
+        if self.share.has_waiting_jobs.load(Ordering::Relaxed)
+            && let Some(letters) = DeadLetters::open(
+                self.cluster().await?,
+                &self.name(),
+                Some(self.dead_letter_topic()),
+            )
+            .await?
+        {
+            let options = Options { discards: self.queue.is_compacted, ..Options::default() };
+            if letters.redrive(options, &|_| ()).await?.total(|row| row.sent) > 0 {
+                self.reached("dead letters redriven");
+            }
+        }
+        Ok(())
+    }
+}

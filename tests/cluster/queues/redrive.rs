@@ -1,0 +1,158 @@
+//! A dead letter is written whatever its size, and goes back once if its topic should have it.
+
+use super::jobs::{Jobs, LETTERS, batch, noise};
+use crate::common::cluster::block_on;
+use crate::common::load::native;
+use crate::common::share::{OK, offset_at};
+use crate::common::wire::{eventually, idempotent};
+use crate::common::{commands, msg};
+use purlin::client::{ProducerRecord, TransactionOptions, TransactionalProducer};
+use purlin::protocol::records::Compression;
+use purlin::types::Offset;
+use serde_json::Value;
+use std::process::Stdio;
+
+fn redrive(jobs: &Jobs, flags: &str) -> Value {
+    jobs.cluster.json(format!("group redrive workers {flags}").trim_end())[0].clone()
+}
+
+#[test]
+fn letters_around_a_refused_one_go_back_once_at_either_isolation_level() {
+    let mut jobs = Jobs::start(1, &[], &LETTERS);
+    for at in 0..52 {
+        jobs.add(&at.to_string(), &noise(if at == 50 { 300_000 } else { 9 }));
+    }
+    jobs.reject(52);
+    jobs.cluster.output("topic alter jobs -c max.message.bytes=100000");
+    for _ in 0..3 {
+        let said = jobs.cluster.command(&["group", "redrive", "workers"]).expect_err("a refusal");
+        assert!(said.contains("max.message.bytes"), "{said}");
+    }
+    assert_eq!(jobs.records(52).len(), 51);
+    jobs.cluster.output("topic alter jobs -c max.message.bytes=1000000");
+    assert_eq!(redrive(&jobs, "")["sent"], 1);
+    let keys = (0..52).chain(0..50).chain([51, 50]).map(|key| key.to_string() + ",");
+    assert_eq!(jobs.cluster.output("consume jobs -e -q -f %k,"), String::from_iter(keys));
+    assert_eq!(redrive(&jobs, ""), Value::Null);
+}
+
+#[test]
+fn killed_and_concurrent_runs_send_each_letter_once() {
+    let mut jobs = Jobs::start(1, &[], &LETTERS[..1]);
+    let keys = Vec::from_iter((0..3_000).map(|key| key.to_string()));
+    jobs.queue.produce(batch(Compression::Lz4, keys.iter().map(|key| (&**key, &b"job"[..], None))));
+    jobs.reject(3_000);
+    for step in 0..6 {
+        let mut command =
+            commands::purlin_at(&jobs.cluster.bootstrap(), &["group", "redrive", "workers"]);
+        command.stdout(Stdio::null()).stderr(Stdio::null());
+        let mut runs = [(); 2].map(|()| command.spawn().expect("started"));
+        eventually(|| {
+            let are_over = runs.iter_mut().all(|run| run.try_wait().expect("a status").is_some());
+            (are_over
+                || offset_at(&mut jobs.queue.client, &jobs.queue.topic, -1) > 3_000 + 400 * step)
+                .then_some(())
+        });
+        for mut run in runs {
+            run.kill().and_then(|()| run.wait()).expect("ended");
+        }
+    }
+    redrive(&jobs, "");
+    assert!(jobs.records(3_000).into_iter().filter_map(|it| it.key).eq(keys));
+}
+
+#[test]
+fn an_interrupted_batch_counts_once_whether_it_arrives_before_the_next_run_or_after() {
+    let mut jobs = Jobs::start(1, &[], &LETTERS);
+    jobs.add("k", b"job");
+    jobs.reject(1);
+    for (end, is_late) in [(1, false), (2, true)] {
+        let producer = jobs.queue.client.producer_id();
+        let committed_metadata = Some(format!("jobs 0 {} {end} 0", producer.0).into());
+        let partitions = vec![msg!(offset_commit::OffsetCommitPartition {
+            committed_offset: Offset(0),
+            committed_metadata
+        })];
+        let topics = vec![msg!(offset_commit::OffsetCommitTopic {
+            name: "dlq.jobs".into(),
+            partitions
+        })];
+        let intent = msg!(offset_commit::OffsetCommitRequest {
+            group_id: "purlin-redriving-workers".into(),
+            topics
+        });
+        assert_eq!(jobs.queue.client.call(&intent, 8).topics[0].partitions[0].error_code, OK);
+        if is_late {
+            assert_eq!(redrive(&jobs, "")["sent"], 1);
+        }
+        jobs.queue.produce(idempotent(producer, 0, 0, 1));
+        assert_eq!((redrive(&jobs, ""), jobs.records(end).len()), (Value::Null, 1));
+        jobs.cluster.output("group delete purlin-redrive-workers");
+    }
+}
+
+#[test]
+fn a_letter_that_was_skipped_for_a_recreated_topic_goes_back_later() {
+    let mut jobs = Jobs::start(1, &[], &LETTERS);
+    jobs.add("k", b"old");
+    jobs.reject(1);
+    jobs.cluster.output("topic delete jobs");
+    jobs.cluster.create_topic("jobs", 1, 1, &[]);
+    assert_eq!(redrive(&jobs, ""), Value::Null);
+    jobs.cluster.output("group seek workers --to earliest --topic jobs");
+    assert_eq!(redrive(&jobs, "")["sent"], 1);
+    assert_eq!(jobs.cluster.output("consume jobs -e -q"), "old\n");
+}
+
+#[test]
+fn an_aborted_record_goes_back_only_by_force_even_after_retention() {
+    let mut jobs = Jobs::start(1, &[], &LETTERS);
+    block_on(async {
+        let cluster = native::connect(&jobs.cluster.bootstrap(), super::PATIENCE).await;
+        let mut producer = TransactionalProducer::init(cluster, TransactionOptions::new("t"))
+            .await
+            .expect("a producer");
+        producer.begin().await.expect("begun");
+        let sent = producer.send(ProducerRecord::new("jobs".into(), "aborted")).await;
+        sent.expect("sent").wait().await.expect("written");
+        producer.abort().await.expect("aborted");
+    });
+    jobs.reject(1);
+    for start in [0, 1] {
+        jobs.queue.delete_records(start);
+        let row = redrive(&jobs, "");
+        assert_eq!([&row["sent"], &row["uncommitted"]], [0, 1]);
+    }
+    assert_eq!(redrive(&jobs, "--force")["sent"], 1);
+    assert_eq!(jobs.cluster.output("consume jobs -e -q"), "aborted\n");
+}
+
+#[test]
+fn a_key_that_was_deleted_or_replaced_does_not_return() {
+    let mut jobs = Jobs::start(1, &[("cleanup.policy", "compact")], &LETTERS);
+    for key in ["deleted", "replaced", "kept"] {
+        jobs.add(key, b"old");
+    }
+    jobs.reject(3);
+    jobs.add("deleted", b"");
+    jobs.add("replaced", b"new");
+    redrive(&jobs, "");
+    assert_eq!(Vec::from_iter(jobs.records(5).into_iter().filter_map(|it| it.key)), ["kept"]);
+    assert_eq!(redrive(&jobs, "--discard-skipped")["superseded"], 2);
+    assert_eq!(redrive(&jobs, "--force"), Value::Null);
+}
+
+#[test]
+fn a_job_that_is_too_large_for_a_letter_gets_one_and_goes_back_whole() {
+    let mut jobs = Jobs::start(1, &[], &LETTERS);
+    let values = [vec![b'x'; 1_500_000], noise(1_048_450)];
+    jobs.queue.produce(batch(Compression::Zstd, [("k", &*values[0], None)]));
+    jobs.add("k", &values[1]);
+    jobs.reject(2);
+    let letters = jobs.cluster.output("consume dlq.jobs -e -q -o jsonl");
+    let shapes =
+        letters.lines().map(|it| (it.len() > 1_500_000, it.contains("omitted: too large")));
+    assert_eq!(Vec::from_iter(shapes), [(true, false), (false, true)]);
+    assert_eq!(redrive(&jobs, "")["sent"], 2);
+    assert!(jobs.records(2).into_iter().filter_map(|it| it.value).eq(values));
+}

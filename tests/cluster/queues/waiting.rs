@@ -1,0 +1,220 @@
+//! Jobs that wait for their time, their retry, their key or their letter hold back no others.
+
+use super::jobs::{Jobs, batch, noise};
+use super::{join, shown, take, write_to};
+use crate::common::cluster::{Cluster, block_on};
+use crate::common::share::{
+    ACCEPT, Got, Member, OK, REJECT, RELEASE, acks, got, keyed, records_in, row_of,
+};
+use crate::common::wire::{eventually, now};
+use purlin::protocol::records::{BatchBuilder, BatchHeader, Compression};
+use purlin::types::TimestampMs;
+
+const ORDERED: (&str, &str) = ("purlin.share.ordering", "key");
+const DELAYS: (&str, &str) = ("purlin.share.delay.enable", "true");
+const LONG_BACKOFF: (&str, &str) = ("purlin.share.retry.backoff.ms", "300000");
+const HOUR_MS: i64 = 3_600_000;
+
+/// The next records, through a change of leader.
+fn next(member: &mut Member) -> Got {
+    eventually(|| {
+        let request = member.fetch_request(9, 100);
+        let response = member.call(&request);
+        (!row_of(&response).acquired_records.is_empty()).then(|| got(&response))
+    })
+}
+
+#[test]
+fn key_order_outlasts_the_removal_of_a_follower_a_planned_move_and_a_restart() {
+    let mut jobs = Jobs::start(3, &[], &[ORDERED]);
+    let add = |jobs: &Jobs, node, keys: &[&str]| {
+        let batch = keyed(Compression::None, keys);
+        eventually(|| {
+            (jobs.client(node).produce(&jobs.queue.topic, batch.clone()).error_code == OK)
+                .then_some(())
+        });
+    };
+    // Another worker gets only a new job without a key.
+    let expect_held = |jobs: &Jobs, node, offset| {
+        add(jobs, node, &[""]);
+        let mut other = jobs.member(node);
+        assert_eq!(next(&mut other), [(offset..offset + 1, 1)]);
+        other.ack(offset..offset + 1, ACCEPT);
+    };
+    jobs.place("1,2,3");
+    add(&jobs, 1, &["k", "k"]);
+    let mut holder = jobs.member(1);
+    assert_eq!(next(&mut holder), [(0..1, 1)]);
+    jobs.place("1,2");
+    expect_held(&jobs, 1, 2);
+    jobs.place("2");
+    expect_held(&jobs, 2, 3);
+    (holder.client, holder.epoch) = (jobs.client(2), 0);
+    assert_eq!(holder.poll(9), []);
+    holder.ack(0..1, ACCEPT);
+    assert_eq!(next(&mut holder), [(1..2, 1)]);
+    assert!(jobs.cluster.node(2).terminate().success());
+    jobs.cluster.restart(2);
+    expect_held(&jobs, 2, 4);
+}
+
+#[test]
+fn a_job_costs_its_own_bytes_and_not_those_of_its_batch() {
+    let mut jobs = Jobs::start(1, &[], &[ORDERED]);
+    let values = noise(900_000);
+    for (half, compression) in values.chunks(450_000).zip([Compression::None, Compression::Zstd]) {
+        jobs.queue
+            .produce(batch(compression, half.chunks(1_000).map(|value| ("hot", value, None))));
+    }
+    jobs.add("fresh", b"job");
+    let (mut member, mut order) = (jobs.member(1), Vec::new());
+    for _ in 0..=900 {
+        let request = member.fetch_request(1, 30_000);
+        let sent = row_of(&member.call(&request)).records;
+        assert!(sent.len() < 1_100, "{} bytes", sent.len());
+        BatchHeader::parse_checked(&sent).expect("a valid batch");
+        let (offset, record) = records_in(&sent).remove(0);
+        assert_eq!(
+            record.value.as_deref(),
+            values.chunks(1_000).nth(offset as usize).or(Some(b"job"))
+        );
+        member.ack(offset..offset + 1, ACCEPT);
+        order.push(offset);
+    }
+    assert!(order[..10].contains(&900), "{order:?}");
+}
+
+#[test]
+fn jobs_go_on_behind_a_failing_key() {
+    let mut jobs = Jobs::start(1, &[], &[ORDERED, LONG_BACKOFF]);
+    jobs.queue.produce(keyed(Compression::None, &vec!["hot"; 40_000]));
+    let mut member = jobs.member(1);
+    Jobs::work(&mut member, 1, RELEASE);
+    jobs.add("other", b"job");
+    assert_eq!(next(&mut member), [(40_000..40_001, 1)]);
+    jobs.queue.expect_metric(jobs.admin(), "behind_key_records", 39_999);
+}
+
+#[test]
+fn jobs_go_on_behind_letters_that_cannot_be_written() {
+    let mut jobs = Jobs::start(1, &[], &[("errors.deadletterqueue.topic.name", "dlq.later")]);
+    jobs.queue.fill(20, 1_000);
+    Jobs::work(&mut jobs.member(1), 20_000, REJECT);
+    jobs.expect_finding("dead_letters_blocked");
+    jobs.cluster.create_topic(
+        "dlq.later",
+        1,
+        1,
+        &[("errors.deadletterqueue.group.enable", "true")],
+    );
+    jobs.queue.expect_progress(20_000, 0);
+    assert_eq!(jobs.cluster.output("consume dlq.later -e -q -f .").len(), 20_000);
+}
+
+#[test]
+fn jobs_go_on_behind_many_in_back_off_which_survive_a_crash_and_a_restore() {
+    let mut jobs = Jobs::start(1, &[], &[LONG_BACKOFF]);
+    jobs.queue.fill(70, 1_000);
+    let mut member = jobs.member(1);
+    for first in (0..70_000).step_by(2_000) {
+        assert_eq!(member.poll(2_000), [(first..first + 2_000, 1)]);
+        assert_eq!(
+            member.try_ack(&[acks(first..first + 2_000, &[RELEASE, ACCEPT].repeat(1_000))]),
+            OK
+        );
+    }
+    jobs.add("fresh", b"job");
+    jobs.cluster.node(1).kill_nine();
+    jobs.cluster.restart(1);
+    assert_eq!(next(&mut jobs.member(1)), [(70_000..70_001, 1)]);
+    super::wait_for_lag(&jobs.cluster, "workers", 35_001);
+
+    let (folder, restored) = (crate::common::scratch("waiting-"), Cluster::start(1));
+    jobs.cluster.output(&format!("cluster backup {}/b", folder.path().display()));
+    restored.output(&format!("cluster restore {}/b", folder.path().display()));
+    let offsets = restored.output("consume jobs --share workers -e -q -f %o,");
+    assert!(offsets == String::from_iter((0..=35_000).map(|at| (2 * at).to_string() + ",")));
+}
+
+#[test]
+fn health_says_when_no_more_jobs_can_wait() {
+    let mut jobs = Jobs::start(1, &[], &[ORDERED]);
+    for _ in 0..3 {
+        jobs.queue.produce(keyed(Compression::None, &vec!["hot"; 40_000]));
+    }
+    jobs.cluster.node(1).kill_nine();
+    jobs.cluster.node(1).restart_with(&["--set=purlin.memory.bytes=134217728"]);
+    assert_eq!(next(&mut jobs.member(1)), [(0..1, 1)]);
+    jobs.expect_finding("share_waiting_full");
+}
+
+#[test]
+fn retention_is_announced_and_its_victims_are_counted() {
+    let mut jobs = Jobs::start(1, &[("retention.ms", "36000000")], &[]);
+    let mut old = BatchBuilder::new(Compression::None);
+    for _ in 0..10 {
+        old.append(TimestampMs(now().0 - 9 * HOUR_MS), None, Some(b"job"), &[]);
+    }
+    jobs.queue.produce(old.build());
+    Jobs::work(&mut jobs.member(1), 3, ACCEPT);
+    jobs.expect_finding("offset 3 is near retention.ms");
+    jobs.cluster.output("topic alter jobs -c retention.ms=-1 -c retention.bytes=100");
+    jobs.expect_finding("offset 3 is near retention.bytes");
+    jobs.cluster.output("topic alter jobs -c retention.ms=1000");
+    jobs.queue.expect_metric(jobs.admin(), "expired_records_total", 7);
+    jobs.expect_finding("share_records_expired");
+}
+
+#[test]
+fn an_idle_worker_takes_the_jobs_of_a_busy_ones_partition() {
+    let cluster = Cluster::start_with(1, &["--set=group.share.assignment.interval.ms=0"]);
+    cluster.create_topic("jobs", 2, 1, &[]);
+    cluster.output("group alter jobs -c share.auto.offset.reset=earliest -c share.record.lock.duration.ms=60000");
+    block_on(async {
+        write_to(&cluster, "jobs", 0, &["long"]).await;
+        let mut busy = join(&cluster, "jobs").await;
+        assert_eq!(shown(&take(&mut busy, 1).await), ["long/1"]);
+        let mut idle = join(&cluster, "jobs").await;
+        for partition in 0..2 {
+            write_to(&cluster, "jobs", partition, &["short"]).await;
+        }
+        assert_eq!(shown(&take(&mut idle, 2).await), ["short/1"; 2]);
+    });
+}
+
+#[test]
+fn a_delayed_job_waits_through_a_crash_and_holds_back_only_its_key() {
+    let mut jobs = Jobs::start(1, &[], &[ORDERED, DELAYS]);
+    let times = [("a", "2100-01-01T00:00:00+02:00"), ("a", "0"), ("b", "soon"), ("c", "0")];
+    jobs.queue.produce(batch(
+        Compression::Gzip,
+        times.map(|(key, at)| (key, &b"job"[..], Some(at.to_owned()))),
+    ));
+    let mut member = jobs.member(1);
+    assert_eq!(next(&mut member), [(2..4, 1)]);
+    member.ack(2..4, ACCEPT);
+    jobs.expect_finding("share_delay_malformed");
+    jobs.expect_finding("offset 0 is delayed beyond retention.ms");
+    jobs.queue.expect_metric(jobs.admin(), "delayed_records", 1);
+
+    let folder = crate::common::scratch("delay-");
+    let file = folder.path().join("job").display().to_string();
+    std::fs::write(&file, "job\n").expect("written");
+    let produce =
+        |flag, value: &str| jobs.cluster.command(&["produce", "jobs", &file, flag, value]);
+    for (flag, value, cause) in [
+        ("--delay", "30d", "before their time"),
+        ("--delay", "10", "its unit"),
+        ("--at", "1900000000", "seconds"),
+    ] {
+        let said = produce(flag, value).expect_err(value);
+        assert!(said.contains(cause), "{said}");
+    }
+    let due = now().0 + 3_000;
+    produce("--at", &(due + HOUR_MS).to_string()).expect("produced");
+    produce("--delay", "3s").expect("produced");
+    jobs.cluster.node(1).kill_nine();
+    jobs.cluster.restart(1);
+    assert_eq!(next(&mut jobs.member(1)), [(5..6, 1)]);
+    assert!(now().0 >= due);
+}
