@@ -228,7 +228,7 @@ groups:
           runbook: docs/operating/MONITORING.md#purlinjobsatrisk
 
       - alert: PurlinQueueStalled
-        expr: max by (job, group, topic) (purlin_share_oldest_record_age_seconds unless purlin_share_backlog_records <= purlin_share_delayed_records + purlin_share_behind_key_records) > 3600 unless sum by (job, group, topic) (rate(purlin_share_accepted_records_total[15m])) > 0
+        expr: max by (job, group, topic) (purlin_share_oldest_record_age_seconds{group!~"purlin-redrive-.*"} unless purlin_share_backlog_records <= purlin_share_delayed_records + purlin_share_behind_key_records) > 3600 unless sum by (job, group, topic) (rate(purlin_share_accepted_records_total[15m])) > 0
         for: 15m
         labels:
           severity: warning

@@ -6,6 +6,7 @@ use crate::metadata::state::configs::named::Named;
 use crate::metadata::state::{self, Delta, TopicChange};
 use crate::protocol::Str;
 use crate::types::TopicId;
+use crate::types::{NodeId, PartitionIndex};
 
 /// The topics of one image.
 #[derive(Debug, Clone, Copy)]
@@ -30,6 +31,10 @@ impl Topics for ImageTopics<'_> {
 
     fn each_name(&self, each: &mut dyn FnMut(&str)) {
         self.0.topics().for_each(|topic| each(topic.name.as_str()));
+    }
+
+    fn leader(&self, topic: TopicId, index: PartitionIndex) -> Option<NodeId> {
+        self.0.topic_by_id(topic)?.partition(index)?.leader
     }
 
     fn is_single_node(&self) -> bool {

@@ -101,6 +101,8 @@ pub fn parse_float<F: FromStr + Into<f64> + Debug + Copy>(text: &str) -> Result<
     if !wide.is_finite() || (wide == 0.0 && !is_zero()) {
         return Err(format!("a {name} within its range"));
     }
+    // Data frames write whole numbers with this suffix.
+    let text = text.strip_suffix(".0").unwrap_or(text);
     if text.len() > f32::DIGITS as usize && !text.contains(['.', 'e', 'E']) {
         let whole = |text: &str| Decimal::parse(text)?.rescaled(0);
         if whole(text) != whole(&format!("{wide:.0}"))

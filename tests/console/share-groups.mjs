@@ -55,6 +55,7 @@ export async function shareGroups() {
     await run(['produce', 'mail', '-q'], 'gone\nbad\ngood\n')
     await run(['consume', 'mail', '--share', 'senders', '--from-beginning', '-e', '--filter', 'if .value == "good" then true else error end'])
     await run(['topic', 'delete-records', 'mail', '--before', '1'])
+    await run(['acl', 'add', '--user', 'olga', '--operation', 'all', '--transactional-id', 'purlin-redrive-senders'])
     await open('share-group?id=senders')
     await showsRow('mail-0 at 1', 'rejected by client')
     await look('dead-letters')

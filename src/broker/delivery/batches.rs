@@ -135,7 +135,9 @@ fn parse_time(value: &[u8]) -> Option<TimestampMs> {
             (time.as_millisecond(), time.subsec_nanosecond() % 1_000_000 > 0)
         }
     };
-    Some(TimestampMs(ms.saturating_add(has_fraction.into())))
+    // Epoch seconds would pass for a time in January 1970.
+    (!(1_000_000_000..5_000_000_000).contains(&ms))
+        .then_some(TimestampMs(ms.saturating_add(has_fraction.into())))
 }
 
 #[cfg(test)]
@@ -159,6 +161,7 @@ mod tests {
         for text in [
             "",
             "tomorrow",
+            "1800000000.5",
             "10m",
             "1.8e12",
             "2027-01-15",

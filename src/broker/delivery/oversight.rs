@@ -43,7 +43,7 @@ impl Delivery {
                 for queue in self.all() {
                     // A queue that is no longer led closes itself here.
                     let _ = queue.refresh().await;
-                    self.assess(&queue);
+                    self.assess(&queue).await;
                     if let Ok(mut reader) = queue.turn.try_lock() {
                         reader.recent.expire(self.host.clock.monotonic_ms());
                     }
@@ -51,7 +51,24 @@ impl Delivery {
                 }
             }
         };
+        let reporting = async {
+            loop {
+                let mut queues = self.all();
+                queues.retain(|queue| lock(&self.sessions).has_group(&queue.key.group));
+                let keys = queues
+                    .into_iter()
+                    .filter(|queue| queue.has_backlog())
+                    .map(|queue| queue.key.clone())
+                    .collect();
+                let interval = Duration::from_millis(REFRESH_MS);
+                let _ = tokio::join!(
+                    sleep(interval),
+                    tokio::time::timeout(interval, self.host.shares.report_backlogs(keys))
+                );
+            }
+        };
         tokio::select! {
+            () = reporting => {}
             () = stop.wait() => {}
             () = discovering => {}
             () = refreshing => {}
@@ -76,8 +93,8 @@ impl Delivery {
         }
     }
 
-    /// Finds out what retention has taken from a queue, and what it is about to take.
-    fn assess(&self, queue: &Queue) {
+    /// Finds out what retention and compaction have taken from a queue, or are about to.
+    async fn assess(&self, queue: &Queue) {
         let (host, image) = (&self.host, self.host.metadata.image());
         let (oldest, offsets, records) = {
             let mut inner = queue.lock();
@@ -104,6 +121,10 @@ impl Delivery {
         let bytes = (part * queue.partition.size_bytes().max(remote_bytes) as f64) as u64;
         let age_ms = if time.0 < 0 { 0 } else { host.clock.now().since(time).0 };
         queue.lock().hazards.assess(&config, &Backlog { oldest, age_ms, bytes });
+        if config.compact {
+            // A fetch reports what cannot be read.
+            let _ = queue.verify_delayed().await;
+        }
     }
 
     fn forget_retired(&self) {

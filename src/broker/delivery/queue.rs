@@ -37,6 +37,8 @@ pub(crate) struct Queue {
     retired: Arc<Mutex<Retired>>,
     inner: Mutex<Inner>,
     is_closed: AtomicBool,
+    /// It had no ready record at some time since the last report of backlogs.
+    pub(super) was_idle: AtomicBool,
     /// Held while a fetch reads, so that members do not all read the same batches.
     pub(super) turn: tokio::sync::Mutex<read::Reader>,
     pub(super) waiters: Arc<Waiters>,
@@ -209,6 +211,7 @@ impl Queue {
             retired: Arc::clone(&delivery.retired),
             inner: Mutex::new(inner),
             is_closed: AtomicBool::new(false),
+            was_idle: AtomicBool::new(true),
             turn: tokio::sync::Mutex::new(read::Reader {
                 sizes: read::Sizes::default(),
                 recent: Recent::new(Arc::clone(&delivery.batch_memory)),

@@ -15,6 +15,7 @@ use crate::types::{LeaderEpoch, Offset};
 use bytes::Bytes;
 use std::ops::Range;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::sync::oneshot;
 use tokio::time::timeout;
@@ -98,7 +99,25 @@ impl Queue {
 
     /// Whether a fetch may get records now.
     pub(crate) fn has_records(&self) -> Result<bool, Error> {
-        Ok(self.next_read()?.is_some())
+        let has_records = self.next_read()?.is_some();
+        self.was_idle.fetch_or(!has_records, Ordering::Relaxed);
+        Ok(has_records)
+    }
+
+    /// Whether it has had ready records ever since the last call.
+    pub(super) fn has_backlog(&self) -> bool {
+        let has_records = self.has_records() == Ok(true);
+        !self.was_idle.swap(!has_records, Ordering::Relaxed) && has_records
+    }
+
+    /// Looks for a few delayed records in a compacted log, since a removed one must free its key.
+    pub(super) async fn verify_delayed(&self) -> Result<(), Error> {
+        let Some(offset) = self.lock().state.next_to_verify() else { return Ok(()) };
+        let read =
+            self.read(offset, FIRST_READ_BYTES, true, Isolation::ReadUncommitted, None).await?;
+        let (scan, _) = self.unpack(read.is_compressed(), move || read.scan(offset)).await?;
+        self.lock().state.verify(&scan);
+        self.current().map(drop)
     }
 
     /// The bytes from the first deliverable record on, counted up to `enough`.

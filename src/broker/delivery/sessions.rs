@@ -93,6 +93,13 @@ fn hash(member: &str) -> u64 {
 }
 
 impl Sessions {
+    pub(super) fn has_group(&self, group: &Arc<str>) -> bool {
+        self.by_name
+            .range((Arc::clone(group), Arc::default())..)
+            .next()
+            .is_some_and(|(name, _)| name.0 == *group)
+    }
+
     fn next_id(&mut self) -> u64 {
         self.last_id += 1;
         self.last_id

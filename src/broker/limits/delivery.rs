@@ -25,8 +25,11 @@ pub(crate) const SCAN_RECORDS_MAX: usize = 32_768;
 /// It needs space for this many, so that a large batch is not decoded for every record.
 pub(crate) const SCAN_RECORDS_MIN: i64 = 2_000;
 
-/// Fetches in a row that may get only the next records of busy keys.
-pub(crate) const BUSY_KEY_FETCHES_MAX: u8 = 8;
+/// Waiting records that a share-partition checks against a compacted log, per refresh.
+pub(crate) const VERIFIED_RECORDS_MAX: usize = 4_096;
+
+/// Fetches in a row that may get only retries and the next records of busy keys.
+pub(crate) const REPEAT_FETCHES_MAX: u8 = 8;
 
 /// How long the next record of a key waits for its predecessor's dead letter.
 pub(crate) const LETTER_KEY_WAIT_MS: i64 = 1_000;

@@ -91,7 +91,10 @@ pub(super) async fn run(args: RedriveArgs) -> Result<(), Failure> {
             rows,
         ),
     })?;
-    let Some(error) = report.refusal.as_ref().filter(|_| !options.discards) else { return Ok(()) };
+    let Some(error) = report.refusal.as_ref().filter(|_| !options.discards && !options.is_dry_run)
+    else {
+        return Ok(());
+    };
     let remedy = match error.code() {
         Some(ErrorCode::MessageTooLarge) => "raise the topic's max.message.bytes",
         _ => "remove the cause",
@@ -106,7 +109,7 @@ pub(super) async fn run(args: RedriveArgs) -> Result<(), Failure> {
 fn warn_of_skipped(group: &str, report: &Report, is_for_good: bool) {
     let say = |count, which: &str, advice: &str| match counted(count, "dead letter") {
         _ if count == 0 => {}
-        letters if is_for_good => warn(&format!("discarded {letters} {which}")),
+        letters if is_for_good => warn(&format!("skipped {letters} {which}")),
         letters => warn(&format!("skipped {letters} {which}; {advice}")),
     };
     let copies = format!(
@@ -115,8 +118,16 @@ fn warn_of_skipped(group: &str, report: &Report, is_for_good: bool) {
     );
     say(report.total(|row| row.missing), "whose record is gone from its topic", &copies);
     let force = "--force sends such records, and --discard-skipped gives them up";
-    say(report.total(|row| row.uncommitted), "whose transaction did not commit", force);
-    say(report.total(|row| row.superseded), "whose key was deleted or written since", force);
+    say(
+        report.total(|row| row.uncommitted),
+        "whose transaction is not known to have committed",
+        force,
+    );
+    say(
+        report.total(|row| row.superseded),
+        "whose key may have been deleted or written since",
+        force,
+    );
     for (topic, count) in &report.foreign {
         let which =
             format!("of '{}', which group '{group}' does not consume", topic.escape_debug());

@@ -64,6 +64,7 @@ impl Log {
     pub(super) async fn records(
         &self,
         mut wanted: BTreeSet<Offset>,
+        with_transactions: bool,
     ) -> Result<BTreeMap<Offset, Stored>, Error> {
         let mut found = BTreeMap::new();
         wanted.retain(|offset| self.offsets.contains(offset));
@@ -72,7 +73,8 @@ impl Log {
         while let Some(batch) = consumer.next().await? {
             let (name, reached) = (batch.place().0, batch.header.next_offset());
             let compression = batch.header.compression().unwrap_or(Compression::None);
-            for record in batch {
+            let is_wanted = with_transactions || !batch.header.is_transactional();
+            for record in batch.take_while(|_| is_wanted) {
                 let record = record?;
                 if wanted.contains(&record.offset) {
                     found.insert(record.offset, (record, compression));

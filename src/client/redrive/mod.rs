@@ -51,6 +51,8 @@ pub struct Options {
 enum Skip {
     Missing,
     Uncommitted,
+    /// Uncommitted for now, so it is never discarded.
+    Undecided,
     Superseded,
     Refused,
 }
@@ -64,7 +66,7 @@ pub struct Row {
     pub sent: usize,
     /// Without a copy of the record, which the source no longer has.
     pub missing: usize,
-    /// Of a transaction that was aborted, or is open.
+    /// Of a transaction that is not known to have committed.
     pub uncommitted: usize,
     /// In a compacted topic, its key was deleted or written since.
     pub superseded: usize,

@@ -11,7 +11,7 @@ use crate::client::admin::TopicPartition;
 use crate::client::consumer::ConsumerRecord;
 use crate::client::partitioner::Partitioner;
 use crate::protocol::ErrorCode;
-use crate::protocol::records::record_bytes;
+use crate::protocol::records::{BatchBuilder, BatchHeader, record_bytes};
 use crate::types::Offset;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -35,6 +35,20 @@ struct Pass<'a> {
 
 fn bytes(record: &ConsumerRecord) -> usize {
     record_bytes(record.key.as_deref(), record.value.as_deref(), &record.headers)
+}
+
+/// Whether a batch of this record alone is larger than `limit`.
+fn exceeds((record, compression): &Stored, limit: usize) -> bool {
+    BatchHeader::SIZE + bytes(record) > limit && {
+        let mut alone = BatchBuilder::new(*compression);
+        alone.append(
+            record.timestamp,
+            record.key.as_deref(),
+            record.value.as_deref(),
+            &record.headers,
+        );
+        alone.build().len() > limit
+    }
 }
 
 pub(super) async fn run(
@@ -69,8 +83,7 @@ pub(super) async fn run(
         while let chunk = pass.next_chunk(&mut pending).await?
             && !chunk.is_empty()
         {
-            if options.deadline.is_some_and(|at| at <= Instant::now()) {
-                pass.report.has_more = true;
+            if pass.is_late() {
                 break;
             }
             for (target, letters) in chunk {
@@ -86,6 +99,12 @@ pub(super) async fn run(
 }
 
 impl Pass<'_> {
+    /// Call it only while letters are left.
+    fn is_late(&mut self) -> bool {
+        self.report.has_more = self.options.deadline.is_some_and(|at| at <= Instant::now());
+        self.report.has_more
+    }
+
     /// Finds the last batch of an interrupted run, or sends it again: it may still be on its way.
     async fn complete(&mut self, log: &Log, intent: &Intent) -> Result<(), Error> {
         if intent.letters.iter().all(|at| self.done.next_open(*at) > *at) {
@@ -96,7 +115,9 @@ impl Pass<'_> {
             return Ok(());
         }
         let mut letters = Vec::new();
-        for stored in log.records(intent.letters.iter().copied().collect()).await?.into_values() {
+        for stored in
+            log.records(intent.letters.iter().copied().collect(), true).await?.into_values()
+        {
             if let Some(letter) = Letter::of(&self.of.group, stored)
                 && self.done.next_open(letter.record.offset) == letter.record.offset
                 && self.target(&letter).await?.as_ref() == Some(&intent.target)
@@ -167,8 +188,26 @@ impl Pass<'_> {
 
     async fn send(&mut self, target: &TopicPartition, letters: Vec<Letter>) -> Result<(), Stopped> {
         let (resolved, mut valid) = (self.sources.resolve(target, &letters).await?, Vec::new());
+        let limit = self
+            .sources
+            .config(&target.0, "max.message.bytes")
+            .await?
+            .and_then(|it| it.parse().ok());
         for (letter, record) in letters.iter().zip(resolved) {
             match record {
+                // A refusal by the broker costs a transaction, and a dry run would not see it.
+                Ok(record) if limit.is_some_and(|limit| exceeds(&record, limit)) => {
+                    let what = format!(
+                        "offset {} of {}-{}",
+                        letter.source_offset, target.0, letter.source.1
+                    );
+                    self.report.refusal.get_or_insert(Error::refused(
+                        what,
+                        ErrorCode::MessageTooLarge,
+                        None,
+                    ));
+                    self.count(letter, Err(Skip::Refused));
+                }
                 Ok(record) if !self.options.is_dry_run => valid.push((letter, record)),
                 outcome => self.count(letter, outcome.map(drop)),
             }
@@ -176,7 +215,7 @@ impl Pass<'_> {
         // The next batch is last. One that is too large, or refused as a whole, is halved.
         let mut batches = vec![valid];
         while let Some(mut batch) = batches.pop() {
-            if batch.is_empty() {
+            if batch.is_empty() || self.is_late() {
                 continue;
             }
             if batch.len() == 1
@@ -211,7 +250,6 @@ impl Pass<'_> {
         self.ledger.announce(self.partition, &self.done, &intent).await?;
         let refusal = intent.write(&self.of.cluster, &records).await?;
         if refusal.is_none() {
-            self.sources.note_own(intent.producer);
             batch.iter().for_each(|(letter, _)| self.count(letter, Ok(())));
             self.ledger.save(self.partition, &self.done).await?;
         }
@@ -229,11 +267,11 @@ impl Pass<'_> {
         match outcome {
             Ok(()) => row.sent += usize::from(!self.options.is_dry_run),
             Err(Skip::Missing) => row.missing += 1,
-            Err(Skip::Uncommitted) => row.uncommitted += 1,
+            Err(Skip::Uncommitted | Skip::Undecided) => row.uncommitted += 1,
             Err(Skip::Superseded) => row.superseded += 1,
             Err(Skip::Refused) => row.refused += 1,
         }
-        if outcome.is_ok() || self.options.discards {
+        if outcome.is_ok() || (self.options.discards && outcome != Err(Skip::Undecided)) {
             self.done.add(letter.record.offset..letter.record.offset.next());
         }
     }

@@ -7,7 +7,7 @@ use crate::client::admin::{Resource, TopicPartition};
 use crate::client::consumer::Isolation;
 use crate::client::{Admin, Cluster, Error};
 use crate::protocol::ErrorCode;
-use crate::types::{Offset, ProducerId};
+use crate::types::Offset;
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hasher as _};
 use std::ops::Range;
@@ -35,28 +35,19 @@ pub(super) struct Sources {
     /// Whether records that are not valid are sent too.
     forces: bool,
     latest: BTreeMap<TopicPartition, Latest>,
-    /// This run's own records replace no others.
-    own: BTreeSet<ProducerId>,
 }
 
 impl Sources {
     pub(super) fn new(cluster: Arc<Cluster>, forces: bool) -> Self {
-        Self { cluster, forces, latest: BTreeMap::new(), own: BTreeSet::new() }
-    }
-
-    pub(super) fn note_own(&mut self, producer: ProducerId) {
-        self.own.insert(producer);
+        Self { cluster, forces, latest: BTreeMap::new() }
     }
 
     /// `None` without the right to know.
-    async fn is_compacted(&self, topic: &str) -> Result<Option<bool>, Error> {
+    pub(super) async fn config(&self, topic: &str, name: &str) -> Result<Option<String>, Error> {
         let admin = Admin::new(Arc::clone(&self.cluster));
         match admin.describe_configs(&Resource::Topic(topic.to_owned()), false).await {
             Err(error) if error.code() == Some(ErrorCode::TopicAuthorizationFailed) => Ok(None),
-            configs => {
-                let policy = configs?.into_iter().find(|it| it.name == "cleanup.policy");
-                Ok(policy.and_then(|it| it.value).map(|it| it.contains("compact")))
-            }
+            configs => Ok(configs?.into_iter().find(|it| it.name == name).and_then(|it| it.value)),
         }
     }
 
@@ -67,15 +58,18 @@ impl Sources {
         letters: &[Letter],
     ) -> Result<Vec<Result<Stored, Skip>>, Error> {
         let id = self.cluster.require_topic(&target.0).await?.id.to_string();
-        let is_compacted = self.is_compacted(&target.0).await?;
+        let is_compacted =
+            self.config(&target.0, "cleanup.policy").await?.map(|it| it.contains("compact"));
         let mut wanted: BTreeSet<_> = letters.iter().map(|it| it.source_offset).collect();
         let log = Log::open(&self.cluster, target, Isolation::ReadCommitted).await?;
-        let committed = log.records(wanted.clone()).await?;
+        let whole = Log::open(&self.cluster, target, Isolation::ReadUncommitted).await?;
+        let mut committed = log.records(wanted.clone(), true).await?;
+        // Another producer's open transaction hides the records after it.
+        committed.extend(
+            whole.records(wanted.range(log.offsets().end..).copied().collect(), false).await?,
+        );
         wanted.retain(|offset| !committed.contains_key(offset));
-        let uncommitted = Log::open(&self.cluster, target, Isolation::ReadUncommitted)
-            .await?
-            .records(wanted)
-            .await?;
+        let uncommitted = whole.records(wanted, true).await?;
         // Each with the offset from which another record of its key replaces it.
         let resolve = |letter: &Letter| {
             let at = letter.source_offset;
@@ -92,11 +86,14 @@ impl Sources {
             };
             let found = committed.get(&at).or(uncommitted.get(&at)).filter(is_it);
             let doubt = match found {
-                Some(_) => uncommitted.contains_key(&at).then_some(Skip::Uncommitted),
+                Some(_) if committed.contains_key(&at) => None,
+                Some(_) if at >= log.offsets().end => Some(Skip::Undecided),
+                Some(_) => Some(Skip::Uncommitted),
                 None if !letter.has_copy() => return Err(Skip::Missing),
                 None if letter.was_uncommitted => Some(Skip::Uncommitted),
                 // Its key's tombstone may be gone by now.
-                None => (is_same_topic && is_compacted.unwrap_or(log.offsets().contains(&at)))
+                None => is_compacted
+                    .unwrap_or(is_same_topic && log.offsets().contains(&at))
                     .then_some(Skip::Superseded),
             };
             if let Some(skip) = doubt.filter(|_| !self.forces) {
@@ -117,7 +114,7 @@ impl Sources {
             keys.iter().min().filter(|_| !self.forces && is_compacted != Some(false))
         {
             let wanted = keys.iter().map(|it| it.1).collect();
-            let latest = self.read_keys(target, &log, from, &wanted).await?;
+            let latest = self.read_keys(target, [&log, &whole], from, &wanted).await?;
             for one in &mut all {
                 if let Ok(((record, _), from)) = one
                     && let Some(&(at, is_tombstone)) =
@@ -132,11 +129,12 @@ impl Sources {
         Ok(all.into_iter().map(|one| one.map(|(stored, _)| stored)).collect())
     }
 
-    /// Reads up to the end of the log. The result has at least the wanted keys.
+    /// Reads up to the end of the log, where undecided records count too. The result
+    /// has at least the wanted keys.
     async fn read_keys(
         &mut self,
         target: &TopicPartition,
-        log: &Log,
+        [log, whole]: [&Log; 2],
         from: Offset,
         wanted: &BTreeSet<u64>,
     ) -> Result<&Latest, Error> {
@@ -145,19 +143,20 @@ impl Sources {
         }
         let latest = self.latest.entry(target.clone()).or_default();
         let known = latest.offsets.take().filter(|it| it.start <= from).unwrap_or(from..from);
-        let mut consumer = log.consumer(known.end).await?;
-        while let Some(batch) = consumer.next().await? {
-            if self.own.contains(&batch.header.producer_id) {
-                continue;
-            }
-            for record in batch {
-                let record = record?;
-                let key = record
-                    .key
-                    .as_deref()
-                    .map(hash)
-                    .filter(|key| latest.by_key.len() < KEYS_MAX || wanted.contains(key));
-                latest.by_key.extend(key.map(|key| (key, (record.offset, record.value.is_none()))));
+        for (part, start) in [(log, known.end), (whole, log.offsets().end)] {
+            let mut consumer = part.consumer(start).await?;
+            while let Some(batch) = consumer.next().await? {
+                for record in batch {
+                    let record = record?;
+                    let key = record
+                        .key
+                        .as_deref()
+                        .map(hash)
+                        .filter(|key| latest.by_key.len() < KEYS_MAX || wanted.contains(key));
+                    latest
+                        .by_key
+                        .extend(key.map(|key| (key, (record.offset, record.value.is_none()))));
+                }
             }
         }
         latest.offsets = Some(known.start..log.offsets().end);

@@ -42,6 +42,10 @@ pub trait Topics {
     fn by_id(&self, id: TopicId) -> Option<Topic>;
     /// Calls `each` with every topic's name, in order.
     fn each_name(&self, each: &mut dyn FnMut(&str));
+    #[doc(hidden)]
+    fn leader(&self, _: TopicId, _: crate::types::PartitionIndex) -> Option<crate::types::NodeId> {
+        None
+    }
     /// Whether the cluster has one node.
     fn is_single_node(&self) -> bool {
         false

@@ -30,11 +30,17 @@ pub(crate) const BLOCK_RANGES_MAX: usize = 128;
 /// Finished ranges that a summary of a share-partition lists exactly.
 pub(crate) const SUMMARY_RANGES_MAX: usize = 1_024;
 
-/// Partitions up to which a member gets more than its even share.
+/// Partitions that a member serves beyond its own. Every fetch looks at all of them.
 pub(crate) const SHARED_PARTITIONS_MAX: usize = 64;
 
-/// Partitions per member up to which each partition has a second member.
-pub(crate) const PAIRED_PARTITIONS_MAX: usize = 1_000;
+/// The longest heartbeat interval of a member that may be asked to help with a backlog.
+pub(crate) const HELPER_HEARTBEAT_MS: i32 = 1_000;
+
+/// How long a leader's report of a backlog holds. It is repeated every second.
+pub(crate) const BACKLOG_REPORT_MS: u64 = 2_000;
+
+/// Share-partitions in one such report.
+pub(crate) const BACKLOGS_PER_REPORT_MAX: usize = 2_000;
 
 /// A state with at most this many ranges is always written as a snapshot.
 pub(crate) const SNAPSHOT_RANGES_SMALL: usize = 16;

@@ -130,7 +130,8 @@ impl Shares {
             assignment_interval_ms: settings.assignment_interval_ms,
             members_max: settings.members_max,
         };
-        let request = ShareRequest::Heartbeat { caller, request, limits };
+        let request =
+            ShareRequest::Heartbeat { caller, request, limits, backlogs: self.backlogs.of(&group) };
         let ShareResponse::Heartbeat { response, topics } = self.ask(&group, request).await? else {
             return Err(ErrorCode::NotCoordinator.into());
         };

@@ -4,13 +4,13 @@
 //! which the shard appends as one batch.
 
 use super::Shares;
-use super::api::{Listed, Operation, Outcome, ROW_BYTES, StateError};
+use super::api::{Key, Listed, Operation, Outcome, ROW_BYTES, StateError};
 use super::machine::Outcomes;
-use crate::coordinator::SHARE_STATE_TOPIC;
+use crate::coordinator::{OFFSETS_TOPIC, SHARE_STATE_TOPIC};
 use crate::env::spawn;
 use crate::limits::share::{
-    LEADER_CHECK_MS, LISTED_BYTES_MAX, OPERATION_MS_MAX, QUEUED_OPERATIONS_MAX, RETRY_MS,
-    STEP_BYTES, SURVEY_MS_MAX, TOPIC_WAIT_MS,
+    BACKLOGS_PER_REPORT_MAX, LEADER_CHECK_MS, LISTED_BYTES_MAX, OPERATION_MS_MAX,
+    QUEUED_OPERATIONS_MAX, RETRY_MS, STEP_BYTES, SURVEY_MS_MAX, TOPIC_WAIT_MS,
 };
 use crate::rpc::Payload;
 use crate::types::{NodeId, Offset, PartitionIndex, TopicId};
@@ -32,6 +32,8 @@ pub(in crate::coordinator) enum ShareCall {
     List { leader: NodeId },
     /// The response is `Vec<Option<Bounds>>`, one per partition.
     Bounds(Vec<(TopicId, PartitionIndex)>),
+    /// The response is `()`. Needs `Feature::WaitingJobs`.
+    Backlogs(Vec<Key>),
 }
 
 /// A partition's log start and high watermark.
@@ -230,6 +232,30 @@ impl Shares {
         partitions.iter().map(bounds).collect()
     }
 
+    /// Asks the groups' coordinators to send more members to these share-partitions.
+    pub async fn report_backlogs(&self, keys: Vec<Key>) {
+        let (image, mut by_node) =
+            (self.runtime.local.metadata.image(), BTreeMap::<_, Vec<_>>::new());
+        let coordinator = |key: &Key| {
+            image
+                .topic_by_name(OFFSETS_TOPIC)?
+                .partition(self.groups.partition_of(&key.group)?)?
+                .leader
+        };
+        for key in keys.into_iter().take(BACKLOGS_PER_REPORT_MAX) {
+            if let Some(node) = coordinator(&key) {
+                by_node.entry(node).or_default().push(key);
+            }
+        }
+        self.backlogs.note(by_node.remove(&self.runtime.local.node_id).unwrap_or_default());
+        if self.has_waiting_jobs() {
+            let calls = by_node
+                .into_iter()
+                .map(|(node, keys)| self.call::<()>(node, ShareCall::Backlogs(keys)));
+            futures::future::join_all(calls).await;
+        }
+    }
+
     /// Serves another node's call.
     pub(in crate::coordinator) async fn serve_peer(&self, call: ShareCall) -> Payload {
         match call {
@@ -237,6 +263,10 @@ impl Shares {
                 Payload::encode(&self.apply_here(shard, operations).await)
             }
             ShareCall::List { leader } => Payload::encode(&self.list_here(leader)),
+            ShareCall::Backlogs(keys) => {
+                self.backlogs.note(keys);
+                Payload::encode(&())
+            }
             ShareCall::Bounds(partitions) => Payload::encode(&self.bounds_here(&partitions)),
         }
     }

@@ -11,6 +11,7 @@
 
 mod admin;
 mod api;
+mod backlogs;
 mod calls;
 mod machine;
 mod ranges;
@@ -61,6 +62,7 @@ pub struct Shares {
     network: Option<Arc<Network>>,
     statics: StaticConfigs,
     queues: calls::Queues,
+    backlogs: backlogs::Backlogs,
 }
 
 impl Shares {
@@ -86,6 +88,7 @@ impl Shares {
             network,
             statics: StaticConfigs(config.given().clone()),
             queues: calls::Queues::default(),
+            backlogs: backlogs::Backlogs::default(),
         }
     }
 

@@ -52,6 +52,7 @@ impl Jobs {
     ) -> Self {
         let settings = [
             ("log.retention.check.interval.ms", "200"),
+            ("log.cleaner.backoff.ms", "200"),
             ("auto.leader.rebalance.enable", "false"),
             ("transaction.state.log.num.partitions", "1"),
             ("group.share.record.lock.duration.ms", "60000"),

@@ -16,6 +16,53 @@ fn redrive(jobs: &Jobs, flags: &str) -> Value {
     jobs.cluster.json(format!("group redrive workers {flags}").trim_end())[0].clone()
 }
 
+/// Writes a record in a transaction, and aborts that or leaves it open.
+fn transact(jobs: &Jobs, aborts: bool) {
+    block_on(async {
+        let cluster = native::connect(&jobs.cluster.bootstrap(), super::PATIENCE).await;
+        let mut producer = TransactionalProducer::init(cluster, TransactionOptions::new("t"))
+            .await
+            .expect("a producer");
+        producer.begin().await.expect("begun");
+        let sent = producer
+            .send(ProducerRecord {
+                key: Some("t".into()),
+                ..ProducerRecord::new("jobs".into(), "aborted")
+            })
+            .await;
+        sent.expect("sent").wait().await.expect("written");
+        if aborts {
+            producer.abort().await.expect("aborted");
+        }
+    });
+}
+
+#[test]
+fn an_open_transaction_hides_neither_a_tombstone_nor_a_valid_job() {
+    let mut jobs = Jobs::start(1, &[("cleanup.policy", "compact")], &LETTERS);
+    jobs.add("deleted", b"old");
+    transact(&jobs, false);
+    jobs.add("valid", b"job");
+    jobs.reject(3);
+    jobs.add("deleted", b"");
+    redrive(&jobs, "--discard-skipped");
+    assert_eq!(Vec::from_iter(jobs.records(4).into_iter().filter_map(|it| it.key)), ["valid"]);
+    assert_eq!(redrive(&jobs, "")["uncommitted"], 1);
+}
+
+#[test]
+fn the_broker_names_invalid_records_and_a_recreated_compacted_topic_needs_force() {
+    let mut jobs = Jobs::start(1, &[], &LETTERS);
+    jobs.queue.produce(crate::common::share::keyed(Compression::None, &["a", "", "b", "", "c"]));
+    jobs.reject(5);
+    jobs.cluster.output("topic delete jobs");
+    jobs.cluster.create_topic("jobs", 1, 1, &[("cleanup.policy", "compact")]);
+    jobs.cluster.output("group seek workers --to earliest --topic jobs");
+    assert_eq!(redrive(&jobs, "")["superseded"], 5);
+    assert_eq!(redrive(&jobs, "--force --discard-skipped")["refused"], 2);
+    assert_eq!(jobs.cluster.output("consume jobs -e -q -f %k"), "abc");
+}
+
 #[test]
 fn letters_around_a_refused_one_go_back_once_at_either_isolation_level() {
     let mut jobs = Jobs::start(1, &[], &LETTERS);
@@ -24,6 +71,7 @@ fn letters_around_a_refused_one_go_back_once_at_either_isolation_level() {
     }
     jobs.reject(52);
     jobs.cluster.output("topic alter jobs -c max.message.bytes=100000");
+    assert_eq!(redrive(&jobs, "--dry-run")["refused"], 1);
     for _ in 0..3 {
         let said = jobs.cluster.command(&["group", "redrive", "workers"]).expect_err("a refusal");
         assert!(said.contains("max.message.bytes"), "{said}");
@@ -73,10 +121,8 @@ fn an_interrupted_batch_counts_once_whether_it_arrives_before_the_next_run_or_af
             committed_offset: Offset(0),
             committed_metadata
         })];
-        let topics = vec![msg!(offset_commit::OffsetCommitTopic {
-            name: "dlq.jobs".into(),
-            partitions
-        })];
+        let topics =
+            vec![msg!(offset_commit::OffsetCommitTopic { name: "dlq.jobs".into(), partitions })];
         let intent = msg!(offset_commit::OffsetCommitRequest {
             group_id: "purlin-redriving-workers".into(),
             topics
@@ -107,16 +153,7 @@ fn a_letter_that_was_skipped_for_a_recreated_topic_goes_back_later() {
 #[test]
 fn an_aborted_record_goes_back_only_by_force_even_after_retention() {
     let mut jobs = Jobs::start(1, &[], &LETTERS);
-    block_on(async {
-        let cluster = native::connect(&jobs.cluster.bootstrap(), super::PATIENCE).await;
-        let mut producer = TransactionalProducer::init(cluster, TransactionOptions::new("t"))
-            .await
-            .expect("a producer");
-        producer.begin().await.expect("begun");
-        let sent = producer.send(ProducerRecord::new("jobs".into(), "aborted")).await;
-        sent.expect("sent").wait().await.expect("written");
-        producer.abort().await.expect("aborted");
-    });
+    transact(&jobs, true);
     jobs.reject(1);
     for start in [0, 1] {
         jobs.queue.delete_records(start);

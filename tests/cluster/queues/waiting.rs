@@ -167,7 +167,13 @@ fn retention_is_announced_and_its_victims_are_counted() {
 
 #[test]
 fn an_idle_worker_takes_the_jobs_of_a_busy_ones_partition() {
-    let cluster = Cluster::start_with(1, &["--set=group.share.assignment.interval.ms=0"]);
+    for nodes in [1, 2] {
+        idle_worker_helps(nodes);
+    }
+}
+
+fn idle_worker_helps(nodes: usize) {
+    let cluster = Cluster::start_with(nodes, &["--set=group.share.assignment.interval.ms=0"]);
     cluster.create_topic("jobs", 2, 1, &[]);
     cluster.output("group alter jobs -c share.auto.offset.reset=earliest -c share.record.lock.duration.ms=60000");
     block_on(async {
@@ -175,10 +181,28 @@ fn an_idle_worker_takes_the_jobs_of_a_busy_ones_partition() {
         let mut busy = join(&cluster, "jobs").await;
         assert_eq!(shown(&take(&mut busy, 1).await), ["long/1"]);
         let mut idle = join(&cluster, "jobs").await;
-        for partition in 0..2 {
-            write_to(&cluster, "jobs", partition, &["short"]).await;
+        // Some clients would wait at a node without jobs.
+        let deadline = crate::common::wait::Wait::up_to(super::PATIENCE).every_ms(10).start();
+        while let rows = cluster.json("group describe jobs")[0]["partitions"].clone()
+            && [&rows[0]["members"], &rows[1]["members"]] != [2 / nodes; 2]
+        {
+            assert!(
+                idle.poll(std::time::Duration::from_millis(200)).await.expect("polled").is_empty()
+            );
+            deadline.pause(|| rows.to_string());
         }
-        assert_eq!(shown(&take(&mut idle, 2).await), ["short/1"; 2]);
+        // The busy worker's last fetch may still take a job, so each partition gets more until one arrives.
+        for partition in 0..2 {
+            loop {
+                write_to(&cluster, "jobs", partition, &["short"]).await;
+                let records =
+                    idle.poll(std::time::Duration::from_millis(500)).await.expect("polled");
+                if records.iter().any(|it| it.partition == partition && it.delivery_count == 1) {
+                    break;
+                }
+                deadline.pause(|| format!("no job of partition {partition}"));
+            }
+        }
     });
 }
 
@@ -217,4 +241,17 @@ fn a_delayed_job_waits_through_a_crash_and_holds_back_only_its_key() {
     jobs.cluster.restart(1);
     assert_eq!(next(&mut jobs.member(1)), [(5..6, 1)]);
     assert!(now().0 >= due);
+}
+
+#[test]
+fn a_delayed_job_that_compaction_removes_frees_its_key() {
+    let mut jobs = Jobs::start(1, &[], &[ORDERED, DELAYS]);
+    jobs.queue.produce(batch(
+        Compression::None,
+        [("k", &b"old"[..], Some((now().0 + HOUR_MS).to_string())), ("k", b"new", None)],
+    ));
+    let mut member = jobs.member(1);
+    assert_eq!(member.poll(9), []);
+    jobs.cluster.output("topic alter jobs -c cleanup.policy=compact -c max.compaction.lag.ms=100");
+    assert_eq!(next(&mut member), [(1..2, 1)]);
 }

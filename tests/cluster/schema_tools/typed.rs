@@ -109,6 +109,7 @@ fn a_value_survives_exactly_or_is_refused() {
         (events(""), r#"{"id":1}"#, Ok(r#"{"Deleted":{"id":1}}"#)),
         (events(&optional("why")), r#"{"id":1}"#, Err("ambiguous")),
         (with_field(r#""float""#), "16777217", Err("holds exactly")),
+        (with_field(r#""float""#), "123456789.0", Err("holds exactly")),
         (with_field(r#""double""#), "1e-400", Err("range")),
         (with_proto_field("google.protobuf.DoubleValue"), r#""Infinity""#, Ok(r#""Infinity""#)),
         (with_proto_field("google.protobuf.FloatValue"), "0.1", Ok("0.1")),

@@ -607,6 +607,11 @@ impl World {
                             kind == AckKind::Accept,
                             self.step,
                         );
+                    } else if self.policy.is_ordered
+                        && self.policy.stores_locks
+                        && matches!(kind, AckKind::Accept | AckKind::Gap)
+                    {
+                        self.judge.confirm((id, member, offset), false, self.step);
                     } else {
                         self.judge.refuse((id, member, offset));
                         self.leader(id).held[member].insert(offset);

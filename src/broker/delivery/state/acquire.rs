@@ -7,7 +7,7 @@ use super::runs::{AT_ONCE, Durability, Lock, Owner, Run, State, Turn};
 use super::waiting::Class;
 use super::{SharePartition, len, overlap};
 use crate::limits::delivery::{
-    ACTIVE_RECORDS_MAX, BUSY_KEY_FETCHES_MAX, READ_GAP_RECORDS_MAX, READY_RECORDS_SPARE,
+    ACTIVE_RECORDS_MAX, READ_GAP_RECORDS_MAX, READY_RECORDS_SPARE, REPEAT_FETCHES_MAX,
 };
 use crate::types::Offset;
 use crate::types::mutant::Planted;
@@ -42,9 +42,9 @@ pub(crate) struct Take {
     /// The delivery count of its records, if one of them is suspected to be poison.
     suspect: Option<u16>,
     is_last_attempt: bool,
-    /// It passes over the next records of busy keys, so that other keys get their turn.
-    passes_busy_keys: bool,
-    has_other_keys: bool,
+    /// It passes over retries and the next records of busy keys, so that others get their turn.
+    passes_repeats: bool,
+    has_fresh: bool,
     acquired: Vec<Acquired>,
 }
 
@@ -58,8 +58,8 @@ impl Take {
             cursor: Offset::ZERO,
             suspect: None,
             is_last_attempt: false,
-            passes_busy_keys: false,
-            has_other_keys: false,
+            passes_repeats: false,
+            has_fresh: false,
             acquired: Vec::new(),
         }
     }
@@ -81,9 +81,9 @@ impl Take {
 
     /// Starts again if it got nothing because it passed over records. Returns whether it does.
     pub(crate) fn try_again(&mut self) -> bool {
-        let goes_back = self.passes_busy_keys && self.acquired.is_empty();
+        let goes_back = self.passes_repeats && self.acquired.is_empty();
         if goes_back {
-            (self.passes_busy_keys, self.cursor) = (false, Offset::ZERO);
+            (self.passes_repeats, self.cursor) = (false, Offset::ZERO);
         }
         goes_back
     }
@@ -112,6 +112,10 @@ struct Capacity {
 
 const ALL: Range<Offset> = Offset::ZERO..Offset(i64::MAX);
 
+fn ready_classes(passes_repeats: bool) -> &'static [Class] {
+    if passes_repeats { &[Class::Fetch] } else { &[Class::Fetch, Class::Repeat] }
+}
+
 fn is_ready(run: &Run) -> bool {
     matches!(run.turn, Turn::Free | Turn::Next)
         && match run.state {
@@ -124,9 +128,10 @@ fn is_ready(run: &Run) -> bool {
 impl SharePartition {
     /// Makes records ready for a fetch.
     pub(crate) fn begin(&mut self, take: &mut Take) {
-        take.passes_busy_keys = self.busy_key_fetches >= BUSY_KEY_FETCHES_MAX;
-        if take.passes_busy_keys {
-            self.busy_key_fetches = 0;
+        take.passes_repeats = self.repeat_fetches >= REPEAT_FETCHES_MAX
+            && (self.policy.backoff_ms > 0 || self.policy.scans());
+        if take.passes_repeats {
+            self.repeat_fetches = 0;
         }
         self.wake_for(take);
     }
@@ -136,8 +141,8 @@ impl SharePartition {
         if take.acquired.is_empty() {
             return false;
         }
-        self.busy_key_fetches =
-            if take.has_other_keys { 0 } else { self.busy_key_fetches.saturating_add(1) };
+        self.repeat_fetches =
+            if take.has_fresh { 0 } else { self.repeat_fetches.saturating_add(1) };
         let mut runs = take.acquired.iter().flat_map(|it| self.runs.overlapping(&it.offsets));
         self.policy.stores_locks
             && runs.any(|run| run.key.is_some() && run.durability != Durability::Stored)
@@ -156,29 +161,40 @@ impl SharePartition {
     }
 
     pub(super) fn wake_for(&mut self, take: &Take) {
-        self.wake(take.records_left.min(self.policy.locks_max));
+        let count = take.records_left.min(self.policy.locks_max);
+        self.wake(count, false);
+        if take.passes_repeats {
+            self.wake(count, true);
+        }
     }
 
     /// Returns whether a record became ready where none was.
     pub(super) fn wake_if_idle(&mut self) -> bool {
-        let is_idle = self.waiting.count(Class::Fetch) > 0 && !self.runs.iter().any(is_ready);
+        let is_idle =
+            self.waiting.total(ready_classes(false)) > 0 && !self.runs.iter().any(is_ready);
         if is_idle {
-            self.wake(0);
+            self.wake(0, false);
         }
         is_idle
     }
 
-    fn wake(&mut self, count: i64) {
-        if self.waiting.count(Class::Fetch) > 0 {
-            let ready: i64 = self.runs.iter().filter(|run| is_ready(run)).map(Run::len).sum();
-            self.runs.insert(self.waiting.take(Class::Fetch, count + READY_RECORDS_SPARE - ready));
+    fn ready_records(&self, passes_repeats: bool) -> i64 {
+        self.ready(ALL, passes_repeats).map(|(it, _)| len(&it)).sum()
+    }
+
+    fn wake(&mut self, count: i64, passes_repeats: bool) {
+        let classes = ready_classes(passes_repeats);
+        if self.waiting.total(classes) > 0 {
+            let ready = self.ready_records(passes_repeats);
+            self.runs.insert(self.waiting.take(classes, count + READY_RECORDS_SPARE - ready));
             self.tidy();
         }
     }
 
     pub(super) fn needs_more(&self, take: &Take) -> bool {
-        let ready: i64 = self.ready(ALL, take.passes_busy_keys).map(|(it, _)| len(&it)).sum();
-        ready + self.waiting.count(Class::Fetch) < take.records_left.min(self.capacity().locks)
+        let waiting = self.waiting.total(ready_classes(take.passes_repeats));
+        self.ready_records(take.passes_repeats) + waiting
+            < take.records_left.min(self.capacity().locks)
     }
 
     /// By default, the lock limit bounds the span of offsets, as in Kafka. Where records can wait,
@@ -211,11 +227,12 @@ impl SharePartition {
     fn ready(
         &self,
         offsets: Range<Offset>,
-        passes_busy_keys: bool,
+        passes_repeats: bool,
     ) -> impl Iterator<Item = (Range<Offset>, &Run)> {
         let runs = self.runs.overlapping(&offsets).iter();
-        let runs =
-            runs.filter(move |run| is_ready(run) && !(passes_busy_keys && run.turn == Turn::Next));
+        let runs = runs.filter(move |run| {
+            is_ready(run) && !(passes_repeats && run.turn.is_repeat(run.deliveries))
+        });
         runs.map(move |run| (overlap(&run.offsets, &offsets), run))
     }
 
@@ -229,7 +246,7 @@ impl SharePartition {
         let (unseen, count) = (self.runs.end(), left.min(capacity.window));
         let unseen = (count > 0 && take.cursor <= unseen).then(|| unseen..unseen.plus(count));
         let from = take.cursor.max(self.log_start);
-        let ready = self.ready(from..ALL.end, take.passes_busy_keys).map(|(offsets, _)| offsets);
+        let ready = self.ready(from..ALL.end, take.passes_repeats).map(|(offsets, _)| offsets);
         let mut span: Option<Range<Offset>> = None;
         for offsets in ready.chain(unseen) {
             let is_far =
@@ -323,7 +340,7 @@ impl SharePartition {
         offsets: Range<Offset>,
         picks: &mut Vec<(Range<Offset>, ())>,
     ) {
-        for (ready, run) in self.ready(offsets, take.passes_busy_keys) {
+        for (ready, run) in self.ready(offsets, take.passes_repeats) {
             if !self.admits(take, run) {
                 take.records_left = 0;
                 return;
@@ -337,7 +354,7 @@ impl SharePartition {
             let picked = ready.start..ready.start.plus(count);
             take.add(picked.clone(), run.deliveries.saturating_add(1));
             capacity.locks -= count;
-            take.has_other_keys |= run.turn != Turn::Next;
+            take.has_fresh |= !run.turn.is_repeat(run.deliveries);
             picks.push((picked, ()));
         }
     }

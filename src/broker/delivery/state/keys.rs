@@ -36,6 +36,10 @@ impl Keys {
         self.first_of(key)
     }
 
+    pub(super) fn has_later(&self, key: KeyHash, offset: Offset) -> bool {
+        self.0.from((key, offset.next())).next().is_some_and(|it| it.0 == key)
+    }
+
     fn first_of(&self, key: KeyHash) -> Option<Offset> {
         self.0.from((key, Offset::ZERO)).next().filter(|it| it.0 == key).map(|it| it.1)
     }

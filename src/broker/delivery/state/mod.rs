@@ -12,6 +12,7 @@
 //! Invariants:
 //! - An offset has at most one owner.
 //! - An acknowledgement has no effect on delivery until it is stored, and is undone if that fails.
+//!   With stored locks, one that finishes a record is written again instead.
 //! - The start offset moves only over records stored as finished.
 //! - The next record of a key follows only one that is stored as finished or given up.
 //! - A record that needs a dead letter is finished only once the letter is replicated.
@@ -153,8 +154,10 @@ pub(crate) struct SharePartition {
     keys: Keys,
     /// No record below it is `Turn::Unread`.
     scanned: Offset,
-    /// Fetches in a row that got only `Turn::Next` records.
-    busy_key_fetches: u8,
+    /// Where [`Self::next_to_verify`] goes on.
+    verified: Offset,
+    /// Fetches in a row that got only repeats.
+    repeat_fetches: u8,
     now: Time,
     log_start: Offset,
     mark: Option<Mark>,
@@ -214,7 +217,7 @@ impl SharePartition {
         let unwanted =
             [Some(Class::Gone), (!self.policy.has_dead_letters).then_some(Class::Letter)];
         if let Some(class) = unwanted.into_iter().flatten().find(|it| self.waiting.count(*it) > 0) {
-            let runs = self.waiting.take(class, self.write_capacity() as i64);
+            let runs = self.waiting.take(&[class], self.write_capacity() as i64);
             self.runs.insert(runs);
         }
         let policy = self.policy;

@@ -50,7 +50,8 @@ impl SharePartition {
             waiting: Waiting::default(),
             keys: Keys::default(),
             scanned: Offset::ZERO,
-            busy_key_fetches: 0,
+            verified: Offset::ZERO,
+            repeat_fetches: 0,
             now: Time { monotonic_ms: now_ms, wall_ms: 0 },
             log_start: Offset::ZERO,
             mark: stored.mark,
@@ -161,6 +162,14 @@ impl SharePartition {
         }
         for run in self.runs.iter_mut().filter(|run| run.durability == Durability::Writing) {
             run.durability = outcome;
+            // The store may have moved its start past the record, and would then drop its next lock.
+            if !is_stored
+                && run.state == State::Finished
+                && self.policy.stores_locks
+                && self.policy.is_ordered
+            {
+                continue;
+            }
             match run.undo.take() {
                 Some(undo) if !is_stored => run.state = State::Acquired(undo.lock),
                 Some(undo) if undo.is_accept => self.totals.accepted += run.len().unsigned_abs(),

@@ -46,6 +46,13 @@ pub(super) enum Turn {
     Gone,
 }
 
+impl Turn {
+    /// Whether the record or its key has just had a delivery.
+    pub(super) fn is_repeat(self, deliveries: u16) -> bool {
+        self == Self::Next || deliveries > 0
+    }
+}
+
 /// Why a record becomes a dead letter.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Cause {

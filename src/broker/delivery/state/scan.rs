@@ -6,7 +6,9 @@ use super::keys::{KeyHash, Keys};
 use super::runs::{AT_ONCE, Run, State, Turn};
 use super::waiting::{Class, Job, Wait};
 use super::{SharePartition, Take};
-use crate::limits::delivery::{READ_GAP_RECORDS_MAX, SCAN_RECORDS_MAX, SCAN_RECORDS_MIN};
+use crate::limits::delivery::{
+    READ_GAP_RECORDS_MAX, SCAN_RECORDS_MAX, SCAN_RECORDS_MIN, VERIFIED_RECORDS_MAX,
+};
 use crate::types::{Offset, TimestampMs};
 use std::ops::Range;
 
@@ -141,6 +143,37 @@ impl SharePartition {
         self.wake_for(take);
         self.advance(self.now.monotonic_ms, self.log_start);
         self.tidy();
+    }
+
+    /// The next delayed record that holds back another, in rounds.
+    pub(crate) fn next_to_verify(&mut self) -> Option<Offset> {
+        let from = std::mem::replace(&mut self.verified, Offset::ZERO);
+        let count = if self.waiting.count(Class::Delay) > 0 && self.policy.is_ordered {
+            VERIFIED_RECORDS_MAX
+        } else {
+            0
+        };
+        for job in self.waiting.offsets(from).take(count).filter_map(|at| self.waiting.get(at)) {
+            self.verified = job.offset.next();
+            if job.class() == Class::Delay
+                && job.key.is_some_and(|key| self.keys.has_later(key, job.offset))
+            {
+                return Some(job.offset);
+            }
+        }
+        None
+    }
+
+    /// Drops the delayed records that a scan no longer has.
+    pub(crate) fn verify(&mut self, scan: &Scan) {
+        self.verified = scan.offsets.end;
+        self.waiting.update(&scan.offsets, |job| {
+            let is_there =
+                scan.records.binary_search_by_key(&{ job.offset }, |it| it.offset).is_ok();
+            if !is_there && job.class() == Class::Delay {
+                job.turn = Turn::Gone;
+            }
+        });
     }
 
     /// Starts again, after key order or delays were switched.

@@ -471,3 +471,30 @@ fn a_stored_lock_serves_its_member_and_never_gives_its_record_up() {
     it.wait(LOCK_MS);
     assert_eq!(it.fetch(BOB, 9), [(1..2, 5)]);
 }
+
+#[test]
+fn due_retries_leave_turns_to_a_fresh_record() {
+    for policy in [KAFKA, ORDERED] {
+        let mut it = Fixture::loaded(
+            Policy { backoff_ms: 1, ..policy },
+            3_001,
+            3_001,
+            &[(0..3_000, StoredState::Available, 4)],
+        );
+        it.wait(100);
+        assert_eq!((0..20).position(|_| it.fetch(ANN, 500) == [(3_000..3_001, 1)]), Some(8));
+    }
+}
+
+#[test]
+fn with_stored_locks_a_record_that_the_store_may_have_finished_is_not_delivered_again() {
+    let mut it = Fixture::new(ORDERED, 2, 2);
+    it.key_of = |_| Some(1);
+    it.fetch(ANN, 9);
+    it.send(ANN, &[(0..1, Accept)]).unwrap();
+    it.write(false);
+    it.wait(LOCK_MS);
+    assert_eq!(it.fetch(BOB, 9), []);
+    it.write(true);
+    assert_eq!((it.fetch(BOB, 9), it.state.totals().accepted), (vec![(1..2, 1)], 1));
+}

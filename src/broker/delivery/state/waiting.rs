@@ -44,6 +44,8 @@ pub(super) enum Class {
     Backoff,
     Scan,
     Key,
+    /// A fetch, as a [repeat](Turn::is_repeat).
+    Repeat,
     Fetch,
 }
 
@@ -79,6 +81,7 @@ impl Job {
             (Wait::Backoff, _) => Class::Backoff,
             (_, Turn::Unread) => Class::Scan,
             (_, Turn::Behind) => Class::Key,
+            (_, turn) if turn.is_repeat(self.deliveries) => Class::Repeat,
             (_, Turn::Free | Turn::Next) => Class::Fetch,
         }
     }
@@ -149,7 +152,7 @@ impl Entry for Job {
 
 #[derive(Debug, Default)]
 struct Tally {
-    by_class: [i64; 7],
+    by_class: [i64; 8],
     unread: i64,
     /// At or before the first deadline.
     due: Time,
@@ -182,6 +185,10 @@ impl Waiting {
 
     pub(super) fn count(&self, class: Class) -> i64 {
         self.tally.by_class[class as usize]
+    }
+
+    pub(super) fn total(&self, classes: &[Class]) -> i64 {
+        classes.iter().map(|class| self.count(*class)).sum()
     }
 
     pub(super) fn unread(&self) -> i64 {
@@ -221,17 +228,18 @@ impl Waiting {
         self.jobs.remove(offset).inspect(|job| self.tally.add(job, -1)).map(Job::into_run)
     }
 
-    /// Removes the first `count` jobs of a class.
-    pub(super) fn take(&mut self, class: Class, count: i64) -> Vec<Run> {
-        let count = usize::try_from(count.min(self.count(class))).unwrap_or(0);
+    /// Removes the first `count` jobs of these classes.
+    pub(super) fn take(&mut self, classes: &[Class], count: i64) -> Vec<Run> {
+        let count = usize::try_from(count.min(self.total(classes))).unwrap_or(0);
         let mut taken = Vec::with_capacity(count);
         if count > 0 {
             self.jobs.revise(
                 Offset::ZERO,
-                |summary| summary.has(class),
+                |summary| classes.iter().any(|class| summary.has(*class)),
                 |jobs| {
-                    for job in
-                        jobs.extract_if(.., |job| job.class() == class).take(count - taken.len())
+                    for job in jobs
+                        .extract_if(.., |job| classes.contains(&job.class()))
+                        .take(count - taken.len())
                     {
                         self.tally.add(&job, -1);
                         taken.push(job.into_run());

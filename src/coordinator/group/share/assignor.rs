@@ -1,10 +1,8 @@
-//! The `simple` assignor: members share as many partitions as is cheap, so that no record waits
-//! behind a busy member while another is idle. Kafka gives a partition ⌈members ÷ partitions⌉.
+//! The `simple` assignor: each partition goes to ⌈members ÷ partitions⌉ members.
 //!
 //! Topics with the same subscribers form one pool. Within a pool, the members' partition counts
 //! differ by at most one, and members keep their partitions as far as that allows.
 
-use crate::limits::share::{PAIRED_PARTITIONS_MAX, SHARED_PARTITIONS_MAX};
 use crate::types::{PartitionIndex, TopicId};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -32,19 +30,13 @@ pub(super) fn assign(topics: &[Subscribed], current: &[&Assignment]) -> Vec<Assi
     assigned
 }
 
-/// The members of each partition. Every fetch looks at all partitions of its member.
-fn sharing(members: usize, partitions: usize) -> usize {
-    let within = |load: usize| load * members / partitions;
-    within(SHARED_PARTITIONS_MAX).max(within(PAIRED_PARTITIONS_MAX).min(2)).clamp(1, members)
-}
-
 fn assign_pool(
     members: &[usize],
     partitions: &Assignment,
     current: &[&Assignment],
     assigned: &mut [Assignment],
 ) {
-    let sharing = sharing(members.len(), partitions.len());
+    let sharing = members.len().div_ceil(partitions.len());
     let slots = sharing * partitions.len();
     let (quota, mut extras) = (slots / members.len(), slots % members.len());
     let mut vacancies: BTreeMap<_, usize> = partitions.iter().map(|it| (*it, sharing)).collect();
@@ -74,18 +66,6 @@ fn assign_pool(
             assigned[member].insert(partition);
         }
     }
-    // The vacancies that were left may all have been in partitions that the idlest member has.
-    while let (Some(&idle), Some(&busy)) = (by_load.first(), by_load.last())
-        && busy.0 > idle.0 + 1
-    {
-        let mut movable = assigned[busy.2].difference(&assigned[idle.2]);
-        let Some(&partition) = movable.find(|it| partitions.contains(it)) else { break };
-        assigned[busy.2].remove(&partition);
-        assigned[idle.2].insert(partition);
-        by_load.pop_first();
-        by_load.pop_last();
-        by_load.extend([(idle.0 + 1, idle.1, idle.2), (busy.0 - 1, busy.1, busy.2)]);
-    }
 }
 
 #[cfg(test)]
@@ -100,7 +80,7 @@ mod tests {
 
     #[test]
     fn assignments_stay_balanced_and_stable_as_members_come_and_go() {
-        for partitions in [1, 2, 7, 64, 65, 150_usize] {
+        for partitions in 1..=12_usize {
             let count = i32::try_from(partitions).unwrap();
             let mut assigned = Vec::new();
             for step in 0..59 {
@@ -113,10 +93,7 @@ mod tests {
                 assert!(!loads.contains(&0) && loads.last().unwrap() - loads.first().unwrap() <= 1);
                 for index in 0..count {
                     let holders = assigned.iter().flatten().filter(|(_, it)| it.0 == index);
-                    assert_eq!(
-                        holders.count(),
-                        (64 * assigned.len() / partitions).max(2).min(assigned.len())
-                    );
+                    assert_eq!(holders.count(), assigned.len().div_ceil(partitions));
                 }
                 assert_eq!(run(count, &assigned), assigned);
             }
@@ -130,6 +107,6 @@ mod tests {
         let stale = Assignment::from([(TopicId([2; 16]), PartitionIndex(0))]);
         let assigned = assign(&[topic(1, vec![0, 1]), topic(2, vec![1])], &[&stale, &stale]);
         let topics = |member: usize| Vec::from_iter(assigned[member].iter().map(|(id, _)| id.0[0]));
-        assert_eq!((topics(0), topics(1)), (vec![1, 1], vec![1, 1, 2, 2]));
+        assert_eq!((topics(0), topics(1)), (vec![1], vec![1, 2, 2]));
     }
 }

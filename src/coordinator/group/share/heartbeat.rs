@@ -11,7 +11,7 @@ use crate::coordinator::group::step::Step;
 use crate::coordinator::group::timers::Timer;
 use crate::coordinator::group::{Caller, Groups, Topics};
 use crate::limits::share::{
-    GROUP_BYTES_MAX, MEMBER_BYTES_MAX, MEMBER_ID_CHARS_MAX, STATE_VERIFY_MS,
+    GROUP_BYTES_MAX, HELPER_HEARTBEAT_MS, MEMBER_BYTES_MAX, MEMBER_ID_CHARS_MAX, STATE_VERIFY_MS,
 };
 use crate::limits::{GROUP_NAME_BYTES_MAX, GROUP_SHARD_MEMBERS_BYTES_MAX};
 use crate::protocol::messages::consumer_group_heartbeat::{
@@ -22,7 +22,7 @@ use crate::protocol::messages::share_group_heartbeat::{
 };
 use crate::protocol::{ErrorCode, Str};
 use crate::types::TopicId;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 const EPOCH_JOIN: i32 = 0;
 const EPOCH_LEAVE: i32 = -1;
@@ -34,6 +34,7 @@ impl Groups {
         caller: &Caller,
         request: &ShareGroupHeartbeatRequest,
         limits: MemberLimits,
+        backlogs: &Assignment,
     ) -> Result<ShareResponse, Refusal> {
         check(request).map_err(|why| (ErrorCode::InvalidRequest, why.to_owned()))?;
         let (name, id) = (request.group_id.detach(), request.member_id.detach());
@@ -63,10 +64,11 @@ impl Groups {
         self.timers.set(timer, step.now.monotonic_ms + i64::from(limits.session_timeout_ms));
         self.raise_share_epoch(step, &name, is_resubscribed);
         let due_in_ms = self.reassign(step, &name, limits);
-        let (mut response, topics) = self.reconcile_share_member(step, &name, &id, request);
+        let (mut response, topics) =
+            self.reconcile_share_member(step, &name, &id, request, backlogs);
         // A member returns when the deferred assignment is due, not a whole interval later.
         response.heartbeat_interval_ms =
-            limits.heartbeat_interval_ms.min(due_in_ms.unwrap_or(i32::MAX));
+            limits.heartbeat_interval_ms.min(due_in_ms.unwrap_or(response.heartbeat_interval_ms));
         Ok(ShareResponse::Heartbeat { response, topics })
     }
 
@@ -157,18 +159,20 @@ impl Groups {
         name: &Str,
         id: &Str,
         request: &ShareGroupHeartbeatRequest,
+        backlogs: &Assignment,
     ) -> (ShareGroupHeartbeatResponse, Vec<TopicId>) {
         let Some(group) = self.share_group_mut(name) else { return Default::default() };
         let epoch = group.assignment_epoch;
         let Some(member) = group.members.get_mut(id) else { return Default::default() };
         // While the assignment is deferred, the target may name topics that the member has dropped.
         let subscription = member.metadata.as_ref().map_or(&[][..], |it| it.topics.as_slice());
-        let mut topics = by_topic(&member.target);
-        topics.retain(|id, _| {
-            step.topics.by_id(*id).is_some_and(|it| subscription.binary_search(&it.name).is_ok())
-        });
-        let assigned: Assignment =
-            member.target.iter().filter(|(id, _)| topics.contains_key(id)).copied().collect();
+        let subscribed: Vec<_> =
+            subscription.iter().filter_map(|name| step.topics.by_name(name)).collect();
+        let ids: BTreeSet<_> = subscribed.iter().map(|it| it.id).collect();
+        let mut assigned: Assignment =
+            member.target.iter().filter(|(id, _)| ids.contains(id)).copied().collect();
+        let may_help = super::helpers::widen(&mut assigned, &subscribed, backlogs, step.topics);
+        let topics = by_topic(&assigned);
         let is_reassigned = assigned != member.assigned;
         // A member that joins, missed a response or sends its subscription gets the whole assignment.
         let is_sent = is_reassigned
@@ -206,6 +210,7 @@ impl Groups {
         let response = ShareGroupHeartbeatResponse {
             member_id: Some(id.clone()),
             member_epoch: epoch,
+            heartbeat_interval_ms: if may_help { HELPER_HEARTBEAT_MS } else { i32::MAX },
             assignment,
             ..Default::default()
         };

@@ -5,6 +5,7 @@
 
 mod assignor;
 mod heartbeat;
+mod helpers;
 mod state;
 
 pub(super) use state::ShareGroup;
@@ -33,6 +34,8 @@ pub(in crate::coordinator) enum ShareRequest {
         caller: Caller,
         request: ShareGroupHeartbeatRequest,
         limits: MemberLimits,
+        /// The partitions whose members do not keep up.
+        backlogs: assignor::Assignment,
     },
     Describe(Str),
     /// Defers joins to an empty group, until `Release` or `Delete`.
@@ -76,8 +79,8 @@ impl Groups {
     ) -> (Effects, ShareResponse) {
         let mut step = Step::new(now, topics);
         let response = match request {
-            ShareRequest::Heartbeat { caller, request, limits } => {
-                self.share_heartbeat(&mut step, &caller, &request, limits)
+            ShareRequest::Heartbeat { caller, request, limits, backlogs } => {
+                self.share_heartbeat(&mut step, &caller, &request, limits, &backlogs)
             }
             ShareRequest::Describe(name) => self.describe_share_group(&step, &name),
             ShareRequest::Hold { group, creates } => self.hold(&mut step, &group, creates),

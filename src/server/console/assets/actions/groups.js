@@ -45,13 +45,13 @@ export function redrive(group) {
       /** @type {[number, string][]} */
       const skipped = [
         [total('missing'), 'whose record is gone'],
-        [total('uncommitted'), 'whose transaction did not commit'],
-        [total('superseded'), 'whose key was deleted or written since'],
+        [total('uncommitted'), 'whose transaction is not known to have committed'],
+        [total('superseded'), 'whose key may have been deleted or written since'],
         [total('refused'), `that the topic refuses: ${printable(result.refusal ?? '')}`],
         [result.foreign, 'of topics that the group does not consume'],
       ]
       const notes = skipped.filter(([count]) => count > 0).map(([count, why]) => `Skipped ${counted(count, 'letter')} ${why}.`)
-      if (result.has_more) notes.push('More letters are left. Redrive again, or use the command.')
+      if (result.has_more) notes.push('More letters are left. The command has no time limit.')
       const sent = `Sent ${counted(total('sent'), 'record')} back.`
       if (notes.length > 0) return [h('p', {}, sent), notes.map((note) => notice('warn', note))]
       toast(sent)

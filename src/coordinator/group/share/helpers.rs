@@ -1,0 +1,32 @@
+//! The partitions that a member serves beyond its own, so that no job waits beside an idle worker.
+//!
+//! librdkafka, and Java with a record limit, fetch from one node at a time and wait at each that is
+//! idle. So a member gets a further node only while that has a backlog.
+
+use super::assignor::Assignment;
+use crate::coordinator::group::{Topic, Topics};
+use crate::limits::share::SHARED_PARTITIONS_MAX;
+use crate::types::PartitionIndex;
+use std::collections::BTreeSet;
+
+/// Adds to a member's own partitions. Returns whether it still lacks some.
+pub(super) fn widen(
+    assigned: &mut Assignment,
+    subscribed: &[Topic],
+    backlogs: &Assignment,
+    topics: &dyn Topics,
+) -> bool {
+    let total: usize = subscribed.iter().map(|it| it.partition_count as usize).sum();
+    if total <= SHARED_PARTITIONS_MAX {
+        let nodes: BTreeSet<_> =
+            assigned.iter().filter_map(|it| topics.leader(it.0, it.1)).collect();
+        let all = subscribed
+            .iter()
+            .flat_map(|it| (0..it.partition_count).map(|index| (it.id, PartitionIndex(index))));
+        assigned.extend(
+            all.filter(|it| topics.leader(it.0, it.1).is_some_and(|node| nodes.contains(&node))),
+        );
+    }
+    assigned.extend(backlogs.iter().filter(|(id, _)| subscribed.iter().any(|it| it.id == *id)));
+    assigned.len() < total
+}
