@@ -110,7 +110,7 @@ function open(view, action, refused) {
     update(problem)
     show()
   }
-  dialog.oncancel = (event) => isBusy && event.preventDefault()
+  dialog.addEventListener('cancel', (event) => isBusy && event.preventDefault())
   dialog.onclose = () => dialog.remove()
   view.closed.addEventListener('abort', () => dialog.close())
   show()
