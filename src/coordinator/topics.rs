@@ -6,6 +6,7 @@ use crate::metadata::state::configs::named::Named;
 use crate::metadata::state::{self, Delta, TopicChange};
 use crate::protocol::Str;
 use crate::types::TopicId;
+use crate::types::version::Feature;
 use crate::types::{NodeId, PartitionIndex};
 
 /// The topics of one image.
@@ -35,6 +36,10 @@ impl Topics for ImageTopics<'_> {
 
     fn leader(&self, topic: TopicId, index: PartitionIndex) -> Option<NodeId> {
         self.0.topic_by_id(topic)?.partition(index)?.leader
+    }
+
+    fn supports(&self, feature: Feature) -> bool {
+        self.0.state().metadata_version().supports(feature)
     }
 
     fn is_single_node(&self) -> bool {

@@ -13,6 +13,7 @@ use crate::limits::share::{
     PACKED_BYTES_MAX, PLAIN_RANGES_MAX, RANGES_MAX, SHARD_BYTES_MAX, SNAPSHOT_RANGES_SMALL,
     STEP_BYTES, SUMMARY_RANGES_MAX, UPDATES_PER_SNAPSHOT,
 };
+use crate::types::version::Feature;
 use crate::types::{LeaderEpoch, Offset, PartitionIndex, TopicId};
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
@@ -208,7 +209,7 @@ impl Store {
             Operation::Load { key, leader_epoch } => {
                 Outcome::Loaded(self.claim(&key, leader_epoch, batch)?)
             }
-            Operation::Write(write) => self.write(&write, batch)?,
+            Operation::Write(write) => self.write(topics, &write, batch)?,
             Operation::Check { key, token } => self.owned(&key, token).map(|_| Outcome::Done)?,
             Operation::Reset { key, start, finished } => {
                 self.initialize(topics, &key.group, key.topic, batch)?;
@@ -324,7 +325,12 @@ impl Store {
         stored.filter(|stored| stored.token == token).ok_or(StateError::Fenced)
     }
 
-    fn write(&mut self, write: &Write, batch: &mut Batch) -> Result<Outcome, StateError> {
+    fn write(
+        &mut self,
+        topics: &dyn Topics,
+        write: &Write,
+        batch: &mut Batch,
+    ) -> Result<Outcome, StateError> {
         let Write { key, sequence, mark, .. } = write;
         let old = self.owned(key, write.token)?;
         if *sequence <= old.sequence {
@@ -333,15 +339,18 @@ impl Store {
         let start = write.start.max(old.start.unwrap_or(Offset(0)));
         let mut changes = write.ranges.clone();
         changes.retain(|range| range.first <= range.last);
+        // Release 0.1.1 would read a packed snapshot as empty.
+        let ranges_max =
+            if topics.supports(Feature::WaitingJobs) { RANGES_MAX } else { PLAIN_RANGES_MAX };
         // A change adds at most two ranges. Only near a limit is it worth trying on a copy.
         let added = 2 * changes.len();
         if self.bytes >= SHARD_BYTES_MAX
-            || old.ranges.len() + added > RANGES_MAX
+            || old.ranges.len() + added > ranges_max
             || old.ranges.packed_bytes() + added * RANGE_BYTES > PACKED_BYTES_MAX
         {
             let mut trial = old.clone();
             trial.ranges.overlay(&changes, start);
-            self.check_capacity(key, &trial)?;
+            self.check_capacity(key, &trial, ranges_max)?;
         }
         let mut new = self.remove(key).ok_or(StateError::Fenced)?;
         new.start = Some(new.ranges.overlay(&changes, start));
@@ -371,14 +380,14 @@ impl Store {
         mut new: Stored,
         batch: &mut Batch,
     ) -> Result<(), StateError> {
-        self.check_capacity(key, &new)?;
+        self.check_capacity(key, &new, RANGES_MAX)?;
         batch.push(new.snapshot(key));
         self.put(key, new);
         Ok(())
     }
 
     /// A full shard still accepts changes that do not grow it.
-    fn check_capacity(&self, key: &Key, new: &Stored) -> Result<(), StateError> {
+    fn check_capacity(&self, key: &Key, new: &Stored, ranges_max: usize) -> Result<(), StateError> {
         let grows = || {
             self.stored(key).is_none_or(|old| {
                 old.bytes() < new.bytes()
@@ -386,7 +395,7 @@ impl Store {
             })
         };
         let is_too_large =
-            new.ranges.len() > RANGES_MAX || new.ranges.packed_bytes() > PACKED_BYTES_MAX;
+            new.ranges.len() > ranges_max || new.ranges.packed_bytes() > PACKED_BYTES_MAX;
         if (is_too_large || self.bytes >= SHARD_BYTES_MAX) && grows() {
             return Err(StateError::Full);
         }

@@ -4,6 +4,7 @@ use super::api::{Key, Operation, Outcome, Progress, Range, RecordState, StateErr
 use super::store::{Batch, Store};
 use crate::coordinator::group::record::Encoded;
 use crate::coordinator::group::{Topic, Topics};
+use crate::types::version::{Feature, MetadataVersion};
 use crate::types::{LeaderEpoch, Offset, PartitionIndex, TopicId};
 use bytes::Bytes;
 use proptest::prelude::*;
@@ -18,7 +19,7 @@ const STATES: [RecordState; 5] = [
     RecordState::Acquired([9; 8]),
 ];
 
-struct OneTopic;
+struct OneTopic(MetadataVersion);
 
 impl Topics for OneTopic {
     fn by_name(&self, _: &str) -> Option<Topic> {
@@ -27,6 +28,10 @@ impl Topics for OneTopic {
 
     fn by_id(&self, id: TopicId) -> Option<Topic> {
         Some(Topic { name: "jobs".into(), id, partition_count: 2 })
+    }
+
+    fn supports(&self, feature: Feature) -> bool {
+        self.0.supports(feature)
     }
 
     fn each_name(&self, _: &mut dyn FnMut(&str)) {}
@@ -49,7 +54,7 @@ fn accepted(first: i64, last: i64) -> Range {
 impl Shard {
     fn apply(&mut self, operation: Operation) -> Result<Outcome, StateError> {
         let mut batch = Batch::default();
-        let outcome = self.store.apply(&OneTopic, operation, &mut batch);
+        let outcome = self.store.apply(&OneTopic(MetadataVersion::LATEST), operation, &mut batch);
         self.log.extend(batch.records);
         outcome
     }
@@ -169,6 +174,31 @@ fn a_large_state_is_packed_and_a_change_to_it_stays_small() {
         (rows[0].finished.len(), rows[0].lag(Offset(0), Offset(150_002))),
         (1_025, Some(50_002 - 198))
     );
+}
+
+#[test]
+fn no_state_is_packed_while_an_older_release_may_read_it() {
+    let mut shard = Shard::default();
+    shard.initialize();
+    let token = shard.claim(0, 0).unwrap().token;
+    shard.write(token, 1, (5..32_773).map(|at| accepted(2 * at, 2 * at)).collect()).unwrap();
+    let mut write = |range| {
+        let write = Write {
+            key: key(0),
+            token,
+            sequence: 2,
+            start: Offset(0),
+            ranges: vec![range],
+            mark: None,
+        };
+        shard.store.apply(
+            &OneTopic(Feature::ShareGroups.since()),
+            Operation::Write(write),
+            &mut Batch::default(),
+        )
+    };
+    assert_eq!(write(accepted(1, 1)), Err(StateError::Full));
+    assert_eq!(write(accepted(0, 1)), Ok(Outcome::Done));
 }
 
 #[test]
