@@ -97,12 +97,10 @@ fn failure(error: client::Error) -> Error {
     let message = error.to_string();
     match error.code() {
         _ if is_unknown(&error) => Error::OutcomeUnknown(message),
-        Some(
-            ErrorCode::TopicAlreadyExists | ErrorCode::UnknownMemberId | ErrorCode::NonEmptyGroup,
-        ) => Error::Conflict(message),
-        Some(ErrorCode::UnknownTopicOrPartition | ErrorCode::GroupIdNotFound) => {
-            Error::NotFound(message)
+        Some(ErrorCode::TopicAlreadyExists | ErrorCode::UnknownMemberId) => {
+            Error::Conflict(message)
         }
+        Some(ErrorCode::UnknownTopicOrPartition) => Error::NotFound(message),
         Some(ErrorCode::InvalidTopicException) => Error::BadRequest(message),
         _ if error.is_retriable() => Error::Unavailable(message),
         _ => match Error::from(error) {
