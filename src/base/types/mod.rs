@@ -12,6 +12,7 @@ pub mod bounds;
 pub mod direct_writes;
 mod epochs;
 mod generation;
+pub mod hash;
 pub mod health;
 mod ids;
 pub mod invariant;

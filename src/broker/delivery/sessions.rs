@@ -3,6 +3,7 @@
 use super::state::Owner;
 use super::{Delivery, lock};
 use crate::limits::delivery::SESSION_PARTITIONS_MAX;
+use crate::types::hash::fnv1a;
 use crate::types::{PartitionIndex, TopicId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
@@ -85,13 +86,6 @@ impl Drop for Connection {
     }
 }
 
-/// FNV-1a, because the hash is stored.
-fn hash(member: &str) -> u64 {
-    member.bytes().fold(0xcbf2_9ce4_8422_2325, |hash, byte| {
-        (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3)
-    })
-}
-
 impl Sessions {
     pub(super) fn has_group(&self, group: &Arc<str>) -> bool {
         self.by_name
@@ -110,7 +104,7 @@ impl Sessions {
         let owner = match self.by_name.get(name) {
             Some(replaced) => replaced.owner,
             None if self.by_name.len() >= limit => return Err(SessionError::LimitReached(limit)),
-            None => Owner { member: hash(&name.1), session: id },
+            None => Owner { member: fnv1a(name.1.bytes()), session: id },
         };
         let partitions = BTreeSet::new();
         let session = Session { id, owner, connection, next_epoch: OPEN, partitions, fetches: 0 };

@@ -90,7 +90,7 @@ impl Unpacked {
 
 #[derive(Debug)]
 struct Kept {
-    batch: Arc<Unpacked>,
+    batch: Unpacked,
     /// Under which it is deliverable.
     isolation: Isolation,
     since_ms: i64,
@@ -110,12 +110,12 @@ impl Recent {
         Self { kept: VecDeque::new(), memory }
     }
 
-    pub(super) fn get(&self, offset: Offset, isolation: Isolation) -> Option<Arc<Unpacked>> {
+    pub(super) fn get(&self, offset: Offset, isolation: Isolation) -> Option<&Unpacked> {
         let has = |it: &&Kept| {
             it.isolation == isolation
                 && (it.batch.header.base_offset..it.batch.header.next_offset()).contains(&offset)
         };
-        self.kept.iter().find(has).map(|it| Arc::clone(&it.batch))
+        self.kept.iter().find(has).map(|it| &it.batch)
     }
 
     /// Keeps a batch if there is memory for it, and for the read of `read_bytes` that it is part of.
@@ -132,7 +132,7 @@ impl Recent {
             && self.kept.pop_front().is_some()
         {}
         if let Ok(_memory) = Arc::clone(&self.memory).try_acquire_many_owned(bytes) {
-            self.kept.push_back(Kept { batch: Arc::new(batch), isolation, since_ms, _memory });
+            self.kept.push_back(Kept { batch, isolation, since_ms, _memory });
         }
     }
 

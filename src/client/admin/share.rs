@@ -27,7 +27,7 @@ use std::collections::BTreeMap;
 /// The type of a share group, in listings and descriptions.
 pub const SHARE: &str = "share";
 
-/// More than a cluster takes that would let a second request replace the first.
+/// A cluster that ignores `keeps_finished` refuses this many, so no part can replace an earlier one.
 const RANGES_PER_REQUEST_MAX: usize = 100_000;
 
 /// How far a share group has come in one partition.

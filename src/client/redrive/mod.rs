@@ -139,10 +139,7 @@ impl DeadLetters {
     }
 
     /// Shows `visit` the letters that were not redriven, until it returns false.
-    pub async fn list(
-        &self,
-        visit: &mut (dyn FnMut(Letter) -> bool + Send),
-    ) -> Result<(), Stopped> {
+    pub async fn list(&self, visit: &mut (dyn FnMut(Letter) -> bool + Send)) -> Result<(), Error> {
         let mut entries =
             Ledger::open(&self.cluster, &self.group, &self.topic, false).await?.read().await?;
         for partition in (0..).take(self.partitions) {

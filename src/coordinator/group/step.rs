@@ -46,6 +46,10 @@ pub trait Topics {
     fn leader(&self, _: TopicId, _: crate::types::PartitionIndex) -> Option<crate::types::NodeId> {
         None
     }
+    #[doc(hidden)]
+    fn supports(&self, _: crate::types::version::Feature) -> bool {
+        true
+    }
     /// Whether the cluster has one node.
     fn is_single_node(&self) -> bool {
         false

@@ -9,6 +9,7 @@ use crate::coordinator::group::record::{
 use crate::coordinator::group::step::{Step, Topic, Topics};
 use crate::coordinator::group::{GroupConfig, Groups};
 use crate::protocol::Str;
+use crate::types::hash::fnv1a;
 use std::collections::{BTreeMap, BTreeSet};
 
 impl ConsumerGroup {
@@ -25,17 +26,16 @@ impl ConsumerGroup {
     pub(super) fn hash_topics(&self, topics: &dyn Topics) -> i64 {
         // FNV-1a: stored, so it must be the same in every release. A change that it does not see,
         // once in 2^64, would be seen with the next one.
-        let mut hash: u64 = 0xcbf2_9ce4_8422_2325;
         let topics = self.topics(topics);
         if topics.is_empty() {
             return 0;
         }
-        for topic in topics.values() {
-            for byte in topic.id.0.iter().chain(&topic.partition_count.to_be_bytes()) {
-                hash = (hash ^ u64::from(*byte)).wrapping_mul(0x0000_0100_0000_01b3);
-            }
-        }
-        hash.cast_signed()
+        fnv1a(
+            topics
+                .values()
+                .flat_map(|it| it.id.0.into_iter().chain(it.partition_count.to_be_bytes())),
+        )
+        .cast_signed()
     }
 
     /// The assignor that most members want.

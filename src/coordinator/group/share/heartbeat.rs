@@ -22,6 +22,7 @@ use crate::protocol::messages::share_group_heartbeat::{
 };
 use crate::protocol::{ErrorCode, Str};
 use crate::types::TopicId;
+use crate::types::hash::fnv1a;
 use std::collections::{BTreeMap, BTreeSet};
 
 const EPOCH_JOIN: i32 = 0;
@@ -245,8 +246,7 @@ impl ShareGroup {
         let known = self.subscribers.keys().filter_map(|name| topics.by_name(name));
         let bytes =
             known.flat_map(|it| it.id.0.into_iter().chain(it.partition_count.to_be_bytes()));
-        let step = |hash: u64, byte: u8| (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3);
-        bytes.fold(0xcbf2_9ce4_8422_2325, step).cast_signed()
+        fnv1a(bytes).cast_signed()
     }
 
     /// The new target of each member, in the order of their ids.

@@ -71,7 +71,7 @@ pub(super) async fn list(call: &Call<'_>) -> Result<String, Error> {
         seen <= skip + limit
     };
     if let Some(letters) = &letters {
-        letters.list(&mut visit).await.map_err(cause)?;
+        letters.list(&mut visit).await?;
     }
     let topic = letters.as_ref().map(DeadLetters::topic);
     to_json(&json!({ "topic": topic, "letters": rows, "has_more": seen > skip + limit }))
