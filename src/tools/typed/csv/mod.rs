@@ -9,13 +9,14 @@ mod rows;
 mod tests;
 
 use super::text::{quoted, without_bom};
-use bytes::Bytes;
+use bytes::{BufMut, Bytes, BytesMut};
 use rows::{Quoting, Rows};
 use std::ops::Range;
 
 /// Bytes up to the end of the row after the header, and of any row that `produce` reads.
 pub const ROW_BYTES_MAX: usize = 16 * 1024 * 1024;
 
+const BUFFER_BYTES: usize = 8 * 1024;
 const DELIMITERS: [u8; 4] = *b",;\t|";
 const NOT_UTF8: &str =
     "the text is not UTF-8; save the file as CSV UTF-8, or convert it with iconv";
@@ -100,6 +101,8 @@ pub struct Records<'a> {
     table: &'a Table,
     text: &'a [u8],
     rows: Rows<'a>,
+    /// Rows share an allocation, because another thread frees them.
+    buffer: BytesMut,
 }
 
 impl Table {
@@ -114,7 +117,12 @@ impl Table {
 
     /// `text` starts at a row or a line end. If it `is_last`, its last row needs no line end.
     pub fn rows<'a>(&'a self, text: &'a [u8], is_last: bool) -> Records<'a> {
-        Records { table: self, text, rows: Rows::new(text, self.delimiter, is_last) }
+        Records {
+            table: self,
+            text,
+            rows: Rows::new(text, self.delimiter, is_last),
+            buffer: BytesMut::new(),
+        }
     }
 
     fn check(&self, raw: &[u8], cells: &csv::ByteRecord, quoting: Quoting) -> Result<(), String> {
@@ -150,17 +158,31 @@ impl Table {
         })
     }
 
-    fn row(&self, cells: &csv::ByteRecord) -> Result<Row, String> {
-        let mut json = Vec::with_capacity(
-            cells.as_slice().len() + self.labels.iter().map(|label| label.len() + 4).sum::<usize>(),
-        );
-        for (index, cell) in cells.iter().enumerate() {
-            let cell = str::from_utf8(cell).map_err(|_| NOT_UTF8)?;
+    fn row(&self, cells: &csv::ByteRecord, json: &mut BytesMut) -> Result<Row, String> {
+        let bytes =
+            cells.as_slice().len() + self.labels.iter().map(|label| label.len() + 4).sum::<usize>();
+        json.clear();
+        if json.capacity() < bytes {
+            *json = BytesMut::with_capacity(bytes.max(BUFFER_BYTES));
+        }
+        let text = str::from_utf8(cells.as_slice()).map_err(|_| NOT_UTF8)?;
+        // Without an early exit, so that it is vectorised.
+        let has_escapes = text
+            .bytes()
+            .fold(false, |found, it| found | (it < b' ') | (it == b'"') | (it == b'\\'));
+        for index in 0..cells.len() {
+            let cell = cells.range(index).and_then(|range| text.get(range)).ok_or(NOT_UTF8)?;
             if !self.names[index].is_empty() {
-                json.push(if json.is_empty() { b'{' } else { b',' });
+                json.extend_from_slice(if json.is_empty() { b"{" } else { b"," });
                 json.extend_from_slice(self.labels[index].as_bytes());
-                serde_json::to_writer(&mut json, cell)
-                    .expect("invariant: writing to memory cannot fail");
+                if has_escapes {
+                    serde_json::to_writer(json.writer(), cell)
+                        .expect("invariant: writing to memory cannot fail");
+                } else {
+                    for part in [b"\"", cell.as_bytes(), b"\""] {
+                        json.extend_from_slice(part);
+                    }
+                }
             } else if !cell.trim().is_empty() {
                 return Err(format!(
                     "column {} holds {}, but has no name in the header",
@@ -175,7 +197,7 @@ impl Table {
                 .key
                 .map(|index| Bytes::copy_from_slice(&cells[index]))
                 .filter(|key| !key.is_empty()),
-            json: json.into(),
+            json: json.split().freeze(),
         })
     }
 }
@@ -193,6 +215,6 @@ impl Iterator for Records<'_> {
     fn next(&mut self) -> Option<Self::Item> {
         let (place, quoting) = self.rows.next()?;
         let checked = self.table.check(&self.text[place.clone()], &self.rows.cells, quoting);
-        Some((place, checked.and_then(|()| self.table.row(&self.rows.cells))))
+        Some((place, checked.and_then(|()| self.table.row(&self.rows.cells, &mut self.buffer))))
     }
 }
