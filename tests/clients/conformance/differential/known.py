@@ -75,7 +75,7 @@ KNOWN: dict[str, Callable[[Difference], bool]] = {
         and one.path.endswith("StartOffset")
         and 0 <= one.kafka < one.purlin
     ),
-    "Back-off and key order": lambda one: "Configs[purlin.share." in one.path,
+    "Delays, back-off and key order": lambda one: "Configs[purlin.share." in one.path,
     "`write.caching`": lambda one: "[write.caching]" in one.path,
     "Default of `min.insync.replicas`": lambda one: "[min.insync.replicas]" in one.path and (
         (one.kafka, one.purlin) == (3, 5) or "Synonyms" in one.path
