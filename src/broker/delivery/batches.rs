@@ -121,8 +121,11 @@ fn hash(key: &[u8]) -> KeyHash {
 
 /// Epoch milliseconds as text or from Java's `LongSerializer`, or RFC 3339. Fractions round up.
 fn parse_time(value: &[u8]) -> Option<TimestampMs> {
+    // Epoch seconds would pass for a time in January 1970.
+    let plausible =
+        |ms: i64| (!(1_000_000_000..5_000_000_000).contains(&ms)).then_some(TimestampMs(ms));
     if let Ok(long @ [0, 0, ..]) = <[u8; 8]>::try_from(value) {
-        return Some(TimestampMs(i64::from_be_bytes(long)));
+        return plausible(i64::from_be_bytes(long));
     }
     let text = std::str::from_utf8(value).ok()?.trim();
     let (whole, fraction) = text.split_once('.').unwrap_or((text, ""));
@@ -135,9 +138,7 @@ fn parse_time(value: &[u8]) -> Option<TimestampMs> {
             (time.as_millisecond(), time.subsec_nanosecond() % 1_000_000 > 0)
         }
     };
-    // Epoch seconds would pass for a time in January 1970.
-    (!(1_000_000_000..5_000_000_000).contains(&ms))
-        .then_some(TimestampMs(ms.saturating_add(has_fraction.into())))
+    plausible(ms.saturating_add(has_fraction.into()))
 }
 
 #[cfg(test)]
@@ -170,5 +171,6 @@ mod tests {
         ] {
             assert_eq!(parse_time(text.as_bytes()), None, "{text}");
         }
+        assert_eq!(parse_time(&1_800_000_000_i64.to_be_bytes()), None);
     }
 }

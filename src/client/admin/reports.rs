@@ -4,6 +4,7 @@ use super::{Admin, ClusterBroker, check, moved};
 use crate::client::Error;
 use crate::client::cluster::Purpose;
 use bytes::Bytes;
+use purlin_base::protocol::messages::api_versions::ApiVersionsRequest;
 use purlin_base::protocol::messages::describe_cluster::DescribeClusterRequest;
 use purlin_base::protocol::messages::update_features::{FeatureUpdateKey, UpdateFeaturesRequest};
 use purlin_base::protocol::{ErrorCode, Str};
@@ -17,6 +18,19 @@ use std::time::Duration;
 const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Admin {
+    /// Whether the cluster has Purlin's metadata version, as every release but the first does.
+    #[doc(hidden)]
+    pub async fn is_purlin(&self) -> Result<bool, Error> {
+        let request = ApiVersionsRequest {
+            client_software_name: "purlin".into(),
+            client_software_version: env!("CARGO_PKG_VERSION").into(),
+            ..Default::default()
+        };
+        let response = self.cluster.ask_any(&request).await?;
+        super::check("the cluster's features".to_owned(), response.error_code, None)?;
+        Ok(response.supported_features.iter().any(|it| it.name.as_str() == FEATURE_NAME))
+    }
+
     /// An entry for each broker that responds. Kafka and the first release respond without a report.
     #[doc(hidden)]
     pub async fn reports(&self, brokers: &[ClusterBroker]) -> BTreeMap<NodeId, Option<Report>> {

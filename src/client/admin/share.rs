@@ -21,13 +21,14 @@ use purlin_base::protocol::messages::share_group_describe::{
     DescribedShareMember, ShareGroupDescribeRequest,
 };
 use purlin_base::protocol::{ErrorCode, Str};
+use purlin_base::types::queues::KEEPS_FINISHED_TAG;
 use purlin_base::types::{Offset, PartitionIndex};
 use std::collections::BTreeMap;
 
 /// The type of a share group, in listings and descriptions.
 pub const SHARE: &str = "share";
 
-/// A cluster that ignores `keeps_finished` refuses this many, so no part can replace an earlier one.
+/// A cluster that ignores [`KEEPS_FINISHED_TAG`] refuses this many, so no part can replace an earlier one.
 const RANGES_PER_REQUEST_MAX: usize = 100_000;
 
 /// How far a share group has come in one partition.
@@ -129,8 +130,12 @@ impl Admin {
                 if include_finished || !one.error_code.is_retriable() {
                     check(what.clone(), one.error_code, one.error_message.as_deref())?;
                 }
-                one.finished.append(&mut one.more_finished);
-                offsets.insert((topic.topic_name.to_string(), one.partition_index.0), one);
+                // Further rows of a partition continue its ranges.
+                let (place, finished) = (
+                    (topic.topic_name.to_string(), one.partition_index.0),
+                    std::mem::take(&mut one.finished),
+                );
+                offsets.entry(place).or_insert(one).finished.extend(finished);
             }
         }
         Ok(offsets)
@@ -172,13 +177,15 @@ impl Admin {
             ..Default::default()
         };
         for from in (0..finished.len().max(1)).step_by(RANGES_PER_REQUEST_MAX) {
-            let one = AlterSharePartition {
+            let mut one = AlterSharePartition {
                 partition_index: PartitionIndex(partition),
                 start_offset,
                 finished: finished[from..].iter().take(RANGES_PER_REQUEST_MAX).map(range).collect(),
-                keeps_finished: keeps_finished || from > 0,
                 ..Default::default()
             };
+            if keeps_finished || from > 0 {
+                one.unknown_tagged_fields.push(KEEPS_FINISHED_TAG, bytes::Bytes::new());
+            }
             self.alter_share_offsets(group, BTreeMap::from([(topic, vec![one])])).await?;
         }
         Ok(())

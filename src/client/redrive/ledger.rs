@@ -130,7 +130,7 @@ impl Ledger {
     pub(super) async fn conclude(&self, partition: i32, mut done: Done) -> Result<(), Error> {
         self.save(partition, &done).await?;
         if let Some(&[_, last]) = done.later().last()
-            && self.read().await?.get(&partition).is_some_and(|it| it.done.next_open(last) == last)
+            && !self.admin.is_purlin().await?
         {
             done.add(Offset::ZERO..last);
             self.save(partition, &done).await?;

@@ -7,15 +7,13 @@ use purlin::protocol::ErrorCode;
 use purlin::types::{DirectoryId, TopicId};
 
 /// Fields of versions that the witness does not know, and Purlin's tagged fields.
-const WITHOUT_WITNESS: [&str; 9] = [
+const WITHOUT_WITNESS: [&str; 7] = [
     "is_cordoned",
     "transaction_version",
     "share_acquire_mode",
     "is_renew_ack",
     "lag",
     "include_finished",
-    "keeps_finished",
-    "more_finished",
     "finished",
 ];
 

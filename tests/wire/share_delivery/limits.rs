@@ -16,7 +16,8 @@ fn health_reports_state_that_cannot_be_stored() {
     queue.fill(1, 2);
     // As many ranges as a share-partition may have, in the way that a restore stores them.
     for first in (10..).step_by(200_000).take(32) {
-        let mut part = AlterSharePartition { keeps_finished: true, ..Default::default() };
+        let mut part = AlterSharePartition::default();
+        part.unknown_tagged_fields.push(10_401, Default::default());
         part.finished.resize_with(100_000, Default::default);
         for (at, range) in (first..).step_by(2).zip(&mut part.finished) {
             (range.first_offset, range.last_offset) = (Offset(at), Offset(at));

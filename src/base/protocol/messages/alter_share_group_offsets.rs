@@ -35,8 +35,6 @@ schema! {
         start_offset: Offset, 0..;
         /// Purlin's extension: offsets above the start to skip, in ascending order, for a restore.
         finished: Vec<FinishedRange>, 0.., tag 10_400;
-        /// Purlin's extension: whether what the group has finished stays finished.
-        keeps_finished: bool, 0.., tag 10_401;
     }
 
     /// The outcomes.

@@ -80,8 +80,6 @@ schema! {
         error_message: Option<Str>, 0.., nullable 0..;
         /// Purlin's extension: accepted or archived offsets above the start, in ascending order.
         finished: Vec<FinishedRange>, 0.., tag 10_400;
-        /// Those that exceed the length of one array.
-        more_finished: Vec<FinishedRange>, 0.., tag 10_401;
     }
 
     /// Offsets that are never delivered again.

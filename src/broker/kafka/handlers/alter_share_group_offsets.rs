@@ -10,6 +10,7 @@ use crate::protocol::messages::alter_share_group_offsets::{
     AlteredShareTopic,
 };
 use crate::types::TopicId;
+use crate::types::queues::KEEPS_FINISHED_TAG;
 
 pub(in crate::kafka) async fn handle(
     broker: &Broker,
@@ -34,7 +35,7 @@ pub(in crate::kafka) async fn handle(
                     partition,
                     start,
                     finished,
-                    keeps_finished: it.keeps_finished,
+                    keeps_finished: it.unknown_tagged_fields.get(KEEPS_FINISHED_TAG).is_some(),
                 });
             } else {
                 refuse(&mut row, ErrorCode::UnknownTopicOrPartition.into());

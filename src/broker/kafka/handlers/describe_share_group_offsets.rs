@@ -10,6 +10,7 @@ use crate::protocol::messages::describe_share_group_offsets::{
     DescribedShareOffsets, DescribedSharePartition, DescribedShareTopic, FinishedRange,
 };
 use crate::types::{Offset, PartitionIndex, TopicId};
+use purlin_base::limits::ARRAY_ENTRIES_MAX;
 use std::collections::BTreeMap;
 
 pub(in crate::kafka) async fn handle(
@@ -59,15 +60,13 @@ fn topics(
             last_offset,
             ..Default::default()
         };
-        let mut finished =
-            progress.finished.into_iter().filter(|_| asked.include_finished).map(range);
+        let finished = progress.finished.into_iter().filter(|_| asked.include_finished).map(range);
         let row = DescribedSharePartition {
             partition_index: progress.partition,
             start_offset: progress.start.unwrap_or(Offset::NONE),
             leader_epoch: progress.leader_epoch,
             lag: lag.unwrap_or(-1),
-            finished: finished.by_ref().take(purlin_base::limits::ARRAY_ENTRIES_MAX).collect(),
-            more_finished: finished.collect(),
+            finished: finished.collect(),
             ..Default::default()
         };
         known.entry(progress.topic).or_default().insert(progress.partition, row);
@@ -77,7 +76,7 @@ fn topics(
         for (topic_id, partitions) in known {
             let Some(topic) = image.topic_by_id(topic_id) else { continue };
             let topic_name = Str::from(topic.name.as_str());
-            let partitions = partitions.into_values().collect();
+            let partitions = partitions.into_values().flat_map(split).collect();
             rows.push(DescribedShareTopic {
                 topic_name,
                 topic_id,
@@ -95,8 +94,7 @@ fn topics(
                 // The ranges go out once, however often a request names the partition.
                 Some(row) => {
                     let finished = std::mem::take(&mut row.finished);
-                    let more_finished = std::mem::take(&mut row.more_finished);
-                    DescribedSharePartition { finished, more_finished, ..row.clone() }
+                    DescribedSharePartition { finished, ..row.clone() }
                 }
                 None => DescribedSharePartition {
                     partition_index,
@@ -105,9 +103,18 @@ fn topics(
                 },
             }
         };
-        let partitions = topic.partitions.into_iter().map(partition).collect();
+        let partitions = topic.partitions.into_iter().map(partition).flat_map(split).collect();
         let topic_name = topic.topic_name;
         rows.push(DescribedShareTopic { topic_name, topic_id, partitions, ..Default::default() });
     }
     rows
+}
+
+/// Repeats a partition's row if its ranges exceed the length of one array.
+fn split(mut row: DescribedSharePartition) -> impl Iterator<Item = DescribedSharePartition> {
+    let mut finished = std::mem::take(&mut row.finished).into_iter();
+    (0..finished.len().div_ceil(ARRAY_ENTRIES_MAX).max(1)).map(move |_| DescribedSharePartition {
+        finished: finished.by_ref().take(ARRAY_ENTRIES_MAX).collect(),
+        ..row.clone()
+    })
 }

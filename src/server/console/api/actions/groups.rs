@@ -32,11 +32,9 @@ pub(super) async fn redrive(call: &Call<'_>, body: &Value) -> Result<Value, Erro
     let letters =
         letters.ok_or_else(|| Error::BadRequest(format!("the group has no {TOPIC_CONFIG}")))?;
     let what = "redrive these dead letters";
-    call.may.require(
-        Operation::Read,
-        Resource::group(&format!("{REDRIVE_PREFIX}{group}")),
-        what,
-    )?;
+    let ledger = format!("{REDRIVE_PREFIX}{group}");
+    call.may.require(Operation::Read, Resource::group(&ledger), what)?;
+    call.may.require(Operation::Write, Resource::transactional_id(&ledger), what)?;
     for topic in letters.sources() {
         call.may.require(Operation::Read, Resource::topic(topic), what)?;
         call.may.require(Operation::Write, Resource::topic(topic), what)?;
