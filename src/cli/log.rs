@@ -11,7 +11,7 @@ use super::output::{Format, Output};
 use crate::env::disk::RealDisk;
 use crate::limits;
 use crate::log::dump::{BatchEntry, Entries, Entry, ProducerEntry, RecordEntry, dump, kind_of};
-use crate::metadata::{describe_entry, describe_file};
+use crate::metadata::{describe_entry, describe_file, without_login};
 use bytes::Bytes;
 use serde_json::{Map, Value};
 use std::io::{self, BufWriter, Write};
@@ -97,7 +97,12 @@ fn dump_all(args: &DumpArgs, out: &mut impl Write) -> Result<u64, Failure> {
             writeln!(out, "==> {} <==", file.display())?;
         }
         for entry in entries {
-            let entry = entry.map_err(|error| Failure::plain(error.to_string()))?;
+            let mut entry = entry.map_err(|error| Failure::plain(error.to_string()))?;
+            if let Entry::Record(RecordEntry { value: Some(value), .. }) = &mut entry
+                && let Some(safe) = without_login(value)
+            {
+                *value = safe.into();
+            }
             problems += u64::from(matches!(entry, Entry::Problem { .. }));
             match args.output.format {
                 Format::Table => writeln!(out, "{}", line(&entry, args.metadata))?,

@@ -30,6 +30,7 @@ mod json_record;
 mod layout;
 mod log;
 mod logging;
+mod mirror;
 mod node;
 mod output;
 mod partition;
@@ -126,6 +127,9 @@ enum Command {
     /// Describe the cluster and its health
     #[command(subcommand)]
     Cluster(cluster::ClusterCommand),
+    /// Copy another cluster at the same offsets, to migrate or to keep a standby
+    #[command(subcommand)]
+    Mirror(mirror::MirrorCommand),
     /// Measure a cluster's throughput, latency and CPU use
     Bench(Box<bench::BenchArgs>),
     /// Inject faults into a cluster, and check its history for anomalies
@@ -168,6 +172,7 @@ pub fn run() -> ExitCode {
         Command::Group(command) => group::run(command),
         Command::Txn(command) => txn::run(command),
         Command::Schema(command) => schema::run(command),
+        Command::Mirror(command) => mirror::run(command),
         Command::Connect(command) => pipeline::run(command),
         Command::User(command) => user::run(command),
         Command::Acl(command) => acl::run(command),

@@ -11,6 +11,8 @@ use super::machine::{Access, Entry, Machine, Output, ReplayError};
 use super::runtime::Driver;
 use crate::metadata::state::{State, configs::defaults};
 use crate::protocol::messages::offset_commit::OffsetCommitRequest;
+use crate::protocol::{ErrorCode, Str};
+use crate::types::positions::CommittedOffset;
 use crate::types::{LeaderEpoch, ProducerId};
 use futures::future::BoxFuture;
 use std::convert::Infallible;
@@ -26,6 +28,11 @@ pub(super) enum GroupRequest {
         request: OffsetCommitRequest,
     },
     Share(ShareRequest),
+    Mirror {
+        group: Str,
+        offsets: Vec<CommittedOffset>,
+        overrides: bool,
+    },
 }
 
 /// The response to a [`GroupRequest`]. The public [`Response`] cannot gain variants.
@@ -33,13 +40,14 @@ pub(super) enum GroupRequest {
 pub(super) enum GroupResponse {
     Plain(Response),
     Share(ShareResponse),
+    Mirror(ErrorCode),
 }
 
 impl GroupResponse {
     pub(super) fn into_plain(self) -> Option<Response> {
         match self {
             Self::Plain(response) => Some(response),
-            Self::Share(_) => None,
+            Self::Share(_) | Self::Mirror(_) => None,
         }
     }
 }
@@ -95,6 +103,12 @@ impl Machine for Groups {
             }
             GroupRequest::TxnOffsetCommit { version, producer_id, request } => {
                 self.handle_txn_commit(now, topics, ticket, version, producer_id, request).into()
+            }
+            GroupRequest::Mirror { group, offsets, overrides } => {
+                let (effects, code) = self.copy_offsets(now, topics, &group, offsets, overrides);
+                let mut output = Output::<Self>::from(effects);
+                output.responses.push((ticket, GroupResponse::Mirror(code)));
+                output
             }
             GroupRequest::Share(request) => {
                 let (effects, response) = self.handle_share(now, topics, request);

@@ -58,6 +58,7 @@ use crate::metadata;
 use crate::partition::Table;
 use crate::protocol::ErrorCode;
 use crate::protocol::messages::delete_groups::DeletedGroup;
+use crate::types::positions::CommittedOffset;
 use crate::types::{NodeId, Offset, PartitionIndex};
 use futures::future::BoxFuture;
 use group::{Groups, WhoseOffset};
@@ -200,6 +201,24 @@ impl Coordinators {
         }
         let response = shard.call(GroupRequest::Plain(caller, request, viewer)).await?;
         response.into_plain().ok_or(Error::NotCoordinator)
+    }
+
+    /// Stores the offsets of a mirror's source, unless the group has moved here.
+    #[doc(hidden)]
+    pub async fn copy_offsets(
+        &self,
+        group: &str,
+        offsets: Vec<CommittedOffset>,
+        overrides: bool,
+    ) -> Result<ErrorCode, Error> {
+        if group.len() > GROUP_NAME_BYTES_MAX {
+            return Err(Error::InvalidGroup);
+        }
+        let request = GroupRequest::Mirror { group: group.into(), offsets, overrides };
+        match self.groups.shard_of(group).await?.call(request).await? {
+            GroupResponse::Mirror(code) => Ok(code),
+            _ => Err(Error::NotCoordinator),
+        }
     }
 
     /// As [`Self::call`], for each shard of this node that serves. Those that are being loaded make

@@ -211,7 +211,12 @@ impl Image {
         node_id: NodeId,
         statics: &StaticConfigs,
     ) -> TopicConfig {
-        self.in_force(Some(topic), node_id, statics, TopicConfig::effective)
+        let mut config = self.in_force(Some(topic), node_id, statics, TopicConfig::effective);
+        // Its log start follows the source's. If that is gone, this may be the only copy.
+        if self.state.mirrors().is_mirrored(topic.id) {
+            (config.retention_ms, config.retention_bytes) = (-1, -1);
+        }
+        config
     }
 
     /// Whether the topic has `remote.storage.enable`.
@@ -249,7 +254,13 @@ impl Image {
         node_id: NodeId,
         statics: &StaticConfigs,
     ) -> Option<TierConfig> {
-        self.is_tiered(topic).then(|| self.in_force(Some(topic), node_id, statics, tier::config))
+        let mut config = self
+            .is_tiered(topic)
+            .then(|| self.in_force(Some(topic), node_id, statics, tier::config))?;
+        if self.state.mirrors().is_mirrored(topic.id) {
+            (config.total.ms, config.total.bytes) = (-1, -1);
+        }
+        Some(config)
     }
 
     /// The broker configs of tiering on a node, with the URL of the cluster.

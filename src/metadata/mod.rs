@@ -35,7 +35,7 @@ pub use handle::{Handle, Status, start, start_boxed};
 pub use image::Image;
 pub use peers::{Answer, NoPeers, Peers, RaftCall};
 pub use publisher::Subscription;
-pub use raft::dump::{describe_entry, describe_file};
+pub use raft::dump::{describe_entry, describe_file, without_login};
 pub use raft::repair::repair_log;
 pub use raft::survivor::Compared;
 pub use raft::survivor::Survivor;

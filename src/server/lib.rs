@@ -4,6 +4,7 @@
 
 pub mod console;
 pub mod limits;
+pub mod mirror;
 pub mod node;
 pub mod version;
 

@@ -8,6 +8,7 @@ pub(crate) mod health;
 pub(crate) mod links;
 pub(crate) mod login;
 pub(crate) mod metrics;
+pub(crate) mod mirror;
 pub(crate) mod quorum;
 pub(crate) mod read_only;
 pub(crate) mod rebalance;

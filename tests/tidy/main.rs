@@ -48,17 +48,21 @@ const ARROWS: &[(&str, &str)] = &[
         "types env protocol metrics security config client jq schema schema_client typed bucket",
     ),
     ("backup", "types env protocol security client schema bucket remote schema_client"),
+    (
+        "mirror",
+        "types env protocol security config rpc partition metadata coordinator client backup delivery registry schema_client",
+    ),
     ("bench", "types env protocol plot client"),
     ("schema_client", "types env protocol security schema client"),
     (
         "node",
         "types env protocol metrics security config log rpc replica partition metadata \
-         coordinator kafka client console backup bucket remote tiering schema delivery registry",
+         coordinator kafka client console backup bucket remote tiering schema delivery registry mirror",
     ),
     (
         "console",
         "types env protocol metrics security config log partition metadata coordinator kafka \
-         client jq connect schema delivery registry schema_client typed",
+         client jq connect schema delivery registry schema_client typed mirror",
     ),
 ];
 

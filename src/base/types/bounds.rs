@@ -7,7 +7,8 @@ use serde::{Deserialize, Serialize};
 /// The tagged field of ListOffsets that requests a [`Horizon`], and carries one per partition.
 pub const HORIZON_TAG: u32 = 10_002;
 
-/// Decided once for all replicas, and stored in the metadata. Neither offset ever decreases.
+/// Decided once for all replicas, and stored in the metadata. Only a [`Rewind`] lowers the horizon,
+/// and nothing the log start.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct LogBounds {
     /// Replicas hold no records below this. Unless the remote tier has them, they are deleted.
@@ -20,6 +21,26 @@ pub struct LogBounds {
     /// Stored in a record of its own.
     #[serde(skip)]
     pub commit: Option<Commit>,
+    /// Stored in a record of its own.
+    #[serde(skip)]
+    pub rewind: Option<Rewind>,
+}
+
+/// A mirror's decision that the records of earlier leader epochs end at `end` (decision 090).
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub struct Rewind {
+    pub leader_epoch: LeaderEpoch,
+    pub end: Offset,
+}
+
+/// Who may append to a partition.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum Writers {
+    #[default]
+    All,
+    /// The topic has moved to another cluster. Open transactions may still end.
+    Coordinators,
+    Mirror,
 }
 
 /// Records of an older epoch that a leader committed. It takes the place of the entry that a Raft
@@ -38,9 +59,10 @@ impl LogBounds {
         let age = |tier: &Tier| (tier.generation, tier.start, tier.evicted_max_timestamp);
         Self {
             log_start: self.log_start.max(other.log_start),
-            horizon: self.horizon.max(other.horizon),
+            horizon: (self.rewind, self.horizon).max((other.rewind, other.horizon)).1,
             tier: self.tier.into_iter().chain(other.tier).max_by_key(age),
-            commit: self.commit.max(other.commit),
+            commit: (self.rewind, self.commit).max((other.rewind, other.commit)).1,
+            rewind: self.rewind.max(other.rewind),
         }
     }
 

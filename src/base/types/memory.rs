@@ -1,6 +1,6 @@
 //! A node's memory budget, and its division among the pools.
 //!
-//! The shares add up to 60/64. The rest is for replication, the quorum, partitions and connections.
+//! The shares add up to 61/64. The rest is for replication, the quorum, partitions and connections.
 
 /// The setting that gives the budget.
 pub const CONFIG: &str = "purlin.memory.bytes";
@@ -36,6 +36,8 @@ impl Pool {
     pub const PRODUCERS: Self = Self::new("producers", 3, u64::MAX);
     pub const WAITING_JOBS: Self = Self::new("waiting_jobs", 4, u64::MAX);
     pub const JOB_BATCHES: Self = Self::new("job_batches", 1, 64);
+    /// Responses of the sources of mirrors.
+    pub const MIRRORS: Self = Self::new("mirrors", 1, 128);
 
     const fn new(name: &'static str, parts: u64, mib_max: u64) -> Self {
         Self { name, parts, mib_max }

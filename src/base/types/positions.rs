@@ -12,7 +12,7 @@ pub struct Positions {
     pub shares: BTreeMap<String, Vec<SharePosition>>,
 }
 
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct CommittedOffset {
     pub topic: String,
     /// Zero if the commit did not record it.
@@ -22,7 +22,7 @@ pub struct CommittedOffset {
     pub metadata: String,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct SharePosition {
     pub topic_id: TopicId,
     pub partition: PartitionIndex,

@@ -12,6 +12,9 @@ pub const RESTORE_TAG: u32 = 10_001;
 /// Beside [`RESTORE_TAG`], in a request without records: an `Attachment` as JSON.
 pub const ATTACH_TAG: u32 = 10_003;
 
+/// In DescribeCluster: a request of `purlin mirror`, and its reply, as JSON.
+pub const MIRROR_TAG: u32 = 10_600;
+
 /// Restored transactions have producer ids from here up, which no cluster allocates.
 pub const RESTORED_PRODUCER_MIN: ProducerId = ProducerId(1 << 62);
 

@@ -78,6 +78,8 @@ pub enum Feature {
     WaitingJobs,
     /// An import may keep a schema that cannot be parsed.
     UnparsedSchemas,
+    /// Topics that copy those of another cluster.
+    Mirrors,
 }
 
 impl Feature {
@@ -108,7 +110,8 @@ impl Feature {
             | Self::BucketClaims
             | Self::Isolation
             | Self::WaitingJobs
-            | Self::UnparsedSchemas => 9,
+            | Self::UnparsedSchemas
+            | Self::Mirrors => 9,
         })
     }
 }

@@ -13,7 +13,7 @@ use std::collections::BTreeSet;
 use std::hash::{DefaultHasher, Hasher as _};
 use std::ops::Range;
 
-pub(super) struct Read {
+pub struct Read {
     pub(super) bytes: Bytes,
     /// Aborted transactions by their first offset.
     aborted: Vec<(ProducerId, Offset)>,
@@ -34,16 +34,14 @@ pub(super) struct Remarks {
 }
 
 impl Read {
-    pub(super) fn new(bytes: Bytes, aborted: Option<Vec<(ProducerId, Offset)>>) -> Self {
+    pub fn new(bytes: Bytes, aborted: Option<Vec<(ProducerId, Offset)>>) -> Self {
         let mut aborted = aborted.unwrap_or_default();
         aborted.sort_unstable_by_key(|(_, first)| *first);
         Self { bytes, aborted }
     }
 
     /// Each batch, with whether it is deliverable.
-    pub(super) fn iter(
-        &self,
-    ) -> impl Iterator<Item = Result<(BatchHeader, &[u8], bool), BatchError>> {
+    pub fn iter(&self) -> impl Iterator<Item = Result<(BatchHeader, &[u8], bool), BatchError>> {
         let (mut upcoming, mut aborting) = (self.aborted.iter().peekable(), BTreeSet::new());
         BatchIter::new(&self.bytes).map(move |batch| {
             let (header, bytes) = batch?;

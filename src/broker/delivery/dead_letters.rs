@@ -215,6 +215,9 @@ impl Delivery {
         if !accepts_dead_letters(image.state(), &topic.name) {
             return Err(Failure::Refused(format!("{name} needs {DEAD_LETTER_TOPIC_FLAG}=true")));
         }
+        if let Some(cause) = image.state().mirror_refusal(topic.name.as_str()) {
+            return Err(Failure::Refused(cause));
+        }
         if image.running_restore(&topic.name).is_some() {
             return Err(Failure::Transient(format!("{name} is being restored")));
         }

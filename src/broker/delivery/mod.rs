@@ -35,6 +35,7 @@ mod stored;
 mod unpacked;
 mod waiters;
 
+pub use batches::Read;
 pub(crate) use error::Error;
 pub use holds::DeadLetterTopics;
 pub use peers::Peers;

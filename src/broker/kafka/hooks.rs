@@ -1,5 +1,6 @@
 //! What the client port shares with the node's health checks.
 
+use crate::security::access::Session;
 use crate::types::audit;
 use crate::types::health::Report;
 use futures::future::BoxFuture;
@@ -29,6 +30,8 @@ pub struct Hooks {
 pub trait Reporter: fmt::Debug + Send + Sync {
     fn report(self: Arc<Self>) -> BoxFuture<'static, Report>;
     fn verify(&self, request: audit::Request) -> BoxFuture<'static, audit::Reply>;
+    /// Authorises and serves a request of `purlin mirror`. Both it and the reply are JSON.
+    fn mirror(&self, session: Arc<Session>, request: &[u8]) -> BoxFuture<'static, Vec<u8>>;
 }
 
 /// Open client connections, which any thread can close even while their tasks are blocked.

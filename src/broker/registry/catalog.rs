@@ -1,5 +1,5 @@
-//! The registry's export for the catalog of tiered storage. The node reads it itself, so it is
-//! neither authorised, audited nor counted as a request.
+//! The node's own requests to the registry, for mirrors and the catalog of tiered storage. They are
+//! neither authorised, audited nor counted.
 
 use super::Registry;
 use super::access::Caller;
@@ -8,6 +8,7 @@ use super::leader::from_json;
 use super::route::Needs;
 use crate::coordinator::schemas::Error;
 use crate::limits::backup::CATALOG_CALL_MS;
+use crate::types::registry::Reply;
 use crate::types::registry::Request;
 use serde::Deserialize;
 use serde_json::Value;
@@ -21,6 +22,18 @@ struct Page {
 }
 
 impl Registry {
+    /// Serves a request of one of this node's mirrors.
+    pub async fn serve_own(&self, request: Request) -> Reply {
+        let result = async {
+            let needs = super::Route::parse(&request.method, &request.path)?.needs();
+            let deadline = Instant::now() + Duration::from_millis(super::REQUEST_MS_MAX);
+            self.on_leader(Call::Api { caller: Caller::node(), request }, needs, deadline)
+                .await?
+                .into_body()
+        };
+        super::reply(result.await)
+    }
+
     /// Every entry, as a backup saves it.
     pub async fn entries(&self) -> Result<Vec<Value>, Error> {
         let (mut entries, mut next) = (Vec::new(), self.has_topic().then_some(0));

@@ -43,7 +43,7 @@ pub(in crate::cli) struct BackupArgs {
     transfer: TransferArgs,
 }
 
-pub(super) fn location() -> impl TypedValueParser<Value = Location> {
+pub(in crate::cli) fn location() -> impl TypedValueParser<Value = Location> {
     PathBufValueParser::new().try_map(Location::parse)
 }
 
@@ -103,7 +103,7 @@ struct Outcome<T> {
 }
 
 /// Runs `work` with a progress line, then prints its warnings and its report.
-pub(super) async fn with_progress<T: Serialize>(
+pub(in crate::cli) async fn with_progress<T: Serialize>(
     output: &Output,
     work: impl AsyncFnOnce(&Meter<'_>) -> Result<T, Failure>,
     as_text: impl FnOnce(&T) -> Result<String, Failure>,
@@ -181,6 +181,7 @@ pub(super) async fn run(args: BackupArgs) -> Result<(), Failure> {
         topics: args.transfer.topics(),
         without_access: args.transfer.without_access,
         without_schemas: args.transfer.without_schemas,
+        starts: Default::default(),
     };
     let work = async |meter: &Meter<'_>| {
         let session = args.transfer.session(meter).await?;

@@ -1,6 +1,6 @@
 //! `purlin cluster …`.
 
-mod backup;
+pub(super) mod backup;
 mod bucket;
 mod config;
 mod health;

@@ -80,6 +80,14 @@ pub(super) async fn run(args: DeleteRecordsArgs) -> Result<(), Failure> {
             rows.push(Row { topic: topic.clone(), partition, from, to, deleted, error });
             if let Err(error) = outcome {
                 let look = format!("purlin topic describe {topic}");
+                // The response has no message.
+                let mirror = match error.code() {
+                    Some(ErrorCode::PolicyViolation) if failure.is_none() => {
+                        crate::cli::mirror::refusal(&cluster, &topic).await
+                    }
+                    _ => None,
+                };
+                failure = failure.or(mirror);
                 failure.get_or_insert(match error.code() {
                     Some(ErrorCode::PolicyViolation) => Failure::new(
                         format!("topic '{topic}' is only compacted, so its records cannot be deleted by offset"),

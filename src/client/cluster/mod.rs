@@ -350,6 +350,12 @@ impl Cluster {
         Backoff::new(self.options.retry_backoff_ms)
     }
 
+    /// Lets the next metadata count even if its epochs are older, as after a rollback of the cluster.
+    #[doc(hidden)]
+    pub fn forget_topics(&self) {
+        self.lock().snapshot.topics.clear();
+    }
+
     fn connection_options(&self) -> ConnectionOptions {
         ConnectionOptions {
             client_id: self.options.client_id.clone(),

@@ -21,7 +21,8 @@ const QUICK_CHECKS: usize = 10;
 impl Cluster {
     /// Some connection that works: the last one that did, or the first broker that answers, of
     /// those that are known and of the bootstrap list, over and over until `reach_timeout_ms`.
-    pub(crate) async fn any_connection(&self) -> Result<Connection, Error> {
+    #[doc(hidden)]
+    pub async fn any_connection(&self) -> Result<Connection, Error> {
         let last = self.lock().any.clone();
         match last {
             Some(open) if !open.is_closed() => return Ok(open),

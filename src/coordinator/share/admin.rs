@@ -109,7 +109,9 @@ impl Shares {
                 Err(Refusal { code, message })
             }
             GroupResponse::Share(response) => Ok(response),
-            GroupResponse::Plain(_) => Err(ErrorCode::NotCoordinator.into()),
+            GroupResponse::Plain(_) | GroupResponse::Mirror(_) => {
+                Err(ErrorCode::NotCoordinator.into())
+            }
         }
     }
 

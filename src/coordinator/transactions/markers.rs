@@ -149,6 +149,10 @@ impl Markers {
         let Some(topic) = topic.filter(|topic| topic.partition(name.partition).is_some()) else {
             return ErrorCode::UnknownTopicOrPartition;
         };
+        // The transaction is from before a failback, and the source has ended it.
+        if image.state().mirrors().is_mirrored(topic.id) {
+            return ErrorCode::None;
+        }
         let Some(partition) = local.partitions.by_id(topic.id, name.partition) else {
             return ErrorCode::NotLeaderOrFollower;
         };

@@ -129,6 +129,8 @@ pub(crate) enum ControlCall {
     AdvanceBounds(AdvanceBounds),
     /// Needs `Feature::BucketClaims`. A proposal, with the response of one.
     Bucket(bucket::Change),
+    /// Needs `Feature::Mirrors`. A proposal, with the response of one.
+    Mirror(super::super::state::mirror::Change),
 }
 
 /// The answer to a [`ControlCall`], in kind.

@@ -112,11 +112,13 @@ impl Service {
             ControlCall::AlterAccess(_)
             | ControlCall::AdvanceBounds(_)
             | ControlCall::Bucket(_)
+            | ControlCall::Mirror(_)
                 if !self.proposer.leads() =>
             {
                 Err(self.proposer.not_controller())
             }
             ControlCall::AlterAccess(changes) => self.write(Extension::AlterAccess(changes)).await,
+            ControlCall::Mirror(change) => self.write(Extension::Mirror(change)).await,
             ControlCall::Bucket(change) => self.write(Extension::Bucket(change)).await,
             ControlCall::AdvanceBounds(command) => {
                 self.write(Extension::AdvanceBounds(command)).await

@@ -1,4 +1,4 @@
-//! Commits decisions about what is kept: log starts, compaction horizons, and the bucket.
+//! Commits decisions about what is kept: log starts, compaction horizons, mirrors and the bucket.
 
 use super::Handle;
 use crate::limits::METADATA_PROPOSAL_TIMEOUT_MS;
@@ -6,10 +6,28 @@ use crate::metadata::Error;
 use crate::metadata::controller::ControlCall;
 use crate::metadata::state::bounds::AdvanceBounds;
 use crate::metadata::state::bucket;
+use crate::metadata::state::mirror;
+use crate::types::version::Feature;
 use std::time::Duration;
 use tokio::time::Instant;
 
 impl Handle {
+    /// Commits the change, and waits until it is applied here.
+    #[doc(hidden)]
+    pub async fn change_mirror(&self, change: mirror::Change) -> Result<(), Error> {
+        self.image()
+            .state()
+            .metadata_version()
+            .require(Feature::Mirrors, "a mirror")
+            .map_err(Error::Failed)?;
+        self.commit(
+            ControlCall::Mirror(change),
+            Duration::from_millis(METADATA_PROPOSAL_TIMEOUT_MS),
+        )
+        .await
+        .map(drop)
+    }
+
     /// Commits the change, and waits until it is applied here.
     #[doc(hidden)]
     pub async fn change_bucket(&self, change: bucket::Change) -> Result<(), Error> {

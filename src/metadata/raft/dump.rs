@@ -6,6 +6,8 @@ use super::checked_file;
 use super::types::Entry;
 use super::{entry, snapshots, vote};
 use crate::env::disk::{Disk, OpenMode};
+use crate::metadata::state::mirror::Step;
+use crate::metadata::state::proposal::Extension;
 use openraft::EntryPayload;
 use std::path::Path;
 
@@ -70,6 +72,21 @@ pub fn describe_entry(value: &[u8]) -> Result<String, String> {
         EntryPayload::Normal(Proposal::Extension(command)) => format!("{command:?}"),
         EntryPayload::Membership(membership) => format!("{membership:?}"),
     })
+}
+
+/// If `value` is an entry with a mirror's login, the same entry without it.
+pub fn without_login(value: &[u8]) -> Option<Vec<u8>> {
+    let mut entry: Entry = codec::decode(entry::VERSION, value).ok()?;
+    let EntryPayload::Normal(Proposal::Extension(Extension::Mirror(change))) = &mut entry.payload
+    else {
+        return None;
+    };
+    match &mut change.step {
+        Step::Create(mirror, _) => mirror.settings.login.0.clear(),
+        Step::Configure(settings) => settings.login.0.clear(),
+        _ => return None,
+    }
+    Some(codec::encode(entry::VERSION, &entry))
 }
 
 #[cfg(test)]

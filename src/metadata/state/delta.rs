@@ -96,6 +96,8 @@ impl Delta {
                         .filter(|(index, partition)| {
                             old.partition(*index) != Some(partition)
                                 || old.bounds(*index) != topic.bounds(*index)
+                                || before.mirrors.is_mirrored(topic.id)
+                                    != after.mirrors.is_mirrored(topic.id)
                                 || old.risky_elections.get(index)
                                     != topic.risky_elections.get(index)
                         })

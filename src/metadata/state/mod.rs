@@ -26,6 +26,7 @@ pub mod features;
 pub mod forced;
 mod isr;
 pub(crate) mod links;
+pub mod mirror;
 mod model;
 mod nodes;
 mod partitions;

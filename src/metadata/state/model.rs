@@ -46,6 +46,7 @@ pub struct State {
     pub(super) healing: Arc<Healing>,
     pub(super) bucket: Arc<BucketState>,
     pub(super) access: Arc<Rules>,
+    pub(super) mirrors: super::mirror::Mirrors,
     /// Partitions of all topics together. Follows from `topics`.
     pub(super) partition_count: usize,
 }
@@ -68,6 +69,7 @@ impl Default for State {
             healing: Arc::default(),
             bucket: Arc::default(),
             access: Arc::default(),
+            mirrors: Default::default(),
             partition_count: 0,
         }
     }

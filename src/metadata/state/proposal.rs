@@ -43,6 +43,7 @@ pub(crate) enum Extension {
     AdvanceBounds(AdvanceBounds),
     MoveLeaders(Vec<LeaderMove>),
     Bucket(bucket::Change),
+    Mirror(super::mirror::Change),
 }
 
 impl Proposal {
@@ -63,6 +64,7 @@ impl Proposal {
             Extension::AdvanceBounds(command) => command.feature(),
             Extension::MoveLeaders(_) => Feature::SelfHealing,
             Extension::Bucket(_) => Feature::BucketClaims,
+            Extension::Mirror(_) => Feature::Mirrors,
         })
     }
 
@@ -93,6 +95,10 @@ impl Proposal {
             }
             Extension::Bucket(change) => {
                 bucket::apply(state, change, delta);
+                Vec::new()
+            }
+            Extension::Mirror(change) => {
+                super::mirror::apply(state, change, delta);
                 Vec::new()
             }
             Extension::MoveLeaders(moves) => {

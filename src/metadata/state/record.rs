@@ -15,12 +15,15 @@
 //! 'n' node id u32                    node: its directory, whether it was removed
 //! 'o' topic id 16, partition u32     remote tier
 //! 'p' topic id 16, partition u32     partition
+//! 'q' topic id 16, partition u32     latest rewind
 //! 'r' topic id 16, partition u32     latest election that may have lost records
 //! 's' node id u32                    latest broker epoch that was unfenced
 //! 't' topic id 16                    name, creation time, number of partitions
 //! 'u'                                decisions about the bucket, unless it is all defaults
+//! 'v' name                           mirror
 //! 'w' topic id 16                    replication factor to restore after a forced recovery
 //! 'x' item                           an ACL, a SCRAM credential or a quota
+//! 'y' topic id 16                    link to another cluster
 //! ```
 //!
 //! Numbers in keys are big-endian, so that keys sort as numbers do. Values are in the form of
@@ -34,6 +37,7 @@ use super::codec::{self, CodecError};
 use super::configs::ConfigResource;
 use super::configs::named::Named;
 use super::delta::{Delta, TopicChange};
+use super::mirror::record as mirrors;
 use super::model::{Broker, ConfigMap, Node, Partition, State, Topic};
 use super::rebalance::{Healing, Pins, Rebalancing};
 use super::recovery::RiskyElection;
@@ -146,6 +150,10 @@ fn commit_key(topic: TopicId, index: PartitionIndex) -> Vec<u8> {
     [&b"k"[..], &topic.0, &index.0.to_be_bytes()].concat()
 }
 
+fn rewind_key(topic: TopicId, index: PartitionIndex) -> Vec<u8> {
+    [&b"q"[..], &topic.0, &index.0.to_be_bytes()].concat()
+}
+
 fn tier_key(topic: TopicId, index: PartitionIndex) -> Vec<u8> {
     [&b"o"[..], &topic.0, &index.0.to_be_bytes()].concat()
 }
@@ -220,6 +228,9 @@ pub fn visit(state: &State, mut each: impl FnMut(Vec<u8>, Vec<u8>)) {
             if let Some(commit) = &bounds.commit {
                 each(commit_key(topic.id, *index), codec::encode(VERSION, commit));
             }
+            if let Some(rewind) = &bounds.rewind {
+                each(rewind_key(topic.id, *index), codec::encode(VERSION, rewind));
+            }
             if let Some(tier) = &bounds.tier {
                 each(tier_key(topic.id, *index), codec::encode(VERSION, tier));
             }
@@ -229,6 +240,9 @@ pub fn visit(state: &State, mut each: impl FnMut(Vec<u8>, Vec<u8>)) {
         each(bucket_key(), codec::encode(VERSION, bucket));
     }
     access::visit(state, &mut each);
+    for record in mirrors::changes(&Default::default(), &state.mirrors) {
+        each(record.key, record.after.unwrap_or_default());
+    }
 }
 
 /// One record that differs between two states.
@@ -324,6 +338,8 @@ pub fn changes(before: &State, after: &State, delta: &Delta) -> Vec<RecordChange
             push(tier_key(*id, index), of(old), of(new));
             let of = |topic: Option<&Topic>| value(topic?.bounds.get(&index)?.commit.as_ref());
             push(commit_key(*id, index), of(old), of(new));
+            let of = |topic: Option<&Topic>| value(topic?.bounds.get(&index)?.rewind.as_ref());
+            push(rewind_key(*id, index), of(old), of(new));
         };
         match change {
             TopicChange::Changed(indexes) => {
@@ -336,6 +352,7 @@ pub fn changes(before: &State, after: &State, delta: &Delta) -> Vec<RecordChange
         }
     }
     access::changes(before, after, &mut out);
+    out.extend(mirrors::changes(&before.mirrors, &after.mirrors));
     out
 }
 
@@ -418,16 +435,20 @@ impl Loader {
                 let next: ProducerId = codec::decode(VERSION, value).map_err(wrong)?;
                 self.state.producer_id_next = next;
             }
-            b'k' | b'l' | b'o' => {
+            b'k' | b'l' | b'o' | b'q' => {
                 let (id, index) = place(rest).ok_or_else(unknown)?;
-                let mut part = LogBounds::default();
-                match kind {
-                    b'k' => part.commit = Some(codec::decode(VERSION, value).map_err(wrong)?),
-                    b'l' => part = codec::decode(VERSION, value).map_err(wrong)?,
-                    _ => part.tier = Some(codec::decode(VERSION, value).map_err(wrong)?),
-                }
                 let all = self.bounds.entry(id).or_default();
-                all.insert_mut(index, all.get(&index).map_or(part, |other| other.merged(part)));
+                let mut bounds = all.get(&index).copied().unwrap_or_default();
+                match kind {
+                    b'k' => bounds.commit = Some(codec::decode(VERSION, value).map_err(wrong)?),
+                    b'l' => {
+                        LogBounds { log_start: bounds.log_start, horizon: bounds.horizon, .. } =
+                            codec::decode(VERSION, value).map_err(wrong)?
+                    }
+                    b'o' => bounds.tier = Some(codec::decode(VERSION, value).map_err(wrong)?),
+                    _ => bounds.rewind = Some(codec::decode(VERSION, value).map_err(wrong)?),
+                }
+                all.insert_mut(index, bounds);
             }
             b'm' if rest.is_empty() => {
                 self.state.rebalancing = Arc::new(codec::decode(VERSION, value).map_err(wrong)?);
@@ -470,6 +491,9 @@ impl Loader {
             b'w' => {
                 let id = TopicId(rest.try_into().map_err(|_| unknown())?);
                 self.replenish_to.insert(id, codec::decode(VERSION, value).map_err(wrong)?);
+            }
+            &(mirrors::MIRROR_KEY | mirrors::LINK_KEY) => {
+                mirrors::load(&mut self.state.mirrors, key, value).map_err(wrong)?
             }
             &access::KEY => access::load(&mut self.state, key, value).map_err(wrong)?,
             _ => return Err(unknown()),

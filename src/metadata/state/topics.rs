@@ -297,6 +297,7 @@ fn delete_one(state: &mut State, selector: TopicSelector, delta: &mut Delta) -> 
         };
     };
     super::bucket::note_deleted(state, &topic);
+    super::mirror::note_deleted(state, &topic);
     remove(state, &topic);
     let resource = ConfigResource::Topic(topic.name.clone());
     if state.configs.remove_mut(&resource) {

@@ -163,6 +163,7 @@ pub(super) fn add_topics(
             rebalance::pin_new(state, id, 0);
         }
         delta.create_topic(id);
+        super::mirror::note_added(state, id, 0, delta);
         if !Planted::TopicConfigsDropped.is_active() {
             super::configs::store(state, &resource, configs, delta);
         }
@@ -181,6 +182,7 @@ pub(super) fn add_partitions(
         let topic = topic.cloned().ok_or_else(|| conflict("the topic"))?;
         let partitions = partitions::on_replicas(state, &item.replicas, item.first, None)?;
         partitions::append(state, &topic, partitions, delta);
+        super::mirror::note_added(state, topic.id, item.first, delta);
         if *pinned {
             rebalance::pin_new(state, topic.id, item.first);
         }

@@ -116,6 +116,16 @@ pub trait ControlHandler: Send + Sync + 'static {
         std::future::ready(Err(Declined("this node serves no schemas".to_owned())))
     }
 
+    /// A call about mirrors. Declined by default.
+    #[doc(hidden)]
+    fn mirror(
+        &self,
+        _caller: Caller,
+        _request: Payload,
+    ) -> impl Future<Output = Result<Payload, Declined>> + Send {
+        std::future::ready(Err(Declined("this node has no mirrors".to_owned())))
+    }
+
     /// A call about the bucket or a restore point. Declined by default.
     #[doc(hidden)]
     fn bucket(

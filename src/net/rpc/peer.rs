@@ -508,6 +508,12 @@ impl ControlPeer {
         call!(self.0, request, deadline, ClusterRequest, ClusterResponse, Audit)
     }
 
+    /// A call about mirrors.
+    #[doc(hidden)]
+    pub async fn mirror(&self, request: Payload, deadline: Duration) -> Result<Payload, Error> {
+        call!(self.0, request, deadline, ClusterRequest, ClusterResponse, Mirror)
+    }
+
     /// A call about the bucket or a restore point.
     #[doc(hidden)]
     pub async fn bucket(&self, request: Payload, deadline: Duration) -> Result<Payload, Error> {

@@ -61,6 +61,8 @@ pub(super) trait Cluster {
     async fn registry(call: Call) -> Answer;
     /// A step of a restore point, or a probe of the bucket.
     async fn bucket(call: Call) -> Answer;
+    /// A step of a mirror, or its status.
+    async fn mirror(call: Call) -> Answer;
     /// The node's wall clock.
     async fn clock(call: Call) -> Answer;
     /// A step of a replica audit.
@@ -131,7 +133,7 @@ macro_rules! numbered {
 }
 
 numbered!(ClusterRequest, ClusterResponse, {
-    10 => Registry, 11 => Bucket,
+    10 => Registry, 11 => Bucket, 12 => Mirror,
     1 => Identify, 2 => Control, 3 => Admit, 4 => Transaction, 5 => Clock, 6 => Audit,
     7 => Ping, 8 => Ticket, 9 => Delivery,
 });
@@ -292,6 +294,11 @@ impl<C: ControlHandler> Cluster for Calls<C> {
     async fn transaction(self, _: Context, call: Call) -> Answer {
         self.check_member()?;
         self.handler.transaction(self.caller, call.payload).await
+    }
+
+    async fn mirror(self, _: Context, call: Call) -> Answer {
+        self.check_member()?;
+        self.handler.mirror(self.caller, call.payload).await
     }
 
     async fn bucket(self, _: Context, call: Call) -> Answer {

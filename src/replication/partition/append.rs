@@ -5,6 +5,7 @@ use super::{Aftermath, Error, Inner, Partition};
 use crate::env::spawn;
 use crate::log::{self, AppendError, Incoming, Origin};
 use crate::replica::Input;
+use crate::types::bounds::Writers;
 use crate::types::mutant::Mutant;
 use crate::types::{LeaderEpoch, Offset, TimestampMs};
 use bytes::Bytes;
@@ -177,6 +178,13 @@ impl Inner {
     ) -> (Result<Appended, Error>, Aftermath) {
         if let Err(error) = self.check_leader(LeaderEpoch::NONE) {
             return (Err(error), Aftermath::default());
+        }
+        // The request was checked against other metadata. Its retry gets the reason.
+        if !matches!(
+            (self.history.writers(), origin),
+            (Writers::All, _) | (Writers::Coordinators, Origin::Coordinator)
+        ) {
+            return (Err(Error::NotLeader), Aftermath::default());
         }
         if acks == Acks::All && !self.replica.has_enough_replicas() {
             return (Err(Error::NotEnoughReplicas), Aftermath::default());

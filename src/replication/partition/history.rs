@@ -11,6 +11,7 @@ use super::follow::view_of;
 use super::{Aftermath, Error, Inner, Partition};
 use crate::log::{Log, Removed};
 use crate::replica::Input;
+use crate::types::bounds::Writers;
 use crate::types::bounds::{Horizon, LogBounds};
 use crate::types::mutant::Planted;
 use crate::types::{LeaderEpoch, Offset, PartitionEpoch};
@@ -21,9 +22,22 @@ pub(super) struct History {
     bounds: LogBounds,
     /// The leader epoch in which all of the log was copied, if there is one.
     copied_in: Option<LeaderEpoch>,
+    writers: Writers,
 }
 
 impl History {
+    pub(super) fn writers(&self) -> Writers {
+        self.writers
+    }
+
+    /// Where `log` has to end, if it still has records that a rewind has withdrawn.
+    fn withdrawn_from(&self, log: &Log) -> Option<Offset> {
+        let rewind = self.bounds.rewind?;
+        let from = rewind.end.max(log.log_start_offset());
+        (from < log.log_end_offset() && log.epoch_for_offset(from)? < rewind.leader_epoch)
+            .then_some(from)
+    }
+
     pub(super) fn bounds(&self) -> &LogBounds {
         &self.bounds
     }
@@ -89,6 +103,28 @@ impl Partition {
             before.tier.is_some() && before.start() != known.start()
         };
         self.finish(Aftermath { wake, ..Aftermath::default() });
+    }
+
+    /// Applies the decisions of mirrors, before the replica is assigned. May wait for the disk.
+    #[doc(hidden)]
+    pub fn follow_mirror(&self, writers: Writers, fork: Option<Offset>) {
+        let mut inner = self.lock();
+        inner.history.writers = writers;
+        if let Some((log, fork)) = inner.log.as_mut().zip(fork) {
+            log.forget_producers_below(fork);
+        }
+        let log = inner.log.as_ref().filter(|_| inner.failure.is_none());
+        let Some(end) = log.and_then(|log| inner.history.withdrawn_from(log)) else { return };
+        // The checkpoint first, or a power loss would look like a loss of records.
+        inner.cut_ahead = Some(end);
+        let epoch = inner.replica.leader_epoch();
+        let aftermath =
+            Aftermath { recovery_point_lowered: true, ..inner.step(Input::Stand { epoch }) };
+        drop(inner);
+        self.finish(aftermath);
+        purlin_base::info!(partition = %self.name, %end, "truncating the log for its mirror");
+        let aftermath = self.lock().rewind(end);
+        self.finish(aftermath);
     }
 
     /// Deletes the records below the decided log start. May wait for the disk.
@@ -173,6 +209,16 @@ impl Partition {
 }
 
 impl Inner {
+    fn rewind(&mut self, end: Offset) -> Aftermath {
+        let Some(log) = self.log.as_mut() else { return Aftermath::default() };
+        let truncated =
+            if end == log.log_start_offset() { log.reset_to(end) } else { log.truncate_to(end) };
+        match truncated.and_then(|()| log.forget_missing_tail()).map(|()| view_of(log)) {
+            Ok(view) => self.was_cut(view),
+            Err(error) => self.fail_with(&error),
+        }
+    }
+
     /// Brings the log within the bounds, before the replica takes its role in a new leader epoch.
     pub(super) fn enter_epoch(&mut self, leads: bool) -> Aftermath {
         let mut aftermath = Aftermath::default();

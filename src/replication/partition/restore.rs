@@ -1,9 +1,10 @@
-//! The leader's side of a restore: batches keep their offsets, and replicate like any others.
+//! The leader's side of a restore or a mirror: batches keep their offsets, and replicate like any others.
 
 use super::{Aftermath, Appended, Error, Inner, Partition};
 use crate::env::spawn;
 use crate::log::{AppendError, RestoredBatches};
 use crate::replica::Input;
+use crate::types::bounds::Writers;
 use crate::types::{LeaderEpoch, Offset};
 
 impl Partition {
@@ -13,13 +14,24 @@ impl Partition {
     /// As [`Self::append`], except that a full disk may leave some of the batches appended.
     #[doc(hidden)]
     pub fn restore(&self, batches: &[u8]) -> Result<Appended, Error> {
-        spawn::in_place(|| {
-            let batches = RestoredBatches::check(batches)?;
-            let mut aftermath = Aftermath::default();
-            let result = self.lock().restore(batches, &mut aftermath);
-            self.finish(aftermath);
-            result
-        })
+        spawn::in_place(|| self.append_copied(RestoredBatches::check(batches)?, LeaderEpoch::NONE))
+    }
+
+    /// As [`Self::restore`], for a mirror that copies in `epoch`.
+    #[doc(hidden)]
+    pub fn append_mirrored(&self, batches: Vec<u8>, epoch: LeaderEpoch) -> Result<Appended, Error> {
+        self.append_copied(RestoredBatches::mirrored(batches)?, epoch)
+    }
+
+    fn append_copied(
+        &self,
+        batches: RestoredBatches,
+        epoch: LeaderEpoch,
+    ) -> Result<Appended, Error> {
+        let mut aftermath = Aftermath::default();
+        let result = self.lock().restore(batches, epoch, &mut aftermath);
+        self.finish(aftermath);
+        result
     }
 }
 
@@ -27,9 +39,14 @@ impl Inner {
     fn restore(
         &mut self,
         batches: RestoredBatches,
+        epoch: LeaderEpoch,
         aftermath: &mut Aftermath,
     ) -> Result<Appended, Error> {
-        self.check_leader(LeaderEpoch::NONE)?;
+        self.check_leader(epoch)?;
+        let expected = if epoch.is_known() { Writers::Mirror } else { Writers::All };
+        if self.history.writers() != expected {
+            return Err(Error::NotLeader);
+        }
         if !self.replica.has_enough_replicas() {
             return Err(Error::NotEnoughReplicas);
         }

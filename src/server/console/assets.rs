@@ -27,6 +27,7 @@ const ASSETS: &[(&str, &[u8])] = assets![
     "pages/access.js",
     "pages/configs.js",
     "pages/connectors.js",
+    "pages/mirrors.js",
     "pages/groups.js",
     "pages/nodes.js",
     "pages/overview.js",

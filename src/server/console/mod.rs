@@ -50,6 +50,8 @@ pub(crate) trait Host: Send + Sync {
 
     /// The figures of all share groups, from their partitions' leaders. No ACLs are applied.
     fn queues(&self) -> BoxFuture<'_, ClusterQueues>;
+    /// All mirrors, as the nodes that respond see them.
+    fn mirrors(&self) -> BoxFuture<'_, Vec<crate::mirror::api::Description>>;
 }
 
 /// What the console uses of its node.

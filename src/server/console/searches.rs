@@ -4,24 +4,19 @@
 //! freed fetch buffers of each new thread.
 
 use super::error::Error;
-use super::worker::start_thread;
 use crate::env::shutdown::Shutdown;
 use crate::env::spawn;
 use crate::env::turns::{Turn, Turns};
 use crate::limits::console::{NODE_WAIT_MS, SEARCH_NICENESS, SEARCHES_MAX};
-use futures::future::LocalBoxFuture;
 use futures::{FutureExt as _, StreamExt as _};
 use std::panic::AssertUnwindSafe;
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 use tokio::sync::mpsc;
 
-/// Creates a future on the thread that runs it.
-pub(super) type Work = Box<dyn FnOnce() -> LocalBoxFuture<'static, ()> + Send>;
-
 pub(super) struct Searches {
     turns: Turns,
-    jobs: Mutex<Option<mpsc::Sender<Work>>>,
+    jobs: Mutex<Option<mpsc::Sender<spawn::LocalWork>>>,
     shutdown: Shutdown,
 }
 
@@ -38,24 +33,27 @@ impl Searches {
     }
 
     /// Starts a search that holds a turn.
-    pub(super) fn start(&self, search: Work) -> Result<(), Error> {
+    pub(super) fn start(&self, search: spawn::LocalWork) -> Result<(), Error> {
         let mut jobs = self.jobs.lock().unwrap_or_else(PoisonError::into_inner);
         // A thread that could not start is tried again.
         jobs.take_if(|sender| sender.is_closed());
         let jobs = jobs.get_or_insert_with(|| {
             let (sender, jobs) = mpsc::channel(SEARCHES_MAX);
             let shutdown = self.shutdown.clone();
-            start_thread("purlin-search", Box::new(move || serve(jobs, shutdown).boxed_local()));
+            spawn::runtime_thread(
+                "purlin-search",
+                Box::new(move || serve(jobs, shutdown).boxed_local()),
+            );
             sender
         });
         jobs.try_send(search).map_err(|_| Error::Internal)
     }
 }
 
-async fn serve(mut jobs: mpsc::Receiver<Work>, mut shutdown: Shutdown) {
+async fn serve(mut jobs: mpsc::Receiver<spawn::LocalWork>, mut shutdown: Shutdown) {
     // On Linux this concerns only this thread, and the jq processes that it starts.
     let _ = rustix::process::nice(SEARCH_NICENESS);
-    let run = |search: Work| async move {
+    let run = |search: spawn::LocalWork| async move {
         if let Err(panic) = AssertUnwindSafe(search()).catch_unwind().await {
             spawn::count_panic("console search", panic.as_ref());
         }

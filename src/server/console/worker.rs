@@ -2,7 +2,7 @@
 
 use super::cached::Cached;
 use super::error::Error;
-use super::searches::{Searches, Work};
+use super::searches::Searches;
 use super::session::Sessions;
 use super::{Host, api};
 use crate::env::shutdown::Shutdown;
@@ -82,20 +82,12 @@ impl Worker {
     fn start(&self) -> mpsc::Sender<Job> {
         let (sender, jobs) = mpsc::channel(REQUESTS_MAX);
         let (host, shutdown) = (Arc::clone(&self.host), self.shutdown.clone());
-        start_thread("purlin-console", Box::new(move || serve(host, jobs, shutdown).boxed_local()));
+        spawn::runtime_thread(
+            "purlin-console",
+            Box::new(move || serve(host, jobs, shutdown).boxed_local()),
+        );
         sender
     }
-}
-
-/// Runs `work` on a new thread with a runtime of its own. If that fails, `work` is dropped.
-pub(super) fn start_thread(name: &'static str, work: Work) {
-    let failed =
-        move |error: std::io::Error| purlin_base::error!(%error, name, "cannot start a thread");
-    let run = move || match tokio::runtime::Builder::new_current_thread().enable_all().build() {
-        Ok(runtime) => runtime.block_on(work()),
-        Err(error) => failed(error),
-    };
-    spawn::thread(name, run).map_or_else(failed, drop);
 }
 
 async fn serve(host: Arc<dyn Host>, mut jobs: mpsc::Receiver<Job>, mut shutdown: Shutdown) {

@@ -6,6 +6,7 @@ use crate::console::{self, Host, Local};
 use crate::env::shutdown::Shutdown;
 use crate::env::spawn;
 use crate::limits::console::SAMPLE_MS;
+use crate::mirror;
 use crate::types::health::Finding;
 use crate::types::queues::ClusterQueues;
 use axum::Router;
@@ -46,6 +47,15 @@ impl Host for Arc<Probes> {
             match self.vitals.get() {
                 Some(vitals) => vitals.delivery.cluster_figures().await,
                 None => ClusterQueues { partitions: Vec::new(), unreachable: Vec::new() },
+            }
+        })
+    }
+
+    fn mirrors(&self) -> BoxFuture<'_, Vec<mirror::api::Description>> {
+        Box::pin(async move {
+            match self.vitals.get() {
+                Some(vitals) => mirror::describe_all(&vitals.mirrors).await,
+                None => Vec::new(),
             }
         })
     }

@@ -29,6 +29,7 @@ pub(super) fn render(vitals: &Vitals, findings: &[Finding]) -> String {
     let mut out = Page::default();
     process(&mut out, vitals.started);
     clients(&mut out, &vitals.kafka);
+    mirrors(&mut out, vitals);
     health(&mut out, findings);
     // A hung disk can hold partition locks, and the scrape must still report it.
     if !vitals.conditions.is_disk_hung() {
@@ -252,6 +253,32 @@ fn share_groups(out: &mut Page, vitals: &Vitals) {
     out.counters("purlin_share_expired_records", help, labels, counts(|it| it.expired));
     let help = "Dead letters that were written.";
     out.counters("purlin_share_dead_letters", help, labels, counts(|it| it.dead_lettered));
+}
+
+/// The mirrored partitions that this node leads.
+fn mirrors(out: &mut Page, vitals: &Vitals) {
+    let crate::mirror::Overview { lags, bytes, .. } = crate::mirror::Overview::of(&vitals.mirrors);
+    let labels = ["mirror", "topic"];
+    let records = largest(lags.iter().map(|(row, it)| (row.clone(), it.lag_records)));
+    out.gauges(
+        "purlin_mirror_lag_records",
+        "Offsets up to the source's last known end; on the leaders.",
+        labels,
+        records,
+    );
+    let ages = largest(lags.into_iter().map(|(row, it)| (row, (it.lag_seconds * 1000.0) as u64)));
+    out.gauges(
+        "purlin_mirror_lag_seconds",
+        "The copy has all that the source had this long ago.",
+        labels,
+        ages.into_iter().map(|(row, ms)| (row, ms as f64 / 1000.0)),
+    );
+    out.counters(
+        "purlin_mirror_fetched_bytes",
+        "Bytes of records from the source.",
+        ["mirror"],
+        bytes,
+    );
 }
 
 /// The object store, and the tiered partitions that this node leads.

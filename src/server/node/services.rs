@@ -45,6 +45,7 @@ impl RaftHandler for RaftService {
 pub(super) struct ControlService {
     pub(super) coordinators: Arc<Coordinators>,
     pub(super) delivery: Arc<Delivery>,
+    pub(super) mirrors: Arc<crate::mirror::Node>,
     pub(super) clock: Arc<CheckedClock>,
     pub(super) links: Arc<links::Monitor>,
     /// Set once the node has partitions.
@@ -79,6 +80,10 @@ impl ControlHandler for ControlService {
             &request,
         )
         .await
+    }
+
+    async fn mirror(&self, _: Caller, request: Payload) -> Result<Payload, Declined> {
+        crate::mirror::serve_peer(&self.mirrors, &request).await
     }
 
     async fn delivery(&self, _: Caller, request: Payload) -> Result<Payload, Declined> {

@@ -48,6 +48,7 @@ use crate::metadata::{
     self, Admission, ControllerOptions, MetadataOptions, RaftTiming, SnapshotOptions, StartAs,
 };
 use crate::metrics::{self, Recorder};
+use crate::mirror;
 use crate::partition::Table;
 use crate::partition::fetcher::{Manager, ManagerOptions};
 use crate::partition::serve::ReplicaServer;
@@ -267,6 +268,7 @@ impl Startup {
         let (registry, task) = self.registry(&membership, &coordinators, &stop_background)?;
         tasks.push(task);
         let control = Arc::new(ControlService {
+            mirrors: self.mirrors(&membership, &table, &coordinators, &registry),
             delivery: self.delivery(&membership, &table, &coordinators, &stop_background),
             metadata: membership.metadata.clone(),
             coordinators: Arc::clone(&coordinators),
@@ -525,6 +527,27 @@ impl Startup {
             statics: self.static_configs(),
             peers: delivery::Peers::new(membership.pool.clone(), control, data),
             stop: stop.clone(),
+        })
+    }
+
+    fn mirrors(
+        &self,
+        membership: &Membership,
+        table: &Arc<Table>,
+        coordinators: &Arc<Coordinators>,
+        registry: &registry::Running,
+    ) -> Arc<mirror::Node> {
+        mirror::Node::new(mirror::Host {
+            id: self.dir.identity().node_id,
+            metadata: membership.metadata.clone(),
+            partitions: Arc::clone(table),
+            coordinators: Arc::clone(coordinators),
+            registry: Arc::clone(&registry.registry),
+            clock: Arc::clone(&self.clock),
+            config: self.config.broker.clone(),
+            pool: membership.pool.clone(),
+            control: self.control.handle().clone(),
+            data: self.data.handle().clone(),
         })
     }
 
@@ -818,6 +841,9 @@ impl Launched {
             let delivering = Arc::clone(&parts.vitals.delivery).oversee();
             parts.tasks.push(spawn::spawn("share-partitions", delivering));
             let (vitals, stop) = (Arc::clone(&parts.vitals), parts.stop_background.clone());
+            parts
+                .tasks
+                .push(spawn::spawn("mirrors", Arc::clone(&vitals.mirrors).run(stop.clone())));
             parts.tasks.push(spawn::spawn("catalog", super::catalog::maintain(vitals, stop)));
         }
         // Another listener may advertise a port that only a host or a load balancer forwards.

@@ -1,4 +1,4 @@
-//! Appending a backup's batches at their original offsets.
+//! Appending the batches of a backup or a mirror at their original offsets.
 
 use super::config::Origin;
 use super::core::Log;
@@ -17,26 +17,37 @@ pub struct RestoredBatches {
     /// The base offset and position of each batch.
     starts: Vec<(Offset, usize)>,
     end: Offset,
+    is_mirrored: bool,
 }
 
 impl RestoredBatches {
     /// Checks at least one batch.
     pub fn check(bytes: &[u8]) -> Result<Self, AppendError> {
+        Self::new(bytes.into(), false)
+    }
+
+    /// Batches that another broker has validated. As on a follower, they are not decompressed.
+    pub fn mirrored(bytes: Vec<u8>) -> Result<Self, AppendError> {
+        Self::new(Bytes::from(bytes).into(), true)
+    }
+
+    fn new(bytes: BytesMut, is_mirrored: bool) -> Result<Self, AppendError> {
         let corrupt = |error: BatchError| AppendError::Corrupt(error.to_string());
         let (mut starts, mut position, mut end) = (Vec::new(), 0, None);
-        for batch in BatchIter::new(bytes) {
-            let (_, batch) = batch.map_err(corrupt)?;
-            let header = BatchHeader::parse_checked(batch).map_err(corrupt)?;
+        for batch in BatchIter::new(&bytes) {
+            let (header, batch) = batch.map_err(corrupt)?;
+            if !is_mirrored {
+                check_batch(&BatchHeader::parse_checked(batch).map_err(corrupt)?, batch)?;
+            }
             if end.is_some_and(|end| end != header.base_offset) {
                 return Err(invalid("restored batches must have contiguous offsets"));
             }
-            check_batch(&header, batch)?;
             starts.push((header.base_offset, position));
             position += batch.len();
             end = Some(header.next_offset());
         }
         let end = end.ok_or_else(|| invalid("there is no record batch"))?;
-        Ok(Self { bytes: BytesMut::from(bytes), starts, end })
+        Ok(Self { bytes, starts, end, is_mirrored })
     }
 
     /// The offset after the last batch.
@@ -81,12 +92,13 @@ impl Log {
         // offset, and the backup's record at that offset would count as a duplicate.
         if let Some((id, _)) = self.producers.iter().next()
             && id < RESTORED_PRODUCER_MIN
+            && !batches.is_mirrored
         {
             return Err(invalid(format!(
                 "producer {id} wrote to the partition during the restore"
             )));
         }
-        let RestoredBatches { mut bytes, starts, end } = batches;
+        let RestoredBatches { mut bytes, starts, end, is_mirrored } = batches;
         if end <= self.end {
             return Ok(());
         }
@@ -97,7 +109,8 @@ impl Log {
         let (size, bytes_max) = (bytes.len() - starts[first].1, self.config.segment_bytes as usize);
         let segments =
             size / bytes_max.max(1) + (end.since(self.end) / i64::from(i32::MAX)) as usize;
-        if segments.min(starts.len() - first) > limits::backup::SEGMENTS_PER_REQUEST {
+        if !is_mirrored && segments.min(starts.len() - first) > limits::backup::SEGMENTS_PER_REQUEST
+        {
             return Err(AppendError::LargerThanSegment { bytes: size, bytes_max });
         }
         for (base, position) in &starts[first..] {

@@ -143,7 +143,7 @@ impl Quotas {
 }
 
 /// A cluster without an authoriser, or of an older release, has nothing to list.
-fn or_empty<T>(listed: Result<Vec<T>, client::Error>) -> Result<Vec<T>, client::Error> {
+pub fn or_empty<T>(listed: Result<Vec<T>, client::Error>) -> Result<Vec<T>, client::Error> {
     match listed {
         Err(error) if is_missing(&error) => Ok(Vec::new()),
         listed => listed,
@@ -187,7 +187,7 @@ impl Session<'_> {
 
     /// Listings silently omit what a principal may not describe. An unused name tells whether it may
     /// describe every topic and transactional id; if not, the snapshot cannot be called atomic.
-    pub(super) async fn is_restricted(&self) -> bool {
+    pub async fn is_restricted(&self) -> bool {
         let name = format!("purlin-backup-{}", TopicId(rng::id_bytes()));
         let transactional_ids = vec![name.as_str().into()];
         let request = DescribeTransactionsRequest { transactional_ids, ..Default::default() };

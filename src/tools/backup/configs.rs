@@ -20,12 +20,12 @@ const BROKER_SOURCES: [i8; 2] = [2, 4];
 
 /// The configs of one resource, by where their values come from.
 #[derive(Debug, Default)]
-pub(super) struct Described {
+pub struct Described {
     /// Set on the resource itself.
-    pub(super) own: Configs,
+    pub own: Configs,
     /// Set for the broker that responded.
-    pub(super) of_broker: Configs,
-    pub(super) effective: Configs,
+    pub of_broker: Configs,
+    pub effective: Configs,
 }
 
 /// Keys to set, or to delete, on one resource.
@@ -47,7 +47,7 @@ impl Resource {
         }
     }
 
-    pub(super) fn label(self, name: &str) -> String {
+    pub fn label(self, name: &str) -> String {
         match self {
             Self::Topic => format!("topic '{name}'"),
             Self::Cluster => "the cluster".to_owned(),
@@ -58,7 +58,7 @@ impl Resource {
 }
 
 /// Describes all keys of the resources.
-pub(super) fn describe_request(resource: Resource, names: &[&str]) -> DescribeConfigsRequest {
+pub fn describe_request(resource: Resource, names: &[&str]) -> DescribeConfigsRequest {
     let resources = names.iter().map(|name| DescribeConfigsResource {
         resource_type: resource.on_wire().0,
         resource_name: Str::from(*name),
@@ -69,7 +69,7 @@ pub(super) fn describe_request(resource: Resource, names: &[&str]) -> DescribeCo
 }
 
 /// The configs by resource name. Topics that do not exist are left out.
-pub(super) fn described(
+pub fn described(
     resource: Resource,
     response: DescribeConfigsResponse,
 ) -> Result<BTreeMap<String, Described>, Error> {
@@ -115,7 +115,7 @@ impl Session<'_> {
     }
 
     /// The dynamic configs of the cluster, of groups and of client metrics subscriptions.
-    pub(super) async fn resource_configs(&self) -> Result<Vec<ResourceConfigs>, Error> {
+    pub async fn resource_configs(&self) -> Result<Vec<ResourceConfigs>, Error> {
         let mut all = Vec::new();
         for resource in [Resource::Cluster, Resource::Group, Resource::ClientMetrics] {
             let names = match resource {
@@ -133,6 +133,11 @@ impl Session<'_> {
     async fn resource_names(&self, resource: Resource) -> Result<Vec<String>, Error> {
         let resource_types = vec![resource.on_wire().0];
         let request = ListConfigResourcesRequest { resource_types, ..Default::default() };
+        let connection = self.cluster.any_connection().await?;
+        // Before Kafka 4.1, they cannot be listed by type.
+        if connection.version_of::<ListConfigResourcesRequest>(i16::MAX) < Some(1) {
+            return Ok(Vec::new());
+        }
         let response = self.cluster.ask_any(&request).await?;
         check(response.error_code, None, || "listing config resources".to_owned())?;
         Ok(response.config_resources.iter().map(|row| row.resource_name.to_string()).collect())

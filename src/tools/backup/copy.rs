@@ -29,26 +29,26 @@ pub(super) struct Copied {
 
 /// The batches of one response that belong in the backup.
 #[derive(Debug, Default)]
-pub(super) struct Selection {
-    pub(super) headers: Vec<BatchHeader>,
+pub struct Selection {
+    pub headers: Vec<BatchHeader>,
     /// Their bytes in the response.
-    pub(super) range: Range<usize>,
+    pub range: Range<usize>,
     /// Where the next fetch begins.
-    pub(super) next: Offset,
+    pub next: Offset,
     /// Compaction has removed records from these offsets.
-    pub(super) has_gap: bool,
+    pub has_gap: bool,
 }
 
 /// Selects the whole batches with `wanted` offsets. The saved batches end at `saved`.
-pub(super) fn select(
-    bytes: &[u8],
-    saved: Offset,
-    wanted: Range<Offset>,
-) -> Result<Selection, BatchError> {
+pub fn select(bytes: &[u8], saved: Offset, wanted: Range<Offset>) -> Result<Selection, BatchError> {
     let mut selection = Selection { next: wanted.start, ..Default::default() };
     for batch in BatchIter::new(bytes) {
         let batch = match batch {
-            Err(BatchError::Truncated { .. }) if selection.next > wanted.start => break,
+            Err(BatchError::Truncated { .. } | BatchError::Magic(_))
+                if selection.next > wanted.start =>
+            {
+                break;
+            }
             batch => batch?.1,
         };
         let header = BatchHeader::parse_checked(batch)?;

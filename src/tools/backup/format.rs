@@ -97,10 +97,10 @@ pub enum Resource {
 
 /// The dynamic configs of a resource other than a topic.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub(super) struct ResourceConfigs {
-    pub(super) resource: Resource,
-    pub(super) name: String,
-    pub(super) values: Configs,
+pub struct ResourceConfigs {
+    pub resource: Resource,
+    pub name: String,
+    pub values: Configs,
 }
 
 /// One topic.
@@ -152,18 +152,18 @@ pub(super) struct Chunk {
 
 /// The committed offsets of one group.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub(super) struct Group {
-    pub(super) name: String,
-    pub(super) offsets: Vec<GroupOffset>,
+pub struct Group {
+    pub name: String,
+    pub offsets: Vec<GroupOffset>,
 }
 
 /// One committed offset.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub(super) struct GroupOffset {
-    pub(super) topic: String,
-    pub(super) partition: i32,
-    pub(super) offset: Offset,
-    pub(super) metadata: String,
+pub struct GroupOffset {
+    pub topic: String,
+    pub partition: i32,
+    pub offset: Offset,
+    pub metadata: String,
 }
 
 /// The size of a snapshot.

@@ -2,7 +2,7 @@
 
 use super::Session;
 use super::format::{Group, GroupOffset};
-use super::session::{check, concurrently, omitted};
+use super::session::{check, concurrently};
 use super::shares::is_share_group;
 use crate::client::Error;
 use crate::client::admin::GroupListing;
@@ -22,13 +22,13 @@ const OFFSETS_TOPIC: &str = "__consumer_offsets";
 
 impl Session<'_> {
     /// Every group.
-    pub(super) async fn list_groups(&self) -> Result<Vec<GroupListing>, Error> {
+    pub async fn list_groups(&self) -> Result<Vec<GroupListing>, Error> {
         let list = async |_| self.admin.list_groups().await;
         self.retrying(Some(&[]), async || self.ask_coordinators(OFFSETS_TOPIC, &list).await).await
     }
 
     /// The committed offsets of the consumer groups among `listed`, by name.
-    pub(super) async fn read_groups(&self, listed: &[GroupListing]) -> Result<Vec<Group>, Error> {
+    pub async fn read_groups(&self, listed: &[GroupListing]) -> Result<Vec<Group>, Error> {
         let jobs = listed.iter().filter(|listing| !is_share_group(listing)).map(|listing| {
             self.retrying(Some(&[]), async move || self.read_group(&listing.group).await)
         });
@@ -41,23 +41,32 @@ impl Session<'_> {
         let coordinator = Coordinator::new(Arc::clone(&self.cluster), name);
         let group = OffsetFetchGroup { group_id: name.into(), topics: None, ..Default::default() };
         // Without `require_stable`, an open transaction leaves the previous offset in place.
-        let request = OffsetFetchRequest { groups: vec![group], ..Default::default() };
-        let code = |response: &OffsetFetchResponse| {
-            response.groups.first().map_or(ErrorCode::None, |group| group.error_code)
+        let request = OffsetFetchRequest {
+            groups: vec![group],
+            group_id: name.into(),
+            topics: None,
+            ..Default::default()
         };
-        let response = coordinator.call("reading the offsets", &request, 8..=9, code).await?;
+        let code = |response: &OffsetFetchResponse| {
+            response.groups.first().map_or(response.error_code, |group| group.error_code)
+        };
+        let response = coordinator.call("reading the offsets", &request, 2..=9, code).await?;
         let what = || format!("reading the offsets of group '{name}'");
-        let group = response.groups.first().ok_or_else(|| omitted(what()))?;
-        if group.error_code != ErrorCode::GroupIdNotFound {
-            check(group.error_code, None, what)?;
+        if code(&response) != ErrorCode::GroupIdNotFound {
+            check(code(&response), None, what)?;
         }
+        // Before Kafka 3.0, a response has the topics of one group.
+        let topics =
+            response.groups.iter().flat_map(|it| &it.topics).map(|it| (&it.name, &it.partitions));
         let mut offsets = Vec::new();
-        for topic in &group.topics {
-            for row in &topic.partitions {
+        for (topic, rows) in
+            topics.chain(response.topics.iter().map(|it| (&it.name, &it.partitions)))
+        {
+            for row in rows {
                 check(row.error_code, None, what)?;
                 if row.committed_offset >= Offset::ZERO {
                     offsets.push(GroupOffset {
-                        topic: topic.name.to_string(),
+                        topic: topic.to_string(),
                         partition: row.partition_index.0,
                         offset: row.committed_offset,
                         metadata: row.metadata.as_deref().unwrap_or_default().to_owned(),

@@ -54,5 +54,14 @@ pub use take::BackupOptions;
 pub use take::backup;
 pub use verify::verify;
 
+/// The rules that mirrors share with backups.
+pub mod copying {
+    pub use super::access::or_empty;
+    pub use super::configs::{Described, describe_request, described};
+    pub use super::copy::select;
+    pub use super::rewrite::Rewriter;
+    pub use super::session::{Bound, Offsets};
+}
+
 #[cfg(test)]
 mod tests;

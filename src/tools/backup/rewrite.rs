@@ -22,7 +22,7 @@ const FILLER_SPAN_MAX: i32 = i32::MAX;
 
 /// The rewrite of one partition.
 #[derive(Debug, Default)]
-pub(super) struct Rewriter {
+pub struct Rewriter {
     /// The log start offset. Batches below it are left out.
     start: Offset,
     /// The target's log end. Earlier batches are not output, except the last: sending that one
@@ -47,8 +47,34 @@ impl Rewriter {
         rewriter
     }
 
+    /// Continues a log that ends at `end`, and has these open transactions.
+    pub fn continuing(
+        end: Offset,
+        open: BTreeMap<ProducerId, (ProducerEpoch, TimestampMs)>,
+    ) -> Self {
+        Self { next: end, open, ..Self::default() }
+    }
+
+    pub fn end(&self) -> Offset {
+        self.next
+    }
+
+    pub fn open_transactions(&self) -> usize {
+        self.open.len()
+    }
+
+    pub fn reserve(&mut self, bytes: usize) {
+        self.output.reserve_exact(bytes);
+    }
+
+    /// After a failback, a transaction of the log's own producer is ended by its former copy.
+    fn mapped(&self, id: ProducerId) -> ProducerId {
+        let own = ProducerId(id.0 & !RESTORED_PRODUCER_MIN.0);
+        if self.open.contains_key(&own) { own } else { ProducerId(id.0 | RESTORED_PRODUCER_MIN.0) }
+    }
+
     /// Adds the next saved batch, whose checksum was verified.
-    pub(super) fn push(&mut self, header: &BatchHeader, batch: &[u8]) {
+    pub fn push(&mut self, header: &BatchHeader, batch: &[u8]) {
         let in_transaction = header.is_transactional() && header.has_producer();
         if header.next_offset() <= self.start
             || header.record_count == 0
@@ -60,7 +86,7 @@ impl Rewriter {
         let mut header = header.clone();
         header.attributes &= !BatchHeader::DELETE_HORIZON_BIT;
         if in_transaction {
-            header.producer_id = ProducerId(header.producer_id.0 | RESTORED_PRODUCER_MIN.0);
+            header.producer_id = self.mapped(header.producer_id);
             if header.is_control() {
                 self.open.remove(&header.producer_id);
             } else {
@@ -76,9 +102,9 @@ impl Rewriter {
     }
 
     /// Extends the log to `end` and aborts the open transactions. Returns their number.
-    pub(super) fn finish(&mut self, end: Offset) -> usize {
+    pub fn finish(&mut self, end: Offset) -> usize {
         self.fill(end);
-        let open = std::mem::take(&mut self.open);
+        let open = self.open.clone();
         for (id, (epoch, timestamp)) in &open {
             self.mark(*id, *epoch, ControlKind::Abort, *timestamp);
         }
@@ -93,7 +119,7 @@ impl Rewriter {
         kind: ControlKind,
         timestamp: TimestampMs,
     ) {
-        let id = ProducerId(id.0 | RESTORED_PRODUCER_MIN.0);
+        let id = self.mapped(id);
         self.open.remove(&id);
         let record = ControlRecord { kind, coordinator_epoch: 0 };
         let mut builder = BatchBuilder::new(Compression::None);
@@ -113,11 +139,11 @@ impl Rewriter {
     }
 
     /// The batches since the last call.
-    pub(super) fn take(&mut self) -> Vec<u8> {
+    pub fn take(&mut self) -> Vec<u8> {
         std::mem::take(&mut self.output)
     }
 
-    pub(super) fn fill(&mut self, until: Offset) {
+    pub fn fill(&mut self, until: Offset) {
         while self.next < until {
             let span = i32::try_from(until.since(self.next)).unwrap_or(FILLER_SPAN_MAX);
             let header = BatchHeader {

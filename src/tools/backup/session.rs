@@ -23,14 +23,14 @@ pub(super) const BROKER_TIMEOUT_MS: i32 = 10_000;
 
 /// A bound of a partition's committed records.
 #[derive(Debug, Clone, Copy)]
-pub(super) enum Bound {
+pub enum Bound {
     LocalStart = -4,
     Start = -2,
     HighWatermark = -1,
 }
 
 /// Offsets by topic name and partition.
-pub(super) type Offsets = BTreeMap<(String, i32), Offset>;
+pub type Offsets = BTreeMap<(String, i32), Offset>;
 
 type OffsetRows = BTreeMap<(String, i32), ListOffsetsPartitionResponse>;
 
@@ -90,7 +90,7 @@ impl<'a> Session<'a> {
 
     /// Repeats an idempotent step after transient errors, with fresh metadata of `topics`. `None`
     /// refreshes all topics.
-    pub(super) async fn retrying<T>(
+    pub async fn retrying<T>(
         &self,
         topics: Option<&[&str]>,
         mut step: impl AsyncFnMut() -> Result<T, Error>,
@@ -178,7 +178,7 @@ impl<'a> Session<'a> {
     }
 
     /// A bound of each partition, asked of all leaders at once. Tries once.
-    pub(super) async fn offsets<'t>(
+    pub async fn offsets<'t>(
         &self,
         partitions: impl IntoIterator<Item = (&'t str, i32)>,
         bound: Bound,

@@ -14,19 +14,19 @@ pub(super) const EXTENSION: &str = "share_groups";
 
 /// One share group.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub(super) struct ShareGroup {
-    pub(super) name: String,
-    pub(super) partitions: Vec<SharePartition>,
+pub struct ShareGroup {
+    pub name: String,
+    pub partitions: Vec<SharePartition>,
 }
 
 /// One group's progress in one partition.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub(super) struct SharePartition {
-    pub(super) topic: String,
-    pub(super) partition: i32,
-    pub(super) start: Offset,
+pub struct SharePartition {
+    pub topic: String,
+    pub partition: i32,
+    pub start: Offset,
     /// The first and last offset of each accepted or archived range above the start, ascending.
-    pub(super) finished: Vec<[Offset; 2]>,
+    pub finished: Vec<[Offset; 2]>,
 }
 
 impl SharePartition {
@@ -50,7 +50,7 @@ pub(super) fn is_share_group(listing: &GroupListing) -> bool {
 
 impl Session<'_> {
     /// The progress of the share groups among `listed`, by name.
-    pub(super) async fn read_share_groups(
+    pub async fn read_share_groups(
         &self,
         listed: &[GroupListing],
     ) -> Result<Vec<ShareGroup>, Error> {

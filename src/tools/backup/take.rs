@@ -27,6 +27,8 @@ pub struct BackupOptions {
     pub without_access: bool,
     /// Leave out the schema registry.
     pub without_schemas: bool,
+    /// By topic and partition, the offsets below which nothing is saved.
+    pub starts: BTreeMap<String, Vec<crate::types::Offset>>,
 }
 
 /// A finished backup.
@@ -112,6 +114,15 @@ async fn backup_unboxed(
         if let Some(pattern) = options.topics.unmatched(&plan) {
             let cause = format!("the cluster has no topic that matches '{pattern}'");
             return Err(Error::refused(cause, "purlin topic list"));
+        }
+        for topic in &mut plan.topics {
+            for (it, start) in topic
+                .partitions
+                .iter_mut()
+                .zip(options.starts.get(&topic.name).into_iter().flatten())
+            {
+                *it = Partition::new(it.start.max(*start).min(it.end), it.end, it.read_ms);
+            }
         }
         plan.atomic &= !is_restricted;
         if !options.without_access {

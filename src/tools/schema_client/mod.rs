@@ -81,6 +81,11 @@ impl Registry {
         Ok(Self::new(Route::Http(http::Http::new(settings)?)))
     }
 
+    /// The registry of the node that this runs in.
+    pub fn local(serve: transport::Local) -> Self {
+        Self::new(Route::Local(serve))
+    }
+
     fn new(route: Route) -> Self {
         Self { transport: Arc::new(Transport::new(route)), cache: Arc::default() }
     }

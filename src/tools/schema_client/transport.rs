@@ -13,7 +13,12 @@ use std::time::{Duration, Instant};
 pub(super) enum Route {
     Kafka(Kafka),
     Http(Http),
+    Local(Local),
 }
+
+/// Serves a request within this process.
+pub(super) type Local =
+    Box<dyn Fn(Request) -> futures::future::BoxFuture<'static, Reply> + Send + Sync>;
 
 /// Why one node gave no reply.
 pub(super) enum Failed {
@@ -59,6 +64,7 @@ impl Transport {
             let nodes = match &self.route {
                 Route::Kafka(kafka) => kafka.nodes(),
                 Route::Http(http) => http.nodes(),
+                Route::Local(_) => vec!["this node".to_owned()],
             };
             let first = self.preferred.load(Ordering::Relaxed);
             let (mut causes, mut is_absent, mut is_reached) = (Vec::new(), false, false);
@@ -67,6 +73,7 @@ impl Transport {
                 let reply = match &self.route {
                     Route::Kafka(kafka) => kafka.send(node, request).await,
                     Route::Http(http) => http.send(node, request).await,
+                    Route::Local(serve) => Ok(serve(request.clone()).await),
                 };
                 match reply.and_then(|reply| interpret(node, reply)) {
                     Ok(body) => {

@@ -29,6 +29,7 @@ pub(in crate::kafka) async fn handle(
     let mut rows = Vec::with_capacity(times_named.len());
     let mut wanted = Vec::new();
     for topic in &request.topics {
+        let refusal = broker.context.metadata.image().state().mirror_refusal(&topic.name);
         match times_named.remove(&*topic.name) {
             None => {}
             Some(2..) => rows.push(row(
@@ -41,6 +42,7 @@ pub(in crate::kafka) async fn handle(
                 ErrorCode::InvalidPartitions,
                 Some("state is found by the number of partitions of an internal topic, so it cannot change"),
             )),
+            Some(_) if refusal.is_some() => { rows.push(row(&topic.name, ErrorCode::PolicyViolation, refusal.as_deref())); }
             Some(_) if !request.validate_only && !admit(broker, call, topic) => rows.push(row(
                 &topic.name,
                 ErrorCode::ThrottlingQuotaExceeded,

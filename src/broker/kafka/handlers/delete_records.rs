@@ -89,6 +89,9 @@ fn check(
     if common::is_internal(name) {
         return Err(ErrorCode::InvalidTopicException);
     }
+    if image.state().mirror_refusal(name).is_some() {
+        return Err(ErrorCode::PolicyViolation);
+    }
     let partition = common::hosted_by_name(&broker.context, image, name, asked.partition_index)?;
     let deletion = partition.deletion(asked.offset);
     let (upto, leader_epoch) = deletion.map_err(|error| errors::partition_code(&error))?;

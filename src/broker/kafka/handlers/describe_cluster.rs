@@ -17,6 +17,7 @@ use crate::types::NodeId;
 use crate::types::audit::{Reply, VERIFY_TAG};
 use crate::types::health::REPORT_TAG;
 use crate::types::registry::REGISTRY_TAG;
+use crate::types::restore::MIRROR_TAG;
 
 use super::common;
 
@@ -36,6 +37,15 @@ pub(in crate::kafka) async fn handle(
     }
     if let Some(json) = request.unknown_tagged_fields.get(REGISTRY_TAG) {
         return registry::serve(broker, call, json).await;
+    }
+    if let (Some(json), Some(node)) =
+        (request.unknown_tagged_fields.get(MIRROR_TAG), &broker.hooks.reporter)
+    {
+        let mut response = DescribeClusterResponse::default();
+        response
+            .unknown_tagged_fields
+            .push(MIRROR_TAG, node.mirror(call.session.clone(), json).await.into());
+        return response;
     }
     let image = broker.context.metadata.image();
     let view = View::of(&broker.context, call, &image);

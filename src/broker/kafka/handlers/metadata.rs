@@ -214,7 +214,9 @@ impl Lookup<'_> {
             if !access.may_create_topic(name) {
                 return failed(topic, ErrorCode::TopicAuthorizationFailed);
             }
-            missing.push(valid);
+            if !self.broker.context.metadata.image().state().mirrors().reserves(name) {
+                missing.push(valid);
+            }
         }
         match self.mode.is_some_and(Mode::has_outdated_metadata) {
             true => failed(topic, ErrorCode::LeaderNotAvailable),

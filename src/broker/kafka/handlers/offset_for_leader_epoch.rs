@@ -67,6 +67,21 @@ async fn look_up(
     deadline: Instant,
 ) -> Result<(LeaderEpoch, Offset), ErrorCode> {
     let partition = common::hosted_by_name(&broker.context, image, name, asked.partition)?;
+    if let Some(end) = image
+        .state()
+        .mirrors()
+        .source_epoch_end((partition.topic_id(), asked.partition), asked.leader_epoch)
+    {
+        // Without the fork, the response holds only in the epoch that the client knows.
+        let is_behind = image
+            .partition(partition.topic_partition())
+            .is_some_and(|it| it.leader_epoch < asked.current_leader_epoch);
+        return if is_behind {
+            Err(ErrorCode::UnknownLeaderEpoch)
+        } else {
+            Ok((asked.leader_epoch, end))
+        };
+    }
     if let Some(mode) = Mode::of(broker, call).filter(|mode| mode.covers(&partition)) {
         mode.check_epoch(image, &partition, asked.current_leader_epoch)?;
         let end = partition.known_epoch_end(asked.leader_epoch);

@@ -44,8 +44,11 @@ pub(super) fn is_restore(request: &ProduceRequest) -> bool {
     restore_id(request).is_some()
 }
 
-/// Rejects an ordinary produce to a topic that is being restored.
+/// Rejects an ordinary produce to a topic that is being restored or mirrored.
 pub(super) fn check_writable(image: &Image, topic: &TopicName) -> Result<(), ProduceFailure> {
+    if let Some(message) = image.state().mirror_refusal(topic.as_str()) {
+        return Err(failure(ErrorCode::PolicyViolation, message));
+    }
     if image.running_restore(topic).is_none() {
         return Ok(());
     }

@@ -15,6 +15,7 @@
 //! | `commit` | OffsetCommit and TxnOffsetCommit |
 //! | `fetch` | OffsetFetch |
 //! | `export` | all offsets, for the catalog of tiered storage |
+//! | `mirrored` | offsets from another cluster |
 //! | `delete` | OffsetDelete, and the end of a group |
 //! | `sweep` | offsets that expired or whose topic is gone, and groups that have nothing left |
 
@@ -24,6 +25,7 @@ mod export;
 mod fetch;
 #[cfg(test)]
 mod life;
+mod mirrored;
 mod pending;
 mod store;
 mod sweep;

@@ -6,6 +6,7 @@ mod connectors;
 mod dead_letters;
 mod groups;
 mod health;
+mod mirrors;
 mod nodes;
 mod records;
 mod schemas;
@@ -122,6 +123,7 @@ async fn read(call: &Call<'_>, path: &[&str]) -> Result<String, Error> {
         ["transactions"] => transactions::list(call).await,
         ["transactions", "hanging"] => transactions::hanging(call).await,
         ["connectors"] => connectors::list(call).await,
+        ["mirrors"] => mirrors::list(call).await,
         ["users"] => access::users(call).await,
         ["acls"] => access::acls(call).await,
         ["quotas"] => access::quotas(call).await,

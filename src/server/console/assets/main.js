@@ -8,6 +8,7 @@ import { printable, sentence, withQuery } from './format.js'
 import { aclsPage, quotasPage, usersPage } from './pages/access.js'
 import { brokerConfigsPage, topicConfigsPage } from './pages/configs.js'
 import { connectorsPage } from './pages/connectors.js'
+import { mirrorsPage } from './pages/mirrors.js'
 import { consumersPage, groupPage, groupsPage } from './pages/groups.js'
 import { nodesPage } from './pages/nodes.js'
 import { overviewPage } from './pages/overview.js'
@@ -34,6 +35,7 @@ const SECTIONS = [
   ['share-groups', 'Share groups', (may) => may.see_groups],
   ['transactions', 'Transactions', (may) => may.see_transactions],
   ['connectors', 'Connectors', (may) => may.see_connectors],
+  ['mirrors', 'Mirrors', (may) => may.cluster.includes('Describe')],
   ['users', 'Users', () => mayOnCluster('Describe')],
   ['acls', 'ACLs', () => mayOnCluster('Describe')],
   ['quotas', 'Quotas', () => mayOnCluster('DescribeConfigs')],
@@ -59,6 +61,7 @@ const ROUTES = [
   [/^subject$/, 'schemas', subjectPage],
   [/^transactions$/, 'transactions', transactionsPage],
   [/^connectors$/, 'connectors', connectorsPage],
+  [/^mirrors$/, 'mirrors', mirrorsPage],
   [/^users$/, 'users', usersPage],
   [/^acls$/, 'acls', aclsPage],
   [/^quotas$/, 'quotas', quotasPage],

@@ -203,3 +203,7 @@ export interface Plot {
   destroy(): void
 }
 export type PlotClass = new (options: object, data: Maybe<number>[][], target: HTMLElement) => Plot
+
+interface MirrorProgress { state: string; lag_records: number; lag_seconds: number }
+export interface Mirror extends MirrorProgress { name: string; from: string; problems: string[] }
+export interface MirroredTopic extends MirrorProgress { topic: string; mirror: string }

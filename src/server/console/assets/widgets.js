@@ -14,6 +14,7 @@ const TONES = {
   retrying: 'warn', unknown: 'warn', preparingrebalance: 'warn', completingrebalance: 'warn',
   impaired: 'bad', offline: 'bad', down: 'bad', unreachable: 'bad', failed: 'bad', lost: 'bad',
   draining: 'info', ongoing: 'info', preparecommit: 'info', prepareabort: 'info', assigning: 'info', reconciling: 'info',
+  mirroring: 'good', failing: 'warn', promoting: 'info', cutting_over: 'info', failing_back: 'info',
 }
 
 /** @param {string} state */

@@ -8,6 +8,7 @@ mod disk_state;
 pub(super) mod expiry;
 mod links;
 pub(super) mod metadata_check;
+mod mirrors;
 pub(super) mod partitions;
 mod queues;
 mod remote;
@@ -215,6 +216,7 @@ async fn assess(vitals: &Arc<Vitals>) -> (Vec<Finding>, Vec<String>) {
         all.extend(expiry::findings(&*vitals.reconciler, &vitals.metadata.image(), &vitals.clock));
         all.extend(audit::findings(vitals));
         all.extend(queues::findings(vitals));
+        all.extend(mirrors::findings(vitals));
         all.extend(super::memory::findings(vitals));
         all.extend(catalog::findings(vitals));
         all.extend(remote::findings(vitals));
@@ -252,6 +254,14 @@ async fn assess(vitals: &Arc<Vitals>) -> (Vec<Finding>, Vec<String>) {
 impl Reporter for Vitals {
     fn report(self: Arc<Self>) -> BoxFuture<'static, Report> {
         Box::pin(report(self))
+    }
+
+    fn mirror(
+        &self,
+        session: Arc<crate::security::access::Session>,
+        request: &[u8],
+    ) -> BoxFuture<'static, Vec<u8>> {
+        crate::mirror::serve(&self.mirrors, session, request)
     }
 
     fn verify(&self, request: Request) -> BoxFuture<'static, Reply> {

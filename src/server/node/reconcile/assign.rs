@@ -99,6 +99,9 @@ impl<F: Fetchers> Reconciler<F> {
         let registration =
             |id: &NodeId| image.broker(*id).filter(|broker| !broker.fenced).map(|b| b.epoch);
         partition.set_bounds(topic.bounds(index));
+        if let Some(link) = image.state().mirrors().link(topic.id) {
+            partition.follow_mirror(link.writers(), link.fork(index));
+        }
         let is_witness = image.state().weighs_witnesses() && decided.replicas.len() > 1;
         let was_absent =
             topic.open_risk(index).is_some_and(|risk| risk.absent.contains(&self.node));

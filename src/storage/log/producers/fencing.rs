@@ -7,6 +7,17 @@ use crate::log::error::AppendError;
 use crate::types::{Offset, ProducerEpoch, ProducerId, Sequence};
 
 impl Log {
+    /// Forgets the idempotent producers that last wrote below `fork`. Their sequences went on in
+    /// another cluster.
+    #[doc(hidden)]
+    pub fn forget_producers_below(&mut self, fork: Offset) {
+        self.producers.by_id.retain(|_, it| {
+            it.transaction_start.is_some()
+                || it.coordinator_epoch >= 0
+                || it.batches.back().is_none_or(|seen| seen.last_offset >= fork)
+        });
+    }
+
     /// Whether the producer's sequences are checked here. A new one may begin with any.
     #[doc(hidden)]
     pub fn knows_producer(&self, id: ProducerId) -> bool {

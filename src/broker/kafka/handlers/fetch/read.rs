@@ -299,6 +299,20 @@ impl Reader<'_> {
                 };
                 return Ok((data, None));
             }
+            // A consumer that comes from the source may be ahead of the copy.
+            Err(Error::OffsetOutOfRange { asked, end, .. })
+                if asked > end
+                    && self
+                        .broker
+                        .context
+                        .metadata
+                        .image()
+                        .state()
+                        .mirrors()
+                        .is_mirrored(partition.topic_id()) =>
+            {
+                return Err(code(Error::OffsetNotAvailable));
+            }
             Err(Error::OffsetOutOfRange { .. }) if may_be_behind() => {
                 return Err(ErrorCode::NotLeaderOrFollower);
             }
@@ -379,6 +393,17 @@ impl Reader<'_> {
         }
         let (epoch, end_offset) = partition
             .epoch_end_offset_from_any(wanted.current_leader_epoch, wanted.last_fetched_epoch)?;
+        let place = (partition.topic_id(), partition.topic_partition().partition);
+        let at_source = self
+            .broker
+            .context
+            .metadata
+            .image()
+            .state()
+            .mirrors()
+            .source_epoch_end(place, wanted.last_fetched_epoch);
+        let (epoch, end_offset) =
+            at_source.map_or((epoch, end_offset), |end| (wanted.last_fetched_epoch, end));
         if !epoch.is_known() || end_offset == Offset::NONE {
             // A client that saw a newer epoch than ours knows a newer leader. Otherwise the epoch
             // is older than everything we know, and the offset decides.

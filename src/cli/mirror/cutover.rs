@@ -1,0 +1,121 @@
+//! `purlin mirror promote` and `failover`. The cluster finishes either without this command.
+
+use super::{Mirror, Named, POLL, WAIT_MAX, show, texts};
+use crate::cli::confirm::Confirm;
+use crate::cli::failure::{Failure, warn};
+use crate::cli::output::printable;
+use crate::cli::progress::StatusLine;
+use crate::cli::text::counted;
+use crate::mirror::api::{Command, Description, State};
+use std::time::Instant;
+
+#[derive(Debug, clap::Args)]
+pub(in crate::cli) struct Args {
+    /// Only the topics that match; may be repeated
+    #[arg(short = 't', long = "topic", value_name = "GLOB", value_delimiter = ',')]
+    topics: Vec<glob::Pattern>,
+    #[command(flatten)]
+    confirm: Confirm,
+    #[command(flatten)]
+    mirror: Named,
+}
+
+/// The mirror as if it had only the chosen topics.
+async fn chosen(mirror: &Mirror<'_>, patterns: &[glob::Pattern]) -> Result<Description, Failure> {
+    let mut found = mirror.describe().await?;
+    if !patterns.is_empty() {
+        found.topics.retain(|topic| patterns.iter().any(|it| it.matches(&topic.topic)));
+        found.state = found.topics.iter().map(|it| it.state).max().unwrap_or(found.state);
+        found.lag = found.topics.iter().fold(Default::default(), |all, it| it.lag.and(all));
+    }
+    Ok(found)
+}
+
+pub(super) async fn finish(
+    mirror: &Mirror<'_>,
+    patterns: &[glob::Pattern],
+    is_planned: bool,
+) -> Result<Description, Failure> {
+    mirror
+        .query::<()>(|| {
+            if is_planned {
+                Command::Promote(texts(patterns))
+            } else {
+                Command::Failover(texts(patterns))
+            }
+        })
+        .await?;
+    let (line, mut advanced) = (StatusLine::new(), Instant::now());
+    let outcome = loop {
+        let found = chosen(mirror, patterns).await?;
+        match (found.state, &found.refusal) {
+            (state, _) if state.is_open() => break Ok(found),
+            // The cluster gives up by itself.
+            (State::Promoting, _)
+                if mirror.cluster.refresh(Some(&[])).await.is_ok()
+                    && mirror.cluster.snapshot().controller.is_some() =>
+            {
+                advanced = Instant::now()
+            }
+            (state, Some(cause)) if is_planned && state < State::Promoting => {
+                break Err(Failure::new(
+                    format!("nothing was promoted: {}", printable(cause)),
+                    "fix that and run it again; mirroring goes on. If the source is lost: purlin mirror failover",
+                ));
+            }
+            _ if advanced.elapsed() > WAIT_MAX => {
+                break Err(Failure::new(
+                    format!("the cut-over is not finished: {}", show::progress(&found)),
+                    "purlin cluster health; the cluster finishes it when it can",
+                ));
+            }
+            _ => {}
+        }
+        line.show(&show::progress(&found));
+        tokio::time::sleep(POLL).await;
+    };
+    line.finish();
+    outcome
+}
+
+pub(super) async fn run(args: Args, is_planned: bool) -> Result<(), Failure> {
+    let (mirror, name) = (args.mirror.open_to_change().await?, &args.mirror.name);
+    let before = chosen(&mirror, &args.topics).await?;
+    let topics = counted(before.topics.len(), "topic");
+    args.confirm.ask(&match is_planned {
+true => format!("Stop copying {topics} of mirror {name}, and accept writes here?"),
+false => format!("Fail over {topics} of mirror {name}? What the source got in the last {} s may be missing.", before.lag.lag_seconds),
+})?;
+    let mut after = finish(&mirror, &args.topics, is_planned).await?;
+    let topics = counted(after.topics.len(), "topic");
+    let mut text = format!("promoted {topics} of mirror {name}; point the clients here\n");
+    if !is_planned || after.state == State::FailedOver {
+        after.lag.lag_seconds = before.lag.lag_seconds;
+        text = format!(
+            "failed over {topics} of mirror {name}; the last known lag was {} and {} s\n",
+            counted(after.lag.lag_records as usize, "record"),
+            after.lag.lag_seconds
+        );
+    }
+    for topic in &after.topics {
+        for row in &topic.partitions {
+            let label = format!("{}-{}", topic.topic, row.partition);
+            text.extend(row.aborted.iter().map(|at| {
+                format!("aborted the open transaction of {label} that began at offset {at}\n")
+            }));
+            row.problem.iter().for_each(|it| warn(&format!("{label}: {}", printable(it))));
+        }
+    }
+    let unfenced: String = after
+        .topics
+        .iter()
+        .filter(|it| it.state == State::Promoted && !it.is_source_fenced)
+        .map(|it| format!(" --topic {}", it.topic))
+        .collect();
+    if !unfenced.is_empty() {
+        text += &format!(
+            "the source may still accept writes, which are not copied; to refuse them:\n  kafka-acls.sh --bootstrap-server SOURCE --add --deny-principal 'User:*' --operation Write{unfenced}\n"
+        );
+    }
+    args.mirror.common.output.one(&after, |_| Ok(text))
+}

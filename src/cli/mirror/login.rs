@@ -1,0 +1,37 @@
+//! Reads a client properties file into settings that need nothing of this machine.
+
+use crate::cli::failure::Failure;
+use crate::client::Security;
+use crate::client::security::expanded;
+use crate::config::read_client_file;
+use crate::mirror::api::Login;
+use crate::schema_client::Outside;
+use crate::security::tls;
+use std::path::Path;
+
+pub(super) fn read(path: Option<&Path>) -> Result<Login, Failure> {
+    let Some(path) = path else { return Ok(Login::default()) };
+    resolve(path).map_err(|cause| Failure::Usage(format!("cannot use {}: {cause}", path.display())))
+}
+
+fn resolve(path: &Path) -> Result<Login, String> {
+    let (entries, mut login) = (read_client_file(path)?, Vec::new());
+    let security =
+        Security::from_properties(entries.iter().filter(|it| Security::is_key(&it.0)).cloned())
+            .map_err(|error| error.to_string())?;
+    for (key, value) in security.properties() {
+        match key.strip_suffix(".location").filter(|it| it.starts_with("ssl.")) {
+            Some(_) if value == "probe" => {}
+            Some(stem) => {
+                let pem =
+                    tls::read_file(Path::new(value)).map_err(|error| format!("{key}: {error}"))?;
+                login.push((format!("{stem}.pem"), String::from_utf8_lossy(&pem).into_owned()));
+            }
+            None => login.push((key.to_owned(), value.to_owned())),
+        }
+    }
+    for (key, value) in entries.iter().filter(|it| Outside::is_key(&it.0)) {
+        login.push((key.clone(), expanded(value)?.expose().to_owned()));
+    }
+    Ok(Login(login))
+}

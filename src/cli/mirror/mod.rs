@@ -1,0 +1,282 @@
+//! `purlin mirror`.
+
+mod cutover;
+mod failback;
+mod login;
+mod show;
+
+use super::confirm::Confirm;
+use super::connect::{Connect, block_on};
+use super::failure::{Failure, warn};
+use super::output::{Output, printable};
+use super::progress::StatusLine;
+use crate::client::{Address, Cluster, Error};
+use crate::mirror::api::{self, Command, Description, Report, Settings, Update};
+use serde::de::DeserializeOwned;
+use serde_json::json;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+const POLL: Duration = Duration::from_millis(200);
+/// How long a command waits for a cluster that does not respond, or does not advance.
+const WAIT_MAX: Duration = Duration::from_secs(60);
+
+#[derive(Debug, clap::Subcommand)]
+pub(super) enum MirrorCommand {
+    /// Start copying the topics of another cluster, at the same offsets
+    Create(CreateArgs),
+    /// List the mirrors, with their state and lag
+    List(Common),
+    /// Show a mirror's topics, lag and problems
+    Describe(show::DescribeArgs),
+    /// Stop copying for now
+    Pause(Named),
+    /// Continue copying, and check stopped partitions again
+    Resume(Named),
+    /// Change a mirror's address, login, topics or rate
+    Update(UpdateArgs),
+    /// End a mirror; its topics stay, and accept writes
+    Delete(DeleteArgs),
+    /// Compare the records with the source's; exit code 1 if they differ
+    Verify(Named),
+    /// Make mirrored topics writable without losing a record; stop their producers first
+    Promote(cutover::Args),
+    /// Make mirrored topics writable without the source; what is not copied yet is missing
+    Failover(cutover::Args),
+    /// After a cut-over, make the old Purlin source a mirror of this cluster
+    Failback(failback::Args),
+}
+
+#[derive(Debug, clap::Args)]
+pub(super) struct Common {
+    #[command(flatten)]
+    connect: Connect,
+    #[command(flatten)]
+    output: Output,
+}
+
+#[derive(Debug, clap::Args)]
+pub(super) struct Named {
+    /// The mirror's name
+    name: String,
+    #[command(flatten)]
+    common: Common,
+}
+
+#[derive(Debug, clap::Args)]
+struct Choices {
+    /// A client properties file with the source's TLS, SASL and schema.registry.* settings
+    #[arg(long, value_name = "FILE")]
+    from_config: Option<PathBuf>,
+    /// Copy only the topics that match, such as 'orders-*'; may be repeated
+    #[arg(short = 't', long = "topic", value_name = "GLOB", value_delimiter = ',')]
+    topics: Vec<glob::Pattern>,
+    /// Bytes per second over all nodes, such as 50MB; 0 for no limit
+    #[arg(long, value_name = "BYTES", value_parser = super::units::bytes::<u64>(super::units::ANY))]
+    max_rate: Option<u64>,
+    /// Copy no ACLs and users
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    without_access: Option<bool>,
+    /// Copy no schemas
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    without_schemas: Option<bool>,
+}
+
+#[derive(Debug, clap::Args)]
+#[command(
+    after_help = "Examples:\n  purlin mirror create old --from kafka:9092 --dry-run\n  purlin mirror create old --from kafka:9093 --from-config kafka.properties --topic 'orders-*'"
+)]
+pub(super) struct CreateArgs {
+    /// Brokers of the source, as this cluster's nodes reach them
+    #[arg(long, value_name = "HOST:PORT,…", value_parser = addresses)]
+    from: String,
+    #[command(flatten)]
+    choices: Choices,
+    /// Only report sizes, and what would not be copied
+    #[arg(long)]
+    dry_run: bool,
+    #[command(flatten)]
+    mirror: Named,
+}
+
+#[derive(Debug, clap::Args)]
+#[command(group = clap::ArgGroup::new("change").required(true).multiple(true).args(["from", "from_config", "topics", "max_rate", "without_access", "without_schemas"]))]
+pub(super) struct UpdateArgs {
+    /// New addresses of the same source
+    #[arg(long, value_name = "HOST:PORT,…", value_parser = addresses)]
+    from: Option<String>,
+    #[command(flatten)]
+    choices: Choices,
+    #[command(flatten)]
+    mirror: Named,
+}
+
+#[derive(Debug, clap::Args)]
+pub(super) struct DeleteArgs {
+    #[command(flatten)]
+    confirm: Confirm,
+    #[command(flatten)]
+    mirror: Named,
+}
+
+fn addresses(text: &str) -> Result<String, String> {
+    Address::parse_list(text).map(|_| text.to_owned()).map_err(|error| error.to_string())
+}
+
+fn texts(patterns: &[glob::Pattern]) -> Vec<String> {
+    patterns.iter().map(ToString::to_string).collect()
+}
+
+/// One mirror on one cluster.
+struct Mirror<'a> {
+    cluster: Arc<Cluster>,
+    name: &'a str,
+}
+
+impl Mirror<'_> {
+    /// Repeats a query while nodes fail.
+    async fn query<T: DeserializeOwned>(
+        &self,
+        command: impl Fn() -> Command,
+    ) -> Result<T, Failure> {
+        let began = Instant::now();
+        loop {
+            match api::ask(&self.cluster, self.name, command()).await {
+                Err(error) if error.is_retriable() && began.elapsed() < WAIT_MAX => {
+                    tokio::time::sleep(POLL).await
+                }
+                reply => return reply.map_err(explain),
+            }
+        }
+    }
+
+    async fn change<T: DeserializeOwned>(&self, command: Command) -> Result<T, Failure> {
+        api::ask(&self.cluster, self.name, command).await.map_err(explain)
+    }
+
+    async fn describe(&self) -> Result<Description, Failure> {
+        self.query(|| Command::Describe).await
+    }
+
+    async fn find(&self) -> Result<Option<Description>, Failure> {
+        Ok(self
+            .query::<Vec<Description>>(|| Command::List)
+            .await?
+            .into_iter()
+            .find(|it| it.name == self.name))
+    }
+}
+
+/// Says so if a mirror keeps the topic read-only.
+pub(super) async fn refusal(cluster: &Cluster, topic: &str) -> Option<Failure> {
+    let (id, all) = (
+        cluster.topic(topic)?.id,
+        api::ask::<Vec<api::Lineage>>(cluster, "", Command::Lineages).await.ok()?,
+    );
+    Some(Failure::plain(printable(&all.into_iter().find(|it| it.topic == id)?.refusal?)))
+}
+
+fn explain(error: Error) -> Failure {
+    match error {
+        Error::Refused { message: Some(cause), .. } => Failure::plain(printable(&cause)),
+        other => Failure::of_change(other, "purlin mirror list"),
+    }
+}
+
+impl Named {
+    async fn open(&self) -> Result<Mirror<'_>, Failure> {
+        Ok(Mirror { cluster: self.common.connect.cluster().await?, name: &self.name })
+    }
+
+    async fn open_to_change(&self) -> Result<Mirror<'_>, Failure> {
+        self.common.connect.show_context()?;
+        self.open().await
+    }
+
+    async fn change(&self, command: Command, done: &str) -> Result<(), Failure> {
+        self.open_to_change().await?.change::<()>(command).await?;
+        self.common.output.done(
+            &json!({ "name": self.name, done: true }),
+            &format!("{done} mirror {}", self.name),
+        )
+    }
+}
+
+pub(super) fn run(command: MirrorCommand) -> Result<(), Failure> {
+    match command {
+        MirrorCommand::Create(args) => block_on(create(args)),
+        MirrorCommand::List(args) => block_on(show::list(args)),
+        MirrorCommand::Describe(args) => block_on(show::describe(args)),
+        MirrorCommand::Pause(args) => block_on(args.change(Command::Pause, "paused")),
+        MirrorCommand::Resume(args) => block_on(args.change(Command::Resume, "resumed")),
+        MirrorCommand::Update(UpdateArgs { from, choices, mirror }) => {
+            let Choices { from_config, topics, max_rate, without_access, without_schemas } =
+                choices;
+            let (login, patterns) = (
+                from_config.map(|it| login::read(Some(&it))).transpose()?,
+                Some(texts(&topics)).filter(|it| !it.is_empty()),
+            );
+            block_on(mirror.change(
+                Command::Update(Update {
+                    from,
+                    login,
+                    patterns,
+                    max_rate,
+                    without_access,
+                    without_schemas,
+                }),
+                "updated",
+            ))
+        }
+        MirrorCommand::Delete(args) => block_on(delete(args)),
+        MirrorCommand::Verify(args) => block_on(show::verify(args)),
+        MirrorCommand::Promote(args) => block_on(cutover::run(args, true)),
+        MirrorCommand::Failover(args) => block_on(cutover::run(args, false)),
+        MirrorCommand::Failback(args) => block_on(failback::run(args)),
+    }
+}
+
+async fn create(
+    CreateArgs { from, choices, dry_run, mirror: args }: CreateArgs,
+) -> Result<(), Failure> {
+    let settings = Settings {
+        from,
+        login: login::read(choices.from_config.as_deref())?,
+        patterns: texts(&choices.topics),
+        max_rate: choices.max_rate.filter(|it| *it > 0),
+        without_access: choices.without_access == Some(true),
+        without_schemas: choices.without_schemas == Some(true),
+    };
+    let (mirror, line) = (args.open_to_change().await?, StatusLine::new());
+    line.show("reading the source");
+    let report = mirror.change::<Report>(Command::Create { settings, dry_run }).await;
+    line.show("creating topics");
+    let is_late =
+        report.is_ok() && !dry_run && mirror.change::<Vec<String>>(Command::Sync).await.is_err();
+    line.finish();
+    if is_late {
+        warn("the topics are not created yet; see purlin mirror describe");
+    }
+    show::report(&args, &report?, dry_run)
+}
+
+async fn delete(DeleteArgs { confirm, mirror: args }: DeleteArgs) -> Result<(), Failure> {
+    let (mirror, name) = (args.open_to_change().await?, &args.name);
+    let found = mirror.find().await?;
+    confirm.ask(&match found {
+        Some(_) => format!(
+            "Delete mirror {name}? Its topics stay and accept writes, and their retention applies."
+        ),
+        None => format!("Let the topics that mirror {name} moved away accept writes here again?"),
+    })?;
+    if found.as_ref().is_some_and(|it| !it.state.is_open()) {
+        cutover::finish(&mirror, &[], false).await?;
+    }
+    mirror.change::<()>(Command::Delete).await?;
+    let text = match found {
+        Some(_) => format!("deleted mirror {name}; its topics stay"),
+        None => format!("the topics that mirror {name} moved away accept writes again"),
+    };
+    args.common.output.done(&json!({ "name": name, "deleted": true }), &text)
+}

@@ -1,0 +1,420 @@
+//! The commands of mirrors. One that no longer fits the state is skipped, so its proposer reads the
+//! outcome from the image.
+
+use super::{Checkpoint, Fork, Intake, Link, Mirror, Phase, Place, Settings};
+use crate::metadata::state::{Delta, State, Topic, sweep};
+use crate::security::access;
+use crate::types::bounds::Rewind;
+use crate::types::{LeaderEpoch, Offset, PartitionIndex, TimestampMs, TopicId};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+/// Elections that the source can hold before this cluster's epochs are raised again.
+const EPOCH_GAP: i32 = 100_000;
+/// Links of deleted topics that are kept.
+const DELETED_LINKS_MAX: usize = 10_000;
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Change {
+    pub mirror: String,
+    pub step: Step,
+}
+
+/// A topic as the source has it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Origin {
+    pub local_id: TopicId,
+    pub source_id: TopicId,
+    pub lineage: BTreeSet<String>,
+    /// The highest of its partitions.
+    pub leader_epoch: LeaderEpoch,
+    pub config_keys: BTreeSet<String>,
+}
+
+/// A topic that becomes a mirror of its former copy.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Return {
+    pub origin: Origin,
+    /// Where each partition is truncated.
+    pub ends: Vec<Offset>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Step {
+    Create(Box<Mirror>, Vec<Return>),
+    Configure(Settings),
+    Pause,
+    /// Also lets stopped partitions check their source again.
+    Resume,
+    /// Needs every topic to be open.
+    Delete,
+    /// Precedes the creation of these topics, or updates their links.
+    Link(Vec<Origin>, TimestampMs),
+    Access(Vec<access::Change>),
+    HoldRegistry(bool),
+    Checkpoint(Vec<(Place, LeaderEpoch, Checkpoint)>),
+    CopyAfresh(Place, LeaderEpoch),
+    Returned(Vec<TopicId>),
+    /// `None` stands for all topics, here and below.
+    Promote(Option<Vec<TopicId>>),
+    Refuse(String),
+    Promoted {
+        topics: Vec<TopicId>,
+        is_all: bool,
+        is_source_fenced: bool,
+    },
+    Failover(Option<Vec<TopicId>>),
+    Fork(Vec<(Place, LeaderEpoch, Fork)>),
+    Open(Vec<TopicId>),
+    /// On a source: the topics move to this cluster, or stay after all.
+    Move(Vec<TopicId>, Option<String>),
+}
+
+pub fn apply(state: &mut State, change: Change, delta: &mut Delta) {
+    Edit { state, delta, name: &change.mirror }.step(change.step);
+}
+
+struct Edit<'a> {
+    state: &'a mut State,
+    delta: &'a mut Delta,
+    name: &'a str,
+}
+
+impl Edit<'_> {
+    fn step(&mut self, step: Step) -> Option<()> {
+        use Phase::{Copying, Ending, Open, Promoting, Returning};
+        match step {
+            Step::Create(mirror, returns) => self.create(*mirror, returns),
+            Step::Configure(settings) => self.mirror()?.settings = settings,
+            Step::Pause => self.mirror()?.is_paused = true,
+            Step::Resume => self.resume()?,
+            Step::Delete => self.delete()?,
+            Step::Link(origins, now) => {
+                self.mirror().filter(|it| it.intake != Intake::Closed)?;
+                self.forget_old_links();
+                origins.into_iter().for_each(|origin| self.link(origin, now));
+            }
+            Step::Access(changes) => changes.into_iter().try_for_each(|it| self.access(it))?,
+            Step::HoldRegistry(holds) => self.mirror()?.holds_registry = holds,
+            Step::Checkpoint(rows) => {
+                for (place, epoch, checkpoint) in rows {
+                    if let Some(link) = self.led(place, epoch).filter(|it| it.phase.copies()) {
+                        link.checkpoints.insert(place.1, checkpoint);
+                    }
+                }
+            }
+            Step::CopyAfresh(place, epoch) => {
+                self.state
+                    .topic_by_id(place.0)?
+                    .bounds(place.1)
+                    .pointer()
+                    .is_none()
+                    .then_some(())?;
+                self.led(place, epoch).filter(|it| it.phase.copies())?.checkpoints.remove(&place.1);
+                self.rewind(place, Offset::ZERO);
+            }
+            Step::Returned(topics) => drop(self.enter(Some(topics), &[Returning], Copying)),
+            Step::Promote(topics) => {
+                let mirror = self.mirror().filter(|it| it.intake != Intake::Closed)?;
+                mirror.refusal = None;
+                if topics.is_none() {
+                    mirror.intake = Intake::Closing;
+                }
+                self.enter(topics, &[Copying], Promoting);
+            }
+            Step::Refuse(cause) => {
+                let mirror = self.mirror().filter(|it| it.intake != Intake::Closed)?;
+                (mirror.intake, mirror.refusal) = (Intake::Open, Some(cause));
+                self.enter(None, &[Promoting], Copying);
+            }
+            Step::Promoted { topics, is_all, is_source_fenced } => {
+                let mirror = self.mirror()?;
+                if is_all && mirror.intake == Intake::Closing {
+                    mirror.intake = Intake::Closed;
+                }
+                for id in self.enter(Some(topics), &[Promoting], Ending) {
+                    let link = self.own(id)?;
+                    (link.is_promoted, link.is_source_fenced) = (true, is_source_fenced);
+                }
+            }
+            Step::Failover(topics) => {
+                if topics.is_none() {
+                    self.mirror()?.intake = Intake::Closed;
+                }
+                self.enter(topics, &[Returning, Copying, Promoting], Ending);
+            }
+            Step::Fork(rows) => {
+                for (place, epoch, fork) in rows {
+                    let end = fork.offset;
+                    if let Some(link) = self
+                        .led(place, epoch)
+                        .filter(|it| it.phase == Ending && it.fork(place.1).is_none())
+                    {
+                        link.forks.insert(place.1, fork);
+                        // A later leader may have more than was committed.
+                        self.rewind(place, end);
+                    }
+                }
+            }
+            Step::Open(topics) => drop(self.enter(Some(topics), &[Ending], Open)),
+            Step::Move(topics, to) => {
+                for id in topics {
+                    self.move_away(id, to.clone());
+                }
+            }
+        }
+        Some(())
+    }
+
+    fn mirror(&mut self) -> Option<&mut Mirror> {
+        self.state.mirrors.by_name.get_mut(self.name)
+    }
+
+    fn own(&mut self, id: TopicId) -> Option<&mut Link> {
+        self.state.mirrors.links.get_mut(&id).filter(|it| it.mirror.as_deref() == Some(self.name))
+    }
+
+    fn all(&self) -> Vec<TopicId> {
+        self.state
+            .mirrors
+            .links()
+            .filter(|(_, it)| it.mirror.as_deref() == Some(self.name))
+            .map(|(id, _)| *id)
+            .collect()
+    }
+
+    fn places(&self, id: TopicId) -> Vec<Place> {
+        self.state
+            .topic_by_id(id)
+            .into_iter()
+            .flat_map(Topic::partitions)
+            .map(|(index, _)| (id, index))
+            .collect()
+    }
+
+    /// The link, unless the leader of `epoch` was deposed.
+    fn led(&mut self, (id, index): Place, epoch: LeaderEpoch) -> Option<&mut Link> {
+        self.state.topic_by_id(id)?.partition(index).filter(|it| it.leader_epoch == epoch)?;
+        self.own(id)
+    }
+
+    /// Returns the topics that were in one of the phases `from`.
+    fn enter(&mut self, topics: Option<Vec<TopicId>>, from: &[Phase], to: Phase) -> Vec<TopicId> {
+        let mut topics = topics.unwrap_or_else(|| self.all());
+        topics.retain(|id| {
+            self.own(*id).filter(|it| from.contains(&it.phase)).map(|it| it.phase = to).is_some()
+        });
+        for place in topics.iter().flat_map(|id| self.places(*id)).collect::<Vec<_>>() {
+            match to {
+                Phase::Ending => drop(self.next_epoch(place)),
+                Phase::Open => self.delta.change_partitions(place.0, [place.1]),
+                _ => {}
+            }
+        }
+        topics
+    }
+
+    fn next_epoch(&mut self, (id, index): Place) -> Option<LeaderEpoch> {
+        let (topic, mut partition) = sweep::by_id(self.state, id, index).ok()?;
+        let epoch = partition
+            .leader_epoch
+            .next()
+            .max(LeaderEpoch(self.state.mirrors.link(id)?.source_epochs.end));
+        (partition.leader_epoch, partition.partition_epoch) =
+            (epoch, partition.partition_epoch.next());
+        sweep::put(self.state, self.delta, &topic, vec![(index, partition)]);
+        Some(epoch)
+    }
+
+    fn next_epochs(&mut self, id: TopicId) {
+        for place in self.places(id) {
+            self.next_epoch(place);
+        }
+    }
+
+    fn rewind(&mut self, place: Place, end: Offset) -> Option<()> {
+        let leader_epoch = self.next_epoch(place)?;
+        let name = self.state.topic_by_id(place.0)?.name.clone();
+        let topic = self.state.topics.get_mut(&name)?;
+        let mut bounds = topic.bounds(place.1);
+        let end = end.max(bounds.log_start);
+        (bounds.horizon, bounds.rewind) =
+            (bounds.horizon.min(end), Some(Rewind { leader_epoch, end }));
+        bounds.commit.take_if(|it| it.end > end);
+        topic.bounds.insert_mut(place.1, bounds);
+        Some(())
+    }
+
+    fn new_link(&self, origin: Origin, since: TimestampMs, used_below: i32) -> Link {
+        let Origin { source_id, lineage, leader_epoch, config_keys, .. } = origin;
+        Link {
+            mirror: Some(self.name.to_owned()),
+            phase: Phase::Copying,
+            source_id: Some(source_id),
+            lineage,
+            config_keys,
+            since,
+            source_epochs: 0..epoch_above(leader_epoch.0.max(used_below)),
+            ..Link::default()
+        }
+    }
+
+    fn create(&mut self, mirror: Mirror, returns: Vec<Return>) {
+        if self.state.mirrors.get(self.name).is_some() {
+            return;
+        }
+        let since = mirror.created_at;
+        self.state.mirrors.by_name.insert_mut(self.name.to_owned(), mirror);
+        for Return { origin, ends } in returns {
+            let id = origin.local_id;
+            let is_sealed = self
+                .state
+                .mirrors
+                .link(id)
+                .is_some_and(|it| it.phase == Phase::Open && it.moved.is_some());
+            let Some(topic) =
+                self.state.topic_by_id(id).filter(|it| is_sealed && it.can_rewind(&ends))
+            else {
+                continue;
+            };
+            let unused = unused_epoch(topic);
+            let mut link = self.new_link(origin, since, unused);
+            (link.phase, link.is_failback, link.source_epochs.start) =
+                (Phase::Returning, true, unused);
+            self.state.mirrors.links.insert_mut(id, link);
+            for (place, end) in self.places(id).into_iter().zip(ends) {
+                self.rewind(place, end);
+            }
+        }
+    }
+
+    fn link(&mut self, origin: Origin, now: TimestampMs) {
+        let id = origin.local_id;
+        let Some(unused) = self.state.topic_by_id(id).map(unused_epoch) else {
+            let old = self.state.mirrors.link(id).filter(|it| it.was_deleted);
+            let mut link = self.new_link(origin, now, 0);
+            if let Some(old) = old {
+                (link.was_deleted, link.source_epochs.end) =
+                    (true, link.source_epochs.end.max(old.source_epochs.end));
+            }
+            return self.state.mirrors.links.insert_mut(id, link);
+        };
+        let Some(link) = self.own(id).filter(|it| it.phase.copies()) else { return };
+        link.config_keys = origin.config_keys;
+        if origin.leader_epoch.0 >= link.source_epochs.end {
+            link.source_epochs =
+                unused.min(origin.leader_epoch.0)..epoch_above(origin.leader_epoch.0.max(unused));
+            self.next_epochs(id);
+        }
+    }
+
+    fn forget_old_links(&mut self) {
+        let deleted = self
+            .state
+            .mirrors
+            .links()
+            .filter(|(id, it)| it.mirror.is_none() && self.state.topic_by_id(**id).is_none());
+        let deleted: BTreeSet<_> = deleted.map(|(id, it)| (it.since, *id)).collect();
+        for (_, id) in deleted.iter().rev().skip(DELETED_LINKS_MAX) {
+            self.state.mirrors.links.remove_mut(id);
+        }
+    }
+
+    fn resume(&mut self) -> Option<()> {
+        self.mirror()?.is_paused = false;
+        for id in self.all() {
+            let Some(link) = self.own(id).filter(|it| it.phase.copies()) else { continue };
+            let stopped: Vec<_> = link
+                .checkpoints
+                .iter_mut()
+                .filter_map(|(index, it)| it.stopped.take().map(|_| *index))
+                .collect();
+            for index in stopped {
+                self.next_epoch((id, index));
+            }
+        }
+        Some(())
+    }
+
+    fn delete(&mut self) -> Option<()> {
+        self.state.mirrored(self.name).all(|(_, it)| it.phase == Phase::Open).then_some(())?;
+        for id in self.all() {
+            let link = self.own(id)?;
+            (link.mirror, link.phase, link.checkpoints) = Default::default();
+        }
+        self.state.mirrors.by_name.remove_mut(self.name).then_some(())
+    }
+
+    fn access(&mut self, change: access::Change) -> Option<()> {
+        let mirror = self.mirror().filter(|it| it.intake != Intake::Closed)?;
+        match &change {
+            access::Change::AddAcl(acl) => drop(mirror.acls.insert(acl.clone())),
+            access::Change::RemoveAcl(acl) => drop(mirror.acls.remove(acl)),
+            access::Change::SetCredential { user, .. } => drop(mirror.users.insert(user.clone())),
+            access::Change::RemoveCredential { user, .. } => drop(mirror.users.remove(user)),
+            _ => {}
+        }
+        Arc::make_mut(&mut self.state.access).apply(change);
+        Some(())
+    }
+
+    fn move_away(&mut self, id: TopicId, to: Option<String>) -> Option<()> {
+        self.state.topic_by_id(id)?;
+        let link = self.state.mirrors.link(id).cloned().unwrap_or_default();
+        let moved = to.map(|cluster| (self.name.to_owned(), cluster));
+        // The first mirror to move a topic keeps it.
+        let fits =
+            link.moved.as_ref().map_or(moved.is_some(), |it| moved.is_none() && it.0 == self.name);
+        if fits {
+            self.state.mirrors.links.insert_mut(id, Link { moved, ..link });
+            self.next_epochs(id);
+        }
+        Some(())
+    }
+}
+
+fn epoch_above(epoch: i32) -> i32 {
+    epoch.min(i32::MAX / 2) + EPOCH_GAP
+}
+
+fn unused_epoch(topic: &Topic) -> i32 {
+    topic.partitions().map(|(_, it)| it.leader_epoch.next().0).max().unwrap_or(0)
+}
+
+impl Topic {
+    /// Whether no partition has deleted or uploaded records beyond its entry in `ends`.
+    #[doc(hidden)]
+    pub fn can_rewind(&self, ends: &[Offset]) -> bool {
+        let fits = |(index, end): (i32, &Offset)| {
+            let bounds = self.bounds(PartitionIndex(index));
+            bounds.log_start <= *end && bounds.pointer().is_none_or(|it| it.end <= *end)
+        };
+        ends.len() == self.partition_count() && (0..).zip(ends).all(fits)
+    }
+}
+
+/// Call after a topic got partitions from `first` on.
+pub(crate) fn note_added(state: &mut State, id: TopicId, first: usize, delta: &mut Delta) {
+    let Some(was_deleted) = state.mirrors.link(id).map(|it| it.was_deleted) else { return };
+    let mut edit = Edit { state, delta, name: "" };
+    for place in edit.places(id).into_iter().skip(first) {
+        // A directory of the deleted topic would pass for this one's.
+        if was_deleted {
+            edit.rewind(place, Offset::ZERO);
+        } else {
+            edit.next_epoch(place);
+        }
+    }
+}
+
+pub(crate) fn note_deleted(state: &mut State, topic: &Topic) {
+    if let Some(link) = state.mirrors.links.get_mut(&topic.id) {
+        *link = Link {
+            was_deleted: true,
+            since: link.since,
+            source_epochs: 0..unused_epoch(topic),
+            ..Link::default()
+        };
+    }
+}

@@ -1,0 +1,238 @@
+//! Mirrors and their topics (decision 090). They are stored, so the order of fields and variants is a format.
+//!
+//! ```text
+//! Returning --> Copying <--> Promoting --> Ending --> Open
+//!     ^            +-------- failover -------^         |
+//!     +--------------------- failback -----------------+
+//! ```
+//!
+//! Invariants:
+//! - Until a topic is open, only its mirror appends to it.
+//! - A topic's leader epochs lie above those of its source.
+//! - A cut-over sets each partition's fork once.
+
+mod change;
+pub(super) mod record;
+
+pub use change::{Change, Origin, Return, Step, apply};
+pub(super) use change::{note_added, note_deleted};
+
+use super::{State, Topic};
+use crate::security::access::Acl;
+use crate::types::bounds::Writers;
+use crate::types::{LeaderEpoch, Offset, PartitionIndex, TimestampMs, TopicId};
+use rpds::RedBlackTreeMapSync;
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+use std::ops::Range;
+
+/// A partition, by its topic's id in this cluster.
+pub type Place = (TopicId, PartitionIndex);
+
+/// Client settings for the source. They include secrets.
+#[derive(Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Login(pub Vec<(String, String)>);
+
+impl fmt::Debug for Login {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Login(..)")
+    }
+}
+
+/// What the operator chooses.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Settings {
+    pub from: String,
+    pub login: Login,
+    /// Without any, every topic is selected.
+    pub patterns: Vec<String>,
+    /// Bytes per second, over all nodes.
+    pub max_rate: Option<u64>,
+    pub without_access: bool,
+    pub without_schemas: bool,
+}
+
+impl Settings {
+    pub fn selects(&self, topic: &str) -> bool {
+        self.patterns.is_empty()
+            || self
+                .patterns
+                .iter()
+                .any(|it| glob::Pattern::new(it).is_ok_and(|it| it.matches(topic)))
+    }
+}
+
+/// Whether a mirror takes on the source's new topics.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub enum Intake {
+    #[default]
+    Open,
+    /// All topics are being promoted.
+    Closing,
+    Closed,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Mirror {
+    pub settings: Settings,
+    /// The source's cluster id.
+    pub source: String,
+    pub created_at: TimestampMs,
+    pub is_paused: bool,
+    pub intake: Intake,
+    /// Why the last promotion changed nothing.
+    pub refusal: Option<String>,
+    /// It has put the schema registry into import mode.
+    pub holds_registry: bool,
+    /// The ACLs and users that it added, and may therefore change.
+    pub acls: BTreeSet<Acl>,
+    pub users: BTreeSet<String>,
+}
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub enum Phase {
+    /// A failback has truncated the logs, and the groups have yet to be fitted to them.
+    Returning,
+    Copying,
+    Promoting,
+    Ending,
+    #[default]
+    Open,
+}
+
+impl Phase {
+    pub fn copies(self) -> bool {
+        matches!(self, Self::Copying | Self::Promoting)
+    }
+}
+
+/// What a partition's leader knows of the copy. The position is the log end, not this.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Checkpoint {
+    pub copied: Offset,
+    /// The source's epoch of the last copied batch, and the offset after it.
+    pub tail: Option<(LeaderEpoch, Offset)>,
+    pub source_end: Option<Offset>,
+    /// The copy has all that the source had then.
+    pub synced_at: Option<TimestampMs>,
+    /// Until then, the source keeps the tombstones and markers that the copy lacks.
+    pub safe_until: Option<TimestampMs>,
+    /// Compaction may have removed one of those, so the copy has to be compared.
+    pub is_doubted: bool,
+    /// The last offsets that the source deleted before they were copied, and when that was seen.
+    pub skipped: Option<(Range<Offset>, TimestampMs)>,
+    /// Why copying on could mix two histories.
+    pub stopped: Option<String>,
+}
+
+/// Where a partition's copy ended.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Fork {
+    pub offset: Offset,
+    /// The first offsets of the transactions that were open there.
+    pub aborted: Vec<Offset>,
+}
+
+/// A topic's tie to another cluster. It outlives the topic, whose id may be used again.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Link {
+    pub mirror: Option<String>,
+    pub phase: Phase,
+    pub source_id: Option<TopicId>,
+    /// The clusters that the topic has come through.
+    pub lineage: BTreeSet<String>,
+    /// The leader epochs that clients can only have seen at the source.
+    pub source_epochs: Range<i32>,
+    pub since: TimestampMs,
+    /// The configs that came from the source.
+    pub config_keys: BTreeSet<String>,
+    pub checkpoints: BTreeMap<PartitionIndex, Checkpoint>,
+    pub forks: BTreeMap<PartitionIndex, Fork>,
+    pub is_promoted: bool,
+    pub is_source_fenced: bool,
+    pub is_failback: bool,
+    pub was_deleted: bool,
+    /// The name of the mirror that took the topic to another cluster, and that cluster's id.
+    pub moved: Option<(String, String)>,
+}
+
+impl Link {
+    pub fn writers(&self) -> Writers {
+        match (self.phase, &self.moved) {
+            (Phase::Open, None) => Writers::All,
+            (Phase::Open, Some(_)) => Writers::Coordinators,
+            _ => Writers::Mirror,
+        }
+    }
+
+    pub fn fork(&self, index: PartitionIndex) -> Option<Offset> {
+        self.forks.get(&index).map(|it| it.offset)
+    }
+}
+
+/// Empty before `Feature::Mirrors`.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
+pub struct Mirrors {
+    by_name: RedBlackTreeMapSync<String, Mirror>,
+    links: RedBlackTreeMapSync<TopicId, Link>,
+}
+
+impl Mirrors {
+    pub fn all(&self) -> impl Iterator<Item = (&String, &Mirror)> {
+        self.by_name.iter()
+    }
+
+    pub fn get(&self, name: &str) -> Option<&Mirror> {
+        self.by_name.get(name)
+    }
+
+    pub fn links(&self) -> impl Iterator<Item = (&TopicId, &Link)> {
+        self.links.iter()
+    }
+
+    pub fn link(&self, topic: TopicId) -> Option<&Link> {
+        self.links.get(&topic)
+    }
+
+    pub fn is_mirrored(&self, topic: TopicId) -> bool {
+        self.link(topic).is_some_and(|it| it.phase != Phase::Open)
+    }
+
+    /// Whether a mirror may come to create a topic of this name.
+    pub fn reserves(&self, topic: &str) -> bool {
+        self.by_name.values().any(|it| it.intake != Intake::Closed && it.settings.selects(topic))
+    }
+
+    /// Where `epoch` ends, if it is one of the source's. Before a cut-over, more may arrive.
+    pub fn source_epoch_end(&self, (topic, index): Place, epoch: LeaderEpoch) -> Option<Offset> {
+        let link = self.link(topic).filter(|it| it.source_epochs.contains(&epoch.0))?;
+        Some(link.fork(index).unwrap_or(Offset(i64::MAX)))
+    }
+}
+
+impl State {
+    #[doc(hidden)]
+    pub fn mirrors(&self) -> &Mirrors {
+        &self.mirrors
+    }
+
+    /// The topics of a mirror, also those that it has opened.
+    #[doc(hidden)]
+    pub fn mirrored<'a>(&'a self, mirror: &'a str) -> impl Iterator<Item = (&'a Topic, &'a Link)> {
+        let own = self.mirrors.links().filter(move |(_, it)| it.mirror.as_deref() == Some(mirror));
+        own.filter_map(|(id, link)| Some((self.topic_by_id(*id)?, link)))
+    }
+
+    /// Why a mirror keeps clients from changing the topic's records.
+    #[doc(hidden)]
+    pub fn mirror_refusal(&self, topic: &str) -> Option<String> {
+        if self.mirrors.links.is_empty() {
+            return None;
+        }
+        match self.mirrors.link(self.topic_by_name(topic)?.id)? {
+Link { phase: Phase::Open, moved, .. } => moved.as_ref().map(|(name, cluster)| format!("topic '{topic}' is read-only, because mirror '{name}' has moved it to cluster {cluster}")),
+Link { mirror, .. } => mirror.as_ref().map(|name| format!("topic '{topic}' is read-only until mirror '{name}' is promoted; write to its source")),
+}
+    }
+}

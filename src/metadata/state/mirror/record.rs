@@ -1,0 +1,49 @@
+//! Mirrors and links as records of the metadata.
+
+use super::Mirrors;
+use crate::metadata::state::codec::{self, CodecError};
+use crate::metadata::state::record::{RecordChange, VERSION};
+use rpds::RedBlackTreeMapSync;
+use serde::Serialize;
+
+pub(crate) const MIRROR_KEY: u8 = b'v';
+pub(crate) const LINK_KEY: u8 = b'y';
+
+pub(crate) fn changes(before: &Mirrors, after: &Mirrors) -> Vec<RecordChange> {
+    [diff(MIRROR_KEY, &before.by_name, &after.by_name), diff(LINK_KEY, &before.links, &after.links)]
+        .concat()
+}
+
+fn diff<K: Ord + Serialize, V: Eq + Serialize>(
+    kind: u8,
+    before: &RedBlackTreeMapSync<K, V>,
+    after: &RedBlackTreeMapSync<K, V>,
+) -> Vec<RecordChange> {
+    if before.ptr_eq(after) {
+        return Vec::new();
+    }
+    let encode = |value: &V| codec::encode(VERSION, value);
+    let change = |key: &K| {
+        let (old, new) = (before.get(key), after.get(key));
+        let is_same = old.zip(new).is_some_and(|(old, new)| std::ptr::eq(old, new) || old == new);
+        (!is_same).then(|| RecordChange {
+            key: codec::encode(kind, key),
+            before: old.map(encode),
+            after: new.map(encode),
+        })
+    };
+    before
+        .keys()
+        .chain(after.keys().filter(|key| !before.contains_key(*key)))
+        .filter_map(change)
+        .collect()
+}
+
+pub(crate) fn load(all: &mut Mirrors, key: &[u8], value: &[u8]) -> Result<(), CodecError> {
+    if key.starts_with(&[MIRROR_KEY]) {
+        all.by_name.insert_mut(codec::decode(MIRROR_KEY, key)?, codec::decode(VERSION, value)?);
+    } else {
+        all.links.insert_mut(codec::decode(LINK_KEY, key)?, codec::decode(VERSION, value)?);
+    }
+    Ok(())
+}

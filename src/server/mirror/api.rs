@@ -1,0 +1,234 @@
+//! The requests of `purlin mirror`, and their replies. They travel as JSON in DescribeCluster.
+
+pub use crate::metadata::state::mirror::{Login, Settings};
+
+use crate::client::Cluster;
+use crate::client::Error;
+use crate::limits::mirror::COMMAND_TIMEOUT;
+use crate::protocol::ErrorCode;
+use crate::protocol::messages::describe_cluster::DescribeClusterRequest;
+use crate::types::restore::MIRROR_TAG;
+use crate::types::{Offset, TopicId};
+use bytes::Bytes;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct Request {
+    pub(super) mirror: String,
+    pub(super) command: Command,
+}
+
+/// No topics stand for all. Unless noted, the reply is empty.
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Command {
+    /// A [`Description`] of each mirror, without partitions.
+    List,
+    /// A [`Description`].
+    Describe,
+    /// The [`Lineage`] of each topic that has one.
+    Lineages,
+    /// A [`Report`].
+    Create {
+        settings: Settings,
+        dry_run: bool,
+    },
+    Update(Update),
+    Pause,
+    Resume,
+    Delete,
+    /// Copies topics and groups now. Replies with what could not be copied.
+    Sync,
+    /// Starts or continues the [`Verification`] with this id.
+    Verify(i32),
+    Promote(Vec<String>),
+    Failover(Vec<String>),
+    /// On a source: refuses writes, because the topics move `to` that cluster, or accepts them again.
+    /// Replies with their ends.
+    Move {
+        topics: Vec<TopicId>,
+        to: Option<String>,
+    },
+    /// On a former source: truncates moved topics at their forks, and mirrors them back. Replies with
+    /// those that are copied afresh.
+    Failback {
+        settings: Settings,
+        cluster: String,
+        forks: Vec<(TopicId, Vec<Offset>)>,
+        dry_run: bool,
+    },
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub struct Update {
+    pub from: Option<String>,
+    pub login: Option<Login>,
+    pub patterns: Option<Vec<String>>,
+    /// Zero lifts the limit.
+    pub max_rate: Option<u64>,
+    pub without_access: Option<bool>,
+    pub without_schemas: Option<bool>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+/// A topic or mirror is in the last of its parts' states.
+pub enum State {
+    Promoted,
+    FailedOver,
+    Mirroring,
+    Failing,
+    Paused,
+    Stopped,
+    FailingBack,
+    Promoting,
+    CuttingOver,
+}
+
+impl State {
+    pub fn is_open(self) -> bool {
+        self <= Self::FailedOver
+    }
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Description {
+    pub name: String,
+    pub state: State,
+    pub from: String,
+    pub source_cluster: String,
+    pub patterns: Vec<String>,
+    pub max_rate: Option<u64>,
+    pub without_access: bool,
+    pub without_schemas: bool,
+    #[serde(flatten)]
+    pub lag: Lag,
+    /// Why the last promotion changed nothing.
+    pub refusal: Option<String>,
+    pub problems: Vec<String>,
+    pub topics: Vec<TopicRow>,
+}
+
+#[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
+pub struct Lag {
+    /// Offsets up to the source's last known end.
+    pub lag_records: u64,
+    /// The copy has all that the source had this long ago.
+    pub lag_seconds: f64,
+}
+
+impl Lag {
+    pub fn and(self, other: Self) -> Self {
+        Self {
+            lag_records: self.lag_records.saturating_add(other.lag_records),
+            lag_seconds: self.lag_seconds.max(other.lag_seconds),
+        }
+    }
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub struct TopicRow {
+    pub topic: String,
+    pub source_topic_id: String,
+    pub state: State,
+    #[serde(flatten)]
+    pub lag: Lag,
+    /// The promotion made the source refuse writes.
+    pub is_source_fenced: bool,
+    pub partition_count: usize,
+    pub partitions: Vec<PartitionRow>,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub struct PartitionRow {
+    pub partition: i32,
+    pub state: State,
+    pub copied: Offset,
+    pub source_end: Option<Offset>,
+    #[serde(flatten)]
+    pub lag: Lag,
+    /// At least once.
+    pub has_caught_up: bool,
+    pub fork: Option<Offset>,
+    /// The first offsets of the transactions that the cut-over aborted.
+    pub aborted: Vec<Offset>,
+    pub problem: Option<String>,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Lineage {
+    pub topic: TopicId,
+    pub clusters: BTreeSet<String>,
+    pub is_mirrored: bool,
+    /// Why it is read-only.
+    pub refusal: Option<String>,
+    pub moved: Option<(String, String)>,
+}
+
+/// What a mirror would copy, and what not.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub struct Report {
+    pub source_cluster: String,
+    pub topics: Vec<TopicSize>,
+    pub groups: usize,
+    pub acls: usize,
+    pub schemas: usize,
+    pub not_copied: Vec<String>,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub struct TopicSize {
+    pub topic: String,
+    pub partitions: usize,
+    /// Offsets, so it includes markers and what compaction removed.
+    pub records: u64,
+    /// Of one replica, on the brokers' disks.
+    pub bytes: Option<u64>,
+}
+
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub struct Verification {
+    pub is_done: bool,
+    pub partitions: usize,
+    pub records: u64,
+    pub differences: Vec<String>,
+}
+
+/// Sends a command once. A refusal has the code `INVALID_REQUEST`, or says that a right is missing.
+pub async fn ask<T: DeserializeOwned>(
+    cluster: &Cluster,
+    mirror: &str,
+    command: Command,
+) -> Result<T, Error> {
+    let json = exchange(cluster, Request { mirror: mirror.to_owned(), command }).await?;
+    match serde_json::from_slice::<Result<T, (i16, String)>>(&json) {
+        Ok(reply) => reply.map_err(|(code, cause)| {
+            Error::refused("mirror", ErrorCode::from_i16(code), Some(&cause))
+        }),
+        Err(_) => Err(Error::refused(
+            "mirror",
+            ErrorCode::UnsupportedVersion,
+            Some("the cluster is not a Purlin release with mirrors"),
+        )),
+    }
+}
+
+async fn exchange(cluster: &Cluster, asked: Request) -> Result<Bytes, Error> {
+    let mut request = DescribeClusterRequest::default();
+    request.unknown_tagged_fields.push(
+        MIRROR_TAG,
+        serde_json::to_vec(&asked).expect("invariant: plain data encodes").into(),
+    );
+    let connection = cluster.any_connection().await?;
+    let response = cluster
+        .unless_gone(
+            &connection,
+            Vec::new,
+            connection.call_within(&request, COMMAND_TIMEOUT + Duration::from_secs(5), i16::MAX),
+        )
+        .await?;
+    Ok(response.unknown_tagged_fields.get(MIRROR_TAG).cloned().unwrap_or_default())
+}

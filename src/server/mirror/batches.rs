@@ -1,0 +1,84 @@
+//! The records of a batch, apart from how a cluster has packed them. Pure.
+
+use crate::limits::mirror::DECOMPRESSED_BYTES_MAX;
+use crate::protocol::records::{BatchBuilder, BatchError, BatchHeader, BatchIter};
+use crate::protocol::records::{TimestampKind, decode_records};
+use crate::types::Offset;
+use bytes::Bytes;
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher, Hash};
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Digest {
+    pub(super) offset: Offset,
+    pub(super) key: Option<u64>,
+    pub(super) is_tombstone: bool,
+    contents: u64,
+}
+
+fn hash(value: impl Hash) -> u64 {
+    BuildHasherDefault::<DefaultHasher>::default().hash_one(value)
+}
+
+pub(super) fn digests(batch: &Bytes) -> Result<Vec<Digest>, BatchError> {
+    let header = BatchHeader::parse_checked(batch)?;
+    let mut all = Vec::new();
+    for record in decode_records(batch, DECOMPRESSED_BYTES_MAX)? {
+        let record = record?;
+        let headers: Vec<_> = record.headers.iter().map(|it| (&it.key, &it.value)).collect();
+        all.push(Digest {
+            offset: header.base_offset.plus(record.offset_delta.into()),
+            key: record.key.as_ref().map(hash),
+            is_tombstone: record.value.is_none(),
+            contents: hash((
+                header.record_timestamp(record.timestamp_delta),
+                &record.value,
+                headers,
+            )),
+        });
+    }
+    Ok(all)
+}
+
+/// The batch without its records below `start`, which the source has deleted. `None` if none remain.
+pub(super) fn trimmed(batch: &Bytes, start: Offset) -> Result<Option<Vec<u8>>, BatchError> {
+    let header = BatchHeader::parse(batch)?;
+    let (mut builder, dropped) =
+        (BatchBuilder::new(header.compression()?), start.since(header.base_offset) as i32);
+    builder.set_position(start, header.leader_epoch);
+    builder.set_producer(header.producer_id, header.producer_epoch, header.base_sequence);
+    builder.set_transactional(header.is_transactional());
+    let mut next = dropped;
+    for record in decode_records(batch, DECOMPRESSED_BYTES_MAX)? {
+        let it = record?;
+        if (next..=header.last_offset_delta).contains(&it.offset_delta) {
+            builder.append_at(
+                it.offset_delta - dropped,
+                header.record_timestamp(it.timestamp_delta),
+                it.key.as_deref(),
+                it.value.as_deref(),
+                &it.headers,
+            );
+            next = it.offset_delta.saturating_add(1);
+        }
+    }
+    let mut rest = (!builder.is_empty()).then(|| builder.build().to_vec());
+    if let Some(rest) =
+        rest.as_mut().filter(|_| header.timestamp_kind() == TimestampKind::LogAppendTime)
+    {
+        BatchHeader::stamp_append_time(rest, header.max_timestamp);
+    }
+    Ok(rest)
+}
+
+/// `None` unless it is whole.
+pub(super) fn first(bytes: &Bytes) -> Result<Option<(BatchHeader, Bytes)>, BatchError> {
+    const MAGIC_AT: usize = 16;
+    // An old message can be shorter than a batch's header.
+    if let Some(&magic @ (0 | 1)) = bytes.get(MAGIC_AT) {
+        return Err(BatchError::Magic(magic.cast_signed()));
+    }
+    match BatchIter::new(bytes).next() {
+        None | Some(Err(BatchError::Truncated { .. })) => Ok(None),
+        Some(batch) => batch.map(|(header, batch)| Some((header, bytes.slice_ref(batch)))),
+    }
+}

@@ -1,0 +1,413 @@
+//! Authorises and serves the requests of `purlin mirror`.
+
+use super::api::{Command, Lineage, Report, Request, Update};
+use super::peers::{self, Call};
+use super::source::Source;
+use super::topics::{self, Survey};
+use super::{Error, Node, Result, Task, compare, fail, on_thread, report, status, verify};
+use crate::limits::mirror::{
+    COMMAND_TIMEOUT, MIRRORS_MAX, NAME_BYTES_MAX, SETTINGS_BYTES_MAX, STALL_TIMEOUT,
+};
+use crate::metadata::Image;
+use crate::metadata::state::mirror::{Intake, Link, Mirror, Phase, Return, Settings, Step};
+use crate::metadata::state::{self, DeleteTopics, TopicSelector};
+use crate::protocol::ErrorCode;
+use crate::security::access::{Operation, Resource, Session, audit};
+use crate::types::version::Feature;
+use crate::types::{Offset, PartitionIndex, TopicId};
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::{Instant, sleep, timeout};
+
+/// Both the request and the reply are JSON.
+pub(crate) fn serve(
+    node: &Arc<Node>,
+    session: Arc<Session>,
+    json: &[u8],
+) -> BoxFuture<'static, Vec<u8>> {
+    // The parser's message could quote a secret.
+    let (node, request) = (
+        Arc::clone(node),
+        (json.len() <= 4 * SETTINGS_BYTES_MAX).then(|| serde_json::from_slice(json).ok()).flatten(),
+    );
+    Box::pin(async move {
+        let reply = authorised(&node, &session, request)
+            .await
+            .map_err(|(code, cause)| (code.to_i16(), cause));
+        serde_json::to_vec(&reply).expect("invariant: plain data encodes")
+    })
+}
+
+async fn authorised(
+    node: &Arc<Node>,
+    session: &Session,
+    request: Option<Request>,
+) -> Result<Value, (ErrorCode, String)> {
+    let Request { mirror, command } = request.ok_or((
+        ErrorCode::InvalidRequest,
+        "the request is too large, or needs a later release".to_owned(),
+    ))?;
+    let (operation, change) = match &command {
+        Command::List | Command::Describe | Command::Lineages => (Operation::Describe, None),
+        Command::Sync
+        | Command::Verify(_)
+        | Command::Create { dry_run: true, .. }
+        | Command::Failback { dry_run: true, .. } => (Operation::Alter, None),
+        Command::Create { .. } => (Operation::Alter, Some("CreateMirror")),
+        Command::Update(_) => (Operation::Alter, Some("UpdateMirror")),
+        Command::Pause => (Operation::Alter, Some("PauseMirror")),
+        Command::Resume => (Operation::Alter, Some("ResumeMirror")),
+        Command::Delete => (Operation::Alter, Some("DeleteMirror")),
+        Command::Promote(_) => (Operation::Alter, Some("PromoteMirror")),
+        Command::Failover(_) => (Operation::Alter, Some("FailoverMirror")),
+        Command::Move { .. } => (Operation::Alter, Some("FenceMirrorSource")),
+        Command::Failback { .. } => (Operation::Alter, Some("FailbackMirror")),
+    };
+    let image = node.image();
+    if !node.host.config.access_policy().authorize(
+        image.state().access(),
+        session,
+        operation,
+        Resource::CLUSTER,
+        change.unwrap_or("Mirror"),
+    ) {
+        return Err((
+            ErrorCode::ClusterAuthorizationFailed,
+            format!("{} needs {operation} on the cluster", session.principal),
+        ));
+    }
+    image
+        .state()
+        .metadata_version()
+        .require(Feature::Mirrors, "a mirror")
+        .map_err(|cause| (ErrorCode::UnsupportedVersion, cause))?;
+    let outcome =
+        timeout(COMMAND_TIMEOUT, run(&Task::new(node, &mirror), command, change.is_some()))
+            .await
+            .unwrap_or_else(|_| {
+                fail("the command timed out, and may have taken effect; see purlin mirror list")
+            });
+    if let Some(request) = change {
+        audit::attempted(
+            session,
+            None,
+            request,
+            &format!("mirror {mirror:.NAME_BYTES_MAX$}"),
+            if outcome.is_ok() { "ok" } else { "failed" },
+        );
+    }
+    outcome.map_err(|error| (ErrorCode::InvalidRequest, error.0))
+}
+
+async fn run(task: &Task, command: Command, changes: bool) -> Result<Value> {
+    if changes {
+        task.node.ask_controller(async |it| it.alter_access(Vec::new()).await).await?;
+    }
+    let image = task.node.image();
+    let step = match command {
+        Command::List => return Ok(json!(status::describe_all(&task.node).await)),
+        Command::Describe => return Ok(json!(status::describe(task).await?)),
+        Command::Lineages => {
+            let lineage = |(id, it): (&TopicId, &Link)| {
+                Some(Lineage {
+                    topic: *id,
+                    clusters: it.lineage.clone(),
+                    is_mirrored: it.phase != Phase::Open,
+                    refusal: image.state().mirror_refusal(image.topic_by_id(*id)?.name.as_str()),
+                    moved: it.moved.clone(),
+                })
+            };
+            return Ok(json!(Vec::from_iter(image.state().mirrors().links().filter_map(lineage))));
+        }
+        Command::Sync => {
+            return Ok(json!(
+                peers::call::<Vec<String>>(
+                    task,
+                    task.mirror(&image).map(|_| image.controller().unwrap_or(task.node.host.id))?,
+                    Call::Sync
+                )
+                .await?
+            ));
+        }
+        Command::Verify(id) => return Ok(json!(verify::poll_all(task, id).await?)),
+        Command::Create { settings, dry_run } => {
+            return with_source(task, settings, async move |task, source| {
+                Ok(json!(create(task, &source, dry_run).await?))
+            })
+            .await;
+        }
+        Command::Failback { settings, cluster, forks, dry_run } => {
+            return with_source(task, settings, async move |task, source| {
+                Ok(json!(fail_back(task, &source.expecting(&cluster)?, forks, dry_run).await?))
+            })
+            .await;
+        }
+        Command::Move { topics, to } => return Ok(json!(move_away(task, topics, to).await?)),
+        Command::Update(update) => {
+            Step::Configure(updated(task, task.mirror(&image)?, update).await?)
+        }
+        Command::Pause => task.mirror(&image).map(|_| Step::Pause)?,
+        Command::Resume => task.mirror(&image).map(|_| Step::Resume)?,
+        Command::Delete => deletion(task, &image)?,
+        Command::Promote(_) if task.mirror(&image)?.is_paused => {
+            return fail("the mirror is paused; resume it first");
+        }
+        Command::Promote(_) if !task.topics_in(Phase::Returning).is_empty() => {
+            return fail("the failback is not finished; see purlin mirror describe");
+        }
+        Command::Promote(patterns) => Step::Promote(chosen(task, &image, patterns)?),
+        Command::Failover(patterns) => {
+            let topics = chosen(task, &image, patterns)?;
+            // The last known lag outlives the copiers.
+            let rows = status::gather(task)
+                .await
+                .partitions
+                .into_iter()
+                .map(|(place, it)| (place, it.epoch, it.known))
+                .collect();
+            task.commit(Step::Checkpoint(rows)).await?;
+            Step::Failover(topics)
+        }
+    };
+    task.commit(step).await.map(|()| Value::Null)
+}
+
+/// Checks the settings, and connects with them.
+async fn with_source(
+    task: &Task,
+    settings: Settings,
+    work: impl AsyncFnOnce(&Task, Source) -> Result<Value> + Send + 'static,
+) -> Result<Value> {
+    check(&settings)?;
+    let (_turn, own) = (task.node.jobs.acquire().await?, task.clone());
+    on_thread(move || {
+        async move { work(&own, Source::reach(&settings).await?).await }.boxed_local()
+    })
+    .await?
+}
+
+fn check(settings: &Settings) -> Result<()> {
+    if state::codec::encoded_bytes(settings) > SETTINGS_BYTES_MAX {
+        return fail(format!("the settings exceed {SETTINGS_BYTES_MAX} bytes"));
+    }
+    if settings.max_rate.is_some_and(|it| it < 1024) {
+        return fail("the rate must be at least 1024 bytes a second");
+    }
+    settings.patterns.iter().try_for_each(|it| Ok(glob::Pattern::new(it).map(drop)?))
+}
+
+async fn admit(task: &Task, source: &Source) -> Result<Survey> {
+    let (name, image) = (&task.name, task.node.image());
+    if name.len() > NAME_BYTES_MAX || crate::types::TopicName::new(name).is_err() {
+        return fail(format!(
+            "a mirror's name has 1 to {NAME_BYTES_MAX} letters, digits, '.', '_' or '-'"
+        ));
+    }
+    if task.mirror(&image).is_ok() {
+        return fail(format!("mirror '{name}' already exists"));
+    }
+    if image.state().mirrors().all().count() >= MIRRORS_MAX {
+        return fail(format!("a cluster has at most {MIRRORS_MAX} mirrors"));
+    }
+    if source.id == image.cluster_id().to_string() {
+        return fail("the source is this cluster itself");
+    }
+    let survey = Box::pin(Survey::take(task, source)).await?;
+    match &survey.cycle {
+        Some(topic) => fail(format!(
+            "this would be a cycle: the source's topic '{topic}' is a mirror of this cluster; choose others with --topic"
+        )),
+        None => Ok(survey),
+    }
+}
+
+async fn add(task: &Task, source: &Source, returns: Vec<Return>) -> Result<()> {
+    let mirror = Mirror {
+        settings: source.settings.clone(),
+        source: source.id.clone(),
+        created_at: task.now(),
+        ..Mirror::default()
+    };
+    task.commit(Step::Create(Box::new(mirror), returns)).await?;
+    if task.mirror(&task.node.image())?.settings == source.settings {
+        Ok(())
+    } else {
+        fail(format!("mirror '{}' already exists", task.name))
+    }
+}
+
+async fn create(task: &Task, source: &Source, dry_run: bool) -> Result<Report> {
+    let report = Box::pin(report::write(task, source, &admit(task, source).await?)).await?;
+    if !dry_run {
+        add(task, source, Vec::new()).await?;
+    }
+    Ok(report)
+}
+
+async fn updated(task: &Task, mirror: &Mirror, update: Update) -> Result<Settings> {
+    let old = mirror.settings.clone();
+    if update.from.as_ref().is_some_and(|it| *it != old.from)
+        && update.login.is_none()
+        && !old.login.0.is_empty()
+    {
+        return fail("the stored login is not sent to a new address; add --from-config");
+    }
+    let connects = update.from.is_some() || update.login.is_some();
+    let new = Settings {
+        from: update.from.unwrap_or(old.from),
+        login: update.login.unwrap_or(old.login),
+        patterns: update.patterns.unwrap_or(old.patterns),
+        max_rate: update.max_rate.or(old.max_rate).filter(|it| *it > 0),
+        without_access: update.without_access.unwrap_or(old.without_access),
+        without_schemas: update.without_schemas.unwrap_or(old.without_schemas),
+    };
+    if connects {
+        let id = mirror.source.clone();
+        with_source(task, new.clone(), async move |_, source| {
+            source.expecting(&id).map(|_| Value::Null)
+        })
+        .await?;
+    }
+    check(&new).map(|()| new)
+}
+
+/// On a former source, which has no such mirror, it lets the moved topics accept writes again.
+fn deletion(task: &Task, image: &Image) -> Result<Step> {
+    let moved: Vec<_> = image
+        .state()
+        .mirrors()
+        .links()
+        .filter(|(_, it)| it.moved.as_ref().is_some_and(|it| it.0 == task.name))
+        .map(|it| *it.0)
+        .collect();
+    match task.mirror(image) {
+        Err(_) if !moved.is_empty() => Ok(Step::Move(moved, None)),
+        Ok(it)
+            if it.intake != Intake::Closed
+                || it.holds_registry
+                || image.state().mirrored(&task.name).any(|it| it.1.phase != Phase::Open) =>
+        {
+            fail("the mirror is not cut over yet")
+        }
+        found => found.map(|_| Step::Delete),
+    }
+}
+
+fn chosen(task: &Task, image: &Image, patterns: Vec<String>) -> Result<Option<Vec<TopicId>>> {
+    task.mirror(image)?;
+    let mut ids = Vec::new();
+    for text in &patterns {
+        let (pattern, before) = (glob::Pattern::new(text)?, ids.len());
+        ids.extend(
+            image
+                .state()
+                .mirrored(&task.name)
+                .filter(|it| pattern.matches(it.0.name.as_str()))
+                .map(|it| it.0.id),
+        );
+        if ids.len() == before {
+            return fail(format!("mirror '{}' has no topic that matches '{text}'", task.name));
+        }
+    }
+    Ok((!patterns.is_empty()).then_some(ids))
+}
+
+async fn move_away(
+    task: &Task,
+    ids: Vec<TopicId>,
+    to: Option<String>,
+) -> Result<BTreeMap<String, Vec<Offset>>> {
+    if task.name.len().max(to.as_ref().map_or(0, String::len)) > NAME_BYTES_MAX {
+        return fail("the name is too long");
+    }
+    task.commit(Step::Move(ids.clone(), to)).await?;
+    settled_ends(task, &ids).await
+}
+
+/// Waits until each leader has taken up the metadata, and has committed its whole log.
+async fn settled_ends(task: &Task, ids: &[TopicId]) -> Result<BTreeMap<String, Vec<Offset>>> {
+    let deadline = Instant::now() + STALL_TIMEOUT;
+    loop {
+        let topics: Vec<_> =
+            ids.iter().filter_map(|id| task.node.image().topic_by_id(*id).cloned()).collect();
+        let ends = peers::ends(task, &topics, false).await;
+        let all: Result<_> = topics
+            .iter()
+            .map(|topic| {
+                let own = topic.partitions().map(|(index, _)| {
+                    ends.get(&(topic.id, index))
+                        .filter(|it| it.is_settled)
+                        .map(|it| it.committed)
+                        .ok_or_else(|| {
+                            Error(format!(
+                                "{}-{index} of the source waits for its replicas",
+                                topic.name
+                            ))
+                        })
+                });
+                Ok((topic.name.to_string(), own.collect::<Result<_>>()?))
+            })
+            .collect();
+        if all.is_ok() || Instant::now() >= deadline {
+            return all;
+        }
+        sleep(Duration::from_millis(50)).await;
+    }
+}
+
+async fn fail_back(
+    task: &Task,
+    source: &Source,
+    forks: Vec<(TopicId, Vec<Offset>)>,
+    dry_run: bool,
+) -> Result<Vec<String>> {
+    let (survey, listed) = (admit(task, source).await?, source.topics(None).await?);
+    let ends = if dry_run {
+        BTreeMap::new()
+    } else {
+        settled_ends(task, &Vec::from_iter(forks.iter().map(|it| it.0))).await?
+    };
+    let (image, mut returns, mut deleted, mut afresh) =
+        (task.node.image(), Vec::new(), Vec::new(), Vec::new());
+    for (id, mut forks) in forks {
+        let Some(topic) = image.topic_by_id(id) else { continue };
+        let (name, link) = (topic.name.to_string(), image.state().mirrors().link(id));
+        let Some(theirs) = listed.get(&name) else {
+            return fail(format!("topic '{name}' is hidden from the user that would copy it back"));
+        };
+        let moved = link.and_then(|it| it.moved.as_ref());
+        if image.state().mirrors().is_mirrored(id) || moved.map_or(!dry_run, |it| it.1 != source.id)
+        {
+            return fail(format!("topic '{name}' of the source belongs to another mirror"));
+        }
+        forks.resize(topic.partition_count(), Offset::ZERO);
+        if !topic.can_rewind(&forks) || theirs.partitions.len() < forks.len() {
+            deleted.push(TopicSelector::Id(id));
+            afresh.push(name);
+            continue;
+        }
+        // Records above the fork may have replaced some below it.
+        for ((index, fork), end) in (0..).zip(&mut forks).zip(
+            ends.get(&name)
+                .filter(|_| compare::tombstone_ms(&image, topic).is_some())
+                .into_iter()
+                .flatten(),
+        ) {
+            if *end > *fork {
+                *fork = topic.bounds(PartitionIndex(index)).log_start;
+                afresh.push(format!("{name}-{index}"));
+            }
+        }
+        returns.push(Return { origin: survey.origin(id, theirs), ends: forks });
+    }
+    if !dry_run {
+        topics::propose(task, state::Command::DeleteTopics(DeleteTopics { topics: deleted }))
+            .await?;
+        add(task, source, returns).await?;
+    }
+    Ok(afresh)
+}

@@ -1,0 +1,296 @@
+//! Compares what readers of committed records see in a partition and in its source.
+//!
+//! Both logs are read side by side. In a compacted topic, a record that only one has is excused by a
+//! later record of its key.
+
+use super::batches::{self, Digest};
+use super::source::{Source, same_topic};
+use super::{Error, Result, Task, fail, logs};
+use crate::backup::copying::Bound;
+use crate::client::cluster::TopicInfo;
+use crate::delivery::Read;
+use crate::limits::mirror::{STALL_TIMEOUT, UNMATCHED_KEYS_MAX};
+use crate::metadata::Image;
+use crate::metadata::state::Topic;
+use crate::metadata::state::mirror::Place;
+use crate::partition::Isolation;
+use crate::partition::Partition;
+use crate::types::{NodeId, Offset, ProducerId};
+use bytes::Bytes;
+use std::collections::{BTreeMap, VecDeque};
+use std::ops::Range;
+use std::time::Duration;
+use tokio::time::{Instant, sleep, timeout};
+
+#[derive(Debug, thiserror::Error)]
+pub(super) enum Difference {
+    #[error("the copy ends at offset {copy}, and the source at {theirs}")]
+    End { copy: Offset, theirs: Offset },
+    #[error("the records at offset {0} differ")]
+    Record(Offset),
+    #[error("only the copy has the record at offset {0}")]
+    OnlyInCopy(Offset),
+    #[error("only the source has the record at offset {0}")]
+    OnlyInSource(Offset),
+    #[error("the transaction at offset {0} has ended only in the source")]
+    Unended(Offset),
+}
+
+/// `delete.retention.ms`, if the topic is compacted. A mirror sets both configs on its topics.
+pub(super) fn tombstone_ms(image: &Image, topic: &Topic) -> Option<i64> {
+    let config = image.topic_config(topic, NodeId::NONE, &Default::default());
+    config.compact.then_some(config.delete_retention_ms)
+}
+
+#[derive(Clone, Copy)]
+enum Log<'a> {
+    Copy(&'a Partition),
+    Source(&'a Source, &'a TopicInfo, i32),
+}
+
+struct Bounds {
+    start: Offset,
+    stable: Offset,
+    end: Offset,
+}
+
+impl Log<'_> {
+    async fn bounds(self) -> Result<Bounds> {
+        match self {
+            Self::Copy(partition) => Ok(partition.offsets().map(|it| Bounds {
+                start: it.log_start,
+                stable: it.last_stable,
+                end: it.high_watermark,
+            })?),
+            Self::Source(source, topic, index) => {
+                let session = source.session();
+                let ends = session
+                    .retrying(Some(&[&topic.name]), async || {
+                        session.offsets([(&*topic.name, index)], Bound::HighWatermark).await
+                    })
+                    .await?;
+                let row = source
+                    .read(topic, index, ends.into_values().next().unwrap_or_default(), 1)
+                    .await?;
+                super::source::check(row.error_code, "reading the source")?;
+                Ok(Bounds {
+                    start: row.log_start_offset,
+                    stable: row.last_stable_offset,
+                    end: row.high_watermark,
+                })
+            }
+        }
+    }
+
+    async fn read(self, offset: Offset) -> Result<(Bytes, Option<Vec<(ProducerId, Offset)>>)> {
+        const BYTES: usize = 1024 * 1024;
+        match self {
+            Self::Copy(partition) if offset < partition.offsets()?.log_start => {
+                Ok(Default::default())
+            }
+            Self::Copy(partition) => {
+                logs::read(partition, offset, BYTES, Isolation::ReadCommitted).await
+            }
+            Self::Source(source, topic, index) => {
+                let row = source.read(topic, index, offset, BYTES).await?;
+                Ok((
+                    row.records.unwrap_or_default(),
+                    row.aborted_transactions.map(|all| {
+                        all.iter().map(|it| (it.producer_id, it.first_offset)).collect()
+                    }),
+                ))
+            }
+        }
+    }
+}
+
+struct Reader<'a> {
+    log: Log<'a>,
+    offsets: Range<Offset>,
+    fetched: Offset,
+    batches: VecDeque<Bytes>,
+    records: VecDeque<Digest>,
+}
+
+impl<'a> Reader<'a> {
+    fn new(log: Log<'a>, offsets: Range<Offset>) -> Self {
+        Self {
+            log,
+            fetched: offsets.start,
+            offsets,
+            batches: VecDeque::new(),
+            records: VecDeque::new(),
+        }
+    }
+
+    async fn peek(&mut self) -> Result<Option<Digest>> {
+        while self.records.is_empty() {
+            match self.batches.pop_front() {
+                Some(batch) => self.records.extend(
+                    batches::digests(&batch)?
+                        .into_iter()
+                        .filter(|it| self.offsets.contains(&it.offset)),
+                ),
+                None if self.fetched < self.offsets.end => timeout(STALL_TIMEOUT, self.fetch())
+                    .await
+                    .or_else(|_| fail(format!("offset {} cannot be read", self.fetched)))??,
+                None => break,
+            }
+        }
+        Ok(self.records.front().copied())
+    }
+
+    async fn fetch(&mut self) -> Result<()> {
+        let from = self.fetched;
+        while self.fetched == from {
+            let (bytes, aborted) = self.log.read(from).await?;
+            batches::first(&bytes)?;
+            for (header, batch, is_visible) in
+                Read::new(bytes.clone(), aborted).iter().map_while(Result::ok)
+            {
+                self.fetched = self.fetched.max(header.next_offset());
+                self.batches.extend(is_visible.then(|| bytes.slice_ref(batch)));
+            }
+            if self.fetched == from {
+                // Retention has passed the reader, or a download goes on.
+                self.offsets.start = self.offsets.start.max(self.log.bounds().await?.start);
+                self.fetched = from.max(self.offsets.start);
+                sleep(Duration::from_millis(20)).await;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Waits until the copy has reached the source's present end, and compares up to there. `progress`
+/// gets counts of equal records.
+pub(super) async fn partition(
+    task: &Task,
+    source: &Source,
+    (id, index): Place,
+    progress: &dyn Fn(u64),
+) -> Result<Option<Difference>> {
+    let image = task.node.image();
+    let found = image
+        .topic_by_id(id)
+        .zip(image.state().mirrors().link(id))
+        .zip(task.node.host.partitions.by_id(id, index));
+    let ((topic, link), partition) =
+        found.ok_or_else(|| Error("the partition has moved".to_owned()))?;
+    let name = topic.name.as_str();
+    let topics = source.topics(Some(&[name])).await?;
+    let logs = [
+        Log::Copy(&partition),
+        Log::Source(source, same_topic(&topics, name, link.source_id)?, index.0),
+    ];
+    let (mut own, theirs) = (logs[0].bounds().await?, logs[1].bounds().await?);
+    let (mut copy, mut moved) = (link.fork(index).unwrap_or(own.end), Instant::now());
+    while copy != theirs.end {
+        if let Some(cause) = super::status::stop_of(task, (id, index)) {
+            return fail(cause);
+        }
+        if copy > theirs.end
+            || !link.phase.copies()
+            || task.mirror(&image)?.is_paused
+            || moved.elapsed() > STALL_TIMEOUT
+        {
+            return Ok(Some(Difference::End { copy, theirs: theirs.end }));
+        }
+        sleep(Duration::from_millis(50)).await;
+        own = logs[0].bounds().await?;
+        if own.end != copy {
+            (copy, moved) = (own.end.min(theirs.end), Instant::now());
+        }
+    }
+    if own.stable.max(own.start) < theirs.stable {
+        return Ok(Some(Difference::Unended(own.stable)));
+    }
+    let comparison = Comparison {
+        logs,
+        offsets: own.start.max(theirs.start)..theirs.stable,
+        is_compacted: tombstone_ms(&image, topic).is_some(),
+        progress,
+    };
+    let difference = Box::pin(comparison.run()).await?;
+    same_topic(&source.topics(Some(&[name])).await?, name, link.source_id)?;
+    Ok(difference)
+}
+
+struct Comparison<'a> {
+    logs: [Log<'a>; 2],
+    offsets: Range<Offset>,
+    is_compacted: bool,
+    progress: &'a dyn Fn(u64),
+}
+
+impl Comparison<'_> {
+    async fn run(&self) -> Result<Option<Difference>> {
+        let mut keys = 0..u64::MAX;
+        while !keys.is_empty() {
+            if let Some(found) = self.pass(&mut keys).await? {
+                return Ok(Some(found));
+            }
+            keys = keys.end..u64::MAX;
+        }
+        Ok(None)
+    }
+
+    /// Judges the keys whose hashes are in `keys`, and shortens that range if they are too many.
+    async fn pass(&self, keys: &mut Range<u64>) -> Result<Option<Difference>> {
+        let [mut own, mut theirs] = self.logs.map(|log| Reader::new(log, self.offsets.clone()));
+        let mut unmatched = BTreeMap::new();
+        loop {
+            let heads = [own.peek().await?, theirs.peek().await?];
+            let Some(record) = heads.into_iter().flatten().min_by_key(|it| it.offset) else {
+                break;
+            };
+            let pair = [&mut own, &mut theirs].map(|reader| {
+                reader
+                    .records
+                    .front()
+                    .is_some_and(|it| it.offset == record.offset)
+                    .then(|| reader.records.pop_front())
+            });
+            record.key.and_then(|key| unmatched.remove(&key));
+            let difference = match pair {
+                [Some(a), Some(b)] if a != b => return Ok(Some(Difference::Record(record.offset))),
+                [Some(_), Some(_)] => {
+                    (self.progress)(u64::from(keys.start == 0));
+                    continue;
+                }
+                _ if record.offset < own.offsets.start.max(theirs.offsets.start) => continue,
+                [Some(_), None] => Difference::OnlyInCopy(record.offset),
+                [None, _] => Difference::OnlyInSource(record.offset),
+            };
+            if !self.is_compacted {
+                return Ok(Some(difference));
+            }
+            unmatched.extend(
+                record
+                    .key
+                    .filter(|key| keys.contains(key) && !record.is_tombstone)
+                    .zip(Some(difference)),
+            );
+            if unmatched.len() > UNMATCHED_KEYS_MAX
+                && let Some((key, _)) = unmatched.pop_last()
+            {
+                keys.end = key;
+            }
+        }
+        // Compaction may have used records that arrived meanwhile.
+        for log in self.logs.into_iter().rev() {
+            if unmatched.is_empty() {
+                break;
+            }
+            let mut later = Reader::new(log, self.offsets.end..log.bounds().await?.stable);
+            while later.peek().await?.is_some() {
+                later
+                    .records
+                    .drain(..)
+                    .filter_map(|it| it.key)
+                    .for_each(|key| _ = unmatched.remove(&key));
+            }
+        }
+        Ok(unmatched.into_values().next())
+    }
+}

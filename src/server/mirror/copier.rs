@@ -1,0 +1,297 @@
+//! Copies the partitions of one mirror that this node leads.
+
+use super::compare::{self, Difference};
+use super::fetcher::{self, Shared};
+use super::slot::Slot;
+use super::source::Source;
+use super::{Result, Task, on_thread};
+use crate::limits::mirror::{
+    CHECKPOINT_INTERVAL, FETCH_BYTES_MAX, IDLE_CHECKPOINT_INTERVAL, RETRY_TIMEOUT,
+};
+use crate::metadata::Image;
+use crate::metadata::state::bounds::AdvanceBounds;
+use crate::metadata::state::mirror::{Checkpoint, Place, Step};
+use crate::partition::fetcher::Throttle;
+use crate::types::memory::Pool;
+use crate::types::{NodeId, TimestampMs};
+use futures::channel::mpsc;
+use futures::{FutureExt, SinkExt, StreamExt};
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeSet;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
+
+const TICK: Duration = Duration::from_millis(100);
+
+struct Copier {
+    shared: Shared,
+    /// The source's brokers that have a fetcher.
+    fetching: RefCell<BTreeSet<NodeId>>,
+}
+
+pub(super) async fn run(task: Task) {
+    let shared = Shared {
+        task,
+        slots: RefCell::default(),
+        throttle: RefCell::default(),
+        fetch_bytes: Cell::new(1),
+    };
+    let copier = &Copier { shared, fetching: RefCell::default() };
+    let (starts, started) = mpsc::channel(1);
+    let fetchers =
+        started.for_each_concurrent(None, async |(source, broker): (Rc<Source>, NodeId)| {
+            fetcher::run(&copier.shared, &source, broker).await;
+            copier.fetching.borrow_mut().remove(&broker);
+        });
+    tokio::join!(
+        copier.follow_metadata(),
+        copier.route(starts),
+        fetchers,
+        copier.save(),
+        copier.settle_doubts()
+    );
+}
+
+impl Copier {
+    async fn follow_metadata(&self) {
+        let Shared { task, slots, fetch_bytes, .. } = &self.shared;
+        let (mut adopted, mut rate) = (None, None);
+        for tick in 0_u64.. {
+            let image = task.node.image();
+            // A replica can also be reopened without a change of the metadata.
+            if adopted != Some(image.applied_count()) || tick % 50 == 0 {
+                adopted = self.adopt(&image).then_some(image.applied_count());
+                rate = self.limit_rate(&image);
+            }
+            // A response is in memory twice.
+            let fetchers =
+                2 * (image.state().mirrors().all().count() * self.fetching.borrow().len()).max(1);
+            let bytes = task.node.host.config.memory_budget().share(Pool::MIRRORS) / fetchers;
+            fetch_bytes.set(
+                bytes.min(rate.map_or(usize::MAX, |it| it as usize / 4)).clamp(1, FETCH_BYTES_MAX),
+            );
+            let progress =
+                slots.borrow().iter().map(|(place, it)| (*place, it.progress())).collect();
+            task.board(|it| it.partitions = progress);
+            sleep(TICK).await;
+        }
+    }
+
+    /// Gives each partition that this node leads a slot. Returns whether all have one.
+    fn adopt(&self, image: &Image) -> bool {
+        let (task, host) = (&self.shared.task, &self.shared.task.node.host);
+        let (mut before, mut is_complete) = (self.shared.slots.take(), true);
+        for (topic, link) in image.state().mirrored(&task.name).filter(|it| it.1.phase.copies()) {
+            let tombstone_ms = compare::tombstone_ms(image, topic);
+            for (index, decided) in topic.partitions().filter(|it| it.1.leader == Some(host.id)) {
+                let slot = host.partitions.by_id(topic.id, index).and_then(|partition| {
+                    let kept = before.remove(&(topic.id, index)).filter(|it| {
+                        it.epoch == decided.leader_epoch && Arc::ptr_eq(&it.partition, &partition)
+                    });
+                    kept.or_else(|| Slot::new(partition, link, tombstone_ms, task.now()).ok())
+                });
+                let Some(mut slot) = slot.filter(|it| it.epoch == decided.leader_epoch) else {
+                    is_complete = false;
+                    continue;
+                };
+                slot.follower.set_tombstone_ms(tombstone_ms);
+                self.shared.slots.borrow_mut().insert((topic.id, index), slot);
+            }
+        }
+        is_complete
+    }
+
+    /// The nodes that lead partitions of the mirror share its rate equally.
+    fn limit_rate(&self, image: &Image) -> Option<u64> {
+        let task = &self.shared.task;
+        let total = task.mirror(image).ok()?.settings.max_rate?;
+        let partitions = image
+            .state()
+            .mirrored(&task.name)
+            .filter(|it| it.1.phase.copies())
+            .flat_map(|it| it.0.partitions());
+        let leaders = BTreeSet::from_iter(partitions.filter_map(|it| it.1.leader)).len();
+        let (rate, now_ms) =
+            (total.div_ceil(leaders.max(1) as u64), task.node.host.clock.monotonic_ms());
+        self.shared
+            .throttle
+            .borrow_mut()
+            .get_or_insert_with(|| Throttle::new(rate, now_ms))
+            .set_rate(rate, now_ms);
+        Some(rate)
+    }
+
+    /// Looks up the source's leaders, and starts a fetcher for each.
+    async fn route(&self, mut starts: mpsc::Sender<(Rc<Source>, NodeId)>) {
+        let (slots, mut connected) = (&self.shared.slots, None);
+        loop {
+            let now = Instant::now();
+            let names: BTreeSet<_> =
+                slots.borrow().values().filter_map(|it| it.unrouted(now)).collect();
+            if !names.is_empty() {
+                let found: Result<_> = async {
+                    let source = match connected.take() {
+                        Some(source) => source,
+                        None => Rc::new(Source::of(&self.shared.task).await?),
+                    };
+                    source.cluster.forget_topics();
+                    let topics =
+                        source.topics(Some(&Vec::from_iter(names.iter().map(|it| &**it)))).await?;
+                    connected = Some(source);
+                    Ok(topics)
+                }
+                .await;
+                for slot in slots.borrow_mut().values_mut().filter(|it| it.unrouted(now).is_some())
+                {
+                    match &found {
+                        Ok(topics) => slot.route(topics),
+                        Err(error) => slot.fail(error),
+                    }
+                }
+            }
+            let brokers: BTreeSet<_> = slots.borrow().values().filter_map(Slot::broker).collect();
+            for (source, broker) in connected.iter().cycle().zip(brokers) {
+                if self.fetching.borrow_mut().insert(broker)
+                    && starts.send((Rc::clone(source), broker)).await.is_err()
+                {
+                    return;
+                }
+            }
+            sleep(TICK).await;
+        }
+    }
+
+    /// Commits checkpoints and log starts.
+    async fn save(&self) {
+        let mut saved = Instant::now();
+        loop {
+            sleep(3 * TICK).await;
+            let is_due = saved.elapsed() >= CHECKPOINT_INTERVAL;
+            match self.save_checkpoints(is_due).await.and(self.raise_log_starts().await) {
+                Ok(()) if is_due => saved = Instant::now(),
+                Ok(()) => {}
+                Err(error) => {
+                    purlin_base::debug!(cause = error.0, "a mirror waits for the controller")
+                }
+            }
+        }
+    }
+
+    async fn save_checkpoints(&self, is_due: bool) -> Result<()> {
+        let (task, image) = (&self.shared.task, self.shared.task.node.image());
+        let (mut rows, mut steps, none) = (Vec::new(), Vec::new(), Checkpoint::default());
+        for (place, slot) in self.shared.slots.borrow_mut().iter_mut() {
+            let Some((topic, link)) =
+                image.topic_by_id(place.0).zip(image.state().mirrors().link(place.0))
+            else {
+                continue;
+            };
+            if slot.must_copy_afresh && topic.bounds(place.1).pointer().is_some() {
+                slot.follower.stop(
+                    "the source has removed transaction markers that the uploaded copy lacks"
+                        .to_owned(),
+                );
+            } else if slot.must_copy_afresh {
+                steps.push(Step::CopyAfresh(*place, slot.epoch));
+            }
+            let (old, new) =
+                (link.checkpoints.get(&place.1).unwrap_or(&none), slot.follower.checkpoint());
+            let is_urgent = old.stopped != new.stopped
+                || old.skipped != new.skipped
+                || old.is_doubted != new.is_doubted
+                || old.tail.map(|it| it.0) != new.tail.map(|it| it.0);
+            let is_old = new.synced_at
+                > old
+                    .synced_at
+                    .map(|at| TimestampMs(at.0 + IDLE_CHECKPOINT_INTERVAL.as_millis() as i64));
+            if let Some(cause) = new.stopped.as_ref().filter(|_| old.stopped.is_none()) {
+                purlin_base::error!(mirror = task.name, partition = %slot.partition.topic_partition(), cause, "the copy is stopped");
+            }
+            if is_urgent
+                || (is_due
+                    && (is_old || (old.copied, old.source_end) != (new.copied, new.source_end)))
+            {
+                rows.push((*place, slot.epoch, new.clone()));
+            }
+        }
+        for step in (!rows.is_empty()).then_some(Step::Checkpoint(rows)).into_iter().chain(steps) {
+            task.commit(step).await?;
+        }
+        Ok(())
+    }
+
+    async fn raise_log_starts(&self) -> Result<()> {
+        let node = &self.shared.task.node;
+        let bounds = |(topic, index): Place| {
+            node.image().topic_by_id(topic).map(|it| it.bounds(index)).unwrap_or_default()
+        };
+        let (mut advances, mut raised) = (Vec::new(), Vec::new());
+        for (place, slot) in self.shared.slots.borrow().iter() {
+            if let Some(more) = slot.advances(*place, bounds(*place).start()) {
+                advances.extend(more);
+                raised.push((*place, Arc::clone(&slot.partition)));
+            }
+        }
+        if raised.is_empty() {
+            return Ok(());
+        }
+        node.ask_controller(async |it| {
+            it.advance_bounds(AdvanceBounds::batches(advances), Instant::now() + RETRY_TIMEOUT)
+                .await
+        })
+        .await?;
+        for (place, partition) in raised {
+            partition.set_bounds(bounds(place));
+            partition.adopt_log_start();
+        }
+        Ok(())
+    }
+
+    /// Compares the partitions whose gaps may hide a tombstone or marker. Only one that differs is copied afresh.
+    async fn settle_doubts(&self) {
+        let Shared { task, slots, .. } = &self.shared;
+        loop {
+            sleep(5 * TICK).await;
+            let doubted: Vec<_> = slots
+                .borrow()
+                .iter()
+                .filter(|it| !it.1.must_copy_afresh)
+                .filter_map(|(place, it)| Some((*place, it.epoch, it.follower.doubt()?)))
+                .collect();
+            for (place, epoch, doubt) in doubted {
+                let own = task.clone();
+                let compared = on_thread(move || {
+                    async move {
+                        compare::partition(&own, &Source::of(&own).await?, place, &|_| ()).await
+                    }
+                    .boxed_local()
+                })
+                .await;
+                let mut slots = slots.borrow_mut();
+                let Some(slot) = slots
+                    .get_mut(&place)
+                    .filter(|it| it.epoch == epoch && it.follower.is_current())
+                else {
+                    continue;
+                };
+                match compared {
+                    Ok(Ok(None)) => slot.follower.found_equal(doubt),
+                    Ok(Ok(Some(found @ Difference::Record(_)))) => {
+                        slot.follower.stop(found.to_string())
+                    }
+                    Ok(Ok(Some(
+                        found @ (Difference::OnlyInCopy(_)
+                        | Difference::OnlyInSource(_)
+                        | Difference::Unended(_)),
+                    ))) => {
+                        purlin_base::warn!(mirror = task.name, partition = %slot.partition.topic_partition(), %found, "the source's compaction has overtaken the copy; copying afresh");
+                        slot.must_copy_afresh = true;
+                    }
+                    other => purlin_base::debug!(?other, "the comparison will be repeated"),
+                }
+            }
+        }
+    }
+}

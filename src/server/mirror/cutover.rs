@@ -1,0 +1,113 @@
+//! The steps after a cut-over or failback is decided. Each can be repeated.
+
+use super::api::{Command, Lineage};
+use super::source::{Source, same_topic};
+use super::{Result, Task, fail, groups, peers, schemas};
+use crate::backup::copying::Bound;
+use crate::metadata::state::Topic;
+use crate::metadata::state::mirror::{Fork, Phase, Step};
+use crate::types::{PartitionIndex, TopicId};
+use std::collections::BTreeMap;
+
+/// Fails with what it waits for.
+pub(super) async fn advance(task: &Task) -> Result<()> {
+    let (ended, released) = (end(task).await, schemas::release(task).await);
+    let returning = task.topics_in(Phase::Returning);
+    if !returning.is_empty() {
+        groups::fit(task, &returning, true).await?;
+        task.commit(Step::Returned(returning.iter().map(|it| it.id).collect())).await?;
+    }
+    ended.and(released)
+}
+
+async fn end(task: &Task) -> Result<()> {
+    let ending = |is_forked: bool| -> Vec<Topic> {
+        let image = task.node.image();
+        image
+            .state()
+            .mirrored(&task.name)
+            .filter(|(topic, link)| {
+                link.phase == Phase::Ending
+                    && (link.forks.len() == topic.partition_count()) == is_forked
+            })
+            .map(|it| it.0.clone())
+            .collect()
+    };
+    let image = task.node.image();
+    let settled = peers::ends(task, &ending(false), false).await.into_iter().filter(
+        |((topic, index), end)| {
+            end.is_settled
+                && image.state().mirrors().link(*topic).is_some_and(|it| it.fork(*index).is_none())
+        },
+    );
+    let forks: Vec<_> = settled
+        .map(|(place, it)| (place, it.epoch, Fork { offset: it.committed, aborted: it.open }))
+        .collect();
+    if !forks.is_empty() {
+        task.commit(Step::Fork(forks)).await?;
+    }
+
+    let mut ready = ending(true);
+    let ends = peers::ends(task, &ready, true).await;
+    ready.retain(|topic| {
+        topic.partitions().all(|(index, _)| {
+            ends.get(&(topic.id, index)).is_some_and(|it| it.is_settled && it.open.is_empty())
+        })
+    });
+    if !ready.is_empty() {
+        groups::fit(task, &ready, false).await?;
+        task.commit(Step::Open(ready.iter().map(|it| it.id).collect())).await?;
+        purlin_base::info!(
+            mirror = task.name,
+            topics = ready.len(),
+            "mirrored topics accept writes"
+        );
+    }
+    task.topics_in(Phase::Ending).first().map_or(Ok(()), |it| {
+        fail(format!("topic '{}' waits for its replicas; see purlin cluster health", it.name))
+    })
+}
+
+/// Lets the source accept writes again for the topics in `phase`, after a promotion has failed.
+pub(super) async fn release(
+    task: &Task,
+    source: &Source,
+    lineages: &BTreeMap<TopicId, Lineage>,
+    phase: Phase,
+) -> Result<()> {
+    let image = task.node.image();
+    let own = Some((task.name.clone(), image.cluster_id().to_string()));
+    let ids = image
+        .state()
+        .mirrored(&task.name)
+        .filter(|it| it.1.phase == phase)
+        .filter_map(|it| it.1.source_id);
+    let topics: Vec<_> =
+        ids.filter(|id| lineages.get(id).is_some_and(|it| it.moved == own)).collect();
+    if !topics.is_empty() && task.node.directs(&image) {
+        source.ask::<serde::de::IgnoredAny>(&task.name, Command::Move { topics, to: None }).await?;
+    }
+    Ok(())
+}
+
+/// The promoted partitions whose source has got more records.
+pub(super) async fn watch(task: &Task, source: &Source) -> Result<Vec<String>> {
+    let image = task.node.image();
+    let links: BTreeMap<_, _> = image
+        .state()
+        .mirrored(&task.name)
+        .filter(|it| it.1.is_promoted)
+        .map(|(topic, link)| (topic.name.as_str(), link))
+        .collect();
+    let listed = source.topics(Some(&Vec::from_iter(links.keys().copied()))).await?;
+    let same = links
+        .iter()
+        .filter_map(|(name, link)| same_topic(&listed, name, link.source_id).ok())
+        .map(|it| (it.name.clone(), it.clone()))
+        .collect();
+    let ends = source.offsets(&same, Bound::HighWatermark).await?.into_iter();
+    Ok(ends.filter_map(|((topic, index), end)| {
+let fork = links.get(&*topic)?.fork(PartitionIndex(index)).filter(|fork| *fork < end)?;
+Some(format!("the source's {topic}-{index} was written after the promotion, at offsets {fork} to {}", end.plus(-1)))
+}).collect())
+}

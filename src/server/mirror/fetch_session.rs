@@ -1,0 +1,77 @@
+//! The client's side of an incremental fetch session (KIP-227). Pure.
+
+use crate::metadata::state::mirror::Place;
+use crate::protocol::Str;
+use crate::protocol::messages::fetch::{FetchPartition, FetchRequest, FetchTopic, ForgottenTopic};
+use crate::types::TopicId;
+use std::collections::BTreeMap;
+
+/// One partition of a request, by the source's name and id for its topic.
+#[derive(Clone, PartialEq)]
+pub(super) struct Wanted {
+    pub(super) topic: Str,
+    pub(super) topic_id: TopicId,
+    pub(super) row: FetchPartition,
+}
+
+/// After a failed request, a new one takes its place.
+#[derive(Default)]
+pub(super) struct FetchSession {
+    id: i32,
+    epoch: i32,
+    turn: usize,
+    sent: BTreeMap<Place, Wanted>,
+}
+
+impl FetchSession {
+    pub(super) fn request(&mut self, wanted: BTreeMap<Place, Wanted>) -> FetchRequest {
+        if self.id == 0 {
+            self.sent.clear();
+        }
+        let mut changed: Vec<&Wanted> = wanted
+            .iter()
+            .filter(|(place, it)| self.sent.get(place) != Some(it))
+            .map(|it| it.1)
+            .collect();
+        // Without a session, the broker always serves the first partitions first.
+        if self.id == 0
+            && let Some(first) = self.turn.checked_rem(changed.len())
+        {
+            changed.rotate_left(first);
+        }
+        let topics = changed.chunk_by(|a, b| a.topic == b.topic).map(|same| FetchTopic {
+            topic: same[0].topic.clone(),
+            topic_id: same[0].topic_id,
+            partitions: same.iter().map(|it| it.row.clone()).collect(),
+            ..Default::default()
+        });
+        let forgotten = self.sent.iter().filter(|it| !wanted.contains_key(it.0)).map(|(_, it)| {
+            ForgottenTopic {
+                topic: it.topic.clone(),
+                topic_id: it.topic_id,
+                partitions: vec![it.row.partition],
+                ..Default::default()
+            }
+        });
+        let request = FetchRequest {
+            session_id: self.id,
+            session_epoch: self.epoch,
+            min_bytes: 1,
+            topics: topics.collect(),
+            forgotten_topics_data: forgotten.collect(),
+            ..Default::default()
+        };
+        self.sent = wanted;
+        request
+    }
+
+    /// The partitions that the last request covers.
+    pub(super) fn sent(&self) -> &BTreeMap<Place, Wanted> {
+        &self.sent
+    }
+
+    pub(super) fn responded(&mut self, id: i32) {
+        (self.id, self.turn) = (id, self.turn.wrapping_add(1));
+        self.epoch = if id == 0 { 0 } else { self.epoch % i32::MAX + 1 };
+    }
+}

@@ -1,0 +1,290 @@
+//! Fetches a mirror's partitions from one broker of the source.
+
+use super::fetch_session::{FetchSession, Wanted};
+use super::follower::{Effect, Fetched, Follower};
+use super::slot::Slots;
+use super::source::{FETCH_BY_NAME, Source, check};
+use super::{Result, Task, fail, logs};
+use crate::backup::copying::{Bound, Offsets};
+use crate::client::connection::Connection;
+use crate::limits::mirror::{FETCH_WAIT_MS, PARTITION_BYTES_MAX, STALL_TIMEOUT};
+use crate::metadata::state::mirror::Place;
+use crate::partition::Partition;
+use crate::partition::fetcher::Throttle;
+use crate::partition::{Appended, Isolation};
+use crate::protocol::ErrorCode;
+use crate::protocol::messages::fetch::{FetchRequest, PartitionData};
+use crate::protocol::messages::metadata::{MetadataRequest, MetadataRequestTopic};
+use crate::types::{NodeId, Offset, TimestampMs, TopicId};
+use bytes::Bytes;
+use std::cell::{Cell, RefCell};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
+
+/// How long all partitions wait for the replicas of one.
+const COMMIT_WAIT: Duration = Duration::from_millis(50);
+/// The least time between small fetches, so that a trickle of records is appended in batches.
+const LINGER: Duration = Duration::from_millis(20);
+
+/// What the fetchers of a mirror share on one node.
+pub(super) struct Shared {
+    pub(super) task: Task,
+    pub(super) slots: Slots,
+    pub(super) throttle: RefCell<Option<Throttle>>,
+    pub(super) fetch_bytes: Cell<usize>,
+}
+
+struct Fetcher<'a> {
+    shared: &'a Shared,
+    source: &'a Source,
+    broker: NodeId,
+    connection: Connection,
+    session: FetchSession,
+    /// Of the last response.
+    uncommitted: Vec<(Arc<Partition>, Appended)>,
+}
+
+/// Ends when no partition is routed to the broker any more.
+pub(super) async fn run(shared: &Shared, source: &Source, broker: NodeId) {
+    let fetch = async {
+        let Some(info) = source.cluster.snapshot().brokers.remove(&broker) else {
+            return fail(format!("broker {broker} of the source is down"));
+        };
+        let connection = source.cluster.open(&info.address).await?;
+        let mut fetcher = Fetcher {
+            shared,
+            source,
+            broker,
+            connection,
+            session: FetchSession::default(),
+            uncommitted: Vec::new(),
+        };
+        fetcher.confirm([].into_iter()).await?;
+        while fetcher.round().await? {}
+        Ok(())
+    };
+    if let Err(error) = Box::pin(fetch).await {
+        shared
+            .slots
+            .borrow_mut()
+            .values_mut()
+            .filter(|it| it.broker() == Some(broker))
+            .for_each(|it| it.fail(&error));
+    }
+}
+
+impl Fetcher<'_> {
+    /// Checks the ids of the cluster and of these topics, with the broker that serves the records.
+    async fn confirm(&self, topics: impl Iterator<Item = &Wanted>) -> Result<()> {
+        let ids: BTreeMap<_, _> = topics.map(|it| (Some(it.topic.clone()), it.topic_id)).collect();
+        let topics = ids
+            .keys()
+            .map(|name| MetadataRequestTopic { name: name.clone(), ..Default::default() })
+            .collect();
+        let response = self
+            .connection
+            .call(&MetadataRequest {
+                topics: Some(topics),
+                allow_auto_topic_creation: false,
+                ..Default::default()
+            })
+            .await?;
+        if response.topics.iter().any(|it| ids.get(&it.name) != Some(&it.topic_id)) {
+            return fail("a topic of the source was deleted");
+        }
+        self.source.check_id(response.cluster_id.as_deref())
+    }
+
+    /// Returns whether there is more to do.
+    async fn round(&mut self) -> Result<bool> {
+        let Shared { task, slots, throttle, fetch_bytes } = self.shared;
+        let clock = &task.node.host.clock;
+        while throttle.borrow_mut().as_mut().is_some_and(|it| !it.is_open(clock.monotonic_ms())) {
+            sleep(LINGER).await;
+        }
+        let (began, mut wanted, mut max_wait_ms, mut epochs) =
+            (Instant::now(), BTreeMap::new(), FETCH_WAIT_MS, BTreeMap::new());
+        for (place, slot) in
+            slots.borrow_mut().iter_mut().filter(|it| it.1.broker() == Some(self.broker))
+        {
+            epochs.insert(*place, slot.epoch);
+            match slot.wanted() {
+                Some(row) => drop(wanted.insert(*place, row)),
+                None => max_wait_ms = COMMIT_WAIT.as_millis() as i32,
+            }
+        }
+        if wanted.is_empty() {
+            sleep(LINGER).await;
+            return Ok(!epochs.is_empty());
+        }
+        let Some(mut rows) = self.fetch(wanted, max_wait_ms).await? else { return Ok(true) };
+        let bytes = rows.values().filter_map(|it| it.records.as_ref()).map(Bytes::len).sum();
+        throttle.borrow_mut().iter_mut().for_each(|it| it.spend(bytes, clock.monotonic_ms()));
+        task.board(|it| it.bytes += bytes as u64);
+        if task.mirror(&task.node.image())?.is_paused {
+            return fail("the mirror is paused");
+        }
+        let (now, starts, earlier) =
+            (task.now(), self.starts(&rows).await?, std::mem::take(&mut self.uncommitted));
+        for (place, wanted) in self.session.sent() {
+            let row = rows.remove(place);
+            let last = match &row {
+                Some(_) => self.last_batch(place, wanted).await,
+                None => Ok(Bytes::new()),
+            };
+            let mut slots = slots.borrow_mut();
+            // The slot of a later epoch has not asked for this.
+            let Some(slot) = slots.get_mut(place).filter(|it| {
+                it.epoch == epochs[place]
+                    && it.broker() == Some(self.broker)
+                    && it.follower.wanted().is_some_and(|it| it.0 == wanted.row.fetch_offset)
+            }) else {
+                continue;
+            };
+            let start = || starts.get(&(wanted.topic.to_string(), place.1.0)).copied();
+            let appended = slot.step(now, |follower| input(follower, row, &last?, start, now));
+            self.uncommitted.extend(appended.map(|it| (Arc::clone(&slot.partition), it)));
+        }
+        let deadline = Instant::now() + COMMIT_WAIT;
+        for (partition, appended) in earlier {
+            // A late partition sits out the next rounds.
+            let _ = partition.committed(&appended, deadline).await;
+        }
+        if bytes < fetch_bytes.get().min(PARTITION_BYTES_MAX) / 2 {
+            tokio::time::sleep_until(began + LINGER).await;
+        }
+        Ok(true)
+    }
+
+    /// `None` if the response says nothing about the partitions.
+    async fn fetch(
+        &mut self,
+        wanted: BTreeMap<Place, Wanted>,
+        max_wait_ms: i32,
+    ) -> Result<Option<BTreeMap<Place, PartitionData>>> {
+        let version_max =
+            if wanted.values().any(|it| it.topic_id.is_zero()) { FETCH_BY_NAME } else { i16::MAX };
+        let is_by_name =
+            self.connection.version_of::<FetchRequest>(version_max) <= Some(FETCH_BY_NAME);
+        let request = FetchRequest {
+            max_wait_ms,
+            max_bytes: self.shared.fetch_bytes.get() as i32,
+            ..self.session.request(wanted)
+        };
+        let call = self.connection.call_within(
+            &request,
+            Duration::from_millis(self.source.cluster.options().request_timeout_ms),
+            version_max,
+        );
+        let response = self.source.cluster.unless_gone(&self.connection, Vec::new, call).await?;
+        let is_throttled = response.throttle_time_ms > 0 && response.responses.is_empty();
+        if is_throttled
+            || matches!(
+                response.error_code,
+                ErrorCode::FetchSessionIdNotFound | ErrorCode::InvalidFetchSessionEpoch
+            )
+        {
+            self.session = FetchSession::default();
+            sleep(
+                Duration::from_millis(response.throttle_time_ms.unsigned_abs().into())
+                    .clamp(LINGER, STALL_TIMEOUT),
+            )
+            .await;
+            return Ok(None);
+        }
+        check(response.error_code, "fetching from the source")?;
+        self.session.responded(response.session_id);
+        let sent = self.session.sent();
+        let local_ids: BTreeMap<_, _> = sent
+            .iter()
+            .map(|(place, it)| {
+                (if is_by_name { (&*it.topic, TopicId::ZERO) } else { ("", it.topic_id) }, place.0)
+            })
+            .collect();
+        let mut rows = BTreeMap::new();
+        for topic in response.responses {
+            let Some(&id) = local_ids.get(&(&*topic.topic, topic.topic_id)) else { continue };
+            rows.extend(
+                topic
+                    .partitions
+                    .into_iter()
+                    .map(|it| ((id, it.partition_index), it))
+                    .filter(|it| sent.contains_key(&it.0)),
+            );
+        }
+        if is_by_name && !rows.is_empty() {
+            self.confirm(rows.keys().map(|place| &sent[place])).await?;
+        }
+        Ok(Some(rows))
+    }
+
+    /// The log starts of the partitions that are out of range, which Kafka's response lacks.
+    async fn starts(&self, rows: &BTreeMap<Place, PartitionData>) -> Result<Offsets> {
+        let asked: Vec<_> = rows
+            .iter()
+            .filter(|it| it.1.error_code == ErrorCode::OffsetOutOfRange)
+            .map(|(place, _)| &self.session.sent()[place])
+            .collect();
+        if asked.is_empty() {
+            return Ok(Offsets::new());
+        }
+        let (session, names) = (
+            self.source.session(),
+            Vec::from_iter(BTreeSet::from_iter(asked.iter().map(|it| &*it.topic))),
+        );
+        let starts = session
+            .retrying(Some(&names), async || {
+                session
+                    .offsets(asked.iter().map(|it| (&*it.topic, it.row.partition.0)), Bound::Start)
+                    .await
+            })
+            .await?;
+        self.confirm(asked.into_iter()).await.map(|()| starts)
+    }
+
+    async fn last_batch(&self, place: &Place, wanted: &Wanted) -> Result<Bytes> {
+        let partition = self
+            .shared
+            .slots
+            .borrow()
+            .get(place)
+            .filter(|it| it.follower.compares())
+            .map(|it| Arc::clone(&it.partition));
+        let offset = wanted.row.fetch_offset;
+        match partition {
+            Some(it) if it.offsets()?.log_start <= offset => {
+                Ok(logs::read(&it, offset, 1, Isolation::ReadUncommitted).await?.0)
+            }
+            _ => Ok(Bytes::new()),
+        }
+    }
+}
+
+fn input(
+    follower: &mut Follower,
+    row: Option<PartitionData>,
+    last: &Bytes,
+    start: impl Fn() -> Option<Offset>,
+    now: TimestampMs,
+) -> Result<Effect> {
+    let Some(row) = row else {
+        follower.unchanged(now);
+        return Ok(Effect::None);
+    };
+    if let Some(start) = (row.error_code == ErrorCode::OffsetOutOfRange).then(start).flatten() {
+        return Ok(follower.out_of_range(start, now));
+    }
+    check(row.error_code, "fetching from the source")?;
+    if row.diverging_epoch.end_offset != Offset::NONE {
+        follower.diverged();
+        return Ok(Effect::None);
+    }
+    let fetched = Fetched {
+        batches: row.records.unwrap_or_default(),
+        start: row.log_start_offset,
+        end: row.high_watermark,
+    };
+    Ok(follower.fetched(&fetched, last, now)?)
+}

@@ -1,0 +1,310 @@
+//! Decides what one partition fetches from its source, and what it appends. Pure.
+//!
+//! ```text
+//! Epoch --> Overlap --> Copy        any interruption starts again at the left
+//! ```
+//!
+//! The first stage asks whether the last known epoch still reaches as far (KIP-320). The second
+//! compares the last copied batch, since a source that lost its disk can use an epoch again.
+//!
+//! Invariant: only `Copy` appends, or learns the source's log start.
+
+use super::batches;
+use crate::backup::copying::Rewriter;
+use crate::backup::copying::select;
+use crate::limits::mirror::GAP_MAX;
+use crate::metadata::state::mirror::Checkpoint;
+use crate::protocol::records::{BatchError, BatchHeader};
+use crate::types::{LeaderEpoch, Offset, TimestampMs};
+use bytes::Bytes;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Stage {
+    Epoch,
+    Overlap,
+    Copy,
+}
+
+/// A response for the wanted offset.
+pub(super) struct Fetched {
+    pub(super) batches: Bytes,
+    pub(super) start: Offset,
+    pub(super) end: Offset,
+}
+
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Effect {
+    None,
+    Append(Vec<u8>),
+    CopyAfresh,
+}
+
+pub(super) struct Follower {
+    known: Checkpoint,
+    stage: Stage,
+    rewriter: Rewriter,
+    has_records: bool,
+    /// `delete.retention.ms`, if the topic is compacted.
+    tombstone_ms: Option<i64>,
+    source_start: Offset,
+    /// An end of the source that is not reached yet, and when it was seen.
+    milestone: Option<(Offset, TimestampMs)>,
+    /// The log end after the last gap that may hide a tombstone or marker.
+    last_gap: Offset,
+}
+
+impl Follower {
+    /// `rewriter` continues the local log, which begins at `start`.
+    pub(super) fn new(
+        mut known: Checkpoint,
+        start: Offset,
+        rewriter: Rewriter,
+        tombstone_ms: Option<i64>,
+        now: TimestampMs,
+    ) -> Self {
+        let (end, has_records) = (rewriter.end(), start < rewriter.end());
+        // The gaps since the checkpoint are not known.
+        known.is_doubted |= has_records
+            && tombstone_ms.is_some()
+            && known.copied != end
+            && known.safe_until <= Some(now);
+        known.copied = end;
+        let mut this = Self {
+            known,
+            stage: Stage::Epoch,
+            rewriter,
+            has_records,
+            tombstone_ms,
+            source_start: start,
+            milestone: None,
+            last_gap: end,
+        };
+        this.interrupt();
+        this
+    }
+
+    /// Returns to `before`, after the log refused all or part of an append.
+    pub(super) fn undo(
+        &mut self,
+        before: Checkpoint,
+        start: Offset,
+        rewriter: Rewriter,
+        now: TimestampMs,
+    ) {
+        *self = Self::new(
+            Checkpoint { source_end: self.known.source_end, ..before },
+            start,
+            rewriter,
+            self.tombstone_ms,
+            now,
+        );
+    }
+
+    pub(super) fn checkpoint(&self) -> &Checkpoint {
+        &self.known
+    }
+
+    pub(super) fn source_start(&self) -> Offset {
+        self.source_start
+    }
+
+    pub(super) fn set_tombstone_ms(&mut self, ms: Option<i64>) {
+        if std::mem::replace(&mut self.tombstone_ms, ms) != ms {
+            self.known.safe_until = None;
+        }
+    }
+
+    /// Whether the source is known to continue the copy.
+    pub(super) fn is_current(&self) -> bool {
+        self.stage == Stage::Copy && self.known.stopped.is_none()
+    }
+
+    /// Whether [`Self::fetched`] needs the last local batch.
+    pub(super) fn compares(&self) -> bool {
+        self.stage == Stage::Overlap
+    }
+
+    pub(super) fn interrupt(&mut self) {
+        self.stage = Stage::Epoch;
+        if self.known.tail.is_none_or(|(_, next)| next == self.known.copied) {
+            self.pass_stage();
+        }
+    }
+
+    fn pass_stage(&mut self) {
+        self.stage = if self.stage == Stage::Epoch && self.has_records {
+            Stage::Overlap
+        } else {
+            Stage::Copy
+        };
+    }
+
+    pub(super) fn stop(&mut self, cause: String) {
+        self.known.stopped.get_or_insert(cause);
+    }
+
+    /// The offset to fetch, and the epoch that has to reach it.
+    pub(super) fn wanted(&self) -> Option<(Offset, LeaderEpoch)> {
+        let (end, (epoch, next)) =
+            (self.known.copied, self.known.tail.unwrap_or((LeaderEpoch::NONE, Offset::NONE)));
+        let last_epoch = if next == end { epoch } else { LeaderEpoch::NONE };
+        self.known.stopped.is_none().then(|| match self.stage {
+            Stage::Epoch => (next, epoch),
+            Stage::Overlap => (end.plus(-1), last_epoch),
+            Stage::Copy => (end, last_epoch),
+        })
+    }
+
+    pub(super) fn diverged(&mut self) {
+        self.stop(format!("the source was truncated, and no longer has the records that were copied below offset {}", self.known.copied));
+    }
+
+    /// A response left the partition out, so nothing has changed.
+    pub(super) fn unchanged(&mut self, now: TimestampMs) {
+        match (self.stage, self.known.source_end) {
+            (Stage::Epoch, _) => self.pass_stage(),
+            (Stage::Copy, Some(end)) => self.observe(end, now),
+            _ => {}
+        }
+    }
+
+    fn observe(&mut self, source_end: Offset, now: TimestampMs) {
+        let copied = self.known.copied;
+        let reached = self.milestone.take_if(|it| it.0 <= copied).map(|it| it.1);
+        if let Some(at) = (source_end <= copied).then_some(now).or(reached) {
+            self.known.synced_at = Some(at);
+            // Half is left for differences between the clocks, and for changes of the config.
+            self.known.safe_until =
+                self.tombstone_ms.map(|ms| TimestampMs(at.0.saturating_add(ms / 2)));
+        }
+        if copied < source_end {
+            self.milestone.get_or_insert((source_end, now));
+        }
+    }
+
+    /// The wanted offset is not in the source's log, which begins at `start`.
+    pub(super) fn out_of_range(&mut self, start: Offset, now: TimestampMs) -> Effect {
+        let end = self.known.copied;
+        if self.wanted().is_some_and(|(offset, _)| start <= offset) {
+            self.diverged();
+        } else if self.stage != Stage::Copy {
+            self.pass_stage();
+        } else if self.can_reach(start) {
+            // Their markers may be gone. One that goes on at the source begins again with its next batch.
+            if self.rewriter.open_transactions() as i64 > start.since(end) {
+                return Effect::CopyAfresh;
+            }
+            self.rewriter.finish(end);
+            self.rewriter.fill(start);
+            if self.has_records || self.known.source_end.is_some() {
+                self.known.skipped = Some((end..start, now));
+            }
+            (self.source_start, self.has_records, self.known.tail) = (start, false, None);
+        }
+        self.output()
+    }
+
+    fn can_reach(&mut self, offset: Offset) -> bool {
+        if offset.since(self.known.copied) > GAP_MAX {
+            self.stop(format!("the source continues at offset {offset}, which is too far ahead"));
+        }
+        self.known.stopped.is_none()
+    }
+
+    fn output(&mut self) -> Effect {
+        self.known.copied = self.rewriter.end();
+        Some(self.rewriter.take()).filter(|it| !it.is_empty()).map_or(Effect::None, Effect::Append)
+    }
+
+    /// `last` is what the local log has at the wanted offset. After an error, nothing has been copied.
+    pub(super) fn fetched(
+        &mut self,
+        fetched: &Fetched,
+        last: &Bytes,
+        now: TimestampMs,
+    ) -> Result<Effect, BatchError> {
+        self.known.source_end = Some(fetched.end);
+        match self.take(fetched, last, now) {
+            Err(BatchError::Magic(magic)) => self.stop(format!(
+                "the record at offset {} has message format {magic}, from before Kafka 0.11",
+                self.known.copied
+            )),
+            result => result?,
+        }
+        let effect = self.output();
+        if self.is_current() {
+            self.source_start = self.source_start.max(fetched.start);
+            self.observe(fetched.end, now);
+        }
+        Ok(effect)
+    }
+
+    fn take(
+        &mut self,
+        fetched: &Fetched,
+        last: &Bytes,
+        now: TimestampMs,
+    ) -> Result<(), BatchError> {
+        match (self.stage, batches::first(&fetched.batches)?) {
+            (Stage::Epoch, _) => self.pass_stage(),
+            (_, None) => {}
+            (Stage::Copy, _) => self.copy(&fetched.batches, now)?,
+            (Stage::Overlap, Some((header, batch))) if self.matches(&batch, last)? => {
+                self.pass_stage();
+                if header.next_offset() == self.known.copied {
+                    self.known.tail = Some((header.leader_epoch, self.known.copied));
+                }
+            }
+            (Stage::Overlap, _) => self.diverged(),
+        }
+        Ok(())
+    }
+
+    fn matches(&self, theirs: &Bytes, last: &Bytes) -> Result<bool, BatchError> {
+        let Some((_, own)) = batches::first(last)? else { return Ok(true) };
+        let (own, theirs) = (batches::digests(&own)?, batches::digests(theirs)?);
+        // The source may have deleted the first records of the batch, or compacted any.
+        Ok(own.iter().all(|it| match theirs.binary_search_by_key(&it.offset, |it| it.offset) {
+            Ok(at) => theirs[at] == *it,
+            Err(_) => self.tombstone_ms.is_some() || Some(it) != own.last(),
+        }))
+    }
+
+    fn copy(&mut self, bytes: &Bytes, now: TimestampMs) -> Result<(), BatchError> {
+        let end = self.known.copied;
+        let selection = select(bytes, Offset::ZERO, end..Offset(i64::MAX))?;
+        if !self.can_reach(selection.next) {
+            return Ok(());
+        }
+        let mut rest = bytes.slice(selection.range);
+        self.rewriter.reserve(rest.len());
+        for header in &selection.headers {
+            let batch = rest.split_to(header.total_bytes());
+            if header.base_offset >= end {
+                self.rewriter.push(header, &batch);
+            } else if let Some(part) = batches::trimmed(&batch, end)? {
+                self.rewriter.push(&BatchHeader::parse(&part)?, &part);
+            }
+            self.known.tail = Some((header.leader_epoch, header.next_offset()));
+        }
+        self.rewriter.fill(selection.next);
+        if selection.has_gap
+            && self.has_records
+            && self.tombstone_ms.is_some()
+            && self.known.safe_until <= Some(now)
+        {
+            (self.known.is_doubted, self.last_gap) = (true, selection.next);
+        }
+        self.has_records = true;
+        Ok(())
+    }
+
+    /// Names the doubt that a comparison from now on would settle.
+    pub(super) fn doubt(&self) -> Option<Offset> {
+        (self.known.is_doubted && self.is_current()).then_some(self.last_gap)
+    }
+
+    pub(super) fn found_equal(&mut self, doubt: Offset) {
+        self.known.is_doubted &= doubt != self.last_gap;
+    }
+}

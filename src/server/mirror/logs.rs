@@ -1,0 +1,68 @@
+//! The mirrored logs that this node leads.
+
+use super::{Node, Result};
+use crate::backup::copying::Rewriter;
+use crate::metadata::state::mirror::Place;
+use crate::partition::Partition;
+use crate::partition::{Isolation, ReadRequest};
+use crate::types::{LeaderEpoch, Offset, ProducerId};
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+/// Where a log ends.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(super) struct End {
+    pub(super) epoch: LeaderEpoch,
+    pub(super) committed: Offset,
+    /// Every record is committed.
+    pub(super) is_settled: bool,
+    /// The first offsets of the open transactions.
+    pub(super) open: Vec<Offset>,
+}
+
+pub(super) fn rewriter(partition: &Partition) -> Result<Rewriter> {
+    let end = partition.offsets()?.log_end;
+    let open = partition.producers()?.into_iter().filter(|it| it.transaction_start.is_some());
+    Ok(Rewriter::continuing(
+        end,
+        open.map(|it| (it.producer_id, (it.producer_epoch, it.last_timestamp))).collect(),
+    ))
+}
+
+/// `None` unless this node leads in `epoch`. May wait for the disk.
+pub(super) fn end(
+    node: &Node,
+    (topic, index): Place,
+    epoch: LeaderEpoch,
+    aborts: bool,
+) -> Option<End> {
+    let partition = node.host.partitions.by_id(topic, index)?;
+    if aborts {
+        let mut rewriter = rewriter(&partition).ok()?;
+        if rewriter.finish(Offset::ZERO) > 0 {
+            partition.append_mirrored(rewriter.take(), epoch).ok()?;
+        }
+    }
+    let before = partition.offsets().ok().filter(|it| it.leader_epoch == epoch)?;
+    let open = partition.producers().ok()?.iter().filter_map(|it| it.transaction_start).collect();
+    let is_settled = before.high_watermark == partition.offsets().ok()?.log_end;
+    Some(End { epoch, committed: before.high_watermark, is_settled, open })
+}
+
+/// Batches from either tier, with the aborted transactions among them.
+pub(super) async fn read(
+    partition: &Partition,
+    offset: Offset,
+    bytes_max: usize,
+    isolation: Isolation,
+) -> Result<(Bytes, Option<Vec<(ProducerId, Offset)>>)> {
+    let request = ReadRequest {
+        offset,
+        bytes_max,
+        at_least_one: true,
+        isolation,
+        current_leader_epoch: LeaderEpoch::NONE,
+    };
+    let found = partition.read_loaded(request).await?;
+    Ok((partition.load(found.records).await?, found.aborted))
+}

@@ -1,0 +1,261 @@
+//! Mirrors: topics that copy those of another cluster, at the same offsets (decision 090).
+//!
+//! On each node, a `copier` fetches for the partitions that it leads, by the rules of `follower`. On
+//! the controller, a `director` copies everything else, and takes topics through a cut-over. Both
+//! start from the metadata, so any node can take over at any step.
+//!
+//! Invariants:
+//! - Records are appended, and the log start is raised, only while the source continues the copy.
+//! - A source's login leaves the metadata only towards that source.
+
+mod access;
+pub mod api;
+mod batches;
+mod commands;
+mod compare;
+mod configs;
+mod copier;
+mod cutover;
+mod director;
+mod fetch_session;
+mod fetcher;
+mod follower;
+mod groups;
+mod logs;
+mod peers;
+mod promotion;
+mod report;
+mod schemas;
+mod slot;
+mod source;
+mod status;
+mod topics;
+mod verify;
+
+pub(crate) use commands::serve;
+pub(crate) use peers::serve_peer;
+pub(crate) use status::{Overview, describe_all};
+
+use crate::config::BrokerConfig;
+use crate::coordinator::Coordinators;
+use crate::env::clock::Clock;
+use crate::env::shutdown::Shutdown;
+use crate::env::spawn;
+use crate::limits::mirror::JOBS_MAX;
+use crate::metadata::Image;
+use crate::metadata::state::mirror::Change;
+use crate::metadata::state::mirror::{Intake, Mirror, Phase, Settings, Step};
+use crate::partition::Table;
+use crate::types::{NodeId, TimestampMs};
+use crate::{metadata, registry, rpc};
+use futures::FutureExt;
+use futures::future::LocalBoxFuture;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+use tokio::runtime::Handle;
+use tokio::sync::{Semaphore, oneshot};
+use tokio::time::sleep;
+
+/// A cause, in words for the operator. Whoever gets one reports it, and may try again.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+struct Error(String);
+
+impl<E: std::error::Error> From<E> for Error {
+    fn from(error: E) -> Self {
+        Self(error.to_string())
+    }
+}
+
+type Result<T, E = Error> = std::result::Result<T, E>;
+
+fn fail<T>(cause: impl Into<String>) -> Result<T> {
+    Err(Error(cause.into()))
+}
+
+/// What mirrors use of their node.
+#[derive(Debug)]
+pub(crate) struct Host {
+    pub(crate) id: NodeId,
+    pub(crate) metadata: metadata::Handle,
+    pub(crate) partitions: Arc<Table>,
+    pub(crate) coordinators: Arc<Coordinators>,
+    pub(crate) registry: Arc<registry::Registry>,
+    pub(crate) clock: Arc<dyn Clock>,
+    pub(crate) config: BrokerConfig,
+    pub(crate) pool: rpc::Pool,
+    pub(crate) control: Handle,
+    pub(crate) data: Handle,
+}
+
+/// This node's part in all mirrors.
+#[derive(Debug)]
+pub(crate) struct Node {
+    host: Host,
+    boards: Mutex<BTreeMap<String, status::Board>>,
+    verifications: verify::Jobs,
+    jobs: Semaphore,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Role {
+    Copier,
+    Director { is_closed: bool, is_paused: bool },
+}
+
+impl Node {
+    pub(crate) fn new(host: Host) -> Arc<Self> {
+        Arc::new(Self {
+            host,
+            boards: Mutex::default(),
+            verifications: Default::default(),
+            jobs: Semaphore::new(JOBS_MAX),
+        })
+    }
+
+    fn image(&self) -> Arc<Image> {
+        self.host.metadata.image()
+    }
+
+    fn boards(&self) -> MutexGuard<'_, BTreeMap<String, status::Board>> {
+        self.boards.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Keeps the threads running that the metadata asks for. One whose settings change starts again.
+    pub(crate) async fn run(self: Arc<Self>, mut shutdown: Shutdown) {
+        let mut running: Vec<(_, oneshot::Receiver<()>)> = Vec::new();
+        loop {
+            let image = self.image();
+            let wanted = self.roles(&image);
+            running.retain_mut(|(key, ended)| {
+                wanted.contains(key) && ended.try_recv() == Err(oneshot::error::TryRecvError::Empty)
+            });
+            self.boards().retain(|name, _| image.state().mirrors().get(name).is_some());
+            for key in wanted {
+                if running.iter().any(|it| it.0 == key) {
+                    continue;
+                }
+                let (task, role) = (Task::new(&self, &key.0), key.1);
+                running.push((
+                    key,
+                    on_thread(move || match role {
+                        Role::Copier => copier::run(task).boxed_local(),
+                        Role::Director { .. } => director::run(task).boxed_local(),
+                    }),
+                ));
+            }
+            tokio::select! {
+                () = shutdown.wait() => return,
+                () = self.changed(&image, Duration::from_secs(1)) => {}
+            }
+        }
+    }
+
+    fn roles(&self, image: &Image) -> Vec<(String, Role, Settings, TimestampMs)> {
+        let mut all = Vec::new();
+        for (name, mirror) in image.state().mirrors().all() {
+            let (is_closed, is_paused) = (mirror.intake == Intake::Closed, mirror.is_paused);
+            let copies =
+                !is_paused && image.state().mirrored(name).any(|(_, it)| it.phase.copies());
+            let roles = [
+                copies.then_some(Role::Copier),
+                self.directs(image).then_some(Role::Director { is_closed, is_paused }),
+            ];
+            all.extend(
+                roles
+                    .into_iter()
+                    .flatten()
+                    .map(|role| (name.clone(), role, mirror.settings.clone(), mirror.created_at)),
+            );
+        }
+        all
+    }
+
+    fn directs(&self, image: &Image) -> bool {
+        image.controller() == Some(self.host.id) && !self.host.metadata.may_be_fenced()
+    }
+
+    /// Waits for a later image than `seen`, and lets a burst of changes pass.
+    async fn changed(&self, seen: &Image, within: Duration) {
+        self.host.metadata.wait_beyond(seen.applied_count(), within).await;
+        sleep(Duration::from_millis(20)).await;
+    }
+
+    /// Calls to the controller may open connections, which must outlive a mirror's thread.
+    async fn ask_controller<T: Send + 'static, F>(
+        &self,
+        call: impl FnOnce(metadata::Handle) -> F,
+    ) -> Result<T>
+    where
+        F: Future<Output = Result<T, metadata::Error>> + Send + 'static,
+    {
+        Ok(spawn::run_on(&self.host.control, "mirror", call(self.host.metadata.clone()))
+            .await
+            .ok_or(metadata::Error::Stopped)??)
+    }
+
+    async fn on_data<T: Send + 'static>(
+        &self,
+        work: impl Future<Output = Result<T>> + Send + 'static,
+    ) -> Result<T> {
+        spawn::run_on(&self.host.data, "mirror", work).await.ok_or(metadata::Error::Stopped)?
+    }
+}
+
+/// Work for one mirror.
+#[derive(Clone)]
+struct Task {
+    node: Arc<Node>,
+    name: String,
+}
+
+impl Task {
+    fn new(node: &Arc<Node>, name: &str) -> Self {
+        Self { node: Arc::clone(node), name: name.to_owned() }
+    }
+
+    fn mirror<'a>(&self, image: &'a Image) -> Result<&'a Mirror> {
+        image.state().mirrors().get(&self.name).ok_or_else(|| {
+            Error(format!("there is no mirror '{}'; see purlin mirror list", self.name))
+        })
+    }
+
+    fn board<T>(&self, edit: impl FnOnce(&mut status::Board) -> T) -> T {
+        edit(self.node.boards().entry(self.name.clone()).or_default())
+    }
+
+    fn now(&self) -> TimestampMs {
+        self.node.host.clock.now()
+    }
+
+    fn topics_in(&self, phase: Phase) -> Vec<metadata::state::Topic> {
+        self.node
+            .image()
+            .state()
+            .mirrored(&self.name)
+            .filter(|it| it.1.phase == phase)
+            .map(|it| it.0.clone())
+            .collect()
+    }
+
+    async fn commit(&self, step: Step) -> Result<()> {
+        let change = Change { mirror: self.name.clone(), step };
+        self.node.ask_controller(async |it| it.change_mirror(change).await).await
+    }
+}
+
+/// Runs work that may wait for the disk or compute for long. Dropping the receiver cancels it.
+fn on_thread<T: Send + 'static>(
+    work: impl FnOnce() -> LocalBoxFuture<'static, T> + Send + 'static,
+) -> oneshot::Receiver<T> {
+    let (mut sender, receiver) = oneshot::channel();
+    let run = async move || {
+        tokio::select! {
+            () = sender.closed() => {}
+            outcome = work() => drop(sender.send(outcome)),
+        }
+    };
+    spawn::runtime_thread("purlin-mirror", Box::new(move || run().boxed_local()));
+    receiver
+}

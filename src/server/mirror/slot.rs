@@ -1,0 +1,186 @@
+//! One partition in a copier, for one leader epoch: its follower, and where that fetches from.
+
+use super::fetch_session::Wanted;
+use super::follower::{Effect, Follower};
+use super::source::{Topics, same_topic};
+use super::status::Progress;
+use super::{Error, Result, logs};
+use crate::limits::mirror::PARTITION_BYTES_MAX;
+use crate::metadata::state::bounds::Advance;
+use crate::metadata::state::mirror::{Checkpoint, Link, Place};
+use crate::partition::Appended;
+use crate::partition::Partition;
+use crate::protocol::Str;
+use crate::protocol::messages::fetch::FetchPartition;
+use crate::types::{LeaderEpoch, NodeId, Offset, TimestampMs, TopicId};
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::Instant;
+
+pub(super) type Slots = RefCell<BTreeMap<Place, Slot>>;
+
+pub(super) struct Slot {
+    pub(super) partition: Arc<Partition>,
+    pub(super) epoch: LeaderEpoch,
+    pub(super) follower: Follower,
+    pub(super) must_copy_afresh: bool,
+    name: Str,
+    source_id: TopicId,
+    /// The source's leader.
+    route: Option<(NodeId, LeaderEpoch)>,
+    problem: Option<String>,
+    retry_at: Instant,
+    backoff: Duration,
+    /// The high watermark that the next fetch waits for, so that two responses are in flight at most.
+    awaited: Option<Offset>,
+}
+
+const BACKOFF_MIN: Duration = Duration::from_millis(25);
+const BACKOFF_MAX: Duration = Duration::from_secs(2);
+
+impl Slot {
+    pub(super) fn new(
+        partition: Arc<Partition>,
+        link: &Link,
+        tombstone_ms: Option<i64>,
+        now: TimestampMs,
+    ) -> Result<Self> {
+        let (offsets, name) = (partition.offsets()?, partition.topic_partition());
+        let known = link.checkpoints.get(&name.partition).cloned().unwrap_or_default();
+        Ok(Self {
+            follower: Follower::new(
+                known,
+                offsets.log_start,
+                logs::rewriter(&partition)?,
+                tombstone_ms,
+                now,
+            ),
+            name: name.topic.as_str().into(),
+            partition,
+            epoch: offsets.leader_epoch,
+            must_copy_afresh: false,
+            source_id: link.source_id.unwrap_or(TopicId::ZERO),
+            route: None,
+            problem: None,
+            retry_at: Instant::now(),
+            backoff: BACKOFF_MIN,
+            awaited: Some(offsets.log_end),
+        })
+    }
+
+    pub(super) fn progress(&self) -> Progress {
+        Progress {
+            epoch: self.epoch,
+            known: self.follower.checkpoint().clone(),
+            is_current: self.follower.is_current()
+                && self.route.is_some()
+                && self.problem.is_none(),
+            problem: self.problem.clone(),
+        }
+    }
+
+    /// The topic, if the source's leader is to be looked up now.
+    pub(super) fn unrouted(&self, now: Instant) -> Option<Str> {
+        (self.route.is_none() && self.retry_at <= now && self.follower.wanted().is_some())
+            .then(|| self.name.clone())
+    }
+
+    pub(super) fn route(&mut self, topics: &Topics) {
+        match same_topic(topics, &self.name, Some(self.source_id))
+            .map(|it| it.partition(self.partition.topic_partition().partition.0))
+        {
+            Ok(Some(it)) if it.leader.is_some() => {
+                self.route = it.leader.zip(Some(it.leader_epoch))
+            }
+            Ok(_) => self.fail(&Error("the source's partition has no leader".to_owned())),
+            // A broker with old metadata may still list an earlier topic of this name.
+            Err(Error(cause))
+                if topics.contains_key(&*self.name)
+                    && self.backoff == BACKOFF_MAX
+                    && self.problem.as_ref() == Some(&cause) =>
+            {
+                self.follower.stop(cause)
+            }
+            Err(error) => self.fail(&error),
+        }
+    }
+
+    pub(super) fn broker(&self) -> Option<NodeId> {
+        self.follower.wanted().and(self.route).filter(|_| !self.must_copy_afresh).map(|it| it.0)
+    }
+
+    pub(super) fn fail(&mut self, error: &Error) {
+        self.follower.interrupt();
+        self.backoff = (2 * self.backoff).min(BACKOFF_MAX);
+        (self.route, self.problem, self.retry_at) =
+            (None, Some(error.0.clone()), Instant::now() + self.backoff);
+        self.awaited = Some(self.follower.checkpoint().copied);
+    }
+
+    /// `None` while the replicas are behind.
+    pub(super) fn wanted(&mut self) -> Option<Wanted> {
+        self.awaited
+            .take_if(|end| self.partition.offsets().is_ok_and(|it| it.high_watermark >= *end));
+        let ((fetch_offset, last_epoch), (_, current_leader_epoch)) =
+            (self.follower.wanted()?, self.route.filter(|_| self.awaited.is_none())?);
+        // A source that was rolled back does not know the epoch. The overlap decides then.
+        let last_fetched_epoch =
+            if last_epoch <= current_leader_epoch { last_epoch } else { LeaderEpoch::NONE };
+        let row = FetchPartition {
+            partition: self.partition.topic_partition().partition,
+            current_leader_epoch,
+            fetch_offset,
+            last_fetched_epoch,
+            partition_max_bytes: PARTITION_BYTES_MAX as i32,
+            ..Default::default()
+        };
+        Some(Wanted { topic: self.name.clone(), topic_id: self.source_id, row })
+    }
+
+    /// Gives the follower an input, and carries out its effect.
+    pub(super) fn step(
+        &mut self,
+        now: TimestampMs,
+        input: impl FnOnce(&mut Follower) -> Result<Effect>,
+    ) -> Option<Appended> {
+        let before = self.follower.checkpoint().clone();
+        let outcome = input(&mut self.follower).and_then(|effect| {
+            self.must_copy_afresh |= effect == Effect::CopyAfresh;
+            let Effect::Append(batches) = effect else { return Ok(None) };
+            self.awaited = Some(before.copied);
+            self.partition.append_mirrored(batches, self.epoch).map(Some).map_err(|error| {
+                // Without the leadership, this slot appends nothing more anyway.
+                if let (Ok(offsets), Ok(rewriter)) =
+                    (self.partition.offsets(), logs::rewriter(&self.partition))
+                {
+                    self.follower.undo(before, offsets.log_start, rewriter, now);
+                }
+                Error(format!("cannot append: {error}"))
+            })
+        });
+        let appended = outcome.inspect_err(|error| self.fail(error)).ok()?;
+        let Checkpoint { copied, source_end, .. } = *self.follower.checkpoint();
+        if let Some(end) = source_end.filter(|end| *end < copied) {
+            self.problem = Some(format!("the source ends at offset {end}, below the copy"));
+        } else if appended.is_some() || (self.follower.is_current() && source_end == Some(copied)) {
+            (self.problem, self.backoff) = (None, BACKOFF_MIN);
+        }
+        appended
+    }
+
+    /// What raises the log start from `decided` towards the source's.
+    pub(super) fn advances(
+        &self,
+        (topic, index): Place,
+        decided: Offset,
+    ) -> Option<impl Iterator<Item = Advance>> {
+        let wanted = Some(self.follower.source_start()).filter(|it| *it > decided)?;
+        let start = wanted.min(self.partition.offsets().ok()?.high_watermark);
+        (start > decided).then(|| {
+            Advance::log_start(topic, index, self.epoch, start)
+                .with_commit(|start| self.partition.commit_deleted_by(start))
+        })
+    }
+}

@@ -1,0 +1,250 @@
+//! The connection to a mirror's source.
+
+use super::api::{self, Command, Lineage};
+use super::{Error, Result, Task, fail};
+use crate::backup::copying::{Bound, Offsets};
+use crate::backup::{Meter, Session};
+use crate::client::cluster::Purpose;
+use crate::client::cluster::TopicInfo;
+use crate::client::{self, Address, ClusterOptions, Security};
+use crate::client::{Admin, Cluster};
+use crate::limits::mirror::{FETCH_WAIT_MS, RETRY_TIMEOUT, STALL_TIMEOUT};
+use crate::metadata::state::INTERNAL_TOPICS;
+use crate::metadata::state::mirror::{Login, Settings};
+use crate::protocol::messages::fetch::{FetchPartition, FetchRequest, FetchTopic, PartitionData};
+use crate::protocol::{ErrorCode, Str};
+use crate::schema_client::{self, Outside, Registry};
+use crate::types::{Offset, PartitionIndex, TopicId};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// The last version of Fetch that names topics.
+pub(super) const FETCH_BY_NAME: i16 = 12;
+
+pub(super) type Topics = BTreeMap<String, Arc<TopicInfo>>;
+
+pub(super) struct Source {
+    pub(super) cluster: Arc<Cluster>,
+    pub(super) admin: Admin,
+    pub(super) id: String,
+    pub(super) settings: Settings,
+    meter: Meter<'static>,
+}
+
+/// Refuses settings that would send a node's own files or variables to the source.
+fn parse(login: &Login) -> Result<(Security, Outside)> {
+    let (mut registry, mut others) = (Outside::default(), Vec::new());
+    for (key, value) in &login.0 {
+        if Outside::is_key(key) && value.starts_with("${") {
+            return fail(format!("{key} must be a value, not a reference"));
+        }
+        if key == "sasl.oauthbearer.token.endpoint.url" && !value.starts_with("http") {
+            return fail(format!("for a mirror, {key} must be an HTTP or HTTPS URL"));
+        }
+        if key.starts_with("ssl.") && key.ends_with(".location") {
+            return fail(format!("{key} must be given as PEM text"));
+        }
+        if !registry.set(key, value)? {
+            others.push((key, value));
+        }
+    }
+    Ok((Security::from_literals(others)?, registry))
+}
+
+pub(super) fn check(code: ErrorCode, what: &str) -> Result<(), client::Error> {
+    if code.is_ok() { Ok(()) } else { Err(client::Error::refused(what, code, None)) }
+}
+
+pub(super) fn is_denied(error: &client::Error) -> bool {
+    error.code() == Some(ErrorCode::ClusterAuthorizationFailed)
+}
+
+impl Source {
+    /// Connects to whichever cluster is at the address.
+    pub(super) async fn reach(settings: &Settings) -> Result<Self> {
+        let options = ClusterOptions {
+            bootstrap: Address::parse_list(&settings.from)?,
+            client_id: "purlin-mirror".to_owned(),
+            ..Default::default()
+        };
+        let cluster = Cluster::connect_with(options, parse(&settings.login)?.0)
+            .await
+            .map_err(|error| Error(format!("cannot connect to the source: {error}")))?;
+        let Some(id) = cluster.snapshot().cluster_id else {
+            return fail("the source has no cluster id");
+        };
+        Ok(Self {
+            admin: Admin::new(Arc::clone(&cluster)),
+            cluster,
+            id,
+            settings: settings.clone(),
+            meter: Meter::new(&|_| ()),
+        })
+    }
+
+    pub(super) async fn of(task: &Task) -> Result<Self> {
+        let image = task.node.image();
+        let mirror = task.mirror(&image)?;
+        Self::reach(&mirror.settings).await?.expecting(&mirror.source)
+    }
+
+    pub(super) fn expecting(mut self, id: &str) -> Result<Self> {
+        let found = std::mem::replace(&mut self.id, id.to_owned());
+        self.check_id(Some(&found)).map(|()| self)
+    }
+
+    pub(super) fn check_id(&self, found: Option<&str>) -> Result<()> {
+        if found == Some(&self.id) {
+            return Ok(());
+        }
+        fail(format!(
+            "another cluster is at {}: its id is {}, not {}",
+            self.settings.from,
+            found.unwrap_or("unknown"),
+            self.id
+        ))
+    }
+
+    pub(super) fn session(&self) -> Session<'_> {
+        Session::new(Arc::clone(&self.cluster), &self.meter, RETRY_TIMEOUT, None)
+    }
+
+    /// The topics that can be mirrored, as they are now.
+    pub(super) async fn topics(&self, names: Option<&[&str]>) -> Result<Topics> {
+        Box::pin(self.cluster.refresh(names)).await?;
+        let mut snapshot = self.cluster.snapshot();
+        self.check_id(snapshot.cluster_id.as_deref())?;
+        snapshot.topics.retain(|name, it| {
+            !it.internal
+                && !it.partitions.is_empty()
+                && !INTERNAL_TOPICS.contains(&name.as_str())
+                && name != "__remote_log_metadata"
+        });
+        Ok(snapshot.topics)
+    }
+
+    /// Confirms that what was read so far came from the source.
+    pub(super) async fn confirm(&self) -> Result<()> {
+        self.topics(Some(&[])).await.map(drop)
+    }
+
+    pub(super) async fn offsets(&self, topics: &Topics, bound: Bound) -> Result<Offsets> {
+        let (session, names) = (self.session(), Vec::from_iter(topics.keys().map(String::as_str)));
+        let all = || {
+            topics.values().flat_map(|it| {
+                (0..).take(it.partitions.len()).map(|index| (it.name.as_str(), index))
+            })
+        };
+        Ok(Box::pin(session.retrying(Some(&names), async || session.offsets(all(), bound).await))
+            .await?)
+    }
+
+    /// Committed batches of one partition. The row has no error, unless the offset is out of range.
+    pub(super) async fn read(
+        &self,
+        topic: &TopicInfo,
+        index: i32,
+        fetch_offset: Offset,
+        bytes: usize,
+    ) -> Result<PartitionData> {
+        let read = async || {
+            let leaderless =
+                || client::Error::refused("the source", ErrorCode::LeaderNotAvailable, None);
+            let (node, current_leader_epoch) =
+                self.cluster.leader(&topic.name, index).ok_or_else(leaderless)?;
+            let row = FetchPartition {
+                partition: PartitionIndex(index),
+                current_leader_epoch,
+                fetch_offset,
+                partition_max_bytes: bytes as i32,
+                ..Default::default()
+            };
+            let topics = vec![FetchTopic {
+                topic: Str::from(&topic.name),
+                topic_id: topic.id,
+                partitions: vec![row],
+                ..Default::default()
+            }];
+            let request = FetchRequest {
+                isolation_level: 1,
+                max_wait_ms: FETCH_WAIT_MS,
+                min_bytes: i32::from(bytes > 1),
+                topics,
+                ..Default::default()
+            };
+            let version_max = if topic.id.is_zero() { FETCH_BY_NAME } else { i16::MAX };
+            let response = self
+                .cluster
+                .connection(node, Purpose::Fetch)
+                .await?
+                .call_within(&request, STALL_TIMEOUT, version_max)
+                .await?;
+            let row = response
+                .responses
+                .into_iter()
+                .flat_map(|it| it.partitions)
+                .next()
+                .ok_or_else(leaderless)?;
+            if row.error_code != ErrorCode::OffsetOutOfRange {
+                check(row.error_code, "reading the source")?;
+            }
+            Ok(row)
+        };
+        Ok(Box::pin(self.session().retrying(Some(&[&topic.name]), read)).await?)
+    }
+
+    /// `None` unless the source is Purlin, and allows the command.
+    pub(super) async fn ask<T: serde::de::DeserializeOwned>(
+        &self,
+        mirror: &str,
+        command: Command,
+    ) -> Result<Option<T>> {
+        match Box::pin(api::ask(&self.cluster, mirror, command)).await {
+            Err(client::Error::Unsupported { .. }) => Ok(None),
+            Err(error)
+                if is_denied(&error) || error.code() == Some(ErrorCode::UnsupportedVersion) =>
+            {
+                Ok(None)
+            }
+            reply => Ok(Some(reply?)),
+        }
+    }
+
+    pub(super) async fn lineages(&self) -> Result<BTreeMap<TopicId, Lineage>> {
+        let all: Option<Vec<Lineage>> = self.ask("", Command::Lineages).await?;
+        Ok(all.into_iter().flatten().map(|it| (it.topic, it)).collect())
+    }
+
+    /// `None` if there is none to copy.
+    pub(super) async fn registry(&self) -> Result<Option<Registry>> {
+        let outside = parse(&self.settings.login)?.1;
+        if self.settings.without_schemas {
+            return Ok(None);
+        }
+        if !outside.urls.is_empty() {
+            return Ok(Some(Registry::outside(&outside)?));
+        }
+        if !self.admin.is_purlin().await? {
+            return Ok(None);
+        }
+        match Registry::of_cluster(&self.cluster).await {
+            Err(schema_client::Error::Absent) => Ok(None),
+            found => Ok(Some(found?)),
+        }
+    }
+}
+
+/// The source's topic of this name, if it is still the one that was copied.
+pub(super) fn same_topic<'a>(
+    topics: &'a Topics,
+    name: &str,
+    id: Option<TopicId>,
+) -> Result<&'a Arc<TopicInfo>> {
+    match topics.get(name) {
+        Some(topic) if Some(topic.id) == id => Ok(topic),
+        Some(_) => fail(format!("the source's topic '{name}' was deleted and recreated")),
+        None => fail(format!(
+            "the source's topic '{name}' is deleted, or hidden from the mirror's user"
+        )),
+    }
+}

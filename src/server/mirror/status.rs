@@ -1,0 +1,289 @@
+//! What mirrors tell about themselves, for commands, the console, health and metrics.
+
+use super::api::{Description, Lag, PartitionRow, State, TopicRow};
+use super::peers::{self, Call};
+use super::{Node, Result, Task};
+use crate::limits::mirror::{FAILING_MS, FETCH_WAIT_MS, LAGGING_MS, ROWS_MAX, SKIP_REPORT_MS};
+use crate::metadata::Image;
+use crate::metadata::state::Topic;
+use crate::metadata::state::mirror::{Checkpoint, Intake, Link, Mirror, Phase, Place, Settings};
+use crate::types::{LeaderEpoch, PartitionIndex, TimestampMs};
+use futures::future::join_all;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// One partition, as its copier sees it.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(super) struct Progress {
+    pub(super) epoch: LeaderEpoch,
+    pub(super) known: Checkpoint,
+    /// The source is known to continue the copy.
+    pub(super) is_current: bool,
+    pub(super) problem: Option<String>,
+}
+
+/// A part of the director's work.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(super) enum Duty {
+    Source,
+    Topics,
+    Configs,
+    Groups,
+    Access,
+    Schemas,
+    CutOver,
+    Watch,
+}
+
+/// What a mirror's threads on one node have last reported.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub(super) struct Board {
+    pub(super) partitions: BTreeMap<Place, Progress>,
+    pub(super) problems: BTreeMap<Duty, Vec<String>>,
+    pub(super) bytes: u64,
+    /// Requests for a round of the director, and how many of them are served.
+    pub(super) asked: u64,
+    pub(super) served: u64,
+}
+
+pub(super) fn label(image: &Image, (topic, index): Place) -> String {
+    format!("{}-{index}", image.topic_by_id(topic).map_or("?", |it| it.name.as_str()))
+}
+
+pub(super) fn stop_of(task: &Task, (topic, index): Place) -> Option<String> {
+    task.node.image().state().mirrors().link(topic)?.checkpoints.get(&index)?.stopped.clone()
+}
+
+/// Without what this node reported in an earlier role.
+pub(super) fn local(task: &Task) -> Board {
+    let (mut board, image) = (task.board(|it| it.clone()), task.node.image());
+    board.partitions.retain(|(topic, index), it| {
+        image
+            .topic_by_id(*topic)
+            .and_then(|topic| topic.partition(*index))
+            .is_some_and(|decided| decided.leader_epoch == it.epoch)
+    });
+    board.problems.retain(|_, _| task.node.directs(&image));
+    board
+}
+
+/// The boards of all nodes that respond.
+pub(super) async fn gather(task: &Task) -> Board {
+    let (nodes, mut all) =
+        (Vec::from_iter(task.node.image().brokers_alive().map(|it| it.id)), Board::default());
+    for board in
+        join_all(nodes.into_iter().map(|node| peers::call::<Board>(task, node, Call::Status)))
+            .await
+            .into_iter()
+            .flatten()
+    {
+        all.partitions.extend(board.partitions);
+        all.problems.extend(board.problems);
+    }
+    all
+}
+
+struct View<'a> {
+    mirror: &'a Mirror,
+    board: &'a Board,
+    now: TimestampMs,
+}
+
+impl View<'_> {
+    fn partition(&self, topic: &Topic, link: &Link, index: PartitionIndex) -> PartitionRow {
+        let (progress, none, fork) = (
+            self.board.partitions.get(&(topic.id, index)),
+            Checkpoint::default(),
+            link.forks.get(&index),
+        );
+        let known = progress.map(|it| &it.known).or(link.checkpoints.get(&index)).unwrap_or(&none);
+        let copied = fork.map_or(known.copied, |it| it.offset);
+        let lag_records = known.source_end.map_or(0, |end| end.since(copied).max(0).unsigned_abs());
+        let lag_ms = self.now.since(known.synced_at.unwrap_or(link.since)).0.max(0);
+        // An idle source confirms its end only with each fetch.
+        let is_idle =
+            lag_records == 0 && known.synced_at.is_some() && lag_ms < 4 * i64::from(FETCH_WAIT_MS);
+        let failure = match progress {
+            _ if !link.phase.copies() || self.mirror.is_paused => None,
+            Some(it) => it.problem.clone(),
+            None => (lag_ms > FAILING_MS).then(|| {
+                "its leader here has not begun to copy; see purlin cluster health".to_owned()
+            }),
+        };
+        let state = match link.phase {
+            Phase::Open if link.is_promoted => State::Promoted,
+            Phase::Open => State::FailedOver,
+            Phase::Ending => State::CuttingOver,
+            Phase::Promoting => State::Promoting,
+            Phase::Returning => State::FailingBack,
+            Phase::Copying if known.stopped.is_some() => State::Stopped,
+            Phase::Copying if self.mirror.is_paused => State::Paused,
+            Phase::Copying if failure.is_some() => State::Failing,
+            Phase::Copying => State::Mirroring,
+        };
+        let skipped =
+            known.skipped.as_ref().filter(|it| self.now.since(it.1).0 < SKIP_REPORT_MS).map(
+                |(range, _)| {
+                    format!(
+                        "the source deleted offsets {} to {} before they were copied",
+                        range.start,
+                        range.end.plus(-1)
+                    )
+                },
+            );
+        let doubt = known.is_doubted.then(|| {
+            "it may have keys that the source has deleted, and is not compared yet".to_owned()
+        });
+        PartitionRow {
+            partition: index.0,
+            state,
+            copied,
+            source_end: known.source_end,
+            lag: Lag {
+                lag_records,
+                lag_seconds: if is_idle || fork.is_some() {
+                    0.0
+                } else {
+                    (lag_ms / 100) as f64 / 10.0
+                },
+            },
+            has_caught_up: known.synced_at.is_some(),
+            fork: link.fork(index),
+            aborted: fork.map(|it| it.aborted.clone()).unwrap_or_default(),
+            problem: known.stopped.clone().or(failure).or(skipped).or(doubt),
+        }
+    }
+
+    fn topic(&self, topic: &Topic, link: &Link) -> TopicRow {
+        let partitions: Vec<_> =
+            topic.partitions().map(|(index, _)| self.partition(topic, link, index)).collect();
+        TopicRow {
+            topic: topic.name.to_string(),
+            source_topic_id: link.source_id.unwrap_or(topic.id).to_string(),
+            state: partitions.iter().map(|it| it.state).max().unwrap_or(State::Mirroring),
+            lag: partitions.iter().map(|it| it.lag).fold(Lag::default(), Lag::and),
+            is_source_fenced: link.is_source_fenced,
+            partition_count: partitions.len(),
+            partitions,
+        }
+    }
+}
+
+/// Each cause once, with the first partition that has it.
+fn problems(topics: &[TopicRow]) -> impl Iterator<Item = String> {
+    let mut by_cause = BTreeMap::new();
+    for topic in topics {
+        for (row, cause) in
+            topic.partitions.iter().filter_map(|it| Some((it, it.problem.as_ref()?)))
+        {
+            by_cause.entry(cause).or_insert((&topic.topic, row.partition, 0)).2 += 1;
+        }
+    }
+    by_cause.into_iter().map(|(cause, (topic, index, count))| match count {
+        1 => format!("{topic}-{index}: {cause}"),
+        _ => format!("{topic}-{index} and {} more: {cause}", count - 1),
+    })
+}
+
+pub(super) async fn describe(task: &Task) -> Result<Description> {
+    task.mirror(&task.node.image())?;
+    let (board, image) = (gather(task).await, task.node.image());
+    let mirror = task.mirror(&image)?;
+    let view = View { mirror, board: &board, now: task.now() };
+    let mut topics: Vec<_> =
+        image.state().mirrored(&task.name).map(|(topic, link)| view.topic(topic, link)).collect();
+    topics.sort_by(|a, b| a.topic.cmp(&b.topic));
+    let own = match mirror.intake {
+        Intake::Closed if mirror.holds_registry => State::CuttingOver,
+        Intake::Closed => State::Promoted,
+        Intake::Closing => State::Promoting,
+        Intake::Open if mirror.is_paused => State::Paused,
+        Intake::Open if board.problems.contains_key(&Duty::Source) => State::Failing,
+        Intake::Open => State::Mirroring,
+    };
+    let Settings { from, patterns, max_rate, without_access, without_schemas, .. } =
+        mirror.settings.clone();
+    Ok(Description {
+        name: task.name.clone(),
+        state: topics.iter().map(|it| it.state).fold(own, State::max),
+        from,
+        source_cluster: mirror.source.clone(),
+        patterns,
+        max_rate,
+        without_access,
+        without_schemas,
+        lag: topics.iter().map(|it| it.lag).fold(Lag::default(), Lag::and),
+        refusal: mirror.refusal.clone(),
+        problems: board
+            .problems
+            .into_values()
+            .flatten()
+            .chain(problems(&topics).take(ROWS_MAX))
+            .collect(),
+        topics,
+    })
+}
+
+/// Without partitions.
+pub(crate) async fn describe_all(node: &Arc<Node>) -> Vec<Description> {
+    let tasks: Vec<_> =
+        node.image().state().mirrors().all().map(|(name, _)| Task::new(node, name)).collect();
+    let mut all: Vec<_> =
+        join_all(tasks.iter().map(describe)).await.into_iter().flatten().collect();
+    all.iter_mut().flat_map(|it| &mut it.topics).for_each(|it| it.partitions = Vec::new());
+    all
+}
+
+/// What one node knows without a call. The lists are items of findings.
+#[derive(Default)]
+pub(crate) struct Overview {
+    /// By mirror and topic.
+    pub(crate) lags: BTreeMap<[String; 2], Lag>,
+    pub(crate) bytes: Vec<([String; 1], u64)>,
+    pub(crate) stopped: Vec<String>,
+    pub(crate) failing: Vec<String>,
+    pub(crate) lagging: Vec<String>,
+    pub(crate) incomplete: Vec<String>,
+    pub(crate) written: Vec<String>,
+}
+
+impl Overview {
+    pub(crate) fn of(node: &Arc<Node>) -> Self {
+        let (image, mut all) = (node.image(), Self::default());
+        for (name, mirror) in image.state().mirrors().all() {
+            let task = Task::new(node, name);
+            let view = View { mirror, board: &local(&task), now: task.now() };
+            all.bytes.push(([name.clone()], view.board.bytes));
+            for (duty, problems) in &view.board.problems {
+                let list =
+                    if *duty == Duty::Watch { &mut all.written } else { &mut all.incomplete };
+                list.extend(problems.iter().map(|it| format!("mirror {name} ({it})")));
+            }
+            for (topic, link) in image.state().mirrored(name).filter(|it| it.1.phase != Phase::Open)
+            {
+                for (index, _) in topic.partitions().filter(|it| it.1.leader == Some(node.host.id))
+                {
+                    all.add(name, topic.name.as_str(), &view.partition(topic, link, index));
+                }
+            }
+        }
+        all
+    }
+
+    fn add(&mut self, mirror: &str, topic: &str, row: &PartitionRow) {
+        let total = self.lags.entry([mirror, topic].map(str::to_owned)).or_default();
+        *total = total.and(row.lag);
+        let lag_ms = row.lag.lag_seconds as i64 * 1000;
+        let item = |cause: &str| format!("{topic}-{} of mirror {mirror} ({cause})", row.partition);
+        match (row.state, &row.problem) {
+            (State::Stopped, Some(cause)) => self.stopped.push(item(cause)),
+            (State::Failing, Some(cause)) => {
+                self.failing.extend((lag_ms >= FAILING_MS).then(|| item(cause)))
+            }
+            (_, Some(cause)) => self.incomplete.push(item(cause)),
+            _ if lag_ms >= LAGGING_MS => self.lagging.push(item(&format!("{} s", lag_ms / 1000))),
+            _ => {}
+        }
+    }
+}

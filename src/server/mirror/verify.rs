@@ -1,0 +1,120 @@
+//! `purlin mirror verify`: each node compares the partitions that it leads, for as long as it is asked.
+
+use super::api::Verification;
+use super::peers::{self, Call};
+use super::source::Source;
+use super::{Result, Task, compare, fail, on_thread, status};
+use crate::env::spawn;
+use crate::limits::mirror::{DIFFERENCES_MAX, JOBS_MAX, STALL_TIMEOUT};
+use crate::metadata::state::mirror::Place;
+use futures::future::join_all;
+use futures::{FutureExt, StreamExt};
+use std::cell::Cell;
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+use tokio::sync::watch;
+use tokio::time::{Instant, timeout};
+
+const CONCURRENCY: usize = 4;
+
+#[derive(Debug)]
+struct Job {
+    asked: Instant,
+    outcome: watch::Receiver<Verification>,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Jobs(Mutex<BTreeMap<i32, Job>>);
+
+impl Jobs {
+    /// Those that are still asked for.
+    fn live(&self) -> MutexGuard<'_, BTreeMap<i32, Job>> {
+        let mut jobs = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        jobs.retain(|_, it| it.asked.elapsed() < STALL_TIMEOUT);
+        jobs
+    }
+}
+
+/// The state of the verification over all nodes.
+pub(super) async fn poll_all(task: &Task, id: i32) -> Result<Verification> {
+    let image = task.node.image();
+    let mut led = BTreeMap::<_, Vec<Place>>::new();
+    for (topic, _) in image.state().mirrored(&task.name) {
+        for (index, decided) in topic.partitions() {
+            let Some(leader) = decided.leader else {
+                return fail(format!("{}-{index} has no leader", topic.name));
+            };
+            led.entry(leader).or_default().push((topic.id, index));
+        }
+    }
+    let mut all = Verification { is_done: true, ..Default::default() };
+    for part in
+        join_all(led.into_iter().map(|(node, places)| {
+            peers::call::<Verification>(task, node, Call::Verify(id, places))
+        }))
+        .await
+    {
+        let part = part?;
+        (all.is_done, all.partitions, all.records) = (
+            all.is_done && part.is_done,
+            all.partitions + part.partitions,
+            all.records + part.records,
+        );
+        all.differences.extend(part.differences);
+    }
+    Ok(all)
+}
+
+pub(super) fn poll(task: &Task, id: i32, places: Vec<Place>) -> Result<Verification> {
+    let mut jobs = task.node.verifications.live();
+    if let Some(job) = jobs.get_mut(&id) {
+        job.asked = Instant::now();
+        return Ok(job.outcome.borrow().clone());
+    }
+    if jobs.values().filter(|it| !it.outcome.borrow().is_done).count() >= JOBS_MAX {
+        return fail("too many verifications are running; try again later");
+    }
+    let (report, outcome) = watch::channel(Verification::default());
+    jobs.insert(id, Job { asked: Instant::now(), outcome });
+    let (own, node, progress) = (task.clone(), Arc::clone(&task.node), report.clone());
+    let mut work =
+        on_thread(move || async move { run(&own, places, &progress).await }.boxed_local());
+    spawn::spawn("mirror verification", async move {
+        while node.verifications.live().contains_key(&id) {
+            let Ok(ended) = timeout(Duration::from_secs(1), &mut work).await else { continue };
+            let failure =
+                ended.unwrap_or_else(|_| fail("the comparison failed; see the node's log")).err();
+            return report.send_modify(|it| {
+                it.differences.extend(failure.map(|it| it.0));
+                it.is_done = true;
+            });
+        }
+    });
+    Ok(Verification::default())
+}
+
+async fn run(task: &Task, places: Vec<Place>, report: &watch::Sender<Verification>) -> Result<()> {
+    let (source, image, records) = (Source::of(task).await?, task.node.image(), Cell::new(0));
+    let progress = |more| {
+        records.set(records.get() + more);
+        if records.get() % 4096 == 0 {
+            report.send_modify(|it| it.records = records.get());
+        }
+    };
+    let compare = async |place| (place, compare::partition(task, &source, place, &progress).await);
+    let mut outcomes = futures::stream::iter(places).map(compare).buffer_unordered(CONCURRENCY);
+    while let Some((place, outcome)) = outcomes.next().await {
+        let difference = status::stop_of(task, place)
+            .or(outcome.map_or_else(|error| Some(error.0), |found| found.map(|it| it.to_string())));
+        report.send_modify(|it| {
+            (it.partitions, it.records) = (it.partitions + 1, records.get());
+            it.differences
+                .extend(difference.map(|text| format!("{}: {text}", status::label(&image, place))));
+        });
+        if report.borrow().differences.len() >= DIFFERENCES_MAX {
+            break;
+        }
+    }
+    Ok(())
+}
