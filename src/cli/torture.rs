@@ -134,6 +134,9 @@ pub(super) struct TortureArgs {
     /// Give the nodes a bucket in memory, and tier the topics that are not compacted
     #[arg(long, conflicts_with = "cluster")]
     tiered: bool,
+    /// Mirror the workload `state` to a second cluster, whose nodes are killed too, and promote it
+    #[arg(long, conflicts_with = "cluster")]
+    mirror: bool,
     /// The workloads [default: all but state, share and pipelined]
     #[arg(long, value_name = "WORKLOAD,…", value_delimiter = ',', value_parser = workload_names())]
     workload: Vec<String>,
@@ -433,6 +436,9 @@ impl TortureArgs {
     fn extras(&self, target: &Target, seed: u64) -> Result<Extras, Failure> {
         let has_txn = self.workload.is_empty() || self.workload.iter().any(|name| name == TXN);
         let has_state = self.has_state();
+        if self.mirror && !has_state {
+            return Err(Failure::Usage(format!("--mirror needs --workload {STATE}")));
+        }
         let has_share = self.workload.iter().any(|name| name == SHARE);
         let has_pipelined = self.workload.iter().any(|name| name == PIPELINED);
         let Target::Own(own) = target else {
@@ -487,6 +493,7 @@ impl TortureArgs {
             binary: self.binary.as_ref().map(resolve).transpose()?,
             is_secure: self.secure,
             is_tiered: self.tiered,
+            is_mirrored: self.mirror,
             ..Extras::default()
         })
     }

@@ -163,6 +163,8 @@ pub struct Extras {
     pub is_secure: bool,
     /// Whether the run's own cluster has a bucket, and tiers its topics.
     pub is_tiered: bool,
+    /// A second cluster mirrors the workload `state`.
+    pub is_mirrored: bool,
 }
 
 /// Settings of the nodes of a run: members of groups that fall silent are missed, logs compacted and the
@@ -228,7 +230,7 @@ async fn run_unboxed(
     let state = site.as_ref().filter(|_| extras.has_state).map(|site| {
         let swarm = Swarm::draw(options.seed);
         tell(&swarm.describe());
-        State::new(swarm, tools(options, site))
+        State::new(swarm, tools(options, site, extras.is_mirrored))
     });
     let share = extras.has_share.then(|| Share::draw(options.seed));
     share.iter().flat_map(|share| share.describe()).for_each(|line| tell(&line));
@@ -312,7 +314,7 @@ async fn run_unboxed(
     Ok((verdict, check::rare_states(&ops)))
 }
 
-fn tools(options: &Options, site: &Site) -> Tools {
+fn tools(options: &Options, site: &Site, is_mirrored: bool) -> Tools {
     let nodes: Vec<NodeId> = site.nodes.iter().map(|node| NodeId(node.id)).collect();
     Tools {
         binary: site.binary().to_owned(),
@@ -323,6 +325,7 @@ fn tools(options: &Options, site: &Site) -> Tools {
             Target::Own(own) => own.mutant.clone(),
             Target::Standing(_) => None,
         },
+        is_mirrored,
         bucket: site.bucket.clone(),
         victim: nodes[nemesis::victim_index(options.seed, nodes.len())],
         nodes,

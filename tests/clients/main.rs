@@ -13,6 +13,7 @@ mod kill_nine;
 mod many_connections;
 mod many_members;
 mod many_topics;
+mod mirror;
 mod pause;
 mod pipes;
 mod postgres;

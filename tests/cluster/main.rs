@@ -15,6 +15,7 @@ mod history;
 mod isolation;
 mod lifecycle;
 mod listeners;
+mod mirror;
 mod nodes;
 mod operations;
 mod pipelining;

@@ -162,3 +162,16 @@ fn a_follower_without_disk_space_leaves_the_isr_and_comes_back() {
     std::fs::remove_file(ballast(&cluster.nodes()[2])).expect("room is made");
     cluster.wait_in_sync(LIMIT);
 }
+
+#[test]
+fn a_mirror_waits_for_space_and_leaves_no_gap() {
+    let (folder, source) = (scratch("full-"), Node::init(&[]));
+    let (target, _) = alone(
+        folder.path(),
+        "mount -t tmpfs -o size=256m none \"$0\"",
+        "purlin.scrub.bytes.per.second=0",
+    );
+    crate::common::mirror::Pair::new(source.bootstrap(), target.bootstrap(), "t").run(&format!(r#"
+        a topic create t -p 2; mirror; cat /dev/zero >{0} || true; seq -f %0500g 60000 | a produce t -q
+        soon says 'cannot append' m describe; soon says 'copying fails' b cluster health; rm {0}; soon m verify; same"#, ballast(&target)));
+}

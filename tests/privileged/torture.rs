@@ -170,6 +170,13 @@ fn every_replica_shows_one_history_after_an_old_copy_returns() {
 }
 
 #[test]
+fn a_mirror_holds_the_same_history() {
+    let (code, said) =
+        three_nodes("--mirror --workload state --faults kill --time 15 --interval 5");
+    assert!(code == 0 && said.contains("1  standby promoted"), "{said}");
+}
+
+#[test]
 fn tiered_topics_stay_writable_and_whole_through_a_bucket_fault() {
     let (code, said) = three_nodes("--tiered --workload state --faults bucket --time 5");
     assert!(code == 0 && said.contains("faults: bucket"), "{said}");

@@ -131,7 +131,7 @@ fn free_port() -> u16 {
     listener.local_addr().expect("its address").port()
 }
 
-fn write_properties(path: &Path, port: u16, controller: u16, data: &Path) {
+fn write_properties(path: &Path, port: u16, controller: u16, data: &Path, settings: &str) {
     let text = format!(
         "process.roles=broker,controller\nnode.id=1\n\
          controller.quorum.voters=1@127.0.0.1:{controller}\n\
@@ -147,16 +147,21 @@ fn write_properties(path: &Path, port: u16, controller: u16, data: &Path) {
          group.consumer.heartbeat.interval.ms=1000\nlog.dirs={}\n",
         data.display()
     );
-    std::fs::write(path, text).expect("the properties can be written");
+    std::fs::write(path, text + settings).expect("the properties can be written");
 }
 
 /// Starts Apache Kafka, with one node.
 pub fn apache_kafka() -> Broker {
+    apache_kafka_with("")
+}
+
+/// The same, with more lines in its properties.
+pub fn apache_kafka_with(settings: &str) -> Broker {
     let jars = tools::kafka_jars().unwrap_or_else(|error| panic!("{error}"));
     let folder = scratch("apache-kafka-");
     let properties = folder.path().join("server.properties");
     let port = free_port();
-    write_properties(&properties, port, free_port(), &folder.path().join("data"));
+    write_properties(&properties, port, free_port(), &folder.path().join("data"), settings);
     let mut format = Command::new("java");
     format.args([
         "-cp",
@@ -179,7 +184,7 @@ pub fn apache_kafka() -> Broker {
     Broker::Kafka { process, bootstrap, start: Box::new(start), folder }
 }
 
-fn start_kafka(start: &mut Command, bootstrap: &str) -> Guard {
+pub fn start_kafka(start: &mut Command, bootstrap: &str) -> Guard {
     let process = Guard(start.spawn().expect("java starts"));
     let deadline = Wait::up_to(Duration::from_secs(60)).every_ms(200).start();
     while TcpStream::connect(bootstrap).is_err() {

@@ -12,6 +12,7 @@ pub mod fuzz;
 pub mod history;
 pub mod link;
 pub mod load;
+pub mod mirror;
 mod msg;
 pub mod neighbours;
 pub mod network;

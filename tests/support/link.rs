@@ -36,7 +36,12 @@ impl Links {
 
     /// Starts a relay to `target` and returns its address.
     pub fn relay_to(&mut self, target: &str) -> String {
-        let listener = self.runtime.block_on(TcpListener::bind("127.0.0.1:0")).expect("a port");
+        self.relay("127.0.0.1:0", target)
+    }
+
+    /// The same, from a given address.
+    pub fn relay(&mut self, from: &str, target: &str) -> String {
+        let listener = self.runtime.block_on(TcpListener::bind(from)).expect("a port");
         let address = listener.local_addr().expect("bound").to_string();
         let (target, delay) = (target.to_owned(), Arc::clone(&self.one_way_us));
         let handle = self.runtime.handle().clone();

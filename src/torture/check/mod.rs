@@ -30,8 +30,8 @@ mod state;
 pub(super) use availability::{HEALTH, HealthSample, SERVING, STALL_MAX};
 pub(super) use events::{Event, Place, REACHED, Reading, Row, STATE, Source, TIERED, TierOffsets};
 pub(super) use service::{
-    ALL, AUDIT_ALARM, BAD_BACKUP, CORRUPT_READ, DOUBT, DOWN, EXPIRED, RESET, RUN, STRANDED,
-    UNFENCED, UNHEALTHY, UNREAD, UNREADABLE, UNSYNCED, WATCHED, injection, is_done,
+    ALL, AUDIT_ALARM, BAD_BACKUP, BAD_MIRROR, CORRUPT_READ, DOUBT, DOWN, EXPIRED, RESET, RUN,
+    STRANDED, UNFENCED, UNHEALTHY, UNREAD, UNREADABLE, UNSYNCED, WATCHED, injection, is_done,
 };
 pub use state::rare_states;
 

@@ -34,6 +34,8 @@ pub(in crate::torture) const CORRUPT_READ: &str = "corrupt-read";
 
 /// Nor this: a backup of a healed cluster failed, or a complete snapshot did not restore.
 pub(in crate::torture) const BAD_BACKUP: &str = "bad-backup";
+/// A mirror stopped, differs from its source, or cannot be promoted.
+pub(in crate::torture) const BAD_MIRROR: &str = "bad-mirror";
 
 /// Nor this: the replica audit found a difference, or did not pass after healing.
 pub(in crate::torture) const AUDIT_ALARM: &str = "audit-alarm";
@@ -42,10 +44,11 @@ pub(in crate::torture) const AUDIT_ALARM: &str = "audit-alarm";
 pub(in crate::torture) const EXPIRED: &str = "expired";
 
 /// Marks for violations that the run observed itself, and the anomaly that each stands for.
-const OBSERVED: [(&str, Anomaly); 11] = [
+const OBSERVED: [(&str, Anomaly); 12] = [
     (EXPIRED, Anomaly::LostWrite),
     (CORRUPT_READ, Anomaly::PhantomRead),
     (BAD_BACKUP, Anomaly::Unavailable),
+    (BAD_MIRROR, Anomaly::Unavailable),
     (AUDIT_ALARM, Anomaly::InconsistentOffsets),
     (DOWN, Anomaly::NodeDown),
     (UNREADABLE, Anomaly::Unavailable),

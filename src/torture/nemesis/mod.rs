@@ -98,6 +98,7 @@ pub(super) struct Plan {
 }
 
 /// A command that is killed when its caller gives up or is cancelled.
+#[derive(Debug)]
 pub(super) struct Running(pub(super) Child);
 
 impl Drop for Running {

@@ -7,9 +7,9 @@
 
 mod commands;
 mod consume;
-mod journal;
+pub(crate) mod journal;
 mod librdkafka;
-mod members;
+pub(crate) mod members;
 mod rolling;
 mod watch;
 

@@ -6,6 +6,7 @@ mod bench;
 mod disk_tests;
 #[cfg(feature = "librdkafka")]
 mod faults;
+mod mirror;
 #[cfg(feature = "librdkafka")]
 mod rounds;
 mod sick_disk;

@@ -37,6 +37,7 @@ pub(in crate::torture) struct Tools {
     pub(in crate::torture) bucket: Option<Arc<s3::Server>>,
     /// The node that composed faults give faulty storage.
     pub(in crate::torture) victim: NodeId,
+    pub(in crate::torture) is_mirrored: bool,
 }
 
 /// A command that has ended.
@@ -139,17 +140,31 @@ impl Tools {
         words.extend(["--set", "log.cleaner.enable=false"]);
         words.extend(["--set", "offsets.topic.num.partitions=1"]);
         words.extend(settings.iter().flat_map(|setting| ["--set", *setting]));
-        let mut running = self.spawn("node", &words, false)?;
+        let (running, [kafka, _]) = self.start_node("node", &words).await?;
+        Ok((running, kafka))
+    }
+
+    pub(super) fn data_dir(&self, name: &str) -> String {
+        self.file(name, "data").to_string_lossy().into_owned()
+    }
+
+    /// Runs a `purlin node` command until it is ready. Returns its Kafka and rpc addresses.
+    pub(super) async fn start_node(
+        &self,
+        name: &str,
+        words: &[&str],
+    ) -> io::Result<(Running, [Address; 2])> {
+        let mut running = self.spawn(name, words, false)?;
         let begun = Instant::now();
         while begun.elapsed() < COMMAND_MAX && running.0.try_wait()?.is_none() {
-            let said = fs::read_to_string(self.file("node", "out"))?;
-            let address = said.strip_prefix("ready kafka=").and_then(|rest| rest.split_once(' '));
-            if let Some(address) = address.and_then(|(address, _)| Address::parse(address).ok()) {
-                return Ok((running, address));
+            let said = fs::read_to_string(self.file(name, "out"))?;
+            let address = |key| Address::parse(said.split_once(key)?.1.split_once(' ')?.0).ok();
+            if let [Some(kafka), Some(rpc)] = ["ready kafka=", " rpc="].map(address) {
+                return Ok((running, [kafka, rpc]));
             }
             tokio::time::sleep(LOOK_EVERY).await;
         }
-        let log = self.file("node", "err");
+        let log = self.file(name, "err");
         Err(io::Error::other(format!("the node did not start; see {}", log.display())))
     }
 }

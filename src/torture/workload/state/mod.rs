@@ -9,6 +9,7 @@ mod operator;
 mod points;
 mod readers;
 mod scan;
+mod standby;
 mod swarm;
 mod tiers;
 mod writers;
@@ -95,6 +96,8 @@ struct Known {
     /// Each wiped node with its successor, in order.
     replaced: Vec<(NodeId, NodeId)>,
     has_written: bool,
+    /// Between the end of the load and the final reads.
+    standby: Option<standby::Standby>,
     /// Writers wait until this time of the history.
     paused_until: i64,
 }
@@ -188,6 +191,9 @@ impl Run {
         if self.has(Feature::DeleteRecords) {
             running.push(spawn::spawn("torture deletions", self.clone().delete_often()));
         }
+        if self.state.tools.is_mirrored {
+            running.push(spawn::spawn("torture standby", self.clone().keep_standby()));
+        }
         if self.has(Feature::Moves) {
             running.push(spawn::spawn("torture moves", self.clone().move_often()));
         }
@@ -221,6 +227,9 @@ impl Run {
         self.audit_finally().await;
         if self.has(Feature::Backups) {
             self.back_up_finally().await;
+        }
+        if self.state.tools.is_mirrored {
+            self.promote_standby(patience).await;
         }
     }
 

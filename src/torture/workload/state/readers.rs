@@ -203,7 +203,7 @@ impl Run {
         });
     }
 
-    fn groups(&self) -> Vec<String> {
+    pub(super) fn groups(&self) -> Vec<String> {
         let known = self.known();
         known.groups.iter().chain(&known.transactional_groups).cloned().collect()
     }

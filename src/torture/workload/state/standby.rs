@@ -1,0 +1,189 @@
+//! A second cluster that mirrors the workload, while its own nodes are killed and the mirror is paused.
+//!
+//! Its replicas are judged as followers of the first cluster. After the last write it is promoted, and
+//! must hold everything.
+
+use super::backups::{Failure, connect_to_target};
+use super::commands::Tools;
+use super::readers::bounds;
+use super::scan::Replica;
+use super::{PARTITIONS, Run};
+use crate::client::{Address, Admin};
+use crate::torture::check::{BAD_MIRROR, Event, Reading, Source};
+use crate::torture::nemesis::Running;
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+const NODES: u64 = 3;
+
+#[derive(Debug)]
+pub(super) struct Standby {
+    tools: Tools,
+    settings: Vec<String>,
+    nodes: BTreeMap<u64, (Running, [Address; 2])>,
+}
+
+impl Standby {
+    /// Kills the node if it runs. It returns on new ports.
+    async fn start(&mut self, number: u64) -> Result<(), Failure> {
+        let (has_run, name) = (self.nodes.remove(&number).is_some(), format!("standby-{number}"));
+        let (data, any, seeds) = (self.tools.data_dir(&name), "127.0.0.1:0", self.addresses(1));
+        let mut words = if self.nodes.is_empty() {
+            vec!["node", "init"]
+        } else {
+            vec!["node", "join", "--seed", &seeds]
+        };
+        words.extend(["--data-dir", &data, "--kafka", any, "--rpc", any, "--admin", any]);
+        words.extend(self.settings.iter().flat_map(|it| ["--set", it]));
+        if has_run {
+            tokio::time::sleep(Duration::from_secs(1)).await;
+        }
+        self.nodes.insert(number, self.tools.start_node(&name, &words).await?);
+        Ok(())
+    }
+
+    fn addresses(&self, port: usize) -> String {
+        Vec::from_iter(self.nodes.values().map(|it| it.1[port].to_string())).join(",")
+    }
+
+    async fn mirror(&self, verb: &str, flags: &[&str]) -> Result<(), Failure> {
+        let done = self
+            .tools
+            .run(
+                "mirror",
+                &[&["mirror", verb, "standby", "-b", &self.addresses(0)], flags].concat(),
+            )
+            .await;
+        if done.code == Some(0) {
+            Ok(())
+        } else {
+            Err(format!("mirror {verb}: {}", done.said()).into())
+        }
+    }
+
+    async fn mirror_until(
+        &self,
+        verb: &str,
+        flags: &[&str],
+        until: Instant,
+    ) -> Result<(), Failure> {
+        loop {
+            match self.mirror(verb, flags).await {
+                Err(_) if Instant::now() < until => {
+                    tokio::time::sleep(Duration::from_secs(1)).await
+                }
+                result => return result,
+            }
+        }
+    }
+}
+
+impl Run {
+    pub(super) async fn keep_standby(self) {
+        let mut standby = Standby {
+            tools: self.state.tools.clone(),
+            settings: self.state.swarm.node_settings(),
+            nodes: BTreeMap::new(),
+        };
+        if let Err(error) = self.disturb(&mut standby).await {
+            self.world.recorder.fault(BAD_MIRROR, error.to_string(), true);
+        }
+        self.known().standby = Some(standby);
+    }
+
+    async fn disturb(&self, standby: &mut Standby) -> Result<(), Failure> {
+        for number in 0..NODES {
+            standby.start(number).await?;
+        }
+        let (tools, topics) = (
+            &self.state.tools,
+            Vec::from_iter(self.lasting_topics().into_iter().map(|it| it.name)).join(","),
+        );
+        let mut flags = vec!["--from", &tools.bootstrap, "--topic", &topics];
+        flags.extend(
+            tools
+                .command_config
+                .iter()
+                .filter_map(|it| it.to_str())
+                .flat_map(|it| ["--from-config", it]),
+        );
+        let soon = || Instant::now() + Duration::from_secs(120);
+        standby.mirror_until("create", &flags, soon()).await?;
+        let mut chance = self.chance();
+        while self.rest(3_000 + chance.below(6_000)).await {
+            // Faults may keep a replica from being read.
+            let _ = self.read_standby(standby, Source::Follower).await;
+            if chance.chance(70) {
+                standby.start(chance.below(NODES)).await?;
+                self.reached("standby node killed");
+                continue;
+            }
+            standby.mirror_until("pause", &[], soon()).await?;
+            self.rest(chance.below(20_000)).await;
+            standby.mirror_until("resume", &[], soon()).await?;
+            self.reached("mirror paused");
+        }
+        Ok(())
+    }
+
+    pub(super) async fn promote_standby(&self, within: Duration) {
+        let standby = self.known().standby.take();
+        let promote = async {
+            let (standby, until) =
+                (standby.ok_or("the standby did not start")?, Instant::now() + within);
+            standby.mirror_until("promote", &[], until).await?;
+            standby.mirror("verify", &[]).await?;
+            while let Err(error) = self.read_standby(&standby, Source::Final).await {
+                if Instant::now() >= until {
+                    return Err(error);
+                }
+                tokio::time::sleep(Duration::from_millis(200)).await;
+            }
+            let admin = Admin::new(connect_to_target(standby.nodes[&0].1[0].clone()).await?);
+            for group in self.groups() {
+                self.read_group(&admin, &group, Some(("the standby", &(self.now()..self.now()))))
+                    .await?;
+            }
+            Ok::<_, Failure>(())
+        };
+        match promote.await {
+            Ok(()) => self.reached("standby promoted"),
+            Err(error) => self.world.recorder.fault(BAD_MIRROR, error.to_string(), true),
+        }
+    }
+
+    async fn read_standby(&self, standby: &Standby, source: Source) -> Result<(), Failure> {
+        let cluster = connect_to_target(standby.nodes[&0].1[0].clone()).await?;
+        // A compacted copy is only promised to be whole once it has caught up, and has been compared.
+        for topic in self
+            .lasting_topics()
+            .iter()
+            .filter(|it| source == Source::Final || !it.role.is_compacted())
+        {
+            let info = cluster.require_topic(&topic.name).await?;
+            for (index, partition) in (0..PARTITIONS).zip(&info.partitions) {
+                let (place, began) = (topic.place(index), self.now());
+                let bounds = bounds(&cluster, &place).await?;
+                for node in &partition.replicas {
+                    let scan =
+                        Replica::on(&cluster, *node, topic, index).await?.scan(&bounds).await?;
+                    if source == Source::Final && scan.end < bounds.end {
+                        return Err(format!("node {node} of the standby stays behind").into());
+                    }
+                    self.note(&Event::Read(Reading {
+                        observer: format!("node {node} of the standby"),
+                        source,
+                        place: place.clone(),
+                        began,
+                        ended: self.now(),
+                        start: scan.start,
+                        end: scan.end,
+                        records: scan.records,
+                    }));
+                }
+            }
+        }
+        self.reached("standby read");
+        Ok(())
+    }
+}

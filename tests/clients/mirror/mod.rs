@@ -1,0 +1,98 @@
+//! Mirrors of Apache Kafka. The numbers are those of docs/contributing/TESTING.md.
+
+mod moving;
+
+use crate::common::broker::{apache_kafka_with, start_kafka};
+use crate::common::mirror::{self, Pair, QUICK_CLEANER};
+use crate::common::pipeline::java_in;
+use crate::common::ports::Ports;
+use crate::common::{Node, scratch};
+use std::process::Stdio;
+
+const SMALL: &str = "offsets.topic.num.partitions=1\ntransaction.state.log.num.partitions=1\nshare.coordinator.state.topic.num.partitions=1\n";
+
+fn target() -> Node {
+    Node::init(&Vec::from_iter(
+        SMALL
+            .lines()
+            .chain([
+                "group.initial.rebalance.delay.ms=0",
+                "authorizer.class.name=standard",
+                "super.users=User:ANONYMOUS",
+            ])
+            .flat_map(|it| ["--set", it]),
+    ))
+}
+
+#[test]
+fn kafka_passes_the_shared_scenarios() {
+    let (mut source, mut target) =
+        (apache_kafka_with(&format!("{SMALL}{QUICK_CLEANER}\n")), target());
+    mirror::run_all(source.bootstrap(), target.bootstrap(), &mirror::SHARED);
+    let pair = Pair::new(source.bootstrap(), target.bootstrap(), "s13");
+    mirror::s13_a_source_that_lost_its_tail_stops_the_copy(&pair, &mut source, || {
+        target.kill_nine();
+        target.restart();
+    });
+}
+
+#[test]
+fn s15_kafka_2_8_is_copied_and_old_formats_are_named() {
+    let (ports, folder, target) = (Ports::reserve(), scratch("old-kafka-"), target());
+    let ([kafka, zookeeper, _], dir) = (ports.addresses("127.0.0.1"), folder.path().display());
+    let start = |class: &str, address: &str, settings: String| {
+        let (file, mut java) =
+            (folder.path().join(class), java_in("clients/mirror/old_kafka", "400m"));
+        std::fs::write(&file, settings).unwrap();
+        java.args([
+            "-Dzookeeper.admin.enableServer=false",
+            "-Dzookeeper.jmx.log4j.disable=true",
+            class,
+        ])
+        .arg(file);
+        start_kafka(java.stderr(Stdio::null()), address)
+    };
+    let _zookeeper = start(
+        "org.apache.zookeeper.server.ZooKeeperServerMain",
+        &zookeeper,
+        format!(
+            "dataDir={dir}/zookeeper\nclientPortAddress={}\n",
+            zookeeper.replace(':', "\nclientPort=")
+        ),
+    );
+    let _kafka = start(
+        "kafka.Kafka",
+        &kafka,
+        format!(
+            "{SMALL}zookeeper.connect={zookeeper}\nlisteners=PLAINTEXT://{kafka}\nlog.dirs={dir}/data\n\
+             offsets.topic.replication.factor=1\ntransaction.state.log.replication.factor=1\ntransaction.state.log.min.isr=1\n\
+             authorizer.class.name=kafka.security.authorizer.AclAuthorizer\nsuper.users=User:ANONYMOUS\n"
+        ),
+    );
+    let pair = Pair::new(&kafka, target.bootstrap(), "t");
+    pair.run(r#"
+        soon a topic create t -p 1; put a 0 1 2
+        a topic create t0 -p 1 -c message.format.version=0.9.0; a topic create t1 -p 1 -c message.format.version=0.10.2
+        seq 3 | a produce t0 -q --idempotence false; seq 3 | a produce t1 -q --idempotence false -z gzip
+        a acl add --user alice --topic t --operation read; a acl add --user '*' --topic t --operation write --deny
+        echo long-password >password; a user create alice --password-file password"#);
+    crate::common::cluster::block_on(async {
+        let cluster =
+            crate::common::load::native::connect(&kafka, std::time::Duration::from_secs(60)).await;
+        purlin::client::Admin::new(cluster)
+            .commit("g", &[(("t".to_owned(), 0), purlin::types::Offset(2))].into())
+            .await
+            .unwrap();
+    });
+    pair.run(r#"
+        for line in 't0-0 has the old message format 0' 't1-0 has the old message format 1' "password of user 'alice'" 'fences the source'; do says "$line" mirror --dry-run; done
+        mirror; for magic in 0 1; do soon says "t$magic-0: the record at offset 0 has message format $magic" m describe; done
+        says alice b acl list; [[ $said != *[Dd]eny* ]]; fails 'message format' m promote
+        says kafka-acls.sh m promote --topic t; is '0 1 2' values b; is 2 position b g
+        a cluster backup saved -t t; b cluster restore saved -t t --as offline; T=offline is '0 1 2' values b"#);
+    mirror::run_all(
+        &kafka,
+        target.bootstrap(),
+        &Vec::from_iter(mirror::SHARED.into_iter().filter(|it| ["s02", "s16"].contains(&it.0))),
+    );
+}

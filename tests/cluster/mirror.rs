@@ -1,0 +1,335 @@
+//! Mirrors between Purlin clusters. The numbers are those of docs/contributing/TESTING.md.
+
+use crate::common::broker::Broker;
+use crate::common::cluster::Cluster;
+use crate::common::mirror::{self, Pair, QUICK_CLEANER};
+use crate::common::script::Site;
+use crate::common::{Node, Place, msg, scratch, wire};
+use purlin::protocol::ErrorCode;
+use purlin::types::{LeaderEpoch, Offset, ProducerId};
+use std::time::Duration;
+
+const SMALL: [&str; 5] = [
+    "--set=offsets.topic.num.partitions=1",
+    "--set=transaction.state.log.num.partitions=1",
+    "--set=share.coordinator.state.topic.num.partitions=1",
+    "--set=log.retention.check.interval.ms=200",
+    "--set=group.initial.rebalance.delay.ms=0",
+];
+
+fn node(more: &[&str]) -> Node {
+    Node::init(&[&SMALL[..], &["--set", QUICK_CLEANER], more].concat())
+}
+
+fn single_nodes() -> (Pair, [Node; 2]) {
+    let nodes = [node(&[]), node(&[])];
+    (Pair::new(nodes[0].bootstrap(), nodes[1].bootstrap(), "t"), nodes)
+}
+
+#[test]
+fn several_mirrors_pass_the_shared_scenarios() {
+    let (_, [source, target]) = single_nodes();
+    mirror::run_all(source.bootstrap(), target.bootstrap(), &mirror::SHARED);
+}
+
+#[test]
+fn s02_a_log_start_above_32_bits_survives_a_restart() {
+    let (pair, [_source, mut target]) = single_nodes();
+    let [mut client, _] = pair.clients();
+    let topic = client.create_named("t", 1, &[("purlin.restore", "far")]);
+    for base in (0..3).map(|it| it * i64::from(i32::MAX)) {
+        let wide = wire::patched(
+            &wire::patched(&wire::batch(&["x"]), 23, &(i32::MAX - 1).to_be_bytes()),
+            0,
+            &base.to_be_bytes(),
+        );
+        let mut request = wire::produce_request(&topic, Some(wide), -1);
+        request.unknown_tagged_fields.push(10_001, "far".into());
+        assert_eq!(
+            client.call(&request, 13).responses[0].partition_responses[0].error_code,
+            ErrorCode::None
+        );
+    }
+    pair.run("a topic alter t -d purlin.restore; put a x y; a topic delete-records t --before 6442450942; mirror; same; soon says 6442450942 b topic describe t");
+    target.kill_nine();
+    target.restart();
+    pair.run(r"put a z; same; is '6442450942 6442450943' values b -f '%o\n'");
+}
+
+#[test]
+fn s03_s11_copies_and_cut_overs_survive_kills() {
+    let (mut source, mut target) = (node(&[]), Cluster::start_with(3, &SMALL));
+    for (round, (verb, delay_ms)) in
+        [("promote", 500), ("promote", 1_300), ("failover", 100)].into_iter().enumerate()
+    {
+        let pair = Pair::new(source.bootstrap(), &target.bootstrap(), &format!("t{round}"));
+        pair.run("a topic create $T -p 3; mirror --max-rate 100000; seq 20000 | a produce $T -q --batch-bytes 2000");
+        if round == 0 {
+            source.kill_nine();
+            target.node(2).kill_nine();
+            source.restart();
+            target.restart(2);
+        }
+        pair.run("m describe --wait; soon m verify");
+        let controller = target.controller().unwrap();
+        pair.run(&format!("purlin mirror {verb} $T & until says 'state +(promot|cutting|failed)' m describe; do :; done; kill -9 $! || true"));
+        std::thread::sleep(Duration::from_millis(delay_ms));
+        target.node(controller).kill_nine();
+        // A promotion may also end by changing nothing, if leaders move during its last check.
+        pair.run(&format!("soon says 'state +(promoted|failed_over)|changed nothing' m describe; soon m {verb}; soon m verify; same; is 20000 wc -l <b.out; put b new"));
+        target.restart(controller);
+        target.wait_in_sync(Duration::from_secs(60));
+    }
+    target.output("cluster verify");
+}
+
+#[test]
+fn s05_a_mirrored_topic_refuses_changes() {
+    let (pair, [_source, target]) = single_nodes();
+    pair.run(r#"
+        a topic create t -p 1; a topic create dlq.t -c errors.deadletterqueue.group.enable=true; put a 0 1; mirror --topic dlq.t; same
+        fails "mirror 't'" put b x; fails 'mirror|POLICY' commit b x; fails "mirror 't'" b topic alter t -p 2; fails "mirror 't'" b topic delete-records t --before 1
+        b group alter q -c share.auto.offset.reset=earliest -c errors.deadletterqueue.topic.name=dlq.t"#);
+    let [_, mut client] = pair.clients();
+    let topic = pair.topic(&mut client);
+    let topics = vec![msg!(write_txn_markers::WritableTxnMarkerTopic {
+        name: "t".into(),
+        partition_indexes: vec![purlin::types::PartitionIndex(0)]
+    })];
+    let markers =
+        vec![msg!(write_txn_markers::WritableTxnMarker { producer_id: ProducerId(7), topics })];
+    assert_eq!(
+        client.call(&msg!(write_txn_markers::WriteTxnMarkersRequest { markers }), 1).markers[0]
+            .topics[0]
+            .partitions[0]
+            .error_code,
+        ErrorCode::PolicyViolation
+    );
+    let topics = Some(vec![msg!(metadata::MetadataRequestTopic { name: Some("t-early".into()) })]);
+    client.call(&msg!(metadata::MetadataRequest { topics, allow_auto_topic_creation: true }), 12);
+    pair.run(r#"
+        b consume t --share q --filter '.value == 1 or error' -n 1 -q || true
+        soon says "dead letters cannot.*mirror 't'" b cluster health; same; fails 'not exist' b topic describe t-early"#);
+    assert_eq!(client.fetch(&topic, 0).high_watermark, Offset(2));
+    assert!(
+        target
+            .admin_get("/metrics")
+            .1
+            .contains("purlin_mirror_lag_records{mirror=\"t\",topic=\"t\"} 0")
+    );
+    assert!(target.admin_get("/api/v1/mirrors").1.contains("\"mirroring\""));
+}
+
+#[test]
+fn s07_the_sources_epochs_end_at_the_fork() {
+    let (pair, _nodes) = single_nodes();
+    pair.run("a topic create t -p 1; put a 0 1; mirror; same; m pause; put a 2 3; fails 'ends at offset 2' m verify");
+    let [_, mut client] = pair.clients();
+    let topic = pair.topic(&mut client);
+    assert_eq!(client.fetch(&topic, 4).error_code, ErrorCode::OffsetNotAvailable);
+    pair.run("m failover; put b x y z");
+    let partitions = vec![msg!(offset_for_leader_epoch::OffsetForLeaderPartition {
+        leader_epoch: LeaderEpoch(0)
+    })];
+    let topics =
+        vec![msg!(offset_for_leader_epoch::OffsetForLeaderTopic { topic: "t".into(), partitions })];
+    assert_eq!(
+        client
+            .call(&msg!(offset_for_leader_epoch::OffsetForLeaderEpochRequest { topics }), 4)
+            .topics[0]
+            .partitions[0]
+            .end_offset,
+        Offset(2)
+    );
+}
+
+#[test]
+fn s12_s13_replicas_copy_afresh_and_stop_together() {
+    let (mut source, mut target) = (Broker::Purlin(node(&[])), Cluster::start_with(3, &SMALL));
+    mirror::s12_no_deleted_key_returns(&Pair::new(source.bootstrap(), &target.bootstrap(), "keys"));
+    let pair = Pair::new(source.bootstrap(), &target.bootstrap(), "t");
+    mirror::s13_a_source_that_lost_its_tail_stops_the_copy(&pair, &mut source, || {
+        let leader = target.view().unwrap()[&("t".to_owned(), 0)].leader.unwrap();
+        target.node(leader).kill_nine();
+        target.restart(leader);
+    });
+    target.wait_in_sync(Duration::from_secs(60));
+    target.output("cluster verify");
+}
+
+#[test]
+fn s16_another_cluster_at_the_address_is_not_copied_and_nothing_expires() {
+    let (pair, [mut source, _target]) = single_nodes();
+    pair.run("a topic create t -p 1; put a old; mirror; same");
+    source.kill_nine();
+    pair.run(r#"
+        b topic alter t -c retention.ms=1
+        env -u PURLIN_BOOTSTRAP purlin node init --data-dir other --kafka $A --rpc 127.0.0.1:0 --admin 127.0.0.1:0 >/dev/null 2>&1 &
+        soon a topic create t -p 1; put a new new
+        soon says 'another cluster' m describe; fails 'another cluster' m verify; fails 'another cluster' m update --from $A; is old values b
+        m failover; soon is '' values b"#);
+}
+
+#[test]
+fn s18_logins_rights_and_secrets() {
+    let folder = scratch("mirror-");
+    let [source, target] = ["a", "b"].map(|name| {
+        Node::start_at(
+            Place::loopback(&folder.path().join(name)),
+            &["init", "--secure"],
+            SMALL.map(str::to_owned).into(),
+        )
+    });
+    let mut pair = Pair::new(source.bootstrap(), target.bootstrap(), "t");
+    pair.shell = pair.shell.with("D", folder.path().display().to_string());
+    let printed = pair.run(r#"
+        exec 2>&1
+        a() { purlin "$@" -b $A --command-config $D/a/admin.properties; }
+        b() { purlin "$@" -b $B --command-config $D/b/admin.properties; }
+        echo secret-number-1 >password; a user create copier --password-file password --client-file login
+        a topic create t -p 1; put a 0; a acl add --user copier --topic t --operation read
+        fails source mirror; mirror --from-config login; same; says DescribeConfigs m describe; says 'ACLs are not copied' m describe
+        a acl remove --user copier --topic t --operation read; soon says hidden m describe; is 0 values b
+        a acl add --user copier --topic t --operation read
+        m pause; echo secret-number-2 >password; a user set-password copier --password-file password; put a 1; sleep 1; m resume
+        soon says AUTHENTICATION m describe; fails AUTHENTICATION m update --from-config login; fails from-config m update --from 127.0.0.1:1
+        sed -i s/number-1/number-2/ login; m update --from-config login; same
+        m describe -o json; b mirror list; b cluster health || true; b cluster backup saved; cat saved/snapshots/*
+        for file in $(find $D/b -name '*.log' -path '*raft*'); do purlin log dump $file --metadata; purlin log dump $file --deep; done
+
+        m update --from-config $D/a/admin.properties
+        user() { b "$@" -X sasl.username=copier -X sasl.password=$(<password); }
+        soon is '0 1' values user; fails 'needs Alter' user mirror pause t; fails 'needs Describe' user mirror list
+        a acl remove --user copier --topic t --operation read; soon fails AUTHORIZATION values user
+        a user delete copier; soon fails AUTHENTICATION values user"#);
+    assert!(printed.contains("Login(..)") && target.log().contains("CreateMirror"), "{printed}");
+    assert!(!(printed + &target.log()).contains("secret-number"));
+}
+
+#[test]
+fn s19_schemas_keep_their_ids() {
+    let [source, target, other] = [(); 3].map(|()| Site::start(&[]));
+    let register = r#"register() { echo "{\"type\":\"record\",\"name\":\"$2\",\"fields\":[{\"name\":\"$2\",\"type\":\"int\"}]}" | $1 schema register $2 -; }"#;
+    Pair::new(source.node.bootstrap(), target.node.bootstrap(), "t").run(&format!(r#"{register}
+        a topic create t -p 1; register a one; mirror; soon says one b schema list; fails . register b local; register b one
+        register a two; echo '{{"two":2}}' | a produce t -q --schema two; m promote
+        is '{{two:2}}' values b --decode; register b local"#));
+    Pair::new(source.node.bootstrap(), other.node.bootstrap(), "t").run(&format!(r#"{register}
+        register b local; echo schema.registry.url={} >login
+        says 'ids conflict' mirror --from-config login; fails 'ids conflict' m promote; m update --without-schemas; m promote"#, source.url()));
+}
+
+#[test]
+fn s20_failback_saves_the_tail_and_copies_the_difference() {
+    let (mut first, second) = (Cluster::start_with(3, &SMALL), node(&[]));
+    let pair = Pair::new(&first.bootstrap(), second.bootstrap(), "t");
+    pair.run(r#"
+        a topic create t -p 1; a topic create t-keys -p 1 -c cleanup.policy=compact; a topic create t-big -p 1; seq 100000 | a produce t-big -q
+        put a 0; T=t-keys put a k:1; open_transaction a x open; mirror; same; fails 'not cut over' m failback
+        m failover; put b b1; b group seek g -t t --to 1
+        put a a1 a2 a3 a4; T=t-keys put a k:2; a group seek g -t t --to 6"#);
+    first.node(3).kill_nine();
+    pair.run(r#"
+        says 'saved 5 records' m failback --save tail; fails 'no mirror' m describe; soon a mirror verify t
+        abort a x; put b b2; soon is '0 b1 b2' values a; T=t-keys is k=1 state a; soon is 1 position a g"#);
+    let fetched = |node: &Node| {
+        crate::common::cluster::metric(
+            &node.ready().admin,
+            "purlin_mirror_fetched_bytes_total{mirror=\"t\"}",
+        )
+        .unwrap()
+    };
+    assert!(first.nodes()[..2].iter().map(fetched).sum::<i64>() < 600_000, "t-big has 1.3 MB");
+    first.restart(3);
+    first.wait_in_sync(Duration::from_secs(60));
+    pair.run(r#"
+        soon a mirror promote t; commit a a5; fails 'has moved it' put b no
+        a mirror failback t; same; m failover; put a lost; put b b3; m failback --save again; soon a mirror promote t
+        is '0 b1 b2 a5 b3' values a; a cluster verify
+        b cluster restore tail -t t --as saved; T=saved is '2=a1 3=a2 4=a3 5=a4' values b -f '%o=%s\n'
+        m delete; put b reopened"#);
+    first.wait_for_output(&["cluster", "health"], "written after the promotion");
+    assert!(!first.logs().contains("cutting records that were committed"));
+}
+
+#[test]
+fn s20_chains_work_and_cycles_are_refused() {
+    let ((pair, _nodes), third) = (single_nodes(), node(&[]));
+    pair.run(&format!(r#"
+        C={}; c() {{ purlin "$@" -b $C; }}
+        a topic create t -p 1; commit a 0; mirror; c mirror create t --from $B; open_transaction a x open; soon says open values c --read-uncommitted
+        fails cycle a mirror create back --from $C; fails cycle a mirror create back --from $B; fails itself a mirror create back --from $A
+        m failover; commit b 1; soon is '0 1' values c; c mirror verify t"#, third.bootstrap()));
+}
+
+#[test]
+fn s21_tiers_backups_and_sinks() {
+    let folder = scratch("mirror-");
+    let [source, target] = ["a", "b"].map(|name| {
+        std::fs::create_dir(folder.path().join(name)).unwrap();
+        node(&[
+            &format!("--set=purlin.remote.url=file://{}/{name}", folder.path().display()),
+            "--set=purlin.remote.upload.interval.ms=100",
+        ])
+    });
+    let pair = Pair::new(source.bootstrap(), target.bootstrap(), "t");
+    let (sink, tiered) = (
+        pair.shell.pipeline("sunk", "type = 'topic'\ntopics = ['t']"),
+        "-c remote.storage.enable=true -c local.retention.ms=1",
+    );
+    let evicted = |side: usize, offset| {
+        let client = &mut pair.clients()[side];
+        let topic = pair.topic(client);
+        wire::eventually(|| {
+            (crate::common::share::offset_at(client, &topic, -4) >= offset).then_some(())
+        });
+    };
+    pair.run(&format!("a topic create t -p 1 {tiered}; open_transaction a x aborted; abort a x; put a 1 2; {sink} -b $A"));
+    evicted(0, 4);
+    pair.run(&format!("m create --from $A; b topic alter t {tiered}; put a 3; same"));
+    evicted(1, 5);
+    pair.run(&format!(r#"
+        m pause; m resume; put a 4; same
+        b cluster backup saved -t t; b cluster restore saved -t t --as restored; T=restored is '1 2 3 4' values b
+        m promote; put b 5; {sink}; T=sunk is '1 2 3 4 5' values b; a mirror delete t; put a uploaded"#));
+    evicted(0, 7);
+    pair.run("says '^t is copied afresh' m failback; a mirror verify t; is '1 2 3 4 5' values a");
+}
+
+#[test]
+fn s22_many_partitions_share_connections_and_a_rate_limit() {
+    let (ports, folder, mut links) = (
+        crate::common::ports::Ports::reserve(),
+        scratch("mirror-"),
+        crate::common::link::Links::default(),
+    );
+    let relay = links.relay_to(&ports.addresses("127.0.0.1")[0]);
+    let source = Node::start_on(
+        &crate::common::binary(),
+        ports,
+        Place::loopback(&folder.path().join("data")),
+        &["init"],
+        vec!["--advertise".to_owned(), relay.clone()],
+    );
+    let target = node(&[]);
+    let pair = Pair::new(&relay, target.bootstrap(), "t");
+    pair.run(&format!(
+        "a topic create t -p {}; seq 50000 | sed 's/.*/&:&/' | a produce t -q -K:",
+        crate::common::setting("PURLIN_TEST_MIRROR_PARTITIONS", 500)
+    ));
+    links.set_round_trip(Duration::from_millis(100));
+    pair.run("mirror --max-rate 1024; soon says 'lag +4[0-9,]{4,5} records' m describe");
+    let metric =
+        |node: &Node, name| crate::common::cluster::metric(&node.ready().admin, name).unwrap();
+    assert!(metric(&target, "purlin_mirror_lag_records{mirror=\"t\",topic=\"t\"}") > 30_000);
+    pair.run("m update --max-rate 0; m describe --wait; values b >all; is 50000 wc -l <all");
+    assert!(metric(&source, "purlin_kafka_connections") < 12 && target.rss_bytes() < 500 << 20);
+}
+
+#[test]
+fn the_standby_drill_runs_as_written() {
+    let (pair, _nodes) = single_nodes();
+    let page = include_str!("../../docs/operating/MIRRORS.md");
+    let script: String = page.split("```").filter_map(|it| it.strip_prefix("sh\n")).collect();
+    pair.run(&format!("MAIN=$A STANDBY=$B T=drill\n{script}\nsoon is 'before during after' values b; is 'before during after' values a"));
+}
