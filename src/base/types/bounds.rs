@@ -33,6 +33,9 @@ pub struct Rewind {
     pub end: Offset,
 }
 
+/// How far a mirror puts its leader epochs above those of its source.
+pub const EPOCH_GAP: i32 = 100_000;
+
 /// Who may append to a partition.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum Writers {

@@ -237,6 +237,9 @@ impl Cluster {
             backoff.wait().await;
         }
         self.refresh(None).await?;
+        if let Some(topic) = self.topic(name).filter(|it| !it.partitions.is_empty()) {
+            return Ok(topic);
+        }
         let known = self.lock().snapshot.topics.keys().cloned().collect();
         Err(Error::UnknownTopic { topic: name.to_owned(), known })
     }

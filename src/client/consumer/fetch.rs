@@ -13,6 +13,7 @@ use purlin_base::protocol::records::{
     BatchError, BatchHeader, BatchIter, ControlKind, ControlRecord, decode_records,
 };
 use purlin_base::protocol::{ErrorCode, Str};
+use purlin_base::types::bounds::EPOCH_GAP;
 use purlin_base::types::{LeaderEpoch, NodeId, Offset, PartitionIndex, ProducerId, TopicId};
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
@@ -41,6 +42,9 @@ pub(super) struct Fetched {
     pub(super) partition: i32,
     /// Where the next fetch goes on; nothing when there were no records.
     pub(super) next_offset: Option<Offset>,
+    pub(super) last_epoch: LeaderEpoch,
+    /// Where the log parts from what was fetched before.
+    pub(super) fork: Option<Offset>,
     /// The end as the isolation sees it.
     pub(super) end: Offset,
     pub(super) bytes: usize,
@@ -99,7 +103,11 @@ fn request(cluster: &Cluster, asked: &[Asked], options: &ConsumerOptions) -> Fet
     let mut topics: Vec<FetchTopic> = Vec::new();
     for one in asked {
         let epoch = cluster.leader(&one.topic, one.partition).map(|(_, epoch)| epoch);
+        // Such a jump is a cut-over or a forced recovery, which may have replaced records (KIP-320).
+        let has_jumped =
+            epoch.is_some_and(|it| it.0.saturating_sub(one.last_epoch.0) > EPOCH_GAP / 2);
         let partition = FetchPartition {
+            last_fetched_epoch: if has_jumped { one.last_epoch } else { LeaderEpoch::NONE },
             partition: PartitionIndex(one.partition),
             current_leader_epoch: epoch.unwrap_or(LeaderEpoch::NONE),
             fetch_offset: one.offset,
@@ -172,12 +180,15 @@ fn fetched(one: &Asked, data: PartitionData, isolation: Isolation) -> Result<Fet
     };
     let records = data.records.unwrap_or_default();
     // Where to go on is in the headers; the records are unpacked when they are wanted.
-    let mut next_offset = None;
+    let (mut next_offset, mut last_epoch) = (None, LeaderEpoch::NONE);
     let mut iter = BatchIter::new(&records);
     let mut cut = false;
     for batch in &mut iter {
         match batch {
-            Ok((header, _)) => next_offset = Some(header.next_offset().max(one.offset)),
+            Ok((header, _)) => {
+                (next_offset, last_epoch) =
+                    (Some(header.next_offset().max(one.offset)), header.leader_epoch)
+            }
             // Brokers may cut the last batch short.
             Err(BatchError::Truncated { .. }) if next_offset.is_some() => cut = true,
             Err(cause) => {
@@ -194,6 +205,8 @@ fn fetched(one: &Asked, data: PartitionData, isolation: Isolation) -> Result<Fet
         topic: one.topic.clone(),
         partition: one.partition,
         next_offset,
+        last_epoch,
+        fork: Some(data.diverging_epoch.end_offset).filter(|it| *it >= Offset::ZERO),
         end,
         bytes: rest.len(),
         rest,

@@ -239,6 +239,7 @@ pub(super) struct Asked {
     topic_id: TopicId,
     partition: i32,
     offset: Offset,
+    last_epoch: LeaderEpoch,
 }
 
 impl Consumer {
@@ -482,6 +483,7 @@ impl Consumer {
                 topic_id: info.id,
                 partition: *partition,
                 offset: position.fetch_from,
+                last_epoch: position.fetched_epoch,
             });
         }
         for (node, asked) in by_leader {
@@ -581,11 +583,20 @@ impl Consumer {
                 continue;
             }
             match part.outcome {
+                Ok(fetch::Fetched { fork: Some(fork), .. }) => {
+                    purlin_base::warn!(
+                        "{}-{} has other records from offset {fork} on; reading goes on there",
+                        key.0,
+                        key.1
+                    );
+                    let offset = fork.min(position.handed_out);
+                    self.seek(&key.0, key.1, offset);
+                }
                 Ok(fetched) => {
                     position.fine(fetched.end);
                     if let Some(next) = fetched.next_offset {
                         position.served = Some(Instant::now());
-                        position.fetch_from = next;
+                        (position.fetch_from, position.fetched_epoch) = (next, fetched.last_epoch);
                         self.ready_bytes += fetched.bytes;
                         self.ready.push_back(fetched);
                     }

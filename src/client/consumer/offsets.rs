@@ -171,7 +171,13 @@ impl Lookup<'_> {
         let offset = starts.get(&partition).copied().ok_or_else(unavailable)?;
         let topic_id = cluster.topic(topic).ok_or_else(unavailable)?.id;
         let (node, _) = cluster.leader(topic, partition).ok_or_else(unavailable)?;
-        let asked = [Asked { topic: Arc::from(topic), topic_id, partition, offset }];
+        let asked = [Asked {
+            topic: Arc::from(topic),
+            topic_id,
+            partition,
+            offset,
+            last_epoch: LeaderEpoch::NONE,
+        }];
         let options = ConsumerOptions {
             isolation,
             partition_bytes_max: 1,

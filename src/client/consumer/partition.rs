@@ -16,6 +16,8 @@ pub(super) struct Position {
     pub(super) leader_epoch: LeaderEpoch,
     /// Offset of the next fetch.
     pub(super) fetch_from: Offset,
+    /// The epoch of the batch before `fetch_from`, if this consumer fetched it.
+    pub(super) fetched_epoch: LeaderEpoch,
     /// Nothing at or after this is wanted.
     pub(super) stop_at: Option<Offset>,
     /// What the last fetch told of the end.
@@ -35,6 +37,7 @@ impl Position {
             handed_out: offset,
             leader_epoch: LeaderEpoch::NONE,
             fetch_from: offset,
+            fetched_epoch: LeaderEpoch::NONE,
             stop_at: None,
             end_known: None,
             fetching: false,
