@@ -42,6 +42,10 @@ impl Topics for ImageTopics<'_> {
         self.0.state().metadata_version().supports(feature)
     }
 
+    fn is_promoted(&self, topic: TopicId) -> bool {
+        self.0.state().mirrors().link(topic).is_some_and(|it| it.is_promoted)
+    }
+
     fn is_single_node(&self) -> bool {
         self.0.state().broker_count() <= 1
     }

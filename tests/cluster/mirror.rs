@@ -213,9 +213,10 @@ fn s19_schemas_keep_their_ids() {
     Pair::new(source.node.bootstrap(), target.node.bootstrap(), "t").run(&format!(r#"{register}
         a topic create t -p 1; register a one; mirror; soon says one b schema list; fails . register b local; register b one
         register a two; echo '{{"two":2}}' | a produce t -q --schema two; m promote
-        is '{{two:2}}' values b --decode; register b local"#));
-    Pair::new(source.node.bootstrap(), other.node.bootstrap(), "t").run(&format!(r#"{register}
-        register b local; echo schema.registry.url={} >login
+        is '{{two:2}}' values b --decode; register b local
+        register a late; fails 'ids conflict' m failback"#));
+    Pair::new(source.node.bootstrap(), other.node.bootstrap(), "u").run(&format!(r#"{register}
+        a topic create u -p 1; register b local; echo schema.registry.url={} >login
         says 'ids conflict' mirror --from-config login; fails 'ids conflict' m promote; m update --without-schemas; m promote"#, source.url()));
 }
 
@@ -230,7 +231,7 @@ fn s20_failback_saves_the_tail_and_copies_the_difference() {
         put a a1 a2 a3 a4; T=t-keys put a k:2; a group seek g -t t --to 6"#);
     first.node(3).kill_nine();
     pair.run(r#"
-        says 'saved 5 records' m failback --save tail; fails 'no mirror' m describe; soon a mirror verify t
+        says 'saved 6 records' m failback --save tail; fails 'no mirror' m describe; soon a mirror verify t
         abort a x; put b b2; soon is '0 b1 b2' values a; T=t-keys is k=1 state a; soon is 1 position a g"#);
     let fetched = |node: &Node| {
         crate::common::cluster::metric(
@@ -332,4 +333,71 @@ fn the_standby_drill_runs_as_written() {
     let page = include_str!("../../docs/operating/MIRRORS.md");
     let script: String = page.split("```").filter_map(|it| it.strip_prefix("sh\n")).collect();
     pair.run(&format!("MAIN=$A STANDBY=$B T=drill\n{script}\nsoon is 'before during after' values b; is 'before during after' values a"));
+}
+
+#[test]
+fn failback_saves_a_transaction_that_only_the_old_source_committed() {
+    let (pair, _nodes) = single_nodes();
+    pair.run(r#"
+        a topic create t -p 1; mirror
+        (echo paid; soon test -e end) | a produce t -q --transactional-id x &
+        soon says paid values b --read-uncommitted; m failover; touch end; wait $!; soon is paid values a
+        a topic create t-late; says "t-late.*no copy" m failback --save tail; b cluster restore tail -t t --as saved; T=saved is paid values b"#);
+}
+
+#[test]
+fn failback_skips_no_record_for_running_consumers() {
+    let (pair, _nodes) = single_nodes();
+    pair.run(r#"
+        a topic create t -p 1; put a 0; mirror; same; m failover; put a a1 a2; put b b1 b2 b3
+        purlin consume t --from-beginning -q -b $A >alone &
+        purlin consume t --from-beginning -q -b $A -g g >member &
+        soon grep a2 alone; soon grep a2 member; fails "group 'g' still reads" m failback; kill $!; wait $! || true
+        m failback; soon is '0 a1 a2 b1 b2 b3' cat alone; is 'b1 b2 b3' a consume t -g g -eq"#);
+}
+
+#[test]
+fn failback_saves_all_of_a_source_that_was_rolled_back() {
+    let (pair, [mut source, _target]) = single_nodes();
+    let data = source.data().display().to_string();
+    pair.run("a topic create t -p 1; put a 0");
+    for (offline, online) in [
+        (format!("cp -a {data} copy"), "put a 1 2 3; mirror; same; m failover"),
+        (format!("rm -r {data}; mv copy {data}"), "put a n1 n2"),
+    ] {
+        source.terminate();
+        pair.run(&offline);
+        source.restart();
+        pair.run(online);
+    }
+    pair.run("says 'saved 3 records' m failback; a mirror verify t; is '0 1 2 3' values a");
+}
+
+#[test]
+fn revocations_follow_a_failback_but_not_a_moved_topic() {
+    let nodes = [(); 2].map(|()| {
+        node(&["--set=authorizer.class.name=standard", "--set=super.users=User:ANONYMOUS"])
+    });
+    Pair::new(nodes[0].bootstrap(), nodes[1].bootstrap(), "t").run(r#"
+        lacks() { listed=$("${@:2}") && [[ $listed != *$1* ]]; }
+        echo long-password >password; a user create bob --password-file password
+        for topic in t t2; do a topic create $topic; for user in bob alice; do a acl add --user $user-$topic --topic $topic --operation read; done; done
+        mirror; m promote -t t2
+        for topic in t2 t; do a acl remove --user alice-$topic --topic $topic --operation read; done
+        soon lacks 'alice-t ' b acl list; says alice-t2 b acl list
+        m failover; b user delete bob; m failback; b acl remove --user bob-t --topic t --operation read
+        soon lacks bob a user list; soon lacks 'bob-t ' a acl list"#);
+}
+
+#[test]
+fn a_topic_moves_once_and_stays_moved() {
+    let ((pair, _nodes), third) = (single_nodes(), node(&[]));
+    pair.run(&format!(r#"
+        a topic create t -p 1; put a 0 1; mirror; B={0} mirror
+        m pause; a topic alter t -p 2; fails 'has 2 partitions' m verify; m resume
+        b topic create west -p 1; echo x | b produce west -q; purlin consume west -g g --from-beginning -q >member &
+        soon grep x member; a group seek g -t t:0 --to 2
+        m promote -t t; says '^2$' position b g; B={0} fails 'already moved' m promote
+        b topic delete t; m verify; fails 'not exist' b topic describe t; fails 'has moved it' put a no; says read-only a mirror list
+        a topic create t2; m verify; a mirror create t --from $B -t west; m failover; fails 'already exists' m failback"#, third.bootstrap()));
 }

@@ -82,6 +82,7 @@ pub(super) async fn run(args: Args, is_planned: bool) -> Result<(), Failure> {
     let (mirror, name) = (args.mirror.open_to_change().await?, &args.mirror.name);
     let before = chosen(&mirror, &args.topics).await?;
     let topics = counted(before.topics.len(), "topic");
+    before.problems.iter().for_each(|it| warn(&printable(it)));
     args.confirm.ask(&match is_planned {
 true => format!("Stop copying {topics} of mirror {name}, and accept writes here?"),
 false => format!("Fail over {topics} of mirror {name}? What the source got in the last {} s may be missing.", before.lag.lag_seconds),
@@ -103,7 +104,6 @@ false => format!("Fail over {topics} of mirror {name}? What the source got in th
             text.extend(row.aborted.iter().map(|at| {
                 format!("aborted the open transaction of {label} that began at offset {at}\n")
             }));
-            row.problem.iter().for_each(|it| warn(&format!("{label}: {}", printable(it))));
         }
     }
     let unfenced: String = after

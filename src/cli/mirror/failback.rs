@@ -5,14 +5,15 @@ use crate::backup::{self, BackupOptions, Meter, Session, Store, TopicFilter};
 use crate::bucket::{ConnectOptions, Location};
 use crate::cli::cluster::backup::{location, with_progress};
 use crate::cli::confirm::Confirm;
-use crate::cli::failure::Failure;
+use crate::cli::failure::{Failure, warn};
 use crate::cli::output::printable;
 use crate::cli::text::counted;
-use crate::client::{Address, Cluster, ClusterOptions, Security};
-use crate::mirror::api::{Command, Description, Settings, State};
+use crate::client::admin::SHARE;
+use crate::client::{Address, Admin, Cluster, ClusterOptions, Security};
+use crate::mirror::api::{self, Command, Description, Settings, State, TopicRow};
 use crate::types::{Offset, TopicId};
 use serde::Serialize;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
 #[derive(Debug, clap::Args)]
@@ -83,10 +84,15 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
         ));
     }
     let old = Mirror { cluster, name };
-    let is_done = old
-        .find()
-        .await?
-        .is_some_and(|it| Some(it.source_cluster) == new.cluster.snapshot().cluster_id);
+    let is_ours = |topic: &str| mirror.topics.iter().any(|it| it.topic == topic);
+    let is_done = old.find().await?.is_some_and(|it| {
+        !it.state.is_open()
+            && Some(it.source_cluster) == new.cluster.snapshot().cluster_id
+            && it.topics.iter().any(|it| is_ours(&it.topic))
+    });
+    if !is_done {
+        check_unused(&old, &mirror).await?;
+    }
     args.confirm.ask(&format!(
         "Make {} of {from} read-only, and move the records that only it has into a backup?",
         counted(mirror.topics.len(), "topic")
@@ -125,6 +131,77 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
     .await
 }
 
+/// A client that ignores leader epochs would skip the records that replace those it has read.
+async fn check_unused(old: &Mirror<'_>, mirror: &Description) -> Result<(), Failure> {
+    let (admin, ours) = (
+        Admin::new(old.cluster.clone()),
+        BTreeSet::from_iter(mirror.topics.iter().map(|it| &it.topic)),
+    );
+    for listed in
+        admin.list_groups().await?.iter().filter(|it| it.state.as_deref() != Some("Empty"))
+    {
+        let group = match listed.kind.as_deref() {
+            Some(SHARE) => admin.describe_share_group(&listed.group).await?,
+            _ => admin.describe_group(&listed.group).await?,
+        };
+        if let Some((topic, _)) =
+            group.members.iter().flat_map(|it| &it.partitions).find(|it| ours.contains(&it.0))
+        {
+            return Err(Failure::new(
+                printable(&format!(
+                    "group '{}' still reads '{topic}' at the old source",
+                    group.group
+                )),
+                "stop or move its members; nothing was changed",
+            ));
+        }
+    }
+    let selection = Settings { patterns: mirror.patterns.clone(), ..Settings::default() };
+    for topic in admin
+        .all_topics()
+        .await?
+        .topics
+        .values()
+        .filter(|it| !it.internal && selection.selects(&it.name) && !ours.contains(&it.name))
+    {
+        warn(&printable(&format!(
+            "topic '{}' of the old source has no copy here, and stays as it is",
+            topic.name
+        )));
+    }
+    Ok(())
+}
+
+/// Lowers `forks` to 0 where the old source was rolled back below them. Returns where the backup of
+/// each partition begins.
+async fn starts_of(
+    topic: &TopicRow,
+    forks: &mut [Offset],
+    ends: &[Offset],
+    [old, new]: [&Mirror<'_>; 2],
+) -> Result<Vec<Offset>, Failure> {
+    let mut starts = vec![Offset::ZERO; ends.len()];
+    for (((row, fork), end), start) in topic.partitions.iter().zip(forks).zip(ends).zip(&mut starts)
+    {
+        let common = (*fork).min(*end);
+        if common > Offset::ZERO
+            && !api::share_history(
+                [&old.cluster, &new.cluster],
+                &topic.topic,
+                row.partition,
+                common,
+            )
+            .await
+            .map_err(Failure::plain)?
+        {
+            *fork = Offset::ZERO;
+        }
+        // The old source may have committed what the failover aborted.
+        *start = row.aborted.iter().copied().filter(|_| *end > *fork).fold(*fork, Ord::min);
+    }
+    Ok(starts)
+}
+
 async fn turn(
     args: &Args,
     mirror: &Description,
@@ -151,36 +228,39 @@ async fn turn(
         }
         let offsets: Vec<Offset> =
             topic.partitions.iter().map(|it| it.fork.unwrap_or_default()).collect();
-        forks.extend(TopicId::parse(&topic.source_topic_id).map(|id| (id, offsets.clone())));
-        starts.insert(topic.topic.clone(), offsets);
+        forks.push((TopicId::parse(&topic.source_topic_id).unwrap_or(TopicId::ZERO), offsets));
     }
-    let command = |dry_run| Command::Failback {
+    let command = |forks, dry_run| Command::Failback {
         settings: settings.clone(),
         cluster: cluster.clone(),
-        forks: forks.clone(),
+        forks,
         dry_run,
     };
     meter.begin("checking", 0);
-    old.change::<Vec<String>>(command(true)).await.map_err(|failure| match failure {
-        Failure::Failed { cause, next: None } => Failure::new(
-            format!("the old source cannot mirror this cluster: {cause}"),
-            "check --to and --to-config",
-        ),
-        other => other,
-    })?;
+    old.change::<Vec<String>>(command(forks.clone(), true)).await.map_err(
+        |failure| match failure {
+            Failure::Failed { cause, next: None } => Failure::new(
+                format!("the old source cannot mirror this cluster: {cause}"),
+                "fix that; --to and --to-config say how it reaches this cluster",
+            ),
+            other => other,
+        },
+    )?;
 
-    let mut ends: BTreeMap<String, Vec<Offset>> = old
+    let ends: BTreeMap<String, Vec<Offset>> = old
         .change(Command::Move {
             topics: forks.iter().map(|it| it.0).collect(),
             to: Some(cluster.clone()),
         })
         .await?;
-    ends.retain(|topic, ends| {
-        ends.iter().enumerate().any(|(index, end)| {
-            *end > starts.get(topic).and_then(|it| it.get(index).copied()).unwrap_or_default()
-        })
-    });
-    if !ends.is_empty() {
+    for (topic, (_, forks)) in mirror.topics.iter().zip(&mut forks) {
+        let Some(ends) = ends.get(&topic.topic) else { continue };
+        let from = starts_of(topic, forks, ends, [old, new]).await?;
+        if from.iter().zip(ends).any(|(start, end)| start < end) {
+            starts.insert(topic.topic.clone(), from);
+        }
+    }
+    if !starts.is_empty() {
         let default = || {
             Location::parse(
                 format!("failback-{}-{}", mirror.name, mirror.source_cluster.replace('/', "_"))
@@ -190,7 +270,7 @@ async fn turn(
         };
         let place = args.save.clone().map_or_else(default, Ok)?;
         let topics =
-            TopicFilter(ends.keys().filter_map(|it| glob::Pattern::new(it).ok()).collect());
+            TopicFilter(starts.keys().filter_map(|it| glob::Pattern::new(it).ok()).collect());
         let options = BackupOptions {
             full: true,
             keep: None,
@@ -220,6 +300,6 @@ async fn turn(
         );
     }
     meter.begin("truncating", 0);
-    outcome.copied_afresh = old.change(command(false)).await?;
+    outcome.copied_afresh = old.change(command(forks, false)).await?;
     Ok(())
 }

@@ -5,7 +5,7 @@ use crate::cli::failure::{Failure, warn};
 use crate::cli::output::{printable, table};
 use crate::cli::progress::StatusLine;
 use crate::cli::text::{bytes_for_people, counted};
-use crate::mirror::api::{Command, Description, Report, State, Verification};
+use crate::mirror::api::{Command, Description, Lineage, Report, State, Verification};
 use serde_json::json;
 
 #[derive(Debug, clap::Args)]
@@ -28,8 +28,18 @@ fn listed(title: &str, items: &[String]) -> String {
 }
 
 pub(super) async fn list(args: Common) -> Result<(), Failure> {
-    let all: Vec<Description> =
-        Mirror { cluster: args.connect.cluster().await?, name: "" }.query(|| Command::List).await?;
+    let any = Mirror { cluster: args.connect.cluster().await?, name: "" };
+    let all: Vec<Description> = any.query(|| Command::List).await?;
+    let moved = any
+        .query::<Vec<Lineage>>(|| Command::Lineages)
+        .await?
+        .into_iter()
+        .filter_map(|it| it.moved);
+    for (name, cluster) in std::collections::BTreeSet::from_iter(moved) {
+        warn(&printable(&format!(
+            "topics here are read-only, because mirror {name} has moved them to cluster {cluster}"
+        )));
+    }
     let row = |it: &Description| {
         let mut row = json!(it);
         (row["topics"], row["problems"]) = (json!(it.topics.len()), json!(it.problems.len()));
@@ -153,12 +163,18 @@ false => format!("created mirror {name}: {counts}{size}\n{left}\nfollow it with:
 
 pub(super) async fn verify(args: Named) -> Result<(), Failure> {
     let (mirror, id) = (args.open().await?, crate::env::rng::positive_i32());
+    let mut missing: std::collections::BTreeMap<String, usize> =
+        mirror.query(|| Command::Expected).await?;
     let left_out: Vec<String> = mirror.query(|| Command::Sync).await?;
     left_out.iter().for_each(|it| warn(&printable(it)));
-    let (total, line) = (
-        mirror.describe().await?.topics.iter().map(|it| it.partition_count).sum::<usize>(),
-        StatusLine::new(),
-    );
+    let topics = mirror.describe().await?.topics;
+    missing.retain(|name, count| {
+        !topics
+            .binary_search_by(|it| it.topic.cmp(name))
+            .is_ok_and(|at| topics[at].partition_count >= *count)
+    });
+    let (total, line) =
+        (topics.iter().map(|it| it.partition_count).sum::<usize>(), StatusLine::new());
     let outcome = loop {
         match mirror.query::<Verification>(|| Command::Verify(id)).await {
             Ok(it) if !it.is_done => line
@@ -168,7 +184,10 @@ pub(super) async fn verify(args: Named) -> Result<(), Failure> {
         tokio::time::sleep(POLL).await;
     };
     line.finish();
-    let Verification { partitions, records, differences, .. } = outcome?;
+    let Verification { partitions, records, mut differences, .. } = outcome?;
+    differences.extend(missing.iter().map(|(name, count)| {
+        format!("{name}: the source has {}, and the copy fewer", counted(*count, "partition"))
+    }));
     if differences.is_empty() && partitions < total {
         return Err(Failure::new("leaders changed during the comparison", "run it again"));
     }

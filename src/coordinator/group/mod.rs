@@ -27,6 +27,7 @@ mod api;
 mod classic;
 mod config;
 mod consumer;
+mod handover;
 mod manage;
 mod offsets;
 pub mod record;
@@ -66,6 +67,7 @@ pub struct Groups {
     groups: BTreeMap<Str, Group>,
     offsets: Offsets,
     timers: Timers,
+    handovers: handover::Handovers,
     /// What the members of all groups bring along; for classic ones, also what they are assigned.
     members_bytes: usize,
 }
@@ -100,6 +102,7 @@ impl Groups {
             groups: BTreeMap::new(),
             offsets: Offsets::default(),
             timers: Timers::default(),
+            handovers: handover::Handovers::default(),
             members_bytes: 0,
         }
     }
@@ -170,8 +173,18 @@ impl Groups {
     ) -> Effects {
         let mut step = Step::new(now, topics);
         step.viewer = viewer;
-        let Call { ticket, caller, request } = call;
+        let Call { ticket, caller, mut request } = call;
+        let origin = |name: &Str| {
+            let is_empty = match self.groups.get(name)? {
+                Group::Classic(group) => group.is_empty(),
+                Group::Consumer(group) => group.is_empty(),
+                Group::Share(_) => false,
+            };
+            is_empty.then(|| self.offsets.origin(name, topics))
+        };
+        let early = self.handovers.intercept(now.monotonic_ms, &mut request, origin);
         let response = match request {
+            _ if early.is_some() => early,
             Request::JoinGroup(request) => self.join_group(&mut step, ticket, &caller, request),
             Request::SyncGroup(request) => self.sync_group(&mut step, ticket, &caller, request),
             Request::Heartbeat(request) => Some(self.heartbeat(&mut step, &caller, &request)),

@@ -50,6 +50,10 @@ pub trait Topics {
     fn supports(&self, _: crate::types::version::Feature) -> bool {
         true
     }
+    #[doc(hidden)]
+    fn is_promoted(&self, _: TopicId) -> bool {
+        false
+    }
     /// Whether the cluster has one node.
     fn is_single_node(&self) -> bool {
         false

@@ -123,7 +123,7 @@ pub fn check_mode(mode: Mode, subject: &str, has_id: bool) -> Result<(), Error> 
     check_writable(mode, subject)?;
     match (mode == Mode::Import, has_id) {
         (true, false) => not_permitted(format!(
-            "Subject '{subject}' is in IMPORT mode; give an id, or set the mode to READWRITE."
+            "Subject '{subject}' is in IMPORT mode; give an id, or set the mode to READWRITE. A mirror keeps IMPORT until its cut-over."
         )),
         (false, true) => not_permitted(format!(
             "Subject '{subject}' is not in IMPORT mode; leave the id out, or set that mode."

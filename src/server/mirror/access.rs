@@ -4,7 +4,7 @@ use super::source::{Source, Topics, is_denied};
 use super::{Result, Task};
 use crate::backup::copying::or_empty;
 use crate::limits::mirror::ROWS_MAX;
-use crate::metadata::state::mirror::Step;
+use crate::metadata::state::mirror::{Phase, Step};
 use crate::security::access::{
     Acl, AclFilter, Change, DecoyKey, Operation, PatternType, Permission, Principal, ResourceType,
     WILDCARD,
@@ -58,19 +58,33 @@ pub(super) async fn copy(task: &Task, source: &Source, topics: &Topics) -> Resul
     match acls {
         Ok(acls) => {
             let all = BTreeSet::from_iter(acls);
+            // Their team has moved, and may clean up or fence the source.
+            let opened: BTreeSet<_> = image
+                .state()
+                .mirrored(&task.name)
+                .filter(|it| matches!(it.1.phase, Phase::Ending | Phase::Open))
+                .map(|it| it.0.name.as_str())
+                .collect();
+            let follows = |acl: &&Acl| {
+                acl.resource_type != ResourceType::Topic
+                    || opened.range(acl.name.as_str()..).next().is_none_or(|topic| {
+                        match acl.pattern_type {
+                            PatternType::Literal => *topic != acl.name,
+                            PatternType::Prefixed => !topic.starts_with(&acl.name),
+                        }
+                    })
+            };
             // Denials first, because a long list takes several entries.
             let mut added: Vec<_> = all
                 .iter()
+                .filter(follows)
                 .filter(|it| !rules.acls().contains(it) && is_copied(it, source, topics))
                 .cloned()
                 .collect();
             added.sort_by_key(|it| it.permission == Permission::Allow);
-            changes.extend(
-                added
-                    .into_iter()
-                    .map(Change::AddAcl)
-                    .chain(mirror.acls.difference(&all).cloned().map(Change::RemoveAcl)),
-            );
+            changes.extend(added.into_iter().map(Change::AddAcl).chain(
+                mirror.acls.difference(&all).filter(follows).cloned().map(Change::RemoveAcl),
+            ));
         }
         Err(error) if is_denied(&error) => denied.push(
             "ACLs are not copied: the mirror's user needs Describe on the source cluster"
@@ -89,8 +103,12 @@ pub(super) async fn copy(task: &Task, source: &Source, topics: &Topics) -> Resul
                 task.node.host.config.access_policy(),
                 BTreeSet::from_iter(rules.credentials().map(|it| it.0)),
             );
+            let is_super =
+                |user: &str| policy.is_enabled() && !policy.restricts(&Principal::user(user));
             let gone = rules.credentials().filter(|(user, by, _)| {
-                mirror.users.contains(*user) && !theirs.contains_key(&(user.to_string(), *by))
+                !is_super(user)
+                    && mirror.users.contains(*user)
+                    && !theirs.contains_key(&(user.to_string(), *by))
             });
             let gone: Vec<_> =
                 gone.map(|(user, mechanism, _)| (user.to_owned(), mechanism)).collect();
@@ -100,8 +118,8 @@ pub(super) async fn copy(task: &Task, source: &Source, topics: &Topics) -> Resul
                     .map(|(user, mechanism)| Change::RemoveCredential { user, mechanism }),
             );
             for ((user, mechanism), stored) in theirs {
-                let is_own = (known.contains(&*user) && !mirror.users.contains(&user))
-                    || (policy.is_enabled() && !policy.restricts(&Principal::user(&user)));
+                let is_own =
+                    (known.contains(&*user) && !mirror.users.contains(&user)) || is_super(&user);
                 // A removal gives up the user, and its other credential claims it again.
                 let is_due = rules.credential(&user, mechanism) != stored.as_ref()
                     || gone.iter().any(|it| it.0 == user);

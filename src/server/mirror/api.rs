@@ -2,9 +2,12 @@
 
 pub use crate::metadata::state::mirror::{Login, Settings};
 
+use super::batches;
+use super::source::Source;
 use crate::client::Cluster;
 use crate::client::Error;
 use crate::limits::mirror::COMMAND_TIMEOUT;
+use crate::partition::Isolation;
 use crate::protocol::ErrorCode;
 use crate::protocol::messages::describe_cluster::DescribeClusterRequest;
 use crate::types::restore::MIRROR_TAG;
@@ -13,6 +16,7 @@ use bytes::Bytes;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -31,6 +35,10 @@ pub enum Command {
     Describe,
     /// The [`Lineage`] of each topic that has one.
     Lineages,
+    /// The ACLs and users that the mirror has added.
+    Access,
+    /// The number of partitions of each topic that the mirror should have now.
+    Expected,
     /// A [`Report`].
     Create {
         settings: Settings,
@@ -231,4 +239,36 @@ async fn exchange(cluster: &Cluster, asked: Request) -> Result<Bytes, Error> {
         )
         .await?;
     Ok(response.unknown_tagged_fields.get(MIRROR_TAG).cloned().unwrap_or_default())
+}
+
+/// Whether both clusters have the same records in the batch that ends a partition at `end`, as far as
+/// they still have them.
+pub async fn share_history(
+    clusters: [&Arc<Cluster>; 2],
+    topic: &str,
+    index: i32,
+    end: Offset,
+) -> Result<bool, String> {
+    let read = async |cluster: &Arc<Cluster>| -> super::Result<_> {
+        let source = Source::over(Arc::clone(cluster), &Settings::default())?;
+        let row = source
+            .read(
+                &*cluster.require_topic(topic).await?,
+                index,
+                end.plus(-1),
+                2,
+                Isolation::ReadUncommitted,
+            )
+            .await?;
+        Ok(batches::first(&row.records.unwrap_or_default())?
+            .map(|it| batches::digests(&it.1))
+            .transpose()?
+            .unwrap_or_default())
+    };
+    let (one, other) = Box::pin(futures::future::try_join(read(clusters[0]), read(clusters[1])))
+        .await
+        .map_err(|error| error.0)?;
+    Ok(one.iter().filter(|it| it.offset < end).all(|it| {
+        other.binary_search_by_key(&it.offset, |it| it.offset).map_or(true, |at| other[at] == *it)
+    }))
 }

@@ -52,9 +52,12 @@ async fn authorised(
         "the request is too large, or needs a later release".to_owned(),
     ))?;
     let (operation, change) = match &command {
-        Command::List | Command::Describe | Command::Lineages => (Operation::Describe, None),
+        Command::List | Command::Describe | Command::Access | Command::Lineages => {
+            (Operation::Describe, None)
+        }
         Command::Sync
         | Command::Verify(_)
+        | Command::Expected
         | Command::Create { dry_run: true, .. }
         | Command::Failback { dry_run: true, .. } => (Operation::Alter, None),
         Command::Create { .. } => (Operation::Alter, Some("CreateMirror")),
@@ -133,6 +136,8 @@ async fn run(task: &Task, command: Command, changes: bool) -> Result<Value> {
                 .await?
             ));
         }
+        Command::Access => return task.mirror(&image).map(|it| json!((&it.acls, &it.users))),
+        Command::Expected => return expected(task, task.mirror(&image)?).await,
         Command::Verify(id) => return Ok(json!(verify::poll_all(task, id).await?)),
         Command::Create { settings, dry_run } => {
             return with_source(task, settings, async move |task, source| {
@@ -200,6 +205,19 @@ fn check(settings: &Settings) -> Result<()> {
     settings.patterns.iter().try_for_each(|it| Ok(glob::Pattern::new(it).map(drop)?))
 }
 
+async fn expected(task: &Task, mirror: &Mirror) -> Result<Value> {
+    let (id, is_open) = (mirror.source.clone(), mirror.intake != Intake::Closed);
+    with_source(task, mirror.settings.clone(), async move |task, source| {
+        let topics = Box::pin(Survey::take(task, &source.expecting(&id)?)).await?.selected;
+        Ok(topics
+            .into_iter()
+            .filter(|_| is_open)
+            .map(|(name, it)| (name, it.partitions.len()))
+            .collect())
+    })
+    .await
+}
+
 async fn admit(task: &Task, source: &Source) -> Result<Survey> {
     let (name, image) = (&task.name, task.node.image());
     if name.len() > NAME_BYTES_MAX || crate::types::TopicName::new(name).is_err() {
@@ -225,12 +243,12 @@ async fn admit(task: &Task, source: &Source) -> Result<Survey> {
     }
 }
 
-async fn add(task: &Task, source: &Source, returns: Vec<Return>) -> Result<()> {
+async fn add(task: &Task, source: &Source, returns: Vec<Return>, inherited: Mirror) -> Result<()> {
     let mirror = Mirror {
         settings: source.settings.clone(),
         source: source.id.clone(),
         created_at: task.now(),
-        ..Mirror::default()
+        ..inherited
     };
     task.commit(Step::Create(Box::new(mirror), returns)).await?;
     if task.mirror(&task.node.image())?.settings == source.settings {
@@ -243,7 +261,7 @@ async fn add(task: &Task, source: &Source, returns: Vec<Return>) -> Result<()> {
 async fn create(task: &Task, source: &Source, dry_run: bool) -> Result<Report> {
     let report = Box::pin(report::write(task, source, &admit(task, source).await?)).await?;
     if !dry_run {
-        add(task, source, Vec::new()).await?;
+        add(task, source, Vec::new(), Mirror::default()).await?;
     }
     Ok(report)
 }
@@ -324,7 +342,16 @@ async fn move_away(
     if task.name.len().max(to.as_ref().map_or(0, String::len)) > NAME_BYTES_MAX {
         return fail("the name is too long");
     }
-    task.commit(Step::Move(ids.clone(), to)).await?;
+    task.commit(Step::Move(ids.clone(), to.clone())).await?;
+    let image = task.node.image();
+    for topic in ids.iter().filter_map(|id| image.topic_by_id(*id)) {
+        if let Some((_, cluster)) =
+            image.state().mirrors().link(topic.id).and_then(|it| it.moved.as_ref())
+            && to.as_ref().is_some_and(|to| to != cluster)
+        {
+            return fail(format!("topic '{}' has already moved to cluster {cluster}", topic.name));
+        }
+    }
     settled_ends(task, &ids).await
 }
 
@@ -366,6 +393,9 @@ async fn fail_back(
     dry_run: bool,
 ) -> Result<Vec<String>> {
     let (survey, listed) = (admit(task, source).await?, source.topics(None).await?);
+    // With conflicting ids, the records that come back would be decoded wrongly.
+    super::schemas::plan(task, source).await?;
+    let (acls, users) = source.ask(&task.name, Command::Access).await?.unwrap_or_default();
     let ends = if dry_run {
         BTreeMap::new()
     } else {
@@ -407,7 +437,7 @@ async fn fail_back(
     if !dry_run {
         topics::propose(task, state::Command::DeleteTopics(DeleteTopics { topics: deleted }))
             .await?;
-        add(task, source, returns).await?;
+        add(task, source, returns, Mirror { acls, users, ..Mirror::default() }).await?;
     }
     Ok(afresh)
 }

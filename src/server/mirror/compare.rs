@@ -70,7 +70,13 @@ impl Log<'_> {
                     })
                     .await?;
                 let row = source
-                    .read(topic, index, ends.into_values().next().unwrap_or_default(), 1)
+                    .read(
+                        topic,
+                        index,
+                        ends.into_values().next().unwrap_or_default(),
+                        1,
+                        Isolation::ReadCommitted,
+                    )
                     .await?;
                 super::source::check(row.error_code, "reading the source")?;
                 Ok(Bounds {
@@ -92,7 +98,8 @@ impl Log<'_> {
                 logs::read(partition, offset, BYTES, Isolation::ReadCommitted).await
             }
             Self::Source(source, topic, index) => {
-                let row = source.read(topic, index, offset, BYTES).await?;
+                let row =
+                    source.read(topic, index, offset, BYTES, Isolation::ReadCommitted).await?;
                 Ok((
                     row.records.unwrap_or_default(),
                     row.aborted_transactions.map(|all| {

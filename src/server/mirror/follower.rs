@@ -308,3 +308,88 @@ impl Follower {
         self.known.is_doubted &= doubt != self.last_gap;
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::env::rng::Seeded;
+    use crate::protocol::records::{BatchBuilder, BatchIter, Compression};
+
+    const NOW: TimestampMs = TimestampMs(1_000);
+
+    fn end_of(log: &[Bytes]) -> Offset {
+        log.last().map_or(Offset::ZERO, |it| BatchHeader::parse(it).unwrap().next_offset())
+    }
+
+    fn from(log: &[Bytes], offset: Offset) -> Bytes {
+        log[log.partition_point(|it| BatchHeader::parse(it).unwrap().next_offset() <= offset)..]
+            .concat()
+            .into()
+    }
+
+    fn write(log: &mut Vec<Bytes>, chance: &mut Seeded) {
+        let mut batch = BatchBuilder::new(Compression::None);
+        batch.set_position(end_of(log), LeaderEpoch::ZERO);
+        for _ in 0..=chance.below(3) {
+            batch.append(NOW, None, Some(&chance.next_u64().to_be_bytes()), &[]);
+        }
+        log.push(batch.build());
+    }
+
+    fn take_over(known: &Checkpoint, copy: &[Bytes]) -> Follower {
+        Follower::new(
+            known.clone(),
+            Offset::ZERO,
+            Rewriter::continuing(end_of(copy), Default::default()),
+            None,
+            NOW,
+        )
+    }
+
+    /// The source uses one epoch throughout, so only the overlap can show that it was rolled back.
+    #[test]
+    fn a_copy_never_continues_another_history() {
+        let mut stops = 0;
+        for seed in 0..500 {
+            let (mut chance, mut source, mut copy, mut saved) =
+                (Seeded::new(seed), Vec::new(), Vec::new(), Checkpoint::default());
+            let mut follower = take_over(&saved, &copy);
+            for _ in 0..200 {
+                let Some((offset, _)) = follower.wanted() else {
+                    assert!(!source.starts_with(&copy), "seed {seed}: stopped without a cause");
+                    stops += 1;
+                    break;
+                };
+                match chance.below(100) {
+                    0 => {
+                        source.truncate(source.len().saturating_sub(3));
+                        (0..chance.below(6)).for_each(|_| write(&mut source, &mut chance));
+                        follower.interrupt();
+                    }
+                    1..5 => saved = follower.checkpoint().clone(),
+                    5..10 => follower = take_over(&saved, &copy),
+                    10..40 => write(&mut source, &mut chance),
+                    _ if offset > end_of(&source) => {
+                        assert_eq!(follower.out_of_range(Offset::ZERO, NOW), Effect::None)
+                    }
+                    _ => {
+                        let mut batches = from(&source, offset);
+                        batches.truncate(chance.below(400) as usize);
+                        let fetched =
+                            Fetched { batches, start: Offset::ZERO, end: end_of(&source) };
+                        if let Effect::Append(bytes) =
+                            follower.fetched(&fetched, &from(&copy, offset), NOW).unwrap()
+                        {
+                            copy.extend(
+                                BatchIter::new(&bytes)
+                                    .map(|it| Bytes::copy_from_slice(it.unwrap().1)),
+                            );
+                            assert!(source.starts_with(&copy), "seed {seed}: mixed");
+                        }
+                    }
+                }
+            }
+        }
+        assert!((100..500).contains(&stops), "{stops}");
+    }
+}

@@ -133,7 +133,19 @@ async fn old_formats(
 ) -> Result<()> {
     let mut rows = futures::stream::iter(starts)
         .map(async |(place, start)| {
-            (place, start, source.read(&survey.selected[&place.0], place.1, *start, 1).await)
+            (
+                place,
+                start,
+                source
+                    .read(
+                        &survey.selected[&place.0],
+                        place.1,
+                        *start,
+                        1,
+                        crate::partition::Isolation::ReadUncommitted,
+                    )
+                    .await,
+            )
         })
         .buffered(8);
     while let Some(((topic, index), start, row)) = rows.next().await {

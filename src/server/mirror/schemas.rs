@@ -21,7 +21,9 @@ fn local(task: &Task) -> Registry {
 }
 
 fn explain(Error(cause): Error) -> Error {
-    Error(format!("schemas are not copied: {cause}; fix that, or use --without-schemas"))
+    Error(format!(
+        "schemas are not copied: {cause}; to do without them: purlin mirror update --without-schemas"
+    ))
 }
 
 /// `None` if the source has no registry.

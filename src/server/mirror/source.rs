@@ -11,6 +11,7 @@ use crate::client::{Admin, Cluster};
 use crate::limits::mirror::{FETCH_WAIT_MS, RETRY_TIMEOUT, STALL_TIMEOUT};
 use crate::metadata::state::INTERNAL_TOPICS;
 use crate::metadata::state::mirror::{Login, Settings};
+use crate::partition::Isolation;
 use crate::protocol::messages::fetch::{FetchPartition, FetchRequest, FetchTopic, PartitionData};
 use crate::protocol::{ErrorCode, Str};
 use crate::schema_client::{self, Outside, Registry};
@@ -70,6 +71,10 @@ impl Source {
         let cluster = Cluster::connect_with(options, parse(&settings.login)?.0)
             .await
             .map_err(|error| Error(format!("cannot connect to the source: {error}")))?;
+        Self::over(cluster, settings)
+    }
+
+    pub(super) fn over(cluster: Arc<Cluster>, settings: &Settings) -> Result<Self> {
         let Some(id) = cluster.snapshot().cluster_id else {
             return fail("the source has no cluster id");
         };
@@ -139,13 +144,15 @@ impl Source {
             .await?)
     }
 
-    /// Committed batches of one partition. The row has no error, unless the offset is out of range.
+    /// Batches of one partition; it waits for them if `bytes` exceeds 1.
+    /// The row has no error, unless the offset is out of range.
     pub(super) async fn read(
         &self,
         topic: &TopicInfo,
         index: i32,
         fetch_offset: Offset,
         bytes: usize,
+        isolation: Isolation,
     ) -> Result<PartitionData> {
         let read = async || {
             let leaderless =
@@ -166,7 +173,7 @@ impl Source {
                 ..Default::default()
             }];
             let request = FetchRequest {
-                isolation_level: 1,
+                isolation_level: i8::from(isolation == Isolation::ReadCommitted),
                 max_wait_ms: FETCH_WAIT_MS,
                 min_bytes: i32::from(bytes > 1),
                 topics,

@@ -45,7 +45,9 @@ impl Survey {
             {
                 return link.phase.copies() && link.source_id == Some(theirs.id);
             }
-            if !source.settings.selects(name) {
+            if !source.settings.selects(name)
+                || task.mirror(&image).is_ok_and(|it| it.retired.contains(&theirs.id))
+            {
                 return false;
             }
             if lineages

@@ -38,7 +38,7 @@ fn groups(pair: &Pair, bootstrap: &str, topic: &str) -> Vec<Group> {
     all
 }
 
-/// Waits until each group has handled these numbers, each once, and committed up to `end`.
+/// Waits until each group has committed up to `end`, and handled these numbers: each once, unless a failover has dropped some.
 fn expect(groups: &[Group], numbers: &[u64], end: i64) {
     let deadline = Wait::up_to(Duration::from_secs(120)).start();
     for group in groups {
@@ -51,9 +51,13 @@ fn expect(groups: &[Group], numbers: &[u64], end: i64) {
         {
             deadline.pause(|| group.report());
         }
-        let handled = Vec::from_iter(group.journal.state().lines.iter().filter_map(|it| {
+        let mut handled = Vec::from_iter(group.journal.state().lines.iter().filter_map(|it| {
             if let Event::Handled { number, .. } = it.event { Some(number) } else { None }
         }));
+        if end < numbers.len() as i64 {
+            handled.sort_unstable();
+            handled.dedup();
+        }
         assert_eq!(handled, numbers, "{}", group.report());
     }
 }
@@ -82,12 +86,12 @@ fn s06_s07_s21_the_migration_page_loses_and_repeats_nothing() {
     pair.run("for topic in orders counts lagging; do a topic create $topic -p 1; done");
     let (mut counter, moved, failed_over) =
         (streams(&old), groups(&pair, &old, "orders"), groups(&pair, &old, "lagging"));
-    lagging.run("seq -f 'x y %g' 10 | a produce $T -q; mirror");
+    lagging.run("seq -f 'load 0 %g ' 10 | a produce $T -q; mirror");
     expect(&failed_over, &Vec::from_iter(1..=10), 10);
-    lagging.run(&format!("for group in {}; do soon is 10 position b $T-$group; done; m pause; seq -f 'x y %g' 11 15 | a produce $T -q", CLIENTS.join(" ")));
+    lagging.run(&format!("for group in {}; do soon is 10 position b $T-$group; done; m pause; seq -f 'load 0 %g ' 11 15 | a produce $T -q", CLIENTS.join(" ")));
     expect(&failed_over, &Vec::from_iter(1..=15), 15);
 
-    let mut producer = Guard(pair.shell.command("(n=0; until [[ -e stop || ! -e prelude.sh ]]; do echo \"x y $((++n))\"; sleep 0.02; done; echo $n >count) | purlin produce orders -q -b $A").spawn().unwrap());
+    let mut producer = Guard(pair.shell.command("(n=0; until [[ -e stop || ! -e prelude.sh ]]; do echo \"load 0 $((++n)) \"; sleep 0.02; done; echo $n >count) | purlin produce orders -q -b $A").spawn().unwrap());
     pair.run("T=counts soon says . values a");
     assert!(step().contains("transactional ids"));
     step();
@@ -99,15 +103,17 @@ fn s06_s07_s21_the_migration_page_loses_and_repeats_nothing() {
     let count: u64 = pair.run("cat count").trim().parse().unwrap();
     expect(&moved, &Vec::from_iter(1..=count), count.cast_signed());
     step();
-    lagging.run("m failover; seq -f 'x y %g' 16 30 | b produce $T -q");
+    lagging.run("m failover; seq -f 'load 0 %g ' 16 30 | b produce $T -q");
+    // Already there when the members arrive, so that they fetch before they join.
+    let total = count + 50;
+    pair.run(&format!("seq -f 'load 0 %g ' {} {total} | b produce $T -q", count + 1));
 
     kafka.kill_nine();
     let mut links = Links::default();
     links.relay(&old, new);
-    let (_counter, total) = (streams(new), count + 50);
-    pair.run(&format!("seq -f 'x y %g' {} {total} | b produce $T -q", count + 1));
+    let _counter = streams(new);
     expect(&moved, &Vec::from_iter(1..=total), total.cast_signed());
     expect(&failed_over, &Vec::from_iter(1..=30), 25);
-    pair.run(&format!("counts() {{ T=counts values b -K ' ' | sed -n 's/^x //p'; }}; soon is \"$(seq {total} | xargs)\" counts"));
+    pair.run(&format!("counts() {{ T=counts values b -K ' ' | sed -n 's/^load //p'; }}; soon is \"$(seq {total} | xargs)\" counts"));
     step();
 }

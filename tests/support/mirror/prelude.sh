@@ -1,10 +1,11 @@
-# shellcheck shell=bash
+# shellcheck shell=bash disable=SC2154
 # For scripts about a mirror from cluster $A to cluster $B. The mirror and its topics begin with $T.
 set -Eo pipefail
 trap 'echo "failed: $BASH_COMMAND" >&2' ERR
 trap 'status=$?; jobs -p | xargs -r kill -9 || true; ((status == 0)) || b mirror describe "$T" --partitions >&2; exit $status' EXIT
 
-a() { purlin "$@" -b "$A"; }
+# Kafka lists a new topic only a moment later.
+a() { purlin "$@" -b "$A" && if [[ "$1 $2" == 'topic create' ]]; then soon a topic describe "$3"; fi; }
 b() { purlin "$@" -b "$B"; }
 m() { b mirror "$1" "$T" "${@:2}"; }
 mirror() { m create --from "$A" --topic "$T*" "$@"; }
@@ -28,7 +29,8 @@ fails() { says "$@" && is 1 echo "$code"; }
 # is TEXT COMMAND... compares the output, with spaces for line ends.
 is() {
     local got
-    got=$("${@:2}" | xargs) && [[ $got == "$1" ]] || { echo "${*:2} gave '$got', not '$1'" >&2; false; }
+    got=$("${@:2}" | xargs) || return
+    [[ $got == "$1" ]] || { echo "${*:2} gave '$got', not '$1'" >&2; false; }
 }
 
 # The first argument of these is `a` or `b`.

@@ -25,7 +25,7 @@ const SKIP_ASSIGNMENT_FROM: i16 = 9;
 const MEMBER_ID_PREFIX_BYTES_MAX: usize = 32_000;
 
 /// A JoinGroup that fails.
-pub(super) fn refused(member_id: &Str, error_code: ErrorCode) -> Response {
+pub(in crate::coordinator::group) fn refused(member_id: &Str, error_code: ErrorCode) -> Response {
     Response::JoinGroup(JoinGroupResponse {
         error_code,
         member_id: member_id.clone(),

@@ -30,7 +30,7 @@ mod sync;
 #[cfg(test)]
 mod tests;
 
-pub(super) use join::{MEMBER_ID_REQUIRED_FROM, new_member_id};
+pub(super) use join::{MEMBER_ID_REQUIRED_FROM, new_member_id, refused};
 pub(super) use member::Member;
 pub(super) use state::{ClassicGroup, State};
 

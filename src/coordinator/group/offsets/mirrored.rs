@@ -3,14 +3,28 @@
 use super::super::record::{OffsetKey, OffsetValue, Record};
 use super::super::step::Step;
 use super::super::{Effects, Group, Groups, Now, Topics};
+use crate::coordinator::group::handover::Origin;
 use crate::limits::{GROUP_OFFSETS_BYTES_MAX, GROUPS_PER_SHARD_MAX};
 use crate::protocol::{ErrorCode, Str};
 use crate::types::positions::CommittedOffset;
 use crate::types::restore::MIRROR_TAG;
 use std::collections::BTreeSet;
 
+impl super::Offsets {
+    pub(in crate::coordinator::group) fn origin(&self, group: &Str, topics: &dyn Topics) -> Origin {
+        let all = || self.store.of_group(group, None).map(|it| it.2);
+        if all().next().is_none() || all().any(|it| !it.is_mirrored) {
+            Origin::Local
+        } else if all().all(|it| topics.is_promoted(it.topic_id)) {
+            Origin::Promotion
+        } else {
+            Origin::Failover
+        }
+    }
+}
+
 impl Groups {
-    /// Unless it `overrides`, a topic in which the group has committed here is left out.
+    /// Unless it `overrides`, a topic that the group reads here, or has committed in, is left out.
     pub(in crate::coordinator) fn copy_offsets(
         &mut self,
         now: Now,
@@ -23,12 +37,12 @@ impl Groups {
         let code = match self.groups.get(group) {
             Some(Group::Share(_)) => ErrorCode::InconsistentGroupProtocol,
             _ if overrides => ErrorCode::None,
-            Some(Group::Classic(it)) if !it.is_empty() => ErrorCode::NonEmptyGroup,
-            Some(Group::Consumer(it)) if !it.is_empty() => ErrorCode::NonEmptyGroup,
             None if self.groups.len() >= GROUPS_PER_SHARD_MAX => ErrorCode::InvalidCommitOffsetSize,
             _ if store.bytes() >= GROUP_OFFSETS_BYTES_MAX => ErrorCode::InvalidCommitOffsetSize,
             _ => ErrorCode::None,
         };
+        let is_idle = overrides
+            || matches!(self.groups.get(group), Some(Group::Classic(it)) if it.is_empty());
         let moved: BTreeSet<_> = store
             .of_group(group, None)
             .filter(|it| !overrides && !it.2.is_mirrored)
@@ -45,6 +59,7 @@ impl Groups {
             if code.is_err()
                 || is_current
                 || moved.contains(&topic_id)
+                || (!is_idle && self.is_subscribed(group, &topic))
                 || topics.by_id(topic_id).is_none()
             {
                 continue;

@@ -4,14 +4,12 @@
 use super::{Checkpoint, Fork, Intake, Link, Mirror, Phase, Place, Settings};
 use crate::metadata::state::{Delta, State, Topic, sweep};
 use crate::security::access;
-use crate::types::bounds::Rewind;
+use crate::types::bounds::{EPOCH_GAP, Rewind};
 use crate::types::{LeaderEpoch, Offset, PartitionIndex, TimestampMs, TopicId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// Elections that the source can hold before this cluster's epochs are raised again.
-const EPOCH_GAP: i32 = 100_000;
 /// Links of deleted topics that are kept.
 const DELETED_LINKS_MAX: usize = 10_000;
 
@@ -410,6 +408,12 @@ pub(crate) fn note_added(state: &mut State, id: TopicId, first: usize, delta: &m
 
 pub(crate) fn note_deleted(state: &mut State, topic: &Topic) {
     if let Some(link) = state.mirrors.links.get_mut(&topic.id) {
+        if matches!(link.phase, Phase::Ending | Phase::Open)
+            && let Some(mirror) =
+                link.mirror.as_ref().and_then(|name| state.mirrors.by_name.get_mut(name))
+        {
+            mirror.retired.extend(link.source_id);
+        }
         *link = Link {
             was_deleted: true,
             since: link.since,

@@ -88,6 +88,8 @@ pub struct Mirror {
     /// The ACLs and users that it added, and may therefore change.
     pub acls: BTreeSet<Acl>,
     pub users: BTreeSet<String>,
+    /// The source's ids of the topics that were deleted here after their cut-over.
+    pub retired: BTreeSet<TopicId>,
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]

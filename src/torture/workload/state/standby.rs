@@ -31,7 +31,7 @@ impl Standby {
         let mut words = if self.nodes.is_empty() {
             vec!["node", "init"]
         } else {
-            vec!["node", "join", "--seed", &seeds]
+            vec!["node", if has_run { "start" } else { "join" }, "--seed", &seeds]
         };
         words.extend(["--data-dir", &data, "--kafka", any, "--rpc", any, "--admin", any]);
         words.extend(self.settings.iter().flat_map(|it| ["--set", it]));
@@ -86,7 +86,7 @@ impl Run {
             nodes: BTreeMap::new(),
         };
         if let Err(error) = self.disturb(&mut standby).await {
-            self.world.recorder.fault(BAD_MIRROR, error.to_string(), true);
+            return self.world.recorder.fault(BAD_MIRROR, error.to_string(), true);
         }
         self.known().standby = Some(standby);
     }
