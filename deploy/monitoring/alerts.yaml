@@ -227,6 +227,15 @@ groups:
           summary: "Jobs of a share group on {{ $labels.instance }} may never be delivered: {{ $labels.code }}"
           runbook: docs/operating/MONITORING.md#purlinjobsatrisk
 
+      - alert: PurlinMirrorLagging
+        expr: max by (job, mirror) (purlin_mirror_lag_seconds) > 300
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Mirror {{ $labels.mirror }} is over 5 minutes behind its source"
+          runbook: docs/operating/MONITORING.md#purlinmirrorlagging
+
       - alert: PurlinQueueStalled
         expr: max by (job, group, topic) (purlin_share_oldest_record_age_seconds{group!~"purlin-redrive-.*"} unless purlin_share_backlog_records <= purlin_share_delayed_records + purlin_share_behind_key_records) > 3600 unless sum by (job, group, topic) (rate(purlin_share_accepted_records_total[15m])) > 0
         for: 15m
@@ -281,7 +290,7 @@ groups:
           runbook: docs/operating/MONITORING.md#purlinpanic
 
       - alert: PurlinNodeUnhealthy
-        expr: purlin_health_finding{code!~"under_replicated|below_min_isr|offline|possible_loss|disk_full|disk_hung|disk_shedding|disk_crowded|records_.*|committed_truncated|replica_failed|replica_diverged|replicas_disagree|clock_.*|transaction_hanging|dead_letters_blocked|share_retention_near|share_records_expired|share_waiting_full|node_replacing|replacement_.*|address_shared|remote_upload_lagging|remote_unreadable"} == 1
+        expr: purlin_health_finding{code!~"under_replicated|below_min_isr|offline|possible_loss|disk_full|disk_hung|disk_shedding|disk_crowded|records_.*|committed_truncated|replica_failed|replica_diverged|replicas_disagree|clock_.*|transaction_hanging|dead_letters_blocked|share_retention_near|share_records_expired|share_waiting_full|node_replacing|replacement_.*|address_shared|mirror_lagging|remote_upload_lagging|remote_unreadable"} == 1
         for: 10m
         labels:
           severity: warning

@@ -3,7 +3,7 @@
 
 import assert from 'node:assert/strict'
 import { click, cluster, command, firstRowIs, look, lookNarrow, main, open, page, replaceCluster, runShownCommand, shows, showsRow, step } from './browser.mjs'
-import { FIRST_TIMESTAMP, MARKUP } from './cluster.mjs'
+import { Cluster, FIRST_TIMESTAMP, MARKUP } from './cluster.mjs'
 
 export async function everyPage() {
   await step('nodes, quorum and replica map', async () => {
@@ -255,12 +255,27 @@ export async function emptyCluster() {
     await replaceCluster()
     await page.goto(await cluster.startDev())
     await shows('.verdict h2', 'Healthy')
-    for (const [path, text] of [['topics', 'No topics'], ['groups', 'No consumer groups'], ['transactions', 'No transactions'], ['connectors', 'No pipelines'],
+    for (const [path, text] of [['topics', 'No topics'], ['groups', 'No consumer groups'], ['transactions', 'No transactions'], ['connectors', 'No pipelines'], ['mirrors', 'No mirrored topics'],
       ['schemas', 'No subjects'], ['share-groups', 'No share groups'], ['users', 'No users'], ['acls', 'No ACLs'], ['quotas', 'No quotas']]) {
       await open(path)
       await shows('.empty', text)
       await look(`empty-${path}`)
     }
+  })
+
+  await step('a mirror, and why it fails', async () => {
+    const source = new Cluster(cluster.binary)
+    await source.startNode(1)
+    await source.produce('payments', [{ value: 'one' }], '--create')
+    await cluster.run(['mirror', 'create', 'standby', '--from', source.bootstrap])
+    await open('mirrors')
+    await showsRow('payments', 'standby', 'Mirroring')
+    await source.kill(1)
+    await showsRow('payments', 'standby', 'Failing')
+    await shows('.card', 'Problems')
+    await look('mirrors')
+    await cluster.run(['mirror', 'delete', 'standby'])
+    await cluster.run(['topic', 'delete', 'payments'])
   })
 }
 

@@ -106,3 +106,18 @@ tests:
               summary: 1 cannot read the remote records of 2 partitions
               runbook: docs/operating/MONITORING.md#purlinremoteunreadable
       - { eval_time: 22m, alertname: PurlinRemoteUnreadable }
+
+  - name: only a mirror that stays behind raises an alert
+    interval: 1m
+    input_series:
+      - { series: 'purlin_mirror_lag_seconds{job="purlin", instance="1", mirror="a", topic="t"}', values: 0+60x20 0x10 }
+      - { series: 'purlin_mirror_lag_seconds{job="purlin", instance="1", mirror="b", topic="u"}', values: 2x30 }
+    alert_rule_test:
+      - eval_time: 20m
+        alertname: PurlinMirrorLagging
+        exp_alerts:
+          - exp_labels: { job: purlin, mirror: a, severity: warning }
+            exp_annotations:
+              summary: Mirror a is over 5 minutes behind its source
+              runbook: docs/operating/MONITORING.md#purlinmirrorlagging
+      - { eval_time: 22m, alertname: PurlinMirrorLagging }

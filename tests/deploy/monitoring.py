@@ -125,6 +125,10 @@ def main(work):
     (work / "purlin-ca.pem").write_text(run("node ca show --pem"))
     run("topic create orders -p 1 -r 3 -c remote.storage.enable=true")
     run("quota set --user admin producer_byte_rate=10000")
+    ports = [f"--{port}=127.0.0.1:0" for port in ("kafka", "rpc", "admin")]
+    source = Node("a mirror's source", ["node", "init", "--data-dir", work / "source", *ports], work / "source.log")
+    purlin("topic", "create", "mirrored", "-b", source.ready["kafka"])
+    run(f"mirror create standby --from {source.ready['kafka']}")
     prometheus = Prometheus(work, targets)
     use(run, bootstrap)
     prometheus.expect_silence()
@@ -158,7 +162,7 @@ def main(work):
     assert ("PurlinClusterDown", None) not in prometheus.firing()
     nodes[0].process.kill()
     prometheus.expect("PurlinClusterDown")
-    for process in (prometheus.process, *(node.process for node in nodes)):
+    for process in (prometheus.process, source.process, *(node.process for node in nodes)):
         process.kill()
         process.wait()
 
