@@ -110,6 +110,7 @@ impl Handovers {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::protocol::messages::join_group::JoinGroupRequest;
     use crate::protocol::messages::offset_commit::OffsetCommitRequest;
 
     fn commits(handovers: &mut Handovers, now_ms: i64, origin: Origin) -> bool {
@@ -128,10 +129,11 @@ mod tests {
         let mut handovers = Handovers::default();
         for now_ms in (0..60_000).step_by(1_000) {
             assert_eq!(commits(&mut handovers, now_ms, Origin::Promotion), now_ms < 30_000);
-            let join =
-                handovers.intercept(now_ms, &mut Request::JoinGroup(Default::default()), |_| {
-                    Some(Origin::Local)
-                });
+            let join = handovers.intercept(
+                now_ms,
+                &mut Request::JoinGroup(JoinGroupRequest::default()),
+                |_| Some(Origin::Local),
+            );
             assert_eq!(join.is_some(), now_ms < 30_000);
         }
     }

@@ -54,7 +54,7 @@ fn expect(groups: &[Group], numbers: &[u64], end: i64) {
         let mut handled = Vec::from_iter(group.journal.state().lines.iter().filter_map(|it| {
             if let Event::Handled { number, .. } = it.event { Some(number) } else { None }
         }));
-        if end < numbers.len() as i64 {
+        if usize::try_from(end).unwrap() < numbers.len() {
             handled.sort_unstable();
             handled.dedup();
         }
