@@ -4,27 +4,35 @@
 //! records would be handled twice. So they are asked to revoke their partitions, and nobody joins until they have.
 
 use super::api::{Request, Response};
+use super::offsets::Offsets;
+use super::step::Step;
+use super::subscription::{Assignment, Subscription};
 use crate::protocol::messages::consumer_group_heartbeat::{
     ConsumerGroupHeartbeatResponse, MemberAssignment,
 };
 use crate::protocol::messages::heartbeat::HeartbeatResponse;
+use crate::protocol::messages::join_group::{JoinGroupRequest, JoinGroupResponse};
+use crate::protocol::messages::sync_group::SyncGroupResponse;
 use crate::protocol::{ErrorCode, Str};
 use std::collections::BTreeMap;
 
 /// A handover ends this long after the last request of an arriving member. It is the default heartbeat interval.
 const QUIET_MS: i64 = 5_000;
-const DURATION_MS_MAX: i64 = 30_000;
+pub(super) const DURATION_MS_MAX: i64 = 30_000;
 /// An ended handover is remembered, so that a stuck member cannot keep the others out.
 const KEPT_MS: i64 = 300_000;
 const HEARTBEAT_MS: i32 = 500;
+const COOPERATIVE: &str = "cooperative-sticky";
 
-/// Where all offsets of a group without members came from.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+/// Where an offset came from. The greatest counts for its group.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Origin {
     Local,
-    Promotion,
     /// A member may have read past the fork, and its commit would skip records.
     Failover,
+    Promotion,
+    /// A recent one, which a change of coordinator may have interrupted.
+    Handover,
 }
 
 #[derive(Debug)]
@@ -36,28 +44,52 @@ struct Handover {
 #[derive(Debug, Default)]
 pub(super) struct Handovers(BTreeMap<Str, Handover>);
 
+/// A cooperative member rejoins with its partitions, and revokes them only for an empty assignment.
+fn keeps_partitions(request: &JoinGroupRequest) -> bool {
+    let protocol = request.protocols.iter().find(|it| it.name.as_str() == COOPERATIVE);
+    protocol
+        .and_then(|it| Subscription::parse(&it.metadata))
+        .is_some_and(|(_, it)| it.owned.iter().any(|topic| !topic.partitions.is_empty()))
+}
+
 impl Handovers {
-    /// Answers in place of a group without members, or lets a commit pass as nobody's. `origin` is `None` for other groups.
+    pub(super) fn is_open(&self, group: &Str, now_ms: i64) -> bool {
+        self.0.get(group).is_some_and(|it| now_ms < it.until_ms)
+    }
+
+    /// Answers in place of a group without members, or lets a commit pass as nobody's.
     pub(super) fn intercept(
         &mut self,
-        now_ms: i64,
+        step: &Step<'_>,
+        offsets: &Offsets,
         request: &mut Request,
-        origin: impl FnOnce(&Str) -> Option<Origin>,
+        is_empty: impl FnOnce(&Str) -> bool,
     ) -> Option<Response> {
+        let now_ms = step.now.monotonic_ms;
         let (group, is_arrival) = match &*request {
             Request::JoinGroup(it) if it.member_id.is_empty() => (&it.group_id, false),
+            Request::JoinGroup(it) if keeps_partitions(it) => (&it.group_id, true),
+            Request::SyncGroup(it) => (&it.group_id, true),
             Request::Heartbeat(it) => (&it.group_id, true),
             Request::ConsumerGroupHeartbeat(it) if it.member_epoch >= 0 => {
                 (&it.group_id, it.member_epoch > 0)
             }
-            Request::OffsetCommit(it) => (&it.group_id, it.generation_id_or_member_epoch > 0),
+            Request::OffsetCommit(it) if it.generation_id_or_member_epoch > 0 => {
+                (&it.group_id, true)
+            }
             _ => return None,
         };
-        let origin = origin(group)?;
-        if is_arrival && origin != Origin::Local {
+        if !is_empty(group) {
+            return None;
+        }
+        if self.0.get(group).is_none_or(|it| now_ms >= it.started_ms + KEPT_MS) {
+            let until_ms = match (offsets.origin(step, group), is_arrival) {
+                (Origin::Handover, _) | (Origin::Promotion, true) => now_ms + QUIET_MS,
+                (Origin::Failover, true) => now_ms,
+                _ => return None,
+            };
             self.0.retain(|_, it| now_ms < it.started_ms + KEPT_MS);
-            let until_ms = now_ms + if origin == Origin::Promotion { QUIET_MS } else { 0 };
-            self.0.entry(group.detach()).or_insert(Handover { started_ms: now_ms, until_ms });
+            self.0.insert(group.detach(), Handover { started_ms: now_ms, until_ms });
         }
         let handover = self.0.get_mut(group)?;
         let is_open = now_ms < handover.until_ms;
@@ -91,14 +123,35 @@ impl Handovers {
             }
             _ if !is_open => return None,
             Request::OffsetCommit(it) => {
-                (it.member_id, it.group_instance_id, it.generation_id_or_member_epoch) =
-                    (Str::default(), None, -1);
+                if it.topics.iter().all(|topic| offsets.awaits(step.topics, &it.group_id, topic)) {
+                    (it.member_id, it.group_instance_id, it.generation_id_or_member_epoch) =
+                        (Str::default(), None, -1);
+                }
                 return None;
             }
             Request::Heartbeat(_) => Response::Heartbeat(HeartbeatResponse {
                 error_code: ErrorCode::RebalanceInProgress,
                 ..Default::default()
             }),
+            Request::JoinGroup(it) if is_arrival => Response::JoinGroup(JoinGroupResponse {
+                generation_id: 1,
+                protocol_type: Some(it.protocol_type.clone()),
+                protocol_name: Some(COOPERATIVE.into()),
+                leader: "handover".into(),
+                member_id: it.member_id.clone(),
+                ..Default::default()
+            }),
+            Request::SyncGroup(it)
+                if it.protocol_name.as_deref().is_none_or(|name| name == COOPERATIVE) =>
+            {
+                Response::SyncGroup(SyncGroupResponse {
+                    protocol_type: it.protocol_type.clone(),
+                    protocol_name: it.protocol_name.clone(),
+                    assignment: Assignment::default().to_bytes(0),
+                    ..Default::default()
+                })
+            }
+            Request::SyncGroup(_) => return None,
             Request::JoinGroup(it) => {
                 super::classic::refused(&it.member_id, ErrorCode::CoordinatorLoadInProgress)
             }
@@ -109,32 +162,83 @@ impl Handovers {
 
 #[cfg(test)]
 mod tests {
+    use super::super::testing::Script;
     use super::*;
-    use crate::protocol::messages::join_group::JoinGroupRequest;
-    use crate::protocol::messages::offset_commit::OffsetCommitRequest;
+    use crate::protocol::messages::offset_commit::{
+        OffsetCommitPartition, OffsetCommitRequest, OffsetCommitTopic,
+    };
+    use crate::types::positions::CommittedOffset;
+    use crate::types::{Offset, PartitionIndex};
 
-    fn commits(handovers: &mut Handovers, now_ms: i64, origin: Origin) -> bool {
-        let mut request = Request::OffsetCommit(OffsetCommitRequest {
-            generation_id_or_member_epoch: 3,
+    fn mirrored(is_promoted: bool) -> Script {
+        let mut script = Script::default();
+        let topic_id = script.create_topic("t", 1);
+        script.create_topic("local", 1);
+        script.topics.is_promoted = is_promoted;
+        let offset = CommittedOffset {
+            topic: "t".into(),
+            topic_id,
+            partition: PartitionIndex(0),
+            offset: Offset(1),
+            metadata: String::new(),
+        };
+        let (effects, _) = script.groups.copy_offsets(
+            script.now(),
+            &script.topics,
+            &"g".into(),
+            vec![offset],
+            false,
+        );
+        script.log.extend(effects.records);
+        script
+    }
+
+    fn commits(script: &mut Script, topic: &str, epoch: i32) -> bool {
+        let topics = vec![OffsetCommitTopic {
+            name: topic.into(),
+            partitions: vec![OffsetCommitPartition::default()],
             ..Default::default()
-        });
-        handovers.intercept(now_ms, &mut request, |_| Some(origin));
-        matches!(request, Request::OffsetCommit(it) if it.generation_id_or_member_epoch == -1)
+        }];
+        let request = OffsetCommitRequest {
+            group_id: "g".into(),
+            generation_id_or_member_epoch: epoch,
+            topics,
+            ..Default::default()
+        };
+        matches!(script.call(9, Request::OffsetCommit(request)), Some(Response::OffsetCommit(it)) if !it.topics[0].partitions[0].error_code.is_err())
+    }
+
+    fn defers_joins(script: &mut Script) -> bool {
+        let request = JoinGroupRequest { group_id: "g".into(), ..Default::default() };
+        matches!(script.call(9, Request::JoinGroup(request)), Some(Response::JoinGroup(it)) if it.error_code == ErrorCode::CoordinatorLoadInProgress)
     }
 
     #[test]
     fn unknown_members_commit_only_after_a_promotion_and_not_forever() {
-        assert!(!commits(&mut Handovers::default(), 0, Origin::Local));
-        assert!(!commits(&mut Handovers::default(), 0, Origin::Failover));
-        let mut handovers = Handovers::default();
-        for now_ms in (0..60_000).step_by(1_000) {
-            assert_eq!(commits(&mut handovers, now_ms, Origin::Promotion), now_ms < 30_000);
-            let join = handovers.intercept(
-                now_ms,
-                &mut Request::JoinGroup(JoinGroupRequest::default()),
-                |_| Some(Origin::Local),
-            );
-            assert_eq!(join.is_some(), now_ms < 30_000);
+        assert!(!commits(&mut mirrored(false), "t", 3));
+        let mut script = mirrored(true);
+        assert!(!defers_joins(&mut script));
+        for second in 0..60 {
+            assert_eq!(commits(&mut script, "t", 3), second < 30);
+            assert_eq!(defers_joins(&mut script), second < 30);
+            script.advance(1_000);
         }
+    }
+
+    #[test]
+    fn a_handover_outlasts_its_coordinator() {
+        let mut script = mirrored(true);
+        assert!(commits(&mut script, "t", 3));
+        script.fail_over();
+        assert!(defers_joins(&mut script));
+        assert!(commits(&mut script, "t", 3));
+    }
+
+    #[test]
+    fn a_local_offset_neither_prevents_a_handover_nor_is_replaced_in_it() {
+        let mut script = mirrored(true);
+        assert!(commits(&mut script, "local", -1));
+        assert!(commits(&mut script, "t", 3));
+        assert!(!commits(&mut script, "local", 3));
     }
 }

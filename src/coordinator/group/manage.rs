@@ -32,10 +32,9 @@ impl Groups {
 
     fn try_delete(&mut self, step: &mut Step<'_>, name: &Str) -> Result<(), ErrorCode> {
         let is_empty = match self.groups.get(name) {
-            Some(Group::Classic(group)) => group.is_empty(),
-            Some(Group::Consumer(group)) => group.is_empty(),
             // It has become a share group since the shell looked, which must delete its state too.
             Some(Group::Share(_)) => return Err(ErrorCode::CoordinatorLoadInProgress),
+            Some(group) => group.is_vacant(),
             None => return Err(ErrorCode::GroupIdNotFound),
         };
         if !is_empty {
@@ -71,6 +70,15 @@ impl Groups {
 }
 
 impl Group {
+    /// Whether it has no members, and its offsets could serve a group of another type.
+    pub(super) fn is_vacant(&self) -> bool {
+        match self {
+            Self::Classic(group) => group.is_empty(),
+            Self::Consumer(group) => group.is_empty(),
+            Self::Share(_) => false,
+        }
+    }
+
     fn list(&self, name: &Str) -> ListedGroup {
         let (protocol_type, group_state, group_type) = match self {
             Self::Classic(group) => {

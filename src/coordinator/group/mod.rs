@@ -174,15 +174,8 @@ impl Groups {
         let mut step = Step::new(now, topics);
         step.viewer = viewer;
         let Call { ticket, caller, mut request } = call;
-        let origin = |name: &Str| {
-            let is_empty = match self.groups.get(name)? {
-                Group::Classic(group) => group.is_empty(),
-                Group::Consumer(group) => group.is_empty(),
-                Group::Share(_) => false,
-            };
-            is_empty.then(|| self.offsets.origin(name, topics))
-        };
-        let early = self.handovers.intercept(now.monotonic_ms, &mut request, origin);
+        let is_empty = |name: &Str| self.groups.get(name).is_some_and(Group::is_vacant);
+        let early = self.handovers.intercept(&step, &self.offsets, &mut request, is_empty);
         let response = match request {
             _ if early.is_some() => early,
             Request::JoinGroup(request) => self.join_group(&mut step, ticket, &caller, request),

@@ -32,6 +32,7 @@ use std::sync::Arc;
 pub(super) struct TestTopics {
     topics: BTreeMap<String, Topic>,
     created: u64,
+    pub(super) is_promoted: bool,
 }
 
 impl TestTopics {
@@ -56,6 +57,10 @@ impl TestTopics {
 }
 
 impl Topics for TestTopics {
+    fn is_promoted(&self, _: TopicId) -> bool {
+        self.is_promoted
+    }
+
     fn by_name(&self, name: &str) -> Option<Topic> {
         self.topics.get(name).cloned()
     }

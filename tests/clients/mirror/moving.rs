@@ -12,7 +12,8 @@ use crate::groups::members::{Group, KINDS, Place};
 use std::time::Duration;
 
 const PAGE: &str = include_str!("../../../docs/using/MIGRATING.md");
-const CLIENTS: [&str; 6] = [
+const CLIENTS: [&str; 7] = [
+    "librdkafka-cooperative",
     "librdkafka-range",
     "librdkafka-consumer",
     "java-classic",

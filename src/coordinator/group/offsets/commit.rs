@@ -1,5 +1,6 @@
 //! OffsetCommit and TxnOffsetCommit.
 
+use super::mirrored::Author;
 use super::store::OFFSET_BYTES;
 use super::{OffsetKey, OffsetValue, no_topic};
 use crate::coordinator::group::api::Response;
@@ -175,7 +176,7 @@ impl Groups {
                 return ErrorCode::InvalidCommitOffsetSize;
             }
         }
-        let value = OffsetValue {
+        let mut value = OffsetValue {
             offset: row.committed_offset,
             leader_epoch: row.committed_leader_epoch,
             metadata,
@@ -184,6 +185,9 @@ impl Groups {
             topic_id: topic.id,
             ..Default::default()
         };
+        if self.handovers.is_open(&commit.group, step.now.monotonic_ms) {
+            Author::Arrival.sign(&mut value);
+        }
         let record = Record::Offset { key: key.clone(), value: Some(value.clone()) };
         match commit.transaction {
             Some(producer_id) => {

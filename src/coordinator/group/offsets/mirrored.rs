@@ -3,23 +3,68 @@
 use super::super::record::{OffsetKey, OffsetValue, Record};
 use super::super::step::Step;
 use super::super::{Effects, Group, Groups, Now, Topics};
-use crate::coordinator::group::handover::Origin;
+use crate::coordinator::group::handover::{DURATION_MS_MAX, Origin};
 use crate::limits::{GROUP_OFFSETS_BYTES_MAX, GROUPS_PER_SHARD_MAX};
+use crate::protocol::messages::offset_commit::OffsetCommitTopic;
 use crate::protocol::{ErrorCode, Str};
 use crate::types::positions::CommittedOffset;
 use crate::types::restore::MIRROR_TAG;
 use std::collections::BTreeSet;
 
-impl super::Offsets {
-    pub(in crate::coordinator::group) fn origin(&self, group: &Str, topics: &dyn Topics) -> Origin {
-        let all = || self.store.of_group(group, None).map(|it| it.2);
-        if all().next().is_none() || all().any(|it| !it.is_mirrored) {
-            Origin::Local
-        } else if all().all(|it| topics.is_promoted(it.topic_id)) {
-            Origin::Promotion
-        } else {
-            Origin::Failover
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Author {
+    Client,
+    Mirror,
+    /// A member of the source's group, during a handover.
+    Arrival,
+}
+
+impl Author {
+    pub(super) fn of(value: &OffsetValue) -> Self {
+        match value.unknown_tagged_fields.get(MIRROR_TAG) {
+            None => Self::Client,
+            Some(tag) if tag.is_empty() => Self::Mirror,
+            Some(_) => Self::Arrival,
         }
+    }
+
+    pub(super) fn sign(self, value: &mut OffsetValue) {
+        let tag: &'static [u8] = match self {
+            Self::Client => return,
+            Self::Mirror => &[],
+            Self::Arrival => &[1],
+        };
+        value.unknown_tagged_fields.push(MIRROR_TAG, tag.into());
+    }
+}
+
+impl super::Offsets {
+    pub(in crate::coordinator::group) fn origin(&self, step: &Step<'_>, group: &Str) -> Origin {
+        let origins = self.store.of_group(group, None).map(|(_, _, it)| match it.author {
+            Author::Client => Origin::Local,
+            _ if !step.topics.is_promoted(it.topic_id) => Origin::Failover,
+            Author::Arrival if step.now.time.since(it.commit_time).0 < DURATION_MS_MAX => {
+                Origin::Handover
+            }
+            Author::Mirror | Author::Arrival => Origin::Promotion,
+        });
+        origins.max().unwrap_or(Origin::Local)
+    }
+
+    /// Whether a member of the source's group may commit these. It must not undo the progress of a local one.
+    pub(in crate::coordinator::group) fn awaits(
+        &self,
+        topics: &dyn Topics,
+        group: &Str,
+        asked: &OffsetCommitTopic,
+    ) -> bool {
+        topics.by_name(&asked.name).or_else(|| topics.by_id(asked.topic_id)).is_some_and(|topic| {
+            let mut stored = asked
+                .partitions
+                .iter()
+                .filter_map(|it| self.store.get(group, &topic.name, it.partition_index));
+            topics.is_promoted(topic.id) && stored.all(|it| it.author != Author::Client)
+        })
     }
 }
 
@@ -45,13 +90,13 @@ impl Groups {
             || matches!(self.groups.get(group), Some(Group::Classic(it)) if it.is_empty());
         let moved: BTreeSet<_> = store
             .of_group(group, None)
-            .filter(|it| !overrides && !it.2.is_mirrored)
+            .filter(|it| !overrides && it.2.author != Author::Mirror)
             .map(|it| it.2.topic_id)
             .collect();
         for CommittedOffset { topic, topic_id, partition, offset, metadata } in offsets {
             // Written again in time, so that it does not expire while the source keeps it.
             let is_current = self.offsets.store.get(group, &topic, partition).is_some_and(|it| {
-                it.is_mirrored
+                it.author == Author::Mirror
                     && (it.offset, it.topic_id) == (offset, topic_id)
                     && *it.metadata() == metadata
                     && now.time.since(it.commit_time).0 < self.config.offsets_retention_ms / 8
@@ -71,7 +116,7 @@ impl Groups {
                 topic_id,
                 ..Default::default()
             };
-            value.unknown_tagged_fields.push(MIRROR_TAG, bytes::Bytes::new());
+            Author::Mirror.sign(&mut value);
             let key = OffsetKey { group: group.clone(), topic: topic.into(), partition };
             self.write(&mut step, &Record::Offset { key, value: Some(value) });
         }

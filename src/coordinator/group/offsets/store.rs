@@ -3,9 +3,9 @@
 //!
 //! Invariant: a name is kept once, however many offsets it has, and only as long as it has one.
 
+use super::mirrored::Author;
 use crate::coordinator::group::record::{OffsetKey, OffsetValue};
 use crate::protocol::Str;
-use crate::types::restore::MIRROR_TAG;
 use crate::types::{LeaderEpoch, Offset, PartitionIndex, TimestampMs, TopicId};
 use std::borrow::Borrow;
 use std::cmp::Ordering;
@@ -66,8 +66,7 @@ pub(super) struct Committed {
     pub(super) commit_time: TimestampMs,
     /// The topic that it was committed for; [`TopicId::ZERO`] if the record did not say.
     pub(super) topic_id: TopicId,
-    /// A mirror wrote it, and may replace it.
-    pub(super) is_mirrored: bool,
+    pub(super) author: Author,
     /// What few offsets have.
     rest: Option<Box<Rest>>,
 }
@@ -84,14 +83,7 @@ impl Committed {
         let is_plain = value.metadata.is_empty() && expire_time == TimestampMs::NONE;
         let rest = || Box::new(Rest { metadata: value.metadata.detach(), expire_time });
         let rest = (!is_plain).then(rest);
-        Self {
-            offset,
-            leader_epoch,
-            commit_time,
-            topic_id,
-            is_mirrored: value.unknown_tagged_fields.get(MIRROR_TAG).is_some(),
-            rest,
-        }
+        Self { offset, leader_epoch, commit_time, topic_id, author: Author::of(value), rest }
     }
 
     /// What the client left with it.
