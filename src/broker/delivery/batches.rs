@@ -70,7 +70,11 @@ impl Read {
     }
 
     /// The records from `from` on, which is where the read began.
-    pub(super) fn scan(&self, from: Offset) -> Result<(Scan, Remarks), BatchError> {
+    pub(super) fn scan(
+        &self,
+        from: Offset,
+        with_keys: bool,
+    ) -> Result<(Scan, Remarks), BatchError> {
         let (mut scan, mut remarks) =
             (Scan { offsets: from..from, records: Vec::new() }, Remarks::default());
         for batch in self.iter() {
@@ -99,7 +103,11 @@ impl Read {
                 } else if text.is_some() {
                     remarks.malformed_at = Some(offset);
                 }
-                scan.records.push(Seen { offset, key: record.key.map(hash), deliver_at });
+                scan.records.push(Seen {
+                    offset,
+                    key: record.key.filter(|_| with_keys).map(hash),
+                    deliver_at,
+                });
             }
         }
         Ok((scan, remarks))
@@ -124,6 +132,10 @@ fn parse_time(value: &[u8]) -> Option<TimestampMs> {
         |ms: i64| (!(1_000_000_000..5_000_000_000).contains(&ms)).then_some(TimestampMs(ms));
     if let Ok(long @ [0, 0, ..]) = <[u8; 8]>::try_from(value) {
         return plausible(i64::from_be_bytes(long));
+    }
+    // The usual form, which a new leader may have to read a million times.
+    if value.len() == 13 && value.iter().all(u8::is_ascii_digit) {
+        return plausible(value.iter().fold(0, |ms, digit| ms * 10 + i64::from(digit - b'0')));
     }
     let text = std::str::from_utf8(value).ok()?.trim();
     let (whole, fraction) = text.split_once('.').unwrap_or((text, ""));

@@ -115,7 +115,7 @@ impl Queue {
         let Some(offset) = self.lock().state.next_to_verify() else { return Ok(()) };
         let read =
             self.read(offset, FIRST_READ_BYTES, true, Isolation::ReadUncommitted, None).await?;
-        let (scan, _) = self.unpack(read.is_compressed(), move || read.scan(offset)).await?;
+        let (scan, _) = self.unpack(read.is_compressed(), move || read.scan(offset, false)).await?;
         self.lock().state.verify(&scan);
         self.current().map(drop)
     }
@@ -231,10 +231,10 @@ impl Queue {
         sizes: &mut Sizes,
     ) -> Result<bool, Error> {
         for _ in 0..READS_PER_TURN_MAX {
-            let (offsets, isolation) = {
+            let (offsets, isolation, with_keys) = {
                 let inner = self.lock();
                 let Some(offsets) = unread(&inner, take) else { return Ok(false) };
-                (offsets, inner.isolation())
+                (offsets, inner.isolation(), inner.settings.key_order)
             };
             let read = self
                 .read(offsets.start, sizes.bytes_for(&offsets), true, isolation, Some(limit))
@@ -244,11 +244,14 @@ impl Queue {
             }
             sizes.learn(read.bytes.len(), &read.parse()?.batches);
             let is_large = read.bytes.len() > FIRST_READ_BYTES;
-            let (scan, remarks) =
-                self.unpack(read.is_compressed(), move || read.scan(offsets.start)).await?;
+            let (scan, remarks) = self
+                .unpack(read.is_compressed(), move || read.scan(offsets.start, with_keys))
+                .await?;
             {
                 let mut inner = self.current()?;
-                inner.state.learn(take, &scan);
+                if inner.settings.key_order == with_keys {
+                    inner.state.learn(take, &scan);
+                }
                 if inner.settings.delays {
                     inner.hazards.note(&remarks, self.clock.monotonic_ms());
                 }

@@ -75,11 +75,16 @@ impl SharePartition {
         if self.waiting.get(first).is_none() {
             return Some(first..first.plus(SCAN_RECORDS_MAX as i64));
         }
+        // Up to the first wide gap, in strides.
         let mut end = first;
-        for offset in self.waiting.offsets(first).take(SCAN_RECORDS_MAX) {
-            if offset.since(end) > READ_GAP_RECORDS_MAX {
-                break;
-            }
+        while end.since(first) < SCAN_RECORDS_MAX as i64 {
+            let near = |stride| {
+                self.waiting
+                    .offsets(end.plus(stride))
+                    .next()
+                    .filter(|it| it.since(end) <= READ_GAP_RECORDS_MAX)
+            };
+            let Some(offset) = near(READ_GAP_RECORDS_MAX / 2).or_else(|| near(0)) else { break };
             end = offset.next();
         }
         Some(first..end)
@@ -92,7 +97,8 @@ impl SharePartition {
             return;
         }
         let (mut vacancies, gaps_max) = (self.vacancies(), self.write_capacity());
-        let (mut gaps, mut active) = (Vec::new(), Vec::new());
+        let (mut gaps, mut active, mut jobs) = (Vec::new(), Vec::new(), Vec::new());
+        let mut known = self.waiting.within(next..scan.offsets.end).peekable();
         let records = &scan.records[scan.records.partition_point(|it| it.offset < next)..];
         for seen in records.iter().map(Some).chain([None]) {
             let gap = next..seen.map_or(scan.offsets.end, |it| it.offset);
@@ -112,7 +118,8 @@ impl SharePartition {
                 self.runs.pass_to(next);
                 Some(Job::of(&Run::fresh(offsets.clone()), seen.offset, self.now.monotonic_ms))
             } else {
-                self.waiting.get(seen.offset)
+                while known.next_if(|job| { job.offset } < seen.offset).is_some() {}
+                known.next_if(|job| { job.offset } == seen.offset).copied()
             };
             if job.is_none() && self.runs.overlapping(&offsets).is_empty() {
                 continue;
@@ -130,8 +137,10 @@ impl SharePartition {
             if let Some(at) = delay.filter(|_| job.class() != Class::Letter) {
                 (job.wait, job.due_ms) = (Wait::Delay, at.0);
             }
-            self.waiting.put(job);
+            jobs.push(job);
         }
+        drop(known);
+        self.waiting.put_sorted(jobs);
         self.scanned = next;
         self.runs.update(&active, |run, (key, turn, delay)| {
             (run.key, run.turn) = (key, turn);

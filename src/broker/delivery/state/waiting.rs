@@ -203,6 +203,24 @@ impl Waiting {
         self.jobs.from(offset).next().copied().filter(|job| job.sort_key() == offset)
     }
 
+    pub(super) fn within(&self, offsets: Range<Offset>) -> impl Iterator<Item = &Job> {
+        self.jobs.from(offsets.start).take_while(move |job| job.sort_key() < offsets.end)
+    }
+
+    /// Replaces or appends ascending jobs, in one pass.
+    pub(super) fn put_sorted(&mut self, jobs: Vec<Job>) {
+        let Some(offsets) =
+            jobs.first().zip(jobs.last()).map(|(first, last)| first.offset..last.sort_key().next())
+        else {
+            return;
+        };
+        let mut jobs = jobs.into_iter().peekable();
+        self.update(&offsets, |old| {
+            *old = jobs.next_if(|new| new.sort_key() == old.sort_key()).unwrap_or(*old)
+        });
+        jobs.for_each(|job| self.put(job));
+    }
+
     pub(super) fn of_class(&self, class: Class) -> impl Iterator<Item = &Job> {
         let blocks = self.jobs.summaries().filter(move |(summary, _)| summary.has(class));
         blocks
@@ -251,7 +269,7 @@ impl Waiting {
         taken
     }
 
-    pub(super) fn update(&mut self, offsets: &Range<Offset>, change: impl Fn(&mut Job)) {
+    pub(super) fn update(&mut self, offsets: &Range<Offset>, mut change: impl FnMut(&mut Job)) {
         if self.offsets(offsets.start).next().is_none_or(|first| first >= offsets.end) {
             return;
         }
@@ -260,7 +278,7 @@ impl Waiting {
             |_| true,
             |jobs| {
                 let within = jobs.iter_mut().filter(|job| offsets.contains(&job.sort_key()));
-                within.for_each(|job| self.tally.change(job, &change));
+                within.for_each(|job| self.tally.change(job, &mut change));
                 jobs.last().is_some_and(|job| job.sort_key() < offsets.end)
             },
         );
