@@ -38,7 +38,7 @@ pub struct Waits {
     pub is_full: bool,
     /// Why retention may delete unfinished records.
     pub retention_risk: Option<String>,
-    /// Unfinished offsets that were deleted since the leader loaded the share-partition.
+    /// Unfinished offsets that were deleted.
     pub expired: u64,
     pub has_expired_recently: bool,
     /// The offset of a recent record whose [`DELIVER_AT`] is no time.

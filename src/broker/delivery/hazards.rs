@@ -1,10 +1,11 @@
 //! What threatens a share-partition's records: retention, and mistaken delivery times. Pure.
 
 use super::batches::Remarks;
+use crate::coordinator::share::Expired;
 use crate::limits::delivery::INCIDENT_REPORT_MS;
 use crate::metadata::state::configs::TopicConfig;
-use crate::types::Offset;
 use crate::types::queues::Waits;
+use crate::types::{Offset, TimestampMs};
 
 /// The log from the oldest unfinished record on.
 pub(super) struct Backlog {
@@ -13,29 +14,40 @@ pub(super) struct Backlog {
     pub(super) bytes: u64,
 }
 
-/// Times are monotonic.
 #[derive(Debug, Default)]
 pub(super) struct Hazards {
+    /// With the monotonic time.
     malformed: Option<(Offset, i64)>,
     longest_delay: Option<(i64, Offset)>,
     risk: Option<String>,
-    expired: u64,
-    expired_at_ms: Option<i64>,
+    /// With those of earlier leaders.
+    expired: Expired,
+    /// Of this leader's expired records, how many were counted, and how many logged.
+    counted: u64,
+    logged: u64,
 }
 
 impl Hazards {
+    pub(super) fn new(expired: Expired) -> Self {
+        Self { expired, ..Self::default() }
+    }
+
     pub(super) fn note(&mut self, remarks: &Remarks, now_ms: i64) {
         self.malformed = remarks.malformed_at.zip(Some(now_ms)).or(self.malformed);
         self.longest_delay = self.longest_delay.max(remarks.longest_delay);
     }
 
-    /// Returns how many of the `total` expired records are new.
-    pub(super) fn note_expired(&mut self, total: u64, now_ms: i64) -> u64 {
-        let new = total - std::mem::replace(&mut self.expired, total);
+    /// Adds this leader's `total` of expired records, and returns what to store.
+    pub(super) fn note_expired(&mut self, total: u64, now: TimestampMs) -> Expired {
+        let new = total - std::mem::replace(&mut self.counted, total);
         if new > 0 {
-            self.expired_at_ms = Some(now_ms);
+            self.expired = Expired { count: self.expired.count.saturating_add(new), at_ms: now.0 };
         }
-        new
+        self.expired
+    }
+
+    pub(super) fn take_unlogged(&mut self) -> u64 {
+        self.counted - std::mem::replace(&mut self.logged, self.counted)
     }
 
     /// Warns from three quarters of a limit on.
@@ -60,12 +72,14 @@ impl Hazards {
         self.risk = None;
     }
 
-    pub(super) fn figures(&self, now_ms: i64) -> Waits {
+    pub(super) fn figures(&self, now_ms: i64, now: TimestampMs) -> Waits {
         let is_recent = |at_ms| now_ms - at_ms < INCIDENT_REPORT_MS;
         Waits {
             retention_risk: self.risk.clone(),
-            expired: self.expired,
-            has_expired_recently: self.expired_at_ms.is_some_and(is_recent),
+            expired: self.expired.count,
+            // An earlier leader's clock may have been ahead.
+            has_expired_recently: self.expired.count > 0
+                && now.0.abs_diff(self.expired.at_ms) < INCIDENT_REPORT_MS.unsigned_abs(),
             malformed_at: self.malformed.filter(|it| is_recent(it.1)).map(|it| it.0.0),
             ..Waits::default()
         }

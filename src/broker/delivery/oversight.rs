@@ -98,12 +98,8 @@ impl Delivery {
         let (host, image) = (&self.host, self.host.metadata.image());
         let (oldest, offsets, records) = {
             let mut inner = queue.lock();
-            let total = inner.state.totals().expired;
-            (
-                inner.oldest,
-                inner.offsets,
-                inner.hazards.note_expired(total, host.clock.monotonic_ms()),
-            )
+
+            (inner.oldest, inner.offsets, inner.hazards.take_unlogged())
         };
         if records > 0 {
             let (group, partition) = (&*queue.key.group, queue.partition.topic_partition());
@@ -240,7 +236,7 @@ impl Queue {
                 delayed: counts.delayed,
                 behind_key: counts.behind_key,
                 is_full: inner.state.is_full(inner.readable_end()),
-                ..inner.hazards.figures(self.clock.monotonic_ms())
+                ..inner.hazards.figures(self.clock.monotonic_ms(), now)
             },
         }
     }

@@ -163,7 +163,7 @@ impl Queue {
         let epoch = partition.led_offsets(LeaderEpoch::NONE)?.leader_epoch;
         let not_leader = |error| if error == Error::Fenced { Error::NotLeader } else { error };
         let claimed = host.shares.claim(key.clone(), epoch).await;
-        let claimed = claimed.map_err(Error::from).map_err(not_leader)?;
+        let (claimed, expired) = claimed.map_err(Error::from).map_err(not_leader)?;
         let settings = host.shares.settings(&key.group);
         let start = match claimed.start {
             Some(start) => start,
@@ -174,7 +174,7 @@ impl Queue {
         let token = claimed.token;
         if claimed.start.is_none() {
             let stored = Stored { start, ranges: Vec::new(), mark: None };
-            host.shares.write(stored::to_write(&stored, key.clone(), token, 1)).await?;
+            host.shares.write(stored::to_write(&stored, key.clone(), token, 1), expired).await?;
         }
         let offsets = partition.led_offsets(epoch)?;
         let now_ms = host.clock.monotonic_ms();
@@ -188,7 +188,7 @@ impl Queue {
         let inner = Inner {
             state,
             memory,
-            hazards: Hazards::default(),
+            hazards: Hazards::new(expired),
             settings,
             applied_count: None,
             offsets,

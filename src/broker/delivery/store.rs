@@ -6,6 +6,7 @@
 use super::queue::{Queue, Receipt};
 use super::state::Stored;
 use super::{Delivery, Error, stored};
+use crate::coordinator::share::Expired;
 use crate::limits::delivery::{CHECK_MS, RETRY_MS};
 use std::time::{Duration, Instant};
 use tokio::time::{sleep, timeout};
@@ -13,7 +14,7 @@ use tokio::time::{sleep, timeout};
 enum Step {
     /// A write, or without changes a check of the token.
     Call {
-        changes: Option<Stored>,
+        changes: Option<(Stored, Expired)>,
         receipts: Vec<Receipt>,
     },
     Sleep(Duration),
@@ -38,9 +39,11 @@ impl Queue {
             called_at = Instant::now();
             let key = self.key.clone();
             let result = match &changes {
-                Some(changes) => {
+                Some((changes, expired)) => {
                     sequence += 1;
-                    self.shares.write(stored::to_write(changes, key, self.token, sequence)).await
+                    self.shares
+                        .write(stored::to_write(changes, key, self.token, sequence), *expired)
+                        .await
                 }
                 None => self.shares.check(key, self.token).await,
             };
@@ -58,7 +61,12 @@ impl Queue {
 
     fn next_step(&self, quiet_for: Duration) -> Result<Step, Error> {
         let mut inner = self.current()?;
-        let changes = inner.state.begin_write();
+        // Expired records are counted in the write that finishes them, and so exactly once.
+        let expired = inner.state.totals().expired;
+        let changes = inner
+            .state
+            .begin_write()
+            .map(|it| (it, inner.hazards.note_expired(expired, self.clock.now())));
         // An idle queue learns of a reset or a deletion from its checks.
         let check_in = Duration::from_millis(CHECK_MS).saturating_sub(quiet_for);
         if check_in.is_zero() {

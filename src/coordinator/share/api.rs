@@ -119,6 +119,14 @@ impl<R> Claimed<R> {
     }
 }
 
+/// The unfinished offsets that retention or DeleteRecords has removed.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Expired {
+    pub count: u64,
+    /// When the count last rose, in epoch milliseconds.
+    pub at_ms: i64,
+}
+
 /// A change to one share-partition.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Write {
@@ -233,6 +241,8 @@ pub enum Operation {
         start: Offset,
         finished: Vec<Range>,
     },
+    /// A write that also replaces the count of expired records.
+    Expire(Write, Expired),
 }
 
 /// The outcome of an operation that succeeded.
@@ -244,7 +254,7 @@ pub enum Outcome {
     Described { rows: Vec<Progress>, is_last: bool },
     DueLetters(Vec<Range>),
     Holds(Holds),
-    Loaded(Claimed),
+    Loaded(Claimed, Expired),
 }
 
 impl Operation {
@@ -256,6 +266,7 @@ impl Operation {
             | Self::Summarize { group, .. } => group,
             Self::Claim { key, .. }
             | Self::Write(Write { key, .. })
+            | Self::Expire(Write { key, .. }, _)
             | Self::Check { key, .. }
             | Self::DueLetters { key, .. }
             | Self::Reset { key, .. }
@@ -275,6 +286,7 @@ impl Operation {
         let items = match self {
             Self::Initialize { topics, .. } => topics.len(),
             Self::Write(Write { ranges, .. })
+            | Self::Expire(Write { ranges, .. }, _)
             | Self::Reset { finished: ranges, .. }
             | Self::Finish { finished: ranges, .. } => ranges.len(),
             _ => 0,
@@ -289,7 +301,7 @@ impl Outcome {
         match self {
             Self::Done | Self::Unfinished => 0,
             Self::Claimed(claimed) => ROW_BYTES + claimed.ranges.len() * RANGE_BYTES,
-            Self::Loaded(claimed) => ROW_BYTES + claimed.ranges.packed_bytes(),
+            Self::Loaded(claimed, _) => ROW_BYTES + claimed.ranges.packed_bytes(),
             Self::DueLetters(ranges) => ranges.len() * RANGE_BYTES,
             Self::Holds(holds) => holds.len() * ROW_BYTES,
             Self::Described { rows, .. } => rows.iter().map(Progress::bytes).sum(),

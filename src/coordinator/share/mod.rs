@@ -24,6 +24,7 @@ pub use admin::Refusal;
 pub use admin::Reset;
 pub use api::Claimed;
 pub use api::DeadLetterMark;
+pub use api::Expired;
 pub use api::Key;
 pub use api::Progress;
 pub use api::Range;
@@ -131,22 +132,29 @@ impl Shares {
         self: &Arc<Self>,
         key: Key,
         leader_epoch: LeaderEpoch,
-    ) -> Result<Claimed, StateError> {
+    ) -> Result<(Claimed, Expired), StateError> {
         let operation = if self.has_waiting_jobs() {
             Operation::Load { key, leader_epoch }
         } else {
             Operation::Claim { key, leader_epoch }
         };
         match self.run(operation).await? {
-            Outcome::Loaded(claimed) => Ok(claimed),
-            Outcome::Claimed(claimed) => Ok(claimed.map(|ranges| Ranges::from(&*ranges))),
+            Outcome::Loaded(claimed, expired) => Ok((claimed, expired)),
+            Outcome::Claimed(claimed) => {
+                Ok((claimed.map(|ranges| Ranges::from(&*ranges)), Expired::default()))
+            }
             _ => Err(StateError::Unavailable),
         }
     }
 
     /// Stores a change. `Ok` means that it is replicated.
-    pub async fn write(self: &Arc<Self>, write: Write) -> Result<(), StateError> {
-        self.run(Operation::Write(write)).await.map(drop)
+    pub async fn write(self: &Arc<Self>, write: Write, expired: Expired) -> Result<(), StateError> {
+        let operation = if expired.count > 0 && self.has_waiting_jobs() {
+            Operation::Expire(write, expired)
+        } else {
+            Operation::Write(write)
+        };
+        self.run(operation).await.map(drop)
     }
 
     /// Verifies that `token` still owns the share-partition.

@@ -55,6 +55,10 @@ schema! {
         mark: Option<MarkLayout>, 0.., nullable 0..;
         /// The ranges of a large snapshot, in place of `ranges`.
         packed: Bytes, 0.., tag 0;
+        /// Unfinished offsets that were deleted.
+        expired: i64, 0.., tag 1;
+        /// When the last of them was.
+        expired_at_ms: i64, 0.., tag 2;
     }
 
     /// A range of offsets.

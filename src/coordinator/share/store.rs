@@ -2,8 +2,8 @@
 //! replay gives the same state, with or without compaction.
 
 use super::api::{
-    Claimed, DeadLetterMark, Holds, Key, Listed, Operation, Outcome, Progress, RANGE_BYTES,
-    ROW_BYTES, Range, STORED_RANGE_BYTES, StateError, Token, Write,
+    Claimed, DeadLetterMark, Expired, Holds, Key, Listed, Operation, Outcome, Progress,
+    RANGE_BYTES, ROW_BYTES, Range, STORED_RANGE_BYTES, StateError, Token, Write,
 };
 use super::ranges::Ranges;
 use super::record::{self, Count, KeyLayout, Malformed, RangeLayout, StateValue, read_value};
@@ -49,6 +49,7 @@ struct Stored {
     start: Option<Offset>,
     ranges: Ranges,
     mark: Option<DeadLetterMark>,
+    expired: Expired,
     /// Updates since the snapshot.
     updates: i16,
     /// Ranges in those updates.
@@ -86,6 +87,7 @@ impl TopicState {
             ranges: Ranges::default(),
             mark: None,
             updates: 0,
+            expired: Expired::default(),
             updated_ranges: 0,
             slots: 0,
         }
@@ -152,6 +154,8 @@ impl Stored {
             start: self.start.unwrap_or(Offset::NONE),
             ranges: ranges.map(RangeLayout::from).collect(),
             mark: self.mark.map(Into::into),
+            expired: self.expired.count.cast_signed(),
+            expired_at_ms: self.expired.at_ms,
             ..Default::default()
         }
     }
@@ -165,6 +169,7 @@ impl Stored {
             start: (value.start.0 >= 0).then_some(value.start),
             ranges: Ranges::unpack(&value.packed).ok_or(Malformed::Range)?,
             mark: value.mark.map(Into::into),
+            expired: Expired { count: value.expired.cast_unsigned(), at_ms: value.expired_at_ms },
             updates: 0,
             updated_ranges: 0,
             slots: value.slots,
@@ -207,9 +212,13 @@ impl Store {
                 )
             }
             Operation::Load { key, leader_epoch } => {
-                Outcome::Loaded(self.claim(&key, leader_epoch, batch)?)
+                let expired = self.stored(&key).map(|it| it.expired).unwrap_or_default();
+                Outcome::Loaded(self.claim(&key, leader_epoch, batch)?, expired)
             }
-            Operation::Write(write) => self.write(topics, &write, batch)?,
+            Operation::Write(write) => self.write(topics, &write, None, batch)?,
+            Operation::Expire(write, expired) => {
+                self.write(topics, &write, Some(expired), batch)?
+            }
             Operation::Check { key, token } => self.owned(&key, token).map(|_| Outcome::Done)?,
             Operation::Reset { key, start, finished } => {
                 self.initialize(topics, &key.group, key.topic, batch)?;
@@ -329,6 +338,7 @@ impl Store {
         &mut self,
         topics: &dyn Topics,
         write: &Write,
+        expired: Option<Expired>,
         batch: &mut Batch,
     ) -> Result<Outcome, StateError> {
         let Write { key, sequence, mark, .. } = write;
@@ -355,6 +365,7 @@ impl Store {
         let mut new = self.remove(key).ok_or(StateError::Fenced)?;
         new.start = Some(new.ranges.overlay(&changes, start));
         (new.sequence, new.mark) = (*sequence, *mark);
+        new.expired = expired.unwrap_or(new.expired);
         batch.push(new.record(key, &changes));
         self.put(key, new);
         Ok(Outcome::Done)

@@ -163,6 +163,13 @@ fn retention_is_announced_and_its_victims_are_counted() {
     jobs.cluster.output("topic alter jobs -c retention.ms=1000");
     jobs.queue.expect_metric(jobs.admin(), "expired_records_total", 7);
     jobs.expect_finding("share_records_expired");
+    // A later acknowledgement shows that the count is stored.
+    jobs.cluster.output("topic alter jobs -c retention.ms=-1 -c retention.bytes=-1");
+    jobs.add("later", b"job");
+    Jobs::work(&mut jobs.member(1), 1, ACCEPT);
+    jobs.cluster.node(1).kill_nine();
+    jobs.cluster.restart(1);
+    jobs.expect_finding("share_records_expired");
 }
 
 #[test]

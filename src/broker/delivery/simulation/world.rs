@@ -288,7 +288,7 @@ impl World {
         // Otherwise the same node loads the share-partition again.
         self.epoch += i32::from(self.random.chance(80));
         let claim = Operation::Load { key: key(), leader_epoch: LeaderEpoch(self.epoch) };
-        let Ok(Outcome::Loaded(claimed)) = self.apply(claim) else { panic!("no claim") };
+        let Ok(Outcome::Loaded(claimed, _)) = self.apply(claim) else { panic!("no claim") };
         let stored = stored::of_claim(&claimed, claimed.start.unwrap());
         let state = SharePartition::load(stored, self.policy, Offset(self.log_end), self.now_ms);
         if state.dead_letters().next().is_some() {
