@@ -7,7 +7,9 @@ use crate::replica::Effect;
 impl Inner {
     /// Compares the state after a step, and its effects, with the log.
     pub(super) fn check_step(&self, effects: &[Effect]) -> Result<(), String> {
-        let Some(log) = self.log.as_ref().filter(|_| self.failure.is_none()) else { return Ok(()) };
+        let Some(log) = self.log.as_ref().filter(|_| self.condition.failure().is_none()) else {
+            return Ok(());
+        };
         let (view, high_watermark) = (self.replica.log(), self.replica.high_watermark());
         let (start, end) = (log.log_start_offset(), log.log_end_offset());
         let flushed = log.flushed_offset();

@@ -29,7 +29,7 @@ impl CompactTarget for Target<'_> {
     fn with_log<T>(&self, step: impl FnOnce(&mut Log) -> T) -> Option<T> {
         let mut inner = self.0.lock();
         let is_revoked = matches!(self.1, Expiry::Below(limit) if !inner.may_expire_below(limit));
-        if inner.failure.is_some() || inner.ending || is_revoked {
+        if !inner.condition.is_usable() || is_revoked {
             return None;
         }
         inner.log.as_mut().map(step)

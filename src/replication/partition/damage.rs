@@ -41,7 +41,7 @@ impl Partition {
     #[must_use]
     pub fn log_summary(&self) -> Option<LogSummary> {
         let inner = self.lock();
-        let log = inner.log.as_ref().filter(|_| inner.failure.is_none())?;
+        let log = inner.log.as_ref().filter(|_| inner.condition.failure().is_none())?;
         let epochs = log.epochs_with_records();
         Some(LogSummary {
             last_epoch: epochs.last().map_or(LeaderEpoch::NONE, |last| last.0),
@@ -102,7 +102,7 @@ impl Partition {
                 log.assign_epoch(newest, log.log_end_offset());
                 return;
             }
-            inner.must_refetch = true;
+            inner.condition.begin_refetch();
             inner.damaged_at(name, offset)
         };
         self.finish(aftermath);
@@ -161,7 +161,7 @@ impl Inner {
 
     /// Whether damage is repaired in place, rather than by truncating and fetching again.
     pub(super) fn repairs_ranges(&self) -> bool {
-        !self.must_refetch
+        !self.condition.must_refetch()
             && self.log.as_ref().is_some_and(|log| {
                 log.shared().supports(Feature::RangeRepair)
                     && log.damaged_from().is_none_or(|from| !self.history.would_mix(log, from))
@@ -196,8 +196,7 @@ impl Inner {
 
     /// Stops a leader, which also takes it out of the ISR and the ELR.
     pub(super) fn resign(&mut self, damaged_at: Offset) -> Aftermath {
-        self.has_yielded = true;
-        self.fail(&format!("corrupt at {damaged_at}; another replica takes over"))
+        self.step_aside(&format!("corrupt at {damaged_at}; another replica takes over"))
     }
 
     /// For a follower that has every committed record again.
@@ -216,8 +215,7 @@ impl Inner {
         let before = log.log_end_offset();
         if let Err(error) = log.skip_missing_tail(leader.epoch()) {
             // It must not take writes at the missing offsets. Reopening tries again.
-            self.has_yielded = true;
-            return self.fail(&error.to_string());
+            return self.step_aside(&error.to_string());
         }
         let end = log.log_end_offset();
         if end > before { self.step(Input::Appended { end }) } else { Aftermath::default() }
@@ -249,7 +247,7 @@ impl Inner {
         let follows = self.replica.follower().is_some_and(|follower| follower.epoch() == epoch);
         let from = self.log.as_ref().and_then(Log::damaged_from);
         let asked = self.log.as_ref().and_then(|log| self.refetch_from(log));
-        let usable = self.failure.is_none() && !self.ending;
+        let usable = self.condition.is_usable();
         let (Some(from), Some(log)) = (from, self.log.as_mut()) else {
             return Aftermath::default();
         };

@@ -94,7 +94,7 @@ impl Partition {
     pub fn fetch_position(&self) -> Option<FetchPosition> {
         let inner = self.lock();
         let follower = inner.replica.follower()?;
-        if inner.failure.is_some() || inner.ending {
+        if !inner.condition.is_usable() {
             return None;
         }
         let log = inner.log.as_ref()?;
@@ -170,9 +170,9 @@ impl Inner {
         answer: LeaderAnswer,
         seed: Bytes,
     ) -> (Result<Took, FollowError>, Aftermath) {
-        let log = match (&self.failure, &self.log) {
+        let log = match (self.condition.failure(), &self.log) {
             (Some(reason), _) => return stopped(reason),
-            (None, Some(log)) if !self.ending => log,
+            (None, Some(log)) if !self.condition.is_ending() => log,
             _ => return stopped("the partition is closed"),
         };
         let (answer, records) = match answer {
@@ -309,7 +309,7 @@ impl Inner {
         self.recovered_end = self.recovered_end.min(view.end);
         self.history.was_cut();
         if let Some(log) = self.log.as_ref().filter(|log| log.damaged_from().is_none())
-            && std::mem::take(&mut self.must_refetch)
+            && self.condition.end_refetch()
         {
             log.forget_fresh_copy();
         }

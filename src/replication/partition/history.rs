@@ -113,7 +113,7 @@ impl Partition {
         if let Some((log, fork)) = inner.log.as_mut().zip(fork) {
             log.forget_producers_below(fork);
         }
-        let log = inner.log.as_ref().filter(|_| inner.failure.is_none());
+        let log = inner.log.as_ref().filter(|_| inner.condition.failure().is_none());
         let Some(end) = log.and_then(|log| inner.history.withdrawn_from(log)) else { return };
         // The checkpoint first, or a power loss would look like a loss of records.
         inner.cut_ahead = Some(end);
@@ -201,7 +201,7 @@ impl Partition {
             if let Err(error) = log.owe_fresh_copy() {
                 purlin_base::error!(partition = %self.name, %error, "that could not be recorded");
             }
-            inner.must_refetch = true;
+            inner.condition.begin_refetch();
             inner.damage_changed()
         };
         self.finish(aftermath);
@@ -238,7 +238,7 @@ impl Inner {
         let elected = self.log.as_ref().filter(|_| is_elected);
         let uploaded = elected.and_then(|log| self.history.uploaded_beyond(log));
         let start = self.history.bounds.log_start.max(uploaded.unwrap_or_default()).min(limit);
-        let is_usable = self.failure.is_none() && !self.ending;
+        let is_usable = self.condition.is_usable();
         let Some(log) = self.log.as_mut().filter(|log| is_usable && log.log_start_offset() < start)
         else {
             return Aftermath::default();

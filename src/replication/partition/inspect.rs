@@ -100,7 +100,7 @@ impl Partition {
 impl Inner {
     fn audited_log(&self, epoch: LeaderEpoch) -> Result<&Log, Obstacle> {
         let unavailable = |why: &str| Err(Obstacle::Unavailable(why.to_owned()));
-        let log = self.log.as_ref().filter(|_| self.failure.is_none() && !self.ending);
+        let log = self.log.as_ref().filter(|_| self.condition.is_usable());
         match log {
             None => unavailable("is stopped"),
             Some(log) if log.damaged_from().is_some() => unavailable("awaits a repair"),

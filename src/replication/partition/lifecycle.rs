@@ -121,8 +121,7 @@ impl Partition {
             waiters: Waiters::default(),
             changes: Arc::default(),
             history: Default::default(),
-            failure: None,
-            ending: false,
+            condition: super::condition::Condition::new(must_refetch),
             isr: BTreeSet::new(),
             elr: BTreeSet::new(),
             replica_count: 0,
@@ -130,10 +129,7 @@ impl Partition {
             checkpointed: view.flushed,
             cut_ahead: None,
             recovered_end: view.end,
-            must_refetch,
-            has_yielded: false,
             is_flush_postponed: false,
-            is_failure_unreported: false,
             tail_verified_in: None,
             mark: None,
             rerouted_ms: None,
@@ -248,9 +244,8 @@ impl Partition {
             let mut inner = self.lock();
             let flush = std::mem::take(&mut inner.is_flush_postponed)
                 || inner.log.as_ref().is_some_and(Log::has_failed_in_background);
-            let is_unreported = std::mem::take(&mut inner.is_failure_unreported);
-            let failed = is_unreported.then(|| inner.failure.clone()).flatten();
-            Aftermath { flush, wake: is_unreported, failed, ..Aftermath::default() }
+            let failed = inner.condition.take_report();
+            Aftermath { flush, wake: failed.is_some(), failed, ..Aftermath::default() }
         };
         self.finish(aftermath);
     }
@@ -259,9 +254,10 @@ impl Partition {
     #[must_use]
     pub fn can_reopen(&self) -> bool {
         let inner = self.lock();
-        let works =
-            |log: &Log| log.is_reopenable() || (inner.has_yielded && log.failure().is_none());
-        inner.failure.is_some() && inner.log.as_ref().is_some_and(works)
+        let works = |log: &Log| {
+            log.is_reopenable() || (inner.condition.is_disk_excused() && log.failure().is_none())
+        };
+        inner.condition.failure().is_some() && inner.log.as_ref().is_some_and(works)
     }
 
     /// Asks for a flush of everything appended so far. Topics with `write.caching` flush through
@@ -286,7 +282,7 @@ impl Partition {
         let now = self.clock.now();
         let (result, aftermath) = {
             let mut inner = self.lock();
-            if inner.failure.is_some() {
+            if inner.condition.failure().is_some() {
                 return Ok(Vec::new());
             }
             let high_watermark = inner.replica.high_watermark();
@@ -373,7 +369,7 @@ impl Partition {
         let log = self.take_log();
         let (failure, high_watermark) = {
             let inner = self.lock();
-            (inner.failure.clone(), inner.replica.high_watermark())
+            (inner.condition.failure().map(str::to_owned), inner.replica.high_watermark())
         };
         let Some(log) = log else { return Ok(None) };
         if let Some(reason) = failure {
@@ -397,7 +393,7 @@ impl Partition {
         let begun = Instant::now();
         let log = loop {
             let mut inner = self.lock();
-            inner.ending = true;
+            inner.condition.end();
             inner.waiters.fail_all(Outcome::NotLeader);
             let flushing = inner.log.as_ref().is_some_and(Log::is_flushing);
             if !flushing || begun.elapsed() > FLUSH_PATIENCE {

@@ -19,6 +19,7 @@ mod assertions;
 mod changes;
 mod committed;
 mod compact;
+mod condition;
 mod coordinate;
 mod damage;
 mod error;
@@ -135,10 +136,7 @@ struct Inner {
     changes: Arc<changes::Changes>,
     witness: witness::Witness,
     history: history::History,
-    /// Why the storage counts as failed.
-    failure: Option<String>,
-    /// Whether the log is about to be closed or given up: nothing more is taken or flushed.
-    ending: bool,
+    condition: condition::Condition,
     /// The ISR of the newest assignment, and how many replicas there are.
     isr: BTreeSet<NodeId>,
     /// The ELR of the same.
@@ -152,14 +150,8 @@ struct Inner {
     cut_ahead: Option<Offset>,
     /// Records below this are from before the log was opened, and may be committed unknowingly.
     recovered_end: Offset,
-    /// Whether the damage is of a kind that only truncating and fetching again repairs.
-    must_refetch: bool,
-    /// Whether the disk works despite `failure`, as when a damaged log hands leadership to a peer.
-    has_yielded: bool,
     /// Whether a flush found no file descriptor or space, and has to be repeated.
     is_flush_postponed: bool,
-    /// Whether the node has yet to be told of `failure`.
-    is_failure_unreported: bool,
     /// The leader epoch in which the records above the high watermark were last verified.
     tail_verified_in: Option<LeaderEpoch>,
     mark: Option<progress::Mark>,
@@ -269,7 +261,7 @@ impl Partition {
     /// Why this replica is stopped, if its storage failed.
     #[must_use]
     pub fn failure(&self) -> Option<String> {
-        self.lock().failure.clone()
+        self.lock().condition.failure().map(str::to_owned)
     }
 
     /// Bytes of the log's segment files.
@@ -304,7 +296,7 @@ impl Partition {
                 self.inner.clear_poison();
                 let mut inner = poisoned.into_inner();
                 let _ = inner.halt("a panic left the partition's state unknown; restart the node");
-                inner.is_failure_unreported = true;
+                inner.condition.defer_report();
                 inner
             }
         }
@@ -422,7 +414,8 @@ impl Inner {
                 }
                 Effect::RaiseStart(start) => aftermath.orders.push(Order::RaiseStart(start)),
                 Effect::GiveUpLeadership => {
-                    aftermath.failed = Some(self.failure.clone().unwrap_or_default());
+                    aftermath.failed =
+                        Some(self.condition.failure().map(str::to_owned).unwrap_or_default());
                 }
             }
         }
@@ -431,18 +424,25 @@ impl Inner {
 
     /// Stops the replica. The node reopens it if `error` says nothing against the disk.
     fn fail_with(&mut self, error: &log::Error) -> Aftermath {
-        if let (None, Some(log), log::Error::Io { source, .. }) = (&self.failure, &self.log, error)
-        {
-            self.has_yielded |= log.reopening_fixes(source);
+        let disk_works = matches!((&self.log, error), (Some(log), log::Error::Io { source, .. }) if log.reopening_fixes(source));
+        if disk_works && self.condition.failure().is_none() {
+            self.step_aside(&error.to_string())
+        } else {
+            self.fail(&error.to_string())
         }
-        self.fail(&error.to_string())
+    }
+
+    /// Stops the replica although its disk works, so that the node reopens it.
+    fn step_aside(&mut self, reason: &str) -> Aftermath {
+        let aftermath = self.fail(reason);
+        self.condition.excuse_disk();
+        aftermath
     }
 
     fn fail(&mut self, reason: &str) -> Aftermath {
-        if self.failure.is_some() {
+        if !self.condition.fail(reason) {
             return Aftermath::default();
         }
-        self.failure = Some(reason.to_owned());
         self.waiters.fail_all(Outcome::Failed);
         let mut aftermath = self.step(Input::StorageFailed);
         aftermath.wake = true;
@@ -461,8 +461,8 @@ impl Inner {
     }
 
     fn check_leader(&self, current_leader_epoch: LeaderEpoch) -> Result<(), Error> {
-        if let Some(reason) = &self.failure {
-            return Err(Error::Storage(reason.clone()));
+        if let Some(reason) = self.condition.failure() {
+            return Err(Error::Storage(reason.to_owned()));
         }
         let ours = self.replica.leader_epoch();
         if current_leader_epoch.is_known() && current_leader_epoch != ours {
@@ -472,7 +472,7 @@ impl Inner {
                 Error::UnknownEpoch
             });
         }
-        if self.replica.leader().is_none() || self.log.is_none() || self.ending {
+        if self.replica.leader().is_none() || self.log.is_none() || self.condition.is_ending() {
             return Err(Error::NotLeader);
         }
         Ok(())
@@ -483,7 +483,7 @@ impl FlushTarget for Partition {
     fn start_flush(&self) -> Option<FlushJob> {
         let aftermath = {
             let mut inner = self.lock();
-            if inner.ending {
+            if inner.condition.is_ending() {
                 return None;
             }
             let log = inner.log.as_mut()?;
@@ -500,7 +500,7 @@ impl FlushTarget for Partition {
 
     fn start_small_flush(&self) -> Poll<Option<FlushJob>> {
         let Some(Ok(mut inner)) = spawn::lock_briefly(&self.inner) else { return Poll::Pending };
-        let is_ending = inner.ending;
+        let is_ending = inner.condition.is_ending();
         match inner.log.as_mut().filter(|log| !is_ending && !log.is_flushed()) {
             Some(log) => {
                 log.start_small_flush().map_or(Poll::Pending, |job| Poll::Ready(Some(job)))

@@ -310,6 +310,6 @@ impl Inner {
             Ok(()) | Err(Error::NotLeader) => {}
             Err(error) => return Err(error),
         }
-        self.log.as_ref().filter(|_| !self.ending).ok_or(Error::NotLeader)
+        self.log.as_ref().filter(|_| !self.condition.is_ending()).ok_or(Error::NotLeader)
     }
 }

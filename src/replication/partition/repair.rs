@@ -95,7 +95,7 @@ impl Partition {
     ) -> Result<T, log::Error> {
         let (result, aftermath) = {
             let mut inner = self.lock();
-            let is_usable = inner.failure.is_none() && !inner.ending && !inner.must_refetch;
+            let is_usable = inner.condition.is_usable() && !inner.condition.must_refetch();
             let log = inner.log.as_mut().filter(|_| is_usable).ok_or(log::Error::CalledOff)?;
             let before = log.damage();
             let result = step(log);

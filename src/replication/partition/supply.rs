@@ -173,10 +173,14 @@ impl Inner {
     }
 
     fn judge(&self, claim: &FetchClaim) -> Result<Verdict, ReplicaError> {
-        if self.failure.is_some() {
+        if self.condition.failure().is_some() {
             return Err(ReplicaError::Storage);
         }
-        let log = self.log.as_ref().filter(|_| !self.ending).ok_or(ReplicaError::NotLeader)?;
+        let log = self
+            .log
+            .as_ref()
+            .filter(|_| !self.condition.is_ending())
+            .ok_or(ReplicaError::NotLeader)?;
         Ok(self.replica.judge(claim, log.epoch_end_offset(claim.last_epoch)))
     }
 

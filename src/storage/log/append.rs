@@ -309,7 +309,7 @@ impl Log {
         self.require_continuation(run, bytes.len() as u64)
             .map_err(|error| AppendError::Failed(error.to_string()))?;
         self.store(bytes, route).map_err(|error| self.refused("appending", error))?;
-        self.unflushed_bytes += bytes.len() as u64;
+        self.unsynced.note_append(bytes.len());
         let interval = u64::from(self.config.index_interval_bytes);
         let now = self.clock.now();
         let (mut gap_rows, mut begun) = (Vec::new(), Vec::new());
@@ -359,12 +359,16 @@ impl Log {
         let saved_upto =
             self.shared.durable.get(self.key)?.map_or(Offset::ZERO, |it| it.recovery_point);
         for epoch in begun.iter().filter(|(epoch, _)| epoch.is_known()) {
-            self.has_unsynced_epochs |= self.shared.epoch_starts.record(key, *epoch, saved_upto)?;
+            if self.shared.epoch_starts.record(key, *epoch, saved_upto)? {
+                self.unsynced.note_epoch();
+            }
         }
         if !gap_rows.is_empty() {
-            self.names_changed |= !self.active().files.has_gap_index();
+            if !self.active().files.has_gap_index() {
+                self.unsynced.note_names();
+            }
             match gap_index::append(&self.active().files, gap_rows) {
-                Ok(file) => self.unsynced_files.push(file),
+                Ok(file) => self.unsynced.note_files([file]),
                 Err(error) => {
                     purlin_base::warn!(%error, dir = %self.dir.display(), "the scrub will complete a gap index")
                 }
@@ -416,11 +420,11 @@ impl Log {
         let active = self.active();
         if !active.has_txn_index {
             active.has_txn_index = true;
-            self.names_changed = true;
+            self.unsynced.note_names();
         }
         match txn_index::append(self.active(), &aborted(completed)) {
             Ok(file) => {
-                self.unsynced_files.push(file);
+                self.unsynced.note_files([file]);
                 Ok(())
             }
             // The marker is on the log already, so this cannot be refused any more.
@@ -441,11 +445,11 @@ impl Log {
             old.files.write_staged()?;
         }
         let next = Segment::create(&self.disk, &self.shared, &self.dir, base, self.clock.now())?;
-        self.names_changed = true;
+        self.unsynced.note_names();
         let old = self.segments.back_mut();
         if let Some(old) = old {
             let files = old.finish()?;
-            self.unsynced_files.extend(files);
+            self.unsynced.note_files(files);
         }
         self.segments.push_back(next);
         // A hint, guarded by a checksum: without it the next open reads more.
@@ -469,8 +473,8 @@ impl Log {
             .disk
             .open(&path, crate::env::disk::OpenMode::CreateOrTruncate)
             .and_then(|file| file.write_all_at(&bytes, 0).map(|()| file));
-        self.unsynced_files.push(written.map_err(Error::io(&path))?);
-        self.names_changed = true;
+        self.unsynced.note_files([written.map_err(Error::io(&path))?]);
+        self.unsynced.note_names();
         self.record_txn_checksums();
         Ok(())
     }

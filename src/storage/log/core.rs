@@ -1,7 +1,7 @@
 //! The log itself: its parts, and what can be asked without touching a file.
 
 use super::ages::Ages;
-use super::compact::{Expiring, Replaced};
+use super::compact::{Progress, Replaced};
 use super::config::{ActiveProducer, LogConfig};
 use super::damage::Ledger;
 use super::durable::Key;
@@ -13,10 +13,11 @@ use super::producers::Producers;
 use super::segment::Segment;
 use super::shared::Shared;
 use super::tail::Tail;
+use super::unsynced::Unsynced;
 use super::wal::Member;
 use super::walk::{End, Extent, Item, Walker};
 use crate::env::clock::Clock;
-use crate::env::disk::{Disk, DiskFile};
+use crate::env::disk::Disk;
 use crate::types::{LeaderEpoch, Offset, TopicId};
 use std::collections::VecDeque;
 use std::fmt;
@@ -93,22 +94,13 @@ pub struct Log {
     pub(super) readers: Arc<Readers>,
     /// Counts the truncations and replaced segments, so that a read without the lock notices one.
     pub(super) moves: Arc<AtomicU64>,
-    /// Bytes that were appended since the last flush began.
-    pub(super) unflushed_bytes: u64,
-    /// Files besides those of `segments` that are marked dirty.
-    pub(super) unsynced_files: Vec<Arc<dyn DiskFile>>,
-    /// Whether `epoch-starts` has an unsynced entry of this log.
-    pub(super) has_unsynced_epochs: bool,
+    pub(super) unsynced: Unsynced,
     /// Where recovery found other epochs than those that were flushed.
     pub(super) departs_at: Option<Offset>,
     /// Whether another replica can supply a batch that is in doubt.
     pub(super) has_peers: bool,
-    /// Whether files were made or removed since the directory was synced.
-    pub(super) names_changed: bool,
     /// Whether a checkpoint job has the epochs' file.
     pub(super) writing_epochs: bool,
-    /// While a flush is under way: up to where it may count, which truncation lowers.
-    pub(super) flush_limit: Option<Offset>,
     pub(super) failure: Option<String>,
     /// Whether reopening the log fixes `failure`.
     pub(super) is_reopenable: bool,
@@ -123,20 +115,11 @@ pub struct Log {
     pub(super) txn_checksums_crc: Option<u32>,
     /// The lowest offset from which producer state was rebuilt from the segments.
     pub(super) replayed_from: Offset,
-    /// Before this offset compaction has dropped what was overtaken.
-    pub(super) compacted: Offset,
-    /// Whether `compacted` comes from a checkpoint, which may be newer than restored segments.
-    pub(super) is_compacted_hint: bool,
-    /// What the last round of compaction kept until its delete horizon.
-    pub(super) expiring: Expiring,
-    /// Counts the segments that were replaced by one that lacks an expired tombstone or marker.
-    pub(super) expiries: i64,
+    pub(super) compacted: Progress,
     /// Old segments that compaction has replaced, while their files may still be there.
     pub(super) replaced: Option<Replaced>,
     /// `None` without a write-ahead log.
     pub(super) member: Option<Arc<Member>>,
-    /// Whether the active segment has unsynced changes that are no appends.
-    pub(super) must_sync_segment: bool,
     pub(super) ages: Ages,
     /// Segment and position of the newest recovery checkpoint.
     pub(super) resumable: Option<(Offset, u64)>,
@@ -179,7 +162,7 @@ impl Log {
     /// Whether a flush or a checkpoint is under way: started, and not finished.
     #[must_use]
     pub fn is_flushing(&self) -> bool {
-        self.flush_limit.is_some() || self.writing_epochs
+        self.unsynced.in_flight().is_some() || self.writing_epochs
     }
 
     /// Why the log takes no more writes, if so. Reading goes on.

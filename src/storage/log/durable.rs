@@ -119,7 +119,7 @@ impl Log {
         if self.failure.is_some() || !self.shared.supports(Feature::CheckedFiles) {
             return None;
         }
-        let synced = self.flush_limit.filter(|_| is_synced);
+        let synced = self.unsynced.in_flight().filter(|_| is_synced);
         let flushed = synced.map_or(self.flushed, |synced| synced.max(self.flushed));
         Some(DurableUpdate {
             shared: Arc::clone(&self.shared),

@@ -106,13 +106,12 @@ impl Log {
             let why = self.member.as_ref().and_then(|member| member.failure());
             self.fail(&format!("a sync failed: {}", why.unwrap_or_default()));
         }
-        self.failure.is_none() && self.flush_limit.is_none()
+        self.failure.is_none() && self.unsynced.in_flight().is_none()
     }
 
     /// Starts a flush that syncs the segments.
     fn start_sync(&mut self) -> Option<FlushJob> {
-        self.must_sync_segment = false;
-        let mut files = std::mem::take(&mut self.unsynced_files);
+        let mut files = self.unsynced.take_files();
         let last = self.segments.len().saturating_sub(1);
         let mut unopened = None;
         for (place, segment) in self.segments.iter_mut().enumerate() {
@@ -136,26 +135,23 @@ impl Log {
     }
 
     fn job(&mut self, files: Vec<Arc<dyn DiskFile>>) -> FlushJob {
-        self.flush_limit = Some(self.end);
-        let names_changed = std::mem::take(&mut self.names_changed);
+        let taken = self.unsynced.begin_flush(self.end);
         FlushJob {
             files,
-            dir: names_changed.then(|| (Arc::clone(&self.disk), self.dir.clone())),
+            dir: taken.names.then(|| (Arc::clone(&self.disk), self.dir.clone())),
             upto: self.end,
-            bytes: std::mem::take(&mut self.unflushed_bytes),
+            bytes: taken.bytes,
             member: self.wal().and(self.member.clone()),
             entry: None,
             durable: None,
             is_recorded: false,
-            epochs: std::mem::take(&mut self.has_unsynced_epochs)
-                .then(|| Arc::clone(&self.shared.epoch_starts)),
+            epochs: taken.epochs.then(|| Arc::clone(&self.shared.epoch_starts)),
         }
     }
 
     fn needs_flush(&self) -> bool {
         self.flushed < self.end
-            || self.names_changed
-            || !self.unsynced_files.is_empty()
+            || self.unsynced.has_files_or_names()
             || self.segments.iter().any(|segment| segment.dirty)
     }
 
@@ -165,10 +161,10 @@ impl Log {
     /// [`Error::Failed`] when the sync failed: the log then takes no more writes, for good.
     /// [`Error::Io`] when there was no file descriptor or space for a sync: flush again.
     pub fn finish_flush(&mut self, job: FlushJob, result: io::Result<()>) -> Result<Offset, Error> {
-        let limit = self.flush_limit.take().unwrap_or(Offset::ZERO);
+        let limit = self.unsynced.end_flush().unwrap_or(Offset::ZERO);
         if result.as_ref().is_err_and(is_postponed) {
-            self.unsynced_files.extend(job.files);
-            self.names_changed = true;
+            self.unsynced.note_files(job.files);
+            self.unsynced.note_names();
             return result.map(|()| self.flushed).map_err(Error::io(&self.dir));
         }
         if let Err(error) = result

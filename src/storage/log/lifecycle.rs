@@ -131,7 +131,7 @@ impl Log {
         self.settle_replaced()?;
         let active = self.active();
         let indexes = active.finish().map_err(active.io())?;
-        self.unsynced_files.extend(indexes);
+        self.unsynced.note_files(indexes);
         self.write_snapshot()?;
         if self.epochs.dirty {
             self.write_epochs()?;

@@ -20,23 +20,21 @@ impl Log {
         let wal = self.wal()?;
         let mut newest_first = self.segments.iter().rev();
         let active = newest_first.next()?;
-        let is_small_append = (1..=wal.bounds.entry_bytes_max).contains(&self.unflushed_bytes)
-            && !self.names_changed
-            && !self.must_sync_segment
-            && self.unsynced_files.is_empty()
+        let bytes = self.unsynced.only_appends()?;
+        let is_small_append = (1..=wal.bounds.entry_bytes_max).contains(&bytes)
             && newest_first.all(|sealed| !sealed.dirty);
         if !is_small_append || wal.is_full() {
             return None;
         }
         let batches = self.tail.read(self.flushed, self.end, usize::MAX, true)?;
-        if batches.iter().map(|batch| batch.len() as u64).sum::<u64>() != self.unflushed_bytes {
+        if batches.iter().map(|batch| batch.len() as u64).sum::<u64>() != bytes {
             return None;
         }
         let place = Place {
             from: self.flushed,
             upto: self.end,
             segment: active.base(),
-            position: active.size.checked_sub(self.unflushed_bytes)?,
+            position: active.size.checked_sub(bytes)?,
             epoch: self.epochs.epoch_for(self.end.plus(-1))?,
         };
         self.member.as_ref()?.entry(active.files.pinned()?, place, batches)
@@ -51,7 +49,7 @@ impl Log {
             let withdrawn = member.withdraw();
             self.or_retry(withdrawn)?;
         }
-        self.must_sync_segment = true;
+        self.unsynced.note_rewrite();
         self.resumable = None;
         Ok(self.moves.fetch_add(1, Ordering::AcqRel) + 1)
     }

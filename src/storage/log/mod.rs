@@ -79,6 +79,7 @@ mod truncate;
 mod txn_index;
 mod txn_rebuild;
 mod unreadable;
+mod unsynced;
 mod validate;
 mod wal;
 mod walk;

@@ -156,14 +156,10 @@ impl Log {
             tail: Arc::new(Tail::default()),
             readers: Arc::default(),
             moves: Arc::new(AtomicU64::new(0)),
-            unflushed_bytes: 0,
-            unsynced_files: Vec::new(),
-            has_unsynced_epochs: false,
+            unsynced: Default::default(),
             departs_at: None,
             has_peers: redundancy == Redundancy::Replicated,
-            names_changed: false,
             writing_epochs: false,
-            flush_limit: None,
             failure: None,
             is_reopenable: false,
             saved_damage: damage.clone(),
@@ -171,13 +167,9 @@ impl Log {
             epochs_crc: 0,
             txn_checksums_crc: None,
             replayed_from: Offset(i64::MAX),
-            compacted: Offset::ZERO,
-            is_compacted_hint: false,
-            expiring: Default::default(),
-            expiries: 0,
+            compacted: Default::default(),
             replaced: None,
             member,
-            must_sync_segment: false,
             resumable: None,
             ages: Default::default(),
         };
@@ -285,7 +277,7 @@ impl Log {
             segment.files.set_has_gap_index(has(FileKind::GapIndex));
             if !has(FileKind::Index) || !has(FileKind::TimeIndex) {
                 report.rebuilt_files += 2;
-                self.names_changed = true;
+                self.unsynced.note_names();
                 if let Err(error) = segment.rebuild_indexes(interval) {
                     segment.files.distrust(&error.to_string());
                 }
@@ -307,7 +299,7 @@ impl Log {
 
     fn remove_name(&mut self, name: &str) -> Result<(), Error> {
         let path = self.dir.join(name);
-        self.names_changed = true;
+        self.unsynced.note_names();
         self.disk.remove_file(&path).map_err(Error::io(&path))
     }
 

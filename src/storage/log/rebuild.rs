@@ -87,7 +87,7 @@ impl Log {
             }
             purlin_base::warn!(path = %path.display(), "ignoring a corrupt producer snapshot");
             self.disk.remove_file(&path).map_err(Error::io(&path))?;
-            self.names_changed = true;
+            self.unsynced.note_names();
         }
         self.replayed_from = self.replayed_from.min(from);
         if !self.producers.is_empty() {

@@ -64,7 +64,7 @@ impl Log {
         self.check_readable(&plan, evidence)?;
         self.end = plan.end;
         self.epochs = epochs.finish(plan.end);
-        self.names_changed = true;
+        self.unsynced.note_names();
         if let Some(missing) = plan.missing {
             self.damage.add_missing(missing);
             self.save_damage()?;

@@ -290,7 +290,7 @@ impl Log {
         self.segments[place] = segment;
         // The peer may have compacted aborted records away, and the rebuilt index then forgets them.
         self.tail.drop_before(upto);
-        self.names_changed = true;
+        self.unsynced.note_names();
         let synced = self.disk.sync_dir(&self.dir).map_err(Error::io(&self.dir));
         self.or_fail(synced).map(|()| place)
     }

@@ -221,7 +221,7 @@ impl Log {
         if count > 0 {
             self.settle_replaced()?;
         }
-        if count > 0 && self.names_changed {
+        if count > 0 && self.unsynced.has_names() {
             // Or a power cut could take what is left with it: names that were never synced.
             let synced = self.disk.sync_dir(&self.dir).map_err(Error::io(&self.dir));
             self.or_retry(synced)?;
@@ -231,7 +231,7 @@ impl Log {
                 break;
             };
             let gone = remove_segment(&segment);
-            self.names_changed = true;
+            self.unsynced.note_names();
             removed.push(self.or_retry(gone)?);
         }
         if let Some(first) = self.segments.front().map(Segment::base)

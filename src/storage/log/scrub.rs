@@ -219,7 +219,7 @@ impl Log {
                 let path = segment.files.path(FileKind::Log);
                 self.disk.open(&path, OpenMode::CreateNew).map_err(Error::io(&path))?;
                 (segment.size, segment.length) = (0, 0);
-                self.names_changed = true;
+                self.unsynced.note_names();
             }
         }
         let base = job.extent.base;
@@ -357,7 +357,7 @@ impl Log {
     pub(super) fn insert_segment(&mut self, place: usize, base: Offset) -> Result<(), Error> {
         let segment = Segment::create(&self.disk, &self.shared, &self.dir, base, self.clock.now());
         self.segments.insert(place, segment.map_err(Error::io(&self.dir))?);
-        self.names_changed = true;
+        self.unsynced.note_names();
         Ok(())
     }
 }

@@ -35,7 +35,9 @@ impl Log {
             active.write(bytes, !has_wal)
         });
         // A power loss must not bring back what a failed write left.
-        self.must_sync_segment |= written.is_err();
+        if written.is_err() {
+            self.unsynced.note_rewrite();
+        }
         written
     }
 

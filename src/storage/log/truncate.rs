@@ -58,7 +58,7 @@ impl Log {
             // Compaction leaves gaps. Above what was compacted the log ends with what is there, or
             // records would be passed over.
             Some(Item::Batch { position, header }) if header.base_offset > offset => {
-                (position, end_before(segment, position)?.max(self.compacted).min(offset))
+                (position, end_before(segment, position)?.max(self.compacted.upto()).min(offset))
             }
             Some(Item::Batch { position, header }) => (position, header.base_offset),
             Some(Item::Hole(hole)) => (hole.bytes.start, hole.offsets.start),
@@ -84,9 +84,9 @@ impl Log {
         }
         self.end = end;
         self.tail.truncate(end);
-        self.compacted = self.compacted.min(end);
+        self.compacted.truncate(end);
         self.flushed = self.flushed.min(end);
-        self.flush_limit = self.flush_limit.map(|limit| limit.min(end));
+        self.unsynced.truncate(end);
         self.epochs.truncate_from_end(end);
         self.cut_txn_index(end)?;
         if !Mutant::ProducersNotRolledBack.is_active() {
@@ -175,13 +175,13 @@ impl Log {
             self.segments.push_back(fresh);
         }
         self.damage.holes.clear();
-        self.unsynced_files.clear();
-        self.names_changed = true;
+        self.unsynced.forget_files();
+        self.unsynced.note_names();
         self.start = offset;
         self.end = offset;
         self.flushed = offset;
-        self.compacted = offset;
-        self.flush_limit = self.flush_limit.map(|_| Offset(i64::MIN));
+        self.compacted.restart(offset);
+        self.unsynced.truncate(Offset(i64::MIN));
         self.epochs.clear(offset);
         self.producers = super::producers::Producers::default();
         rows.into_iter().for_each(|row| self.producers.restore(row, self.clock.now()));
@@ -197,7 +197,7 @@ impl Log {
         {
             remove_segment(last)?;
             self.segments.pop_back();
-            self.names_changed = true;
+            self.unsynced.note_names();
             removed += 1;
         }
         Ok(removed)

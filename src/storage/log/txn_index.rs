@@ -221,8 +221,8 @@ impl Log {
         }
         let path = segment.files.path(FileKind::TxnIndex);
         let written = replace(segment, entries).map_err(Error::io(&path))?;
-        self.unsynced_files.push(written);
-        self.names_changed = true;
+        self.unsynced.note_files([written]);
+        self.unsynced.note_names();
         Ok(())
     }
 
@@ -276,7 +276,7 @@ impl Log {
         });
         match written {
             Ok(file) => {
-                self.unsynced_files.push(file);
+                self.unsynced.note_files([file]);
                 self.txn_checksums_crc = crc;
             }
             // A full disk must not fail a start or a stop for this.
@@ -285,7 +285,7 @@ impl Log {
                 self.txn_checksums_crc = Some(0);
             }
         }
-        self.names_changed = true;
+        self.unsynced.note_names();
     }
 }
 

@@ -237,7 +237,7 @@ fn refetching_from(damaged: i64) -> Fixture {
     fixture.follow(3, 6);
     let mut inner = fixture.partition.lock();
     inner.log.as_mut().expect("open").mark_damaged(Offset(damaged)).expect("marked");
-    inner.must_refetch = true;
+    inner.condition.begin_refetch();
     drop(inner);
     fixture
 }

@@ -23,11 +23,12 @@ mod keys;
 pub mod occupied;
 mod output;
 mod plan;
+mod progress;
 mod replace;
 mod round;
 
-pub(super) use expiring::Expiring;
 pub(super) use output::Finished;
+pub(super) use progress::Progress;
 pub(super) use replace::Replaced;
 pub use round::compact;
 pub use round::compact_with;

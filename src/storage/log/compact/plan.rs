@@ -77,26 +77,25 @@ impl Log {
     /// Up to where the log is compacted.
     #[must_use]
     pub fn compacted_offset(&self) -> Offset {
-        self.compacted
+        self.compacted.upto()
     }
 
     /// The offset after the last tombstone or marker that a round would drop, if it were allowed.
     #[doc(hidden)]
     pub fn expired_upto(&self, now: TimestampMs) -> Option<Offset> {
-        self.expiring.due(self.clock.expiry_time(now)?).map(|upto| upto.min(self.compacted))
+        self.compacted.expired_upto(self.clock.expiry_time(now)?)
     }
 
     /// Changes whenever compaction drops an expired tombstone or marker.
     #[doc(hidden)]
     pub fn expiries(&self) -> i64 {
-        self.expiries
+        self.compacted.expiries()
     }
 
     /// Takes up what a checkpoint remembers of an earlier run. A hint: an offset that cannot be
     /// right makes the next round begin at the log start.
     pub fn restore_compacted_offset(&mut self, offset: Offset) {
-        self.compacted = if offset <= self.end { offset } else { Offset::ZERO };
-        self.is_compacted_hint = true;
+        self.compacted.restore(offset, self.end);
     }
 
     /// How much there is to do; `None` where the topic is not compacted, and for a log that failed
@@ -151,7 +150,7 @@ impl Log {
     }
 
     fn first_dirty(&self) -> Offset {
-        self.compacted.max(self.start)
+        self.compacted.upto().max(self.start)
     }
 
     /// How many segments, from the first on, may be compacted.
@@ -167,7 +166,7 @@ impl Log {
             if is_active || segment.dirty || self.segment_end(place) > limit {
                 break;
             }
-            let was_compacted = self.segment_end(place) <= self.compacted;
+            let was_compacted = self.segment_end(place) <= self.compacted.upto();
             if lag_ms > 0 && !was_compacted && segment.max()?.timestamp.0 > too_young {
                 break;
             }
@@ -204,7 +203,7 @@ impl Log {
             shared: Arc::clone(&self.shared),
             sources,
             first_dirty,
-            is_hint: self.is_compacted_hint,
+            is_hint: self.compacted.is_hint(),
             is_partial: false,
             epochs: self.epochs.clone(),
             required_epochs: self.required_epochs(),

@@ -134,7 +134,7 @@ impl Log {
         match self.replaced.take() {
             Some(replaced) => {
                 // The next flush makes it last; till then a start would look once more.
-                self.names_changed = true;
+                self.unsynced.note_names();
                 remove(&*self.disk, &mark_path(&self.dir, replaced.by))
             }
             None => Ok(()),

@@ -144,9 +144,7 @@ fn run(
     let noted = target.with_log(|log| {
         let is_current = !plan.is_stale();
         if is_current && !plan.is_partial {
-            log.compacted = upto;
-            log.is_compacted_hint = false;
-            log.expiring = filter.expiring;
+            log.compacted.end_round(upto, filter.expiring);
         }
         is_current
     });
@@ -316,7 +314,9 @@ fn put_in_place(
 ) -> Result<(), Error> {
     let mark = mark_path(&plan.dir, finished.base);
     let replaced = target.with_log(|log| {
-        log.expiries += i64::from(expires);
+        if expires {
+            log.compacted.note_expiry();
+        }
         log.replace_segments(finished, plan.moves_seen)
     });
     plan.moves_seen = match replaced.unwrap_or(Err(Error::Moved)) {

@@ -1,0 +1,92 @@
+//! The life cycle of a local replica. Pure.
+//!
+//! Invariant: a failure and the end are final, and the first failure's reason stays. A reopened replica is a new one.
+
+#[derive(Debug)]
+pub(super) struct Condition {
+    storage: Storage,
+    /// The log is about to be closed or given up.
+    is_ending: bool,
+    /// Only truncating and fetching again repairs its damage.
+    must_refetch: bool,
+}
+
+#[derive(Debug)]
+enum Storage {
+    Working,
+    Failed { reason: String, is_disk_excused: bool, is_report_due: bool },
+}
+
+impl Condition {
+    pub(super) fn new(must_refetch: bool) -> Self {
+        Self { storage: Storage::Working, is_ending: false, must_refetch }
+    }
+
+    pub(super) fn is_usable(&self) -> bool {
+        self.failure().is_none() && !self.is_ending
+    }
+
+    pub(super) fn failure(&self) -> Option<&str> {
+        match &self.storage {
+            Storage::Working => None,
+            Storage::Failed { reason, .. } => Some(reason),
+        }
+    }
+
+    /// Returns whether this is the first failure.
+    pub(super) fn fail(&mut self, reason: &str) -> bool {
+        let is_first = self.failure().is_none();
+        if is_first {
+            self.storage = Storage::Failed {
+                reason: reason.to_owned(),
+                is_disk_excused: false,
+                is_report_due: false,
+            };
+        }
+        is_first
+    }
+
+    /// The failure says nothing against the disk, as when a damaged log hands its leadership to a peer.
+    pub(super) fn excuse_disk(&mut self) {
+        if let Storage::Failed { is_disk_excused, .. } = &mut self.storage {
+            *is_disk_excused = true;
+        }
+    }
+
+    pub(super) fn is_disk_excused(&self) -> bool {
+        matches!(self.storage, Storage::Failed { is_disk_excused: true, .. })
+    }
+
+    /// The failure was found where the node cannot be told.
+    pub(super) fn defer_report(&mut self) {
+        if let Storage::Failed { is_report_due, .. } = &mut self.storage {
+            *is_report_due = true;
+        }
+    }
+
+    pub(super) fn take_report(&mut self) -> Option<String> {
+        let Storage::Failed { reason, is_report_due, .. } = &mut self.storage else { return None };
+        std::mem::take(is_report_due).then(|| reason.clone())
+    }
+
+    pub(super) fn end(&mut self) {
+        self.is_ending = true;
+    }
+
+    pub(super) fn is_ending(&self) -> bool {
+        self.is_ending
+    }
+
+    pub(super) fn begin_refetch(&mut self) {
+        self.must_refetch = true;
+    }
+
+    pub(super) fn must_refetch(&self) -> bool {
+        self.must_refetch
+    }
+
+    /// Returns whether one had begun.
+    pub(super) fn end_refetch(&mut self) -> bool {
+        std::mem::take(&mut self.must_refetch)
+    }
+}

@@ -1,0 +1,56 @@
+//! How far a log is compacted.
+//!
+//! Invariant: the offset is at most the log's end, and only a finished round makes it more than a hint.
+
+use super::expiring::Expiring;
+use crate::types::{Offset, TimestampMs};
+
+#[derive(Debug, Default)]
+pub(in crate::log) struct Progress {
+    upto: Offset,
+    /// Whether it comes from a checkpoint, which may be newer than restored segments.
+    is_hint: bool,
+    /// What the last round kept until its delete horizon.
+    expiring: Expiring,
+    /// Counts the segments that were replaced by one that lacks an expired tombstone or marker.
+    expiries: i64,
+}
+
+impl Progress {
+    pub(in crate::log) fn upto(&self) -> Offset {
+        self.upto
+    }
+
+    pub(super) fn is_hint(&self) -> bool {
+        self.is_hint
+    }
+
+    pub(super) fn expiries(&self) -> i64 {
+        self.expiries
+    }
+
+    pub(super) fn expired_upto(&self, now: TimestampMs) -> Option<Offset> {
+        self.expiring.due(now).map(|it| it.min(self.upto))
+    }
+
+    pub(super) fn restore(&mut self, offset: Offset, end: Offset) {
+        (self.upto, self.is_hint) = (if offset <= end { offset } else { Offset::ZERO }, true);
+    }
+
+    pub(super) fn end_round(&mut self, upto: Offset, expiring: Expiring) {
+        (self.upto, self.is_hint, self.expiring) = (upto, false, expiring);
+    }
+
+    pub(super) fn note_expiry(&mut self) {
+        self.expiries += 1;
+    }
+
+    pub(in crate::log) fn truncate(&mut self, end: Offset) {
+        self.upto = self.upto.min(end);
+    }
+
+    /// The log is empty, and starts there.
+    pub(in crate::log) fn restart(&mut self, offset: Offset) {
+        self.upto = offset;
+    }
+}

@@ -1,0 +1,96 @@
+//! What a log's next flush must make durable besides its dirty segments, and the flush in flight.
+//!
+//! Invariants:
+//! - A change is noted here until a flush that began after it takes it over.
+//! - The flush in flight counts for no offset that was truncated since it began.
+
+use crate::env::disk::DiskFile;
+use crate::types::Offset;
+use std::sync::Arc;
+
+#[derive(Debug, Default)]
+pub(super) struct Unsynced {
+    /// Appended since the last flush began.
+    bytes: u64,
+    files: Vec<Arc<dyn DiskFile>>,
+    /// Whether `epoch-starts` has an entry of this log.
+    epochs: bool,
+    /// Whether files were created or removed.
+    names: bool,
+    /// Whether the active segment has changes that are no appends.
+    rewrite: bool,
+    /// Up to where the flush in flight may count.
+    in_flight: Option<Offset>,
+}
+
+/// What a flush has taken over.
+pub(super) struct Taken {
+    pub(super) bytes: u64,
+    pub(super) epochs: bool,
+    pub(super) names: bool,
+}
+
+impl Unsynced {
+    pub(super) fn note_append(&mut self, bytes: usize) {
+        self.bytes += bytes as u64;
+    }
+
+    pub(super) fn note_files(&mut self, files: impl IntoIterator<Item = Arc<dyn DiskFile>>) {
+        self.files.extend(files);
+    }
+
+    pub(super) fn note_epoch(&mut self) {
+        self.epochs = true;
+    }
+
+    pub(super) fn note_names(&mut self) {
+        self.names = true;
+    }
+
+    pub(super) fn note_rewrite(&mut self) {
+        self.rewrite = true;
+    }
+
+    /// They were deleted.
+    pub(super) fn forget_files(&mut self) {
+        self.files.clear();
+    }
+
+    pub(super) fn has_names(&self) -> bool {
+        self.names
+    }
+
+    pub(super) fn has_files_or_names(&self) -> bool {
+        self.names || !self.files.is_empty()
+    }
+
+    /// The appended bytes, if an entry in the write-ahead log would cover every change.
+    pub(super) fn only_appends(&self) -> Option<u64> {
+        (!self.rewrite && !self.has_files_or_names()).then_some(self.bytes)
+    }
+
+    /// For a flush that syncs the segments too.
+    pub(super) fn take_files(&mut self) -> Vec<Arc<dyn DiskFile>> {
+        self.rewrite = false;
+        std::mem::take(&mut self.files)
+    }
+
+    pub(super) fn begin_flush(&mut self, end: Offset) -> Taken {
+        debug_assert!(self.in_flight.is_none() && self.files.is_empty() && !self.rewrite);
+        let Self { bytes, epochs, names, .. } =
+            std::mem::replace(self, Self { in_flight: Some(end), ..Self::default() });
+        Taken { bytes, epochs, names }
+    }
+
+    pub(super) fn in_flight(&self) -> Option<Offset> {
+        self.in_flight
+    }
+
+    pub(super) fn truncate(&mut self, end: Offset) {
+        self.in_flight = self.in_flight.map(|it| it.min(end));
+    }
+
+    pub(super) fn end_flush(&mut self) -> Option<Offset> {
+        self.in_flight.take()
+    }
+}
