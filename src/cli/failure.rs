@@ -9,7 +9,7 @@ use crate::{config, node};
 use std::io::{self, Write as _};
 
 /// Why a command did not do what was asked.
-#[derive(Debug)]
+#[derive(Debug, serde::Serialize, serde::Deserialize)]
 pub(super) enum Failure {
     /// It was used wrongly: exit code 2.
     Usage(String),

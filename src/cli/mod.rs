@@ -85,7 +85,7 @@ enum Command {
     /// Check and show the settings of a node
     #[command(subcommand)]
     Config(config::ConfigCommand),
-    /// Run a throw-away cluster on this machine
+    /// Run a throw-away cluster on this machine, or a command against one
     Dev(dev::DevArgs),
     /// Save the addresses and logins of clusters, and switch between them
     #[command(subcommand)]
@@ -163,7 +163,10 @@ pub fn run() -> ExitCode {
     let result = match parsed.command {
         Command::Node(command) => node::run(command),
         Command::Config(command) => config::run(command),
-        Command::Dev(args) => dev::run(&args),
+        Command::Dev(args) => match dev::run(&args) {
+            Ok(code) => return ExitCode::from(code),
+            Err(failure) => Err(failure),
+        },
         Command::Context(command) => context::run(command),
         Command::Topic(command) => topic::run(command),
         Command::Partition(command) => partition::run(command),

@@ -1,0 +1,98 @@
+//! `--chaos`: one fault at a time, in an order that a seed decides.
+
+use super::nodes::Nodes;
+use crate::cli::failure::Failure;
+use crate::client::Error;
+use crate::client::admin::{Admin, Move};
+use crate::env::rng::Seeded;
+use std::convert::Infallible;
+use std::io::Write as _;
+use std::time::Duration;
+use tokio::time::{sleep, timeout};
+
+const RECOVERY_TIMEOUT: Duration = Duration::from_secs(60);
+const RECOVERY_POLL: Duration = Duration::from_millis(200);
+
+#[derive(Clone, Copy)]
+enum Fault {
+    Kill,
+    Stop,
+    MoveLeaders,
+}
+
+pub(super) fn report(text: &str) {
+    let _ = std::io::stderr().write_all(format!("chaos: {text}\n").as_bytes());
+}
+
+pub(super) async fn run(nodes: &mut Nodes, seed: u64) -> Result<Infallible, Failure> {
+    let (mut random, count, admin) =
+        (Seeded::new(seed), nodes.started().len(), nodes.admin().await?);
+    let mut round = Vec::new();
+    loop {
+        // In rounds, so that a short run meets each kind.
+        if round.is_empty() {
+            round.extend(
+                [Fault::Kill, Fault::Stop]
+                    .into_iter()
+                    .chain((count > 1).then_some(Fault::MoveLeaders)),
+            );
+        }
+        let fault = round.swap_remove(random.below(round.len() as u64) as usize);
+        let index = random.below(count as u64) as usize;
+        let [pause, downtime] =
+            [1_000, 500].map(|least_ms| Duration::from_millis(least_ms + random.below(2_000)));
+        if let Ok(failed) = timeout(pause, nodes.watch()).await {
+            return failed;
+        }
+        match fault {
+            Fault::MoveLeaders => {
+                report("moving all leaders");
+                // The application may be deleting a topic.
+                if let Err(error) = move_leaders(&admin).await {
+                    report(&format!("some leaders stayed: {error}"));
+                }
+            }
+            Fault::Kill | Fault::Stop => {
+                let is_clean = matches!(fault, Fault::Stop);
+                report(&format!(
+                    "{} node {} for {downtime:.1?}",
+                    if is_clean { "stopping" } else { "killing" },
+                    index + 1
+                ));
+                nodes.restart(index, is_clean, downtime).await?;
+            }
+        }
+        while timeout(RECOVERY_TIMEOUT, recovery(&admin)).await.is_err() {
+            report("waiting for replicas to catch up");
+        }
+    }
+}
+
+async fn move_leaders(admin: &Admin) -> Result<(), Error> {
+    let mut moves = Vec::new();
+    for topic in admin.all_topics().await?.topics.values() {
+        for (partition, state) in (0..).zip(&topic.partitions) {
+            let Some(leader) = state.replicas.iter().position(|it| Some(*it) == state.leader)
+            else {
+                continue;
+            };
+            let mut replicas = state.replicas.clone();
+            replicas.rotate_left(leader + 1);
+            moves.push(Move { topic: topic.name.clone(), partition, replicas: Some(replicas) });
+        }
+    }
+    let results = admin.reassign(&moves).await?;
+    admin.elect_preferred(None).await?;
+    results.into_iter().collect()
+}
+
+async fn recovery(admin: &Admin) {
+    while !admin.all_topics().await.is_ok_and(|all| {
+        all.topics
+            .values()
+            .flat_map(|it| &it.partitions)
+            .all(|it| it.isr.len() == it.replicas.len())
+    }) {
+        sleep(RECOVERY_POLL).await;
+    }
+}

@@ -1,0 +1,150 @@
+//! The user's command: its environment, its signals and its exit code.
+
+use super::Summary;
+use crate::cli::failure::Failure;
+use rustix::process::{Pid, Signal, getpgid, getpgrp, kill_process, kill_process_group};
+use signal_hook::iterator::{SignalsInfo, exfiltrator::WithRawSiginfo};
+use std::ffi::{OsStr, OsString};
+use std::io;
+use std::os::unix::process::{CommandExt as _, ExitStatusExt as _};
+use std::process::{Child, ExitStatus, Stdio};
+use tokio::signal::unix::{self, SignalKind};
+use tokio::sync::mpsc;
+
+/// They would lead `purlin` to another cluster.
+const REMOVED: [&str; 4] =
+    ["PURLIN_CONTEXT", "PURLIN_COMMAND_CONFIG", "PURLIN_SASL_USERNAME", "PURLIN_SASL_PASSWORD"];
+
+/// Linux's `si_code` of a signal that a terminal sends.
+const SI_KERNEL: i32 = 0x80;
+
+/// Kills its process group at the end of its input, so also if this process is killed.
+const WATCHDOG: &str = "trap '' HUP INT QUIT TERM USR1 USR2 TTIN TTOU; read line; kill -9 0";
+
+/// Each with whether a key on the terminal has caused it.
+pub(super) struct Signals(mpsc::Receiver<(Signal, bool)>);
+
+/// Whether this process group has the controlling terminal.
+fn is_in_foreground() -> bool {
+    let stat = std::fs::read_to_string("/proc/self/stat").unwrap_or_default();
+    let fields: Vec<&str> =
+        stat.rsplit(')').next().unwrap_or_default().split_whitespace().collect();
+    matches!(fields[..], [_, _, group, _, _, foreground, ..] if group == foreground)
+}
+
+/// Whether this process was started to ignore a hangup, as by `nohup`.
+fn ignores_hangup() -> bool {
+    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
+    let mask = status
+        .lines()
+        .find_map(|it| u64::from_str_radix(it.strip_prefix("SigIgn:")?.trim(), 16).ok());
+    mask.is_some_and(|it| it & 1 == 1)
+}
+
+impl Signals {
+    pub(super) fn listen() -> io::Result<Self> {
+        let all = [Signal::INT, Signal::TERM, Signal::QUIT, Signal::USR1, Signal::USR2]
+            .into_iter()
+            .chain((!ignores_hangup()).then_some(Signal::HUP));
+        let mut signals = SignalsInfo::<WithRawSiginfo>::new(all.map(Signal::as_raw))?;
+        let (sender, receiver) = mpsc::channel(1);
+        std::thread::Builder::new().spawn(move || {
+            for info in signals.forever() {
+                let Some(signal) = Signal::from_named_raw(info.si_signo) else { continue };
+                let _ = sender
+                    .blocking_send((signal, info.si_code == SI_KERNEL && signal != Signal::HUP));
+            }
+        })?;
+        Ok(Self(receiver))
+    }
+
+    pub(super) async fn next(&mut self) -> (Signal, bool) {
+        self.0.recv().await.expect("invariant: its thread never ends")
+    }
+}
+
+/// The code that a shell reports for a signal.
+pub(super) fn code_of(signal: i32) -> u8 {
+    128 | signal as u8
+}
+
+pub(super) async fn first_exit(children: &mut [Child]) -> io::Result<(usize, ExitStatus)> {
+    let mut exits = unix::signal(SignalKind::child())?;
+    loop {
+        for (index, child) in children.iter_mut().enumerate() {
+            if let Some(status) = child.try_wait()? {
+                return Ok((index, status));
+            }
+        }
+        exits.recv().await;
+    }
+}
+
+pub(super) struct Command {
+    child: Child,
+    /// Leads the command's process group. Without one, the command stays in ours, which may read the terminal.
+    watchdog: Option<Child>,
+}
+
+impl Command {
+    pub(super) fn start(
+        program: &OsStr,
+        arguments: &[OsString],
+        cluster: &Summary<'_>,
+    ) -> io::Result<Self> {
+        let mut command = std::process::Command::new(program);
+        command.args(arguments).envs(
+            ["PURLIN_BOOTSTRAP", "KAFKA_BOOTSTRAP_SERVERS"].map(|it| (it, &cluster.bootstrap)),
+        );
+        for name in REMOVED {
+            command.env_remove(name);
+        }
+        for name in ["SCHEMA_REGISTRY_URL", "PURLIN_SCHEMA_REGISTRY_URL"] {
+            match &cluster.schema_registry {
+                Some(url) => command.env(name, url),
+                None => command.env_remove(name),
+            };
+        }
+        let mut shell = std::process::Command::new("/bin/sh");
+        shell.args(["-c", WATCHDOG]).process_group(0).stdin(Stdio::piped());
+        let watchdog = if is_in_foreground() { None } else { shell.spawn().ok() };
+        if let Some(leader) = &watchdog {
+            command.process_group(leader.id().cast_signed());
+        }
+        Ok(Self { child: command.spawn()?, watchdog })
+    }
+
+    pub(super) async fn wait(&mut self, signals: &mut Signals) -> Result<u8, Failure> {
+        let pid = Pid::from_child(&self.child);
+        loop {
+            let (signal, is_typed) = tokio::select! {
+                signal = signals.next() => signal,
+                exit = first_exit(std::slice::from_mut(&mut self.child)) => {
+                    let (_, status) = exit?;
+                    return Ok(status.signal().map_or(status.code().unwrap_or(1) as u8, code_of));
+                }
+            };
+            // A stopped command could not react.
+            for signal in [signal, Signal::CONT] {
+                let _ = match (getpgid(Some(pid)), &self.watchdog) {
+                    // The terminal has sent it to both, and a second one would abort the command's clean-up.
+                    (Ok(group), _) if is_typed && group == getpgrp() => Ok(()),
+                    (Ok(group), Some(leader)) if group == Pid::from_child(leader) => {
+                        kill_process_group(group, signal)
+                    }
+                    _ => kill_process(pid, signal),
+                };
+            }
+        }
+    }
+}
+
+impl Drop for Command {
+    fn drop(&mut self) {
+        if let Some(leader) = &mut self.watchdog {
+            let _ = kill_process_group(Pid::from_child(leader), Signal::KILL);
+            let _ = leader.wait();
+        }
+        let _ = self.child.kill().and_then(|()| self.child.wait());
+    }
+}

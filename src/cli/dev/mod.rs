@@ -1,0 +1,201 @@
+//! `purlin dev`: a throw-away cluster on this machine, until Ctrl-C or the end of a command.
+
+mod chaos;
+mod command;
+mod nodes;
+mod serve;
+
+use super::failure::Failure;
+use super::output::{Format, Output};
+use super::text::counted;
+use crate::client::admin::NewTopic;
+use crate::env::rng;
+use crate::types::TopicName;
+use command::{Command, Signals};
+use nodes::Nodes;
+use serde::Serialize;
+use std::ffi::OsString;
+use std::io::Write as _;
+use std::path::Path;
+
+/// Flags of `dev`.
+#[derive(Debug, clap::Args)]
+#[command(after_help = "Examples:\n  \
+    purlin dev -n 1 --topic orders:3 -- pytest\n  \
+    purlin dev --chaos -- ./integration-tests")]
+pub(super) struct DevArgs {
+    /// How many nodes
+    #[arg(short = 'n', long, value_name = "N", default_value_t = 3,
+        value_parser = clap::value_parser!(u16).range(1..=9))]
+    nodes: u16,
+    /// A topic to create, such as orders:3 or users:1:cleanup.policy=compact; may be repeated
+    #[arg(long = "topic", value_name = "NAME[:PARTITIONS[:KEY=VALUE]...]", value_parser = topic)]
+    topics: Vec<NewTopic>,
+    /// One broker setting of every node under Kafka's name; may be repeated
+    #[arg(long = "set", value_name = "KEY=VALUE")]
+    set: Vec<String>,
+    /// Listener for the schema registry; '' turns it off [default: 127.0.0.1:8081, or a free port]
+    #[arg(long, value_name = "HOST:PORT", value_parser = super::node::registry_address)]
+    schema_registry: Option<String>,
+    /// Kill and restart nodes, one at a time, and move leaders
+    #[arg(long)]
+    chaos: bool,
+    /// Repeat the faults of an earlier run [default: random]
+    #[arg(long, value_name = "N", requires = "chaos")]
+    seed: Option<u64>,
+    #[command(flatten)]
+    output: Output,
+    /// Run this against the cluster, on free ports, and exit with its code. It gets PURLIN_BOOTSTRAP,
+    /// KAFKA_BOOTSTRAP_SERVERS and SCHEMA_REGISTRY_URL
+    #[arg(last = true, value_name = "COMMAND", conflicts_with = "format")]
+    command: Vec<OsString>,
+    /// Be one of the nodes
+    #[arg(long, hide = true)]
+    as_node: bool,
+}
+
+fn topic(text: &str) -> Result<NewTopic, String> {
+    let mut parts = text.split(':').map(str::trim);
+    let name = TopicName::new(parts.next().unwrap_or_default())
+        .map_err(|error| error.to_string())?
+        .to_string();
+    let partitions = parts
+        .next()
+        .map(|it| {
+            it.parse()
+                .ok()
+                .filter(|count| *count > 0)
+                .ok_or("PARTITIONS is a number from 1, as in orders:3")
+        })
+        .transpose()?;
+    let config = |pair: &str| {
+        let (key, value) = pair.split_once('=').ok_or("write a config as KEY=VALUE")?;
+        Ok((key.to_owned(), super::units::config_value(key, value)?))
+    };
+    Ok(NewTopic {
+        name,
+        partitions,
+        replication_factor: None,
+        configs: parts.map(config).collect::<Result<_, String>>()?,
+    })
+}
+
+/// What a fixture needs.
+#[derive(Serialize)]
+struct Summary<'a> {
+    bootstrap: String,
+    schema_registry: Option<String>,
+    console: String,
+    directory: std::borrow::Cow<'a, str>,
+    seed: Option<u64>,
+}
+
+/// Returns the exit code.
+pub(super) fn run(args: &DevArgs) -> Result<u8, Failure> {
+    if args.as_node {
+        return serve::run(args);
+    }
+    super::connect::block_on(async {
+        let mut signals = Signals::listen()?;
+        let mut nodes = Nodes::new(args)?;
+        tokio::select! {
+            started = start(args, &mut nodes) => started?,
+            (signal, _) = signals.next() => return Ok(command::code_of(signal.as_raw())),
+        }
+        let seed = args
+            .chaos
+            .then(|| args.seed.unwrap_or_else(|| rng::positive_i32().unsigned_abs().into()));
+        let first = &nodes.started()[0].addresses;
+        let summary = Summary {
+            bootstrap: nodes.bootstrap(),
+            schema_registry: first.registry.map(|at| format!("http://{at}")),
+            console: format!("http://{}/", first.admin),
+            directory: nodes.directory().to_string_lossy(),
+            seed,
+        };
+        if let Some(seed) = seed {
+            chaos::report(&format!("repeat with --seed {seed}"));
+        }
+        let mut command = match args.command.split_first() {
+            Some((program, arguments)) => match Command::start(program, arguments, &summary) {
+                Ok(command) => Some(command),
+                Err(error) => {
+                    Failure::plain(format!("cannot run {}: {error}", Path::new(program).display()))
+                        .report();
+                    // As a shell does.
+                    return Ok(if error.kind() == std::io::ErrorKind::NotFound {
+                        127
+                    } else {
+                        126
+                    });
+                }
+            },
+            None => {
+                say(args, &nodes, &summary)?;
+                None
+            }
+        };
+        let work = async {
+            match &mut command {
+                Some(command) => command.wait(&mut signals).await,
+                None => {
+                    signals.next().await;
+                    Ok(0)
+                }
+            }
+        };
+        let cluster = async {
+            match seed {
+                Some(seed) => chaos::run(&mut nodes, seed).await,
+                None => nodes.watch().await,
+            }
+        };
+        tokio::select! {
+            biased;
+            code = work => code,
+            Err(failure) = cluster => Err(failure),
+        }
+    })
+}
+
+async fn start(args: &DevArgs, nodes: &mut Nodes) -> Result<(), Failure> {
+    for _ in 0..args.nodes {
+        nodes.add().await?;
+    }
+    if !args.topics.is_empty() {
+        let admin = nodes.admin().await?;
+        for topic in &args.topics {
+            admin.create_topic(topic, false).await?;
+        }
+    }
+    Ok(())
+}
+
+fn say(args: &DevArgs, nodes: &Nodes, summary: &Summary<'_>) -> Result<(), Failure> {
+    let mut out = std::io::stdout().lock();
+    if !matches!(args.output.format, Format::Table) {
+        // One line, because the reader gets no end of file.
+        writeln!(out, "{}", serde_json::json!(summary))?;
+        return Ok(out.flush()?);
+    }
+    for node in nodes.started() {
+        writeln!(out, "{}", node.ready_line)?;
+    }
+    let Summary { bootstrap, console, directory, .. } = summary;
+    let registry = summary
+        .schema_registry
+        .as_ref()
+        .map(|url| format!("schema registry: {url}\n"))
+        .unwrap_or_default();
+    writeln!(
+        out,
+        "\n{} in {directory}; Ctrl-C stops them and removes it\n\n\
+         console: {console}\n{registry}\n  \
+         export PURLIN_BOOTSTRAP={bootstrap}\n  \
+         purlin topic create hello -p 3\n  \
+         echo world | purlin produce hello\n  \
+         purlin consume hello --from-beginning --exit-at-end",
+        counted(nodes.started().len(), "node"),
+    )?;
+    Ok(out.flush()?)
+}

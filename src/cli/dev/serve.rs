@@ -1,0 +1,148 @@
+//! One node of `purlin dev`, in a process of its own so that it can be killed.
+//!
+//! It reads an [`Order`] from stdin, and prints a [`Reply`]. Another line stops it cleanly. The end of stdin
+//! means that its parent was killed.
+
+use super::DevArgs;
+use crate::cli::failure::Failure;
+use crate::config::{NodeFlags, StartMode};
+use crate::env::disk::{Disk as _, RealDisk};
+use crate::env::loggers;
+use crate::node::{self, RunningNode, registry};
+use serde::{Deserialize, Serialize};
+use std::io::{self, Write as _};
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+/// The usual ports. The client ports of further nodes follow the first.
+const KAFKA_PORT: u16 = 9092;
+const ADMIN_PORT: u16 = 9644;
+const REGISTRY_PORT: u16 = 8081;
+
+const REMOVAL_ATTEMPTS_MAX: usize = 100;
+const REMOVAL_PAUSE: Duration = Duration::from_millis(50);
+
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+pub(super) struct Addresses {
+    pub(super) kafka: SocketAddr,
+    pub(super) rpc: SocketAddr,
+    pub(super) admin: SocketAddr,
+    pub(super) registry: Option<SocketAddr>,
+}
+
+#[derive(Serialize, Deserialize)]
+pub(super) enum Start {
+    Init,
+    Join(SocketAddr),
+    Again(Addresses),
+}
+
+#[derive(Serialize, Deserialize)]
+pub(super) struct Order {
+    pub(super) cluster: String,
+    pub(super) index: usize,
+    pub(super) start: Start,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct Started {
+    pub(super) addresses: Addresses,
+    pub(super) ready_line: String,
+}
+
+pub(super) type Reply = Result<Started, Failure>;
+
+pub(super) fn directory(cluster: &str) -> PathBuf {
+    std::env::temp_dir().join(format!("purlin-dev-{cluster}"))
+}
+
+pub(super) fn run(args: &DevArgs) -> Result<u8, Failure> {
+    let mut lines = io::stdin().lines();
+    let order: Order = serde_json::from_str(&lines.next().transpose()?.unwrap_or_default())
+        .map_err(io::Error::from)?;
+    let (node, reply): (_, Reply) = match start(args, &order) {
+        Ok(node) => {
+            let addresses = Addresses {
+                kafka: node.kafka_address(),
+                rpc: node.rpc_address(),
+                admin: node.admin_address(),
+                registry: node.registry_address(),
+            };
+            let ready_line = node.basic_ready_line();
+            (Some(node), Ok(Started { addresses, ready_line }))
+        }
+        Err(failure) => (None, Err(failure)),
+    };
+    let _ = writeln!(io::stdout(), "{}", serde_json::json!(reply));
+    if lines.next().is_some() {
+        node.map(RunningNode::stop).transpose()?;
+    } else {
+        // It would report its vanishing peers and files as faults.
+        loggers::set(loggers::levels().into_keys().map(|name| (name, Some("OFF"))).collect());
+        node.into_iter().for_each(RunningNode::abandon);
+        remove(&directory(&order.cluster));
+    }
+    Ok(0)
+}
+
+/// Threads of the abandoned nodes may still be writing their last files.
+fn remove(directory: &Path) {
+    for _ in 0..REMOVAL_ATTEMPTS_MAX {
+        std::thread::sleep(REMOVAL_PAUSE);
+        if RealDisk.remove_dir_all(directory).is_ok() || !directory.exists() {
+            return;
+        }
+    }
+}
+
+fn start(args: &DevArgs, order: &Order) -> Result<RunningNode, Failure> {
+    let local = |port| SocketAddr::from(([127, 0, 0, 1], port));
+    let usual = |port| local(if args.command.is_empty() { port } else { 0 });
+    let first = |port| usual(if order.index == 0 { port } else { 0 });
+    let new = Addresses {
+        kafka: usual(KAFKA_PORT + order.index as u16),
+        rpc: local(0),
+        admin: first(ADMIN_PORT),
+        registry: Some(first(REGISTRY_PORT)),
+    };
+    let (mode, seed, mut at) = match order.start {
+        Start::Init => (StartMode::Init, None, new),
+        Start::Join(seed) => (StartMode::Join, Some(seed.to_string()), new),
+        Start::Again(old) => (StartMode::Start, None, old),
+    };
+    let is_new = !matches!(order.start, Start::Again(_));
+    loop {
+        let flags = NodeFlags {
+            seed: seed.clone(),
+            data_dir: Some(directory(&order.cluster).join(format!("node-{}", order.index + 1))),
+            kafka: Some(at.kafka.to_string()),
+            rpc: Some(at.rpc.to_string()),
+            admin: Some(at.admin.to_string()),
+            set: args.set.clone(),
+            ..NodeFlags::default()
+        };
+        let mut config = node::load_config(mode, &flags)?;
+        config.broker.default_to_console_actions();
+        let given =
+            args.schema_registry.as_deref().or(config.broker.get(registry::LISTENER_SETTING));
+        let given =
+            given.filter(|it| it.is_empty() || (is_new && order.index == 0)).map(str::to_owned);
+        config.broker.set(
+            registry::LISTENER_SETTING,
+            &given.or(at.registry.map(|it| it.to_string())).unwrap_or_default(),
+        );
+        let result = node::start(config);
+        let mut movable = [&mut at.kafka, &mut at.admin]
+            .into_iter()
+            .chain(&mut at.registry)
+            .filter(|it| is_new && it.port() > 0);
+        if let Err(node::Error::PortTaken { address, .. }) = &result
+            && let Some(taken) = movable.find(|it| it.to_string() == *address)
+        {
+            taken.set_port(0);
+        } else {
+            return Ok(result?);
+        }
+    }
+}
