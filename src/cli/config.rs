@@ -8,6 +8,7 @@ use crate::config::{
     NodeFlags, OWN_KEYS, Origin, Resolved, Setting, derived_from, split_listener_key,
 };
 use crate::metadata::state::configs::ConfigKind;
+use crate::metadata::state::configs::fixed_default;
 use crate::node::settings;
 use serde::Serialize;
 use std::path::PathBuf;
@@ -144,7 +145,7 @@ fn show(args: &ShowArgs) -> Result<(), Failure> {
     let mut rows: Vec<Row> = OWN_KEYS.into_iter().map(|key| row(key, None)).collect();
     for definition in settings::definitions() {
         let given = values.contains_key(definition.name);
-        let mut row = row(definition.name, definition.default);
+        let mut row = row(definition.name, fixed_default(definition).as_deref());
         if definition.kind == ConfigKind::Password {
             row.value = row.value.map(|_| "(hidden)".to_owned());
         } else if !given && FOLLOW_CLUSTER_SIZE.contains(&definition.name) {

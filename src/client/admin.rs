@@ -8,6 +8,7 @@ mod partitions;
 mod replicas;
 mod reports;
 mod share;
+pub mod streams;
 mod transactions;
 mod trust;
 mod validate;

@@ -2,6 +2,7 @@
 //! machine stays pure.
 
 use super::group::record::share::ShareRecord;
+use super::group::record::streams::StreamsRecord;
 use super::group::record::{ClassicGroupValue, Encoded, Record};
 use crate::limits::metrics::{LOGGED_CHANGES_MAX, LOGGED_MEMBERS_MAX, LOGGED_NAME_BYTES_MAX};
 use crate::metrics;
@@ -16,6 +17,13 @@ pub(super) fn report(records: &[Encoded]) {
                     metrics::group_rebalanced("share");
                 }
                 logged += usize::from(logged < LOGGED_CHANGES_MAX && log_share(&group, &record));
+            } else if let Ok(Some((group, record))) =
+                StreamsRecord::decode(key.clone(), value.clone())
+            {
+                if matches!(record, StreamsRecord::Target(Some(_))) {
+                    metrics::group_rebalanced("streams");
+                }
+                logged += usize::from(logged < LOGGED_CHANGES_MAX && log_streams(&group, &record));
             }
             continue;
         };
@@ -108,4 +116,28 @@ fn clients(group: &ClassicGroupValue) -> String {
 /// Clients choose these names, up to 32 KiB each.
 fn short(name: &str) -> &str {
     (0..=LOGGED_NAME_BYTES_MAX).rev().find_map(|end| name.get(..end)).unwrap_or_default()
+}
+
+fn log_streams(group: &str, record: &StreamsRecord) -> bool {
+    let group = short(group);
+    match record {
+        StreamsRecord::Target(Some(value)) => {
+            purlin_base::info!(group, epoch = value.epoch, "group rebalanced")
+        }
+        StreamsRecord::Member(member, Some(value)) => purlin_base::info!(
+            group,
+            member = short(member),
+            client_id = short(&value.client_id),
+            process = short(&value.process),
+            "group member joined or changed"
+        ),
+        StreamsRecord::Member(member, None) => {
+            purlin_base::info!(group, member = short(member), "group member left")
+        }
+        StreamsRecord::Group(None) => {
+            purlin_base::info!(group, protocol = "streams", "group removed")
+        }
+        _ => return false,
+    }
+    true
 }

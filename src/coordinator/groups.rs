@@ -3,12 +3,14 @@
 use super::Settings;
 use super::group::record::share::ShareRecord;
 use super::group::record::{Encoded, Record};
+use super::group::streams::{StreamsRequest, StreamsResponse};
 use super::group::{
     Call, Caller, Effects, Groups, Now, Request, Response, ShareRequest, ShareResponse, Ticket,
     Topics, TopicsChange, Viewer,
 };
 use super::machine::{Access, Entry, Machine, Output, ReplayError};
 use super::runtime::Driver;
+use super::share::Refusal;
 use crate::metadata::state::{State, configs::defaults};
 use crate::protocol::messages::offset_commit::OffsetCommitRequest;
 use crate::protocol::{ErrorCode, Str};
@@ -28,6 +30,7 @@ pub(super) enum GroupRequest {
         request: OffsetCommitRequest,
     },
     Share(ShareRequest),
+    Streams(Str, StreamsRequest),
     Mirror {
         group: Str,
         offsets: Vec<CommittedOffset>,
@@ -40,6 +43,7 @@ pub(super) enum GroupRequest {
 pub(super) enum GroupResponse {
     Plain(Response),
     Share(ShareResponse),
+    Streams(Result<StreamsResponse, Refusal>),
     Mirror(ErrorCode),
 }
 
@@ -47,7 +51,7 @@ impl GroupResponse {
     pub(super) fn into_plain(self) -> Option<Response> {
         match self {
             Self::Plain(response) => Some(response),
-            Self::Share(_) | Self::Mirror(_) => None,
+            Self::Share(_) | Self::Streams(_) | Self::Mirror(_) => None,
         }
     }
 }
@@ -75,11 +79,10 @@ impl Machine for Groups {
                         self.replay_pending_offset(producer_id, key, value);
                     }
                     (_, Some(record)) => Self::replay(self, record),
-                    (_, None) => {
-                        if let Some((group, record)) = ShareRecord::decode(key, value)? {
-                            self.replay_share(&group, record);
-                        }
-                    }
+                    (_, None) => match ShareRecord::decode(key.clone(), value.clone())? {
+                        Some((group, record)) => self.replay_share(&group, record),
+                        None => self.replay_streams(key, value)?,
+                    },
                 }
             }
         }
@@ -110,6 +113,12 @@ impl Machine for Groups {
                 output.responses.push((ticket, GroupResponse::Mirror(code)));
                 output
             }
+            GroupRequest::Streams(group, request) => {
+                let (effects, response) = self.handle_streams(now, topics, &group, request);
+                let mut output = Output::<Self>::from(effects);
+                output.responses.push((ticket, GroupResponse::Streams(response)));
+                output
+            }
             GroupRequest::Share(request) => {
                 let (effects, response) = self.handle_share(now, topics, request);
                 let mut output = Output::<Self>::from(effects);
@@ -130,7 +139,11 @@ impl Machine for Groups {
     fn access(request: &GroupRequest) -> Access {
         Access {
             is_read: matches!(request, GroupRequest::Plain(_, request, _) if request.is_read())
-                || matches!(request, GroupRequest::Share(ShareRequest::Describe(_))),
+                || matches!(
+                    request,
+                    GroupRequest::Share(ShareRequest::Describe(_))
+                        | GroupRequest::Streams(_, StreamsRequest::Describe { .. })
+                ),
             must_be_current: matches!(request, GroupRequest::Plain(_, Request::OffsetFetch(_), _)),
         }
     }

@@ -38,6 +38,7 @@ mod shard;
 pub mod share;
 pub mod simulated;
 mod source;
+pub mod streams;
 mod topic;
 mod topics;
 pub mod transactions;

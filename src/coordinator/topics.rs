@@ -7,7 +7,7 @@ use crate::metadata::state::{self, Delta, TopicChange};
 use crate::protocol::Str;
 use crate::types::TopicId;
 use crate::types::version::Feature;
-use crate::types::{NodeId, PartitionIndex};
+use crate::types::{LeaderEpoch, NodeId, Offset, PartitionIndex};
 
 /// The topics of one image.
 #[derive(Debug, Clone, Copy)]
@@ -44,6 +44,15 @@ impl Topics for ImageTopics<'_> {
 
     fn is_promoted(&self, topic: TopicId) -> bool {
         self.0.state().mirrors().link(topic).is_some_and(|it| it.is_promoted)
+    }
+
+    fn fork(&self, topic: TopicId, index: PartitionIndex, epoch: LeaderEpoch) -> Option<Offset> {
+        self.0
+            .state()
+            .mirrors()
+            .link(topic)
+            .filter(|it| (0..it.source_epochs.end).contains(&epoch.0))?
+            .fork(index)
     }
 
     fn is_single_node(&self) -> bool {

@@ -22,6 +22,7 @@ mod schemas_page;
 mod serializers;
 mod share_clients;
 mod shells;
+mod streams;
 mod transactions;
 
 use purlin_test_support as common;

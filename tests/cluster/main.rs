@@ -6,6 +6,7 @@ mod backup;
 mod cli;
 mod connect;
 mod console;
+mod dev;
 mod examples;
 mod fixture;
 mod forced_recovery;

@@ -47,6 +47,9 @@ use purlin::protocol::{
 use purlin::rpc::frame::FrameReader;
 use purlin::rpc::{Payload, handshake, replica};
 use purlin::types::{LeaderEpoch, Offset, PartitionIndex, TimestampMs, TopicId};
+use purlin_base::protocol::messages::{
+    streams_group_describe, streams_group_heartbeat, streams_group_topology_description_update,
+};
 use std::sync::Arc;
 
 /// Bytes that a batch may unpack to here.
@@ -122,6 +125,9 @@ pub fn visit<V: Visitor>(key: ApiKey, visitor: V) -> Option<V::Output> {
             sync_group::SyncGroupRequest,
             share_group_heartbeat::ShareGroupHeartbeatRequest,
             share_group_describe::ShareGroupDescribeRequest,
+            streams_group_heartbeat::StreamsGroupHeartbeatRequest,
+            streams_group_describe::StreamsGroupDescribeRequest,
+            streams_group_topology_description_update::StreamsGroupTopologyDescriptionUpdateRequest,
             share_fetch::ShareFetchRequest,
             share_acknowledge::ShareAcknowledgeRequest,
             describe_share_group_offsets::DescribeShareGroupOffsetsRequest,

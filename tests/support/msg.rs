@@ -4,6 +4,6 @@
 #[macro_export]
 macro_rules! msg {
     ($module:ident::$name:ident { $($field:ident $(: $value:expr)?),* $(,)? }) => {
-        purlin::protocol::messages::$module::$name { $($field $(: $value)?,)* ..Default::default() }
+        purlin_base::protocol::messages::$module::$name { $($field $(: $value)?,)* ..Default::default() }
     };
 }

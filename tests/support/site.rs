@@ -19,7 +19,9 @@ const OFFSETS: &str = "__consumer_offsets";
 pub const PATIENCE: Duration = Duration::from_secs(120);
 
 /// The settings by which a killed member of a consumer group is missed after ten seconds.
-const SHORT_SESSION: [&str; 4] = [
+const SHORT_SESSION: [&str; 6] = [
+    "--set=group.streams.session.timeout.ms=6000",
+    "--set=group.streams.heartbeat.interval.ms=500",
     "--set",
     "group.consumer.session.timeout.ms=10000",
     "--set",

@@ -67,12 +67,13 @@ fn trap_1_versions_unknown_finalized_features() {
     let mut client = Client::shared();
     let response = client.call(&api_versions(), 4);
     // Clients must not find one of Kafka's feature names with levels of ours.
-    let [feature, transactions, groups, shares] = &response.finalized_features[..] else {
+    let [feature, transactions, groups, shares, streams] = &response.finalized_features[..] else {
         panic!("{response:?}")
     };
     assert_eq!((&*transactions.name, transactions.max_version_level), ("transaction.version", 2));
     assert_eq!((&*groups.name, groups.max_version_level), ("group.version", 1));
     assert_eq!((&*shares.name, shares.max_version_level), ("share.version", 2));
+    assert_eq!((&*streams.name, streams.max_version_level), ("streams.version", 1));
     assert_eq!(&*feature.name, "purlin.metadata.version");
     assert_eq!(feature.max_version_level, MetadataVersion::LATEST.level());
     assert!(response.finalized_features_epoch >= 0);

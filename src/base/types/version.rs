@@ -80,6 +80,10 @@ pub enum Feature {
     UnparsedSchemas,
     /// Topics that copy those of another cluster.
     Mirrors,
+    /// Groups of Kafka Streams applications (KIP-1071).
+    StreamsGroups,
+    /// `advertised.listeners` can be set while a node runs.
+    DynamicListeners,
 }
 
 impl Feature {
@@ -111,7 +115,9 @@ impl Feature {
             | Self::Isolation
             | Self::WaitingJobs
             | Self::UnparsedSchemas
-            | Self::Mirrors => 9,
+            | Self::Mirrors
+            | Self::StreamsGroups
+            | Self::DynamicListeners => 9,
         })
     }
 }

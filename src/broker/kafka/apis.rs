@@ -13,8 +13,8 @@ use super::connection::Outcome;
 use super::dispatch::{Broker, Call};
 use super::handlers;
 use super::rules::{
-    self, Rule, Verdict, cluster, configs, groups, member, offsets, on_cluster, share, topics,
-    transactions,
+    self, Rule, Verdict, cluster, configs, groups, member, offsets, on_cluster, share, streams,
+    topics, transactions,
 };
 use crate::protocol::header::decode_request;
 use crate::protocol::{ApiKey, Reader, Request, messages};
@@ -117,6 +117,9 @@ pub(super) fn route<'a>(
         describe_share_group_offsets::DescribeShareGroupOffsetsRequest: share::describe_offsets;
         alter_share_group_offsets::AlterShareGroupOffsetsRequest: share::alter_offsets, audited;
         delete_share_group_offsets::DeleteShareGroupOffsetsRequest: share::delete_offsets, audited;
+        streams_group_heartbeat::StreamsGroupHeartbeatRequest: streams::heartbeat;
+        streams_group_describe::StreamsGroupDescribeRequest: streams::describe;
+        streams_group_topology_description_update::StreamsGroupTopologyDescriptionUpdateRequest: member!();
         init_producer_id::InitProducerIdRequest: transactions::init_producer_id;
         add_partitions_to_txn::AddPartitionsToTxnRequest: transactions::add_partitions;
         add_offsets_to_txn::AddOffsetsToTxnRequest: transactions::add_offsets;

@@ -10,6 +10,7 @@
 use super::context::Context;
 use super::dispatch::Call;
 use crate::metadata::Image;
+use crate::metadata::state::configs::advertised;
 use crate::metadata::state::{Broker, Endpoint, Partition};
 use crate::protocol::{ErrorCode, Str};
 use crate::types::{LeaderEpoch, NodeId, TopicPartition};
@@ -118,7 +119,10 @@ impl<'a> View<'a> {
 
     /// The address of a broker on this listener.
     pub(super) fn address(&self, broker: &'a Broker) -> Option<NodeAddress> {
-        Some(NodeAddress::new(broker, self.endpoint(broker)?))
+        Some(NodeAddress::new(
+            broker,
+            &*advertised::endpoint(self.image.state(), broker, self.listener)?,
+        ))
     }
 
     /// The leader of a partition, if it lives.

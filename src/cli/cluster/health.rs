@@ -31,8 +31,14 @@ pub(super) async fn run(args: HealthArgs) -> Result<(), Failure> {
         return watch::run(&args).await;
     }
     let args = args.cluster;
-    let admin = Admin::new(args.connect.cluster().await?);
-    let health = admin.health().await?;
+    let cluster = args.connect.cluster().await?;
+    let health = Admin::new(cluster.clone()).health().await?;
+    if let Some(address) = crate::client::cluster::detour::bypassed(&cluster) {
+        crate::cli::failure::warn(&format!(
+            "the node advertises {address}, where Kafka clients on this machine do not reach it; to change that: \
+             purlin cluster config set advertised.listeners=NAME://HOST:PORT --node ID"
+        ));
+    }
     args.output.one(&health, |health| Ok(as_text(health)))?;
     if health.healthy {
         return Ok(());

@@ -7,6 +7,7 @@ use crate::cli::failure::Failure;
 use crate::cli::output::{Format, Output, printable, table};
 use crate::cli::text::counted;
 use crate::client::Admin;
+use crate::client::admin::streams::{self, MemberTasks, STREAMS};
 use crate::client::admin::{GroupInfo, GroupMember, SHARE, TopicPartition};
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
@@ -85,6 +86,8 @@ struct MemberRow {
     partitions: Vec<String>,
     /// What it will have, while that differs.
     target: Option<Vec<String>>,
+    #[serde(flatten)]
+    tasks: Option<MemberTasks>,
 }
 
 pub(super) async fn run(args: DescribeArgs) -> Result<(), Failure> {
@@ -179,7 +182,12 @@ async fn describe(admin: &Admin, lags: &mut Lags, info: GroupInfo) -> Result<Des
         (committed_rows(admin, lags, &info).await?, None)
     };
     let total = partitions.iter().filter_map(|row| row.lag).reduce(|sum, lag| sum + lag);
+    if let Some(problem) = streams::problem(admin, &info).await {
+        crate::cli::failure::warn(&problem);
+    }
+    let mut tasks = streams::tasks(admin, &info).await?;
     let member = |member: GroupMember| MemberRow {
+        tasks: tasks.remove(&member.id),
         member: member.id,
         client: member.client_id,
         host: member.host,
@@ -221,7 +229,10 @@ fn as_text(description: &Description, members: bool) -> Result<String, Failure> 
     );
     if members {
         if !description.members.is_empty() {
-            let mut columns = vec!["member", "client", "host", "partitions"];
+            let mut columns = match description.kind {
+                STREAMS => vec!["member", "process", "host", "active_tasks", "standby_tasks"],
+                _ => vec!["member", "client", "host", "partitions"],
+            };
             // What is rarely so is shown only when it is.
             if description.members.iter().any(|row| row.target.is_some()) {
                 columns.push("target");

@@ -139,14 +139,20 @@ impl Admin {
             Err(error) if error.code() == Some(ErrorCode::GroupIdNotFound) => error,
             result => return result,
         };
+        let is_other_type = |error: &Error| {
+            matches!(error, Error::Unsupported { .. })
+                || matches!(
+                    error.code(),
+                    Some(ErrorCode::GroupIdNotFound | ErrorCode::UnsupportedVersion)
+                )
+        };
         match self.describe_share_group(group).await {
-            Err(Error::Unsupported { .. }) => Err(missing),
-            Err(Error::Refused {
-                code: ErrorCode::GroupIdNotFound | ErrorCode::UnsupportedVersion,
-                ..
-            }) => Err(missing),
-            result => result,
+            Err(error) if is_other_type(&error) => {}
+            result => return result,
         }
+        super::streams::info(self, &coordinator)
+            .await
+            .map_err(|error| if is_other_type(&error) { missing } else { error })
     }
 
     async fn describe_consumer_group(&self, coordinator: &Coordinator) -> Result<GroupInfo, Error> {

@@ -3,6 +3,7 @@
 //! Starts from a bootstrap list, follows what metadata says, and goes back to the list when no
 //! broker it knows can be reached (KIP-899).
 
+pub mod detour;
 mod majority;
 mod metadata;
 mod reach;
@@ -90,6 +91,7 @@ struct State {
     silent: Option<Address>,
     /// When no broker with a quorum was last found.
     searched: Option<Instant>,
+    detour: Option<detour::Detour>,
 }
 
 impl Cluster {
@@ -324,9 +326,12 @@ impl Cluster {
                     message: Some("it is not in the cluster's metadata".to_owned()),
                 });
             };
+            let routed = state.route(&address);
             let cell = state.slots.entry((node, purpose)).or_default();
             // A broker that came back may have another address.
-            if cell.get().is_some_and(|open| open.is_closed() || *open.address() != address) {
+            if cell.get().is_some_and(|open| {
+                open.is_closed() || ![&address, &routed].contains(&open.address())
+            }) {
                 *cell = Arc::default();
             }
             (cell.clone(), address)

@@ -13,7 +13,7 @@ use tokio::time::Instant;
 
 /// How long an address is tried alone before the next is tried beside it. A stalled broker accepts
 /// connections and never responds, and must not use up the whole timeout.
-const HEAD_START: Duration = Duration::from_millis(500);
+pub(super) const HEAD_START: Duration = Duration::from_millis(500);
 
 /// Checks for a silent broker that follow the first in quick succession.
 const QUICK_CHECKS: usize = 10;
@@ -150,7 +150,7 @@ impl Cluster {
     /// A connection outside the pool, which also reaches brokers that metadata omits.
     #[doc(hidden)]
     pub async fn open(&self, address: &Address) -> Result<Connection, Error> {
-        Connection::open_with(address, &self.connection_options(), &self.security).await
+        super::detour::open(self, address).await
     }
 
     /// A SASL listener closes a connection that has not logged in, and does not say why.
@@ -184,7 +184,7 @@ impl Cluster {
     fn candidates(&self) -> Vec<Address> {
         let mut all: Vec<Address> = {
             let state = self.lock();
-            state.snapshot.brokers.values().map(|broker| broker.address.clone()).collect()
+            state.snapshot.brokers.values().map(|broker| state.route(&broker.address)).collect()
         };
         for address in &self.options.bootstrap {
             if !all.contains(address) {

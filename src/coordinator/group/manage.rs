@@ -64,17 +64,28 @@ impl Groups {
                 self.write(step, &Record::ClassicGroup { group: group.clone(), value: None });
             }
             Some(Group::Consumer(_)) => self.forget_consumer_group(step, group),
+            Some(Group::Streams(_)) => self.forget_streams_group(step, group),
             Some(Group::Share(_)) | None => {}
         }
     }
 }
 
 impl Group {
+    pub(super) fn is_subscribed(&self, topic: &str) -> bool {
+        match self {
+            Self::Classic(group) => group.is_subscribed(topic),
+            Self::Consumer(group) => group.is_subscribed(topic),
+            Self::Streams(group) => group.is_subscribed(topic),
+            Self::Share(_) => false,
+        }
+    }
+
     /// Whether it has no members, and its offsets could serve a group of another type.
     pub(super) fn is_vacant(&self) -> bool {
         match self {
             Self::Classic(group) => group.is_empty(),
             Self::Consumer(group) => group.is_empty(),
+            Self::Streams(group) => group.is_empty(),
             Self::Share(_) => false,
         }
     }
@@ -87,6 +98,9 @@ impl Group {
             }
             Self::Consumer(group) => {
                 (Str::from_static("consumer"), Str::from_static(group.state_name()), "consumer")
+            }
+            Self::Streams(group) => {
+                (Str::from_static("streams"), Str::from_static(group.state_name()), "streams")
             }
             Self::Share(group) => {
                 (Str::from_static("share"), Str::from_static(group.state_name()), "share")

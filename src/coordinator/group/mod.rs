@@ -20,6 +20,7 @@
 //! | `classic` | groups whose members assign among themselves (JoinGroup and SyncGroup) |
 //! | `consumer` | groups whose partitions the broker assigns (KIP-848), and the way between the two |
 //! | `share` | the membership of share groups (KIP-932) |
+//! | `streams` | the groups of Kafka Streams (KIP-1071) |
 //! | `offsets` | committed offsets: kept, fetched, expired |
 //! | `manage` | listing and deleting groups of any kind |
 
@@ -33,6 +34,7 @@ mod offsets;
 pub mod record;
 mod share;
 mod step;
+pub(super) mod streams;
 mod subscription;
 #[cfg(test)]
 mod testing;
@@ -81,6 +83,7 @@ enum Group {
     Consumer(ConsumerGroup),
     /// Members share partitions (KIP-932).
     Share(ShareGroup),
+    Streams(Box<streams::StreamsGroup>),
 }
 
 /// Topics that were created, deleted, or got more partitions.
@@ -238,11 +241,13 @@ impl Groups {
             Timer::Session { group, member } => match self.groups.get(&group) {
                 Some(Group::Classic(_)) => self.classic_session_ended(step, &group, &member),
                 Some(Group::Consumer(_)) => self.consumer_session_ended(step, &group, &member),
+                Some(Group::Streams(_)) => self.remove_streams_member(step, &group, &member),
                 Some(Group::Share(_)) => self.remove_share_member(step, &group, &member),
                 None => {}
             },
             Timer::Rebalance { group, member } => {
                 self.consumer_rebalance_timed_out(step, &group, &member);
+                self.remove_streams_member(step, &group, &member);
             }
             Timer::Join { group } => self.classic_join_due(step, &group),
             Timer::Sync { group } => self.classic_sync_due(step, &group),
@@ -309,6 +314,7 @@ impl Groups {
         self.start_classic_timers(&step);
         self.start_consumer_timers(&step);
         self.start_share_timers(&step);
+        self.start_streams_groups(&mut step);
         self.start_offset_expiry(&step);
         self.forget_vanished_topics(&mut step);
         step.into_effects()

@@ -54,6 +54,16 @@ pub trait Topics {
     fn is_promoted(&self, _: TopicId) -> bool {
         false
     }
+    /// Where a mirror's copy of a partition ended, if the leader epoch is from before that.
+    #[doc(hidden)]
+    fn fork(
+        &self,
+        _: TopicId,
+        _: PartitionIndex,
+        _: crate::types::LeaderEpoch,
+    ) -> Option<crate::types::Offset> {
+        None
+    }
     /// Whether the cluster has one node.
     fn is_single_node(&self) -> bool {
         false

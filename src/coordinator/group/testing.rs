@@ -239,8 +239,10 @@ impl Script {
     fn replay(&mut self, log: Vec<Encoded>) {
         self.groups = Groups::new(Arc::clone(&self.config));
         for Encoded { key, value } in log.iter().cloned() {
-            let record = Record::decode(key, value).expect("a record that decodes");
-            self.groups.replay(record.expect("a kind that is known"));
+            match Record::decode(key.clone(), value.clone()).expect("a record that decodes") {
+                Some(record) => self.groups.replay(record),
+                None => self.groups.replay_streams(key, value).expect("a record that decodes"),
+            }
         }
         self.log = log;
     }
@@ -269,6 +271,7 @@ impl Groups {
             let text = match group {
                 Group::Classic(group) => group.stored(),
                 Group::Consumer(group) => group.stored(),
+                Group::Streams(group) => Some(group.stored()),
                 Group::Share(_) => None,
             };
             if let Some(text) = text {

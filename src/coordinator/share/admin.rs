@@ -109,9 +109,7 @@ impl Shares {
                 Err(Refusal { code, message })
             }
             GroupResponse::Share(response) => Ok(response),
-            GroupResponse::Plain(_) | GroupResponse::Mirror(_) => {
-                Err(ErrorCode::NotCoordinator.into())
-            }
+            _ => Err(ErrorCode::NotCoordinator.into()),
         }
     }
 

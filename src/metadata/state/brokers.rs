@@ -27,6 +27,7 @@ pub(super) fn register(
         return Ok(before.epoch);
     }
     nodes::reached_at(state, id, &command.rpc, delta);
+    super::configs::advertised::reset(state, id, delta);
     let epoch = BrokerEpoch(i64::try_from(index).unwrap_or(i64::MAX));
     let broker = Broker {
         id,

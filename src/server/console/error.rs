@@ -42,7 +42,7 @@ impl Error {
             Self::BadRequest(_) => (
                 StatusCode::BAD_REQUEST,
                 "bad_request",
-                "Correct the request; docs/using/CONSOLE.md lists the parameters.",
+                "Correct the request; docs/using/CONSOLE_API.md lists the parameters.",
             ),
             Self::Forbidden(_) => (
                 StatusCode::FORBIDDEN,

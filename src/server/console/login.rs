@@ -105,6 +105,14 @@ pub(super) fn address(endpoint: &Endpoint) -> Address {
     Address::new(&endpoint.host, endpoint.port)
 }
 
+/// Behind a mapped port, a node does not reach itself at its advertised address.
+fn direct_address(local: &Local, own: &Endpoint) -> Option<Address> {
+    let (_, bound) = local.endpoints.iter().zip(&local.bound).find(|it| it.0 == own)?;
+    let host =
+        if bound.ip().is_unspecified() { "localhost".to_owned() } else { bound.ip().to_string() };
+    Some(Address::new(host, bound.port()))
+}
+
 /// A client that is logged in as the caller.
 pub(super) async fn connect(
     local: &Local,
@@ -117,7 +125,11 @@ pub(super) async fn connect(
     let others = local.image.brokers().filter(|broker| broker.id != local.node);
     let others = others.filter_map(|broker| broker.endpoint(&own.listener));
     let options = ClusterOptions {
-        bootstrap: std::iter::once(own).chain(others).map(address).collect(),
+        bootstrap: std::iter::once(own)
+            .chain(others)
+            .map(address)
+            .chain(direct_address(local, own))
+            .collect(),
         client_id: "purlin-console".to_owned(),
         request_timeout_ms: 2 * NODE_WAIT_MS,
         first_timeout_ms: NODE_WAIT_MS,

@@ -62,6 +62,8 @@ pub(crate) struct Local {
     pub(crate) config: Arc<BrokerConfig>,
     /// Its Kafka listeners, as advertised.
     pub(crate) endpoints: Vec<Endpoint>,
+    /// Where each of them is bound.
+    pub(crate) bound: Vec<std::net::SocketAddr>,
     pub(crate) data_dir: PathBuf,
 }
 

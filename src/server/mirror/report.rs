@@ -163,16 +163,7 @@ async fn groups(source: &Source, report: &mut Report) -> Result<()> {
             .not_copied
             .push("topics and groups that the mirror's user may not describe".to_owned());
     }
-    let listed = session.list_groups().await?;
-    report.groups = listed.len();
-    let streams: Vec<_> = listed
-        .into_iter()
-        .filter(|it| it.kind.as_deref() == Some("streams"))
-        .map(|it| it.group)
-        .collect();
-    if !streams.is_empty() {
-        report.not_copied.push(format!("Purlin lacks group.protocol=streams; these keep their offsets with the classic one: {}", some(&streams)));
-    }
+    report.groups = session.list_groups().await?.len();
     let ids: Vec<_> =
         or_empty(source.admin.list_transactions(&TransactionFilter::default()).await)?
             .into_iter()

@@ -72,6 +72,8 @@ pub(super) struct Vitals {
     pub(super) memory: super::memory::State,
     pub(super) outage: outage::State,
     pub(super) registry: OnceLock<super::registry::Running>,
+    /// Where its Kafka listeners are bound, in the order of its endpoints.
+    pub(super) listeners: OnceLock<Vec<std::net::SocketAddr>>,
 }
 
 pub(super) fn tiering<F>(node: &Reconciler<F>, metadata: Arc<dyn tiering::Quorum>) -> Arc<Tiering> {
@@ -119,6 +121,7 @@ impl Vitals {
             conditions: Conditions::default(),
             outage: outage::State::default(),
             registry: OnceLock::new(),
+            listeners: OnceLock::new(),
         }
     }
 

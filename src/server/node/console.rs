@@ -6,6 +6,7 @@ use crate::console::{self, Host, Local};
 use crate::env::shutdown::Shutdown;
 use crate::env::spawn;
 use crate::limits::console::SAMPLE_MS;
+use crate::metadata::state::{Endpoint, configs::advertised};
 use crate::mirror;
 use crate::types::health::Finding;
 use crate::types::queues::ClusterQueues;
@@ -33,11 +34,24 @@ async fn sample(probes: Arc<Probes>, mut shutdown: Shutdown) {
 impl Host for Arc<Probes> {
     fn local(&self) -> Result<Local, &'static str> {
         let vitals = self.vitals.get().ok_or(self.stage)?;
+        let (node, image, registered) = (
+            vitals.broker.node_id(),
+            vitals.metadata.image(),
+            &vitals.broker.registration.endpoints,
+        );
+        let own = image.broker(node).filter(|it| it.endpoints == *registered);
+        let current = |it: &Endpoint| {
+            Some(advertised::endpoint(image.state(), own?, &it.listener)?.into_owned())
+        };
         Ok(Local {
-            node: vitals.broker.node_id(),
-            image: vitals.metadata.image(),
+            node,
+            image: Arc::clone(&image),
             config: Arc::clone(&vitals.reconciler.config),
-            endpoints: vitals.broker.registration.endpoints.clone(),
+            endpoints: registered
+                .iter()
+                .map(|it| current(it).unwrap_or_else(|| it.clone()))
+                .collect(),
+            bound: vitals.listeners.get().cloned().unwrap_or_default(),
             data_dir: vitals.reconciler.logs_dir.parent().unwrap_or(Path::new(".")).to_owned(),
         })
     }

@@ -321,6 +321,7 @@ impl Startup {
         );
         let vitals = Arc::clone(probes.vitals.get_or_init(|| Arc::new(vitals)));
         vitals.registry.get_or_init(|| registry);
+        vitals.listeners.get_or_init(|| self.listeners.addresses());
         control.vitals.get_or_init(|| Arc::downgrade(&vitals));
         let monitoring = outage::monitor(Arc::clone(&vitals), stop_background.clone());
         tasks.push(self.spawn_control("quorum monitor", monitoring));

@@ -51,7 +51,13 @@ fn kafka_transactions_lists_describes_and_aborts() {
 #[test]
 fn streams_counts_each_word_once() {
     let _alone = alone();
-    streams::count_through_kills();
+    streams::count_through_kills("classic");
+}
+
+#[test]
+fn a_streams_group_counts_each_word_once() {
+    let _alone = alone();
+    streams::count_through_kills("streams");
 }
 
 #[test]

@@ -3,6 +3,7 @@
 use super::{json_lines, well_text};
 use crate::common::purlin;
 use purlin::metadata::state::configs::{BROKER_CONFIGS, ConfigDef, Dynamic, TOPIC_CONFIGS, Valid};
+use purlin_metadata::metadata::state::configs::{fixed_default, named::Named};
 
 const REGENERATE: &str = "PURLIN_TEST_REGENERATE=1 cargo test --test cluster cli::reference";
 
@@ -25,18 +26,29 @@ fn the_reference_is_up_to_date() {
 fn reference() -> String {
     let mut text = format!(
         "# Reference\n\n\
-         Every [command](#commands), [broker setting](#broker-settings) and [topic setting](#topic-settings).\n\
+         Every [command](#commands), [broker setting](#broker-settings), [topic setting](#topic-settings) and [group setting](#group-settings).\n\
          [Configuration](operating/CONFIGURATION.md) explains how to set them.\n\n\
          This page is generated from the code: `{REGENERATE}`.\n\n## Commands\n"
     );
-    commands(&[], &mut text);
+    let sample = well_text(purlin().args(["topic", "list", "-h"]));
+    let common: Vec<&str> = sample
+        .lines()
+        .skip_while(|it| !it.contains("--bootstrap"))
+        .take_while(|it| !it.contains("--help"))
+        .collect();
+    text.push_str(&format!(
+        "\nEach command lists which of these common flags it takes:\n\n```text\n{}\n```\n",
+        common.join("\n")
+    ));
+    commands(&[], &common, &mut text);
     broker_settings(&mut text);
-    topic_settings(&mut text);
+    settings("Topic", TOPIC_CONFIGS.iter(), &mut text);
+    settings("Group", Named::Group(String::new()).definitions(&Default::default()), &mut text);
     text
 }
 
 /// The help of a command, and of those below it.
-fn commands(words: &[&str], text: &mut String) {
+fn commands(words: &[&str], common: &[&str], text: &mut String) {
     let help = well_text(purlin().args(words).arg("-h"));
     let listed = help.lines().skip_while(|line| *line != "Commands:").skip(1);
     let names = listed.map_while(|line| line.split_whitespace().next());
@@ -44,14 +56,21 @@ fn commands(words: &[&str], text: &mut String) {
     // The page must not depend on the build's features.
     let omitted = ["-h, --help", "-V, --version", "--librdkafka"];
     let is_omitted = |line: &str| omitted.iter().any(|flag| line.trim_start().starts_with(flag));
-    let lines: Vec<&str> =
-        help.lines().filter(|line| !is_omitted(line)).map(str::trim_end).collect();
+    let is_common =
+        |line: &&str| common.iter().any(|it| it.split_whitespace().eq(line.split_whitespace()));
+    let (shared, lines): (Vec<&str>, Vec<&str>) =
+        help.lines().filter(|line| !is_omitted(line)).map(str::trim_end).partition(is_common);
+    let shared: Vec<&str> =
+        shared.iter().filter_map(|it| it.trim_start().split([',', ' ']).next()).collect();
     let help = (lines.join("\n") + "\n\n").replace("\nOptions:\n\n", "\n");
     let title = [&["purlin"][..], words].concat().join(" ");
     let level = if words.len() > 1 { "####" } else { "###" };
     text.push_str(&format!("\n{level} {title}\n\n```text\n{}\n```\n", help.trim_end()));
+    if !shared.is_empty() {
+        text.push_str(&format!("\nCommon flags: `{}`\n", shared.join(" ")));
+    }
     for name in names {
-        commands(&[words, &[name]].concat(), text);
+        commands(&[words, &[name]].concat(), common, text);
     }
 }
 
@@ -88,12 +107,12 @@ fn broker_settings(text: &mut String) {
     }
 }
 
-fn topic_settings(text: &mut String) {
-    text.push_str(
-        "\n## Topic settings\n\n\
+fn settings(title: &str, definitions: impl Iterator<Item = &'static ConfigDef>, text: &mut String) {
+    text.push_str(&format!(
+        "\n## {title} settings\n\n\
          | Key | Values | Default | Broker default | Description |\n|---|---|---|---|---|\n",
-    );
-    for definition in TOPIC_CONFIGS {
+    ));
+    for definition in definitions {
         let synonyms: Vec<String> =
             definition.synonyms.iter().map(|one| format!("`{}`", one.name)).collect();
         let default = match definition.name {
@@ -113,7 +132,7 @@ fn push_row(text: &mut String, definition: &ConfigDef, default: &str, extra: &st
 }
 
 fn default(definition: &ConfigDef) -> String {
-    match definition.default {
+    match fixed_default(definition).as_deref() {
         None | Some("") => "none".to_owned(),
         Some("9223372036854775807" | "2147483647" | "1.7976931348623157E308") => {
             "maximum".to_owned()

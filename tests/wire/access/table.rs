@@ -96,11 +96,42 @@ impl Table {
         }
     }
 
+    fn streams_groups(&mut self) {
+        let (group, topic) =
+            (Str::from(format!("{}-streams", self.group)), self.topic.name.clone());
+        let rights =
+            |operation| [(operation, GROUP, group.as_str()), (DESCRIBE, TOPIC, topic.as_str())];
+        let subtopologies =
+            vec![msg!(streams_group_heartbeat::Subtopology { source_topics: vec![topic.clone()] })];
+        let join = msg!(streams_group_heartbeat::StreamsGroupHeartbeatRequest {
+            group_id: group.clone(),
+            member_id: "member".into(),
+            rebalance_timeout_ms: 1_000,
+            topology: Some(msg!(streams_group_heartbeat::Topology { subtopologies })),
+            active_tasks: Some(vec![]),
+            standby_tasks: Some(vec![]),
+            warmup_tasks: Some(vec![])
+        });
+        self.check(&join, &rights(READ));
+        eventually(|| self.user.client.call(&join, 1).error_code.is_ok().then_some(()));
+        self.check(
+            &msg!(streams_group_describe::StreamsGroupDescribeRequest {
+                group_ids: vec![group.clone()]
+            }),
+            &rights(DESCRIBE),
+        );
+        let upload = msg!(streams_group_topology_description_update::StreamsGroupTopologyDescriptionUpdateRequest { group_id: group.clone() });
+        self.check(&upload, &rights(READ)[..1]);
+    }
+
     fn records(&mut self) {
         let Topic { name, id: topic_id } = self.topic.clone();
         let (on_topic, id) = (|operation| (operation, TOPIC, name.as_str()), self.id.clone());
         let mut produce = produce_request(&self.topic, Some(batch(&["a"])), -1);
         self.check(&produce, &[on_topic(WRITE)]);
+        let mut nameless = produce.clone();
+        nameless.topic_data[0].name = Str::EMPTY;
+        self.check_in(3..=12, &nameless, &[(WRITE, TOPIC, "*")]);
         produce.transactional_id = Some(id.clone());
         self.check(&produce, &[on_topic(WRITE), (WRITE, TRANSACTION, &id)]);
         (produce.transactional_id, produce.unknown_tagged_fields) =
@@ -480,12 +511,13 @@ impl Table {
 
 #[test]
 fn every_api_needs_a_login_and_exactly_its_rights() {
-    let parts: [fn(&mut Table); 8] = [
+    let parts: [fn(&mut Table); 9] = [
         Table::records,
         Table::topics_and_configs,
         Table::groups,
         Table::offsets,
         Table::share_groups,
+        Table::streams_groups,
         Table::transactions,
         Table::cluster,
         Table::security,

@@ -60,6 +60,9 @@ pub mod share_acknowledge;
 pub mod share_fetch;
 pub mod share_group_describe;
 pub mod share_group_heartbeat;
+pub mod streams_group_describe;
+pub mod streams_group_heartbeat;
+pub mod streams_group_topology_description_update;
 pub mod sync_group;
 pub mod txn_offset_commit;
 pub mod unregister_broker;
@@ -163,6 +166,10 @@ static ADDED: &[ServedApi] = &[
     api::<describe_share_group_offsets::DescribeShareGroupOffsetsRequest>(),
     api::<alter_share_group_offsets::AlterShareGroupOffsetsRequest>(),
     api::<delete_share_group_offsets::DeleteShareGroupOffsetsRequest>(),
+    api::<streams_group_heartbeat::StreamsGroupHeartbeatRequest>(),
+    api::<streams_group_describe::StreamsGroupDescribeRequest>(),
+    api::<streams_group_topology_description_update::StreamsGroupTopologyDescriptionUpdateRequest>(
+    ),
 ];
 
 /// Every API that is served.

@@ -25,6 +25,9 @@ pub(super) const GROUP_VERSION: (&str, i16) = ("group.version", 1);
 /// The feature that stands for share groups with dead-letter topics. It follows the metadata version.
 pub(super) const SHARE_VERSION: (&str, i16) = ("share.version", 2);
 
+/// The feature that stands for streams groups. It follows the metadata version.
+pub(super) const STREAMS_VERSION: (&str, i16) = ("streams.version", 1);
+
 /// Characters of a client's software name or version that may stand at neither end.
 const INNER_CHARACTERS: [char; 2] = ['-', '.'];
 
@@ -65,6 +68,8 @@ pub(in crate::kafka) async fn handle(
     let features = image.state().features().chain(has_transactions.then_some(TRANSACTION_VERSION));
     let has_shares = image.state().metadata_version().supports(Feature::ShareGroups);
     let features = features.chain([GROUP_VERSION]).chain(has_shares.then_some(SHARE_VERSION));
+    let has_streams = image.state().metadata_version().supports(Feature::StreamsGroups);
+    let features = features.chain(has_streams.then_some(STREAMS_VERSION));
     let finalized: Vec<_> = features.map(finalized_feature).collect();
     ApiVersionsResponse {
         api_keys: all_served().map(row).collect(),
@@ -96,11 +101,12 @@ fn finalized_feature((name, level): (&str, i16)) -> FinalizedFeatureKey {
 /// Features of which this binary knows levels.
 fn supported_features(version: i16) -> Vec<SupportedFeatureKey> {
     // Name, lowest and highest level.
-    const FEATURES: [(&str, i16, i16); 4] = [
+    const FEATURES: [(&str, i16, i16); 5] = [
         (FEATURE_NAME, MetadataVersion::INITIAL.level(), MetadataVersion::LATEST.level()),
         (TRANSACTION_VERSION.0, 0, TRANSACTION_VERSION.1),
         (GROUP_VERSION.0, 0, GROUP_VERSION.1),
         (SHARE_VERSION.0, 0, SHARE_VERSION.1),
+        (STREAMS_VERSION.0, 0, STREAMS_VERSION.1),
     ];
     FEATURES
         .iter()

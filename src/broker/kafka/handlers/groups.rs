@@ -170,3 +170,25 @@ pub(super) async fn rest_after(done: usize) {
         tokio::task::yield_now().await;
     }
 }
+
+/// Describes groups in turn, within the size of one response.
+pub(super) async fn describe_each<T: Wire, F: Future<Output = Result<T, Refusal>>>(
+    broker: &Broker,
+    call: &Call,
+    names: Vec<Str>,
+    describe: impl Fn(Str) -> F,
+    refused: fn(Str, Refusal) -> T,
+) -> Vec<T> {
+    let (mut rows, mut allowance) = (Vec::with_capacity(names.len()), Allowance::new());
+    for (done, name) in names.into_iter().enumerate() {
+        let described = match allowance.check() {
+            Ok(()) => with_quorum(broker, describe(name.clone())).await,
+            Err(code) => Err(code.into()),
+        };
+        let row = described.unwrap_or_else(|refusal| refused(name, refusal));
+        allowance.take(&row, call.version);
+        rows.push(row);
+        rest_after(done).await;
+    }
+    rows
+}

@@ -202,7 +202,13 @@ fn resolve(call: &Call, image: &Image, topic: &TopicProduceData) -> Result<Topic
         let known = image.topic_by_id(topic.topic_id).ok_or(ErrorCode::UnknownTopicId)?;
         known.name.clone()
     } else {
-        TopicName::new(&topic.name).map_err(|_| ErrorCode::UnknownTopicOrPartition)?
+        TopicName::new(&topic.name).map_err(|_| {
+            if call.access.may(Operation::Write, Resource::topic(&topic.name)) {
+                ErrorCode::UnknownTopicOrPartition
+            } else {
+                ErrorCode::TopicAuthorizationFailed
+            }
+        })?
     };
     if !call.access.may_write(&name) {
         return Err(ErrorCode::TopicAuthorizationFailed);

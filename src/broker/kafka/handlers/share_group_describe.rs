@@ -1,7 +1,9 @@
 //! ShareGroupDescribe: share groups and their members (KIP-932).
 
-use super::groups::{self, Allowance};
+use super::groups;
+use crate::coordinator::share::Refusal;
 use crate::kafka::dispatch::{Broker, Call};
+use crate::protocol::Str;
 use crate::protocol::messages::share_group_describe::{
     DescribedShareGroup, ShareGroupDescribeRequest, ShareGroupDescribeResponse,
 };
@@ -11,27 +13,17 @@ pub(in crate::kafka) async fn handle(
     call: &Call,
     request: ShareGroupDescribeRequest,
 ) -> ShareGroupDescribeResponse {
-    let shares = broker.context.coordinators.shares();
     let authorized_operations = groups::operations(request.include_authorized_operations);
-    let mut response = ShareGroupDescribeResponse::default();
-    let mut allowance = Allowance::new();
-    for (done, group_id) in request.group_ids.into_iter().enumerate() {
-        let described = match allowance.check() {
-            Ok(()) => groups::with_quorum(broker, shares.describe(&group_id)).await,
-            Err(code) => Err(code.into()),
-        };
-        let row = match described {
-            Ok(group) => DescribedShareGroup { authorized_operations, ..group },
-            Err(refusal) => DescribedShareGroup {
-                group_id,
-                error_code: refusal.code,
-                error_message: Some(refusal.message),
-                ..Default::default()
-            },
-        };
-        allowance.take(&row, call.version);
-        response.groups.push(row);
-        groups::rest_after(done).await;
-    }
-    response
+    let describe = |name: Str| async move {
+        let group = broker.context.coordinators.shares().describe(&name).await?;
+        Ok(DescribedShareGroup { authorized_operations, ..group })
+    };
+    let refused = |group_id, it: Refusal| DescribedShareGroup {
+        group_id,
+        error_code: it.code,
+        error_message: Some(it.message),
+        ..Default::default()
+    };
+    let groups = groups::describe_each(broker, call, request.group_ids, describe, refused).await;
+    ShareGroupDescribeResponse { groups, ..Default::default() }
 }

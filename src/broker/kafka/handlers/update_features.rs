@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::api_versions::{GROUP_VERSION, SHARE_VERSION, TRANSACTION_VERSION};
+use super::api_versions::{GROUP_VERSION, SHARE_VERSION, STREAMS_VERSION, TRANSACTION_VERSION};
 use crate::kafka::dispatch::{Broker, Call};
 use crate::kafka::errors;
 use crate::metadata::Image;
@@ -106,11 +106,13 @@ fn check(image: &Image, asked: &FeatureUpdateKey, version: i16) -> Outcome {
         let message = format!("feature '{name}' is always at {}", GROUP_VERSION.1);
         return refuse(ErrorCode::InvalidUpdateVersion, message);
     }
-    if (name, wanted) == SHARE_VERSION {
-        let enabled = image.state().metadata_version().require(Feature::ShareGroups, name);
+    let derived =
+        [(SHARE_VERSION, Feature::ShareGroups), (STREAMS_VERSION, Feature::StreamsGroups)];
+    if let Some((_, feature)) = derived.into_iter().find(|it| it.0 == (name, wanted)) {
+        let enabled = image.state().metadata_version().require(feature, name);
         return enabled.or_else(|message| refuse(ErrorCode::InvalidUpdateVersion, message));
     }
-    if name == TRANSACTION_VERSION.0 || name == SHARE_VERSION.0 {
+    if [TRANSACTION_VERSION.0, SHARE_VERSION.0, STREAMS_VERSION.0].contains(&name) {
         let message = format!("feature '{name}' cannot be set; it follows {FEATURE_NAME}");
         return refuse(ErrorCode::InvalidUpdateVersion, message);
     }

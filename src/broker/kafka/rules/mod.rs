@@ -9,6 +9,7 @@ pub(super) mod configs;
 pub(super) mod groups;
 pub(super) mod offsets;
 pub(super) mod share;
+pub(super) mod streams;
 pub(super) mod topics;
 pub(super) mod transactions;
 

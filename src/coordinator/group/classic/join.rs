@@ -61,7 +61,10 @@ impl Groups {
         if caller.version == 0 || request.rebalance_timeout_ms < 0 {
             request.rebalance_timeout_ms = request.session_timeout_ms;
         }
-        if self.is_share_group(&request.group_id) {
+        if matches!(self.groups.get(&request.group_id), Some(Group::Streams(it)) if it.is_empty()) {
+            self.forget_streams_group(step, &request.group_id);
+        }
+        if self.refuses_classic_members(&request.group_id) {
             return Some(refused(&request.member_id, ErrorCode::InconsistentGroupProtocol));
         }
         if matches!(self.groups.get(&request.group_id), Some(Group::Consumer(_))) {

@@ -29,10 +29,7 @@ impl Groups {
             let member_id = std::mem::take(&mut request.member_id);
             request.members = vec![LeavingMember { member_id, ..Default::default() }];
         }
-        if self.is_share_group(&request.group_id) {
-            let error_code = ErrorCode::UnknownMemberId;
-            return Response::LeaveGroup(LeaveGroupResponse { error_code, ..Default::default() });
-        }
+
         if matches!(self.groups.get(&request.group_id), Some(Group::Consumer(_))) {
             return self.leave_consumer_group(step, caller, request);
         }
@@ -62,8 +59,10 @@ impl Groups {
         let mut left = Vec::with_capacity(request.members.len());
         for member in &request.members {
             let result = match &name {
-                Some(name) => self.leave_one(step, name, member),
-                None => Err(ErrorCode::UnknownMemberId),
+                Some(name) if !self.refuses_classic_members(name) => {
+                    self.leave_one(step, name, member)
+                }
+                _ => Err(ErrorCode::UnknownMemberId),
             };
             left.push(LeftMember {
                 member_id: member.member_id.clone(),

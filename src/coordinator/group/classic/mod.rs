@@ -60,6 +60,10 @@ fn classic_group<'a>(
 }
 
 impl Groups {
+    fn refuses_classic_members(&self, name: &str) -> bool {
+        matches!(self.groups.get(name), Some(Group::Share(_) | Group::Streams(_)))
+    }
+
     /// Answers Heartbeat.
     pub(super) fn heartbeat(
         &mut self,
@@ -73,7 +77,7 @@ impl Groups {
                 return self.heartbeat_consumer_group(step, caller, request);
             }
             Some(Group::Classic(group)) => group.check_heartbeat(request),
-            Some(Group::Share(_)) | None => Err(ErrorCode::UnknownMemberId),
+            Some(Group::Share(_) | Group::Streams(_)) | None => Err(ErrorCode::UnknownMemberId),
         };
         if matches!(result, Ok(()) | Err(ErrorCode::RebalanceInProgress)) {
             self.refresh_classic_session(step, &request.group_id, &request.member_id);

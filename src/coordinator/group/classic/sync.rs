@@ -74,7 +74,7 @@ impl Groups {
         {
             return Some(refused(ErrorCode::InconsistentGroupProtocol));
         }
-        if self.is_share_group(&request.group_id) {
+        if self.refuses_classic_members(&request.group_id) {
             return Some(refused(ErrorCode::UnknownMemberId));
         }
         if matches!(self.groups.get(&request.group_id), Some(Group::Consumer(_))) {

@@ -73,27 +73,31 @@ impl Groups {
             Err(refusal) => return Some(refused(refusal)),
         };
         let Join { id, entry, wish, owned } = join;
+        let replaces_modern = matches!(&entry, Entry::Replaces(other) if self.consumer_member(&name, other).is_some_and(|it| !it.is_classic()));
         if let Entry::Replaces(other) = &entry {
-            if self.make_classic_without(step, &name, other) {
-                // The last member of the new protocol was replaced by one of the classic.
-                let request = JoinGroupRequest { member_id: Str::EMPTY, ..request };
-                return self.join_classic_group(step, ticket, caller, &request);
-            }
             self.replace_member(step, &name, other, &id);
         }
         let old = self.consumer_member(&name, &id).filter(|member| member.is_known);
         let wish = Some(wish).filter(|wish| old.is_none_or(|old| old.wish != *wish));
         self.update_member(step, &name, &id, wish, Some(&owned));
 
+        let generation_id = self.consumer_member(&name, &id).map_or(0, Member::epoch);
         // It has to ask for its assignment in time.
         self.start_session(step, &name, &id, request.session_timeout_ms);
         let timer = Timer::Rebalance { group: name.clone(), member: id.clone() };
         let timeout_ms = i64::from(request.rebalance_timeout_ms);
         self.timers.set(timer, step.now.monotonic_ms + timeout_ms);
+        let mut protocol_name = request.protocols.first().map(|protocol| protocol.name.clone());
+        if replaces_modern
+            && self.make_classic(step, &name, None)
+            && let Some(Group::Classic(group)) = self.groups.get(&name)
+        {
+            protocol_name.clone_from(&group.protocol);
+        }
         Some(Response::JoinGroup(JoinGroupResponse {
-            generation_id: self.consumer_member(&name, &id).map_or(0, Member::epoch),
+            generation_id,
             protocol_type: Some(Str::from_static(CONSUMER)),
-            protocol_name: request.protocols.first().map(|protocol| protocol.name.clone()),
+            protocol_name,
             member_id: id,
             ..Default::default()
         }))

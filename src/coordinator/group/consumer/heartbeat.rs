@@ -87,8 +87,11 @@ impl Groups {
         let nobody = ConsumerGroup::default();
         let group = match self.groups.get(&name) {
             Some(Group::Consumer(group)) => group,
-            Some(Group::Share(_)) => {
-                return Err(Refusal(ErrorCode::GroupIdNotFound, "the group is a share group"));
+            Some(Group::Share(_) | Group::Streams(_)) => {
+                return Err(Refusal(
+                    ErrorCode::GroupIdNotFound,
+                    "the group is a share or streams group",
+                ));
             }
             _ if joins => &nobody,
             _ => return Err(ErrorCode::GroupIdNotFound.into()),

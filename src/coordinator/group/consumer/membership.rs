@@ -176,7 +176,7 @@ impl Groups {
 
     /// Takes a member out of the group: it left, or was silent or slow for too long.
     pub(super) fn fence_member(&mut self, step: &mut Step<'_>, group: &Str, id: &Str) {
-        if self.make_classic_without(step, group, id) {
+        if self.make_classic(step, group, Some(id)) {
             return;
         }
         self.forget_member(step, group, id);

@@ -119,29 +119,34 @@ impl Groups {
         self.write_epoch(step, name, generation, 0);
     }
 
-    /// Takes a member out of a consumer group, and makes a classic group of the others, if all of them
-    /// speak the classic protocol and this one does not. Gives whether it did.
-    pub(super) fn make_classic_without(
+    /// Makes the group classic, if all its members are, except one that is `leaving`. Returns whether it did.
+    pub(super) fn make_classic(
         &mut self,
         step: &mut Step<'_>,
         name: &Str,
-        id: &Str,
+        leaving: Option<&Str>,
     ) -> bool {
         let Some(Group::Consumer(group)) = self.groups.get(name) else { return false };
-        let is_last =
-            group.members.iter().all(|(other, member)| (other == id) != member.is_classic());
-        let others = group.members.len() - 1;
+        let is_last = group
+            .members
+            .iter()
+            .all(|(other, member)| (Some(other) == leaving) != member.is_classic());
+        let others = group.members.len() - usize::from(leaving.is_some());
         if !is_last || others == 0 || !self.config.may_downgrade || others > self.config.size_max {
             return false;
         }
-        let Some(value) = to_classic(group, id, step) else { return false };
+        let Some(value) = to_classic(group, leaving, step) else { return false };
+        let is_stable =
+            leaving.is_none() && group.members.values().all(|it| it.is_reconciled(group.epoch));
         self.forget_consumer_group(step, name);
         self.write(step, &Record::ClassicGroup { group: name.clone(), value: Some(value) });
         if let Some(Group::Classic(group)) = self.groups.get(name) {
             let members: Vec<Str> = group.members().keys().cloned().collect();
             members.iter().for_each(|id| self.refresh_classic_session(step, name, id));
         }
-        self.prepare_rebalance(step, name);
+        if !is_stable {
+            self.prepare_rebalance(step, name);
+        }
         true
     }
 
@@ -220,8 +225,12 @@ fn to_wish(member: &ClassicMember, subscription: Subscription) -> MemberValue {
 }
 
 /// The group without one member, as a classic group; nothing if the others share no protocol.
-fn to_classic(group: &ConsumerGroup, without: &Str, step: &Step<'_>) -> Option<ClassicGroupValue> {
-    let others = || group.members.iter().filter(|(id, _)| *id != without);
+fn to_classic(
+    group: &ConsumerGroup,
+    without: Option<&Str>,
+    step: &Step<'_>,
+) -> Option<ClassicGroupValue> {
+    let others = || group.members.iter().filter(|(id, _)| Some(*id) != without);
     let protocols = |member: &Member| member.wish.classic.as_ref().map(|it| it.protocols.clone());
     let mut speakers: BTreeMap<Str, usize> = BTreeMap::new();
     for protocol in others().filter_map(|(_, member)| protocols(member)).flatten() {

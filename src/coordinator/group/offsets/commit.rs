@@ -50,7 +50,7 @@ impl Groups {
             true if transaction.is_some() => {
                 self.check_txn_commit(version, &request, &topics).err()
             }
-            true => self.check_commit(step, version, &request).err(),
+            true => self.check_commit(step, version, &request, &topics).err(),
             false => None,
         };
         let expire_time = match request.retention_time_ms {
@@ -88,6 +88,7 @@ impl Groups {
         step: &Step<'_>,
         version: i16,
         request: &OffsetCommitRequest,
+        topics: &[Option<Topic>],
     ) -> Result<(), ErrorCode> {
         let OffsetCommitRequest { member_id, generation_id_or_member_epoch: epoch, .. } = request;
         let instance = request.group_instance_id.as_deref();
@@ -101,6 +102,16 @@ impl Groups {
             }
             Some(Group::Consumer(group)) => {
                 group.check_commit(version, member_id, instance, *epoch)
+            }
+            Some(Group::Streams(group)) => {
+                match group.check_commit(member_id, *epoch, named(request, topics)) {
+                    Ok(()) | Err(ErrorCode::StaleMemberEpoch)
+                        if version < GROUP_NOT_FOUND_FROM && !group.is_empty() =>
+                    {
+                        Err(ErrorCode::UnsupportedVersion)
+                    }
+                    checked => checked,
+                }
             }
             Some(Group::Share(_)) => Err(ErrorCode::GroupIdNotFound),
             // A consumer outside of any group's protocol: its commit makes the group.
@@ -126,6 +137,9 @@ impl Groups {
         let checked = match self.groups.get_mut(&request.group_id) {
             Some(Group::Share(_)) => Err(ErrorCode::GroupIdNotFound),
             Some(_) if is_anonymous => Ok(()),
+            Some(Group::Streams(group)) => {
+                group.check_commit(member, epoch, named(request, topics))
+            }
             Some(Group::Classic(group)) => group.check_commit(member, instance, epoch),
             Some(Group::Consumer(group)) => {
                 let known = request.topics.iter().zip(topics);
@@ -187,6 +201,9 @@ impl Groups {
         };
         if self.handovers.is_open(&commit.group, step.now.monotonic_ms) {
             Author::Arrival.sign(&mut value);
+            // It may have read late writes at the source, whose offsets other records have here.
+            let fork = step.topics.fork(topic.id, partition, value.leader_epoch);
+            value.offset = fork.map_or(value.offset, |it| it.min(value.offset));
         }
         let record = Record::Offset { key: key.clone(), value: Some(value.clone()) };
         match commit.transaction {
@@ -220,4 +237,18 @@ fn record_bytes(request: &OffsetCommitRequest, topics: &[Option<Topic>]) -> usiz
         asked.partitions.iter().map(|row| names + metadata(row)).sum::<usize>()
     };
     request.topics.iter().zip(topics).map(row_bytes).sum()
+}
+
+/// The partitions of a commit that exist, by topic.
+fn named<'a>(
+    request: &'a OffsetCommitRequest,
+    topics: &'a [Option<Topic>],
+) -> impl Iterator<Item = (&'a Str, impl Iterator<Item = crate::types::PartitionIndex>)> {
+    request.topics.iter().zip(topics).filter_map(|(asked, topic)| {
+        let topic = topic.as_ref()?;
+        Some((
+            &topic.name,
+            asked.partitions.iter().map(|it| it.partition_index).filter(|it| topic.has(*it)),
+        ))
+    })
 }

@@ -62,18 +62,14 @@ impl Groups {
             // The group without a name may commit, as it always could, but not be managed.
             _ if group.is_empty() => Err(no_group(group)),
             Some(Group::Classic(classic)) => classic.check_delete_offsets(),
-            Some(Group::Consumer(_)) => Ok(()),
+            Some(Group::Consumer(_) | Group::Streams(_)) => Ok(()),
             Some(Group::Share(_)) | None => Err(no_group(group)),
         }
     }
 
     /// Whether members of a group read a topic.
     pub(super) fn is_subscribed(&self, group: &Str, topic: &str) -> bool {
-        match self.groups.get(group) {
-            Some(Group::Classic(classic)) => classic.is_subscribed(topic),
-            Some(Group::Consumer(consumer)) => consumer.is_subscribed(topic),
-            Some(Group::Share(_)) | None => false,
-        }
+        self.groups.get(group).is_some_and(|it| it.is_subscribed(topic))
     }
 
     /// Takes back the offsets of a group that is being deleted. Gives whether that was all; if not,

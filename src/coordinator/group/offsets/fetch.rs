@@ -48,10 +48,11 @@ impl Groups {
     /// Whether the caller is what it says it is. Only members of consumer groups say so.
     fn check_fetch(&self, group: &OffsetFetchGroup) -> Result<(), ErrorCode> {
         match (self.groups.get(&group.group_id), &group.member_id) {
+            (_, None) if group.member_epoch < 0 => Ok(()),
+            (Some(Group::Streams(streams)), member) => {
+                streams.check_epoch(member.as_deref().unwrap_or_default(), group.member_epoch)
+            }
             (Some(Group::Consumer(consumer)), member) => {
-                if member.is_none() && group.member_epoch < 0 {
-                    return Ok(());
-                }
                 consumer.check_fetch(member.as_deref().unwrap_or_default(), group.member_epoch)
             }
             _ => Ok(()),

@@ -179,13 +179,7 @@ impl Groups {
 
     /// Whether a group has neither members nor offsets.
     fn has_nothing_left(&self, name: &Str) -> bool {
-        let is_empty = match self.groups.get(name) {
-            Some(Group::Classic(group)) => group.is_empty(),
-            Some(Group::Consumer(group)) => group.is_empty(),
-            // A share group never expires.
-            Some(Group::Share(_)) | None => false,
-        };
-        is_empty && self.first_offset(name).is_none()
+        self.groups.get(name).is_some_and(Group::is_vacant) && self.first_offset(name).is_none()
     }
 }
 
@@ -195,6 +189,7 @@ impl Group {
         match self {
             Self::Classic(group) => group.unread_since(),
             Self::Consumer(group) => group.unread_since(),
+            Self::Streams(group) => Some(group.unread_since()),
             Self::Share(_) => None,
         }
     }
@@ -216,11 +211,7 @@ impl TopicState {
             name: name.clone(),
             id: step.topics.by_name(name).map(|topic| topic.id),
             is_deleted: sweep.deleted.contains(name),
-            is_subscribed: match group {
-                Group::Classic(group) => group.is_subscribed(name),
-                Group::Consumer(group) => group.is_subscribed(name),
-                Group::Share(_) => false,
-            },
+            is_subscribed: group.is_subscribed(name),
         }
     }
 

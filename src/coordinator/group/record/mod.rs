@@ -9,6 +9,7 @@
 
 mod layout;
 pub(crate) mod share;
+pub(crate) mod streams;
 #[cfg(test)]
 mod tests;
 

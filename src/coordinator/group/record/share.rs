@@ -70,6 +70,8 @@ macro_rules! values {
     )*};
 }
 
+pub(super) use values;
+
 values!(ShareGroupValue, ShareMemberValue, ShareCurrentValue);
 
 impl ShareRecord {
@@ -92,14 +94,7 @@ impl ShareRecord {
             Self::TargetMember(id, it) => (TARGET_MEMBER, Some(id), value(it.as_ref())),
             Self::CurrentMember(id, it) => (CURRENT_MEMBER, Some(id), value(it.as_ref())),
         };
-        let group = group.clone();
-        let key = match member.cloned() {
-            Some(member) => {
-                versioned(kind, &GroupMemberKey { group, member, ..Default::default() })
-            }
-            None => versioned(kind, &GroupKey { group, ..Default::default() }),
-        };
-        Encoded { key, value }
+        Encoded { key: key(kind, group, member), value }
     }
 
     /// The group and the record; `None` for records of other kinds.
@@ -124,5 +119,13 @@ impl ShareRecord {
             }
             _ => return Ok(None),
         }))
+    }
+}
+
+pub(super) fn key(kind: i16, group: &Str, member: Option<&Str>) -> Bytes {
+    let group = group.clone();
+    match member.cloned() {
+        Some(member) => versioned(kind, &GroupMemberKey { group, member, ..Default::default() }),
+        None => versioned(kind, &GroupKey { group, ..Default::default() }),
     }
 }

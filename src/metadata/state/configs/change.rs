@@ -127,6 +127,13 @@ pub(in super::super) fn changed(
     for (name, value) in &next {
         if current.get(name) != Some(value) {
             check_value(resource, name, value)?;
+            if let ConfigResource::Broker(id) = resource
+                && name == super::advertised::CONFIG
+                && let Some(broker) = state.broker(*id)
+            {
+                super::advertised::check(broker, value)
+                    .map_err(|message| Refusal::new(RefusalKind::InvalidRequest, message))?;
+            }
             if let Some((_, feature)) = GATED.iter().find(|(gated, _)| gated == name) {
                 let enabled = version.require(*feature, name);
                 enabled.map_err(|message| Refusal::new(RefusalKind::InvalidConfig, message))?;

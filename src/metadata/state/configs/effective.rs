@@ -247,11 +247,7 @@ impl<'a> ConfigLayers<'a> {
             {
                 Some(limits::GROUP_SHARDS_ALONE.to_string())
             }
-            "max.connections" => Some(limits::CLIENT_CONNECTIONS_MAX_DEFAULT.to_string()),
-            "max.connections.per.ip" => {
-                Some(limits::CLIENT_CONNECTIONS_PER_ADDRESS_MAX_DEFAULT.to_string())
-            }
-            _ => definition.default.map(str::to_owned),
+            _ => fixed_default(definition),
         }
     }
 
@@ -306,5 +302,16 @@ fn entry(
         sensitive,
         doc: definition.doc,
         synonyms,
+    }
+}
+
+/// The default of a broker config, apart from the cluster's size. Some are lower than Kafka's in the table.
+pub fn fixed_default(definition: &ConfigDef) -> Option<String> {
+    match definition.name {
+        "max.connections" => Some(limits::CLIENT_CONNECTIONS_MAX_DEFAULT.to_string()),
+        "max.connections.per.ip" => {
+            Some(limits::CLIENT_CONNECTIONS_PER_ADDRESS_MAX_DEFAULT.to_string())
+        }
+        _ => definition.default.map(str::to_owned),
     }
 }

@@ -1,5 +1,6 @@
 //! Topic, broker, group and client metrics configs: their definitions, their checks, and the value that counts.
 
+pub mod advertised;
 mod broker;
 mod change;
 pub mod condition;
@@ -7,10 +8,12 @@ pub mod defaults;
 mod definition;
 mod effective;
 mod effects;
+mod group_layers;
 pub mod named;
 pub mod remote_url;
 pub mod share;
 mod shared;
+pub mod streams;
 pub mod tier;
 mod topic;
 pub mod validation;
@@ -20,6 +23,7 @@ pub(super) use change::{alter, changed, set, store};
 
 pub use broker::BROKER_CONFIGS;
 pub use definition::{ConfigDef, ConfigKind, Dynamic, Synonym, Valid};
+pub use effective::fixed_default;
 pub use effective::{ConfigEntry, ConfigLayers, ConfigSource, ConfigSynonymValue, StaticConfigs};
 pub use shared::SharedConfig;
 pub use topic::RECORD_BYTES_UNLIMITED;
@@ -55,6 +59,7 @@ const LINEAGE: &str = crate::types::restore::LINEAGE_CONFIG;
 /// Configs that can be stored in the metadata only from a later version on. An older binary would
 /// reject the command that sets one.
 pub(super) const GATED: &[(&str, Feature)] = &[
+    (advertised::CONFIG, Feature::DynamicListeners),
     (condition::CONFIG, Feature::Isolation),
     (defaults::PUBLISHED, Feature::ReplicaAudit),
     (defaults::RETAINED, Feature::RetainedDefaults),

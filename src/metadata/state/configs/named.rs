@@ -168,6 +168,7 @@ pub fn validate(
         .map_err(invalid_config)?;
     if is_group {
         share::check(state.metadata_version(), broker, &before, &after).map_err(invalid_config)?;
+        super::streams::check(broker, &before, &after).map_err(invalid_config)?;
     }
     let mut update = NamedUpdate { resource: resource.clone(), before, after };
     if let [Some(before), Some(_)] = update.dead_letters(broker) {

@@ -1,11 +1,9 @@
 //! The effective settings of a share group, and the checks of its configs.
-//!
-//! Earlier releases stored these configs unchecked, and a broker's bounds can change. So only new
-//! values are validated, and stored ones are clamped when they are read.
 
 use super::super::model::{ConfigMap, State};
 use super::ConfigResource;
 use super::effective::ConfigLayers;
+use super::group_layers::{ASSIGNMENT_INTERVAL, GroupLayers, HEARTBEAT_INTERVAL, SESSION_TIMEOUT};
 use super::named::Named;
 use crate::types::TopicName;
 use crate::types::version::{Feature, MetadataVersion};
@@ -28,14 +26,9 @@ pub const DEAD_LETTER_TOPIC_FLAG: &str = "errors.deadletterqueue.group.enable";
 
 const BACKOFF_MAX_DEFAULT_MS: i64 = 300_000;
 
-// The group config `share.X` defaults to the broker's `group.share.X`, and is bounded by
-// `group.share.min.X` and `group.share.max.X`.
-const ASSIGNMENT_INTERVAL: &str = "assignment.interval.ms";
 const DELIVERY_LIMIT: &str = "delivery.count.limit";
-const HEARTBEAT_INTERVAL: &str = "heartbeat.interval.ms";
 const LOCK_DURATION: &str = "record.lock.duration.ms";
 const RECORD_LOCKS: &str = "partition.max.record.locks";
-const SESSION_TIMEOUT: &str = "session.timeout.ms";
 const BOUNDED: [&str; 6] = [
     ASSIGNMENT_INTERVAL,
     DELIVERY_LIMIT,
@@ -91,54 +84,11 @@ pub struct DeadLetters {
     pub author: Option<String>,
 }
 
-/// A group's own configs over the broker's.
-struct Layers<'a> {
-    own: Option<&'a ConfigMap>,
-    broker: &'a ConfigLayers<'a>,
-}
-
-impl Layers<'_> {
-    fn text(&self, name: &str) -> Option<&str> {
-        Some(self.own?.get(name)?.trim())
-    }
-
-    fn number(&self, name: &str) -> Option<i64> {
-        self.text(name)?.parse().ok()
-    }
-
-    fn flag(&self, name: &str) -> Option<bool> {
-        Some(self.text(name)?.eq_ignore_ascii_case("true"))
-    }
-
-    fn of_broker(&self, bound: &str, setting: &str) -> i64 {
-        self.broker.broker_number(&format!("group.share.{bound}{setting}")).unwrap_or(0)
-    }
-
-    fn bounded(&self, setting: &str) -> i64 {
-        match self.number(&format!("share.{setting}")) {
-            Some(own) => {
-                own.max(self.of_broker("min.", setting)).min(self.of_broker("max.", setting))
-            }
-            None => self.of_broker("", setting),
-        }
-    }
-
-    fn dead_letters(&self) -> Option<DeadLetters> {
-        let topic = self.text(DEAD_LETTER_TOPIC).filter(|name| !name.is_empty())?;
-        Some(DeadLetters {
-            topic: topic.to_owned(),
-            copies_record: self.flag(DEAD_LETTER_COPY).unwrap_or(false),
-            prefix: dead_letter_prefix(self.broker),
-            author: self.own?.get(DEAD_LETTER_AUTHOR).cloned(),
-            auto_create: self.broker.broker_flag(DEAD_LETTER_CREATE).unwrap_or(false),
-        })
-    }
-}
-
 impl ShareSettings {
     /// Resolves the settings of `group`, which need not exist.
     pub fn of(state: &State, broker: &ConfigLayers<'_>, group: &str) -> Self {
-        let layers = Layers { own: state.named_configs(&Named::Group(group.to_owned())), broker };
+        let own = state.named_configs(&Named::Group(group.to_owned()));
+        let layers = GroupLayers::new("share", own, broker);
         let int = |setting| i32::try_from(layers.bounded(setting)).unwrap_or(i32::MAX);
         let backoff_ms = layers.number(BACKOFF).unwrap_or(0);
         let offset_reset = layers.text(OFFSET_RESET).and_then(OffsetReset::parse);
@@ -154,7 +104,7 @@ impl ShareSettings {
                 .max(backoff_ms),
             key_order: layers.text(ORDERING) == Some("key"),
             delays: layers.flag(DELAYS).unwrap_or(false),
-            dead_letters: layers.dead_letters(),
+            dead_letters: own.and_then(|own| DeadLetters::of(own, broker)),
             session_timeout_ms: int(SESSION_TIMEOUT),
             heartbeat_interval_ms: int(HEARTBEAT_INTERVAL),
             assignment_interval_ms: int(ASSIGNMENT_INTERVAL),
@@ -184,7 +134,15 @@ impl OffsetReset {
 
 impl DeadLetters {
     pub(super) fn of(own: &ConfigMap, broker: &ConfigLayers<'_>) -> Option<Self> {
-        Layers { own: Some(own), broker }.dead_letters()
+        let layers = GroupLayers::new("share", Some(own), broker);
+        let topic = layers.text(DEAD_LETTER_TOPIC).filter(|name| !name.is_empty())?;
+        Some(DeadLetters {
+            topic: topic.to_owned(),
+            copies_record: layers.flag(DEAD_LETTER_COPY).unwrap_or(false),
+            prefix: dead_letter_prefix(broker),
+            author: own.get(DEAD_LETTER_AUTHOR).cloned(),
+            auto_create: broker.broker_flag(DEAD_LETTER_CREATE).unwrap_or(false),
+        })
     }
 
     /// The rules that hold with or without ACLs.
@@ -231,7 +189,7 @@ pub(super) fn check(
     before: &ConfigMap,
     after: &ConfigMap,
 ) -> Result<(), String> {
-    let layers = Layers { own: Some(after), broker };
+    let layers = GroupLayers::new("share", Some(after), broker);
     let is_changed = |name: &str| before.get(name) != after.get(name);
     let new = |name: &str| layers.text(name).filter(|_| is_changed(name));
     for name in [BACKOFF, BACKOFF_MAX, ORDERING].into_iter().filter(|name| new(name).is_some()) {
@@ -240,24 +198,7 @@ pub(super) fn check(
     if new(DELAYS).is_some() {
         version.require(Feature::WaitingJobs, DELAYS)?;
     }
-    for setting in BOUNDED {
-        let name = format!("share.{setting}");
-        let Some(own) = layers.number(&name).filter(|_| is_changed(&name)) else { continue };
-        let (min, max) = (layers.of_broker("min.", setting), layers.of_broker("max.", setting));
-        if own < min {
-            return Err(format!("{name} must be at least {min} (group.share.min.{setting})"));
-        }
-        if own > max {
-            return Err(format!("{name} must be at most {max} (group.share.max.{setting})"));
-        }
-    }
-    if (is_changed("share.session.timeout.ms") || is_changed("share.heartbeat.interval.ms"))
-        && layers.bounded(SESSION_TIMEOUT) <= layers.bounded(HEARTBEAT_INTERVAL)
-    {
-        return Err(format!(
-            "share.{SESSION_TIMEOUT} must be greater than share.{HEARTBEAT_INTERVAL}"
-        ));
-    }
+    layers.check_bounds(before, &BOUNDED)?;
     if let Some(text) = new(OFFSET_RESET).filter(|text| OffsetReset::parse(text).is_none()) {
         return Err(format!(
             "{OFFSET_RESET} cannot be '{text}': it is earliest, latest, or by_duration: with an \

@@ -262,7 +262,14 @@ pub(super) async fn show(call: &Call<'_>) -> Result<String, Error> {
             "member": owners.get(place).map(|member| &member.id),
         })
     });
-    let members = info.members.iter().map(|member| member_row(member, member.partitions.len()));
+    let tasks = crate::client::admin::streams::tasks(&session.admin, &info).await?;
+    let members = info.members.iter().map(|member| {
+        let mut row = member_row(member, member.partitions.len());
+        if let Some(tasks) = tasks.get(&member.id) {
+            row["tasks"] = json!(tasks);
+        }
+        row
+    });
     to_json(&json!({
         "group": progress.summary(&listed[0], Some(info.members.len())),
         "assignor": Some(&info.assignor).filter(|name| !name.is_empty()),

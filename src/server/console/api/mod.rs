@@ -1,4 +1,4 @@
-//! The resources under `/api/v1`. docs/using/CONSOLE.md describes their parameters and fields.
+//! The resources under `/api/v1`. docs/using/CONSOLE_API.md describes their parameters and fields.
 
 mod access;
 mod actions;
@@ -127,7 +127,9 @@ async fn read(call: &Call<'_>, path: &[&str]) -> Result<String, Error> {
         ["users"] => access::users(call).await,
         ["acls"] => access::acls(call).await,
         ["quotas"] => access::quotas(call).await,
-        _ => Err(Error::NotFound("no such resource; docs/using/CONSOLE.md lists them".to_owned())),
+        _ => Err(Error::NotFound(
+            "no such resource; docs/using/CONSOLE_API.md lists them".to_owned(),
+        )),
     }
 }
 

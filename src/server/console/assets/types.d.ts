@@ -94,7 +94,7 @@ export interface Group {
 }
 export interface GroupDetail {
   group: Group; assignor: Maybe<string>
-  members: { id: string; instance_id: Maybe<string>; client_id: string; host: string; partitions: number }[]
+  members: { id: string; instance_id: Maybe<string>; client_id: string; host: string; partitions: number; tasks?: { process: string; active_tasks: string[]; standby_tasks: string[] } }[]
   partitions: Paged<{
     topic: string; partition: number; committed: Maybe<number>; end_offset: Maybe<number>
     lag: Maybe<number>; member: Maybe<string>

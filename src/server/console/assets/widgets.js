@@ -161,7 +161,8 @@ export function pagedTable(view, { items, total, skip, limit }, columns, whenEmp
 export function memberCard(members) {
   const note = members.length > MEMBERS_MAX && muted(`The first ${MEMBERS_MAX} of ${count(members.length)}`)
   return card('Members', note, members.length === 0 ? empty('No consumer is connected') : table(members.slice(0, MEMBERS_MAX), [
-    { title: 'Member', cell: (member) => [h('span', { class: 'mono' }, name(member.id)), member.instance_id && h('small', {}, 'Instance ', name(member.instance_id))] },
+    { title: 'Member', cell: (member) => [h('span', { class: 'mono' }, name(member.id)), member.instance_id && h('small', {}, 'Instance ', name(member.instance_id)),
+      member.tasks && h('small', {}, name(`Tasks: ${member.tasks.active_tasks.join(' ') || 'none'}. Standbys: ${member.tasks.standby_tasks.join(' ') || 'none'}`))] },
     { title: 'Client', class: 'minor', cell: (member) => name(member.client_id) },
     { title: 'Host', class: 'minor', cell: (member) => h('span', { class: 'mono' }, name(member.host)) },
     { title: 'Partitions', class: 'number', cell: (member) => count(member.partitions) },

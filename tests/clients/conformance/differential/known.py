@@ -67,13 +67,29 @@ KNOWN: dict[str, Callable[[Difference], bool]] = {
         or (re.search(r"Configs\[(share|streams|errors)\..*Synonyms", one.path) and one.purlin is None)
     ),
     "Assignment interval and offloading": lambda one: bool(
-        re.search(r"Configs\[(consumer\.assignment\.interval|(consumer|share)\.assignor\.offload)", one.path)
+        re.search(r"Configs\[(consumer\.assignment\.interval|(consumer|share|streams)\.assignor\.offload)", one.path)
     ),
     "Start offset after an acknowledgement": lambda one: (
         one.api == "DescribeShareGroupOffsets"
         and one.request["Groups"][0]["GroupId"].startswith("ShareDelivery")
         and one.path.endswith("StartOffset")
         and 0 <= one.kafka < one.purlin
+    ),
+    "A classic member replaces the last KIP-848 member, whose assignment is outdated": lambda one: (
+        one.request.get("GroupId", "").startswith("Mixed") and one.path == ".GenerationId" and one.kafka == 0
+    ),
+    "The processor graph": lambda one: (
+        one.path.endswith((".TopologyDescriptionRequired", ".TopologyDescription", ".TopologyDescriptionStatus"))
+        or codes(one, "StreamsGroupTopologyDescriptionUpdate", {35}, {0, 25, 69})
+    ),
+    "A member that waits for tasks or internal topics": lambda one: (
+        one.api == "StreamsGroupHeartbeat" and one.path == ".HeartbeatIntervalMs" and one.purlin == 500
+    ),
+    "A member that reports other tasks than its own": lambda one: (
+        one.path.endswith("Tasks") and one.kafka is None and "9" in values(one.request, "SubtopologyId")
+    ),
+    "The endpoint epoch": lambda one: (
+        one.path == ".EndpointInformationEpoch" or (one.path == ".PartitionsByUserEndpoint" and None in (one.kafka, one.purlin))
     ),
     "Delays, back-off and key order": lambda one: "Configs[purlin.share." in one.path,
     "`write.caching`": lambda one: "[write.caching]" in one.path,

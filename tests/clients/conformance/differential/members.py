@@ -107,15 +107,15 @@ class Members(Sequence):
         member = Member(self.pair.connect(name), self.pick(*self.classic), instance, self.subscription(namesake))
         if namesake and self.pick(True, True, False):
             member.topics = namesake.topics
-        modern = [one for one in self.members if not one.is_classic]
-        if member.is_classic and modern and modern == [namesake]:
-            return  # Only Purlin always rebalances when a classic member replaces the last of the others.
         self.everyone.append(member)
         if not self.members:
             # Purlin's epochs go on when an empty group changes its protocol.
             self.pair.epoch_lead = None
         if member.is_classic:
             member.protocols = self.pick(("range",), ("sticky", "range"), self.mostly(("range",), ("other",)))
+            if namesake and not namesake.is_classic:
+                # Kafka would name the member's first protocol, and not the group's.
+                member.protocols = ("range",)
             self.join(member)
         else:
             member.id = name

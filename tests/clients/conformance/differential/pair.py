@@ -11,7 +11,7 @@ from wire import NO_ID, Client, Message
 
 #: Wording, addresses and clocks.
 IGNORED = {
-    *("ErrorMessage", "BatchIndexErrorMessage", "AcknowledgeErrorMessage", "Documentation", "ThrottleTimeMs"),
+    *("ErrorMessage", "BatchIndexErrorMessage", "AcknowledgeErrorMessage", "Documentation", "ThrottleTimeMs", "StatusDetail"),
     *("Port", "ClusterId", "LastTimestamp", "TransactionStartTimeMs"),
 }
 #: Fields whose values each broker draws for itself, by the kind of id.
@@ -21,6 +21,7 @@ GROUP_EPOCHS = {"MemberEpoch", "GroupEpoch", "AssignmentEpoch", "GenerationIdOrM
 KEYS = (
     *("Name", "Topic", "ResourceType", "ResourceName", "GroupId", "TransactionalId", "PartitionIndex", "Partition"),
     *("ClientId", "Key", "PatternType", "Principal", "Host", "Operation", "PermissionType", "TopicName"),
+    *("SubtopologyId", "StatusCode"),
 )
 #: Requests that change nothing, and so can be repeated until both brokers have caught up.
 READS = ("Describe", "List", "Fetch", "Metadata", "OffsetFetch", "OffsetForLeaderEpoch")

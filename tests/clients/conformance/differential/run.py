@@ -18,6 +18,7 @@ import members  # noqa: E402
 import sequences  # noqa: E402
 import sessions  # noqa: E402
 import shares  # noqa: E402
+import streams  # noqa: E402
 from brokers import kafka, purlin  # noqa: E402
 from cluster import free_ports  # noqa: E402
 from pair import Diverged, Pair, Parted  # noqa: E402
@@ -30,7 +31,7 @@ KINDS: list[type[Sequence]] = [
     *(sequences.Topics, sequences.Configs, sequences.Records, sequences.ClassicGroups, sequences.ConsumerGroups),
     *(sequences.Transactions, sequences.TransactionsV2, sessions.FetchSessions, access.Acls),
     *(members.ClassicMembers, members.ConsumerMembers, members.MixedMembers),
-    *(shares.ShareOffsets, shares.ShareMembers, shares.ShareDelivery),
+    *(shares.ShareOffsets, shares.ShareMembers, shares.ShareDelivery, streams.StreamsMembers),
 ]
 
 SETTINGS = {
@@ -39,6 +40,8 @@ SETTINGS = {
     "sasl.enabled.mechanisms": "PLAIN",
     "group.initial.rebalance.delay.ms": 0,
     "group.share.assignment.interval.ms": 0,
+    "group.streams.assignment.interval.ms": 0,
+    "group.streams.initial.rebalance.delay.ms": 0,
     "log.segment.delete.delay.ms": 1000,
     "offsets.topic.num.partitions": 1,
     "share.coordinator.state.topic.min.isr": 1,
@@ -54,6 +57,7 @@ class Kafka(kafka.Broker):
         "group.consumer.assignment.interval.ms": 0,
         "group.consumer.assignor.offload.enable": "false",
         "group.share.assignor.offload.enable": "false",
+        "group.streams.assignor.offload.enable": "false",
     }
 
     def prepare(self) -> None:

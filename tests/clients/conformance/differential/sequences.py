@@ -40,7 +40,9 @@ CONFIGS = {
         "share.heartbeat.interval.ms": ["6000", "4999", "15001"],
         "share.record.lock.duration.ms": ["15000", "14999", "60001"],
         "share.isolation.level": ["read_committed", "none"],
-        "streams.num.standby.replicas": ["1", "-1"],
+        "streams.assignor.name": ["sticky", "other"],
+        "streams.num.standby.replicas": ["1", "-1", "3"],
+        "streams.session.timeout.ms": ["50000", "44999", "60001"],
         "unknown.config": ["1"],
     },
     CLIENT_METRICS: {

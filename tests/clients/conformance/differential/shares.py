@@ -133,7 +133,7 @@ class ShareMembers(Shares):
             ("JoinGroup", group | join, 2),
             ("SyncGroup", member, 0, 4),
             ("Heartbeat", member),
-            ("LeaveGroup", member, 0, 2),
+            ("LeaveGroup", member | {"Members": [{"MemberId": member["MemberId"]}]}),
             ("ConsumerGroupHeartbeat", member | modern),
             ("ConsumerGroupDescribe", {"GroupIds": [self.name]}),
             ("DescribeGroups", {"Groups": [self.name]}),

@@ -120,7 +120,8 @@ class Codec:
                 return b"\xff" if is_struct else self.length(-1, form)
             value = ...
         if is_struct:
-            return self.write_struct(field.get("fields") or self.structs[kind], value)
+            is_nullable = kind == field["type"] and within(field.get("nullableVersions", "none"), self.version)
+            return b"\1" * is_nullable + self.write_struct(field.get("fields") or self.structs[kind], value)
         value = [] if value is ... else value
         if kind.startswith("[]"):
             return self.length(len(value), form) + b"".join(self.write(field, kind[2:], item) for item in value)

@@ -103,7 +103,7 @@ impl World {
         match group {
             Some(Group::Consumer(group)) => group.members.keys().map(Str::to_string).collect(),
             Some(Group::Classic(group)) => group.members().keys().map(Str::to_string).collect(),
-            Some(Group::Share(_)) | None => BTreeSet::new(),
+            Some(Group::Share(_) | Group::Streams(_)) | None => BTreeSet::new(),
         }
     }
 
@@ -133,7 +133,7 @@ impl World {
             }
             // A generation that was not assigned is forgotten in a failover.
             Some(Group::Classic(group)) => group.generation,
-            Some(Group::Share(_)) | None => 0,
+            Some(Group::Share(_) | Group::Streams(_)) | None => 0,
         };
     }
 

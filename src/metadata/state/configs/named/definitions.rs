@@ -93,13 +93,37 @@ pub(super) static GROUP_CONFIGS: &[ConfigDef] = &[
         ..define("share.session.timeout.ms", Int, "45000", FROM_1,
             "Milliseconds without a heartbeat before a member is removed from this share group.")
     },
-    stored("streams.assignment.interval.ms", Int, Some("1000"), FROM_0),
+    ConfigDef {
+        synonyms: &[Synonym { name: "group.streams.assignment.interval.ms", scale: 1 }],
+        ..define("streams.assignment.interval.ms", Int, "1000", FROM_0,
+            "The shortest time between two assignments of this streams group, in milliseconds.")
+    },
     stored("streams.assignor.name", Text, Some("sticky"), Valid::Any),
-    stored("streams.heartbeat.interval.ms", Int, Some("5000"), FROM_1),
-    stored("streams.initial.rebalance.delay.ms", Int, Some("3000"), FROM_0),
-    stored("streams.num.standby.replicas", Int, Some("0"), FROM_0),
-    stored("streams.rack.aware.assignment.tags", List, Some(""), Valid::Any),
-    stored("streams.session.timeout.ms", Int, Some("45000"), FROM_1),
+    ConfigDef {
+        synonyms: &[Synonym { name: "group.streams.heartbeat.interval.ms", scale: 1 }],
+        ..define("streams.heartbeat.interval.ms", Int, "5000", FROM_1,
+            "Milliseconds between the heartbeats of a member of this streams group.")
+    },
+    ConfigDef {
+        synonyms: &[Synonym { name: "group.streams.initial.rebalance.delay.ms", scale: 1 }],
+        ..define("streams.initial.rebalance.delay.ms", Int, "3000", FROM_0,
+            "Milliseconds that an empty streams group waits for more members. One node waits only if this is set.")
+    },
+    ConfigDef {
+        synonyms: &[Synonym { name: "group.streams.num.standby.replicas", scale: 1 }],
+        ..define("streams.num.standby.replicas", Int, "0", FROM_0,
+            "Other instances that keep a copy of the state of each task.")
+    },
+    ConfigDef {
+        synonyms: &[Synonym { name: "group.streams.rack.aware.assignment.tags", scale: 1 }],
+        ..define("streams.rack.aware.assignment.tags", List, "", Valid::Any,
+            "Client tags in which the copies of a task should differ.")
+    },
+    ConfigDef {
+        synonyms: &[Synonym { name: "group.streams.session.timeout.ms", scale: 1 }],
+        ..define("streams.session.timeout.ms", Int, "45000", FROM_1,
+            "Milliseconds without a heartbeat before a member is removed from this streams group.")
+    },
 ];
 
 /// Listed only where they are set. Sorted by name.

@@ -1,0 +1,34 @@
+//! StreamsGroupDescribe: streams groups and their members (KIP-1071).
+
+use super::groups;
+use crate::coordinator::share::Refusal;
+use crate::kafka::dispatch::{Broker, Call};
+use crate::protocol::Str;
+use crate::protocol::messages::streams_group_describe::{
+    DescribedStreamsGroup, StreamsGroupDescribeRequest, StreamsGroupDescribeResponse,
+};
+
+pub(in crate::kafka) async fn handle(
+    broker: &Broker,
+    call: &Call,
+    request: StreamsGroupDescribeRequest,
+) -> StreamsGroupDescribeResponse {
+    let authorized_operations = groups::operations(request.include_authorized_operations);
+    let describe = |name: Str| async move {
+        let group = crate::coordinator::streams::describe(
+            &broker.context.coordinators,
+            &name,
+            request.include_topology_description,
+        )
+        .await?;
+        Ok(DescribedStreamsGroup { authorized_operations, ..group })
+    };
+    let refused = |group_id, it: Refusal| DescribedStreamsGroup {
+        group_id,
+        error_code: it.code,
+        error_message: Some(it.message),
+        ..Default::default()
+    };
+    let groups = groups::describe_each(broker, call, request.group_ids, describe, refused).await;
+    StreamsGroupDescribeResponse { groups, ..Default::default() }
+}

@@ -1,0 +1,127 @@
+//! StreamsGroupHeartbeat, and the creation of an application's internal topics (KIP-1071).
+
+use super::{common, create_topics, groups};
+use crate::coordinator::share::Refusal;
+use crate::coordinator::streams;
+use crate::kafka::audit::{self, Audited as _};
+use crate::kafka::dispatch::{Broker, Call};
+use crate::metadata::state::configs::streams::StreamsSettings;
+use crate::protocol::messages::create_topics::{
+    CreatableTopic, CreatableTopicConfig, CreateTopicsRequest,
+};
+use crate::protocol::messages::streams_group_heartbeat::{
+    InternalTopic, StreamsGroupHeartbeatRequest, StreamsGroupHeartbeatResponse, Topology, status,
+};
+use crate::protocol::{ApiKey, ErrorCode};
+
+/// Later heartbeats create the rest.
+const TOPICS_PER_HEARTBEAT_MAX: usize = 50;
+const CREATION_WAIT_MS: i32 = 1_000;
+
+pub(in crate::kafka) async fn handle(
+    broker: &Broker,
+    call: &Call,
+    request: StreamsGroupHeartbeatRequest,
+) -> StreamsGroupHeartbeatResponse {
+    groups::with_quorum(broker, heartbeat(broker, call, request)).await.unwrap_or_else(|refusal| {
+        StreamsGroupHeartbeatResponse {
+            error_code: refusal.code,
+            error_message: Some(refusal.message),
+            ..Default::default()
+        }
+    })
+}
+
+async fn heartbeat(
+    broker: &Broker,
+    call: &Call,
+    request: StreamsGroupHeartbeatRequest,
+) -> Result<StreamsGroupHeartbeatResponse, Refusal> {
+    let reserved = request
+        .topology
+        .iter()
+        .flat_map(Topology::topics)
+        .find(|it| common::is_internal(it) || it.as_str() == common::CLUSTER_METADATA_TOPIC);
+    if let Some(name) = reserved {
+        return Err(Refusal::new(
+            ErrorCode::StreamsInvalidTopology,
+            format!("{name} belongs to the cluster"),
+        ));
+    }
+    groups::admit(
+        broker,
+        call,
+        &request.group_id,
+        groups::member(call, request.member_epoch == 0),
+    )?;
+    let (context, image) = (&broker.context, broker.context.metadata.image());
+    let settings = StreamsSettings::of(
+        image.state(),
+        &image.config_layers(None, context.node_id, &context.statics()),
+        &request.group_id,
+    );
+    let (mut response, missing) =
+        streams::heartbeat(&context.coordinators, groups::caller(call), request, settings).await?;
+    if let Some(status) =
+        response.status.iter_mut().flatten().find(|it| it.status_code == status::MISSING_INTERNAL)
+    {
+        match create(broker, call, missing).await {
+            Ok(()) => {
+                response.heartbeat_interval_ms =
+                    response.heartbeat_interval_ms.min(streams::QUICK_HEARTBEAT_MS)
+            }
+            Err(cause) => {
+                status.status_detail = format!("{}; {cause}", status.status_detail).into()
+            }
+        }
+    }
+    Ok(response)
+}
+
+async fn create(broker: &Broker, call: &Call, missing: Vec<InternalTopic>) -> Result<(), String> {
+    if let Some(denied) = missing.iter().find(|it| !call.access.may_create_topic(&it.name)) {
+        return Err(format!(
+            "{} lacks the right to create {}",
+            call.session.principal, denied.name
+        ));
+    }
+    let topics = missing.into_iter().take(TOPICS_PER_HEARTBEAT_MAX).map(creatable).collect();
+    let request =
+        CreateTopicsRequest { topics, timeout_ms: CREATION_WAIT_MS, ..Default::default() };
+    let entry = audit::Entry::new(call, ApiKey::CreateTopics, request.subjects());
+    let response = create_topics::handle(broker, call, request).await;
+    entry.finish_with(&response);
+    let failed = response
+        .topics
+        .into_iter()
+        .find(|it| !matches!(it.error_code, ErrorCode::None | ErrorCode::TopicAlreadyExists));
+    failed.map_or(Ok(()), |it| {
+        Err(format!(
+            "{} cannot be created: {:.1000}",
+            it.name,
+            it.error_message.as_deref().unwrap_or(it.error_code.message())
+        ))
+    })
+}
+
+fn creatable(topic: InternalTopic) -> CreatableTopic {
+    CreatableTopic {
+        name: topic.name,
+        num_partitions: topic.partitions,
+        replication_factor: if topic.replication_factor == 0 {
+            -1
+        } else {
+            topic.replication_factor
+        },
+        configs: topic
+            .topic_configs
+            .into_iter()
+            .map(|it| CreatableTopicConfig {
+                name: it.key,
+                value: Some(it.value),
+                ..Default::default()
+            })
+            .collect(),
+        ..Default::default()
+    }
+}

@@ -1,0 +1,22 @@
+//! StreamsGroupTopologyDescriptionUpdate: keeps an application's processor graph with its group (KIP-1331).
+
+use super::groups;
+use crate::coordinator::streams;
+use crate::kafka::dispatch::{Broker, Call};
+use crate::protocol::messages::streams_group_topology_description_update::{
+    StreamsGroupTopologyDescriptionUpdateRequest as Request,
+    StreamsGroupTopologyDescriptionUpdateResponse as Response,
+};
+
+pub(in crate::kafka) async fn handle(broker: &Broker, call: &Call, request: Request) -> Response {
+    let update = async {
+        groups::admit(broker, call, &request.group_id, groups::member(call, true))?;
+        streams::set_graph(&broker.context.coordinators, request).await
+    };
+    match groups::with_quorum(broker, update).await {
+        Ok(()) => Response::default(),
+        Err(it) => {
+            Response { error_code: it.code, error_message: Some(it.message), ..Default::default() }
+        }
+    }
+}

@@ -1,0 +1,137 @@
+//! Describes streams groups (KIP-1071).
+
+use super::groups::{GroupInfo, GroupMember, host};
+use super::{Admin, check, left_out};
+use crate::client::Error;
+use crate::client::group::coordinator::Coordinator;
+use purlin_base::protocol::ErrorCode;
+use purlin_base::protocol::messages::streams_group_describe::{
+    DescribedStreamsGroup, StreamsGroupDescribeRequest, TaskAssignment,
+};
+use purlin_base::protocol::messages::streams_group_heartbeat::TaskIds;
+use serde::Serialize;
+use std::collections::BTreeMap;
+
+pub const STREAMS: &str = "streams";
+
+/// A member's tasks, named as Kafka Streams logs them.
+#[derive(Debug, Clone, Serialize)]
+pub struct MemberTasks {
+    pub process: String,
+    pub active_tasks: Vec<String>,
+    pub standby_tasks: Vec<String>,
+}
+
+async fn describe(coordinator: &Coordinator) -> Result<DescribedStreamsGroup, Error> {
+    let request = StreamsGroupDescribeRequest {
+        group_ids: vec![coordinator.group.clone()],
+        ..Default::default()
+    };
+    let mut response = coordinator
+        .call("the description", &request, 0..=i16::MAX, |it| {
+            it.groups.first().map_or(ErrorCode::None, |group| group.error_code)
+        })
+        .await?;
+    let what = format!("group '{}'", coordinator.group);
+    let Some(group) = response.groups.pop() else { return Err(left_out(what)) };
+    check(what, group.error_code, group.error_message.as_deref())?;
+    Ok(group)
+}
+
+/// By member id. Empty for a group of another type.
+pub async fn tasks(
+    admin: &Admin,
+    group: &GroupInfo,
+) -> Result<BTreeMap<String, MemberTasks>, Error> {
+    if group.kind != STREAMS {
+        return Ok(BTreeMap::new());
+    }
+    let names = |rows: &[TaskIds]| {
+        rows.iter()
+            .flat_map(|row| row.partitions.iter().map(|it| format!("{}_{it}", row.subtopology_id)))
+            .collect()
+    };
+    let members = describe(&Coordinator::new(admin.cluster.clone(), &group.group)).await?.members;
+    Ok(members
+        .iter()
+        .map(|it| {
+            (
+                it.member_id.to_string(),
+                MemberTasks {
+                    process: it.process_id.to_string(),
+                    active_tasks: names(&it.assignment.active_tasks),
+                    standby_tasks: names(&it.assignment.standby_tasks),
+                },
+            )
+        })
+        .collect())
+}
+
+/// A member's partitions are the inputs of its active tasks.
+pub(super) async fn info(admin: &Admin, coordinator: &Coordinator) -> Result<GroupInfo, Error> {
+    let group = describe(coordinator).await?;
+    let mut inputs: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
+    for part in group.subtopologies() {
+        inputs.insert(&part.subtopology_id, part.inputs().map(|it| it.as_str()).collect());
+    }
+    let topics: Vec<&str> = inputs.values().flatten().copied().collect();
+    admin.cluster.refresh(Some(&topics)).await?;
+    let partitions = |tasks: &TaskAssignment| {
+        let mut all = Vec::new();
+        for row in &tasks.active_tasks {
+            for topic in inputs
+                .get(row.subtopology_id.as_str())
+                .into_iter()
+                .flatten()
+                .filter_map(|it| admin.cluster.topic(it))
+            {
+                all.extend(
+                    row.partitions
+                        .iter()
+                        .filter(|it| topic.partition(it.0).is_some())
+                        .map(|it| (topic.name.clone(), it.0)),
+                );
+            }
+        }
+        all.sort();
+        all
+    };
+    let members = group
+        .members
+        .iter()
+        .map(|member| {
+            let (has, target) =
+                (partitions(&member.assignment), partitions(&member.target_assignment));
+            GroupMember {
+                id: member.member_id.to_string(),
+                instance_id: member.instance_id.as_ref().map(ToString::to_string),
+                client_id: member.client_id.to_string(),
+                host: host(&member.client_host),
+                target: (has != target).then_some(target),
+                partitions: has,
+            }
+        })
+        .collect();
+    Ok(GroupInfo {
+        group: group.group_id.to_string(),
+        kind: STREAMS,
+        state: group.group_state.to_string(),
+        assignor: group.assignor_name.as_deref().unwrap_or_default().to_owned(),
+        coordinator: coordinator.node().await?,
+        members,
+    })
+}
+
+/// Why a streams group is not ready, if its broker says so.
+pub async fn problem(admin: &Admin, group: &GroupInfo) -> Option<String> {
+    if group.kind != STREAMS || group.state != "NotReady" {
+        return None;
+    }
+    Some(
+        describe(&Coordinator::new(admin.cluster.clone(), &group.group))
+            .await
+            .ok()?
+            .error_message?
+            .to_string(),
+    )
+}

@@ -1,0 +1,82 @@
+//! Reaches a cluster of one node whose advertised address does not lead to it, as behind a mapped port.
+
+use super::reach::HEAD_START;
+use super::{Cluster, State};
+use crate::client::connection::Connection;
+use crate::client::{Address, Error};
+use purlin_base::protocol::ErrorCode;
+use purlin_base::protocol::messages::api_versions::ApiVersionsRequestV5;
+
+/// From this version on, a broker checks whom a request is meant for (KIP-1242).
+const IDENTITY_SINCE: i16 = 5;
+
+/// The only node's advertised address, and the one at which it has proved to be.
+#[derive(Debug)]
+pub(super) struct Detour {
+    advertised: Address,
+    actual: Address,
+}
+
+impl State {
+    pub(super) fn route(&self, address: &Address) -> Address {
+        let detour = self
+            .detour
+            .as_ref()
+            .filter(|it| it.advertised == *address && self.snapshot.brokers.len() == 1);
+        detour.map_or(address, |it| &it.actual).clone()
+    }
+
+    /// A bootstrap address that may be the node at `address`, and the request that would prove it.
+    fn alternative(&self, address: &Address) -> Option<(Address, ApiVersionsRequestV5)> {
+        let node_id =
+            self.snapshot.node_at(address).filter(|_| self.snapshot.brokers.len() == 1)?;
+        let other = self.any.as_ref().filter(|it| it.address() != address && can_prove(it))?;
+        let proof = ApiVersionsRequestV5 {
+            client_software_name: "purlin".into(),
+            client_software_version: env!("CARGO_PKG_VERSION").into(),
+            cluster_id: Some(self.snapshot.cluster_id.as_deref()?.into()),
+            node_id,
+            ..Default::default()
+        };
+        Some((other.address().clone(), proof))
+    }
+}
+
+fn can_prove(connection: &Connection) -> bool {
+    connection.version_of::<ApiVersionsRequestV5>(i16::MAX) >= Some(IDENTITY_SINCE)
+}
+
+pub(super) async fn open(cluster: &Cluster, address: &Address) -> Result<Connection, Error> {
+    let (address, options) = (cluster.lock().route(address), cluster.connection_options());
+    let alternative = cluster.lock().alternative(&address);
+    let Some((other, proof)) = alternative else {
+        return Connection::open_with(&address, &options, &cluster.security).await;
+    };
+    let (options, proof) = (&options, &proof);
+    let verified = |address: Address| async move {
+        let connection = Connection::open_with(&address, options, &cluster.security).await?;
+        if can_prove(&connection) && connection.call(proof).await?.error_code == ErrorCode::None {
+            return Ok(connection);
+        }
+        Err(Error::Disconnected { address, cause: "another broker listens there".to_owned() })
+    };
+    let mut direct = Box::pin(verified(address.clone()));
+    let failure = match tokio::time::timeout(HEAD_START, &mut direct).await {
+        Ok(Ok(connection)) => return Ok(connection),
+        Ok(Err(error)) => Some(error),
+        Err(_) => None,
+    };
+    match (Box::pin(verified(other.clone())).await, failure) {
+        (Ok(connection), _) => {
+            cluster.lock().detour = Some(Detour { advertised: address, actual: other });
+            Ok(connection)
+        }
+        (Err(_), Some(error)) => Err(error),
+        (Err(_), None) => direct.await,
+    }
+}
+
+/// The advertised address that this client has had to bypass, if any.
+pub fn bypassed(cluster: &Cluster) -> Option<Address> {
+    cluster.lock().detour.as_ref().map(|it| it.advertised.clone())
+}

@@ -1,0 +1,161 @@
+//! The records of streams groups. All but the graph have Kafka's formats.
+
+use super::layout::{GroupKey, GroupMemberKey, Written};
+use super::{Encoded, TargetValue, read, value};
+use crate::protocol::messages::streams_group_heartbeat::{KeyValue, Subtopology, UserEndpoint};
+use crate::protocol::schema::{request, schema};
+use crate::protocol::{DecodeError, Message, Reader, Str};
+use crate::types::PartitionIndex;
+use bytes::Bytes;
+
+const GROUP: i16 = 17;
+const MEMBER: i16 = 19;
+const TARGET: i16 = 20;
+const TARGET_MEMBER: i16 = 21;
+const CURRENT_MEMBER: i16 = 22;
+const TOPOLOGY: i16 = 23;
+const GRAPH: i16 = 1023;
+
+/// A record of one group. Without a value it is a tombstone.
+#[derive(Debug)]
+pub(crate) enum StreamsRecord {
+    Group(Option<GroupValue>),
+    Topology(Option<TopologyValue>),
+    Graph(Option<Bytes>),
+    Target(Option<TargetValue>),
+    Member(Str, Option<MemberValue>),
+    TargetMember(Str, Option<TasksValue>),
+    CurrentMember(Str, Option<CurrentValue>),
+}
+
+schema! {
+    /// `StreamsGroupMetadataValue`.
+    struct GroupValue {
+        /// The group epoch.
+        epoch: i32, 0..;
+        /// Of the topics and configs that the assignment depends on.
+        inputs_hash: i64, 0..;
+        /// Purlin's extension: the member that has asked all to stop.
+        stopped_by: Str, 0.., tag 10_400;
+    }
+
+    /// `StreamsGroupTopologyValue`.
+    struct TopologyValue {
+        /// Its version.
+        epoch: i32, 0..;
+        /// Its parts.
+        subtopologies: Vec<Subtopology>, 0..;
+    }
+
+    /// `StreamsGroupMemberMetadataValue`.
+    struct MemberValue {
+        /// Its static name.
+        instance: Option<Str>, 0.., nullable 0..;
+        /// Its rack.
+        rack: Option<Str>, 0.., nullable 0..;
+        /// Its client id.
+        client_id: Str, 0..;
+        /// Its address.
+        client_host: Str, 0..;
+        /// How long a revocation may take.
+        rebalance_timeout_ms: i32, 0..;
+        /// The version that it runs.
+        topology_epoch: i32, 0..;
+        /// Its instance.
+        process: Str, 0..;
+        /// Where it serves interactive queries.
+        endpoint: Option<UserEndpoint>, 0.., nullable 0..;
+        /// Its failure domains.
+        tags: Vec<KeyValue>, 0..;
+        /// Purlin's extension: the session timeout that it gets after a failover.
+        session_timeout_ms: i32, 0.., tag 10_400, default 45_000;
+    }
+
+    /// `StreamsGroupTargetAssignmentMemberValue`.
+    struct TasksValue {
+        /// Tasks to run.
+        active: Vec<StoredTasks>, 0..;
+        /// Tasks to copy.
+        standby: Vec<StoredTasks>, 0..;
+        /// Always empty.
+        warmup: Vec<StoredTasks>, 0..;
+    }
+
+    /// `StreamsGroupCurrentMemberAssignmentValue`.
+    struct CurrentValue {
+        /// The member's epoch.
+        epoch: i32, 0..;
+        /// The one before.
+        previous_epoch: i32, 0..;
+        /// 1 stable, 2 revoking, 3 waiting.
+        state: i8, 0..;
+        /// Tasks that it runs.
+        active: Vec<StoredTasks>, 0..;
+        /// Tasks that it copies.
+        standby: Vec<StoredTasks>, 0..;
+        /// Always empty.
+        warmup: Vec<StoredTasks>, 0..;
+        /// Active tasks that it must give up.
+        revoking_active: Vec<StoredTasks>, 0..;
+        /// Standbys that it must give up.
+        revoking_standby: Vec<StoredTasks>, 0..;
+        /// Always empty.
+        revoking_warmup: Vec<StoredTasks>, 0..;
+    }
+
+    /// Tasks of one subtopology.
+    struct StoredTasks {
+        /// The subtopology.
+        subtopology: Str, 0..;
+        /// Their partitions.
+        partitions: Vec<PartitionIndex>, 0..;
+        /// The member epoch since which each is held.
+        epochs: Vec<i32>, 0.., tag 0;
+    }
+}
+
+super::share::values!(GroupValue, TopologyValue, MemberValue, TasksValue, CurrentValue);
+
+impl StreamsRecord {
+    pub(crate) fn encode(&self, group: &Str) -> Encoded {
+        let (kind, member, value) = match self {
+            Self::Group(it) => (GROUP, None, value(it.as_ref())),
+            Self::Topology(it) => (TOPOLOGY, None, value(it.as_ref())),
+            Self::Graph(it) => (GRAPH, None, it.clone()),
+            Self::Target(it) => (TARGET, None, value(it.as_ref())),
+            Self::Member(id, it) => (MEMBER, Some(id), value(it.as_ref())),
+            Self::TargetMember(id, it) => (TARGET_MEMBER, Some(id), value(it.as_ref())),
+            Self::CurrentMember(id, it) => (CURRENT_MEMBER, Some(id), value(it.as_ref())),
+        };
+        Encoded { key: super::share::key(kind, group, member), value }
+    }
+
+    /// The group and the record; `None` for records of other kinds.
+    pub(crate) fn decode(
+        key: Bytes,
+        value: Option<Bytes>,
+    ) -> Result<Option<(Str, Self)>, DecodeError> {
+        let mut reader = Reader::new(key);
+        let kind = i16::from_be_bytes(reader.array()?);
+        let (group, member) = match kind {
+            GROUP | TOPOLOGY | GRAPH | TARGET => {
+                (GroupKey::decode(&mut reader, kind)?.group, Str::EMPTY)
+            }
+            MEMBER | TARGET_MEMBER | CURRENT_MEMBER => {
+                let key = GroupMemberKey::decode(&mut reader, kind)?;
+                (key.group, key.member)
+            }
+            _ => return Ok(None),
+        };
+        let record = match kind {
+            GROUP => Self::Group(read(value)?),
+            TOPOLOGY => Self::Topology(read(value)?),
+            GRAPH => Self::Graph(value),
+            TARGET => Self::Target(read(value)?),
+            MEMBER => Self::Member(member, read(value)?),
+            TARGET_MEMBER => Self::TargetMember(member, read(value)?),
+            _ => Self::CurrentMember(member, read(value)?),
+        };
+        Ok(Some((group, record)))
+    }
+}

@@ -1,0 +1,269 @@
+//! The sticky assignor: balances tasks over members, and keeps them near their state.
+//!
+//! Invariants:
+//! - Every task is active on one member, and no process has a task twice.
+//! - Members differ by at most one active task, unless standbys have just taken over.
+
+use super::tasks::{Role, Task, Tasks};
+use std::collections::BTreeMap;
+
+pub(super) struct Candidate<'a> {
+    pub(super) process: &'a str,
+    /// Its value of each tag that copies should differ in.
+    pub(super) tags: Vec<Option<&'a str>>,
+    pub(super) previous: &'a Tasks,
+    /// Further tasks whose state it has on disk.
+    pub(super) stored: Vec<Task>,
+}
+
+/// How current a member's state of a task is, best first.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Warmth {
+    Active,
+    Standby,
+    Stored,
+}
+
+/// A task, the members that have its state, and those that get it: the active one first.
+struct Placement<'a> {
+    task: &'a Task,
+    warm: Vec<(Warmth, usize)>,
+    owners: Vec<usize>,
+}
+
+/// Members and processes are positions.
+struct Loads {
+    process_of: Vec<usize>,
+    threads: Vec<Vec<usize>>,
+    of_member: Vec<usize>,
+    of_process: Vec<usize>,
+    /// Each member's share, and how many may still take one more.
+    quota: usize,
+    extras: usize,
+    /// Of those, what each process has left of its own part, and the rest, of which it may take one.
+    reserved: Vec<isize>,
+    unreserved: isize,
+    /// The standbys that one process holds for another, by owner and holder.
+    backups: BTreeMap<(usize, usize), usize>,
+}
+
+impl Loads {
+    fn new(members: &[Candidate<'_>]) -> Self {
+        let mut by_process: BTreeMap<&str, Vec<usize>> = BTreeMap::new();
+        for (at, member) in members.iter().enumerate() {
+            by_process.entry(member.process).or_default().push(at);
+        }
+        let threads: Vec<_> = by_process.into_values().collect();
+        let mut process_of = vec![0; members.len()];
+        for (process, members) in threads.iter().enumerate() {
+            members.iter().for_each(|at| process_of[*at] = process);
+        }
+        Self {
+            process_of,
+            of_member: vec![0; members.len()],
+            of_process: vec![0; threads.len()],
+            threads,
+            quota: 0,
+            extras: 0,
+            reserved: Vec::new(),
+            unreserved: 0,
+            backups: BTreeMap::new(),
+        }
+    }
+
+    fn expect(&mut self, more: usize) {
+        let (total, members) = (self.of_member.iter().sum::<usize>() + more, self.of_member.len());
+        self.quota = total / members;
+        let taken = |threads: &Vec<usize>| {
+            threads.iter().map(|it| self.of_member[*it].saturating_sub(self.quota)).sum::<usize>()
+        };
+        self.extras = (total % members).saturating_sub(self.threads.iter().map(taken).sum());
+        self.reserved = self
+            .threads
+            .iter()
+            .map(|it| {
+                (total % members * it.len() / members).cast_signed() - taken(it).cast_signed()
+            })
+            .collect();
+        self.unreserved =
+            self.extras.cast_signed() - self.reserved.iter().filter(|it| **it > 0).sum::<isize>();
+    }
+
+    fn has_capacity(&self, member: usize) -> bool {
+        let allowance = self.reserved[self.process_of[member]] + isize::from(self.unreserved > 0);
+        self.of_member[member] < self.quota + usize::from(self.extras > 0 && allowance > 0)
+    }
+
+    fn load(&self, member: usize) -> (usize, bool, usize) {
+        (
+            self.of_member[member],
+            !self.has_capacity(member),
+            self.of_process[self.process_of[member]],
+        )
+    }
+
+    /// The member, or the least loaded thread of its process, which has the same disk.
+    fn near(&self, member: usize) -> usize {
+        if self.has_capacity(member) {
+            return member;
+        }
+        self.threads[self.process_of[member]]
+            .iter()
+            .copied()
+            .min_by_key(|it| self.of_member[*it])
+            .unwrap_or(member)
+    }
+
+    fn give(&mut self, placement: &mut Placement<'_>, member: usize) {
+        let process = self.process_of[member];
+        if self.of_member[member] >= self.quota {
+            self.extras = self.extras.saturating_sub(1);
+            self.reserved[process] -= 1;
+            self.unreserved -= isize::from(self.reserved[process] < 0);
+        }
+        if let Some(owner) = placement.owners.first() {
+            *self.backups.entry((self.process_of[*owner], process)).or_default() += 1;
+        }
+        self.of_member[member] += 1;
+        self.of_process[process] += 1;
+        placement.owners.push(member);
+    }
+
+    /// Gives each task with fewer than `copies` owners to the member that `choose` finds.
+    fn pass(
+        &mut self,
+        placements: &mut [Placement<'_>],
+        copies: usize,
+        choose: impl Fn(&Self, &Placement<'_>) -> Option<usize>,
+    ) {
+        for placement in placements {
+            while placement.owners.len() < copies
+                && let Some(member) = choose(self, placement)
+            {
+                self.give(placement, member);
+            }
+        }
+    }
+
+    fn place_active(&mut self, placements: &mut [Placement<'_>]) {
+        self.expect(placements.len());
+        self.pass(placements, 1, |loads, it| {
+            it.warm
+                .first()
+                .filter(|(warmth, member)| *warmth == Warmth::Active && loads.has_capacity(*member))
+                .map(|it| it.1)
+        });
+        self.pass(placements, 1, |loads, it| {
+            it.warm.iter().map(|it| loads.near(it.1)).find(|it| loads.has_capacity(*it))
+        });
+        // A task that has lost its owner should not also wait for a restore.
+        self.pass(placements, 1, |loads, it| {
+            let standbys = it.warm.iter().take_while(|it| it.0 == Warmth::Standby);
+            standbys
+                .map(|it| loads.near(it.1))
+                .min_by_key(|it| loads.load(*it))
+                .filter(|it| loads.of_member[*it] <= 2 * loads.quota)
+        });
+        self.pass(placements, 1, |loads, _| {
+            (0..loads.of_member.len()).min_by_key(|it| loads.load(*it))
+        });
+    }
+
+    fn place_standbys(
+        &mut self,
+        placements: &mut [Placement<'_>],
+        members: &[Candidate<'_>],
+        count: usize,
+    ) {
+        let count = count.min(self.threads.len() - 1);
+        self.expect(count * placements.len());
+        let mut owed = vec![0; self.threads.len()];
+        placements.iter().for_each(|it| owed[self.process_of[it.owners[0]]] += count);
+        // The standbys of a process are spread, so that its load is too when it fails.
+        let is_bunched = |loads: &Self, it: &Placement<'_>, member: usize| {
+            let [owner, holder] = [it.owners[0], member].map(|it| loads.process_of[it]);
+            let held = loads.backups.get(&(owner, holder)).unwrap_or(&0);
+            held * (members.len() - loads.threads[owner].len())
+                >= owed[owner] * loads.threads[holder].len()
+        };
+        let is_free = |loads: &Self, it: &Placement<'_>, member: usize| {
+            it.owners.iter().all(|owner| loads.process_of[*owner] != loads.process_of[member])
+        };
+        let shared_tags = |it: &Placement<'_>, member: usize| {
+            it.owners
+                .iter()
+                .flat_map(|owner| members[*owner].tags.iter().zip(&members[member].tags))
+                .filter(|(a, b)| a == b)
+                .count()
+        };
+        self.pass(placements, 1 + count, |loads, it| {
+            it.warm.iter().map(|it| loads.near(it.1)).find(|member| {
+                loads.has_capacity(*member)
+                    && is_free(loads, it, *member)
+                    && shared_tags(it, *member) == 0
+                    && !is_bunched(loads, it, *member)
+            })
+        });
+        self.pass(placements, 1 + count, |loads, it| {
+            let stays = |member| {
+                loads.has_capacity(member)
+                    && it.warm.binary_search(&(Warmth::Standby, member)).is_ok()
+            };
+            (0..members.len()).filter(|member| is_free(loads, it, *member)).min_by_key(|member| {
+                (
+                    shared_tags(it, *member),
+                    is_bunched(loads, it, *member),
+                    !stays(*member),
+                    loads.load(*member),
+                )
+            })
+        });
+    }
+}
+
+/// The tasks of each member.
+pub(super) fn assign(
+    members: &[Candidate<'_>],
+    stateful: &[Task],
+    stateless: &[Task],
+    standbys: usize,
+) -> Vec<Tasks> {
+    if members.is_empty() {
+        return Vec::new();
+    }
+    let mut warm: BTreeMap<&Task, Vec<(Warmth, usize)>> = BTreeMap::new();
+    for (at, member) in members.iter().enumerate() {
+        let held = member.previous.keys().map(|(task, role)| {
+            (task, if *role == Role::Active { Warmth::Active } else { Warmth::Standby })
+        });
+        for (task, warmth) in held.chain(member.stored.iter().map(|it| (it, Warmth::Stored))) {
+            warm.entry(task).or_default().push((warmth, at));
+        }
+    }
+    warm.values_mut().for_each(|it| it.sort_unstable());
+    let mut all: Vec<_> = stateful
+        .iter()
+        .chain(stateless)
+        .map(|task| Placement {
+            task,
+            warm: warm.remove(task).unwrap_or_default(),
+            owners: Vec::new(),
+        })
+        .collect();
+    let (mut loads, (stateful, stateless)) =
+        (Loads::new(members), all.split_at_mut(stateful.len()));
+    for placements in [&mut *stateful, stateless] {
+        // A member that gives tasks away keeps some of each subtopology.
+        placements.sort_by_key(|it| it.task.1);
+        loads.place_active(placements);
+    }
+    loads.place_standbys(stateful, members, standbys);
+    let mut assigned = vec![Tasks::new(); members.len()];
+    for Placement { task, owners, .. } in all {
+        for (copy, member) in owners.into_iter().enumerate() {
+            assigned[member]
+                .insert((task.clone(), if copy == 0 { Role::Active } else { Role::Standby }), 0);
+        }
+    }
+    assigned
+}

@@ -1,0 +1,150 @@
+//! A group as tools see it, and as interactive queries do.
+
+use super::group::StreamsGroup;
+use super::member::Member;
+use super::tasks::{Role, Tasks, to_wire};
+use crate::metadata::state::configs::streams::ASSIGNOR;
+use crate::protocol::messages::streams_group_describe::{
+    DescribedStreamsGroup, DescribedStreamsMember, DescribedSubtopology, DescribedTopology,
+    TaskAssignment,
+};
+use crate::protocol::messages::streams_group_heartbeat::{
+    EndpointPartitions, NamedPartitions, Subtopology,
+};
+use crate::protocol::messages::streams_group_topology_description_update::Graph;
+use crate::protocol::schema::{Layout, Wire as _};
+use crate::protocol::{Message as _, Reader, Str, Writer};
+use crate::types::hash::fnv1a;
+use std::collections::BTreeSet;
+
+const GRAPH_NOT_REQUESTED: i8 = 0;
+const GRAPH_NOT_STORED: i8 = 1;
+const GRAPH_AVAILABLE: i8 = 3;
+
+pub(super) fn describe(
+    name: &Str,
+    group: &StreamsGroup,
+    with_graph: bool,
+) -> DescribedStreamsGroup {
+    let part = |it: &Subtopology| DescribedSubtopology {
+        subtopology_id: it.subtopology_id.clone(),
+        source_topics: it.source_topics.clone(),
+        repartition_sink_topics: it.repartition_sink_topics.clone(),
+        state_changelog_topics: it
+            .state_changelog_topics
+            .iter()
+            .map(|it| group.layout.sized(it))
+            .collect(),
+        repartition_source_topics: it
+            .repartition_source_topics
+            .iter()
+            .map(|it| group.layout.sized(it))
+            .collect(),
+        ..Default::default()
+    };
+    let graph = group
+        .graph
+        .clone()
+        .filter(|_| with_graph)
+        .and_then(|it| Graph::decode(&mut Reader::new(it), 0).ok());
+    DescribedStreamsGroup {
+        group_id: name.clone(),
+        // Without an error code, only Purlin's tools read it.
+        error_message: group
+            .layout
+            .problem()
+            .filter(|_| !group.is_empty())
+            .map(|it| it.status_detail.clone()),
+        group_state: Str::from_static(group.state_name()),
+        group_epoch: group.head.epoch,
+        assignment_epoch: group.target.epoch,
+        topology: Some(DescribedTopology {
+            epoch: group.topology.epoch,
+            subtopologies: Some(group.topology.subtopologies.iter().map(part).collect()),
+            ..Default::default()
+        }),
+        members: group.members.iter().map(member).collect(),
+        topology_description_status: match graph {
+            Some(_) => GRAPH_AVAILABLE,
+            None if with_graph => GRAPH_NOT_STORED,
+            None => GRAPH_NOT_REQUESTED,
+        },
+        topology_description: graph,
+        assignor_name: Some(Str::from_static(ASSIGNOR)),
+        ..Default::default()
+    }
+}
+
+fn member((id, member): (&Str, &Member)) -> DescribedStreamsMember {
+    let by_role = |tasks| TaskAssignment {
+        active_tasks: to_wire(tasks, Role::Active),
+        standby_tasks: to_wire(tasks, Role::Standby),
+        ..Default::default()
+    };
+    let (it, [task_offsets, task_end_offsets]) = (member.metadata.clone(), member.offsets.clone());
+    DescribedStreamsMember {
+        member_id: id.clone(),
+        member_epoch: member.current.epoch,
+        instance_id: it.instance,
+        rack_id: it.rack,
+        client_id: it.client_id,
+        client_host: it.client_host,
+        topology_epoch: it.topology_epoch,
+        process_id: it.process,
+        user_endpoint: it.endpoint,
+        client_tags: it.tags,
+        task_offsets,
+        task_end_offsets,
+        assignment: by_role(&member.current.assigned),
+        target_assignment: by_role(&member.target),
+        ..Default::default()
+    }
+}
+
+/// Who has which input partition. The epoch is a hash, so that all coordinators agree on it.
+pub(super) fn directory(group: &StreamsGroup) -> (i32, Vec<EndpointPartitions>) {
+    // A client counts the listed partitions to hash a key. So a task on its way is listed with its next owner.
+    let running: BTreeSet<_> =
+        group.members.values().flat_map(|it| it.current.assigned.keys()).collect();
+    let listed = |it: &Member| {
+        let mut tasks = it.target.clone();
+        tasks.retain(|task, _| !running.contains(task));
+        tasks.extend(it.current.assigned.clone());
+        tasks
+    };
+    let entry = |it: &Member| {
+        Some(EndpointPartitions {
+            user_endpoint: it.metadata.endpoint.clone()?,
+            active_partitions: partitions(group, &listed(it), Role::Active),
+            standby_partitions: partitions(group, &it.current.assigned, Role::Standby),
+            ..Default::default()
+        })
+    };
+    let entries: Vec<_> = group.members.values().filter_map(entry).collect();
+    let mut writer = Writer::new();
+    entries.write(&mut writer, Layout { version: 0, flexible: true, nullable: false });
+    let epoch = if entries.is_empty() {
+        0
+    } else {
+        ((fnv1a(writer.into_bytes().iter().copied()) >> 33) as i32).max(1)
+    };
+    (epoch, entries)
+}
+
+fn partitions(group: &StreamsGroup, tasks: &Tasks, role: Role) -> Vec<NamedPartitions> {
+    let mut rows = Vec::new();
+    for ids in to_wire(tasks, role) {
+        for topic in
+            group.subtopology(&ids.subtopology_id).into_iter().flat_map(Subtopology::inputs)
+        {
+            let count = group.layout.partitions(topic);
+            rows.push(NamedPartitions {
+                topic: topic.clone(),
+                partitions: ids.partitions.iter().copied().filter(|it| it.0 < count).collect(),
+                ..Default::default()
+            });
+        }
+    }
+    rows.retain(|it| !it.partitions.is_empty());
+    rows
+}

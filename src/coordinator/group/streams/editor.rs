@@ -1,0 +1,261 @@
+//! The changes to one group within a step: members come and go, and tasks are assigned and handed over.
+
+use super::assignor::{Candidate, assign};
+use super::group::StreamsGroup;
+use super::limits::{STANDBYS_MAX, TAGS_MAX};
+use super::member::{Current, EPOCH_AWAY, EPOCH_JOIN};
+use super::tasks::{Role, Task, Tasks, to_stored};
+use crate::coordinator::group::record::TargetValue;
+use crate::coordinator::group::record::streams::{
+    GroupValue, MemberValue, StreamsRecord, TasksValue,
+};
+use crate::coordinator::group::step::Step;
+use crate::coordinator::group::timers::{Timer, Timers};
+use crate::metadata::state::configs::streams::StreamsSettings;
+use crate::protocol::Str;
+use crate::types::PartitionIndex;
+use crate::types::hash::fnv1a;
+
+pub(super) struct Editor<'a, 's> {
+    pub(super) group: &'a mut StreamsGroup,
+    name: Str,
+    step: &'a mut Step<'s>,
+    timers: &'a mut Timers,
+}
+
+impl<'a, 's> Editor<'a, 's> {
+    pub(super) fn new(
+        name: &Str,
+        group: &'a mut StreamsGroup,
+        step: &'a mut Step<'s>,
+        timers: &'a mut Timers,
+    ) -> Self {
+        Self { group, name: name.detach(), step, timers }
+    }
+
+    pub(super) fn now_ms(&self) -> i64 {
+        self.step.now.monotonic_ms
+    }
+
+    /// Encodes a record, and replays what that gives.
+    pub(super) fn write(&mut self, record: &StreamsRecord) {
+        let encoded = record.encode(&self.name);
+        let replayed = StreamsRecord::decode(encoded.key.clone(), encoded.value.clone());
+        let (_, record) =
+            replayed.ok().flatten().expect("invariant: a record decodes from its own encoding");
+        self.group.replay(record, encoded.value.as_ref().map_or(0, bytes::Bytes::len));
+        self.step.record(encoded);
+    }
+
+    pub(super) fn write_head(&mut self, change: impl FnOnce(&mut GroupValue)) {
+        let mut head = self.group.head.clone();
+        change(&mut head);
+        if head != self.group.head {
+            self.write(&StreamsRecord::Group(Some(head)));
+        }
+    }
+
+    pub(super) fn write_target_epoch(&mut self) {
+        self.write(&StreamsRecord::Target(Some(TargetValue {
+            epoch: self.group.head.epoch,
+            time: self.step.now.time,
+            ..Default::default()
+        })));
+    }
+
+    fn write_target(&mut self, id: &Str, tasks: &Tasks) {
+        let value = TasksValue {
+            active: to_stored(tasks, Role::Active),
+            standby: to_stored(tasks, Role::Standby),
+            ..Default::default()
+        };
+        self.write(&StreamsRecord::TargetMember(id.clone(), Some(value)));
+    }
+
+    fn write_current(&mut self, id: &Str, current: &Current) {
+        self.write(&StreamsRecord::CurrentMember(id.clone(), Some(current.to_value())));
+        self.time_revocation(id);
+    }
+
+    pub(super) fn time_session(&mut self, id: &Str) {
+        let timer = Timer::Session { group: self.name.clone(), member: id.detach() };
+        match self.group.members.get(id) {
+            Some(it) => self
+                .timers
+                .set(timer, self.step.now.monotonic_ms + i64::from(it.metadata.session_timeout_ms)),
+            None => self.timers.clear(&timer),
+        }
+    }
+
+    pub(super) fn time_revocation(&mut self, id: &Str) {
+        let timer = Timer::Rebalance { group: self.name.clone(), member: id.detach() };
+        match self.group.members.get(id).filter(|it| !it.current.revoking.is_empty()) {
+            Some(it) => self.timers.set(
+                timer,
+                self.step.now.monotonic_ms + i64::from(it.metadata.rebalance_timeout_ms),
+            ),
+            None => self.timers.clear(&timer),
+        }
+    }
+
+    fn forget(&mut self, id: &Str) {
+        self.write(&StreamsRecord::CurrentMember(id.clone(), None));
+        self.write(&StreamsRecord::TargetMember(id.clone(), None));
+        self.write(&StreamsRecord::Member(id.clone(), None));
+        self.time_session(id);
+        self.time_revocation(id);
+    }
+
+    pub(super) fn remove(&mut self, id: &Str) {
+        if !self.group.members.contains_key(id) {
+            return;
+        }
+        self.forget(id);
+        self.write_head(|it| it.epoch = it.epoch.saturating_add(1));
+        self.end_shutdown();
+        // Its time says since when the offsets are unused.
+        if self.group.is_empty() {
+            self.write_target_epoch();
+        }
+    }
+
+    pub(super) fn set_away(&mut self, id: &Str) {
+        self.write_current(
+            id,
+            &Current {
+                epoch: EPOCH_AWAY,
+                revoking: Tasks::new(),
+                ..self.group.members[id].current.clone()
+            },
+        );
+        self.end_shutdown();
+    }
+
+    fn end_shutdown(&mut self) {
+        if self.group.members.values().all(|it| it.current.epoch == EPOCH_AWAY) {
+            self.write_head(|it| it.stopped_by = Str::EMPTY);
+        }
+    }
+
+    /// A static member has restarted under a new id.
+    pub(super) fn replace(&mut self, old: &Str, new: &Str) {
+        let member = self.group.members[old].clone();
+        self.forget(old);
+        self.write(&StreamsRecord::Member(new.clone(), Some(member.metadata)));
+        self.write_target(new, &member.target);
+        // It gets its tasks anew, because its process may be another, which holds their standbys.
+        self.write_current(new, &Current { epoch: EPOCH_JOIN, ..Current::default() });
+    }
+
+    /// Stores a member's metadata, and raises the epoch if any input of the assignor has changed.
+    pub(super) fn update(&mut self, id: &Str, new: MemberValue, settings: &StreamsSettings) {
+        let old = self.group.members.get(id).map(|it| &it.metadata);
+        let has_moved = old.is_none_or(|old| {
+            (&old.process, &old.tags, &old.rack, &old.endpoint, old.topology_epoch)
+                != (&new.process, &new.tags, &new.rack, &new.endpoint, new.topology_epoch)
+        });
+        if old != Some(&new) {
+            self.write(&StreamsRecord::Member(id.clone(), Some(new)));
+        }
+        let configs = fnv1a(format!("{} {}", settings.standbys, settings.tags.join(",")).bytes());
+        let hash = (self.group.refresh(self.step.topics) ^ configs).cast_signed();
+        if has_moved || hash != self.group.head.inputs_hash {
+            self.write_head(|it| (it.epoch, it.inputs_hash) = (it.epoch.saturating_add(1), hash));
+        }
+    }
+
+    /// Computes the targets if they are outdated. Returns the wait, if it is too early for that.
+    pub(super) fn assign(&mut self, settings: &StreamsSettings) -> Option<i64> {
+        let group = Some(&*self.group).filter(|it| it.target.epoch != it.head.epoch)?;
+        if group.assign_at_ms > self.now_ms() {
+            return Some(group.assign_at_ms - self.now_ms());
+        }
+        let [stateful, stateless] = [false, true].map(|is_stateless| {
+            let parts = group
+                .topology
+                .subtopologies
+                .iter()
+                .filter(|it| it.state_changelog_topics.is_empty() == is_stateless);
+            parts
+                .flat_map(|it| {
+                    (0..group.layout.tasks(&it.subtopology_id))
+                        .map(|at| (it.subtopology_id.clone(), PartitionIndex(at)))
+                })
+                .collect::<Vec<_>>()
+        });
+        let candidates: Vec<_> = group
+            .members
+            .values()
+            .map(|member| Candidate {
+                process: &member.metadata.process,
+                tags: settings
+                    .tags
+                    .iter()
+                    .take(TAGS_MAX)
+                    .map(|key| {
+                        Some(
+                            member
+                                .metadata
+                                .tags
+                                .iter()
+                                .find(|it| it.key.as_str() == key)?
+                                .value
+                                .as_str(),
+                        )
+                    })
+                    .collect(),
+                previous: &member.target,
+                stored: member.offsets[0]
+                    .iter()
+                    .map(|it| (it.subtopology_id.clone(), it.partition))
+                    .collect(),
+            })
+            .collect();
+        let targets = assign(
+            &candidates,
+            &stateful,
+            &stateless,
+            settings.standbys.min(STANDBYS_MAX / stateful.len().max(1)),
+        );
+        let changed: Vec<_> = group
+            .members
+            .iter()
+            .zip(targets)
+            .filter(|((_, member), new)| member.target != *new)
+            .map(|((id, _), new)| (id.clone(), new))
+            .collect();
+        for (id, target) in &changed {
+            self.write_target(id, target);
+        }
+        self.write_target_epoch();
+        if !changed.is_empty() {
+            self.group.assign_at_ms = self.now_ms() + settings.assignment_interval_ms;
+        }
+        None
+    }
+
+    /// Takes a member one step towards its target. Returns whether its tasks have changed.
+    pub(super) fn reconcile(&mut self, id: &Str, owned: Option<&Tasks>) -> bool {
+        let (members, epoch) = (&self.group.members, self.group.target.epoch);
+        let member = &members[id];
+        if member.current.is_settled(epoch) {
+            return false;
+        }
+        let is_taken = |(task, role): &(Task, Role)| {
+            let [active, standby] = [Role::Active, Role::Standby].map(|it| (task.clone(), it));
+            members.iter().filter(|it| it.0 != id).any(|(_, other)| {
+                // The threads of a process share its state directory.
+                let is_sibling = other.metadata.process == member.metadata.process;
+                ((is_sibling || *role == Role::Active)
+                    && other.current.held_since(&active).is_some())
+                    || (is_sibling && other.current.held_since(&standby).is_some())
+            })
+        };
+        let next = member.current.towards(epoch, &member.target, owned, is_taken);
+        let has_changed = next.assigned != member.current.assigned;
+        if next != member.current {
+            self.write_current(id, &next);
+        }
+        has_changed
+    }
+}

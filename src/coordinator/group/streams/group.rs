@@ -1,0 +1,200 @@
+//! A streams group's state, and the replay that alone changes what is stored of it.
+
+use super::limits::OFFSETS_MAX;
+use super::member::{Current, Member};
+use super::tasks::{Role, from_stored};
+use super::topology::Layout;
+use crate::coordinator::group::Topics;
+use crate::coordinator::group::record::TargetValue;
+use crate::coordinator::group::record::streams::{GroupValue, StreamsRecord};
+use crate::protocol::messages::streams_group_heartbeat::{
+    EndpointPartitions, Subtopology, TaskOffset, Topology,
+};
+use crate::protocol::{ErrorCode, Str};
+use crate::types::hash::fnv1a;
+use crate::types::{PartitionIndex, TimestampMs};
+use bytes::Bytes;
+use std::collections::BTreeMap;
+
+#[derive(Debug, Default)]
+pub(in crate::coordinator::group) struct StreamsGroup {
+    pub(super) head: GroupValue,
+    pub(super) target: TargetValue,
+    /// Its subtopologies are in [`order`].
+    pub(super) topology: Topology,
+    pub(super) graph: Option<Bytes>,
+    pub(super) members: BTreeMap<Str, Member>,
+    topology_bytes: usize,
+    members_bytes: usize,
+
+    // The rest is not stored.
+    pub(super) layout: Layout,
+    layout_hash: Option<u64>,
+    /// No target is computed before then.
+    pub(super) assign_at_ms: i64,
+    /// A cache of the members' endpoints, with its epoch.
+    pub(super) directory: Option<(i32, Vec<EndpointPartitions>)>,
+}
+
+/// Ids are numbers, which follow the flow of records.
+pub(super) fn order(id: &Str) -> (usize, &str) {
+    (id.len(), id)
+}
+
+impl StreamsGroup {
+    pub(in crate::coordinator::group) fn is_empty(&self) -> bool {
+        self.members.is_empty()
+    }
+
+    pub(super) fn bytes(&self) -> usize {
+        self.topology_bytes + self.members_bytes + self.graph.as_ref().map_or(0, Bytes::len)
+    }
+
+    pub(in crate::coordinator::group) fn state_name(&self) -> &'static str {
+        if self.is_empty() {
+            "Empty"
+        } else if self.layout.problem().is_some() {
+            "NotReady"
+        } else if self.head.epoch > self.target.epoch {
+            "Assigning"
+        } else if self.members.values().all(|it| it.current.is_settled(self.target.epoch)) {
+            "Stable"
+        } else {
+            "Reconciling"
+        }
+    }
+
+    pub(in crate::coordinator::group) fn unread_since(&self) -> TimestampMs {
+        if self.is_empty() { self.target.time } else { TimestampMs::NONE }
+    }
+
+    pub(in crate::coordinator::group) fn is_subscribed(&self, topic: &str) -> bool {
+        !self.is_empty() && self.reader_of(topic).is_some()
+    }
+
+    fn reader_of(&self, topic: &str) -> Option<&Subtopology> {
+        self.topology.subtopologies.iter().find(|part| part.inputs().any(|it| it.as_str() == topic))
+    }
+
+    pub(super) fn subtopology(&self, id: &Str) -> Option<&Subtopology> {
+        let parts = &self.topology.subtopologies;
+        parts.get(parts.binary_search_by(|it| order(&it.subtopology_id).cmp(&order(id))).ok()?)
+    }
+
+    pub(in crate::coordinator::group) fn check_epoch(
+        &self,
+        id: &str,
+        epoch: i32,
+    ) -> Result<(), ErrorCode> {
+        let member = self.members.get(id).ok_or(ErrorCode::UnknownMemberId)?;
+        if member.current.epoch == epoch { Ok(()) } else { Err(ErrorCode::StaleMemberEpoch) }
+    }
+
+    /// A thread learns of its epoch late, so an older one is valid for tasks that it has run since.
+    pub(in crate::coordinator::group) fn check_commit<'a>(
+        &self,
+        id: &str,
+        epoch: i32,
+        mut topics: impl Iterator<Item = (&'a Str, impl Iterator<Item = PartitionIndex>)>,
+    ) -> Result<(), ErrorCode> {
+        let has_run = |Member { current, .. }: &Member| {
+            epoch < current.epoch
+                && topics.all(|(topic, mut partitions)| {
+                    self.reader_of(topic).is_some_and(|part| {
+                        partitions.all(|it| {
+                            current
+                                .held_since(&((part.subtopology_id.clone(), it), Role::Active))
+                                .is_some_and(|since| since <= epoch)
+                        })
+                    })
+                })
+        };
+        if (epoch < 0 && self.is_empty()) || self.members.get(id).is_some_and(has_run) {
+            return Ok(());
+        }
+        self.check_epoch(id, epoch)
+    }
+
+    /// Follows the topics, and returns a hash of them.
+    pub(super) fn refresh(&mut self, topics: &dyn Topics) -> u64 {
+        let known = self.topology.topics().filter_map(|it| topics.by_name(it));
+        let hash =
+            fnv1a(known.flat_map(|it| it.id.0.into_iter().chain(it.partition_count.to_be_bytes())));
+        if self.layout_hash.replace(hash) != Some(hash) {
+            (self.layout, self.directory) = (Layout::of(&self.topology, topics), None);
+        }
+        hash
+    }
+
+    pub(super) fn note_offsets(&mut self, id: &Str, reported: [Option<&[TaskOffset]>; 2]) {
+        for (at, rows) in reported.into_iter().enumerate() {
+            let Some(rows) = rows else { continue };
+            // With the topology's ids, so that the request is not kept alive.
+            let kept = rows
+                .iter()
+                .take(OFFSETS_MAX)
+                .filter_map(|it| {
+                    Some(TaskOffset {
+                        subtopology_id: self
+                            .subtopology(&it.subtopology_id)?
+                            .subtopology_id
+                            .clone(),
+                        partition: it.partition,
+                        offset: it.offset,
+                        ..Default::default()
+                    })
+                })
+                .collect();
+            self.change(id, |member| member.offsets[at] = kept);
+        }
+    }
+
+    /// After compaction records come in any order, so each value creates its member, and any tombstone removes it.
+    pub(super) fn replay(&mut self, record: StreamsRecord, value_bytes: usize) {
+        self.directory = None;
+        match record {
+            StreamsRecord::Group(value) => self.head = value.unwrap_or_default(),
+            StreamsRecord::Target(value) => self.target = value.unwrap_or_default(),
+            StreamsRecord::Graph(value) => self.graph = value,
+            StreamsRecord::Topology(value) => {
+                let value = value.unwrap_or_default();
+                self.topology = Topology {
+                    epoch: value.epoch,
+                    subtopologies: value.subtopologies,
+                    ..Default::default()
+                };
+                // Decoded, and partly again in the layout.
+                (self.topology_bytes, self.layout_hash) = (4 * value_bytes, None);
+            }
+            StreamsRecord::Member(id, Some(value)) => {
+                self.change(&id, |it| (it.metadata, it.metadata_bytes) = (value, value_bytes))
+            }
+            StreamsRecord::TargetMember(id, Some(value)) => {
+                self.change(&id, |it| it.target = from_stored(&value.active, &value.standby))
+            }
+            StreamsRecord::CurrentMember(id, Some(value)) => {
+                self.change(&id, |it| it.current = Current::of(&value))
+            }
+            StreamsRecord::Member(id, None)
+            | StreamsRecord::TargetMember(id, None)
+            | StreamsRecord::CurrentMember(id, None) => {
+                self.members_bytes -= self.members.remove(&id).map_or(0, |it| it.bytes())
+            }
+        }
+    }
+
+    fn change(&mut self, id: &Str, change: impl FnOnce(&mut Member)) {
+        self.members_bytes -= self.members.get(id).map_or(0, Member::bytes);
+        let member = self.members.entry(id.detach()).or_default();
+        change(member);
+        self.members_bytes += member.bytes();
+    }
+
+    #[cfg(test)]
+    pub(in crate::coordinator::group) fn stored(&self) -> String {
+        format!(
+            "{:?}",
+            (&self.head, &self.target, &self.topology, &self.graph, &self.members, self.bytes())
+        )
+    }
+}

@@ -1,0 +1,363 @@
+//! StreamsGroupHeartbeat. All checks precede the first change.
+
+use super::editor::Editor;
+use super::group::{StreamsGroup, order};
+use super::limits::{
+    ID_BYTES_MAX, MEMBER_BYTES_MAX, MEMBERS_MAX, QUICK_HEARTBEAT_MS, STANDBYS_MAX, TASKS_MAX,
+    TOPOLOGY_BYTES_MAX,
+};
+use super::member::{EPOCH_AWAY, EPOCH_JOIN};
+use super::tasks::{Role, Tasks, from_wire, to_wire};
+use super::topology::{self, condition};
+use super::{StreamsResponse, describe};
+use crate::coordinator::group::Caller;
+use crate::coordinator::group::record::streams::{MemberValue, StreamsRecord, TopologyValue};
+use crate::coordinator::share::Refusal;
+use crate::metadata::state::configs::streams::StreamsSettings;
+use crate::protocol::messages::streams_group_heartbeat::{
+    Status, StreamsGroupHeartbeatRequest, StreamsGroupHeartbeatResponse, status,
+};
+use crate::protocol::{ErrorCode, Str};
+
+const TAGS_STATUS_SINCE: i16 = 1;
+
+/// A request that is valid in itself.
+#[derive(Debug)]
+pub(in crate::coordinator) struct Heartbeat {
+    caller: Caller,
+    request: StreamsGroupHeartbeatRequest,
+    settings: StreamsSettings,
+    topology: Option<TopologyValue>,
+    owned: Option<Tasks>,
+}
+
+fn invalid(why: impl Into<Str>) -> Refusal {
+    Refusal::new(ErrorCode::InvalidRequest, why)
+}
+
+fn size(record: &StreamsRecord) -> usize {
+    record.encode(&Str::EMPTY).value.map_or(0, |it| it.len())
+}
+
+fn fault(request: &StreamsGroupHeartbeatRequest) -> Option<&'static str> {
+    let lists = [&request.active_tasks, &request.standby_tasks, &request.warmup_tasks];
+    let names = [
+        Some(&request.group_id),
+        Some(&request.member_id),
+        request.instance_id.as_ref(),
+        request.rack_id.as_ref(),
+    ];
+    let joins = request.member_epoch == EPOCH_JOIN;
+    let faults = [
+        (
+            names.into_iter().flatten().any(|it| it.trim().is_empty()),
+            "the id of a group, member, instance or rack is empty",
+        ),
+        (request.member_id.len() > ID_BYTES_MAX, "the member id is too long"),
+        (request.member_epoch < EPOCH_AWAY, "the member epoch must be at least -2"),
+        (
+            request.member_epoch == EPOCH_AWAY && request.instance_id.is_none(),
+            "only a static member leaves with epoch -2",
+        ),
+        (joins && request.rebalance_timeout_ms == -1, "a join needs a rebalance timeout"),
+        (
+            joins && !lists.iter().all(|it| it.as_ref().is_some_and(Vec::is_empty)),
+            "a join has three empty lists of tasks",
+        ),
+        (joins != request.topology.is_some(), "a join has a topology, and no other heartbeat"),
+        (
+            lists.iter().any(|it| it.is_some() != lists[0].is_some()),
+            "send all three lists of tasks, or none",
+        ),
+        (
+            lists.into_iter().flatten().flatten().map(|it| it.partitions.len()).sum::<usize>()
+                > TASKS_MAX + STANDBYS_MAX,
+            "the member has too many tasks",
+        ),
+        (
+            request
+                .topology
+                .iter()
+                .flat_map(|it| &it.subtopologies)
+                .any(|it| !it.source_topic_regex.is_empty()),
+            "a source cannot be a pattern; use group.protocol=classic",
+        ),
+    ];
+    faults.into_iter().find(|it| it.0).map(|it| it.1)
+}
+
+impl Heartbeat {
+    pub(in crate::coordinator) fn new(
+        caller: Caller,
+        mut request: StreamsGroupHeartbeatRequest,
+        settings: StreamsSettings,
+    ) -> Result<Self, Refusal> {
+        fault(&request).map_or(Ok(()), |why| Err(invalid(why)))?;
+        let topology = request.topology.take().map(|mut it| {
+            topology::check(&it)?;
+            it.subtopologies
+                .sort_by(|a, b| order(&a.subtopology_id).cmp(&order(&b.subtopology_id)));
+            let value = TopologyValue {
+                epoch: it.epoch,
+                subtopologies: it.subtopologies,
+                ..Default::default()
+            };
+            if size(&StreamsRecord::Topology(Some(value.clone()))) > TOPOLOGY_BYTES_MAX {
+                return Err(format!("a topology has at most {TOPOLOGY_BYTES_MAX} bytes"));
+            }
+            Ok(value)
+        });
+        let topology = topology
+            .transpose()
+            .map_err(|why| Refusal::new(ErrorCode::StreamsInvalidTopology, why))?;
+        let owned = request
+            .active_tasks
+            .as_ref()
+            .zip(request.standby_tasks.as_ref())
+            .map(|(active, standby)| from_wire(active, standby));
+        let this = Self { caller, request, settings, topology, owned };
+        if size(&StreamsRecord::Member(Str::EMPTY, Some(this.metadata(&MemberValue::default()))))
+            > MEMBER_BYTES_MAX
+        {
+            return Err(invalid(format!(
+                "a member's ids and tags have at most {MEMBER_BYTES_MAX} bytes"
+            )));
+        }
+        Ok(this)
+    }
+
+    pub(super) fn joins(&self) -> bool {
+        self.request.member_epoch == EPOCH_JOIN
+    }
+
+    fn metadata(&self, old: &MemberValue) -> MemberValue {
+        let request = &self.request;
+        MemberValue {
+            instance: request.instance_id.as_ref().or(old.instance.as_ref()).cloned(),
+            rack: request.rack_id.as_ref().or(old.rack.as_ref()).cloned(),
+            client_id: self.caller.client_id.clone(),
+            client_host: self.caller.client_host.clone(),
+            rebalance_timeout_ms: if request.rebalance_timeout_ms == -1 {
+                old.rebalance_timeout_ms
+            } else {
+                request.rebalance_timeout_ms
+            },
+            topology_epoch: self.topology.as_ref().map_or(old.topology_epoch, |it| it.epoch),
+            process: request.process_id.as_ref().unwrap_or(&old.process).clone(),
+            endpoint: request
+                .user_endpoint
+                .as_ref()
+                .or(old.endpoint.as_ref().filter(|_| !self.joins()))
+                .cloned(),
+            tags: request.client_tags.as_ref().unwrap_or(&old.tags).clone(),
+            session_timeout_ms: self.settings.session_timeout_ms,
+            ..Default::default()
+        }
+    }
+
+    /// Returns the id under which the group knows the sender, if it does.
+    fn identify(&self, group: &StreamsGroup) -> Result<Option<Str>, Refusal> {
+        let StreamsGroupHeartbeatRequest {
+            member_id: id, member_epoch: epoch, instance_id, ..
+        } = &self.request;
+        let known = match instance_id {
+            Some(_) => group.members.iter().find(|it| it.1.metadata.instance == *instance_id),
+            None => group.members.get_key_value(id),
+        };
+        let Some((known_id, member)) = known else {
+            return if self.joins() { Ok(None) } else { Err(ErrorCode::UnknownMemberId.into()) };
+        };
+        let current = &member.current;
+        let missed_response = *epoch == current.previous_epoch
+            && *epoch < current.epoch
+            && self
+                .owned
+                .as_ref()
+                .is_some_and(|owned| owned.keys().all(|it| current.held_since(it).is_some()));
+        if known_id != id && !self.joins() {
+            Err(ErrorCode::FencedInstanceId.into())
+        } else if known_id != id && (current.epoch != EPOCH_AWAY || group.members.contains_key(id))
+        {
+            Err(ErrorCode::UnreleasedInstanceId.into())
+        } else if *epoch > 0 && *epoch != current.epoch && !missed_response {
+            Err(Refusal::new(
+                ErrorCode::FencedMemberEpoch,
+                format!("the member's epoch is {}, not {epoch}; rejoin", current.epoch),
+            ))
+        } else {
+            Ok(Some(known_id.clone()))
+        }
+    }
+
+    fn changes_topology(&self, StreamsGroup { topology: old, .. }: &StreamsGroup) -> bool {
+        self.topology.as_ref().is_some_and(|new| {
+            new.epoch > old.epoch
+                || (new.epoch == old.epoch && new.subtopologies != old.subtopologies)
+        })
+    }
+
+    fn check_topology(&self, group: &StreamsGroup) -> Result<(), Refusal> {
+        if self.changes_topology(group) && !group.is_empty() {
+            return Err(invalid(
+                "the group has other topics or topic configs; stop its instances, and wait until it is empty",
+            ));
+        }
+        let member = group.members.get(&self.request.member_id);
+        // A task that it was given stays valid after its topic has shrunk.
+        let mut others = self
+            .owned
+            .iter()
+            .flat_map(Tasks::keys)
+            .filter(|task| member.is_none_or(|it| it.current.held_since(task).is_none()));
+        if group.layout.problem().is_none()
+            && others.any(|((id, at), _)| !(0..group.layout.tasks(id)).contains(&at.0))
+        {
+            return Err(invalid("the member has a task that the topology lacks"));
+        }
+        Ok(())
+    }
+
+    pub(super) fn create(&self, editor: &mut Editor<'_, '_>) {
+        editor.write_head(|it| it.epoch = 1);
+        editor.write_target_epoch();
+        editor.write(&StreamsRecord::Topology(self.topology.clone()));
+    }
+
+    /// While the coordinator `is_full`, only known members are served.
+    pub(super) fn apply(
+        &self,
+        editor: &mut Editor<'_, '_>,
+        is_full: bool,
+    ) -> Result<StreamsResponse, Refusal> {
+        let (request, id) = (&self.request, &self.request.member_id);
+        let known = self.identify(editor.group)?;
+        if request.member_epoch >= EPOCH_JOIN {
+            self.check_topology(editor.group)?;
+        }
+        if known.is_none()
+            && (is_full || editor.group.members.len() >= self.settings.members_max.min(MEMBERS_MAX))
+        {
+            return Err(Refusal::new(
+                ErrorCode::GroupMaxSizeReached,
+                "the group (group.streams.max.size) or its coordinator is full",
+            ));
+        }
+        if request.shutdown_application && editor.group.head.stopped_by.is_empty() {
+            editor.write_head(|it| it.stopped_by = id.clone());
+        }
+        if request.member_epoch < EPOCH_JOIN {
+            if request.member_epoch == EPOCH_AWAY {
+                editor.set_away(id);
+            } else {
+                editor.remove(id);
+            }
+            let response = StreamsGroupHeartbeatResponse {
+                member_id: id.clone(),
+                member_epoch: request.member_epoch,
+                status: Some(Vec::new()),
+                ..Default::default()
+            };
+            return Ok(StreamsResponse::Heartbeat(response, Vec::new()));
+        }
+        if editor.group.is_empty() {
+            if self.changes_topology(editor.group) {
+                editor.write(&StreamsRecord::Topology(self.topology.clone()));
+                editor.write(&StreamsRecord::Graph(None));
+            }
+            editor.group.assign_at_ms = editor.now_ms() + self.settings.initial_delay_ms;
+        }
+        if let Some(old) = known.filter(|it| it != id) {
+            editor.replace(&old, id);
+        }
+        let metadata = self.metadata(
+            editor.group.members.get(id).map_or(&MemberValue::default(), |it| &it.metadata),
+        );
+        editor.update(id, metadata, &self.settings);
+        editor.time_session(id);
+        if !is_full {
+            editor.group.note_offsets(
+                id,
+                [request.task_offsets.as_deref(), request.task_end_offsets.as_deref()],
+            );
+        }
+        let delay_ms = editor.assign(&self.settings);
+        let is_reassigned = editor.reconcile(id, self.owned.as_ref());
+        Ok(StreamsResponse::Heartbeat(
+            self.respond(editor.group, is_reassigned, delay_ms),
+            editor.group.layout.missing().to_vec(),
+        ))
+    }
+
+    fn respond(
+        &self,
+        group: &mut StreamsGroup,
+        is_reassigned: bool,
+        delay_ms: Option<i64>,
+    ) -> StreamsGroupHeartbeatResponse {
+        let (request, settings) = (&self.request, &self.settings);
+        let directory = group.directory.take().unwrap_or_else(|| describe::directory(group));
+        let member = &group.members[&request.member_id];
+        let current = &member.current;
+        // A member that reports other tasks may have missed a response.
+        let is_sent = is_reassigned
+            || self.joins()
+            || self.owned.as_ref().is_some_and(|it| it.keys().ne(current.assigned.keys()));
+        let soon_ms = delay_ms
+            .and_then(|it| i32::try_from(it).ok())
+            .or(current.is_waiting.then_some(QUICK_HEARTBEAT_MS));
+        // A client waits two intervals for a missing source.
+        let soon_ms = soon_ms.filter(|_| group.layout.problem().is_none()).unwrap_or(i32::MAX);
+        // Until the next assignment, it lacks the tasks of members that have left.
+        let directory_epoch =
+            if delay_ms.is_some() { request.endpoint_information_epoch } else { directory.0 };
+        let response = StreamsGroupHeartbeatResponse {
+            member_id: request.member_id.clone(),
+            member_epoch: current.epoch,
+            heartbeat_interval_ms: settings
+                .heartbeat_interval_ms
+                .min(soon_ms.max(QUICK_HEARTBEAT_MS)),
+            task_offset_interval_ms: settings.task_offset_interval_ms,
+            acceptable_recovery_lag: settings.recovery_lag,
+            status: Some(self.statuses(group, &member.metadata, delay_ms.is_some())),
+            active_tasks: is_sent.then(|| to_wire(&current.assigned, Role::Active)),
+            standby_tasks: is_sent.then(|| to_wire(&current.assigned, Role::Standby)),
+            warmup_tasks: is_sent.then(Vec::new),
+            // Processors can change while the topics stay, so each new member is asked.
+            topology_description_required: self.joins()
+                && member.metadata.topology_epoch == group.topology.epoch,
+            endpoint_information_epoch: directory_epoch,
+            partitions_by_user_endpoint: (directory_epoch != request.endpoint_information_epoch)
+                .then(|| directory.1.clone()),
+            ..Default::default()
+        };
+        group.directory = Some(directory);
+        response
+    }
+
+    fn statuses(
+        &self,
+        group: &StreamsGroup,
+        member: &MemberValue,
+        is_delayed: bool,
+    ) -> Vec<Status> {
+        let stopped_by = &group.head.stopped_by;
+        let missing_tag = self.settings.tags.iter().find(|key| {
+            self.caller.version >= TAGS_STATUS_SINCE
+                && member.tags.iter().all(|it| it.key.as_str() != *key)
+        });
+        let all = [
+            (member.topology_epoch < group.topology.epoch)
+                .then(|| condition(status::STALE_TOPOLOGY, "the group has a newer topology")),
+            is_delayed.then(|| condition(status::DELAYED, "the assignment waits for more members")),
+            group.layout.problem().cloned(),
+            (!stopped_by.is_empty()).then(|| {
+                condition(
+                    status::SHUTDOWN,
+                    format!("member {stopped_by} has asked the application to stop"),
+                )
+            }),
+            missing_tag.map(|key| condition(status::MISSING_TAGS, format!("set client.tag.{key}"))),
+        ];
+        all.into_iter().flatten().collect()
+    }
+}

@@ -1,0 +1,24 @@
+//! Bounds of one streams group. They keep an assignment within one batch, and its computation short.
+
+pub(super) const MEMBERS_MAX: usize = 1_000;
+pub(super) const SUBTOPOLOGIES_MAX: usize = 1_000;
+/// Names of topics in a topology, with repeats.
+pub(super) const TOPICS_MAX: usize = 5_000;
+pub(super) const TASKS_MAX: usize = 10_000;
+pub(super) const STANDBYS_MAX: usize = 20_000;
+/// Input and changelog partitions of all tasks.
+pub(super) const PARTITIONS_MAX: usize = 100_000;
+/// Of a member or a subtopology.
+pub(super) const ID_BYTES_MAX: usize = 128;
+/// An encoded topology or processor graph.
+pub(super) const TOPOLOGY_BYTES_MAX: usize = 1 << 20;
+/// A member's encoded metadata.
+pub(super) const MEMBER_BYTES_MAX: usize = 8 << 10;
+/// Reported task offsets that are kept for a member.
+pub(super) const OFFSETS_MAX: usize = 1_000;
+/// Tags that the assignor compares.
+pub(super) const TAGS_MAX: usize = 8;
+/// Memory of one entry in a set of tasks.
+pub(super) const TASK_BYTES: usize = 80;
+/// A member that waits for tasks returns after this long, not after a whole interval.
+pub const QUICK_HEARTBEAT_MS: i32 = 500;

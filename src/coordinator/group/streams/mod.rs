@@ -1,0 +1,198 @@
+//! Streams groups (KIP-1071): the broker assigns the tasks of a Kafka Streams application to its threads.
+//!
+//! A change of members, topics or configs raises the group's epoch. The next heartbeat computes the targets, and each
+//! member then gives up tasks, and takes those that others have given up.
+//!
+//! Invariants:
+//! - A task is active on at most one member, and held at most once in a process.
+//! - A member commits only in its epoch, or for tasks that it has run since an older one.
+//! - No task is assigned until all topics exist, with the right partition counts.
+
+mod assignor;
+mod describe;
+mod editor;
+mod group;
+mod heartbeat;
+mod limits;
+mod member;
+mod tasks;
+#[cfg(test)]
+mod tests;
+mod topology;
+
+pub(super) use group::StreamsGroup;
+pub(in crate::coordinator) use heartbeat::Heartbeat;
+pub use limits::QUICK_HEARTBEAT_MS;
+
+use super::handover::Origin;
+use super::record::streams::StreamsRecord;
+use super::step::Step;
+use super::{Effects, Group, Groups, Now, Topics};
+use crate::coordinator::share::Refusal;
+use crate::limits::{GROUP_SHARD_MEMBERS_BYTES_MAX, GROUPS_PER_SHARD_MAX};
+use crate::protocol::messages::streams_group_describe::DescribedStreamsGroup;
+use crate::protocol::messages::streams_group_heartbeat::{
+    InternalTopic, StreamsGroupHeartbeatResponse,
+};
+use crate::protocol::{DecodeError, ErrorCode, Str};
+use bytes::Bytes;
+use editor::Editor;
+
+#[derive(Debug)]
+pub(in crate::coordinator) enum StreamsRequest {
+    Heartbeat(Box<Heartbeat>),
+    Describe { with_graph: bool },
+    SetGraph { member: Str, topology_epoch: i32, graph: Bytes },
+}
+
+#[derive(Debug)]
+pub(in crate::coordinator) enum StreamsResponse {
+    /// With the topics to create.
+    Heartbeat(StreamsGroupHeartbeatResponse, Vec<InternalTopic>),
+    Described(DescribedStreamsGroup),
+    Done,
+}
+
+impl Groups {
+    pub(in crate::coordinator) fn handle_streams(
+        &mut self,
+        now: Now,
+        topics: &dyn Topics,
+        name: &Str,
+        request: StreamsRequest,
+    ) -> (Effects, Result<StreamsResponse, Refusal>) {
+        let mut step = Step::new(now, topics);
+        let is_full = self.members_bytes >= GROUP_SHARD_MEMBERS_BYTES_MAX;
+        // An empty classic group may only hold offsets, as after a restore.
+        let is_free = self
+            .groups
+            .get(name)
+            .is_none_or(|it| matches!(it, Group::Classic(it) if it.is_empty()));
+        if let StreamsRequest::Heartbeat(heartbeat) = &request
+            && heartbeat.joins()
+            && is_free
+        {
+            if is_full
+                || (self.groups.len() >= GROUPS_PER_SHARD_MAX && !self.groups.contains_key(name))
+            {
+                return (
+                    step.into_effects(),
+                    Err(Refusal::new(
+                        ErrorCode::GroupMaxSizeReached,
+                        "the coordinator is full; delete unused groups",
+                    )),
+                );
+            }
+            self.forget_group(&mut step, name);
+            self.groups.insert(name.detach(), Group::Streams(Box::default()));
+            self.edit_streams(&mut step, name, |editor| heartbeat.create(editor));
+        }
+        let is_heartbeat = matches!(request, StreamsRequest::Heartbeat(_));
+        let response = self.edit_streams(&mut step, name, |editor| match request {
+            StreamsRequest::Heartbeat(heartbeat) => heartbeat.apply(editor, is_full),
+            StreamsRequest::Describe { with_graph } => {
+                Ok(StreamsResponse::Described(describe::describe(name, editor.group, with_graph)))
+            }
+            StreamsRequest::SetGraph { member, topology_epoch, graph } => {
+                if !editor.group.members.contains_key(&member) {
+                    return Err(ErrorCode::UnknownMemberId.into());
+                }
+                if topology_epoch != editor.group.topology.epoch
+                    || is_full
+                    || graph.len() > limits::TOPOLOGY_BYTES_MAX
+                {
+                    return Err(Refusal::new(
+                        ErrorCode::InvalidRequest,
+                        "the description is of another topology, or too large",
+                    ));
+                }
+                if editor.group.graph.as_ref() != Some(&graph) {
+                    editor.write(&StreamsRecord::Graph(Some(graph)));
+                }
+                Ok(StreamsResponse::Done)
+            }
+        });
+        let response = response.unwrap_or_else(|| {
+            // A member of a mirror's source rejoins after this code, and would end at the other.
+            if is_heartbeat && is_free && self.offsets.origin(&step, name) != Origin::Local {
+                return Err(ErrorCode::UnknownMemberId.into());
+            }
+            let why = match self.groups.get(name) {
+                Some(Group::Classic(_)) if is_heartbeat && !is_free => {
+                    "is not a streams group; wait until its classic members have left"
+                }
+                Some(_) => "is not a streams group",
+                None => "not found",
+            };
+            Err(Refusal::new(ErrorCode::GroupIdNotFound, format!("Group {name} {why}.")))
+        });
+        (step.into_effects(), response)
+    }
+
+    fn edit_streams<T>(
+        &mut self,
+        step: &mut Step<'_>,
+        name: &Str,
+        edit: impl FnOnce(&mut Editor<'_, '_>) -> T,
+    ) -> Option<T> {
+        let Group::Streams(group) = self.groups.get_mut(name)? else { return None };
+        self.members_bytes -= group.bytes();
+        let result = edit(&mut Editor::new(name, group, step, &mut self.timers));
+        self.members_bytes += group.bytes();
+        Some(result)
+    }
+
+    pub(super) fn remove_streams_member(&mut self, step: &mut Step<'_>, name: &Str, id: &Str) {
+        self.edit_streams(step, name, |editor| editor.remove(id));
+    }
+
+    /// It must be empty. Its offsets stay.
+    pub(super) fn forget_streams_group(&mut self, step: &mut Step<'_>, name: &Str) {
+        let tombstones = [
+            StreamsRecord::Graph(None),
+            StreamsRecord::Topology(None),
+            StreamsRecord::Target(None),
+            StreamsRecord::Group(None),
+        ];
+        self.edit_streams(step, name, |editor| tombstones.iter().for_each(|it| editor.write(it)));
+        self.drop_group(name);
+    }
+
+    /// Skips records of other kinds.
+    pub(in crate::coordinator) fn replay_streams(
+        &mut self,
+        key: Bytes,
+        value: Option<Bytes>,
+    ) -> Result<(), DecodeError> {
+        let bytes = value.as_ref().map(Bytes::len);
+        let Some((name, record)) = StreamsRecord::decode(key, value)? else { return Ok(()) };
+        if bytes.is_some() && !matches!(self.groups.get(&name), Some(Group::Streams(_))) {
+            self.replay_classic_group(name.clone(), None);
+            self.groups.insert(name.detach(), Group::Streams(Box::default()));
+        }
+        if let Some(Group::Streams(group)) = self.groups.get_mut(&name) {
+            self.members_bytes -= group.bytes();
+            if matches!(record, StreamsRecord::Group(None)) {
+                self.drop_group(&name);
+            } else {
+                group.replay(record, bytes.unwrap_or(0));
+                self.members_bytes += group.bytes();
+            }
+        }
+        Ok(())
+    }
+
+    /// Gives every member a whole session after a failover.
+    pub(super) fn start_streams_groups(&mut self, step: &mut Step<'_>) {
+        for (name, group) in &mut self.groups {
+            let Group::Streams(group) = group else { continue };
+            group.refresh(step.topics);
+            let ids: Vec<Str> = group.members.keys().cloned().collect();
+            let mut editor = Editor::new(name, group, step, &mut self.timers);
+            for id in &ids {
+                editor.time_session(id);
+                editor.time_revocation(id);
+            }
+        }
+    }
+}

@@ -1,0 +1,66 @@
+//! Sets of tasks, and their forms on the wire and in records.
+
+use crate::coordinator::group::record::streams::StoredTasks;
+use crate::protocol::Str;
+use crate::protocol::messages::streams_group_heartbeat::TaskIds;
+use crate::types::PartitionIndex;
+use std::collections::BTreeMap;
+
+/// A subtopology and a partition.
+pub(super) type Task = (Str, PartitionIndex);
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Role {
+    Active,
+    Standby,
+}
+
+/// With the member epoch since which each is held, where that applies, and otherwise 0.
+pub(super) type Tasks = BTreeMap<(Task, Role), i32>;
+
+pub(super) fn to_stored(tasks: &Tasks, role: Role) -> Vec<StoredTasks> {
+    let all: Vec<_> = tasks
+        .iter()
+        .filter(|((_, it), _)| *it == role)
+        .map(|(((id, partition), _), epoch)| (id, *partition, *epoch))
+        .collect();
+    let row = |same: &[(&Str, PartitionIndex, i32)]| StoredTasks {
+        subtopology: same[0].0.clone(),
+        partitions: same.iter().map(|it| it.1).collect(),
+        epochs: same.iter().map(|it| it.2).filter(|it| *it > 0).collect(),
+        ..Default::default()
+    };
+    all.chunk_by(|a, b| a.0 == b.0).map(row).collect()
+}
+
+pub(super) fn from_stored(active: &[StoredTasks], standby: &[StoredTasks]) -> Tasks {
+    let mut tasks = Tasks::new();
+    for (rows, role) in [(active, Role::Active), (standby, Role::Standby)] {
+        for row in rows {
+            let id = row.subtopology.detach();
+            let epochs = row.epochs.iter().copied().chain(std::iter::repeat(0));
+            tasks.extend(row.partitions.iter().map(|it| ((id.clone(), *it), role)).zip(epochs));
+        }
+    }
+    tasks
+}
+
+pub(super) fn to_wire(tasks: &Tasks, role: Role) -> Vec<TaskIds> {
+    let row = |it: StoredTasks| TaskIds {
+        subtopology_id: it.subtopology,
+        partitions: it.partitions,
+        ..Default::default()
+    };
+    to_stored(tasks, role).into_iter().map(row).collect()
+}
+
+pub(super) fn from_wire(active: &[TaskIds], standby: &[TaskIds]) -> Tasks {
+    let rows = active
+        .iter()
+        .map(|it| (it, Role::Active))
+        .chain(standby.iter().map(|it| (it, Role::Standby)));
+    rows.flat_map(|(row, role)| {
+        row.partitions.iter().map(move |it| (((row.subtopology_id.clone(), *it), role), 0))
+    })
+    .collect()
+}

@@ -1,0 +1,304 @@
+//! Seeded runs of whole groups, and the assignor's promises.
+
+use super::super::testing::Script;
+use super::super::{Caller, Request, Response};
+use super::assignor::{Candidate, assign};
+use super::tasks::{Role, Task, Tasks, from_wire, to_wire};
+use super::*;
+use crate::env::rng::Seeded;
+use crate::metadata::state::configs::streams::StreamsSettings;
+use crate::protocol::messages::join_group::{JoinGroupProtocol, JoinGroupRequest};
+use crate::protocol::messages::offset_commit::{
+    OffsetCommitPartition, OffsetCommitRequest, OffsetCommitTopic,
+};
+use crate::protocol::messages::streams_group_heartbeat::{
+    StreamsGroupHeartbeatRequest, Subtopology, Topology,
+};
+use crate::types::PartitionIndex;
+use std::collections::BTreeSet;
+
+#[derive(Default)]
+struct Thread {
+    number: usize,
+    starts: usize,
+    epoch: i32,
+    tasks: Tasks,
+    /// What it was last sent.
+    told: Tasks,
+}
+
+fn script() -> Script {
+    let mut script = Script::default();
+    script.create_topic("in", 7);
+    script.create_topic("log", 7);
+    script
+}
+
+impl Thread {
+    fn id(&self) -> Str {
+        format!("{}-{}", self.number, self.starts).into()
+    }
+
+    fn send(
+        &self,
+        script: &mut Script,
+        epoch: i32,
+    ) -> Result<StreamsGroupHeartbeatResponse, ErrorCode> {
+        let part = Subtopology {
+            subtopology_id: "0".into(),
+            source_topics: vec!["in".into()],
+            state_changelog_topics: vec![InternalTopic {
+                name: "log".into(),
+                ..Default::default()
+            }],
+            ..Default::default()
+        };
+        let request = StreamsGroupHeartbeatRequest {
+            group_id: "g".into(),
+            member_id: self.id(),
+            member_epoch: epoch,
+            rebalance_timeout_ms: 20_000,
+            user_endpoint: Some(Default::default()),
+            instance_id: (self.number == 0).then(|| "static".into()),
+            process_id: Some((self.number / 2).to_string().into()),
+            topology: (epoch == 0)
+                .then(|| Topology { subtopologies: vec![part], ..Default::default() }),
+            active_tasks: Some(to_wire(&self.tasks, Role::Active)),
+            standby_tasks: Some(to_wire(&self.tasks, Role::Standby)),
+            warmup_tasks: Some(Vec::new()),
+            ..Default::default()
+        };
+        let settings = StreamsSettings {
+            session_timeout_ms: 45_000,
+            standbys: 1,
+            members_max: 9,
+            ..Default::default()
+        };
+        let request = StreamsRequest::Heartbeat(Box::new(
+            Heartbeat::new(Caller::default(), request, settings).unwrap(),
+        ));
+        let (effects, response) =
+            script.groups.handle_streams(script.now(), &script.topics, &"g".into(), request);
+        script.log.extend(effects.records);
+        let StreamsResponse::Heartbeat(response, _) = response.map_err(|it| it.code)? else {
+            panic!()
+        };
+        if let Some(entries) = &response.partitions_by_user_endpoint {
+            assert_eq!(
+                entries
+                    .iter()
+                    .flat_map(|it| &it.active_partitions)
+                    .map(|it| it.partitions.len())
+                    .sum::<usize>(),
+                7
+            );
+        }
+        Ok(response)
+    }
+
+    fn beat(&mut self, script: &mut Script) {
+        match self.send(script, self.epoch) {
+            Ok(it) => {
+                self.epoch = it.member_epoch;
+                if let Some((active, standby)) = it.active_tasks.zip(it.standby_tasks) {
+                    self.told = from_wire(&active, &standby);
+                }
+                self.tasks.extend(self.told.clone());
+            }
+            Err(_) => *self = Self { number: self.number, starts: self.starts, ..Self::default() },
+        }
+    }
+
+    fn commit(&self, script: &mut Script, epoch: i32, partition: i32) -> ErrorCode {
+        let partitions = vec![OffsetCommitPartition {
+            partition_index: PartitionIndex(partition),
+            ..Default::default()
+        }];
+        let topics =
+            vec![OffsetCommitTopic { name: "in".into(), partitions, ..Default::default() }];
+        let request = OffsetCommitRequest {
+            group_id: "g".into(),
+            member_id: self.id(),
+            generation_id_or_member_epoch: epoch,
+            topics,
+            ..Default::default()
+        };
+        let Some(Response::OffsetCommit(it)) = script.call(9, Request::OffsetCommit(request))
+        else {
+            panic!()
+        };
+        it.topics[0].partitions[0].error_code
+    }
+}
+
+fn settle(script: &mut Script, threads: &mut [Thread]) {
+    for _ in 0..6 {
+        for thread in &mut *threads {
+            thread.beat(script);
+            thread.tasks = thread.told.clone();
+        }
+    }
+}
+
+fn threads(count: usize) -> Vec<Thread> {
+    (0..count).map(|number| Thread { number, ..Thread::default() }).collect()
+}
+
+#[test]
+fn no_task_is_held_twice_through_restarts_lost_responses_and_failovers() {
+    for seed in 0..40 {
+        let (mut random, mut script, mut threads) = (Seeded::new(seed), script(), threads(6));
+        for _ in 0..300 {
+            let thread = &mut threads[random.below(6) as usize];
+            match random.below(20) {
+                0 => script.fail_over(),
+                1 => {
+                    let _ = thread.send(&mut script, if thread.number == 0 { -2 } else { -1 });
+                    *thread = Thread {
+                        number: thread.number,
+                        starts: thread.starts + 1,
+                        ..Thread::default()
+                    };
+                }
+                2 | 3 => drop(thread.send(&mut script, thread.epoch)),
+                4..10 => thread.tasks = thread.told.clone(),
+                _ => thread.beat(&mut script),
+            }
+            let (mut active, mut in_process) = (BTreeSet::new(), BTreeSet::new());
+            for thread in &threads {
+                for (task, role) in thread.tasks.keys() {
+                    assert!(*role == Role::Standby || active.insert(task), "seed {seed}");
+                    assert!(in_process.insert((thread.number / 2, task)), "seed {seed}");
+                }
+            }
+        }
+        settle(&mut script, &mut threads);
+        assert_eq!(threads.iter().map(|it| it.tasks.len()).sum::<usize>(), 14, "seed {seed}");
+        script.advance(700_000);
+        assert_eq!((script.groups.groups.len(), script.groups.members_bytes), (0, 0));
+    }
+}
+
+#[test]
+fn an_old_epoch_commits_only_tasks_held_since_and_a_stuck_member_is_fenced() {
+    let (mut script, mut threads) = (script(), threads(3));
+    threads[0].beat(&mut script);
+    let first = threads[0].epoch;
+    settle(&mut script, &mut threads[..2]);
+    script.fail_over();
+    assert_eq!(
+        [0, 6].map(|it| threads[0].commit(&mut script, first, it)),
+        [ErrorCode::None, ErrorCode::StaleMemberEpoch]
+    );
+    assert_eq!(threads[1].commit(&mut script, first, 6), ErrorCode::StaleMemberEpoch);
+    threads[2].beat(&mut script);
+    threads[0].beat(&mut script);
+    script.advance(20_000);
+    assert_eq!(threads[0].commit(&mut script, threads[0].epoch, 0), ErrorCode::UnknownMemberId);
+}
+
+#[test]
+fn offsets_outlast_changes_of_type_and_compaction() {
+    let mut script = script();
+    let join = JoinGroupRequest {
+        group_id: "g".into(),
+        session_timeout_ms: 10_000,
+        protocol_type: "consumer".into(),
+        protocols: vec![JoinGroupProtocol { name: "stream".into(), ..Default::default() }],
+        ..Default::default()
+    };
+    for round in 0..3 {
+        let mut thread = Thread::default();
+        thread.beat(&mut script);
+        assert_eq!(thread.commit(&mut script, thread.epoch, round), ErrorCode::None);
+        script.fail_over();
+        assert!(
+            matches!(script.call(3, Request::JoinGroup(join.clone())), Some(Response::JoinGroup(it)) if it.error_code == ErrorCode::InconsistentGroupProtocol)
+        );
+        thread.send(&mut script, -1).unwrap();
+        script.send(3, Request::JoinGroup(join.clone()));
+        assert_eq!(Thread::default().send(&mut script, 0), Err(ErrorCode::GroupIdNotFound));
+        script.advance(60_000);
+        script.fail_over();
+        assert_eq!(script.groups.committed().count(), round as usize + 1);
+    }
+}
+
+#[test]
+fn few_tasks_move_and_standbys_in_another_zone_take_over() {
+    let tasks: Vec<Task> = (0..24).map(|it| ("0".into(), PartitionIndex(it))).collect();
+    let next = |previous: &[Tasks]| {
+        let members: Vec<_> = previous
+            .iter()
+            .zip(["a1", "b1", "a2", "b2", "a3", "b3"])
+            .map(|(previous, process)| Candidate {
+                process,
+                tags: vec![Some(&process[..1])],
+                previous,
+                stored: Vec::new(),
+            })
+            .collect();
+        assign(&members, &tasks, &[], 1)
+    };
+    let owner = |all: &[Tasks], task: &Task, role| {
+        all.iter().position(|it| it.contains_key(&(task.clone(), role))).unwrap()
+    };
+    let mut old = next(&[Tasks::new()]);
+    for count in 2..=6 {
+        old.push(Tasks::new());
+        let new = next(&old);
+        assert_eq!(
+            tasks
+                .iter()
+                .filter(|it| owner(&old, it, Role::Active) != owner(&new, it, Role::Active))
+                .count(),
+            24 / count
+        );
+        let failed = next(&new[..count - 1]);
+        for task in &tasks {
+            let [active, standby] =
+                [Role::Active, Role::Standby].map(|role| owner(&new, task, role));
+            assert_ne!(active % 2, standby % 2);
+            assert_eq!(
+                owner(&failed, task, Role::Active),
+                if active == count - 1 { standby } else { active }
+            );
+        }
+        old = new;
+    }
+}
+
+#[test]
+fn instances_share_the_tasks_and_the_load_of_one_that_fails() {
+    let tasks: Vec<Task> = (0..12).map(|it| ("0".into(), PartitionIndex(it))).collect();
+    for threads in [1, 2, 4] {
+        let next = |previous: &[Tasks]| {
+            let members: Vec<_> = previous
+                .iter()
+                .enumerate()
+                .map(|(at, previous)| Candidate {
+                    process: ["a", "b", "c", "d", "e"][at / threads],
+                    tags: Vec::new(),
+                    previous,
+                    stored: Vec::new(),
+                })
+                .collect();
+            let all = assign(&members, &tasks, &[], 1);
+            let loads = Vec::from_iter(all.chunks(threads).map(|it| {
+                it.iter().flat_map(Tasks::keys).filter(|it| it.1 == Role::Active).count()
+            }));
+            (all, loads.iter().max().unwrap() - loads.iter().min().unwrap())
+        };
+        let (mut all, mut spread) = (Vec::new(), 0);
+        for instances in 1..=5 {
+            for _ in 0..threads {
+                all.push(Tasks::new());
+                (all, spread) = next(&all);
+            }
+            assert!(spread <= 1, "{instances} instances of {threads} threads");
+            if (3..=4).contains(&instances) {
+                assert_eq!(next(&all[..all.len() - threads]).1, 0);
+            }
+        }
+    }
+}

@@ -1,0 +1,247 @@
+//! Checks a topology, and derives its tasks and internal topics from the partitions of its sources.
+
+use super::limits::{ID_BYTES_MAX, PARTITIONS_MAX, SUBTOPOLOGIES_MAX, TASKS_MAX, TOPICS_MAX};
+use crate::coordinator::group::Topics;
+use crate::protocol::Str;
+use crate::protocol::messages::streams_group_heartbeat::{
+    CopartitionGroup, InternalTopic, Status, Subtopology, Topology, status,
+};
+use crate::types::TopicName;
+use std::collections::{BTreeMap, BTreeSet};
+
+type Counts = BTreeMap<Str, i32>;
+
+/// A topology, applied to the topics that exist.
+#[derive(Debug, Default)]
+pub(super) struct Layout {
+    partitions: Counts,
+    tasks: Counts,
+    missing: Vec<InternalTopic>,
+    problem: Option<Status>,
+}
+
+pub(super) fn condition(status_code: i8, detail: impl Into<Str>) -> Status {
+    Status { status_code, status_detail: detail.into(), ..Default::default() }
+}
+
+fn some(names: impl IntoIterator<Item = impl ToString>) -> String {
+    let mut names = names.into_iter();
+    let first = names.by_ref().take(5).map(|it| it.to_string()).collect::<Vec<_>>().join(", ");
+    match names.count() {
+        0 => first,
+        more => format!("{first} and {more} more"),
+    }
+}
+
+/// Finds the faults that no change of topics could mend.
+pub(super) fn check(topology: &Topology) -> Result<(), String> {
+    let parts = &topology.subtopologies;
+    let joined: usize = parts
+        .iter()
+        .flat_map(|it| &it.copartition_groups)
+        .map(|it| 1 + it.source_topics.len() + it.repartition_source_topics.len())
+        .sum();
+    if parts.len() > SUBTOPOLOGIES_MAX || topology.topics().count().max(joined) > TOPICS_MAX {
+        return Err(format!(
+            "a topology has at most {SUBTOPOLOGIES_MAX} subtopologies and {TOPICS_MAX} topics"
+        ));
+    }
+    if topology.epoch < 0 {
+        return Err("the topology's epoch is negative".to_owned());
+    }
+    for name in topology.topics() {
+        TopicName::new(name).map_err(|error| error.to_string())?;
+    }
+    let mut ids = BTreeSet::new();
+    for part in parts {
+        let id = &part.subtopology_id;
+        let fault = if id.len() > ID_BYTES_MAX {
+            return Err(format!("a subtopology's id has at most {ID_BYTES_MAX} bytes"));
+        } else if !ids.insert(id) {
+            "is there twice"
+        } else if part.inputs().next().is_none() {
+            "reads no topic"
+        } else if part.state_changelog_topics.iter().any(|it| it.partitions != 0) {
+            "sets the partition count of a changelog"
+        } else if part.repartition_source_topics.iter().any(|it| it.partitions < 0) {
+            "has a negative partition count"
+        } else if part.copartition_groups.iter().any(|it| joined_topics(part, it).is_none()) {
+            "copartitions a topic that it does not read"
+        } else {
+            continue;
+        };
+        return Err(format!("subtopology {id:?} {fault}"));
+    }
+    let mut counts =
+        parts.iter().flat_map(|it| &it.source_topics).map(|it| (it.clone(), 1)).collect();
+    propagate(parts, &mut counts);
+    if let Some(name) =
+        parts.iter().flat_map(Subtopology::inputs).find(|it| !counts.contains_key(*it))
+    {
+        return Err(format!("no source leads to the repartition topic {name}"));
+    }
+    check_size(parts, &counts)
+}
+
+fn check_size(parts: &[Subtopology], counts: &Counts) -> Result<(), String> {
+    let tasks = |part| widest(part, counts).unwrap_or(0).unsigned_abs() as usize;
+    let partitions =
+        parts.iter().map(|it| tasks(it) * (it.inputs().count() + it.state_changelog_topics.len()));
+    if parts.iter().map(tasks).sum::<usize>() > TASKS_MAX
+        || partitions.sum::<usize>() > PARTITIONS_MAX
+    {
+        return Err(format!(
+            "a topology has at most {TASKS_MAX} tasks, on {PARTITIONS_MAX} partitions"
+        ));
+    }
+    Ok(())
+}
+
+/// Each with whether its count is fixed. `None` if a position is out of range.
+fn joined_topics<'a>(
+    part: &'a Subtopology,
+    group: &CopartitionGroup,
+) -> Option<Vec<(&'a Str, bool)>> {
+    let sources = group
+        .source_topics
+        .iter()
+        .map(|at| Some((part.source_topics.get(usize::try_from(*at).ok()?)?, true)));
+    let internal = group.repartition_source_topics.iter().map(|at| {
+        part.repartition_source_topics
+            .get(usize::try_from(*at).ok()?)
+            .map(|it| (&it.name, it.partitions > 0))
+    });
+    sources.chain(internal).chain(group.source_topic_regex.iter().map(|_| None)).collect()
+}
+
+fn widest(part: &Subtopology, counts: &Counts) -> Option<i32> {
+    part.inputs().filter_map(|it| counts.get(it)).max().copied()
+}
+
+/// Gives each repartition topic the count of its writer. One known input suffices, because a
+/// foreign-key join is a cycle.
+fn propagate(parts: &[Subtopology], counts: &mut Counts) {
+    let fixed =
+        parts.iter().flat_map(|it| &it.repartition_source_topics).filter(|it| it.partitions > 0);
+    counts.extend(fixed.map(|it| (it.name.clone(), it.partitions)));
+    let (mut pending, mut before) = (Vec::from_iter(parts), usize::MAX);
+    while pending.len() < before {
+        before = pending.len();
+        pending.retain(|part| {
+            let Some(count) = widest(part, counts) else { return true };
+            for sink in &part.repartition_sink_topics {
+                counts.entry(sink.clone()).or_insert(count);
+            }
+            false
+        });
+    }
+}
+
+fn copartition(joined: &[(&Str, bool)], counts: &mut Counts) -> Result<(), String> {
+    let count = |name: &Str| counts.get(name).copied().unwrap_or(0);
+    let fixed = || joined.iter().filter(|it| it.1).map(|it| (it.0, count(it.0)));
+    let common = fixed()
+        .next()
+        .map(|it| it.1)
+        .or_else(|| joined.iter().map(|it| count(it.0)).max())
+        .unwrap_or(0);
+    if fixed().any(|it| it.1 != common) {
+        return Err(format!(
+            "joined topics need equal partition counts: {}",
+            some(fixed().map(|(name, count)| format!("{name} has {count}")))
+        ));
+    }
+    counts.extend(joined.iter().map(|it| (it.0.clone(), common)));
+    Ok(())
+}
+
+impl Layout {
+    pub(super) fn of(topology: &Topology, topics: &dyn Topics) -> Self {
+        Self::derive(&topology.subtopologies, topics)
+            .unwrap_or_else(|problem| Self { problem: Some(problem), ..Self::default() })
+    }
+
+    fn derive(parts: &[Subtopology], topics: &dyn Topics) -> Result<Self, Status> {
+        let wrong = |detail: String| condition(status::WRONG_PARTITIONING, detail);
+        let sources = || parts.iter().flat_map(|it| &it.source_topics);
+        let mut partitions: Counts = sources()
+            .filter_map(|it| Some((it.clone(), topics.by_name(it)?.partition_count)))
+            .collect();
+        let absent: BTreeSet<_> = sources().filter(|it| !partitions.contains_key(*it)).collect();
+        if !absent.is_empty() {
+            return Err(condition(
+                status::MISSING_SOURCE,
+                format!("create the missing source topics: {}", some(absent)),
+            ));
+        }
+        propagate(parts, &mut partitions);
+        for part in parts {
+            for joined in part.copartition_groups.iter().filter_map(|it| joined_topics(part, it)) {
+                copartition(&joined, &mut partitions).map_err(wrong)?;
+            }
+        }
+        check_size(parts, &partitions).map_err(wrong)?;
+        let tasks: Counts = parts
+            .iter()
+            .map(|it| (it.subtopology_id.clone(), widest(it, &partitions).unwrap_or(0)))
+            .collect();
+        for part in parts {
+            for changelog in &part.state_changelog_topics {
+                let count = partitions.entry(changelog.name.clone()).or_default();
+                *count = tasks[&part.subtopology_id].max(*count);
+            }
+        }
+        let mut layout = Self { partitions, tasks, ..Self::default() };
+        let internal = parts
+            .iter()
+            .flat_map(|it| it.state_changelog_topics.iter().chain(&it.repartition_source_topics));
+        for (name, topic) in
+            internal.map(|it| (&it.name, layout.sized(it))).collect::<BTreeMap<_, _>>()
+        {
+            match topics.by_name(name).map(|it| it.partition_count) {
+                None => layout.missing.push(topic),
+                Some(count) if count == topic.partitions => {}
+                Some(count) => {
+                    return Err(wrong(format!(
+                        "the internal topic {name} has {count} partitions, and needs {}; reset the application",
+                        topic.partitions
+                    )));
+                }
+            }
+        }
+        if !layout.missing.is_empty() {
+            let detail = format!(
+                "internal topics are missing: {}",
+                some(layout.missing.iter().map(|it| &it.name))
+            );
+            layout.problem = Some(condition(status::MISSING_INTERNAL, detail));
+        }
+        Ok(layout)
+    }
+
+    /// Why no task can run.
+    pub(super) fn problem(&self) -> Option<&Status> {
+        self.problem.as_ref()
+    }
+
+    pub(super) fn missing(&self) -> &[InternalTopic] {
+        &self.missing
+    }
+
+    /// 0 while there is a problem.
+    pub(super) fn tasks(&self, subtopology: &str) -> i32 {
+        self.tasks.get(subtopology).copied().filter(|_| self.problem.is_none()).unwrap_or(0)
+    }
+
+    pub(super) fn partitions(&self, topic: &str) -> i32 {
+        self.partitions.get(topic).copied().unwrap_or(0)
+    }
+
+    /// With its partition count, if that is known.
+    pub(super) fn sized(&self, topic: &InternalTopic) -> InternalTopic {
+        InternalTopic {
+            partitions: self.partitions(&topic.name).max(topic.partitions),
+            ..topic.clone()
+        }
+    }
+}

@@ -1,0 +1,76 @@
+//! Carries the requests of streams groups to their shards.
+
+pub use super::group::streams::QUICK_HEARTBEAT_MS;
+
+use super::group::streams::{Heartbeat, StreamsRequest, StreamsResponse};
+use super::groups::{GroupRequest, GroupResponse};
+use super::share::Refusal;
+use super::{Caller, Coordinators, Error};
+use crate::limits::GROUP_NAME_BYTES_MAX;
+use crate::metadata::state::configs::streams::StreamsSettings;
+use crate::protocol::messages::streams_group_describe::DescribedStreamsGroup;
+use crate::protocol::messages::streams_group_heartbeat::{
+    InternalTopic, StreamsGroupHeartbeatRequest, StreamsGroupHeartbeatResponse,
+};
+use crate::protocol::messages::streams_group_topology_description_update::StreamsGroupTopologyDescriptionUpdateRequest;
+use crate::protocol::{ErrorCode, Message as _, Str, Writer};
+use crate::types::version::Feature;
+
+async fn ask(
+    Coordinators { groups, .. }: &Coordinators,
+    group: &Str,
+    request: StreamsRequest,
+) -> Result<StreamsResponse, Refusal> {
+    let version = groups.local.metadata.image().state().metadata_version();
+    version
+        .require(Feature::StreamsGroups, "a streams group")
+        .map_err(|why| Refusal::new(ErrorCode::UnsupportedVersion, why))?;
+    if group.is_empty() || group.len() > GROUP_NAME_BYTES_MAX {
+        return Err(ErrorCode::InvalidGroupId.into());
+    }
+    let shard = groups.shard_of(group).await.map_err(Error::code)?;
+    match shard.call(GroupRequest::Streams(group.clone(), request)).await.map_err(Error::code)? {
+        GroupResponse::Streams(response) => response,
+        _ => Err(ErrorCode::NotCoordinator.into()),
+    }
+}
+
+/// Also returns the internal topics that the caller should create.
+pub async fn heartbeat(
+    coordinators: &Coordinators,
+    caller: Caller,
+    request: StreamsGroupHeartbeatRequest,
+    settings: StreamsSettings,
+) -> Result<(StreamsGroupHeartbeatResponse, Vec<InternalTopic>), Refusal> {
+    let group = request.group_id.clone();
+    let request = StreamsRequest::Heartbeat(Box::new(Heartbeat::new(caller, request, settings)?));
+    match ask(coordinators, &group, request).await? {
+        StreamsResponse::Heartbeat(response, missing) => Ok((response, missing)),
+        _ => Err(ErrorCode::NotCoordinator.into()),
+    }
+}
+
+pub async fn describe(
+    coordinators: &Coordinators,
+    group: &Str,
+    with_graph: bool,
+) -> Result<DescribedStreamsGroup, Refusal> {
+    match ask(coordinators, group, StreamsRequest::Describe { with_graph }).await? {
+        StreamsResponse::Described(described) => Ok(described),
+        _ => Err(ErrorCode::NotCoordinator.into()),
+    }
+}
+
+pub async fn set_graph(
+    coordinators: &Coordinators,
+    request: StreamsGroupTopologyDescriptionUpdateRequest,
+) -> Result<(), Refusal> {
+    let mut writer = Writer::new();
+    request.topology_description.encode(&mut writer, 0);
+    let update = StreamsRequest::SetGraph {
+        member: request.member_id,
+        topology_epoch: request.topology_epoch,
+        graph: writer.into_bytes(),
+    };
+    ask(coordinators, &request.group_id, update).await.map(drop)
+}

@@ -1,0 +1,73 @@
+//! `advertised.listeners` of a running node, for a port that is mapped only after its start.
+//!
+//! It ends with the process. Otherwise a copy of the data directory would send clients to the original.
+
+use super::super::{Broker, Delta, Endpoint, State};
+use super::{ConfigResource, change, value};
+use crate::types::NodeId;
+use std::borrow::Cow;
+use std::collections::BTreeSet;
+use std::net::{IpAddr, Ipv6Addr};
+
+pub(super) const CONFIG: &str = "advertised.listeners";
+
+/// A listener's name, host and port.
+fn parse(item: &str) -> Option<(&str, &str, u16)> {
+    let (name, address) = item.split_once("://")?;
+    let (host, port) = address.rsplit_once(':')?;
+    let is_name = |it: &&str| {
+        (1..=255).contains(&it.len())
+            && it.bytes().all(|it| it.is_ascii_alphanumeric() || b"-._".contains(&it))
+    };
+    let host = match host.strip_prefix('[') {
+        Some(rest) => rest.strip_suffix(']').filter(|it| it.parse::<Ipv6Addr>().is_ok()),
+        None => Some(host).filter(is_name),
+    };
+    let host = host.filter(|it| !it.parse().is_ok_and(|ip: IpAddr| ip.is_unspecified()))?;
+    Some((name, host, port.parse().ok().filter(|it| *it > 0)?))
+}
+
+pub(super) fn check(broker: &Broker, list: &str) -> Result<(), String> {
+    let mut seen = BTreeSet::new();
+    for item in value::entries(list) {
+        let (name, ..) = parse(item).ok_or_else(|| {
+            format!("{CONFIG}: write {item:?} as NAME://HOST:PORT, with an address for clients")
+        })?;
+        let names: Vec<&str> = broker.endpoints.iter().map(|it| &*it.listener).collect();
+        if !names.iter().any(|it| it.eq_ignore_ascii_case(name) && seen.insert(*it)) {
+            return Err(format!(
+                "{CONFIG}: {name:?} is unknown or repeated; node {} has {}",
+                broker.id,
+                names.join(", ")
+            ));
+        }
+    }
+    Ok(())
+}
+
+/// Where clients of a listener are told to connect.
+pub fn endpoint<'a>(
+    state: &State,
+    broker: &'a Broker,
+    listener: &str,
+) -> Option<Cow<'a, Endpoint>> {
+    let registered = broker.endpoint(listener)?;
+    let list = state.configs(&ConfigResource::Broker(broker.id)).and_then(|it| it.get(CONFIG));
+    let set = list.and_then(|list| {
+        value::entries(list).filter_map(parse).find(|it| it.0.eq_ignore_ascii_case(listener))
+    });
+    Some(match set {
+        Some((_, host, port)) => {
+            Cow::Owned(Endpoint { host: host.to_owned(), port, ..registered.clone() })
+        }
+        None => Cow::Borrowed(registered),
+    })
+}
+
+pub(in super::super) fn reset(state: &mut State, node: NodeId, delta: &mut Delta) {
+    let resource = ConfigResource::Broker(node);
+    let mut configs = state.configs(&resource).cloned().unwrap_or_default();
+    if configs.remove(CONFIG).is_some() {
+        change::store(state, &resource, configs, delta);
+    }
+}
