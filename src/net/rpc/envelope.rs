@@ -2,7 +2,7 @@
 
 use super::Error;
 use bincode::Options as _;
-use bytes::{BufMut as _, Bytes, BytesMut};
+use bytes::Bytes;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -22,6 +22,9 @@ pub struct Payload {
 /// The newest version that this node writes and understands.
 const VERSION: u8 = 1;
 
+/// Enough for a fetch of a few partitions.
+const USUAL_HEAD_BYTES: usize = 512;
+
 impl Payload {
     /// Encodes a value.
     ///
@@ -29,11 +32,11 @@ impl Payload {
     /// When the type cannot be encoded at all, which a test of it would show.
     #[must_use]
     pub fn encode<T: Serialize>(value: &T) -> Self {
-        let mut writer = BytesMut::new().writer();
-        writer.get_mut().put_u8(VERSION);
+        let mut writer = Vec::with_capacity(USUAL_HEAD_BYTES);
+        writer.push(VERSION);
         bincode::serialize_into(&mut writer, value)
             .expect("invariant: payload types have no unserialisable parts");
-        Self { head: writer.into_inner().freeze(), raw: Vec::new() }
+        Self { head: writer.into(), raw: Vec::new() }
     }
 
     /// The same value with `raw` bytes behind it: records, a piece of a snapshot. They are handed to

@@ -217,7 +217,21 @@ pub enum ReplicaError {
     Busy,
 }
 
+impl Report {
+    /// As [`FetchRequest::decode`].
+    #[inline(never)]
+    pub(super) fn decode(payload: &Payload) -> Result<Self, Error> {
+        payload.decode()
+    }
+}
+
 impl FetchRequest {
+    /// Compiled here, and not with the generic server in a crate that is optimised for size.
+    #[inline(never)]
+    pub(super) fn decode(payload: &Payload) -> Result<Self, Error> {
+        payload.decode()
+    }
+
     /// The request as it travels.
     #[must_use]
     pub fn encode(&self) -> Payload {

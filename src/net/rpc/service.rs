@@ -354,12 +354,12 @@ impl<R: RaftHandler> Raft for Calls<R> {
 
 impl<P: ReplicaHandler> Replica for Calls<P> {
     async fn fetch(self, _: Context, call: Call) -> Answer {
-        let request: replica::FetchRequest = call.payload.decode()?;
+        let request = replica::FetchRequest::decode(&call.payload)?;
         Ok(self.handler.fetch(self.caller, request).await.encode())
     }
 
     async fn report(self, _: Context, call: Call) -> Answer {
-        let report: replica::Report = call.payload.decode()?;
+        let report = replica::Report::decode(&call.payload)?;
         Ok(Payload::encode(&self.handler.report(self.caller, report).await))
     }
 

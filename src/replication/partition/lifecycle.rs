@@ -130,6 +130,7 @@ impl Partition {
             cut_ahead: None,
             recovered_end: view.end,
             is_flush_postponed: false,
+            effects: Vec::new(),
             tail_verified_in: None,
             mark: None,
             rerouted_ms: None,

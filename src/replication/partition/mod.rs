@@ -132,6 +132,8 @@ struct Inner {
     /// `None` once the partition was closed or deleted.
     log: Option<Log>,
     replica: replica::State,
+    /// Empty between steps, which reuse its memory.
+    effects: Vec<Effect>,
     waiters: Waiters,
     changes: Arc<changes::Changes>,
     witness: witness::Witness,
@@ -363,7 +365,8 @@ impl Partition {
 
 impl Inner {
     fn step(&mut self, input: Input) -> Aftermath {
-        let effects = replica::step(&mut self.replica, input);
+        let mut effects = std::mem::take(&mut self.effects);
+        replica::step_into(&mut self.replica, input, &mut effects);
         self.mark_progress();
         match self.check_step(&effects) {
             Ok(()) => self.apply(effects),
@@ -371,10 +374,10 @@ impl Inner {
         }
     }
 
-    fn apply(&mut self, effects: Vec<Effect>) -> Aftermath {
+    fn apply(&mut self, mut effects: Vec<Effect>) -> Aftermath {
         let commit_withheld = self.replica.withheld().is_some();
         let mut aftermath = Aftermath { commit_withheld, ..Aftermath::default() };
-        for effect in effects {
+        for effect in effects.drain(..) {
             match effect {
                 Effect::RecordEpoch { epoch, start } => {
                     if let Some(log) = &mut self.log {
@@ -419,6 +422,7 @@ impl Inner {
                 }
             }
         }
+        self.effects = effects;
         aftermath
     }
 

@@ -189,16 +189,21 @@ impl State {
 /// Takes one input. Total: every input is fine in every state, an old one changes nothing.
 pub fn step(state: &mut State, input: Input) -> Vec<Effect> {
     let mut effects = Vec::new();
+    step_into(state, input, &mut effects);
+    effects
+}
+
+/// As [`step`], into a buffer that the caller reuses.
+pub(crate) fn step_into(state: &mut State, input: Input, effects: &mut Vec<Effect>) {
     let before = state.high_watermark;
     let cuts = matches!(input, Input::Cut(_));
     if !matches!(state.role, Role::Failed { .. }) {
-        dispatch(state, input, &mut effects);
+        dispatch(state, input, effects);
     }
     // After an unclean election a follower loses what it knew as committed: loudly, by a cut.
     ensure(Invariant::MonotonicHighWatermark, cuts || state.high_watermark >= before, || {
         format!("high watermark went from {before} to {}", state.high_watermark)
     });
-    effects
 }
 
 fn dispatch(state: &mut State, input: Input, effects: &mut Vec<Effect>) {

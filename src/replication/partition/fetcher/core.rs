@@ -239,10 +239,13 @@ impl Core {
         if partitions.is_empty() && (!self.open.is_empty() || !knows_any) {
             return None;
         }
-        let named: BTreeSet<Key> = partitions.iter().map(|p| (p.topic_id, p.partition)).collect();
-        let forgotten = std::mem::take(&mut self.forgotten);
+
+        let mut forgotten = std::mem::take(&mut self.forgotten);
         // Naming a partition replaces what the session had of it.
-        let forgotten = forgotten.into_iter().filter(|key| !named.contains(key)).collect();
+        for named in &partitions {
+            forgotten.remove(&(named.topic_id, named.partition));
+        }
+        let forgotten = forgotten.into_iter().collect();
         let (session_id, session_epoch) = (self.session_id, self.session_epoch);
         self.session_epoch = session_epoch.checked_add(1).unwrap_or(1);
         let id = self.next_id;

@@ -207,7 +207,9 @@ impl ReplicaServer {
 
     /// Answers a request, once there is news.
     pub async fn fetch(&self, caller: NodeId, request: FetchRequest) -> FetchResponse {
-        self.wait_for_turn(&request).await;
+        if self.is_early(&request) {
+            self.wait_for_turn(&request).await;
+        }
         let fetching = match self.begin(caller, request) {
             Ok(fetching) => fetching,
             Err(error) => return FetchResponse::refused(error),

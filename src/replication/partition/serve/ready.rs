@@ -81,10 +81,11 @@ impl Ready {
         let due = queue
             .quiet_since_ms
             .is_some_and(|since| now_ms.saturating_sub(since) >= REPLICA_WATERMARK_DELAY_MS);
-        let mut keys: Vec<Key> = std::mem::take(&mut queue.urgent).into();
-        queue.urgent_set.clear();
+        let mut keys: Vec<Key> = queue.urgent.drain(..).collect();
+        // Unlike `clear`, this keeps the root node for the next record.
+        while queue.urgent_set.pop_last().is_some() {}
         if !keys.is_empty() || due || quiet_too {
-            keys.extend(std::mem::take(&mut queue.quiet));
+            keys.extend(std::iter::from_fn(|| queue.quiet.pop_first()));
             queue.quiet_since_ms = None;
         }
         keys
