@@ -5,9 +5,9 @@
 use super::super::{Broker, Delta, Endpoint, State};
 use super::{ConfigResource, change, value};
 use crate::types::NodeId;
+use core::net::{IpAddr, Ipv6Addr};
 use std::borrow::Cow;
 use std::collections::BTreeSet;
-use std::net::{IpAddr, Ipv6Addr};
 
 pub(super) const CONFIG: &str = "advertised.listeners";
 
