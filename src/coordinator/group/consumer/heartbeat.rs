@@ -90,7 +90,7 @@ impl Groups {
             Some(Group::Share(_) | Group::Streams(_)) => {
                 return Err(Refusal(
                     ErrorCode::GroupIdNotFound,
-                    "the group is a share or streams group",
+                    "the group is a share group or a streams group",
                 ));
             }
             _ if joins => &nobody,
