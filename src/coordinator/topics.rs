@@ -51,7 +51,7 @@ impl Topics for ImageTopics<'_> {
             .state()
             .mirrors()
             .link(topic)
-            .filter(|it| (0..it.source_epochs.end).contains(&epoch.0))?
+            .filter(|it| epoch.0 < it.source_epochs.end && (epoch.0 >= 0 || it.is_overrun))?
             .fork(index)
     }
 

@@ -2,11 +2,13 @@
 //!
 //! They fetch here before they learn that they are unknown. If they were fenced, their last commit would fail, and
 //! records would be handled twice. So they are asked to revoke their partitions, and nobody joins until they have.
+//! The owner of a partition that nobody has named is awaited for a session timeout, like any silent member.
 
 use super::api::{Request, Response};
 use super::offsets::Offsets;
 use super::step::Step;
-use super::subscription::{Assignment, Subscription};
+use super::subscription::{Assignment, Partitions, Subscription};
+use super::{GroupConfig, Topics};
 use crate::protocol::messages::consumer_group_heartbeat::{
     ConsumerGroupHeartbeatResponse, MemberAssignment,
 };
@@ -14,11 +16,15 @@ use crate::protocol::messages::heartbeat::HeartbeatResponse;
 use crate::protocol::messages::join_group::{JoinGroupRequest, JoinGroupResponse};
 use crate::protocol::messages::sync_group::SyncGroupResponse;
 use crate::protocol::{ErrorCode, Str};
-use std::collections::BTreeMap;
+use crate::types::{PartitionIndex, TopicId};
+use std::collections::{BTreeMap, BTreeSet};
 
 /// A handover ends this long after the last request of an arriving member. It is the default heartbeat interval.
 const QUIET_MS: i64 = 5_000;
-pub(super) const DURATION_MS_MAX: i64 = 30_000;
+/// Arriving members prolong a handover up to this age.
+const PROLONGED_MS_MAX: i64 = 30_000;
+/// A new coordinator resumes a handover whose last commit is younger.
+pub(super) const RECENT_MS: i64 = 60_000;
 /// An ended handover is remembered, so that a stuck member cannot keep the others out.
 const KEPT_MS: i64 = 300_000;
 const HEARTBEAT_MS: i32 = 500;
@@ -38,29 +44,67 @@ pub(super) enum Origin {
 #[derive(Debug)]
 struct Handover {
     started_ms: i64,
-    until_ms: i64,
+    quiet_at_ms: i64,
+    expires_at_ms: i64,
+    unclaimed: BTreeSet<(TopicId, PartitionIndex)>,
+}
+
+impl Handover {
+    fn is_open(&self, now_ms: i64) -> bool {
+        now_ms < self.quiet_at_ms || (now_ms < self.expires_at_ms && !self.unclaimed.is_empty())
+    }
+
+    fn note_arrival(&mut self, now_ms: i64, topics: &dyn Topics, request: &Request) {
+        let latest_ms = (self.started_ms + PROLONGED_MS_MAX).max(self.expires_at_ms + QUIET_MS);
+        self.quiet_at_ms = (now_ms + QUIET_MS).min(latest_ms);
+        let id_of = |name: &str| topics.by_name(name).map(|it| it.id);
+        let mut claim = |id, index| {
+            self.unclaimed.remove(&(id, index));
+        };
+        match request {
+            Request::OffsetCommit(it) => {
+                for topic in &it.topics {
+                    let id = id_of(&topic.name).unwrap_or(topic.topic_id);
+                    topic.partitions.iter().for_each(|row| claim(id, row.partition_index));
+                }
+            }
+            Request::ConsumerGroupHeartbeat(it) => {
+                for topic in it.topic_partitions.iter().flatten() {
+                    topic.partitions.iter().for_each(|index| claim(topic.topic_id, *index));
+                }
+            }
+            Request::JoinGroup(it) => {
+                for topic in kept(it) {
+                    let Some(id) = id_of(&topic.topic) else { continue };
+                    topic.partitions.iter().for_each(|index| claim(id, *index));
+                }
+            }
+            _ => {}
+        }
+    }
 }
 
 #[derive(Debug, Default)]
 pub(super) struct Handovers(BTreeMap<Str, Handover>);
 
 /// A cooperative member rejoins with its partitions, and revokes them only for an empty assignment.
-fn keeps_partitions(request: &JoinGroupRequest) -> bool {
+fn kept(request: &JoinGroupRequest) -> Vec<Partitions> {
     let protocol = request.protocols.iter().find(|it| it.name.as_str() == COOPERATIVE);
     protocol
         .and_then(|it| Subscription::parse(&it.metadata))
-        .is_some_and(|(_, it)| it.owned.iter().any(|topic| !topic.partitions.is_empty()))
+        .map_or_else(Vec::new, |(_, it)| it.owned)
 }
 
 impl Handovers {
     pub(super) fn is_open(&self, group: &Str, now_ms: i64) -> bool {
-        self.0.get(group).is_some_and(|it| now_ms < it.until_ms)
+        self.0.get(group).is_some_and(|it| it.is_open(now_ms))
     }
 
     /// Answers in place of a group without members, or lets a commit pass as nobody's.
     pub(super) fn intercept(
         &mut self,
         step: &Step<'_>,
+        config: &GroupConfig,
         offsets: &Offsets,
         request: &mut Request,
         is_empty: impl FnOnce(&Str) -> bool,
@@ -68,7 +112,9 @@ impl Handovers {
         let now_ms = step.now.monotonic_ms;
         let (group, is_arrival) = match &*request {
             Request::JoinGroup(it) if it.member_id.is_empty() => (&it.group_id, false),
-            Request::JoinGroup(it) if keeps_partitions(it) => (&it.group_id, true),
+            Request::JoinGroup(it) if kept(it).iter().any(|topic| !topic.partitions.is_empty()) => {
+                (&it.group_id, true)
+            }
             Request::SyncGroup(it) => (&it.group_id, true),
             Request::Heartbeat(it) => (&it.group_id, true),
             Request::ConsumerGroupHeartbeat(it) if it.member_epoch >= 0 => {
@@ -83,18 +129,27 @@ impl Handovers {
             return None;
         }
         if self.0.get(group).is_none_or(|it| now_ms >= it.started_ms + KEPT_MS) {
-            let until_ms = match (offsets.origin(step, group), is_arrival) {
+            let quiet_at_ms = match (offsets.origin(step, group), is_arrival) {
                 (Origin::Handover, _) | (Origin::Promotion, true) => now_ms + QUIET_MS,
                 (Origin::Failover, true) => now_ms,
                 _ => return None,
             };
             self.0.retain(|_, it| now_ms < it.started_ms + KEPT_MS);
-            self.0.insert(group.detach(), Handover { started_ms: now_ms, until_ms });
+            let session_ms = i64::from(config.consumer_session_ms(step.topics, group));
+            let handover = Handover {
+                started_ms: now_ms,
+                quiet_at_ms,
+                expires_at_ms: now_ms + session_ms.min(KEPT_MS / 2),
+                unclaimed: offsets.unclaimed(step.topics, group),
+            };
+            self.0.insert(group.detach(), handover);
         }
         let handover = self.0.get_mut(group)?;
-        let is_open = now_ms < handover.until_ms;
-        if is_open && is_arrival {
-            handover.until_ms = (now_ms + QUIET_MS).min(handover.started_ms + DURATION_MS_MAX);
+        let is_open = handover.is_open(now_ms);
+        if !is_open {
+            handover.unclaimed.clear();
+        } else if is_arrival {
+            handover.note_arrival(now_ms, step.topics, request);
         }
         let refuse = |error_code| {
             Response::ConsumerGroupHeartbeat(ConsumerGroupHeartbeatResponse {
@@ -167,18 +222,18 @@ mod tests {
     use crate::protocol::messages::offset_commit::{
         OffsetCommitPartition, OffsetCommitRequest, OffsetCommitTopic,
     };
+    use crate::types::Offset;
     use crate::types::positions::CommittedOffset;
-    use crate::types::{Offset, PartitionIndex};
 
     fn mirrored(is_promoted: bool) -> Script {
         let mut script = Script::default();
-        let topic_id = script.create_topic("t", 1);
+        let topic_id = script.create_topic("t", 2);
         script.create_topic("local", 1);
         script.topics.is_promoted = is_promoted;
-        let offset = CommittedOffset {
+        let offset = |index| CommittedOffset {
             topic: "t".into(),
             topic_id,
-            partition: PartitionIndex(0),
+            partition: PartitionIndex(index),
             offset: Offset(1),
             metadata: String::new(),
         };
@@ -186,7 +241,7 @@ mod tests {
             script.now(),
             &script.topics,
             &"g".into(),
-            vec![offset],
+            vec![offset(0), offset(1)],
             false,
         );
         script.log.extend(effects.records);
@@ -194,9 +249,17 @@ mod tests {
     }
 
     fn commits(script: &mut Script, topic: &str, epoch: i32) -> bool {
+        commits_at(script, topic, epoch, 0, 5)
+    }
+
+    fn commits_at(script: &mut Script, topic: &str, epoch: i32, index: i32, offset: i64) -> bool {
         let topics = vec![OffsetCommitTopic {
             name: topic.into(),
-            partitions: vec![OffsetCommitPartition::default()],
+            partitions: vec![OffsetCommitPartition {
+                partition_index: PartitionIndex(index),
+                committed_offset: Offset(offset),
+                ..Default::default()
+            }],
             ..Default::default()
         }];
         let request = OffsetCommitRequest {
@@ -219,9 +282,30 @@ mod tests {
         let mut script = mirrored(true);
         assert!(!defers_joins(&mut script));
         for second in 0..60 {
-            assert_eq!(commits(&mut script, "t", 3), second < 30);
-            assert_eq!(defers_joins(&mut script), second < 30);
+            assert_eq!(commits(&mut script, "t", 3), second < 50);
+            assert_eq!(defers_joins(&mut script), second < 50);
             script.advance(1_000);
+        }
+    }
+
+    #[test]
+    fn a_stale_member_rewinds_nothing() {
+        let mut script = mirrored(true);
+        for (offset, passes) in [(0, false), (7, true), (6, false), (7, true)] {
+            assert_eq!(commits_at(&mut script, "t", 3, 0, offset), passes, "{offset}");
+        }
+    }
+
+    #[test]
+    fn a_late_member_is_awaited_for_its_session() {
+        for (delay_ms, is_awaited) in [(20_000, true), (44_000, true), (45_000, false)] {
+            let mut script = mirrored(true);
+            assert!(commits(&mut script, "t", 3));
+            script.advance(delay_ms);
+            assert_eq!(defers_joins(&mut script), is_awaited);
+            assert_eq!(commits_at(&mut script, "t", 3, 1, 5), is_awaited);
+            script.advance(QUIET_MS);
+            assert!(!defers_joins(&mut script));
         }
     }
 

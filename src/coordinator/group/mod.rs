@@ -178,7 +178,8 @@ impl Groups {
         step.viewer = viewer;
         let Call { ticket, caller, mut request } = call;
         let is_empty = |name: &Str| self.groups.get(name).is_some_and(Group::is_vacant);
-        let early = self.handovers.intercept(&step, &self.offsets, &mut request, is_empty);
+        let early =
+            self.handovers.intercept(&step, &self.config, &self.offsets, &mut request, is_empty);
         let response = match request {
             _ if early.is_some() => early,
             Request::JoinGroup(request) => self.join_group(&mut step, ticket, &caller, request),

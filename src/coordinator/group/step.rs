@@ -54,7 +54,7 @@ pub trait Topics {
     fn is_promoted(&self, _: TopicId) -> bool {
         false
     }
-    /// Where a mirror's copy of a partition ended, if the leader epoch is from before that.
+    /// Where a mirror's copy of a partition ended, if a position with this leader epoch may be the source's.
     #[doc(hidden)]
     fn fork(
         &self,

@@ -97,17 +97,27 @@ pub(super) async fn watch(task: &Task, source: &Source) -> Result<Vec<String>> {
         .state()
         .mirrored(&task.name)
         .filter(|it| it.1.is_promoted)
-        .map(|(topic, link)| (topic.name.as_str(), link))
+        .map(|(topic, link)| (topic.name.as_str(), (topic.id, link)))
         .collect();
     let listed = source.topics(Some(&Vec::from_iter(links.keys().copied()))).await?;
     let same = links
         .iter()
-        .filter_map(|(name, link)| same_topic(&listed, name, link.source_id).ok())
+        .filter_map(|(name, (_, link))| same_topic(&listed, name, link.source_id).ok())
         .map(|it| (it.name.clone(), it.clone()))
         .collect();
-    let ends = source.offsets(&same, Bound::HighWatermark).await?.into_iter();
-    Ok(ends.filter_map(|((topic, index), end)| {
-let fork = links.get(&*topic)?.fork(PartitionIndex(index)).filter(|fork| *fork < end)?;
-Some(format!("the source's {topic}-{index} was written after the promotion, at offsets {fork} to {}", end.plus(-1)))
-}).collect())
+    let (mut problems, mut overrun) = (Vec::new(), Vec::new());
+    for ((topic, index), end) in source.offsets(&same, Bound::HighWatermark).await? {
+        let Some((id, link)) = links.get(&*topic) else { continue };
+        let Some(fork) = link.fork(PartitionIndex(index)).filter(|it| *it < end) else { continue };
+        let offsets = format!("at offsets {fork} to {}", end.plus(-1));
+        problems.push(format!(
+            "the source's {topic}-{index} was written after the promotion, {offsets}"
+        ));
+        overrun.extend((!link.is_overrun).then_some(*id));
+    }
+    overrun.dedup();
+    if !overrun.is_empty() {
+        task.commit(Step::Overrun(overrun)).await?;
+    }
+    Ok(problems)
 }

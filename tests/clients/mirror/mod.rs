@@ -17,6 +17,7 @@ fn target() -> Node {
             .lines()
             .chain([
                 "group.initial.rebalance.delay.ms=0",
+                "group.consumer.session.timeout.ms=15000",
                 "authorizer.class.name=standard",
                 "super.users=User:ANONYMOUS",
             ])

@@ -175,7 +175,7 @@ pub fn s16_a_recreated_topic_is_not_mixed_in(pair: &Pair) {
 pub fn s17_groups_follow_until_they_move(pair: &Pair) {
     pair.run(r#"
         a topic create $T -p 1; seq 0 9 | a produce $T -q
-        for group in rewound moved late; do a group seek $T$group -t $T --to 5; done; a group seek ${T}share --share -t $T --to 5
+        for group in rewound moved late epochless; do a group seek $T$group -t $T --to 5; done; a group seek ${T}share --share -t $T --to 5
         mirror; for group in rewound moved share; do soon is 5 position b $T$group; done
         is '5 6' b consume $T -g ${T}moved -n 2 -q
         for group in moved rewound share; do a group seek $T$group -t $T --to 2; done
@@ -199,18 +199,23 @@ pub fn s17_groups_follow_until_they_move(pair: &Pair) {
         soon is 10 position b ${T}ahead; put a 10; a group seek ${T}rewound -t $T --to 9; m promote; put b 11
         is 11 b consume $T -g ${T}ahead -eq; is '9 10 11' b consume $T -g ${T}rewound -eq; is 7 position b ${T}moved
         is '2 3' b consume $T --share ${T}share -n 2 -q"#);
-    // A member arrives that has read late writes at the source.
-    let mut late = request;
-    (late.group_id, late.generation_id_or_member_epoch) = (format!("{}late", pair.name).into(), 3);
-    late.topics[0].partitions[0].committed_leader_epoch = purlin::types::LeaderEpoch(0);
-    let [_, target] = &pair.addresses;
-    let commit = |address: &str| {
-        Client::connect(address.parse().unwrap()).call(&late, 8).topics[0].partitions[0]
-            .error_code
-            .is_ok()
-    };
-    assert!(target.split(',').any(commit));
-    pair.run("is 11 position b ${T}late");
+    // Members arrive that have read late writes at the source. A Purlin source refuses those.
+    let is_overrun = pair
+        .run("if put a 11; then soon says 'written after' m describe; echo overrun; fi")
+        .contains("overrun");
+    for (group, epoch) in [("late", 0)].into_iter().chain(is_overrun.then_some(("epochless", -1))) {
+        let mut late = request.clone();
+        (late.group_id, late.generation_id_or_member_epoch) =
+            (format!("{}{group}", pair.name).into(), 3);
+        late.topics[0].partitions[0].committed_leader_epoch = purlin::types::LeaderEpoch(epoch);
+        let commit = |address: &str| {
+            Client::connect(address.parse().unwrap()).call(&late, 8).topics[0].partitions[0]
+                .error_code
+                .is_ok()
+        };
+        assert!(pair.addresses[1].split(',').any(commit));
+        pair.run(&format!("is 11 position b ${{T}}{group}"));
+    }
 }
 
 pub fn a_backup_keeps_offsets_and_groups(pair: &Pair) {

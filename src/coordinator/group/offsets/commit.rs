@@ -1,6 +1,6 @@
 //! OffsetCommit and TxnOffsetCommit.
 
-use super::mirrored::Author;
+use super::mirrored::{Author, arriving_offset};
 use super::store::OFFSET_BYTES;
 use super::{OffsetKey, OffsetValue, no_topic};
 use crate::coordinator::group::api::Response;
@@ -201,9 +201,7 @@ impl Groups {
         };
         if self.handovers.is_open(&commit.group, step.now.monotonic_ms) {
             Author::Arrival.sign(&mut value);
-            // It may have read late writes at the source, whose offsets other records have here.
-            let fork = step.topics.fork(topic.id, partition, value.leader_epoch);
-            value.offset = fork.map_or(value.offset, |it| it.min(value.offset));
+            value.offset = arriving_offset(step.topics, topic, row);
         }
         let record = Record::Offset { key: key.clone(), value: Some(value.clone()) };
         match commit.transaction {

@@ -1,14 +1,15 @@
 //! Offsets that a mirror copies. They never replace those that a client committed here.
 
 use super::super::record::{OffsetKey, OffsetValue, Record};
-use super::super::step::Step;
+use super::super::step::{Step, Topic};
 use super::super::{Effects, Group, Groups, Now, Topics};
-use crate::coordinator::group::handover::{DURATION_MS_MAX, Origin};
+use crate::coordinator::group::handover::{Origin, RECENT_MS};
 use crate::limits::{GROUP_OFFSETS_BYTES_MAX, GROUPS_PER_SHARD_MAX};
-use crate::protocol::messages::offset_commit::OffsetCommitTopic;
+use crate::protocol::messages::offset_commit::{OffsetCommitPartition, OffsetCommitTopic};
 use crate::protocol::{ErrorCode, Str};
 use crate::types::positions::CommittedOffset;
 use crate::types::restore::MIRROR_TAG;
+use crate::types::{Offset, PartitionIndex, TopicId};
 use std::collections::BTreeSet;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -38,12 +39,37 @@ impl Author {
     }
 }
 
+/// An arriving member may have read late writes at the source, whose offsets other records have here.
+pub(super) fn arriving_offset(
+    topics: &dyn Topics,
+    topic: &Topic,
+    row: &OffsetCommitPartition,
+) -> Offset {
+    let fork = topics.fork(topic.id, row.partition_index, row.committed_leader_epoch);
+    fork.map_or(row.committed_offset, |it| it.min(row.committed_offset))
+}
+
 impl super::Offsets {
+    /// The promoted partitions in which nobody has committed here.
+    pub(in crate::coordinator::group) fn unclaimed(
+        &self,
+        topics: &dyn Topics,
+        group: &Str,
+    ) -> BTreeSet<(TopicId, PartitionIndex)> {
+        self.store
+            .of_group(group, None)
+            .filter(|(_, _, it)| it.author == Author::Mirror && topics.is_promoted(it.topic_id))
+            .map(|(_, index, it)| (it.topic_id, index))
+            .collect()
+    }
+
     pub(in crate::coordinator::group) fn origin(&self, step: &Step<'_>, group: &Str) -> Origin {
         let origins = self.store.of_group(group, None).map(|(_, _, it)| match it.author {
             Author::Client => Origin::Local,
             _ if !step.topics.is_promoted(it.topic_id) => Origin::Failover,
-            Author::Arrival if step.now.time.since(it.commit_time).0 < DURATION_MS_MAX => {
+            Author::Arrival
+                if step.now.time.since(it.commit_time).0.saturating_abs() < RECENT_MS =>
+            {
                 Origin::Handover
             }
             Author::Mirror | Author::Arrival => Origin::Promotion,
@@ -51,7 +77,7 @@ impl super::Offsets {
         origins.max().unwrap_or(Origin::Local)
     }
 
-    /// Whether a member of the source's group may commit these. It must not undo the progress of a local one.
+    /// Whether a member of the source's group may commit these. It must not undo another member's progress.
     pub(in crate::coordinator::group) fn awaits(
         &self,
         topics: &dyn Topics,
@@ -59,11 +85,13 @@ impl super::Offsets {
         asked: &OffsetCommitTopic,
     ) -> bool {
         topics.by_name(&asked.name).or_else(|| topics.by_id(asked.topic_id)).is_some_and(|topic| {
-            let mut stored = asked
-                .partitions
-                .iter()
-                .filter_map(|it| self.store.get(group, &topic.name, it.partition_index));
-            topics.is_promoted(topic.id) && stored.all(|it| it.author != Author::Client)
+            topics.is_promoted(topic.id)
+                && asked.partitions.iter().all(|row| {
+                    self.store.get(group, &topic.name, row.partition_index).is_none_or(|it| {
+                        it.author != Author::Client
+                            && it.offset <= arriving_offset(topics, &topic, row)
+                    })
+                })
         })
     }
 }

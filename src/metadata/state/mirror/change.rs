@@ -67,6 +67,8 @@ pub enum Step {
     Open(Vec<TopicId>),
     /// On a source: the topics move to this cluster, or stay after all.
     Move(Vec<TopicId>, Option<String>),
+    /// The source of these promoted topics has got more records.
+    Overrun(Vec<TopicId>),
 }
 
 pub fn apply(state: &mut State, change: Change, delta: &mut Delta) {
@@ -156,6 +158,11 @@ impl Edit<'_> {
                 }
             }
             Step::Open(topics) => drop(self.enter(Some(topics), &[Ending], Open)),
+            Step::Overrun(topics) => {
+                for id in topics {
+                    self.own(id)?.is_overrun = true;
+                }
+            }
             Step::Move(topics, to) => {
                 for id in topics {
                     self.move_away(id, to.clone());

@@ -153,6 +153,8 @@ pub struct Link {
     pub forks: BTreeMap<PartitionIndex, Fork>,
     pub is_promoted: bool,
     pub is_source_fenced: bool,
+    /// The source was written after the promotion, so offsets past a fork are ambiguous.
+    pub is_overrun: bool,
     pub is_failback: bool,
     pub was_deleted: bool,
     /// The name of the mirror that took the topic to another cluster, and that cluster's id.
