@@ -116,9 +116,13 @@ public final class Scenarios {
         return owners;
     }
 
-    static void expectCount(App app, String key, long count) throws Exception {
+    static Long count(App app, String key) {
         var store = StoreQueryParameters.fromNameAndType("counts", QueryableStoreTypes.<String, Long>keyValueStore());
-        until(() -> app.streams.store(store).get(key) == count);
+        return app.streams.store(store).get(key);
+    }
+
+    static void expectCount(App app, String key, long count) throws Exception {
+        until(() -> count(app, key) == count);
     }
 
     static void expectError(App app, String text) throws Exception {
@@ -196,7 +200,8 @@ public final class Scenarios {
         expectError(start.call(), "equal partition counts");
         sh("a topic alter $T-left -p 4; T=$T-right put a k:v; T=$T-foreign put a x:k");
         try (var app = start.call()) {
-            expectCount(app, "kv", 1);
+            // Both sides of a foreign-key join can emit the same result.
+            until(() -> Set.of(1L, 2L).contains(count(app, "kv")));
         }
     }
 

@@ -96,7 +96,10 @@ func main() {
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM)
 	defer stop()
 	for ctx.Err() == nil {
-		fetches := client.PollFetches(ctx)
+		// Bounded, so that a failed commit is repeated without new records.
+		polling, polled := context.WithTimeout(ctx, time.Second)
+		fetches := client.PollFetches(polling)
+		polled()
 		fetches.EachRecord(func(record *kgo.Record) {
 			say("handled", record.Partition, record.Offset, strings.Split(string(record.Value), " ")[2])
 		})
