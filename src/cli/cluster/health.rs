@@ -33,7 +33,7 @@ pub(super) async fn run(args: HealthArgs) -> Result<(), Failure> {
     let args = args.cluster;
     let cluster = args.connect.cluster().await?;
     let health = Admin::new(cluster.clone()).health().await?;
-    if let Some(address) = crate::client::cluster::detour::bypassed(&cluster) {
+    if let Some(address) = crate::client::cluster::detour::bypassed(&cluster).await {
         crate::cli::failure::warn(&format!(
             "the node advertises {address}, where Kafka clients on this machine do not reach it; to change that: \
              purlin cluster config set advertised.listeners=NAME://HOST:PORT --node ID"

@@ -2,10 +2,12 @@
 
 use super::reach::HEAD_START;
 use super::{Cluster, State};
-use crate::client::connection::Connection;
+use crate::client::connection::{Connection, ConnectionOptions};
 use crate::client::{Address, Error};
 use purlin_base::protocol::ErrorCode;
 use purlin_base::protocol::messages::api_versions::ApiVersionsRequestV5;
+use purlin_base::protocol::messages::metadata::MetadataRequest;
+use std::time::Duration;
 
 /// From this version on, a broker checks whom a request is meant for (KIP-1242).
 const IDENTITY_SINCE: i16 = 5;
@@ -58,7 +60,7 @@ pub(super) async fn open(cluster: &Cluster, address: &Address) -> Result<Connect
         if can_prove(&connection) && connection.call(proof).await?.error_code == ErrorCode::None {
             return Ok(connection);
         }
-        Err(Error::Disconnected { address, cause: "another broker listens there".to_owned() })
+        Err(foreign(address))
     };
     let mut direct = Box::pin(verified(address.clone()));
     let failure = match tokio::time::timeout(HEAD_START, &mut direct).await {
@@ -76,7 +78,46 @@ pub(super) async fn open(cluster: &Cluster, address: &Address) -> Result<Connect
     }
 }
 
-/// The advertised address that this client has had to bypass, if any.
-pub fn bypassed(cluster: &Cluster) -> Option<Address> {
-    cluster.lock().detour.as_ref().map(|it| it.advertised.clone())
+fn foreign(address: Address) -> Error {
+    Error::Disconnected { address, cause: "another broker listens there".to_owned() }
+}
+
+/// Connects without a detour. At the only node's advertised address, another cluster is refused.
+pub(super) async fn open_own(
+    cluster: &Cluster,
+    address: &Address,
+    options: &ConnectionOptions,
+) -> Result<Connection, Error> {
+    let connection = Connection::open_with(address, options, &cluster.security).await?;
+    let expected = {
+        let state = cluster.lock();
+        let is_doubtful =
+            state.snapshot.brokers.len() == 1 && !cluster.options.bootstrap.contains(address);
+        state.snapshot.cluster_id.clone().filter(|_| is_doubtful)
+    };
+    let Some(expected) = expected else { return Ok(connection) };
+    let (request, waited_ms) = (
+        MetadataRequest { topics: Some(Vec::new()), ..Default::default() },
+        options.connect_timeout_ms,
+    );
+    let response = tokio::time::timeout(
+        Duration::from_millis(waited_ms),
+        connection.call(&request),
+    )
+    .await
+    .map_err(|_| Error::Timeout {
+        address: address.clone(),
+        what: "Metadata",
+        waited_ms,
+    })??;
+    if response.cluster_id.as_deref() != Some(&*expected) {
+        return Err(foreign(address.clone()));
+    }
+    Ok(connection)
+}
+
+/// The advertised address that this client has had to bypass, unless it was only slow.
+pub async fn bypassed(cluster: &Cluster) -> Option<Address> {
+    let address = cluster.lock().detour.as_ref()?.advertised.clone();
+    open_own(cluster, &address, &cluster.connection_options()).await.is_err().then_some(address)
 }

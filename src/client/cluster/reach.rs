@@ -177,7 +177,7 @@ impl Cluster {
         let mut options = self.connection_options();
         let rest_ms = rest.as_millis() as u64;
         options.connect_timeout_ms = options.connect_timeout_ms.min(rest_ms.max(1));
-        Connection::open_with(address, &options, &self.security).await
+        super::detour::open_own(self, address, &options).await
     }
 
     /// Brokers that metadata named, then the bootstrap list.

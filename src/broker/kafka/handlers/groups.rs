@@ -118,19 +118,9 @@ pub(super) async fn ask_each<T: Wire>(
     open: fn(Response) -> Option<T>,
     missing: fn(Str, ErrorCode) -> T,
 ) -> Vec<T> {
-    let mut rows = Vec::with_capacity(names.len());
-    let mut allowance = Allowance::new();
-    for (done, name) in names.into_iter().enumerate() {
-        let answer = match allowance.check() {
-            Ok(()) => ask(broker, call, &name, request(name.clone()), open).await,
-            Err(error_code) => Err(error_code),
-        };
-        let row = answer.unwrap_or_else(|error_code| missing(name, error_code));
-        allowance.take(&row, call.version);
-        rows.push(row);
-        rest_after(done).await;
-    }
-    rows
+    let describe =
+        |name: Str| async move { Ok(ask(broker, call, &name, request(name.clone()), open).await?) };
+    describe_each(broker, call, names, describe, |name, refusal| missing(name, refusal.code)).await
 }
 
 /// What one answer about several groups may hold: a request of few bytes may ask for many.
@@ -177,7 +167,7 @@ pub(super) async fn describe_each<T: Wire, F: Future<Output = Result<T, Refusal>
     call: &Call,
     names: Vec<Str>,
     describe: impl Fn(Str) -> F,
-    refused: fn(Str, Refusal) -> T,
+    refused: impl Fn(Str, Refusal) -> T,
 ) -> Vec<T> {
     let (mut rows, mut allowance) = (Vec::with_capacity(names.len()), Allowance::new());
     for (done, name) in names.into_iter().enumerate() {

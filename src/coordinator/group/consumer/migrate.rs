@@ -224,7 +224,7 @@ fn to_wish(member: &ClassicMember, subscription: Subscription) -> MemberValue {
     }
 }
 
-/// The group without one member, as a classic group; nothing if the others share no protocol.
+/// The group as a classic one, less any leaving member. `None` if the members share no protocol.
 fn to_classic(
     group: &ConsumerGroup,
     without: Option<&Str>,

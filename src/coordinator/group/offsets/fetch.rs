@@ -45,7 +45,7 @@ impl Groups {
         })
     }
 
-    /// Whether the caller is what it says it is. Only members of consumer groups say so.
+    /// Whether the caller is what it says it is. Only members of consumer and streams groups say so.
     fn check_fetch(&self, group: &OffsetFetchGroup) -> Result<(), ErrorCode> {
         match (self.groups.get(&group.group_id), &group.member_id) {
             (_, None) if group.member_epoch < 0 => Ok(()),
