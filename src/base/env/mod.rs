@@ -9,6 +9,7 @@
 //!
 //! Must never: know what a record, a topic or a node is.
 
+pub mod alarm;
 pub mod buffers;
 pub mod chores;
 pub mod clock;

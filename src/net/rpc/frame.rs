@@ -123,15 +123,13 @@ impl Frame {
         HEADER_BYTES - LENGTH_BYTES + self.head.len() + raw
     }
 
-    fn header(&self, room: usize) -> BytesMut {
-        let mut header = BytesMut::with_capacity(HEADER_BYTES + room);
+    fn put_header(&self, header: &mut BytesMut) {
         header.put_u32(u32::try_from(self.length()).expect("invariant: frames are checked before"));
         header.put_u8(self.kind.number());
         header.put_u8(self.call);
         header.put_u64(self.id);
         header.put_u32(self.deadline_ms);
         header.put_u32(u32::try_from(self.head.len()).expect("invariant: as the frame"));
-        header
     }
 
     /// Reads one whole frame, its length field included.
@@ -270,6 +268,8 @@ impl FrameReader {
 #[derive(Debug, Default)]
 pub(super) struct FrameWriter {
     pieces: VecDeque<Bytes>,
+    /// Its memory is used again once the pieces from it are written.
+    headers: BytesMut,
     bytes: usize,
 }
 
@@ -277,11 +277,13 @@ impl FrameWriter {
     /// Queues a frame.
     pub(super) fn push(&mut self, frame: Frame) {
         let joined = frame.head.len() <= JOINED_HEAD_BYTES_MAX;
-        let mut header = frame.header(if joined { frame.head.len() } else { 0 });
+        self.headers.reserve(HEADER_BYTES + if joined { frame.head.len() } else { 0 });
+        frame.put_header(&mut self.headers);
         if joined {
-            header.extend_from_slice(&frame.head);
+            self.headers.extend_from_slice(&frame.head);
         }
-        self.push_piece(header.freeze());
+        let header = self.headers.split().freeze();
+        self.push_piece(header);
         if !joined {
             self.push_piece(frame.head);
         }

@@ -19,6 +19,7 @@
 //!
 //! Must never: decide anything, or know what metadata or a partition is; it carries calls.
 
+mod bulk;
 mod dial;
 mod envelope;
 mod error;

@@ -1,5 +1,6 @@
 //! Calls to one node over one connection, which is made again when it is lost.
 
+use super::bulk;
 use super::dial::{dial_by, hello_of, probe};
 use super::handshake::{Class, Identity};
 use super::live::{Live, OURS, Place};
@@ -14,15 +15,21 @@ use super::transport::{End, Transport};
 use super::{Alive, Error, Own, Payload, frame_bytes_max, replica};
 use crate::env::{rng, spawn};
 use crate::limits::{
-    RPC_BACKOFF_MS_MAX, RPC_BACKOFF_MS_MIN, RPC_BULK_CALLS_PER_CONNECTION_MAX,
-    RPC_CALLS_PER_CONNECTION_MAX, RPC_DEADLINE_MS_MAX,
+    RPC_BACKOFF_MS_MAX, RPC_BACKOFF_MS_MIN, RPC_CALLS_PER_CONNECTION_MAX, RPC_DEADLINE_MS_MAX,
 };
 use crate::types::{IncarnationId, NodeId, TimestampMs};
+use futures::FutureExt as _;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
-use tarpc::client::{Channel, RpcError};
+use tarpc::client::RpcError;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep_until, timeout_at};
+
+#[derive(Debug)]
+pub(super) enum Channel<Req, Resp> {
+    Dispatched(tarpc::client::Channel<Req, Resp>),
+    Bulk(bulk::Client<Req, Resp>),
+}
 
 /// An open connection.
 #[derive(Debug)]
@@ -242,9 +249,11 @@ impl<Req: WireRequest, Resp: WireResponse> Slot<Req, Resp> {
         let until = Instant::now() + deadline.min(Duration::from_millis(RPC_DEADLINE_MS_MAX));
         let mut retried = false;
         loop {
-            let link = match timeout_at(until, self.link()).await {
-                Ok(link) => link?,
-                Err(_) => return Err(self.unreachable("no connection before the deadline")),
+            let link = match self.step() {
+                Step::Use(link) => link,
+                _ => Box::pin(timeout_at(until, self.link()))
+                    .await
+                    .map_err(|_| self.unreachable("no connection before the deadline"))??,
             };
             let outcome =
                 call_over(&link.channel, &self.address, &payload, until, make, take).await;
@@ -314,15 +323,20 @@ pub(super) fn start<Req: WireRequest, Resp: WireResponse>(
     place: Option<Place>,
 ) -> Channel<Req, Resp> {
     let transport = Transport::new(socket, frame_bytes_max(class), end.clone());
-    let calls = calls_max(class);
-    let mut config = tarpc::client::Config::default();
-    config.max_in_flight_requests = calls;
-    config.pending_request_buffer = calls;
-    let tarpc::client::NewClient { client, dispatch } = tarpc::client::new(config, transport);
+    let (client, dispatch) = if class == Class::Bulk {
+        let (client, dispatch) = bulk::Client::new(transport, end.clone());
+        (Channel::Bulk(client), dispatch.boxed())
+    } else {
+        let mut config = tarpc::client::Config::default();
+        config.max_in_flight_requests = RPC_CALLS_PER_CONNECTION_MAX;
+        config.pending_request_buffer = RPC_CALLS_PER_CONNECTION_MAX;
+        let new = tarpc::client::new(config, transport);
+        (Channel::Dispatched(new.client), new.dispatch.map(drop).boxed())
+    };
     spawn::spawn("rpc connection", async move {
         tokio::select! {
             // The transport never fails: a broken connection is one that ended.
-            _ = dispatch => {}
+            () = dispatch => {}
             () = end.wait() => {}
         }
         // Nobody calls any more, if nothing else was said.
@@ -333,14 +347,6 @@ pub(super) fn start<Req: WireRequest, Resp: WireResponse>(
         }
     });
     client
-}
-
-/// Calls that may be open on a connection of a class.
-pub(super) fn calls_max(class: Class) -> usize {
-    match class {
-        Class::Bulk => RPC_BULK_CALLS_PER_CONNECTION_MAX,
-        Class::Raft | Class::Control | Class::Probe => RPC_CALLS_PER_CONNECTION_MAX,
-    }
 }
 
 /// One attempt at a call.
@@ -363,7 +369,14 @@ pub(super) async fn call_over<Req: WireRequest, Resp: WireResponse>(
             Error::Unknown { address, reason }
         }
     };
-    match timeout_at(until, channel.call(context, call)).await {
+    let outcome = match channel {
+        // Boxed, so that the bulk calls' futures stay small.
+        Channel::Dispatched(channel) => {
+            Box::pin(timeout_at(until, channel.call(context, call))).await
+        }
+        Channel::Bulk(client) => Ok(client.call(context, call).await),
+    };
+    match outcome {
         Ok(Ok(response)) => match take(response) {
             Some(Ok(payload)) => Ok(payload),
             Some(Err(declined)) => {

@@ -1,5 +1,6 @@
 //! The listening side.
 
+use super::bulk;
 use super::dial;
 use super::gate::{Gate, Passed};
 use super::handshake::{
@@ -7,11 +8,11 @@ use super::handshake::{
     write_answer,
 };
 use super::live::{OURS, Place};
-use super::peer::{calls_max, claim};
+use super::peer::claim;
 use super::relay;
 use super::service::{
     Calls, Cluster as _, ClusterRequest, ClusterResponse, Raft as _, RaftRequest, RaftResponse,
-    Replica as _, ReplicaRequest, ReplicaResponse,
+    Replica as _, ReplicaRequest,
 };
 use super::tls::{self, Io as _, Socket};
 use super::transport::{End, Transport};
@@ -21,18 +22,19 @@ use super::{
 use crate::env::shutdown::Shutdown;
 use crate::env::spawn;
 use crate::limits::{
-    JOIN_MS_MAX, RPC_CONNECTIONS_MAX, RPC_CONNECTIONS_PER_ADDRESS_MAX, RPC_HANDSHAKE_MS_MAX,
-    RPC_HANDSHAKES_MAX, RPC_HANDSHAKES_PER_ADDRESS_MAX, RPC_STRANGER_WARNING_MS,
+    JOIN_MS_MAX, RPC_CALLS_PER_CONNECTION_MAX, RPC_CONNECTIONS_MAX,
+    RPC_CONNECTIONS_PER_ADDRESS_MAX, RPC_HANDSHAKE_MS_MAX, RPC_HANDSHAKES_MAX,
+    RPC_HANDSHAKES_PER_ADDRESS_MAX, RPC_STRANGER_WARNING_MS,
 };
 use crate::metrics;
 use crate::security::trust::Subject;
-use futures::StreamExt as _;
+use futures::{FutureExt as _, StreamExt as _};
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
-use tarpc::server::{BaseChannel, Channel as _};
-use tarpc::{ClientMessage, Response};
+use tarpc::server::{BaseChannel, Channel as _, Serve as _};
+use tarpc::{ClientMessage, Request, Response};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::runtime;
 use tokio::time::{Instant, timeout_at};
@@ -237,7 +239,7 @@ macro_rules! run {
             frame_bytes_max($class),
             $end.clone(),
         );
-        let calls_max = calls_max($class);
+        let calls_max = RPC_CALLS_PER_CONNECTION_MAX;
         let config = tarpc::server::Config { pending_response_buffer: calls_max };
         let calls =
             BaseChannel::new(config, transport).max_concurrent_requests(calls_max).execute($serve);
@@ -487,7 +489,11 @@ impl<R: RaftHandler, C: ControlHandler, P: ReplicaHandler> Inner<R, C, P> {
                 }
                 Class::Bulk => {
                     let calls = Calls { handler: replica, caller, own, relay };
-                    run!(socket, class, &end, calls.serve(), ReplicaRequest, ReplicaResponse);
+                    let service = calls.serve();
+                    let serve = move |it: Request<ReplicaRequest>| {
+                        service.clone().serve(it.context, it.message).boxed()
+                    };
+                    bulk::Connection::new(socket, end.clone(), Box::new(serve)).await;
                 }
                 Class::Probe => {}
             }

@@ -10,8 +10,8 @@ use super::relay::Relay;
 use super::{Caller, ControlHandler, Identity, Payload, RaftHandler, ReplicaHandler, replica};
 use crate::limits::RPC_DEADLINE_MS_MAX;
 use bytes::Bytes;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering};
+use std::sync::{Arc, LazyLock};
 use std::time::{Duration, Instant};
 use tarpc::context::{self, Context};
 use tarpc::{ClientMessage, Request, Response};
@@ -245,7 +245,9 @@ impl<R: WireResponse> Incoming for Response<R> {
 
 /// A call's context with its own deadline.
 pub(super) fn context_until(deadline: Instant) -> Context {
-    let mut context = context::current();
+    // Nothing sets a trace context, and looking for one is costly.
+    static EMPTY: LazyLock<Context> = LazyLock::new(context::current);
+    let mut context = *EMPTY;
     context.deadline = deadline;
     context
 }

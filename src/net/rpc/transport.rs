@@ -90,6 +90,10 @@ impl<Io: AsyncRead + AsyncWrite + Unpin, In, Out> Transport<Io, In, Out> {
         }
     }
 
+    pub(super) fn is_full(&self) -> bool {
+        self.writer.bytes() >= RPC_WRITE_QUEUE_BYTES_MAX
+    }
+
     /// Ends the stream at the next look at it.
     fn break_off(&mut self, reason: impl std::fmt::Display, cx: &mut Context<'_>) {
         self.end.set(reason.to_string());
@@ -98,7 +102,7 @@ impl<Io: AsyncRead + AsyncWrite + Unpin, In, Out> Transport<Io, In, Out> {
 
     /// Declines a call of a newer release. Other calls on the connection are unaffected.
     fn decline_unknown(&mut self, request: &Frame, cx: &mut Context<'_>) {
-        if self.writer.bytes() >= RPC_WRITE_QUEUE_BYTES_MAX {
+        if self.is_full() {
             return self.break_off("the peer sends unknown calls and reads no responses", cx);
         }
         let (call, id) = (request.call, request.id);
@@ -240,10 +244,10 @@ where
 
     fn poll_ready(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
         let this = self.get_mut();
-        if this.writer.bytes() >= RPC_WRITE_QUEUE_BYTES_MAX {
+        if this.is_full() {
             let _ = this.poll_send(cx);
         }
-        let full = this.writer.bytes() >= RPC_WRITE_QUEUE_BYTES_MAX;
+        let full = this.is_full();
         if full {
             // Whoever waits here may not read meanwhile: the beat must go on.
             this.poll_beat(cx, false);

@@ -28,6 +28,16 @@ pub struct FetchPosition {
     pub high_watermark: Offset,
 }
 
+/// All that a fetcher needs to know, from one look at the partition.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Standing {
+    pub(super) position: FetchPosition,
+    /// The leader has confirmed the log, and it has no damage.
+    pub(super) is_sound: bool,
+    /// The log end offset, if it is not yet flushed and the leader waits for that.
+    pub(super) flush_target: Option<Offset>,
+}
+
 /// What a leader answered about one partition.
 #[derive(Debug, Clone)]
 pub enum LeaderAnswer {
@@ -92,6 +102,10 @@ impl Partition {
     /// Where this replica stands, if it follows and can append.
     #[must_use]
     pub fn fetch_position(&self) -> Option<FetchPosition> {
+        self.standing().map(|it| it.position)
+    }
+
+    pub(super) fn standing(&self) -> Option<Standing> {
         let inner = self.lock();
         let follower = inner.replica.follower()?;
         if !inner.condition.is_usable() {
@@ -108,7 +122,7 @@ impl Partition {
         let needs_response = !follower.is_matched() && inner.repairs_ranges();
         let high_watermark =
             if needs_response { Offset::NONE } else { inner.replica.high_watermark() };
-        Some(FetchPosition {
+        let position = FetchPosition {
             leader: follower.leader(),
             leader_epoch: follower.epoch(),
             end,
@@ -116,14 +130,14 @@ impl Partition {
             flushed: log.flushed_offset().min(end),
             log_start: log.log_start_offset(),
             high_watermark,
+        };
+        let view = inner.replica.log();
+        let is_awaited = view.flushed < view.end && !inner.replica.settings().write_caching;
+        Some(Standing {
+            position,
+            is_sound: follower.is_matched() && log.is_whole(),
+            flush_target: is_awaited.then_some(view.end),
         })
-    }
-
-    /// The log end offset, if it is not yet flushed and the leader waits for that.
-    pub(super) fn flush_target(&self) -> Option<Offset> {
-        let inner = self.lock();
-        let log = inner.replica.log();
-        (log.flushed < log.end && !inner.replica.settings().write_caching).then_some(log.end)
     }
 
     /// Takes a leader's answer to a fetch that was made in `leader_epoch` from the log end `asked`.
@@ -194,8 +208,9 @@ impl Inner {
             && aftermath.orders.contains(&Order::Append)
             && self.history.is_overtaken(log, leader_epoch)
         {
-            aftermath.orders =
-                vec![Order::CopyAfresh { at: log_start.max(log.log_start_offset()) }];
+            aftermath.orders = smallvec::smallvec![Order::CopyAfresh {
+                at: log_start.max(log.log_start_offset())
+            }];
         }
         let mut result = Ok(Took::Stale);
         for order in std::mem::take(&mut aftermath.orders) {
@@ -383,9 +398,10 @@ impl Inner {
 /// begins with the whole batch, and starts where it did.
 fn append(log: &mut Log, records: &Bytes) -> Result<Appended, AppendError> {
     let (start, end) = (log.log_start_offset(), log.log_end_offset());
-    let first = BatchIter::new(records).next().and_then(Result::ok).map(|(header, _)| header);
+    let first = (start == end).then(|| BatchIter::new(records).next()?.ok()).flatten();
     let reaches_back = first
-        .filter(|first| start == end && first.base_offset < start && first.last_offset() >= start);
+        .map(|it| it.0)
+        .filter(|first| first.base_offset < start && first.last_offset() >= start);
     let Some(first) = reaches_back else {
         return log.append_as_follower(records.clone(), Origin::Replica);
     };

@@ -30,6 +30,7 @@ mod holdings;
 pub mod inspect;
 mod lifecycle;
 mod offsets;
+mod pipeline;
 mod point;
 mod progress;
 mod read;
@@ -177,7 +178,7 @@ struct Aftermath {
     recovery_point_lowered: bool,
     commit_withheld: bool,
     /// What a follower has to do to its log; done by whoever gave the input.
-    orders: Vec<Order>,
+    orders: smallvec::SmallVec<[Order; 1]>,
 }
 
 impl Aftermath {

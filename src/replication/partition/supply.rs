@@ -82,10 +82,19 @@ impl Partition {
     /// # Errors
     /// What the follower is told; nothing was counted then.
     pub fn fetch_as_replica(&self, fetch: &ReplicaFetch) -> Result<ReplicaAnswer, ReplicaError> {
-        let now_ms = self.monotonic_ms();
+        self.fetch_from(fetch, Some(fetch.claim.end), self.monotonic_ms())
+    }
+
+    /// As [`Self::fetch_as_replica`], with the records from `from` on, or with none.
+    pub(super) fn fetch_from(
+        &self,
+        fetch: &ReplicaFetch,
+        from: Option<Offset>,
+        now_ms: i64,
+    ) -> Result<ReplicaAnswer, ReplicaError> {
         let (result, aftermath) = {
             let mut inner = self.lock();
-            let (result, mut aftermath) = inner.fetch_as_replica(fetch, now_ms);
+            let (result, mut aftermath) = inner.fetch_as_replica(fetch, from, now_ms);
             if result.is_ok() && fetch.fresh {
                 let told = (fetch.claim.leader_epoch, fetch.log_start);
                 let before = inner.follower_starts.insert(fetch.claim.follower, told);
@@ -187,6 +196,7 @@ impl Inner {
     fn fetch_as_replica(
         &mut self,
         fetch: &ReplicaFetch,
+        from: Option<Offset>,
         now_ms: i64,
     ) -> (Result<ReplicaAnswer, ReplicaError>, Aftermath) {
         let claim = &fetch.claim;
@@ -238,23 +248,19 @@ impl Inner {
             }
             refused => return (Err(refusal(refused)), Aftermath::default()),
         };
-        (self.supply(fetch), aftermath)
+        (self.supply(fetch, from), aftermath)
     }
 
-    fn supply(&self, fetch: &ReplicaFetch) -> Result<ReplicaAnswer, ReplicaError> {
+    fn supply(
+        &self,
+        fetch: &ReplicaFetch,
+        from: Option<Offset>,
+    ) -> Result<ReplicaAnswer, ReplicaError> {
         let log = self.log.as_ref().ok_or(ReplicaError::NotLeader)?;
         let end = log.log_end_offset();
-        let plan = log.read(fetch.claim.end, end, fetch.bytes_max, fetch.at_least_one);
-        let plan = plan.map_err(|error| match error {
-            log::Error::OutOfRange { start, end, .. } => {
-                ReplicaError::OffsetOutOfRange { start, end }
-            }
-            log::Error::Moved => ReplicaError::Busy,
-            _ => ReplicaError::Storage,
-        })?;
-        let records = match plan.chunks_if_cached() {
-            Some(chunks) => ReplicaRecords::Ready(chunks),
-            None => ReplicaRecords::Cold(plan),
+        let records = match from.filter(|from| *from != end) {
+            Some(from) => read(log, from, fetch)?,
+            None => ReplicaRecords::Ready(Vec::new()),
         };
         let leader = self.replica.leader();
         Ok(ReplicaAnswer::Records {
@@ -274,5 +280,22 @@ fn refusal(verdict: Verdict) -> ReplicaError {
         Verdict::StaleBroker => ReplicaError::StaleBrokerEpoch,
         Verdict::NotReplica => ReplicaError::NotReplica,
         _ => ReplicaError::NotLeader,
+    }
+}
+
+fn read(
+    log: &log::Log,
+    from: Offset,
+    fetch: &ReplicaFetch,
+) -> Result<ReplicaRecords, ReplicaError> {
+    match log.read(from, log.log_end_offset(), fetch.bytes_max, fetch.at_least_one) {
+        Ok(plan) => {
+            Ok(plan.chunks_if_cached().map_or(ReplicaRecords::Cold(plan), ReplicaRecords::Ready))
+        }
+        Err(log::Error::OutOfRange { start, end, .. }) => {
+            Err(ReplicaError::OffsetOutOfRange { start, end })
+        }
+        Err(log::Error::Moved) => Err(ReplicaError::Busy),
+        Err(_) => Err(ReplicaError::Storage),
     }
 }

@@ -4,7 +4,8 @@ use super::Partition;
 use super::rejected::Rejected;
 use crate::remote::Remote;
 use crate::types::{PartitionIndex, TopicId, TopicPartition};
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use rustc_hash::FxHashMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::panic::AssertUnwindSafe;
 use std::sync::{Arc, PoisonError, RwLock};
 use tokio::sync::watch;
@@ -25,7 +26,7 @@ pub struct Table {
 #[derive(Debug, Default)]
 struct Inner {
     by_name: BTreeMap<TopicPartition, Arc<Partition>>,
-    by_id: HashMap<(TopicId, PartitionIndex), Arc<Partition>>,
+    by_id: FxHashMap<(TopicId, PartitionIndex), Arc<Partition>>,
     /// The keys of `by_id`, in order.
     ids: BTreeSet<(TopicId, PartitionIndex)>,
 }

@@ -29,7 +29,7 @@ pub struct Progress {
     pub flushed: Option<Offset>,
     /// When it last had everything that the leader had.
     pub caught_up_ms: i64,
-    /// The leader's end at its last fetch, and when that was: a follower that now has it was
+    /// The leader's end at one of its fetches, and when that was: a follower that now has it was
     /// caught up then, even if the leader has gone on since.
     last_fetch: Option<(Offset, i64)>,
     /// It fetched from below what it had: a report from before that may still come, and counts for
@@ -161,7 +161,9 @@ impl Progress {
             (self.unflushed_since_ms, self.flush_overdue) = (None, false);
         }
         if report.fetch {
-            self.last_fetch = Some((log.end, report.now_ms));
+            // A pipelined follower reaches it only several fetches later.
+            let unreached = self.last_fetch.filter(|(end_then, _)| report.end < *end_then);
+            self.last_fetch = unreached.or(Some((log.end, report.now_ms)));
             let cut = self.end > Some(report.end);
             self.fell_back = cut || (self.fell_back && self.end == Some(report.end));
             self.flushed = if cut { flushed } else { self.flushed.max(flushed) };

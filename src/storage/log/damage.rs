@@ -212,6 +212,12 @@ impl Log {
         Ok(())
     }
 
+    /// Whether it has neither damage nor a missing tail.
+    #[doc(hidden)]
+    pub fn is_whole(&self) -> bool {
+        self.damaged_from().is_none() && self.missing_tail().is_none()
+    }
+
     /// Forgets damage outside the log, and a missing tail that is durable again.
     pub(super) fn settle_damage(&mut self) -> Result<(), Error> {
         let (start, end) = (self.start, self.end);

@@ -195,7 +195,12 @@ impl Running {
                     let throttle = Arc::new(Mutex::new(Throttle::new(1 << 20, now_ms)));
                     let mut options = Options::new(me, broker_epoch, decided.leader, throttle);
                     options.bytes_max = 4096;
-                    Core::new(options)
+                    // Pipelined sessions beside those of earlier releases.
+                    if me.0 % 2 == 1 {
+                        Core::with_paired_reports(options)
+                    } else {
+                        Core::new(options)
+                    }
                 });
                 core.add(Arc::clone(partition), decided.leader_epoch);
             }

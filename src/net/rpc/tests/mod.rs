@@ -2,6 +2,7 @@
 //! do to them.
 
 mod bad_input;
+mod bulk;
 mod calls;
 mod handshakes;
 mod incarnations;
@@ -28,6 +29,9 @@ use tokio::net::TcpListener;
 
 /// Long enough for anything that is to happen, on any machine.
 const LONG: Duration = Duration::from_secs(30);
+
+/// The session id of a fetch that waits for ever.
+const NEVER_ANSWERED: i32 = 99;
 
 /// Answers a number with the next one; says what it saw.
 #[derive(Debug, Default)]
@@ -95,6 +99,10 @@ impl ControlHandler for Answering {
 impl ReplicaHandler for Answering {
     async fn fetch(&self, _: Caller, request: FetchRequest) -> FetchResponse {
         self.calls.fetch_add(1, Ordering::SeqCst);
+        if request.session_id == NEVER_ANSWERED {
+            let _seen = CountDrop(Arc::clone(&self.dropped));
+            std::future::pending::<()>().await;
+        }
         let answer = |partition: &FetchPartition, records: &Bytes| FetchedPartition {
             topic_id: partition.topic_id,
             partition: partition.partition,

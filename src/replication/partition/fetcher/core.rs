@@ -2,21 +2,25 @@
 
 use super::Throttle;
 use super::backlog::Backlog;
-use super::pairing::Pairing;
+use super::flow::{Flow, is_plain};
+use super::pairing::{Awaited, Pairing};
 use crate::limits::rebalance::THROTTLE_CHECK_MS;
 use crate::limits::{
     REPLICA_BACKOFF_MS_MAX, REPLICA_BACKOFF_MS_MIN, REPLICA_DISK_FULL_RETRY_MS,
     REPLICA_FETCH_BYTES_MAX, REPLICA_FETCH_WAIT_MS, REPLICA_FETCHES_IN_FLIGHT_MAX,
-    REPLICA_PARTITIONS_PER_REQUEST_MAX,
+    REPLICA_PARTITIONS_PER_REQUEST_MAX, REPLICA_PIPELINE_DEPTH,
 };
+use crate::partition::follow::Standing;
+use crate::partition::pipeline;
 use crate::partition::{FollowError, LeaderAnswer, Partition, Took};
 use crate::replica::FlushReport;
 use crate::rpc::replica::{
     FetchPartition, FetchRequest, FetchResponse, Fetched, FetchedPartition, ReplicaError, Report,
     ReportPartition, ReportResponse,
 };
-use crate::types::{BrokerEpoch, LeaderEpoch, NodeId, PartitionIndex, TopicId};
+use crate::types::{BrokerEpoch, LeaderEpoch, NodeId, Offset, PartitionIndex, TopicId};
 use bytes::Bytes;
+use rustc_hash::FxHashMap;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -72,6 +76,7 @@ struct Slot {
     asked: Option<FetchPartition>,
     /// The request that named it last. What an older one brings is about another position.
     asked_in: u64,
+    flow: Flow,
     /// Not to be asked for before this moment.
     rest_until_ms: i64,
     backoff_ms: i64,
@@ -84,7 +89,7 @@ struct Slot {
 #[derive(Debug)]
 pub struct Core {
     options: Options,
-    slots: BTreeMap<Key, Slot>,
+    slots: FxHashMap<Key, Slot>,
     /// Partitions that the next request has to look at, because something about them changed.
     changed: BTreeSet<Key>,
     /// Partitions that rest until some moment.
@@ -110,7 +115,7 @@ impl Core {
     pub fn new(options: Options) -> Self {
         Self {
             options,
-            slots: BTreeMap::new(),
+            slots: FxHashMap::default(),
             changed: BTreeSet::new(),
             resting: BTreeSet::new(),
             forgotten: BTreeSet::new(),
@@ -127,7 +132,7 @@ impl Core {
     }
 
     /// A fetcher that briefly delays the fetch after a small response, so that it can carry the
-    /// flush report. Call [`Self::next_request`] before [`Self::flush_report`].
+    /// flush report. It pipelines its fetches if the leader can. Call [`Self::next_request`] before [`Self::flush_report`].
     #[must_use]
     pub fn with_paired_reports(options: Options) -> Self {
         Self { pairing: Some(Pairing::default()), ..Self::new(options) }
@@ -170,6 +175,7 @@ impl Core {
                 leader_epoch,
                 asked: None,
                 asked_in: 0,
+                flow: Flow::Asked,
                 rest_until_ms: i64::MIN,
                 backoff_ms: 0,
                 behind: false,
@@ -220,32 +226,35 @@ impl Core {
     /// The next request to send, if it is time for one: when none is under way, or when there is
     /// something that the one under way does not know (the leader then ends that one's wait).
     pub fn next_request(&mut self, now_ms: i64) -> Option<Sent> {
-        let is_delayed = self.pairing.as_mut().and_then(|it| it.until_ms(now_ms)).is_some();
-        if is_delayed
-            || now_ms < self.rest_until_ms
-            || self.open.len() >= REPLICA_FETCHES_IN_FLIGHT_MAX
-        {
+        if let Some(pairing) = &mut self.pairing {
+            if !self.changed.is_empty() {
+                pairing.hurry();
+            }
+            pairing.advance(now_ms);
+        }
+        if now_ms < self.rest_until_ms {
             return None;
         }
         // Over: from here on only what partitions wait for is worth waking up for.
         self.rest_until_ms = 0;
         self.wake_rested(now_ms);
-        // Only a session that the leader has confirmed takes a second request.
-        if !self.open.is_empty() && (self.session_id == 0 || self.changed.is_empty()) {
+        let (has_room, may_tell) = self.permissions();
+        if !has_room && (!may_tell || self.changed.is_empty()) {
             return None;
         }
         let partitions = self.name_changed(now_ms);
-        let knows_any = self.slots.values().any(|slot| slot.asked.is_some());
-        if partitions.is_empty() && (!self.open.is_empty() || !knows_any) {
+        if partitions.is_empty()
+            && !(has_room && self.slots.values().any(|slot| slot.asked.is_some()))
+        {
             return None;
         }
-
-        let mut forgotten = std::mem::take(&mut self.forgotten);
-        // Naming a partition replaces what the session had of it.
-        for named in &partitions {
-            forgotten.remove(&(named.topic_id, named.partition));
+        if let Some(pairing) = &mut self.pairing {
+            pairing.sent();
+            if self.session_id == 0 {
+                self.session_epoch = pipeline::OFFER;
+            }
         }
-        let forgotten = forgotten.into_iter().collect();
+        let forgotten = std::mem::take(&mut self.forgotten).into_iter().collect();
         let (session_id, session_epoch) = (self.session_id, self.session_epoch);
         self.session_epoch = session_epoch.checked_add(1).unwrap_or(1);
         let id = self.next_id;
@@ -303,17 +312,15 @@ impl Core {
         match response.into_partitions() {
             Ok(partitions) => {
                 self.backoff_ms = 0;
-                let (mut bytes, mut awaited) = (0, BTreeMap::new());
+                let bytes = partitions.iter().map(|it| it.1.len()).sum();
+                let (mut awaited, is_small) = (Awaited::default(), Pairing::delays(bytes));
                 for (partition, records) in partitions {
-                    let (key, length) = ((partition.topic_id, partition.partition), records.len());
-                    self.take(now_ms, id, &partition, records);
-                    bytes += length;
-                    let slot = self.slots.get(&key).filter(|slot| length > 0 && !slot.behind);
+                    let target = self.take(now_ms, id, &partition, records, is_small);
                     awaited
-                        .extend(slot.and_then(|slot| Some((key, slot.partition.flush_target()?))));
+                        .extend(target.map(|end| ((partition.topic_id, partition.partition), end)));
                 }
                 if let Some(pairing) = &mut self.pairing {
-                    pairing.begin(now_ms, bytes, awaited);
+                    pairing.begin(now_ms, bytes, awaited, pipeline::is_pipelined(self.session_id));
                 }
             }
             Err(error) => {
@@ -338,21 +345,27 @@ impl Core {
         if let Some(pairing) = &mut self.pairing {
             pairing.flushed(key, report.flushed);
         }
-        let ours =
-            self.slots.get(&key).is_some_and(|slot| slot.leader_epoch == report.leader_epoch);
-        if ours && report.leader == self.options.leader {
-            if report.agreed {
-                self.reports.insert(key, report);
-            } else {
-                self.changed.insert(key);
+        let Some(slot) = self.slots.get(&key) else { return };
+        if slot.leader_epoch != report.leader_epoch || report.leader != self.options.leader {
+            return;
+        }
+        match (slot.flow, &slot.asked) {
+            _ if !report.agreed => _ = self.changed.insert(key),
+            (Flow::Streaming(_), Some(asked)) => {
+                self.changed.extend((asked.flushed < report.flushed).then_some(key))
             }
+            // Naming it would discard the records that are on their way.
+            _ => _ = self.reports.insert(key, report),
         }
     }
 
     /// What was flushed since the last report, to be sent at once; at most one entry a partition.
     /// Its answer, or that there was none, goes to [`Self::on_report`].
     pub fn flush_report(&mut self) -> Option<Report> {
-        if self.reports.is_empty() || self.pairing.as_ref().and_then(Pairing::pending).is_some() {
+        // In a pipelined session, some group may always be pending.
+        let is_delayed = !pipeline::is_pipelined(self.session_id)
+            && self.pairing.as_ref().and_then(Pairing::pending).is_some();
+        if self.reports.is_empty() || is_delayed {
             return None;
         }
         let partitions = std::mem::take(&mut self.reports).into_iter().map(|(key, report)| {
@@ -383,9 +396,26 @@ impl Core {
 }
 
 impl Core {
+    /// Whether a request may go now: just to wait for records, and to name partitions.
+    fn permissions(&self) -> (bool, bool) {
+        let open = self.open.len();
+        match &self.pairing {
+            Some(pairing) if pipeline::is_pipelined(self.session_id) => {
+                (pairing.has_room(open), open <= REPLICA_PIPELINE_DEPTH && !pairing.holds_news())
+            }
+            Some(pairing) if pairing.pending().is_some() => (false, false),
+            // Only a session that the leader has confirmed takes a second request.
+            _ => (open == 0, open < REPLICA_FETCHES_IN_FLIGHT_MAX && self.session_id != 0),
+        }
+    }
+
     /// Names every partition again, in a new session.
     fn begin_anew(&mut self) {
         self.generation += 1;
+        // The fetches that wait at the leader must not delay the next session, which ends them.
+        if pipeline::is_pipelined(self.session_id) {
+            self.open.clear();
+        }
         self.session_id = 0;
         self.session_epoch = 0;
         self.forgotten.clear();
@@ -419,7 +449,8 @@ impl Core {
 
     /// Where the changed partitions stand; those that cannot be asked for leave the session.
     fn name_changed(&mut self, now_ms: i64) -> Vec<FetchPartition> {
-        let mut named = Vec::new();
+        let mut named =
+            Vec::with_capacity(self.changed.len().min(REPLICA_PARTITIONS_PER_REQUEST_MAX));
         let throttle = Arc::clone(&self.options.throttle);
         let mut throttle = throttle.lock().unwrap_or_else(PoisonError::into_inner);
         while named.len() < REPLICA_PARTITIONS_PER_REQUEST_MAX
@@ -436,13 +467,21 @@ impl Core {
                 continue;
             }
             match slot.position(key) {
-                Some(position) => {
+                Some((position, is_sound)) => {
                     let is_told = |report: &FlushReport| report.flushed <= position.flushed;
                     if self.pairing.is_some() && self.reports.get(&key).is_some_and(is_told) {
                         self.reports.remove(&key);
                     }
-                    slot.asked = Some(position.clone());
-                    slot.asked_in = self.next_id;
+                    let was_asked = slot.asked.replace(position.clone()).is_some();
+                    if !(was_asked && is_sound && slot.flow == Flow::Streaming(position.end)) {
+                        (slot.asked_in, slot.flow) = (self.next_id, Flow::Asked);
+                        // Only in a pipelined session does naming keep what the leader had of it.
+                        if pipeline::is_pipelined(self.session_id) {
+                            self.forgotten.insert(key);
+                        } else {
+                            self.forgotten.remove(&key);
+                        }
+                    }
                     named.push(position);
                 }
                 // Not a follower in this epoch (yet), or stopped: the metadata will tell.
@@ -481,13 +520,29 @@ impl Core {
     /// not say which position it is about; taken for a later one, it would cut what was copied in
     /// between. Naming a partition makes the leader forget what it answered before, so nothing is
     /// missed by leaving such an answer alone.
-    fn take(&mut self, now_ms: i64, id: u64, answered: &FetchedPartition, records: Bytes) {
+    ///
+    /// Returns the offset whose flush the next fetch should wait for, if the response `is_small`.
+    fn take(
+        &mut self,
+        now_ms: i64,
+        id: u64,
+        answered: &FetchedPartition,
+        records: Bytes,
+        is_small: bool,
+    ) -> Option<Offset> {
         let key = (answered.topic_id, answered.partition);
-        let Some(slot) = self.slots.get_mut(&key) else { return };
-        let Some(asked) = slot.asked.clone() else { return };
-        if id < slot.asked_in {
-            return;
+        let slot = self.slots.get_mut(&key).filter(|slot| id >= slot.asked_in)?;
+        let (mut asked, flow, is_pipelined) =
+            (slot.asked.clone()?, slot.flow, pipeline::is_pipelined(self.session_id));
+        if is_pipelined {
+            // Unless all goes well below.
+            slot.flow = Flow::Interrupted;
         }
+        let Some(end) = flow.admit(asked.end, answered, &records) else {
+            self.changed.insert(key);
+            return None;
+        };
+        asked.end = end;
         let is_seed = matches!(answered.outcome, Ok(Fetched { diverging: Some(_), .. }));
         let seed = if is_seed { records.clone() } else { Bytes::new() };
         let answer = match answered.outcome {
@@ -508,17 +563,18 @@ impl Core {
             }
             Err(ReplicaError::NameAgain) => {
                 self.changed.insert(key);
-                return;
+                return None;
             }
             Err(error) => {
                 purlin_base::debug!(partition = %slot.partition.topic_partition(), %error, "not served");
                 self.let_rest_longer(key, now_ms);
-                return;
+                return None;
             }
         };
         let took = slot.partition.follow_leader(asked.leader_epoch, asked.end, answer, seed);
+        let standing = slot.partition.standing();
         if let (Ok(Took::Records { bytes, .. }), Ok(fetched)) = (&took, &answered.outcome)
-            && let Some(position) = slot.partition.fetch_position()
+            && let Some(position) = standing.map(|it| it.position)
         {
             let due = slot.backlog.advance(asked.end, position.end, fetched.high_watermark, *bytes);
             if due > 0 {
@@ -527,18 +583,29 @@ impl Core {
             }
         }
         match took {
-            Ok(Took::Records { bytes: 0, behind: false }) => {
+            Ok(Took::Records { bytes, behind }) => {
                 slot.backoff_ms = 0;
+                let is_idle = bytes == 0 && !behind;
+                if !is_idle {
+                    slot.behind = behind;
+                }
+                let streams = standing
+                    .filter(|it| is_pipelined && it.is_sound && !behind && is_plain(answered));
+                if let Some(standing) = streams {
+                    slot.flow = Flow::Streaming(standing.position.end);
+                } else if is_idle && flow == Flow::Asked {
+                    slot.flow = flow;
+                }
+                let target = standing
+                    .and_then(|it| it.flush_target)
+                    .filter(|_| is_small && bytes > 0 && !behind);
                 // A deletion is done once the leader heard that it is done here.
-                let start = slot.partition.fetch_position().map(|position| position.log_start);
-                if start != Some(asked.log_start) {
+                let has_news = standing.map(|it| it.position.log_start) != Some(asked.log_start);
+                let is_named_by_flush = streams.is_some() && target.is_some();
+                if has_news || slot.flow == Flow::Interrupted || !(is_idle || is_named_by_flush) {
                     self.changed.insert(key);
                 }
-            }
-            Ok(Took::Records { behind, .. }) => {
-                slot.backoff_ms = 0;
-                slot.behind = behind;
-                self.changed.insert(key);
+                return target;
             }
             Ok(Took::Cut) => {
                 self.changed.insert(key);
@@ -563,13 +630,15 @@ impl Core {
             // Told to the node by the partition itself.
             Err(FollowError::Stopped(_)) => self.remove(key.0, key.1),
         }
+        None
     }
 }
 
 impl Slot {
-    fn position(&self, (topic_id, partition): Key) -> Option<FetchPartition> {
-        let position = self.partition.fetch_position()?;
-        (position.leader_epoch == self.leader_epoch).then_some(FetchPartition {
+    /// Also whether the log is confirmed and intact.
+    fn position(&self, (topic_id, partition): Key) -> Option<(FetchPartition, bool)> {
+        let Standing { position, is_sound, .. } = self.partition.standing()?;
+        let named = FetchPartition {
             topic_id,
             partition,
             leader_epoch: position.leader_epoch,
@@ -578,7 +647,8 @@ impl Slot {
             flushed: position.flushed,
             log_start: position.log_start,
             high_watermark: position.high_watermark,
-        })
+        };
+        (position.leader_epoch == self.leader_epoch).then_some((named, is_sound))
     }
 }
 

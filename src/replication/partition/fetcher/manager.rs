@@ -1,6 +1,7 @@
 //! The tasks that make the fetchers' calls, one per leader node.
 
 use super::{Core, Options, Sent, Throttle};
+use crate::env::alarm::Alarm;
 use crate::env::clock::Clock;
 use crate::env::{spawn, wakeups};
 use crate::limits::REPLICA_CALL_MS_MAX;
@@ -10,13 +11,14 @@ use crate::replica::FlushReport;
 use crate::rpc::replica::{FetchResponse, RangeRequest, Report, ReportResponse};
 use crate::rpc::{self, Pool};
 use crate::types::{BrokerEpoch, LeaderEpoch, NodeId, PartitionIndex, TopicId};
-use futures::StreamExt as _;
 use futures::future::BoxFuture;
-use futures::stream::FuturesUnordered;
 use std::collections::BTreeMap;
+use std::future::poll_fn;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::task::{Context, Poll};
 use std::time::Duration;
 use tokio::sync::Notify;
+use tokio::time::Instant;
 
 /// What a manager is made with.
 #[derive(Debug, Clone)]
@@ -238,7 +240,18 @@ enum Done {
     Report(Report, Result<ReportResponse, rpc::Error>),
 }
 
-type Calls = FuturesUnordered<BoxFuture<'static, Done>>;
+/// In the order of their requests, which is also how they are sent and their responses are taken.
+type Calls = Vec<BoxFuture<'static, Done>>;
+
+fn poll_first(calls: &mut Calls, cx: &mut Context<'_>) -> Poll<Done> {
+    for (place, call) in calls.iter_mut().enumerate() {
+        if let Poll::Ready(done) = call.as_mut().poll(cx) {
+            drop(calls.remove(place));
+            return Poll::Ready(done);
+        }
+    }
+    Poll::Pending
+}
 
 impl std::task::Wake for Worker {
     fn wake(self: Arc<Self>) {
@@ -248,7 +261,7 @@ impl std::task::Wake for Worker {
 
 impl Worker {
     async fn run(self: Arc<Self>) {
-        let mut calls = Calls::new();
+        let (mut calls, mut alarm, mut flushed) = (Calls::new(), Alarm::default(), BTreeMap::new());
         // One report at a time: what is flushed meanwhile goes with the next.
         let mut reporting = false;
         loop {
@@ -257,7 +270,8 @@ impl Worker {
                 if state.stopped {
                     return;
                 }
-                for ((topic_id, partition), report) in std::mem::take(&mut *lock(&self.flushed)) {
+                std::mem::swap(&mut flushed, &mut *lock(&self.flushed));
+                while let Some(((topic_id, partition), report)) = flushed.pop_first() {
                     state.core.flushed(topic_id, partition, report);
                 }
                 let now_ms = self.clock.monotonic_ms();
@@ -272,16 +286,19 @@ impl Worker {
             };
             let timer = async {
                 match wait_ms {
-                    Some(ms) => tokio::time::sleep(Duration::from_millis(ms.unsigned_abs())).await,
+                    Some(ms) => {
+                        alarm.until(Instant::now() + Duration::from_millis(ms.unsigned_abs())).await
+                    }
                     None => std::future::pending().await,
                 }
             };
             tokio::select! {
-                () = self.wake.notified() => {}
-                Some(done) = calls.next() => {
+                biased;
+                done = poll_fn(|cx| poll_first(&mut calls, cx)) => {
                     reporting &= !matches!(done, Done::Report(..));
                     self.take(done);
                 }
+                () = self.wake.notified() => {}
                 () = timer => {}
             }
         }

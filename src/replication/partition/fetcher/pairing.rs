@@ -1,45 +1,98 @@
-//! Delays the fetch after a small response until its records are flushed. The fetch then carries the
-//! flushed offsets, which saves the report call and its response.
+//! Delays the fetch after a small response until its records, a commit group, are flushed. The fetch then
+//! carries the flushed offsets, which saves the report call and its response.
 
 use super::core::Key;
-use crate::limits::{REPLICA_PAIRING_BYTES_MAX, REPLICA_PAIRING_MS_MAX};
+use crate::limits::{
+    REPLICA_GROUP_MS_MAX, REPLICA_PAIRING_BYTES_MAX, REPLICA_PAIRING_MS_MAX,
+    REPLICA_PIPELINE_DEPTH, REPLICA_SMALL_GROUPS_MAX,
+};
 use crate::types::Offset;
-use std::collections::BTreeMap;
+use rustc_hash::FxHashMap;
+
+/// The offset that each partition has yet to flush.
+pub(super) type Awaited = FxHashMap<Key, Offset>;
+
+#[derive(Debug)]
+struct Group {
+    awaited: Awaited,
+    since_ms: i64,
+    wait_ms: i64,
+}
 
 #[derive(Debug, Default)]
 pub(super) struct Pairing {
-    /// The offset that each partition has yet to flush.
-    awaited: BTreeMap<Key, Offset>,
-    until_ms: i64,
+    /// One for each fetch that is held back.
+    groups: Vec<Group>,
+    /// Record bytes of the last response.
+    bytes: usize,
+    /// Whether a group has ended since the last request.
+    has_ended: bool,
 }
 
 impl Pairing {
-    /// Takes a response with this many record bytes. A large one is bulk traffic, where the next
-    /// transfer should overlap the flush.
-    pub(super) fn begin(&mut self, now_ms: i64, bytes: usize, awaited: BTreeMap<Key, Offset>) {
-        if bytes > REPLICA_PAIRING_BYTES_MAX {
-            self.awaited.clear();
-        } else if self.until_ms(now_ms).is_none() {
-            (self.awaited, self.until_ms) = (awaited, now_ms + REPLICA_PAIRING_MS_MAX);
+    /// A larger response is bulk traffic, where the next transfer should overlap the flush.
+    pub(super) fn delays(bytes: usize) -> bool {
+        bytes <= REPLICA_PAIRING_BYTES_MAX
+    }
+
+    /// Takes a response with this many record bytes.
+    pub(super) fn begin(
+        &mut self,
+        now_ms: i64,
+        bytes: usize,
+        awaited: Awaited,
+        is_pipelined: bool,
+    ) {
+        self.bytes = bytes;
+        if !Self::delays(bytes) {
+            self.groups.clear();
+        } else if !awaited.is_empty() {
+            let wait_ms = if is_pipelined { REPLICA_GROUP_MS_MAX } else { REPLICA_PAIRING_MS_MAX };
+            self.groups.push(Group { awaited, since_ms: now_ms, wait_ms });
         }
     }
 
     pub(super) fn flushed(&mut self, key: Key, flushed: Offset) {
-        if self.awaited.get(&key).is_some_and(|end| *end <= flushed) {
-            self.awaited.remove(&key);
+        for group in &mut self.groups {
+            if group.awaited.get(&key).is_some_and(|end| *end <= flushed) {
+                group.awaited.remove(&key);
+            }
         }
     }
 
-    /// When the delay ends at the latest, if calls are delayed at `now_ms`.
-    pub(super) fn until_ms(&mut self, now_ms: i64) -> Option<i64> {
-        if now_ms >= self.until_ms {
-            self.awaited.clear();
-        }
-        self.pending()
+    /// Something has to be told, which must not wait for a slow flush.
+    pub(super) fn hurry(&mut self) {
+        self.groups.iter_mut().for_each(|it| it.wait_ms = REPLICA_PAIRING_MS_MAX);
     }
 
-    /// As [`Self::until_ms`] at the time of its last call.
+    /// Ends the groups that are flushed or overdue.
+    pub(super) fn advance(&mut self, now_ms: i64) {
+        let before = self.groups.len();
+        self.groups.retain(|it| !it.awaited.is_empty() && now_ms < it.since_ms + it.wait_ms);
+        self.has_ended |= self.groups.len() < before;
+    }
+
+    /// Whether a pipelined session has a use for one more fetch. An idle one needs only one.
+    pub(super) fn has_room(&self, open: usize) -> bool {
+        let width = match self.bytes {
+            0 if self.groups.is_empty() => 1,
+            bytes if Self::delays(bytes) => REPLICA_SMALL_GROUPS_MAX,
+            _ => REPLICA_PIPELINE_DEPTH,
+        };
+        open + self.groups.len() < width
+    }
+
+    /// Whether news should wait for the end of a group.
+    pub(super) fn holds_news(&self) -> bool {
+        !self.groups.is_empty() && !self.has_ended
+    }
+
+    pub(super) fn sent(&mut self) {
+        self.has_ended = false;
+    }
+
+    /// When the next group ends at the latest.
     pub(super) fn pending(&self) -> Option<i64> {
-        (!self.awaited.is_empty()).then_some(self.until_ms)
+        self.groups.iter().map(|it| it.since_ms + it.wait_ms).min()
     }
 }

@@ -4,8 +4,8 @@
 //! [`ReplicaServer::fetch`] waits for news in between.
 //!
 //! Invariants:
-//! - A partition that was answered is not answered again before the follower has named it anew, so
-//!   nothing is sent twice, however many requests are under way.
+//! - A partition that was answered is not answered again before the follower has named it anew, or, in a
+//!   pipelined session, only with the records that follow. So nothing is sent twice.
 //! - A request that is not the next of its session ends that session: the follower then names
 //!   every partition (KIP-227), and none is silently left out.
 //! - Sessions, their partitions, and the bytes of one answer are bounded.
@@ -30,7 +30,7 @@ use crate::rpc::replica::{
 };
 use crate::types::{NodeId, PartitionIndex, TopicId};
 use bytes::Bytes;
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, OptionFuture};
 use session::{Part, Session};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -91,7 +91,7 @@ impl Fetching {
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     // What a panic leaves of a session is still a set of partitions; the follower's next request
     // that does not fit it ends it.
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+    spawn::lock_in_place(mutex).unwrap_or_else(PoisonError::into_inner)
 }
 
 impl ReplicaServer {
@@ -114,7 +114,7 @@ impl ReplicaServer {
         let session = self.session_of(&request, now_ms)?;
         let mut held = lock(&session);
         held.used_ms = now_ms;
-        held.turn = request.session_epoch;
+
         held.next_epoch = request.session_epoch.checked_add(1).unwrap_or(1);
         for key in request.forgotten {
             held.forget(key);
@@ -126,6 +126,7 @@ impl ReplicaServer {
         for asked in request.partitions {
             held.name(asked, &self.table, now_ms);
         }
+        held.enqueue(request.session_epoch);
         let ready = Arc::clone(&held.ready);
         drop(held);
         // Whoever waits in this session has to make room.
@@ -155,7 +156,7 @@ impl ReplicaServer {
             }
             sessions.make_room(now_ms);
             sessions.last_id = sessions.last_id.checked_add(1).unwrap_or(1);
-            let id = sessions.last_id;
+            let id = super::pipeline::session_id(sessions.last_id, request.session_epoch);
             let session = Session::new(id, request.replica, request.broker_epoch);
             let session = Arc::new(Mutex::new(session));
             sessions.by_replica.insert(request.replica, Arc::clone(&session));
@@ -195,31 +196,35 @@ impl ReplicaServer {
             return Some(Err(ReplicaError::SessionNotFound));
         }
         let (session_id, session_epoch) = (session.id, fetching.turn);
-        if session.turn != fetching.turn {
-            // A later request waits: it gets the news.
-            return Some(Ok(Gathered { session_id, session_epoch, parts: Vec::new() }));
+        let (place, late) = (session.place_of(fetching.turn), now_ms >= fetching.deadline_ms);
+        let parts = match place {
+            // The follower's flushed offsets may commit many partitions.
+            Some(0) => wakeups::together(|| session.gather(now_ms, fetching.bytes_max, late)),
+            _ => Vec::new(),
+        };
+        if place.is_some() && !late && parts.is_empty() {
+            return None;
         }
-        let late = now_ms >= fetching.deadline_ms;
-        // The follower's flushed offsets may commit many partitions.
-        let parts = wakeups::together(|| session.gather(now_ms, fetching.bytes_max, late));
-        (late || !parts.is_empty()).then_some(Ok(Gathered { session_id, session_epoch, parts }))
+        session.dequeue(fetching.turn);
+        Some(Ok(Gathered { session_id, session_epoch, parts }))
     }
 
     /// Answers a request, once there is news.
     pub async fn fetch(&self, caller: NodeId, request: FetchRequest) -> FetchResponse {
         if self.is_early(&request) {
-            self.wait_for_turn(&request).await;
+            Box::pin(self.wait_for_turn(&request)).await;
         }
         let fetching = match self.begin(caller, request) {
             Ok(fetching) => fetching,
             Err(error) => return FetchResponse::refused(error),
         };
+        let (mut timer, mut wakes_at_ms) = (std::pin::pin!(None), None);
         loop {
             let news = fetching.ready.notify.notified();
             tokio::pin!(news);
             news.as_mut().enable();
             match self.gather(&fetching) {
-                Some(Ok(gathered)) if gathered.is_cold() => {
+                Some(Ok(gathered)) if gathered.parts.iter().any(Part::is_cold) => {
                     let read = spawn::blocking("cold replica read", || gathered.finish()).await;
                     return read.unwrap_or_else(|| FetchResponse::refused(ReplicaError::Busy));
                 }
@@ -227,11 +232,17 @@ impl ReplicaServer {
                 Some(Err(error)) => return FetchResponse::refused(error),
                 None => {}
             }
-            let wait_ms = fetching.wakes_at_ms().saturating_sub(self.clock.monotonic_ms()).max(1);
-            let wait = Duration::from_millis(wait_ms.unsigned_abs());
+            let is_first = lock(&fetching.session).place_of(fetching.turn) == Some(0);
+            let at_ms = if is_first { fetching.wakes_at_ms() } else { fetching.deadline_ms };
+            if wakes_at_ms.is_none_or(|set_ms| at_ms < set_ms) {
+                let wait_ms = at_ms.saturating_sub(self.clock.monotonic_ms()).max(1);
+                timer.set(Some(tokio::time::sleep(Duration::from_millis(wait_ms.unsigned_abs()))));
+                wakes_at_ms = Some(at_ms);
+            }
             tokio::select! {
+                biased;
                 () = news => {}
-                () = tokio::time::sleep(wait) => {}
+                _ = OptionFuture::from(timer.as_mut().as_pin_mut()) => wakes_at_ms = None,
             }
         }
     }
@@ -341,15 +352,6 @@ impl Sessions {
 }
 
 impl Gathered {
-    fn is_cold(&self) -> bool {
-        self.parts.iter().any(|part| {
-            matches!(
-                part.outcome,
-                Ok(ReplicaAnswer::Records { records: ReplicaRecords::Cold(_), .. })
-            )
-        })
-    }
-
     /// Reads what is on disk, and puts the answer together.
     fn finish(self) -> FetchResponse {
         let mut records = Vec::new();
@@ -357,7 +359,11 @@ impl Gathered {
         for part in self.parts {
             let (topic_id, partition) = part.key;
             let outcome = part.finish().map(|(fetched, chunks)| {
-                records.extend(chunks);
+                if records.is_empty() {
+                    records = chunks;
+                } else {
+                    records.extend(chunks);
+                }
                 fetched
             });
             partitions.push(FetchedPartition { topic_id, partition, outcome });

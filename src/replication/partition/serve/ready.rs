@@ -3,7 +3,8 @@
 use super::Key;
 use crate::env::wakeups;
 use crate::limits::REPLICA_WATERMARK_DELAY_MS;
-use std::collections::{BTreeSet, VecDeque};
+use rustc_hash::FxHashSet;
+use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::Wake;
 use tokio::sync::Notify;
@@ -20,9 +21,9 @@ pub(crate) struct Ready {
 struct Queue {
     /// In order of their turn.
     urgent: VecDeque<Key>,
-    urgent_set: BTreeSet<Key>,
+    urgent_set: FxHashSet<Key>,
     /// Only a watermark moved: worth no answer of its own for a little while.
-    quiet: BTreeSet<Key>,
+    quiet: FxHashSet<Key>,
     quiet_since_ms: Option<i64>,
 }
 
@@ -76,25 +77,36 @@ impl Ready {
 
     /// Takes what has news at `now_ms`, in the order of its turn. Moved watermarks come along with
     /// other news, and alone once they have waited long enough, or if they must not wait.
-    pub(super) fn take(&self, now_ms: i64, quiet_too: bool) -> Vec<Key> {
+    pub(super) fn take(&self, now_ms: i64, quiet_too: bool, keys: &mut Vec<Key>) {
         let mut queue = self.queue();
         let due = queue
             .quiet_since_ms
             .is_some_and(|since| now_ms.saturating_sub(since) >= REPLICA_WATERMARK_DELAY_MS);
-        let mut keys: Vec<Key> = queue.urgent.drain(..).collect();
-        // Unlike `clear`, this keeps the root node for the next record.
-        while queue.urgent_set.pop_last().is_some() {}
+        keys.extend(queue.urgent.drain(..));
         if !keys.is_empty() || due || quiet_too {
-            keys.extend(std::iter::from_fn(|| queue.quiet.pop_first()));
+            keys.extend(queue.quiet.iter());
             queue.quiet_since_ms = None;
+            clear(&mut queue.quiet);
+            clear(&mut queue.urgent_set);
         }
-        keys
+    }
+
+    pub(super) fn has_news(&self) -> bool {
+        let queue = self.queue();
+        !queue.urgent.is_empty() || queue.quiet_since_ms.is_some()
     }
 
     /// When waiting watermarks are due.
     pub(super) fn due_at_ms(&self) -> Option<i64> {
         Some(self.queue().quiet_since_ms?.saturating_add(REPLICA_WATERMARK_DELAY_MS))
     }
+}
+
+/// Clearing takes time by capacity, which a session's first request raises to all of its partitions.
+fn clear(set: &mut FxHashSet<Key>) {
+    const KEPT: usize = 512;
+    set.clear();
+    set.shrink_to(KEPT);
 }
 
 #[cfg(test)]
@@ -106,19 +118,25 @@ mod tests {
         (TopicId([1; 16]), PartitionIndex(partition))
     }
 
+    fn take(ready: &Ready, now_ms: i64, quiet_too: bool) -> Vec<Key> {
+        let mut keys = Vec::new();
+        ready.take(now_ms, quiet_too, &mut keys);
+        keys
+    }
+
     #[test]
     fn a_moved_watermark_waits_for_company_or_a_little_while() {
         let ready = Arc::new(Ready::default());
         ready.push(key(1), false, 100);
-        assert_eq!(ready.take(100, false), []);
+        assert_eq!(take(&ready, 100, false), []);
         assert_eq!(ready.due_at_ms(), Some(100 + REPLICA_WATERMARK_DELAY_MS));
         ready.push(key(2), true, 101);
-        assert_eq!(ready.take(101, false), [key(2), key(1)]);
+        assert_eq!(take(&ready, 101, false), [key(2), key(1)]);
         assert_eq!(ready.due_at_ms(), None);
         ready.push(key(1), false, 200);
-        assert_eq!(ready.take(200 + REPLICA_WATERMARK_DELAY_MS, false), [key(1)]);
+        assert_eq!(take(&ready, 200 + REPLICA_WATERMARK_DELAY_MS, false), [key(1)]);
         ready.push(key(1), false, 300);
-        assert_eq!(ready.take(300, true), [key(1)], "at the deadline");
+        assert_eq!(take(&ready, 300, true), [key(1)], "at the deadline");
     }
 
     #[test]
@@ -129,9 +147,9 @@ mod tests {
             ready.push(key(2), true, 0);
             ready.push(key(1), false, 0);
         }
-        assert_eq!(ready.take(0, true), [key(1), key(2)]);
+        assert_eq!(take(&ready, 0, true), [key(1), key(2)]);
         ready.push(key(3), true, 0);
         ready.put_back(vec![key(1), key(2)]);
-        assert_eq!(ready.take(0, false), [key(1), key(2), key(3)]);
+        assert_eq!(take(&ready, 0, false), [key(1), key(2), key(3)]);
     }
 }

@@ -1,13 +1,19 @@
 //! The fetch session of one follower: what it asked for, and what it was told.
 
 use super::{Key, Ready};
-use crate::limits::{REPLICA_CATCH_UP_BYTES_MAX, REPLICA_PARTITION_BYTES_MAX};
+use crate::limits::{
+    REPLICA_CATCH_UP_BYTES_MAX, REPLICA_PARTITION_BYTES_MAX, REPLICA_PIPELINE_DEPTH,
+};
+use crate::partition::pipeline::is_pipelined;
 use crate::partition::waiters::SessionGuard;
-use crate::partition::{Partition, ReplicaAnswer, ReplicaFetch, ReplicaRecords, Table};
+use crate::partition::{
+    Partition, ReplicaAnswer, ReplicaFetch, ReplicaRecords, Table, next_offset,
+};
 use crate::replica::FetchClaim;
 use crate::rpc::replica::{FetchPartition, ReplicaError};
 use crate::types::{BrokerEpoch, NodeId, Offset};
-use std::collections::BTreeMap;
+use rustc_hash::FxHashMap;
+use std::collections::VecDeque;
 use std::sync::Arc;
 
 /// One partition of a session.
@@ -16,12 +22,26 @@ struct Held {
     asked: FetchPartition,
     partition: Arc<Partition>,
     /// High watermark and log start that the follower was told.
-    told: Option<(Offset, Offset)>,
+    told: (Offset, Offset),
     /// Whether what it asked has been looked at.
     counted: bool,
     /// Whether it was answered: it has to be named anew before there is more.
     answered: bool,
+    /// Where the next records begin, once the follower has acknowledged it. From then on, the follower
+    /// takes only records that continue its log, so they can be sent ahead.
+    cursor: Option<Offset>,
     _guard: SessionGuard,
+}
+
+impl Held {
+    fn acknowledge(&mut self, asked: FetchPartition) {
+        let cursor = self.cursor.unwrap_or(self.asked.end);
+        self.answered &= asked.end <= cursor;
+        self.cursor = Some(cursor.max(asked.end));
+        // A newer high watermark may be on its way.
+        self.told = (self.told.0.max(asked.high_watermark), asked.log_start);
+        (self.asked, self.counted) = (asked, false);
+    }
 }
 
 /// What a partition has for the follower; cold records are still to be read.
@@ -34,6 +54,12 @@ pub(super) struct Part {
     pub(super) seed: Option<bytes::Bytes>,
 }
 
+impl Part {
+    pub(super) fn is_cold(&self) -> bool {
+        matches!(self.outcome, Ok(ReplicaAnswer::Records { records: ReplicaRecords::Cold(_), .. }))
+    }
+}
+
 /// One follower's session.
 #[derive(Debug)]
 pub(super) struct Session {
@@ -42,12 +68,14 @@ pub(super) struct Session {
     pub(super) broker_epoch: BrokerEpoch,
     /// The number that the next request must have.
     pub(super) next_epoch: i32,
-    /// The newest request: an older one that still waits is to be answered.
-    pub(super) turn: i32,
+    /// The epochs of the requests that wait. The first gets the news; one that is not here has to end.
+    waiting: VecDeque<i32>,
     pub(super) closed: bool,
     pub(super) used_ms: i64,
     pub(super) ready: Arc<Ready>,
-    partitions: BTreeMap<Key, Held>,
+    partitions: FxHashMap<Key, Held>,
+    /// Empty between rounds, which reuse its memory.
+    keys: Vec<Key>,
     /// What was named and is not here.
     missing: Vec<Part>,
 }
@@ -59,11 +87,12 @@ impl Session {
             replica,
             broker_epoch,
             next_epoch: 0,
-            turn: 0,
+            waiting: VecDeque::new(),
+            keys: Vec::new(),
             closed: false,
             used_ms: 0,
             ready: Arc::default(),
-            partitions: BTreeMap::new(),
+            partitions: FxHashMap::default(),
             missing: Vec::new(),
         }
     }
@@ -76,16 +105,45 @@ impl Session {
         self.partitions.remove(&key);
     }
 
+    /// Queues a request, after its partitions were named.
+    pub(super) fn enqueue(&mut self, epoch: i32) {
+        let depth = if is_pipelined(self.id) { REPLICA_PIPELINE_DEPTH } else { 1 };
+        if self.waiting.len() >= depth {
+            self.waiting.pop_front();
+        }
+        self.waiting.push_back(epoch);
+    }
+
+    pub(super) fn place_of(&self, epoch: i32) -> Option<usize> {
+        self.waiting.iter().position(|it| *it == epoch)
+    }
+
+    /// The next request takes over any news that is left.
+    pub(super) fn dequeue(&mut self, epoch: i32) {
+        self.waiting.retain(|it| *it != epoch);
+        if !self.waiting.is_empty() && self.ready.has_news() {
+            self.ready.notify.notify_waiters();
+        }
+    }
+
     /// Takes what the follower says of one partition.
     pub(super) fn name(&mut self, asked: FetchPartition, table: &Table, now_ms: i64) {
         let key = (asked.topic_id, asked.partition);
+        if is_pipelined(self.id)
+            && let Some(held) = self.partitions.get_mut(&key)
+        {
+            held.acknowledge(asked);
+            return self.ready.push(key, true, now_ms);
+        }
+        // The follower would ignore what an older request brings for this position.
+        self.waiting.clear();
         let Some(partition) = table.by_id(key.0, key.1) else {
             self.partitions.remove(&key);
             let outcome = Err(ReplicaError::UnknownPartition);
             self.missing.push(Part { key, partition: None, outcome, seed: None });
             return;
         };
-        let told = Some((asked.high_watermark, asked.log_start));
+        let told = (asked.high_watermark, asked.log_start);
         match self.partitions.get_mut(&key) {
             Some(held) if Arc::ptr_eq(&held.partition, &partition) => {
                 held.asked = asked;
@@ -95,8 +153,10 @@ impl Session {
             _ => {
                 let guard = partition.join_session(Arc::clone(&self.ready));
                 let (counted, answered) = (false, false);
-                self.partitions
-                    .insert(key, Held { asked, partition, told, counted, answered, _guard: guard });
+                self.partitions.insert(
+                    key,
+                    Held { asked, partition, told, counted, answered, cursor: None, _guard: guard },
+                );
             }
         }
         self.ready.push(key, true, now_ms);
@@ -106,33 +166,51 @@ impl Session {
     /// producers may wait for it, then from those in which it is behind.
     pub(super) fn gather(&mut self, now_ms: i64, bytes_max: usize, quiet_too: bool) -> Vec<Part> {
         let mut parts = std::mem::take(&mut self.missing);
-        let keys = self.ready.take(now_ms, quiet_too || !parts.is_empty());
-        let replica = self.replica;
-        let counts = |key: &Key| {
-            self.partitions.get(key).is_some_and(|held| held.partition.counts_replica(replica))
-        };
-        let (live, behind): (Vec<Key>, Vec<Key>) = keys.into_iter().partition(counts);
+        let (mut keys, mut behind, mut left) =
+            (std::mem::take(&mut self.keys), Vec::new(), Vec::new());
+        self.ready.take(now_ms, quiet_too || !parts.is_empty(), &mut keys);
+        keys.retain(|key| {
+            let Some(held) = self.partitions.get(key) else { return false };
+            // A follower stops acknowledging once it is behind.
+            let is_live = held.cursor.is_some() || held.partition.counts_replica(self.replica);
+            behind.extend((!is_live).then_some((*key, true)));
+            is_live
+        });
         let mut room = Room::new(bytes_max);
-        let mut left = Vec::new();
-        for (key, is_behind) in live
-            .into_iter()
-            .map(|key| (key, false))
-            .chain(behind.into_iter().map(|key| (key, true)))
-        {
-            match self.look(key, is_behind, &mut room) {
+        for (key, is_behind) in keys.drain(..).map(|key| (key, false)).chain(behind) {
+            match self.look(key, is_behind, &mut room, now_ms) {
                 Look::Nothing => {}
                 Look::Later => left.push(key),
                 Look::Part(part) => parts.push(part),
             }
         }
+        self.keys = keys;
+        // Later responses would overtake one that waits for the disk.
+        if is_pipelined(self.id) && !parts.iter().any(Part::is_cold) {
+            left.extend(parts.iter().filter_map(|part| self.move_cursor(part)));
+        }
         self.ready.put_back(left);
         parts
     }
 
-    fn look(&mut self, key: Key, is_behind: bool, room: &mut Room) -> Look {
+    /// Lets a partition continue after `part`. Returns its key if it has more records already.
+    fn move_cursor(&mut self, part: &Part) -> Option<Key> {
+        let Ok(ReplicaAnswer::Records { records: ReplicaRecords::Ready(chunks), log_end, .. }) =
+            &part.outcome
+        else {
+            return None;
+        };
+        let end = next_offset(chunks.last()?)?;
+        let held = self.partitions.get_mut(&part.key).filter(|it| it.cursor.is_some())?;
+        (held.cursor, held.answered) = (Some(end), false);
+        (end < *log_end).then_some(part.key)
+    }
+
+    fn look(&mut self, key: Key, is_behind: bool, room: &mut Room, now_ms: i64) -> Look {
         let (replica, broker_epoch) = (self.replica, self.broker_epoch);
         let Some(held) = self.partitions.get_mut(&key) else { return Look::Nothing };
-        if held.answered {
+        let is_acknowledged = held.cursor.is_some() && !held.counted;
+        if held.answered && !is_acknowledged {
             return Look::Nothing;
         }
         let room_here = room.left(is_behind).min(REPLICA_PARTITION_BYTES_MAX);
@@ -151,7 +229,8 @@ impl Session {
             at_least_one: room.takes_any(is_behind),
             fresh: !held.counted,
         };
-        let outcome = held.partition.fetch_as_replica(&fetch);
+        let from = (!held.answered).then(|| held.cursor.unwrap_or(asked.end));
+        let outcome = held.partition.fetch_from(&fetch, from, now_ms);
         if outcome.is_ok() {
             held.counted = true;
         }
@@ -171,20 +250,21 @@ impl Session {
         if let Ok(ReplicaAnswer::Records { high_watermark, log_start, log_end, records, .. }) =
             &outcome
         {
-            let bytes = records.bytes_max(room_here);
-            if bytes == 0 {
-                if fetch.claim.end < *log_end {
-                    return Look::Later;
-                }
-                let told = Some((*high_watermark, *log_start));
-                if held.told == told {
-                    return Look::Nothing;
-                }
-                held.told = told;
-            } else {
+            let Some(from) = from else { return Look::Nothing };
+            let (bytes, told) = (records.bytes_max(room_here), (*high_watermark, *log_start));
+            if bytes > 0 {
                 room.take(bytes, is_behind);
                 held.answered = true;
+            } else if from < *log_end {
+                return Look::Later;
+            } else if held.told == told {
+                return Look::Nothing;
+            } else if is_acknowledged {
+                // The high watermark that this follower has moved can travel with the next records.
+                self.ready.push(key, false, now_ms);
+                return Look::Nothing;
             }
+            held.told = told;
         } else {
             held.answered = true;
         }

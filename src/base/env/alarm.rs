@@ -1,0 +1,50 @@
+//! One timer for deadlines that keep moving ahead.
+
+use std::pin::Pin;
+use std::task::Context;
+use tokio::time::{Instant, Sleep, sleep_until};
+
+/// Touches the runtime's timer only for an earlier deadline, so it may wake its task too soon.
+#[derive(Debug, Default)]
+pub struct Alarm(Option<Pin<Box<Sleep>>>);
+
+impl Alarm {
+    /// Whether `deadline` has passed. If not, the task is woken by then.
+    pub fn has_passed(&mut self, deadline: Instant, cx: &mut Context<'_>) -> bool {
+        let sleep = self.0.get_or_insert_with(|| Box::pin(sleep_until(deadline)));
+        if deadline < sleep.deadline() {
+            sleep.as_mut().reset(deadline);
+        }
+        while sleep.as_mut().poll(cx).is_ready() {
+            if sleep.deadline() == deadline {
+                return true;
+            }
+            sleep.as_mut().reset(deadline);
+        }
+        false
+    }
+
+    pub async fn until(&mut self, deadline: Instant) {
+        use std::task::Poll::{Pending, Ready};
+        std::future::poll_fn(|cx| if self.has_passed(deadline, cx) { Ready(()) } else { Pending })
+            .await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use futures::FutureExt as _;
+    use std::time::Duration;
+
+    #[tokio::test(start_paused = true)]
+    async fn only_the_last_deadline_counts() {
+        let mut alarm = Alarm::default();
+        for seconds in [[1, 5], [5, 1]] {
+            let [first, last] = seconds.map(|it| Instant::now() + Duration::from_secs(it));
+            assert_eq!(alarm.until(first).now_or_never(), None);
+            alarm.until(last).await;
+            assert_eq!(Instant::now(), last);
+        }
+    }
+}

@@ -1,0 +1,171 @@
+//! The calling side: a caller writes its own request, and the connection's task reads the responses.
+
+use crate::env::alarm::Alarm;
+use crate::limits::RPC_BULK_CALLS_PER_CONNECTION_MAX as CALLS_MAX;
+use crate::rpc::live::OURS;
+use crate::rpc::service::{WireRequest, WireResponse};
+use crate::rpc::tls::Socket;
+use crate::rpc::transport::{End, Transport};
+use futures::{SinkExt as _, StreamExt as _};
+use std::fmt;
+use std::future::poll_fn;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::task::{Context, Poll, Waker};
+use tarpc::client::RpcError;
+use tarpc::{ClientMessage, Request, Response, context};
+use tokio::sync::{Semaphore, oneshot};
+use tokio::time::{Instant, timeout_at};
+
+type Wire<Req, Resp> = Transport<Socket, Response<Resp>, ClientMessage<Req>>;
+
+struct Call<Resp> {
+    id: u64,
+    deadline: Instant,
+    caller: oneshot::Sender<Result<Resp, RpcError>>,
+}
+
+/// Owned by the connection's task, so that its end closes the socket and fails the calls.
+struct State<Req, Resp> {
+    transport: Wire<Req, Resp>,
+    /// The socket and the timer wake only this task, whoever has used them.
+    task: Waker,
+    calls: Vec<Call<Resp>>,
+    next_id: u64,
+    alarm: Alarm,
+    end: End,
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// Dropping it ends the connection.
+pub(in crate::rpc) struct Client<Req, Resp> {
+    state: Weak<Mutex<State<Req, Resp>>>,
+    places: Semaphore,
+    end: End,
+}
+
+impl<Req, Resp> fmt::Debug for Client<Req, Resp> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Client")
+    }
+}
+
+impl<Req, Resp> Drop for Client<Req, Resp> {
+    fn drop(&mut self) {
+        self.end.set(OURS.to_owned());
+    }
+}
+
+impl<Req: WireRequest, Resp: WireResponse> Client<Req, Resp> {
+    /// The future has to run for as long as the connection.
+    pub(in crate::rpc) fn new(
+        transport: Wire<Req, Resp>,
+        end: End,
+    ) -> (Self, impl Future<Output = ()> + Send) {
+        let (task, (calls, next_id, alarm)) = (Waker::noop().clone(), Default::default());
+        let state = Arc::new(Mutex::new(State {
+            transport,
+            task,
+            calls,
+            next_id,
+            alarm,
+            end: end.clone(),
+        }));
+        let client = Self { state: Arc::downgrade(&state), places: Semaphore::new(CALLS_MAX), end };
+        (client, poll_fn(move |cx| lock(&state).poll(cx)))
+    }
+
+    pub(in crate::rpc) async fn call(
+        &self,
+        context: context::Context,
+        message: Req,
+    ) -> Result<Resp, RpcError> {
+        let _place = match self.places.try_acquire() {
+            Ok(place) => Ok(place),
+            Err(_) => timeout_at(context.deadline.into(), self.places.acquire())
+                .await
+                .map_err(|_| RpcError::DeadlineExceeded)?,
+        };
+        let (caller, response) = oneshot::channel();
+        let id =
+            self.with(|state| state.begin(context, message, caller)).ok_or(RpcError::Shutdown)?;
+        let cancellation = Cancellation(self, id);
+        let response = response.await;
+        std::mem::forget(cancellation);
+        response.unwrap_or(Err(RpcError::Shutdown))
+    }
+
+    fn with<T>(&self, work: impl FnOnce(&mut State<Req, Resp>) -> T) -> Option<T> {
+        self.state.upgrade().map(|state| work(&mut lock(&state)))
+    }
+}
+
+/// Cancels a call whose future is dropped.
+struct Cancellation<'a, Req: WireRequest, Resp: WireResponse>(&'a Client<Req, Resp>, u64);
+
+impl<Req: WireRequest, Resp: WireResponse> Drop for Cancellation<'_, Req, Resp> {
+    fn drop(&mut self) {
+        self.0.with(|state| state.give_up(self.1));
+    }
+}
+
+impl<Req: WireRequest, Resp: WireResponse> State<Req, Resp> {
+    fn begin(
+        &mut self,
+        context: context::Context,
+        message: Req,
+        caller: oneshot::Sender<Result<Resp, RpcError>>,
+    ) -> u64 {
+        let id = self.next_id;
+        self.next_id += 1;
+        self.calls.push(Call { id, deadline: context.deadline.into(), caller });
+        let Ok(()) = self.transport.start_send_unpin(ClientMessage::Request(Request {
+            context,
+            id,
+            message,
+        }));
+        self.advance(&mut Context::from_waker(&self.task.clone()));
+        id
+    }
+
+    fn finish(&mut self, id: u64, outcome: Result<Resp, RpcError>) {
+        if let Some(place) = self.calls.iter().position(|it| it.id == id) {
+            let _ = self.calls.swap_remove(place).caller.send(outcome);
+        }
+    }
+
+    fn give_up(&mut self, request_id: u64) {
+        // Its request stays queued without a place, so the queue could grow without bound.
+        if self.transport.is_full() {
+            self.end.set("the peer reads requests too slowly".to_owned());
+        }
+        self.finish(request_id, Err(RpcError::DeadlineExceeded));
+        let Ok(()) = self.transport.start_send_unpin(ClientMessage::Cancel {
+            trace_context: Default::default(),
+            request_id,
+        });
+        self.task.wake_by_ref();
+    }
+
+    /// Writes what is queued, and ends the overdue calls.
+    fn advance(&mut self, cx: &mut Context<'_>) {
+        let _ = self.transport.poll_flush_unpin(cx);
+        while let Some((deadline, id)) = self.calls.iter().map(|it| (it.deadline, it.id)).min()
+            && self.alarm.has_passed(deadline, cx)
+        {
+            self.give_up(id);
+        }
+    }
+
+    fn poll(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        self.task.clone_from(cx.waker());
+        while let Poll::Ready(next) = self.transport.poll_next_unpin(cx) {
+            let Some(Ok(response)) = next else { return Poll::Ready(()) };
+            self.finish(response.request_id, response.message.map_err(RpcError::Server));
+        }
+        self.advance(cx);
+        Poll::Pending
+    }
+}

@@ -1,0 +1,146 @@
+//! The responding side: the connection's task polls its calls.
+
+use crate::env::alarm::Alarm;
+use crate::env::spawn;
+use crate::limits::RPC_BULK_CALLS_PER_CONNECTION_MAX as CALLS_MAX;
+use crate::rpc::frame_bytes_max;
+use crate::rpc::handshake::Class;
+use crate::rpc::service::{ReplicaRequest, ReplicaResponse};
+use crate::rpc::tls::Socket;
+use crate::rpc::transport::{End, Transport};
+use futures::future::BoxFuture;
+use futures::task::AtomicWaker;
+use futures::{SinkExt as _, StreamExt as _};
+use std::io::ErrorKind;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
+use std::task::{Context, Poll, Wake, Waker};
+use tarpc::{ClientMessage, Request, Response, ServerError};
+use tokio::time::Instant;
+
+/// Rounds over the socket and the calls before other tasks get a turn.
+const ROUNDS_MAX: usize = 32;
+
+type Outcome = Result<ReplicaResponse, ServerError>;
+type Service = Box<dyn Fn(Request<ReplicaRequest>) -> BoxFuture<'static, Outcome> + Send>;
+
+struct Call {
+    id: u64,
+    deadline: Instant,
+    future: BoxFuture<'static, Outcome>,
+}
+
+/// The waker of all calls. One that wakes another causes a further round, and no rescheduling.
+#[derive(Default)]
+struct Signal {
+    is_raised: AtomicBool,
+    task: AtomicWaker,
+}
+
+impl Wake for Signal {
+    fn wake(self: Arc<Self>) {
+        self.is_raised.store(true, SeqCst);
+        self.task.wake();
+    }
+}
+
+/// Resolves when the connection ends.
+pub(in crate::rpc) struct Connection {
+    transport: Transport<Socket, ClientMessage<ReplicaRequest>, Response<ReplicaResponse>>,
+    service: Service,
+    /// In order of arrival.
+    calls: Vec<Call>,
+    /// Responses since the write queue last had room. They count as calls.
+    unsent: usize,
+    signal: Arc<Signal>,
+    alarm: Alarm,
+}
+
+impl Connection {
+    pub(in crate::rpc) fn new(socket: Socket, end: End, service: Service) -> Self {
+        let transport = Transport::new(socket, frame_bytes_max(Class::Bulk), end);
+        let (calls, unsent, signal, alarm) = Default::default();
+        Self { transport, service, calls, unsent, signal, alarm }
+    }
+
+    fn take(&mut self, message: ClientMessage<ReplicaRequest>) {
+        match message {
+            ClientMessage::Request(request) if self.calls.iter().any(|it| it.id == request.id) => {}
+            ClientMessage::Request(request) if self.calls.len() >= CALLS_MAX => {
+                let error =
+                    ServerError::new(ErrorKind::WouldBlock, "too many calls at once".to_owned());
+                self.respond(request.id, Err(error));
+            }
+            ClientMessage::Request(request) => {
+                let (id, deadline) = (request.id, request.context.deadline.into());
+                self.calls.push(Call { id, deadline, future: (self.service)(request) });
+                self.poll_call(self.calls.len() - 1);
+            }
+            ClientMessage::Cancel { request_id, .. } => self.calls.retain(|it| it.id != request_id),
+            _ => {}
+        }
+    }
+
+    fn respond(&mut self, request_id: u64, message: Outcome) {
+        let Ok(()) = self.transport.start_send_unpin(Response { request_id, message });
+        self.unsent += 1;
+    }
+
+    /// Returns whether the call is still open.
+    fn poll_call(&mut self, place: usize) -> bool {
+        let Some(Call { id, future, .. }) = self.calls.get_mut(place) else { return false };
+        let (id, waker) = (*id, Waker::from(Arc::clone(&self.signal)));
+        match catch_unwind(AssertUnwindSafe(|| {
+            future.as_mut().poll(&mut Context::from_waker(&waker))
+        })) {
+            Ok(Poll::Pending) => return true,
+            Ok(Poll::Ready(outcome)) => self.respond(id, outcome),
+            // No response: a refusal would say that nothing was done.
+            Err(panic) => spawn::count_panic("rpc call", &*panic),
+        }
+        self.calls.remove(place);
+        false
+    }
+}
+
+impl Future for Connection {
+    type Output = ();
+
+    fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
+        let this = self.get_mut();
+        for _ in 0..ROUNDS_MAX {
+            this.signal.task.take();
+            if this.signal.is_raised.swap(false, SeqCst) {
+                let mut place = 0;
+                while place < this.calls.len() {
+                    place += usize::from(this.poll_call(place));
+                }
+            }
+            let _ = this.transport.poll_flush_unpin(cx);
+            if this.transport.poll_ready_unpin(cx).is_ready() {
+                this.unsent = 0;
+            }
+            // Acknowledgements are read while large responses are still being written.
+            if (this.unsent == 0 || this.calls.len() + this.unsent < CALLS_MAX)
+                && let Poll::Ready(next) = this.transport.poll_next_unpin(cx)
+            {
+                let Some(Ok(message)) = next else { return Poll::Ready(()) };
+                this.take(message);
+                continue;
+            }
+            while let Some(first) = this.calls.iter().map(|it| it.deadline).min()
+                && this.alarm.has_passed(first, cx)
+            {
+                this.calls.retain(|it| it.deadline > first);
+            }
+            this.signal.task.register(cx.waker());
+            if !this.signal.is_raised.load(SeqCst) {
+                return Poll::Pending;
+            }
+        }
+        cx.waker().wake_by_ref();
+        Poll::Pending
+    }
+}

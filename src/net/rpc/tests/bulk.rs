@@ -1,0 +1,38 @@
+//! Calls that their connection polls.
+
+use super::*;
+use crate::rpc::Error;
+
+fn fetch(session_id: i32) -> FetchRequest {
+    FetchRequest { session_id, ..fetch_request(0) }
+}
+
+#[tokio::test]
+async fn a_fetch_that_waits_delays_no_other_and_ends_with_its_deadline_or_its_caller() {
+    let server = node(1, 1).await;
+    let (bulk, never) = (caller(2, 2).bulk(NodeId(1), &server.address), fetch(NEVER_ANSWERED));
+    let Answering { calls, dropped, .. } = &*server.answering;
+    tokio::select! {
+        answer = bulk.fetch(&never, 100 * LONG) => panic!("{answer:?}"),
+        () = async {
+            until("it has arrived", || calls.load(Ordering::SeqCst) == 1).await;
+            assert_eq!(bulk.fetch(&fetch(1), LONG).await.expect("answered").session_id, 2);
+        } => {}
+    }
+    until("it was cancelled", || dropped.load(Ordering::SeqCst) == 1).await;
+
+    let error = bulk.fetch(&never, Duration::from_millis(50)).await.expect_err("no answer");
+    assert!(matches!(error, Error::Unknown { .. }), "{error}");
+    assert_eq!(bulk.fetch(&fetch(1), LONG).await.expect("answered").session_id, 2);
+    let waiting = || calls.load(Ordering::SeqCst) - 2 - dropped.load(Ordering::SeqCst);
+    until("it was ended", || waiting() == 0).await;
+}
+
+#[tokio::test]
+async fn more_fetches_than_a_connection_holds_wait_for_their_turn() {
+    let server = node(1, 1).await;
+    let bulk = caller(2, 2).bulk(NodeId(1), &server.address);
+    let call = async |id| bulk.fetch(&fetch(id), LONG).await.expect("answered").session_id;
+    let answers = futures::future::join_all((100..600).map(call)).await;
+    assert_eq!(answers, Vec::from_iter(101..601));
+}

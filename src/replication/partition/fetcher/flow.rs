@@ -1,0 +1,42 @@
+//! Which responses a follower takes for one partition of a pipelined session.
+//!
+//! A response does not say which position it is about, and compaction allows gaps. So records that were
+//! sent ahead count only if they begin exactly at the log end. Anything else is asked for again.
+
+use crate::protocol::records::BatchHeader;
+use crate::rpc::replica::{Fetched, FetchedPartition};
+use crate::types::Offset;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Flow {
+    /// The next response is about the named position. Always so in other sessions.
+    Asked,
+    /// The replica is in sync and intact, and its log ends here.
+    Streaming(Offset),
+    /// Responses are ignored until the partition is named from its own end.
+    Interrupted,
+}
+
+impl Flow {
+    /// The log end that a response is about, if it may be taken.
+    pub(super) fn admit(
+        self,
+        asked: Offset,
+        answered: &FetchedPartition,
+        records: &[u8],
+    ) -> Option<Offset> {
+        let begins_at = |end| {
+            records.is_empty() || BatchHeader::parse(records).is_ok_and(|it| it.base_offset == end)
+        };
+        match self {
+            Self::Asked => Some(asked),
+            Self::Streaming(end) => (is_plain(answered) && begins_at(end)).then_some(end),
+            Self::Interrupted => None,
+        }
+    }
+}
+
+/// Whether the logs agree, and the leader counts on this replica.
+pub(super) fn is_plain(answered: &FetchedPartition) -> bool {
+    matches!(answered.outcome, Ok(Fetched { diverging: None, spared_above: None, .. }))
+}

@@ -1,0 +1,151 @@
+//! A real fetcher against a real leader, with the test as the network.
+
+use super::*;
+use crate::partition::fetcher::{Core, Options, Throttle};
+use crate::partition::serve::{Fetching, ReplicaServer};
+use crate::rpc::replica::FetchResponse;
+
+const FOLLOWER: NodeId = NodeId(2);
+const EPOCH: LeaderEpoch = LeaderEpoch(3);
+
+struct Pair {
+    leader: Fixture,
+    follower: Fixture,
+    server: Arc<ReplicaServer>,
+    core: Core,
+    waiting: Vec<(u64, Fetching)>,
+    calls: usize,
+}
+
+impl Pair {
+    /// Both have one record, and the session is established.
+    fn new(make: fn(Options) -> Core) -> Self {
+        let (leader, follower, table) = (Fixture::idle(), Fixture::idle(), Arc::new(Table::new()));
+        let assignment = Assignment {
+            leader: ME,
+            leader_epoch: EPOCH,
+            partition_epoch: PartitionEpoch(3),
+            replicas: vec![(ME, Some(BrokerEpoch(1))), (FOLLOWER, Some(BrokerEpoch(2)))],
+            isr: BTreeSet::from([ME, FOLLOWER]),
+            elr: BTreeSet::new(),
+        };
+        leader.partition.assign(ME, assignment.clone());
+        follower.partition.assign(FOLLOWER, assignment);
+        table.insert(Arc::clone(&leader.partition));
+        let server = ReplicaServer::new(table, Arc::new(leader.clock.clone()));
+        let throttle = Arc::new(Mutex::new(Throttle::new(u64::MAX, 0)));
+        let mut core = make(Options::new(FOLLOWER, BrokerEpoch(2), ME, throttle));
+        core.add(Arc::clone(&follower.partition), EPOCH);
+        let mut pair = Self { leader, follower, server, core, waiting: Vec::new(), calls: 0 };
+        pair.send();
+        pair.commit();
+        pair
+    }
+
+    fn send(&mut self) {
+        while let Some(sent) = self.core.next_request(0) {
+            self.waiting.push((sent.id, self.server.begin(FOLLOWER, sent.request).expect("taken")));
+            self.calls += 1;
+        }
+        if let Some(report) = self.core.flush_report() {
+            self.core.on_report(&report, Some(&self.server.report(FOLLOWER, &report)));
+            self.calls += 1;
+        }
+    }
+
+    /// The responses that the leader has now.
+    fn poll(&mut self) -> Vec<(u64, FetchResponse)> {
+        let mut responses = Vec::new();
+        self.waiting.retain(|(id, fetching)| {
+            self.server.poll(fetching).map(|response| responses.push((*id, response))).is_none()
+        });
+        responses
+    }
+
+    fn write(&mut self) -> Vec<(u64, FetchResponse)> {
+        self.leader.append(Acks::All, &["a"]).expect("appended");
+        self.leader.flusher.flush_waiting();
+        self.poll()
+    }
+
+    /// Delivers responses, and flushes the follower, until nothing more happens.
+    fn deliver(&mut self, mut responses: Vec<(u64, FetchResponse)>) {
+        while !responses.is_empty() {
+            responses.into_iter().for_each(|(id, it)| self.core.on_response(0, id, it));
+            self.send();
+            let before = self.follower.partition.fetch_position();
+            self.follower.flusher.flush_waiting();
+            let after = self.follower.partition.fetch_position();
+            if let Some(FetchPosition { end, flushed, .. }) = after.filter(|_| after != before) {
+                let report =
+                    FlushReport { leader: ME, leader_epoch: EPOCH, end, flushed, agreed: true };
+                self.core.flushed(self.leader.partition.topic_id(), PartitionIndex(0), report);
+            }
+            self.send();
+            responses = self.poll();
+        }
+    }
+
+    fn commit(&mut self) {
+        let responses = self.write();
+        self.deliver(responses);
+        self.assert_committed();
+    }
+
+    fn assert_committed(&self) {
+        let (led, copied) = (self.leader.offsets(), self.follower.offsets());
+        assert_eq!((led.high_watermark, copied.log_end), (led.log_end, led.log_end));
+    }
+}
+
+fn record_bytes(responses: &[(u64, FetchResponse)]) -> usize {
+    responses.iter().flat_map(|(_, it)| &it.records).map(Bytes::len).sum()
+}
+
+fn streaming() -> Pair {
+    let mut pair = Pair::new(Core::with_paired_reports);
+    (0..3).for_each(|_| pair.commit());
+    pair
+}
+
+#[test]
+fn a_commit_group_costs_one_call() {
+    let mut pair = streaming();
+    let before = pair.calls;
+    (0..10).for_each(|_| pair.commit());
+    assert_eq!(pair.calls - before, 10);
+}
+
+#[test]
+fn a_second_group_leaves_before_the_first_is_acknowledged() {
+    let mut pair = streaming();
+    let (mut first, second) = (pair.write(), pair.write());
+    let one = batch(None, &["a"]).len();
+    assert_eq!((record_bytes(&first), record_bytes(&second)), (one, one));
+    first.extend(second);
+    pair.deliver(first);
+    pair.assert_committed();
+}
+
+/// It would look like a gap that compaction has left.
+#[test]
+fn records_that_overtake_others_are_fetched_again() {
+    let mut pair = streaming();
+    let end = pair.follower.offsets().log_end;
+    let (first, second) = (pair.write(), pair.write());
+    second.into_iter().for_each(|(id, it)| pair.core.on_response(0, id, it));
+    assert_eq!(pair.follower.offsets().log_end, end);
+    pair.deliver(first);
+    pair.assert_committed();
+    assert_eq!(pair.follower.partition.size_bytes(), pair.leader.partition.size_bytes());
+}
+
+/// That is how the followers of earlier releases fetch.
+#[test]
+fn a_follower_that_offers_no_pipeline_gets_nothing_ahead() {
+    let mut pair = Pair::new(Core::new);
+    let (first, second) = (pair.write(), pair.write());
+    assert_eq!((first.len(), second.len()), (1, 0));
+    pair.deliver(first);
+    pair.assert_committed();
+}
