@@ -9,6 +9,8 @@ pub(super) struct Condition {
     is_ending: bool,
     /// Only truncating and fetching again repairs its damage.
     must_refetch: bool,
+    /// A flush found no file descriptor or space, and has to be repeated.
+    is_flush_postponed: bool,
 }
 
 #[derive(Debug)]
@@ -19,7 +21,12 @@ enum Storage {
 
 impl Condition {
     pub(super) fn new(must_refetch: bool) -> Self {
-        Self { storage: Storage::Working, is_ending: false, must_refetch }
+        Self {
+            storage: Storage::Working,
+            is_ending: false,
+            must_refetch,
+            is_flush_postponed: false,
+        }
     }
 
     pub(super) fn is_usable(&self) -> bool {
@@ -67,6 +74,14 @@ impl Condition {
     pub(super) fn take_report(&mut self) -> Option<String> {
         let Storage::Failed { reason, is_report_due, .. } = &mut self.storage else { return None };
         std::mem::take(is_report_due).then(|| reason.clone())
+    }
+
+    pub(super) fn postpone_flush(&mut self) {
+        self.is_flush_postponed = true;
+    }
+
+    pub(super) fn take_postponed_flush(&mut self) -> bool {
+        std::mem::take(&mut self.is_flush_postponed)
     }
 
     pub(super) fn end(&mut self) {

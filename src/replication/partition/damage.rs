@@ -64,9 +64,8 @@ impl Partition {
     pub fn verify_tail(&self) {
         let mut from = {
             let mut inner = self.lock();
-            let epoch = Some(inner.replica.leader_epoch());
-            let is_verified = std::mem::replace(&mut inner.tail_verified_in, epoch) == epoch;
-            if is_verified || Planted::DamagedTailOutranks.is_active() {
+            let epoch = inner.replica.leader_epoch();
+            if !inner.witness.begin_verifying(epoch) || Planted::DamagedTailOutranks.is_active() {
                 return;
             }
             inner.replica.high_watermark()
@@ -224,11 +223,11 @@ impl Inner {
     /// Where the log ends for the leader: at the damage, if the leader can do without this replica.
     pub(super) fn trusted_end(&self, log: &Log, node: NodeId) -> Offset {
         let end = log.log_end_offset();
-        let needed = self.replica.settings().min_insync_replicas.min(self.replica_count).max(1);
         // If the minimum ISR is all replicas, no wait would ever make one of them dispensable.
         let is_whole =
-            self.isr.len() == self.replica_count && log.shared().supports(Feature::RangeRepair);
-        let spared = !self.isr.contains(&node) || self.isr.len() > needed || is_whole;
+            self.replicas.are_all_in_sync() && log.shared().supports(Feature::RangeRepair);
+        let spared =
+            is_whole || self.replicas.can_spare(node, self.replica.settings().min_insync_replicas);
         self.refetch_from(log).filter(|_| spared).unwrap_or(end)
     }
 
@@ -243,7 +242,7 @@ impl Inner {
     /// above `spared_above`, where the damage begins. The metadata alone would not do: the leader
     /// may know of a fetch at the full end, and be about to ask for this replica's return.
     fn repair(&mut self, node: NodeId, epoch: LeaderEpoch, spared_above: Offset) -> Aftermath {
-        let safe = !self.isr.contains(&node) && !self.elr.contains(&node);
+        let safe = !self.replicas.is_electable(node);
         let follows = self.replica.follower().is_some_and(|follower| follower.epoch() == epoch);
         let from = self.log.as_ref().and_then(Log::damaged_from);
         let asked = self.log.as_ref().and_then(|log| self.refetch_from(log));

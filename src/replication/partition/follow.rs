@@ -252,7 +252,7 @@ impl Inner {
                 Some((to, Reason::Unconfirmed))
             }
             Order::Truncate { to, .. } | Order::Restart { at: to, .. }
-                if to < self.recovered_end =>
+                if self.witness.was_recovered(to) =>
             {
                 Some((to, Reason::Divergent))
             }
@@ -281,11 +281,9 @@ impl Inner {
             Order::Restart { at, unclean } => (at, unclean, true),
             Order::CopyAfresh { at } => (at, false, true),
         };
-        let is_promised = to < self.checkpointed;
-        if is_promised && self.cut_ahead.is_none_or(|told| to < told) {
-            // First the checkpoint file has to promise less: a power cut in the middle of the work would
-            // look like a loss otherwise. The leader will say the same again.
-            self.cut_ahead = Some(to);
+        if self.promise.forbids(to) {
+            // The leader will say the same again.
+            self.promise.announce_truncation(to);
             let aftermath = Aftermath { recovery_point_lowered: true, ..Aftermath::default() };
             return (Ok(Took::Cut), aftermath);
         }
@@ -320,15 +318,15 @@ impl Inner {
 
     /// The log was cut, and this is what is left.
     pub(super) fn was_cut(&mut self, view: LogView) -> Aftermath {
-        self.cut_ahead = None;
-        self.recovered_end = self.recovered_end.min(view.end);
+        self.promise.end_truncation();
+        self.witness.truncate(view.end);
         self.history.was_cut();
         if let Some(log) = self.log.as_ref().filter(|log| log.damaged_from().is_none())
             && self.condition.end_refetch()
         {
             log.forget_fresh_copy();
         }
-        let lowered = self.recovery_point() < self.checkpointed;
+        let lowered = self.promise.exceeds(self.recovery_point());
         let mut aftermath = self.step(Input::Cut(view));
         aftermath.recovery_point_lowered = lowered;
         aftermath.wake = true;
@@ -337,8 +335,7 @@ impl Inner {
 
     /// What a checkpoint may promise now.
     pub(super) fn recovery_point(&self) -> Offset {
-        let point = self.log.as_ref().map_or(self.checkpointed, Log::recovery_point);
-        self.cut_ahead.map_or(point, |to| to.min(point))
+        self.promise.next(self.log.as_ref().map(Log::recovery_point))
     }
 
     fn append_answered(
@@ -354,11 +351,11 @@ impl Inner {
         if let Err(error) = check_epochs(log, leader_epoch, records) {
             return (Err(error), Aftermath::default());
         }
-        self.cut_ahead = None;
+        self.promise.end_truncation();
         let before = log.log_end_offset();
         let appended = append(log, records);
         let end = log.log_end_offset();
-        let lowered = log.recovery_point() < self.checkpointed;
+        let lowered = self.promise.exceeds(log.recovery_point());
         let mut aftermath =
             if end > before { self.step(Input::Appended { end }) } else { Aftermath::default() };
         aftermath.recovery_point_lowered = lowered;

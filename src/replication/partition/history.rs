@@ -116,7 +116,7 @@ impl Partition {
         let log = inner.log.as_ref().filter(|_| inner.condition.failure().is_none());
         let Some(end) = log.and_then(|log| inner.history.withdrawn_from(log)) else { return };
         // The checkpoint first, or a power loss would look like a loss of records.
-        inner.cut_ahead = Some(end);
+        inner.promise.announce_truncation(end);
         let epoch = inner.replica.leader_epoch();
         let aftermath =
             Aftermath { recovery_point_lowered: true, ..inner.step(Input::Stand { epoch }) };

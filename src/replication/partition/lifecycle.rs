@@ -1,6 +1,8 @@
 //! Opening, roles, settings, retention, checkpoints, and the end.
 
 use super::ahead::Ahead;
+use super::promise::Promise;
+use super::replicas::Replicas;
 use super::waiters::{Outcome, Sessions, Waiters, Watchers};
 use super::witness::Witness;
 use super::{Aftermath, Error, Inner, Notices, Partition};
@@ -12,7 +14,7 @@ use crate::replica::{self, Input, LogView, Settings};
 use crate::types::{
     BrokerEpoch, LeaderEpoch, NodeId, Offset, PartitionEpoch, TimestampMs, TopicId, TopicPartition,
 };
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
@@ -122,16 +124,10 @@ impl Partition {
             changes: Arc::default(),
             history: Default::default(),
             condition: super::condition::Condition::new(must_refetch),
-            isr: BTreeSet::new(),
-            elr: BTreeSet::new(),
-            replica_count: 0,
-            follower_starts: BTreeMap::new(),
-            checkpointed: view.flushed,
-            cut_ahead: None,
-            recovered_end: view.end,
-            is_flush_postponed: false,
+            replicas: Replicas::default(),
+            follower_starts: Default::default(),
+            promise: Promise::new(view.flushed),
             effects: Vec::new(),
-            tail_verified_in: None,
             mark: None,
             rerouted_ms: None,
             clock: Arc::clone(&options.clock),
@@ -163,11 +159,12 @@ impl Partition {
         let now_ms = self.monotonic_ms();
         let aftermath = {
             let mut inner = self.lock();
-            let (in_sync, eligible, replica_count) = (isr.clone(), elr.clone(), replicas.len());
+            let decided = Replicas::new(isr.clone(), elr.clone(), replicas.len());
             let leads = leader == node && is_replica;
             let mut aftermath = Aftermath::default();
             // Only a leader adds a replica to others, once it has every committed record.
-            let is_readmitted = isr.len() > 1 && isr.contains(&node) && !inner.isr.contains(&node);
+            let is_readmitted =
+                isr.len() > 1 && isr.contains(&node) && !inner.replicas.is_in_sync(node);
             if is_readmitted && inner.replica.follower().is_some_and(|it| it.epoch() <= epoch) {
                 inner.forget_missing_tail();
             }
@@ -176,7 +173,7 @@ impl Partition {
             }
             if epoch > inner.replica.leader_epoch() {
                 // Another leader may have what this log has.
-                inner.cut_ahead = None;
+                inner.promise.end_truncation();
                 aftermath = inner.enter_epoch(leads);
             }
             let is_current = epoch >= inner.replica.leader_epoch();
@@ -192,13 +189,10 @@ impl Partition {
                 Input::Follow { leader, epoch }
             }));
             if inner.replica.leader_epoch() == epoch {
-                (inner.isr, inner.elr) = (in_sync, eligible);
-                inner.replica_count = replica_count;
-                // A replica that is being added has no copy yet.
-                let is_known = replica_count == 1 || inner.isr.len() > 1;
-                if let Some(log) = inner.log.as_mut().filter(|_| is_known) {
-                    log.set_has_peers(replica_count > 1);
+                if let Some((log, has_peers)) = inner.log.as_mut().zip(decided.has_peers()) {
+                    log.set_has_peers(has_peers);
                 }
+                inner.replicas = decided;
             }
             aftermath.merge(inner.skip_missing_tail());
             // What sessions know of followers may have been reset.
@@ -243,7 +237,7 @@ impl Partition {
     pub fn retry_flush(&self) {
         let aftermath = {
             let mut inner = self.lock();
-            let flush = std::mem::take(&mut inner.is_flush_postponed)
+            let flush = inner.condition.take_postponed_flush()
                 || inner.log.as_ref().is_some_and(Log::has_failed_in_background);
             let failed = inner.condition.take_report();
             Aftermath { flush, wake: failed.is_some(), failed, ..Aftermath::default() }
@@ -324,7 +318,7 @@ impl Partition {
         let flushed = inner.recovery_point();
         let log = inner.log.as_ref()?;
         let (log_start, compacted) = (log.log_start_offset(), log.compacted_offset());
-        inner.checkpointed = flushed;
+        inner.promise.note_checkpoint(flushed);
         Some(Checkpoint { flushed, high_watermark, log_start, compacted })
     }
 
@@ -332,7 +326,7 @@ impl Partition {
     /// [`Self::checkpoint`] returned. No other checkpoint may have begun since.
     #[doc(hidden)]
     pub fn checkpointed_at(&self, flushed: Offset) {
-        self.lock().checkpointed = flushed;
+        self.lock().promise.note_checkpoint(flushed);
     }
 
     /// Writes the files of this partition that a later recovery point builds on. Waits for the

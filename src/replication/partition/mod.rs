@@ -33,9 +33,11 @@ mod offsets;
 mod pipeline;
 mod point;
 mod progress;
+mod promise;
 mod read;
 pub mod rejected;
 mod repair;
+mod replicas;
 mod restore;
 pub mod serve;
 mod share;
@@ -74,7 +76,6 @@ use crate::log::{self, Log};
 use crate::log::{ActiveProducer, FlushJob};
 use crate::replica::{self, Effect, FlushReport, Input, IsrProposal};
 use crate::types::{LeaderEpoch, NodeId, Offset, TopicId, TopicPartition};
-use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, Weak};
@@ -140,23 +141,9 @@ struct Inner {
     witness: witness::Witness,
     history: history::History,
     condition: condition::Condition,
-    /// The ISR of the newest assignment, and how many replicas there are.
-    isr: BTreeSet<NodeId>,
-    /// The ELR of the same.
-    elr: BTreeSet<NodeId>,
-    replica_count: usize,
-    /// Where the followers' logs start, as told in which leader epoch.
-    follower_starts: BTreeMap<NodeId, (LeaderEpoch, Offset)>,
-    /// The recovery point that the newest checkpoint file may hold.
-    checkpointed: Offset,
-    /// Where the log is about to be cut, below what that file held.
-    cut_ahead: Option<Offset>,
-    /// Records below this are from before the log was opened, and may be committed unknowingly.
-    recovered_end: Offset,
-    /// Whether a flush found no file descriptor or space, and has to be repeated.
-    is_flush_postponed: bool,
-    /// The leader epoch in which the records above the high watermark were last verified.
-    tail_verified_in: Option<LeaderEpoch>,
+    replicas: replicas::Replicas,
+    promise: promise::Promise,
+    follower_starts: supply::FollowerStarts,
     mark: Option<progress::Mark>,
     /// When the leader last changed, on the monotonic clock.
     rerouted_ms: Option<i64>,
@@ -531,7 +518,7 @@ impl FlushTarget for Partition {
             match log.finish_flush(job, result) {
                 Ok(upto) => inner.step(Input::Flushed { upto }),
                 Err(error) if error.is_postponed() => {
-                    inner.is_flush_postponed = true;
+                    inner.condition.postpone_flush();
                     return;
                 }
                 Err(error) => inner.fail(&error.to_string()),

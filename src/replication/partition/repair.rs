@@ -79,7 +79,7 @@ impl Partition {
             Err(log::Error::CalledOff) => Ok(None),
             Err(error) => {
                 let is_fault = error.is_disk_fault() && !Planted::ScrubReadErrorIgnored.is_active();
-                if is_fault && self.lock().replica_count > 1 {
+                if is_fault && self.lock().replicas.are_several() {
                     // In the ISR, it would count as a good copy.
                     self.fail_with(&error);
                 }
@@ -195,7 +195,7 @@ impl Partition {
             // does proves that the rest is uncommitted, whatever this leader knows.
             let high_watermark = inner.replica.high_watermark();
             let is_alone = leader.isr().len() == 1;
-            let electable = if is_alone { &inner.elr } else { leader.isr() };
+            let electable = if is_alone { inner.replicas.elr() } else { leader.isr() };
             let ends: Vec<_> = leader
                 .followers()
                 .filter(|(node, one)| electable.contains(node) && one.broker_epoch.is_some())

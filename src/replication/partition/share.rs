@@ -30,7 +30,7 @@ impl Partition {
         let inner = self.lock();
         inner.replica.leader().filter(|leader| leader.epoch() == epoch).is_some_and(|leader| {
             leader.followers().all(|(node, progress)| {
-                progress.end.is_some() || !(inner.isr.contains(&node) || inner.elr.contains(&node))
+                progress.end.is_some() || !inner.replicas.is_electable(node)
             })
         })
     }

@@ -7,6 +7,7 @@ use crate::rpc::replica::{ReplicaError, ReportPartition};
 use crate::types::version::Feature;
 use crate::types::{BrokerEpoch, LeaderEpoch, NodeId, Offset};
 use bytes::Bytes;
+use std::collections::BTreeMap;
 
 /// One follower's fetch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -64,6 +65,22 @@ pub enum ReplicaRecords {
     Cold(ReadPlan),
 }
 
+/// Where the followers' logs start, as told in which leader epoch.
+#[derive(Debug, Default)]
+pub(super) struct FollowerStarts(BTreeMap<NodeId, (LeaderEpoch, Offset)>);
+
+impl FollowerStarts {
+    /// Returns whether this is news.
+    fn note(&mut self, fetch: &ReplicaFetch) -> bool {
+        let told = (fetch.claim.leader_epoch, fetch.log_start);
+        self.0.insert(fetch.claim.follower, told) != Some(told)
+    }
+
+    fn of(&self, follower: NodeId, epoch: LeaderEpoch) -> Offset {
+        self.0.get(&follower).filter(|told| told.0 == epoch).map_or(Offset::ZERO, |told| told.1)
+    }
+}
+
 impl Partition {
     /// The producers that a follower misses if it restarts at the local start.
     pub(super) fn seed(&self, start: Offset) -> Option<Bytes> {
@@ -96,9 +113,7 @@ impl Partition {
             let mut inner = self.lock();
             let (result, mut aftermath) = inner.fetch_as_replica(fetch, from, now_ms);
             if result.is_ok() && fetch.fresh {
-                let told = (fetch.claim.leader_epoch, fetch.log_start);
-                let before = inner.follower_starts.insert(fetch.claim.follower, told);
-                aftermath.wake |= before != Some(told);
+                aftermath.wake |= inner.follower_starts.note(fetch);
             }
             (result, aftermath)
         };
@@ -116,10 +131,7 @@ impl Partition {
         let own = inner.log_start(inner.led_log(LeaderEpoch::NONE)?);
         let epoch = inner.replica.leader_epoch();
         let others = replicas.iter().filter(|id| **id != self.node);
-        let starts = others.map(|id| match inner.follower_starts.get(id) {
-            Some((told_in, start)) if *told_in == epoch => *start,
-            _ => Offset::ZERO,
-        });
+        let starts = others.map(|id| inner.follower_starts.of(*id, epoch));
         Ok(starts.fold(own, Offset::min))
     }
 
@@ -206,11 +218,10 @@ impl Inner {
         };
         if matches!(verdict, Verdict::Serve | Verdict::Diverging { .. })
             && let Some(log) = &self.log
-            && let Some(from) = self.witness.hidden_epoch(log, self.recovered_end, claim)
+            && let Some(from) = self.witness.hidden_epoch(log, claim)
         {
             // An electable replica has every committed record, so the newer epoch has none.
-            let is_electable =
-                self.isr.contains(&claim.follower) || self.elr.contains(&claim.follower);
+            let is_electable = self.replicas.is_electable(claim.follower);
             let yields = is_electable && claim.end >= self.replica.high_watermark();
             return (
                 Err(ReplicaError::Storage),

@@ -15,12 +15,35 @@ pub(super) struct Witness {
     missed_election: bool,
     /// Recovery derived the epochs from batches, of which some were corrupt.
     was_damaged: bool,
+    /// Records below this are from before the log was opened, and may be committed unknowingly.
+    recovered_end: Offset,
+    /// The leader epoch in which the records above the high watermark were last verified.
+    tail_verified_in: Option<LeaderEpoch>,
 }
 
 impl Witness {
     pub(super) fn of(log: &Log) -> Self {
-        let was_damaged = log.damaged_from().is_some();
-        Self { records_commits: false, missed_election: false, was_damaged }
+        Self {
+            records_commits: false,
+            missed_election: false,
+            was_damaged: log.damaged_from().is_some(),
+            recovered_end: log.log_end_offset(),
+            tail_verified_in: None,
+        }
+    }
+
+    /// Whether the record at `offset` is from before the log was opened.
+    pub(super) fn was_recovered(&self, offset: Offset) -> bool {
+        offset < self.recovered_end
+    }
+
+    pub(super) fn truncate(&mut self, end: Offset) {
+        self.recovered_end = self.recovered_end.min(end);
+    }
+
+    /// Returns whether the tail has yet to be verified in this epoch.
+    pub(super) fn begin_verifying(&mut self, epoch: LeaderEpoch) -> bool {
+        self.tail_verified_in.replace(epoch) != Some(epoch)
     }
 
     /// Whether records that the leader lacks may have been acknowledged.
@@ -50,19 +73,14 @@ impl Witness {
 
     /// The start of a corrupt range that keeps a leader from checking a follower's log: a newer
     /// epoch than the follower's follows the range, and may have begun anywhere in it.
-    pub(super) fn hidden_epoch(
-        &self,
-        log: &Log,
-        recovered_end: Offset,
-        claim: &FetchClaim,
-    ) -> Option<Offset> {
+    pub(super) fn hidden_epoch(&self, log: &Log, claim: &FetchClaim) -> Option<Offset> {
         if !self.was_damaged
             || !claim.last_epoch.is_known()
             || Planted::HiddenEpochIgnored.is_active()
         {
             return None;
         }
-        let newer = log.first_epoch_after(claim.last_epoch).filter(|at| *at < recovered_end)?;
+        let newer = log.first_epoch_after(claim.last_epoch).filter(|at| self.was_recovered(*at))?;
         // The first epoch is taken to begin at the log start, also if a hole lies there.
         let hole = log.holes().find(|hole| {
             hole.upto == newer || (hole.from == newer && newer == log.log_start_offset())

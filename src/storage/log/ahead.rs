@@ -5,6 +5,7 @@
 //! - A piece is given out only to a read that would have found the same.
 
 use super::core::Log;
+use super::moves::MoveWatch;
 use super::read::ReadPlan;
 use crate::protocol::records::BatchIter;
 use crate::types::Offset;
@@ -26,7 +27,7 @@ pub struct Piece {
     /// The offset behind the last batch.
     next: Offset,
     /// As in the plan.
-    moves_before: u64,
+    moves: MoveWatch,
     /// Given back when dropped.
     _room: OwnedSemaphorePermit,
 }
@@ -47,7 +48,7 @@ impl ReadPlan {
     /// The batches of a piece, if this plan would read them too, or some of them and others.
     #[must_use]
     pub fn take(&self, piece: Piece) -> Option<Bytes> {
-        let fits = piece.moves_before == self.moves_before
+        let fits = piece.moves.agrees_with(&self.moves)
             && piece.next <= self.upto
             && piece.bytes.len() <= self.bytes_max;
         fits.then_some(piece.bytes)
@@ -61,6 +62,6 @@ impl AheadPlan {
         let bytes = self.plan.execute().ok()?;
         let last = BatchIter::new(&bytes).map_while(Result::ok).last()?;
         let next = last.0.next_offset();
-        Some(Piece { bytes, next, moves_before: self.plan.moves_before, _room: self.room })
+        Some(Piece { bytes, next, moves: self.plan.moves, _room: self.room })
     }
 }

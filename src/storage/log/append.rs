@@ -187,7 +187,7 @@ impl Log {
     }
 
     fn check_open(&self) -> Result<(), AppendError> {
-        self.failure.as_ref().map_or(Ok(()), |why| Err(AppendError::Failed(why.clone())))
+        self.failure().map_or(Ok(()), |why| Err(AppendError::Failed(why.to_owned())))
     }
 
     fn duplicate(&self, seen: producers::Seen) -> Appended {
@@ -340,13 +340,9 @@ impl Log {
         else {
             return Ok(());
         };
-        spawn::in_place(|| self.back_up_headers(key, &begun, &gap_rows)).map_err(|error| {
-            // The batches are on the log already, so they cannot be refused any more.
-            self.is_reopenable = matches!(&error, Error::Io { source, .. }
-                if self.reopening_fixes(source));
-            self.fail(&error.to_string());
-            AppendError::Failed(error.to_string())
-        })
+        let backed_up = spawn::in_place(|| self.back_up_headers(key, &begun, &gap_rows));
+        // The batches are on the log already, so they cannot be refused any more.
+        self.or_fail(backed_up).map_err(|error| AppendError::Failed(error.to_string()))
     }
 
     /// Records the epochs and base offsets that no neighbouring batch confirms.
@@ -430,8 +426,7 @@ impl Log {
             // The marker is on the log already, so this cannot be refused any more.
             Err(error) => {
                 let why = format!("writing the transaction index: {error}");
-                self.is_reopenable = self.reopening_fixes(&error);
-                self.fail(&why);
+                self.fail_by(&why, Some(&error));
                 Err(AppendError::Failed(why))
             }
         }

@@ -1,18 +1,22 @@
 //! The log itself: its parts, and what can be asked without touching a file.
 
 use super::ages::Ages;
+use super::checkpoints::Checkpoints;
 use super::compact::{Progress, Replaced};
 use super::config::{ActiveProducer, LogConfig};
-use super::damage::Ledger;
 use super::durable::Key;
 use super::epochs::Epochs;
 use super::error::Error;
+use super::failure::Failure;
 use super::gap_index::GapIndex;
+use super::ledger::Ledger;
+use super::moves::Moves;
 use super::page_window::Readers;
 use super::producers::Producers;
 use super::segment::Segment;
 use super::shared::Shared;
 use super::tail::Tail;
+use super::txn_index::TxnBasis;
 use super::unsynced::Unsynced;
 use super::wal::Member;
 use super::walk::{End, Extent, Item, Walker};
@@ -20,10 +24,8 @@ use crate::env::clock::Clock;
 use crate::env::disk::Disk;
 use crate::types::{LeaderEpoch, Offset, TopicId};
 use std::collections::VecDeque;
-use std::fmt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 
 /// What is known about a log before it is opened.
 #[derive(Debug, Clone, Default)]
@@ -82,6 +84,14 @@ pub struct Log {
     pub(super) config: LogConfig,
     pub(super) clock: Arc<dyn Clock>,
     pub(super) shared: Arc<Shared>,
+    /// The log's key in `durable-offsets`.
+    pub(super) key: Option<Key>,
+    /// `None` without a write-ahead log.
+    pub(super) member: Option<Arc<Member>>,
+    /// Whether another replica can supply a batch that is in doubt.
+    pub(super) has_peers: bool,
+
+    // What appends and flushes change. Neither `start` nor `flushed` is above `end`.
     /// By base offset; never empty but while a truncation is under way.
     pub(super) segments: VecDeque<Segment>,
     pub(super) start: Offset,
@@ -92,43 +102,26 @@ pub struct Log {
     pub(super) tail: Arc<Tail>,
     /// Who reads from the files.
     pub(super) readers: Arc<Readers>,
-    /// Counts the truncations and replaced segments, so that a read without the lock notices one.
-    pub(super) moves: Arc<AtomicU64>,
     pub(super) unsynced: Unsynced,
-    /// Where recovery found other epochs than those that were flushed.
-    pub(super) departs_at: Option<Offset>,
-    /// Whether another replica can supply a batch that is in doubt.
-    pub(super) has_peers: bool,
-    /// Whether a checkpoint job has the epochs' file.
-    pub(super) writing_epochs: bool,
-    pub(super) failure: Option<String>,
-    /// Whether reopening the log fixes `failure`.
-    pub(super) is_reopenable: bool,
+
+    // What only faults, recovery and background work change.
+    pub(super) failure: Failure,
+    pub(super) moves: Moves,
     pub(super) damage: Ledger,
-    /// What the file says of `damage`.
-    pub(super) saved_damage: Ledger,
-    /// The log's key in `durable-offsets`.
-    pub(super) key: Option<Key>,
-    /// Checksum of the leader epoch checkpoint on disk.
-    pub(super) epochs_crc: u32,
-    /// Checksum of `txnindex-checksums` on disk, if there is one.
-    pub(super) txn_checksums_crc: Option<u32>,
-    /// The lowest offset from which producer state was rebuilt from the segments.
-    pub(super) replayed_from: Offset,
+    pub(super) checkpoints: Checkpoints,
+    pub(super) txn_basis: TxnBasis,
     pub(super) compacted: Progress,
     /// Old segments that compaction has replaced, while their files may still be there.
     pub(super) replaced: Option<Replaced>,
-    /// `None` without a write-ahead log.
-    pub(super) member: Option<Arc<Member>>,
     pub(super) ages: Ages,
-    /// Segment and position of the newest recovery checkpoint.
-    pub(super) resumable: Option<(Offset, u64)>,
+    /// Where recovery found other epochs than those that were flushed.
+    pub(super) departs_at: Option<Offset>,
 }
 
 impl Drop for Log {
     /// Reads that were planned and not executed must not open what may soon lie under these names.
     fn drop(&mut self) {
-        self.moves.fetch_add(1, Ordering::AcqRel);
+        self.moves.announce();
         self.leave_stage();
         if let Some(member) = &self.member {
             member.leave();
@@ -162,13 +155,7 @@ impl Log {
     /// Whether a flush or a checkpoint is under way: started, and not finished.
     #[must_use]
     pub fn is_flushing(&self) -> bool {
-        self.unsynced.in_flight().is_some() || self.writing_epochs
-    }
-
-    /// Why the log takes no more writes, if so. Reading goes on.
-    #[must_use]
-    pub fn failure(&self) -> Option<&str> {
-        self.failure.as_deref()
+        self.unsynced.in_flight().is_some() || self.checkpoints.is_writing()
     }
 
     /// The first offset that may be read.
@@ -276,7 +263,7 @@ impl Log {
         let seek = || {
             // An index entry inside a hole must not hide the hole's start.
             let hole =
-                self.damage.holes.range(..=offset).next_back().filter(|hole| offset < *hole.1);
+                self.damage.holes().range(..=offset).next_back().filter(|hole| offset < *hole.1);
             let start = segment.scan_start(hole.map_or(offset, |hole| hole.0.plus(-1)))?;
             Walker::at(&*segment.files.log()?, self.extent(place), start)?
                 .checked(GapIndex::of(&segment.files))
@@ -313,43 +300,6 @@ impl Log {
         &self.shared
     }
 
-    /// Whether the log failed although its disk works, so that it can be reopened.
-    #[doc(hidden)]
-    pub fn is_reopenable(&self) -> bool {
-        self.is_reopenable
-    }
-
-    pub(super) fn check_failure(&self) -> Result<(), Error> {
-        self.failure.as_ref().map_or(Ok(()), |why| Err(Error::Failed(why.clone())))
-    }
-
-    /// Marks the log as failed for good.
-    #[doc(hidden)]
-    pub fn fail(&mut self, why: &str) {
-        purlin_base::error!(dir = %self.dir.display(), why, "the log accepts no more writes");
-        self.failure.get_or_insert_with(|| why.to_owned());
-    }
-
-    /// An assertion that stays on in release builds. A violation fails the log, which takes its
-    /// replica offline. Call it before the write that it guards.
-    pub(crate) fn require(&mut self, holds: bool, what: fmt::Arguments<'_>) -> Result<(), Error> {
-        if holds {
-            return Ok(());
-        }
-        let why = format!("assertion failed: {what}");
-        self.fail(&why);
-        Err(Error::Failed(why))
-    }
-
-    /// As [`Self::or_fail`], for a step that can be repeated once there are file descriptors again.
-    pub(super) fn or_retry<T>(&mut self, result: Result<T, Error>) -> Result<T, Error> {
-        if result.as_ref().is_err_and(Error::is_descriptor_shortage) {
-            result
-        } else {
-            self.or_fail(result)
-        }
-    }
-
     #[doc(hidden)]
     pub fn producer_count(&self) -> usize {
         self.producers.len()
@@ -361,26 +311,5 @@ impl Log {
         if let Some(now) = self.clock.expiry_time(self.clock.now()) {
             self.producers.expire(now, idle_ms, high_watermark);
         }
-    }
-
-    /// Whether `error` says nothing against the disk: descriptors or space ran out, or a file was
-    /// deleted that peers can replace.
-    #[doc(hidden)]
-    pub fn reopening_fixes(&self, error: &std::io::Error) -> bool {
-        super::append::is_full(error)
-            || super::error::is_descriptor_shortage(error)
-            || (error.kind() == std::io::ErrorKind::NotFound
-                && self.has_peers
-                && matches!(self.disk.exists(&self.dir), Ok(true)))
-    }
-
-    /// Marks the log as failed if this is an error.
-    pub(super) fn or_fail<T>(&mut self, result: Result<T, Error>) -> Result<T, Error> {
-        if let Err(error) = &result {
-            self.is_reopenable |= self.failure.is_none()
-                && matches!(error, Error::Io { source, .. } if self.reopening_fixes(source));
-            self.fail(&error.to_string());
-        }
-        result
     }
 }

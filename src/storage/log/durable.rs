@@ -7,13 +7,13 @@
 
 use super::core::Log;
 use super::error::Error;
+use super::moves::MoveWatch;
 use super::slots::Row;
 use crate::types::version::Feature;
 use crate::types::{LeaderEpoch, Offset, PartitionIndex, TopicId, TopicPartition};
 use bytes::{Buf as _, BufMut as _};
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 
 pub(super) type Key = (TopicId, PartitionIndex);
 
@@ -73,8 +73,7 @@ pub struct DurableUpdate {
     shared: Arc<super::Shared>,
     key: Key,
     entry: Durable,
-    moves: Arc<AtomicU64>,
-    moves_before: u64,
+    moves: MoveWatch,
 }
 
 impl DurableUpdate {
@@ -96,7 +95,7 @@ impl DurableUpdate {
 
     fn apply(&self, old: Option<Durable>) -> Option<Durable> {
         match old {
-            _ if self.moves.load(Ordering::Acquire) != self.moves_before => old,
+            _ if self.moves.has_moved() => old,
             Some(newer) if newer.flushed > self.entry.flushed => old,
             Some(Durable { start, first_base, .. }) => {
                 Some(Durable { start, first_base, ..self.entry })
@@ -116,7 +115,7 @@ impl Log {
     /// Prepares to record that the log is flushed, counting a flush in progress if `is_synced`.
     #[doc(hidden)]
     pub fn durable_update(&self, is_synced: bool) -> Option<DurableUpdate> {
-        if self.failure.is_some() || !self.shared.supports(Feature::CheckedFiles) {
+        if self.failure().is_some() || !self.shared.supports(Feature::CheckedFiles) {
             return None;
         }
         let synced = self.unsynced.in_flight().filter(|_| is_synced);
@@ -130,10 +129,9 @@ impl Log {
                 flushed,
                 last_epoch: self.epochs.epoch_for(flushed.plus(-1)).unwrap_or(LeaderEpoch::NONE),
                 recovery_point: self.recovery_point(),
-                epochs_crc: self.epochs_crc,
+                epochs_crc: self.checkpoints.epochs_crc(),
             },
-            moves: Arc::clone(&self.moves),
-            moves_before: self.moves.load(Ordering::Acquire),
+            moves: self.moves.watch(),
         })
     }
 

@@ -98,7 +98,7 @@ impl Log {
     /// Whether [`Self::start_flush`] has nothing to sync and no failure to report.
     #[doc(hidden)]
     pub fn is_flushed(&self) -> bool {
-        !self.needs_flush() && self.failure.is_none() && !self.has_failed_in_background()
+        !self.needs_flush() && self.failure().is_none() && !self.has_failed_in_background()
     }
 
     fn can_flush(&mut self) -> bool {
@@ -106,7 +106,7 @@ impl Log {
             let why = self.member.as_ref().and_then(|member| member.failure());
             self.fail(&format!("a sync failed: {}", why.unwrap_or_default()));
         }
-        self.failure.is_none() && self.unsynced.in_flight().is_none()
+        self.failure().is_none() && self.unsynced.in_flight().is_none()
     }
 
     /// Starts a flush that syncs the segments.
@@ -127,8 +127,7 @@ impl Log {
             }
         }
         if let Some(error) = unopened {
-            self.is_reopenable = self.reopening_fixes(&error);
-            self.fail(&format!("opening a segment to sync it: {error}"));
+            self.fail_by(&format!("opening a segment to sync it: {error}"), Some(&error));
             return None;
         }
         Some(self.job(files))

@@ -43,7 +43,7 @@ impl Log {
     /// Whether [`Self::owe_fresh_copy`] was called on the present contents.
     #[doc(hidden)]
     pub fn owes_fresh_copy(&self) -> bool {
-        self.damage.reported.is_some()
+        self.damage.reported().is_some()
             && self.disk.exists(&self.dir.join(COPY_AFRESH)).unwrap_or(false)
     }
 

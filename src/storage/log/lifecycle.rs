@@ -65,17 +65,20 @@ impl Log {
         self.settle_damage()?;
         self.repair_indexes()?;
         self.update_txn_checksums();
-        if self.writing_epochs {
+        if self.checkpoints.is_writing() {
             return Ok(None);
         }
         // A log without records has nothing to recover, and its first file would cost two syncs.
-        let is_unused = self.end == Offset::ZERO && self.epochs_crc == 0;
+        let is_unused = self.end == Offset::ZERO && self.checkpoints.epochs_crc() == 0;
         let is_due = self.epochs.dirty && !is_unused;
         let epochs = is_due.then(|| (self.epochs.encode(), self.epochs.version()));
         let resume = self.next_resume();
-        self.writing_epochs = epochs.is_some() || resume.is_some();
+        if epochs.is_none() && resume.is_none() {
+            return Ok(None);
+        }
+        self.checkpoints.begin_writing();
         let (disk, dir) = (Arc::clone(&self.disk), self.dir.clone());
-        Ok(self.writing_epochs.then_some(CheckpointJob { disk, dir, epochs, resume }))
+        Ok(Some(CheckpointJob { disk, dir, epochs, resume }))
     }
 
     /// Takes note of a checkpoint that ended. The recovery point may have moved.
@@ -87,10 +90,10 @@ impl Log {
         job: &CheckpointJob,
         result: io::Result<()>,
     ) -> Result<(), Error> {
-        self.writing_epochs = false;
+        self.checkpoints.end_writing();
         result.map_err(Error::io(&job.dir.join(epochs::FILE)))?;
         if let Some((text, version)) = &job.epochs {
-            self.epochs_crc = crc32c::crc32c(text.as_bytes());
+            self.checkpoints.note_epochs(text.as_bytes());
             self.epochs.saved(*version);
         }
         Ok(())
@@ -110,7 +113,7 @@ impl Log {
         let path = self.dir.join(epochs::FILE);
         let text = self.epochs.encode();
         files::replace_small(&*self.disk, &path, text.as_bytes()).map_err(Error::io(&path))?;
-        self.epochs_crc = crc32c::crc32c(text.as_bytes());
+        self.checkpoints.note_epochs(text.as_bytes());
         self.epochs.saved(self.epochs.version());
         Ok(())
     }

@@ -5,7 +5,6 @@ use super::error::Error;
 use super::wal::{Entry, Place, Wal};
 use crate::types::version::Feature;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 impl Log {
     /// The write-ahead log, if this log may use it.
@@ -41,8 +40,8 @@ impl Log {
     }
 
     /// Precedes every change to the segments other than an append or a removal at the front. Replay
-    /// must not undo the change, and reads in flight must notice it. Returns the new count of moves.
-    pub(super) fn begin_move(&mut self) -> Result<u64, Error> {
+    /// must not undo the change, and reads in flight must notice it.
+    pub(super) fn begin_move(&mut self) -> Result<(), Error> {
         let written = self.write_staged().map_err(Error::io(&self.dir));
         self.or_retry(written)?;
         if let Some(member) = &self.member {
@@ -50,13 +49,14 @@ impl Log {
             self.or_retry(withdrawn)?;
         }
         self.unsynced.note_rewrite();
-        self.resumable = None;
-        Ok(self.moves.fetch_add(1, Ordering::AcqRel) + 1)
+        self.checkpoints.forget_resume();
+        self.moves.announce();
+        Ok(())
     }
 
     /// Whether a background sync has failed, which the next flush reports.
     #[doc(hidden)]
     pub fn has_failed_in_background(&self) -> bool {
-        self.failure.is_none() && self.member.as_ref().is_some_and(|one| one.failure().is_some())
+        self.failure().is_none() && self.member.as_ref().is_some_and(|one| one.failure().is_some())
     }
 }

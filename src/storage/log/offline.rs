@@ -3,11 +3,12 @@
 use super::checkpoint::{self, CLEAN_SHUTDOWN, HIGH_WATERMARK, RECOVERY_POINT};
 use super::config::LogConfig;
 use super::core::{Log, OpenHints};
-use super::damage::{Damage, DamageKind, Ledger};
+use super::damage::{Damage, DamageKind};
 use super::durable::{Durable, Key, key_of};
 use super::error::Error;
 use super::files::{FileKind, copy_range, parse_name, path_of};
 use super::gap_index::GapIndex;
+use super::ledger::Ledger;
 use super::open::{Listing, is_set_aside};
 use super::read_only::ReadOnly;
 use super::shared::Shared;
@@ -282,7 +283,7 @@ fn inspect(
         ledger.add_missing(missing);
     }
     let end = plan.end.max(start);
-    damage.extend(ledger.missing.map(|missing| Damage { from: end, ..missing }));
+    damage.extend(ledger.missing().map(|missing| Damage { from: end, ..missing }));
     damage.retain(|damage| damage.from < damage.upto);
     Ok(Inspection { start, end, intact_bytes, damage, is_missing: false, unreadable })
 }

@@ -5,11 +5,12 @@
 use super::checkpoint;
 use super::config::LogConfig;
 use super::core::{Log, OpenHints, RecoveryReport};
-use super::damage::{DamageKind, Ledger};
+use super::damage::DamageKind;
 use super::durable::{Durable, Key, key_of};
 use super::epochs::Epochs;
 use super::error::Error;
 use super::files::{FileKind, parse_name};
+use super::ledger::Ledger;
 use super::producers::Producers;
 use super::quarantine::Reason;
 use super::recover::unless_full;
@@ -26,7 +27,6 @@ use crate::types::{Offset, TopicId, TopicPartition};
 use std::collections::{BTreeSet, VecDeque};
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::AtomicU64;
 
 /// Endings of files that an earlier process did not finish with.
 const LEFTOVERS: [&str; 3] = [".tmp", ".deleted", ".cleaned"];
@@ -155,22 +155,17 @@ impl Log {
             producers: Producers::default(),
             tail: Arc::new(Tail::default()),
             readers: Arc::default(),
-            moves: Arc::new(AtomicU64::new(0)),
+            moves: Default::default(),
             unsynced: Default::default(),
             departs_at: None,
             has_peers: redundancy == Redundancy::Replicated,
-            writing_epochs: false,
-            failure: None,
-            is_reopenable: false,
-            saved_damage: damage.clone(),
+            checkpoints: Default::default(),
+            failure: Default::default(),
             damage,
-            epochs_crc: 0,
-            txn_checksums_crc: None,
-            replayed_from: Offset(i64::MAX),
+            txn_basis: Default::default(),
             compacted: Default::default(),
             replaced: None,
             member,
-            resumable: None,
             ages: Default::default(),
         };
         let mut report = RecoveryReport::default();
@@ -293,7 +288,9 @@ impl Log {
             unless_full(self.isolate(base, &hole, Reason::Corrupt))?;
         }
         self.start = self.start.max(self.segments[0].base());
-        self.damage.reported = self.damage.reported.map(|from| from.max(self.start));
+        if let Some(from) = self.damage.reported() {
+            self.damage.report(from.max(self.start));
+        }
         Ok(())
     }
 

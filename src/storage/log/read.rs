@@ -9,6 +9,7 @@ use super::error::Error;
 use super::files::FileKind;
 use super::gap_index::GapIndex;
 use super::index::PositionEntry;
+use super::moves::MoveWatch;
 use super::page_window::{Access, Readers};
 use super::placeholder::is_placeholder;
 use super::segment_files::SegmentFiles;
@@ -22,7 +23,7 @@ use crate::types::{LeaderEpoch, Offset};
 use bytes::Bytes;
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 /// One segment as it was when the plan was made.
 #[derive(Debug)]
@@ -84,8 +85,7 @@ pub struct ReadPlan {
     pub(super) at_least_one: bool,
     limit: Option<Arc<BatchLimit>>,
     readers: Arc<Readers>,
-    moves: Arc<AtomicU64>,
-    pub(super) moves_before: u64,
+    pub(super) moves: MoveWatch,
     buffers: Arc<Buffers>,
     has_peers: bool,
 }
@@ -131,8 +131,7 @@ impl Log {
             at_least_one: at_least_one_batch,
             limit: None,
             readers: Arc::clone(&self.readers),
-            moves: Arc::clone(&self.moves),
-            moves_before: self.moves.load(Ordering::Acquire),
+            moves: self.moves.watch(),
             buffers: Arc::clone(&self.shared.buffers),
             has_peers: self.has_peers,
         })
@@ -239,7 +238,7 @@ impl ReadPlan {
             Source::Disk { views, .. } => views,
         };
         let result = self.read_views(views);
-        if self.moves.load(Ordering::Acquire) != self.moves_before {
+        if self.moves.has_moved() {
             return Err(Error::Moved);
         }
         match result {

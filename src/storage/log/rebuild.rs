@@ -41,7 +41,7 @@ impl Log {
         place: usize,
     ) -> Result<(), Error> {
         self.remove_snapshots(|offset| offset > from)?;
-        if self.txn_checksums_crc.is_some() {
+        if self.txn_basis.has_checksums() {
             // New checksums end an owed rebuild, so outdated snapshots must be gone before.
             self.disk.sync_dir(&self.dir).map_err(Error::io(&self.dir))?;
         }
@@ -59,7 +59,7 @@ impl Log {
         let (base, now) = (self.segments[place].base(), self.clock.now());
         self.remove_snapshots(|offset| offset > base)?;
         self.producers = resume.producers;
-        self.replayed_from = self.replayed_from.min(resume.cursor.1);
+        self.txn_basis.note_replay(resume.cursor.1);
         self.replay_from(place, resume.cursor, Some(resume.aborted), now)?;
         for later in place + 1..self.segments.len() {
             self.replay_segment(later, base, true, now)?;
@@ -89,7 +89,7 @@ impl Log {
             self.disk.remove_file(&path).map_err(Error::io(&path))?;
             self.unsynced.note_names();
         }
-        self.replayed_from = self.replayed_from.min(from);
+        self.txn_basis.note_replay(from);
         if !self.producers.is_empty() {
             self.fill_windows(from)?;
         }

@@ -177,7 +177,7 @@ impl Log {
         survey.add_doubts(epochs.take_doubts());
         report.scanned_bytes = survey.intact_bytes;
         let surveyed = self.segments[first].base();
-        self.damage.holes.retain(|from, _| *from < surveyed);
+        self.damage.retain_holes(|from| from < surveyed);
         Ok((survey, leftovers))
     }
 

@@ -24,10 +24,10 @@ impl Log {
     ) -> Result<Offset, Error> {
         let path = self.dir.join(epochs::FILE);
         let bytes = self.shared.read_derived(&*self.disk, &path)?.unwrap_or_default();
-        self.epochs_crc = crc32c::crc32c(&bytes);
+        self.checkpoints.note_epochs(&bytes);
         let parsed = std::str::from_utf8(&bytes).ok().and_then(Epochs::parse);
         let mut parsed = parsed.unwrap_or_default();
-        let vouched = durable.filter(|durable| durable.epochs_crc == self.epochs_crc);
+        let vouched = durable.filter(|durable| durable.epochs_crc == self.checkpoints.epochs_crc());
         let mut verified_upto =
             vouched.map(|durable| durable.recovery_point).filter(|point| *point >= upto);
         let is_altered = durable.is_some() && vouched.is_none();
@@ -71,7 +71,7 @@ impl Log {
                             && from < hole.offsets.end.min(known_from)
                             && !self.knows_damage_at(from)
                         {
-                            self.damage.reported = Some(from);
+                            self.damage.report(from);
                         }
                     }
                 }
@@ -79,7 +79,7 @@ impl Log {
         }
         for doubt in reader.take_doubts() {
             unless_full(self.isolate(doubt.segment, &doubt.hole, Reason::Corrupt))?;
-            self.damage.reported.get_or_insert(doubt.hole.offsets.start.max(self.start));
+            self.damage.report_once(doubt.hole.offsets.start.max(self.start));
         }
         self.epochs = reader.finish(Offset(i64::MAX));
         report.rebuilt_files += usize::from(!self.epochs.is_empty());

@@ -9,6 +9,7 @@ use super::durable::Durable;
 use super::error::Error;
 use super::files::{FileKind, copy_range};
 use super::gap_index;
+use super::moves::MoveWatch;
 use super::placeholder::filler;
 use super::quarantine::Reason;
 use super::segment::{Indexed, Segment};
@@ -29,7 +30,7 @@ pub struct RepairJob {
     disk: Arc<dyn Disk>,
     source: Arc<SegmentFiles>,
     extent: Extent,
-    moves_before: u64,
+    moves: MoveWatch,
     hole: Hole,
     /// The offsets that are still needed.
     wanted: Range<Offset>,
@@ -148,7 +149,7 @@ impl Log {
                 self.repair_job(place, hole)
             }
             _ => {
-                self.damage.reported.get_or_insert(offset);
+                self.damage.report_once(offset);
                 Err(Error::Moved)
             }
         }
@@ -168,7 +169,7 @@ impl Log {
             disk: Arc::clone(&self.disk),
             source,
             extent,
-            moves_before: self.moves.load(Ordering::Acquire),
+            moves: self.moves.watch(),
             wanted: from..hole.offsets.end,
             written_upto: hole.offsets.start,
             epoch: self.epochs.epoch_for(known).unwrap_or(LeaderEpoch::NONE),
@@ -187,15 +188,16 @@ impl Log {
     /// Puts a repaired segment in place, after [`RepairJob::copy_rest`].
     #[doc(hidden)]
     pub fn finish_repair(&mut self, mut job: RepairJob) -> Result<(), Error> {
-        let place = self.unchanged_place(&job.source, job.moves_before)?;
+        let place = self.unchanged_place(&job.source, &job.moves)?;
         // Producer state that was replayed across the hole lacks its batches.
-        let must_rebuild = job.has_transactions || job.hole.offsets.end > self.replayed_from;
+        let must_rebuild =
+            job.has_transactions || self.txn_basis.was_replayed_below(job.hole.offsets.end);
         if must_rebuild {
             self.owe_rebuild(place)?;
         }
         self.swap_in(&mut job)?;
         let (base, from) = (job.extent.base, job.hole.offsets.start);
-        self.damage.holes.remove(&from);
+        self.damage.retain_holes(|start| start != from);
         let has_empty_epoch = self.epochs.latest() != self.epochs.epoch_for(self.end.plus(-1));
         let ends = job.epochs.iter().skip(1).map(|next| next.1).chain([job.written_upto]);
         for ((epoch, start), end) in
@@ -230,7 +232,7 @@ impl Log {
             self.quarantine(lost, Reason::Lost, &[])?;
         }
         self.swap_in(&mut job)?;
-        self.damage.holes.remove(&job.hole.offsets.start);
+        self.damage.retain_holes(|start| start != job.hole.offsets.start);
         if self.producers.is_undecided() {
             self.rebuild_producers(self.end)?;
         }
@@ -248,7 +250,7 @@ impl Log {
     }
 
     fn swap_in(&mut self, job: &mut RepairJob) -> Result<usize, Error> {
-        let place = self.unchanged_place(&job.source, job.moves_before)?;
+        let place = self.unchanged_place(&job.source, &job.moves)?;
         let (base, written, upto) = (job.extent.base, job.written_upto, job.hole.offsets.end);
         self.require(
             written <= upto,

@@ -6,7 +6,6 @@
 
 use super::config::AbortedTransaction;
 use super::core::Log;
-use super::damage::Ledger;
 use super::durable::Durable;
 use super::error::Error;
 use super::index::TimeEntry;
@@ -93,9 +92,8 @@ impl Log {
         let interval = self.wal()?.bounds.resume_interval_bytes;
         self.note_txn_indexes();
         let active = self.segments.back()?;
-        let known = self.resumable.filter(|(base, _)| *base == active.base());
-        let is_due = active.size >= known.map_or(0, |(_, position)| position) + interval;
-        if !is_due || self.damage != Ledger::default() || self.producers.is_undecided() {
+        let is_due = active.size >= self.checkpoints.resume_position(active.base()) + interval;
+        if !is_due || !self.damage.is_empty() || self.producers.is_undecided() {
             return None;
         }
         let (at, last) = active.locate(self.end.plus(-1)).ok()??;
@@ -114,7 +112,7 @@ impl Log {
             aborted_crc: aborted_before(txn_index::verified(active), self.end)?.1,
             producers: self.producers.to_stored(),
         };
-        self.resumable = Some((content.segment, content.position));
+        self.checkpoints.note_resume(content.segment, content.position);
         encode(&content)
     }
 
@@ -124,7 +122,7 @@ impl Log {
         place: usize,
         durable: Option<Durable>,
     ) -> Result<Option<Resume>, Error> {
-        let Some(durable) = durable.filter(|_| self.damage == Ledger::default()) else {
+        let Some(durable) = durable.filter(|_| self.damage.is_empty()) else {
             return Ok(None);
         };
         let bytes = self.shared.read_derived(&*self.disk, &self.dir.join(FILE))?;

@@ -161,7 +161,7 @@ impl Log {
                 break;
             }
             let mut newest = segment.max()?.timestamp;
-            if self.damage.holes.values().any(|upto| *upto == self.segment_end(place)) {
+            if self.damage.holes().values().any(|upto| *upto == self.segment_end(place)) {
                 // Its newest records are unreadable, and are about as old as the next ones.
                 let next = self.segments.get(place + 1).map(Segment::first_timestamp);
                 newest =

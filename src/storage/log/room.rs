@@ -136,7 +136,7 @@ impl super::Log {
     /// Gives that space back. After an error it stays set aside.
     #[doc(hidden)]
     pub fn release_unused(&mut self) -> io::Result<()> {
-        if self.failure.is_some() || self.unused_bytes() == 0 {
+        if self.failure().is_some() || self.unused_bytes() == 0 {
             return Ok(());
         }
         let active = self.active();

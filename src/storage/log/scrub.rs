@@ -5,6 +5,7 @@ use super::error::Error;
 use super::files::FileKind;
 use super::gap_index::{self, GapIndex, Gaps};
 use super::index_check::IndexCheck;
+use super::moves::MoveWatch;
 use super::placeholder::placeholder;
 use super::quarantine::Reason;
 use super::room::is_room;
@@ -28,7 +29,7 @@ pub struct ScrubJob {
     files: Arc<SegmentFiles>,
     extent: Extent,
     epochs: Vec<(LeaderEpoch, Offset)>,
-    moves_before: u64,
+    moves: MoveWatch,
     reported: Option<Offset>,
     /// Whether to drop the pages that were read.
     evicts: bool,
@@ -181,8 +182,8 @@ impl Log {
             files: Arc::clone(&self.segments[place].files),
             extent: self.extent(place),
             epochs: self.required_epochs(),
-            moves_before: self.moves.load(Ordering::Acquire),
-            reported: self.damage.reported.filter(|from| self.segment_at(*from) == place),
+            moves: self.moves.watch(),
+            reported: self.damage.reported().filter(|from| self.segment_at(*from) == place),
             evicts: place + 1 < self.segments.len()
                 && self.segments[place].files.is_cold(self.clock.now()),
             holes: Vec::new(),
@@ -202,7 +203,7 @@ impl Log {
     /// [`Error::Moved`] if the segment changed in the meantime, and those of the disk.
     #[doc(hidden)]
     pub fn finish_scrub(&mut self, job: &ScrubJob) -> Result<(), Error> {
-        let place = self.unchanged_place(&job.files, job.moves_before)?;
+        let place = self.unchanged_place(&job.files, &job.moves)?;
         self.shared.counts.scrubbed_bytes.fetch_add(job.extent.size, Ordering::Relaxed);
         if job.file != FileState::Present {
             // The whole directory may be gone.
@@ -231,13 +232,12 @@ impl Log {
             }
         }
         let scrubbed = base..job.extent.end.offset().unwrap_or(base);
-        let known = self.damage.holes.len();
-        self.damage.holes.retain(|from, _| {
-            !scrubbed.contains(from) || job.holes.iter().any(|hole| hole.offsets.start == *from)
+        let had_holes = self.damage.retain_holes(|from| {
+            !scrubbed.contains(&from) || job.holes.iter().any(|hole| hole.offsets.start == from)
         });
-        let was_damaged = self.damage.holes.len() < known || !job.files.bad_blocks.is_empty();
+        let was_damaged = had_holes || !job.files.bad_blocks.is_empty();
         self.check_derived(place, job, was_damaged && job.holes.is_empty())?;
-        self.damage.reported.take_if(|from| Some(*from) == job.reported);
+        self.damage.locate(job.reported);
         self.settle_damage()
     }
 
@@ -271,7 +271,9 @@ impl Log {
         txn_index::verified(segment).map_err(segment.io())?;
         if has_healed {
             segment.files.bad_blocks.clear();
-            if self.segment_end(place) > self.replayed_from || self.txn_checksums_crc.is_some() {
+            if self.txn_basis.was_replayed_below(self.segment_end(place))
+                || self.txn_basis.has_checksums()
+            {
                 self.owe_rebuild(place)?;
                 let rebuilt = self.rebuild_producers_and_aborted(job.extent.base, place);
                 self.or_fail(rebuilt)?;
@@ -284,12 +286,11 @@ impl Log {
     pub(super) fn unchanged_place(
         &self,
         files: &Arc<SegmentFiles>,
-        moves_before: u64,
+        moves: &MoveWatch,
     ) -> Result<usize, Error> {
         self.check_failure()?;
         let place = self.segment_at(files.base);
-        let is_unchanged = self.moves.load(Ordering::Acquire) == moves_before
-            && Arc::ptr_eq(&self.segments[place].files, files);
+        let is_unchanged = !moves.has_moved() && Arc::ptr_eq(&self.segments[place].files, files);
         if is_unchanged { Ok(place) } else { Err(Error::Moved) }
     }
 
@@ -301,7 +302,7 @@ impl Log {
         reason: Reason,
     ) -> Result<(), Error> {
         let (from, upto) = (hole.offsets.start, hole.offsets.end);
-        let is_new = self.damage.holes.insert(from, upto).is_none();
+        let is_new = self.damage.add_hole(from, upto);
         if hole.has_placeholder {
             return Ok(());
         }

@@ -174,7 +174,7 @@ impl Log {
             }
             self.segments.push_back(fresh);
         }
-        self.damage.holes.clear();
+        self.damage.retain_holes(|_| false);
         self.unsynced.forget_files();
         self.unsynced.note_names();
         self.start = offset;

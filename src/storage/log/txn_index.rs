@@ -150,12 +150,36 @@ fn parse_checksums(bytes: &[u8]) -> Option<BTreeMap<Offset, (u64, u32)>> {
     parse_rows(std::str::from_utf8(bytes).ok()?)?.into_iter().map(parse).collect()
 }
 
+/// What a log's producer state and transaction indexes were derived from.
+#[derive(Debug, Default)]
+pub(super) struct TxnBasis {
+    /// Checksum of the checksums' file on disk, if there is one.
+    checksums_crc: Option<u32>,
+    /// The lowest offset from which producer state was rebuilt from the segments. It only falls.
+    replayed_from: Option<Offset>,
+}
+
+impl TxnBasis {
+    pub(super) fn has_checksums(&self) -> bool {
+        self.checksums_crc.is_some()
+    }
+
+    pub(super) fn note_replay(&mut self, from: Offset) {
+        self.replayed_from = Some(self.replayed_from.map_or(from, |lowest| lowest.min(from)));
+    }
+
+    /// Whether the producer state depends on batches that were read below `end`.
+    pub(super) fn was_replayed_below(&self, end: Offset) -> bool {
+        self.replayed_from.is_some_and(|from| from < end)
+    }
+}
+
 impl Log {
     /// Checks the transaction indexes at a start. Returns the place of the first that is malformed,
     /// altered, missing or not vouched for.
     pub(super) fn load_txn_checksums(&mut self) -> Result<Option<usize>, Error> {
         let bytes = self.shared.read_derived(&*self.disk, &self.dir.join(CHECKSUMS_FILE))?;
-        self.txn_checksums_crc = bytes.as_deref().map(crc32c::crc32c);
+        self.txn_basis.checksums_crc = bytes.as_deref().map(crc32c::crc32c);
         let Some(rows) = bytes.as_deref().map_or(Some(BTreeMap::new()), parse_checksums) else {
             // A bad block may not be writable either.
             let path = self.dir.join(CHECKSUMS_FILE);
@@ -234,7 +258,7 @@ impl Log {
         }
         self.segments[place].files.set_txn_index_suspect(true);
         let (path, text) = (self.dir.join(CHECKSUMS_FILE), self.txn_checksums_text());
-        self.txn_checksums_crc = Some(crc32c::crc32c(text.as_bytes()));
+        self.txn_basis.checksums_crc = Some(crc32c::crc32c(text.as_bytes()));
         replace_small(&*self.disk, &path, text.as_bytes()).map_err(Error::io(&path))
     }
 
@@ -250,7 +274,9 @@ impl Log {
 
     /// Records the checksums if they have changed, as a compaction does.
     pub(super) fn update_txn_checksums(&mut self) {
-        if self.txn_checksums_crc != Some(crc32c::crc32c(self.txn_checksums_text().as_bytes())) {
+        if self.txn_basis.checksums_crc
+            != Some(crc32c::crc32c(self.txn_checksums_text().as_bytes()))
+        {
             self.record_txn_checksums();
         }
     }
@@ -261,7 +287,7 @@ impl Log {
             return;
         }
         let path = self.dir.join(CHECKSUMS_FILE);
-        let is_needed = self.txn_checksums_crc.is_some()
+        let is_needed = self.txn_basis.checksums_crc.is_some()
             || self.segments.iter().any(|segment| segment.has_txn_index)
             || self.has_markers();
         if !is_needed {
@@ -277,12 +303,12 @@ impl Log {
         match written {
             Ok(file) => {
                 self.unsynced.note_files([file]);
-                self.txn_checksums_crc = crc;
+                self.txn_basis.checksums_crc = crc;
             }
             // A full disk must not fail a start or a stop for this.
             Err(error) => {
                 purlin_base::warn!(%error, path = %path.display(), "no checksums were written");
-                self.txn_checksums_crc = Some(0);
+                self.txn_basis.checksums_crc = Some(0);
             }
         }
         self.unsynced.note_names();

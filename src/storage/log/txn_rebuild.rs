@@ -8,6 +8,7 @@ use super::config::AbortedTransaction;
 use super::core::Log;
 use super::error::Error;
 use super::files::{FileKind, path_of};
+use super::moves::MoveWatch;
 use super::producers::{self, Producers};
 use super::records;
 use super::segment_files::SegmentFiles;
@@ -16,7 +17,6 @@ use super::walk::{Extent, Item, Walker};
 use crate::types::{Offset, TimestampMs};
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 /// Made under the log's lock, run without it, and given back.
 #[derive(Debug)]
@@ -24,7 +24,7 @@ pub struct TxnIndexJob {
     /// The segments between the snapshot and the target.
     earlier: Vec<(Arc<SegmentFiles>, Extent)>,
     target: (Arc<SegmentFiles>, Extent),
-    moves_before: u64,
+    moves: MoveWatch,
     /// Holes below the log start hide nothing that a reader could see.
     start: Offset,
     now: TimestampMs,
@@ -109,7 +109,7 @@ impl Log {
         Ok(Some(TxnIndexJob {
             earlier: (first..place).map(view).collect(),
             target: view(place),
-            moves_before: self.moves.load(Ordering::Acquire),
+            moves: self.moves.watch(),
             start: self.start,
             now,
             producers,
@@ -121,7 +121,7 @@ impl Log {
     /// Writes the index, after [`TxnIndexJob::run`].
     #[doc(hidden)]
     pub fn finish_txn_rebuild(&mut self, mut job: TxnIndexJob) -> Result<(), Error> {
-        let place = self.unchanged_place(&job.target.0, job.moves_before)?;
+        let place = self.unchanged_place(&job.target.0, &job.moves)?;
         job.replay_target(self.extent(place))?;
         self.write_txn_index(place, &job.found)?;
         self.record_txn_checksums();

@@ -261,7 +261,7 @@ fn damage_below_the_decided_log_start_is_fetched_again_from_there() {
     let fixture = refetching_from(1);
     fixture.bound(3, 0);
     assert_eq!(fixture.partition.fetch_position().expect("follows").end, Offset(3));
-    fixture.partition.lock().isr.remove(&ME);
+    fixture.partition.lock().replicas = replicas::Replicas::new([NodeId(2)].into(), [].into(), 2);
     fixture.partition.spared_above(LeaderEpoch(6), Offset(3));
     assert_eq!((fixture.offsets().log_end, fixture.partition.damaged_from()), (Offset(1), None));
 }

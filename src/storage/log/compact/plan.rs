@@ -6,6 +6,7 @@ use crate::env::disk::Disk;
 use crate::log::core::Log;
 use crate::log::epochs::Epochs;
 use crate::log::error::Error;
+use crate::log::moves::MoveWatch;
 use crate::log::producers::Producers;
 use crate::log::segment::Segment;
 use crate::log::segment_files::SegmentFiles;
@@ -13,7 +14,6 @@ use crate::log::shared::Shared;
 use crate::types::{LeaderEpoch, Offset, TimestampMs};
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 
 /// One segment as it was when the round was planned.
 #[derive(Debug, Clone)]
@@ -49,9 +49,7 @@ pub(super) struct Plan {
     /// Records before this offset are committed and flushed.
     pub(super) settled: Offset,
     pub(super) aborted: Aborted,
-    /// The log's count of truncations and replacements, and what it was.
-    pub(super) moves: Arc<AtomicU64>,
-    pub(super) moves_seen: u64,
+    pub(super) moves: MoveWatch,
 }
 
 impl Plan {
@@ -69,7 +67,7 @@ impl Plan {
 
     /// Whether the log was cut or given up since the round was planned.
     pub(super) fn is_stale(&self) -> bool {
-        self.moves.load(Ordering::Acquire) != self.moves_seen
+        self.moves.has_moved()
     }
 }
 
@@ -104,7 +102,7 @@ impl Log {
     /// # Errors
     /// Those of the disk, and [`Error::Corrupt`].
     pub fn dirtiness(&self, stable: Offset) -> Result<Option<Dirtiness>, Error> {
-        if !self.config.compact || self.failure.is_some() || self.damaged_from().is_some() {
+        if !self.config.compact || self.failure().is_some() || self.damaged_from().is_some() {
             return Ok(None);
         }
         let count = self.compactable(stable)?;
@@ -217,8 +215,7 @@ impl Log {
             producers: self.producers.clone(),
             settled: allowance.stable.min(self.flushed),
             aborted: Aborted::new(aborted),
-            moves: Arc::clone(&self.moves),
-            moves_seen: self.moves.load(Ordering::Acquire),
+            moves: self.moves.watch(),
         }))
     }
 }

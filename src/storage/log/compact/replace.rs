@@ -14,13 +14,13 @@ use crate::env::disk::{Disk, OpenMode};
 use crate::log::core::Log;
 use crate::log::error::Error;
 use crate::log::files::{FileKind, parse_name, path_of};
+use crate::log::moves::MoveWatch;
 use crate::log::segment::Segment;
 use crate::log::walk::{End, Extent, Walker};
 use crate::types::Offset;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 const MARK: &str = ".swap";
 
@@ -51,8 +51,8 @@ impl Log {
     pub(super) fn replace_segments(
         &mut self,
         finished: Finished,
-        moves_seen: u64,
-    ) -> Result<u64, Error> {
+        moves: &MoveWatch,
+    ) -> Result<MoveWatch, Error> {
         self.check_failure()?;
         self.settle_replaced()?;
         let sources = &finished.sources;
@@ -65,11 +65,11 @@ impl Log {
             })
         });
         let sealed = place + sources.len() < self.segments.len();
-        if self.moves.load(Ordering::Acquire) != moves_seen || !same || !sealed {
+        if moves.has_moved() || !same || !sealed {
             return Err(Error::Moved);
         }
         // Reads under way would find other bytes than they planned for.
-        let moves = self.begin_move()?;
+        self.begin_move()?;
         let base = finished.base;
         let rename = |kind| {
             let path = path_of(&self.dir, base, kind);
@@ -105,7 +105,7 @@ impl Log {
         // Without it aborted records would be taken for committed ones.
         self.or_fail(aborted)?;
         self.or_fail(gaps)?;
-        Ok(moves)
+        Ok(self.moves.watch())
     }
 
     /// Renames what is left of the old segments, so that no start takes it for a part of the log.

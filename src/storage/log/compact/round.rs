@@ -317,9 +317,9 @@ fn put_in_place(
         if expires {
             log.compacted.note_expiry();
         }
-        log.replace_segments(finished, plan.moves_seen)
+        log.replace_segments(finished, &plan.moves)
     });
-    plan.moves_seen = match replaced.unwrap_or(Err(Error::Moved)) {
+    plan.moves = match replaced.unwrap_or(Err(Error::Moved)) {
         Err(Error::Moved) => {
             // Nothing was done. A mark that stays costs the next start a look, and no more.
             let _ = plan.disk.remove_file(&mark);

@@ -1,0 +1,48 @@
+//! What the node's checkpoint files promise of a log: everything below an offset is on disk. Pure.
+//!
+//! Invariant: a log is truncated below the promise only after the files have promised less.
+//! Otherwise a power loss during the truncation would look like a loss of records.
+
+use crate::types::Offset;
+
+#[derive(Debug)]
+pub(super) struct Promise {
+    /// The recovery point that the newest checkpoint file may hold.
+    checkpointed: Offset,
+    /// Where the log is about to be truncated.
+    truncation: Option<Offset>,
+}
+
+impl Promise {
+    pub(super) fn new(checkpointed: Offset) -> Self {
+        Self { checkpointed, truncation: None }
+    }
+
+    /// What the next checkpoint may promise of a log with this recovery point, or of a closed one.
+    pub(super) fn next(&self, recovery_point: Option<Offset>) -> Offset {
+        let point = recovery_point.unwrap_or(self.checkpointed);
+        self.truncation.map_or(point, |to| to.min(point))
+    }
+
+    pub(super) fn note_checkpoint(&mut self, recovery_point: Offset) {
+        self.checkpointed = recovery_point;
+    }
+
+    pub(super) fn exceeds(&self, offset: Offset) -> bool {
+        offset < self.checkpointed
+    }
+
+    /// Whether a truncation has to be announced, and the files written, first.
+    pub(super) fn forbids(&self, to: Offset) -> bool {
+        self.exceeds(to) && self.truncation.is_none_or(|announced| to < announced)
+    }
+
+    pub(super) fn announce_truncation(&mut self, to: Offset) {
+        self.truncation = Some(to);
+    }
+
+    /// It is done, or no longer needed.
+    pub(super) fn end_truncation(&mut self) {
+        self.truncation = None;
+    }
+}

@@ -1,0 +1,49 @@
+//! A partition's replicas as the metadata last decided them, whatever this one's role. Pure.
+
+use crate::types::NodeId;
+use std::collections::BTreeSet;
+
+/// Empty until the first assignment.
+#[derive(Debug, Default)]
+pub(super) struct Replicas {
+    isr: BTreeSet<NodeId>,
+    elr: BTreeSet<NodeId>,
+    count: usize,
+}
+
+impl Replicas {
+    pub(super) fn new(isr: BTreeSet<NodeId>, elr: BTreeSet<NodeId>, count: usize) -> Self {
+        Self { isr, elr, count }
+    }
+
+    pub(super) fn elr(&self) -> &BTreeSet<NodeId> {
+        &self.elr
+    }
+
+    pub(super) fn is_in_sync(&self, node: NodeId) -> bool {
+        self.isr.contains(&node)
+    }
+
+    /// Such a replica has every committed record.
+    pub(super) fn is_electable(&self, node: NodeId) -> bool {
+        self.is_in_sync(node) || self.elr.contains(&node)
+    }
+
+    pub(super) fn are_several(&self) -> bool {
+        self.count > 1
+    }
+
+    pub(super) fn are_all_in_sync(&self) -> bool {
+        self.isr.len() == self.count
+    }
+
+    /// Whether another replica has a copy. `None` while one is being added, or all others lag.
+    pub(super) fn has_peers(&self) -> Option<bool> {
+        (self.count == 1 || self.isr.len() > 1).then_some(self.are_several())
+    }
+
+    /// Whether writes go on without `node`.
+    pub(super) fn can_spare(&self, node: NodeId, min_insync_replicas: usize) -> bool {
+        !self.is_in_sync(node) || self.isr.len() > min_insync_replicas.min(self.count).max(1)
+    }
+}

@@ -1,0 +1,88 @@
+//! Why a log takes no more writes.
+//!
+//! Invariant: a failure is final, and the first one decides the reason and the remedy.
+
+use super::append::is_full;
+use super::core::Log;
+use super::error::{Error, is_descriptor_shortage};
+use std::{fmt, io};
+
+#[derive(Debug, Default)]
+pub(super) struct Failure {
+    reason: Option<String>,
+    is_reopenable: bool,
+}
+
+impl Log {
+    /// Why the log takes no more writes, if so. Reading goes on.
+    #[must_use]
+    pub fn failure(&self) -> Option<&str> {
+        self.failure.reason.as_deref()
+    }
+
+    /// Whether the log failed although its disk works, so that it can be reopened.
+    #[doc(hidden)]
+    pub fn is_reopenable(&self) -> bool {
+        self.failure.is_reopenable
+    }
+
+    pub(super) fn check_failure(&self) -> Result<(), Error> {
+        self.failure().map_or(Ok(()), |why| Err(Error::Failed(why.to_owned())))
+    }
+
+    /// Marks the log as failed for good.
+    #[doc(hidden)]
+    pub fn fail(&mut self, why: &str) {
+        self.fail_by(why, None);
+    }
+
+    /// As [`Self::fail`]. The `cause` tells whether reopening helps.
+    pub(super) fn fail_by(&mut self, why: &str, cause: Option<&io::Error>) {
+        purlin_base::error!(dir = %self.dir.display(), why, "the log accepts no more writes");
+        if self.failure().is_none() {
+            let is_reopenable = cause.is_some_and(|cause| self.reopening_fixes(cause));
+            self.failure = Failure { reason: Some(why.to_owned()), is_reopenable };
+        }
+    }
+
+    /// An assertion that stays on in release builds. A violation fails the log, which takes its
+    /// replica offline. Call it before the write that it guards.
+    pub(crate) fn require(&mut self, holds: bool, what: fmt::Arguments<'_>) -> Result<(), Error> {
+        if holds {
+            return Ok(());
+        }
+        let why = format!("assertion failed: {what}");
+        self.fail(&why);
+        Err(Error::Failed(why))
+    }
+
+    /// Marks the log as failed if this is an error.
+    pub(super) fn or_fail<T>(&mut self, result: Result<T, Error>) -> Result<T, Error> {
+        match &result {
+            Ok(_) => {}
+            Err(error @ Error::Io { source, .. }) => self.fail_by(&error.to_string(), Some(source)),
+            Err(error) => self.fail(&error.to_string()),
+        }
+        result
+    }
+
+    /// As [`Self::or_fail`], for a step that can be repeated once there are file descriptors again.
+    pub(super) fn or_retry<T>(&mut self, result: Result<T, Error>) -> Result<T, Error> {
+        if result.as_ref().is_err_and(Error::is_descriptor_shortage) {
+            result
+        } else {
+            self.or_fail(result)
+        }
+    }
+
+    /// Whether `error` says nothing against the disk: descriptors or space ran out, or a file was
+    /// deleted that peers can replace.
+    #[doc(hidden)]
+    pub fn reopening_fixes(&self, error: &io::Error) -> bool {
+        is_full(error)
+            || is_descriptor_shortage(error)
+            || (error.kind() == io::ErrorKind::NotFound
+                && self.has_peers
+                && matches!(self.disk.exists(&self.dir), Ok(true)))
+    }
+}
