@@ -84,3 +84,9 @@ const _: () = assert!(REPLICA_PARTITION_BYTES_MAX <= REPLICA_CATCH_UP_BYTES_MAX)
 const _: () = assert!(REPLICA_CATCH_UP_BYTES_MAX < REPLICA_FETCH_BYTES_MAX as usize);
 const _: () = assert!((REPLICA_FETCH_BYTES_MAX as usize) < RPC_FRAME_BYTES_MAX);
 const _: () = assert!(REPLICA_FETCH_WAIT_MS <= REPLICA_FETCH_WAIT_MS_MAX);
+
+/// Time without an input after which periodic passes may leave a partition out.
+pub(crate) const PARTITION_QUIET_MS: i64 = 15_000;
+
+/// Idle partitions that one sweep looks at.
+pub(crate) const SWEEP_PARTITIONS_MAX: usize = 1_000;

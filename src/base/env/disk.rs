@@ -187,6 +187,12 @@ pub trait DiskFile: Send + Sync + fmt::Debug {
     /// Those of the file system.
     fn has_name(&self) -> io::Result<bool>;
 
+    /// False if its next use has to open it again. Never waits.
+    #[doc(hidden)]
+    fn has_descriptor(&self) -> bool {
+        true
+    }
+
     /// What tells this file from all others; `None` where the disk does not know.
     ///
     /// # Errors

@@ -175,6 +175,10 @@ impl DiskFile for Watched<dyn DiskFile> {
         self.inner.is_empty()
     }
 
+    fn has_descriptor(&self) -> bool {
+        self.inner.has_descriptor()
+    }
+
     fn has_name(&self) -> io::Result<bool> {
         self.inner.has_name()
     }

@@ -123,6 +123,7 @@ impl Partition {
             waiters: Waiters::default(),
             changes: Arc::default(),
             history: Default::default(),
+            activity: Default::default(),
             condition: super::condition::Condition::new(must_refetch),
             replicas: Replicas::default(),
             follower_starts: Default::default(),

@@ -13,6 +13,7 @@
 //!
 //! Must never: decide who leads, or look at the metadata.
 
+mod activity;
 mod ahead;
 mod append;
 mod assertions;
@@ -63,7 +64,7 @@ pub use point::Hold;
 pub use read::next_offset;
 pub use read::{Isolation, ReadAnswer, ReadRequest, Records};
 pub use supply::{ReplicaAnswer, ReplicaFetch, ReplicaRecords};
-pub use table::Table;
+pub use table::{Sweep, Table};
 pub use transactions::Marker;
 pub use transactions::TxnGuard;
 pub use upload::LocalLog;
@@ -141,6 +142,7 @@ struct Inner {
     witness: witness::Witness,
     history: history::History,
     condition: condition::Condition,
+    activity: activity::Activity,
     replicas: replicas::Replicas,
     promise: promise::Promise,
     follower_starts: supply::FollowerStarts,
@@ -353,6 +355,9 @@ impl Partition {
 
 impl Inner {
     fn step(&mut self, input: Input) -> Aftermath {
+        if !matches!(input, Input::Tick { .. }) {
+            self.wake();
+        }
         let mut effects = std::mem::take(&mut self.effects);
         replica::step_into(&mut self.replica, input, &mut effects);
         self.mark_progress();
@@ -519,6 +524,7 @@ impl FlushTarget for Partition {
                 Ok(upto) => inner.step(Input::Flushed { upto }),
                 Err(error) if error.is_postponed() => {
                     inner.condition.postpone_flush();
+                    inner.wake();
                     return;
                 }
                 Err(error) => inner.fail(&error.to_string()),

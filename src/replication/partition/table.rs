@@ -1,11 +1,15 @@
 //! The partitions that live on this node.
 
 use super::Partition;
+use super::activity::Active;
 use super::rejected::Rejected;
+use super::serve::Key;
+use crate::limits::SWEEP_PARTITIONS_MAX;
 use crate::remote::Remote;
 use crate::types::{PartitionIndex, TopicId, TopicPartition};
 use rustc_hash::FxHashMap;
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound;
 use std::panic::AssertUnwindSafe;
 use std::sync::{Arc, PoisonError, RwLock};
 use tokio::sync::watch;
@@ -21,7 +25,12 @@ pub struct Table {
     /// The released type is unwind safe.
     remote: AssertUnwindSafe<Arc<Remote>>,
     rejected: Box<Rejected>,
+    active: Arc<Active>,
 }
+
+/// Where a pass over the resting partitions continues.
+#[derive(Debug, Default, Clone, Copy)]
+pub struct Sweep(Option<Key>);
 
 #[derive(Debug, Default)]
 struct Inner {
@@ -46,6 +55,7 @@ impl Table {
             version: watch::Sender::new(0),
             remote: Default::default(),
             rejected: Box::default(),
+            active: Arc::default(),
         }
     }
 
@@ -79,6 +89,43 @@ impl Table {
         self.read().by_name.values().cloned().collect()
     }
 
+    /// The partitions that have changed lately, or have work left.
+    #[doc(hidden)]
+    pub fn active(&self) -> Vec<Arc<Partition>> {
+        let (inner, mut found) = (self.read(), Vec::new());
+        // A removed partition may have woken up.
+        self.active.keys().retain(|key| {
+            let partition = inner.by_id.get(key);
+            found.extend(partition.cloned());
+            partition.is_some()
+        });
+        found
+    }
+
+    /// [`Self::active`], and a few of the others in turn: for faults that readers only flag.
+    #[doc(hidden)]
+    pub fn sweep(&self, sweep: &mut Sweep) -> Vec<Arc<Partition>> {
+        let mut found = self.active();
+        let inner = self.read();
+        let after = sweep.0.map_or(Bound::Unbounded, Bound::Excluded);
+        let next = inner.ids.range((after, Bound::Unbounded));
+        let keys = Vec::from_iter(next.take(SWEEP_PARTITIONS_MAX));
+        sweep.0 = keys.get(SWEEP_PARTITIONS_MAX - 1).map(|last| **last);
+        let active = self.active.keys();
+        let resting = keys.into_iter().filter(|key| !active.contains(key));
+        found.extend(resting.filter_map(|key| inner.by_id.get(key).cloned()));
+        found
+    }
+
+    /// Calls [`Partition::tick`] on the active partitions, and lets the idle ones among them rest.
+    #[doc(hidden)]
+    pub fn tick(&self) {
+        for partition in self.active() {
+            partition.tick();
+            partition.rest(&self.active);
+        }
+    }
+
     /// The partitions of one topic that are here.
     #[doc(hidden)]
     pub fn indexes_of(&self, topic_id: TopicId) -> Vec<PartitionIndex> {
@@ -110,6 +157,7 @@ impl Table {
                 inner.ids.remove(&(old.topic_id(), name.partition));
             }
             inner.ids.insert((partition.topic_id(), name.partition));
+            self.active.keys().insert((partition.topic_id(), name.partition));
             inner.by_id.insert((partition.topic_id(), name.partition), partition);
             replaced
         };

@@ -1,9 +1,11 @@
 //! One partition over a disk in memory, with flushes that happen when the test says so.
 
+mod activity;
 mod committed;
 mod compacted;
 mod history;
 mod nearby;
+mod pipelined;
 mod rejections;
 mod reports;
 mod staged;
@@ -48,6 +50,7 @@ struct Fixture {
     disk: MemoryDisk,
     flusher: Flusher,
     heard: Arc<Heard>,
+    clock: ManualClock,
     partition: Arc<Partition>,
 }
 
@@ -70,7 +73,7 @@ impl Fixture {
     fn sharing(disk: MemoryDisk, flushed_checkpoint: Option<Offset>, logs: Arc<Shared>) -> Self {
         let shared: Arc<dyn crate::env::disk::Disk> = Arc::new(disk.clone());
         let flusher = Flusher::start(Arc::clone(&shared), Path::new("/d"), 0).expect("no threads");
-        let heard = Arc::new(Heard::default());
+        let (heard, clock) = (Arc::new(Heard::default()), ManualClock::at(NOW));
         let name = TopicPartition::new(TopicName::new("t").expect("valid"), PartitionIndex(0));
         let options = OpenOptions {
             name,
@@ -88,12 +91,12 @@ impl Fixture {
                 ..OpenHints::default()
             },
             high_watermark: Offset::ZERO,
-            clock: Arc::new(ManualClock::at(NOW)),
+            clock: Arc::new(clock.clone()),
             flusher: flusher.clone(),
             notices: Arc::<Heard>::clone(&heard),
         };
         let (partition, _) = Partition::open(options).expect("opens");
-        Self { disk, flusher, heard, partition }
+        Self { disk, flusher, heard, clock, partition }
     }
 
     /// A partition that this node leads alone, in epoch 3.

@@ -161,7 +161,7 @@ pub(super) fn refused(
 }
 
 impl Leader {
-    fn may_propose(&self) -> bool {
+    pub(super) fn may_propose(&self) -> bool {
         self.isr.proposed.is_none() && !self.isr.refused
     }
 

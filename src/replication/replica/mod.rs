@@ -181,6 +181,18 @@ impl State {
         self.leader().and(self.barrier.withheld()).filter(|end| *end > self.high_watermark)
     }
 
+    /// Whether no tick has anything to do before another input arrives.
+    pub(crate) fn is_settled(&self) -> bool {
+        let end = Some(self.log.end);
+        self.high_watermark == self.log.end
+            && self.leader().is_none_or(|leader| {
+                let has_all = |(node, it): (NodeId, &Progress)| {
+                    it.end == end && it.flushed == end && leader.isr().contains(&node)
+                };
+                leader.may_propose() && leader.followers().all(has_all)
+            })
+    }
+
     fn isr_needed(&self, leader: &Leader) -> usize {
         self.settings.min_insync_replicas.min(leader.replica_count()).max(1)
     }

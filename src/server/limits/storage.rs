@@ -12,8 +12,9 @@ pub(crate) const SCRUB_PAUSE_MS_MIN: u64 = 15_000;
 /// The pause after a scrub pass, as a multiple of the time that the pass took.
 pub(crate) const SCRUB_PAUSE_FACTOR: u32 = 10;
 
-/// Partitions that a periodic task looks at in its usual interval. More stretch the interval.
-pub(crate) const SWEEP_PARTITIONS: u64 = 2_000;
+/// With more partitions, the entries of removed ones are not looked for at every such sync.
+pub(crate) const PRUNE_PARTITIONS_PER_ROUND: u64 = 2_000;
 
-/// The factor by which such an interval grows at most.
-pub(crate) const SWEEP_STRETCH_MAX: u64 = 10;
+/// Rounds of [`REPAIR_INTERVAL_MS`] between two counts of the disk space that logs have set aside,
+/// while there is little of it.
+pub(crate) const UNUSED_COUNT_ROUNDS: u64 = 120;

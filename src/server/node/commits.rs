@@ -19,7 +19,7 @@ pub(super) fn withheld(table: &Table, image: &Image) -> Vec<AdvanceBounds> {
         let is_new = image.topic_by_id(topic_id)?.bounds(index).commit < Some(commit);
         is_new.then(|| Advance::commit(topic_id, index, commit))
     };
-    AdvanceBounds::batches(table.all().into_iter().filter_map(advance).collect())
+    AdvanceBounds::batches(table.active().into_iter().filter_map(advance).collect())
 }
 
 /// Proposes them whenever `wanted` is notified, until the shutdown.

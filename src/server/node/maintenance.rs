@@ -118,7 +118,7 @@ pub(super) async fn checkpoint(
         spawn::blocking("checkpoint", move || {
             // Topics with write.caching flush through this alone.
             if is_due {
-                reconciler.table.all().iter().for_each(|partition| partition.request_flush());
+                reconciler.table.active().iter().for_each(|partition| partition.request_flush());
             }
             reconciler.checkpoint();
         })
@@ -157,9 +157,7 @@ async fn tick(reconciler: Arc<Reconciler>, metadata: metadata::Handle, mut shutd
     let interval = interval.min(UPKEEP_INTERVAL);
     let mut tried = Instant::now();
     while sleep(interval, &mut shutdown).await {
-        for partition in reconciler.table.all() {
-            partition.tick();
-        }
+        reconciler.table.tick();
         if reconciler.failed_count() > 0 && tried.elapsed() >= UPKEEP_INTERVAL {
             tried = Instant::now();
             let (reconciler, metadata) = (Arc::clone(&reconciler), metadata.clone());

@@ -2,7 +2,7 @@
 //! that the mode relies on after a restart.
 
 use super::admin::Vitals;
-use super::reconcile::Watermarks;
+use super::reconcile::WatermarkFile;
 use crate::env::shutdown::Shutdown;
 use crate::env::spawn;
 use crate::kafka::{Outage, ReadOnly};
@@ -174,7 +174,7 @@ async fn release_waiting(vitals: &Vitals) {
         if vitals.metadata.may_be_fenced() && vitals.metadata.has_caught_up() {
             let (table, began) = (Arc::clone(&vitals.reconciler.table), Instant::now());
             let release = move || {
-                table.all().iter().for_each(|one| one.release_stalled(LEASELESS_WAIT_MS_MAX));
+                table.active().iter().for_each(|one| one.release_stalled(LEASELESS_WAIT_MS_MAX));
             };
             spawn::blocking("lease", release).await;
             // Bounds the cost with many partitions.
@@ -199,7 +199,7 @@ fn outage(vitals: &Vitals) -> Option<Outage> {
 /// writes the checkpoints, which are durable and exist at every metadata version.
 pub(super) async fn record_watermarks(vitals: Arc<Vitals>, mut shutdown: Shutdown) {
     let pause_min = Duration::from_millis(WATERMARKS_MS_MIN);
-    let (mut written, mut pause, mut was_lost) = (Watermarks::new(), pause_min, false);
+    let (mut file, mut pause, mut was_lost) = (WatermarkFile::default(), pause_min, false);
     loop {
         tokio::select! {
             () = shutdown.wait() => return,
@@ -210,21 +210,18 @@ pub(super) async fn record_watermarks(vitals: Arc<Vitals>, mut shutdown: Shutdow
         let reconciler = Arc::clone(&vitals.reconciler);
         let record = move || {
             let began = Instant::now();
-            let current = reconciler.watermarks();
+            let content = file.refresh(&reconciler);
             let took = began.elapsed();
-            if current != written {
-                match reconciler.write_watermarks(&current) {
-                    Ok(()) => written = current,
-                    Err(error) => purlin_base::debug!(%error, "high watermarks not recorded"),
-                }
+            if let Some(Err(error)) = content.map(|bytes| file.write(&reconciler, &bytes)) {
+                purlin_base::debug!(%error, "high watermarks not recorded");
             }
             if checkpoint {
                 reconciler.write_checkpoints();
             }
-            (written, took)
+            (file, took)
         };
         let took;
-        (written, took) = spawn::blocking("high watermarks", record).await.unwrap_or_default();
+        (file, took) = spawn::blocking("high watermarks", record).await.unwrap_or_default();
         // A contended lock must not postpone the next record for long.
         let count = vitals.reconciler.table.len() as u64;
         let pause_max = Duration::from_secs((count / WATERMARKS_PER_SECOND_MAX).max(1));

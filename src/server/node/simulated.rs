@@ -167,8 +167,8 @@ impl Host {
 
     /// Reviews the ISRs, and retries partitions that stopped or did not open.
     pub fn tick(&self) {
-        for partition in self.reconciler.table.all() {
-            partition.tick();
+        self.reconciler.table.tick();
+        for partition in self.reconciler.table.active() {
             if self.reconciler.can_reopen(&self.image, &partition) {
                 self.reconciler.reopen(&self.image, &partition);
             }

@@ -63,6 +63,10 @@ pub(crate) const STAGE_BUFFERS_BYTES_MAX: usize = 6 * STAGE_WRITE_BYTES_MAX;
 /// Disk space that is reserved ahead of a small segment.
 pub(crate) const RESERVED_BYTES_MIN: u64 = 32 * 1024;
 
+/// Usable disk space from which small appends to closed files need no reservation. It covers the
+/// write stage, and a block for each log.
+pub(crate) const UNRESERVED_SPACE_BYTES_MIN: u64 = 1024 * 1024 * 1024;
+
 /// A smaller write goes through the page cache: a direct one costs two more trips to the device.
 pub(crate) const DIRECT_WRITE_BYTES_MIN: u64 = 256 * 1024;
 

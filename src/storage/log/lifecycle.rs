@@ -49,6 +49,16 @@ impl Log {
         points.fold(self.flushed, Offset::min)
     }
 
+    /// Whether all of it is intact and durable in its own files.
+    #[doc(hidden)]
+    pub fn is_settled(&self) -> bool {
+        self.is_flushed()
+            && !self.is_flushing()
+            && self.recovery_point() == self.end
+            && self.damage.is_empty()
+            && !self.needs_repair()
+    }
+
     /// Writes what would otherwise wait for the next roll: index entries that were held back.
     /// Repairs indexes that reads found damaged. What is left is the file of the leader epochs and
     /// the recovery checkpoint, if they are old and nobody is writing them.

@@ -145,6 +145,10 @@ impl SegmentFiles {
         self.shared.space.can_set_aside(bytes)
     }
 
+    pub(super) fn has_ample_space(&self) -> bool {
+        self.shared.space.is_ample()
+    }
+
     /// The log file, for writing. It stays open.
     pub(super) fn log_for_writing(&self) -> io::Result<Arc<dyn DiskFile>> {
         if let Some(file) = self.pinned() {

@@ -49,6 +49,13 @@ impl super::Shared {
         Some(self.space.available_bytes()?.saturating_sub(self.space.reserve_bytes))
     }
 
+    /// Whether the unused blocks may be near their limit, so that they have to be counted.
+    #[doc(hidden)]
+    pub fn may_have_much_unused(&self) -> bool {
+        let bytes = self.space.unused_bytes.load(Ordering::Relaxed);
+        bytes > 0 && self.usable_bytes().is_some_and(|usable| 4 * bytes >= usable / UNUSED_DIVISOR)
+    }
+
     /// Takes the sum of all logs' unused blocks, and returns whether they must be given back.
     #[doc(hidden)]
     pub fn count_unused(&self, bytes: u64) -> bool {
@@ -124,6 +131,11 @@ impl Space {
     pub(super) fn can_spare(&self, bytes: u64) -> bool {
         let want = i64::try_from(bytes).unwrap_or(i64::MAX);
         self.granted.fetch_sub(want, Ordering::Relaxed) >= want
+    }
+
+    /// Whether all that the write stage can hold would hardly matter to the disk.
+    pub(super) fn is_ample(&self) -> bool {
+        self.usable_bytes.load(Ordering::Relaxed) >= limits::wal::UNRESERVED_SPACE_BYTES_MIN
     }
 
     /// Whether there is so much room that `bytes` of it can be set aside. The disk is then asked before the

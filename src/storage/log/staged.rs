@@ -2,6 +2,7 @@
 
 use super::core::Log;
 use super::segment::Segment;
+use super::stage::Push;
 use crate::env::disk::DiskFile as _;
 use crate::env::spawn;
 use crate::limits::SEGMENT_AHEAD_BYTES_MAX;
@@ -62,9 +63,10 @@ impl Segment {
     fn queue(&mut self, bytes: &Bytes, segment_bytes: u64, is_cached: bool) -> bool {
         let Some(file) = self.files.pinned() else { return false };
         let end = self.size + bytes.len() as u64;
-        if file.lacks_space_for(end) {
+        let is_deferred = file.can_defer(bytes.len() as u64) && self.files.has_ample_space();
+        if !is_deferred && file.lacks_space_for(end) {
             let ahead = end.clamp(RESERVED_BYTES_MIN, SEGMENT_AHEAD_BYTES_MAX);
-            let reserved = self.size..end.max(segment_bytes.min(end + ahead));
+            let reserved = self.size - file.queued_bytes()..end.max(segment_bytes.min(end + ahead));
             if self.files.can_set_aside(reserved.end - reserved.start) {
                 // Also after a failure, which may leave some blocks behind.
                 self.blocks_end = self.blocks_end.max(reserved.end);
@@ -72,7 +74,7 @@ impl Segment {
                 let _ = spawn::in_place(|| file.reserve(reserved));
             }
         }
-        let is_queued = file.push(bytes, self.size, is_cached);
+        let is_queued = file.push(bytes, self.size, Push { is_cached, is_deferred });
         if is_queued {
             self.length = self.length.max(end);
         }

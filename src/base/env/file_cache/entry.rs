@@ -247,6 +247,10 @@ impl DiskFile for Handle {
         self.with(|file| file.is_empty())
     }
 
+    fn has_descriptor(&self) -> bool {
+        self.entry.file.try_read().is_ok_and(|state| matches!(*state, State::Open(_)))
+    }
+
     fn has_name(&self) -> io::Result<bool> {
         self.with(|file| file.has_name())
     }

@@ -28,7 +28,7 @@ pub(super) fn findings(vitals: &Vitals) -> Vec<Finding> {
 pub(super) fn stalls(vitals: &Vitals) -> (Vec<Finding>, Vec<String>) {
     let (mut items, mut names) = (Vec::new(), Vec::new());
     // An isolated node may have been replaced as their leader.
-    let all = vitals.reconciler.table.all().into_iter();
+    let all = vitals.reconciler.table.active().into_iter();
     for partition in all.take_while(|_| !vitals.metadata.is_isolated()) {
         let Some(stall) = partition.stall(WRITE_WAIT_MS_MAX) else { continue };
         let name = partition.topic_partition();

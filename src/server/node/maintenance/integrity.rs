@@ -6,16 +6,18 @@ use super::sleep;
 use crate::env::shutdown::Shutdown;
 use crate::env::spawn;
 use crate::limits::storage::{
-    DURABLE_OFFSETS_SYNC_MS, REPAIR_INTERVAL_MS, SCRUB_PAUSE_FACTOR, SCRUB_PAUSE_MS_MIN,
-    SWEEP_PARTITIONS, SWEEP_STRETCH_MAX,
+    DURABLE_OFFSETS_SYNC_MS, PRUNE_PARTITIONS_PER_ROUND, REPAIR_INTERVAL_MS, SCRUB_PAUSE_FACTOR,
+    SCRUB_PAUSE_MS_MIN, UNUSED_COUNT_ROUNDS,
 };
 use crate::metadata::{self, Image};
-use crate::partition::Partition;
+use crate::partition::{Partition, Sweep};
 use crate::rpc::replica::RangeRequest;
 use crate::types::{PartitionIndex, TopicId};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
+
+const REPAIR_INTERVAL: Duration = Duration::from_millis(REPAIR_INTERVAL_MS);
 
 /// Runs until the shutdown.
 pub(super) async fn guard(
@@ -29,16 +31,6 @@ pub(super) async fn guard(
         resume(&reconciler, &metadata, shutdown.clone()),
         sync_evidence(&reconciler, &metadata, shutdown),
     );
-}
-
-/// How many times less often than usual a task looks at every partition, so that an idle node with
-/// many of them stays idle.
-fn stretch(reconciler: &Reconciler) -> u64 {
-    (reconciler.table.len() as u64 / SWEEP_PARTITIONS).clamp(1, SWEEP_STRETCH_MAX)
-}
-
-fn repair_interval(reconciler: &Reconciler) -> Duration {
-    Duration::from_millis(REPAIR_INTERVAL_MS * stretch(reconciler))
 }
 
 /// Verifies all logs, pass after pass, at the configured rate.
@@ -65,11 +57,13 @@ async fn scrub(reconciler: &Arc<Reconciler>, mut shutdown: Shutdown) {
 
 /// Repairs damaged replicas, one at a time.
 async fn repair(reconciler: &Arc<Reconciler>, metadata: &metadata::Handle, mut shutdown: Shutdown) {
-    while sleep(repair_interval(reconciler), &mut shutdown).await {
+    let mut sweep = Sweep::default();
+    while sleep(REPAIR_INTERVAL, &mut shutdown).await {
+        let partitions = reconciler.table.sweep(&mut sweep);
         let (reconciler, metadata, stopping) =
             (Arc::clone(reconciler), metadata.clone(), shutdown.clone());
         spawn::blocking("repair", move || {
-            for partition in reconciler.table.all() {
+            for partition in partitions {
                 if partition.needs_repair() && !stopping.has_begun() {
                     repair_one(&reconciler, &metadata.image(), &partition, &stopping);
                 }
@@ -120,12 +114,18 @@ fn repair_one(reconciler: &Reconciler, image: &Image, partition: &Partition, sto
 
 /// Gives reserved space back, retries postponed flushes, and reopens replicas that stopped although their disk works.
 async fn resume(reconciler: &Arc<Reconciler>, metadata: &metadata::Handle, mut shutdown: Shutdown) {
-    while sleep(repair_interval(reconciler), &mut shutdown).await {
+    for round in 0_u64.. {
+        if !sleep(REPAIR_INTERVAL, &mut shutdown).await {
+            return;
+        }
         let (reconciler, metadata) = (Arc::clone(reconciler), metadata.clone());
         spawn::blocking("resume", move || {
-            reconciler.release_unused();
+            if round.is_multiple_of(UNUSED_COUNT_ROUNDS) || reconciler.shared.may_have_much_unused()
+            {
+                reconciler.release_unused();
+            }
             let image = metadata.image();
-            for partition in reconciler.table.all() {
+            for partition in reconciler.table.active() {
                 partition.retry_flush();
                 if reconciler.can_reopen(&image, &partition) {
                     reconciler.reopen(&metadata.image(), &partition);
@@ -141,31 +141,39 @@ async fn sync_evidence(
     metadata: &metadata::Handle,
     mut shutdown: Shutdown,
 ) {
+    let mut pruned_at = None;
     for round in 0_u64.. {
-        let prunes = round.is_multiple_of(stretch(reconciler));
         let (reconciler, image) = (Arc::clone(reconciler), metadata.image());
-        spawn::blocking("durable offsets", move || {
-            let node = reconciler.node;
-            let is_current =
-                image.broker(node).is_some_and(|own| own.incarnation == reconciler.incarnation);
-            let assigned = |topic: TopicId, index: PartitionIndex| {
-                let decided = || image.topic_by_id(topic).and_then(|topic| topic.partition(index));
-                !is_current
-                    || reconciler.table.by_id(topic, index).is_some()
-                    || decided().is_some_and(|decided| decided.replicas.contains(&node))
-            };
-            let logs = &reconciler.shared;
-            let refreshed = logs.refresh_quarantine();
-            let synced = if prunes {
-                logs.sync_durable_offsets(assigned)
-            } else {
-                logs.sync_all_durable_offsets()
-            };
-            if let Err(error) = refreshed.and(synced) {
+        let applied = Some(image.applied_count());
+        let rounds = (reconciler.table.len() as u64 / PRUNE_PARTITIONS_PER_ROUND).max(1);
+        let prunes = pruned_at != applied && round.is_multiple_of(rounds);
+        let is_done =
+            spawn::blocking("durable offsets", move || {
+                let node = reconciler.node;
+                let is_current =
+                    image.broker(node).is_some_and(|own| own.incarnation == reconciler.incarnation);
+                let assigned = |topic: TopicId, index: PartitionIndex| {
+                    let decided =
+                        || image.topic_by_id(topic).and_then(|topic| topic.partition(index));
+                    !is_current
+                        || reconciler.table.by_id(topic, index).is_some()
+                        || decided().is_some_and(|decided| decided.replicas.contains(&node))
+                };
+                let logs = &reconciler.shared;
+                let refreshed = logs.refresh_quarantine();
+                let synced = if prunes {
+                    logs.sync_durable_offsets(assigned)
+                } else {
+                    logs.sync_all_durable_offsets()
+                };
+                refreshed.and(synced).inspect_err(|error| {
                 purlin_base::warn!(%error, "storage bookkeeping failed; it will be retried");
-            }
-        })
-        .await;
+            }).is_ok()
+            })
+            .await;
+        if prunes && is_done == Some(true) {
+            pruned_at = applied;
+        }
         if !sleep(Duration::from_millis(DURABLE_OFFSETS_SYNC_MS), &mut shutdown).await {
             return;
         }

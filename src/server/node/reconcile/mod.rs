@@ -24,7 +24,7 @@ mod watermarks;
 
 pub(super) use directories::removal;
 pub(super) use fetchers::Fetchers;
-pub(super) use watermarks::Watermarks;
+pub(super) use watermarks::WatermarkFile;
 
 use super::petitions::Petitions;
 use crate::config::BrokerConfig;

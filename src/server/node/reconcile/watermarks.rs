@@ -19,27 +19,53 @@ const FILE: &str = "high-watermarks";
 const ROW_BYTES: usize = 36;
 const CHECKED_BYTES: usize = ROW_BYTES - 4;
 
-pub(in crate::node) type Watermarks = BTreeMap<(TopicId, PartitionIndex), Watermark>;
+type Watermarks = BTreeMap<(TopicId, PartitionIndex), Watermark>;
 
-impl<F: Fetchers> Reconciler<F> {
-    /// The current high watermarks; none while the metadata version forbids the file.
-    pub(in crate::node) fn watermarks(&self) -> Watermarks {
-        if !self.shared.supports(Feature::HighWatermarks) {
-            return Watermarks::new();
-        }
-        let rows = self.table.all().into_iter().filter_map(|partition| {
+/// Keeps the file current, looking only at the partitions that are active.
+#[derive(Debug, Default)]
+pub(in crate::node) struct WatermarkFile {
+    /// `None` until all partitions were looked at.
+    rows: Option<Watermarks>,
+    is_outdated: bool,
+}
+
+impl WatermarkFile {
+    /// The file's next content, if it has to be written and the metadata version allows that.
+    pub(in crate::node) fn refresh<F: Fetchers>(
+        &mut self,
+        node: &Reconciler<F>,
+    ) -> Option<Vec<u8>> {
+        node.shared.supports(Feature::HighWatermarks).then_some(())?;
+        let partitions = if self.rows.is_some() { node.table.active() } else { node.table.all() };
+        let rows = self.rows.get_or_insert_default();
+        for partition in partitions {
             let place = (partition.topic_id(), partition.topic_partition().partition);
-            Some((place, partition.watermark()?))
-        });
-        rows.collect()
+            let current = partition.watermark();
+            let known = match current {
+                Some(watermark) => rows.insert(place, watermark),
+                None => rows.remove(&place),
+            };
+            self.is_outdated |= known != current;
+        }
+        self.is_outdated.then(|| {
+            rows.retain(|(topic_id, index), _| node.table.by_id(*topic_id, *index).is_some());
+            encode(rows)
+        })
     }
 
-    pub(in crate::node) fn write_watermarks(&self, rows: &Watermarks) -> io::Result<()> {
-        let bytes = encode(rows);
-        let file = self.disk.open(&self.logs_dir.join(FILE), OpenMode::CreateOrWrite)?;
-        file.write_all_at(&bytes, 0)?;
+    pub(in crate::node) fn write<F: Fetchers>(
+        &mut self,
+        node: &Reconciler<F>,
+        bytes: &[u8],
+    ) -> io::Result<()> {
+        let file = node.disk.open(&node.logs_dir.join(FILE), OpenMode::CreateOrWrite)?;
+        file.write_all_at(bytes, 0)?;
         let length = bytes.len() as u64;
-        if file.len()? > length { file.set_len(length) } else { Ok(()) }
+        if file.len()? > length {
+            file.set_len(length)?;
+        }
+        self.is_outdated = false;
+        Ok(())
     }
 }
 

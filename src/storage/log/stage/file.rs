@@ -4,7 +4,8 @@ use super::{Stage, lock};
 use crate::env::disk::{DiskFile, FileIdentity};
 use crate::env::spawn;
 use crate::limits::wal::{
-    DIRECT_ALIGNMENT_BYTES, DIRECT_WRITE_BYTES_MIN, STAGE_WRITE_BYTES_MAX, UNCOPIED_BATCH_BYTES_MIN,
+    DIRECT_ALIGNMENT_BYTES, DIRECT_WRITE_BYTES_MIN, RESERVED_BYTES_MIN, STAGE_WRITE_BYTES_MAX,
+    UNCOPIED_BATCH_BYTES_MIN,
 };
 use crate::log::append::is_full;
 use crate::log::error::Unwritten;
@@ -42,6 +43,15 @@ struct Queue {
     is_failing: bool,
 }
 
+/// How a batch is queued.
+#[derive(Debug, Clone, Copy)]
+pub(in crate::log) struct Push {
+    /// It should end up in the page cache.
+    pub(in crate::log) is_cached: bool,
+    /// It needs no reservation.
+    pub(in crate::log) is_deferred: bool,
+}
+
 impl StagedFile {
     pub(in crate::log) fn new(file: Arc<dyn DiskFile>, stage: Option<Arc<Stage>>) -> Arc<Self> {
         Arc::new(Self { file, stage, writing: Mutex::default(), queue: Mutex::default() })
@@ -53,18 +63,29 @@ impl StagedFile {
         end > queue.reserved_end && !queue.cannot_reserve
     }
 
+    pub(in crate::log) fn queued_bytes(&self) -> u64 {
+        let queue = lock(&self.queue);
+        queue.bytes.end - queue.bytes.start
+    }
+
+    /// Whether the queue, with `more` bytes, is too small to reopen the file for.
+    pub(in crate::log) fn can_defer(&self, more: u64) -> bool {
+        !self.file.has_descriptor() && self.queued_bytes() + more <= RESERVED_BYTES_MIN
+    }
+
     /// Queues `bytes` for `position`, the end of the batches so far, without a system call. After
     /// `false` the caller has to write them.
     pub(in crate::log) fn push(
         self: &Arc<Self>,
         bytes: &Bytes,
         position: u64,
-        is_cached: bool,
+        Push { is_cached, is_deferred }: Push,
     ) -> bool {
         let Some(stage) = &self.stage else { return false };
         let (length, mut queue) = (bytes.len() as u64, lock(&self.queue));
-        let has_space =
-            position + length <= queue.reserved_end || Planted::StagedWithoutSpace.is_active();
+        let has_space = is_deferred
+            || position + length <= queue.reserved_end
+            || Planted::StagedWithoutSpace.is_active();
         let continues = queue.batches.is_empty() || queue.bytes.end == position;
         assert!(continues, "position {position} after queued bytes {:?}", queue.bytes);
         if !has_space || queue.is_failing || !stage.charge(length) {
@@ -87,7 +108,10 @@ impl StagedFile {
         self.write_queue(false)
     }
 
-    pub(super) fn write_in_background(&self) {
+    pub(super) fn write_in_background(self: &Arc<Self>, stage: &Arc<Stage>) {
+        if self.queued_bytes() > 0 && self.can_defer(0) && !stage.is_filling(stage.bytes()) {
+            return stage.enlist(Arc::downgrade(self));
+        }
         lock(&self.queue).is_enlisted = false;
         if let Err(error) = self.write_queue(true) {
             purlin_base::debug!(%error, "a segment write failed; the next append or sync repeats it");
@@ -245,6 +269,10 @@ impl DiskFile for StagedFile {
 
     fn is_empty(&self) -> io::Result<bool> {
         Ok(self.len()? == 0)
+    }
+
+    fn has_descriptor(&self) -> bool {
+        self.file.has_descriptor()
     }
 
     fn has_name(&self) -> io::Result<bool> {

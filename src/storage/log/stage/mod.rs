@@ -5,7 +5,9 @@
 //! past the page cache.
 //!
 //! Invariants:
-//! - Disk space is reserved before a batch is queued, so a full disk rejects it in time.
+//! - Disk space is reserved before a batch is queued, so a full disk rejects it in time. The exception
+//!   is a few bytes for a file without a descriptor, while space is ample. They wait for the next
+//!   checkpoint, so that a small append opens and closes no file.
 //! - Reads see queued bytes. A sync, and every other change of the file, writes them first.
 //! - No response precedes the write to the kernel. A batch that is acknowledged without a flush is
 //!   not queued.
@@ -13,7 +15,7 @@
 
 mod file;
 
-pub(super) use file::StagedFile;
+pub(super) use file::{Push, StagedFile};
 
 use crate::env::buffers::Buffers;
 use crate::env::spawn;
@@ -113,10 +115,10 @@ impl Stage {
         }
     }
 
-    fn serve(&self) {
+    fn serve(self: &Arc<Self>) {
         while let Some(files) = self.next_round() {
             spawn::in_parallel("segment-writer", 1, files, |file| {
-                file.upgrade().inspect(|file| file.write_in_background());
+                file.upgrade().inspect(|file| file.write_in_background(self));
             });
         }
         self.buffers.clear();

@@ -8,6 +8,7 @@ use std::io;
 
 struct Node {
     room: Room,
+    cache: Arc<FileCache>,
     cached: Arc<dyn Disk>,
     shared: Arc<Shared>,
 }
@@ -22,7 +23,8 @@ impl Node {
         let shared = Shared::with_bounds(Arc::clone(&disk), data, bounds)
             .gated(VersionGate::new(MetadataVersion::LATEST))
             .with_wal(env, (data, data), WalBounds::SIMULATED);
-        Self { room, cached: FileCache::new(Some(2)).wrap(disk), shared }
+        let cache = FileCache::new(Some(2));
+        Self { room, cached: cache.wrap(disk), cache, shared }
     }
 
     fn open(&self, index: usize) -> Log {
@@ -127,4 +129,27 @@ fn a_closed_segment_that_another_program_removes_is_reported_as_corrupt() {
     log.scrub_all().expect("scrub");
     assert_eq!(log.damaged_from(), Some(Offset(0)));
     assert_eq!(node.shared.logs_with_read_errors(), Vec::<String>::new());
+}
+
+#[test]
+fn a_small_append_opens_no_segment_and_survives_a_power_loss() {
+    for is_checkpointed in [false, true] {
+        let node = Node::start(Room::new(), 1 << 20);
+        let mut log = node.open(0);
+        append(&mut log, plain(1));
+        flush(&mut log);
+        node.shared.checkpoint_wal().expect("checkpoint");
+        // A restarted log has no reservation.
+        log.release_unused().expect("released");
+        node.take_descriptors();
+        let reopens = node.cache.reopens();
+        append(&mut log, plain(1));
+        assert_eq!((flush(&mut log), node.cache.reopens()), (Offset(2), reopens));
+        if is_checkpointed {
+            node.shared.checkpoint_wal().expect("checkpoint");
+        }
+        node.room.disk.crash(1);
+        drop(log);
+        assert_eq!(bases(&Node::start(node.room, 0).open(0)), [0, 1]);
+    }
 }

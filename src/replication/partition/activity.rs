@@ -1,0 +1,71 @@
+//! Which partitions the periodic passes have to visit, so that idle ones cost nothing.
+//!
+//! Invariants:
+//! - A partition rests only after a while without any input, and with nothing left to flush,
+//!   checkpoint, replicate, repair or report.
+//! - Any input, and any damage that is found, makes it active again, under its lock.
+
+use super::serve::Key;
+use super::{Inner, Partition};
+use crate::limits::PARTITION_QUIET_MS;
+use crate::log::Log;
+use crate::replica::Input;
+use std::collections::BTreeSet;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+/// The partitions of a table that do not rest.
+#[derive(Debug, Default)]
+pub(super) struct Active(Mutex<BTreeSet<Key>>);
+
+impl Active {
+    pub(super) fn keys(&self) -> MutexGuard<'_, BTreeSet<Key>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+#[derive(Debug, Default)]
+pub(super) enum Activity {
+    #[default]
+    Busy,
+    Quiet {
+        since_ms: i64,
+    },
+    Resting(Arc<Active>, Key),
+}
+
+impl Inner {
+    /// Precedes every input other than a tick.
+    pub(super) fn wake(&mut self) {
+        if let Activity::Resting(active, key) = std::mem::take(&mut self.activity) {
+            active.keys().insert(key);
+            // The followers were caught up until now. Without this, the first record would make them late.
+            let aftermath = self.step(Input::Tick { now_ms: self.clock.monotonic_ms() });
+            debug_assert!(aftermath.isr.is_none());
+        }
+    }
+
+    fn is_settled(&self) -> bool {
+        self.condition.is_usable()
+            && !self.condition.must_refetch()
+            && self.replica.is_settled()
+            && self.log.as_ref().is_some_and(Log::is_settled)
+    }
+}
+
+impl Partition {
+    /// Takes the partition out of `active` if it may rest.
+    pub(super) fn rest(&self, active: &Arc<Active>) {
+        let (mut inner, now_ms) = (self.lock(), self.monotonic_ms());
+        match inner.activity {
+            Activity::Busy => inner.activity = Activity::Quiet { since_ms: now_ms },
+            Activity::Quiet { since_ms }
+                if now_ms - since_ms >= PARTITION_QUIET_MS && inner.is_settled() =>
+            {
+                let key = (self.topic_id, self.name.partition);
+                active.keys().remove(&key);
+                inner.activity = Activity::Resting(Arc::clone(active), key);
+            }
+            _ => {}
+        }
+    }
+}
