@@ -102,3 +102,6 @@ const _: () = assert!(
 );
 const _: () = assert!(FETCH_BYTES_MAX <= RESPONSE_BYTES_IN_FLIGHT_MAX);
 const _: () = assert!(CONTROL_REQUEST_BYTES_MAX <= METADATA_ENTRY_BYTES_MAX / 4);
+
+/// Topics that a producer's connection keeps resolved. Others are resolved once per request.
+pub(crate) const PRODUCE_TARGETS_MAX: usize = 32;

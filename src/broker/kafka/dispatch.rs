@@ -95,6 +95,7 @@ pub(super) struct Call {
     pub(super) referrals: Arc<Referrals>,
     /// Ends the connection's share sessions when it closes.
     pub(super) shares: Arc<delivery::Connection>,
+    pub(super) targets: Arc<handlers::produce::Targets>,
     /// The principal, address and listener.
     pub(super) session: Arc<Session>,
     pub(super) access: Access,
@@ -139,6 +140,7 @@ pub(super) struct Requests {
     client_host: Str,
     referrals: Arc<Referrals>,
     shares: Arc<delivery::Connection>,
+    targets: Arc<handlers::produce::Targets>,
     /// The session until [`Self::authenticate`] is called.
     unauthenticated: Arc<Session>,
     authenticated: OnceLock<(Arc<Session>, Option<Arc<Restrictions>>)>,
@@ -153,6 +155,7 @@ impl Requests {
             client_host: Str::from(format!("/{address}")),
             referrals: Arc::new(Referrals::new(&broker)),
             shares: Arc::default(),
+            targets: Arc::default(),
             broker,
             unauthenticated: Arc::new(Session {
                 principal: Principal::anonymous(),
@@ -266,6 +269,7 @@ impl Requests {
             frame_bytes,
             referrals: Arc::clone(&self.referrals),
             shares: Arc::clone(&self.shares),
+            targets: Arc::clone(&self.targets),
             session: Arc::clone(session),
             access,
             quotas,

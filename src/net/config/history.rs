@@ -3,6 +3,7 @@
 use super::BrokerConfig;
 use super::layer::Origin;
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, PoisonError, RwLock};
 
 /// Carried by [`BrokerConfig`], because `NodeConfig` is exhaustive and cannot gain a field.
@@ -11,6 +12,7 @@ pub(super) struct History {
     pub(super) origins: BTreeMap<String, Origin>,
     /// Shared by all clones. `None` is a setting that was removed.
     reloaded: Arc<RwLock<BTreeMap<String, Option<String>>>>,
+    reloads: Arc<AtomicU64>,
 }
 
 /// Configs with the same values are equal, whatever their sources.
@@ -33,6 +35,13 @@ impl BrokerConfig {
     #[doc(hidden)]
     pub fn reload(&self, changes: BTreeMap<String, Option<String>>) {
         self.history.reloaded.write().unwrap_or_else(PoisonError::into_inner).extend(changes);
+        self.history.reloads.fetch_add(1, Ordering::Release);
+    }
+
+    /// Changes with every reload, after the settings have.
+    #[doc(hidden)]
+    pub fn reload_count(&self) -> u64 {
+        self.history.reloads.load(Ordering::Acquire)
     }
 
     /// `at_startup` with the changes of all reloads applied; nothing if there were none.

@@ -9,7 +9,7 @@ use super::serve::Key;
 use super::{Inner, Partition};
 use crate::limits::PARTITION_QUIET_MS;
 use crate::log::Log;
-use crate::replica::Input;
+use crate::replica::{self, Input};
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -39,8 +39,9 @@ impl Inner {
         if let Activity::Resting(active, key) = std::mem::take(&mut self.activity) {
             active.keys().insert(key);
             // The followers were caught up until now. Without this, the first record would make them late.
-            let aftermath = self.step(Input::Tick { now_ms: self.clock.monotonic_ms() });
-            debug_assert!(aftermath.isr.is_none());
+            let tick = Input::Tick { now_ms: self.clock.monotonic_ms() };
+            let effects = replica::step(&mut self.replica, tick);
+            debug_assert!(effects.is_empty(), "a settled replica has {effects:?}");
         }
     }
 

@@ -1,7 +1,7 @@
 //! Writing: append in request order, then wait for the high watermark.
 
 use super::waiters::{Outcome, WaiterKey};
-use super::{Aftermath, Error, Inner, Partition};
+use super::{Aftermath, Error, Inner, Partition, TxnGuard};
 use crate::env::spawn;
 use crate::log::{self, AppendError, Incoming, Origin};
 use crate::replica::Input;
@@ -73,18 +73,33 @@ impl Partition {
         self.append_with(batch, origin, |inner, batch| Ok(inner.append(batch, acks, origin)))
     }
 
+    /// As [`Self::append`], for a parsed batch. One of a transaction needs its `guard`.
+    #[doc(hidden)]
+    pub fn append_produced(
+        &self,
+        batch: Incoming,
+        acks: Acks,
+        guard: Option<&TxnGuard>,
+    ) -> Result<Appended, Error> {
+        self.append_with(batch, Origin::Client, |inner, batch| {
+            guard.map_or(Ok(()), |guard| inner.check_guard(guard))?;
+            Ok(inner.append(batch, acks, Origin::Client))
+        })
+    }
+
     /// Calls `append` under the lock. An expensive validation comes first.
     pub(super) fn append_with(
         &self,
-        batch: Bytes,
+        batch: impl Into<Incoming>,
         origin: Origin,
         append: impl FnOnce(&mut Inner, Incoming) -> Result<(Result<Appended, Error>, Aftermath), Error>,
     ) -> Result<Appended, Error> {
-        spawn::in_place_if(Incoming::is_slow(&batch), || {
+        let batch = batch.into();
+        spawn::in_place_if(batch.is_slow(), || {
             let config = || Some(self.lock().led_log(LeaderEpoch::NONE).ok()?.config().clone());
-            let batch = match Incoming::is_expensive(&batch).then(config).flatten() {
-                Some(config) => Incoming::checked(batch, &config, origin, self.clock.now()),
-                None => batch.into(),
+            let batch = match batch.is_expensive().then(config).flatten() {
+                Some(config) => batch.checked(&config, origin, self.clock.now()),
+                None => batch,
             };
             let (result, aftermath) = append(&mut self.lock(), batch)?;
             self.finish(aftermath);

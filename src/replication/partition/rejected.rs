@@ -38,8 +38,8 @@ pub struct Sent {
 
 impl Sent {
     /// `None` for a batch without a producer.
-    pub fn of(topic: &Topic, index: PartitionIndex, batch: &[u8]) -> Option<Self> {
-        let header = BatchHeader::parse(batch).ok().filter(BatchHeader::has_producer)?;
+    pub fn of(topic: &Topic, index: PartitionIndex, header: &BatchHeader) -> Option<Self> {
+        header.has_producer().then_some(())?;
         let key = (header.producer_id, header.producer_epoch, index, topic.clone());
         Some(Self { key, first: header.base_sequence, last: header.last_sequence() })
     }

@@ -92,10 +92,7 @@ impl Partition {
         acks: Acks,
         guard: &TxnGuard,
     ) -> Result<Appended, Error> {
-        self.append_with(batch, Origin::Client, |inner, batch| {
-            inner.check_guard(guard)?;
-            Ok(inner.append(batch, acks, Origin::Client))
-        })
+        self.append_produced(batch.into(), acks, Some(guard))
     }
 
     /// Appends a marker as the leader of `epoch`, or of any epoch if that is unknown.
@@ -136,7 +133,7 @@ impl Partition {
 }
 
 impl Inner {
-    fn check_guard(&self, guard: &TxnGuard) -> Result<(), Error> {
+    pub(super) fn check_guard(&self, guard: &TxnGuard) -> Result<(), Error> {
         let log = self.led_log(LeaderEpoch::NONE)?;
         // Another leader may have appended the marker.
         if self.replica.leader_epoch() != guard.leader_epoch {

@@ -22,6 +22,7 @@ use crate::types::mutant::Mutant;
 use crate::types::version::Feature;
 use crate::types::{LeaderEpoch, Offset, TimestampMs};
 use bytes::{Bytes, BytesMut};
+use smallvec::SmallVec;
 use std::io;
 use std::ops::Range;
 
@@ -64,7 +65,7 @@ impl Log {
     #[doc(hidden)]
     pub fn append_incoming(
         &mut self,
-        incoming: Incoming,
+        mut incoming: Incoming,
         epoch: LeaderEpoch,
         origin: Origin,
     ) -> Result<Appended, AppendError> {
@@ -75,9 +76,10 @@ impl Log {
             self.epochs.latest()
         );
         let now = self.clock.now();
-        let Incoming { batch, checked, may_queue } = incoming;
+        let checked = incoming.checked.take();
         let Checked { mut header, max_timestamp } =
-            checked.unwrap_or_else(|| validate::check(&batch, &self.config, origin, now))?;
+            checked.unwrap_or_else(|| validate::check(&incoming, &self.config, origin, now))?;
+        let Incoming { batch, may_queue, .. } = incoming;
         let mut marker = self.marker_of(&header, &batch)?;
         if let Some(seen) = self.producers.check(&header, marker.map(|found| found.0), origin)?
             && !Mutant::DuplicateAppended.is_active()
@@ -145,7 +147,7 @@ impl Log {
         origin: Origin,
     ) -> Result<Appended, AppendError> {
         self.check_open()?;
-        let planned = self.plan_replicated(&batches)?;
+        let mut planned = self.plan_replicated(&batches)?;
         let (Some(first), Some(last)) = (planned.first(), planned.last()) else {
             return Err(AppendError::Corrupt("there is no record batch".to_owned()));
         };
@@ -157,15 +159,10 @@ impl Log {
             let until = from + run;
             let bytes = batches.slice(planned[from].at.start..planned[until - 1].at.end);
             let shift = planned[from].at.start;
-            let run: Vec<Planned> = planned[from..until]
-                .iter()
-                .map(|batch| Planned {
-                    header: batch.header.clone(),
-                    at: batch.at.start - shift..batch.at.end - shift,
-                    ..*batch
-                })
-                .collect();
-            self.write(&bytes, &run, Route { may_queue: true, is_follower: true })?;
+            let run = &mut planned[from..until];
+            run.iter_mut()
+                .for_each(|batch| batch.at = batch.at.start - shift..batch.at.end - shift);
+            self.write(&bytes, run, Route { may_queue: true, is_follower: true })?;
             from = until;
         }
         Ok(Appended {
@@ -216,8 +213,8 @@ impl Log {
         })
     }
 
-    fn plan_replicated(&self, batches: &Bytes) -> Result<Vec<Planned>, AppendError> {
-        let mut planned = Vec::new();
+    fn plan_replicated(&self, batches: &Bytes) -> Result<SmallVec<[Planned; 2]>, AppendError> {
+        let mut planned = SmallVec::new();
         let mut next = self.end;
         let mut at = 0;
         for batch in BatchIter::new(batches) {

@@ -18,10 +18,11 @@ pub(super) struct Checked {
     pub(super) max_timestamp: TimestampMs,
 }
 
-/// A batch on its way to a leader's log.
+/// A batch on its way to a leader's log. Its header is parsed once.
 #[derive(Debug)]
 pub struct Incoming {
-    pub batch: Bytes,
+    pub(super) batch: Bytes,
+    header: Result<BatchHeader, BatchError>,
     pub(super) checked: Option<Result<Checked, AppendError>>,
     /// Whether the response waits for a flush, so that the batch may wait in memory.
     pub(super) may_queue: bool,
@@ -29,33 +30,51 @@ pub struct Incoming {
 
 impl From<Bytes> for Incoming {
     fn from(batch: Bytes) -> Self {
-        Self { batch, checked: None, may_queue: true }
+        Self { header: BatchHeader::parse(&batch), batch, checked: None, may_queue: true }
     }
 }
 
 impl Incoming {
+    pub fn bytes(&self) -> &Bytes {
+        &self.batch
+    }
+
+    /// The header, whose checksum is not verified yet.
+    pub fn header(&self) -> Result<&BatchHeader, &BatchError> {
+        self.header.as_ref()
+    }
+
+    /// The same batch in memory of its own.
+    pub fn detached(self) -> Self {
+        Self { batch: Bytes::copy_from_slice(&self.batch), ..self }
+    }
+
     /// Whether validation takes long enough to be done without the log's lock.
-    pub fn is_expensive(batch: &[u8]) -> bool {
-        batch.len() > limits::wal::LOCKED_VALIDATION_BYTES_MAX
-            || BatchHeader::parse(batch)
-                .is_ok_and(|header| header.compression() != Ok(Compression::None))
+    pub fn is_expensive(&self) -> bool {
+        self.batch.len() > limits::wal::LOCKED_VALIDATION_BYTES_MAX
+            || self.header().is_ok_and(|header| header.compression() != Ok(Compression::None))
     }
 
     /// Whether validation may take so long that an async worker should hand over its other tasks.
-    pub fn is_slow(batch: &[u8]) -> bool {
-        match BatchHeader::parse(batch).map(|header| header.compression()) {
-            Ok(Ok(Compression::Gzip | Compression::Zstd)) => true,
+    pub fn is_slow(&self) -> bool {
+        self.header().is_ok_and(Self::is_slow_to_read)
+    }
+
+    /// As [`Self::is_slow`], by a batch's header.
+    pub fn is_slow_to_read(header: &BatchHeader) -> bool {
+        match header.compression() {
+            Ok(Compression::Gzip | Compression::Zstd) => true,
             // These expand at most 255 times.
-            Ok(Ok(Compression::Snappy | Compression::Lz4)) => {
-                batch.len() > limits::wal::LOCKED_VALIDATION_BYTES_MAX
+            Ok(Compression::Snappy | Compression::Lz4) => {
+                header.total_bytes() > limits::wal::LOCKED_VALIDATION_BYTES_MAX
             }
             _ => false,
         }
     }
 
-    /// Validates a batch, which may decompress it. The append reports the result.
-    pub fn checked(batch: Bytes, config: &LogConfig, origin: Origin, now: TimestampMs) -> Self {
-        Self { checked: Some(check(&batch, config, origin, now)), ..batch.into() }
+    /// Validates the batch, which may decompress it. The append reports the result.
+    pub fn checked(self, config: &LogConfig, origin: Origin, now: TimestampMs) -> Self {
+        Self { checked: Some(check(&self, config, origin, now)), ..self }
     }
 
     /// For a batch whose response waits for no flush. It must survive a crash of the process.
@@ -70,11 +89,12 @@ pub(super) fn invalid(message: impl Into<String>) -> AppendError {
 
 /// Checks exactly one batch, as a leader gets it.
 pub(super) fn check(
-    batch: &[u8],
+    incoming: &Incoming,
     config: &LogConfig,
     origin: Origin,
     now: TimestampMs,
 ) -> Result<Checked, AppendError> {
+    let batch = &incoming.batch[..];
     if batch.is_empty() {
         return Err(invalid("there is no record batch"));
     }
@@ -82,8 +102,8 @@ pub(super) fn check(
     if batch.len() > bytes_max && origin == Origin::Client {
         return Err(AppendError::TooLarge { bytes: batch.len(), bytes_max });
     }
-    let header = match BatchHeader::parse(batch) {
-        Ok(header) => header,
+    let header = match incoming.header() {
+        Ok(header) => header.clone(),
         Err(error @ BatchError::Magic(_)) => return Err(invalid(error.to_string())),
         Err(error) => return Err(AppendError::Corrupt(error.to_string())),
     };

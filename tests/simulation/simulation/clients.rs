@@ -6,7 +6,9 @@ use bytes::Bytes;
 use purlin::log::AppendError;
 use purlin::partition::{Acks, Error, Isolation, ReadRequest};
 use purlin::protocol::ErrorCode;
-use purlin::protocol::records::{BatchBuilder, BatchIter, Compression, decode_records};
+use purlin::protocol::records::{
+    BatchBuilder, BatchHeader, BatchIter, Compression, decode_records,
+};
 use purlin::types::invariant as catalogue;
 use purlin::types::{
     LeaderEpoch, NodeId, Offset, PartitionIndex, ProducerEpoch, ProducerId, Sequence, TimestampMs,
@@ -246,7 +248,8 @@ impl Sim {
         let bytes = batch.bytes.clone();
         let index = PartitionIndex(partition);
         let (taken, table) = (self.node(node).partition(index), self.node(node).table.clone());
-        let sent = Sent::of(&Topic::Id(TOPIC), index, &bytes).expect("it has a producer");
+        let header = BatchHeader::parse(&bytes).expect("a batch");
+        let sent = Sent::of(&Topic::Id(TOPIC), index, &header).expect("it has a producer");
         let runtime = Rc::clone(&self.runtime);
         let _inside = runtime.enter();
         let result = taken.ok_or(Error::NotLeader).and_then(|one| {

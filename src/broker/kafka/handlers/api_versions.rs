@@ -202,6 +202,7 @@ mod tests {
             frame_bytes: 0,
             referrals: Default::default(),
             shares: Default::default(),
+            targets: Default::default(),
             session: std::sync::Arc::new(crate::security::access::Session {
                 principal: crate::security::access::Principal::anonymous(),
                 address: [127, 0, 0, 1].into(),

@@ -12,6 +12,7 @@ use crate::coordinator::{OFFSETS_TOPIC, SCHEMAS_TOPIC, SHARE_STATE_TOPIC};
 use crate::kafka::context::Context;
 use crate::limits;
 use crate::metadata::Image;
+use crate::metadata::state::Topic;
 use crate::partition::{Appended, Partition};
 use crate::protocol::{ErrorCode, Str};
 use crate::types::{PartitionIndex, TopicName, TopicPartition};
@@ -59,11 +60,25 @@ pub(super) fn may_write_internal(client_id: Option<&Str>) -> bool {
     client_id.is_some_and(|id| id.as_str() == ADMIN_CLIENT_ID)
 }
 
-/// Adds an appended batch to its topic's traffic.
-pub(super) fn count_produced(topic: &TopicName, appended: &Appended, bytes: u64) {
-    if !appended.duplicate {
-        let records = appended.last_offset.0.abs_diff(appended.base_offset.0) + 1;
-        crate::metrics::produced(topic.as_str(), records, bytes);
+/// What one request has appended to one topic.
+#[derive(Debug, Default)]
+pub(super) struct Traffic {
+    records: u64,
+    bytes: u64,
+}
+
+impl Traffic {
+    pub(super) fn add(&mut self, appended: &Appended, bytes: u64) {
+        if !appended.duplicate {
+            self.records += appended.last_offset.0.abs_diff(appended.base_offset.0) + 1;
+            self.bytes += bytes;
+        }
+    }
+
+    pub(super) fn record(self, topic: &TopicName) {
+        if self.records > 0 {
+            crate::metrics::produced(topic.as_str(), self.records, self.bytes);
+        }
     }
 }
 
@@ -78,16 +93,19 @@ pub(super) fn hosted(
     image: &Image,
     partition: &TopicPartition,
 ) -> Result<Arc<Partition>, ErrorCode> {
-    // A partition of a topic that was deleted may still be here for a moment.
-    let topic = image
-        .topic_by_name(partition.topic.as_str())
-        .filter(|topic| topic.partition(partition.partition).is_some())
-        .ok_or(ErrorCode::UnknownTopicOrPartition)?;
-    context
-        .partitions
-        .get(partition)
-        .filter(|held| held.topic_id() == topic.id)
-        .ok_or(ErrorCode::NotLeaderOrFollower)
+    let topic = image.topic_by_name(partition.topic.as_str());
+    hosted_in(context, topic.ok_or(ErrorCode::UnknownTopicOrPartition)?, partition.partition)
+}
+
+/// As [`hosted`], for a topic that is resolved already.
+pub(super) fn hosted_in(
+    context: &Context,
+    topic: &Topic,
+    index: PartitionIndex,
+) -> Result<Arc<Partition>, ErrorCode> {
+    topic.partition(index).ok_or(ErrorCode::UnknownTopicOrPartition)?;
+    // By id, because a deleted topic of this name may still be here for a moment.
+    context.partitions.by_id(topic.id, index).ok_or(ErrorCode::NotLeaderOrFollower)
 }
 
 /// As [`hosted`], for a name from a request.

@@ -5,7 +5,10 @@
 //! the order of its requests. Only the wait for the commit is left for later.
 
 mod schemas;
+mod targets;
 mod verify;
+
+pub(in crate::kafka) use targets::Targets;
 
 use crate::log::Incoming;
 use std::future::poll_fn;
@@ -13,17 +16,15 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use futures::FutureExt as _;
 use tokio::time::Instant;
 
-use super::{common, recompress, restore};
-use crate::coordinator::{SCHEMAS_TOPIC, SHARE_STATE_TOPIC};
+use super::common::Traffic;
+use super::restore;
 use crate::kafka::connection::Outcome;
 use crate::kafka::dispatch::{Broker, Call};
 use crate::kafka::errors::{self, ProduceFailure};
 use crate::kafka::metrics::Metrics;
-use crate::kafka::read_only;
 use crate::kafka::view::{LeaderHint, View};
 use crate::limits;
 use crate::log::batch_flushes;
@@ -34,10 +35,11 @@ use crate::protocol::messages::produce::{
     BatchIndexAndErrorMessage, LeaderIdAndEpoch, NodeEndpoint, PartitionProduceResponse,
     ProduceRequest, ProduceResponse, TopicProduceData, TopicProduceResponse,
 };
-use crate::protocol::records::{BatchError, BatchHeader, Compression};
+use crate::protocol::records::{BatchHeader, Compression};
 use crate::protocol::{ErrorCode, Str};
 use crate::security::access::{Operation, QuotaKind, Resource};
-use crate::types::{Offset, PartitionIndex, TopicId, TopicName, TopicPartition};
+use crate::types::{Offset, PartitionIndex, TopicId, TopicPartition};
+use targets::Target;
 use verify::Verified;
 
 /// First version that names topics by id.
@@ -57,8 +59,7 @@ enum Row {
 struct TopicRows {
     name: Str,
     topic_id: TopicId,
-    /// The topic's checked name, where it has one.
-    topic: Option<TopicName>,
+    target: Option<Arc<Target>>,
     rows: Vec<(PartitionIndex, Row)>,
 }
 
@@ -81,9 +82,9 @@ pub(in crate::kafka) async fn handle(
         acks => acks.ok_or(ErrorCode::InvalidRequiredAcks),
     };
     let image = broker.context.metadata.image();
-    let verified = match accepted {
-        Ok(_) => Verified::of(broker, call, &image, &request).await,
-        Err(_) => Verified::default(),
+    let verified = match (accepted, &request.transactional_id) {
+        (Ok(_), Some(_)) => Box::pin(Verified::of(broker, call, &image, &request)).await,
+        _ => Verified::default(),
     };
     // It would keep the frame shared, and every batch would be copied.
     drop(request.transactional_id);
@@ -165,25 +166,31 @@ async fn append_topic(
 ) -> TopicRows {
     // Apart from the frame: when only the records hold it, they are stamped where they are.
     topic.name = topic.name.detach();
-    let named = resolve(call, image, &topic);
+    let target = call.targets.resolve(broker, call, image, &topic);
     let mut rows = Vec::with_capacity(topic.partition_data.len());
-    let requested = match &named {
+    let requested = match &target {
         Ok(_) | Err(ErrorCode::UnknownTopicId) if call.version >= TOPIC_IDS_SINCE => {
             Some(Topic::Id(topic.topic_id))
         }
-        named => named.clone().ok().map(Topic::Name),
+        target => target.as_ref().ok().map(|target| Topic::Name(target.name.clone())),
     };
+    let mut traffic = Traffic::default();
     for data in topic.partition_data {
-        let batch = requested.as_ref().zip(data.records.as_ref());
-        let sent = batch.and_then(|(topic, batch)| Sent::of(topic, data.index, batch));
-        let result = match (&named, acks) {
+        let (index, batch) = (data.index, Incoming::from(data.records.unwrap_or_default()));
+        let header = requested.as_ref().zip(batch.header().ok());
+        let sent = header.and_then(|(topic, header)| Sent::of(topic, index, header));
+        let batch_bytes = batch.bytes().len() as u64;
+        let result = match (&target, acks) {
             (_, Err(code)) | (&Err(code), _) => Err(code.into()),
-            (Ok(name), Ok(acks)) => {
-                let name = TopicPartition::new(name.clone(), data.index);
-                let write = Write { name: &name, records: data.records, acks, sent: sent.as_ref() };
+            (Ok(target), Ok(acks)) => {
+                let write = Write { target, index, batch, acks, sent: sent.as_ref() };
                 append(broker, call, image, write, verified).await
             }
         };
+        if let Ok((_, appended)) = &result {
+            Metrics::add(&broker.context.metrics.produce_bytes, batch_bytes);
+            traffic.add(appended, batch_bytes);
+        }
         let row = match result {
             Ok((partition, appended)) if acks == Ok(Acks::All) => {
                 Row::Waiting { partition, appended, sent }
@@ -191,53 +198,17 @@ async fn append_topic(
             Ok((_, appended)) => Row::Done(appended),
             Err(failure) => Row::failed(broker, sent.as_ref(), failure),
         };
-        rows.push((data.index, row));
+        rows.push((index, row));
     }
-    TopicRows { name: topic.name, topic_id: topic.topic_id, topic: named.ok(), rows }
-}
-
-/// The name of the topic that is meant, if it can be written to.
-fn resolve(call: &Call, image: &Image, topic: &TopicProduceData) -> Result<TopicName, ErrorCode> {
-    let name = if call.version >= TOPIC_IDS_SINCE {
-        let known = image.topic_by_id(topic.topic_id).ok_or(ErrorCode::UnknownTopicId)?;
-        known.name.clone()
-    } else {
-        TopicName::new(&topic.name).map_err(|_| {
-            if call.access.may(Operation::Write, Resource::topic(&topic.name)) {
-                ErrorCode::UnknownTopicOrPartition
-            } else {
-                ErrorCode::TopicAuthorizationFailed
-            }
-        })?
-    };
-    if !call.access.may_write(&name) {
-        return Err(ErrorCode::TopicAuthorizationFailed);
-    }
-    let may_write_internal = common::may_write_internal(call.client_id.as_ref())
-        && ![SCHEMAS_TOPIC, SHARE_STATE_TOPIC].contains(&name.as_str());
-    if common::is_internal(name.as_str()) && !may_write_internal {
-        return Err(ErrorCode::InvalidTopicException);
-    }
-    Ok(name)
-}
-
-/// The partition, if this node accepts writes to it now.
-fn writable(
-    broker: &Broker,
-    call: &Call,
-    image: &Image,
-    name: &TopicPartition,
-) -> Result<Arc<Partition>, ProduceFailure> {
-    let partition = common::hosted(&broker.context, image, name)?;
-    restore::check_writable(image, &name.topic)?;
-    read_only::check_write(broker, call, image, name)?;
-    Ok(partition)
+    let target = target.ok().inspect(|target| traffic.record(&target.name));
+    TopicRows { name: topic.name, topic_id: topic.topic_id, target, rows }
 }
 
 /// One partition's part of a request.
 struct Write<'a> {
-    name: &'a TopicPartition,
-    records: Option<Bytes>,
+    target: &'a Target,
+    index: PartitionIndex,
+    batch: Incoming,
     acks: Acks,
     sent: Option<&'a Sent>,
 }
@@ -249,17 +220,21 @@ async fn append(
     write: Write<'_>,
     verified: &Verified,
 ) -> Result<(Arc<Partition>, Appended), ProduceFailure> {
-    let Write { name, records, acks, sent } = write;
-    verified.check(name)?;
-    let partition = writable(broker, call, image, name)?;
-    let batch = one_batch(records, call.version)?;
-    let guard = verified.guard(name, &batch)?;
+    let Write { target, index, mut batch, acks, sent } = write;
+    verified.check(&target.name, index)?;
+    let partition = target.writable(broker, call, image, index)?;
+    let name = partition.topic_partition();
+    let guard = verified.guard(name, one_batch(&batch, call.version)?)?;
     let decoder = broker.hooks.pools.decoders.of(call.owner(name.topic.as_str()));
-    schemas::validate(broker, image, name, &batch, decoder).await?;
-    let batch_bytes = batch.len() as u64;
-    let batch = recompress::for_topic(&broker.context, image, &name.topic, batch, decoder).await?;
+    // These are boxed, so that the usual request's future stays small.
+    if let Some(rules) = target.validation {
+        Box::pin(schemas::validate(broker, rules, name, batch.bytes(), decoder)).await?;
+    }
+    if let Some(job) = target.storing.job(&batch) {
+        batch = Box::pin(job.apply(batch.bytes(), decoder)).await?.into();
+    }
     // The log decompresses it.
-    let _turn = if Incoming::is_slow(&batch) { Some(decoder.turn().await) } else { None };
+    let _turn = if batch.is_slow() { Some(Box::pin(decoder.turn()).await) } else { None };
     let rejected = broker.context.partitions.rejected();
     if sent.is_some_and(|sent| !rejected.admits(sent, &partition)) {
         return Err(match partition.is_leader() {
@@ -268,35 +243,29 @@ async fn append(
         });
     }
     // What is cached of it holds all of its memory: that must not be a large request's for a small batch.
-    let is_most = 2 * batch.len() >= call.frame_bytes;
-    let batch = if is_most { batch } else { Bytes::copy_from_slice(&batch) };
-    let appended = match &guard {
-        Some(guard) => partition.append_transactional(batch, acks, guard),
-        None => partition.append(batch, acks),
-    };
+    let is_most = 2 * batch.bytes().len() >= call.frame_bytes;
+    let batch = if is_most { batch } else { batch.detached() };
+    let appended = partition.append_produced(batch, acks, guard.as_ref());
     if let (Some(sent), Ok(_)) = (sent, &appended) {
         rejected.appended(sent);
     }
     let appended = appended.map_err(|error| errors::produce_failure(&error, call.version))?;
-    Metrics::add(&broker.context.metrics.produce_bytes, batch_bytes);
-    common::count_produced(&name.topic, &appended, batch_bytes);
     Ok((partition, appended))
 }
 
 /// Checks that there is exactly one batch of the current format, in a codec that the request's
 /// version allows. What is inside the batch is the log's to check.
-fn one_batch(records: Option<Bytes>, version: i16) -> Result<Bytes, ProduceFailure> {
+fn one_batch(incoming: &Incoming, version: i16) -> Result<&BatchHeader, ProduceFailure> {
     let invalid = |message: String| ProduceFailure {
         code: ErrorCode::InvalidRecord,
         message: Some(message),
         records: Vec::new(),
     };
-    let batch = records.filter(|bytes| !bytes.is_empty());
-    let batch = batch.ok_or_else(|| invalid("there is no record batch".to_owned()))?;
-    let header = BatchHeader::parse(&batch).map_err(|error| match error {
-        BatchError::Crc { .. } => ErrorCode::CorruptMessage.into(),
-        other => invalid(other.to_string()),
-    })?;
+    let batch = incoming.bytes();
+    if batch.is_empty() {
+        return Err(invalid("there is no record batch".to_owned()));
+    }
+    let header = incoming.header().map_err(|error| invalid(error.to_string()))?;
     if header.total_bytes() != batch.len() {
         return Err(invalid(format!(
             "there must be exactly one record batch, of {} bytes; {} bytes came",
@@ -310,7 +279,7 @@ fn one_batch(records: Option<Bytes>, version: i16) -> Result<Bytes, ProduceFailu
             message: Some(format!("zstd needs Produce {ZSTD_SINCE} or later")),
             records: Vec::new(),
         }),
-        Ok(_) => Ok(batch),
+        Ok(_) => Ok(header),
         Err(error) => Err(ProduceFailure {
             code: ErrorCode::UnsupportedCompressionType,
             message: Some(error.to_string()),
@@ -352,9 +321,9 @@ fn respond(broker: &Broker, call: &Call, image: &Image, topics: Vec<TopicRows>) 
             let mut response = row_response(index, row);
             if call.version >= LEADER_HINTS_SINCE
                 && response.error_code == ErrorCode::NotLeaderOrFollower
-                && let Some(name) = &topic.topic
+                && let Some(target) = &topic.target
             {
-                let name = TopicPartition::new(name.clone(), index);
+                let name = TopicPartition::new(target.name.clone(), index);
                 let hint = View::of(&broker.context, call, image).leader_hint(&name);
                 response.current_leader = leader(&hint);
                 add_endpoint(&mut node_endpoints, hint);
@@ -421,6 +390,11 @@ fn row_response(index: PartitionIndex, row: Row) -> PartitionProduceResponse {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use bytes::Bytes;
+
+    fn one_batch(records: Option<Bytes>, version: i16) -> Result<(), ProduceFailure> {
+        super::one_batch(&records.unwrap_or_default().into(), version).map(drop)
+    }
 
     #[test]
     fn trap_3_shape_batch_count_and_magic() {

@@ -9,15 +9,13 @@ use crate::kafka::Decoder;
 use crate::limits::registry::BATCH_CPU_MS_MAX;
 use std::time::Duration;
 
-use crate::kafka::context::Context;
 use crate::kafka::errors::ProduceFailure;
-use crate::metadata::Image;
+use crate::log::Incoming;
 use crate::metadata::state::configs::{ConfigLayers, RECORD_BYTES_UNLIMITED};
 use crate::protocol::ErrorCode;
 use crate::protocol::records::{
     BatchError, BatchHeader, Compression, RawRecords, codec, unpack_records,
 };
-use crate::types::TopicName;
 use bytes::Bytes;
 use std::io;
 
@@ -29,41 +27,21 @@ const STEP_BYTES: usize = 128 * 1024;
 
 /// The work that a topic's configs require for one batch.
 #[derive(Debug, Clone, Copy)]
-struct Job {
+pub(super) struct Job {
     /// The codec to convert to, with its level.
     target: Option<(Compression, i32)>,
     record_bytes_max: Option<usize>,
     batch_bytes_max: usize,
 }
 
-/// Returns the batch as the topic stores it.
-pub(super) async fn for_topic(
-    context: &Context,
-    image: &Image,
-    topic: &TopicName,
-    batch: Bytes,
-    decoder: Decoder<'_>,
-) -> Result<Bytes, ProduceFailure> {
-    let topic = image.topic_by_name(topic.as_str());
-    let statics = context.statics();
-    let layers = image.config_layers(topic, context.node_id, &statics);
-    let Some(job) = Job::of(&layers, &batch) else { return Ok(batch) };
-    // Half of the allowance is for the result.
-    let work = |bytes: usize| job.run(batch.clone(), DECOMPRESSED_BYTES_MAX.min(bytes / 2));
-    decoder
-        .run(work, |done| done.as_ref().is_err_and(|it| it.code == ErrorCode::MessageTooLarge))
-        .await
-}
+/// What a topic's configs say about the batches that it stores.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Storing(Job);
 
-fn rejected(code: ErrorCode, message: String) -> ProduceFailure {
-    ProduceFailure { message: Some(message), ..code.into() }
-}
-
-impl Job {
-    fn of(layers: &ConfigLayers<'_>, batch: &[u8]) -> Option<Self> {
+impl Storing {
+    pub(super) fn of(layers: &ConfigLayers<'_>) -> Self {
         let number = |name| layers.topic_value(name).trim().parse::<i32>().unwrap_or(0);
         let size = |value| usize::try_from(value).unwrap_or(0);
-        let source = BatchHeader::parse(batch).ok()?.compression().ok()?;
         let target = match layers.topic_value("compression.type").trim() {
             "uncompressed" => Some((Compression::None, 0)),
             "gzip" => Some((Compression::Gzip, number("compression.gzip.level"))),
@@ -72,16 +50,41 @@ impl Job {
             "zstd" => Some((Compression::Zstd, number("compression.zstd.level"))),
             _ => None,
         };
-        let target = target.filter(|(codec, _)| *codec != source);
-        let record_bytes_max = (source != Compression::None)
-            .then(|| number("max.decompressed.message.bytes"))
+        let record_bytes_max = Some(number("max.decompressed.message.bytes"))
             .filter(|max| i64::from(*max) < RECORD_BYTES_UNLIMITED)
             .map(size);
-        (target.is_some() || record_bytes_max.is_some()).then(|| Self {
+        Self(Job { target, record_bytes_max, batch_bytes_max: size(number("max.message.bytes")) })
+    }
+
+    /// `None` if the batch is stored as it is.
+    pub(super) fn job(self, batch: &Incoming) -> Option<Job> {
+        let source = batch.header().ok()?.compression().ok()?;
+        let target = self.0.target.filter(|(codec, _)| *codec != source);
+        let record_bytes_max = self.0.record_bytes_max.filter(|_| source != Compression::None);
+        (target.is_some() || record_bytes_max.is_some()).then_some(Job {
             target,
             record_bytes_max,
-            batch_bytes_max: size(number("max.message.bytes")),
+            ..self.0
         })
+    }
+}
+
+fn rejected(code: ErrorCode, message: String) -> ProduceFailure {
+    ProduceFailure { message: Some(message), ..code.into() }
+}
+
+impl Job {
+    /// Returns the batch as the topic stores it.
+    pub(super) async fn apply(
+        self,
+        batch: &Bytes,
+        decoder: Decoder<'_>,
+    ) -> Result<Bytes, ProduceFailure> {
+        // Half of the allowance is for the result.
+        let work = |bytes: usize| self.run(batch.clone(), DECOMPRESSED_BYTES_MAX.min(bytes / 2));
+        decoder
+            .run(work, |done| done.as_ref().is_err_and(|it| it.code == ErrorCode::MessageTooLarge))
+            .await
     }
 
     fn run(self, batch: Bytes, bytes_max: usize) -> Result<Bytes, ProduceFailure> {

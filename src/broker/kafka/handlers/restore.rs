@@ -129,7 +129,9 @@ fn append(
         }
     })?;
     Metrics::add(&broker.context.metrics.produce_bytes, batches.len() as u64);
-    common::count_produced(&partition.topic_partition().topic, &appended, batches.len() as u64);
+    let mut traffic = common::Traffic::default();
+    traffic.add(&appended, batches.len() as u64);
+    traffic.record(&partition.topic_partition().topic);
     let version = call.version;
     Ok(Box::pin(async move {
         let committed = partition.committed(&appended, deadline).await;

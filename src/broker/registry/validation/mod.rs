@@ -103,7 +103,8 @@ impl Registry {
         batch: &[u8],
         decoder: Decoder<'_>,
     ) -> Result<(), Rejection> {
-        let is_heavy = rules.is_full || Incoming::is_slow(batch);
+        let is_heavy = rules.is_full
+            || BatchHeader::parse(batch).is_ok_and(|it| Incoming::is_slow_to_read(&it));
         let mut scan = Scan::new(partition.topic.as_str(), rules, &self.validator.cache);
         let mut deadline = None;
         loop {

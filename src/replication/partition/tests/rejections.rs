@@ -9,7 +9,12 @@ struct Pipeline(Fixture, Rejected);
 
 fn sent(sequence: i32) -> Sent {
     let batch = batch(Some((7, sequence)), &["v"]);
-    Sent::of(&Topic::Id(TopicId([1; 16])), PartitionIndex(0), &batch).unwrap()
+    Sent::of(
+        &Topic::Id(TopicId([1; 16])),
+        PartitionIndex(0),
+        &crate::protocol::records::BatchHeader::parse(&batch).unwrap(),
+    )
+    .unwrap()
 }
 
 impl Pipeline {

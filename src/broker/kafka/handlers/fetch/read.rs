@@ -88,7 +88,7 @@ impl Reader<'_> {
             if let Some(row) = row
                 && row.data.error_code.is_ok()
                 && wanted.fetch_offset >= self.readable_end(&row.data)
-                && let Ok(name) = resolve(&image, key)
+                && let Ok((name, _)) = resolve(&image, key)
                 && mode.has_lingered(&name, wanted.fetch_offset)
             {
                 mode.refer(&name);
@@ -179,8 +179,8 @@ impl Reader<'_> {
         wanted: &Wanted,
         room: &mut Room,
     ) -> Row {
-        let name = match resolve(image, key) {
-            Ok(name) if self.call.access.may_read(&name.topic) => name,
+        let (name, topic) = match resolve(image, key) {
+            Ok(found) if self.call.access.may_read(&found.0.topic) => found,
             Ok(_) => return Row::failed(key, ErrorCode::TopicAuthorizationFailed),
             Err(code) => return Row::failed(key, self.deleted(image, key).unwrap_or(code)),
         };
@@ -192,10 +192,12 @@ impl Reader<'_> {
             isolation: self.isolation,
             current_leader_epoch: wanted.current_leader_epoch,
         };
-        let partition = match common::hosted(&self.broker.context, image, &name) {
-            Ok(partition) => partition,
-            Err(code) => return self.failed(image, key, &name, code),
-        };
+        let topic = topic.ok_or(ErrorCode::UnknownTopicOrPartition);
+        let partition =
+            match topic.and_then(|it| common::hosted_in(&self.broker.context, it, key.1)) {
+                Ok(partition) => partition,
+                Err(code) => return self.failed(image, key, &name, code),
+            };
         let seen = partition.change_count();
         if room.loading >= room.left.max(limits::remote::FETCH_LOADING_BYTES_MIN)
             && partition.missing_bytes(request.offset).is_some()
@@ -204,7 +206,7 @@ impl Reader<'_> {
         }
         let read = match mode {
             Some(mode) if mode.covers(&partition) => {
-                self.read_known(image, mode, &partition, wanted, request).await
+                Box::pin(self.read_known(image, mode, &partition, wanted, request)).await
             }
             _ => {
                 let elsewhere = self.preferred(image, &name, &partition, wanted);
@@ -450,17 +452,22 @@ fn racks(view: View<'_>, state: &state::Partition) -> BTreeMap<NodeId, String> {
     known.collect()
 }
 
-/// The partition that is meant.
-fn resolve(image: &Image, (topic, index): &PartitionKey) -> Result<TopicPartition, ErrorCode> {
-    match topic {
-        TopicRef::Id(id) => {
-            let topic = image.topic_by_id(*id).ok_or(ErrorCode::UnknownTopicId)?;
-            Ok(TopicPartition::new(topic.name.clone(), *index))
-        }
-        TopicRef::Name(name) => {
-            common::topic_partition(name, *index).ok_or(ErrorCode::UnknownTopicOrPartition)
-        }
-    }
+/// The partition that is meant, and its topic if that exists.
+fn resolve<'a>(
+    image: &'a Image,
+    (topic, index): &PartitionKey,
+) -> Result<(TopicPartition, Option<&'a state::Topic>), ErrorCode> {
+    let topic = match topic {
+        TopicRef::Id(id) => image.topic_by_id(*id).ok_or(ErrorCode::UnknownTopicId)?,
+        TopicRef::Name(name) => match image.topic_by_name(name) {
+            Some(topic) => topic,
+            None => {
+                let name = common::topic_partition(name, *index);
+                return Ok((name.ok_or(ErrorCode::UnknownTopicOrPartition)?, None));
+            }
+        },
+    };
+    Ok((TopicPartition::new(topic.name.clone(), *index), Some(topic)))
 }
 
 /// Whether any of the batches is compressed with zstd.

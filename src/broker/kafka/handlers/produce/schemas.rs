@@ -5,19 +5,17 @@ use crate::kafka::Rejection;
 use crate::kafka::dispatch::Broker;
 use crate::kafka::errors::ProduceFailure;
 use crate::log::RecordError;
-use crate::metadata::Image;
 use crate::metadata::state::configs::validation::Validation;
 use crate::protocol::ErrorCode;
 use crate::types::TopicPartition;
 
 pub(super) async fn validate(
     broker: &Broker,
-    image: &Image,
+    rules: Validation,
     name: &TopicPartition,
     batch: &[u8],
     decoder: Decoder<'_>,
 ) -> Result<(), ProduceFailure> {
-    let Some(rules) = Validation::of(image.state(), &name.topic) else { return Ok(()) };
     let verdict = match &broker.hooks.registry {
         Some(registry) => registry.validate(name, rules, batch, decoder).await,
         None => Err(Rejection::Unavailable("this node has none".to_owned())),

@@ -1,7 +1,7 @@
 //! Checks a request's transactional batches with their coordinator before they are appended
 //! (KIP-890).
 
-use super::{resolve, writable};
+use super::targets::Target;
 use crate::coordinator::transactions::{LIMIT_REACHED, Writer};
 use crate::coordinator::txn::Producer;
 use crate::kafka::dispatch::{Broker, Call};
@@ -12,8 +12,9 @@ use crate::partition::TxnGuard;
 use crate::protocol::ErrorCode;
 use crate::protocol::messages::produce::ProduceRequest;
 use crate::protocol::records::BatchHeader;
-use crate::types::TopicPartition;
+use crate::types::{PartitionIndex, TopicName, TopicPartition};
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 const ABORTABLE_SINCE: i16 = 11;
 const ADDS_PARTITIONS_SINCE: i16 = 12;
@@ -38,8 +39,9 @@ impl Verified {
         let Some(transactional_id) = &request.transactional_id else { return Self(verdicts) };
         let mut writer = None;
         let mut unopened = Vec::new();
-        for (name, header) in transactional_batches(call, image, request) {
-            let partition = match writable(broker, call, image, &name) {
+        for (target, index, header) in transactional_batches(broker, call, image, request) {
+            let name = TopicPartition::new(target.name.clone(), index);
+            let partition = match target.writable(broker, call, image, index) {
                 Ok(partition) => partition,
                 Err(failure) => {
                     verdicts.insert(name, Err(failure));
@@ -79,20 +81,26 @@ impl Verified {
     }
 
     /// Fails if the partition's transactional batch was rejected.
-    pub(super) fn check(&self, name: &TopicPartition) -> Result<(), ProduceFailure> {
-        self.0.get(name).cloned().transpose().map(drop)
+    pub(super) fn check(
+        &self,
+        topic: &TopicName,
+        index: PartitionIndex,
+    ) -> Result<(), ProduceFailure> {
+        if self.0.is_empty() {
+            return Ok(());
+        }
+        self.0.get(&TopicPartition::new(topic.clone(), index)).cloned().transpose().map(drop)
     }
 
     /// The guard under which a batch is appended; `None` outside of a transaction.
     pub(super) fn guard(
         &self,
         name: &TopicPartition,
-        batch: &[u8],
+        header: &BatchHeader,
     ) -> Result<Option<TxnGuard>, ProduceFailure> {
-        let Some(header) = BatchHeader::parse(batch).ok().filter(BatchHeader::is_transactional)
-        else {
+        if !header.is_transactional() {
             return Ok(None);
-        };
+        }
         // A request may name a partition twice, with different producers.
         let is_own =
             |guard: &TxnGuard| guard.producer() == (header.producer_id, header.producer_epoch);
@@ -106,19 +114,22 @@ impl Verified {
 }
 
 fn transactional_batches(
+    broker: &Broker,
     call: &Call,
     image: &Image,
     request: &ProduceRequest,
-) -> Vec<(TopicPartition, BatchHeader)> {
+) -> Vec<(Arc<Target>, PartitionIndex, BatchHeader)> {
     let mut batches = Vec::new();
     for topic in &request.topic_data {
         // Only coordinators write transactions to internal topics.
-        let name = resolve(call, image, topic).ok();
-        let Some(name) = name.filter(|name| !common::is_internal(name.as_str())) else { continue };
+        let target = call.targets.resolve(broker, call, image, topic).ok();
+        let Some(target) = target.filter(|it| !common::is_internal(it.name.as_str())) else {
+            continue;
+        };
         for data in &topic.partition_data {
             let header = data.records.as_ref().and_then(|batch| BatchHeader::parse(batch).ok());
             let header = header.filter(BatchHeader::is_transactional);
-            batches.extend(header.map(|it| (TopicPartition::new(name.clone(), data.index), it)));
+            batches.extend(header.map(|it| (Arc::clone(&target), data.index, it)));
         }
     }
     batches

@@ -1,0 +1,135 @@
+//! What a connection has resolved of the topics that it writes to.
+//!
+//! Invariant: a target is used only with the metadata and the settings that it was resolved from.
+//! A refusal is never kept, so that each one is audited.
+
+use super::TOPIC_IDS_SINCE;
+use crate::coordinator::{SCHEMAS_TOPIC, SHARE_STATE_TOPIC};
+use crate::kafka::dispatch::{Broker, Call};
+use crate::kafka::errors::ProduceFailure;
+use crate::kafka::handlers::recompress::Storing;
+use crate::kafka::handlers::{common, restore};
+use crate::kafka::read_only;
+use crate::limits::PRODUCE_TARGETS_MAX;
+use crate::metadata::Image;
+use crate::metadata::state::configs::validation::Validation;
+use crate::partition::Partition;
+use crate::protocol::ErrorCode;
+use crate::protocol::messages::produce::TopicProduceData;
+use crate::security::access::{Operation, Resource};
+use crate::types::{PartitionIndex, TopicId, TopicName};
+use std::sync::{Arc, Mutex, PoisonError};
+
+/// A topic that the sender may write to, if it exists.
+#[derive(Debug)]
+pub(super) struct Target {
+    pub(super) name: TopicName,
+    pub(super) validation: Option<Validation>,
+    pub(super) storing: Storing,
+    /// Zero, and without partitions, if there is no such topic.
+    id: TopicId,
+    partition_count: usize,
+    /// A mirror or a restore keeps it read-only.
+    refusal: Option<ProduceFailure>,
+}
+
+/// The targets of one connection.
+#[derive(Debug, Default)]
+pub(in crate::kafka) struct Targets(Mutex<Known>);
+
+#[derive(Debug, Default)]
+struct Known {
+    /// The applied metadata entries, and the reloads of settings.
+    basis: (u64, u64),
+    targets: Vec<Arc<Target>>,
+}
+
+impl Targets {
+    /// The topic that is meant.
+    pub(super) fn resolve(
+        &self,
+        broker: &Broker,
+        call: &Call,
+        image: &Image,
+        topic: &TopicProduceData,
+    ) -> Result<Arc<Target>, ErrorCode> {
+        let basis = (image.applied_count(), broker.context.config.reload_count());
+        let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if std::mem::replace(&mut known.basis, basis) != basis {
+            known.targets.clear();
+        }
+        let is_meant = |target: &&Arc<Target>| match call.version >= TOPIC_IDS_SINCE {
+            true => target.id == topic.topic_id,
+            false => target.name.as_str() == topic.name.as_str(),
+        };
+        if let Some(target) = known.targets.iter().find(is_meant) {
+            return Ok(Arc::clone(target));
+        }
+        let target = Arc::new(Target::of(broker, image, authorize(call, image, topic)?));
+        // Writing to an internal topic depends on each request's client id.
+        if !target.id.is_zero()
+            && !common::is_internal(target.name.as_str())
+            && known.targets.len() < PRODUCE_TARGETS_MAX
+        {
+            known.targets.push(Arc::clone(&target));
+        }
+        Ok(target)
+    }
+}
+
+impl Target {
+    fn of(broker: &Broker, image: &Image, name: TopicName) -> Self {
+        let (topic, statics) = (image.topic_by_name(name.as_str()), broker.context.statics());
+        Self {
+            validation: Validation::of(image.state(), &name),
+            storing: Storing::of(&image.config_layers(topic, broker.context.node_id, &statics)),
+            id: topic.map_or(TopicId::ZERO, |topic| topic.id),
+            partition_count: topic.map_or(0, |topic| topic.partition_count()),
+            refusal: restore::check_writable(image, &name).err(),
+            name,
+        }
+    }
+
+    /// The partition, if this node accepts writes to it now.
+    pub(super) fn writable(
+        &self,
+        broker: &Broker,
+        call: &Call,
+        image: &Image,
+        index: PartitionIndex,
+    ) -> Result<Arc<Partition>, ProduceFailure> {
+        if !usize::try_from(index.0).is_ok_and(|index| index < self.partition_count) {
+            return Err(ErrorCode::UnknownTopicOrPartition.into());
+        }
+        let partition = broker.context.partitions.by_id(self.id, index);
+        let partition = partition.ok_or(ErrorCode::NotLeaderOrFollower)?;
+        self.refusal.clone().map_or(Ok(()), Err)?;
+        read_only::check_write(broker, call, image, partition.topic_partition())?;
+        Ok(partition)
+    }
+}
+
+/// The name of the topic that is meant, if it can be written to.
+fn authorize(call: &Call, image: &Image, topic: &TopicProduceData) -> Result<TopicName, ErrorCode> {
+    let name = if call.version >= TOPIC_IDS_SINCE {
+        let known = image.topic_by_id(topic.topic_id).ok_or(ErrorCode::UnknownTopicId)?;
+        known.name.clone()
+    } else {
+        TopicName::new(&topic.name).map_err(|_| {
+            if call.access.may(Operation::Write, Resource::topic(&topic.name)) {
+                ErrorCode::UnknownTopicOrPartition
+            } else {
+                ErrorCode::TopicAuthorizationFailed
+            }
+        })?
+    };
+    if !call.access.may_write(&name) {
+        return Err(ErrorCode::TopicAuthorizationFailed);
+    }
+    let may_write_internal = common::may_write_internal(call.client_id.as_ref())
+        && ![SCHEMAS_TOPIC, SHARE_STATE_TOPIC].contains(&name.as_str());
+    if common::is_internal(name.as_str()) && !may_write_internal {
+        return Err(ErrorCode::InvalidTopicException);
+    }
+    Ok(name)
+}
