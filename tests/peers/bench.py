@@ -134,13 +134,13 @@ def until_stored(cluster, running, wanted):
         time.sleep(0.1)
 
 
-def calm_down(folder):
+def calm_down(folder, calm_s=CALM_S):
     """Until the disk has done what it was told: when some GB were freed, syncs take a hundred times as long at first."""
     os.sync()
     now = time.monotonic()
     end, calm_since = now + CALM_S_MAX, now
     with tempfile.TemporaryFile(dir=folder) as file:
-        while now < end and now - calm_since < CALM_S:
+        while now < end and now - calm_since < calm_s:
             os.pwrite(file.fileno(), b"x", 0)
             os.fdatasync(file.fileno())
             before, now = now, time.monotonic()

@@ -9,6 +9,8 @@ import socket
 import subprocess
 import time
 
+import machine
+
 START_S_MAX = 120
 TIDY_S_MAX = 60
 #: A program that is waited for so long will not end.
@@ -41,13 +43,15 @@ class Cluster:
     #: Rows that it is measured in by a client of its own; none if it speaks Kafka's protocol.
     rows = ()
 
-    def __init__(self, count, folder):
+    def __init__(self, count, folder, round_trip_ms=0):
         self.count = count
+        #: Between nodes; clients are always near.
+        self.round_trip_ms = round_trip_ms
         self.folder = pathlib.Path(folder)
         self.folder.mkdir(parents=True)
         self.ports = free_ports(count)
         self.processes = {}
-        #: Clients that were started against it.
+        #: Clients and relays that were started for it.
         self.clients = []
         #: Whether it has had load since it began, and since a node last ended by itself.
         self.is_warm = False
@@ -63,6 +67,19 @@ class Cluster:
 
     def prepare(self):
         """What is done once, before the first start."""
+
+    def from_afar(self, ports: list[int]) -> list[int]:
+        """Where other nodes reach these ports. The relay is not among `pids`, so its CPU does not count."""
+        if not self.round_trip_ms:
+            return ports
+        command = [machine.go_tool("relay"), f"{self.round_trip_ms}ms", *map(str, ports)]
+        relay = subprocess.Popen(command, stdout=subprocess.PIPE)
+        self.clients.append(relay)
+        with relay.stdout:
+            relayed = [int(word) for word in relay.stdout.readline().split()]
+        if not relayed:
+            raise RuntimeError("the relay does not start")
+        return relayed
 
     @property
     def address(self):

@@ -1,6 +1,7 @@
 """What this machine has: where builds go, and programs that can be installed."""
 
 import contextlib
+import functools
 import os
 import pathlib
 import shutil
@@ -81,6 +82,7 @@ def purlin(binary):
     return os.fspath(pathlib.Path(binary).resolve())
 
 
+@functools.cache
 def go_tool(name):
     """Compiles one of the Go programs in tools/."""
     need("go", "golang-go")
@@ -88,6 +90,16 @@ def go_tool(name):
     subprocess.run(["env", "CGO_ENABLED=0", "go", "build", "-o", program, f"./{name}"],
                    cwd=ROOT / "tests/peers/tools", check=True)
     return program
+
+
+def java_tool(name: str, jars: str) -> list[str]:
+    """Compiles one of the Java programs in tools/, and returns the command that runs it."""
+    source, classes = ROOT / f"tests/peers/tools/{name}.java", TARGET / "peers/classes"
+    compiled = classes / f"{name}.class"
+    if not compiled.exists() or compiled.stat().st_mtime < source.stat().st_mtime:
+        need("javac", "default-jdk-headless")
+        subprocess.run(["javac", "-proc:none", "-cp", jars, "-d", classes, source], check=True)
+    return ["java", "-cp", f"{classes}:{jars}", name]
 
 
 @contextlib.contextmanager

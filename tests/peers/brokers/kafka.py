@@ -38,6 +38,10 @@ def jars():
     return f"{folder}/jars/*"
 
 
+def listeners(ports: dict[str, list[int]], node: int) -> str:
+    return ",".join(f"{name}://127.0.0.1:{own[node - 1]}" for name, own in ports.items())
+
+
 class Broker(Cluster):
     title = "Apache Kafka"
     policies = {"default": "none", "synced": "fsync", "unsynced": "none"}
@@ -55,18 +59,21 @@ class Broker(Cluster):
 
     def prepare(self):
         self.jars = jars()
-        controllers = free_ports(self.count)
-        voters = ",".join(f"{node}@127.0.0.1:{port}" for node, port in enumerate(controllers, 1))
+        ports = {"PLAINTEXT": self.ports, "CONTROLLER": free_ports(self.count)}
+        if self.round_trip_ms:
+            # Replication needs a listener of its own, or clients would be delayed too.
+            ports["REPLICATION"] = free_ports(self.count)
+        advertised = {name: own if name == "PLAINTEXT" else self.from_afar(own) for name, own in ports.items()}
+        voters = ",".join(f"{node}@127.0.0.1:{port}" for node, port in enumerate(advertised["CONTROLLER"], 1))
         replicas = min(self.count, 3)
         for node in range(1, self.count + 1):
             settings = {
                 "process.roles": "broker,controller",
                 "node.id": node,
                 "controller.quorum.voters": voters,
-                "listeners": f"PLAINTEXT://127.0.0.1:{self.ports[node - 1]},"
-                f"CONTROLLER://127.0.0.1:{controllers[node - 1]}",
+                "listeners": listeners(ports, node),
                 "controller.listener.names": "CONTROLLER",
-                "listener.security.protocol.map": "PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT",
+                "listener.security.protocol.map": ",".join(f"{name}:PLAINTEXT" for name in ports),
                 "log.dirs": self.folder / f"data-{node}",
                 "offsets.topic.replication.factor": replicas,
                 "transaction.state.log.replication.factor": replicas,
@@ -75,6 +82,9 @@ class Broker(Cluster):
                 "log.segment.delete.delay.ms": 1000,
                 **self.settings,
             }
+            if self.round_trip_ms:
+                settings["advertised.listeners"] = listeners(advertised, node)
+                settings["inter.broker.listener.name"] = "REPLICATION"
             file = self.folder / f"{node}.properties"
             file.write_text("".join(f"{key}={value}\n" for key, value in settings.items()))
             tool = ["java", "-cp", self.jars, "kafka.tools.StorageTool", "format", "-t", CLUSTER, "-c", file]

@@ -21,6 +21,7 @@ class Broker(Cluster):
 
     def prepare(self):
         self.rpc = free_ports(self.count)
+        self.advertised_rpc = self.from_afar(self.rpc)
 
     def command(self, node):
         data = self.folder / f"data-{node}"
@@ -34,6 +35,8 @@ class Broker(Cluster):
             words += ["join", "--node-id", str(node), "--seed", f"127.0.0.1:{self.rpc[0]}"]
         words += ["--data-dir", data, "--kafka", f"127.0.0.1:{self.ports[node - 1]}"]
         words += ["--rpc", f"127.0.0.1:{self.rpc[node - 1]}", "--admin", "127.0.0.1:0"]
+        if self.round_trip_ms:
+            words += ["--advertise-rpc", f"127.0.0.1:{self.advertised_rpc[node - 1]}"]
         return [os.fspath(word) for word in words]
 
     def start(self):

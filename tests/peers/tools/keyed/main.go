@@ -1,5 +1,6 @@
 // The client of tests/peers/run: one franz-go producer of keyed 1 KiB records with acks=all, or one
-// consumer. It prints "start" when the measurement begins, "end" when it ends, and then one JSON object.
+// consumer of a backlog. It prints "start" when the measurement begins, "end" when it ends, and then one
+// JSON object.
 package main
 
 import (
@@ -11,6 +12,7 @@ import (
 	"log"
 	"math/rand"
 	"os"
+	"slices"
 	"sort"
 	"strconv"
 	"strings"
@@ -22,15 +24,18 @@ import (
 )
 
 var (
-	bootstrap = flag.String("bootstrap", "", "HOST:PORT,...")
-	topic     = flag.String("topic", "", "an existing topic")
-	rate      = flag.Int("rate", 0, "records per second; 0 is unthrottled")
-	linger    = flag.Duration("linger", 5*time.Millisecond, "the producer's linger")
-	warmUp    = flag.Duration("warm-up", 2*time.Second, "time before the measurement")
-	length    = flag.Duration("time", 5*time.Second, "time of the measurement")
-	tail      = flag.Bool("tail", false, "keep a consumer waiting at the end of the topic")
-	write     = flag.Int("write", 0, "instead of measuring, write this many records")
-	read      = flag.Int("read", 0, "instead of producing, read this many records")
+	bootstrap  = flag.String("bootstrap", "", "HOST:PORT,...")
+	topic      = flag.String("topic", "", "an existing topic")
+	partitions = flag.Int("partitions", 1, "its partitions")
+	codec      = flag.String("codec", "none", "none, with random values; or lz4 or zstd, with JSON")
+	rate       = flag.Int("rate", 0, "records per second; 0 is unthrottled")
+	linger     = flag.Duration("linger", 5*time.Millisecond, "the producer's linger")
+	warmUp     = flag.Duration("warm-up", 2*time.Second, "time before the measurement")
+	length     = flag.Duration("time", 5*time.Second, "time of the measurement")
+	tail       = flag.Bool("tail", false, "keep a consumer waiting at the end of the topic")
+	groups     = flag.Int("groups", 0, "keep so many consumer groups waiting there, with one member each")
+	write      = flag.Int("write", 0, "instead of measuring, write this many records")
+	read       = flag.Int("read", 0, "instead of producing, read this many records")
 )
 
 const recordBytes, bufferBytes = 1024, 32 << 20
@@ -39,6 +44,10 @@ const recordBytes, bufferBytes = 1024, 32 << 20
 const stampedKeyBytes = 16
 
 var launched = time.Now()
+
+var codecs = map[string]kgo.CompressionCodec{
+	"none": kgo.NoCompression(), "lz4": kgo.Lz4Compression(), "zstd": kgo.ZstdCompression(),
+}
 
 func check(err error) {
 	if err != nil {
@@ -53,8 +62,8 @@ func connect(options ...kgo.Opt) *kgo.Client {
 }
 
 // consume passes records to `each` until that returns false.
-func consume(ctx context.Context, each func(*kgo.Record, time.Time) bool) {
-	client := connect(kgo.ConsumeTopics(*topic))
+func consume(ctx context.Context, each func(*kgo.Record, time.Time) bool, options ...kgo.Opt) {
+	client := connect(append(options, kgo.ConsumeTopics(*topic))...)
 	defer client.Close()
 	for ctx.Err() == nil {
 		records, now := client.PollFetches(ctx).RecordIter(), time.Now()
@@ -67,8 +76,10 @@ func consume(ctx context.Context, each func(*kgo.Record, time.Time) bool) {
 }
 
 // follow returns the end-to-end latencies of the records that were due during the measurement. Their
-// number arrives on `total`; waiting for all of them keeps the slowest in the result.
-func follow(ctx context.Context, total <-chan int) []time.Duration {
+// number arrives on `total`; waiting for all of them keeps the slowest in the result. It calls `reading`
+// at its first record.
+func follow(ctx context.Context, total <-chan int, reading func(), options ...kgo.Opt) []time.Duration {
+	var first sync.Once
 	var latencies []time.Duration
 	var count atomic.Int64
 	ctx, stop := context.WithCancel(ctx)
@@ -79,6 +90,7 @@ func follow(ctx context.Context, total <-chan int) []time.Duration {
 		stop()
 	}()
 	consume(ctx, func(record *kgo.Record, now time.Time) bool {
+		first.Do(reading)
 		if len(record.Key) == stampedKeyBytes {
 			due := time.Unix(0, int64(binary.BigEndian.Uint64(record.Key)))
 			// An earlier run may have used the topic.
@@ -88,8 +100,65 @@ func follow(ctx context.Context, total <-chan int) []time.Duration {
 			}
 		}
 		return true
-	})
+	}, options...)
 	return latencies
+}
+
+// followers returns the options of each consumer that reads along.
+func followers() (all [][]kgo.Opt) {
+	if *tail {
+		all = append(all, nil)
+	}
+	for group := range *groups {
+		// By default, a short measurement might see no commit, and a new coordinator would be found late.
+		all = append(all, []kgo.Opt{kgo.ConsumerGroup(fmt.Sprint(*topic, "-", group)), kgo.AutoCommitInterval(time.Second),
+			kgo.RetryBackoffFn(func(int) time.Duration { return 100 * time.Millisecond }), kgo.RequestRetries(300)})
+	}
+	return all
+}
+
+// values returns what is sent in rotation. For a codec, they are JSON events, and more than fit into a batch.
+func values() [][]byte {
+	random := rand.New(rand.NewSource(1))
+	if *codec == "none" {
+		value := make([]byte, recordBytes)
+		random.Read(value)
+		return [][]byte{value}
+	}
+	actions := []string{"viewed", "searched", "added_to_cart", "ordered", "returned"}
+	all := make([][]byte, 4096)
+	for at := range all {
+		var value []byte
+		for len(value) < recordBytes {
+			value = fmt.Appendf(value, `{"user":%d,"session":"%08x","action":"%s","page":"/products/%d","cents":%d,"currency":"EUR"},`,
+				random.Intn(100_000), random.Uint32(), actions[random.Intn(len(actions))], random.Intn(1000), random.Intn(10_000))
+		}
+		all[at] = value[:recordBytes]
+	}
+	return all
+}
+
+// prime writes to every partition, so that even a short warm-up starts with all logs open and all leaders ready.
+func prime(ctx context.Context) {
+	client := connect(kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.MetadataMinAge(100*time.Millisecond))
+	defer client.Close()
+	records := make([]*kgo.Record, *partitions)
+	for at := range records {
+		records[at] = &kgo.Record{Topic: *topic, Partition: int32(at)}
+	}
+	check(client.ProduceSync(ctx, records...).FirstErr())
+}
+
+// catchUp reads a backlog from its start.
+func catchUp(ctx context.Context) map[string]float64 {
+	fmt.Println("start")
+	count, began, ended := 0, time.Now(), time.Time{}
+	consume(ctx, func(_ *kgo.Record, now time.Time) bool { count++; ended = now; return count < *read })
+	fmt.Println("end")
+	if count < *read {
+		log.Fatalf("read %d of %d records", count, *read)
+	}
+	return map[string]float64{"records": float64(count), "mb_per_s": float64(count*recordBytes) / 1e6 / ended.Sub(began).Seconds()}
 }
 
 func p99Ms(latencies []time.Duration) float64 {
@@ -101,12 +170,11 @@ func p99Ms(latencies []time.Duration) float64 {
 // At a fixed rate, latency counts from when a record was due. It also returns how many records it stamped.
 func produce(ctx context.Context) (latencies []time.Duration, stamped int) {
 	client := connect(kgo.DefaultProduceTopic(*topic), kgo.ProducerLinger(*linger),
-		kgo.ProducerBatchCompression(kgo.NoCompression()),
+		kgo.ProducerBatchCompression(codecs[*codec]),
 		kgo.MaxBufferedRecords(bufferBytes/recordBytes), kgo.MetadataMinAge(100*time.Millisecond))
 	defer client.Close()
-	value := make([]byte, recordBytes)
-	rand.New(rand.NewSource(1)).Read(value)
-	check(client.ProduceSync(ctx, &kgo.Record{Value: value}).FirstErr())
+	values, isFollowed := values(), *tail || *groups > 0
+	check(client.ProduceSync(ctx, &kgo.Record{Value: values[0]}).FirstErr())
 
 	var lock sync.Mutex
 	began := time.Now()
@@ -124,8 +192,8 @@ func produce(ctx context.Context) (latencies []time.Duration, stamped int) {
 		if (*write > 0 && sent == *write) || (*write == 0 && due.After(end)) {
 			break
 		}
-		record := &kgo.Record{Key: strconv.AppendInt(nil, int64(sent), 10), Value: value}
-		if *tail && due.After(start) {
+		record := &kgo.Record{Key: strconv.AppendInt(nil, int64(sent), 10), Value: values[sent%len(values)]}
+		if isFollowed && due.After(start) {
 			key := binary.BigEndian.AppendUint64(make([]byte, 0, stampedKeyBytes), uint64(due.UnixNano()))
 			record.Key = binary.BigEndian.AppendUint64(key, uint64(sent))
 			stamped++
@@ -148,19 +216,29 @@ func produce(ctx context.Context) (latencies []time.Duration, stamped int) {
 
 func main() {
 	flag.Parse()
+	if _, known := codecs[*codec]; !known {
+		log.Fatalf("there is no codec %s", *codec)
+	}
 	ctx, cancel := context.WithTimeout(context.Background(), *warmUp+*length+2*time.Minute)
 	defer cancel()
 	if *read > 0 {
-		count := 0
-		consume(ctx, func(*kgo.Record, time.Time) bool { count++; return count < *read })
-		if count < *read {
-			log.Fatalf("read %d of %d records", count, *read)
-		}
+		check(json.NewEncoder(os.Stdout).Encode(catchUp(ctx)))
 		return
 	}
-	total, followed := make(chan int, 1), make(chan []time.Duration, 1)
-	if *tail {
-		go func() { followed <- follow(ctx, total) }()
+	prime(ctx)
+	readers := followers()
+	total, reading := make(chan int, len(readers)), make(chan struct{}, len(readers))
+	followed := make([][]time.Duration, len(readers))
+	var following sync.WaitGroup
+	for at, options := range readers {
+		following.Go(func() { followed[at] = follow(ctx, total, func() { reading <- struct{}{} }, options...) })
+	}
+	for range readers {
+		select {
+		case <-reading:
+		case <-ctx.Done():
+			log.Fatal("a consumer did not start reading")
+		}
 	}
 	latencies, stamped := produce(ctx)
 	if *write > 0 {
@@ -174,15 +252,18 @@ func main() {
 		"mb_per_s": float64(len(latencies)*recordBytes) / 1e6 / length.Seconds(),
 		"p99_ms":   p99Ms(latencies),
 	}
-	if *tail {
-		total <- stamped
-		delays := <-followed
-		if stamped == 0 || len(delays) != stamped {
-			log.Fatalf("the consumer got %d of %d records", len(delays), stamped)
+	if len(readers) > 0 {
+		for range readers {
+			total <- stamped
+		}
+		following.Wait()
+		delays := slices.Concat(followed...)
+		if stamped == 0 || len(delays) != stamped*len(readers) {
+			log.Fatalf("the consumers got %d of %d records", len(delays), stamped*len(readers))
 		}
 		outcome["end_to_end_ms"] = p99Ms(delays)
-		// Its reads would be missing from the brokers' cost.
-		if outcome["end_to_end_ms"] > float64((*warmUp + *length).Milliseconds()) {
+		// Its reads would be missing from the brokers' cost. Time before the ack is not the consumer's lag.
+		if outcome["end_to_end_ms"]-outcome["p99_ms"] > float64((*warmUp + *length).Milliseconds()) {
 			log.Fatal("the consumer fell behind")
 		}
 	}
