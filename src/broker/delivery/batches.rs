@@ -10,9 +10,11 @@ use crate::types::queues::DELIVER_AT;
 use crate::types::{Offset, ProducerId, TimestampMs};
 use bytes::Bytes;
 use std::collections::BTreeSet;
-use std::hash::{DefaultHasher, Hasher as _};
+use std::hash::{BuildHasher as _, Hasher as _, RandomState};
 use std::ops::Range;
+use std::sync::LazyLock;
 
+#[derive(Clone)]
 pub struct Read {
     pub(super) bytes: Bytes,
     /// Aborted transactions by their first offset.
@@ -113,14 +115,22 @@ impl Read {
         Ok((scan, remarks))
     }
 
+    /// Whether compaction has removed records from within a batch.
+    pub(super) fn has_holes(&self) -> bool {
+        let mut headers = BatchIter::new(&self.bytes).flatten().map(|(header, _)| header);
+        headers.any(|it| (1..=it.last_offset_delta).contains(&it.record_count))
+    }
+
     pub(super) fn is_compressed(&self) -> bool {
         let mut headers = BatchIter::new(&self.bytes).flatten();
         headers.any(|(header, _)| header.compression() != Ok(Compression::None))
     }
 }
 
+/// Seeded, so that no producer can choose keys that crowd a table. No hash leaves the process.
 fn hash(key: &[u8]) -> KeyHash {
-    let mut hasher = DefaultHasher::new();
+    static SEED: LazyLock<RandomState> = LazyLock::new(RandomState::new);
+    let mut hasher = SEED.build_hasher();
     hasher.write(key);
     KeyHash::new(hasher.finish()).unwrap_or(KeyHash::MIN)
 }

@@ -10,7 +10,7 @@ use crate::limits::delivery::{
 };
 use crate::log::BatchLimit;
 use crate::partition::{Isolation, ReadRequest, Records, next_offset};
-use crate::protocol::records::BatchError;
+use crate::protocol::records::{BatchError, BatchHeader};
 use crate::types::{LeaderEpoch, Offset};
 use bytes::Bytes;
 use std::ops::Range;
@@ -116,8 +116,12 @@ impl Queue {
         let read =
             self.read(offset, FIRST_READ_BYTES, true, Isolation::ReadUncommitted, None).await?;
         let (scan, _) = self.unpack(read.is_compressed(), move || read.scan(offset, false)).await?;
-        self.lock().state.verify(&scan);
-        self.current().map(drop)
+        let mut inner = self.current()?;
+        inner.state.verify(&scan);
+        if inner.state.needs_write() {
+            self.work.notify_one();
+        }
+        Ok(())
     }
 
     /// The bytes from the first deliverable record on, counted up to `enough`.
@@ -303,8 +307,11 @@ impl Queue {
         let read = match reader.recent.get(offsets.start, isolation) {
             Some(batch) => Read::new(batch.stored(), None),
             None => {
-                self.read(offsets.start, bytes_max, at_least_one, isolation, Some(limits.batch))
-                    .await?
+                let limit = Some(limits.batch);
+                let read = self.read(offsets.start, bytes_max, at_least_one, isolation, limit);
+                let read = read.await?;
+                self.drop_compacted(&read, offsets.start).await?;
+                read
             }
         };
         let bytes = &read.bytes;
@@ -342,6 +349,19 @@ impl Queue {
             });
         }
         Ok(has_more)
+    }
+
+    /// Finishes the records that compaction has removed from these batches since a fetch passed them.
+    /// librdkafka does not acknowledge a delivery without any record, so its key would stay locked.
+    async fn drop_compacted(&self, read: &Read, from: Offset) -> Result<(), Error> {
+        if !self.lock().state.has_passed(from) || !read.has_holes() {
+            return Ok(());
+        }
+        // All of the first batch, since it may be kept for later fetches.
+        let (from, read) = (BatchHeader::parse(&read.bytes)?.base_offset, read.clone());
+        let (scan, _) = self.unpack(read.is_compressed(), move || read.scan(from, false)).await?;
+        self.current()?.state.drop_absent(&scan);
+        Ok(())
     }
 
     async fn trim(

@@ -262,3 +262,15 @@ fn a_delayed_job_that_compaction_removes_frees_its_key() {
     jobs.cluster.output("topic alter jobs -c cleanup.policy=compact -c max.compaction.lag.ms=100");
     assert_eq!(next(&mut member), [(1..2, 1)]);
 }
+
+#[test]
+fn jobs_that_compaction_removes_from_a_batch_are_not_delivered() {
+    let mut jobs = Jobs::start(1, &[], &[ORDERED]);
+    jobs.queue.produce(keyed(Compression::Lz4, &["k", "other", "k", "k", "k"]));
+    let mut member = jobs.member(1);
+    assert_eq!(next(&mut member), [(0..2, 1)]);
+    jobs.cluster.output("topic alter jobs -c cleanup.policy=compact -c max.compaction.lag.ms=100");
+    eventually(|| (jobs.records(0).len() == 2).then_some(()));
+    member.ack(0..2, ACCEPT);
+    assert_eq!(next(&mut member), [(4..5, 1)]);
+}

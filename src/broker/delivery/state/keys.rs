@@ -1,6 +1,9 @@
 //! The unfinished records of each key, in an ordered share-partition.
 //!
 //! Keys are hashes. A collision only orders two keys among each other.
+//!
+//! A new leader adds all waiting records before it delivers a later one. Adding one therefore costs
+//! a single probe of a hash table, and no search.
 
 use super::blocks::{Blocks, Entry};
 use super::runs::Turn;
@@ -9,6 +12,12 @@ use crate::types::mutant::Planted;
 use std::num::NonZeroU64;
 
 pub(crate) type KeyHash = NonZeroU64;
+
+/// Records that are sorted into the blocks together, so that each block is loaded once for many.
+const UNSORTED_MAX: usize = 65_536;
+
+/// A table with so few slots does not shrink.
+const SLOTS_MIN: usize = 32;
 
 impl Entry for (KeyHash, Offset) {
     type Key = Self;
@@ -20,27 +29,153 @@ impl Entry for (KeyHash, Offset) {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Keys(Blocks<(KeyHash, Offset)>);
+pub(super) struct Keys {
+    /// The keys that have a record.
+    present: KeySet,
+    /// With `unsorted`, all records but the first of each key.
+    later: Blocks<(KeyHash, Offset)>,
+    unsorted: Vec<(KeyHash, Offset)>,
+}
 
 impl Keys {
     /// Adds the next record of the log.
     pub(super) fn push(&mut self, key: KeyHash, offset: Offset) -> Turn {
-        let is_first = self.first_of(key).is_none() || Planted::ShareKeyOrderIgnored.is_active();
-        self.0.insert((key, offset));
-        if is_first { Turn::Free } else { Turn::Behind }
+        if self.present.insert(key) {
+            return Turn::Free;
+        }
+        self.unsorted.push((key, offset));
+        if self.unsorted.len() >= UNSORTED_MAX {
+            self.sort();
+        }
+        if Planted::ShareKeyOrderIgnored.is_active() { Turn::Free } else { Turn::Behind }
     }
 
-    /// Forgets a record, and returns the first that its key has left.
+    /// Forgets a record, which must have been added and not yet removed. If it was the first of its
+    /// key, returns the next.
     pub(super) fn remove(&mut self, key: KeyHash, offset: Offset) -> Option<Offset> {
-        self.0.remove((key, offset));
-        self.first_of(key)
+        self.sort();
+        if self.later.remove((key, offset)).is_some() {
+            return None;
+        }
+        let next = self.after(key, offset);
+        match next {
+            Some(next) => drop(self.later.remove((key, next))),
+            None => self.present.remove(key),
+        }
+        next
     }
 
-    pub(super) fn has_later(&self, key: KeyHash, offset: Offset) -> bool {
-        self.0.from((key, offset.next())).next().is_some_and(|it| it.0 == key)
+    /// The record of `key` that follows its record at `offset`.
+    pub(super) fn after(&mut self, key: KeyHash, offset: Offset) -> Option<Offset> {
+        self.sort();
+        self.later.from((key, offset.next())).next().filter(|it| it.0 == key).map(|it| it.1)
     }
 
-    fn first_of(&self, key: KeyHash) -> Option<Offset> {
-        self.0.from((key, Offset::ZERO)).next().filter(|it| it.0 == key).map(|it| it.1)
+    fn sort(&mut self) {
+        self.unsorted.sort_unstable();
+        for record in std::mem::take(&mut self.unsorted) {
+            self.later.insert(record);
+        }
+    }
+}
+
+/// A hash set with linear probing. It takes 11 to 16 bytes a key while it grows, and at most 22
+/// while it shrinks, where a size that is a power of two would exceed the memory of a waiting record.
+#[derive(Debug, Default)]
+struct KeySet {
+    /// A quarter of them or more are free.
+    slots: Vec<Option<KeyHash>>,
+    len: usize,
+}
+
+impl KeySet {
+    /// Returns whether the key is new.
+    fn insert(&mut self, key: KeyHash) -> bool {
+        if 4 * (self.len + 1) > 3 * self.slots.len() {
+            self.resize();
+        }
+        let is_new = self.put(key);
+        self.len += usize::from(is_new);
+        is_new
+    }
+
+    fn remove(&mut self, key: KeyHash) {
+        let mut at = self.place(key);
+        assert!(self.slots[at].take().is_some(), "a record is removed from its key once");
+        self.len -= 1;
+        // The keys that follow may have passed this slot.
+        loop {
+            at = self.next(at);
+            let Some(other) = self.slots[at].take() else { break };
+            self.put(other);
+        }
+        if self.slots.len() > SLOTS_MIN && 8 * self.len < 3 * self.slots.len() {
+            self.resize();
+        }
+    }
+
+    /// Keeps the order of the keys, so it reads and writes in sequence.
+    fn resize(&mut self) {
+        let old = std::mem::replace(&mut self.slots, vec![None; SLOTS_MIN.max(2 * self.len)]);
+        for key in old.into_iter().flatten() {
+            self.put(key);
+        }
+    }
+
+    fn put(&mut self, key: KeyHash) -> bool {
+        let at = self.place(key);
+        self.slots[at].replace(key).is_none()
+    }
+
+    /// The slot that has the key, or else the free one for it.
+    fn place(&self, key: KeyHash) -> usize {
+        let spread = key.get().wrapping_mul(0x9e37_79b9_7f4a_7c15);
+        let mut at = ((u128::from(spread) * self.slots.len() as u128) >> 64) as usize;
+        while self.slots[at].is_some_and(|other| other != key) {
+            at = self.next(at);
+        }
+        at
+    }
+
+    fn next(&self, at: usize) -> usize {
+        if at + 1 == self.slots.len() { 0 } else { at + 1 }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::collections::BTreeSet;
+
+    #[test]
+    fn it_matches_a_b_tree_while_it_grows_and_shrinks() {
+        let (mut keys, mut model) = (Keys::default(), BTreeSet::new());
+        let of = |model: &BTreeSet<(KeyHash, Offset)>, key, from| {
+            model.range((key, from)..).next().filter(|it| it.0 == key).map(|it| it.1)
+        };
+        let (mut records, mut chance) = (Vec::new(), 1_u64);
+        let mut below = |bound: usize| {
+            chance = chance.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
+            (chance >> 33) as usize % bound
+        };
+        for step in 0..320_000 {
+            if step < 100_000 || (step < 200_000 && step % 2 == 0) {
+                let key = KeyHash::new((below(20_000) as u64 + 1).pow(4)).unwrap();
+                let is_first = of(&model, key, Offset::ZERO).is_none();
+                assert_eq!(keys.push(key, Offset(step)) == Turn::Free, is_first);
+                model.insert((key, Offset(step)));
+                records.push((key, Offset(step)));
+            } else if !records.is_empty() {
+                let (key, offset) = records.swap_remove(below(records.len()));
+                let next = of(&model, key, offset.next());
+                assert_eq!(keys.after(key, offset), next);
+                let is_first = of(&model, key, Offset::ZERO) == Some(offset);
+                assert_eq!(keys.remove(key, offset), next.filter(|_| is_first));
+                model.remove(&(key, offset));
+            }
+            let KeySet { slots, len } = &keys.present;
+            assert!(8 * slots.len() <= (22 * len).max(8 * SLOTS_MIN));
+        }
+        assert_eq!(keys.present.len, 0);
     }
 }

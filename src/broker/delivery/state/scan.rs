@@ -165,7 +165,7 @@ impl SharePartition {
         for job in self.waiting.offsets(from).take(count).filter_map(|at| self.waiting.get(at)) {
             self.verified = job.offset.next();
             if job.class() == Class::Delay
-                && job.key.is_some_and(|key| self.keys.has_later(key, job.offset))
+                && job.key.is_some_and(|key| self.keys.after(key, job.offset).is_some())
             {
                 return Some(job.offset);
             }
@@ -173,16 +173,36 @@ impl SharePartition {
         None
     }
 
-    /// Drops the delayed records that a scan no longer has.
+    /// Takes the scan that [`Self::next_to_verify`] asked for.
     pub(crate) fn verify(&mut self, scan: &Scan) {
         self.verified = scan.offsets.end;
+        self.drop_absent(scan);
+    }
+
+    /// Whether a fetch has passed `offset`, which may have had a record then.
+    pub(crate) fn has_passed(&self, offset: Offset) -> bool {
+        offset < self.runs.end()
+    }
+
+    /// Finishes the tracked records that a scan no longer has, unless they are locked or need a letter.
+    pub(crate) fn drop_absent(&mut self, scan: &Scan) {
         self.waiting.update(&scan.offsets, |job| {
-            let is_there =
-                scan.records.binary_search_by_key(&{ job.offset }, |it| it.offset).is_ok();
-            if !is_there && job.class() == Class::Delay {
+            if scan.records.binary_search_by_key(&{ job.offset }, |it| it.offset).is_err() {
                 job.turn = Turn::Gone;
             }
         });
+        let present = || scan.records.iter().map(|it| it.offset);
+        let starts = [scan.offsets.start].into_iter().chain(present().map(Offset::next));
+        let gaps = starts.zip(present().chain([scan.offsets.end])).map(|(from, to)| (from..to, ()));
+        let active = gaps.filter(|(gap, ())| !self.runs.overlapping(gap).is_empty());
+        let active: Vec<_> = active.take(self.write_capacity()).collect();
+        self.runs.update(&active, |run, ()| {
+            if matches!(run.state, State::Available { .. }) && run.undo.is_none() {
+                run.turn = Turn::Gone;
+            }
+        });
+        self.advance(self.now.monotonic_ms, self.log_start);
+        self.tidy();
     }
 
     /// Starts again, after key order or delays were switched.

@@ -460,6 +460,20 @@ fn a_delayed_record_holds_back_only_its_key_until_its_time_or_a_change_of_settin
 }
 
 #[test]
+fn a_record_that_the_log_has_lost_is_finished_unless_it_is_locked() {
+    let mut it = Fixture::new(ORDERED, 6, 6);
+    it.key_of = |at| Some(at.unsigned_abs() % 2);
+    assert_eq!(it.fetch(ANN, 9), [(0..2, 1)]);
+    it.ack(ANN, 1..2, Release);
+    let seen = |at| Seen { offset: Offset(at), key: None, deliver_at: None };
+    it.state.drop_absent(&Scan { offsets: offsets(0..6), records: vec![seen(4), seen(5)] });
+    it.write(true);
+    assert_eq!(it.fetch(BOB, 9), [(5..6, 1)]);
+    it.ack(ANN, 0..1, Accept);
+    assert_eq!((it.fetch(BOB, 9), it.state.totals().expired), (vec![(4..5, 1)], 0));
+}
+
+#[test]
 fn a_stored_lock_serves_its_member_and_never_gives_its_record_up() {
     let mut it =
         Fixture::loaded(ORDERED, 4, 4, &[(0..2, StoredState::Acquired { member: ANN.member }, 5)]);
