@@ -58,7 +58,7 @@ pub(super) async fn run(args: RedriveArgs) -> Result<(), Failure> {
         is_dry_run: args.dry_run,
         forces: args.force,
         discards: args.discard_skipped,
-        deadline: None,
+        ..Options::default()
     };
     let status = StatusLine::new();
     let progress = |report: &Report| {

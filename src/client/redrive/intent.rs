@@ -48,6 +48,11 @@ impl Intent {
         })
     }
 
+    /// The same for some of its letters. A partition takes only one of the two batches.
+    pub(super) fn narrowed(&self, letters: Vec<Offset>) -> Self {
+        Self { target: self.target.clone(), letters, ..*self }
+    }
+
     /// The metadata of a committed offset.
     pub(super) fn to_text(&self) -> String {
         let numbers = [self.target.1.into(), self.producer.0, self.floor.0]
@@ -83,7 +88,9 @@ impl Intent {
             .await?;
         while let Some(batch) = consumer.next().await? {
             if batch.header.producer_id == self.producer {
-                return Ok(true);
+                // A shorter one is a later run's, which narrowed it.
+                let count = batch.header.next_offset().since(batch.header.base_offset);
+                return Ok(count >= self.letters.len() as i64);
             }
         }
         Ok(false)
@@ -109,6 +116,13 @@ impl Intent {
             match self.produce(cluster, batch.clone()).await {
                 Err(error) if error.is_retriable() && Instant::now() < deadline => {
                     backoff.wait().await
+                }
+                // The batch that this one narrows came first.
+                Err(error)
+                    if error.code() == Some(ErrorCode::OutOfOrderSequenceNumber)
+                        && self.is_written(cluster).await? =>
+                {
+                    return Ok(None);
                 }
                 // An earlier attempt may have met other configs.
                 Ok(Some(_)) if self.is_written(cluster).await? => return Ok(None),

@@ -3,6 +3,7 @@
 //! A share group has the letters that are done, because its state does not expire. The intent is the
 //! metadata of a committed offset, and its transaction fences earlier runs.
 
+use super::RUNNING_PREFIX;
 use super::intent::Intent;
 use super::letters::Done;
 use crate::client::admin::TopicPartition;
@@ -62,7 +63,7 @@ impl Ledger {
         Ok(Self {
             admin: Admin::new(Arc::clone(cluster)),
             name,
-            running: Coordinator::new(Arc::clone(cluster), &format!("purlin-redriving-{group}")),
+            running: Coordinator::new(Arc::clone(cluster), &format!("{RUNNING_PREFIX}{group}")),
             topic: topic.to_owned(),
             producer,
         })

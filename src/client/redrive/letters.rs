@@ -90,9 +90,9 @@ pub(super) struct Pending {
 }
 
 impl Pending {
-    pub(super) async fn new(log: &Log, done: &Done) -> Result<Self, Error> {
-        let consumer = log.consumer(done.next_open(log.offsets().start)).await?;
-        Ok(Self { consumer, read: VecDeque::new(), offsets: Offset::ZERO..log.offsets().end })
+    pub(super) async fn new(log: &Log, done: &Done, from: Offset) -> Result<Self, Error> {
+        let consumer = log.consumer(done.next_open(from.max(log.offsets().start))).await?;
+        Ok(Self { consumer, read: VecDeque::new(), offsets: from..log.offsets().end })
     }
 
     /// The next letter. The offsets that it passes become done.

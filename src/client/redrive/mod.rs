@@ -16,6 +16,7 @@ pub use letters::Letter;
 use crate::client::admin::TopicPartition;
 use crate::client::consumer::Isolation;
 use crate::client::{Admin, Cluster, Error, TransactionError};
+use crate::types::Offset;
 use ledger::Ledger;
 use letters::Pending;
 use log::Log;
@@ -25,6 +26,12 @@ use std::time::Instant;
 
 /// The group config that names the dead-letter topic.
 pub const TOPIC_CONFIG: &str = "errors.deadletterqueue.topic.name";
+
+/// With a group's name, the consumer group that has the intents.
+pub const RUNNING_PREFIX: &str = "purlin-redriving-";
+
+/// A partition of the dead-letter topic, and an offset in it.
+pub type Position = (i32, Offset);
 
 /// Why a run stopped. The next one continues.
 #[derive(Debug, thiserror::Error)]
@@ -44,6 +51,8 @@ pub struct Options {
     pub discards: bool,
     /// When to leave the rest to the next run.
     pub deadline: Option<Instant>,
+    /// The last run's [`Report::rest`], so that this one does not spend its time on the same skipped letters.
+    pub from: Option<Position>,
 }
 
 /// Why a letter was not sent.
@@ -80,8 +89,8 @@ pub struct Report {
     pub foreign: BTreeMap<String, usize>,
     /// Why the first refused record was.
     pub refusal: Option<Error>,
-    /// The deadline came first.
-    pub has_more: bool,
+    /// The first letter that was left at the deadline. It is never the run's first.
+    pub rest: Option<Position>,
 }
 
 impl Report {
@@ -144,7 +153,8 @@ impl DeadLetters {
             Ledger::open(&self.cluster, &self.group, &self.topic, false).await?.read().await?;
         for partition in (0..).take(self.partitions) {
             let mut done = entries.remove(&partition).unwrap_or_default().done;
-            let mut pending = Pending::new(&self.log(partition).await?, &done).await?;
+            let mut pending =
+                Pending::new(&self.log(partition).await?, &done, Offset::ZERO).await?;
             while let Some(letter) = pending.next(&self.group, &mut done).await? {
                 if !visit(letter) {
                     return Ok(());

@@ -5,7 +5,7 @@ use super::ledger::{Entry, Ledger};
 use super::letters::{Done, Letter, Pending};
 use super::log::{Log, Stored};
 use super::source::Sources;
-use super::{DeadLetters, Options, Report, Row, Skip, Stopped};
+use super::{DeadLetters, Options, Position, Report, Row, Skip, Stopped};
 use crate::client::Error;
 use crate::client::admin::TopicPartition;
 use crate::client::consumer::ConsumerRecord;
@@ -13,7 +13,6 @@ use crate::client::partitioner::Partitioner;
 use crate::protocol::ErrorCode;
 use crate::protocol::records::{BatchBuilder, BatchHeader, record_bytes};
 use crate::types::Offset;
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Instant;
 
@@ -28,6 +27,8 @@ struct Pass<'a> {
     options: Options,
     ledger: &'a mut Ledger,
     report: &'a mut Report,
+    /// The run's first letter. It is never left to the next run, so that each gets further.
+    first: &'a mut Option<Position>,
     sources: Sources,
     partition: i32,
     done: Done,
@@ -61,6 +62,7 @@ pub(super) async fn run(
     for partition in (0..).take(of.partitions) {
         logs.push((partition, of.log(partition).await?));
     }
+    let (start, mut first) = (options.from.unwrap_or((0, Offset::ZERO)), None);
     for (partition, log) in logs {
         let Entry { done, intent } = entries.remove(&partition).unwrap_or_default();
         let sources = Sources::new(Arc::clone(&of.cluster), options.forces);
@@ -69,6 +71,7 @@ pub(super) async fn run(
             options,
             ledger: &mut ledger,
             report: &mut report,
+            first: &mut first,
             sources,
             partition,
             done,
@@ -79,17 +82,9 @@ pub(super) async fn run(
         // Also shows a missing permission before a record is written.
         pass.done.add(Offset::ZERO..log.offsets().start);
         pass.ledger.save(partition, &pass.done).await?;
-        let mut pending = Pending::new(&log, &pass.done).await?;
-        while let chunk = pass.next_chunk(&mut pending).await?
-            && !chunk.is_empty()
-        {
-            if pass.is_late() {
-                break;
-            }
-            for (target, letters) in chunk {
-                pass.send(&target, letters).await?;
-            }
-            progress(pass.report);
+        if partition >= start.0 && pass.report.rest.is_none() {
+            let from = if partition == start.0 { start.1 } else { Offset::ZERO };
+            pass.send_all(Pending::new(&log, &pass.done, from).await?, progress).await?;
         }
         pass.ledger.conclude(partition, pass.done).await?;
     }
@@ -99,14 +94,38 @@ pub(super) async fn run(
 }
 
 impl Pass<'_> {
-    /// Call it only while letters are left.
-    fn is_late(&mut self) -> bool {
-        self.report.has_more = self.options.deadline.is_some_and(|at| at <= Instant::now());
-        self.report.has_more
+    async fn send_all(
+        &mut self,
+        mut pending: Pending,
+        progress: &(dyn Fn(&Report) + Sync),
+    ) -> Result<(), Stopped> {
+        while self.report.rest.is_none()
+            && let chunk = self.next_chunk(&mut pending).await?
+            && !chunk.is_empty()
+        {
+            for (target, letters) in chunk {
+                if letters.first().is_some_and(|letter| !self.defers(letter)) {
+                    self.send(&target, letters).await?;
+                }
+            }
+            progress(self.report);
+        }
+        Ok(())
+    }
+
+    /// Whether the letters that begin with this one are left to the next run.
+    fn defers(&mut self, letter: &Letter) -> bool {
+        let at = (self.partition, letter.record.offset);
+        let is_late = *self.first.get_or_insert(at) != at
+            && self.options.deadline.is_some_and(|deadline| deadline <= Instant::now());
+        if is_late {
+            self.report.rest = Some(self.report.rest.map_or(at, |rest| rest.min(at)));
+        }
+        is_late
     }
 
     /// Finds the last batch of an interrupted run, or sends it again: it may still be on its way.
-    async fn complete(&mut self, log: &Log, intent: &Intent) -> Result<(), Error> {
+    async fn complete(&mut self, log: &Log, intent: &Intent) -> Result<(), Stopped> {
         if intent.letters.iter().all(|at| self.done.next_open(*at) > *at) {
             return Ok(());
         }
@@ -125,14 +144,21 @@ impl Pass<'_> {
                 letters.push(letter);
             }
         }
-        if self.options.is_dry_run || letters.len() < intent.letters.len() {
+        if self.options.is_dry_run || letters.is_empty() {
             return Ok(());
         }
-        let records: Result<Vec<_>, _> =
-            self.sources.resolve(&intent.target, &letters).await?.into_iter().collect();
-        if let Ok(records) = records
-            && intent.write(&self.of.cluster, &records).await?.is_none()
-        {
+        let resolved = self.sources.resolve(&intent.target, &letters).await?;
+        let valid = letters.iter().zip(resolved).filter_map(|(it, found)| Some((it, found.ok()?)));
+        let (letters, records): (Vec<_>, Vec<_>) = valid.unzip();
+        if letters.is_empty() {
+            return Ok(());
+        }
+        // Under another producer id, the valid ones could arrive beside the whole batch.
+        let part = intent.narrowed(letters.iter().map(|it| it.record.offset).collect());
+        if part.letters != intent.letters {
+            self.ledger.announce(self.partition, &self.done, &part).await?;
+        }
+        if part.write(&self.of.cluster, &records).await?.is_none() {
             letters.iter().for_each(|letter| self.count(letter, Ok(())));
         }
         Ok(())
@@ -157,18 +183,22 @@ impl Pass<'_> {
         Ok(Some((name.clone(), by_key.map_or(0, |it| it.0))))
     }
 
+    /// The letters by target, in the order of each target's first.
     async fn next_chunk(
         &mut self,
         pending: &mut Pending,
-    ) -> Result<BTreeMap<TopicPartition, Vec<Letter>>, Error> {
-        let (mut chunk, mut count, mut size) = (BTreeMap::<_, Vec<_>>::new(), 0, 0);
+    ) -> Result<Vec<(TopicPartition, Vec<Letter>)>, Error> {
+        let (mut chunk, mut count, mut size) = (Vec::<(_, Vec<_>)>::new(), 0, 0);
         while count < CHUNK_LETTERS_MAX
             && size < 16 * BATCH_BYTES_MAX
             && let Some(letter) = pending.next(&self.of.group, &mut self.done).await?
         {
             if let Some(target) = self.target(&letter).await? {
                 (count, size) = (count + 1, size + bytes(&letter.record));
-                chunk.entry(target).or_default().push(letter);
+                match chunk.iter_mut().find(|it| it.0 == target) {
+                    Some((_, letters)) => letters.push(letter),
+                    None => chunk.push((target, vec![letter])),
+                }
                 continue;
             }
             // ACLs hide a topic from the group's offsets too.
@@ -215,7 +245,7 @@ impl Pass<'_> {
         // The next batch is last. One that is too large, or refused as a whole, is halved.
         let mut batches = vec![valid];
         while let Some(mut batch) = batches.pop() {
-            if batch.is_empty() || self.is_late() {
+            if batch.first().is_none_or(|(letter, _)| self.defers(letter)) {
                 continue;
             }
             if batch.len() == 1

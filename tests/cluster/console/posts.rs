@@ -1,6 +1,6 @@
 //! The console's searches and actions.
 
-use super::{LIMIT, connect, connect_from, login_headers, run, send, until, with_input};
+use super::{LIMIT, api_as, connect, connect_from, login_headers, run, send, until, with_input};
 use crate::common::commands::{purlin_at, well_text};
 use crate::common::shell::Guard;
 use crate::common::wait::Wait;
@@ -323,6 +323,63 @@ fn actions_obey_the_acls_of_the_browsers_address_and_are_audited() {
     ] {
         let (got, response) = act(name, body);
         assert!(got == status && response.to_string().contains(cause), "{name}: {got} {response}");
+    }
+}
+
+#[test]
+fn dead_letters_and_groups_need_each_right_at_the_browsers_address() {
+    let folder = scratch("console-");
+    let few = ["offsets.topic", "transaction.state.log", "share.coordinator.state.topic"]
+        .map(|topic| format!("--set={topic}.num.partitions=1"));
+    let place = Place::loopback(&folder.path().join("1"));
+    let node = Node::start_at(place, &["init", "--secure"], few.to_vec());
+    let admin = |line: &str, input: &str| {
+        let mut command = purlin_at(node.bootstrap(), &line.split(' ').collect::<Vec<_>>());
+        command.arg("--command-config").arg(node.data().join("admin.properties"));
+        well_text(&mut with_input(command, input))
+    };
+    admin("user create ann --password-file -", "secret");
+    admin("acl add --user ann --operation all --topic * --group * --transactional-id *", "");
+    admin("topic create jobs dlq.jobs -c errors.deadletterqueue.group.enable=true", "");
+    admin("group alter g -c errors.deadletterqueue.topic.name=dlq.jobs", "");
+    admin("produce jobs", "job\n");
+    admin("consume jobs --share g --from-beginning -e --filter error", "");
+    admin("consume dlq.jobs --from-beginning -n 1", "");
+    let list = |from| api_as(&node, [127, 0, 0, from], "ann:secret", "dead-letters?id=g");
+    let act = |from, name: &str, body: Value| {
+        let headers = format!("{}\r\n{JSON}", login_headers("ann:secret"));
+        let stream = connect_from(&node, [127, 0, 0, from]);
+        let (status, mut lines) = post(stream, &format!("actions/{name}"), &headers, &body);
+        (status, lines.remove(0))
+    };
+    // Each address lacks one right. The brokers see only the node's address, which has all.
+    for (from, (right, action, may_list)) in (10..).zip([
+        ("describe --group g", "redrive", false),
+        ("describe-configs --group g", "redrive", false),
+        ("read --topic dlq.jobs", "redrive", false),
+        ("describe --group purlin-redrive-g", "redrive", false),
+        ("read --group purlin-redrive-g", "redrive", true),
+        ("read --group purlin-redriving-g", "redrive", true),
+        ("write --transactional-id purlin-redrive-g", "redrive", true),
+        ("read --topic jobs", "redrive", true),
+        ("write --topic jobs", "redrive", true),
+        ("delete --group g", "delete-group", true),
+    ]) {
+        admin(&format!("acl add --user ann --deny --host 127.0.0.{from} --operation {right}"), "");
+        assert_eq!(act(from, action, json!({ "group": "g" })).0, 403, "{right}");
+        assert_eq!(list(from).0, if may_list { 200 } else { 403 }, "{right}");
+    }
+    assert_eq!(list(2).1["letters"][0]["source_topic"], "jobs");
+    let (_, passed) = act(2, "redrive", json!({ "group": "g", "partition": 0, "offset": 1 }));
+    assert_eq!(passed["partitions"], json!([]), "{passed}");
+    let (_, sent) = act(2, "redrive", json!({ "group": "g" }));
+    assert_eq!((&sent["partitions"][0]["sent"], &sent["rest"]), (&json!(1), &Value::Null));
+    assert_eq!(admin("consume jobs -e -q", ""), "job\njob\n");
+    until(|| act(2, "delete-group", json!({ "group": "g" })), |_| true);
+    for action in ["console redrive", "console delete-group"] {
+        let is_audited =
+            |line: &str| [action, "User:ann", "127.0.0.2"].iter().all(|it| line.contains(it));
+        until(|| (200, json!(node.log())), |log| log.as_str().unwrap().lines().any(is_audited));
     }
 }
 

@@ -31,7 +31,7 @@ const REGISTRY_ROUTES: &str = "/ /schemas/types /v1/metadata/id /v1/metadata/ver
     /compatibility/subjects/@/versions/# /config /config/@ /mode /mode/@ /contexts/.@/subjects/@/versions /mode/:.@:";
 
 const CONSOLE_ROUTES: &str = "info permissions health nodes nodes/1/configs replicas topics topics/@ topics/@/configs \
-    topics/@/records topics/@/groups groups group?id=@ share-groups share-group?id=@ subjects subject?name=@ transactions \
+    topics/@/records topics/@/groups groups group?id=@ share-groups share-group?id=@ dead-letters?id=@ subjects subject?name=@ transactions \
     transactions/hanging connectors users acls quotas";
 
 fn words(text: &str) -> Vec<String> {
@@ -247,6 +247,8 @@ impl Tenant<'_> {
                 "actions/reset-offsets",
                 json!({ "group": group, "offsets": [{ "topic": topic, "partition": 0, "offset": 1 }] }),
             ),
+            ("actions/redrive", json!({ "group": group, "force": true })),
+            ("actions/delete-group", json!({ "group": group })),
             ("actions/delete-topic", json!({ "topic": topic })),
             ("actions/create-user", json!({ "user": user })),
             ("actions/set-password", json!({ "user": user })),

@@ -7,30 +7,39 @@ use crate::common::share::{OK, offset_at};
 use crate::common::wire::{eventually, idempotent};
 use crate::common::{commands, msg};
 use purlin::client::{ProducerRecord, TransactionOptions, TransactionalProducer};
+use purlin::protocol::ErrorCode;
 use purlin::protocol::records::Compression;
-use purlin::types::Offset;
+use purlin::types::{Offset, ProducerId};
+use purlin_client::internal::redrive::{DeadLetters, Options};
 use serde_json::Value;
 use std::process::Stdio;
+use std::time::Instant;
 
 fn redrive(jobs: &Jobs, flags: &str) -> Value {
     jobs.cluster.json(format!("group redrive workers {flags}").trim_end())[0].clone()
 }
 
-/// Writes a record in a transaction, and aborts that or leaves it open.
+/// Writes a record in a transaction.
+async fn begin(jobs: &Jobs) -> TransactionalProducer {
+    let cluster = native::connect(&jobs.cluster.bootstrap(), super::PATIENCE).await;
+    let mut producer = TransactionalProducer::init(cluster, TransactionOptions::new("t"))
+        .await
+        .expect("a producer");
+    producer.begin().await.expect("begun");
+    let sent = producer
+        .send(ProducerRecord {
+            key: Some("t".into()),
+            ..ProducerRecord::new("jobs".into(), "aborted")
+        })
+        .await;
+    sent.expect("sent").wait().await.expect("written");
+    producer
+}
+
+/// The same, and aborts that or leaves it open.
 fn transact(jobs: &Jobs, aborts: bool) {
     block_on(async {
-        let cluster = native::connect(&jobs.cluster.bootstrap(), super::PATIENCE).await;
-        let mut producer = TransactionalProducer::init(cluster, TransactionOptions::new("t"))
-            .await
-            .expect("a producer");
-        producer.begin().await.expect("begun");
-        let sent = producer
-            .send(ProducerRecord {
-                key: Some("t".into()),
-                ..ProducerRecord::new("jobs".into(), "aborted")
-            })
-            .await;
-        sent.expect("sent").wait().await.expect("written");
+        let mut producer = begin(jobs).await;
         if aborts {
             producer.abort().await.expect("aborted");
         }
@@ -109,25 +118,81 @@ fn killed_and_concurrent_runs_send_each_letter_once() {
     assert!(jobs.records(3_000).into_iter().filter_map(|it| it.key).eq(keys));
 }
 
+/// Leaves the intent of a run that is about to write these letters at `end`.
+fn announce(jobs: &mut Jobs, end: i64, letters: &str) -> ProducerId {
+    let producer = jobs.queue.client.producer_id();
+    let committed_metadata = Some(format!("jobs 0 {} {end} {letters}", producer.0).into());
+    let partitions = vec![msg!(offset_commit::OffsetCommitPartition {
+        committed_offset: Offset(0),
+        committed_metadata
+    })];
+    let topics =
+        vec![msg!(offset_commit::OffsetCommitTopic { name: "dlq.jobs".into(), partitions })];
+    let intent = msg!(offset_commit::OffsetCommitRequest {
+        group_id: "purlin-redriving-workers".into(),
+        topics
+    });
+    assert_eq!(jobs.queue.client.call(&intent, 8).topics[0].partitions[0].error_code, OK);
+    producer
+}
+
+#[test]
+fn a_late_batch_repeats_no_letter_of_a_run_that_skipped_some_of_it() {
+    let mut jobs = Jobs::start(1, &[], &LETTERS);
+    transact(&jobs, true);
+    jobs.add("valid", b"job");
+    jobs.reject(2);
+    // Of a run with --force.
+    let producer = announce(&mut jobs, 3, "0 1");
+    let row = redrive(&jobs, "");
+    assert_eq!([&row["sent"], &row["uncommitted"]], [1, 1]);
+    let late = jobs.queue.client.produce(&jobs.queue.topic, idempotent(producer, 0, 0, 2));
+    assert_eq!(late.error_code, ErrorCode::OutOfOrderSequenceNumber);
+    assert_eq!(redrive(&jobs, "--force")["sent"], 1);
+    assert_eq!(Vec::from_iter(jobs.records(3).into_iter().filter_map(|it| it.key)), ["valid", "t"]);
+}
+
+#[test]
+fn runs_without_time_get_past_the_letters_that_they_skip() {
+    let mut jobs = Jobs::start(1, &[], &LETTERS[..1]);
+    jobs.queue.fill(4, 100);
+    jobs.reject(400);
+    jobs.queue.delete_records(399);
+    let totals = block_on(async {
+        let cluster = native::connect(&jobs.cluster.bootstrap(), super::PATIENCE).await;
+        let letters = DeadLetters::open(cluster, "workers", None).await.unwrap().unwrap();
+        let (mut from, mut totals) = (None, Vec::new());
+        while totals.is_empty() || (from.is_some() && totals.len() < 9) {
+            let options = Options { deadline: Some(Instant::now()), from, ..Options::default() };
+            let report = letters.redrive(options, &|_| ()).await.unwrap();
+            totals.push([report.total(|row| row.missing), report.total(|row| row.sent)]);
+            from = report.rest;
+        }
+        totals
+    });
+    assert_eq!(totals, [[180, 0], [180, 0], [39, 0], [0, 1]]);
+    let row = redrive(&jobs, "");
+    assert_eq!([&row["missing"], &row["sent"]], [399, 0]);
+}
+
+#[test]
+fn a_record_goes_back_once_its_transaction_has_committed() {
+    let mut jobs = Jobs::start(1, &[], &LETTERS);
+    let runtime = tokio::runtime::Runtime::new().expect("a runtime");
+    let mut producer = runtime.block_on(begin(&jobs));
+    jobs.reject(1);
+    assert_eq!(redrive(&jobs, "--discard-skipped")["uncommitted"], 1);
+    runtime.block_on(producer.commit()).expect("committed");
+    eventually(|| (redrive(&jobs, "")["sent"] == 1).then_some(()));
+}
+
 #[test]
 fn an_interrupted_batch_counts_once_whether_it_arrives_before_the_next_run_or_after() {
     let mut jobs = Jobs::start(1, &[], &LETTERS);
     jobs.add("k", b"job");
     jobs.reject(1);
     for (end, is_late) in [(1, false), (2, true)] {
-        let producer = jobs.queue.client.producer_id();
-        let committed_metadata = Some(format!("jobs 0 {} {end} 0", producer.0).into());
-        let partitions = vec![msg!(offset_commit::OffsetCommitPartition {
-            committed_offset: Offset(0),
-            committed_metadata
-        })];
-        let topics =
-            vec![msg!(offset_commit::OffsetCommitTopic { name: "dlq.jobs".into(), partitions })];
-        let intent = msg!(offset_commit::OffsetCommitRequest {
-            group_id: "purlin-redriving-workers".into(),
-            topics
-        });
-        assert_eq!(jobs.queue.client.call(&intent, 8).topics[0].partitions[0].error_code, OK);
+        let producer = announce(&mut jobs, end, "0");
         if is_late {
             assert_eq!(redrive(&jobs, "")["sent"], 1);
         }

@@ -108,7 +108,7 @@ export interface DeadLetter {
 export interface DeadLetters { topic: Maybe<string>; letters: DeadLetter[]; has_more: boolean }
 export interface Redriven {
   partitions: Record<'sent' | 'missing' | 'uncommitted' | 'superseded' | 'refused', number>[]
-  foreign: number; refusal: Maybe<string>; has_more: boolean
+  foreign: number; refusal: Maybe<string>; has_more: boolean; rest: Maybe<{ partition: number; offset: number }>
 }
 
 export interface QueueFigures {

@@ -1,11 +1,12 @@
 //! Deletes groups, and redrives dead letters.
 
 use super::{Call, Error, audited};
-use crate::client::redrive::{Options, TOPIC_CONFIG};
+use crate::client::redrive::{Options, RUNNING_PREFIX, TOPIC_CONFIG};
 use crate::console::api::dead_letters;
 use crate::console::fields::Fields;
 use crate::limits::console::REQUEST_MS_MAX;
 use crate::security::access::{Operation, Resource};
+use crate::types::Offset;
 use crate::types::queues::REDRIVE_PREFIX;
 use serde_json::{Value, json};
 use std::time::{Duration, Instant};
@@ -20,13 +21,15 @@ pub(super) async fn delete(call: &Call<'_>, body: &Value) -> Result<Value, Error
 }
 
 pub(super) async fn redrive(call: &Call<'_>, body: &Value) -> Result<Value, Error> {
-    let fields = Fields::of(body, &["group", "force", "discard_skipped"])?;
+    let fields = Fields::of(body, &["group", "force", "discard_skipped", "partition", "offset"])?;
     let group = fields.required("group")?;
+    let (partition, offset) = (fields.int("partition", 0)?, fields.position("offset")?);
     let options = Options {
         is_dry_run: false,
         forces: fields.flag("force")?,
         discards: fields.flag("discard_skipped")?,
         deadline: Some(Instant::now() + Duration::from_millis(REQUEST_MS_MAX / 2)),
+        from: Some((partition.unwrap_or(0), Offset(offset.unwrap_or(0)))),
     };
     let letters = dead_letters::open(call, group).await?;
     let letters =
@@ -34,6 +37,11 @@ pub(super) async fn redrive(call: &Call<'_>, body: &Value) -> Result<Value, Erro
     let what = "redrive these dead letters";
     let ledger = format!("{REDRIVE_PREFIX}{group}");
     call.may.require(Operation::Read, Resource::group(&ledger), what)?;
+    call.may.require(
+        Operation::Read,
+        Resource::group(&format!("{RUNNING_PREFIX}{group}")),
+        what,
+    )?;
     call.may.require(Operation::Write, Resource::transactional_id(&ledger), what)?;
     for topic in letters.sources() {
         call.may.require(Operation::Read, Resource::topic(topic), what)?;
@@ -45,6 +53,7 @@ pub(super) async fn redrive(call: &Call<'_>, body: &Value) -> Result<Value, Erro
         "partitions": Vec::from_iter(report.rows.values()),
         "foreign": report.foreign.values().sum::<usize>(),
         "refusal": report.refusal.map(|error| error.to_string()),
-        "has_more": report.has_more,
+        "has_more": report.rest.is_some(),
+        "rest": report.rest.map(|(partition, at)| json!({ "partition": partition, "offset": at.0 })),
     }))
 }

@@ -27,6 +27,12 @@ export const deleteGroup = (group, list) => ({
 })
 
 /**
+ * Where each request ran out of time. Its repetition goes on from there, past the letters that were skipped.
+ * @type {Map<string, Redriven['rest']>}
+ */
+const rests = new Map()
+
+/**
  * @param {string} group
  * @returns {Action}
  */
@@ -38,8 +44,11 @@ export function redrive(group) {
     fields: [h('p', {}, 'Each record is appended to its source partition again, where every other consumer sees it too.'), force.element, discard.element],
     command: () => [['group', 'redrive'], [group], [...(force.input.checked ? ['--force'] : []), ...(discard.input.checked ? ['--discard-skipped'] : [])]],
     async run() {
+      const request = { group, force: force.input.checked, discard_skipped: discard.input.checked }
+      const key = JSON.stringify(request)
       /** @type {Redriven} */
-      const result = await act('redrive', { group, force: force.input.checked, discard_skipped: discard.input.checked })
+      const result = await act('redrive', { ...request, ...rests.get(key) })
+      rests.set(key, result.rest)
       /** @param {keyof Redriven['partitions'][0]} kind */
       const total = (kind) => result.partitions.reduce((sum, row) => sum + row[kind], 0)
       /** @type {[number, string][]} */
@@ -51,7 +60,7 @@ export function redrive(group) {
         [result.foreign, 'of topics that the group does not consume'],
       ]
       const notes = skipped.filter(([count]) => count > 0).map(([count, why]) => `Skipped ${counted(count, 'letter')} ${why}.`)
-      if (result.has_more) notes.push('More letters are left. The command has no time limit.')
+      if (result.has_more) notes.push('More letters are left. Redrive again to go on, or use the command, which has no time limit.')
       const sent = `Sent ${counted(total('sent'), 'record')} back.`
       if (notes.length > 0) return [h('p', {}, sent), notes.map((note) => notice('warn', note))]
       toast(sent)
