@@ -5,8 +5,8 @@ use super::group::record::share::ShareRecord;
 use super::group::record::{Encoded, Record};
 use super::group::streams::{StreamsRequest, StreamsResponse};
 use super::group::{
-    Call, Caller, Effects, Groups, Now, Request, Response, ShareRequest, ShareResponse, Ticket,
-    Topics, TopicsChange, Viewer,
+    Call, Caller, CopyMode, Effects, Groups, Now, Request, Response, ShareRequest, ShareResponse,
+    Ticket, Topics, TopicsChange, Viewer,
 };
 use super::machine::{Access, Entry, Machine, Output, ReplayError};
 use super::runtime::Driver;
@@ -34,7 +34,7 @@ pub(super) enum GroupRequest {
     Mirror {
         group: Str,
         offsets: Vec<CommittedOffset>,
-        overrides: bool,
+        mode: CopyMode,
     },
 }
 
@@ -107,8 +107,8 @@ impl Machine for Groups {
             GroupRequest::TxnOffsetCommit { version, producer_id, request } => {
                 self.handle_txn_commit(now, topics, ticket, version, producer_id, request).into()
             }
-            GroupRequest::Mirror { group, offsets, overrides } => {
-                let (effects, code) = self.copy_offsets(now, topics, &group, offsets, overrides);
+            GroupRequest::Mirror { group, offsets, mode } => {
+                let (effects, code) = self.copy_offsets(now, topics, &group, offsets, mode);
                 let mut output = Output::<Self>::from(effects);
                 output.responses.push((ticket, GroupResponse::Mirror(code)));
                 output

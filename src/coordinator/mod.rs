@@ -210,12 +210,12 @@ impl Coordinators {
         &self,
         group: &str,
         offsets: Vec<CommittedOffset>,
-        overrides: bool,
+        mode: group::CopyMode,
     ) -> Result<ErrorCode, Error> {
         if group.len() > GROUP_NAME_BYTES_MAX {
             return Err(Error::InvalidGroup);
         }
-        let request = GroupRequest::Mirror { group: group.into(), offsets, overrides };
+        let request = GroupRequest::Mirror { group: group.into(), offsets, mode };
         match self.groups.shard_of(group).await?.call(request).await? {
             GroupResponse::Mirror(code) => Ok(code),
             _ => Err(Error::NotCoordinator),

@@ -3,6 +3,7 @@
 use super::group::{Topic, Topics, TopicsChange};
 use crate::metadata::Image;
 use crate::metadata::state::configs::named::Named;
+use crate::metadata::state::mirror::Phase;
 use crate::metadata::state::{self, Delta, TopicChange};
 use crate::protocol::Str;
 use crate::types::TopicId;
@@ -42,8 +43,13 @@ impl Topics for ImageTopics<'_> {
         self.0.state().metadata_version().supports(feature)
     }
 
-    fn is_promoted(&self, topic: TopicId) -> bool {
-        self.0.state().mirrors().link(topic).is_some_and(|it| it.is_promoted)
+    fn has_mirrored(&self) -> bool {
+        self.0.state().mirrors().links().any(|(_, it)| it.source_id.is_some())
+    }
+
+    fn is_cut_over(&self, topic: TopicId) -> bool {
+        let link = self.0.state().mirrors().link(topic);
+        link.is_some_and(|it| it.is_promoted || (it.phase == Phase::Open && !it.forks.is_empty()))
     }
 
     fn fork(&self, topic: TopicId, index: PartitionIndex, epoch: LeaderEpoch) -> Option<Offset> {
@@ -51,7 +57,10 @@ impl Topics for ImageTopics<'_> {
             .state()
             .mirrors()
             .link(topic)
-            .filter(|it| epoch.0 < it.source_epochs.end && (epoch.0 >= 0 || it.is_overrun))?
+            .filter(|it| match epoch.is_known() {
+                true => epoch.0 < it.source_epochs.end,
+                false => it.is_overrun || !it.is_promoted,
+            })?
             .fork(index)
     }
 

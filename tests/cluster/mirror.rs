@@ -144,6 +144,65 @@ fn s07_the_sources_epochs_end_at_the_fork() {
 }
 
 #[test]
+fn s07_running_members_commit_after_a_failover_but_skip_nothing() {
+    let (pair, _nodes) = single_nodes();
+    pair.run(
+        r#"
+        a topic create t -p 1; put a 0 1 2; groups='behind ahead epochless here'
+        for group in $groups; do a group seek $group -t t --to 1; done
+        mirror; same; for group in $groups; do soon is 1 position b $group; done
+        m pause; put a 3 4; m failover; put b x y z; b topic create local -p 1"#,
+    );
+    let [_, mut client] = pair.clients();
+    let local = LeaderEpoch(i32::MAX);
+    for (group, offset, epoch, stored) in [
+        ("behind", 2, LeaderEpoch(0), 2),
+        ("ahead", 5, LeaderEpoch(0), 3),
+        ("epochless", 5, LeaderEpoch::NONE, 3),
+        ("here", 5, local, 5),
+    ] {
+        let topic = |name: &str| {
+            let partitions = vec![msg!(offset_commit::OffsetCommitPartition {
+                committed_offset: Offset(offset),
+                committed_leader_epoch: epoch
+            })];
+            msg!(offset_commit::OffsetCommitTopic { name: name.into(), partitions })
+        };
+        let request = msg!(offset_commit::OffsetCommitRequest {
+            group_id: group.into(),
+            generation_id_or_member_epoch: 3,
+            topics: vec![topic("t"), topic("local")]
+        });
+        let codes = Vec::from_iter(
+            client.call(&request, 8).topics.iter().map(|it| it.partitions[0].error_code),
+        );
+        assert_eq!(codes, [ErrorCode::None, ErrorCode::UnknownMemberId], "{group}");
+        pair.run(&format!("is {stored} position b {group}"));
+    }
+}
+
+#[test]
+fn s06_members_of_groups_without_offsets_are_told_to_rejoin() {
+    let (pair, _nodes) = single_nodes();
+    pair.run("a topic create t -p 1; mirror; m promote; b group seek other -t t --to 0");
+    let [_, mut client] = pair.clients();
+    for group in ["absent", "other"] {
+        let request = msg!(consumer_group_heartbeat::ConsumerGroupHeartbeatRequest {
+            group_id: group.into(),
+            member_id: "m".into(),
+            member_epoch: 3
+        });
+        assert_eq!(client.call(&request, 1).error_code, ErrorCode::UnknownMemberId, "{group}");
+    }
+    let request = msg!(share_group_heartbeat::ShareGroupHeartbeatRequest {
+        group_id: "absent".into(),
+        member_id: "m".into(),
+        member_epoch: 3
+    });
+    assert_eq!(client.call(&request, 1).error_code, ErrorCode::UnknownMemberId);
+}
+
+#[test]
 fn s12_s13_replicas_copy_afresh_and_stop_together() {
     let (mut source, mut target) = (Broker::Purlin(node(&[])), Cluster::start_with(3, &SMALL));
     mirror::s12_no_deleted_key_returns(&Pair::new(source.bootstrap(), &target.bootstrap(), "keys"));

@@ -2,20 +2,22 @@
 //!
 //! They fetch here before they learn that they are unknown. If they were fenced, their last commit would fail, and
 //! records would be handled twice. So they are asked to revoke their partitions, and nobody joins until they have.
-//! The owner of a partition that nobody has named is awaited for a session timeout, like any silent member.
+//! A member that has yet to revoke, and the owner of a partition that nobody has named, are awaited for a session
+//! timeout, like any silent member.
 
 use super::api::{Request, Response};
 use super::offsets::Offsets;
 use super::step::Step;
 use super::subscription::{Assignment, Partitions, Subscription};
-use super::{GroupConfig, Topics};
+use super::{Group, GroupConfig, Groups, Topics};
 use crate::protocol::messages::consumer_group_heartbeat::{
-    ConsumerGroupHeartbeatResponse, MemberAssignment,
+    ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse, MemberAssignment,
 };
 use crate::protocol::messages::heartbeat::HeartbeatResponse;
 use crate::protocol::messages::join_group::{JoinGroupRequest, JoinGroupResponse};
 use crate::protocol::messages::sync_group::SyncGroupResponse;
 use crate::protocol::{ErrorCode, Str};
+use crate::types::hash::fnv1a;
 use crate::types::{PartitionIndex, TopicId};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -27,16 +29,17 @@ const PROLONGED_MS_MAX: i64 = 30_000;
 pub(super) const RECENT_MS: i64 = 60_000;
 /// An ended handover is remembered, so that a stuck member cannot keep the others out.
 const KEPT_MS: i64 = 300_000;
+/// Further members are awaited only while they send requests.
+const MEMBERS_MAX: usize = 1_000;
 const HEARTBEAT_MS: i32 = 500;
 const COOPERATIVE: &str = "cooperative-sticky";
 
 /// Where an offset came from. The greatest counts for its group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Origin {
+    /// Also a copy in a topic that is still mirrored.
     Local,
-    /// A member may have read past the fork, and its commit would skip records.
-    Failover,
-    Promotion,
+    CutOver,
     /// A recent one, which a change of coordinator may have interrupted.
     Handover,
 }
@@ -47,11 +50,23 @@ struct Handover {
     quiet_at_ms: i64,
     expires_at_ms: i64,
     unclaimed: BTreeSet<(TopicId, PartitionIndex)>,
+    /// Whether each arrived member has given up its partitions, by the hash of its id.
+    has_revoked: BTreeMap<u64, bool>,
 }
 
 impl Handover {
     fn is_open(&self, now_ms: i64) -> bool {
-        now_ms < self.quiet_at_ms || (now_ms < self.expires_at_ms && !self.unclaimed.is_empty())
+        let awaits = || !self.unclaimed.is_empty() || self.has_revoked.values().any(|it| !it);
+        now_ms < self.quiet_at_ms || (now_ms < self.expires_at_ms && awaits())
+    }
+
+    fn note_member(&mut self, id: &str, has_revoked: bool) {
+        let key = fnv1a(id.bytes());
+        if let Some(known) = self.has_revoked.get_mut(&key) {
+            *known |= has_revoked;
+        } else if !has_revoked && !id.is_empty() && self.has_revoked.len() < MEMBERS_MAX {
+            self.has_revoked.insert(key, false);
+        }
     }
 
     fn note_arrival(&mut self, now_ms: i64, topics: &dyn Topics, request: &Request) {
@@ -95,33 +110,72 @@ fn kept(request: &JoinGroupRequest) -> Vec<Partitions> {
         .map_or_else(Vec::new, |(_, it)| it.owned)
 }
 
-impl Handovers {
-    pub(super) fn is_open(&self, group: &Str, now_ms: i64) -> bool {
-        self.0.get(group).is_some_and(|it| it.is_open(now_ms))
+/// Whether a member of a consumer group says that it has no partitions.
+fn owns_nothing(request: &ConsumerGroupHeartbeatRequest) -> bool {
+    let owned = request.topic_partitions.as_ref();
+    owned.is_some_and(|owned| owned.iter().all(|it| it.partitions.is_empty()))
+}
+
+impl Groups {
+    /// Whether the members of a mirror's source may commit.
+    pub(super) fn is_handed_over(&self, step: &Step<'_>, group: &Str) -> bool {
+        self.handovers.0.get(group).is_some_and(|it| it.is_open(step.now.monotonic_ms))
+            && self.groups.get(group).is_some_and(Group::is_vacant)
     }
 
-    /// Answers in place of a group without members, or lets a commit pass as nobody's.
+    /// Whether a member of a group that has none here may come from a mirror's source. It rejoins after
+    /// UNKNOWN_MEMBER_ID, but takes GROUP_ID_NOT_FOUND as fatal.
+    pub(super) fn may_be_arriving(&self, topics: &dyn Topics, group: &Str) -> bool {
+        self.groups.get(group).is_none_or(|it| matches!(it, Group::Classic(it) if it.is_empty()))
+            && topics.has_mirrored()
+    }
+}
+
+impl Handovers {
+    fn note_revoked<'a>(&mut self, group: &Str, members: impl IntoIterator<Item = &'a Str>) {
+        if let Some(handover) = self.0.get_mut(group) {
+            members.into_iter().for_each(|id| handover.note_member(id, true));
+        }
+    }
+
+    /// Answers in place of a group without members.
     pub(super) fn intercept(
         &mut self,
         step: &Step<'_>,
         config: &GroupConfig,
         offsets: &Offsets,
-        request: &mut Request,
+        request: &Request,
         is_empty: impl FnOnce(&Str) -> bool,
     ) -> Option<Response> {
         let now_ms = step.now.monotonic_ms;
-        let (group, is_arrival) = match &*request {
-            Request::JoinGroup(it) if it.member_id.is_empty() => (&it.group_id, false),
-            Request::JoinGroup(it) if kept(it).iter().any(|topic| !topic.partitions.is_empty()) => {
-                (&it.group_id, true)
+        let (group, member, is_arrival) = match request {
+            Request::JoinGroup(it) if it.member_id.is_empty() => {
+                (&it.group_id, &it.member_id, false)
             }
-            Request::SyncGroup(it) => (&it.group_id, true),
-            Request::Heartbeat(it) => (&it.group_id, true),
+            Request::JoinGroup(it) if kept(it).iter().any(|topic| !topic.partitions.is_empty()) => {
+                (&it.group_id, &it.member_id, true)
+            }
+            Request::SyncGroup(it) => (&it.group_id, &it.member_id, true),
+            Request::Heartbeat(it) => (&it.group_id, &it.member_id, true),
             Request::ConsumerGroupHeartbeat(it) if it.member_epoch >= 0 => {
-                (&it.group_id, it.member_epoch > 0)
+                (&it.group_id, &it.member_id, it.member_epoch > 0)
             }
             Request::OffsetCommit(it) if it.generation_id_or_member_epoch > 0 => {
-                (&it.group_id, true)
+                (&it.group_id, &it.member_id, true)
+            }
+            Request::JoinGroup(JoinGroupRequest { group_id, member_id, .. })
+            | Request::ConsumerGroupHeartbeat(ConsumerGroupHeartbeatRequest {
+                group_id,
+                member_id,
+                ..
+            }) => {
+                self.note_revoked(group_id, [member_id]);
+                return None;
+            }
+            Request::LeaveGroup(it) => {
+                let listed = it.members.iter().map(|it| &it.member_id);
+                self.note_revoked(&it.group_id, listed.chain([&it.member_id]));
+                return None;
             }
             _ => return None,
         };
@@ -129,26 +183,31 @@ impl Handovers {
             return None;
         }
         if self.0.get(group).is_none_or(|it| now_ms >= it.started_ms + KEPT_MS) {
-            let quiet_at_ms = match (offsets.origin(step, group), is_arrival) {
-                (Origin::Handover, _) | (Origin::Promotion, true) => now_ms + QUIET_MS,
-                (Origin::Failover, true) => now_ms,
+            match (offsets.origin(step, group), is_arrival) {
+                (Origin::Handover, _) | (Origin::CutOver, true) => {}
                 _ => return None,
-            };
+            }
             self.0.retain(|_, it| now_ms < it.started_ms + KEPT_MS);
             let session_ms = i64::from(config.consumer_session_ms(step.topics, group));
             let handover = Handover {
                 started_ms: now_ms,
-                quiet_at_ms,
+                quiet_at_ms: now_ms + QUIET_MS,
                 expires_at_ms: now_ms + session_ms.min(KEPT_MS / 2),
                 unclaimed: offsets.unclaimed(step.topics, group),
+                has_revoked: BTreeMap::new(),
             };
             self.0.insert(group.detach(), handover);
         }
         let handover = self.0.get_mut(group)?;
-        let is_open = handover.is_open(now_ms);
-        if !is_open {
+        if !handover.is_open(now_ms) {
             handover.unclaimed.clear();
-        } else if is_arrival {
+            handover.has_revoked.clear();
+            return None;
+        }
+        let has_revoked = !is_arrival
+            || matches!(request, Request::ConsumerGroupHeartbeat(it) if owns_nothing(it));
+        handover.note_member(member, has_revoked);
+        if is_arrival {
             handover.note_arrival(now_ms, step.topics, request);
         }
         let refuse = |error_code| {
@@ -158,16 +217,10 @@ impl Handovers {
             })
         };
         Some(match request {
+            Request::ConsumerGroupHeartbeat(_) if is_arrival && has_revoked => {
+                refuse(ErrorCode::UnknownMemberId)
+            }
             Request::ConsumerGroupHeartbeat(it) if is_arrival => {
-                // Clients take GROUP_ID_NOT_FOUND as fatal.
-                if !is_open
-                    || it
-                        .topic_partitions
-                        .as_ref()
-                        .is_some_and(|owned| owned.iter().all(|it| it.partitions.is_empty()))
-                {
-                    return Some(refuse(ErrorCode::UnknownMemberId));
-                }
                 Response::ConsumerGroupHeartbeat(ConsumerGroupHeartbeatResponse {
                     member_id: Some(it.member_id.clone()),
                     member_epoch: it.member_epoch,
@@ -175,14 +228,6 @@ impl Handovers {
                     assignment: Some(MemberAssignment::default()),
                     ..Default::default()
                 })
-            }
-            _ if !is_open => return None,
-            Request::OffsetCommit(it) => {
-                if it.topics.iter().all(|topic| offsets.awaits(step.topics, &it.group_id, topic)) {
-                    (it.member_id, it.group_instance_id, it.generation_id_or_member_epoch) =
-                        (Str::default(), None, -1);
-                }
-                return None;
             }
             Request::Heartbeat(_) => Response::Heartbeat(HeartbeatResponse {
                 error_code: ErrorCode::RebalanceInProgress,
@@ -206,7 +251,7 @@ impl Handovers {
                     ..Default::default()
                 })
             }
-            Request::SyncGroup(_) => return None,
+            Request::SyncGroup(_) | Request::OffsetCommit(_) => return None,
             Request::JoinGroup(it) => {
                 super::classic::refused(&it.member_id, ErrorCode::CoordinatorLoadInProgress)
             }
@@ -217,19 +262,21 @@ impl Handovers {
 
 #[cfg(test)]
 mod tests {
+    use super::super::CopyMode;
     use super::super::testing::Script;
     use super::*;
+    use crate::protocol::messages::heartbeat::HeartbeatRequest;
     use crate::protocol::messages::offset_commit::{
         OffsetCommitPartition, OffsetCommitRequest, OffsetCommitTopic,
     };
     use crate::types::Offset;
     use crate::types::positions::CommittedOffset;
 
-    fn mirrored(is_promoted: bool) -> Script {
+    fn mirrored(is_cut_over: bool) -> Script {
         let mut script = Script::default();
         let topic_id = script.create_topic("t", 2);
         script.create_topic("local", 1);
-        script.topics.is_promoted = is_promoted;
+        (script.topics.has_mirrored, script.topics.is_cut_over) = (true, is_cut_over);
         let offset = |index| CommittedOffset {
             topic: "t".into(),
             topic_id,
@@ -242,7 +289,7 @@ mod tests {
             &script.topics,
             &"g".into(),
             vec![offset(0), offset(1)],
-            false,
+            CopyMode::Follow,
         );
         script.log.extend(effects.records);
         script
@@ -277,7 +324,7 @@ mod tests {
     }
 
     #[test]
-    fn unknown_members_commit_only_after_a_promotion_and_not_forever() {
+    fn unknown_members_commit_only_after_a_cut_over_and_not_forever() {
         assert!(!commits(&mut mirrored(false), "t", 3));
         let mut script = mirrored(true);
         assert!(!defers_joins(&mut script));
@@ -307,6 +354,26 @@ mod tests {
             script.advance(QUIET_MS);
             assert!(!defers_joins(&mut script));
         }
+    }
+
+    #[test]
+    fn a_member_with_rare_heartbeats_is_awaited_until_it_has_revoked() {
+        let mut script = mirrored(true);
+        let (group_id, member_id) = (Str::from("g"), Str::from("slow"));
+        let heartbeat = HeartbeatRequest {
+            group_id: group_id.clone(),
+            member_id: member_id.clone(),
+            ..Default::default()
+        };
+        script.call(4, Request::Heartbeat(heartbeat));
+        for offset in [5, 6] {
+            assert!((0..2).all(|index| commits_at(&mut script, "t", 3, index, offset)));
+            script.advance(2 * QUIET_MS);
+            assert!(defers_joins(&mut script));
+        }
+        let join = JoinGroupRequest { group_id, member_id, ..Default::default() };
+        script.call(9, Request::JoinGroup(join));
+        assert!(!defers_joins(&mut script));
     }
 
     #[test]

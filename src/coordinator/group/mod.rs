@@ -42,6 +42,8 @@ mod timers;
 
 pub use api::{Call, Caller, FetchOffsets, Request, Response, Ticket};
 pub use config::GroupConfig;
+#[doc(hidden)]
+pub use offsets::CopyMode;
 pub use record::OffsetKey as WhoseOffset;
 pub use step::{Effects, Now, Topic, Topics};
 
@@ -176,10 +178,10 @@ impl Groups {
     ) -> Effects {
         let mut step = Step::new(now, topics);
         step.viewer = viewer;
-        let Call { ticket, caller, mut request } = call;
+        let Call { ticket, caller, request } = call;
         let is_empty = |name: &Str| self.groups.get(name).is_some_and(Group::is_vacant);
         let early =
-            self.handovers.intercept(&step, &self.config, &self.offsets, &mut request, is_empty);
+            self.handovers.intercept(&step, &self.config, &self.offsets, &request, is_empty);
         let response = match request {
             _ if early.is_some() => early,
             Request::JoinGroup(request) => self.join_group(&mut step, ticket, &caller, request),

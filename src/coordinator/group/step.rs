@@ -50,8 +50,14 @@ pub trait Topics {
     fn supports(&self, _: crate::types::version::Feature) -> bool {
         true
     }
+    /// Whether a mirror has ever copied a topic into this cluster.
     #[doc(hidden)]
-    fn is_promoted(&self, _: TopicId) -> bool {
+    fn has_mirrored(&self) -> bool {
+        false
+    }
+    /// Whether the topic was promoted or failed over.
+    #[doc(hidden)]
+    fn is_cut_over(&self, _: TopicId) -> bool {
         false
     }
     /// Where a mirror's copy of a partition ended, if a position with this leader epoch may be the source's.

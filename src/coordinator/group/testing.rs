@@ -32,7 +32,8 @@ use std::sync::Arc;
 pub(super) struct TestTopics {
     topics: BTreeMap<String, Topic>,
     created: u64,
-    pub(super) is_promoted: bool,
+    pub(super) has_mirrored: bool,
+    pub(super) is_cut_over: bool,
 }
 
 impl TestTopics {
@@ -57,8 +58,12 @@ impl TestTopics {
 }
 
 impl Topics for TestTopics {
-    fn is_promoted(&self, _: TopicId) -> bool {
-        self.is_promoted
+    fn has_mirrored(&self) -> bool {
+        self.has_mirrored
+    }
+
+    fn is_cut_over(&self, _: TopicId) -> bool {
+        self.is_cut_over
     }
 
     fn by_name(&self, name: &str) -> Option<Topic> {

@@ -4,16 +4,18 @@ use super::peers::{self, Call};
 use super::source::{Source, check, same_topic};
 use super::{Error, Result, Task, fail};
 use crate::coordinator::OFFSETS_TOPIC;
+use crate::coordinator::group::CopyMode;
 use crate::coordinator::share::{Refusal, Reset};
 use crate::limits::mirror::{RETRY_TIMEOUT, ROWS_MAX};
 use crate::metadata::state::Topic;
-use crate::metadata::state::mirror::Link;
+use crate::metadata::state::mirror::{Link, Phase};
 use crate::protocol::{ErrorCode, Str};
 use crate::types::positions::{CommittedOffset, Positions, SharePosition};
 use crate::types::{Offset, PartitionIndex, TopicId};
 use futures::StreamExt;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
+use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
@@ -21,17 +23,25 @@ use tokio::time::{Instant, sleep};
 const CONCURRENCY: usize = 16;
 
 /// One group's positions, on their way to its coordinator.
-#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
 pub(super) struct Copy {
     group: String,
     offsets: Vec<CommittedOffset>,
     shares: Vec<SharePosition>,
-    /// Also replaces what the group has done here.
-    overrides: bool,
+    mode: CopyMode,
+}
+
+fn digest(rows: impl Iterator<Item = impl Hash>) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    rows.for_each(|it| it.hash(&mut hasher));
+    hasher.finish()
 }
 
 /// Returns the groups that could not be stored. If topics are `required`, it copies only those, and
 /// fails unless all of their leaders respond.
+///
+/// In a promoted topic, only a group that is in use at the source gets new positions, so that one
+/// which is deleted here stays deleted.
 pub(super) async fn copy(
     task: &Task,
     source: &Source,
@@ -42,8 +52,24 @@ pub(super) async fn copy(
     let (groups, share_groups) =
         (session.read_groups(&listed).await?, session.read_share_groups(&listed).await?);
     if listed.is_empty() {
+        task.board(|it| it.groups = Some(Arc::default()));
         return Ok(Vec::new());
     }
+    let digests: BTreeMap<_, _> = groups
+        .iter()
+        .map(|group| {
+            (
+                group.name.clone(),
+                digest(group.offsets.iter().map(|it| (&it.topic, it.partition, it.offset))),
+            )
+        })
+        .chain(share_groups.iter().map(|group| {
+            (
+                group.name.clone(),
+                digest(group.partitions.iter().map(|it| (&it.topic, it.partition, it.start))),
+            )
+        }))
+        .collect();
     let theirs = source.topics(None).await?;
     let followed = || -> BTreeMap<String, Topic> {
         let image = task.node.image();
@@ -113,7 +139,31 @@ pub(super) async fn copy(
         });
         positions.shares.insert(group.name, rows.collect());
     }
-    send(task, positions, false).await
+    let is_open =
+        |topic| image.state().mirrors().link(topic).is_some_and(|it| it.phase == Phase::Open);
+    let (mut dormant, before) = (Positions::default(), task.board(|it| it.groups.clone()));
+    for name in listed.iter().filter(|it| it.state.as_deref() == Some("Empty")).map(|it| &it.group)
+    {
+        if before.as_ref().is_some_and(|before| before.get(name) != digests.get(name)) {
+            continue;
+        }
+        if let Some(rows) = positions.offsets.get_mut(name) {
+            dormant
+                .offsets
+                .insert(name.clone(), rows.extract_if(.., |it| is_open(it.topic_id)).collect());
+        }
+        if let Some(rows) = positions.shares.get_mut(name) {
+            dormant
+                .shares
+                .insert(name.clone(), rows.extract_if(.., |it| is_open(it.topic_id)).collect());
+        }
+    }
+    let mut failed = send(task, positions, CopyMode::Follow).await?;
+    if failed.is_empty() && required.is_empty() {
+        task.board(|it| it.groups = Some(Arc::new(digests)));
+    }
+    failed.extend(send(task, dormant, CopyMode::Refresh).await?);
+    Ok(failed)
 }
 
 fn below(position: SharePosition, end: Offset) -> SharePosition {
@@ -157,25 +207,25 @@ pub(super) async fn fit(task: &Task, topics: &[Topic], reclaims: bool) -> Result
             .filter_map(|it| end(it.topic_id, it.partition).map(|end| below(it, end)))
             .collect();
     }
-    send(task, positions, true).await?.pop().map_or(Ok(()), fail)
+    send(task, positions, CopyMode::Override).await?.pop().map_or(Ok(()), fail)
 }
 
-async fn send(task: &Task, positions: Positions, overrides: bool) -> Result<Vec<String>> {
+async fn send(task: &Task, positions: Positions, mode: CopyMode) -> Result<Vec<String>> {
     let mut copies = Vec::new();
     for (group, rows) in &positions.offsets {
         copies.extend(rows.chunks(ROWS_MAX).map(|rows| Copy {
             group: group.clone(),
             offsets: rows.to_vec(),
-            overrides,
-            ..Copy::default()
+            shares: Vec::new(),
+            mode,
         }));
     }
     copies.extend(
         positions.shares.into_iter().filter(|it| !it.1.is_empty()).map(|(group, shares)| Copy {
             group,
+            offsets: Vec::new(),
             shares,
-            overrides,
-            ..Copy::default()
+            mode,
         }),
     );
     let coordinators = &task.node.host.coordinators;
@@ -209,20 +259,16 @@ async fn send(task: &Task, positions: Positions, overrides: bool) -> Result<Vec<
 
 /// On the group's coordinator. Returns a refusal that a retry would not change.
 pub(super) async fn store(task: &Task, copy: Copy) -> Result<Option<String>> {
-    let overrides = copy.overrides;
+    let mode = copy.mode;
     let outcome = match copy.shares.is_empty() {
-        true => task
-            .node
-            .host
-            .coordinators
-            .copy_offsets(&copy.group, copy.offsets, overrides)
-            .await?
-            .into(),
+        true => {
+            task.node.host.coordinators.copy_offsets(&copy.group, copy.offsets, mode).await?.into()
+        }
         false => Box::pin(store_shares(task, copy)).await.err().unwrap_or(ErrorCode::None.into()),
     };
     match outcome.code {
         ErrorCode::None => Ok(None),
-        ErrorCode::NonEmptyGroup if !overrides => Ok(None),
+        ErrorCode::NonEmptyGroup if mode != CopyMode::Override => Ok(None),
         code if code.is_retriable() => {
             check(code, "its coordinator").map(|()| None).map_err(Error::from)
         }
@@ -242,7 +288,10 @@ async fn store_shares(task: &Task, copy: Copy) -> Result<(), Refusal> {
     let mut resets = Vec::new();
     for SharePosition { topic_id: topic, partition, start, finished } in copy.shares {
         let own = stored.get(&(topic, partition)).filter(|it| it.start.is_some());
-        let has_moved = has_joined && own.is_some() && !copy.overrides;
+        if copy.mode == CopyMode::Refresh && own.is_none() {
+            continue;
+        }
+        let has_moved = has_joined && own.is_some() && copy.mode != CopyMode::Override;
         // After a failback every group has been here. What either side has finished stays finished.
         let merges = image.state().mirrors().link(topic).is_some_and(|it| it.is_failback);
         if (!has_moved || merges)

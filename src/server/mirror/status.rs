@@ -45,6 +45,9 @@ pub(super) struct Board {
     /// Requests for a round of the director, and how many of them are served.
     pub(super) asked: u64,
     pub(super) served: u64,
+    /// A hash of each group's positions at the source, as of the last round that copied them all.
+    #[serde(skip)]
+    pub(super) groups: Option<Arc<BTreeMap<String, u64>>>,
 }
 
 pub(super) fn label(image: &Image, (topic, index): Place) -> String {

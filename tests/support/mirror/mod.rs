@@ -175,7 +175,8 @@ pub fn s16_a_recreated_topic_is_not_mixed_in(pair: &Pair) {
 pub fn s17_groups_follow_until_they_move(pair: &Pair) {
     pair.run(r#"
         a topic create $T -p 1; seq 0 9 | a produce $T -q
-        for group in rewound moved late epochless; do a group seek $T$group -t $T --to 5; done; a group seek ${T}share --share -t $T --to 5
+        for group in rewound moved late epochless gone; do a group seek $T$group -t $T --to 5; done
+        for group in share sharegone; do a group seek $T$group --share -t $T --to 5; done
         mirror; for group in rewound moved share; do soon is 5 position b $T$group; done
         is '5 6' b consume $T -g ${T}moved -n 2 -q
         for group in moved rewound share; do a group seek $T$group -t $T --to 2; done
@@ -198,7 +199,9 @@ pub fn s17_groups_follow_until_they_move(pair: &Pair) {
     pair.run(r#"
         soon is 10 position b ${T}ahead; put a 10; a group seek ${T}rewound -t $T --to 9; m promote; put b 11
         is 11 b consume $T -g ${T}ahead -eq; is '9 10 11' b consume $T -g ${T}rewound -eq; is 7 position b ${T}moved
-        is '2 3' b consume $T --share ${T}share -n 2 -q"#);
+        is '2 3' b consume $T --share ${T}share -n 2 -q
+        for group in gone sharegone; do b group delete $T$group; done
+        a group seek ${T}new -t $T --to 3; soon is 3 position b ${T}new; [[ $(b group list) != *${T}*gone* ]]"#);
     // Members arrive that have read late writes at the source. A Purlin source refuses those.
     let is_overrun = pair
         .run("if put a 11; then soon says 'written after' m describe; echo overrun; fi")

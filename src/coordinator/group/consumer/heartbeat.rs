@@ -87,6 +87,9 @@ impl Groups {
         let nobody = ConsumerGroup::default();
         let group = match self.groups.get(&name) {
             Some(Group::Consumer(group)) => group,
+            _ if !joins && self.may_be_arriving(step.topics, &name) => {
+                return Err(ErrorCode::UnknownMemberId.into());
+            }
             Some(Group::Share(_) | Group::Streams(_)) => {
                 return Err(Refusal(
                     ErrorCode::GroupIdNotFound,

@@ -57,13 +57,24 @@ impl Groups {
             -1 => TimestampMs::NONE,
             retention_ms => TimestampMs(step.now.time.0.saturating_add(retention_ms)),
         };
-        let commit = Commit { group: request.group_id.detach(), expire_time, transaction };
+        let is_arrival = group_error == Some(ErrorCode::UnknownMemberId)
+            && transaction.is_none()
+            && request.generation_id_or_member_epoch > 0
+            && self.is_handed_over(step, &request.group_id);
+        let commit =
+            Commit { group: request.group_id.detach(), expire_time, transaction, is_arrival };
         let result = |(asked, topic): (&OffsetCommitTopic, &Option<Topic>)| {
             let mut row = |row: &OffsetCommitPartition| {
                 let error_code = match (topic, group_error) {
                     (None, _) => no_topic(by_id),
                     (Some(topic), _) if !topic.has(row.partition_index) => {
                         ErrorCode::UnknownTopicOrPartition
+                    }
+                    (Some(topic), _)
+                        if is_arrival
+                            && self.offsets.awaits(step.topics, &commit.group, topic, row) =>
+                    {
+                        self.commit_offset(step, &commit, topic, row)
                     }
                     (_, Some(error)) => error,
                     (Some(topic), None) => self.commit_offset(step, &commit, topic, row),
@@ -199,7 +210,7 @@ impl Groups {
             topic_id: topic.id,
             ..Default::default()
         };
-        if self.handovers.is_open(&commit.group, step.now.monotonic_ms) {
+        if commit.is_arrival {
             Author::Arrival.sign(&mut value);
             value.offset = arriving_offset(step.topics, topic, row);
         }
@@ -220,6 +231,8 @@ struct Commit {
     group: Str,
     expire_time: TimestampMs,
     transaction: Option<ProducerId>,
+    /// From a member of a mirror's source.
+    is_arrival: bool,
 }
 
 /// Bytes of the records that a request would make, at most: a short row names its group and topic

@@ -5,12 +5,24 @@ use super::super::step::{Step, Topic};
 use super::super::{Effects, Group, Groups, Now, Topics};
 use crate::coordinator::group::handover::{Origin, RECENT_MS};
 use crate::limits::{GROUP_OFFSETS_BYTES_MAX, GROUPS_PER_SHARD_MAX};
-use crate::protocol::messages::offset_commit::{OffsetCommitPartition, OffsetCommitTopic};
+use crate::protocol::messages::offset_commit::OffsetCommitPartition;
 use crate::protocol::{ErrorCode, Str};
 use crate::types::positions::CommittedOffset;
 use crate::types::restore::MIRROR_TAG;
 use crate::types::{Offset, PartitionIndex, TopicId};
+use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
+
+/// Which of a group's offsets a mirror may write.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum CopyMode {
+    /// Also those of a topic that the group reads here, or has committed in.
+    Override,
+    /// Those of the other topics.
+    Follow,
+    /// The same, but it adds none, because it may have been deleted here on purpose.
+    Refresh,
+}
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Author {
@@ -39,7 +51,7 @@ impl Author {
     }
 }
 
-/// An arriving member may have read late writes at the source, whose offsets other records have here.
+/// An arriving member may have read records at the source that were not copied, whose offsets other records have here.
 pub(super) fn arriving_offset(
     topics: &dyn Topics,
     topic: &Topic,
@@ -50,7 +62,7 @@ pub(super) fn arriving_offset(
 }
 
 impl super::Offsets {
-    /// The promoted partitions in which nobody has committed here.
+    /// The cut-over partitions in which nobody has committed here.
     pub(in crate::coordinator::group) fn unclaimed(
         &self,
         topics: &dyn Topics,
@@ -58,7 +70,7 @@ impl super::Offsets {
     ) -> BTreeSet<(TopicId, PartitionIndex)> {
         self.store
             .of_group(group, None)
-            .filter(|(_, _, it)| it.author == Author::Mirror && topics.is_promoted(it.topic_id))
+            .filter(|(_, _, it)| it.author == Author::Mirror && topics.is_cut_over(it.topic_id))
             .map(|(_, index, it)| (it.topic_id, index))
             .collect()
     }
@@ -66,50 +78,46 @@ impl super::Offsets {
     pub(in crate::coordinator::group) fn origin(&self, step: &Step<'_>, group: &Str) -> Origin {
         let origins = self.store.of_group(group, None).map(|(_, _, it)| match it.author {
             Author::Client => Origin::Local,
-            _ if !step.topics.is_promoted(it.topic_id) => Origin::Failover,
+            _ if !step.topics.is_cut_over(it.topic_id) => Origin::Local,
             Author::Arrival
                 if step.now.time.since(it.commit_time).0.saturating_abs() < RECENT_MS =>
             {
                 Origin::Handover
             }
-            Author::Mirror | Author::Arrival => Origin::Promotion,
+            Author::Mirror | Author::Arrival => Origin::CutOver,
         });
         origins.max().unwrap_or(Origin::Local)
     }
 
-    /// Whether a member of the source's group may commit these. It must not undo another member's progress.
-    pub(in crate::coordinator::group) fn awaits(
+    /// Whether a member of the source's group may commit this. It must not undo another member's progress.
+    pub(super) fn awaits(
         &self,
         topics: &dyn Topics,
         group: &Str,
-        asked: &OffsetCommitTopic,
+        topic: &Topic,
+        row: &OffsetCommitPartition,
     ) -> bool {
-        topics.by_name(&asked.name).or_else(|| topics.by_id(asked.topic_id)).is_some_and(|topic| {
-            topics.is_promoted(topic.id)
-                && asked.partitions.iter().all(|row| {
-                    self.store.get(group, &topic.name, row.partition_index).is_none_or(|it| {
-                        it.author != Author::Client
-                            && it.offset <= arriving_offset(topics, &topic, row)
-                    })
-                })
-        })
+        topics.is_cut_over(topic.id)
+            && self.store.get(group, &topic.name, row.partition_index).is_none_or(|it| {
+                it.author != Author::Client && it.offset <= arriving_offset(topics, topic, row)
+            })
     }
 }
 
 impl Groups {
-    /// Unless it `overrides`, a topic that the group reads here, or has committed in, is left out.
     pub(in crate::coordinator) fn copy_offsets(
         &mut self,
         now: Now,
         topics: &dyn Topics,
         group: &Str,
         offsets: Vec<CommittedOffset>,
-        overrides: bool,
+        mode: CopyMode,
     ) -> (Effects, ErrorCode) {
+        let overrides = mode == CopyMode::Override;
         let (mut step, store) = (Step::new(now, topics), &self.offsets.store);
         let code = match self.groups.get(group) {
             Some(Group::Share(_)) => ErrorCode::InconsistentGroupProtocol,
-            _ if overrides => ErrorCode::None,
+            _ if mode != CopyMode::Follow => ErrorCode::None,
             None if self.groups.len() >= GROUPS_PER_SHARD_MAX => ErrorCode::InvalidCommitOffsetSize,
             _ if store.bytes() >= GROUP_OFFSETS_BYTES_MAX => ErrorCode::InvalidCommitOffsetSize,
             _ => ErrorCode::None,
@@ -122,8 +130,9 @@ impl Groups {
             .map(|it| it.2.topic_id)
             .collect();
         for CommittedOffset { topic, topic_id, partition, offset, metadata } in offsets {
+            let stored = self.offsets.store.get(group, &topic, partition);
             // Written again in time, so that it does not expire while the source keeps it.
-            let is_current = self.offsets.store.get(group, &topic, partition).is_some_and(|it| {
+            let is_current = stored.is_some_and(|it| {
                 it.author == Author::Mirror
                     && (it.offset, it.topic_id) == (offset, topic_id)
                     && *it.metadata() == metadata
@@ -131,6 +140,7 @@ impl Groups {
             });
             if code.is_err()
                 || is_current
+                || (mode == CopyMode::Refresh && stored.is_none())
                 || moved.contains(&topic_id)
                 || (!is_idle && self.is_subscribed(group, &topic))
                 || topics.by_id(topic_id).is_none()

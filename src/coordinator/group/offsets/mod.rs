@@ -32,6 +32,8 @@ mod sweep;
 #[cfg(test)]
 pub(super) mod tests;
 
+pub use mirrored::CopyMode;
+
 use super::record::{OffsetKey, OffsetValue};
 use super::{Group, Groups};
 use crate::protocol::messages::offset_commit::OffsetCommitPartition;

@@ -41,6 +41,8 @@ impl Groups {
         let (name, id) = (request.group_id.detach(), request.member_id.detach());
         if request.member_epoch == EPOCH_JOIN {
             self.ensure_share_group(step, &name)?;
+        } else if !self.groups.contains_key(&name) && self.may_be_arriving(step.topics, &name) {
+            return Err((ErrorCode::UnknownMemberId, format!("Group {name} has no members here.")));
         }
         let group = self.find_share_group(&name)?;
         group.admit(&id, request.member_epoch, step.now.monotonic_ms)?;

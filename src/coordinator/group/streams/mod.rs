@@ -24,7 +24,6 @@ pub(super) use group::StreamsGroup;
 pub(in crate::coordinator) use heartbeat::Heartbeat;
 pub use limits::QUICK_HEARTBEAT_MS;
 
-use super::handover::Origin;
 use super::record::streams::StreamsRecord;
 use super::step::Step;
 use super::{Effects, Group, Groups, Now, Topics};
@@ -113,8 +112,7 @@ impl Groups {
             }
         });
         let response = response.unwrap_or_else(|| {
-            // A member of a mirror's source rejoins after this code, and would end at the other.
-            if is_heartbeat && is_free && self.offsets.origin(&step, name) != Origin::Local {
+            if is_heartbeat && self.may_be_arriving(topics, name) {
                 return Err(ErrorCode::UnknownMemberId.into());
             }
             let why = match self.groups.get(name) {
