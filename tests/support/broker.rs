@@ -147,7 +147,10 @@ fn write_properties(path: &Path, port: u16, controller: u16, data: &Path, settin
          group.consumer.heartbeat.interval.ms=1000\nlog.dirs={}\n",
         data.display()
     );
-    std::fs::write(path, text + settings).expect("the properties can be written");
+    let settings = settings
+        .replace("{port}", &port.to_string())
+        .replace("{controller}", &controller.to_string());
+    std::fs::write(path, text + &settings).expect("the properties can be written");
 }
 
 /// Starts Apache Kafka, with one node.
@@ -155,7 +158,7 @@ pub fn apache_kafka() -> Broker {
     apache_kafka_with("")
 }
 
-/// The same, with more lines in its properties.
+/// The same, with more lines in its properties. They may name its ports as `{port}` and `{controller}`.
 pub fn apache_kafka_with(settings: &str) -> Broker {
     let jars = tools::kafka_jars().unwrap_or_else(|error| panic!("{error}"));
     let folder = scratch("apache-kafka-");

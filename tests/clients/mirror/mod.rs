@@ -5,8 +5,10 @@ mod moving;
 use crate::common::broker::{apache_kafka_with, start_kafka};
 use crate::common::mirror::{self, Pair, QUICK_CLEANER};
 use crate::common::pipeline::java_in;
+use crate::common::pki::Authority;
 use crate::common::ports::Ports;
-use crate::common::{Node, scratch};
+use crate::common::{Node, msg, scratch};
+use aws_lc_rs::pbkdf2;
 use std::process::Stdio;
 
 const SMALL: &str = "offsets.topic.num.partitions=1\ntransaction.state.log.num.partitions=1\nshare.coordinator.state.topic.num.partitions=1\n";
@@ -25,11 +27,53 @@ fn target() -> Node {
     ))
 }
 
+fn s18_tls_and_scram(pair: &Pair, secure: &str, authority: &Authority) {
+    let (iterations, mut salted) = (std::num::NonZeroU32::new(4096).unwrap(), vec![0; 64]);
+    pbkdf2::derive(
+        pbkdf2::PBKDF2_HMAC_SHA512,
+        iterations,
+        b"salt",
+        b"secret-number-2",
+        &mut salted,
+    );
+    let upsertions = vec![msg!(alter_user_scram_credentials::ScramCredentialUpsertion {
+        name: "copier".into(),
+        mechanism: 2,
+        iterations: 4096,
+        salt: b"salt".to_vec().into(),
+        salted_password: salted.into()
+    })];
+    let request =
+        msg!(alter_user_scram_credentials::AlterUserScramCredentialsRequest { upsertions });
+    assert!(pair.clients()[0].call(&request, 0).results[0].error_code.is_ok());
+    let printed = pair.run(&format!(r#"
+        exec 2>&1; cp {} ca.pem
+        printf '%s\n' security.protocol=SASL_SSL sasl.mechanism=SCRAM-SHA-512 ssl.truststore.type=PEM ssl.truststore.location=ca.pem \
+            'sasl.jaas.config=org.apache.kafka.common.security.scram.ScramLoginModule required username="copier" password="secret-number-2";' >login
+        a topic create $T -p 1; put a 0; soon m create --from {secure} --from-config login --topic $T; m verify
+        sed -i s/number-2/number-1/ login; fails AUTHENTICATION m update --from-config login; echo "$said"
+        rm login ca.pem; put a 1; m promote; m describe; is '0 1' values b"#, authority.file));
+    assert!(!printed.contains("secret-number"));
+}
+
 #[test]
 fn kafka_passes_the_shared_scenarios() {
-    let (mut source, mut target) =
-        (apache_kafka_with(&format!("{SMALL}{QUICK_CLEANER}\n")), target());
+    let (ports, folder) = (Ports::reserve(), scratch("mirror-"));
+    let ([secure, ..], authority) =
+        (ports.addresses("127.0.0.1"), Authority::new(folder.path(), "ca"));
+    let listeners = format!("PLAINTEXT://127.0.0.1:{{port}},SASL_SSL://{secure}");
+    let settings = format!(
+        "{SMALL}{QUICK_CLEANER}\nadvertised.listeners={listeners}\nlisteners={listeners},CONTROLLER://127.0.0.1:{{controller}}\n\
+         listener.security.protocol.map=PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,SASL_SSL:SASL_SSL\n\
+         ssl.keystore.type=PEM\nssl.keystore.location={}\nsasl.enabled.mechanisms=SCRAM-SHA-512\n\
+         listener.name.sasl_ssl.scram-sha-512.sasl.jaas.config=org.apache.kafka.common.security.scram.ScramLoginModule required;\n",
+        authority.issue("kafka")
+    );
+    let (mut source, mut target) = (apache_kafka_with(&settings), target());
     mirror::run_all(source.bootstrap(), target.bootstrap(), &mirror::SHARED);
+    let pair = Pair::new(source.bootstrap(), target.bootstrap(), "s18");
+    s18_tls_and_scram(&pair, &secure, &authority);
+    assert!(!target.log().contains("secret-number"));
     let pair = Pair::new(source.bootstrap(), target.bootstrap(), "s13");
     mirror::s13_a_source_that_lost_its_tail_stops_the_copy(&pair, &mut source, || {
         target.kill_nine();
