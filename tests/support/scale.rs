@@ -80,6 +80,8 @@ fn connect_all(cluster: &Cluster) -> Vec<Direct> {
     cluster.nodes().iter().map(connect).collect()
 }
 
+const LARGE_PARTITIONS: i32 = 100;
+
 /// The life of `total` partitions on three nodes with `limit` descriptors, and `idle` clients each on two.
 pub fn outnumber_descriptors(total: i32, limit: usize, idle: usize) {
     purlin::env::descriptors::raise_limit();
@@ -118,6 +120,9 @@ pub fn outnumber_descriptors(total: i32, limit: usize, idle: usize) {
     let no_topics = MetadataRequest { topics: Some(Vec::new()), ..Default::default() };
     clients.iter_mut().for_each(|client| drop(client.call(&no_topics, 4).expect("served")));
     write_all(&mut nodes, "plain", plain, "key", "second");
+    // Smaller appends wait for a checkpoint instead of reopening their segments.
+    let large = "x".repeat(33 * 1024);
+    write_all(&mut nodes, "plain", LARGE_PARTITIONS, "key", &large);
     write_all(&mut nodes, "compacted", compacted, "other", "last");
     let kept = records(compacted, &["new", "last"]);
     timed("compaction", || read_all(&cluster, "compacted") == kept);
@@ -141,7 +146,8 @@ pub fn outnumber_descriptors(total: i32, limit: usize, idle: usize) {
     cluster.wait_until("new leaders", PATIENCE, |view| {
         view.values().all(|one| one.leader.is_some_and(|leader| leader != ids[0]))
     });
-    assert!(read_all(&cluster, "plain") == records(plain, &["first", "second", "third"]));
+    let small = records(plain, &["first", "second", "third"]);
+    assert!(read_all(&cluster, "plain") == &small | &records(LARGE_PARTITIONS, &[&large]));
     assert_eq!(read_all(&cluster, "compacted"), kept);
 
     cluster.output("topic delete plain compacted");
