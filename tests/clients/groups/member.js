@@ -30,7 +30,7 @@ async function consume(kafka, groupId, topic, numbers) {
     giveUp('lost')
     say('failed', payload.error.message)
     // What kafkajs does not start again by itself, a program has to.
-    if (!payload.restart) setTimeout(() => consume(kafka, groupId, topic, numbers).catch(fail), 1000)
+    if (!payload.restart) setTimeout(() => start(kafka, groupId, topic, numbers), 1000)
   })
   mine.on(mine.events.COMMIT_OFFSETS, ({ payload }) => {
     for (const { partitions } of payload.topics) {
@@ -44,6 +44,15 @@ async function consume(kafka, groupId, topic, numbers) {
     eachMessage: async ({ partition, message }) => {
       say('handled', partition, message.offset, message.value.toString().split(' ')[2])
     },
+  })
+}
+
+// kafkajs gives up its start if the broker that it asks is killed meanwhile.
+function start(...given) {
+  return consume(...given).catch(error => {
+    if (!(error.cause || error).retriable) fail(error)
+    say('failed', error.message)
+    setTimeout(() => start(...given), 1000)
   })
 }
 
@@ -65,7 +74,7 @@ async function main() {
     await consumer.disconnect()
     process.exit(0)
   })
-  await consume(kafka, groupId, topic, numbers)
+  await start(kafka, groupId, topic, numbers)
 }
 
 main().catch(fail)
