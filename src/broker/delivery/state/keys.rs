@@ -19,6 +19,10 @@ const UNSORTED_MAX: usize = 65_536;
 /// A table with so few slots does not shrink.
 const SLOTS_MIN: usize = 32;
 
+const PAGE_SLOTS: usize = 1024;
+
+type Page = Vec<Option<KeyHash>>;
+
 impl Entry for (KeyHash, Offset) {
     type Key = Self;
     type Summary = ();
@@ -83,15 +87,19 @@ impl Keys {
 /// while it shrinks, where a size that is a power of two would exceed the memory of a waiting record.
 #[derive(Debug, Default)]
 struct KeySet {
-    /// A quarter of them or more are free.
-    slots: Vec<Option<KeyHash>>,
+    /// The slots, in pages that are allocated on use.
+    pages: Vec<Page>,
+    /// Pages that a resize has emptied. It reuses them, because the allocator keeps freed ones resident.
+    spare: Vec<Page>,
+    /// A quarter of the slots or more are free.
+    slots: usize,
     len: usize,
 }
 
 impl KeySet {
     /// Returns whether the key is new.
     fn insert(&mut self, key: KeyHash) -> bool {
-        if 4 * (self.len + 1) > 3 * self.slots.len() {
+        if 4 * (self.len + 1) > 3 * self.slots {
             self.resize();
         }
         let is_new = self.put(key);
@@ -101,44 +109,59 @@ impl KeySet {
 
     fn remove(&mut self, key: KeyHash) {
         let mut at = self.place(key);
-        assert!(self.slots[at].take().is_some(), "a record is removed from its key once");
+        assert!(self.slot(at).take().is_some(), "a record is removed from its key once");
         self.len -= 1;
         // The keys that follow may have passed this slot.
         loop {
             at = self.next(at);
-            let Some(other) = self.slots[at].take() else { break };
+            let Some(other) = self.slot(at).take() else { break };
             self.put(other);
         }
-        if self.slots.len() > SLOTS_MIN && 8 * self.len < 3 * self.slots.len() {
+        if self.slots > SLOTS_MIN && 8 * self.len < 3 * self.slots {
             self.resize();
         }
     }
 
-    /// Keeps the order of the keys, so it reads and writes in sequence.
+    /// Keeps the order of the keys, so it empties the old pages while it fills the new ones.
     fn resize(&mut self) {
-        let old = std::mem::replace(&mut self.slots, vec![None; SLOTS_MIN.max(2 * self.len)]);
-        for key in old.into_iter().flatten() {
-            self.put(key);
+        self.slots = SLOTS_MIN.max(2 * self.len);
+        let pages = vec![Vec::new(); self.slots.div_ceil(PAGE_SLOTS)];
+        for mut page in std::mem::replace(&mut self.pages, pages) {
+            for key in page.drain(..).flatten() {
+                self.put(key);
+            }
+            self.spare.push(page);
         }
+        self.spare = Vec::new();
     }
 
     fn put(&mut self, key: KeyHash) -> bool {
         let at = self.place(key);
-        self.slots[at].replace(key).is_none()
+        self.slot(at).replace(key).is_none()
+    }
+
+    fn slot(&mut self, at: usize) -> &mut Option<KeyHash> {
+        let (page, within) = (&mut self.pages[at / PAGE_SLOTS], at % PAGE_SLOTS);
+        if page.is_empty() {
+            let slots = PAGE_SLOTS.min(self.slots - (at - within));
+            *page = self.spare.pop().filter(|it| it.capacity() == slots).unwrap_or_default();
+            page.resize(slots, None);
+        }
+        &mut page[within]
     }
 
     /// The slot that has the key, or else the free one for it.
-    fn place(&self, key: KeyHash) -> usize {
+    fn place(&mut self, key: KeyHash) -> usize {
         let spread = key.get().wrapping_mul(0x9e37_79b9_7f4a_7c15);
-        let mut at = ((u128::from(spread) * self.slots.len() as u128) >> 64) as usize;
-        while self.slots[at].is_some_and(|other| other != key) {
+        let mut at = ((u128::from(spread) * self.slots as u128) >> 64) as usize;
+        while self.slot(at).is_some_and(|other| other != key) {
             at = self.next(at);
         }
         at
     }
 
     fn next(&self, at: usize) -> usize {
-        if at + 1 == self.slots.len() { 0 } else { at + 1 }
+        if at + 1 == self.slots { 0 } else { at + 1 }
     }
 }
 
@@ -173,8 +196,10 @@ mod tests {
                 assert_eq!(keys.remove(key, offset), next.filter(|_| is_first));
                 model.remove(&(key, offset));
             }
-            let KeySet { slots, len } = &keys.present;
-            assert!(8 * slots.len() <= (22 * len).max(8 * SLOTS_MIN));
+            let KeySet { pages, len, .. } = &keys.present;
+            assert!(
+                8 * pages.iter().map(Vec::capacity).sum::<usize>() <= (22 * len).max(8 * SLOTS_MIN)
+            );
         }
         assert_eq!(keys.present.len, 0);
     }
