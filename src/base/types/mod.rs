@@ -24,6 +24,7 @@ pub mod point;
 pub mod positions;
 pub mod queues;
 pub mod rebalance;
+pub mod redrive;
 pub mod registry;
 pub mod restore;
 pub mod text;

@@ -4,8 +4,6 @@
 //! metadata of a committed offset, and its transaction fences earlier runs.
 
 use super::RUNNING_PREFIX;
-use super::intent::Intent;
-use super::letters::Done;
 use crate::client::admin::TopicPartition;
 use crate::client::group::coordinator::Coordinator;
 use crate::client::group::offsets::{Committed, fetch_as};
@@ -16,6 +14,7 @@ use crate::client::{
 use crate::protocol::ErrorCode;
 use crate::types::Offset;
 use purlin_base::types::queues::REDRIVE_PREFIX;
+use purlin_base::types::redrive::{Done, Intent};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -82,7 +81,7 @@ impl Ledger {
     }
 
     pub(super) async fn read(&self) -> Result<BTreeMap<i32, Entry>, Error> {
-        // In this order, since a run writes the second before it deletes the first.
+        // In this order, since a run writes the second before it clears the first.
         let running = self.committed(self.producer.is_some()).await?;
         let kept = or_none(self.admin.share_partitions(&self.name, true).await)?;
         let mut all = BTreeMap::<i32, Entry>::new();
@@ -109,12 +108,17 @@ impl Ledger {
         done: &Done,
         intent: &Intent,
     ) -> Result<(), TransactionError> {
-        let Some(producer) = &mut self.producer else { return Ok(()) };
         let mut position = GroupOffsets::new(self.running.group.as_str());
         position.set(&self.topic, partition, done.next_open(Offset::ZERO));
         position.metadata = intent.to_text();
+        self.commit(&position).await
+    }
+
+    /// Fails if a later run has begun.
+    async fn commit(&mut self, position: &GroupOffsets) -> Result<(), TransactionError> {
+        let Some(producer) = &mut self.producer else { return Ok(()) };
         producer.begin().await?;
-        producer.send_offsets(&position).await?;
+        producer.send_offsets(position).await?;
         producer.commit().await
     }
 
@@ -139,20 +143,18 @@ impl Ledger {
         Ok(())
     }
 
-    /// Deletes the intents, unless they are another run's or another dead-letter topic's.
+    /// Clears the intents. Deleting their group is not fenced, and could take a later run's.
     pub(super) async fn close(mut self) -> Option<()> {
-        let mut producer = self.producer.take()?;
-        let running = self.committed(true).await.ok()?;
-        running.keys().all(|place| place.0 == self.topic).then_some(())?;
-        let ((topic, partition), _) = running.first_key_value()?;
+        self.producer.as_ref()?;
+        let mut running = self.committed(true).await.ok()?;
+        running.retain(|place, _| place.0 == self.topic);
+        running.first_key_value()?;
         let mut position = GroupOffsets::new(self.running.group.as_str());
-        position.set(topic, *partition, Offset::ZERO);
-        // Fails if this run was fenced.
-        producer.begin().await.ok()?;
-        producer.send_offsets(&position).await.ok()?;
-        producer.commit().await.ok()?;
-        // Waits for the marker, which would keep the group.
-        self.committed(true).await.ok()?;
-        self.admin.delete_group(self.running.group.as_str()).await.ok()
+        for (topic, partition) in running.keys() {
+            position.set(topic, *partition, Offset::NONE);
+        }
+        self.commit(&position).await.ok()?;
+        // Waits for the marker, so that a dry run or a listing sees the result.
+        self.committed(true).await.ok().map(drop)
     }
 }

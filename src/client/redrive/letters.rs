@@ -1,4 +1,4 @@
-//! A group's dead letters (KIP-1191), and which of them are done.
+//! A group's dead letters (KIP-1191).
 
 use super::log::{Log, READ_THROUGH_MAX, Stored};
 use crate::client::admin::TopicPartition;
@@ -6,7 +6,8 @@ use crate::client::consumer::ConsumerRecord;
 use crate::client::{Consumer, Error};
 use crate::protocol::records::Compression;
 use crate::types::Offset;
-use std::collections::{BTreeMap, VecDeque};
+use purlin_base::types::redrive::Done;
+use std::collections::VecDeque;
 use std::ops::Range;
 
 /// The prefix of the headers that the broker adds.
@@ -50,34 +51,6 @@ impl Letter {
 
     pub fn has_copy(&self) -> bool {
         self.record.key.is_some() || self.record.value.is_some() || !self.record.headers.is_empty()
-    }
-}
-
-/// The offsets of one dead-letter partition that need no redrive, as ranges that do not touch.
-#[derive(Debug, Clone, Default)]
-pub(super) struct Done(BTreeMap<Offset, Offset>);
-
-impl Done {
-    pub(super) fn add(&mut self, Range { mut start, mut end }: Range<Offset>) {
-        if start < end {
-            while let Some((&first, &after)) =
-                self.0.range(..=end).next_back().filter(|it| *it.1 >= start)
-            {
-                self.0.remove(&first);
-                (start, end) = (start.min(first), end.max(after));
-            }
-            self.0.insert(start, end);
-        }
-    }
-
-    /// The first offset from `from` on that is not done.
-    pub(super) fn next_open(&self, from: Offset) -> Offset {
-        self.0.range(..=from).next_back().map_or(from, |(_, end)| from.max(*end))
-    }
-
-    /// The first and last offsets of the ranges above the first open offset.
-    pub(super) fn later(&self) -> Vec<[Offset; 2]> {
-        self.0.range(Offset(1)..).map(|(first, end)| [*first, end.plus(-1)]).collect()
     }
 }
 

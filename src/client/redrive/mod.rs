@@ -4,7 +4,7 @@
 //! next run completes an open intent first. The records are in no transaction, because a
 //! `read_uncommitted` group would run those of an aborted one.
 
-mod intent;
+mod batch;
 mod ledger;
 mod letters;
 mod log;

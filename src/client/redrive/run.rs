@@ -1,8 +1,8 @@
 //! One run, a partition of the dead-letter topic at a time.
 
-use super::intent::{Intent, Refusal};
+use super::batch::{self, Refusal};
 use super::ledger::{Entry, Ledger};
-use super::letters::{Done, Letter, Pending};
+use super::letters::{Letter, Pending};
 use super::log::{Log, Stored};
 use super::source::Sources;
 use super::{DeadLetters, Options, Position, Report, Row, Skip, Stopped};
@@ -13,6 +13,7 @@ use crate::client::partitioner::Partitioner;
 use crate::protocol::ErrorCode;
 use crate::protocol::records::{BatchBuilder, BatchHeader, record_bytes};
 use crate::types::Offset;
+use purlin_base::types::redrive::{Attempt, Done, Intent, Step};
 use std::sync::Arc;
 use std::time::Instant;
 
@@ -76,8 +77,8 @@ pub(super) async fn run(
             partition,
             done,
         };
-        if let Some(intent) = intent {
-            pass.complete(&log, &intent).await?;
+        if let Some(attempt) = intent.and_then(|it| Attempt::resume(it, &pass.done)) {
+            pass.complete(&log, attempt).await?;
         }
         // Also shows a missing permission before a record is written.
         pass.done.add(Offset::ZERO..log.offsets().start);
@@ -125,17 +126,27 @@ impl Pass<'_> {
     }
 
     /// Finds the last batch of an interrupted run, or sends it again: it may still be on its way.
-    async fn complete(&mut self, log: &Log, intent: &Intent) -> Result<(), Stopped> {
-        if intent.letters.iter().all(|at| self.done.next_open(*at) > *at) {
+    async fn complete(&mut self, log: &Log, mut attempt: Attempt) -> Result<(), Stopped> {
+        self.advance(&mut attempt, &[]).await?;
+        if attempt.step() != Step::Validate || self.options.is_dry_run {
             return Ok(());
         }
-        if intent.is_written(&self.of.cluster).await? {
-            intent.letters.iter().for_each(|at| self.done.add(*at..at.next()));
+        let letters = self.open_letters(log, attempt.intent()).await?;
+        if letters.is_empty() {
             return Ok(());
         }
+        let resolved = self.sources.resolve(&attempt.intent().target, &letters).await?;
+        let valid = letters.iter().zip(resolved).filter_map(|(it, found)| Some((it, found.ok()?)));
+        let valid = Vec::from_iter(valid);
+        attempt.validated(|at| valid.iter().any(|(letter, _)| letter.record.offset == at));
+        self.advance(&mut attempt, &valid).await.map(drop)
+    }
+
+    /// The letters of an intent that are not done, and still have its target.
+    async fn open_letters(&self, log: &Log, intent: &Intent) -> Result<Vec<Letter>, Error> {
         let mut letters = Vec::new();
         for stored in
-            log.records(intent.letters.iter().copied().collect(), true).await?.into_values()
+            log.records(intent.letters().iter().copied().collect(), true).await?.into_values()
         {
             if let Some(letter) = Letter::of(&self.of.group, stored)
                 && self.done.next_open(letter.record.offset) == letter.record.offset
@@ -144,24 +155,44 @@ impl Pass<'_> {
                 letters.push(letter);
             }
         }
-        if self.options.is_dry_run || letters.is_empty() {
-            return Ok(());
+        Ok(letters)
+    }
+
+    /// Carries out steps until the attempt ends, or needs its letters validated.
+    async fn advance(
+        &mut self,
+        attempt: &mut Attempt,
+        letters: &[(&Letter, Stored)],
+    ) -> Result<Option<Refusal>, Stopped> {
+        let (cluster, mut refusal) = (&self.of.cluster, None);
+        loop {
+            match attempt.step() {
+                Step::Search => {
+                    let found = batch::search(cluster, attempt.intent()).await?;
+                    attempt.searched(found, &mut self.done);
+                }
+                Step::Announce => {
+                    self.ledger.announce(self.partition, &self.done, attempt.intent()).await?;
+                    attempt.announced();
+                }
+                Step::Write => {
+                    let records = Vec::from_iter(letters.iter().map(|it| it.1.clone()));
+                    refusal = batch::write(cluster, attempt.intent(), &records).await?;
+                    attempt.wrote(refusal.is_none(), &mut self.done);
+                }
+                Step::Save => {
+                    letters.iter().for_each(|(letter, _)| self.count(letter, Ok(())));
+                    self.ledger.save(self.partition, &self.done).await?;
+                    return Ok(None);
+                }
+                Step::Validate | Step::GiveUp => break,
+            }
         }
-        let resolved = self.sources.resolve(&intent.target, &letters).await?;
-        let valid = letters.iter().zip(resolved).filter_map(|(it, found)| Some((it, found.ok()?)));
-        let (letters, records): (Vec<_>, Vec<_>) = valid.unzip();
-        if letters.is_empty() {
-            return Ok(());
+        // This refusal says nothing against the records.
+        match refusal.take_if(|it| it.cause.code() == Some(ErrorCode::OutOfOrderSequenceNumber)) {
+            Some(overtaken) => Err(overtaken.cause.into()),
+            None => Ok(refusal),
         }
-        // Under another producer id, the valid ones could arrive beside the whole batch.
-        let part = intent.narrowed(letters.iter().map(|it| it.record.offset).collect());
-        if part.letters != intent.letters {
-            self.ledger.announce(self.partition, &self.done, &part).await?;
-        }
-        if part.write(&self.of.cluster, &records).await?.is_none() {
-            letters.iter().for_each(|letter| self.count(letter, Ok(())));
-        }
-        Ok(())
     }
 
     /// `None` if the group does not consume its topic.
@@ -274,16 +305,9 @@ impl Pass<'_> {
         target: &TopicPartition,
         batch: &[(&Letter, Stored)],
     ) -> Result<Option<Refusal>, Stopped> {
-        let (letters, records): (_, Vec<_>) =
-            batch.iter().map(|(letter, record)| (letter.record.offset, record.clone())).unzip();
-        let intent = Intent::new(&self.of.cluster, target, letters).await?;
-        self.ledger.announce(self.partition, &self.done, &intent).await?;
-        let refusal = intent.write(&self.of.cluster, &records).await?;
-        if refusal.is_none() {
-            batch.iter().for_each(|(letter, _)| self.count(letter, Ok(())));
-            self.ledger.save(self.partition, &self.done).await?;
-        }
-        Ok(refusal)
+        let letters = batch.iter().map(|(letter, _)| letter.record.offset).collect();
+        let intent = batch::intend(&self.of.cluster, target, letters).await?;
+        self.advance(&mut Attempt::begin(intent), batch).await
     }
 
     fn count(&mut self, letter: &Letter, outcome: Result<(), Skip>) {

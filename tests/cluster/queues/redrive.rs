@@ -153,6 +153,17 @@ fn a_late_batch_repeats_no_letter_of_a_run_that_skipped_some_of_it() {
 }
 
 #[test]
+fn a_late_batch_that_beats_its_shorter_version_counts_whole() {
+    let mut jobs = Jobs::start(1, &[], &LETTERS);
+    transact(&jobs, true);
+    jobs.add("valid", b"job");
+    jobs.reject(2);
+    let producer = announce(&mut jobs, 3, "1, 0");
+    jobs.queue.produce(idempotent(producer, 0, 0, 2));
+    assert_eq!((redrive(&jobs, "--force"), jobs.records(3).len()), (Value::Null, 2));
+}
+
+#[test]
 fn runs_without_time_get_past_the_letters_that_they_skip() {
     let mut jobs = Jobs::start(1, &[], &LETTERS[..1]);
     jobs.queue.fill(4, 100);

@@ -4,9 +4,13 @@
 //! `PURLIN_TEST_SEED` sets the first seed, and `PURLIN_SIMULATION_SECONDS` makes it a soak.
 
 mod judge;
+mod redrive;
 mod world;
 
+use crate::env::rng::Seeded;
+use crate::types::Offset;
 use crate::types::mutant::Planted;
+use redrive::Redrives;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 use world::{Defence, RARE, World};
@@ -80,4 +84,21 @@ fn a_planned_move_breaks_key_order_without_stored_locks() {
         world.run().is_err_and(|violation| violation.contains("during a lock"))
     };
     assert!((1..=SEEDS).any(breaks));
+}
+
+#[test]
+fn a_redrive_repeats_a_job_without_either_of_its_defences() {
+    let letters = Vec::from_iter((0..40).map(|at| Some(Offset(at))));
+    for omitted in [None, Some(Defence::OmittedLetters), Some(Defence::FencedClose)] {
+        let run = |seed| {
+            let (mut redrives, mut random) = (Redrives::default(), Seeded::new(seed));
+            redrives.omitted = omitted;
+            (0..800).try_for_each(|step| redrives.step(&mut random, &letters[..step / 20]))?;
+            redrives.finish(&letters)
+        };
+        let seeds = if omitted.is_some() { 100 * SEEDS } else { SEEDS };
+        let violation = (1..=seeds).find_map(|seed| Some((seed, run(seed).err()?)));
+        println!("without {omitted:?}: {violation:?}");
+        assert_eq!(violation.map(|it| it.1.ends_with("twice")), omitted.map(|_| true));
+    }
 }

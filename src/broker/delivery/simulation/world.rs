@@ -7,6 +7,7 @@ use super::super::state::{
 };
 use super::super::stored;
 use super::judge::{Delivery, Judge, Verdict};
+use super::redrive::Redrives;
 use crate::coordinator::group::{Topic, Topics};
 use crate::coordinator::share::pure::{self, Operation, Outcome, Store};
 use crate::coordinator::share::{Key, StateError, Token};
@@ -25,7 +26,9 @@ const STEPS_WITH_FAULTS: u64 = 1_500;
 const STEPS_MAX: u64 = 100_000;
 
 /// States that the runs must reach.
-pub(super) const RARE: [&str; 16] = [
+pub(super) const RARE: [&str; 18] = [
+    "a redrive is fenced",
+    "a redriven batch arrives twice",
     "a delayed record is delivered",
     "a letter is redriven",
     "a lock is taken back",
@@ -53,6 +56,10 @@ pub(super) enum Defence {
     Fence,
     /// A mark is sealed before its last search.
     Seal,
+    /// A redrive's intent keeps the letters of its longer batches.
+    OmittedLetters,
+    /// Only the latest redrive can clear the intent.
+    FencedClose,
 }
 
 #[derive(Default)]
@@ -60,7 +67,7 @@ struct DeadLetterLog {
     /// `None` is a deleted letter, or a record of another source.
     letters: Vec<Option<Offset>>,
     settled: usize,
-    redriven: usize,
+    redrives: Redrives,
 }
 
 struct OneTopic;
@@ -211,7 +218,9 @@ impl World {
             if self.step > STEPS_MAX {
                 return Err("the backlog does not drain".to_owned());
             }
-            self.step().map_err(|violation| format!("step {}: {violation}", self.step))?;
+            self.step()
+                .and_then(|()| self.redrive())
+                .map_err(|violation| format!("step {}: {violation}", self.step))?;
         }
         // Calls that arrive even now must change nothing.
         self.network.append(&mut self.delayed);
@@ -336,17 +345,24 @@ impl World {
         }
     }
 
-    /// Appends the record of the next letter again, as a job of its own.
-    fn redrive(&mut self, topic: TopicId) {
-        let log = self.dead_log(topic);
-        let Some(&letter) = log.letters.get(log.redriven) else { return };
-        log.redriven += 1;
-        if let Some(Offset(offset)) = letter {
-            self.judge.records.insert(self.log_end, self.judge.records[&offset]);
-            self.log.push((self.log_end..self.log_end + 1, true));
-            self.log_end += 1;
-            self.reach("a letter is redriven");
+    /// Advances the redrives, which end with the faults. Each record that they write is a new job.
+    fn redrive(&mut self) -> Verdict {
+        for DeadLetterLog { letters, redrives, .. } in self.dead_letters.values_mut() {
+            if self.step == STEPS_WITH_FAULTS {
+                redrives.finish(letters)?;
+            } else if self.has_faults && !letters.is_empty() {
+                redrives.step(&mut self.random, letters)?;
+            }
+            for Offset(source) in redrives.jobs.drain(..) {
+                self.judge.records.insert(self.log_end, self.judge.records[&source]);
+                self.log.push((self.log_end..self.log_end + 1, true));
+                self.log_end += 1;
+            }
+            for name in redrives.reached.drain(..) {
+                *self.reached.entry(name).or_default() += 1;
+            }
         }
+        Ok(())
     }
 
     fn fault(&mut self, id: usize, member: usize) {
@@ -628,8 +644,7 @@ impl World {
 
     fn disturb_dead_letters(&mut self, id: usize) {
         let topic = DEAD_LETTERS[self.below(2)];
-        match self.below(11) {
-            10 => self.redrive(topic),
+        match self.below(10) {
             0..2 => self.destination = topic,
             2..4 => self.leader(id).destination = self.destination,
             4..6 => {

@@ -1,0 +1,185 @@
+//! The rules by which a redrive sends each dead letter once. The client and the simulation share them.
+//!
+//! ```text
+//! begin ─────────────────────→ Announce → Write → Save
+//! resume → Search → Validate ──┘            └→ Search → Save
+//! ```
+//!
+//! Invariants:
+//! - A batch is written only after its intent is stored, and has a producer id of its own.
+//! - The batches of one producer id are prefixes of its letters. A partition takes only one of them,
+//!   and its length tells which.
+
+use super::{Offset, ProducerId};
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+/// The offsets of one dead-letter partition that need no redrive, as ranges that do not touch.
+#[derive(Debug, Clone, Default)]
+pub struct Done(BTreeMap<Offset, Offset>);
+
+impl Done {
+    pub fn add(&mut self, Range { mut start, mut end }: Range<Offset>) {
+        if start < end {
+            while let Some((&first, &after)) =
+                self.0.range(..=end).next_back().filter(|it| *it.1 >= start)
+            {
+                self.0.remove(&first);
+                (start, end) = (start.min(first), end.max(after));
+            }
+            self.0.insert(start, end);
+        }
+    }
+
+    /// The first offset from `from` on that is not done.
+    pub fn next_open(&self, from: Offset) -> Offset {
+        self.0.range(..=from).next_back().map_or(from, |(_, end)| from.max(*end))
+    }
+
+    /// The first and last offsets of the ranges above the first open offset.
+    pub fn later(&self) -> Vec<[Offset; 2]> {
+        self.0.range(Offset(1)..).map(|(first, end)| [*first, end.plus(-1)]).collect()
+    }
+}
+
+/// What a run is about to write.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Intent {
+    pub target: (String, i32),
+    pub producer: ProducerId,
+    /// The batch is not below this offset.
+    pub floor: Offset,
+    /// The offsets of the batch's dead letters, ascending.
+    letters: Vec<Offset>,
+    /// Those that only earlier batches of this producer had, the last to be left out first.
+    omitted: Vec<Offset>,
+}
+
+impl Intent {
+    pub fn new(
+        target: (String, i32),
+        producer: ProducerId,
+        floor: Offset,
+        letters: Vec<Offset>,
+    ) -> Self {
+        Self { target, producer, floor, letters, omitted: Vec::new() }
+    }
+
+    pub fn letters(&self) -> &[Offset] {
+        &self.letters
+    }
+
+    /// The metadata of a committed offset.
+    pub fn to_text(&self) -> String {
+        let Self { target: (topic, partition), producer, floor, letters, omitted } = self;
+        let list = |all: &[Offset]| String::from_iter(all.iter().map(|it| format!(" {it}")));
+        let comma = if omitted.is_empty() { "" } else { "," };
+        format!(
+            "{topic} {partition} {} {floor}{}{comma}{}",
+            producer.0,
+            list(letters),
+            list(omitted)
+        )
+    }
+
+    pub fn parse(text: &str) -> Option<Self> {
+        let numbers = |text: &str| -> Option<Vec<Offset>> {
+            let number = |word: &str| word.parse().ok().filter(|it| (0..i64::MAX).contains(it));
+            text.split_whitespace().map(|word| number(word).map(Offset)).collect()
+        };
+        let (topic, rest) = text.split_once(' ')?;
+        let (batch, omitted) = rest.split_once(',').unwrap_or((rest, ""));
+        let batch = numbers(batch)?;
+        let (&[partition, producer, floor], letters) = batch.split_first_chunk()?;
+        Some(Self {
+            target: (topic.to_owned(), partition.0.try_into().ok()?),
+            producer: ProducerId(producer.0),
+            floor,
+            letters: letters.to_vec(),
+            omitted: numbers(omitted)?,
+        })
+    }
+
+    fn all_letters(&self) -> impl Iterator<Item = Offset> {
+        self.letters.iter().chain(&self.omitted).copied()
+    }
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Step {
+    /// Look for a batch of the intent's producer in its target.
+    Search,
+    /// Find out which of the letters may still be sent.
+    Validate,
+    /// Store the intent, unless a later run has begun.
+    Announce,
+    Write,
+    /// Store the letters that are done. This ends the attempt.
+    Save,
+    /// No letter is known to be written. This ends the attempt.
+    GiveUp,
+}
+
+/// One run's work on one intent. A run stops if the outcome of a step is unknown.
+#[derive(Debug)]
+pub struct Attempt {
+    intent: Intent,
+    step: Step,
+    has_sent: bool,
+}
+
+impl Attempt {
+    pub fn begin(intent: Intent) -> Self {
+        Self { intent, step: Step::Announce, has_sent: false }
+    }
+
+    /// Continues the intent of an earlier run, whose batch may still be on its way.
+    pub fn resume(intent: Intent, done: &Done) -> Option<Self> {
+        let is_open = intent.all_letters().any(|at| done.next_open(at) == at);
+        is_open.then_some(Self { intent, step: Step::Search, has_sent: false })
+    }
+
+    pub fn step(&self) -> Step {
+        self.step
+    }
+
+    pub fn intent(&self) -> &Intent {
+        &self.intent
+    }
+
+    /// Takes the number of records in the batch that was found.
+    pub fn searched(&mut self, found: Option<usize>, done: &mut Done) {
+        self.step = match found {
+            Some(count) if count >= self.intent.letters.len() => {
+                self.intent.all_letters().take(count).for_each(|at| done.add(at..at.next()));
+                Step::Save
+            }
+            None if !self.has_sent => Step::Validate,
+            // A shorter batch is that of a later run, which knows its letters.
+            _ => Step::GiveUp,
+        };
+    }
+
+    pub fn validated(&mut self, is_valid: impl Fn(Offset) -> bool) {
+        let invalid = Vec::from_iter(self.intent.letters.extract_if(.., |at| !is_valid(*at)));
+        self.step = match () {
+            () if self.intent.letters.is_empty() => Step::GiveUp,
+            () if invalid.is_empty() => Step::Write,
+            () => Step::Announce,
+        };
+        // Under another producer id, the valid ones could arrive beside the whole batch.
+        self.intent.omitted.splice(..0, invalid);
+    }
+
+    pub fn announced(&mut self) {
+        self.step = Step::Write;
+    }
+
+    /// After a refusal, an earlier copy or a longer batch may be in the log.
+    pub fn wrote(&mut self, is_accepted: bool, done: &mut Done) {
+        (self.step, self.has_sent) = (Step::Search, true);
+        if is_accepted {
+            self.searched(Some(self.intent.letters.len()), done);
+        }
+    }
+}

@@ -1,0 +1,206 @@
+//! Redrives of one dead-letter partition, by the client's own rules. Runs overlap and are killed at
+//! any step, their batches arrive late, and records become invalid meanwhile.
+
+use super::judge::Verdict;
+use super::world::Defence;
+use crate::env::rng::Seeded;
+use crate::types::redrive::{Attempt, Done, Intent, Step};
+use crate::types::{Offset, ProducerId};
+use std::collections::{BTreeMap, BTreeSet};
+
+const RUNS_MAX: usize = 3;
+
+enum Phase {
+    ReadIntent,
+    ReadDone(Option<Intent>),
+    Choose,
+    Send(Attempt),
+    Close,
+}
+
+struct Run {
+    epoch: u64,
+    forces: bool,
+    done: Done,
+    phase: Phase,
+}
+
+/// The dead-letter partition. `None` is a deleted letter, or a record of another source.
+type Letters<'a> = &'a [Option<Offset>];
+
+#[derive(Default)]
+pub(super) struct Redrives {
+    runs: Vec<Run>,
+    /// The ledger: its transactional epoch, the text of the intent, and the letters that are done.
+    epoch: u64,
+    intent: String,
+    done: Done,
+    producers: i64,
+    /// The length of each producer's batch in the source.
+    batches: BTreeMap<ProducerId, usize>,
+    late: Vec<Intent>,
+    /// The source offsets of the letters that some run has read.
+    sources: BTreeMap<Offset, Offset>,
+    invalid: BTreeSet<Offset>,
+    sent: BTreeSet<Offset>,
+    /// The producers of batches that a run has skipped whole. Nothing fences those.
+    abandoned: BTreeSet<ProducerId>,
+    pub(super) omitted: Option<Defence>,
+    /// For the world: the records to append to the source, and the rare states.
+    pub(super) jobs: Vec<Offset>,
+    pub(super) reached: Vec<&'static str>,
+}
+
+impl Redrives {
+    pub(super) fn step(&mut self, random: &mut Seeded, letters: Letters<'_>) -> Verdict {
+        let place = random.below(self.runs.len().max(1) as u64) as usize;
+        match random.below(100) {
+            0..3 if self.runs.len() < RUNS_MAX => self.start(random.chance(40)),
+            3..6 => _ = self.invalid.insert(Offset(letters.len() as i64 - random.below(4) as i64)),
+            6..14 if !self.late.is_empty() => {
+                let intent = self.late.remove(0);
+                self.write(&intent)?;
+            }
+            _ if self.runs.is_empty() => {}
+            14 => drop(self.runs.remove(place)),
+            _ => {
+                let run = self.runs.remove(place);
+                match &run.phase {
+                    Phase::Send(attempt) if attempt.step() == Step::Write && random.chance(40) => {
+                        self.late.push(attempt.intent().clone());
+                    }
+                    // It stalls, so that other runs overtake it.
+                    Phase::Close if random.chance(90) => self.runs.push(run),
+                    _ => self.advance(run, letters)?,
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// A forced run without faults must leave every letter sent, whatever arrives afterwards.
+    pub(super) fn finish(&mut self, letters: Letters<'_>) -> Verdict {
+        self.start(true);
+        while let Some(run) = self.runs.pop() {
+            self.advance(run, letters)?;
+        }
+        for intent in std::mem::take(&mut self.late) {
+            self.write(&intent)?;
+        }
+        match present(letters).find(|(at, _)| !self.sent.contains(at)) {
+            Some((at, _)) => Err(format!("letter {at} was never redriven")),
+            None => Ok(()),
+        }
+    }
+
+    fn start(&mut self, forces: bool) {
+        self.epoch += 1;
+        self.runs.push(Run {
+            epoch: self.epoch,
+            forces,
+            done: Done::default(),
+            phase: Phase::ReadIntent,
+        });
+    }
+
+    /// The source's leader. Returns whether it has this batch.
+    fn write(&mut self, intent: &Intent) -> Result<bool, String> {
+        if let Some(&count) = self.batches.get(&intent.producer) {
+            self.reached.push("a redriven batch arrives twice");
+            return Ok(count == intent.letters().len());
+        }
+        // The manual asks that such a run has ended before its letters are forced.
+        if self.abandoned.contains(&intent.producer) {
+            return Ok(false);
+        }
+        self.batches.insert(intent.producer, intent.letters().len());
+        for at in intent.letters() {
+            if !self.sent.insert(*at) {
+                return Err(format!("letter {at} was redriven twice"));
+            }
+            self.jobs.push(self.sources[at]);
+            self.reached.push("a letter is redriven");
+        }
+        Ok(true)
+    }
+
+    /// One step of a run, which goes back into the list unless it has ended.
+    fn advance(&mut self, mut run: Run, letters: Letters<'_>) -> Verdict {
+        let is_fenced = run.epoch < self.epoch;
+        let mut valid = BTreeMap::from_iter(present(letters));
+        valid.retain(|at, _| {
+            run.done.next_open(*at) == *at && (run.forces || !self.invalid.contains(at))
+        });
+        run.phase = match run.phase {
+            Phase::ReadIntent => {
+                let forgets = self.omitted == Some(Defence::OmittedLetters);
+                let text = self.intent.split(',').next().filter(|_| forgets);
+                Phase::ReadDone(Intent::parse(text.unwrap_or(&self.intent)))
+            }
+            Phase::ReadDone(intent) => {
+                run.done = self.done.clone();
+                intent
+                    .and_then(|it| Attempt::resume(it, &run.done))
+                    .map_or(Phase::Choose, Phase::Send)
+            }
+            Phase::Choose if valid.is_empty() => Phase::Close,
+            Phase::Choose => {
+                self.producers += 1;
+                let (target, batch) = (("jobs".into(), 0), valid.keys().take(3).copied().collect());
+                self.sources.extend(valid);
+                Phase::Send(Attempt::begin(Intent::new(
+                    target,
+                    ProducerId(self.producers),
+                    Offset::ZERO,
+                    batch,
+                )))
+            }
+            Phase::Send(attempt) if attempt.step() == Step::Announce && is_fenced => {
+                self.reached.push("a redrive is fenced");
+                return Ok(());
+            }
+            Phase::Send(attempt) => self.send(attempt, &mut run.done, &valid)?,
+            Phase::Close => {
+                if !is_fenced || self.omitted == Some(Defence::FencedClose) {
+                    self.intent.clear();
+                }
+                return Ok(());
+            }
+        };
+        self.runs.push(run);
+        Ok(())
+    }
+
+    fn send(
+        &mut self,
+        mut attempt: Attempt,
+        done: &mut Done,
+        valid: &BTreeMap<Offset, Offset>,
+    ) -> Result<Phase, String> {
+        let producer = attempt.intent().producer;
+        match attempt.step() {
+            Step::Search => attempt.searched(self.batches.get(&producer).copied(), done),
+            Step::Validate => attempt.validated(|at| valid.contains_key(&at)),
+            Step::Announce => {
+                self.intent = attempt.intent().to_text();
+                attempt.announced();
+            }
+            Step::Write => attempt.wrote(self.write(attempt.intent())?, done),
+            Step::Save => {
+                self.done.add(Offset::ZERO..done.next_open(Offset::ZERO));
+                done.later().iter().for_each(|[first, last]| self.done.add(*first..last.next()));
+                return Ok(Phase::Choose);
+            }
+            Step::GiveUp => {
+                self.abandoned.insert(producer);
+                return Ok(Phase::Choose);
+            }
+        }
+        Ok(Phase::Send(attempt))
+    }
+}
+
+/// The offset of each letter, and that of its record.
+fn present(letters: Letters<'_>) -> impl Iterator<Item = (Offset, Offset)> {
+    (0..).zip(letters).filter_map(|(at, source)| Some((Offset(at), (*source)?)))
+}

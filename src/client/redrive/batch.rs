@@ -1,0 +1,124 @@
+//! One batch of redriven records. It has a producer id of its own, by which any run can find it or
+//! send it again without a duplicate.
+
+use super::log::{Log, Stored};
+use crate::client::admin::TopicPartition;
+use crate::client::consumer::Isolation;
+use crate::client::producer::sender::identify;
+use crate::client::{Cluster, Error};
+use crate::env::clock::{Clock as _, SystemClock};
+use crate::protocol::ErrorCode;
+use crate::protocol::messages::produce::{PartitionProduceData, ProduceRequest, TopicProduceData};
+use crate::protocol::records::{BatchBuilder, Compression};
+use crate::types::{Offset, PartitionIndex, ProducerEpoch, Sequence};
+use bytes::Bytes;
+use purlin_base::types::redrive::Intent;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// The topic does not take a batch.
+pub(super) struct Refusal {
+    pub(super) cause: Error,
+    /// The places of the records at fault, if the broker names them.
+    pub(super) culprits: Vec<i32>,
+}
+
+pub(super) async fn intend(
+    cluster: &Arc<Cluster>,
+    target: &TopicPartition,
+    letters: Vec<Offset>,
+) -> Result<Intent, Error> {
+    let floor = Log::open(cluster, target, Isolation::ReadUncommitted).await?.offsets().end;
+    Ok(Intent::new(target.clone(), identify(Arc::clone(cluster)).await?.id, floor, letters))
+}
+
+/// The number of records that the intent's producer has written.
+pub(super) async fn search(
+    cluster: &Arc<Cluster>,
+    intent: &Intent,
+) -> Result<Option<usize>, Error> {
+    match cluster.require_topic(&intent.target.0).await {
+        Ok(topic) if topic.partition(intent.target.1).is_some() => {}
+        Ok(_) | Err(Error::UnknownTopic { .. }) => return Ok(None),
+        Err(error) => return Err(error),
+    }
+    let mut consumer = Log::open(cluster, &intent.target, Isolation::ReadUncommitted)
+        .await?
+        .consumer(intent.floor)
+        .await?;
+    while let Some(batch) = consumer.next().await? {
+        if batch.header.producer_id == intent.producer {
+            let count = batch.header.next_offset().since(batch.header.base_offset);
+            return Ok(count.try_into().ok());
+        }
+    }
+    Ok(None)
+}
+
+/// After an error, the batch may or may not be written.
+pub(super) async fn write(
+    cluster: &Arc<Cluster>,
+    intent: &Intent,
+    records: &[Stored],
+) -> Result<Option<Refusal>, Error> {
+    let compression = records.iter().map(|it| it.1).find(|it| *it != Compression::None);
+    let mut batch = BatchBuilder::new(compression.unwrap_or(Compression::None));
+    batch.set_producer(intent.producer, ProducerEpoch(0), Sequence(0));
+    // With their old timestamps, retention might delete them at once.
+    let now = SystemClock.now();
+    for (record, _) in records {
+        batch.append(now, record.key.as_deref(), record.value.as_deref(), &record.headers);
+    }
+    let (batch, mut backoff) = (batch.build(), cluster.backoff());
+    let deadline = Instant::now() + Duration::from_millis(cluster.options().request_timeout_ms);
+    loop {
+        match produce(cluster, intent, batch.clone()).await {
+            Err(error) if error.is_retriable() && Instant::now() < deadline => backoff.wait().await,
+            outcome => return outcome,
+        }
+        // The next attempt reports a cluster that stays unreachable.
+        let _ = cluster.refresh(Some(&[&intent.target.0])).await;
+    }
+}
+
+async fn produce(
+    cluster: &Cluster,
+    intent: &Intent,
+    batch: Bytes,
+) -> Result<Option<Refusal>, Error> {
+    let (name, index) = &intent.target;
+    let error = |code, message| Error::refused(format!("writing to {name}-{index}"), code, message);
+    let known = cluster.topic(name).zip(cluster.leader(name, *index));
+    let (topic, (node, _)) = known.ok_or_else(|| error(ErrorCode::LeaderNotAvailable, None))?;
+    let partition_data = vec![PartitionProduceData {
+        index: PartitionIndex(*index),
+        records: Some(batch),
+        ..Default::default()
+    }];
+    let topic_data = vec![TopicProduceData {
+        name: name.into(),
+        topic_id: topic.id,
+        partition_data,
+        ..Default::default()
+    }];
+    let timeout_ms = i32::try_from(cluster.options().request_timeout_ms / 2).unwrap_or(i32::MAX);
+    let request = ProduceRequest { acks: -1, timeout_ms, topic_data, ..Default::default() };
+    let response = cluster.broker(node).await?.call(&request).await?;
+    let row = response.responses.first().and_then(|it| it.partition_responses.first());
+    let row = row.ok_or_else(|| error(ErrorCode::UnknownServerError, None))?;
+    let message = row.record_errors.first().and_then(|it| it.batch_index_error_message.as_deref());
+    let cause = error(row.error_code, message.or(row.error_message.as_deref()));
+    match row.error_code {
+        ErrorCode::None | ErrorCode::DuplicateSequenceNumber => Ok(None),
+        ErrorCode::MessageTooLarge
+        | ErrorCode::OutOfOrderSequenceNumber
+        | ErrorCode::RecordListTooLarge
+        | ErrorCode::InvalidRecord
+        | ErrorCode::InvalidTimestamp => Ok(Some(Refusal {
+            cause,
+            culprits: row.record_errors.iter().map(|it| it.batch_index).collect(),
+        })),
+        _ => Err(cause),
+    }
+}
