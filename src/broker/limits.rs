@@ -105,3 +105,6 @@ const _: () = assert!(CONTROL_REQUEST_BYTES_MAX <= METADATA_ENTRY_BYTES_MAX / 4)
 
 /// Topics that a producer's connection keeps resolved. Others are resolved once per request.
 pub(crate) const PRODUCE_TARGETS_MAX: usize = 32;
+
+/// Entries of an emptied list whose memory a connection or session keeps for its next request.
+pub(crate) const CONNECTION_ROWS_KEPT: usize = 64;

@@ -22,6 +22,7 @@ pub mod lock;
 pub mod loggers;
 pub mod memory;
 pub mod page_cache;
+pub mod repoll;
 pub mod rng;
 pub mod shutdown;
 pub mod spawn;

@@ -4,6 +4,7 @@
 //!
 //! Invariant: nothing is held while the thread waits in [`super::spawn::in_place`].
 
+use smallvec::SmallVec;
 use std::cell::RefCell;
 use std::task::Waker;
 
@@ -12,7 +13,7 @@ const HELD_MAX: usize = 64;
 
 thread_local! {
     /// `Some` during [`together`].
-    static HELD: RefCell<Option<Vec<Waker>>> = const { RefCell::new(None) };
+    static HELD: RefCell<Option<SmallVec<[Waker; 4]>>> = const { RefCell::new(None) };
 }
 
 /// Wakes what is held, after a panic too.
@@ -27,7 +28,7 @@ impl Drop for Release {
 /// Runs `work`, and then wakes each waker that it passed to [`wake`], once.
 pub fn together<T>(work: impl FnOnce() -> T) -> T {
     let _release = HELD.with_borrow(Option::is_none).then(|| {
-        HELD.set(Some(Vec::new()));
+        HELD.set(Some(SmallVec::new()));
         Release
     });
     work()
@@ -38,7 +39,7 @@ pub(super) fn suspended<T>(work: impl FnOnce() -> T) -> T {
     let was_holding = HELD.with_borrow(Option::is_some);
     drop(Release);
     let output = work();
-    HELD.set(was_holding.then(Vec::new));
+    HELD.set(was_holding.then(SmallVec::new));
     output
 }
 

@@ -19,8 +19,11 @@
 use super::Pools;
 use super::frame::Leases;
 use crate::limits::quorum::{FRAME_STEP_MS_MAX, LARGE_RESPONSE_BYTES, WRITE_STEPS_MAX};
+use std::collections::VecDeque;
+use std::future::poll_fn;
 use std::io::{self, IoSlice};
 use std::net::SocketAddr;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
@@ -28,6 +31,7 @@ use std::time::Duration;
 use bytes::{Buf as _, Bytes};
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
+use smallvec::SmallVec;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::tcp::OwnedWriteHalf;
 use tokio::sync::mpsc;
@@ -135,6 +139,26 @@ enum QueuedOutcome {
     Later(BoxFuture<'static, Answer>),
 }
 
+/// The responses of one write. The next write reuses its memory.
+#[derive(Default)]
+struct Outbox {
+    chunks: VecDeque<Bytes>,
+    /// Each request, and the lease of its records.
+    paid: SmallVec<[(Queued, Option<Lease>); 1]>,
+}
+
+impl Outbox {
+    fn push(&mut self, answer: Answer, request: Queued) {
+        self.chunks.extend(answer.chunks.into_iter().filter(|chunk| !chunk.is_empty()));
+        self.paid.push((request, answer.lease));
+    }
+
+    fn clear(&mut self) {
+        self.paid = SmallVec::new();
+        self.chunks.shrink_to(limits::CONNECTION_ROWS_KEPT);
+    }
+}
+
 /// Serves `stream` until it is closed from either side.
 pub(super) async fn run(
     stream: Stream,
@@ -188,6 +212,7 @@ async fn read_requests(
     pools: &Pools,
     mut shutdown: Shutdown,
 ) -> Option<String> {
+    let mut stop = pin!(shutdown.wait());
     loop {
         let login_bytes_max = match service.next() {
             Next::Request => None,
@@ -205,7 +230,7 @@ async fn read_requests(
         };
         let frame = tokio::select! {
             frame = next => frame,
-            () = shutdown.wait() => return Some("the node is shutting down".to_owned()),
+            () = &mut stop => return Some("the node is shutting down".to_owned()),
         };
         let mut frame = match frame {
             Ok(frame) => frame,
@@ -229,7 +254,7 @@ async fn read_requests(
             outcome = service.call(frame.bytes) => outcome,
             () = async { Box::pin(pools.request_stagnation(is_oversize)).await }, if may_evict => return None,
             () = frames.peer_gone(), if may_abandon => return Some("the client left while waiting".to_owned()),
-            () = shutdown.wait() => return Some("the node is shutting down".to_owned()),
+            () = &mut stop => return Some("the node is shutting down".to_owned()),
         };
         let outcome = match outcome {
             Outcome::Answer(answer) => QueuedOutcome::Answer(answer),
@@ -259,33 +284,27 @@ async fn write_answers(
     options: &ConnectionOptions,
     backlog: &Backlog,
 ) -> io::Result<()> {
-    let mut next = queue.recv().await;
+    let (mut next, mut outbox) = (queue.recv().await, Outbox::default());
     while let Some(mut first) = next.take() {
-        let mut answers = vec![first.take_answer().await];
-        let mut paid = vec![first];
+        outbox.push(first.take_answer().await, first);
         // Whatever is ready too goes out with the same write.
-        while answers.len() < WRITE_SLICES_MAX {
+        while outbox.paid.len() < WRITE_SLICES_MAX {
             let Ok(mut queued) = queue.try_recv() else { break };
-            match queued.answer_now() {
-                Some(answer) => {
-                    answers.push(answer);
-                    paid.push(queued);
-                }
-                None => {
-                    next = Some(queued);
-                    break;
-                }
-            }
+            let Some(answer) = queued.answer_now() else {
+                next = Some(queued);
+                break;
+            };
+            outbox.push(answer, queued);
         }
-        let left = AtomicUsize::new(answers.iter().map(Answer::bytes).sum());
-        let leased = answers.iter().flat_map(|it| &it.lease).map(Lease::bytes).sum();
+        let left = AtomicUsize::new(outbox.chunks.iter().map(Bytes::len).sum());
+        let leased = outbox.paid.iter().flat_map(|it| &it.1).map(Lease::bytes).sum();
         let eviction = async { Box::pin(eviction(&options.pools, &left, leased, backlog)).await };
         tokio::select! {
             biased;
-            written = write_all(&mut socket, &mut answers, &left, options.write_stall_max) => written?,
+            written = write_all(&mut socket, &mut outbox.chunks, &left, options.write_stall_max) => written?,
             () = eviction => return Err(io::ErrorKind::OutOfMemory.into()),
         }
-        drop((paid, answers));
+        outbox.clear();
         if next.is_none() {
             next = queue.recv().await;
         }
@@ -348,21 +367,18 @@ async fn eviction(pools: &Pools, left: &AtomicUsize, leased: usize, backlog: &Ba
 /// Writes all chunks, many to a call.
 async fn write_all(
     socket: &mut (impl AsyncWrite + Unpin),
-    answers: &mut [Answer],
+    chunks: &mut VecDeque<Bytes>,
     left: &AtomicUsize,
     stall_max: Duration,
 ) -> io::Result<()> {
-    let mut chunks: std::collections::VecDeque<Bytes> = answers
-        .iter_mut()
-        .flat_map(|answer| std::mem::take(&mut answer.chunks))
-        .filter(|chunk| !chunk.is_empty())
-        .collect();
     let stalled = |_| io::Error::new(io::ErrorKind::TimedOut, "the client stopped reading");
     while !chunks.is_empty() {
-        let slices: Vec<IoSlice<'_>> =
-            chunks.iter().take(WRITE_SLICES_MAX).map(|chunk| IoSlice::new(chunk)).collect();
-        let mut written =
-            timeout(stall_max, socket.write_vectored(&slices)).await.map_err(stalled)??;
+        let write = poll_fn(|context| {
+            let slices = chunks.iter().take(WRITE_SLICES_MAX).map(|chunk| IoSlice::new(chunk));
+            let slices = SmallVec::<[_; WRITE_SLICES_MAX]>::from_iter(slices);
+            Pin::new(&mut *socket).poll_write_vectored(context, &slices)
+        });
+        let mut written = timeout(stall_max, write).await.map_err(stalled)??;
         if written == 0 {
             return Err(io::ErrorKind::WriteZero.into());
         }

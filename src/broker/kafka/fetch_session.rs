@@ -11,10 +11,11 @@
 //!
 //! Must never: read a partition or build a response; see `handlers::fetch`.
 
-use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use ahash::{HashMap, HashMapExt as _};
+use smallvec::SmallVec;
 use tokio::time::Instant;
 
 use super::fetch_watch::{Due, Watch};
@@ -173,8 +174,8 @@ struct Session {
 /// Partitions in the order in which they are to be served: one that got data goes to the end.
 #[derive(Debug, Default)]
 struct Ordered {
-    by_key: HashMap<PartitionKey, u64>,
-    by_place: BTreeMap<u64, (PartitionKey, Cached)>,
+    /// With its place, which counts up.
+    by_key: HashMap<PartitionKey, (u64, Cached)>,
     next_place: u64,
 }
 
@@ -192,35 +193,38 @@ impl Ordered {
     }
 
     fn get_mut(&mut self, key: &PartitionKey) -> Option<&mut Cached> {
-        let place = self.by_key.get(key)?;
-        self.by_place.get_mut(place).map(|(_, cached)| cached)
+        self.by_key.get_mut(key).map(|(_, cached)| cached)
     }
 
     fn push(&mut self, key: PartitionKey, cached: Cached) {
-        self.remove(&key);
-        self.by_key.insert(key.clone(), self.next_place);
-        self.by_place.insert(self.next_place, (key, cached));
+        self.by_key.insert(key, (self.next_place, cached));
         self.next_place += 1;
     }
 
-    fn remove(&mut self, key: &PartitionKey) -> Option<Cached> {
-        let place = self.by_key.remove(key)?;
-        self.by_place.remove(&place).map(|(_, cached)| cached)
+    fn remove(&mut self, key: &PartitionKey) {
+        self.by_key.remove(key);
     }
 
-    fn move_to_end(&mut self, key: &PartitionKey) {
-        if let Some(cached) = self.remove(key) {
-            self.push(key.clone(), cached);
+    /// As [`Cached::note`]. A partition with records is served last next time.
+    fn note(&mut self, key: &PartitionKey, seen: &Seen) -> bool {
+        let Some((place, cached)) = self.by_key.get_mut(key) else { return true };
+        if seen.has_records {
+            *place = self.next_place;
+            self.next_place += 1;
         }
+        cached.note(seen)
     }
 
     /// The due partitions, in serving order.
     fn wanted(&self, due: &Due) -> Vec<(PartitionKey, Wanted)> {
-        let entry = |(key, cached): &(PartitionKey, Cached)| (key.clone(), cached.wanted);
-        let Due::Only(keys) = due else { return self.by_place.values().map(entry).collect() };
-        let mut places: Vec<&u64> = keys.iter().filter_map(|key| self.by_key.get(key)).collect();
-        places.sort_unstable();
-        places.into_iter().filter_map(|place| self.by_place.get(place)).map(entry).collect()
+        let mut found: SmallVec<[_; 16]> = match due {
+            Due::All => self.by_key.iter().collect(),
+            Due::Only(keys) => {
+                keys.iter().filter_map(|key| self.by_key.get_key_value(key)).collect()
+            }
+        };
+        found.sort_unstable_by_key(|(_, (place, _))| *place);
+        found.iter().map(|&(key, (_, cached))| (key.clone(), cached.wanted)).collect()
     }
 }
 
@@ -319,15 +323,7 @@ impl SessionCache {
                     let error = Some(SessionError::Epoch);
                     return Answered { session_id: id, error, partitions: Vec::new() };
                 };
-                answers.retain(|(key, answer)| {
-                    let seen = seen(answer);
-                    let Some(cached) = session.partitions.get_mut(key) else { return true };
-                    let tell = cached.note(&seen);
-                    if seen.has_records {
-                        session.partitions.move_to_end(key);
-                    }
-                    tell
-                });
+                answers.retain(|(key, answer)| session.partitions.note(key, &seen(answer)));
                 Answered { session_id: id, error: None, partitions: answers }
             }
         }

@@ -3,10 +3,10 @@
 //! Invariant: between reads, each partition of a session is either watched or marked as changed.
 //! Whatever else can alter a response is part of the [`Basis`], and a new basis reads everything.
 
-use std::collections::{HashMap, HashSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use ahash::{HashMap, HashSet};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
@@ -30,7 +30,7 @@ pub(super) struct Basis {
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Due {
     All,
-    Only(HashSet<PartitionKey>),
+    Only(Vec<PartitionKey>),
 }
 
 /// The watches of one fetch session, or of one fetch without a session.
@@ -48,6 +48,16 @@ pub(super) struct Watch {
 struct Changes {
     keys: Mutex<HashSet<PartitionKey>>,
     wake: Notify,
+}
+
+impl Changes {
+    fn take(&self) -> Vec<PartitionKey> {
+        let mut keys = lock(&self.keys);
+        let taken = keys.drain().collect();
+        // Draining takes time by capacity.
+        keys.shrink_to(limits::CONNECTION_ROWS_KEPT);
+        taken
+    }
 }
 
 #[derive(Debug)]
@@ -72,7 +82,7 @@ impl std::task::Wake for Changes {
 impl Watch {
     /// Takes the changed partitions. Without a basis, every partition is due.
     pub(super) fn take_due(&self, basis: Option<Basis>) -> Due {
-        let changed = std::mem::take(&mut *lock(&self.changes.keys));
+        let changed = self.changes.take();
         let age_max = Duration::from_millis(limits::FETCH_SCAN_MS_MAX);
         let mut scan = lock(&self.scan);
         match (&*scan, &basis) {
@@ -147,10 +157,10 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn only_marked_partitions_are_due_while_the_basis_holds() {
         let key = (TopicRef::Name(Arc::from("t")), PartitionIndex(3));
-        let (watch, nothing) = (Watch::default(), Due::Only(HashSet::new()));
+        let (watch, nothing) = (Watch::default(), Due::Only(Vec::new()));
         assert_eq!(watch.take_due(basis(1)), Due::All);
         watch.mark(&key);
-        assert_eq!(watch.take_due(basis(1)), Due::Only(HashSet::from([key.clone()])));
+        assert_eq!(watch.take_due(basis(1)), Due::Only(vec![key.clone()]));
         watch.mark(&key);
         watch.forget(&key);
         assert_eq!(watch.take_due(basis(1)), nothing);

@@ -8,22 +8,25 @@
 
 use std::future::poll_fn;
 use std::io;
-use std::pin::pin;
+use std::mem::MaybeUninit;
+use std::pin::{Pin, pin};
 use std::time::Duration;
 
 use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
-use tokio::io::{AsyncRead, AsyncReadExt as _};
-use tokio::time::{Instant, timeout, timeout_at};
+use futures::future::OptionFuture;
+use tokio::io::{AsyncRead, AsyncReadExt as _, ReadBuf};
+use tokio::time::{Instant, timeout_at};
 
 use super::budget::{Budget, Lease};
 use super::intake::{Arrival, Intake};
+use crate::env::alarm::Alarm;
 use crate::limits;
 use crate::limits::quorum::{FRAME_CAPACITY_BYTES_MIN, FRAME_STEP_BYTES};
 use crate::protocol::ApiKey;
 use crate::types::mutant::Planted;
 
-/// Bytes that the first read of a request makes room for, unless the request before it was larger.
-const FIRST_READ_BYTES: usize = 4096;
+/// Bytes that a read makes room for at least, behind those that the buffer has.
+const READ_BYTES_MIN: usize = 4096;
 /// Of a frame that has to be paid for, a part this large comes first: claims alone cost nothing.
 const PROOF_DIVISOR: usize = 32;
 const LENGTH_BYTES: usize = 4;
@@ -102,8 +105,7 @@ pub(super) struct FrameOptions {
 pub(super) struct FrameReader<R> {
     socket: R,
     buffer: BytesMut,
-    /// Size of the first read: requests of one client are much alike.
-    ahead: usize,
+    idle: Alarm,
     /// Size of the last large frame. One like it gets its memory at once, instead of growing by copies.
     last_large: usize,
     budgets: FrameBudgets,
@@ -116,7 +118,7 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
         Self {
             socket,
             buffer: BytesMut::new(),
-            ahead: FIRST_READ_BYTES,
+            idle: Alarm::default(),
             last_large: 0,
             budgets,
             options,
@@ -125,14 +127,22 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
 
     /// The next frame.
     pub(super) async fn next(&mut self) -> Result<Frame, FrameError> {
+        let mut first_read = 0;
         if self.buffer.is_empty() {
-            timeout(self.options.idle_max, self.read(self.ahead))
-                .await
-                .map_err(|_| FrameError::Idle(self.options.idle_max))?
-                .map_err(|error| match error {
-                    FrameError::Cut => FrameError::Closed,
-                    other => other,
-                })?;
+            let idle_max = self.options.idle_max;
+            // An idle time that the clock cannot express never ends.
+            let deadline = Instant::now().checked_add(idle_max);
+            tokio::select! {
+                biased;
+                read = read(&mut self.socket, &mut self.buffer, limits::FRAME_BYTES_FREE) => match read {
+                    Err(FrameError::Cut) => return Err(FrameError::Closed),
+                    read => read?,
+                },
+                Some(()) = OptionFuture::from(deadline.map(|at| self.idle.until(at))) => {
+                    return Err(FrameError::Idle(idle_max));
+                }
+            }
+            first_read = self.buffer.len();
         }
         let stalled_at = Instant::now() + self.options.stall_max;
         self.fill(LENGTH_BYTES, stalled_at).await?;
@@ -147,12 +157,16 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
         let first =
             if is_free { length } else { (length / PROOF_DIVISOR).min(limits::FRAME_BYTES_FREE) };
         self.fill(first, stalled_at).await?;
-        self.ahead = (length + FIRST_READ_BYTES).min(limits::FRAME_BYTES_FREE);
 
         let connection = self.budgets.connection.take(length * weight).await;
         let (bytes, node, oversize) = if is_free {
             let node = self.budgets.intake.admit_small(&self.budgets.node, length * weight).await;
-            (self.buffer.split_to(length), node, None)
+            // Alone in its memory, its records are stamped without a copy.
+            let bytes = match first_read == LENGTH_BYTES + length {
+                true => std::mem::take(&mut self.buffer),
+                false => self.buffer.split_to(length),
+            };
+            (bytes, node, None)
         } else {
             self.large(length, weight).await?
         };
@@ -163,7 +177,7 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
     /// nothing from the budgets. The caller bounds the time.
     pub(super) async fn next_of_login(&mut self, bytes_max: usize) -> Result<Frame, FrameError> {
         while self.buffer.len() < LENGTH_BYTES {
-            if let Err(error) = self.read(FIRST_READ_BYTES).await {
+            if let Err(error) = self.read(READ_BYTES_MIN).await {
                 return Err(if self.buffer.is_empty() { FrameError::Closed } else { error });
             }
         }
@@ -171,7 +185,7 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
         let length = usize::try_from(claimed).ok().filter(|length| *length <= bytes_max);
         let length = length.ok_or_else(|| bad_length(claimed, bytes_max))?;
         while self.buffer.len() < length {
-            self.read(FIRST_READ_BYTES).await?;
+            self.read(READ_BYTES_MIN).await?;
         }
         let leases =
             (self.budgets.connection.take(0).await, self.budgets.connection.take(0).await, None);
@@ -227,7 +241,7 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
     /// Waits until the peer is gone, reading ahead a little meanwhile.
     pub(super) async fn peer_gone(&mut self) {
         while self.buffer.len() < limits::FRAME_BYTES_FREE {
-            if self.read(FIRST_READ_BYTES).await.is_err() {
+            if self.read(READ_BYTES_MIN).await.is_err() {
                 return;
             }
         }
@@ -261,7 +275,7 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
     /// Reads until the buffer holds `bytes`, which are few.
     async fn fill(&mut self, bytes: usize, deadline: Instant) -> Result<(), FrameError> {
         while self.buffer.len() < bytes {
-            let ahead = (bytes - self.buffer.len()).max(FIRST_READ_BYTES);
+            let ahead = (bytes - self.buffer.len()).max(READ_BYTES_MIN);
             let until = deadline.min(Instant::now() + self.options.stall_max);
             timeout_at(until, self.read(ahead)).await.map_err(|_| FrameError::TooSlow)??;
         }
@@ -290,13 +304,17 @@ async fn read(
     count: usize,
 ) -> Result<(), FrameError> {
     let read = poll_fn(|context| {
+        if buffer.is_empty() {
+            // Through the stack, so that waiting allocates nothing, and a request only its own size.
+            let mut space = [MaybeUninit::uninit(); limits::FRAME_BYTES_FREE];
+            let mut space = ReadBuf::uninit(&mut space[..count.min(limits::FRAME_BYTES_FREE)]);
+            let read = Pin::new(&mut *socket).poll_read(context, &mut space);
+            *buffer = BytesMut::from(space.filled());
+            return read.map_ok(|()| buffer.len());
+        }
         buffer.reserve(count);
         // Takes nothing out of the socket unless it is ready, so it may be asked once and thrown away.
-        let read = pin!(socket.read_buf(&mut (&mut *buffer).limit(count))).poll(context);
-        if read.is_pending() && buffer.is_empty() {
-            *buffer = BytesMut::new();
-        }
-        read
+        pin!(socket.read_buf(&mut (&mut *buffer).limit(count))).poll(context)
     });
     if read.await? == 0 { Err(FrameError::Cut) } else { Ok(()) }
 }

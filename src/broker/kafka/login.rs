@@ -7,6 +7,7 @@ use super::connection::{self, ConnectionOptions};
 use super::dispatch::{Broker, Requests};
 use super::sasl::Gate;
 use crate::config::SaslSettings;
+use crate::env::repoll::repolled;
 use crate::env::shutdown::Shutdown;
 use crate::limits::login::{
     LOGIN_CHECKS_MAX, LOGIN_MS_MAX, LOGIN_REFUSALS_DELAYED_MAX, LOGINS_PENDING_MAX,
@@ -131,9 +132,11 @@ impl Port {
                 None => give_up(why),
             }
         };
+        let run = pin!(connection::run(stream, peer, &self.options, &gate, self.shutdown.clone()));
         tokio::select! {
             biased;
-            () = connection::run(stream, peer, &self.options, &gate, self.shutdown.clone()) => {}
+            // Its reader wakes its writer.
+            () = repolled(run) => {}
             () = expiry => {}
         }
     }

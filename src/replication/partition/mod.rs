@@ -314,8 +314,7 @@ impl Partition {
             self.watchers.wake_all();
         }
         if aftermath.wake || aftermath.followers {
-            let key = (self.topic_id, self.name.partition);
-            self.sessions.tell(key, aftermath.followers, self.monotonic_ms());
+            self.sessions.tell(aftermath.followers, self.monotonic_ms());
         }
         if let Some(report) = aftermath.report {
             self.notices.flushed_as_follower(&self.name, self.topic_id, report);

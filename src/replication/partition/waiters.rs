@@ -1,6 +1,6 @@
 //! Who waits for a partition: produces for the high watermark, fetches for news.
 
-use super::serve::Ready;
+use super::serve::{Index, Ready};
 use super::{Error, Partition};
 use crate::limits::{COMMIT_WAITERS_PER_PARTITION_MAX, WATCHERS_PER_PARTITION_MAX};
 use crate::types::Offset;
@@ -136,15 +136,18 @@ impl Drop for WatchGuard {
 /// Fetch sessions of followers that have this partition. Under a lock of its own, as
 /// [`Watchers`].
 #[derive(Debug, Default)]
-pub(super) struct Sessions(Mutex<(u64, BTreeMap<u64, Arc<Ready>>)>);
+pub(super) struct Sessions(Mutex<(u64, BTreeMap<u64, Interest>)>);
+
+/// A session, and this partition's place in it.
+type Interest = (Arc<Ready>, Index);
 
 impl Sessions {
-    fn add(&self, ready: Arc<Ready>) -> u64 {
+    fn add(&self, interest: Interest) -> u64 {
         // Bounded by the sessions there are, with one entry each.
         let mut guard = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         guard.0 += 1;
         let id = guard.0;
-        guard.1.insert(id, ready);
+        guard.1.insert(id, interest);
         id
     }
 
@@ -153,9 +156,9 @@ impl Sessions {
     }
 
     /// Tells all of them that there is something new: at once, or when something else is.
-    pub(super) fn tell(&self, key: super::serve::Key, at_once: bool, now_ms: i64) {
-        for ready in self.0.lock().unwrap_or_else(PoisonError::into_inner).1.values() {
-            ready.push(key, at_once, now_ms);
+    pub(super) fn tell(&self, at_once: bool, now_ms: i64) {
+        for (ready, index) in self.0.lock().unwrap_or_else(PoisonError::into_inner).1.values() {
+            ready.push(*index, at_once, now_ms);
         }
     }
 }
@@ -170,8 +173,8 @@ pub(super) struct SessionGuard {
 impl Partition {
     /// Puts the partition into `ready` whenever it has news for followers, until the guard is
     /// dropped.
-    pub(super) fn join_session(&self, ready: Arc<Ready>) -> SessionGuard {
-        SessionGuard { partition: self.myself.clone(), id: self.sessions.add(ready) }
+    pub(super) fn join_session(&self, ready: Arc<Ready>, index: Index) -> SessionGuard {
+        SessionGuard { partition: self.myself.clone(), id: self.sessions.add((ready, index)) }
     }
 }
 

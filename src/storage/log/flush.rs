@@ -24,6 +24,9 @@ use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 
+/// Something small for each log of a group commit.
+pub(super) type Group<T> = smallvec::SmallVec<[T; 8]>;
+
 /// What has to be synced; made under the log's lock, run without it, given back to the log.
 #[derive(Debug)]
 #[must_use = "a log whose flush job is lost is never flushed again"]

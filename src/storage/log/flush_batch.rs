@@ -3,6 +3,7 @@
 //! Otherwise the first append would start a sync of the write-ahead log for itself, and the rest of
 //! the request would need a second one.
 
+use super::flush::Group;
 use super::flusher::{FlushTarget, Flusher};
 use crate::env::wakeups;
 use crate::limits::wal::FLUSH_BATCH_BYTES_MAX;
@@ -13,7 +14,7 @@ type Request = (Flusher, Arc<dyn FlushTarget>);
 
 thread_local! {
     /// `Some` during [`batch_flushes`].
-    static HELD: RefCell<Option<Vec<Request>>> = const { RefCell::new(None) };
+    static HELD: RefCell<Option<Group<Request>>> = const { RefCell::new(None) };
 }
 
 /// Queues the held requests, after a panic too.
@@ -35,7 +36,7 @@ pub fn batch_flushes<T>(bytes: usize, append: impl FnOnce() -> T) -> T {
     let begins = bytes <= FLUSH_BATCH_BYTES_MAX && HELD.with_borrow(Option::is_none);
     wakeups::together(|| {
         let _release = begins.then(|| {
-            HELD.set(Some(Vec::new()));
+            HELD.set(Some(Group::new()));
             Release
         });
         append()

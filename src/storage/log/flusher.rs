@@ -5,14 +5,16 @@
 //! holder may be stuck in a write.
 
 use super::durable::DurableUpdate;
-use super::flush::FlushJob;
+use super::flush::{FlushJob, Group};
 use super::flush_batch;
 use super::sync_costs::SyncCosts;
 use crate::env::disk::Disk;
 use crate::env::{spawn, wakeups};
-use std::collections::{HashMap, VecDeque};
+use rustc_hash::FxHashMap;
+use std::collections::VecDeque;
 use std::fmt;
 use std::io;
+use std::mem::{replace, take};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
@@ -64,10 +66,13 @@ enum Step {
 /// Each target is in at most one list, so the number of logs bounds them all. Times are those of queueing.
 #[derive(Default)]
 struct Queue {
-    phases: HashMap<usize, Phase>,
+    phases: FxHashMap<usize, Phase>,
     /// For the collecting thread: requests, and small flushes that another thread has started.
     requested: VecDeque<(Instant, Target)>,
     started: Vec<(Target, FlushJob)>,
+    /// The emptied lists of the last round, which take their place in the next.
+    spare_requested: VecDeque<(Instant, Target)>,
+    spare_started: Vec<(Target, FlushJob)>,
     /// For the other threads: requests, and the rest of small flushes.
     waiting: VecDeque<(Instant, Target)>,
     handed_over: VecDeque<(Instant, Step)>,
@@ -278,9 +283,10 @@ impl Work {
     fn next(&self, queue: &mut Queue, takes_requests: bool) -> Option<Step> {
         if queue.can_collect() && (takes_requests || !queue.started.is_empty()) {
             queue.is_collecting = true;
-            let requested = std::mem::take(&mut queue.requested);
+            let requested = replace(&mut queue.requested, take(&mut queue.spare_requested));
+            let started = replace(&mut queue.started, take(&mut queue.spare_started));
             requested.iter().for_each(|(_, target)| queue.set(target, Phase::Running));
-            return Some(Step::Collect(requested, std::mem::take(&mut queue.started)));
+            return Some(Step::Collect(requested, started));
         }
         if !queue.can_sync(self.threads) {
             return None;
@@ -336,9 +342,13 @@ impl Work {
         drop(queue);
     }
 
-    fn collect(&self, requested: VecDeque<(Instant, Target)>, mut small: Vec<(Target, FlushJob)>) {
-        let (mut done, mut others) = (Vec::new(), Vec::new());
-        for (since, target) in requested {
+    fn collect(
+        &self,
+        mut requested: VecDeque<(Instant, Target)>,
+        mut small: Vec<(Target, FlushJob)>,
+    ) {
+        let (mut done, mut others) = (Group::new(), Vec::new());
+        for (since, target) in requested.drain(..) {
             match guarded(|| target.start_small_flush()) {
                 Some(Poll::Ready(Some(job))) => small.push((target, job)),
                 Some(Poll::Ready(None)) | None => done.push(target),
@@ -357,7 +367,7 @@ impl Work {
         let is_durable = guarded(|| commit(&mut small)) == Some(true);
         let mut rest = Vec::new();
         wakeups::together(|| {
-            for (target, mut job) in small {
+            for (target, mut job) in small.drain(..) {
                 if !is_durable {
                     job.entry = None;
                     rest.push(Step::Sync(target, job));
@@ -373,6 +383,7 @@ impl Work {
         queue.handed_over.extend(rest.into_iter().map(|step| (Instant::now(), step)));
         done.iter().for_each(|target| queue.done(target));
         queue.is_collecting = false;
+        (queue.spare_requested, queue.spare_started) = (requested, small);
         drop(queue);
     }
 
@@ -416,7 +427,7 @@ impl Work {
 
 /// Writes the jobs' entries with one sync, and records their offsets. Returns whether they are durable.
 fn commit(jobs: &mut [(Target, FlushJob)]) -> bool {
-    let entries: Vec<_> = jobs.iter().filter_map(|(_, job)| job.entry.as_ref()).collect();
+    let entries: Group<_> = jobs.iter().filter_map(|(_, job)| job.entry.as_ref()).collect();
     let Some(wal) = entries.first().and_then(|entry| entry.member.wal()) else { return false };
     let is_ours = entries.iter().all(|entry| entry.member.is_of(&wal));
     // The logs of one write-ahead log share this file too.
@@ -428,7 +439,8 @@ fn commit(jobs: &mut [(Target, FlushJob)]) -> bool {
     {
         return false;
     }
-    let updates: Vec<_> = jobs.iter_mut().filter_map(|(_, job)| job.durable.take()).collect();
+    drop(entries);
+    let updates: Group<_> = jobs.iter_mut().filter_map(|(_, job)| job.durable.take()).collect();
     let is_recorded = DurableUpdate::write_all(&updates);
     jobs.iter_mut().for_each(|(_, job)| job.is_recorded = is_recorded);
     true

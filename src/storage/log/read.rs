@@ -13,6 +13,7 @@ use super::moves::MoveWatch;
 use super::page_window::{Access, Readers};
 use super::placeholder::is_placeholder;
 use super::segment_files::SegmentFiles;
+use super::tail::Batches;
 use super::txn_index;
 use super::walk::{Extent, Item, Walker};
 use crate::env::buffers::Buffers;
@@ -36,7 +37,7 @@ struct View {
 
 #[derive(Debug)]
 enum Source {
-    Cached(Vec<Bytes>),
+    Cached(Batches),
     Disk {
         /// At most two: when the first has nothing left behind the offset, the second begins behind
         /// it.
@@ -112,7 +113,7 @@ impl Log {
         }
         let upto = upto.min(self.end);
         let cached = if from >= upto {
-            Some(Vec::new())
+            Some(Batches::new())
         } else {
             self.tail.read(from, upto, bytes_max, at_least_one_batch)
         };
@@ -222,7 +223,7 @@ impl ReadPlan {
     #[must_use]
     pub fn chunks_if_cached(&self) -> Option<Vec<Bytes>> {
         match &self.source {
-            Source::Cached(chunks) => Some(chunks.clone()),
+            Source::Cached(chunks) => Some(chunks.to_vec()),
             Source::Disk { .. } => None,
         }
     }

@@ -4,6 +4,7 @@
 
 use super::error::Error;
 use super::files;
+use super::flush::Group;
 use crate::env::disk::{Disk, DiskFile, OpenMode};
 use std::collections::BTreeMap;
 use std::fmt::Debug;
@@ -167,7 +168,7 @@ impl<R: Row> Slots<R> {
     ) -> Result<usize, Error> {
         let mut table = self.table()?;
         let file = self.file(&mut table).map_err(self.io())?;
-        let mut slots = Vec::with_capacity(updates.len());
+        let mut slots = Group::with_capacity(updates.len());
         for (key, change) in updates {
             let Some((slot, entry)) = table.entries.get_mut(&key) else { continue };
             *entry = change(*entry);

@@ -8,10 +8,14 @@
 
 use crate::types::Offset;
 use bytes::Bytes;
+use smallvec::SmallVec;
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
 const LINEAR_SEARCH_MAX: usize = 4;
+
+/// Most reads at the end of a log find one batch.
+pub(super) type Batches = SmallVec<[Bytes; 1]>;
 
 #[derive(Debug)]
 struct Chunk {
@@ -39,7 +43,7 @@ impl Tail {
         upto: Offset,
         bytes_max: usize,
         at_least_one: bool,
-    ) -> Option<Vec<Bytes>> {
+    ) -> Option<Batches> {
         let chunks = self.chunks();
         if chunks.front().is_none_or(|first| first.base > from) {
             return None;
@@ -51,7 +55,7 @@ impl Tail {
             Some(after) => chunks.len() - after,
             None => chunks.partition_point(|chunk| chunk.last < from),
         };
-        let mut taken = Vec::new();
+        let mut taken = Batches::new();
         let mut bytes = 0;
         for chunk in chunks.range(at..) {
             bytes += chunk.bytes.len();
@@ -134,7 +138,7 @@ impl TailBudget {
             return;
         }
         log.push(Chunk { base, last, bytes });
-        let mut evicted = Vec::new();
+        let mut evicted = SmallVec::<[_; 4]>::new();
         {
             let mut queue = self.queue.lock().unwrap_or_else(PoisonError::into_inner);
             queue.bytes += cost;

@@ -25,6 +25,9 @@ fn cut_to_protocol(text: &str) -> &str {
 /// Payloads of at least this many bytes are handed over; smaller ones are cheaper to copy.
 const SHARE_BYTES_MIN: usize = 1024;
 
+/// `BytesMut` also grows in steps of this size after a split, which it does not for a smaller one.
+const FRAME_BYTES_USUAL: usize = 1024;
+
 /// Collects one message: small values are copied into buffers of its own, large [`Bytes`] (record
 /// batches) are kept as they are and never copied.
 #[derive(Debug, Clone, Default)]
@@ -48,7 +51,8 @@ impl Writer {
     /// response does on a connection.
     #[must_use]
     pub fn framed() -> Self {
-        let mut writer = Self { current: BytesMut::with_capacity(256), ..Self::default() };
+        let mut writer =
+            Self { current: BytesMut::with_capacity(FRAME_BYTES_USUAL), ..Self::default() };
         writer.put(&[0; 4]);
         writer.framed = true;
         writer
@@ -91,7 +95,9 @@ impl Writer {
             self.put(bytes);
             return;
         }
-        self.close_current();
+        // The next piece continues in the same allocation.
+        let own = self.current.split();
+        self.push_own(own);
         self.before += bytes.len();
         self.pieces.push(Piece::Shared(bytes.clone()));
     }
@@ -184,18 +190,20 @@ impl Writer {
     /// The pieces, in order; none of them is empty.
     #[must_use]
     pub fn into_chunks(mut self) -> Vec<Bytes> {
-        self.close_current();
         if self.framed {
-            let length = u32::try_from(self.before - 4).unwrap_or(u32::MAX);
-            if let Some(Piece::Own(first)) = self.pieces.first_mut() {
-                first[..4].copy_from_slice(&length.to_be_bytes());
-            }
+            let length = u32::try_from(self.len() - 4).unwrap_or(u32::MAX);
+            let first = match self.pieces.first_mut() {
+                Some(Piece::Own(first)) => first,
+                _ => &mut self.current,
+            };
+            first[..4].copy_from_slice(&length.to_be_bytes());
         }
+        let last = (!self.current.is_empty()).then_some(Piece::Own(self.current));
         let freeze = |piece| match piece {
             Piece::Own(bytes) => BytesMut::freeze(bytes),
             Piece::Shared(bytes) => bytes,
         };
-        self.pieces.into_iter().map(freeze).collect()
+        self.pieces.into_iter().chain(last).map(freeze).collect()
     }
 
     /// Everything in one piece; copies when there is more than one.
@@ -213,9 +221,8 @@ impl Writer {
         whole.freeze()
     }
 
-    fn close_current(&mut self) {
-        if !self.current.is_empty() {
-            let piece = std::mem::take(&mut self.current);
+    fn push_own(&mut self, piece: BytesMut) {
+        if !piece.is_empty() {
             self.before += piece.len();
             self.pieces.push(Piece::Own(piece));
         }

@@ -159,6 +159,7 @@ fn session_request(call: &Call, request: &FetchRequest) -> SessionRequest {
     let mut wanted = Vec::new();
     for topic in &request.topics {
         let topic_ref = topic_ref(&topic.topic, topic.topic_id);
+        wanted.reserve(topic.partitions.len());
         for partition in &topic.partitions {
             wanted.push((
                 (topic_ref.clone(), partition.partition),
@@ -271,29 +272,30 @@ fn respond(
     let Answered { session_id, error, partitions } = broker.sessions.finish(plan, rows, Row::seen);
     let mut responses: Vec<FetchableTopicResponse> = Vec::new();
     let mut node_endpoints: Vec<NodeEndpoint> = Vec::new();
-    let mut last_topic: Option<TopicRef> = None;
     let mut record_bytes = 0;
-    for ((topic, _), row) in partitions {
-        record_bytes += row.record_bytes();
-        count_fetched(broker, &topic, row.record_bytes());
-        if let Some(address) = row.endpoint
-            && !node_endpoints.iter().any(|known| known.node_id == address.node_id)
-        {
-            node_endpoints.push(messages::fetch::NodeEndpoint {
-                node_id: address.node_id,
-                host: address.host,
-                port: address.port,
-                rack: address.rack,
-                ..Default::default()
-            });
+    let mut rows = partitions.into_iter();
+    while let Some(((topic, _), _)) = rows.as_slice().first() {
+        let same = rows.as_slice().iter().take_while(|(key, _)| key.0 == *topic);
+        let (count, bytes) = (same.clone().count(), same.map(|(_, row)| row.record_bytes()).sum());
+        record_bytes += bytes;
+        count_fetched(broker, topic, bytes);
+        let mut response = new_topic(topic);
+        response.partitions.reserve_exact(count);
+        for (_, row) in rows.by_ref().take(count) {
+            if let Some(address) = row.endpoint
+                && !node_endpoints.iter().any(|known| known.node_id == address.node_id)
+            {
+                node_endpoints.push(messages::fetch::NodeEndpoint {
+                    node_id: address.node_id,
+                    host: address.host,
+                    port: address.port,
+                    rack: address.rack,
+                    ..Default::default()
+                });
+            }
+            response.partitions.push(row.data);
         }
-        if last_topic.as_ref() != Some(&topic) {
-            responses.push(new_topic(&topic));
-            last_topic = Some(topic);
-        }
-        if let Some(last) = responses.last_mut() {
-            last.partitions.push(row.data);
-        }
+        responses.push(response);
     }
     Metrics::add(&broker.context.metrics.fetch_bytes, record_bytes as u64);
     Metrics::set(&broker.context.metrics.fetch_sessions, broker.sessions.len() as u64);

@@ -17,6 +17,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt as _;
+use smallvec::SmallVec;
 use tokio::time::Instant;
 
 use super::common::Traffic;
@@ -302,7 +303,7 @@ async fn wait_for_commits(
         Some((row, wait, appended, sent))
     });
     // The last append usually commits last, so waiting for it first takes one wake-up for all.
-    for (row, wait, appended, sent) in waits.collect::<Vec<_>>().into_iter().rev() {
+    for (row, wait, appended, sent) in waits.collect::<SmallVec<[_; 1]>>().into_iter().rev() {
         *row = match wait.until(deadline).await {
             Ok(()) => Row::Done(appended),
             Err(error) => {

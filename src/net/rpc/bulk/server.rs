@@ -1,6 +1,7 @@
 //! The responding side: the connection's task polls its calls.
 
 use crate::env::alarm::Alarm;
+use crate::env::repoll::Signal;
 use crate::env::spawn;
 use crate::limits::RPC_BULK_CALLS_PER_CONNECTION_MAX as CALLS_MAX;
 use crate::rpc::frame_bytes_max;
@@ -9,14 +10,12 @@ use crate::rpc::service::{ReplicaRequest, ReplicaResponse};
 use crate::rpc::tls::Socket;
 use crate::rpc::transport::{End, Transport};
 use futures::future::BoxFuture;
-use futures::task::AtomicWaker;
 use futures::{SinkExt as _, StreamExt as _};
 use std::io::ErrorKind;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
-use std::task::{Context, Poll, Wake, Waker};
+use std::task::{Context, Poll, Waker};
 use tarpc::{ClientMessage, Request, Response, ServerError};
 use tokio::time::Instant;
 
@@ -32,20 +31,6 @@ struct Call {
     future: BoxFuture<'static, Outcome>,
 }
 
-/// The waker of all calls. One that wakes another causes a further round, and no rescheduling.
-#[derive(Default)]
-struct Signal {
-    is_raised: AtomicBool,
-    task: AtomicWaker,
-}
-
-impl Wake for Signal {
-    fn wake(self: Arc<Self>) {
-        self.is_raised.store(true, SeqCst);
-        self.task.wake();
-    }
-}
-
 /// Resolves when the connection ends.
 pub(in crate::rpc) struct Connection {
     transport: Transport<Socket, ClientMessage<ReplicaRequest>, Response<ReplicaResponse>>,
@@ -54,6 +39,7 @@ pub(in crate::rpc) struct Connection {
     calls: Vec<Call>,
     /// Responses since the write queue last had room. They count as calls.
     unsent: usize,
+    /// The waker of all calls.
     signal: Arc<Signal>,
     alarm: Alarm,
 }
@@ -111,8 +97,7 @@ impl Future for Connection {
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
         let this = self.get_mut();
         for _ in 0..ROUNDS_MAX {
-            this.signal.task.take();
-            if this.signal.is_raised.swap(false, SeqCst) {
+            if this.signal.begin() {
                 let mut place = 0;
                 while place < this.calls.len() {
                     place += usize::from(this.poll_call(place));
@@ -135,8 +120,7 @@ impl Future for Connection {
             {
                 this.calls.retain(|it| it.deadline > first);
             }
-            this.signal.task.register(cx.waker());
-            if !this.signal.is_raised.load(SeqCst) {
+            if this.signal.can_sleep(cx) {
                 return Poll::Pending;
             }
         }

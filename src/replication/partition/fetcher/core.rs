@@ -3,7 +3,7 @@
 use super::Throttle;
 use super::backlog::Backlog;
 use super::flow::{Flow, is_plain};
-use super::pairing::{Awaited, Pairing};
+use super::pairing::Pairing;
 use crate::limits::rebalance::THROTTLE_CHECK_MS;
 use crate::limits::{
     REPLICA_BACKOFF_MS_MAX, REPLICA_BACKOFF_MS_MIN, REPLICA_DISK_FULL_RETRY_MS,
@@ -313,7 +313,8 @@ impl Core {
             Ok(partitions) => {
                 self.backoff_ms = 0;
                 let bytes = partitions.iter().map(|it| it.1.len()).sum();
-                let (mut awaited, is_small) = (Awaited::default(), Pairing::delays(bytes));
+                let mut awaited = self.pairing.as_mut().map(Pairing::awaited).unwrap_or_default();
+                let is_small = Pairing::delays(bytes);
                 for (partition, records) in partitions {
                     let target = self.take(now_ms, id, &partition, records, is_small);
                     awaited

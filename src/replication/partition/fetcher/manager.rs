@@ -3,6 +3,7 @@
 use super::{Core, Options, Sent, Throttle};
 use crate::env::alarm::Alarm;
 use crate::env::clock::Clock;
+use crate::env::repoll::repolled;
 use crate::env::{spawn, wakeups};
 use crate::limits::REPLICA_CALL_MS_MAX;
 use crate::log::batch_flushes;
@@ -14,6 +15,7 @@ use crate::types::{BrokerEpoch, LeaderEpoch, NodeId, PartitionIndex, TopicId};
 use futures::future::BoxFuture;
 use std::collections::BTreeMap;
 use std::future::poll_fn;
+use std::pin::pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll};
 use std::time::Duration;
@@ -223,7 +225,8 @@ impl Manager {
             appends: spawn::Handover::default(),
         });
         let _in_runtime = self.runtime.enter();
-        spawn::spawn("replica fetcher", Arc::clone(&worker).run());
+        let run = Arc::clone(&worker).run();
+        spawn::spawn("replica fetcher", async { repolled(pin!(run)).await });
         worker
     }
 }

@@ -23,6 +23,8 @@ struct Group {
 pub(super) struct Pairing {
     /// One for each fetch that is held back.
     groups: Vec<Group>,
+    /// The empty map of a group that has ended.
+    spare: Awaited,
     /// Record bytes of the last response.
     bytes: usize,
     /// Whether a group has ended since the last request.
@@ -33,6 +35,11 @@ impl Pairing {
     /// A larger response is bulk traffic, where the next transfer should overlap the flush.
     pub(super) fn delays(bytes: usize) -> bool {
         bytes <= REPLICA_PAIRING_BYTES_MAX
+    }
+
+    /// An empty map for [`Self::begin`].
+    pub(super) fn awaited(&mut self) -> Awaited {
+        std::mem::take(&mut self.spare)
     }
 
     /// Takes a response with this many record bytes.
@@ -49,6 +56,8 @@ impl Pairing {
         } else if !awaited.is_empty() {
             let wait_ms = if is_pipelined { REPLICA_GROUP_MS_MAX } else { REPLICA_PAIRING_MS_MAX };
             self.groups.push(Group { awaited, since_ms: now_ms, wait_ms });
+        } else {
+            self.spare = awaited;
         }
     }
 
@@ -67,9 +76,11 @@ impl Pairing {
 
     /// Ends the groups that are flushed or overdue.
     pub(super) fn advance(&mut self, now_ms: i64) {
-        let before = self.groups.len();
-        self.groups.retain(|it| !it.awaited.is_empty() && now_ms < it.since_ms + it.wait_ms);
-        self.has_ended |= self.groups.len() < before;
+        let is_over = |it: &mut Group| it.awaited.is_empty() || now_ms >= it.since_ms + it.wait_ms;
+        for group in self.groups.extract_if(.., is_over) {
+            (self.spare, self.has_ended) = (group.awaited, true);
+            self.spare.clear();
+        }
     }
 
     /// Whether a pipelined session has a use for one more fetch. An idle one needs only one.

@@ -15,7 +15,7 @@
 mod ready;
 mod session;
 
-pub(crate) use ready::Ready;
+pub(crate) use ready::{Index, Ready};
 
 use crate::env::clock::Clock;
 use crate::env::{spawn, wakeups};

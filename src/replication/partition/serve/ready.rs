@@ -1,9 +1,7 @@
 //! Which partitions of a fetch session have news.
 
-use super::Key;
 use crate::env::wakeups;
 use crate::limits::REPLICA_WATERMARK_DELAY_MS;
-use rustc_hash::FxHashSet;
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::Wake;
@@ -17,14 +15,37 @@ pub(crate) struct Ready {
     pub(super) notify: Notify,
 }
 
+/// A partition's place in one session. It is given to another once the partition has left.
+pub(crate) type Index = usize;
+
 #[derive(Debug, Default)]
 struct Queue {
     /// In order of their turn.
-    urgent: VecDeque<Key>,
-    urgent_set: FxHashSet<Key>,
-    /// Only a watermark moved: worth no answer of its own for a little while.
-    quiet: FxHashSet<Key>,
+    urgent: VecDeque<Index>,
+    /// Only a watermark moved: worth no answer of its own for a little while. Those that have
+    /// become urgent since are skipped.
+    quiet: Vec<Index>,
     quiet_since_ms: Option<i64>,
+    by_index: Vec<News>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum News {
+    None,
+    Quiet,
+    Urgent,
+}
+
+impl Queue {
+    /// Returns whether the partition had lesser news.
+    fn raise(&mut self, index: Index, news: News) -> bool {
+        if index >= self.by_index.len() {
+            self.by_index.resize(index + 1, News::None);
+        }
+        let before = self.by_index[index];
+        self.by_index[index] = before.max(news);
+        before < news
+    }
 }
 
 impl Wake for Ready {
@@ -40,23 +61,18 @@ impl Ready {
     }
 
     /// A partition has news.
-    pub(crate) fn push(self: &Arc<Self>, key: Key, at_once: bool, now_ms: i64) {
+    pub(crate) fn push(self: &Arc<Self>, index: Index, at_once: bool, now_ms: i64) {
         let first = {
             let mut queue = self.queue();
-            if at_once {
-                queue.quiet.remove(&key);
-                let new = queue.urgent_set.insert(key);
-                if new {
-                    queue.urgent.push_back(key);
-                }
-                new && queue.urgent.len() == 1
-            } else if queue.urgent_set.contains(&key) {
+            if !queue.raise(index, if at_once { News::Urgent } else { News::Quiet }) {
                 false
+            } else if at_once {
+                queue.urgent.push_back(index);
+                queue.urgent.len() == 1
             } else {
-                queue.quiet.insert(key);
-                let first = queue.quiet_since_ms.is_none();
+                queue.quiet.push(index);
                 queue.quiet_since_ms.get_or_insert(now_ms);
-                first
+                queue.quiet.len() == 1
             }
         };
         if first {
@@ -65,29 +81,28 @@ impl Ready {
     }
 
     /// Puts partitions back that had to wait, before all others.
-    pub(super) fn put_back(&self, keys: Vec<Key>) {
+    pub(super) fn put_back(&self, indexes: Vec<Index>) {
         let mut queue = self.queue();
-        for key in keys.into_iter().rev() {
-            queue.quiet.remove(&key);
-            if queue.urgent_set.insert(key) {
-                queue.urgent.push_front(key);
+        for index in indexes.into_iter().rev() {
+            if queue.raise(index, News::Urgent) {
+                queue.urgent.push_front(index);
             }
         }
     }
 
     /// Takes what has news at `now_ms`, in the order of its turn. Moved watermarks come along with
     /// other news, and alone once they have waited long enough, or if they must not wait.
-    pub(super) fn take(&self, now_ms: i64, quiet_too: bool, keys: &mut Vec<Key>) {
+    pub(super) fn take(&self, now_ms: i64, quiet_too: bool, taken: &mut Vec<Index>) {
         let mut queue = self.queue();
         let due = queue
             .quiet_since_ms
             .is_some_and(|since| now_ms.saturating_sub(since) >= REPLICA_WATERMARK_DELAY_MS);
-        keys.extend(queue.urgent.drain(..));
-        if !keys.is_empty() || due || quiet_too {
-            keys.extend(queue.quiet.iter());
-            queue.quiet_since_ms = None;
-            clear(&mut queue.quiet);
-            clear(&mut queue.urgent_set);
+        let Queue { urgent, quiet, quiet_since_ms, by_index } = &mut *queue;
+        if !urgent.is_empty() || due || quiet_too {
+            let is_new =
+                |at: &Index| std::mem::replace(&mut by_index[*at], News::None) != News::None;
+            taken.extend(urgent.drain(..).chain(quiet.drain(..)).filter(is_new));
+            *quiet_since_ms = None;
         }
     }
 
@@ -102,23 +117,11 @@ impl Ready {
     }
 }
 
-/// Clearing takes time by capacity, which a session's first request raises to all of its partitions.
-fn clear(set: &mut FxHashSet<Key>) {
-    const KEPT: usize = 512;
-    set.clear();
-    set.shrink_to(KEPT);
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::types::{PartitionIndex, TopicId};
 
-    fn key(partition: i32) -> Key {
-        (TopicId([1; 16]), PartitionIndex(partition))
-    }
-
-    fn take(ready: &Ready, now_ms: i64, quiet_too: bool) -> Vec<Key> {
+    fn take(ready: &Ready, now_ms: i64, quiet_too: bool) -> Vec<Index> {
         let mut keys = Vec::new();
         ready.take(now_ms, quiet_too, &mut keys);
         keys
@@ -127,29 +130,29 @@ mod tests {
     #[test]
     fn a_moved_watermark_waits_for_company_or_a_little_while() {
         let ready = Arc::new(Ready::default());
-        ready.push(key(1), false, 100);
-        assert_eq!(take(&ready, 100, false), []);
+        ready.push(1, false, 100);
+        assert!(take(&ready, 100, false).is_empty());
         assert_eq!(ready.due_at_ms(), Some(100 + REPLICA_WATERMARK_DELAY_MS));
-        ready.push(key(2), true, 101);
-        assert_eq!(take(&ready, 101, false), [key(2), key(1)]);
+        ready.push(2, true, 101);
+        assert_eq!(take(&ready, 101, false), [2, 1]);
         assert_eq!(ready.due_at_ms(), None);
-        ready.push(key(1), false, 200);
-        assert_eq!(take(&ready, 200 + REPLICA_WATERMARK_DELAY_MS, false), [key(1)]);
-        ready.push(key(1), false, 300);
-        assert_eq!(take(&ready, 300, true), [key(1)], "at the deadline");
+        ready.push(1, false, 200);
+        assert_eq!(take(&ready, 200 + REPLICA_WATERMARK_DELAY_MS, false), [1]);
+        ready.push(1, false, 300);
+        assert_eq!(take(&ready, 300, true), [1], "at the deadline");
     }
 
     #[test]
     fn each_is_in_once_and_what_was_put_back_goes_first() {
         let ready = Arc::new(Ready::default());
         for _ in 0..3 {
-            ready.push(key(1), true, 0);
-            ready.push(key(2), true, 0);
-            ready.push(key(1), false, 0);
+            ready.push(1, true, 0);
+            ready.push(2, true, 0);
+            ready.push(1, false, 0);
         }
-        assert_eq!(take(&ready, 0, true), [key(1), key(2)]);
-        ready.push(key(3), true, 0);
-        ready.put_back(vec![key(1), key(2)]);
-        assert_eq!(take(&ready, 0, false), [key(1), key(2), key(3)]);
+        assert_eq!(take(&ready, 0, true), [1, 2]);
+        ready.push(3, true, 0);
+        ready.put_back(vec![1, 2]);
+        assert_eq!(take(&ready, 0, false), [1, 2, 3]);
     }
 }

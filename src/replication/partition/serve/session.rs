@@ -1,6 +1,6 @@
 //! The fetch session of one follower: what it asked for, and what it was told.
 
-use super::{Key, Ready};
+use super::{Index, Key, Ready};
 use crate::limits::{
     REPLICA_CATCH_UP_BYTES_MAX, REPLICA_PARTITION_BYTES_MAX, REPLICA_PIPELINE_DEPTH,
 };
@@ -13,8 +13,12 @@ use crate::replica::FetchClaim;
 use crate::rpc::replica::{FetchPartition, ReplicaError};
 use crate::types::{BrokerEpoch, NodeId, Offset};
 use rustc_hash::FxHashMap;
+use slab::Slab;
 use std::collections::VecDeque;
 use std::sync::Arc;
+
+/// Parts that a response makes room for at once.
+const PARTS_AHEAD_MAX: usize = 256;
 
 /// One partition of a session.
 #[derive(Debug)]
@@ -48,6 +52,7 @@ impl Held {
 #[derive(Debug)]
 pub(super) struct Part {
     pub(super) key: Key,
+    index: Option<Index>,
     pub(super) partition: Option<Arc<Partition>>,
     pub(super) outcome: Result<ReplicaAnswer, ReplicaError>,
     /// For a follower that may have to restart at the local start.
@@ -73,9 +78,11 @@ pub(super) struct Session {
     pub(super) closed: bool,
     pub(super) used_ms: i64,
     pub(super) ready: Arc<Ready>,
-    partitions: FxHashMap<Key, Held>,
+    partitions: Slab<Held>,
+    /// Of `partitions`. Only the rows of a request are looked up here.
+    indexes: FxHashMap<Key, Index>,
     /// Empty between rounds, which reuse its memory.
-    keys: Vec<Key>,
+    due: Vec<Index>,
     /// What was named and is not here.
     missing: Vec<Part>,
 }
@@ -88,11 +95,12 @@ impl Session {
             broker_epoch,
             next_epoch: 0,
             waiting: VecDeque::new(),
-            keys: Vec::new(),
+            due: Vec::new(),
             closed: false,
             used_ms: 0,
             ready: Arc::default(),
-            partitions: FxHashMap::default(),
+            partitions: Slab::new(),
+            indexes: FxHashMap::default(),
             missing: Vec::new(),
         }
     }
@@ -102,7 +110,9 @@ impl Session {
     }
 
     pub(super) fn forget(&mut self, key: Key) {
-        self.partitions.remove(&key);
+        if let Some(index) = self.indexes.remove(&key) {
+            self.partitions.remove(index);
+        }
     }
 
     /// Queues a request, after its partitions were named.
@@ -129,62 +139,73 @@ impl Session {
     /// Takes what the follower says of one partition.
     pub(super) fn name(&mut self, asked: FetchPartition, table: &Table, now_ms: i64) {
         let key = (asked.topic_id, asked.partition);
-        if is_pipelined(self.id)
-            && let Some(held) = self.partitions.get_mut(&key)
-        {
-            held.acknowledge(asked);
-            return self.ready.push(key, true, now_ms);
+        let known = self.indexes.get(&key).copied();
+        if let Some(index) = known.filter(|_| is_pipelined(self.id)) {
+            self.partitions[index].acknowledge(asked);
+            return self.ready.push(index, true, now_ms);
         }
         // The follower would ignore what an older request brings for this position.
         self.waiting.clear();
         let Some(partition) = table.by_id(key.0, key.1) else {
-            self.partitions.remove(&key);
+            self.forget(key);
             let outcome = Err(ReplicaError::UnknownPartition);
-            self.missing.push(Part { key, partition: None, outcome, seed: None });
+            self.missing.push(Part { key, index: None, partition: None, outcome, seed: None });
             return;
         };
         let told = (asked.high_watermark, asked.log_start);
-        match self.partitions.get_mut(&key) {
-            Some(held) if Arc::ptr_eq(&held.partition, &partition) => {
+        let index = match known.map(|index| (index, &mut self.partitions[index])) {
+            Some((index, held)) if Arc::ptr_eq(&held.partition, &partition) => {
                 held.asked = asked;
                 held.told = told;
                 (held.counted, held.answered) = (false, false);
+                index
             }
             _ => {
-                let guard = partition.join_session(Arc::clone(&self.ready));
+                self.forget(key);
+                let index = self.partitions.vacant_key();
+                let _guard = partition.join_session(Arc::clone(&self.ready), index);
                 let (counted, answered) = (false, false);
-                self.partitions.insert(
-                    key,
-                    Held { asked, partition, told, counted, answered, cursor: None, _guard: guard },
-                );
+                self.indexes.insert(key, index);
+                self.partitions.insert(Held {
+                    asked,
+                    partition,
+                    told,
+                    counted,
+                    answered,
+                    cursor: None,
+                    _guard,
+                })
             }
-        }
-        self.ready.push(key, true, now_ms);
+        };
+        self.ready.push(index, true, now_ms);
     }
 
     /// Collects what there is for the follower, within the bounds: first from partitions whose
     /// producers may wait for it, then from those in which it is behind.
     pub(super) fn gather(&mut self, now_ms: i64, bytes_max: usize, quiet_too: bool) -> Vec<Part> {
         let mut parts = std::mem::take(&mut self.missing);
-        let (mut keys, mut behind, mut left) =
-            (std::mem::take(&mut self.keys), Vec::new(), Vec::new());
-        self.ready.take(now_ms, quiet_too || !parts.is_empty(), &mut keys);
-        keys.retain(|key| {
-            let Some(held) = self.partitions.get(key) else { return false };
+        let (mut due, mut behind, mut left) =
+            (std::mem::take(&mut self.due), Vec::new(), Vec::new());
+        self.ready.take(now_ms, quiet_too || !parts.is_empty(), &mut due);
+        due.retain(|index| {
+            let Some(held) = self.partitions.get(*index) else { return false };
             // A follower stops acknowledging once it is behind.
             let is_live = held.cursor.is_some() || held.partition.counts_replica(self.replica);
-            behind.extend((!is_live).then_some((*key, true)));
+            behind.extend((!is_live).then_some((*index, true)));
             is_live
         });
-        let mut room = Room::new(bytes_max);
-        for (key, is_behind) in keys.drain(..).map(|key| (key, false)).chain(behind) {
-            match self.look(key, is_behind, &mut room, now_ms) {
+        let (mut room, count) = (Room::new(bytes_max), due.len().min(PARTS_AHEAD_MAX));
+        for (index, is_behind) in due.drain(..).map(|index| (index, false)).chain(behind) {
+            match self.look(index, is_behind, &mut room, now_ms) {
                 Look::Nothing => {}
-                Look::Later => left.push(key),
-                Look::Part(part) => parts.push(part),
+                Look::Later => left.push(index),
+                Look::Part(part) => {
+                    parts.reserve_exact(count.saturating_sub(parts.len()));
+                    parts.push(part);
+                }
             }
         }
-        self.keys = keys;
+        self.due = due;
         // Later responses would overtake one that waits for the disk.
         if is_pipelined(self.id) && !parts.iter().any(Part::is_cold) {
             left.extend(parts.iter().filter_map(|part| self.move_cursor(part)));
@@ -193,22 +214,22 @@ impl Session {
         parts
     }
 
-    /// Lets a partition continue after `part`. Returns its key if it has more records already.
-    fn move_cursor(&mut self, part: &Part) -> Option<Key> {
+    /// Lets a partition continue after `part`. Returns its index if it has more records already.
+    fn move_cursor(&mut self, part: &Part) -> Option<Index> {
         let Ok(ReplicaAnswer::Records { records: ReplicaRecords::Ready(chunks), log_end, .. }) =
             &part.outcome
         else {
             return None;
         };
         let end = next_offset(chunks.last()?)?;
-        let held = self.partitions.get_mut(&part.key).filter(|it| it.cursor.is_some())?;
+        let held = self.partitions.get_mut(part.index?).filter(|it| it.cursor.is_some())?;
         (held.cursor, held.answered) = (Some(end), false);
-        (end < *log_end).then_some(part.key)
+        part.index.filter(|_| end < *log_end)
     }
 
-    fn look(&mut self, key: Key, is_behind: bool, room: &mut Room, now_ms: i64) -> Look {
+    fn look(&mut self, index: Index, is_behind: bool, room: &mut Room, now_ms: i64) -> Look {
         let (replica, broker_epoch) = (self.replica, self.broker_epoch);
-        let Some(held) = self.partitions.get_mut(&key) else { return Look::Nothing };
+        let held = &mut self.partitions[index];
         let is_acknowledged = held.cursor.is_some() && !held.counted;
         if held.answered && !is_acknowledged {
             return Look::Nothing;
@@ -261,14 +282,16 @@ impl Session {
                 return Look::Nothing;
             } else if is_acknowledged {
                 // The high watermark that this follower has moved can travel with the next records.
-                self.ready.push(key, false, now_ms);
+                self.ready.push(index, false, now_ms);
                 return Look::Nothing;
             }
             held.told = told;
         } else {
             held.answered = true;
         }
-        Look::Part(Part { key, partition: Some(Arc::clone(&held.partition)), outcome, seed })
+        let (key, partition) =
+            ((asked.topic_id, asked.partition), Some(Arc::clone(&held.partition)));
+        Look::Part(Part { key, index: Some(index), partition, outcome, seed })
     }
 }
 

@@ -11,8 +11,9 @@
 
 use super::member::Member;
 use crate::env::rng;
+use crate::log::tail::Batches;
 use crate::types::{LeaderEpoch, Offset, TopicId};
-use bytes::{Buf as _, BufMut as _, Bytes};
+use bytes::{Buf as _, BufMut as _};
 use std::sync::Arc;
 
 /// Bytes of a header without the name.
@@ -75,7 +76,7 @@ pub(in crate::log) struct Entry {
     pub(in crate::log) member: Arc<Member>,
     pub(super) generation: u64,
     pub(super) place: Place,
-    pub(super) batches: Vec<Bytes>,
+    pub(super) batches: Batches,
     /// Of its segment, including these.
     pub(super) unsynced_bytes: u64,
 }

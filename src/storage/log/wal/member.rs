@@ -4,9 +4,9 @@ use super::entry::{Entry, Place};
 use super::{Wal, lock};
 use crate::env::disk::DiskFile;
 use crate::log::error::{Error, is_postponed};
+use crate::log::tail::Batches;
 use crate::types::mutant::{Mutant, Planted};
 use crate::types::{Offset, TopicId};
-use bytes::Bytes;
 use std::io;
 use std::ops::Range;
 use std::sync::{Arc, Mutex, OnceLock, Weak};
@@ -85,7 +85,7 @@ impl Member {
         self: &Arc<Self>,
         file: Arc<dyn DiskFile>,
         place: Place,
-        batches: Vec<Bytes>,
+        batches: Batches,
     ) -> Option<Entry> {
         let mut state = lock(&self.state);
         let generation = state.generation?;

@@ -7,6 +7,7 @@ use crate::env::disk::{DiskFile, OpenMode};
 use crate::limits::wal::{WAL_BUFFER_BYTES, WAL_FREE_SPACE_FACTOR, WAL_PREALLOCATED_BYTES_MAX};
 use crate::log::append::is_full;
 use crate::log::error::is_descriptor_shortage;
+use crate::log::flush::Group;
 use crate::types::TopicId;
 use crate::types::mutant::Planted;
 use bytes::Bytes;
@@ -135,7 +136,7 @@ impl Wal {
 
     fn append_entries(&self, writer: &mut Writer, entries: &[&Entry]) -> io::Result<()> {
         // A cancellation has synced the segment of an outdated entry.
-        let entries: Vec<_> = entries
+        let entries: Group<_> = entries
             .iter()
             .filter(|entry| entry.member.generation() == Some(entry.generation))
             .collect();

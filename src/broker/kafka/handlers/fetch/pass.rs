@@ -1,6 +1,6 @@
 //! The rows of one fetch while it waits: those of idle partitions are kept, the others read again.
 
-use std::collections::HashMap;
+use ahash::HashMap;
 
 use super::Row;
 use super::read::{Limits, Reader};
@@ -20,7 +20,7 @@ pub(super) struct Pass<'a> {
 
 impl<'a> Pass<'a> {
     pub(super) fn new(plan: &'a mut Plan) -> Self {
-        Self { plan, rows: Vec::new(), places: HashMap::new(), lease: None }
+        Self { plan, rows: Vec::new(), places: HashMap::default(), lease: None }
     }
 
     /// Reads the partitions that have no row, or have changed.
@@ -36,9 +36,13 @@ impl<'a> Pass<'a> {
                 }
             }
         }
-        let selected = reader.broker.sessions.select(self.plan, &due);
-        let added = selected.into_iter().filter(|(key, _)| !self.places.contains_key(key));
-        self.plan.wanted.extend(added);
+        let mut selected = reader.broker.sessions.select(self.plan, &due);
+        if self.plan.wanted.is_empty() {
+            self.plan.wanted = selected;
+        } else {
+            selected.retain(|(key, _)| !self.places.contains_key(key));
+            self.plan.wanted.append(&mut selected);
+        }
         self.rows.resize_with(self.plan.wanted.len(), || None);
         self.lease = reader.read(limits, &self.plan.wanted, &mut self.rows).await;
     }
@@ -99,6 +103,8 @@ impl<'a> Pass<'a> {
             }
             Some((key.clone(), row))
         });
-        (rows.collect(), self.lease)
+        let mut all = Vec::with_capacity(plan.wanted.len());
+        all.extend(rows);
+        (all, self.lease)
     }
 }
