@@ -15,7 +15,7 @@ use crate::metadata::Image;
 use crate::metadata::state::Topic;
 use crate::partition::{Appended, Partition};
 use crate::protocol::{ErrorCode, Str};
-use crate::types::{PartitionIndex, TopicName, TopicPartition};
+use crate::types::{PartitionIndex, TopicId, TopicName, TopicPartition};
 
 /// Topics that belong to the cluster itself: clients may read them, not write them, and asking
 /// about them never creates them.
@@ -103,9 +103,20 @@ pub(super) fn hosted_in(
     topic: &Topic,
     index: PartitionIndex,
 ) -> Result<Arc<Partition>, ErrorCode> {
-    topic.partition(index).ok_or(ErrorCode::UnknownTopicOrPartition)?;
-    // By id, because a deleted topic of this name may still be here for a moment.
-    context.partitions.by_id(topic.id, index).ok_or(ErrorCode::NotLeaderOrFollower)
+    hosted_by_id(context, topic.id, topic.partition_count(), index)
+}
+
+/// By id, because a deleted topic of the same name may still be here for a moment.
+pub(super) fn hosted_by_id(
+    context: &Context,
+    id: TopicId,
+    partition_count: usize,
+    index: PartitionIndex,
+) -> Result<Arc<Partition>, ErrorCode> {
+    if !usize::try_from(index.0).is_ok_and(|index| index < partition_count) {
+        return Err(ErrorCode::UnknownTopicOrPartition);
+    }
+    context.partitions.by_id(id, index).ok_or(ErrorCode::NotLeaderOrFollower)
 }
 
 /// As [`hosted`], for a name from a request.

@@ -147,30 +147,28 @@ async fn sync_evidence(
         let applied = Some(image.applied_count());
         let rounds = (reconciler.table.len() as u64 / PRUNE_PARTITIONS_PER_ROUND).max(1);
         let prunes = pruned_at != applied && round.is_multiple_of(rounds);
-        let is_done =
-            spawn::blocking("durable offsets", move || {
-                let node = reconciler.node;
-                let is_current =
-                    image.broker(node).is_some_and(|own| own.incarnation == reconciler.incarnation);
-                let assigned = |topic: TopicId, index: PartitionIndex| {
-                    let decided =
-                        || image.topic_by_id(topic).and_then(|topic| topic.partition(index));
-                    !is_current
-                        || reconciler.table.by_id(topic, index).is_some()
-                        || decided().is_some_and(|decided| decided.replicas.contains(&node))
-                };
-                let logs = &reconciler.shared;
-                let refreshed = logs.refresh_quarantine();
-                let synced = if prunes {
-                    logs.sync_durable_offsets(assigned)
-                } else {
-                    logs.sync_all_durable_offsets()
-                };
-                refreshed.and(synced).inspect_err(|error| {
-                purlin_base::warn!(%error, "storage bookkeeping failed; it will be retried");
-            }).is_ok()
-            })
-            .await;
+        let is_done = spawn::blocking("durable offsets", move || {
+            let node = reconciler.node;
+            let is_current =
+                image.broker(node).is_some_and(|own| own.incarnation == reconciler.incarnation);
+            let assigned = |topic: TopicId, index: PartitionIndex| {
+                let decided = || image.topic_by_id(topic).and_then(|topic| topic.partition(index));
+                !is_current
+                    || reconciler.table.by_id(topic, index).is_some()
+                    || decided().is_some_and(|decided| decided.replicas.contains(&node))
+            };
+            let logs = &reconciler.shared;
+            let refreshed = logs.refresh_quarantine();
+            let synced = if prunes {
+                logs.sync_durable_offsets(assigned)
+            } else {
+                logs.sync_all_durable_offsets()
+            };
+            let Err(error) = refreshed.and(synced) else { return true };
+            purlin_base::warn!(%error, "storage bookkeeping failed; it will be retried");
+            false
+        })
+        .await;
         if prunes && is_done == Some(true) {
             pruned_at = applied;
         }

@@ -98,11 +98,8 @@ impl Target {
         image: &Image,
         index: PartitionIndex,
     ) -> Result<Arc<Partition>, ProduceFailure> {
-        if !usize::try_from(index.0).is_ok_and(|index| index < self.partition_count) {
-            return Err(ErrorCode::UnknownTopicOrPartition.into());
-        }
-        let partition = broker.context.partitions.by_id(self.id, index);
-        let partition = partition.ok_or(ErrorCode::NotLeaderOrFollower)?;
+        let partition =
+            common::hosted_by_id(&broker.context, self.id, self.partition_count, index)?;
         self.refusal.clone().map_or(Ok(()), Err)?;
         read_only::check_write(broker, call, image, partition.topic_partition())?;
         Ok(partition)
