@@ -170,10 +170,7 @@ impl Heartbeat {
         let current = &member.current;
         let missed_response = *epoch == current.previous_epoch
             && *epoch < current.epoch
-            && self
-                .owned
-                .as_ref()
-                .is_some_and(|owned| owned.keys().all(|it| current.held_since(it).is_some()));
+            && self.owned.as_ref().is_some_and(|owned| owned.keys().all(|it| current.covers(it)));
         if known_id != id && !self.joins() {
             Err(ErrorCode::FencedInstanceId.into())
         } else if known_id != id && (current.epoch != EPOCH_AWAY || group.members.contains_key(id))
@@ -208,7 +205,7 @@ impl Heartbeat {
             .owned
             .iter()
             .flat_map(Tasks::keys)
-            .filter(|task| member.is_none_or(|it| it.current.held_since(task).is_none()));
+            .filter(|task| member.is_none_or(|it| !it.current.covers(task)));
         if group.layout.problem().is_none()
             && others.any(|((id, at), _)| !(0..group.layout.tasks(id)).contains(&at.0))
         {

@@ -49,11 +49,19 @@ impl Current {
         self.assigned.get(task).or_else(|| self.revoking.get(task)).copied()
     }
 
+    /// Whether the member may report this copy. A standby may have been promoted meanwhile.
+    pub(super) fn covers(&self, copy: &(Task, Role)) -> bool {
+        self.held_since(copy).is_some()
+            || self.held_since(&(copy.0.clone(), Role::Active)).is_some()
+    }
+
     pub(super) fn is_settled(&self, epoch: i32) -> bool {
         self.epoch == epoch && self.revoking.is_empty() && !self.is_waiting
     }
 
     /// It reaches `epoch` once it has given up all that its target lacks. `owned` is what it says it has.
+    ///
+    /// A task changes its role in one step. A client closes a task that it loses, and with it any state in memory.
     pub(super) fn towards(
         &self,
         epoch: i32,
@@ -61,24 +69,42 @@ impl Current {
         owned: Option<&Tasks>,
         is_taken: impl Fn(&(Task, Role)) -> bool,
     ) -> Self {
-        let may_own =
-            |tasks: &Tasks| tasks.keys().any(|task| owned.is_none_or(|it| it.contains_key(task)));
-        if may_own(&self.revoking) {
+        // In either role, because it may not have heard of a promotion.
+        let may_own = |revoking: &Tasks, kept: &Tasks| {
+            revoking
+                .keys()
+                .flat_map(|(task, _)| [Role::Active, Role::Standby].map(|it| (task.clone(), it)))
+                .any(|copy| {
+                    !kept.contains_key(&copy) && owned.is_none_or(|it| it.contains_key(&copy))
+                })
+        };
+        if may_own(&self.revoking, &self.assigned) {
             return self.clone();
         }
         let (mut assigned, revoking): (Tasks, Tasks) =
-            self.assigned.clone().into_iter().partition(|(task, _)| target.contains_key(task));
-        if may_own(&revoking) {
+            self.assigned.clone().into_iter().partition(|(copy, _)| {
+                target.contains_key(copy) || target.contains_key(&(copy.0.clone(), Role::Active))
+            });
+        for (task, _) in revoking.keys() {
+            let standby = (task.clone(), Role::Standby);
+            if target.contains_key(&standby) {
+                assigned.insert(standby, epoch);
+            }
+        }
+        if may_own(&revoking, &assigned) {
             return Self { assigned, revoking, is_waiting: false, ..*self };
         }
-        for task in target.keys().filter(|it| !self.assigned.contains_key(it) && !is_taken(it)) {
-            assigned.insert(task.clone(), epoch);
+        for copy in target.keys() {
+            if !assigned.contains_key(copy) && !is_taken(copy) {
+                assigned.remove(&(copy.0.clone(), Role::Standby));
+                assigned.insert(copy.clone(), epoch);
+            }
         }
         let previous_epoch = if epoch == self.epoch { self.previous_epoch } else { self.epoch };
         Self {
             epoch,
             previous_epoch,
-            is_waiting: assigned.len() < target.len(),
+            is_waiting: assigned.keys().ne(target.keys()),
             assigned,
             revoking: Tasks::new(),
         }

@@ -103,7 +103,13 @@ impl Thread {
                 if let Some((active, standby)) = it.active_tasks.zip(it.standby_tasks) {
                     self.told = from_wire(&active, &standby);
                 }
-                self.tasks.extend(self.told.clone());
+                // It takes tasks at once, and stops running them later.
+                for (task, role) in self.told.keys() {
+                    if !self.tasks.contains_key(&(task.clone(), Role::Active)) {
+                        self.tasks.remove(&(task.clone(), Role::Standby));
+                        self.tasks.insert((task.clone(), *role), 0);
+                    }
+                }
             }
             Err(_) => *self = Self { number: self.number, starts: self.starts, ..Self::default() },
         }
@@ -177,6 +183,25 @@ fn no_task_is_held_twice_through_restarts_lost_responses_and_failovers() {
         script.advance(700_000);
         assert_eq!((script.groups.groups.len(), script.groups.members_bytes), (0, 0));
     }
+}
+
+#[test]
+fn a_task_changes_its_role_without_being_closed() {
+    let mut script = script();
+    let [mut first, mut second] = [1, 2].map(|number| Thread { number, ..Thread::default() });
+    let active = |it: &Thread| it.told.keys().filter(|copy| copy.1 == Role::Active).count();
+    for _ in 0..4 {
+        first.beat(&mut script);
+        assert_eq!(first.told.len(), 7);
+        first.tasks = first.told.clone();
+        second.beat(&mut script);
+    }
+    assert_eq!((active(&first), active(&second)), (4, 3));
+    second.send(&mut script, -1).unwrap();
+    // The response with the promotion is lost.
+    first.send(&mut script, first.epoch).unwrap();
+    first.beat(&mut script);
+    assert_eq!((active(&first), first.told.len()), (7, 7));
 }
 
 #[test]
