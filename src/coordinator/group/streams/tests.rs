@@ -250,6 +250,32 @@ fn offsets_outlast_changes_of_type_and_compaction() {
 }
 
 #[test]
+fn a_wider_repartition_topic_is_kept_if_its_changelog_agrees() {
+    let internal =
+        |name: &'static str| vec![InternalTopic { name: name.into(), ..Default::default() }];
+    let writer = Subtopology {
+        subtopology_id: "0".into(),
+        source_topics: vec!["in".into()],
+        repartition_sink_topics: vec!["shuffle".into()],
+        ..Default::default()
+    };
+    let reader = Subtopology {
+        subtopology_id: "1".into(),
+        repartition_source_topics: internal("shuffle"),
+        state_changelog_topics: internal("log"),
+        ..Default::default()
+    };
+    let both = Topology { subtopologies: vec![writer, reader], ..Default::default() };
+    for (shuffle, log, tasks) in [(2, 2, 2), (4, 4, 4), (4, 2, 0), (1, 1, 0)] {
+        let mut script = Script::default();
+        for (name, partitions) in [("in", 2), ("shuffle", shuffle), ("log", log)] {
+            script.create_topic(name, partitions);
+        }
+        assert_eq!(topology::Layout::of(&both, &script.topics).tasks("1"), tasks);
+    }
+}
+
+#[test]
 fn few_tasks_move_and_standbys_in_another_zone_take_over() {
     let tasks: Vec<Task> = (0..24).map(|it| ("0".into(), PartitionIndex(it))).collect();
     let next = |previous: &[Tasks]| {

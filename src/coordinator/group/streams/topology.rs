@@ -74,7 +74,7 @@ pub(super) fn check(topology: &Topology) -> Result<(), String> {
     }
     let mut counts =
         parts.iter().flat_map(|it| &it.source_topics).map(|it| (it.clone(), 1)).collect();
-    propagate(parts, &mut counts);
+    propagate(parts, &mut counts, &|_| 0);
     if let Some(name) =
         parts.iter().flat_map(Subtopology::inputs).find(|it| !counts.contains_key(*it))
     {
@@ -118,9 +118,9 @@ fn widest(part: &Subtopology, counts: &Counts) -> Option<i32> {
     part.inputs().filter_map(|it| counts.get(it)).max().copied()
 }
 
-/// Gives each repartition topic the count of its writer. One known input suffices, because a
-/// foreign-key join is a cycle.
-fn propagate(parts: &[Subtopology], counts: &mut Counts) {
+/// Gives each repartition topic the count of its writer, or `least` if that is more. One known input
+/// suffices, because a foreign-key join is a cycle.
+fn propagate(parts: &[Subtopology], counts: &mut Counts, least: &dyn Fn(&Str) -> i32) {
     let fixed =
         parts.iter().flat_map(|it| &it.repartition_source_topics).filter(|it| it.partitions > 0);
     counts.extend(fixed.map(|it| (it.name.clone(), it.partitions)));
@@ -130,7 +130,7 @@ fn propagate(parts: &[Subtopology], counts: &mut Counts) {
         pending.retain(|part| {
             let Some(count) = widest(part, counts) else { return true };
             for sink in &part.repartition_sink_topics {
-                counts.entry(sink.clone()).or_insert(count);
+                counts.entry(sink.clone()).or_insert_with(|| count.max(least(sink)));
             }
             false
         });
@@ -157,11 +157,19 @@ fn copartition(joined: &[(&Str, bool)], counts: &mut Counts) -> Result<(), Strin
 
 impl Layout {
     pub(super) fn of(topology: &Topology, topics: &dyn Topics) -> Self {
-        Self::derive(&topology.subtopologies, topics)
+        let parts = &topology.subtopologies;
+        // The classic protocol visits subtopologies in another order, and may have made wider repartition topics.
+        let existing = |name: &Str| topics.by_name(name).map_or(0, |it| it.partition_count);
+        Self::derive(parts, topics, &|_| 0)
+            .or_else(|problem| Self::derive(parts, topics, &existing).map_err(|_| problem))
             .unwrap_or_else(|problem| Self { problem: Some(problem), ..Self::default() })
     }
 
-    fn derive(parts: &[Subtopology], topics: &dyn Topics) -> Result<Self, Status> {
+    fn derive(
+        parts: &[Subtopology],
+        topics: &dyn Topics,
+        least: &dyn Fn(&Str) -> i32,
+    ) -> Result<Self, Status> {
         let wrong = |detail: String| condition(status::WRONG_PARTITIONING, detail);
         let sources = || parts.iter().flat_map(|it| &it.source_topics);
         let mut partitions: Counts = sources()
@@ -174,7 +182,7 @@ impl Layout {
                 format!("create the missing source topics: {}", some(absent)),
             ));
         }
-        propagate(parts, &mut partitions);
+        propagate(parts, &mut partitions, least);
         for part in parts {
             for joined in part.copartition_groups.iter().filter_map(|it| joined_topics(part, it)) {
                 copartition(&joined, &mut partitions).map_err(wrong)?;
