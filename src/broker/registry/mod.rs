@@ -29,7 +29,8 @@ use crate::coordinator::{Coordinators, SCHEMAS_TOPIC};
 use crate::env::shutdown::Shutdown;
 use crate::kafka::{self, Rejection};
 use crate::limits::registry::{BODY_BYTES_MAX, REQUEST_MS_MAX};
-use crate::metadata::{self, state::configs::validation::Validation};
+use crate::metadata;
+use crate::metadata::state::configs::{advertised, validation::Validation};
 use crate::schema::Format;
 use crate::security::access::{Policy, Session};
 use crate::types::registry::{NOT_ENABLED, Reply, Request};
@@ -176,8 +177,11 @@ impl Registry {
                     Url::Fixed(url) => Some(url.clone()),
                     Url::AnyHost { scheme, port } => {
                         let own = image.broker(self.node)?;
-                        let host = &own.endpoint(&session.listener).or(own.endpoints.first())?.host;
-                        let address = crate::config::HostPort { host: host.clone(), port: *port };
+                        let listener =
+                            &own.endpoint(&session.listener).or(own.endpoints.first())?.listener;
+                        let host =
+                            advertised::endpoint(image.state(), own, listener)?.into_owned().host;
+                        let address = crate::config::HostPort { host, port: *port };
                         Some(format!("{scheme}://{address}"))
                     }
                 });

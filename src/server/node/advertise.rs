@@ -7,7 +7,7 @@ use crate::env::disk::{Disk as _, OpenMode, RealDisk};
 use crate::limits::ADVERTISED_CHECK_MS_MAX;
 use crate::limits::rebalance::TAKEN_ADDRESS_CHECK_MS_MAX;
 use crate::metadata::state::Endpoint;
-use crate::metadata::state::configs::ROUTING_PROXY;
+use crate::metadata::state::configs::{ROUTING_PROXY, advertised::endpoints};
 use crate::types::NodeId;
 use crate::types::health::{Finding, Impact};
 use crate::types::rebalance::code::ADDRESS_SHARED;
@@ -146,9 +146,9 @@ pub(super) fn findings(vitals: &Vitals) -> Vec<Finding> {
         return Vec::new();
     };
     let finding = |endpoint: &Endpoint| {
-        let sharing = image
-            .brokers_alive()
-            .filter(|other| other.endpoints.iter().any(|theirs| is_same_address(endpoint, theirs)));
+        let sharing = image.brokers_alive().filter(|other| {
+            endpoints(image.state(), other).iter().any(|theirs| is_same_address(endpoint, theirs))
+        });
         let ids: BTreeSet<NodeId> = sharing.map(|other| other.id).collect();
         let ids: Vec<String> = ids.iter().map(ToString::to_string).collect();
         (ids.len() > 1).then(|| Finding {
@@ -164,7 +164,7 @@ pub(super) fn findings(vitals: &Vitals) -> Vec<Finding> {
             ),
         })
     };
-    own.endpoints.iter().filter_map(finding).collect()
+    endpoints(image.state(), own).iter().filter_map(finding).collect()
 }
 
 #[cfg(test)]

@@ -6,6 +6,7 @@ use crate::env::shutdown::Shutdown;
 use crate::env::spawn;
 use crate::kafka::{Listener, Sasl, Tls};
 use crate::limits::login::CERTIFICATE_CHECK_MS;
+use crate::metadata::state::configs::advertised::endpoints as advertised_endpoints;
 use crate::metadata::{self, state::Endpoint};
 use crate::security::login::TokenValidator;
 use crate::security::tls::{Acceptor, ClientAuth};
@@ -230,7 +231,6 @@ impl Listeners {
             self.kafka.iter().filter_map(|bound| bound.acceptor.clone()).collect();
         let validators: Vec<_> =
             self.kafka.iter().filter_map(|bound| bound.tokens.clone()).collect();
-        let endpoints = self.endpoints();
         let certificates = async move {
             while !acceptors.is_empty() {
                 tokio::time::sleep(CHECK_INTERVAL).await;
@@ -250,9 +250,17 @@ impl Listeners {
             loop {
                 tokio::time::sleep(CHECK_INTERVAL).await;
                 let image = metadata.image();
+                let Some(own) = image.broker(here) else { continue };
+                let ours = advertised_endpoints(image.state(), own);
                 let others = image.brokers_alive().filter(|other| other.id != here);
                 let found: BTreeSet<String> = others
-                    .flat_map(|other| advertise::conflicts(&endpoints, other.id, &other.endpoints))
+                    .flat_map(|other| {
+                        advertise::conflicts(
+                            &ours,
+                            other.id,
+                            &advertised_endpoints(image.state(), other),
+                        )
+                    })
                     .collect();
                 found.difference(&reported).for_each(|conflict| purlin_base::warn!("{conflict}"));
                 reported = found;

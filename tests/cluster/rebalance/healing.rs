@@ -178,4 +178,11 @@ fn nodes_that_advertise_one_address_are_reported_unless_a_proxy_is_declared() {
 
     grown.cluster.output("cluster config set purlin.advertised.proxy.enable=true");
     grown.wait_healthy();
+
+    // An address that is set after the start counts too.
+    grown.cluster.output("cluster config set purlin.advertised.proxy.enable=false");
+    grown.cluster.wait_for_output(&HEALTH, &finding);
+    let own = format!("advertised.listeners=PLAINTEXT://{}", grown.joined[0].ready().kafka);
+    grown.cluster.output(&format!("cluster config set {own} --node 2"));
+    grown.wait_healthy();
 }

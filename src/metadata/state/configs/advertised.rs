@@ -64,6 +64,16 @@ pub fn endpoint<'a>(
     })
 }
 
+/// The [`endpoint`] of each listener.
+pub fn endpoints(state: &State, broker: &Broker) -> Vec<Endpoint> {
+    broker
+        .endpoints
+        .iter()
+        .filter_map(|it| endpoint(state, broker, &it.listener))
+        .map(Cow::into_owned)
+        .collect()
+}
+
 pub(in super::super) fn reset(state: &mut State, node: NodeId, delta: &mut Delta) {
     let resource = ConfigResource::Broker(node);
     let mut configs = state.configs(&resource).cloned().unwrap_or_default();
