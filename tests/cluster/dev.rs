@@ -90,4 +90,8 @@ fn a_node_behind_a_mapped_port_works_and_can_be_told_its_address() {
     cluster.node(1).kill_nine();
     cluster.restart(1);
     pair.run("says '127.0.0.1:1 ' a node list");
+    // The restarted console has no connection yet.
+    pair.run("a cluster config set advertised.listeners=PLAINTEXT://$B --node 1");
+    let console = Rest(cluster.node(1).ready().admin.clone());
+    assert!(console.get("/api/v1/topics").ok().to_string().contains("mine"));
 }

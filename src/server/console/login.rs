@@ -135,7 +135,14 @@ pub(super) async fn connect(
         first_timeout_ms: NODE_WAIT_MS,
         ..ClusterOptions::default()
     };
-    Ok(Cluster::connect_with(options, security(local, own, login)?).await?)
+    let security = security(local, own, login)?;
+    let cluster = Cluster::connect_with(options.clone(), security.clone()).await?;
+    if cluster.snapshot().cluster_id == Some(local.image.cluster_id().to_string()) {
+        return Ok(cluster);
+    }
+    // From here, the advertised address leads to another cluster.
+    let bootstrap = direct_address(local, own).into_iter().collect();
+    Ok(Cluster::connect_with(ClusterOptions { bootstrap, ..options }, security).await?)
 }
 
 fn security(
