@@ -30,7 +30,7 @@ const SHEET: &str = "report.svg";
 #[command(after_help = "Examples:\n  \
     purlin bench                                             # as fast as it goes, 1 KiB each\n  \
     purlin bench --rate 1000 --linger 0 -r 3 -p 6            # how soon records arrive\n  \
-    purlin bench --rate 1000 -r 3 -p 12 --time 120           # kill a node meanwhile: `silence`\n  \
+    purlin bench --rate 1000 -r 3 -p 12 --time 120           # kill a node meanwhile: `longest gap`\n  \
     purlin bench --backlog 10000000000 --groups 1            # how fast a reader catches up\n  \
     purlin bench -b kafka:9092 --pid $(pgrep -d, -f kafka.Kafka) # any broker of the Kafka protocol")]
 pub(super) struct BenchArgs {

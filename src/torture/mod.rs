@@ -448,7 +448,7 @@ async fn drive(
         world.recorder.fault(check::DOUBT, what, true);
     }
     if let Some(nemesis) = nemesis {
-        tell("mending everything");
+        tell("ending all faults");
         go_on(world, nemesis.mend().await)?;
     } else {
         let seconds = options.bounds.recovery_ms_max / 1000;

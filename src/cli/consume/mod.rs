@@ -44,7 +44,7 @@ pub(super) struct ConsumeArgs {
     /// The topics; with --group also patterns, which begin with ^ and match whole names: ^orders.*
     #[arg(value_name = "TOPIC", required = true)]
     topics: Vec<String>,
-    /// Read together with the other members of this group, from where it has come to
+    /// Read together with the other members of this group, from its committed offsets
     #[arg(short = 'g', long, value_name = "GROUP")]
     group: Option<String>,
     /// Take records from a queue, as a member of this share group. Each is accepted once it is
@@ -52,7 +52,7 @@ pub(super) struct ConsumeArgs {
     #[arg(long, value_name = "GROUP",
           conflicts_with_all = ["group", "commit", "until", "partition", "isolation_level", "read_uncommitted"])]
     share: Option<String>,
-    /// When the group takes note of what was printed
+    /// When to commit the offsets of printed records
     #[arg(long, value_enum, value_name = "WHEN", default_value_t = CommitWhen::Auto,
           requires = "group")]
     commit: CommitWhen,

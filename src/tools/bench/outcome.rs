@@ -162,7 +162,7 @@ impl Outcome {
             line(step(self.acks), format!("after {}", latency(acknowledged)));
         }
         if let Some(silence_ms) = self.silence_ms_max {
-            line("silence", format!("{silence_ms:.0} ms at most, of any partition"));
+            line("longest gap", format!("{silence_ms:.0} ms, of any partition"));
         }
         if self.read.records > 0 {
             line("read", flow(&self.read));
@@ -204,7 +204,7 @@ impl Outcome {
             line("FAILED", format!("a reader: {error}"));
         }
         for doubt in &self.doubts {
-            line("doubt", doubt.clone());
+            line("caveat", doubt.clone());
         }
         text
     }

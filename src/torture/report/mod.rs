@@ -27,7 +27,11 @@ pub fn summary(verdict: &Verdict) -> String {
         verdict.counts.iter().partition(|(anomaly, _)| anomaly.is_fault());
     if !allowed.is_empty() {
         let names = allowed.iter().map(|(anomaly, count)| format!("{} {count}", anomaly.name()));
-        let _ = writeln!(text, "allowed by Kafka: {}", names.collect::<Vec<_>>().join(", "));
+        let _ = writeln!(
+            text,
+            "interleaved writes, allowed by Kafka: {}",
+            names.collect::<Vec<_>>().join(", ")
+        );
     }
     for (anomaly, count) in faults {
         let findings = || verdict.findings.iter().filter(|finding| finding.anomaly == *anomaly);
