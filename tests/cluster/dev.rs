@@ -46,7 +46,9 @@ fn a_fixture_reads_one_line_of_addresses() {
     let said = run(r#"
         mkfifo out; purlin dev -n 1 --topic t -o json >out & read -r line <out
         [[ $line =~ \"bootstrap\":\"([^\"]*) ]] && purlin topic describe t -b "${BASH_REMATCH[1]}" >&2 && echo "$line"
-        kill $!; wait $!"#);
+        kill $!; wait $!
+        purlin dev -n 1 --chaos -o json >out & read -r line <out
+        kill $!; wait $!; [[ ! $line =~ :(9092|9644|8081)[^0-9] ]]"#);
     let json: serde_json::Value = serde_json::from_str(&said).unwrap();
     assert!(
         ["console", "schema_registry"]

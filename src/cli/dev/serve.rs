@@ -5,6 +5,7 @@
 
 use super::DevArgs;
 use crate::cli::failure::Failure;
+use crate::cli::output::Format;
 use crate::config::{NodeFlags, StartMode};
 use crate::env::disk::{Disk as _, RealDisk};
 use crate::env::loggers;
@@ -98,7 +99,9 @@ fn remove(directory: &Path) {
 
 fn start(args: &DevArgs, order: &Order) -> Result<RunningNode, Failure> {
     let local = |port| SocketAddr::from(([127, 0, 0, 1], port));
-    let usual = |port| local(if args.command.is_empty() { port } else { 0 });
+    // While a node is down, the next fixture would take its usual ports, and get its clients.
+    let is_chaotic_fixture = args.chaos && args.output.format != Format::Table;
+    let usual = |port| local(if args.command.is_empty() && !is_chaotic_fixture { port } else { 0 });
     let first = |port| usual(if order.index == 0 { port } else { 0 });
     let new = Addresses {
         kafka: usual(KAFKA_PORT + order.index as u16),
