@@ -341,10 +341,9 @@ impl Queue {
             let ((first, part), (last, _)) = (&adjacent[0], &adjacent[adjacent.len() - 1]);
             let whole = bytes.slice(places[*first].start..places[*last].end);
             chunks.push(match part {
-                Some(part) => self
-                    .trim(&whole, part, &mut reader.recent, bytes.len(), isolation)
-                    .await
-                    .unwrap_or(whole),
+                Some(part) => {
+                    self.trim(&whole, part, &mut reader.recent, isolation).await.unwrap_or(whole)
+                }
                 None => whole,
             });
         }
@@ -369,7 +368,6 @@ impl Queue {
         batch: &Bytes,
         part: &[Range<Offset>],
         recent: &mut Recent,
-        read_bytes: usize,
         isolation: Isolation,
     ) -> Result<Bytes, Error> {
         if let Some(known) =
@@ -377,10 +375,11 @@ impl Queue {
         {
             return Ok(known.trimmed(part)?);
         }
-        let read = Read::new(batch.clone(), None);
+        // A slice would keep the whole read in memory.
+        let read = Read::new(Bytes::copy_from_slice(batch), None);
         let unpacked = self.unpack(read.is_compressed(), || Unpacked::new(read.bytes)).await?;
         let trimmed = unpacked.trimmed(part)?;
-        recent.keep(unpacked, read_bytes, isolation, self.clock.monotonic_ms());
+        recent.keep(unpacked, isolation, self.clock.monotonic_ms());
         Ok(trimmed)
     }
 }

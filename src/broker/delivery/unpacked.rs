@@ -118,15 +118,9 @@ impl Recent {
         self.kept.iter().find(has).map(|it| &it.batch)
     }
 
-    /// Keeps a batch if there is memory for it, and for the read of `read_bytes` that it is part of.
-    pub(super) fn keep(
-        &mut self,
-        batch: Unpacked,
-        read_bytes: usize,
-        isolation: Isolation,
-        since_ms: i64,
-    ) {
-        let bytes = u32::try_from(batch.bytes + read_bytes).unwrap_or(u32::MAX);
+    /// Keeps a batch if there is memory for it.
+    pub(super) fn keep(&mut self, batch: Unpacked, isolation: Isolation, since_ms: i64) {
+        let bytes = u32::try_from(batch.bytes + batch.stored.len()).unwrap_or(u32::MAX);
         while (self.kept.len() >= UNPACKED_BATCHES_MAX
             || self.memory.available_permits() < bytes as usize)
             && self.kept.pop_front().is_some()
