@@ -62,8 +62,12 @@ pub(super) async fn run(nodes: &mut Nodes, seed: u64) -> Result<Infallible, Fail
                 nodes.restart(index, is_clean, downtime).await?;
             }
         }
-        while timeout(RECOVERY_TIMEOUT, recovery(&admin)).await.is_err() {
-            report("waiting for replicas to catch up");
+        loop {
+            tokio::select! {
+                () = recovery(&admin) => break,
+                failed = nodes.watch() => return failed,
+                () = sleep(RECOVERY_TIMEOUT) => report("waiting for replicas to catch up"),
+            }
         }
     }
 }
