@@ -4,6 +4,7 @@
 //! - A partition rests only after a while without any input, and with nothing left to flush,
 //!   checkpoint, replicate, repair or report.
 //! - Any input, and any damage that is found, makes it active again, under its lock.
+//! - Compaction, tiering and the scrub change its files without an input. The next checkpoint flushes it.
 
 use super::serve::Key;
 use super::{Inner, Partition};
@@ -54,6 +55,18 @@ impl Inner {
 }
 
 impl Partition {
+    /// Requests the flush that the periodic one leaves out, if the log has changed or failed at rest.
+    pub(super) fn flush_if_resting(&self) {
+        let is_due = {
+            let inner = self.lock();
+            matches!(inner.activity, Activity::Resting(..))
+                && inner.log.as_ref().is_some_and(|log| !log.is_flushed())
+        };
+        if is_due {
+            self.request_flush();
+        }
+    }
+
     /// Takes the partition out of `active` if it may rest.
     pub(super) fn rest(&self, active: &Arc<Active>) {
         let (mut inner, now_ms) = (self.lock(), self.monotonic_ms());

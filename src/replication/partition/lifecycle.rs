@@ -345,6 +345,7 @@ impl Partition {
             purlin_base::warn!(partition = %self.name, %error, "checkpoint not written; recovery takes longer");
         }
         self.record_recovery_point();
+        self.flush_if_resting();
     }
 
     /// Writes the recovery point to `durable-offsets`.

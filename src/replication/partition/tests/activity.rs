@@ -92,6 +92,27 @@ fn damage_and_failures_keep_a_partition_active() {
 }
 
 #[test]
+fn a_checkpoint_flushes_files_that_changed_at_rest() {
+    let Hosted(fixture, _table) = Hosted::resting();
+    let is_flushed = || fixture.partition.lock().log.as_ref().expect("open").is_flushed();
+    fixture.partition.lock().log.as_mut().expect("open").seal_for_compaction(1).expect("sealed");
+    assert!(!is_flushed());
+    fixture.partition.advance_recovery_point();
+    fixture.flusher.flush_waiting();
+    assert!(is_flushed());
+}
+
+#[test]
+fn a_checkpoint_stops_a_replica_whose_log_failed_at_rest() {
+    let Hosted(fixture, table) = Hosted::resting();
+    fixture.partition.lock().log.as_mut().expect("open").fail("no disk");
+    fixture.partition.advance_recovery_point();
+    fixture.flusher.flush_waiting();
+    assert_eq!(fixture.partition.failure().as_deref(), Some("no disk"));
+    assert_eq!(table.active().len(), 1);
+}
+
+#[test]
 fn a_sweep_reaches_resting_partitions_once() {
     let (hosted, mut sweep) = (Hosted::resting(), Sweep::default());
     assert_eq!(hosted.1.sweep(&mut sweep).len(), 1);
