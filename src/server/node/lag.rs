@@ -51,14 +51,21 @@ pub(super) async fn watch(
             () = shutdown.wait() => return,
             () = tokio::time::sleep(look) => {}
         }
-        let mut committed = coordinators.committed();
-        // So many cost more than the numbers are worth; tools compute them for one group at a time.
-        committed.truncate(GROUP_LAG_OFFSETS_MAX);
+        let committed = measured(coordinators.committed());
         tokio::select! {
             () = shutdown.wait() => return,
             found = find(&committed, &table, &metadata) => lags.set(found),
         }
     }
+}
+
+/// The offsets whose lag is reported.
+fn measured(mut committed: Vec<Committed>) -> Vec<Committed> {
+    // A negative offset is no position. A finished redrive leaves one.
+    committed.retain(|one| one.offset >= Offset::ZERO);
+    // So many cost more than the numbers are worth; tools compute them for one group at a time.
+    committed.truncate(GROUP_LAG_OFFSETS_MAX);
+    committed
 }
 
 async fn find(committed: &[Committed], table: &Table, metadata: &metadata::Handle) -> ByGroup {
@@ -123,4 +130,18 @@ async fn admin(metadata: &metadata::Handle) -> Option<Admin> {
     let bootstrap = endpoints.map(|one| Address::new(&one.host, one.port)).collect();
     let options = ClusterOptions { bootstrap, request_timeout_ms: 5_000, ..Default::default() };
     Cluster::connect(options).await.ok().map(Admin::new)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::coordinator::group::WhoseOffset;
+
+    #[test]
+    fn a_cleared_offset_has_no_lag() {
+        let whose =
+            WhoseOffset { group: "g".into(), topic: "t".into(), partition: PartitionIndex(0) };
+        let at = |offset| Committed { whose: whose.clone(), offset };
+        assert_eq!(measured(vec![at(Offset::NONE), at(Offset::ZERO)]), [at(Offset::ZERO)]);
+    }
 }
