@@ -1,18 +1,20 @@
 //! The rules by which a redrive sends each dead letter once. The client and the simulation share them.
 //!
-//! ```text
-//! begin ─────────────────────→ Announce → Write → Save
-//! resume → Search → Validate ──┘            └→ Search → Save
-//! ```
+//! A new attempt announces, writes and saves. One that resumes searches and validates first. If it
+//! then writes nothing, it fences the earlier batch, and searches again.
 //!
 //! Invariants:
 //! - A batch is written only after its intent is stored, and has a producer id of its own.
 //! - The batches of one producer id are prefixes of its letters. A partition takes only one of them,
 //!   and its length tells which.
+//! - An intent is replaced only once its batch is saved, or can no longer arrive.
 
 use super::{Offset, ProducerId};
 use std::collections::BTreeMap;
 use std::ops::Range;
+
+/// In a partition of Produce, instead of records: the id of a producer whose epoch 0 is to be fenced.
+pub const FENCE_TAG: u32 = 10_402;
 
 /// The offsets of one dead-letter partition that need no redrive, as ranges that do not touch.
 #[derive(Debug, Clone, Default)]
@@ -114,6 +116,8 @@ pub enum Step {
     /// Store the intent, unless a later run has begun.
     Announce,
     Write,
+    /// Make the target refuse the intent's producer from now on.
+    Fence,
     /// Store the letters that are done. This ends the attempt.
     Save,
     /// No letter is known to be written. This ends the attempt.
@@ -126,17 +130,19 @@ pub struct Attempt {
     intent: Intent,
     step: Step,
     has_sent: bool,
+    /// Whether another run's batch may still arrive.
+    is_in_flight: bool,
 }
 
 impl Attempt {
     pub fn begin(intent: Intent) -> Self {
-        Self { intent, step: Step::Announce, has_sent: false }
+        Self { intent, step: Step::Announce, has_sent: false, is_in_flight: false }
     }
 
     /// Continues the intent of an earlier run, whose batch may still be on its way.
     pub fn resume(intent: Intent, done: &Done) -> Option<Self> {
         let is_open = intent.all_letters().any(|at| done.next_open(at) == at);
-        is_open.then_some(Self { intent, step: Step::Search, has_sent: false })
+        is_open.then_some(Self { intent, step: Step::Search, has_sent: false, is_in_flight: true })
     }
 
     pub fn step(&self) -> Step {
@@ -155,20 +161,29 @@ impl Attempt {
                 Step::Save
             }
             None if !self.has_sent => Step::Validate,
+            None if self.is_in_flight => Step::Fence,
             // A shorter batch is that of a later run, which knows its letters.
             _ => Step::GiveUp,
         };
     }
 
     pub fn validated(&mut self, is_valid: impl Fn(Offset) -> bool) {
-        let invalid = Vec::from_iter(self.intent.letters.extract_if(.., |at| !is_valid(*at)));
-        self.step = match () {
-            () if self.intent.letters.is_empty() => Step::GiveUp,
-            () if invalid.is_empty() => Step::Write,
-            () => Step::Announce,
+        let (valid, invalid): (Vec<_>, Vec<_>) =
+            self.intent.letters.iter().partition(|at| is_valid(**at));
+        self.step = if valid.is_empty() {
+            Step::Fence
+        } else if invalid.is_empty() {
+            Step::Write
+        } else {
+            // Under another producer id, the valid ones could arrive beside the whole batch.
+            self.intent.letters = valid;
+            self.intent.omitted.splice(..0, invalid);
+            Step::Announce
         };
-        // Under another producer id, the valid ones could arrive beside the whole batch.
-        self.intent.omitted.splice(..0, invalid);
+    }
+
+    pub fn fenced(&mut self) {
+        (self.step, self.has_sent, self.is_in_flight) = (Step::Search, true, false);
     }
 
     pub fn announced(&mut self) {

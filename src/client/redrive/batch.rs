@@ -12,7 +12,7 @@ use crate::protocol::messages::produce::{PartitionProduceData, ProduceRequest, T
 use crate::protocol::records::{BatchBuilder, Compression};
 use crate::types::{Offset, PartitionIndex, ProducerEpoch, Sequence};
 use bytes::Bytes;
-use purlin_base::types::redrive::Intent;
+use purlin_base::types::redrive::{FENCE_TAG, Intent};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -24,6 +24,14 @@ pub(super) struct Refusal {
     pub(super) culprits: Vec<i32>,
 }
 
+impl Refusal {
+    /// Whether a later run has taken the batch over, which says nothing against its records.
+    pub(super) fn is_overtaken(&self) -> bool {
+        use ErrorCode::{InvalidProducerEpoch, OutOfOrderSequenceNumber};
+        matches!(self.cause.code(), Some(InvalidProducerEpoch | OutOfOrderSequenceNumber))
+    }
+}
+
 pub(super) async fn intend(
     cluster: &Arc<Cluster>,
     target: &TopicPartition,
@@ -33,22 +41,28 @@ pub(super) async fn intend(
     Ok(Intent::new(target.clone(), identify(Arc::clone(cluster)).await?.id, floor, letters))
 }
 
+async fn has_target(cluster: &Arc<Cluster>, intent: &Intent) -> Result<bool, Error> {
+    match cluster.require_topic(&intent.target.0).await {
+        Ok(topic) => Ok(topic.partition(intent.target.1).is_some()),
+        Err(Error::UnknownTopic { .. }) => Ok(false),
+        Err(error) => Err(error),
+    }
+}
+
 /// The number of records that the intent's producer has written.
 pub(super) async fn search(
     cluster: &Arc<Cluster>,
     intent: &Intent,
 ) -> Result<Option<usize>, Error> {
-    match cluster.require_topic(&intent.target.0).await {
-        Ok(topic) if topic.partition(intent.target.1).is_some() => {}
-        Ok(_) | Err(Error::UnknownTopic { .. }) => return Ok(None),
-        Err(error) => return Err(error),
+    if !has_target(cluster, intent).await? {
+        return Ok(None);
     }
     let mut consumer = Log::open(cluster, &intent.target, Isolation::ReadUncommitted)
         .await?
         .consumer(intent.floor)
         .await?;
     while let Some(batch) = consumer.next().await? {
-        if batch.header.producer_id == intent.producer {
+        if batch.header.producer_id == intent.producer && !batch.header.is_control() {
             let count = batch.header.next_offset().since(batch.header.base_offset);
             return Ok(count.try_into().ok());
         }
@@ -70,10 +84,33 @@ pub(super) async fn write(
     for (record, _) in records {
         batch.append(now, record.key.as_deref(), record.value.as_deref(), &record.headers);
     }
-    let (batch, mut backoff) = (batch.build(), cluster.backoff());
+    send(
+        cluster,
+        intent,
+        PartitionProduceData { records: Some(batch.build()), ..Default::default() },
+    )
+    .await
+}
+
+/// Kafka and older releases have no fence, and refuse this as an invalid batch.
+pub(super) async fn fence(cluster: &Arc<Cluster>, intent: &Intent) -> Result<(), Error> {
+    if has_target(cluster, intent).await? {
+        let mut data = PartitionProduceData { records: Some(Bytes::new()), ..Default::default() };
+        data.unknown_tagged_fields.push(FENCE_TAG, intent.producer.0.to_be_bytes().to_vec().into());
+        send(cluster, intent, data).await?;
+    }
+    Ok(())
+}
+
+async fn send(
+    cluster: &Arc<Cluster>,
+    intent: &Intent,
+    data: PartitionProduceData,
+) -> Result<Option<Refusal>, Error> {
+    let mut backoff = cluster.backoff();
     let deadline = Instant::now() + Duration::from_millis(cluster.options().request_timeout_ms);
     loop {
-        match produce(cluster, intent, batch.clone()).await {
+        match produce(cluster, intent, data.clone()).await {
             Err(error) if error.is_retriable() && Instant::now() < deadline => backoff.wait().await,
             outcome => return outcome,
         }
@@ -85,17 +122,13 @@ pub(super) async fn write(
 async fn produce(
     cluster: &Cluster,
     intent: &Intent,
-    batch: Bytes,
+    data: PartitionProduceData,
 ) -> Result<Option<Refusal>, Error> {
     let (name, index) = &intent.target;
     let error = |code, message| Error::refused(format!("writing to {name}-{index}"), code, message);
     let known = cluster.topic(name).zip(cluster.leader(name, *index));
     let (topic, (node, _)) = known.ok_or_else(|| error(ErrorCode::LeaderNotAvailable, None))?;
-    let partition_data = vec![PartitionProduceData {
-        index: PartitionIndex(*index),
-        records: Some(batch),
-        ..Default::default()
-    }];
+    let partition_data = vec![PartitionProduceData { index: PartitionIndex(*index), ..data }];
     let topic_data = vec![TopicProduceData {
         name: name.into(),
         topic_id: topic.id,
@@ -112,6 +145,7 @@ async fn produce(
     match row.error_code {
         ErrorCode::None | ErrorCode::DuplicateSequenceNumber => Ok(None),
         ErrorCode::MessageTooLarge
+        | ErrorCode::InvalidProducerEpoch
         | ErrorCode::OutOfOrderSequenceNumber
         | ErrorCode::RecordListTooLarge
         | ErrorCode::InvalidRecord

@@ -132,10 +132,10 @@ impl Pass<'_> {
             return Ok(());
         }
         let letters = self.open_letters(log, attempt.intent()).await?;
-        if letters.is_empty() {
-            return Ok(());
-        }
-        let resolved = self.sources.resolve(&attempt.intent().target, &letters).await?;
+        let resolved = match letters.is_empty() {
+            true => Vec::new(),
+            false => self.sources.resolve(&attempt.intent().target, &letters).await?,
+        };
         let valid = letters.iter().zip(resolved).filter_map(|(it, found)| Some((it, found.ok()?)));
         let valid = Vec::from_iter(valid);
         attempt.validated(|at| valid.iter().any(|(letter, _)| letter.record.offset == at));
@@ -180,18 +180,17 @@ impl Pass<'_> {
                     refusal = batch::write(cluster, attempt.intent(), &records).await?;
                     attempt.wrote(refusal.is_none(), &mut self.done);
                 }
+                Step::Fence => {
+                    batch::fence(cluster, attempt.intent()).await?;
+                    attempt.fenced();
+                }
                 Step::Save => {
                     letters.iter().for_each(|(letter, _)| self.count(letter, Ok(())));
                     self.ledger.save(self.partition, &self.done).await?;
                     return Ok(None);
                 }
-                Step::Validate | Step::GiveUp => break,
+                Step::Validate | Step::GiveUp => return Ok(refusal),
             }
-        }
-        // This refusal says nothing against the records.
-        match refusal.take_if(|it| it.cause.code() == Some(ErrorCode::OutOfOrderSequenceNumber)) {
-            Some(overtaken) => Err(overtaken.cause.into()),
-            None => Ok(refusal),
         }
     }
 
@@ -307,7 +306,10 @@ impl Pass<'_> {
     ) -> Result<Option<Refusal>, Stopped> {
         let letters = batch.iter().map(|(letter, _)| letter.record.offset).collect();
         let intent = batch::intend(&self.of.cluster, target, letters).await?;
-        self.advance(&mut Attempt::begin(intent), batch).await
+        match self.advance(&mut Attempt::begin(intent), batch).await? {
+            Some(refusal) if refusal.is_overtaken() => Err(refusal.cause.into()),
+            refusal => Ok(refusal),
+        }
     }
 
     fn count(&mut self, letter: &Letter, outcome: Result<(), Skip>) {

@@ -164,6 +164,21 @@ fn a_late_batch_that_beats_its_shorter_version_counts_whole() {
 }
 
 #[test]
+fn a_late_batch_that_was_skipped_whole_is_fenced() {
+    let mut jobs = Jobs::start(1, &[("cleanup.policy", "compact")], &LETTERS);
+    jobs.add("k", b"old");
+    jobs.reject(1);
+    let producer = announce(&mut jobs, 1, "0");
+    jobs.add("k", b"new");
+    assert_eq!(redrive(&jobs, "")["superseded"], 1);
+    jobs.cluster.output("topic alter jobs -c cleanup.policy=delete");
+    let late = jobs.queue.client.produce(&jobs.queue.topic, idempotent(producer, 0, 0, 1));
+    assert_eq!(late.error_code, ErrorCode::InvalidProducerEpoch);
+    assert_eq!(redrive(&jobs, "--force")["sent"], 1);
+    assert_eq!(jobs.cluster.output("consume jobs -e -q"), "old\nnew\nold\n");
+}
+
+#[test]
 fn runs_without_time_get_past_the_letters_that_they_skip() {
     let mut jobs = Jobs::start(1, &[], &LETTERS[..1]);
     jobs.queue.fill(4, 100);

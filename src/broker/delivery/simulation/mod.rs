@@ -87,9 +87,14 @@ fn a_planned_move_breaks_key_order_without_stored_locks() {
 }
 
 #[test]
-fn a_redrive_repeats_a_job_without_either_of_its_defences() {
+fn a_redrive_repeats_a_job_without_any_one_of_its_defences() {
     let letters = Vec::from_iter((0..40).map(|at| Some(Offset(at))));
-    for omitted in [None, Some(Defence::OmittedLetters), Some(Defence::FencedClose)] {
+    for omitted in [
+        None,
+        Some(Defence::OmittedLetters),
+        Some(Defence::FencedClose),
+        Some(Defence::FencedBatch),
+    ] {
         let run = |seed| {
             let (mut redrives, mut random) = (Redrives::default(), Seeded::new(seed));
             redrives.omitted = omitted;

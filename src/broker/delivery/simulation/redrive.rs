@@ -43,8 +43,7 @@ pub(super) struct Redrives {
     sources: BTreeMap<Offset, Offset>,
     invalid: BTreeSet<Offset>,
     sent: BTreeSet<Offset>,
-    /// The producers of batches that a run has skipped whole. Nothing fences those.
-    abandoned: BTreeSet<ProducerId>,
+    fenced: BTreeSet<ProducerId>,
     pub(super) omitted: Option<Defence>,
     /// For the world: the records to append to the source, and the rare states.
     pub(super) jobs: Vec<Offset>,
@@ -105,13 +104,13 @@ impl Redrives {
 
     /// The source's leader. Returns whether it has this batch.
     fn write(&mut self, intent: &Intent) -> Result<bool, String> {
+        if self.fenced.contains(&intent.producer) {
+            self.reached.push("a redriven batch is fenced");
+            return Ok(false);
+        }
         if let Some(&count) = self.batches.get(&intent.producer) {
             self.reached.push("a redriven batch arrives twice");
             return Ok(count == intent.letters().len());
-        }
-        // The manual asks that such a run has ended before its letters are forced.
-        if self.abandoned.contains(&intent.producer) {
-            return Ok(false);
         }
         self.batches.insert(intent.producer, intent.letters().len());
         for at in intent.letters() {
@@ -191,10 +190,12 @@ impl Redrives {
                 done.later().iter().for_each(|[first, last]| self.done.add(*first..last.next()));
                 return Ok(Phase::Choose);
             }
-            Step::GiveUp => {
-                self.abandoned.insert(producer);
-                return Ok(Phase::Choose);
+            Step::Fence => {
+                self.fenced
+                    .extend((self.omitted != Some(Defence::FencedBatch)).then_some(producer));
+                attempt.fenced();
             }
+            Step::GiveUp => return Ok(Phase::Choose),
         }
         Ok(Phase::Send(attempt))
     }

@@ -26,7 +26,8 @@ const STEPS_WITH_FAULTS: u64 = 1_500;
 const STEPS_MAX: u64 = 100_000;
 
 /// States that the runs must reach.
-pub(super) const RARE: [&str; 18] = [
+pub(super) const RARE: [&str; 19] = [
+    "a redriven batch is fenced",
     "a redrive is fenced",
     "a redriven batch arrives twice",
     "a delayed record is delivered",
@@ -60,6 +61,8 @@ pub(super) enum Defence {
     OmittedLetters,
     /// Only the latest redrive can clear the intent.
     FencedClose,
+    /// A redrive fences a batch that it skips whole.
+    FencedBatch,
 }
 
 #[derive(Default)]

@@ -63,3 +63,12 @@ fn the_previous_transactions_marker_does_not_refuse_the_next_batch() {
     assert_eq!(fixture.write(&guard).expect("appended").base_offset, Offset(1));
     assert!(fixture.guard().is_open());
 }
+
+#[test]
+fn a_fence_aborts_no_transaction() {
+    let fixture = Fixture::led();
+    fixture.write(&fixture.guard()).expect("appended");
+    let refused = fixture.partition.fence_producer(PRODUCER.0);
+    assert!(matches!(refused, Err(Error::Append(AppendError::InvalidTransactionState(_)))));
+    assert!(fixture.guard().is_open());
+}
