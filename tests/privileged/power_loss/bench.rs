@@ -1,7 +1,7 @@
 //! Nodes on disks that forget.
 
 use crate::common::cluster::{Cluster, Plan};
-use crate::common::{Node, Place, scratch};
+use crate::common::{Node, Place, scratch, setting};
 use purlin::torture::disk::{Cut, Losses, PowerDisk};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -36,7 +36,9 @@ impl Bench {
         let disks: Vec<PowerDisk> = (1..=nodes).map(disk).collect();
         let place = |disk: &PowerDisk| Place::loopback(&disk.path().join("data"));
         let places = disks.iter().map(place).collect();
-        let extra = extra.iter().map(|word| (*word).to_owned()).collect();
+        let direct =
+            (setting("PURLIN_POWER_DIRECT", 0) > 0).then_some("--set=purlin.direct.writes=all");
+        let extra = extra.iter().chain(&direct).map(|word| (*word).to_owned()).collect();
         let cluster = Cluster::start_plan(Plan { places, extra });
         Self { cluster, disks, _folder: folder, _turn: turn }
     }
