@@ -6,7 +6,7 @@
 //! Invariant: unpacking goes in small steps and stops at the caller's limit, whatever the input
 //! claims about itself.
 
-use super::{BatchError, Compression};
+use super::{BatchError, Compression, lz4};
 use crate::limits;
 use std::io::{self, Read, Write};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -103,7 +103,7 @@ enum Codec<'a> {
     None(&'a [u8]),
     Gzip(Box<flate2::bufread::MultiGzDecoder<&'a [u8]>>),
     Snappy(Snappy<'a>),
-    Lz4(Box<lz4_flex::frame::FrameDecoder<&'a [u8]>>),
+    Lz4(Box<lz4::Decoder<'a>>),
     Zstd(zstd::stream::read::Decoder<'static, &'a [u8]>),
 }
 
@@ -133,7 +133,7 @@ impl<'a> Unpacker<'a> {
                 Codec::Gzip(Box::new(flate2::bufread::MultiGzDecoder::new(packed)))
             }
             Compression::Snappy => Codec::Snappy(Snappy::new(packed)),
-            Compression::Lz4 => Codec::Lz4(Box::new(lz4_flex::frame::FrameDecoder::new(packed))),
+            Compression::Lz4 => Codec::Lz4(Box::new(lz4::decoder(packed))),
             Compression::Zstd => {
                 let mut decoder = zstd::stream::read::Decoder::with_buffer(packed)
                     .map_err(|_| BatchError::Malformed("zstd could not be set up"))?;

@@ -15,6 +15,7 @@ pub mod codec;
 mod control;
 mod decode;
 mod header;
+mod lz4;
 mod raw;
 mod scan;
 pub(crate) mod varint;
