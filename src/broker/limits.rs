@@ -108,3 +108,9 @@ pub(crate) const PRODUCE_TARGETS_MAX: usize = 32;
 
 /// Entries of an emptied list whose memory a connection or session keeps for its next request.
 pub(crate) const CONNECTION_ROWS_KEPT: usize = 64;
+
+/// A smaller batch of a large request is copied, because it may stay in the write stage for long.
+pub(crate) const PRODUCE_PART_BYTES_MIN: usize = 160 * 1024;
+
+/// The most memory that a batch which is not copied can hold.
+pub(crate) const PRODUCE_DIVIDED_BYTES_MAX: usize = 8 * 1024 * 1024;

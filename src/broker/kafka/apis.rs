@@ -25,7 +25,7 @@ pub(super) fn route<'a>(
     api: ApiKey,
     broker: &'a Arc<Broker>,
     call: &'a Call,
-    reader: Reader,
+    mut reader: Reader,
 ) -> Result<BoxFuture<'a, Outcome>, String> {
     macro_rules! table {
         (
@@ -33,6 +33,11 @@ pub(super) fn route<'a>(
             $($module:ident::$request:ident: $rule:expr $(, $flag:ident)*;)*
         ) => {
             match api {
+                ApiKey::Produce => {
+                    let body = reader.take_rest();
+                    let request = decode(call, Reader::new(body.clone()))?;
+                    handlers::produce::handle(broker, call, request, body).boxed()
+                }
                 $(messages::$data::$data_request::KEY => {
                     handlers::$data::handle(broker, call, decode(call, reader)?).boxed()
                 })*
@@ -78,9 +83,8 @@ pub(super) fn route<'a>(
         };
     }
     Ok(table! {
-        // These handlers check Write or Read for each topic, and charge its bytes.
+        // Produce and these handlers check Write or Read for each topic, and charge its bytes.
         data {
-            produce::ProduceRequest;
             fetch::FetchRequest;
             share_fetch::ShareFetchRequest;
             share_acknowledge::ShareAcknowledgeRequest;

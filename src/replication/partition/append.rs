@@ -87,6 +87,12 @@ impl Partition {
         })
     }
 
+    /// See [`log::Log::charge_tail`].
+    #[doc(hidden)]
+    pub fn charge_tail(&self, bytes: usize) {
+        self.lock().log.iter().for_each(|log| log.charge_tail(bytes));
+    }
+
     /// Calls `append` under the lock. An expensive validation comes first.
     pub(super) fn append_with(
         &self,

@@ -21,7 +21,7 @@ use crate::protocol::records::{BatchHeader, BatchIter, ControlRecord, TimestampK
 use crate::types::mutant::Mutant;
 use crate::types::version::Feature;
 use crate::types::{LeaderEpoch, Offset, TimestampMs};
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use smallvec::SmallVec;
 use std::io;
 use std::ops::Range;
@@ -104,8 +104,7 @@ impl Log {
         }
         self.shared.space.admit(batch.len(), origin).map_err(AppendError::DiskFull)?;
 
-        // The bytes are the producer's own where nobody else holds them; else they are copied once.
-        let mut bytes = batch.try_into_mut().unwrap_or_else(|shared| BytesMut::from(&shared[..]));
+        let mut bytes = batch.into_mut();
         BatchHeader::stamp(&mut bytes, self.end, epoch);
         header.base_offset = self.end;
         header.leader_epoch = epoch;
@@ -173,6 +172,12 @@ impl Log {
             duplicate: false,
             bytes: batches,
         })
+    }
+
+    /// Charges the tail cache for the rest of a buffer of which [parts](Incoming::part) were appended.
+    #[doc(hidden)]
+    pub fn charge_tail(&self, bytes: usize) {
+        self.shared.tails.charge(bytes);
     }
 
     /// Whether the disk has room for a small batch.

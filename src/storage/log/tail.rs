@@ -138,11 +138,24 @@ impl TailBudget {
             return;
         }
         log.push(Chunk { base, last, bytes });
+        self.enqueue(Pushed { log: Arc::downgrade(log), last, bytes: cost });
+    }
+
+    /// Counts memory that the latest batches hold beyond their own bytes, until they have left.
+    pub(super) fn charge(&self, bytes: usize) {
+        self.enqueue(Pushed {
+            log: Weak::new(),
+            last: Offset::NONE,
+            bytes: bytes + OVERHEAD_BYTES,
+        });
+    }
+
+    fn enqueue(&self, pushed: Pushed) {
         let mut evicted = SmallVec::<[_; 4]>::new();
         {
             let mut queue = self.queue.lock().unwrap_or_else(PoisonError::into_inner);
-            queue.bytes += cost;
-            queue.pushed.push_back(Pushed { log: Arc::downgrade(log), last, bytes: cost });
+            queue.bytes += pushed.bytes;
+            queue.pushed.push_back(pushed);
             while queue.bytes > self.bytes_max
                 && let Some(oldest) = queue.pushed.pop_front()
             {
@@ -164,6 +177,16 @@ mod tests {
 
     fn bytes(count: usize) -> Bytes {
         Bytes::from(vec![0; count])
+    }
+
+    #[test]
+    fn memory_that_batches_only_hold_evicts_them_too() {
+        let (budget, tail) = (TailBudget::new(1_000), Arc::<Tail>::default());
+        budget.push(&tail, Offset(0), Offset(0), Bytes::from_static(b"batch"));
+        for is_cached in [true, false] {
+            budget.charge(500);
+            assert_eq!(tail.read(Offset(0), Offset(1), 9, true).is_some(), is_cached);
+        }
     }
 
     #[test]

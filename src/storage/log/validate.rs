@@ -8,7 +8,7 @@ use crate::protocol::records::{
 };
 use crate::types::mutant::Planted;
 use crate::types::{Offset, TimestampMs};
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 
 /// What the checks learned about a batch.
 #[derive(Debug, Clone)]
@@ -21,22 +21,73 @@ pub(super) struct Checked {
 /// A batch on its way to a leader's log. Its header is parsed once.
 #[derive(Debug)]
 pub struct Incoming {
-    pub(super) batch: Bytes,
+    pub(super) batch: Body,
     header: Result<BatchHeader, BatchError>,
     pub(super) checked: Option<Result<Checked, AppendError>>,
     /// Whether the response waits for a flush, so that the batch may wait in memory.
     pub(super) may_queue: bool,
 }
 
+#[derive(Debug, Clone)]
+pub(super) enum Body {
+    Shared(Bytes),
+    /// Its part of a request's buffer, where it can be stamped.
+    Part(BytesMut),
+}
+
+impl std::ops::Deref for Body {
+    type Target = [u8];
+
+    fn deref(&self) -> &[u8] {
+        match self {
+            Self::Shared(bytes) => bytes,
+            Self::Part(bytes) => bytes,
+        }
+    }
+}
+
+impl Body {
+    /// Copies the bytes only if others hold them too.
+    pub(super) fn into_mut(self) -> BytesMut {
+        match self {
+            Self::Shared(bytes) => bytes.into(),
+            Self::Part(bytes) => bytes,
+        }
+    }
+}
+
 impl From<Bytes> for Incoming {
     fn from(batch: Bytes) -> Self {
-        Self { header: BatchHeader::parse(&batch), batch, checked: None, may_queue: true }
+        Self::new(Body::Shared(batch))
     }
 }
 
 impl Incoming {
-    pub fn bytes(&self) -> &Bytes {
+    fn new(batch: Body) -> Self {
+        Self { header: BatchHeader::parse(&batch), batch, checked: None, may_queue: true }
+    }
+
+    /// A batch that is stored without a copy, and then keeps the rest of its buffer in memory.
+    pub fn part(batch: BytesMut) -> Self {
+        Self::new(Body::Part(batch))
+    }
+
+    pub fn is_part(&self) -> bool {
+        matches!(self.batch, Body::Part(_))
+    }
+
+    pub fn bytes(&self) -> &[u8] {
         &self.batch
+    }
+
+    /// The bytes, for work that keeps slices of them. Afterwards the batch is no [part](Self::part).
+    pub fn share(&mut self) -> Bytes {
+        let bytes = match &mut self.batch {
+            Body::Shared(bytes) => std::mem::take(bytes),
+            Body::Part(bytes) => std::mem::take(bytes).freeze(),
+        };
+        self.batch = Body::Shared(bytes.clone());
+        bytes
     }
 
     /// The header, whose checksum is not verified yet.
@@ -46,7 +97,7 @@ impl Incoming {
 
     /// The same batch in memory of its own.
     pub fn detached(self) -> Self {
-        Self { batch: Bytes::copy_from_slice(&self.batch), ..self }
+        Self { batch: Body::Shared(Bytes::copy_from_slice(&self.batch)), ..self }
     }
 
     /// Whether validation takes long enough to be done without the log's lock.

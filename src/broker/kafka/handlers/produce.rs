@@ -4,6 +4,7 @@
 //! Invariant: [`handle`] appends before it returns, so that the appends of a connection happen in
 //! the order of its requests. Only the wait for the commit is left for later.
 
+mod parts;
 mod schemas;
 mod targets;
 mod verify;
@@ -43,6 +44,7 @@ use crate::security::access::{Operation, QuotaKind, Resource};
 use crate::types::redrive::FENCE_TAG;
 use crate::types::version::Feature;
 use crate::types::{Offset, PartitionIndex, ProducerId, TopicId, TopicPartition};
+use parts::Parts;
 use targets::Target;
 use verify::Verified;
 
@@ -67,11 +69,12 @@ struct TopicRows {
     rows: Vec<(PartitionIndex, Row)>,
 }
 
-/// Appends, and says how the answer comes.
+/// Appends, and says how the answer comes. `request` was decoded from `body`.
 pub(in crate::kafka) async fn handle(
     broker: &Arc<Broker>,
     call: &Call,
-    request: ProduceRequest,
+    mut request: ProduceRequest,
+    body: Bytes,
 ) -> Outcome {
     call.quotas.charge(QuotaKind::Produce, call.frame_bytes);
     if restore::is_restore(&request) {
@@ -95,8 +98,12 @@ pub(in crate::kafka) async fn handle(
     let mut topics = Vec::with_capacity(request.topic_data.len());
     {
         let mut appends = pin!(async {
+            let mut parts = Parts::of(body, &mut request.topic_data);
             for topic in request.topic_data {
-                topics.push(append_topic(broker, call, &image, topic, accepted, &verified).await);
+                topics.push(
+                    append_topic(broker, call, &image, topic, accepted, &verified, &mut parts)
+                        .await,
+                );
             }
         });
         // One flush request for all partitions.
@@ -164,12 +171,11 @@ async fn append_topic(
     broker: &Broker,
     call: &Call,
     image: &Image,
-    mut topic: TopicProduceData,
+    topic: TopicProduceData,
     acks: Result<Acks, ErrorCode>,
     verified: &Verified,
+    parts: &mut Parts,
 ) -> TopicRows {
-    // Apart from the frame: when only the records hold it, they are stamped where they are.
-    topic.name = topic.name.detach();
     let target = call.targets.resolve(broker, call, image, &topic);
     let mut rows = Vec::with_capacity(topic.partition_data.len());
     let requested = match &target {
@@ -180,7 +186,7 @@ async fn append_topic(
     };
     let mut traffic = Traffic::default();
     for data in topic.partition_data {
-        let (index, batch) = (data.index, Incoming::from(data.records.unwrap_or_default()));
+        let (index, batch) = (data.index, parts.next(data.records));
         let header = requested.as_ref().zip(batch.header().ok());
         let sent = header.and_then(|(topic, header)| Sent::of(topic, index, header));
         let batch_bytes = batch.bytes().len() as u64;
@@ -193,7 +199,7 @@ async fn append_topic(
                         .and_then(|it| fence(call, it, id)),
                     None => {
                         let write = Write { target, index, batch, acks, sent: sent.as_ref() };
-                        append(broker, call, image, write, verified).await
+                        append(broker, call, image, write, verified, parts).await
                     }
                 }
             }
@@ -246,6 +252,7 @@ async fn append(
     image: &Image,
     write: Write<'_>,
     verified: &Verified,
+    parts: &mut Parts,
 ) -> Result<(Arc<Partition>, Appended), ProduceFailure> {
     let Write { target, index, mut batch, acks, sent } = write;
     verified.check(&target.name, index)?;
@@ -255,10 +262,10 @@ async fn append(
     let decoder = broker.hooks.pools.decoders.of(call.owner(name.topic.as_str()));
     // These are boxed, so that the usual request's future stays small.
     if let Some(rules) = target.validation {
-        Box::pin(schemas::validate(broker, rules, name, batch.bytes(), decoder)).await?;
+        Box::pin(schemas::validate(broker, rules, name, &batch.share(), decoder)).await?;
     }
     if let Some(job) = target.storing.job(&batch) {
-        batch = Box::pin(job.apply(batch.bytes(), decoder)).await?.into();
+        batch = Box::pin(job.apply(&batch.share(), decoder)).await?.into();
     }
     // The log decompresses it.
     let _turn = if batch.is_slow() { Some(Box::pin(decoder.turn()).await) } else { None };
@@ -271,12 +278,16 @@ async fn append(
     }
     // What is cached of it holds all of its memory: that must not be a large request's for a small batch.
     let is_most = 2 * batch.bytes().len() >= call.frame_bytes;
-    let batch = if is_most { batch } else { batch.detached() };
+    let part_bytes = batch.is_part().then(|| batch.bytes().len());
+    let batch = if is_most || batch.is_part() { batch } else { batch.detached() };
     let appended = partition.append_produced(batch, acks, guard.as_ref());
     if let (Some(sent), Ok(_)) = (sent, &appended) {
         rejected.appended(sent);
     }
     let appended = appended.map_err(|error| errors::produce_failure(&error, call.version))?;
+    if let Some(bytes) = part_bytes.filter(|_| !appended.duplicate) {
+        parts.stored(&partition, bytes);
+    }
     Ok((partition, appended))
 }
 

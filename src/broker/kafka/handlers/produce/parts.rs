@@ -1,0 +1,95 @@
+//! Divides a large request's buffer among its batches, so that each is stamped and written from there.
+//!
+//! Invariant: a stored part keeps the whole buffer in memory, so the tail cache is charged for the rest.
+
+use crate::limits::{PRODUCE_DIVIDED_BYTES_MAX, PRODUCE_PART_BYTES_MIN};
+use crate::log::Incoming;
+use crate::partition::Partition;
+use crate::protocol::messages::produce::TopicProduceData;
+use bytes::{Buf as _, Bytes};
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+#[derive(Default)]
+pub(super) struct Parts {
+    /// One for each partition of the request, or none if it is not divided.
+    batches: VecDeque<Incoming>,
+    unstored_bytes: usize,
+    /// Some partition that has stored a part.
+    holder: Option<Arc<Partition>>,
+}
+
+impl Parts {
+    /// Leaves only batches holding `body`, from which `topics` were decoded.
+    pub(super) fn of(body: Bytes, topics: &mut [TopicProduceData]) -> Self {
+        topics.iter_mut().for_each(|topic| topic.name = topic.name.detach());
+        let sizes = topics.iter().flat_map(|it| &it.partition_data).flat_map(|it| &it.records);
+        let large: usize = sizes.map(Bytes::len).filter(|it| *it >= PRODUCE_PART_BYTES_MIN).sum();
+        let unstored_bytes = body.len();
+        if 2 * large <= unstored_bytes || unstored_bytes > PRODUCE_DIVIDED_BYTES_MAX {
+            return Self::default();
+        }
+        let (mut batches, mut places) = (VecDeque::new(), Vec::new());
+        for data in topics.iter_mut().flat_map(|it| &mut it.partition_data) {
+            let mut batch = data.records.take().unwrap_or_default();
+            if batch.len() >= PRODUCE_PART_BYTES_MIN {
+                let start = batch.as_ptr().addr() - body.as_ptr().addr();
+                places.push((batches.len(), start..start + batch.len()));
+                batch.clear();
+            }
+            batches.push_back(Incoming::from(batch).detached());
+        }
+        // A copy only if a tagged field still holds it.
+        let (mut rest, mut passed) = (bytes::BytesMut::from(body), 0);
+        for (at, place) in places {
+            rest.advance(place.start - passed);
+            batches[at] = Incoming::part(rest.split_to(place.len()));
+            passed = place.end;
+        }
+        Self { batches, unstored_bytes, holder: None }
+    }
+
+    /// The batch of the next partition, whose row has these `records` left.
+    pub(super) fn next(&mut self, records: Option<Bytes>) -> Incoming {
+        self.batches.pop_front().unwrap_or_else(|| records.unwrap_or_default().into())
+    }
+
+    pub(super) fn stored(&mut self, partition: &Arc<Partition>, bytes: usize) {
+        self.unstored_bytes -= bytes;
+        self.holder = Some(Arc::clone(partition));
+    }
+}
+
+impl Drop for Parts {
+    fn drop(&mut self) {
+        self.holder.iter().for_each(|partition| partition.charge_tail(self.unstored_bytes));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::protocol::messages::produce::PartitionProduceData;
+
+    #[test]
+    fn large_batches_stay_where_they_are_unless_the_buffer_is_shared() {
+        const LARGE: usize = PRODUCE_PART_BYTES_MIN;
+        let sent = Vec::from_iter((0..3 * LARGE).map(|at| (at % 251) as u8));
+        let places = [5..5 + LARGE, 0..0, LARGE + 9..LARGE + 99, 2 * LARGE..3 * LARGE];
+        for is_shared in [false, true] {
+            let body = Bytes::from(sent.clone());
+            let (start, _other) = (body.as_ptr().addr(), is_shared.then(|| body.clone()));
+            let row =
+                |at| PartitionProduceData { records: Some(body.slice(at)), ..Default::default() };
+            let partition_data = places.clone().map(row).into();
+            let mut parts =
+                Parts::of(body, &mut [TopicProduceData { partition_data, ..Default::default() }]);
+            for place in places.clone() {
+                let batch = parts.next(None);
+                let is_in_place = batch.bytes().as_ptr().addr() == start + place.start;
+                assert_eq!(is_in_place, place.len() == LARGE && !is_shared);
+                assert!(batch.bytes() == &sent[place]);
+            }
+        }
+    }
+}
