@@ -142,8 +142,7 @@ fn trap_5_sessions_duplicate_entries_and_fairness() {
     // What got data is served last next time.
     let plan = begin(&cache, request(id, 2, &[]));
     assert_eq!(plan.wanted, [(b.clone(), wanted(0)), (a.clone(), newer)]);
-    let only =
-        |keys: &[PartitionKey]| cache.select(&plan, &Due::Only(keys.iter().cloned().collect()));
+    let only = |keys: &[PartitionKey]| cache.select(&plan, &Due::Only(keys.to_vec()));
     assert_eq!(only(&[a.clone(), b.clone()]), plan.wanted);
     assert_eq!(only(&[a.clone(), key("gone", 0)]), [(a.clone(), newer)]);
 
