@@ -90,6 +90,7 @@ fn scenario_6_an_unclean_leader_continues_after_the_last_upload() {
     site.cluster.node(3).kill_nine();
     site.write(3..9);
     site.wait_for_exactly(0..9);
+    eventually("their manifest", || (site.look_up(0, PENDING).offset.0 == 9).then_some(()));
     // These reach the bucket, but no manifest.
     let refused =
         site.when(|it| it.access_key == "node-key-2" && is_put(it, ".index"), Action::Status(403));
