@@ -198,6 +198,17 @@ impl Ranges {
         out
     }
 
+    /// Packs changes as they are, with those that only clear a range. `None` unless they ascend.
+    pub(super) fn pack_changes(changes: &[Range]) -> Option<Vec<u8>> {
+        let ascend = changes.first()?.first >= Offset::ZERO
+            && changes.is_sorted_by(|before, after| before.last < after.first);
+        ascend.then(|| {
+            let mut all = Self::default();
+            all.replace(0..0, changes);
+            all.pack()
+        })
+    }
+
     /// `None` if the bytes are malformed.
     pub(super) fn unpack(mut bytes: &[u8]) -> Option<Self> {
         let (mut all, mut ranges) = (Self::default(), Vec::new());

@@ -53,7 +53,7 @@ schema! {
         ranges: Vec<RangeLayout>, 0..;
         /// Where to search for dead letters.
         mark: Option<MarkLayout>, 0.., nullable 0..;
-        /// The ranges of a large snapshot, in place of `ranges`.
+        /// The ranges of an update or a large snapshot, in place of `ranges`.
         packed: Bytes, 0.., tag 0;
         /// Unfinished offsets that were deleted.
         expired: i64, 0.., tag 1;

@@ -109,7 +109,7 @@ impl Stored {
 
     /// The record for `changes`, which are applied already. A snapshot comes when the updates have
     /// cost about as much.
-    fn record(&mut self, key: &Key, changes: &[Range]) -> Encoded {
+    fn record(&mut self, key: &Key, changes: &[Range], may_pack: bool) -> Encoded {
         let ([least, most], len) = (UPDATES_PER_SNAPSHOT, self.ranges.len());
         self.updated_ranges += changes.len();
         if len <= SNAPSHOT_RANGES_SMALL.max(2 * changes.len()).max(self.updated_ranges / 2)
@@ -121,13 +121,17 @@ impl Stored {
         let layout = KeyLayout::of(key, self.updates);
         self.updates += 1;
         self.slots = self.slots.max(self.updates);
-        layout.with(record::UPDATE, &self.value(changes.iter().copied()))
+        let value = match may_pack.then(|| Ranges::pack_changes(changes)).flatten() {
+            Some(packed) => self.packed_value(packed),
+            None => self.value(changes.iter().copied()),
+        };
+        layout.with(record::UPDATE, &value)
     }
 
     fn snapshot(&mut self, key: &Key) -> Encoded {
         (self.updates, self.updated_ranges) = (0, 0);
         let value = if self.ranges.len() > PLAIN_RANGES_MAX {
-            StateValue { packed: self.ranges.pack().into(), ..self.value(std::iter::empty()) }
+            self.packed_value(self.ranges.pack())
         } else {
             self.value(self.ranges.iter())
         };
@@ -143,6 +147,10 @@ impl Stored {
             listed.push((next.first, next.first.plus(self.ranges.finished_offsets() - known - 1)));
         }
         listed
+    }
+
+    fn packed_value(&self, packed: Vec<u8>) -> StateValue {
+        StateValue { packed: packed.into(), ..self.value(std::iter::empty()) }
     }
 
     fn value(&self, ranges: impl Iterator<Item = Range>) -> StateValue {
@@ -349,9 +357,9 @@ impl Store {
         let start = write.start.max(old.start.unwrap_or(Offset(0)));
         let mut changes = write.ranges.clone();
         changes.retain(|range| range.first <= range.last);
-        // Release 0.1.1 would read a packed snapshot as empty.
-        let ranges_max =
-            if topics.supports(Feature::WaitingJobs) { RANGES_MAX } else { PLAIN_RANGES_MAX };
+        // Release 0.1.1 would read a packed record as empty.
+        let may_pack = topics.supports(Feature::WaitingJobs);
+        let ranges_max = if may_pack { RANGES_MAX } else { PLAIN_RANGES_MAX };
         // A change adds at most two ranges. Only near a limit is it worth trying on a copy.
         let added = 2 * changes.len();
         if self.bytes >= SHARD_BYTES_MAX
@@ -366,7 +374,7 @@ impl Store {
         new.start = Some(new.ranges.overlay(&changes, start));
         (new.sequence, new.mark) = (*sequence, *mark);
         new.expired = expired.unwrap_or(new.expired);
-        batch.push(new.record(key, &changes));
+        batch.push(new.record(key, &changes, may_pack));
         self.put(key, new);
         Ok(Outcome::Done)
     }
@@ -565,7 +573,8 @@ impl Store {
             }
             (record::SNAPSHOT, None) => drop(self.remove(&key)),
             (record::UPDATE, Some(value)) => {
-                let (update, changes) = Stored::parse(read_value(value)?)?;
+                let (update, mut changes) = Stored::parse(read_value(value)?)?;
+                changes.extend(update.ranges.iter());
                 // Without a snapshot before it, the update is older than the one that follows.
                 if let Some(Stored { mut ranges, updated_ranges, .. }) = self.remove(&key) {
                     let start = Some(ranges.overlay(&changes, update.start.unwrap_or(Offset(0))));

@@ -202,6 +202,28 @@ fn no_state_is_packed_while_an_older_release_may_read_it() {
 }
 
 #[test]
+fn an_update_is_packed_unless_an_older_release_may_read_it() {
+    for (version, bytes) in
+        [(MetadataVersion::LATEST, 200..300), (Feature::ShareGroups.since(), 2_000..2_100)]
+    {
+        let mut shard = Shard::default();
+        shard.initialize();
+        let token = shard.claim(0, 0).unwrap().token;
+        let scattered = |all: std::ops::Range<i64>| all.map(|at| accepted(2 * at, 2 * at));
+        shard.write(token, 1, scattered(1..1_000).collect()).unwrap();
+        let cleared = Range { state: RecordState::Available, deliveries: 0, ..accepted(2, 2) };
+        let ranges = [cleared].into_iter().chain(scattered(1_000..1_099)).collect();
+        let write = Write { key: key(0), token, sequence: 2, start: Offset(0), ranges, mark: None };
+        let mut batch = Batch::default();
+        shard.store.apply(&OneTopic(version), Operation::Write(write), &mut batch).unwrap();
+        let written = batch.records[0].value.as_ref().unwrap().len();
+        assert!(bytes.contains(&written), "{written}");
+        shard.log.extend(batch.records);
+        shard.assert_replays();
+    }
+}
+
+#[test]
 fn a_late_finish_undoes_nothing() {
     let mut shard = Shard::default();
     for (start, at) in [(5, 9), (2, 7)] {
