@@ -51,14 +51,16 @@ fn resident_bytes() -> u64 {
 pub(super) async fn watch(vitals: Arc<Vitals>, mut shutdown: Shutdown) {
     let half = vitals.reconciler.config.memory_budget().bytes() / 2;
     let (mut settled, mut trimmed, mut was_short) = (0, Instant::now(), false);
+    // A burst may go on after its trim, by too little to start another.
+    let mut was_growing = false;
     while sleep(CHECK_INTERVAL, &mut shutdown).await {
         let mut resident = resident_bytes();
         let has_grown = resident > settled + MEMORY_GROWTH_BYTES_MAX;
         let is_due = trimmed.elapsed() >= TRIM_INTERVAL;
-        if (has_grown && is_due) || (resident > half && (has_grown || is_due)) {
+        if (is_due && (has_grown || was_growing)) || (resident > half && (has_grown || is_due)) {
             spawn::blocking("memory", memory::give_back).await;
             resident = resident_bytes();
-            (settled, trimmed) = (resident, Instant::now());
+            (settled, trimmed, was_growing) = (resident, Instant::now(), has_grown);
         }
         settled = settled.min(resident);
         let is_short = resident > half;
