@@ -1,7 +1,7 @@
 //! The wrapped disk, which keeps the cache's names current through renames and removals.
 
 use super::entry::Handle;
-use super::{FileCache, lock};
+use super::{FileCache, lock, sort_key};
 use crate::env::disk::{DirEntry, Disk, DiskFile, DiskSpace, OpenMode};
 use std::io;
 use std::path::{Path, PathBuf};
@@ -48,9 +48,9 @@ impl CachedDisk {
                 None => Some(Arc::clone(&old)),
             };
             entry.set_removed(name.is_none());
-            registry.by_name.remove(&(old, entry.id));
+            registry.by_name.remove(&(sort_key(&old), entry.id));
             if let Some(new) = &**name {
-                registry.by_name.insert((Arc::clone(new), entry.id), Arc::clone(entry));
+                registry.by_name.insert((sort_key(new), entry.id), Arc::clone(entry));
             }
         }
         Ok(())

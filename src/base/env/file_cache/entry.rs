@@ -1,6 +1,6 @@
 //! One file of the cache: its descriptor, its current name, and whether it needs a sync.
 
-use super::{FileCache, lock};
+use super::{FileCache, lock, sort_key};
 use crate::env::disk::{Disk, DiskFile, FileIdentity, OpenMode};
 use std::io;
 use std::path::Path;
@@ -158,13 +158,13 @@ impl Handle {
     ) -> io::Result<Self> {
         cache.make_room();
         let file = cache.retrying(|| disk.open(path, mode))?;
-        let (id, name) = (cache.clock.fetch_add(1, Ordering::Relaxed), Arc::<Path>::from(path));
+        let id = cache.clock.fetch_add(1, Ordering::Relaxed);
         let entry = Arc::new(Entry {
             id,
             disk: Arc::clone(disk),
             mode: if mode == OpenMode::Read { mode } else { OpenMode::Write },
             file: RwLock::new(State::Open(file)),
-            name: Mutex::new(Some(Arc::clone(&name))),
+            name: Mutex::new(Some(path.into())),
             is_removed: AtomicBool::new(false),
             is_dropped: AtomicBool::new(false),
             last_used: AtomicU64::new(id),
@@ -173,7 +173,7 @@ impl Handle {
             failure: OnceLock::new(),
         });
         let mut registry = cache.registry();
-        registry.by_name.insert((name, id), Arc::clone(&entry));
+        registry.by_name.insert((sort_key(path), id), Arc::clone(&entry));
         registry.open.insert(id, Arc::clone(&entry));
         Ok(Self { entry, cache: Arc::clone(cache) })
     }
@@ -199,7 +199,7 @@ impl Drop for Handle {
         self.entry.is_dropped.store(true, Ordering::Relaxed);
         registry.open.remove(&self.entry.id);
         if let Some(name) = name.take() {
-            registry.by_name.remove(&(name, self.entry.id));
+            registry.by_name.remove(&(sort_key(&name), self.entry.id));
         }
     }
 }

@@ -47,8 +47,8 @@ pub struct FileCache {
 
 #[derive(Debug, Default)]
 struct Registry {
-    /// Entries whose file has a name.
-    by_name: BTreeMap<(Arc<Path>, u64), Arc<Entry>>,
+    /// Entries whose file has a name, by its [`sort_key`].
+    by_name: BTreeMap<(Vec<u8>, u64), Arc<Entry>>,
     open: HashMap<u64, Arc<Entry>>,
     /// Files that a thread has taken out of `open` to close them.
     closing: usize,
@@ -176,9 +176,21 @@ impl Registry {
 
     /// The entries of the file at `path`, or of the files below that directory.
     fn named(&self, path: &Path) -> impl Iterator<Item = Arc<Entry>> {
-        let from = self.by_name.range((Arc::from(path), 0)..);
-        from.take_while(move |((name, _), _)| name.starts_with(path)).map(|(_, it)| Arc::clone(it))
+        let key = sort_key(path);
+        let from = self.by_name.range((key.clone(), 0)..);
+        from.take_while(move |((name, _), _)| name.starts_with(&key)).map(|(_, it)| Arc::clone(it))
     }
+}
+
+/// Each component with a zero after it, so that a directory's key begins those of its files.
+/// Comparing paths would parse them each time.
+fn sort_key(path: &Path) -> Vec<u8> {
+    let mut key = Vec::with_capacity(path.as_os_str().len() + 2);
+    for component in path {
+        key.extend_from_slice(component.as_encoded_bytes());
+        key.push(0);
+    }
+    key
 }
 
 fn is_shortage(error: &io::Error) -> bool {

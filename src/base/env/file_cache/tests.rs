@@ -202,3 +202,14 @@ fn concurrent_writers_renames_and_closes_never_mix_up_files() {
     let registry = it.cache.registry();
     assert_eq!((registry.by_name.len(), registry.open.len(), registry.closing), (0, 0, 0));
 }
+
+#[test]
+fn a_sort_key_begins_only_those_of_the_paths_below_it() {
+    let paths = ["/d/t-1", "/d//t-1/", "/d/t-1/a", "/d/t-10/a", "/d/t-1.gone", "d/t-1", "/"];
+    for dir in paths.map(Path::new) {
+        for path in paths.map(Path::new) {
+            let is_below = super::sort_key(path).starts_with(&super::sort_key(dir));
+            assert_eq!(is_below, path.starts_with(dir), "{path:?} in {dir:?}");
+        }
+    }
+}
