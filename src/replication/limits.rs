@@ -48,6 +48,9 @@ pub(crate) const REPLICA_PIPELINE_DEPTH: usize = 3;
 /// Small commit groups in flight. More would only split the follower's flushes.
 pub(crate) const REPLICA_SMALL_GROUPS_MAX: usize = 2;
 
+/// Partitions from which a small group travels alone. At such a load, a second one costs more syncs than it saves time.
+pub(crate) const REPLICA_WIDE_GROUP_PARTITIONS_MIN: usize = 4;
+
 /// Record bytes of a response after which a follower fetches again without that delay.
 pub(crate) const REPLICA_PAIRING_BYTES_MAX: usize = 64 * 1024;
 
