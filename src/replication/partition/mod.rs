@@ -108,7 +108,7 @@ pub trait Notices: Send + Sync + fmt::Debug {
 
     /// A leader has a [`Partition::withheld_commit`].
     #[doc(hidden)]
-    fn commit_withheld(&self) {}
+    fn commit_withheld(&self, _partition: &TopicPartition, _topic_id: TopicId) {}
 }
 
 /// One replica of one partition, on this node.
@@ -320,7 +320,7 @@ impl Partition {
             self.notices.flushed_as_follower(&self.name, self.topic_id, report);
         }
         if aftermath.commit_withheld {
-            self.notices.commit_withheld();
+            self.notices.commit_withheld(&self.name, self.topic_id);
         }
         if let Some(proposal) = aftermath.isr {
             self.notices.isr_wanted(&self.name, self.topic_id, proposal);

@@ -3,6 +3,9 @@
 /// Time between two checks for partitions that need repair, a flush retry or reopening.
 pub(crate) const REPAIR_INTERVAL_MS: u64 = 500;
 
+/// Partitions that such a check covers per interval. With more, it comes less often.
+pub(crate) const REPAIR_PARTITIONS_PER_INTERVAL: usize = 2_000;
+
 /// Time between two syncs of `durable-offsets`: how far it can lag after a power loss.
 pub(crate) const DURABLE_OFFSETS_SYNC_MS: u64 = 1_000;
 

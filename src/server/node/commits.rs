@@ -6,41 +6,65 @@ use crate::limits::{CONTROL_RETRY_MS, METADATA_PROPOSAL_TIMEOUT_MS};
 use crate::metadata::state::bounds::{Advance, AdvanceBounds};
 use crate::metadata::{Handle, Image};
 use crate::partition::{Partition, Table};
-use std::sync::Arc;
+use crate::types::{PartitionIndex, TopicId};
+use std::collections::BTreeSet;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep};
 
+type Place = (TopicId, PartitionIndex);
+
+/// The partitions whose leaders wait. Each asks again at every step, until its commit is recorded.
+#[derive(Debug, Default)]
+pub(super) struct Wanted {
+    places: Mutex<BTreeSet<Place>>,
+    added: Notify,
+}
+
+impl Wanted {
+    pub(super) fn add(&self, places: impl IntoIterator<Item = Place>) {
+        self.places.lock().unwrap_or_else(PoisonError::into_inner).extend(places);
+        self.added.notify_one();
+    }
+
+    async fn take(&self) -> BTreeSet<Place> {
+        self.added.notified().await;
+        std::mem::take(&mut self.places.lock().unwrap_or_else(PoisonError::into_inner))
+    }
+}
+
 /// The commits that leaders wait for, and that `image` lacks.
-pub(super) fn withheld(table: &Table, image: &Image) -> Vec<AdvanceBounds> {
+pub(super) fn withheld(partitions: Vec<Arc<Partition>>, image: &Image) -> Vec<AdvanceBounds> {
     let advance = |partition: Arc<Partition>| {
         let commit = partition.withheld_commit()?;
         let (topic_id, index) = (partition.topic_id(), partition.topic_partition().partition);
         let is_new = image.topic_by_id(topic_id)?.bounds(index).commit < Some(commit);
         is_new.then(|| Advance::commit(topic_id, index, commit))
     };
-    AdvanceBounds::batches(table.active().into_iter().filter_map(advance).collect())
+    AdvanceBounds::batches(partitions.into_iter().filter_map(advance).collect())
 }
 
-/// Proposes them whenever `wanted` is notified, until the shutdown.
+/// Proposes them as they are wanted, until the shutdown.
 pub(super) async fn record(
-    wanted: &Notify,
-    table: &Arc<Table>,
+    wanted: &Wanted,
+    table: &Table,
     metadata: &Handle,
     mut shutdown: Shutdown,
 ) {
     let recording = async {
         loop {
-            wanted.notified().await;
-            let (table, image) = (Arc::clone(table), metadata.image());
+            let places = wanted.take().await;
+            let partitions = places.iter().filter_map(|at| table.by_id(at.0, at.1)).collect();
+            let image = metadata.image();
             // A partition's lock can be held across a hung write.
-            let commands = spawn::blocking("commits", move || withheld(&table, &image)).await;
+            let commands = spawn::blocking("commits", move || withheld(partitions, &image)).await;
             let deadline = Instant::now() + Duration::from_millis(METADATA_PROPOSAL_TIMEOUT_MS);
             if let Err(error) =
                 metadata.advance_bounds(commands.unwrap_or_default(), deadline).await
             {
                 purlin_base::debug!(%error, "commits were not recorded; retrying");
-                wanted.notify_one();
+                wanted.add(places);
             }
             sleep(Duration::from_millis(CONTROL_RETRY_MS)).await;
         }

@@ -64,8 +64,8 @@ impl Notices for NodeNotices {
         self.petitions.failed((topic_id, partition.partition));
     }
 
-    fn commit_withheld(&self) {
-        self.petitions.commit_withheld.notify_one();
+    fn commit_withheld(&self, partition: &TopicPartition, topic_id: TopicId) {
+        self.petitions.commits.add([(topic_id, partition.partition)]);
     }
 
     fn log_start_moved(&self, _: &TopicPartition) {

@@ -40,7 +40,7 @@ pub(super) struct Petitions {
     told: watch::Sender<()>,
     pub(super) counts: Counts,
     pub(super) evidence: Arc<Evidence>,
-    pub(super) commit_withheld: Notify,
+    pub(super) commits: super::commits::Wanted,
 }
 
 /// Bounded by the partitions of this node: a newer wish replaces the older one.
@@ -258,12 +258,7 @@ pub(super) async fn carry(
 ) {
     tokio::join!(
         evidence::report(&petitions.evidence, &broker, &table, shutdown.clone()),
-        super::commits::record(
-            &petitions.commit_withheld,
-            &table,
-            &broker.metadata,
-            shutdown.clone()
-        ),
+        super::commits::record(&petitions.commits, &table, &broker.metadata, shutdown.clone()),
         propose_batches(&petitions, &broker, &table, shutdown),
     );
 }

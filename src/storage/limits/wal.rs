@@ -54,6 +54,9 @@ pub(crate) const STAGE_BYTES_MAX: u64 = 48 * 1024 * 1024;
 /// How long appended bytes wait for others to share their write to the segment.
 pub(crate) const STAGE_MS_MAX: u64 = 1_000;
 
+/// That time is multiplied for each so many files that the last round left for later.
+pub(crate) const STAGE_FILES_PER_WAIT: u64 = 2_000;
+
 /// Bytes of one write to a segment.
 pub(crate) const STAGE_WRITE_BYTES_MAX: usize = 2 * 1024 * 1024;
 

@@ -6,8 +6,8 @@ use super::sleep;
 use crate::env::shutdown::Shutdown;
 use crate::env::spawn;
 use crate::limits::storage::{
-    DURABLE_OFFSETS_SYNC_MS, PRUNE_PARTITIONS_PER_ROUND, REPAIR_INTERVAL_MS, SCRUB_PAUSE_FACTOR,
-    SCRUB_PAUSE_MS_MIN, UNUSED_COUNT_ROUNDS,
+    DURABLE_OFFSETS_SYNC_MS, PRUNE_PARTITIONS_PER_ROUND, REPAIR_INTERVAL_MS,
+    REPAIR_PARTITIONS_PER_INTERVAL, SCRUB_PAUSE_FACTOR, SCRUB_PAUSE_MS_MIN, UNUSED_COUNT_ROUNDS,
 };
 use crate::metadata::{self, Image};
 use crate::partition::{Partition, Sweep};
@@ -18,6 +18,11 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 const REPAIR_INTERVAL: Duration = Duration::from_millis(REPAIR_INTERVAL_MS);
+
+/// The intervals from a check of so many partitions to the next.
+fn intervals_after(partitions: usize) -> u32 {
+    (partitions / REPAIR_PARTITIONS_PER_INTERVAL).max(1) as u32
+}
 
 /// Runs until the shutdown.
 pub(super) async fn guard(
@@ -57,9 +62,10 @@ async fn scrub(reconciler: &Arc<Reconciler>, mut shutdown: Shutdown) {
 
 /// Repairs damaged replicas, one at a time.
 async fn repair(reconciler: &Arc<Reconciler>, metadata: &metadata::Handle, mut shutdown: Shutdown) {
-    let mut sweep = Sweep::default();
-    while sleep(REPAIR_INTERVAL, &mut shutdown).await {
+    let (mut sweep, mut intervals) = (Sweep::default(), 1);
+    while sleep(REPAIR_INTERVAL * intervals, &mut shutdown).await {
         let partitions = reconciler.table.sweep(&mut sweep);
+        intervals = intervals_after(partitions.len());
         let (reconciler, metadata, stopping) =
             (Arc::clone(reconciler), metadata.clone(), shutdown.clone());
         spawn::blocking("repair", move || {
@@ -114,9 +120,15 @@ fn repair_one(reconciler: &Reconciler, image: &Image, partition: &Partition, sto
 
 /// Gives reserved space back, retries postponed flushes, and reopens replicas that stopped although their disk works.
 async fn resume(reconciler: &Arc<Reconciler>, metadata: &metadata::Handle, mut shutdown: Shutdown) {
+    let mut next_check = 0;
     for round in 0_u64.. {
         if !sleep(REPAIR_INTERVAL, &mut shutdown).await {
             return;
+        }
+        let mut partitions = Vec::new();
+        if round >= next_check {
+            partitions = reconciler.table.active();
+            next_check = round + u64::from(intervals_after(partitions.len()));
         }
         let (reconciler, metadata) = (Arc::clone(reconciler), metadata.clone());
         spawn::blocking("resume", move || {
@@ -125,7 +137,7 @@ async fn resume(reconciler: &Arc<Reconciler>, metadata: &metadata::Handle, mut s
                 reconciler.release_unused();
             }
             let image = metadata.image();
-            for partition in reconciler.table.active() {
+            for partition in partitions {
                 partition.retry_flush();
                 if reconciler.can_reopen(&image, &partition) {
                     reconciler.reopen(&metadata.image(), &partition);

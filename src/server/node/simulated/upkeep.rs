@@ -75,7 +75,7 @@ impl Upkeep {
     /// The commits of older epochs to propose.
     #[doc(hidden)]
     pub fn commits(&self) -> Vec<AdvanceBounds> {
-        commits::withheld(&self.reconciler.table, &self.image)
+        commits::withheld(self.reconciler.table.active(), &self.image)
     }
 
     /// The compaction horizons to propose before a turn of the cleaner.

@@ -19,7 +19,7 @@ pub(super) use file::{Push, StagedFile};
 
 use crate::env::buffers::Buffers;
 use crate::env::spawn;
-use crate::limits::wal::{STAGE_BUFFERS_BYTES_MAX, STAGE_MS_MAX};
+use crate::limits::wal::{STAGE_BUFFERS_BYTES_MAX, STAGE_FILES_PER_WAIT, STAGE_MS_MAX};
 use crate::types::direct_writes::DirectWrites;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError, Weak};
@@ -128,8 +128,10 @@ impl Stage {
     fn next_round(&self) -> Option<Vec<Weak<StagedFile>>> {
         let can_wait =
             |backlog: &mut Backlog| backlog.files.is_empty() || !self.is_filling(self.bytes());
-        let wait = Duration::from_millis(STAGE_MS_MAX);
-        let waited = self.filling.wait_timeout_while(lock(&self.backlog), wait, can_wait);
+        let backlog = lock(&self.backlog);
+        let waits = (backlog.files.len() as u64 / STAGE_FILES_PER_WAIT).max(1);
+        let wait = Duration::from_millis(STAGE_MS_MAX * waits);
+        let waited = self.filling.wait_timeout_while(backlog, wait, can_wait);
         let (mut backlog, _) = waited.unwrap_or_else(PoisonError::into_inner);
         backlog.has_writer = !backlog.files.is_empty();
         backlog.has_writer.then(|| std::mem::take(&mut backlog.files))
