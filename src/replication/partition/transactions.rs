@@ -139,6 +139,9 @@ impl Partition {
             if inner.history.writers() != Writers::All {
                 return Err(Error::NotLeader);
             }
+            // A client asks for this marker, so it gets none of the coordinators' reserves.
+            log.admit_producer(producer_id)?;
+            log.check_room(Origin::Client)?;
             if epochs.iter().any(|epoch| log.is_in_transaction(producer_id, *epoch)) {
                 let why = format!("producer {producer_id} has an open transaction here");
                 return Err(AppendError::InvalidTransactionState(why).into());

@@ -204,7 +204,8 @@ async fn append_topic(
                 }
             }
         };
-        if let Ok((_, appended)) = &result {
+        // A fence has no bytes, and its marker is no produced record.
+        if let (Ok((_, appended)), 1..) = (&result, batch_bytes) {
             Metrics::add(&broker.context.metrics.produce_bytes, batch_bytes);
             traffic.add(appended, batch_bytes);
         }
@@ -279,7 +280,7 @@ async fn append(
     // What is cached of it holds all of its memory: that must not be a large request's for a small batch.
     let is_most = 2 * batch.bytes().len() >= call.frame_bytes;
     let part_bytes = batch.is_part().then(|| batch.bytes().len());
-    let batch = if is_most || batch.is_part() { batch } else { batch.detached() };
+    let batch = if is_most || parts.is_own(&batch) { batch } else { batch.detached() };
     let appended = partition.append_produced(batch, acks, guard.as_ref());
     if let (Some(sent), Ok(_)) = (sent, &appended) {
         rejected.appended(sent);

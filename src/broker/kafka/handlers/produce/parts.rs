@@ -14,6 +14,7 @@ use std::sync::Arc;
 pub(super) struct Parts {
     /// One for each partition of the request, or none if it is not divided.
     batches: VecDeque<Incoming>,
+    is_divided: bool,
     unstored_bytes: usize,
     /// Some partition that has stored a part.
     holder: Option<Arc<Partition>>,
@@ -46,12 +47,17 @@ impl Parts {
             batches[at] = Incoming::part(rest.split_to(place.len()));
             passed = place.end;
         }
-        Self { batches, unstored_bytes, holder: None }
+        Self { batches, is_divided: true, unstored_bytes, holder: None }
     }
 
     /// The batch of the next partition, whose row has these `records` left.
     pub(super) fn next(&mut self, records: Option<Bytes>) -> Incoming {
         self.batches.pop_front().unwrap_or_else(|| records.unwrap_or_default().into())
+    }
+
+    /// Whether `batch` can be stored without a copy: as a part, or because it is a copy already.
+    pub(super) fn is_own(&self, batch: &Incoming) -> bool {
+        batch.is_part() || (self.is_divided && batch.bytes().len() < PRODUCE_PART_BYTES_MIN)
     }
 
     pub(super) fn stored(&mut self, partition: &Arc<Partition>, bytes: usize) {
@@ -88,7 +94,7 @@ mod tests {
                 let batch = parts.next(None);
                 let is_in_place = batch.bytes().as_ptr().addr() == start + place.start;
                 assert_eq!(is_in_place, place.len() == LARGE && !is_shared);
-                assert!(batch.bytes() == &sent[place]);
+                assert!(parts.is_own(&batch) && batch.bytes() == &sent[place]);
             }
         }
     }
