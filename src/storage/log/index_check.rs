@@ -57,11 +57,13 @@ impl IndexCheck {
         if self.positions.front() == Some(&PositionEntry { offset, position: *position }) {
             self.positions.pop_front();
         }
-        if header.max_timestamp > self.max {
-            self.max = header.max_timestamp;
-            if self.times.front() == Some(&TimeEntry { timestamp: self.max, offset }) {
-                self.times.pop_front();
-            }
+        let timestamp = header.max_timestamp;
+        if timestamp > self.max && self.times.front() == Some(&TimeEntry { timestamp, offset }) {
+            self.times.pop_front();
+        }
+        // Compaction leaves the timestamp of a batch that it empties out of the index.
+        if header.record_count > 0 {
+            self.max = self.max.max(timestamp);
         }
     }
 

@@ -490,3 +490,13 @@ fn tombstones_and_markers_outlive_their_horizon_while_expiry_is_deferred() {
         assert_eq!((markers(&log).0.contains(&2), offsets(&log).contains(&5)), (stay, stay));
     }
 }
+
+#[test]
+fn the_scrub_keeps_the_index_of_a_segment_with_an_emptied_batch() {
+    let mut log = compacted_room().open();
+    append(&mut log, keyed(&[("a", Some("1")), ("a", Some("2"))]).build());
+    append(&mut log, keyed(&[("a", Some("3"))]).build());
+    let mut log = round(log);
+    log.scrub_all().expect("scrub");
+    assert_eq!(log.max_timestamp(ALL).expect("read").map(|it| it.offset), Some(Offset(2)));
+}
