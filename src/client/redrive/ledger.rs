@@ -32,6 +32,9 @@ pub(super) struct Ledger {
     /// The consumer group with the intents.
     running: Coordinator,
     topic: String,
+    /// Ends the text of an intent. Backups and mirrors copy that to clusters where its producer id
+    /// is somebody else's.
+    origin: String,
     /// Without one, nothing is written.
     producer: Option<TransactionalProducer>,
 }
@@ -64,6 +67,7 @@ impl Ledger {
             name,
             running: Coordinator::new(Arc::clone(cluster), &format!("{RUNNING_PREFIX}{group}")),
             topic: topic.to_owned(),
+            origin: format!(" @{}", cluster.snapshot().cluster_id.unwrap_or_default()),
             producer,
         })
     }
@@ -87,7 +91,8 @@ impl Ledger {
         let mut all = BTreeMap::<i32, Entry>::new();
         for ((_, partition), at) in running.into_iter().filter(|it| it.0.0 == self.topic) {
             let entry = all.entry(partition).or_default();
-            entry.intent = at.metadata.as_deref().and_then(Intent::parse);
+            let own = at.metadata.as_deref().and_then(|it| it.strip_suffix(&self.origin));
+            entry.intent = own.and_then(Intent::parse);
             // Release 0.1.1 kept its position here.
             if entry.intent.is_none() {
                 entry.done.add(Offset::ZERO..at.offset);
@@ -110,7 +115,7 @@ impl Ledger {
     ) -> Result<(), TransactionError> {
         let mut position = GroupOffsets::new(self.running.group.as_str());
         position.set(&self.topic, partition, done.next_open(Offset::ZERO));
-        position.metadata = intent.to_text();
+        position.metadata = intent.to_text() + &self.origin;
         self.commit(&position).await
     }
 

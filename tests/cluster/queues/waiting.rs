@@ -85,6 +85,21 @@ fn a_job_costs_its_own_bytes_and_not_those_of_its_batch() {
 }
 
 #[test]
+fn a_retry_costs_its_own_bytes_too() {
+    let mut jobs = Jobs::start(1, &[], &[ORDERED]);
+    let values = noise(900_000);
+    jobs.queue.produce(batch(Compression::None, values.chunks(1_000).map(|it| ("hot", it, None))));
+    let mut member = jobs.member(1);
+    for _ in 0..3 {
+        let request = member.fetch_request(1, 30_000);
+        let sent = row_of(&member.call(&request)).records;
+        assert!(sent.len() < 1_100, "{} bytes", sent.len());
+        assert_eq!(records_in(&sent)[0].0, 0);
+        member.ack(0..1, RELEASE);
+    }
+}
+
+#[test]
 fn jobs_go_on_behind_a_failing_key() {
     let mut jobs = Jobs::start(1, &[], &[ORDERED, LONG_BACKOFF]);
     jobs.queue.produce(keyed(Compression::None, &vec!["hot"; 40_000]));
