@@ -32,7 +32,7 @@ pub fn reuse_large_blocks() {
 
 /// Does nothing: this is about glibc's allocator.
 #[cfg(not(all(target_os = "linux", target_env = "gnu")))]
-pub(crate) fn reuse_large_blocks() {}
+pub fn reuse_large_blocks() {}
 
 #[cfg(all(test, target_os = "linux", target_env = "gnu"))]
 mod tests {
