@@ -39,7 +39,7 @@ pub const REPLICA_FETCH_WAIT_MS_MAX: u32 = 30_000;
 /// Milliseconds that a follower delays its next fetch, so that the fetch can report a flush.
 pub(crate) const REPLICA_PAIRING_MS_MAX: i64 = 3;
 
-/// The same in a pipelined session, while none of the response is flushed. Other fetches go on meanwhile.
+/// The same in a pipelined session, while none of the response is flushed.
 pub(crate) const REPLICA_GROUP_MS_MAX: i64 = 50;
 
 /// Fetches of a pipelined session that may wait at the leader. One more ends the wait of the oldest.
@@ -92,4 +92,4 @@ const _: () = assert!(REPLICA_FETCH_WAIT_MS <= REPLICA_FETCH_WAIT_MS_MAX);
 pub(crate) const PARTITION_QUIET_MS: i64 = 15_000;
 
 /// Idle partitions that one sweep looks at.
-pub(crate) const SWEEP_PARTITIONS_MAX: usize = 1_000;
+pub(crate) const SWEEP_PARTITIONS_MIN: usize = 1_000;

@@ -4,7 +4,7 @@ use super::Partition;
 use super::activity::Active;
 use super::rejected::Rejected;
 use super::serve::Key;
-use crate::limits::SWEEP_PARTITIONS_MAX;
+use crate::limits::SWEEP_PARTITIONS_MIN;
 use crate::remote::Remote;
 use crate::types::{PartitionIndex, TopicId, TopicPartition};
 use rustc_hash::FxHashMap;
@@ -109,8 +109,10 @@ impl Table {
         let inner = self.read();
         let after = sweep.0.map_or(Bound::Unbounded, Bound::Excluded);
         let next = inner.ids.range((after, Bound::Unbounded));
-        let keys = Vec::from_iter(next.take(SWEEP_PARTITIONS_MAX));
-        sweep.0 = keys.get(SWEEP_PARTITIONS_MAX - 1).map(|last| **last);
+        // A longer pass comes less often.
+        let count = SWEEP_PARTITIONS_MIN.max(found.len());
+        let keys = Vec::from_iter(next.take(count));
+        sweep.0 = keys.get(count - 1).map(|last| **last);
         let active = self.active.keys();
         let resting = keys.into_iter().filter(|key| !active.contains(key));
         found.extend(resting.filter_map(|key| inner.by_id.get(key).cloned()));

@@ -54,12 +54,14 @@ impl Pairing {
         is_pipelined: bool,
     ) {
         self.bytes = bytes;
+        if bytes > 0 && Self::delays(bytes) {
+            let is_wide = awaited.len() >= REPLICA_WIDE_GROUP_PARTITIONS_MIN;
+            self.were_wide = self.were_wide << 1 | u8::from(is_wide);
+        }
         if !Self::delays(bytes) {
             self.groups.clear();
         } else if !awaited.is_empty() {
             let wait_ms = if is_pipelined { REPLICA_GROUP_MS_MAX } else { REPLICA_PAIRING_MS_MAX };
-            let is_wide = awaited.len() >= REPLICA_WIDE_GROUP_PARTITIONS_MIN;
-            self.were_wide = self.were_wide << 1 | u8::from(is_wide);
             self.groups.push(Group { awaited, since_ms: now_ms, wait_ms });
         } else {
             self.spare = awaited;
