@@ -211,7 +211,7 @@ fn regressed_start(ledger: &Ledger, view: &View) -> Option<(Kind, String)> {
 /// Two whole views with the same end have the same live keys, however far each is compacted.
 fn disagreement(view: &View, other: &View) -> Option<(Kind, String)> {
     let comparable = view.partition == other.partition && view.end == other.end;
-    if !comparable || !is_whole(view) || !is_whole(other) {
+    if !comparable || !is_whole(view) || !is_whole(other) || view.records == other.records {
         return None;
     }
     let start = view.start.max(other.start);

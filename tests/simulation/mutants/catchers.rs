@@ -36,11 +36,11 @@ impl Bug {
     }
 }
 
-/// The kinds of row that `catchers.txt` describes.
+/// The kinds of row that `catchers.txt` describes. A number is the seed to try first.
 #[derive(Debug, Clone, Copy)]
 pub enum Catcher {
-    Search(Mutant),
-    State(Features),
+    Search(Mutant, Option<u64>),
+    State(Features, Option<u64>),
     Fails(&'static str),
     Shows(&'static str),
 }
@@ -48,11 +48,13 @@ pub enum Catcher {
 pub fn table() -> Vec<(Bug, Catcher)> {
     let lines = include_str!("../../mutants/catchers.txt").lines();
     let rows = lines.filter(|line| !line.is_empty() && !line.starts_with('#')).map(|line| {
-        let words: Vec<&str> = line.split_whitespace().collect();
+        let mut words: Vec<&str> = line.split_whitespace().collect();
+        let seed = words.last().and_then(|word| word.parse().ok());
+        words.pop_if(|_| seed.is_some());
         let bug = Bug::named(words[0]);
         let catcher = match (bug, &words[1..]) {
-            (Bug::Mutant(mutant), ["search"]) => Catcher::Search(mutant),
-            (_, ["state", features]) => Catcher::State(Features::parse(features)),
+            (Bug::Mutant(mutant), ["search"]) => Catcher::Search(mutant, seed),
+            (_, ["state", features]) => Catcher::State(Features::parse(features), seed),
             (_, ["fails", _, test]) => Catcher::Fails(test),
             (_, ["shows", _, test]) => Catcher::Shows(test),
             _ => panic!("catchers.txt has a malformed row: {line}"),
@@ -84,7 +86,7 @@ fn every_planted_bug_has_a_catcher() {
         let (test, must_name) = match catcher {
             Catcher::Fails(test) => (test, ""),
             Catcher::Shows(test) => (test, bug.name()),
-            Catcher::Search(_) | Catcher::State(_) => continue,
+            Catcher::Search(..) | Catcher::State(..) => continue,
         };
         let declaration = format!("fn {test}(");
         let exists =

@@ -75,8 +75,8 @@ fn walk(mutant: Mutant, round: u64) -> Option<Catch> {
     None
 }
 
-fn simulate(mutant: Mutant, round: u64) -> Option<Catch> {
-    for seed in round * SEEDS..(round + 1) * SEEDS {
+fn simulate(mutant: Mutant, seeds: impl IntoIterator<Item = u64>) -> Option<Catch> {
+    for seed in seeds {
         let mode = if seed % 3 == 0 { Mode::PowerLoss } else { Mode::Mixed };
         let run = || simulation::run(seed, mode, &BTreeSet::new(), false);
         let by = match panics::caught(|| mutant.with(run)) {
@@ -88,28 +88,28 @@ fn simulate(mutant: Mutant, round: u64) -> Option<Catch> {
         };
         return Some(Catch {
             by: format!("simulation, {mode:?}: {by}"),
-            after: format!("seed {seed}, the {}th", seed + 1),
+            after: format!("seed {seed}"),
         });
     }
     None
 }
 
 /// Searches runs of the `State` mode. A seed counts only if it passes without the bug.
-fn simulate_state(bug: Bug, with: Features, rounds: u64) -> Option<Catch> {
+fn simulate_state(bug: Bug, with: Features, first: Option<u64>, rounds: u64) -> Option<Catch> {
     let mode = Mode::State(Focus { with, without: Features::ALL });
     let failure = |seed| wrong(seed, mode, &BTreeSet::new()).0;
-    (1..=rounds * SEEDS).find_map(|seed| {
+    first.into_iter().chain(1..=rounds * SEEDS).find_map(|seed| {
         let what = bug.with(|| failure(seed)).filter(|_| failure(seed).is_none())?;
         let kind = what.split(": ").nth(1).unwrap_or(ASSERTION);
         Some(Catch { by: format!("simulation, {with:?}: {kind}"), after: format!("seed {seed}") })
     })
 }
 
-fn hunt(mutant: Mutant, rounds: u64) -> Option<Catch> {
-    let rounds = 0..rounds;
-    script(mutant).or_else(|| {
-        rounds.clone().find_map(|round| walk(mutant, round).or_else(|| simulate(mutant, round)))
-    })
+fn hunt(mutant: Mutant, first: Option<u64>, rounds: u64) -> Option<Catch> {
+    let search = |round| {
+        walk(mutant, round).or_else(|| simulate(mutant, round * SEEDS..(round + 1) * SEEDS))
+    };
+    script(mutant).or_else(|| simulate(mutant, first)).or_else(|| (0..rounds).find_map(search))
 }
 
 #[test]
@@ -126,7 +126,7 @@ fn every_known_bug_is_found() {
     let rounds = rounds.unwrap_or(ROUNDS);
     let mut mutants = catchers::table();
     mutants.retain(|(bug, catcher)| {
-        matches!(catcher, Catcher::Search(_) | Catcher::State(_))
+        matches!(catcher, Catcher::Search(..) | Catcher::State(..))
             && wanted.as_ref().is_none_or(|name| name == bug.name())
     });
     assert!(!mutants.is_empty(), "catchers.txt leaves no bug of that name to this search");
@@ -139,8 +139,10 @@ fn every_known_bug_is_found() {
                 while let Some((bug, catcher)) = mutants.get(next.fetch_add(1, Ordering::Relaxed)) {
                     let mutant = bug.name();
                     let catch = match *catcher {
-                        Catcher::Search(mutant) => hunt(mutant, rounds),
-                        Catcher::State(features) => simulate_state(*bug, features, rounds),
+                        Catcher::Search(mutant, first) => hunt(mutant, first, rounds),
+                        Catcher::State(features, first) => {
+                            simulate_state(*bug, features, first, rounds)
+                        }
                         Catcher::Fails(_) | Catcher::Shows(_) => continue,
                     };
                     match catch {
