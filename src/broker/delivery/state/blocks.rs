@@ -138,7 +138,8 @@ impl<T: Entry> Blocks<T> {
         let joins = place > 0 && self.0[place - 1].entries.len() + len <= BLOCK_ENTRIES_MAX / 2;
         if len > 0 && !joins {
             if self.0[place].entries.capacity() > len + 2 * GROWTH && place + 1 < self.0.len() {
-                self.0[place].entries.shrink_to_fit();
+                // Shrinking in place would leave a hole that is too small for another block.
+                self.0[place].entries = self.0[place].entries.clone();
             }
             return true;
         }
