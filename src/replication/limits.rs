@@ -39,7 +39,7 @@ pub const REPLICA_FETCH_WAIT_MS_MAX: u32 = 30_000;
 /// Milliseconds that a follower delays its next fetch, so that the fetch can report a flush.
 pub(crate) const REPLICA_PAIRING_MS_MAX: i64 = 3;
 
-/// The same in a pipelined session, while none of the response is flushed.
+/// The same in a pipelined session, while none of the response is flushed. Other fetches go on meanwhile.
 pub(crate) const REPLICA_GROUP_MS_MAX: i64 = 50;
 
 /// Fetches of a pipelined session that may wait at the leader. One more ends the wait of the oldest.
@@ -47,9 +47,6 @@ pub(crate) const REPLICA_PIPELINE_DEPTH: usize = 3;
 
 /// Small commit groups in flight. More would only split the follower's flushes.
 pub(crate) const REPLICA_SMALL_GROUPS_MAX: usize = 2;
-
-/// Partitions from which a small group travels alone. At such a load, a second one costs more syncs than it saves time.
-pub(crate) const REPLICA_WIDE_GROUP_PARTITIONS_MIN: usize = 4;
 
 /// Record bytes of a response after which a follower fetches again without that delay.
 pub(crate) const REPLICA_PAIRING_BYTES_MAX: usize = 64 * 1024;

@@ -4,7 +4,7 @@
 use super::core::Key;
 use crate::limits::{
     REPLICA_GROUP_MS_MAX, REPLICA_PAIRING_BYTES_MAX, REPLICA_PAIRING_MS_MAX,
-    REPLICA_PIPELINE_DEPTH, REPLICA_SMALL_GROUPS_MAX, REPLICA_WIDE_GROUP_PARTITIONS_MIN,
+    REPLICA_PIPELINE_DEPTH, REPLICA_SMALL_GROUPS_MAX,
 };
 use crate::types::Offset;
 use rustc_hash::FxHashMap;
@@ -27,9 +27,6 @@ pub(super) struct Pairing {
     spare: Awaited,
     /// Record bytes of the last response.
     bytes: usize,
-    /// One bit for each of the last groups, set if it was wide. Two groups in flight split the
-    /// load, so the last alone would look narrow.
-    were_wide: u8,
     /// Whether a group has ended since the last request.
     has_ended: bool,
 }
@@ -54,10 +51,6 @@ impl Pairing {
         is_pipelined: bool,
     ) {
         self.bytes = bytes;
-        if bytes > 0 && Self::delays(bytes) {
-            let is_wide = awaited.len() >= REPLICA_WIDE_GROUP_PARTITIONS_MIN;
-            self.were_wide = self.were_wide << 1 | u8::from(is_wide);
-        }
         if !Self::delays(bytes) {
             self.groups.clear();
         } else if !awaited.is_empty() {
@@ -94,9 +87,8 @@ impl Pairing {
     pub(super) fn has_room(&self, open: usize) -> bool {
         let width = match self.bytes {
             0 if self.groups.is_empty() => 1,
-            bytes if !Self::delays(bytes) => REPLICA_PIPELINE_DEPTH,
-            _ if self.were_wide != 0 => 1,
-            _ => REPLICA_SMALL_GROUPS_MAX,
+            bytes if Self::delays(bytes) => REPLICA_SMALL_GROUPS_MAX,
+            _ => REPLICA_PIPELINE_DEPTH,
         };
         open + self.groups.len() < width
     }
@@ -113,27 +105,5 @@ impl Pairing {
     /// When the next group ends at the latest.
     pub(super) fn pending(&self) -> Option<i64> {
         self.groups.iter().map(|it| it.since_ms + it.wait_ms).min()
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::types::{PartitionIndex, TopicId};
-
-    #[test]
-    fn groups_travel_alone_until_eight_in_a_row_were_narrow() {
-        let mut pairing = Pairing::default();
-        let mut has_company = |partitions| {
-            let keys = (0..partitions).map(|index| (TopicId::ZERO, PartitionIndex(index)));
-            pairing.begin(0, 1_000, keys.clone().map(|key| (key, Offset(1))).collect(), true);
-            let has_company = pairing.has_room(0);
-            keys.for_each(|key| pairing.flushed(key, Offset(1)));
-            pairing.advance(0);
-            assert!(pairing.has_room(0));
-            has_company
-        };
-        assert_eq!([3, 4].map(&mut has_company), [true, false]);
-        assert_eq!((1..20).find(|_| has_company(1)), Some(8));
     }
 }
