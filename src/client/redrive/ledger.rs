@@ -32,9 +32,6 @@ pub(super) struct Ledger {
     /// The consumer group with the intents.
     running: Coordinator,
     topic: String,
-    /// Ends the text of an intent. Backups and mirrors copy that to clusters where its producer id
-    /// is somebody else's.
-    origin: String,
     /// Without one, nothing is written.
     producer: Option<TransactionalProducer>,
 }
@@ -67,7 +64,6 @@ impl Ledger {
             name,
             running: Coordinator::new(Arc::clone(cluster), &format!("{RUNNING_PREFIX}{group}")),
             topic: topic.to_owned(),
-            origin: format!(" @{}", cluster.snapshot().cluster_id.unwrap_or_default()),
             producer,
         })
     }
@@ -91,8 +87,7 @@ impl Ledger {
         let mut all = BTreeMap::<i32, Entry>::new();
         for ((_, partition), at) in running.into_iter().filter(|it| it.0.0 == self.topic) {
             let entry = all.entry(partition).or_default();
-            let own = at.metadata.as_deref().and_then(|it| it.strip_suffix(&self.origin));
-            entry.intent = own.and_then(Intent::parse);
+            entry.intent = at.metadata.as_deref().and_then(Intent::parse);
             // Release 0.1.1 kept its position here.
             if entry.intent.is_none() {
                 entry.done.add(Offset::ZERO..at.offset);
@@ -115,7 +110,7 @@ impl Ledger {
     ) -> Result<(), TransactionError> {
         let mut position = GroupOffsets::new(self.running.group.as_str());
         position.set(&self.topic, partition, done.next_open(Offset::ZERO));
-        position.metadata = intent.to_text() + &self.origin;
+        position.metadata = intent.to_text();
         self.commit(&position).await
     }
 

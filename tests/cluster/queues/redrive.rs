@@ -120,14 +120,8 @@ fn killed_and_concurrent_runs_send_each_letter_once() {
 
 /// Leaves the intent of a run that is about to write these letters at `end`.
 fn announce(jobs: &mut Jobs, end: i64, letters: &str) -> ProducerId {
-    let cluster = jobs.queue.client.call(&msg!(metadata::MetadataRequest { topics: None }), 12);
-    announce_in(jobs, &cluster.cluster_id.expect("an id"), end, letters)
-}
-
-fn announce_in(jobs: &mut Jobs, cluster: &str, end: i64, letters: &str) -> ProducerId {
     let producer = jobs.queue.client.producer_id();
-    let committed_metadata =
-        Some(format!("jobs 0 {} {end} {letters} @{cluster}", producer.0).into());
+    let committed_metadata = Some(format!("jobs 0 {} {end} {letters}", producer.0).into());
     let partitions = vec![msg!(offset_commit::OffsetCommitPartition {
         committed_offset: Offset(0),
         committed_metadata
@@ -156,18 +150,6 @@ fn a_late_batch_repeats_no_letter_of_a_run_that_skipped_some_of_it() {
     assert_eq!(late.error_code, ErrorCode::OutOfOrderSequenceNumber);
     assert_eq!(redrive(&jobs, "--force")["sent"], 1);
     assert_eq!(Vec::from_iter(jobs.records(3).into_iter().filter_map(|it| it.key)), ["valid", "t"]);
-}
-
-/// As after a restore or a mirror's promotion.
-#[test]
-fn the_producer_id_of_another_clusters_run_is_left_to_its_owner_here() {
-    let mut jobs = Jobs::start(1, &[], &LETTERS);
-    jobs.add("letter", b"job");
-    jobs.reject(1);
-    let producer = announce_in(&mut jobs, "elsewhere", 1, "0");
-    jobs.queue.produce(idempotent(producer, 0, 0, 1));
-    assert_eq!(redrive(&jobs, "")["sent"], 1);
-    assert_eq!(Vec::from_iter(jobs.records(2).into_iter().filter_map(|it| it.key)), ["letter"]);
 }
 
 #[test]
