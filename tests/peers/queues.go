@@ -129,19 +129,23 @@ func main() {
 	defer stop()
 	var accepted, redelivered atomic.Int64
 	delays := make([][]time.Duration, len(clients))
+	// With key order, a job that was in flight during a failover waits for its lock.
+	latestRepeat := make([]time.Duration, len(clients))
 	var working sync.WaitGroup
 	for number, client := range clients {
 		working.Go(func() {
 			for running.Err() == nil {
 				fetches, now, first := client.PollFetches(running), time.Now().UnixNano(), int64(0)
 				fetches.EachRecord(func(record *kgo.Record) {
+					late := time.Duration(now - int64(binary.BigEndian.Uint64(record.Value)))
 					if record.DeliveryCount() > 1 {
 						redelivered.Add(1)
-					} else {
-						first++
+						latestRepeat[number] = max(latestRepeat[number], late)
+						return
 					}
+					first++
 					if *rate > 0 || *delay > 0 {
-						delays[number] = append(delays[number], time.Duration(now-int64(binary.BigEndian.Uint64(record.Value))))
+						delays[number] = append(delays[number], late)
 					}
 				})
 				client.MarkAcks(kgo.AckAccept)
@@ -160,6 +164,7 @@ func main() {
 	if all := slices.Sorted(slices.Values(slices.Concat(delays...))); len(all) > 0 {
 		outcome["delivery_p99_ms"] = all[len(all)*99/100].Seconds() * 1000
 		outcome["delivery_min_ms"], outcome["delivery_max_ms"] = all[0].Seconds()*1000, all[len(all)-1].Seconds()*1000
+		outcome["redelivery_max_ms"] = slices.Max(latestRepeat).Seconds() * 1000
 		if first := delays[0]; len(first) > 0 {
 			outcome["last_quarter_max_ms"] = slices.Max(first[len(first)*3/4:]).Seconds() * 1000
 		}
