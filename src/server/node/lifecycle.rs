@@ -8,7 +8,7 @@ use super::maintenance::NodeNotices;
 use super::reconcile::Reconciler;
 use crate::env::shutdown::{Shutdown, Trigger};
 use crate::env::spawn;
-use crate::limits::remote::{FLUSH_LINGER_MS, FLUSH_MS_MAX};
+use crate::limits::remote::{FLUSH_LINGER_MS, FLUSH_MS_MAX, LOOK_MS};
 use crate::limits::{PARTITION_OPENERS_MAX, STOP_MS_MAX};
 use crate::log::checkpoint;
 use crate::metadata;
@@ -228,7 +228,9 @@ impl RunningNode {
         let flush_deadline = Instant::now() + Duration::from_millis(FLUSH_MS_MAX);
         // A removed node leads nothing, and would go on serving stale metadata.
         let is_member = parts.broker.standing().borrow().gone.is_none();
-        let has_bucket = can_hand_over && is_member && parts.vitals.tiering.bucket().is_some();
+        let has_bucket = can_hand_over
+            && is_member
+            && control.block_on(await_bucket(&parts.vitals, flush_deadline));
         if has_bucket {
             control.block_on(flush_to_bucket(&parts.vitals, flush_deadline));
         }
@@ -285,6 +287,23 @@ impl RunningNode {
             Err(Error::Unclean(trouble.join("; ")))
         }
     }
+}
+
+/// Whether this node can write to a bucket. Soon after its start, it may still be finding out.
+async fn await_bucket(vitals: &Vitals, deadline: Instant) -> bool {
+    let image = vitals.metadata.image();
+    let is_needed = image.topics().any(|it| image.is_tiered(it) || image.has_snapshots(it));
+    while is_needed && vitals.tiering.bucket().is_none() {
+        let status = vitals.tiering.status();
+        let url = image.tier_settings(vitals.broker.node_id(), &vitals.reconciler.statics()).url;
+        let is_unusable = url.is_none() || status.problem.is_some() || status.fenced.is_some();
+        if is_unusable || vitals.is_without_quorum() || Instant::now() >= deadline {
+            purlin_base::warn!("stopping without a last upload: the bucket cannot be used");
+            break;
+        }
+        tokio::time::sleep(Duration::from_millis(LOOK_MS / 10)).await;
+    }
+    vitals.tiering.bucket().is_some()
 }
 
 /// Uploads what a restore would lack, while this node still leads and votes.

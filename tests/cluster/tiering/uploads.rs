@@ -193,3 +193,17 @@ fn a_clean_stop_uploads_the_last_interval_and_the_last_offsets() {
     site.assert_log(0..6);
     assert_eq!(site.cluster.output("consume t -g readers -e -q").lines().count(), 4);
 }
+
+#[test]
+fn a_clean_stop_waits_for_the_first_check_of_the_bucket() {
+    let (s3, once) =
+        (Server::start().unwrap(), Mutex::new(Some(std::time::Duration::from_secs(2))));
+    s3.set_rule(move |_| once.lock().unwrap().take().map_or(Action::Serve, Action::Delay));
+    let mut site = Site::start_on(s3, 1, "");
+    site.create(&[1], "remote.storage.enable=true");
+    site.write(0..3);
+    assert!(site.cluster.node(1).terminate().success());
+    let site = Site::start_on(site.s3, 1, "");
+    site.with_keys("cluster restore s3://bucket/prod");
+    site.assert_log(0..3);
+}
