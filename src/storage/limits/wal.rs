@@ -7,6 +7,13 @@ pub(crate) const WAL_ENTRY_BYTES_MAX: u64 = 128 * 1024;
 /// A request of at most this size appends to all its partitions before it asks for a flush.
 pub(crate) const FLUSH_BATCH_BYTES_MAX: usize = 512 * 1024;
 
+/// How long a leader's flush may wait to share a sync. A shorter wait is not worth its timer.
+pub(crate) const FLUSH_DELAY_MICROS: std::ops::RangeInclusive<u64> = 100..=2_000;
+
+/// The steps of that delay. With their ratio, at most one sync in five delays a commit in vain.
+pub(crate) const FLUSH_DELAY_GROWTH_MICROS: u64 = 30;
+pub(crate) const FLUSH_DELAY_CUT_MICROS: u64 = 120;
+
 /// Size from which a write-ahead log file takes no more entries.
 pub(crate) const WAL_FILE_BYTES: u64 = 32 * 1024 * 1024;
 
@@ -59,6 +66,9 @@ pub(crate) const STAGE_FILES_PER_WAIT: u64 = 2_000;
 
 /// Bytes of one write to a segment.
 pub(crate) const STAGE_WRITE_BYTES_MAX: usize = 2 * 1024 * 1024;
+
+/// The same through the page cache, so that the kernel's copy finds them in the processor's cache.
+pub(crate) const CACHED_WRITE_BYTES_MAX: u64 = 128 * 1024;
 
 /// Buffers for those writes that are kept while there is load.
 pub(crate) const STAGE_BUFFERS_BYTES_MAX: usize = 6 * STAGE_WRITE_BYTES_MAX;

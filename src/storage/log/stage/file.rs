@@ -4,8 +4,8 @@ use super::{Stage, lock};
 use crate::env::disk::{DiskFile, FileIdentity};
 use crate::env::spawn;
 use crate::limits::wal::{
-    DIRECT_ALIGNMENT_BYTES, DIRECT_WRITE_BYTES_MIN, RESERVED_BYTES_MIN, STAGE_WRITE_BYTES_MAX,
-    UNCOPIED_BATCH_BYTES_MIN,
+    CACHED_WRITE_BYTES_MAX, DIRECT_ALIGNMENT_BYTES, DIRECT_WRITE_BYTES_MIN, RESERVED_BYTES_MIN,
+    STAGE_WRITE_BYTES_MAX, UNCOPIED_BATCH_BYTES_MIN,
 };
 use crate::log::append::is_full;
 use crate::log::error::Unwritten;
@@ -191,7 +191,9 @@ impl StagedFile {
                 () if is_direct && at < blocks.start => blocks.start,
                 () => bytes.end,
             };
-            let length = (end - at).min(STAGE_WRITE_BYTES_MAX as u64);
+            let most =
+                if is_aligned { STAGE_WRITE_BYTES_MAX as u64 } else { CACHED_WRITE_BYTES_MAX };
+            let length = (end - at).min(most);
             let piece = &mut buffer[skipped..][..length as usize];
             copy_from(batches, at - bytes.start, piece);
             if is_aligned {
