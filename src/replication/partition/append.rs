@@ -226,7 +226,8 @@ impl Inner {
                     Aftermath::default()
                 } else {
                     let aftermath = self.step(Input::Appended { end });
-                    Aftermath { followers: true, ..aftermath }
+                    let flush_can_wait = self.replica.awaits_followers();
+                    Aftermath { followers: true, flush_can_wait, ..aftermath }
                 };
                 let log_start_offset = self.history.start_below(done.log_start_offset);
                 (Ok(Appended { log_start_offset, ..answer(&done, leader_epoch) }), aftermath)

@@ -157,6 +157,8 @@ struct Inner {
 #[must_use]
 struct Aftermath {
     flush: bool,
+    /// The commit needs the followers' flushes too, so this one is not urgent.
+    flush_can_wait: bool,
     wake: bool,
     /// There is something that followers wait for: records, another leadership or ISR.
     followers: bool,
@@ -307,7 +309,7 @@ impl Partition {
         if aftermath.flush
             && let Some(myself) = self.myself.upgrade()
         {
-            self.flusher.request(myself);
+            self.flusher.ask(myself, aftermath.flush_can_wait);
         }
         if aftermath.wake {
             self.changes.announce();
@@ -520,7 +522,14 @@ impl FlushTarget for Partition {
             // Closed or deleted meanwhile: nobody waits for this any more.
             let Some(log) = inner.log.as_mut() else { return };
             match log.finish_flush(job, result) {
-                Ok(upto) => inner.step(Input::Flushed { upto }),
+                Ok(upto) => {
+                    let before = inner.replica.high_watermark();
+                    let aftermath = inner.step(Input::Flushed { upto });
+                    if inner.replica.awaits_followers() {
+                        self.flusher.note_leader_flush(inner.replica.high_watermark() > before);
+                    }
+                    aftermath
+                }
                 Err(error) if error.is_postponed() => {
                     inner.condition.postpone_flush();
                     inner.wake();

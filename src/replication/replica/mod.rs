@@ -164,6 +164,11 @@ impl State {
         self.leader().is_some_and(|leader| leader.isr().len() >= self.isr_needed(leader))
     }
 
+    /// Whether it leads, and a commit waits for the flush of a follower.
+    pub(crate) fn awaits_followers(&self) -> bool {
+        !self.settings.write_caching && self.leader().is_some_and(|it| it.isr().len() > 1)
+    }
+
     /// Whether the leader knows the high watermark of the epochs before its own. Until then a
     /// client could see it go back, so positions are "not available" (KAFKA-8071's rule).
     #[must_use]

@@ -10,7 +10,11 @@ use crate::limits::wal::FLUSH_BATCH_BYTES_MAX;
 use std::cell::RefCell;
 use std::sync::Arc;
 
-type Request = (Flusher, Arc<dyn FlushTarget>);
+struct Request {
+    flusher: Flusher,
+    target: Arc<dyn FlushTarget>,
+    can_wait: bool,
+}
 
 thread_local! {
     /// `Some` during [`batch_flushes`].
@@ -23,8 +27,9 @@ struct Release;
 impl Drop for Release {
     fn drop(&mut self) {
         let held = HELD.take().unwrap_or_default();
-        for run in held.chunk_by(|one, next| one.0.is(&next.0)) {
-            run[0].0.enqueue(run.iter().map(|(_, target)| target));
+        for run in held.chunk_by(|one, next| one.flusher.is(&next.flusher)) {
+            let can_wait = run.iter().all(|it| it.can_wait);
+            run[0].flusher.enqueue(run.iter().map(|it| &it.target), can_wait);
         }
     }
 }
@@ -44,10 +49,9 @@ pub fn batch_flushes<T>(bytes: usize, append: impl FnOnce() -> T) -> T {
 }
 
 /// Takes the request if this thread is in a batch.
-pub(super) fn hold(flusher: &Flusher, target: &Arc<dyn FlushTarget>) -> bool {
-    HELD.with_borrow_mut(|held| {
-        held.as_mut().map(|held| held.push((flusher.clone(), Arc::clone(target)))).is_some()
-    })
+pub(super) fn hold(flusher: &Flusher, target: &Arc<dyn FlushTarget>, can_wait: bool) -> bool {
+    let request = || Request { flusher: flusher.clone(), target: Arc::clone(target), can_wait };
+    HELD.with_borrow_mut(|held| held.as_mut().map(|held| held.push(request())).is_some())
 }
 
 #[cfg(test)]

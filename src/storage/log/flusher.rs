@@ -7,6 +7,7 @@
 use super::durable::DurableUpdate;
 use super::flush::{FlushJob, Group};
 use super::flush_batch;
+use super::flush_delay::FlushDelay;
 use super::sync_costs::SyncCosts;
 use crate::env::disk::Disk;
 use crate::env::{spawn, wakeups};
@@ -70,6 +71,10 @@ struct Queue {
     /// For the collecting thread: requests, and small flushes that another thread has started.
     requested: VecDeque<(Instant, Target)>,
     started: Vec<(Target, FlushJob)>,
+    /// Until when all of `requested` can wait.
+    due: Option<Instant>,
+    /// Whether the collecting thread waits for that.
+    is_delaying: bool,
     /// The emptied lists of the last round, which take their place in the next.
     spare_requested: VecDeque<(Instant, Target)>,
     spare_started: Vec<(Target, FlushJob)>,
@@ -96,6 +101,11 @@ impl Queue {
         !self.is_collecting && (!self.requested.is_empty() || !self.started.is_empty())
     }
 
+    /// `None` if some flush must be collected at once.
+    fn due(&self) -> Option<Instant> {
+        self.due.filter(|_| self.started.is_empty())
+    }
+
     fn can_sync(&self, threads: usize) -> bool {
         self.syncing < threads && (!self.waiting.is_empty() || !self.handed_over.is_empty())
     }
@@ -109,6 +119,7 @@ impl Queue {
         if self.phases.remove(&identity(target)) == Some(Phase::RunningAgain) {
             self.set(target, Phase::Queued);
             self.requested.push_back((Instant::now(), Arc::clone(target)));
+            self.due = None;
         }
     }
 }
@@ -121,6 +132,9 @@ struct Work {
     data_dir: PathBuf,
     queue: Mutex<Queue>,
     more: Condvar,
+    delay: FlushDelay,
+    /// Ends the collecting thread's wait for `due`.
+    urgent: Condvar,
 }
 
 /// Stops the threads when the last handle goes.
@@ -202,16 +216,32 @@ impl Flusher {
     /// Asks for a flush of all that `target` has appended so far. Asking again before it has
     /// begun costs nothing.
     pub fn request(&self, target: Arc<dyn FlushTarget>) {
-        if !flush_batch::hold(self, &target) {
-            self.enqueue([&target].into_iter());
+        self.ask(target, false);
+    }
+
+    /// As [`Self::request`]. A small flush that `can_wait`, because its commit needs followers too,
+    /// may be delayed to share a sync.
+    #[doc(hidden)]
+    pub fn ask(&self, target: Arc<dyn FlushTarget>, can_wait: bool) {
+        if !flush_batch::hold(self, &target, can_wait) {
+            self.enqueue([&target].into_iter(), false);
         }
     }
 
-    pub(super) fn enqueue<'a>(&self, targets: impl Iterator<Item = &'a Target>) {
+    /// Takes whether a leader's flush ended after those of its followers.
+    #[doc(hidden)]
+    pub fn note_leader_flush(&self, was_last: bool) {
+        self.0.0.delay.note_leader(was_last);
+    }
+
+    pub(super) fn enqueue<'a>(&self, targets: impl Iterator<Item = &'a Target>, can_wait: bool) {
         let (work, now) = (&self.0.0, Instant::now());
         let mut queue = work.queue();
         // Otherwise a thread is on its way, or will look again when it is done.
         let was_idle = !queue.is_collecting && !queue.can_collect();
+        if !can_wait || queue.requested.is_empty() {
+            queue.due = work.delay.get().filter(|_| can_wait).map(|delay| now + delay);
+        }
         for target in targets {
             match queue.phases.get(&identity(target)) {
                 Some(Phase::Queued | Phase::RunningAgain) => {}
@@ -223,7 +253,7 @@ impl Flusher {
             }
         }
         let wakes = was_idle && queue.can_collect();
-        drop(queue);
+        work.unlock(queue);
         if wakes {
             work.more.notify_one();
         }
@@ -248,8 +278,8 @@ impl Flusher {
 
 impl Work {
     fn new(disk: Arc<dyn Disk>, data_dir: PathBuf, threads: usize) -> Self {
-        let (queue, more) = (Mutex::default(), Condvar::new());
-        Self { started: Instant::now(), threads, disk, data_dir, queue, more }
+        let (queue, more, delay, urgent) = Default::default();
+        Self { started: Instant::now(), threads, disk, data_dir, queue, more, delay, urgent }
     }
 
     fn now_ms(&self) -> u64 {
@@ -264,6 +294,7 @@ impl Work {
     fn serve(&self) {
         let mut queue = self.queue();
         loop {
+            queue = self.wait_until_due(queue);
             queue = match self.next(&mut queue, true) {
                 Some(step) => {
                     let has_more = queue.can_collect() || queue.can_sync(self.threads);
@@ -280,9 +311,32 @@ impl Work {
         }
     }
 
+    /// Also ends the collecting thread's delay, if something urgent was queued.
+    fn unlock(&self, queue: MutexGuard<'_, Queue>) {
+        let is_urgent = queue.is_delaying && queue.due().is_none();
+        drop(queue);
+        if is_urgent {
+            self.urgent.notify_one();
+        }
+    }
+
+    /// Waits as the collecting thread, unless there is other work.
+    fn wait_until_due<'a>(&self, mut queue: MutexGuard<'a, Queue>) -> MutexGuard<'a, Queue> {
+        let due = queue.due().filter(|_| queue.can_collect() && !queue.can_sync(self.threads));
+        let Some(rest) = due.and_then(|it| it.checked_duration_since(Instant::now())) else {
+            return queue;
+        };
+        (queue.is_collecting, queue.is_delaying) = (true, true);
+        let waited = self.urgent.wait_timeout_while(queue, rest, |it| it.due().is_some());
+        let (mut queue, wait) = waited.unwrap_or_else(PoisonError::into_inner);
+        self.delay.note_wait(wait.timed_out());
+        (queue.is_collecting, queue.is_delaying) = (false, false);
+        queue
+    }
+
     fn next(&self, queue: &mut Queue, takes_requests: bool) -> Option<Step> {
         if queue.can_collect() && (takes_requests || !queue.started.is_empty()) {
-            queue.is_collecting = true;
+            (queue.is_collecting, queue.due) = (true, None);
             let requested = replace(&mut queue.requested, take(&mut queue.spare_requested));
             let started = replace(&mut queue.started, take(&mut queue.spare_started));
             requested.iter().for_each(|(_, target)| queue.set(target, Phase::Running));
@@ -339,7 +393,7 @@ impl Work {
         queue.syncing_all &= !is_all;
         done.iter().for_each(|target| queue.done(target));
         // Before the targets: one may hold the last handle, whose drop takes the lock.
-        drop(queue);
+        self.unlock(queue);
     }
 
     fn collect(
@@ -379,6 +433,7 @@ impl Work {
                 }
             }
         });
+        self.delay.end_group();
         let mut queue = self.queue();
         queue.handed_over.extend(rest.into_iter().map(|step| (Instant::now(), step)));
         done.iter().for_each(|target| queue.done(target));

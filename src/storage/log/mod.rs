@@ -38,6 +38,7 @@ mod failure;
 mod files;
 pub mod flush;
 mod flush_batch;
+mod flush_delay;
 mod flusher;
 mod gap_index;
 mod history;

@@ -200,6 +200,27 @@ fn a_log_that_is_stuck_in_a_write_does_not_hold_up_the_others() {
 }
 
 #[test]
+fn a_flush_that_can_wait_happens_with_or_without_another() {
+    let node = Node::new();
+    let flusher =
+        Flusher::start(Arc::new(node.room.disk.clone()), Path::new(DATA), 1).expect("threads");
+    let targets = targets(&node, 2);
+    for round in 0..100 {
+        flusher.note_leader_flush(false);
+        let asked = &targets[..1 + round % 2];
+        for (target, can_wait) in asked.iter().zip([true, false]) {
+            append(&mut target.0.lock().expect("lock"), plain(1));
+            crate::log::batch_flushes(1, || flusher.ask(Arc::clone(target) as _, can_wait));
+        }
+        let is_flushed = |_| {
+            std::thread::sleep(std::time::Duration::from_millis(1));
+            asked.iter().all(|it| it.0.lock().expect("lock").is_flushed())
+        };
+        assert!((0..30_000).any(is_flushed), "round {round}");
+    }
+}
+
+#[test]
 fn nothing_new_is_written_before_the_metadata_version_allows_it() {
     let node = Node::with(MetadataVersion(6), WalBounds::SIMULATED);
     let mut log = node.open(0);

@@ -1,0 +1,70 @@
+//! How long a leader's flush waits for another one to share its sync (decision 044).
+//!
+//! A commit also waits for the followers, which need a round trip more than the leader. The delay
+//! is found by feedback: it grows, unless nothing came to share the sync and the leader was last.
+
+use crate::limits::wal::{FLUSH_DELAY_CUT_MICROS, FLUSH_DELAY_GROWTH_MICROS, FLUSH_DELAY_MICROS};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
+use std::time::Duration;
+
+#[derive(Debug, Default)]
+pub(super) struct FlushDelay {
+    micros: AtomicU64,
+    /// These describe the present group of flushes.
+    has_timed_out: AtomicBool,
+    has_leader: AtomicBool,
+    was_last: AtomicBool,
+}
+
+impl FlushDelay {
+    pub(super) fn note_wait(&self, has_timed_out: bool) {
+        self.has_timed_out.store(has_timed_out, Relaxed);
+    }
+
+    pub(super) fn note_leader(&self, was_last: bool) {
+        self.has_leader.store(true, Relaxed);
+        self.was_last.fetch_or(was_last, Relaxed);
+    }
+
+    /// Adjusts the delay once for all flushes that shared a sync.
+    pub(super) fn end_group(&self) {
+        let micros = self.micros.load(Relaxed);
+        let notes = [&self.has_leader, &self.has_timed_out, &self.was_last];
+        let micros = match notes.map(|it| it.swap(false, Relaxed)) {
+            [false, ..] => micros,
+            [_, true, true] => micros.saturating_sub(FLUSH_DELAY_CUT_MICROS),
+            _ => (micros + FLUSH_DELAY_GROWTH_MICROS).min(*FLUSH_DELAY_MICROS.end()),
+        };
+        self.micros.store(micros, Relaxed);
+    }
+
+    pub(super) fn get(&self) -> Option<Duration> {
+        let micros = self.micros.load(Relaxed);
+        FLUSH_DELAY_MICROS.contains(&micros).then(|| Duration::from_micros(micros))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn it_follows_the_round_trip_unless_syncs_are_shared() {
+        let delay = FlushDelay::default();
+        for (round_trip, is_shared, expected) in [
+            (0, false, 0..=130),
+            (900, false, 780..=930),
+            (50_000, false, 2_000..=2_000),
+            (0, false, 0..=130),
+            (0, true, 2_000..=2_000),
+        ] {
+            for group in 0..200 {
+                let micros = delay.get().unwrap_or_default().as_micros();
+                assert!(group < 100 || expected.contains(&micros), "{micros} for {round_trip}");
+                delay.note_wait(micros > 0 && !is_shared);
+                delay.note_leader(micros > round_trip);
+                delay.end_group();
+            }
+        }
+    }
+}
