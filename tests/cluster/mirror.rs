@@ -460,3 +460,33 @@ fn a_topic_moves_once_and_stays_moved() {
         b topic delete t; m verify; fails 'not exist' b topic describe t; fails 'has moved it' put a no; says read-only a mirror list
         a topic create t2; m verify; a mirror create t --from $B -t west; m failover; fails 'already exists' m failback"#, third.bootstrap()));
 }
+
+#[test]
+fn a_queue_keeps_its_configs_through_a_promotion_and_a_failback() {
+    let nodes = [
+        node(&[]),
+        node(&[
+            "--set=group.share.max.delivery.count.limit=6",
+            "--set=authorizer.class.name=standard",
+            "--set=super.users=User:ANONYMOUS",
+        ]),
+    ];
+    Pair::new(nodes[0].bootstrap(), nodes[1].bootstrap(), "t").run(r#"
+        config() { "$1" group describe q | awk -v key="$2" '$1 ~ key { print $2 }'; }
+        a topic create t -p 1; a topic create other -p 1
+        a group seek q --share -t t --to 0; a group seek local --share -t other --to 0
+        a group alter local -c purlin.share.ordering=key
+        a group alter q -c purlin.share.ordering=key -c purlin.share.retry.backoff.ms=7 -c share.delivery.count.limit=9
+        b group alter q -c purlin.share.retry.backoff.ms=8
+        mirror; soon is key config b ordering; soon says 'not copied.*delivery.count.limit' m describe
+        a group alter q -d purlin.share.ordering -d share.delivery.count.limit; soon is '' config b ordering
+        b group seek local --share -t t --to 0; is '' sed -n /ordering/p <(b group describe local -o json)
+
+        copies=errors.deadletterqueue.copy.record.enable=true
+        a group alter q -c $copies; fails "a user's rights" m promote; b group alter q -c $copies
+
+        a group alter q -c purlin.share.delay.enable=true
+        echo later | a produce t -q --delay 1h; put a now; m promote
+        is now b consume t --share q -n 1 -q; is 8 config b backoff.ms
+        m failback --yes; soon is 8 config a backoff.ms"#);
+}

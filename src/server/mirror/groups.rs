@@ -2,7 +2,7 @@
 
 use super::peers::{self, Call};
 use super::source::{Source, check, same_topic};
-use super::{Error, Result, Task, fail};
+use super::{Error, Result, Task, fail, group_configs};
 use crate::coordinator::OFFSETS_TOPIC;
 use crate::coordinator::group::CopyMode;
 use crate::coordinator::share::{Refusal, Reset};
@@ -11,6 +11,7 @@ use crate::metadata::state::Topic;
 use crate::metadata::state::mirror::{Link, Phase};
 use crate::protocol::{ErrorCode, Str};
 use crate::types::positions::{CommittedOffset, Positions, SharePosition};
+use crate::types::queues::REDRIVE_PREFIX;
 use crate::types::{Offset, PartitionIndex, TopicId};
 use futures::StreamExt;
 use serde::{Deserialize, Serialize};
@@ -51,9 +52,20 @@ pub(super) async fn copy(
     let listed = session.list_groups().await?;
     let (groups, share_groups) =
         (session.read_groups(&listed).await?, session.read_share_groups(&listed).await?);
+    let consumers = groups
+        .iter()
+        .map(|it| (&*it.name, it.offsets.iter().map(|it| &*it.topic).collect()))
+        .collect();
+    let queues = share_groups
+        .iter()
+        .map(|it| (&*it.name, it.partitions.iter().map(|it| &*it.topic).collect()))
+        .collect();
+    let unconfigured = Box::pin(group_configs::copy(task, source, &consumers, &queues, required))
+        .await
+        .unwrap_or_else(|error| vec![error.0]);
     if listed.is_empty() {
         task.board(|it| it.groups = Some(Arc::default()));
-        return Ok(Vec::new());
+        return Ok(unconfigured);
     }
     let digests: BTreeMap<_, _> = groups
         .iter()
@@ -163,7 +175,7 @@ pub(super) async fn copy(
         task.board(|it| it.groups = Some(Arc::new(digests)));
     }
     failed.extend(send(task, dormant, CopyMode::Refresh).await?);
-    Ok(failed)
+    Ok([failed, unconfigured].concat())
 }
 
 fn below(position: SharePosition, end: Offset) -> SharePosition {
@@ -291,10 +303,15 @@ async fn store_shares(task: &Task, copy: Copy) -> Result<(), Refusal> {
         if copy.mode == CopyMode::Refresh && own.is_none() {
             continue;
         }
-        let has_moved = has_joined && own.is_some() && copy.mode != CopyMode::Override;
+        // A redrive advances its group without joining it.
+        let is_redrive = group.starts_with(REDRIVE_PREFIX);
+        let has_moved =
+            (has_joined || is_redrive) && own.is_some() && copy.mode != CopyMode::Override;
         // After a failback every group has been here. What either side has finished stays finished.
-        let merges = image.state().mirrors().link(topic).is_some_and(|it| it.is_failback);
-        if (!has_moved || merges)
+        let merges =
+            is_redrive || image.state().mirrors().link(topic).is_some_and(|it| it.is_failback);
+        let has_news = !finished.is_empty() || own.is_none_or(|it| it.start < Some(start));
+        if (!has_moved || (merges && has_news))
             && own.is_none_or(|it| (it.start, &it.finished) != (Some(start), &finished))
         {
             resets.push(Reset { topic, partition, start, finished, keeps_finished: has_moved });

@@ -20,6 +20,7 @@ mod director;
 mod fetch_session;
 mod fetcher;
 mod follower;
+mod group_configs;
 mod groups;
 mod logs;
 mod peers;
@@ -43,6 +44,7 @@ use crate::env::shutdown::Shutdown;
 use crate::env::spawn;
 use crate::limits::mirror::JOBS_MAX;
 use crate::metadata::Image;
+use crate::metadata::state::configs::StaticConfigs;
 use crate::metadata::state::mirror::Change;
 use crate::metadata::state::mirror::{Intake, Mirror, Phase, Settings, Step};
 use crate::partition::Table;
@@ -84,6 +86,7 @@ pub(crate) struct Host {
     pub(crate) registry: Arc<registry::Registry>,
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) config: BrokerConfig,
+    pub(crate) statics: StaticConfigs,
     pub(crate) pool: rpc::Pool,
     pub(crate) control: Handle,
     pub(crate) data: Handle,

@@ -546,6 +546,7 @@ impl Startup {
             registry: Arc::clone(&registry.registry),
             clock: Arc::clone(&self.clock),
             config: self.config.broker.clone(),
+            statics: self.static_configs(),
             pool: membership.pool.clone(),
             control: self.control.handle().clone(),
             data: self.data.handle().clone(),

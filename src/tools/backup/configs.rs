@@ -130,7 +130,8 @@ impl Session<'_> {
         Ok(all)
     }
 
-    async fn resource_names(&self, resource: Resource) -> Result<Vec<String>, Error> {
+    /// The resources of this type that have configs.
+    pub async fn resource_names(&self, resource: Resource) -> Result<Vec<String>, Error> {
         let resource_types = vec![resource.on_wire().0];
         let request = ListConfigResourcesRequest { resource_types, ..Default::default() };
         let connection = self.cluster.any_connection().await?;

@@ -15,7 +15,7 @@ pub(super) const ORDERING: &str = "purlin.share.ordering";
 pub(super) const DELAYS: &str = "purlin.share.delay.enable";
 pub(super) const OFFSET_RESET: &str = "share.auto.offset.reset";
 pub const DEAD_LETTER_TOPIC: &str = "errors.deadletterqueue.topic.name";
-pub(super) const DEAD_LETTER_COPY: &str = "errors.deadletterqueue.copy.record.enable";
+pub const DEAD_LETTER_COPY: &str = "errors.deadletterqueue.copy.record.enable";
 pub(super) const DEAD_LETTER_PREFIX: &str = "errors.deadletterqueue.topic.name.prefix";
 pub(super) const DEAD_LETTER_CREATE: &str = "errors.deadletterqueue.auto.create.topics.enable";
 /// Stored with a group's configs, and never shown: see [`DeadLetters::author`].

@@ -2,7 +2,8 @@
 //! outcome from the image.
 
 use super::{Checkpoint, Fork, Intake, Link, Mirror, Phase, Place, Settings};
-use crate::metadata::state::{Delta, State, Topic, sweep};
+use crate::metadata::state::configs::named::{self, NamedUpdate};
+use crate::metadata::state::{ConfigMap, Delta, State, Topic, sweep};
 use crate::security::access;
 use crate::types::bounds::{EPOCH_GAP, Rewind};
 use crate::types::{LeaderEpoch, Offset, PartitionIndex, TimestampMs, TopicId};
@@ -69,6 +70,8 @@ pub enum Step {
     Move(Vec<TopicId>, Option<String>),
     /// The source of these promoted topics has got more records.
     Overrun(Vec<TopicId>),
+    /// A group, the change of its configs, and which values are copied ones afterwards.
+    GroupConfigs(Vec<(String, NamedUpdate, ConfigMap)>),
 }
 
 pub fn apply(state: &mut State, change: Change, delta: &mut Delta) {
@@ -162,6 +165,15 @@ impl Edit<'_> {
                 for id in topics {
                     self.own(id)?.is_overrun = true;
                 }
+            }
+            Step::GroupConfigs(rows) => {
+                self.mirror().filter(|it| it.intake != Intake::Closed)?;
+                for (group, update, copied) in rows {
+                    if named::set(self.state, vec![update]).iter().all(Result::is_ok) {
+                        self.mirror()?.group_configs.insert(group, copied);
+                    }
+                }
+                self.mirror()?.group_configs.retain(|_, it| !it.is_empty());
             }
             Step::Move(topics, to) => {
                 for id in topics {

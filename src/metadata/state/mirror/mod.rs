@@ -17,7 +17,7 @@ pub(super) mod record;
 pub use change::{Change, Origin, Return, Step, apply};
 pub(super) use change::{note_added, note_deleted};
 
-use super::{State, Topic};
+use super::{ConfigMap, State, Topic};
 use crate::security::access::Acl;
 use crate::types::bounds::Writers;
 use crate::types::{LeaderEpoch, Offset, PartitionIndex, TimestampMs, TopicId};
@@ -90,6 +90,8 @@ pub struct Mirror {
     pub users: BTreeSet<String>,
     /// The source's ids of the topics that were deleted here after their cut-over.
     pub retired: BTreeSet<TopicId>,
+    /// By group, the values that it has copied. Any other value here is this cluster's own.
+    pub group_configs: BTreeMap<String, ConfigMap>,
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]

@@ -82,7 +82,9 @@ fn unchecked(vitals: &Vitals) -> Option<Finding> {
     let groups = image.state().named_resources().take_while(|_| applies).filter_map(|group| {
         let configs = image.state().named_configs(group)?;
         let topic = configs.get(DEAD_LETTER_TOPIC).filter(|it| !it.trim().is_empty())?;
-        (!configs.contains_key(DEAD_LETTER_AUTHOR)).then(|| format!("{group} to {topic:?}"))
+        let is_writable = image.state().mirror_refusal(topic.trim()).is_none();
+        (is_writable && !configs.contains_key(DEAD_LETTER_AUTHOR))
+            .then(|| format!("{group} to {topic:?}"))
     });
     let next = format!("set {DEAD_LETTER_TOPIC} again as a user who may write there, or unset it");
     listing(

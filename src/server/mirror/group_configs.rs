@@ -1,0 +1,167 @@
+//! Copies the configs of groups, on which a queue's delays, key order and dead letters depend.
+//!
+//! Invariant: a value that was set in this cluster stays, except at a failback.
+
+use super::source::{Source, is_denied};
+use super::{Result, Task};
+use crate::backup::Resource;
+use crate::backup::copying::{describe_request, described};
+use crate::limits::mirror::ROWS_MAX;
+use crate::metadata::state::configs::named::{self, Named, NamedUpdate};
+use crate::metadata::state::configs::share::{
+    DEAD_LETTER_AUTHOR, DEAD_LETTER_COPY, DEAD_LETTER_TOPIC,
+};
+use crate::metadata::state::mirror::{Intake, Step};
+use crate::metadata::state::{ConfigChange, ConfigMap};
+use crate::protocol::ErrorCode;
+use crate::types::TopicId;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The topics in which each of the source's groups has a position.
+pub(super) type Readers<'a> = BTreeMap<&'a str, BTreeSet<&'a str>>;
+
+/// Returns what could not be copied. If topics are `required`, only their queues count.
+pub(super) async fn copy(
+    task: &Task,
+    source: &Source,
+    consumers: &Readers<'_>,
+    queues: &Readers<'_>,
+    required: &[TopicId],
+) -> Result<Vec<String>> {
+    let image = task.node.image();
+    let mirror = task.mirror(&image)?;
+    if mirror.intake == Intake::Closed {
+        return Ok(Vec::new());
+    }
+    let mut names = BTreeSet::from_iter(mirror.group_configs.keys().cloned());
+    match source.session().resource_names(Resource::Group).await {
+        Err(error) if is_denied(&error) => {
+            names.extend(consumers.keys().chain(queues.keys()).map(|it| it.to_string()));
+        }
+        configured => names.extend(configured?),
+    }
+    let copying = image.state().mirrored(&task.name).filter(|it| it.1.phase.copies());
+    let copying = BTreeSet::from_iter(copying.map(|it| it.0.name.as_str()));
+    names.retain(|name| {
+        let topics = queues.get(&**name).or(consumers.get(&**name)).filter(|it| !it.is_empty());
+        topics.map_or(mirror.settings.patterns.is_empty(), |it| !it.is_disjoint(&copying))
+    });
+    let is_failback = image.state().mirrored(&task.name).any(|it| it.1.is_failback);
+    let mut problems = Vec::new();
+    for names in Vec::from_iter(names.iter().map(String::as_str)).chunks(ROWS_MAX) {
+        let mut response =
+            source.cluster.ask_any(&describe_request(Resource::Group, names)).await?;
+        source.confirm().await?;
+        let denied = response
+            .results
+            .extract_if(.., |it| it.error_code == ErrorCode::GroupAuthorizationFailed);
+        let cause = "the mirror's user needs DescribeConfigs on the group";
+        problems.extend(denied.map(|it| (it.resource_name.to_string(), cause.to_owned())));
+        let mut rows = Vec::new();
+        for (group, theirs) in described(Resource::Group, response)? {
+            let (row, causes) = plan(task, &group, &theirs.own, is_failback);
+            rows.extend(row);
+            problems.extend(causes.into_iter().map(|cause| (group.clone(), cause)));
+        }
+        if !rows.is_empty() {
+            task.commit(Step::GroupConfigs(rows.clone())).await?;
+        }
+        let skipped = rows.into_iter().filter(|(group, _, values)| copied(task, group) != *values);
+        let cause = "too many groups have configs, or it was changed meanwhile";
+        problems.extend(skipped.map(|(group, ..)| (group, cause.to_owned())));
+    }
+    let is_required =
+        |topic: &&str| image.topic_by_name(topic).is_some_and(|it| required.contains(&it.id));
+    problems.retain(|(group, _)| {
+        required.is_empty() || queues.get(&**group).is_some_and(|it| it.iter().any(is_required))
+    });
+    let describe = |(group, cause)| format!("configs of group {group:?} are not copied: {cause}");
+    Ok(problems.into_iter().map(describe).collect())
+}
+
+fn copied(task: &Task, group: &str) -> ConfigMap {
+    let image = task.node.image();
+    task.mirror(&image).ok().and_then(|it| it.group_configs.get(group).cloned()).unwrap_or_default()
+}
+
+/// The group's change, and why some values were refused.
+fn plan(
+    task: &Task,
+    group: &str,
+    theirs: &ConfigMap,
+    is_failback: bool,
+) -> (Option<(String, NamedUpdate, ConfigMap)>, Vec<String>) {
+    let (image, host, resource) = (task.node.image(), &task.node.host, Named::Group(group.into()));
+    let mut own = image.state().named_configs(&resource).cloned().unwrap_or_default();
+    let has_author = own.remove(DEAD_LETTER_AUTHOR).is_some();
+    let before = Configs { own, copied: copied(task, group) };
+    let broker = image.config_layers(None, host.id, &host.statics);
+    let validate = |values: &ConfigMap| {
+        // A source does not tell with whose rights it writes letters. So the mirror directs no
+        // records anywhere, and uses nobody's rights.
+        let copies =
+            values.get(DEAD_LETTER_COPY).is_some_and(|it| it.trim().eq_ignore_ascii_case("true"));
+        let is_new =
+            |key: &&str| values.get(*key).is_some_and(|it| before.own.get(*key) != Some(it));
+        if let Some(key) = [DEAD_LETTER_COPY, DEAD_LETTER_TOPIC].into_iter().find(is_new)
+            && (copies || has_author)
+            && host.config.access_policy().is_enabled()
+        {
+            return Err(format!(
+                "{key} needs a user's rights; set it here with `purlin group alter`"
+            ));
+        }
+        let all = values.iter().map(|(key, value)| (key.clone(), Some(value.clone())));
+        let change = ConfigChange::Replace(all.collect());
+        named::validate(image.state(), &broker, &resource, &change).map_err(|it| it.message)
+    };
+    let (after, causes) = before.follow(theirs, is_failback, |it| validate(it).err());
+    let update = (after != before).then(|| validate(&after.own).ok()).flatten();
+    (update.map(|update| (group.to_owned(), update, after.copied)), causes)
+}
+
+/// One group's configs in this cluster.
+#[derive(Debug, Clone, PartialEq, Eq)]
+struct Configs {
+    own: ConfigMap,
+    /// The values that the mirror has set.
+    copied: ConfigMap,
+}
+
+impl Configs {
+    /// Takes as many of the source's values as `refuse` allows.
+    fn follow<E>(
+        &self,
+        theirs: &ConfigMap,
+        is_failback: bool,
+        refuse: impl Fn(&ConfigMap) -> Option<E>,
+    ) -> (Self, Vec<E>) {
+        let mut keys = BTreeSet::from_iter(theirs.keys().chain(self.copied.keys()));
+        keys.retain(|key| {
+            let [own, copied, theirs] = [&self.own, &self.copied, theirs].map(|it| it.get(*key));
+            let follows = own.is_none() || own == copied || (is_failback && copied.is_none());
+            follows && [own, copied] != [theirs; 2]
+        });
+        let take = |mut configs: Self, key: &String| {
+            for values in [&mut configs.own, &mut configs.copied] {
+                values.remove(key);
+                values.extend(theirs.get(key).map(|value| (key.clone(), value.clone())));
+            }
+            configs
+        };
+        // Some values are valid only together.
+        let all = keys.iter().copied().fold(self.clone(), take);
+        if keys.is_empty() || refuse(&all.own).is_none() {
+            return (all, Vec::new());
+        }
+        let (mut valid, mut refusals) = (self.clone(), Vec::new());
+        for key in keys {
+            let next = take(valid.clone(), key);
+            match refuse(&next.own) {
+                Some(refusal) => refusals.push(refusal),
+                None => valid = next,
+            }
+        }
+        (valid, refusals)
+    }
+}
