@@ -10,11 +10,12 @@ use super::transactions::TRANSACTIONS_TOPIC;
 use super::{Error, Session, TopicFilter};
 use crate::client::{self, cluster::TopicInfo};
 use crate::env::clock::{Clock as _, SystemClock};
-use crate::limits::backup::CUT_ATTEMPTS;
+use crate::limits::backup::{CUT_ATTEMPTS, REDRIVE_PAUSE, REDRIVE_WAIT};
 use crate::types::TimestampMs;
 use crate::types::restore::RESTORE_CONFIG;
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Instant;
 
 /// Saved with the topic when a broker's settings supply them. Brokers with other settings would
 /// delete restored records.
@@ -50,7 +51,7 @@ impl From<Described> for TopicConfigs {
 pub(super) async fn cut(session: &Session<'_>, filter: &TopicFilter) -> Result<Snapshot, Error> {
     let mut attempts = 1;
     loop {
-        let (snapshot, has_all_partitions) = try_cut(session, filter).await?;
+        let (snapshot, has_all_partitions) = between_redrives(session, filter).await?;
         if has_all_partitions {
             return Ok(snapshot);
         }
@@ -60,6 +61,36 @@ pub(super) async fn cut(session: &Session<'_>, filter: &TopicFilter) -> Result<S
             return Ok(snapshot);
         }
         attempts += 1;
+    }
+}
+
+/// A redrive's batch that falls between its saved groups and the end offsets would be sent again
+/// after a restore.
+async fn between_redrives(
+    session: &Session<'_>,
+    filter: &TopicFilter,
+) -> Result<(Snapshot, bool), Error> {
+    let (deadline, mut latest) = (Instant::now() + REDRIVE_WAIT, session.redrives().await?);
+    let mut running = async |snapshot: &Snapshot| {
+        let earlier = std::mem::replace(&mut latest, session.redrives().await?);
+        Ok::<_, Error>(latest.running_since(&earlier, snapshot).map(str::to_owned))
+    };
+    loop {
+        let cut = try_cut(session, filter).await?;
+        let Some(group) = running(&cut.0).await? else { return Ok(cut) };
+        if Instant::now() >= deadline {
+            session.meter.warn(format!(
+                "group {group:?} is still being redriven, and would repeat some jobs after a \
+                 restore; take another backup when it has ended"
+            ));
+            return Ok(cut);
+        }
+        while Instant::now() < deadline {
+            tokio::time::sleep(REDRIVE_PAUSE).await;
+            if running(&cut.0).await?.is_none() {
+                break;
+            }
+        }
     }
 }
 

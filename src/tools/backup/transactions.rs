@@ -11,6 +11,7 @@ use crate::limits::backup::{ATOMIC_CUT_MS, COMMIT_WAIT_MS, PARTITIONS_PER_REQUES
 use crate::protocol::messages::describe_transactions::DescribeTransactionsRequest;
 use crate::protocol::messages::list_transactions::ListTransactionsRequest;
 use crate::protocol::{ErrorCode, Str};
+use crate::types::queues::REDRIVE_PREFIX;
 use crate::types::{NodeId, ProducerEpoch, ProducerId};
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -35,6 +36,24 @@ impl Status {
 }
 
 type Statuses = BTreeMap<String, Status>;
+
+/// The transactional ids of redrives, which change before each batch.
+pub(super) struct Redrives(Statuses);
+
+impl Redrives {
+    /// A share group of the snapshot whose redrive may have announced a batch since `earlier`.
+    pub(super) fn running_since<'a>(
+        &self,
+        earlier: &Self,
+        snapshot: &'a Snapshot,
+    ) -> Option<&'a str> {
+        let saved = snapshot.share_groups.iter().filter(|it| !it.partitions.is_empty());
+        saved.map(|it| it.name.as_str()).find(|group| {
+            let id = format!("{REDRIVE_PREFIX}{group}");
+            self.0.get(&id).is_some_and(|it| it.is_committing() || earlier.0.get(&id) != Some(it))
+        })
+    }
+}
 
 pub(super) fn warn_unless_atomic(snapshot: &Snapshot, meter: &Meter<'_>) {
     if !snapshot.atomic {
@@ -75,6 +94,12 @@ impl Session<'_> {
             before = self.statuses().await?;
             earlier.retain(|id, status| before.get(id) == Some(status));
         }
+    }
+
+    pub(super) async fn redrives(&self) -> Result<Redrives, Error> {
+        let mut all = self.retrying(Some(&[]), async || self.statuses().await).await?;
+        all.retain(|id, _| id.starts_with(REDRIVE_PREFIX));
+        Ok(Redrives(all))
     }
 
     async fn statuses(&self) -> Result<Statuses, Error> {

@@ -48,6 +48,10 @@ pub(crate) const ATOMIC_CUT_MS: u64 = 5_000;
 /// How long one attempt waits for the markers of a commit that preceded the backup.
 pub(crate) const COMMIT_WAIT_MS: u64 = 10_000;
 
+/// How long it waits for running redrives, and how long between two looks.
+pub(crate) const REDRIVE_WAIT: std::time::Duration = std::time::Duration::from_secs(120);
+pub(crate) const REDRIVE_PAUSE: std::time::Duration = std::time::Duration::from_millis(500);
+
 /// How often a backup lists the topics while new ones keep appearing.
 pub(crate) const CUT_ATTEMPTS: u32 = 3;
 
