@@ -21,6 +21,7 @@ mod paths;
 pub mod pipeline;
 pub mod pki;
 pub mod ports;
+pub mod redrive;
 pub mod rest;
 pub mod scale;
 pub mod script;

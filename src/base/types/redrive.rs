@@ -4,17 +4,17 @@
 //! then writes nothing, it fences the earlier batch, and searches again.
 //!
 //! Invariants:
-//! - A batch is written only after its intent is stored, and has a producer id of its own.
-//! - The batches of one producer id are prefixes of its letters. A partition takes only one of them,
+//! - A batch is written only after its intent is stored, and has a producer epoch of its own.
+//! - The batches of one epoch are prefixes of its letters. A partition takes only one of them,
 //!   and its length tells which.
 //! - An intent is replaced only once its batch is saved, or can no longer arrive.
 
-use super::{Offset, ProducerId};
+use super::{Offset, ProducerEpoch, ProducerId};
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-/// In a partition of Produce, instead of records: the id of a producer whose epoch 0 is to be fenced.
-pub const FENCE_TAG: u32 = 10_402;
+/// That of the runs' transactional id, so that a later run can fence it on any cluster.
+pub type Producer = (ProducerId, ProducerEpoch);
 
 /// The offsets of one dead-letter partition that need no redrive, as ranges that do not touch.
 #[derive(Debug, Clone, Default)]
@@ -48,7 +48,7 @@ impl Done {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Intent {
     pub target: (String, i32),
-    pub producer: ProducerId,
+    pub producer: Producer,
     /// The batch is not below this offset.
     pub floor: Offset,
     /// The offsets of the batch's dead letters, ascending.
@@ -60,7 +60,7 @@ pub struct Intent {
 impl Intent {
     pub fn new(
         target: (String, i32),
-        producer: ProducerId,
+        producer: Producer,
         floor: Offset,
         letters: Vec<Offset>,
     ) -> Self {
@@ -73,12 +73,14 @@ impl Intent {
 
     /// The metadata of a committed offset.
     pub fn to_text(&self) -> String {
-        let Self { target: (topic, partition), producer, floor, letters, omitted } = self;
+        let Self { target: (topic, partition), producer: (id, epoch), floor, letters, omitted } =
+            self;
         let list = |all: &[Offset]| String::from_iter(all.iter().map(|it| format!(" {it}")));
         let comma = if omitted.is_empty() { "" } else { "," };
         format!(
-            "{topic} {partition} {} {floor}{}{comma}{}",
-            producer.0,
+            "{topic} {partition} {} {} {floor}{}{comma}{}",
+            id.0,
+            epoch.0,
             list(letters),
             list(omitted)
         )
@@ -92,10 +94,10 @@ impl Intent {
         let (topic, rest) = text.split_once(' ')?;
         let (batch, omitted) = rest.split_once(',').unwrap_or((rest, ""));
         let batch = numbers(batch)?;
-        let (&[partition, producer, floor], letters) = batch.split_first_chunk()?;
+        let (&[partition, id, epoch, floor], letters) = batch.split_first_chunk()?;
         Some(Self {
             target: (topic.to_owned(), partition.0.try_into().ok()?),
-            producer: ProducerId(producer.0),
+            producer: (ProducerId(id.0), ProducerEpoch(epoch.0.try_into().ok()?)),
             floor,
             letters: letters.to_vec(),
             omitted: numbers(omitted)?,
@@ -139,10 +141,13 @@ impl Attempt {
         Self { intent, step: Step::Announce, has_sent: false, is_in_flight: false }
     }
 
-    /// Continues the intent of an earlier run, whose batch may still be on its way.
-    pub fn resume(intent: Intent, done: &Done) -> Option<Self> {
+    /// Continues the intent of an earlier run, whose batch may still be on its way. One that
+    /// `is_foreign` has another producer id, as in a copy of the cluster. Its batch is only looked
+    /// for: sent again, it could not be fenced.
+    pub fn resume(intent: Intent, done: &Done, is_foreign: bool) -> Option<Self> {
         let is_open = intent.all_letters().any(|at| done.next_open(at) == at);
-        is_open.then_some(Self { intent, step: Step::Search, has_sent: false, is_in_flight: true })
+        let (has_sent, is_in_flight) = (is_foreign, !is_foreign);
+        is_open.then_some(Self { intent, step: Step::Search, has_sent, is_in_flight })
     }
 
     pub fn step(&self) -> Step {
@@ -175,7 +180,7 @@ impl Attempt {
         } else if invalid.is_empty() {
             Step::Write
         } else {
-            // Under another producer id, the valid ones could arrive beside the whole batch.
+            // Under another epoch, the valid ones could arrive beside the whole batch.
             self.intent.letters = valid;
             self.intent.omitted.splice(..0, invalid);
             Step::Announce

@@ -522,7 +522,7 @@ async fn refresh(cluster: Arc<Cluster>, accumulator: Arc<Accumulator>) -> Event 
     Event::Refreshed(result)
 }
 
-pub(in crate::client) async fn identify(cluster: Arc<Cluster>) -> Result<Identity, Error> {
+async fn identify(cluster: Arc<Cluster>) -> Result<Identity, Error> {
     let request = InitProducerIdRequest {
         transaction_timeout_ms: i32::MAX,
         ..InitProducerIdRequest::default()

@@ -1,18 +1,17 @@
-//! One batch of redriven records. It has a producer id of its own, by which any run can find it or
-//! send it again without a duplicate.
+//! One batch of redriven records. It has a producer epoch of its own, by which any run can find it
+//! or send it again without a duplicate.
 
 use super::log::{Log, Stored};
 use crate::client::admin::TopicPartition;
 use crate::client::consumer::Isolation;
-use crate::client::producer::sender::identify;
 use crate::client::{Cluster, Error};
 use crate::env::clock::{Clock as _, SystemClock};
 use crate::protocol::ErrorCode;
 use crate::protocol::messages::produce::{PartitionProduceData, ProduceRequest, TopicProduceData};
 use crate::protocol::records::{BatchBuilder, Compression};
-use crate::types::{Offset, PartitionIndex, ProducerEpoch, Sequence};
+use crate::types::{Offset, PartitionIndex, Sequence};
 use bytes::Bytes;
-use purlin_base::types::redrive::{FENCE_TAG, Intent};
+use purlin_base::types::redrive::{Intent, Producer};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -35,13 +34,14 @@ impl Refusal {
 pub(super) async fn intend(
     cluster: &Arc<Cluster>,
     target: &TopicPartition,
+    producer: Producer,
     letters: Vec<Offset>,
 ) -> Result<Intent, Error> {
     let floor = Log::open(cluster, target, Isolation::ReadUncommitted).await?.offsets().end;
-    Ok(Intent::new(target.clone(), identify(Arc::clone(cluster)).await?.id, floor, letters))
+    Ok(Intent::new(target.clone(), producer, floor, letters))
 }
 
-async fn has_target(cluster: &Arc<Cluster>, intent: &Intent) -> Result<bool, Error> {
+pub(super) async fn has_target(cluster: &Arc<Cluster>, intent: &Intent) -> Result<bool, Error> {
     match cluster.require_topic(&intent.target.0).await {
         Ok(topic) => Ok(topic.partition(intent.target.1).is_some()),
         Err(Error::UnknownTopic { .. }) => Ok(false),
@@ -62,7 +62,7 @@ pub(super) async fn search(
         .consumer(intent.floor)
         .await?;
     while let Some(batch) = consumer.next().await? {
-        if batch.header.producer_id == intent.producer && !batch.header.is_control() {
+        if batch.header.is_from(intent.producer) {
             let count = batch.header.next_offset().since(batch.header.base_offset);
             return Ok(count.try_into().ok());
         }
@@ -78,39 +78,16 @@ pub(super) async fn write(
 ) -> Result<Option<Refusal>, Error> {
     let compression = records.iter().map(|it| it.1).find(|it| *it != Compression::None);
     let mut batch = BatchBuilder::new(compression.unwrap_or(Compression::None));
-    batch.set_producer(intent.producer, ProducerEpoch(0), Sequence(0));
+    batch.set_producer(intent.producer.0, intent.producer.1, Sequence(0));
     // With their old timestamps, retention might delete them at once.
     let now = SystemClock.now();
     for (record, _) in records {
         batch.append(now, record.key.as_deref(), record.value.as_deref(), &record.headers);
     }
-    send(
-        cluster,
-        intent,
-        PartitionProduceData { records: Some(batch.build()), ..Default::default() },
-    )
-    .await
-}
-
-/// Kafka and older releases have no fence, and refuse this as an invalid batch.
-pub(super) async fn fence(cluster: &Arc<Cluster>, intent: &Intent) -> Result<(), Error> {
-    if has_target(cluster, intent).await? {
-        let mut data = PartitionProduceData { records: Some(Bytes::new()), ..Default::default() };
-        data.unknown_tagged_fields.push(FENCE_TAG, intent.producer.0.to_be_bytes().to_vec().into());
-        send(cluster, intent, data).await?;
-    }
-    Ok(())
-}
-
-async fn send(
-    cluster: &Arc<Cluster>,
-    intent: &Intent,
-    data: PartitionProduceData,
-) -> Result<Option<Refusal>, Error> {
-    let mut backoff = cluster.backoff();
+    let (batch, mut backoff) = (batch.build(), cluster.backoff());
     let deadline = Instant::now() + Duration::from_millis(cluster.options().request_timeout_ms);
     loop {
-        match produce(cluster, intent, data.clone()).await {
+        match produce(cluster, intent, batch.clone()).await {
             Err(error) if error.is_retriable() && Instant::now() < deadline => backoff.wait().await,
             outcome => return outcome,
         }
@@ -122,13 +99,17 @@ async fn send(
 async fn produce(
     cluster: &Cluster,
     intent: &Intent,
-    data: PartitionProduceData,
+    batch: Bytes,
 ) -> Result<Option<Refusal>, Error> {
     let (name, index) = &intent.target;
     let error = |code, message| Error::refused(format!("writing to {name}-{index}"), code, message);
     let known = cluster.topic(name).zip(cluster.leader(name, *index));
     let (topic, (node, _)) = known.ok_or_else(|| error(ErrorCode::LeaderNotAvailable, None))?;
-    let partition_data = vec![PartitionProduceData { index: PartitionIndex(*index), ..data }];
+    let partition_data = vec![PartitionProduceData {
+        index: PartitionIndex(*index),
+        records: Some(batch),
+        ..Default::default()
+    }];
     let topic_data = vec![TopicProduceData {
         name: name.into(),
         topic_id: topic.id,

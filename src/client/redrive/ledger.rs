@@ -7,6 +7,7 @@ use super::RUNNING_PREFIX;
 use crate::client::admin::TopicPartition;
 use crate::client::group::coordinator::Coordinator;
 use crate::client::group::offsets::{Committed, fetch_as};
+use crate::client::producer::TransactionVersion;
 use crate::client::{
     Admin, Cluster, Error, GroupOffsets, TransactionError, TransactionOptions,
     TransactionalProducer,
@@ -14,9 +15,14 @@ use crate::client::{
 use crate::protocol::ErrorCode;
 use crate::types::Offset;
 use purlin_base::types::queues::REDRIVE_PREFIX;
-use purlin_base::types::redrive::{Done, Intent};
+use purlin_base::types::redrive::{Done, Intent, Producer};
 use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 use std::sync::Arc;
+
+/// The epochs that batches get. Copies keep no trace of epoch 0. The last ones are left for later
+/// runs to fence with, because the producer id changes after them.
+const BATCH_EPOCHS: RangeInclusive<i16> = 1..=32_000;
 
 /// One partition of the dead-letter topic.
 #[derive(Default)]
@@ -52,11 +58,12 @@ impl Ledger {
         writes: bool,
     ) -> Result<Self, Error> {
         let name = format!("{REDRIVE_PREFIX}{group}");
+        let options = TransactionOptions {
+            version_max: TransactionVersion::V1,
+            ..TransactionOptions::new(&name)
+        };
         let producer = match writes {
-            true => Some(
-                TransactionalProducer::init(Arc::clone(cluster), TransactionOptions::new(&name))
-                    .await?,
-            ),
+            true => Some(TransactionalProducer::init(Arc::clone(cluster), options).await?),
             false => None,
         };
         Ok(Self {
@@ -101,6 +108,35 @@ impl Ledger {
         Ok(all)
     }
 
+    fn writer(&mut self) -> Result<&mut TransactionalProducer, TransactionError> {
+        self.producer.as_mut().ok_or(TransactionError::State("a dry run writes nothing"))
+    }
+
+    /// Whether this run cannot fence the intent's producer.
+    pub(super) fn is_foreign(&self, intent: &Intent) -> bool {
+        self.producer.as_ref().is_none_or(|own| {
+            let ((id, epoch), (their_id, their_epoch)) = (own.producer_id(), intent.producer);
+            id != their_id || epoch <= their_epoch
+        })
+    }
+
+    /// An epoch for one batch. Fails if a later run has begun.
+    pub(super) async fn next_producer(&mut self) -> Result<Producer, TransactionError> {
+        let writer = self.writer()?;
+        for _ in 0..i16::MAX {
+            writer.raise_epoch().await?;
+            if BATCH_EPOCHS.contains(&writer.producer_id().1.0) {
+                return Ok(writer.producer_id());
+            }
+        }
+        Err(TransactionError::State("the coordinator does not raise the producer's epoch"))
+    }
+
+    /// Makes `target` refuse the batches of earlier runs.
+    pub(super) async fn fence(&mut self, target: &TopicPartition) -> Result<(), TransactionError> {
+        self.writer()?.fence_partition(&target.0, target.1).await
+    }
+
     /// Replaces the last intent, whose outcome must be saved.
     pub(super) async fn announce(
         &mut self,
@@ -116,7 +152,7 @@ impl Ledger {
 
     /// Fails if a later run has begun.
     async fn commit(&mut self, position: &GroupOffsets) -> Result<(), TransactionError> {
-        let Some(producer) = &mut self.producer else { return Ok(()) };
+        let producer = self.writer()?;
         producer.begin().await?;
         producer.send_offsets(position).await?;
         producer.commit().await

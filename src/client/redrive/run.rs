@@ -14,6 +14,7 @@ use crate::protocol::ErrorCode;
 use crate::protocol::records::{BatchBuilder, BatchHeader, record_bytes};
 use crate::types::Offset;
 use purlin_base::types::redrive::{Attempt, Done, Intent, Step};
+use std::mem::take;
 use std::sync::Arc;
 use std::time::Instant;
 
@@ -26,10 +27,10 @@ const BATCH_BYTES_MAX: usize = 512 * 1024;
 struct Pass<'a> {
     of: &'a DeadLetters,
     options: Options,
-    ledger: &'a mut Ledger,
-    report: &'a mut Report,
+    ledger: Ledger,
+    report: Report,
     /// The run's first letter. It is never left to the next run, so that each gets further.
-    first: &'a mut Option<Position>,
+    first: Option<Position>,
     sources: Sources,
     partition: i32,
     done: Done,
@@ -58,28 +59,30 @@ pub(super) async fn run(
     options: Options,
     progress: &(dyn Fn(&Report) + Sync),
 ) -> Result<Report, Stopped> {
-    let mut ledger = Ledger::open(&of.cluster, &of.group, &of.topic, !options.is_dry_run).await?;
-    let (mut entries, mut report, mut logs) = (ledger.read().await?, Report::default(), Vec::new());
+    let ledger = Ledger::open(&of.cluster, &of.group, &of.topic, !options.is_dry_run).await?;
+    let (mut entries, mut logs) = (ledger.read().await?, Vec::new());
     for partition in (0..).take(of.partitions) {
         logs.push((partition, of.log(partition).await?));
     }
-    let (start, mut first) = (options.from.unwrap_or((0, Offset::ZERO)), None);
-    for (partition, log) in logs {
-        let Entry { done, intent } = entries.remove(&partition).unwrap_or_default();
-        let sources = Sources::new(Arc::clone(&of.cluster), options.forces);
-        let mut pass = Pass {
-            of,
-            options,
-            ledger: &mut ledger,
-            report: &mut report,
-            first: &mut first,
-            sources,
-            partition,
-            done,
-        };
-        if let Some(attempt) = intent.and_then(|it| Attempt::resume(it, &pass.done)) {
-            pass.complete(&log, attempt).await?;
+    let sources = || Sources::new(Arc::clone(&of.cluster), options.forces);
+    let (report, done) = Default::default();
+    let mut pass =
+        Pass { of, options, ledger, report, first: None, sources: sources(), partition: 0, done };
+    // Before any new batch, whose epoch makes the target forget the earlier ones.
+    for (partition, log) in &logs {
+        if let Some(Entry { done, intent: Some(intent) }) = entries.get_mut(partition)
+            && let Some(attempt) =
+                Attempt::resume(intent.clone(), done, pass.ledger.is_foreign(intent))
+        {
+            (pass.partition, pass.done) = (*partition, take(done));
+            pass.complete(log, attempt).await?;
+            *done = take(&mut pass.done);
         }
+    }
+    let start = options.from.unwrap_or((0, Offset::ZERO));
+    for (partition, log) in logs {
+        let done = entries.remove(&partition).unwrap_or_default().done;
+        (pass.partition, pass.done, pass.sources) = (partition, done, sources());
         // Also shows a missing permission before a record is written.
         pass.done.add(Offset::ZERO..log.offsets().start);
         pass.ledger.save(partition, &pass.done).await?;
@@ -87,11 +90,11 @@ pub(super) async fn run(
             let from = if partition == start.0 { start.1 } else { Offset::ZERO };
             pass.send_all(Pending::new(&log, &pass.done, from).await?, progress).await?;
         }
-        pass.ledger.conclude(partition, pass.done).await?;
+        pass.ledger.conclude(partition, take(&mut pass.done)).await?;
     }
     // If this fails, the intents expire later.
-    ledger.close().await;
-    Ok(report)
+    pass.ledger.close().await;
+    Ok(pass.report)
 }
 
 impl Pass<'_> {
@@ -109,7 +112,7 @@ impl Pass<'_> {
                     self.send(&target, letters).await?;
                 }
             }
-            progress(self.report);
+            progress(&self.report);
         }
         Ok(())
     }
@@ -128,7 +131,7 @@ impl Pass<'_> {
     /// Finds the last batch of an interrupted run, or sends it again: it may still be on its way.
     async fn complete(&mut self, log: &Log, mut attempt: Attempt) -> Result<(), Stopped> {
         self.advance(&mut attempt, &[]).await?;
-        if attempt.step() != Step::Validate || self.options.is_dry_run {
+        if attempt.step() != Step::Validate {
             return Ok(());
         }
         let letters = self.open_letters(log, attempt.intent()).await?;
@@ -181,7 +184,9 @@ impl Pass<'_> {
                     attempt.wrote(refusal.is_none(), &mut self.done);
                 }
                 Step::Fence => {
-                    batch::fence(cluster, attempt.intent()).await?;
+                    if batch::has_target(cluster, attempt.intent()).await? {
+                        self.ledger.fence(&attempt.intent().target).await?;
+                    }
                     attempt.fenced();
                 }
                 Step::Save => {
@@ -305,7 +310,8 @@ impl Pass<'_> {
         batch: &[(&Letter, Stored)],
     ) -> Result<Option<Refusal>, Stopped> {
         let letters = batch.iter().map(|(letter, _)| letter.record.offset).collect();
-        let intent = batch::intend(&self.of.cluster, target, letters).await?;
+        let producer = self.ledger.next_producer().await?;
+        let intent = batch::intend(&self.of.cluster, target, producer, letters).await?;
         match self.advance(&mut Attempt::begin(intent), batch).await? {
             Some(refusal) if refusal.is_overtaken() => Err(refusal.cause.into()),
             refusal => Ok(refusal),

@@ -4,9 +4,8 @@
 //! that, and checked with the append, detects a marker that landed in between.
 
 use super::{Acks, Appended, Error, Inner, Partition};
-use crate::log::{AppendError, Origin};
+use crate::log::Origin;
 use crate::protocol::records::{BatchBuilder, Compression, ControlKind, ControlRecord};
-use crate::types::bounds::Writers;
 use crate::types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence, TimestampMs};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -120,33 +119,6 @@ impl Partition {
                 log.note_unbumped_marker(marker.producer_id, appended.base_offset);
             }
             Ok((result, aftermath))
-        })
-    }
-
-    /// Refuses a producer's epoch 0 from now on, by an abort marker of epoch 1 that ends no transaction.
-    #[doc(hidden)]
-    pub fn fence_producer(&self, producer_id: ProducerId) -> Result<Appended, Error> {
-        let epochs = [0, 1].map(ProducerEpoch);
-        let marker = Marker {
-            producer_id,
-            producer_epoch: epochs[1],
-            commit: false,
-            coordinator_epoch: 0,
-            bumps_epoch: true,
-        };
-        self.append_with(marker.to_batch(self.clock.now()), Origin::Coordinator, |inner, batch| {
-            let log = inner.led_log(LeaderEpoch::NONE)?;
-            if inner.history.writers() != Writers::All {
-                return Err(Error::NotLeader);
-            }
-            // A client asks for this marker, so it gets none of the coordinators' reserves.
-            log.admit_producer(producer_id)?;
-            log.check_room(Origin::Client)?;
-            if epochs.iter().any(|epoch| log.is_in_transaction(producer_id, *epoch)) {
-                let why = format!("producer {producer_id} has an open transaction here");
-                return Err(AppendError::InvalidTransactionState(why).into());
-            }
-            Ok(inner.append(batch, Acks::All, Origin::Coordinator))
         })
     }
 

@@ -20,7 +20,7 @@ use crate::limits;
 use crate::protocol::records::{BatchHeader, BatchIter, ControlRecord, TimestampKind};
 use crate::types::mutant::Mutant;
 use crate::types::version::Feature;
-use crate::types::{LeaderEpoch, Offset, ProducerId, TimestampMs};
+use crate::types::{LeaderEpoch, Offset, TimestampMs};
 use bytes::Bytes;
 use smallvec::SmallVec;
 use std::io;
@@ -89,8 +89,12 @@ impl Log {
             }
             return Ok(self.duplicate(seen));
         }
-        if origin == Origin::Client && header.has_producer() {
-            self.admit_producer(header.producer_id)?;
+        if origin == Origin::Client
+            && self.producers.is_surplus(&header, self.shared.producers_max())
+        {
+            return Err(AppendError::DiskFull(
+                "this partition has used up its memory for producers".to_owned(),
+            ));
         }
         let segment_bytes = self.config.segment_bytes as usize;
         // A coordinator could only give up on what it decided, so its batch gets a segment that large.
@@ -182,16 +186,6 @@ impl Log {
     /// [`AppendError::DiskFull`].
     pub fn check_room(&self, origin: Origin) -> Result<(), AppendError> {
         self.shared.space.admit(limits::SMALL_BATCH_BYTES, origin).map_err(AppendError::DiskFull)
-    }
-
-    /// Refuses a client's new producer while the log has too many.
-    #[doc(hidden)]
-    pub fn admit_producer(&self, id: ProducerId) -> Result<(), AppendError> {
-        if self.producers.is_surplus(id, self.shared.producers_max()) {
-            let why = "this partition has used up its memory for producers";
-            return Err(AppendError::DiskFull(why.to_owned()));
-        }
-        Ok(())
     }
 
     fn check_open(&self) -> Result<(), AppendError> {

@@ -5,7 +5,7 @@ use super::format::{self, Aborted, Entry, Unfinished};
 use crate::protocol::records::{BatchHeader, BatchIter};
 use crate::types::restore::RESTORED_PRODUCER_MIN;
 use crate::types::tier::ObjectId;
-use crate::types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence, TimestampMs};
+use crate::types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, TimestampMs};
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -139,9 +139,7 @@ impl Block {
                 if header.is_transactional() {
                     header.producer_id = moved(header.producer_id);
                 } else {
-                    header.producer_id = ProducerId::NONE;
-                    header.producer_epoch = ProducerEpoch::NONE;
-                    header.base_sequence = Sequence::NONE;
+                    header.disown();
                 }
                 let crc = crc32c::crc32c(&header.encode()[BatchHeader::CRC_COVERS_FROM..]);
                 header.crc = crc32c::crc32c_append(crc, records);

@@ -94,9 +94,7 @@ impl Rewriter {
             }
         } else {
             header.attributes &= !BatchHeader::TRANSACTIONAL_BIT;
-            header.producer_id = ProducerId::NONE;
-            header.producer_epoch = ProducerEpoch::NONE;
-            header.base_sequence = Sequence::NONE;
+            header.disown();
         }
         self.emit(&header, &batch[BatchHeader::SIZE..]);
     }

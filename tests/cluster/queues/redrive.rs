@@ -3,13 +3,14 @@
 use super::jobs::{Jobs, LETTERS, batch, noise};
 use crate::common::cluster::block_on;
 use crate::common::load::native;
-use crate::common::share::{OK, offset_at};
-use crate::common::wire::{eventually, idempotent};
-use crate::common::{commands, msg};
+use crate::common::mirror::Pair;
+use crate::common::share::offset_at;
+use crate::common::wire::eventually;
+use crate::common::{Node, commands};
+use bytes::Bytes;
 use purlin::client::{ProducerRecord, TransactionOptions, TransactionalProducer};
 use purlin::protocol::ErrorCode;
 use purlin::protocol::records::Compression;
-use purlin::types::{Offset, ProducerId};
 use purlin_client::internal::redrive::{DeadLetters, Options};
 use serde_json::Value;
 use std::process::Stdio;
@@ -118,22 +119,8 @@ fn killed_and_concurrent_runs_send_each_letter_once() {
     assert!(jobs.records(3_000).into_iter().filter_map(|it| it.key).eq(keys));
 }
 
-/// Leaves the intent of a run that is about to write these letters at `end`.
-fn announce(jobs: &mut Jobs, end: i64, letters: &str) -> ProducerId {
-    let producer = jobs.queue.client.producer_id();
-    let committed_metadata = Some(format!("jobs 0 {} {end} {letters}", producer.0).into());
-    let partitions = vec![msg!(offset_commit::OffsetCommitPartition {
-        committed_offset: Offset(0),
-        committed_metadata
-    })];
-    let topics =
-        vec![msg!(offset_commit::OffsetCommitTopic { name: "dlq.jobs".into(), partitions })];
-    let intent = msg!(offset_commit::OffsetCommitRequest {
-        group_id: "purlin-redriving-workers".into(),
-        topics
-    });
-    assert_eq!(jobs.queue.client.call(&intent, 8).topics[0].partitions[0].error_code, OK);
-    producer
+fn announce(jobs: &Jobs, end: i64, letters: &str) -> impl Fn(usize) -> Bytes + use<> {
+    crate::common::redrive::announce(&jobs.cluster.bootstrap(), "workers", "jobs", end, letters)
 }
 
 #[test]
@@ -143,10 +130,10 @@ fn a_late_batch_repeats_no_letter_of_a_run_that_skipped_some_of_it() {
     jobs.add("valid", b"job");
     jobs.reject(2);
     // Of a run with --force.
-    let producer = announce(&mut jobs, 3, "0 1");
+    let batch_of = announce(&jobs, 3, "0 1");
     let row = redrive(&jobs, "");
     assert_eq!([&row["sent"], &row["uncommitted"]], [1, 1]);
-    let late = jobs.queue.client.produce(&jobs.queue.topic, idempotent(producer, 0, 0, 2));
+    let late = jobs.queue.client.produce(&jobs.queue.topic, batch_of(2));
     assert_eq!(late.error_code, ErrorCode::OutOfOrderSequenceNumber);
     assert_eq!(redrive(&jobs, "--force")["sent"], 1);
     assert_eq!(Vec::from_iter(jobs.records(3).into_iter().filter_map(|it| it.key)), ["valid", "t"]);
@@ -158,8 +145,8 @@ fn a_late_batch_that_beats_its_shorter_version_counts_whole() {
     transact(&jobs, true);
     jobs.add("valid", b"job");
     jobs.reject(2);
-    let producer = announce(&mut jobs, 3, "1, 0");
-    jobs.queue.produce(idempotent(producer, 0, 0, 2));
+    let batch_of = announce(&jobs, 3, "1, 0");
+    jobs.queue.produce(batch_of(2));
     assert_eq!((redrive(&jobs, "--force"), jobs.records(3).len()), (Value::Null, 2));
 }
 
@@ -168,14 +155,68 @@ fn a_late_batch_that_was_skipped_whole_is_fenced() {
     let mut jobs = Jobs::start(1, &[("cleanup.policy", "compact")], &LETTERS);
     jobs.add("k", b"old");
     jobs.reject(1);
-    let producer = announce(&mut jobs, 1, "0");
+    let batch_of = announce(&jobs, 1, "0");
     jobs.add("k", b"new");
     assert_eq!(redrive(&jobs, "")["superseded"], 1);
     jobs.cluster.output("topic alter jobs -c cleanup.policy=delete");
-    let late = jobs.queue.client.produce(&jobs.queue.topic, idempotent(producer, 0, 0, 1));
+    let late = jobs.queue.client.produce(&jobs.queue.topic, batch_of(1));
     assert_eq!(late.error_code, ErrorCode::InvalidProducerEpoch);
     assert_eq!(redrive(&jobs, "--force")["sent"], 1);
     assert_eq!(jobs.cluster.output("consume jobs -e -q"), "old\nnew\nold\n");
+}
+
+/// An empty cluster `b`, for copies of `jobs` in cluster `a`.
+fn standby(jobs: &Jobs) -> (Pair, Node) {
+    let node = Node::init(&[
+        "--set=offsets.topic.num.partitions=1",
+        "--set=transaction.state.log.num.partitions=1",
+        "--set=share.coordinator.state.topic.num.partitions=1",
+    ]);
+    (Pair::new(&jobs.cluster.bootstrap(), node.bootstrap(), "jobs"), node)
+}
+
+const RESTORE: &str = "a cluster backup saved; b cluster restore saved";
+
+#[test]
+fn a_copy_of_the_cluster_sends_an_interrupted_batch_only_if_it_lacks_it() {
+    let mut jobs = Jobs::start(1, &[], &LETTERS);
+    jobs.add("k", b"job");
+    jobs.reject(1);
+    let batch_of = announce(&jobs, 1, "0");
+    let promote = "mirror --topic dlq.jobs; m promote";
+    for (copy, has_arrived) in [(RESTORE, false), (RESTORE, true), (promote, true)] {
+        if has_arrived {
+            jobs.queue.produce(batch_of(1));
+        }
+        let (pair, _node) = standby(&jobs);
+        pair.run(&format!(r"{copy}; b group redrive workers; is '0 1' values b -f '%o\n'"));
+    }
+}
+
+#[test]
+fn the_old_source_does_not_rewind_a_promoted_redrive() {
+    let mut jobs = Jobs::start(1, &[], &LETTERS);
+    transact(&jobs, true);
+    jobs.reject(1);
+    assert_eq!(redrive(&jobs, "")["uncommitted"], 1);
+    let (pair, _node) = standby(&jobs);
+    pair.run(
+        "a group seek clock -t jobs --to 0; mirror --topic dlq.jobs; m promote; b group redrive workers --force
+        for at in 1 2; do a group seek clock -t jobs --to $at; soon is $at position b clock; done
+        b group redrive workers --force; is aborted values b",
+    );
+}
+
+#[test]
+fn a_backup_during_a_run_repeats_no_letter() {
+    let mut jobs = Jobs::start(1, &[], &LETTERS[..1]);
+    jobs.queue.fill(60, 100);
+    jobs.reject(6_000);
+    let (pair, _node) = standby(&jobs);
+    pair.run(&format!(
+        r"a group redrive workers & a consume jobs --offset 6000 -p 0 -n 1 -q; {RESTORE}; wait $!
+        b group redrive workers; values b -f '%o\n' | is 12000 wc -l"
+    ));
 }
 
 #[test]
@@ -218,11 +259,11 @@ fn an_interrupted_batch_counts_once_whether_it_arrives_before_the_next_run_or_af
     jobs.add("k", b"job");
     jobs.reject(1);
     for (end, is_late) in [(1, false), (2, true)] {
-        let producer = announce(&mut jobs, end, "0");
+        let batch_of = announce(&jobs, end, "0");
         if is_late {
             assert_eq!(redrive(&jobs, "")["sent"], 1);
         }
-        jobs.queue.produce(idempotent(producer, 0, 0, 1));
+        jobs.queue.produce(batch_of(1));
         assert_eq!((redrive(&jobs, ""), jobs.records(end).len()), (Value::Null, 1));
         jobs.cluster.output("group delete purlin-redrive-workers");
     }

@@ -172,6 +172,26 @@ pub fn s16_a_recreated_topic_is_not_mixed_in(pair: &Pair) {
     assert_eq!(own, theirs);
 }
 
+pub fn a_queue_fences_a_late_redrive_and_moves_with_its_configs(pair: &Pair) {
+    pair.run(r#"
+        a topic create $T -p 1 -c cleanup.policy=compact -c min.compaction.lag.ms=999000; a topic create dlq.$T -p 1; put a k:old k:new
+        a group seek $T --share -t $T --to 2; a group alter $T -c share.isolation.level=read_committed
+        echo k:old | a produce dlq.$T -q -K: -H__dlq.errors.{group=$T,topic=$T,partition=0,offset=0}"#);
+    let batch_of = crate::redrive::announce(&pair.addresses[0], &pair.name, &pair.name, 2, "0");
+    pair.run("a group redrive $T --from dlq.$T; a topic alter $T -c cleanup.policy=delete");
+    let [mut client, _] = pair.clients();
+    let topic = pair.topic(&mut client);
+    // The batch has no key, and Kafka applies a config a moment later.
+    let late = || {
+        Some(client.produce(&topic, batch_of(1)).error_code)
+            .filter(|it| *it != ErrorCode::InvalidRecord)
+    };
+    assert_eq!(wire::eventually(late), ErrorCode::InvalidProducerEpoch);
+    pair.run(r#"
+        a group redrive $T --from dlq.$T; mirror --topic dlq.$T; m promote; b group redrive $T --from dlq.$T
+        is 'old new old' values b; says read_committed b group describe $T"#);
+}
+
 pub fn s17_groups_follow_until_they_move(pair: &Pair) {
     pair.run(r#"
         a topic create $T -p 1; seq 0 9 | a produce $T -q
@@ -254,7 +274,7 @@ pub fn s13_a_source_that_lost_its_tail_stops_the_copy(
 pub type Scenario = (&'static str, fn(&Pair));
 
 /// Those that can share their clusters.
-pub const SHARED: [Scenario; 11] = [
+pub const SHARED: [Scenario; 12] = [
     ("s12", s12_no_deleted_key_returns),
     ("s16", s16_a_recreated_topic_is_not_mixed_in),
     ("s17", s17_groups_follow_until_they_move),
@@ -265,6 +285,7 @@ pub const SHARED: [Scenario; 11] = [
     ("s09", s09_a_failover_aborts_open_transactions),
     ("s10", s10_a_promotion_beside_a_writer_changes_nothing),
     ("s14", s14_retention_passes_an_open_transaction),
+    ("queue", a_queue_fences_a_late_redrive_and_moves_with_its_configs),
     ("backup", a_backup_keeps_offsets_and_groups),
 ];
 

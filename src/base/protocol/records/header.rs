@@ -311,6 +311,30 @@ impl BatchHeader {
         self.producer_id.0 >= 0
     }
 
+    /// Takes a batch outside a transaction from its producer, for another cluster. The first batch
+    /// of a raised epoch keeps a trace, by which a redrive finds its own.
+    #[doc(hidden)]
+    pub fn disown(&mut self) {
+        let is_raised = self.producer_epoch.0 > 0;
+        if is_raised && self.has_producer() && self.base_sequence.0 == 0 {
+            self.base_sequence = Self::trace(self.producer_id);
+        } else if !is_raised || self.has_producer() {
+            (self.producer_epoch, self.base_sequence) = (ProducerEpoch::NONE, Sequence::NONE);
+        }
+        self.producer_id = ProducerId::NONE;
+    }
+
+    /// Whether it has records of this producer epoch, or [their trace](Self::disown).
+    #[doc(hidden)]
+    pub fn is_from(&self, (id, epoch): (ProducerId, ProducerEpoch)) -> bool {
+        let is_copy = !self.has_producer() && self.base_sequence == Self::trace(id);
+        self.producer_epoch == epoch && !self.is_control() && (self.producer_id == id || is_copy)
+    }
+
+    fn trace(id: ProducerId) -> Sequence {
+        Sequence(id.0 as i32 & i32::MAX)
+    }
+
     /// Overwrites base offset and leader epoch, the two fields that a leader stamps and that the
     /// CRC leaves out.
     ///

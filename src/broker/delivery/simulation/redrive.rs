@@ -1,11 +1,11 @@
 //! Redrives of one dead-letter partition, by the client's own rules. Runs overlap and are killed at
-//! any step, their batches arrive late, and records become invalid meanwhile.
+//! any step, their batches arrive late, records become invalid meanwhile, and the cluster is copied.
 
 use super::judge::Verdict;
 use super::world::Defence;
 use crate::env::rng::Seeded;
-use crate::types::redrive::{Attempt, Done, Intent, Step};
-use crate::types::{Offset, ProducerId};
+use crate::types::redrive::{Attempt, Done, Intent, Producer, Step};
+use crate::types::{Offset, ProducerEpoch, ProducerId};
 use std::collections::{BTreeMap, BTreeSet};
 
 const RUNS_MAX: usize = 3;
@@ -19,7 +19,7 @@ enum Phase {
 }
 
 struct Run {
-    epoch: u64,
+    epoch: i16,
     forces: bool,
     done: Done,
     phase: Phase,
@@ -31,19 +31,20 @@ type Letters<'a> = &'a [Option<Offset>];
 #[derive(Default)]
 pub(super) struct Redrives {
     runs: Vec<Run>,
-    /// The ledger: its transactional epoch, the text of the intent, and the letters that are done.
-    epoch: u64,
+    /// The ledger: its producer id and epoch, the text of the intent, and the letters that are done.
+    id: i64,
+    epoch: i16,
     intent: String,
     done: Done,
-    producers: i64,
     /// The length of each producer's batch in the source.
-    batches: BTreeMap<ProducerId, usize>,
+    batches: BTreeMap<Producer, usize>,
     late: Vec<Intent>,
     /// The source offsets of the letters that some run has read.
     sources: BTreeMap<Offset, Offset>,
     invalid: BTreeSet<Offset>,
     sent: BTreeSet<Offset>,
-    fenced: BTreeSet<ProducerId>,
+    /// The highest epoch that the source has seen of each producer id.
+    highest: BTreeMap<ProducerId, i16>,
     pub(super) omitted: Option<Defence>,
     /// For the world: the records to append to the source, and the rare states.
     pub(super) jobs: Vec<Offset>,
@@ -59,6 +60,10 @@ impl Redrives {
             6..14 if !self.late.is_empty() => {
                 let intent = self.late.remove(0);
                 self.write(&intent)?;
+            }
+            15 if random.chance(20) => {
+                self.id += 1;
+                (self.epoch, self.runs, self.late, self.highest) = Default::default();
             }
             _ if self.runs.is_empty() => {}
             14 => drop(self.runs.remove(place)),
@@ -104,7 +109,10 @@ impl Redrives {
 
     /// The source's leader. Returns whether it has this batch.
     fn write(&mut self, intent: &Intent) -> Result<bool, String> {
-        if self.fenced.contains(&intent.producer) {
+        let (id, ProducerEpoch(epoch)) = intent.producer;
+        let highest = self.highest.entry(id).or_default();
+        *highest = epoch.max(*highest);
+        if epoch < *highest {
             self.reached.push("a redriven batch is fenced");
             return Ok(false);
         }
@@ -139,22 +147,29 @@ impl Redrives {
             Phase::ReadDone(intent) => {
                 run.done = self.done.clone();
                 intent
-                    .and_then(|it| Attempt::resume(it, &run.done))
+                    .and_then(|it| {
+                        let is_foreign = it.producer.0.0 != self.id || run.epoch <= it.producer.1.0;
+                        Attempt::resume(it, &run.done, is_foreign)
+                    })
                     .map_or(Phase::Choose, Phase::Send)
             }
             Phase::Choose if valid.is_empty() => Phase::Close,
+            Phase::Choose if is_fenced => return Ok(()),
             Phase::Choose => {
-                self.producers += 1;
+                self.epoch += 1;
+                run.epoch = self.epoch;
                 let (target, batch) = (("jobs".into(), 0), valid.keys().take(3).copied().collect());
                 self.sources.extend(valid);
                 Phase::Send(Attempt::begin(Intent::new(
                     target,
-                    ProducerId(self.producers),
+                    (ProducerId(self.id), ProducerEpoch(self.epoch)),
                     Offset::ZERO,
                     batch,
                 )))
             }
-            Phase::Send(attempt) if attempt.step() == Step::Announce && is_fenced => {
+            Phase::Send(attempt)
+                if matches!(attempt.step(), Step::Announce | Step::Fence) && is_fenced =>
+            {
                 self.reached.push("a redrive is fenced");
                 return Ok(());
             }
@@ -191,8 +206,9 @@ impl Redrives {
                 return Ok(Phase::Choose);
             }
             Step::Fence => {
-                self.fenced
-                    .extend((self.omitted != Some(Defence::FencedBatch)).then_some(producer));
+                if self.omitted != Some(Defence::FencedBatch) {
+                    self.highest.insert(ProducerId(self.id), self.epoch);
+                }
                 attempt.fenced();
             }
             Step::GiveUp => return Ok(Phase::Choose),

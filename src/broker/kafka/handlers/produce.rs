@@ -41,9 +41,7 @@ use crate::protocol::messages::produce::{
 use crate::protocol::records::{BatchHeader, Compression};
 use crate::protocol::{ErrorCode, Str};
 use crate::security::access::{Operation, QuotaKind, Resource};
-use crate::types::redrive::FENCE_TAG;
-use crate::types::version::Feature;
-use crate::types::{Offset, PartitionIndex, ProducerId, TopicId, TopicPartition};
+use crate::types::{Offset, PartitionIndex, TopicId, TopicPartition};
 use parts::Parts;
 use targets::Target;
 use verify::Verified;
@@ -193,19 +191,11 @@ async fn append_topic(
         let result = match (&target, acks) {
             (_, Err(code)) | (&Err(code), _) => Err(code.into()),
             (Ok(target), Ok(acks)) => {
-                match fenced_producer(image, data.unknown_tagged_fields.get(FENCE_TAG), &batch) {
-                    Some(id) => target
-                        .writable(broker, call, image, index)
-                        .and_then(|it| fence(call, it, id)),
-                    None => {
-                        let write = Write { target, index, batch, acks, sent: sent.as_ref() };
-                        append(broker, call, image, write, verified, parts).await
-                    }
-                }
+                let write = Write { target, index, batch, acks, sent: sent.as_ref() };
+                append(broker, call, image, write, verified, parts).await
             }
         };
-        // A fence has no bytes, and its marker is no produced record.
-        if let (Ok((_, appended)), 1..) = (&result, batch_bytes) {
+        if let Ok((_, appended)) = &result {
             Metrics::add(&broker.context.metrics.produce_bytes, batch_bytes);
             traffic.add(appended, batch_bytes);
         }
@@ -220,22 +210,6 @@ async fn append_topic(
     }
     let target = target.ok().inspect(|target| traffic.record(&target.name));
     TopicRows { name: topic.name, topic_id: topic.topic_id, target, rows }
-}
-
-/// The producer that a redrive fences. Whoever may write could do the same with a batch.
-fn fenced_producer(image: &Image, tag: Option<&Bytes>, batch: &Incoming) -> Option<ProducerId> {
-    let id = i64::from_be_bytes(tag?[..].try_into().ok()?);
-    let is_enabled = image.state().metadata_version().supports(Feature::WaitingJobs);
-    (is_enabled && id >= 0 && batch.bytes().is_empty()).then_some(ProducerId(id))
-}
-
-fn fence(
-    call: &Call,
-    partition: Arc<Partition>,
-    id: ProducerId,
-) -> Result<(Arc<Partition>, Appended), ProduceFailure> {
-    let appended = partition.fence_producer(id);
-    Ok((partition, appended.map_err(|error| errors::produce_failure(&error, call.version))?))
 }
 
 /// One partition's part of a request.

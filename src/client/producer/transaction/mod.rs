@@ -240,6 +240,24 @@ impl TransactionalProducer {
         self.producer.totals()
     }
 
+    /// Makes a partition refuse this producer's earlier epochs, by the marker of an empty
+    /// transaction. Needs protocol version 1.
+    pub(in crate::client) async fn fence_partition(
+        &mut self,
+        topic: &str,
+        partition: i32,
+    ) -> Result<(), TransactionError> {
+        self.begin().await?;
+        self.is_started = true;
+        let partitions = Partitions::from([(topic.into(), [partition].into())]);
+        if let Err(error) = self.session.register(self.identity, &partitions).await {
+            return Err(self.fail(error).await);
+        }
+        self.commit().await?;
+        // The coordinator grants that only once the marker is written.
+        self.raise_epoch().await
+    }
+
     async fn require_open(&mut self) -> Result<(), TransactionError> {
         if self.phase != Phase::Open {
             return Err(self.out_of_turn());
@@ -295,7 +313,7 @@ impl TransactionalProducer {
     }
 
     /// Continues under a new epoch, unless another producer has taken over (KIP-360).
-    async fn raise_epoch(&mut self) -> Result<(), TransactionError> {
+    pub(in crate::client) async fn raise_epoch(&mut self) -> Result<(), TransactionError> {
         match self.session.init(Some(self.identity)).await {
             Ok(identity) => {
                 self.identity = identity;

@@ -63,24 +63,3 @@ fn the_previous_transactions_marker_does_not_refuse_the_next_batch() {
     assert_eq!(fixture.write(&guard).expect("appended").base_offset, Offset(1));
     assert!(fixture.guard().is_open());
 }
-
-#[test]
-fn a_fence_aborts_no_transaction() {
-    let fixture = Fixture::led();
-    fixture.write(&fixture.guard()).expect("appended");
-    let refused = fixture.partition.fence_producer(PRODUCER.0);
-    assert!(matches!(refused, Err(Error::Append(AppendError::InvalidTransactionState(_)))));
-    assert!(fixture.guard().is_open());
-}
-
-#[test]
-fn a_fence_counts_towards_the_limit_on_producers() {
-    let disk = MemoryDisk::new();
-    let logs = Shared::new(Arc::new(disk.clone()), Path::new("/d"));
-    logs.limit_producers(1);
-    let fixture = Fixture::sharing(disk, None, logs);
-    fixture.lead(3);
-    fixture.partition.fence_producer(ProducerId(1)).expect("fenced");
-    let refused = fixture.partition.fence_producer(ProducerId(2));
-    assert!(matches!(refused, Err(Error::Append(AppendError::DiskFull(_)))), "{refused:?}");
-}

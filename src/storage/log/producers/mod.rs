@@ -347,9 +347,11 @@ impl Producers {
         self.by_id.len()
     }
 
-    /// Whether the producer is new, and `count_max` are known already.
-    pub(super) fn is_surplus(&self, id: ProducerId, count_max: usize) -> bool {
-        self.len() >= count_max && !self.by_id.contains_key(&id)
+    /// Whether the batch is from a new producer, and `count_max` are known already.
+    pub(super) fn is_surplus(&self, header: &BatchHeader, count_max: usize) -> bool {
+        self.len() >= count_max
+            && header.has_producer()
+            && !self.by_id.contains_key(&header.producer_id)
     }
 
     pub(super) fn is_empty(&self) -> bool {
