@@ -488,5 +488,6 @@ fn a_queue_keeps_its_configs_through_a_promotion_and_a_failback() {
         a group alter q -c purlin.share.delay.enable=true
         echo later | a produce t -q --delay 1h; put a now; m promote
         is now b consume t --share q -n 1 -q; is 8 config b backoff.ms
-        m failback --yes; soon is 8 config a backoff.ms"#);
+        b group alter q -d purlin.share.delay.enable -c purlin.share.ordering=key
+        m failback --yes; soon is key config a ordering; is '' config a delay; is 7 config a backoff.ms"#);
 }

@@ -35,7 +35,7 @@ pub enum Command {
     Describe,
     /// The [`Lineage`] of each topic that has one.
     Lineages,
-    /// The ACLs and users that the mirror has added.
+    /// The ACLs, users and group configs that the mirror has added.
     Access,
     /// The number of partitions of each topic that the mirror should have now.
     Expected,

@@ -136,7 +136,9 @@ async fn run(task: &Task, command: Command, changes: bool) -> Result<Value> {
                 .await?
             ));
         }
-        Command::Access => return task.mirror(&image).map(|it| json!((&it.acls, &it.users))),
+        Command::Access => {
+            return task.mirror(&image).map(|it| json!((&it.acls, &it.users, &it.group_configs)));
+        }
         Command::Expected => return expected(task, task.mirror(&image)?).await,
         Command::Verify(id) => return Ok(json!(verify::poll_all(task, id).await?)),
         Command::Create { settings, dry_run } => {
@@ -395,7 +397,8 @@ async fn fail_back(
     let (survey, listed) = (admit(task, source).await?, source.topics(None).await?);
     // With conflicting ids, the records that come back would be decoded wrongly.
     super::schemas::plan(task, source).await?;
-    let (acls, users) = source.ask(&task.name, Command::Access).await?.unwrap_or_default();
+    let (acls, users, group_configs) =
+        source.ask(&task.name, Command::Access).await?.unwrap_or_default();
     let ends = if dry_run {
         BTreeMap::new()
     } else {
@@ -437,7 +440,8 @@ async fn fail_back(
     if !dry_run {
         topics::propose(task, state::Command::DeleteTopics(DeleteTopics { topics: deleted }))
             .await?;
-        add(task, source, returns, Mirror { acls, users, ..Mirror::default() }).await?;
+        add(task, source, returns, Mirror { acls, users, group_configs, ..Mirror::default() })
+            .await?;
     }
     Ok(afresh)
 }

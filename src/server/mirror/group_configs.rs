@@ -1,6 +1,6 @@
 //! Copies the configs of groups, on which a queue's delays, key order and dead letters depend.
 //!
-//! Invariant: a value that was set in this cluster stays, except at a failback.
+//! Invariant: a value that was set in this cluster stays.
 
 use super::source::{Source, is_denied};
 use super::{Result, Task};
@@ -46,7 +46,6 @@ pub(super) async fn copy(
         let topics = queues.get(&**name).or(consumers.get(&**name)).filter(|it| !it.is_empty());
         topics.map_or(mirror.settings.patterns.is_empty(), |it| !it.is_disjoint(&copying))
     });
-    let is_failback = image.state().mirrored(&task.name).any(|it| it.1.is_failback);
     let mut problems = Vec::new();
     for names in Vec::from_iter(names.iter().map(String::as_str)).chunks(ROWS_MAX) {
         let mut response =
@@ -59,7 +58,7 @@ pub(super) async fn copy(
         problems.extend(denied.map(|it| (it.resource_name.to_string(), cause.to_owned())));
         let mut rows = Vec::new();
         for (group, theirs) in described(Resource::Group, response)? {
-            let (row, causes) = plan(task, &group, &theirs.own, is_failback);
+            let (row, causes) = plan(task, &group, &theirs.own);
             rows.extend(row);
             problems.extend(causes.into_iter().map(|cause| (group.clone(), cause)));
         }
@@ -89,7 +88,6 @@ fn plan(
     task: &Task,
     group: &str,
     theirs: &ConfigMap,
-    is_failback: bool,
 ) -> (Option<(String, NamedUpdate, ConfigMap)>, Vec<String>) {
     let (image, host, resource) = (task.node.image(), &task.node.host, Named::Group(group.into()));
     let mut own = image.state().named_configs(&resource).cloned().unwrap_or_default();
@@ -115,7 +113,7 @@ fn plan(
         let change = ConfigChange::Replace(all.collect());
         named::validate(image.state(), &broker, &resource, &change).map_err(|it| it.message)
     };
-    let (after, causes) = before.follow(theirs, is_failback, |it| validate(it).err());
+    let (after, causes) = before.follow(theirs, |it| validate(it).err());
     let update = (after != before).then(|| validate(&after.own).ok()).flatten();
     (update.map(|update| (group.to_owned(), update, after.copied)), causes)
 }
@@ -133,13 +131,12 @@ impl Configs {
     fn follow<E>(
         &self,
         theirs: &ConfigMap,
-        is_failback: bool,
         refuse: impl Fn(&ConfigMap) -> Option<E>,
     ) -> (Self, Vec<E>) {
         let mut keys = BTreeSet::from_iter(theirs.keys().chain(self.copied.keys()));
         keys.retain(|key| {
             let [own, copied, theirs] = [&self.own, &self.copied, theirs].map(|it| it.get(*key));
-            let follows = own.is_none() || own == copied || (is_failback && copied.is_none());
+            let follows = own.is_none() || own == copied;
             follows && [own, copied] != [theirs; 2]
         });
         let take = |mut configs: Self, key: &String| {

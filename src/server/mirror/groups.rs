@@ -1,6 +1,7 @@
 //! Copies the positions of consumer groups and share groups, never beyond the copied records.
 
 use super::peers::{self, Call};
+use super::redrives::Redrives;
 use super::source::{Source, check, same_topic};
 use super::{Error, Result, Task, fail, group_configs};
 use crate::coordinator::OFFSETS_TOPIC;
@@ -82,13 +83,16 @@ pub(super) async fn copy(
             )
         }))
         .collect();
+    let redrives = Redrives::among(&queues, &task.node.image(), required);
     let theirs = source.topics(None).await?;
     let followed = || -> BTreeMap<String, Topic> {
         let image = task.node.image();
         // Consumers may stay on the source for a while after a promotion.
         let is_followed = |(topic, link): &(&Topic, &Link)| {
             (link.phase.copies() || link.is_promoted)
-                && (required.is_empty() || required.contains(&topic.id))
+                && (required.is_empty()
+                    || required.contains(&topic.id)
+                    || redrives.needs(topic.name.as_str()))
                 && same_topic(&theirs, topic.name.as_str(), link.source_id).is_ok()
         };
         image
@@ -122,7 +126,7 @@ pub(super) async fn copy(
                 .or(ends.get(&place).filter(|_| is_current).map(|it| it.committed))?,
         ))
     };
-    let mut positions = Positions::default();
+    let (mut positions, mut replaced) = (Positions::default(), Positions::default());
     for group in groups {
         let rows = group.offsets.into_iter().filter_map(|it| {
             let ((topic_id, partition), end) = limit(&it.topic, it.partition)?;
@@ -149,7 +153,11 @@ pub(super) async fn copy(
                 end,
             ))
         });
-        positions.shares.insert(group.name, rows.collect());
+        if redrives.is_at_source(&image, &group.name) {
+            replaced.shares.insert(group.name, rows.collect());
+        } else if !redrives.is_overrun(&image, &group.name) {
+            positions.shares.insert(group.name, rows.collect());
+        }
     }
     let is_open =
         |topic| image.state().mirrors().link(topic).is_some_and(|it| it.phase == Phase::Open);
@@ -174,6 +182,7 @@ pub(super) async fn copy(
     if failed.is_empty() && required.is_empty() {
         task.board(|it| it.groups = Some(Arc::new(digests)));
     }
+    failed.extend(send(task, replaced, CopyMode::Override).await?);
     failed.extend(send(task, dormant, CopyMode::Refresh).await?);
     Ok([failed, unconfigured].concat())
 }

@@ -25,6 +25,7 @@ mod groups;
 mod logs;
 mod peers;
 mod promotion;
+mod redrives;
 mod report;
 mod schemas;
 mod slot;

@@ -207,7 +207,8 @@ async fn rights(task: &Task, source: &Source, survey: &Survey, report: &mut Repo
 }
 
 async fn features(source: &Source, report: &mut Report) -> Result<()> {
-    for it in source.session().resource_configs().await? {
+    let all = source.session().resource_configs().await?;
+    for it in all.into_iter().filter(|it| it.resource != crate::backup::Resource::Group) {
         report.not_copied.push(format!(
             "the configs of {}: {}",
             it.resource.label(&it.name),

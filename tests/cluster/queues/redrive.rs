@@ -208,6 +208,21 @@ fn the_old_source_does_not_rewind_a_promoted_redrive() {
 }
 
 #[test]
+fn a_redrive_follows_backwards_too_and_is_promoted_with_its_queue() {
+    let mut jobs = Jobs::start(1, &[], &LETTERS);
+    transact(&jobs, true);
+    jobs.reject(1);
+    redrive(&jobs, "--discard-skipped");
+    let (pair, _node) = standby(&jobs);
+    pair.run(
+        "letters() { b group redrive workers --dry-run -o json; }
+        mirror --topic dlq.jobs; soon is '[]' letters
+        a group delete purlin-redrive-workers; a group redrive workers; soon says uncommitted letters
+        a group redrive workers --force; m promote -t jobs; b group redrive workers --force; is aborted values b",
+    );
+}
+
+#[test]
 fn a_backup_during_a_run_repeats_no_letter() {
     let mut jobs = Jobs::start(1, &[], &LETTERS[..1]);
     jobs.queue.fill(60, 100);
