@@ -9,6 +9,8 @@ use super::segment::Segment;
 use super::walk::{Item, Walker};
 use crate::protocol::records::BatchHeader;
 use crate::types::{Offset, TimestampMs};
+use std::cmp::Reverse;
+use std::collections::BinaryHeap;
 use std::sync::atomic::Ordering;
 
 impl Log {
@@ -32,7 +34,8 @@ impl Log {
             // itself would not do: a flipped bit can move it to a later batch of that timestamp.
             let entry = segment.time_entry(|entry| entry.timestamp < target)?;
             let start = entry.map_or(0, |(_, position)| position);
-            let found = self.first_record(segment, start, upto, |time| time >= target)?;
+            let fits = |batch: &BatchHeader, time| !batch.is_control() && time >= target;
+            let found = self.first_record(segment, start, upto, fits)?;
             if found.is_some() {
                 return Ok(found);
             }
@@ -41,12 +44,13 @@ impl Log {
     }
 
     /// The first record before `upto` that has the largest timestamp of all before `upto`.
+    /// As in Kafka, that can be a transaction's marker.
     ///
     /// # Errors
     /// [`Error::Corrupt`], and those of the disk.
     pub fn max_timestamp(&self, upto: Offset) -> Result<Option<TimestampedOffset>, Error> {
-        let mut best: Option<(TimestampMs, &Segment)> = None;
-        for segment in self.segments.iter().skip(self.segment_at(self.start)) {
+        let mut bounds = BinaryHeap::new();
+        for (at, segment) in self.segments.iter().enumerate().skip(self.segment_at(self.start)) {
             if segment.base() >= upto || segment.size == 0 {
                 continue;
             }
@@ -57,29 +61,27 @@ impl Log {
             } else if segment.max()?.offset >= upto {
                 max = segment.max_before(upto)?.timestamp;
             }
-            if best.is_none_or(|(timestamp, _)| max > timestamp) {
-                best = Some((max, segment));
-            }
+            bounds.push((max, Reverse(at)));
         }
-        match best {
-            Some((timestamp, segment)) if timestamp > TimestampMs::NONE => {
-                let entry = segment.time_entry(|entry| entry.timestamp < timestamp)?;
-                let start = entry.map_or(0, |(_, position)| position);
-                self.first_record(segment, start, upto, |time| time >= timestamp)
+        while let Some((max, Reverse(at))) = bounds.pop().filter(|it| it.0 > TimestampMs::NONE) {
+            let segment = &self.segments[at];
+            let entry = segment.time_entry(|entry| entry.timestamp < max)?;
+            let start = entry.map_or(0, |(_, position)| position);
+            if let Some(found) = self.first_record(segment, start, upto, |_, time| time >= max)? {
+                return Ok(Some(found));
             }
-            _ => Ok(None),
+            // A batch that compaction has emptied keeps its timestamp.
+            let lower = self.max_from_start(segment, upto)?;
+            bounds.extend((lower < max).then_some((lower, Reverse(at))));
         }
+        Ok(None)
     }
 
     fn max_from_start(&self, segment: &Segment, upto: Offset) -> Result<TimestampMs, Error> {
         let mut max = TimestampMs::NONE;
         self.each_batch(segment, 0, upto, |header, batch| {
-            while let Some((_, time)) =
-                records::find(header, batch, self.start, upto, |time| time > max)
-                    .map_err(|error| segment.corrupt(header.base_offset, error.to_string()))?
-            {
-                max = time;
-            }
+            records::each(header, batch, self.start..upto, |_, time| max = max.max(time))
+                .map_err(|error| segment.corrupt(header.base_offset, error.to_string()))?;
             Ok(None::<()>)
         })?;
         Ok(max)
@@ -90,13 +92,10 @@ impl Log {
         segment: &Segment,
         start: u64,
         upto: Offset,
-        fits: impl Fn(TimestampMs) -> bool,
+        fits: impl Fn(&BatchHeader, TimestampMs) -> bool,
     ) -> Result<Option<TimestampedOffset>, Error> {
         self.each_batch(segment, start, upto, |header, batch| {
-            if header.is_control() {
-                return Ok(None);
-            }
-            let found = records::find(header, batch, self.start, upto, &fits)
+            let found = records::find(header, batch, self.start, upto, |time| fits(header, time))
                 .map_err(|error| segment.corrupt(header.base_offset, error.to_string()))?;
             Ok(found.map(|(offset, timestamp)| TimestampedOffset {
                 offset,

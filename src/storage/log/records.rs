@@ -6,6 +6,7 @@ use crate::protocol::records::{
 };
 use crate::types::{Offset, TimestampMs};
 use bytes::Bytes;
+use std::ops::Range;
 
 /// The first record whose offset lies in the range and whose timestamp passes the test.
 pub(super) fn find(
@@ -16,14 +17,28 @@ pub(super) fn find(
     fits: impl Fn(TimestampMs) -> bool,
 ) -> Result<Option<(Offset, TimestampMs)>, BatchError> {
     let mut found = None;
-    scan_records(batch, limits::DECOMPRESSED_BYTES_MAX, |record| {
-        let offset = Offset(header.base_offset.0.saturating_add(i64::from(record.offset_delta)));
-        let timestamp = header.record_timestamp(record.timestamp_delta);
-        if found.is_none() && offset >= from && offset < upto && fits(timestamp) {
+    each(header, batch, from..upto, |offset, timestamp| {
+        if found.is_none() && fits(timestamp) {
             found = Some((offset, timestamp));
         }
     })?;
     Ok(found)
+}
+
+/// Visits the records among `offsets`.
+pub(super) fn each(
+    header: &BatchHeader,
+    batch: &[u8],
+    offsets: Range<Offset>,
+    mut visit: impl FnMut(Offset, TimestampMs),
+) -> Result<(), BatchError> {
+    scan_records(batch, limits::DECOMPRESSED_BYTES_MAX, |record| {
+        let offset = Offset(header.base_offset.0.saturating_add(i64::from(record.offset_delta)));
+        if offsets.contains(&offset) {
+            visit(offset, header.record_timestamp(record.timestamp_delta));
+        }
+    })?;
+    Ok(())
 }
 
 /// The marker in a control batch, with its timestamp.

@@ -168,6 +168,10 @@ impl World {
         let found = self.log().offset_for_timestamp(target, ALL).expect("undamaged");
         let found = found.map(|found| (found.offset, found.timestamp));
         assert_eq!(found, expected.map(|(offset, entry)| (*offset, entry.time)), "at {target}");
+        let newest = contents.iter().rev().max_by_key(|(_, entry)| entry.time);
+        let found = self.log().max_timestamp(ALL).expect("undamaged");
+        let found = found.map(|found| (found.offset, found.timestamp));
+        assert_eq!(found, newest.map(|(offset, entry)| (*offset, entry.time)), "the largest");
     }
 
     /// Where the log is compacted, no key is there twice.
