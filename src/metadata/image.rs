@@ -231,6 +231,12 @@ impl Image {
         tier::has_snapshots(&self.state, &topic.name)
     }
 
+    /// Whether the topic is tiered or has snapshots.
+    #[doc(hidden)]
+    pub fn uses_bucket(&self, topic: &Topic) -> bool {
+        tier::uses_bucket(&self.state, &topic.name)
+    }
+
     /// The node that writes the catalog and removes deleted topics: the controller, unless it is cut
     /// off from the bucket.
     #[doc(hidden)]

@@ -63,8 +63,7 @@ impl Links {
     ) -> Option<NodeId> {
         let better_linked = |node| self.better_linked(state, topic, partition, node);
         better_linked(leader).or_else(|| {
-            let uploads =
-                || tier::is_tiered(state, &topic.name) || tier::has_snapshots(state, &topic.name);
+            let uploads = || tier::uses_bucket(state, &topic.name);
             (state.bucket().is_cut_off(leader) && uploads()).then_some(())?;
             candidates(state, partition)
                 .find(|node| !state.bucket().is_cut_off(*node) && better_linked(*node).is_none())

@@ -292,7 +292,7 @@ impl RunningNode {
 /// Whether this node can write to a bucket. Soon after its start, it may still be finding out.
 async fn await_bucket(vitals: &Vitals, deadline: Instant) -> bool {
     let image = vitals.metadata.image();
-    let is_needed = image.topics().any(|it| image.is_tiered(it) || image.has_snapshots(it));
+    let is_needed = image.topics().any(|it| image.uses_bucket(it));
     while is_needed && vitals.tiering.bucket().is_none() {
         let status = vitals.tiering.status();
         let url = image.tier_settings(vitals.broker.node_id(), &vitals.reconciler.statics()).url;
@@ -309,8 +309,8 @@ async fn await_bucket(vitals: &Vitals, deadline: Instant) -> bool {
 /// Uploads what a restore would lack, while this node still leads and votes.
 async fn flush_to_bucket(vitals: &Arc<Vitals>, deadline: Instant) {
     let image = vitals.metadata.image();
-    let is_needed = image.state().broker_count() > 1
-        && image.topics().any(|it| image.is_tiered(it) || image.has_snapshots(it));
+    let is_needed =
+        image.state().broker_count() > 1 && image.topics().any(|it| image.uses_bucket(it));
     let linger =
         tokio::time::sleep(Duration::from_millis(if is_needed { FLUSH_LINGER_MS } else { 0 }));
     let flushed = async {

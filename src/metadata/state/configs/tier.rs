@@ -44,6 +44,10 @@ pub(crate) fn is_tiered(state: &State, topic: &TopicName) -> bool {
     is_enabled(state.configs(&ConfigResource::Topic(topic.clone())))
 }
 
+pub(crate) fn uses_bucket(state: &State, topic: &TopicName) -> bool {
+    is_tiered(state, topic) || has_snapshots(state, topic)
+}
+
 /// Whether restore points copy the topic.
 pub fn has_snapshots(state: &State, topic: &TopicName) -> bool {
     let configs = state.configs(&ConfigResource::Topic(topic.clone()));

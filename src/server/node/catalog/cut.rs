@@ -46,10 +46,8 @@ fn by_leader<'a>(topics: impl IntoIterator<Item = &'a Topic>) -> Result<ByLeader
 
 impl Leaders {
     pub(super) fn of(image: &Image) -> Result<Self, String> {
-        let is_saved = |it: &&Topic| {
-            (image.is_tiered(it) || image.has_snapshots(it))
-                && image.running_restore(&it.name).is_none()
-        };
+        let is_saved =
+            |it: &&Topic| image.uses_bucket(it) && image.running_restore(&it.name).is_none();
         let partitions = by_leader(image.topics().filter(is_saved))?;
         let shards = |name| by_leader(image.topic_by_name(name).filter(|_| !partitions.is_empty()));
         Ok(Self {
