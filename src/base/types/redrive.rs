@@ -141,12 +141,13 @@ impl Attempt {
         Self { intent, step: Step::Announce, has_sent: false, is_in_flight: false }
     }
 
-    /// Continues the intent of an earlier run, whose batch may still be on its way. One that
-    /// `is_foreign` has another producer id, as in a copy of the cluster. Its batch is only looked
-    /// for: sent again, it could not be fenced.
-    pub fn resume(intent: Intent, done: &Done, is_foreign: bool) -> Option<Self> {
+    /// Continues the intent of an earlier run, whose batch may still be on its way. If this run's
+    /// `own` producer could not fence that batch, as in a copy of the cluster, it is only looked for.
+    pub fn resume(intent: Intent, done: &Done, own: Option<Producer>) -> Option<Self> {
+        let (id, epoch) = intent.producer;
+        let can_fence = own.is_some_and(|own| own.0 == id && own.1 > epoch);
         let is_open = intent.all_letters().any(|at| done.next_open(at) == at);
-        let (has_sent, is_in_flight) = (is_foreign, !is_foreign);
+        let (has_sent, is_in_flight) = (!can_fence, can_fence);
         is_open.then_some(Self { intent, step: Step::Search, has_sent, is_in_flight })
     }
 

@@ -112,12 +112,9 @@ impl Ledger {
         self.producer.as_mut().ok_or(TransactionError::State("a dry run writes nothing"))
     }
 
-    /// Whether this run cannot fence the intent's producer.
-    pub(super) fn is_foreign(&self, intent: &Intent) -> bool {
-        self.producer.as_ref().is_none_or(|own| {
-            let ((id, epoch), (their_id, their_epoch)) = (own.producer_id(), intent.producer);
-            id != their_id || epoch <= their_epoch
-        })
+    /// `None` in a dry run.
+    pub(super) fn producer(&self) -> Option<Producer> {
+        self.producer.as_ref().map(TransactionalProducer::producer_id)
     }
 
     /// An epoch for one batch. Fails if a later run has begun.

@@ -71,8 +71,7 @@ pub(super) async fn run(
     // Before any new batch, whose epoch makes the target forget the earlier ones.
     for (partition, log) in &logs {
         if let Some(Entry { done, intent: Some(intent) }) = entries.get_mut(partition)
-            && let Some(attempt) =
-                Attempt::resume(intent.clone(), done, pass.ledger.is_foreign(intent))
+            && let Some(attempt) = Attempt::resume(intent.clone(), done, pass.ledger.producer())
         {
             (pass.partition, pass.done) = (*partition, take(done));
             pass.complete(log, attempt).await?;

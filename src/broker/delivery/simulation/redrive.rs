@@ -146,11 +146,9 @@ impl Redrives {
             }
             Phase::ReadDone(intent) => {
                 run.done = self.done.clone();
+                let own = (ProducerId(self.id), ProducerEpoch(run.epoch));
                 intent
-                    .and_then(|it| {
-                        let is_foreign = it.producer.0.0 != self.id || run.epoch <= it.producer.1.0;
-                        Attempt::resume(it, &run.done, is_foreign)
-                    })
+                    .and_then(|it| Attempt::resume(it, &run.done, Some(own)))
                     .map_or(Phase::Choose, Phase::Send)
             }
             Phase::Choose if valid.is_empty() => Phase::Close,
