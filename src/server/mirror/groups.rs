@@ -1,7 +1,7 @@
 //! Copies the positions of consumer groups and share groups, never beyond the copied records.
 
 use super::peers::{self, Call};
-use super::redrives::Redrives;
+use super::redrives::{self, Redrives};
 use super::source::{Source, check, same_topic};
 use super::{Error, Result, Task, fail, group_configs};
 use crate::coordinator::OFFSETS_TOPIC;
@@ -12,7 +12,6 @@ use crate::metadata::state::Topic;
 use crate::metadata::state::mirror::{Link, Phase};
 use crate::protocol::{ErrorCode, Str};
 use crate::types::positions::{CommittedOffset, Positions, SharePosition};
-use crate::types::queues::REDRIVE_PREFIX;
 use crate::types::{Offset, PartitionIndex, TopicId};
 use futures::StreamExt;
 use serde::{Deserialize, Serialize};
@@ -83,7 +82,8 @@ pub(super) async fn copy(
             )
         }))
         .collect();
-    let redrives = Redrives::among(&queues, &task.node.image(), required);
+    let mut redrives = Redrives::among(&queues, &task.node.image(), required);
+    Box::pin(redrives.watch(task, source)).await?;
     let theirs = source.topics(None).await?;
     let followed = || -> BTreeMap<String, Topic> {
         let image = task.node.image();
@@ -306,14 +306,12 @@ async fn store_shares(task: &Task, copy: Copy) -> Result<(), Refusal> {
     };
     let stored: BTreeMap<_, _> =
         stored.into_iter().map(|(it, _)| ((it.topic, it.partition), it)).collect();
-    let mut resets = Vec::new();
+    let (mut resets, is_redrive) = (Vec::new(), redrives::advances_unjoined(&group));
     for SharePosition { topic_id: topic, partition, start, finished } in copy.shares {
         let own = stored.get(&(topic, partition)).filter(|it| it.start.is_some());
         if copy.mode == CopyMode::Refresh && own.is_none() {
             continue;
         }
-        // A redrive advances its group without joining it.
-        let is_redrive = group.starts_with(REDRIVE_PREFIX);
         let has_moved =
             (has_joined || is_redrive) && own.is_some() && copy.mode != CopyMode::Override;
         // After a failback every group has been here. What either side has finished stays finished.

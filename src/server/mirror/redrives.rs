@@ -2,11 +2,18 @@
 //! the records of the queue's own topics, so it moves when they do.
 
 use super::group_configs::Readers;
+use super::source::Source;
+use super::{Result, Task, cutover};
 use crate::metadata::Image;
 use crate::metadata::state::mirror::Link;
 use crate::types::TopicId;
 use crate::types::queues::REDRIVE_PREFIX;
 use std::collections::{BTreeMap, BTreeSet};
+
+/// A redrive advances its group without joining it, in either cluster. So its positions are merged.
+pub(super) fn advances_unjoined(group: &str) -> bool {
+    group.starts_with(REDRIVE_PREFIX)
+}
 
 #[derive(Default)]
 pub(super) struct Redrives {
@@ -14,6 +21,7 @@ pub(super) struct Redrives {
     targets: BTreeMap<String, Vec<TopicId>>,
     /// The dead-letter topics of the queues that are being promoted.
     needed: BTreeSet<String>,
+    is_watch_failing: bool,
 }
 
 impl Redrives {
@@ -41,17 +49,32 @@ impl Redrives {
 
     /// Whether it cannot have run here, so that it also follows the source backwards.
     pub(super) fn is_at_source(&self, image: &Image, group: &str) -> bool {
-        self.holds_for_all(image, group, |it| it.phase.copies())
+        self.targets.contains_key(group)
+            && self.links(image, group).all(|it| it.is_some_and(|it| it.phase.copies()))
     }
 
-    /// Whether the source may count records that were sent too late to be copied.
+    /// Looks for late writes at the source. Call it after reading the positions, which may count them.
+    /// It fails only in a promotion, which cannot leave a position for the next pass.
+    pub(super) async fn watch(&mut self, task: &Task, source: &Source) -> Result<()> {
+        let image = task.node.image();
+        let is_promoted = |group| self.links(&image, group).flatten().any(|it| it.is_promoted);
+        if self.targets.keys().map(String::as_str).any(is_promoted) {
+            match cutover::watch(task, source).await {
+                Err(error) if !self.needed.is_empty() => return Err(error),
+                result => self.is_watch_failing = result.is_err(),
+            }
+        }
+        Ok(())
+    }
+
+    /// Whether the source may count records that were sent too late to be copied. After a failover,
+    /// nothing watches for those.
     pub(super) fn is_overrun(&self, image: &Image, group: &str) -> bool {
-        self.holds_for_all(image, group, |it| !it.phase.copies())
-            && !self.holds_for_all(image, group, |it| !it.is_overrun)
+        let mut moved = self.links(image, group).flatten().filter(|it| !it.phase.copies());
+        moved.any(|it| !it.is_promoted || it.is_overrun || self.is_watch_failing)
     }
 
-    fn holds_for_all(&self, image: &Image, group: &str, test: fn(&Link) -> bool) -> bool {
-        let holds = |id: &TopicId| image.state().mirrors().link(*id).is_some_and(test);
-        self.targets.get(group).is_some_and(|ids| ids.iter().all(holds))
+    fn links<'a>(&self, image: &'a Image, group: &str) -> impl Iterator<Item = Option<&'a Link>> {
+        self.targets.get(group).into_iter().flatten().map(|id| image.state().mirrors().link(*id))
     }
 }

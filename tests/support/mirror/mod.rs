@@ -192,6 +192,19 @@ pub fn a_queue_fences_a_late_redrive_and_moves_with_its_configs(pair: &Pair) {
         is 'old new old' values b; says read_committed b group describe $T"#);
 }
 
+pub fn a_stray_redrive_at_the_old_source_takes_no_letter_away(pair: &Pair) {
+    pair.run(r#"
+        a topic create $T -p 1; a topic create dlq.$T -p 1; put a one two
+        a group seek $T --share -t $T --to 2; a group seek ${T}clock -t $T --to 0
+        letter() { echo $2 | a produce dlq.$T -q -H__dlq.errors.{group=$T,topic=$T,partition=0,offset=$1}; }
+        letter 0 one; a group redrive $T --from dlq.$T; letter 1 two
+        mirror --topic dlq.$T; m promote
+        # A Purlin source refuses it.
+        if a group redrive $T --from dlq.$T; then soon says 'written after' m describe; fi
+        for at in 1 2; do a group seek ${T}clock -t $T --to $at; soon is $at position b ${T}clock; done
+        b group redrive $T --from dlq.$T; is 'one two one two' values b"#);
+}
+
 pub fn s17_groups_follow_until_they_move(pair: &Pair) {
     pair.run(r#"
         a topic create $T -p 1; seq 0 9 | a produce $T -q
@@ -274,7 +287,7 @@ pub fn s13_a_source_that_lost_its_tail_stops_the_copy(
 pub type Scenario = (&'static str, fn(&Pair));
 
 /// Those that can share their clusters.
-pub const SHARED: [Scenario; 12] = [
+pub const SHARED: [Scenario; 13] = [
     ("s12", s12_no_deleted_key_returns),
     ("s16", s16_a_recreated_topic_is_not_mixed_in),
     ("s17", s17_groups_follow_until_they_move),
@@ -286,6 +299,7 @@ pub const SHARED: [Scenario; 12] = [
     ("s10", s10_a_promotion_beside_a_writer_changes_nothing),
     ("s14", s14_retention_passes_an_open_transaction),
     ("queue", a_queue_fences_a_late_redrive_and_moves_with_its_configs),
+    ("stray", a_stray_redrive_at_the_old_source_takes_no_letter_away),
     ("backup", a_backup_keeps_offsets_and_groups),
 ];
 
