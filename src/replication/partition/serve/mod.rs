@@ -119,12 +119,12 @@ impl ReplicaServer {
         for key in request.forgotten {
             held.forget(key);
         }
-        if held.len() + request.partitions.len() > REPLICA_SESSION_PARTITIONS_MAX {
-            held.closed = true;
-            return Err(ReplicaError::Busy);
-        }
         for asked in request.partitions {
             held.name(asked, &self.table, now_ms);
+            if held.len() > REPLICA_SESSION_PARTITIONS_MAX {
+                held.closed = true;
+                return Err(ReplicaError::Busy);
+            }
         }
         held.enqueue(request.session_epoch);
         let ready = Arc::clone(&held.ready);
