@@ -25,8 +25,17 @@ fn a_command_gets_its_own_cluster_and_leaves_nothing() {
         purlin dev -n 1 -- no-such-program || echo $?
         purlin dev -n 1 --set no.such=1 -- echo ran || echo $?
         purlin dev -n 1 --topic t:1:no.such=1 -- echo ran || echo $?
+        [[ $(purlin dev --topic t --topic t:2 -- echo ran 2>&1) == *twice* ]]
         purlin dev --topic t:0 -- echo ran || echo $?"#);
     assert_eq!(said, "record\n7\n127\n2\n1\n2\n");
+}
+
+#[test]
+fn processes_that_leave_the_group_of_the_command_end_too() {
+    let said = run(r#"
+        purlin dev -n 1 -- timeout 600 bash -c 'sleep 600 & setsid sleep 600 & set -m; sleep 600 & exit 7' || echo $?
+        purlin dev -n 1 -- sh -c 'exec timeout 600 sh -c "kill -9 $PPID; sleep 600"' 2>&1 | cat || echo $?"#);
+    assert_eq!(said, "7\n137\n");
 }
 
 #[test]

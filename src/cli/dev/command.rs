@@ -2,12 +2,14 @@
 
 use super::Summary;
 use crate::cli::failure::Failure;
+use crate::env::rng;
 use rustix::process::{Pid, Signal, getpgid, getpgrp, kill_process, kill_process_group};
 use signal_hook::iterator::{SignalsInfo, exfiltrator::WithRawSiginfo};
 use std::ffi::{OsStr, OsString};
 use std::io;
 use std::os::unix::process::{CommandExt as _, ExitStatusExt as _};
 use std::process::{Child, ExitStatus, Stdio};
+use std::time::{Duration, Instant};
 use tokio::signal::unix::{self, SignalKind};
 use tokio::sync::mpsc;
 
@@ -18,8 +20,19 @@ const REMOVED: [&str; 4] =
 /// Linux's `si_code` of a signal that a terminal sends.
 const SI_KERNEL: i32 = 0x80;
 
-/// Kills its process group at the end of its input, so also if this process is killed.
-const WATCHDOG: &str = "trap '' HUP INT QUIT TERM USR1 USR2 TTIN TTOU; read line; kill -9 0";
+/// Marks the command's descendants, which may leave its process group, as `timeout` does.
+const RUN_VARIABLE: &str = "PURLIN_DEV_RUN";
+
+/// Kills the marked processes and its own group at the end of its input, so also if this process is killed.
+const WATCHDOG: &str = r#"trap '' HUP INT QUIT TERM USR1 USR2 TTIN TTOU; read line
+for round in 1 2 3 4 5; do
+    found=$(grep -lsF "$0" /proc/[0-9]*/environ); [ "$found" ] || break
+    for path in $found; do path=${path#/proc/}; kill -9 "${path%/*}"; done
+done 2>/dev/null
+kill -9 0"#;
+
+const WATCHDOG_WAIT: Duration = Duration::from_secs(5);
+const WATCHDOG_POLL: Duration = Duration::from_millis(2);
 
 /// Each with whether a key on the terminal has caused it.
 pub(super) struct Signals(mpsc::Receiver<(Signal, bool)>);
@@ -106,10 +119,12 @@ impl Command {
             };
         }
         let mut shell = std::process::Command::new("/bin/sh");
-        shell.args(["-c", WATCHDOG]).process_group(0).stdin(Stdio::piped());
+        let run = format!("{}-{:08x}", std::process::id(), rng::positive_i32());
+        shell.args(["-c", WATCHDOG, &format!("{RUN_VARIABLE}={run}")]);
+        shell.env_remove(RUN_VARIABLE).process_group(0).stdin(Stdio::piped());
         let watchdog = if is_in_foreground() { None } else { shell.spawn().ok() };
         if let Some(leader) = &watchdog {
-            command.process_group(leader.id().cast_signed());
+            command.process_group(leader.id().cast_signed()).env(RUN_VARIABLE, run);
         }
         Ok(Self { child: command.spawn()?, watchdog })
     }
@@ -142,6 +157,11 @@ impl Command {
 impl Drop for Command {
     fn drop(&mut self) {
         if let Some(leader) = &mut self.watchdog {
+            drop(leader.stdin.take());
+            let deadline = Instant::now() + WATCHDOG_WAIT;
+            while matches!(leader.try_wait(), Ok(None)) && Instant::now() < deadline {
+                std::thread::sleep(WATCHDOG_POLL);
+            }
             let _ = kill_process_group(Pid::from_child(leader), Signal::KILL);
             let _ = leader.wait();
         }

@@ -95,6 +95,10 @@ pub(super) fn run(args: &DevArgs) -> Result<u8, Failure> {
     if args.as_node {
         return serve::run(args);
     }
+    let mut names = std::collections::BTreeSet::new();
+    if let Some(topic) = args.topics.iter().find(|it| !names.insert(&it.name)) {
+        return Err(Failure::plain(format!("--topic names '{}' twice", topic.name)));
+    }
     super::connect::block_on(async {
         let mut signals = Signals::listen()?;
         let mut nodes = Nodes::new(args)?;
