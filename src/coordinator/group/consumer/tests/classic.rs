@@ -36,6 +36,7 @@ pub(super) struct Classic {
     id: Str,
     generation: i32,
     phase: Phase,
+    pub(super) instance: Option<Str>,
     /// What it has in its hands.
     pub(super) held: BTreeSet<Named>,
 }
@@ -71,6 +72,7 @@ impl Classic {
             id: Str::EMPTY,
             generation: -1,
             phase: Phase::Join,
+            instance: None,
             held: BTreeSet::new(),
         }
     }
@@ -135,6 +137,7 @@ impl Classic {
             session_timeout_ms: 45_000,
             rebalance_timeout_ms: 60_000,
             member_id: self.id.clone(),
+            group_instance_id: self.instance.clone(),
             protocol_type: CONSUMER.into(),
             protocols: vec![common, protocol],
             ..Default::default()

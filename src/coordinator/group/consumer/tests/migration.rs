@@ -63,6 +63,20 @@ fn trap_8_migrate_there_and_back() {
 }
 
 #[test]
+fn a_classic_member_replaces_the_last_static_one_without_a_rebalance() {
+    let mut script = Script::default();
+    script.create_topic("t", 4);
+    let epoch = script.beat(named(join("n", &["t"]), "one")).member_epoch;
+    script.beat(named(beat("n", -2), "one"));
+    let mut successor = Classic::new("a", false, &["t"]);
+    successor.instance = Some("one".into());
+    (0..4).for_each(|_| successor.turn(&mut script));
+    assert_eq!(type_of(&mut script), "classic");
+    assert_eq!((successor.generation(), successor.held.len()), (epoch, 4));
+    assert_eq!(successor.beat(&mut script), ErrorCode::None);
+}
+
+#[test]
 fn a_policy_keeps_groups_as_they_are() {
     let mut script = Script::new(GroupConfig { may_upgrade: false, ..Default::default() });
     script.create_topic("t", 4);
