@@ -27,7 +27,7 @@ pub struct NodeFlags {
     /// Listener for other nodes [default: 127.0.0.1:9192]
     #[arg(long, value_name = "ADDR")]
     pub rpc: Option<String>,
-    /// Listener for probes and metrics [default: 127.0.0.1:9644]
+    /// Listener for the console and monitoring [default: 127.0.0.1:9644]
     #[arg(long, value_name = "ADDR")]
     pub admin: Option<String>,
     /// Address that clients are told to connect to [default: the Kafka listener's]
