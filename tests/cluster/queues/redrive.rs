@@ -217,7 +217,7 @@ fn a_run_at_the_source_does_not_count_once_one_topic_has_failed_over() {
         "a topic create other -p 1; seq 2 | a produce other -q
         a group seek both --share -t other --to 0; a group seek both --share -t jobs --to 1
         echo job | a produce dlq.jobs -q -H__dlq.errors.{group=both,topic=jobs,partition=0,offset=0}
-        mirror --topic dlq.jobs --topic other; soon is job values b; m failover -y -t jobs
+        mirror --topic dlq.jobs --topic other; soon is '1 0' position b both; m failover -y -t jobs
         a group redrive both --from dlq.jobs
         for at in 1 2; do a group seek clock -t other --to $at; soon is $at position b clock; done
         b group redrive both --from dlq.jobs; is 'job job' values b",
