@@ -180,10 +180,16 @@ public final class Scenarios {
             sh("a topic alter $T -p 3");
             expectError(app, "needs 3");
         }
+        sh("a topic alter $T-counts-changelog -p 3; a topic alter $T-counts-repartition -p 3");
         until(() -> group().members().isEmpty());
-        sh("java -XX:TieredStopAtLevel=1 -cp \"$JARS\" org.apache.kafka.tools.StreamsResetter --bootstrap-server $A --application-id $T --input-topics $T");
         try (var app = new App(name, "topic.segment.ms=3600000")) {
             until(() -> app.tasks(true).size() == 6);
+        }
+        sh("a topic alter $T -p 4");
+        until(() -> group().members().isEmpty());
+        sh("java -XX:TieredStopAtLevel=1 -cp \"$JARS\" org.apache.kafka.tools.StreamsResetter --bootstrap-server $A --application-id $T --input-topics $T");
+        try (var app = new App(name)) {
+            until(() -> app.tasks(true).size() == 8);
         }
     }
 
