@@ -7,7 +7,7 @@ export PATH=$PATH:/usr/sbin:/sbin
 
 # The git revisions of the releases that stored data, rolling upgrades and the Rust API stay compatible with.
 # shellcheck disable=SC2034
-releases=(4cae6ba 1691147 eddd999)
+releases=(4cae6ba 1691147 eddd999 497593f)
 
 fail() {
     echo "error: $*" >&2
@@ -94,7 +94,7 @@ released_binary() {
 
 # Sets PURLIN_TEST_BINARY to a release build, unless the variable names a binary.
 optimised_binary() {
-    [[ -n ${PURLIN_TEST_BINARY:-} ]] || cargo build --locked --release
+    [[ -n ${PURLIN_TEST_BINARY:-} ]] || cargo build --locked --release -p purlin
     PURLIN_TEST_BINARY=$(realpath -e "${PURLIN_TEST_BINARY:-$target/release/purlin}")
     export PURLIN_TEST_BINARY
 }
