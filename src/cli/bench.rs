@@ -38,68 +38,83 @@ pub(super) struct BenchArgs {
     #[arg(value_name = "TOPIC", conflicts_with_all = ["partitions", "replication_factor", "config"])]
     topic: Option<String>,
     /// Partitions of the topic that is made
-    #[arg(short = 'p', long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(i32).range(1..))]
+    #[arg(short = 'p', long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(i32).range(1..),
+          help_heading = "Topic")]
     partitions: i32,
     /// Replicas of each [default: the cluster's]
-    #[arg(short = 'r', long, value_name = "N", value_parser = clap::value_parser!(i16).range(1..))]
+    #[arg(short = 'r', long, value_name = "N", value_parser = clap::value_parser!(i16).range(1..),
+          help_heading = "Topic")]
     replication_factor: Option<i16>,
     /// A setting of the topic that is made; may be repeated
-    #[arg(short = 'c', long, value_name = "KEY=VALUE")]
+    #[arg(short = 'c', long, value_name = "KEY=VALUE", help_heading = "Topic")]
     config: Vec<String>,
     /// Clients that write
-    #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=1_000))]
+    #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=1_000),
+          help_heading = "Load")]
     producers: u32,
     /// Groups that each read everything, without a coordinator or commits; 0 for none
-    #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u32).range(0..=1_000))]
+    #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u32).range(0..=1_000),
+          help_heading = "Load")]
     groups: u32,
     /// Clients of each group
-    #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=1_000))]
+    #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=1_000),
+          help_heading = "Load")]
     consumers: u32,
     /// Bytes of a record
-    #[arg(short = 's', long, value_name = "BYTES", default_value_t = 1024, value_parser = units::bytes::<u32>(24..=32_000_000))]
+    #[arg(short = 's', long, value_name = "BYTES", default_value_t = 1024, value_parser = units::bytes::<u32>(24..=32_000_000),
+          help_heading = "Load")]
     size: u32,
     /// Records to send each second, to the partitions in turn [default: as many as the brokers take]
-    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..),
+          help_heading = "Load")]
     rate: Option<u64>,
     /// To the partitions in turn without --rate too, as keys would have it, instead of a whole batch to each
-    #[arg(long)]
+    #[arg(long, help_heading = "Load")]
     spread: bool,
     /// Seconds to measure
-    #[arg(long, value_name = "SECONDS", default_value_t = 30, value_parser = units::seconds::<u64>(1..=u64::MAX))]
+    #[arg(long, value_name = "SECONDS", default_value_t = 30, value_parser = units::seconds::<u64>(1..=u64::MAX),
+          help_heading = "Load")]
     time: u64,
     /// Seconds before that, which do not count; none with --backlog
-    #[arg(long, value_name = "SECONDS", default_value_t = 5, value_parser = units::seconds::<u64>(units::ANY))]
+    #[arg(long, value_name = "SECONDS", default_value_t = 5, value_parser = units::seconds::<u64>(units::ANY),
+          help_heading = "Load")]
     warm_up: u64,
     /// Bytes to write before anybody reads; the run ends when they are read, or after --time
-    #[arg(long, value_name = "BYTES", default_value_t = 0, value_parser = units::bytes::<u64>(units::ANY))]
+    #[arg(long, value_name = "BYTES", default_value_t = 0, value_parser = units::bytes::<u64>(units::ANY),
+          help_heading = "Load")]
     backlog: u64,
     /// A broker's directory on this machine, to leave the page cache before the backlog is read; may be repeated.
     /// What a broker keeps in its own memory stays there, so take a backlog of some GB
-    #[arg(long, value_name = "DIR")]
+    #[arg(long, value_name = "DIR", help_heading = "Load")]
     cold: Vec<PathBuf>,
     /// Acknowledgement to wait for: 0 none, 1 the leader's, all every in-sync replica's
-    #[arg(short = 'a', long, value_enum, default_value_t = AcksName::All, value_name = "WHO")]
+    #[arg(short = 'a', long, value_enum, default_value_t = AcksName::All, value_name = "WHO",
+          help_heading = "Delivery")]
     acks: AcksName,
     /// Compression codec
-    #[arg(short = 'z', long, value_enum, default_value_t = Codec::None, value_name = "CODEC")]
+    #[arg(short = 'z', long, value_enum, default_value_t = Codec::None, value_name = "CODEC",
+          help_heading = "Delivery")]
     compression: Codec,
     /// Milliseconds that a batch waits to be filled
-    #[arg(long, value_name = "MS", default_value_t = 5, value_parser = units::milliseconds)]
+    #[arg(long, value_name = "MS", default_value_t = 5, value_parser = units::milliseconds,
+          help_heading = "Delivery")]
     linger: u64,
     /// Bytes of a full batch
-    #[arg(long, value_name = "BYTES", default_value_t = 64 * 1024, value_parser = units::bytes::<usize>(units::ANY))]
+    #[arg(long, value_name = "BYTES", default_value_t = 64 * 1024, value_parser = units::bytes::<usize>(units::ANY),
+          help_heading = "Delivery")]
     batch_bytes: usize,
     /// Timeout in seconds for unacknowledged records and for consumers' requests
-    #[arg(long, value_name = "SECONDS", default_value_t = 60, value_parser = units::seconds::<u64>(1..=86_400))]
+    #[arg(long, value_name = "SECONDS", default_value_t = 60, value_parser = units::seconds::<u64>(1..=86_400),
+          help_heading = "Delivery")]
     timeout: u64,
     /// Processes of brokers on this machine, to see what they take
-    #[arg(long, value_name = "PID,…", value_delimiter = ',')]
+    #[arg(long, value_name = "PID,…", value_delimiter = ',', help_heading = "Report")]
     pid: Vec<u32>,
     /// Where the results go; a directory without any [default: bench-TIME-PID]
-    #[arg(long, value_name = "DIR")]
+    #[arg(long, value_name = "DIR", help_heading = "Report")]
     dir: Option<PathBuf>,
     /// Draw report.png too; takes `rsvg-convert` (Debian: librsvg2-bin)
-    #[arg(long)]
+    #[arg(long, help_heading = "Report")]
     png: bool,
     #[command(flatten)]
     output: Output,

@@ -22,10 +22,10 @@ const VARIABLES: [(&str, &str); 2] =
 pub(super) struct CommandConfig {
     /// Client settings for TLS and SASL, with librdkafka's or Java's keys
     #[arg(long, env = "PURLIN_COMMAND_CONFIG", value_name = "FILE", value_hint = clap::ValueHint::AnyPath,
-          value_parser = WithSource(PathBufValueParser::new()))]
+          value_parser = WithSource(PathBufValueParser::new()), help_heading = "Connection")]
     command_config: Option<Sourced<PathBuf>>,
     /// One client setting, such as sasl.username=alice; may be repeated
-    #[arg(short = 'X', value_name = "KEY=VALUE")]
+    #[arg(short = 'X', value_name = "KEY=VALUE", help_heading = "Connection")]
     pub(super) client_setting: Vec<String>,
 }
 

@@ -25,11 +25,13 @@ pub(super) struct Connect {
         visible_alias = "bootstrap-server",
         env = "PURLIN_BOOTSTRAP",
         value_name = "HOST:PORT,…",
-        value_parser = WithSource(StringValueParser::new())
+        value_parser = WithSource(StringValueParser::new()),
+        help_heading = "Connection"
     )]
     bootstrap: Option<Sourced<String>>,
     /// Seconds to wait for a broker to respond
-    #[arg(long, value_name = "SECONDS", default_value_t = 3.0, value_parser = super::units::fractional_seconds)]
+    #[arg(long, value_name = "SECONDS", default_value_t = 3.0, value_parser = super::units::fractional_seconds,
+          help_heading = "Connection")]
     connect_timeout: f64,
     #[command(flatten)]
     config: CommandConfig,

@@ -5,10 +5,10 @@ use crate::typed::{NumberFormat, NumberFormats};
 #[derive(Debug, clap::Args)]
 pub(super) struct FormatArgs {
     /// Keys are binary numbers, as Kafka's serializers write them: short, int, long, float or double
-    #[arg(long, value_name = "FORMAT")]
+    #[arg(long, value_name = "FORMAT", help_heading = "Binary numbers")]
     key_format: Option<NumberFormat>,
     /// The same for values
-    #[arg(long, value_name = "FORMAT")]
+    #[arg(long, value_name = "FORMAT", help_heading = "Binary numbers")]
     value_format: Option<NumberFormat>,
 }
 

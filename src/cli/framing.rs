@@ -34,13 +34,20 @@ pub(super) enum Framing {
 #[derive(Debug, Clone, clap::Args)]
 pub(super) struct FramingArgs {
     /// How records follow one another; `length` and `keyed-length` are safe for any bytes
-    #[arg(long, value_enum, value_name = "HOW", conflicts_with_all = ["delimiter", "nul"])]
+    #[arg(long, value_enum, value_name = "HOW", conflicts_with_all = ["delimiter", "nul"],
+          help_heading = "Framing")]
     framing: Option<FramingName>,
     /// Text that ends each record; \n \t \0 \xNN are understood [default: \n]
-    #[arg(short = 'D', long, value_name = "TEXT", conflicts_with = "nul")]
+    #[arg(
+        short = 'D',
+        long,
+        value_name = "TEXT",
+        conflicts_with = "nul",
+        help_heading = "Framing"
+    )]
     delimiter: Option<String>,
     /// Records end with a NUL byte, as find -print0 writes them
-    #[arg(short = '0', long)]
+    #[arg(short = '0', long, help_heading = "Framing")]
     nul: bool,
 }
 

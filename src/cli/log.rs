@@ -25,6 +25,9 @@ pub(super) enum LogCommand {
     /// Check every batch of a stopped node's partition and metadata logs
     Verify(check::VerifyArgs),
     /// Discard corrupt ranges that no peer can supply; a dry run without --apply
+    #[command(after_help = "Examples:\n  \
+        purlin log repair --data-dir ./data  # show what would be discarded\n  \
+        purlin log repair --data-dir ./data --partition orders-0 --apply")]
     Repair(check::RepairArgs),
     /// Print the records that a node has discarded into its quarantine, as JSON lines
     Export(export::ExportArgs),

@@ -66,7 +66,11 @@ use std::process::ExitCode;
                   Start a node:   purlin node init --data-dir ./data\n\
                   Add a node:     purlin node join --seed HOST:9192 --data-dir ./data\n\
                   Make a topic:   purlin topic create logs\n\
-                  Write and read: purlin produce logs < app.log; purlin consume logs --from-beginning\n\n\
+                  Write and read: purlin produce logs < app.log; purlin consume logs --from-beginning\n\
+                  Check health:   purlin cluster health\n\
+                  Take a backup:  purlin cluster backup ./backup\n\
+                  Restore it:     purlin cluster restore ./backup\n\
+                  End an upgrade: purlin cluster upgrade finalize\n\n\
                   Exit codes: 0 done, 1 failed, 2 misuse. PURLIN_LOG=debug shows more."
 )]
 struct Purlin {
@@ -79,7 +83,7 @@ struct Purlin {
 #[derive(Debug, Subcommand)]
 #[allow(clippy::large_enum_variant, reason = "a process has one value")]
 enum Command {
-    /// Start nodes, list them, drain and remove them
+    /// Start, list, drain and remove nodes, and recover from a lost majority
     #[command(subcommand)]
     Node(node::NodeCommand),
     /// Check and show the settings of a node
@@ -124,7 +128,7 @@ enum Command {
     /// Inspect, verify and repair the files of a data directory
     #[command(subcommand)]
     Log(log::LogCommand),
-    /// Describe the cluster and its health
+    /// Check health, back up, restore, upgrade, rebalance and configure a cluster
     #[command(subcommand)]
     Cluster(cluster::ClusterCommand),
     /// Copy another cluster at the same offsets, to migrate or to keep a standby

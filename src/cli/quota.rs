@@ -17,6 +17,9 @@ pub(super) enum QuotaCommand {
     /// Set quotas of a user, a client id, both, or an address
     Set(SetArgs),
     /// Remove quotas
+    #[command(after_help = "Examples:\n  \
+        purlin quota remove --user alice producer_byte_rate\n  \
+        purlin quota remove --user alice")]
     Remove(RemoveArgs),
     /// List quotas
     List(ListArgs),

@@ -14,7 +14,7 @@ const VARIABLE: &str = "PURLIN_SCHEMA_REGISTRY_URL";
 pub(super) struct RegistryFlag {
     /// Use this schema registry instead of the cluster's own; also PURLIN_SCHEMA_REGISTRY_URL, or
     /// the client setting schema.registry.url
-    #[arg(long, value_name = "URL")]
+    #[arg(long, value_name = "URL", help_heading = "Schemas")]
     schema_registry: Option<String>,
 }
 

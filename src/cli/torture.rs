@@ -121,50 +121,63 @@ pub(super) struct TortureArgs {
     #[arg(long, value_name = "SECONDS", default_value_t = 60, value_parser = super::units::seconds::<u64>(super::units::ANY))]
     time: u64,
     /// How many nodes to start
-    #[arg(long, value_name = "N", default_value_t = 5, value_parser = clap::value_parser!(u8).range(1..=9))]
+    #[arg(long, value_name = "N", default_value_t = 5, value_parser = clap::value_parser!(u8).range(1..=9),
+          help_heading = "Cluster")]
     nodes: u8,
     /// Test an existing cluster, without injecting faults
-    #[arg(long, value_name = "HOST:PORT,…", conflicts_with_all = ["nodes", "faults", "target", "file_system", "unprivileged", "set"])]
+    #[arg(long, value_name = "HOST:PORT,…", conflicts_with_all = ["nodes", "faults", "target", "file_system", "unprivileged", "set"],
+          help_heading = "Cluster")]
     cluster: Option<String>,
     #[command(flatten)]
     client: super::command_config::CommandConfig,
     /// Start a secure cluster: TLS on all ports, logins, and the authoriser
-    #[arg(long, conflicts_with = "cluster")]
+    #[arg(long, conflicts_with = "cluster", help_heading = "Cluster")]
     secure: bool,
     /// Give the nodes a bucket in memory, and tier the topics that are not compacted
-    #[arg(long, conflicts_with = "cluster")]
+    #[arg(long, conflicts_with = "cluster", help_heading = "Cluster")]
     tiered: bool,
     /// Mirror the workload `state` to a second cluster, whose nodes are killed too, and promote it
-    #[arg(long, conflicts_with = "cluster")]
+    #[arg(long, conflicts_with = "cluster", help_heading = "Cluster")]
     mirror: bool,
     /// The workloads [default: all but state, share and pipelined]
-    #[arg(long, value_name = "WORKLOAD,…", value_delimiter = ',', value_parser = workload_names())]
+    #[arg(long, value_name = "WORKLOAD,…", value_delimiter = ',', value_parser = workload_names(),
+          help_heading = "Load")]
     workload: Vec<String>,
     /// The faults to inject [default: all]
-    #[arg(long, value_name = "FAULT,…", value_delimiter = ',', value_parser = fault_names())]
+    #[arg(long, value_name = "FAULT,…", value_delimiter = ',', value_parser = fault_names(),
+          help_heading = "Faults")]
     faults: Vec<String>,
     /// The nodes that faults target [default: each of them]
-    #[arg(long, value_enum, value_name = "WHO,…", value_delimiter = ',')]
+    #[arg(long, value_enum, value_name = "WHO,…", value_delimiter = ',', help_heading = "Faults")]
     target: Vec<Who>,
     /// Put a real file system between each node and the disk that loses power
-    #[arg(long, value_enum, value_name = "KIND", conflicts_with = "unprivileged")]
+    #[arg(
+        long,
+        value_enum,
+        value_name = "KIND",
+        conflicts_with = "unprivileged",
+        help_heading = "Cluster"
+    )]
     file_system: Option<FileSystem>,
     /// Run without root, with relays on loopback and ordinary disks
-    #[arg(long)]
+    #[arg(long, help_heading = "Cluster")]
     unprivileged: bool,
     /// Approximate duration of a fault, in seconds
-    #[arg(long, value_name = "SECONDS", default_value_t = 5, value_parser = super::units::seconds::<u64>(1..=u64::MAX))]
+    #[arg(long, value_name = "SECONDS", default_value_t = 5, value_parser = super::units::seconds::<u64>(1..=u64::MAX),
+          help_heading = "Faults")]
     interval: u64,
     /// Records that `queue` sends each second; `txn` attempts a tenth as many transactions,
     /// `state` and `share` write about a quarter as many records, and other workloads have their own pace
-    #[arg(long, value_name = "N", default_value_t = 1_000, value_parser = clap::value_parser!(u64).range(1..))]
+    #[arg(long, value_name = "N", default_value_t = 1_000, value_parser = clap::value_parser!(u64).range(1..),
+          help_heading = "Load")]
     rate: u64,
     /// Processes of `queue`, which send and read
-    #[arg(long, value_name = "N", default_value_t = 8, value_parser = clap::value_parser!(u32).range(1..))]
+    #[arg(long, value_name = "N", default_value_t = 8, value_parser = clap::value_parser!(u32).range(1..),
+          help_heading = "Load")]
     clients: u32,
     /// Let librdkafka send and read for them
     #[cfg(feature = "librdkafka")]
-    #[arg(long)]
+    #[arg(long, help_heading = "Load")]
     librdkafka: bool,
     /// The random seed [default: a new one]
     #[arg(long, value_name = "N")]
@@ -173,10 +186,10 @@ pub(super) struct TortureArgs {
     #[arg(long, value_name = "DIR")]
     dir: Option<PathBuf>,
     /// One broker setting of every node under Kafka's name; may be repeated
-    #[arg(long = "set", value_name = "KEY=VALUE")]
+    #[arg(long = "set", value_name = "KEY=VALUE", help_heading = "Cluster")]
     set: Vec<String>,
     /// The purlin binary that the nodes run [default: this one]
-    #[arg(long, value_name = "PATH", conflicts_with = "cluster")]
+    #[arg(long, value_name = "PATH", conflicts_with = "cluster", help_heading = "Cluster")]
     binary: Option<PathBuf>,
     /// A known bug that every node gets, in builds that have them (`--features mutants`)
     #[arg(long, value_name = "NAME", hide = true)]

@@ -22,21 +22,25 @@ const LOOK: &str = "purlin user list";
 #[derive(Debug, clap::Subcommand)]
 pub(super) enum UserCommand {
     /// Create a user, and print its password unless one is given
+    #[command(after_help = "Examples:\n  \
+        purlin user create alice\n  \
+        purlin user create orders --client-file orders.properties")]
     Create(PasswordArgs),
     /// Replace a user's password; open connections stay logged in
+    #[command(after_help = "Examples:\n  \
+        purlin user set-password alice  # prints a new password\n  \
+        purlin user set-password alice --password-file - < secret.txt")]
     SetPassword(PasswordArgs),
     /// List users and their mechanisms
     List(ListArgs),
     /// Delete a user
+    #[command(after_help = "Examples:\n  \
+        purlin user delete alice")]
     Delete(DeleteArgs),
 }
 
 /// Flags of `user create` and `user set-password`.
 #[derive(Debug, clap::Args)]
-#[command(after_help = "Examples:\n  \
-    purlin user create alice\n  \
-    purlin user create orders --client-file orders.properties\n  \
-    purlin user set-password alice --password-file - < secret.txt")]
 pub(super) struct PasswordArgs {
     /// The user's name; ACLs call it User:NAME
     #[arg(value_parser = user_name)]

@@ -10,19 +10,20 @@ use crate::types::TopicName;
 #[derive(Debug, clap::Args)]
 pub(super) struct ResourceFlags {
     /// A topic, or '*' for all; may be repeated
-    #[arg(short = 't', long, value_name = "NAME", value_parser = topic)]
+    #[arg(short = 't', long, value_name = "NAME", value_parser = topic,
+          help_heading = "Resources")]
     topic: Vec<String>,
     /// A consumer group, or '*' for all; may be repeated
-    #[arg(short = 'g', long, value_name = "NAME")]
+    #[arg(short = 'g', long, value_name = "NAME", help_heading = "Resources")]
     group: Vec<String>,
     /// A transactional id, or '*' for all; may be repeated
-    #[arg(long, value_name = "ID")]
+    #[arg(long, value_name = "ID", help_heading = "Resources")]
     transactional_id: Vec<String>,
     /// A subject of the schema registry, or '*' for all; may be repeated
-    #[arg(long, value_name = "NAME")]
+    #[arg(long, value_name = "NAME", help_heading = "Resources")]
     subject: Vec<String>,
     /// The cluster
-    #[arg(long)]
+    #[arg(long, help_heading = "Resources")]
     cluster: bool,
 }
 
@@ -31,14 +32,14 @@ pub(super) struct ResourceFlags {
 pub(super) struct OperationFlags {
     /// Read, Write, Create, Delete, Alter, Describe, DescribeConfigs, AlterConfigs, ClusterAction,
     /// IdempotentWrite or All
-    #[arg(long, value_name = "OPERATION,…", value_delimiter = ',')]
+    #[arg(long, value_name = "OPERATION,…", value_delimiter = ',', help_heading = "Operations")]
     operation: Vec<Operation>,
     /// Write, Describe and Create on the topics; Write and Describe on the transactional ids; Read
     /// and Write on the subjects
-    #[arg(long, requires = "topic")]
+    #[arg(long, requires = "topic", help_heading = "Operations")]
     producer: bool,
     /// Read and Describe on the topics; Read on the groups and subjects
-    #[arg(long, requires_all = ["topic", "group"])]
+    #[arg(long, requires_all = ["topic", "group"], help_heading = "Operations")]
     consumer: bool,
 }
 
@@ -51,12 +52,12 @@ pub(super) struct AclFlags {
     #[command(flatten)]
     resources: ResourceFlags,
     /// The names are prefixes
-    #[arg(long)]
+    #[arg(long, help_heading = "Resources")]
     prefix: bool,
     #[command(flatten)]
     operations: OperationFlags,
     /// Deny instead of allow; a Deny always wins
-    #[arg(long)]
+    #[arg(long, help_heading = "Operations")]
     deny: bool,
     /// A client address or CIDR range; may be repeated [default: every host]
     #[arg(long, value_name = "ADDRESS")]

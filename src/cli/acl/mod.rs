@@ -23,6 +23,9 @@ pub(super) enum AclCommand {
     /// Remove the ACLs that match all given flags
     Remove(RemoveArgs),
     /// List ACLs; a resource also shows the prefixes and wildcards that cover it
+    #[command(after_help = "Examples:\n  \
+        purlin acl list --topic orders\n  \
+        purlin acl list --user alice")]
     List(AddArgs),
     /// Say whether a request would be allowed, and why; exit 1 if it is denied
     Check(check::CheckArgs),
@@ -33,8 +36,7 @@ pub(super) enum AclCommand {
 #[command(after_help = "Examples:\n  \
     purlin acl add --user alice --producer --topic orders\n  \
     purlin acl add --user bob --consumer --topic logs- --group bob- --prefix\n  \
-    purlin acl add --user '*' --deny --operation all --topic '*' --host 10.9.0.0/16\n  \
-    purlin acl list --topic orders")]
+    purlin acl add --user '*' --deny --operation all --topic '*' --host 10.9.0.0/16")]
 pub(super) struct AddArgs {
     #[command(flatten)]
     acls: AclFlags,

@@ -51,22 +51,30 @@ pub(in crate::cli) fn location() -> impl TypedValueParser<Value = Location> {
 #[derive(Debug, clap::Args)]
 pub(super) struct TransferArgs {
     /// Only this topic, or those that match a pattern such as 'orders-*'; may be repeated
-    #[arg(short = 't', long = "topic", value_name = "TOPIC", value_delimiter = ',')]
+    #[arg(
+        short = 't',
+        long = "topic",
+        value_name = "TOPIC",
+        value_delimiter = ',',
+        help_heading = "What to copy"
+    )]
     topics: Vec<glob::Pattern>,
     /// Without keys for the bucket, ask the cloud's metadata service for this machine's credentials
-    #[arg(long)]
+    #[arg(long, help_heading = "Transfer")]
     instance_credentials: bool,
     /// Limit the transfer to this many bytes per second
-    #[arg(long, value_name = "BYTES", value_parser = crate::cli::units::bytes::<u64>(1024..=u64::MAX))]
+    #[arg(long, value_name = "BYTES", value_parser = crate::cli::units::bytes::<u64>(1024..=u64::MAX),
+          help_heading = "Transfer")]
     max_rate: Option<u64>,
     /// Seconds to retry a failing request, for example during a failover
-    #[arg(long, value_name = "SECONDS", default_value_t = 60, value_parser = crate::cli::units::seconds::<u32>(crate::cli::units::ANY))]
+    #[arg(long, value_name = "SECONDS", default_value_t = 60, value_parser = crate::cli::units::seconds::<u32>(crate::cli::units::ANY),
+          help_heading = "Transfer")]
     retry_timeout: u32,
     /// Leave out users, ACLs and quotas
-    #[arg(long)]
+    #[arg(long, help_heading = "What to copy")]
     pub(super) without_access: bool,
     /// Leave out the schema registry
-    #[arg(long)]
+    #[arg(long, help_heading = "What to copy")]
     pub(super) without_schemas: bool,
     #[command(flatten)]
     pub(super) cluster: ClusterArgs,

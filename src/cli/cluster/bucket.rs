@@ -11,6 +11,9 @@ use serde_json::json;
 #[derive(Debug, clap::Subcommand)]
 pub(in crate::cli) enum BucketCommand {
     /// Continue the bucket's history, as after a snapshot was put back
+    #[command(after_help = "Examples:\n  \
+        purlin cluster bucket adopt        # show the changes\n  \
+        purlin cluster bucket adopt --yes  # make them")]
     Adopt {
         /// Also where this cluster has records of its own at the bucket's offsets; those are lost
         #[arg(long)]
@@ -19,6 +22,9 @@ pub(in crate::cli) enum BucketCommand {
         args: BucketArgs,
     },
     /// Keep this cluster's history and write under a new prefix, as for a staging copy
+    #[command(after_help = "Examples:\n  \
+        purlin cluster bucket leave        # show the changes\n  \
+        purlin cluster bucket leave --yes  # make them")]
     Leave(BucketArgs),
 }
 

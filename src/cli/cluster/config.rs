@@ -19,6 +19,9 @@ pub(in crate::cli) enum ConfigCommand {
     /// Change broker settings without a restart, for all nodes or for one
     Set(SetArgs),
     /// Remove broker settings that were changed at run time
+    #[command(after_help = "Examples:\n  \
+        purlin cluster config unset log.retention.ms\n  \
+        purlin cluster config unset max.connections --node 2")]
     Unset(UnsetArgs),
 }
 

@@ -32,13 +32,26 @@ pub(super) enum ClusterCommand {
     #[command(subcommand)]
     Config(config::ConfigCommand),
     /// Add an incremental snapshot of topics, records and group offsets to a directory or bucket
+    #[command(after_help = "Examples:\n  \
+        purlin cluster backup /backups/prod --keep 7  # run it again to add what is new\n  \
+        purlin cluster backup /backups/prod --verify  # needs no cluster\n  \
+        purlin cluster backup s3://bucket/backups --topic 'orders-*'")]
     Backup(backup::BackupArgs),
     /// Load a backup, or some of its topics, with the original offsets
+    #[command(after_help = "Examples:\n  \
+        purlin cluster restore /backups/prod -b new:9092 --dry-run\n  \
+        purlin cluster restore /backups/prod -b new:9092\n  \
+        purlin cluster restore /backups/prod --snapshot 41 --topic orders --as orders-monday\n  \
+        purlin cluster restore s3://bucket/prod --at -2h --topic events --as events-again")]
     Restore(restore::RestoreArgs),
     /// Adopt or leave a bucket that is ahead of this copy of a cluster
     #[command(subcommand)]
     Bucket(bucket::BucketCommand),
     /// Even out replicas, bytes and leaders over the nodes
+    #[command(after_help = "Examples:\n  \
+        purlin cluster rebalance --dry-run\n  \
+        purlin cluster rebalance --throttle 50MB --no-wait\n  \
+        purlin cluster rebalance --status")]
     Rebalance(rebalance::RebalanceArgs),
     /// Show or raise the metadata version after a rolling upgrade
     #[command(subcommand)]

@@ -18,25 +18,30 @@ pub(in crate::cli) struct RestoreArgs {
     #[arg(value_parser = location())]
     dir: Location,
     /// The snapshot to restore [default: the newest]
-    #[arg(long, value_name = "N")]
+    #[arg(long, value_name = "N", help_heading = "What to copy")]
     snapshot: Option<u32>,
     /// Copy topics from a tier, with the records that were deleted after this time: a date, -90m, or now
-    #[arg(long, value_name = "TIME", requires = "topics", conflicts_with = "snapshot", allow_hyphen_values = true, value_parser = time)]
+    #[arg(long, value_name = "TIME", requires = "topics", conflicts_with = "snapshot", allow_hyphen_values = true, value_parser = time,
+          help_heading = "What to copy")]
     at: Option<TimestampMs>,
     /// Which records to take that a tier got after its restore point
-    #[arg(long, value_name = "WHICH", default_value = "plain", conflicts_with_all = ["snapshot", "at"])]
+    #[arg(long, value_name = "WHICH", default_value = "plain", conflicts_with_all = ["snapshot", "at"],
+          help_heading = "What to copy")]
     later: Later,
     /// Replicas of every topic [default: as in the backup, at most one per broker]
-    #[arg(short = 'r', long, value_name = "N", value_parser = clap::value_parser!(i16).range(1..))]
+    #[arg(short = 'r', long, value_name = "N", value_parser = clap::value_parser!(i16).range(1..),
+          help_heading = "Restored topics")]
     replication_factor: Option<i16>,
     /// A config for every topic, instead of the saved value; may be repeated
-    #[arg(short = 'c', long = "config", value_name = "KEY=VALUE", value_parser = topic_config)]
+    #[arg(short = 'c', long = "config", value_name = "KEY=VALUE", value_parser = topic_config,
+          help_heading = "Restored topics")]
     configs: Vec<(String, String)>,
     /// Restore the one selected topic under this name, without group offsets
-    #[arg(long = "as", value_name = "NAME", requires = "topics", value_parser = topic_name)]
+    #[arg(long = "as", value_name = "NAME", requires = "topics", value_parser = topic_name,
+          help_heading = "Restored topics")]
     rename: Option<String>,
     /// Leave out the offsets of consumer groups and share groups
-    #[arg(long)]
+    #[arg(long, help_heading = "What to copy")]
     without_groups: bool,
     /// Check the backup and the cluster, and change nothing
     #[arg(long)]

@@ -17,6 +17,9 @@ pub(in crate::cli) enum UpgradeCommand {
     /// Show the finalised metadata version, and the versions that each node supports
     Status(ClusterArgs),
     /// Raise the metadata version; older binaries can no longer run in this cluster afterwards
+    #[command(after_help = "Examples:\n  \
+        purlin cluster upgrade finalize --dry-run\n  \
+        purlin cluster upgrade finalize  # once every node runs the new release")]
     Finalize(FinalizeArgs),
 }
 

@@ -19,7 +19,10 @@ use std::collections::BTreeMap;
     after_help = "A replica that differs from the majority is quarantined and copied again. \
     Without a majority, nothing is discarded. The exit code is 0 only if all replicas were \
     compared, and are equal, and their objects in the bucket are intact. A damaged object is \
-    uploaded again if its records are on disk."
+    uploaded again if its records are on disk.\n\n\
+    Examples:\n  \
+    purlin cluster verify\n  \
+    purlin cluster verify orders --max-rate 50MB"
 )]
 pub(in crate::cli) struct VerifyArgs {
     /// The topic to verify [default: all, including internal ones]

@@ -45,75 +45,91 @@ pub(super) struct ConsumeArgs {
     #[arg(value_name = "TOPIC", required = true)]
     topics: Vec<String>,
     /// Read together with the other members of this group, from its committed offsets
-    #[arg(short = 'g', long, value_name = "GROUP")]
+    #[arg(short = 'g', long, value_name = "GROUP", help_heading = "Groups")]
     group: Option<String>,
     /// Take records from a queue, as a member of this share group. Each is accepted once it is
     /// written out
     #[arg(long, value_name = "GROUP",
-          conflicts_with_all = ["group", "commit", "until", "partition", "isolation_level", "read_uncommitted"])]
+          conflicts_with_all = ["group", "commit", "until", "partition", "isolation_level", "read_uncommitted"],
+          help_heading = "Groups")]
     share: Option<String>,
     /// When to commit the offsets of printed records
     #[arg(long, value_enum, value_name = "WHEN", default_value_t = CommitWhen::Auto,
-          requires = "group")]
+          requires = "group", help_heading = "Groups")]
     commit: CommitWhen,
     /// Where to begin in each partition: earliest, latest, an offset, -N for the last N, or
     /// @TIMESTAMP (milliseconds, a date, or a span before now such as @-1h)
     /// [default: latest; earliest with --exit-at-end]. With --group only where the group has
     /// committed nothing [default: earliest]. With --share only where the group has not started
     /// [default: its share.auto.offset.reset]
-    #[arg(long, value_name = "WHERE", allow_hyphen_values = true)]
+    #[arg(long, value_name = "WHERE", allow_hyphen_values = true, help_heading = "What to read")]
     offset: Option<String>,
     /// The same as --offset earliest
-    #[arg(long, conflicts_with = "offset")]
+    #[arg(long, conflicts_with = "offset", help_heading = "What to read")]
     from_beginning: bool,
     /// Stop in each partition before this offset or @TIMESTAMP; implies --exit-at-end
-    #[arg(long, value_name = "WHERE", conflicts_with = "group")]
+    #[arg(long, value_name = "WHERE", conflicts_with = "group", help_heading = "What to read")]
     until: Option<String>,
     /// Print only the records for which this jq filter gives anything but false or null. It sees
     /// .key, .value, .headers.NAME, .partition, .offset and .timestamp, with JSON parsed. Records
     /// that make it fail are counted and skipped
-    #[arg(long, value_name = "JQ", allow_hyphen_values = true)]
+    #[arg(long, value_name = "JQ", allow_hyphen_values = true, help_heading = "What to read")]
     filter: Option<String>,
     /// Print keys and values that were written with an Avro, Protobuf or JSON schema as JSON
-    #[arg(long)]
+    #[arg(long, help_heading = "Schemas")]
     decode: bool,
     #[command(flatten)]
     registry: RegistryFlag,
     #[command(flatten)]
     formats: FormatArgs,
     /// Partitions to read [default: all]
-    #[arg(short = 'p', long, value_name = "N,…", value_delimiter = ',', conflicts_with = "group")]
+    #[arg(
+        short = 'p',
+        long,
+        value_name = "N,…",
+        value_delimiter = ',',
+        conflicts_with = "group",
+        help_heading = "What to read"
+    )]
     partition: Vec<i32>,
     /// Stop after printing so many records
-    #[arg(short = 'n', long, value_name = "N")]
+    #[arg(short = 'n', long, value_name = "N", help_heading = "What to read")]
     count: Option<u64>,
     /// Stop at the end of each partition, as it is at the start of the command; with --group or
     /// --share when the group has read all of them
-    #[arg(short = 'e', long)]
+    #[arg(short = 'e', long, help_heading = "What to read")]
     exit_at_end: bool,
     /// Print records as JSON: one list, or one line each
-    #[arg(short = 'o', long = "output", value_enum, value_name = "FORM")]
+    #[arg(short = 'o', long = "output", value_enum, value_name = "FORM", help_heading = "Output")]
     output: Option<JsonForm>,
     /// Print each record by a template, as kcat does
     #[arg(short = 'f', long, value_name = "TEMPLATE", long_help = TEMPLATE_HELP,
-          conflicts_with_all = ["output", "framing", "delimiter", "nul", "key_delimiter"])]
+          conflicts_with_all = ["output", "framing", "delimiter", "nul", "key_delimiter"],
+          help_heading = "Output")]
     format: Option<String>,
     #[command(flatten)]
     framing: FramingArgs,
     /// Print the key and this text before the value
-    #[arg(short = 'K', long, value_name = "TEXT", conflicts_with = "output")]
+    #[arg(
+        short = 'K',
+        long,
+        value_name = "TEXT",
+        conflicts_with = "output",
+        help_heading = "Framing"
+    )]
     key_delimiter: Option<String>,
     /// Print null keys and values as NULL
-    #[arg(short = 'Z', long)]
+    #[arg(short = 'Z', long, help_heading = "Output")]
     null: bool,
     /// Which records of transactions to read
-    #[arg(long, value_enum, value_name = "LEVEL", default_value_t = IsolationLevel::ReadCommitted)]
+    #[arg(long, value_enum, value_name = "LEVEL", default_value_t = IsolationLevel::ReadCommitted,
+          help_heading = "What to read")]
     isolation_level: IsolationLevel,
     /// The same as --isolation-level read_uncommitted
-    #[arg(long, conflicts_with = "isolation_level")]
+    #[arg(long, conflicts_with = "isolation_level", help_heading = "What to read")]
     read_uncommitted: bool,
     /// No progress
-    #[arg(short = 'q', long)]
+    #[arg(short = 'q', long, help_heading = "Output")]
     quiet: bool,
     #[command(flatten)]
     connect: Connect,

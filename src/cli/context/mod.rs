@@ -20,10 +20,15 @@ pub(super) enum ContextCommand {
     /// Save a cluster's address and login under a name
     Add(AddArgs),
     /// Make a context the current one
+    #[command(after_help = "Examples:\n  \
+        purlin context use prod\n  \
+        purlin context use --none")]
     Use(UseArgs),
     /// List the contexts
     List(Output),
     /// Delete a context; the cluster is not changed
+    #[command(after_help = "Examples:\n  \
+        purlin context delete staging")]
     Delete(DeleteArgs),
 }
 
@@ -37,7 +42,13 @@ pub(super) struct AddArgs {
     #[arg(value_parser = store::name)]
     name: String,
     /// The brokers, separated by commas [default: bootstrap.servers of the client settings]
-    #[arg(short = 'b', long, visible_alias = "bootstrap-server", value_name = "HOST:PORT,…")]
+    #[arg(
+        short = 'b',
+        long,
+        visible_alias = "bootstrap-server",
+        value_name = "HOST:PORT,…",
+        help_heading = "Connection"
+    )]
     bootstrap: Option<String>,
     #[command(flatten)]
     config: CommandConfig,

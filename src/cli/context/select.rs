@@ -12,7 +12,8 @@ use clap::builder::StringValueParser;
 #[derive(Debug, Clone, clap::Args)]
 pub(in crate::cli) struct ContextFlag {
     /// Use this saved context instead of the current one
-    #[arg(long, env = "PURLIN_CONTEXT", value_name = "NAME", value_parser = WithSource(StringValueParser::new()))]
+    #[arg(long, env = "PURLIN_CONTEXT", value_name = "NAME", value_parser = WithSource(StringValueParser::new()),
+          help_heading = "Connection")]
     context: Option<Sourced<String>>,
 }
 

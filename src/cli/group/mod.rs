@@ -35,6 +35,9 @@ pub(super) enum GroupCommand {
     /// Send a share group's dead letters back to their source topics, each once
     Redrive(redrive::RedriveArgs),
     /// Delete groups, or only their offsets in some topics
+    #[command(after_help = "Examples:\n  \
+        purlin group delete billing\n  \
+        purlin group delete billing --topic returns  # only the offsets in this topic")]
     Delete(DeleteArgs),
 }
 

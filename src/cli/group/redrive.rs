@@ -14,7 +14,10 @@ use crate::protocol::ErrorCode;
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Each record is appended to its source partition again, where every other \
     consumer of that topic sees it too. Each letter is sent once, and the next run tries skipped ones \
-    again. The share group purlin-redrive-GROUP remembers which are done.")]
+    again. The share group purlin-redrive-GROUP remembers which are done.\n\n\
+    Examples:\n  \
+    purlin group redrive workers --dry-run\n  \
+    purlin group redrive workers")]
 pub(in crate::cli) struct RedriveArgs {
     /// The share group
     #[arg(value_name = "GROUP")]

@@ -19,8 +19,11 @@ use std::sync::Arc;
 /// Flags of `log export`.
 #[derive(Debug, clap::Args)]
 #[command(
-    after_help = "The lines have the form of `consume -o jsonl`, which `produce -i json` reads. Review them first: \
-    they can include aborted and unacknowledged records, and some that a producer has sent again."
+    after_help = "The lines have the form of `consume -o jsonl`, which `produce -i jsonl` reads. Review them first: \
+    they can include aborted and unacknowledged records, and some that a producer has sent again.\n\n\
+    Examples:\n  \
+    purlin log export --data-dir ./data --partition orders-0 > lost.jsonl\n  \
+    purlin produce orders -i jsonl lost.jsonl"
 )]
 pub(in crate::cli) struct ExportArgs {
     /// Data directory; its node may be running

@@ -18,7 +18,10 @@ use std::path::PathBuf;
 
 #[derive(Debug, clap::Args)]
 #[command(
-    after_help = "Run it against the cluster that has the mirror. The old source then copies from there under the same name; promote it to return."
+    after_help = "Run it against the cluster that has the mirror. The old source then copies from there under the same name; promote it to return.\n\n\
+    Examples:\n  \
+    purlin mirror failback main -b standby:9092 --save ./unmirrored\n  \
+    purlin mirror promote main -b primary:9092  # after you stop the producers"
 )]
 pub(in crate::cli) struct Args {
     /// The old source, as this command reaches it [default: the mirror's address]

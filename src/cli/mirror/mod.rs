@@ -31,18 +31,33 @@ pub(super) enum MirrorCommand {
     /// Show a mirror's topics, lag and problems
     Describe(show::DescribeArgs),
     /// Stop copying for now
+    #[command(after_help = "Examples:\n  \
+        purlin mirror pause old")]
     Pause(Named),
     /// Continue copying, and check stopped partitions again
+    #[command(after_help = "Examples:\n  \
+        purlin mirror resume old")]
     Resume(Named),
     /// Change a mirror's address, login, topics or rate
+    #[command(after_help = "Examples:\n  \
+        purlin mirror update old --max-rate 50MB\n  \
+        purlin mirror update old --from kafka:9093 --from-config kafka.properties")]
     Update(UpdateArgs),
     /// End a mirror; its topics stay, and accept writes
+    #[command(after_help = "Examples:\n  \
+        purlin mirror delete old")]
     Delete(DeleteArgs),
     /// Compare the records with the source's; exit code 1 if they differ
     Verify(Named),
     /// Make mirrored topics writable without losing a record; stop their producers first
+    #[command(after_help = "Examples:\n  \
+        purlin mirror promote old --topic 'orders-*'  # some topics first\n  \
+        purlin mirror promote old                     # all the others")]
     Promote(cutover::Args),
     /// Make mirrored topics writable without the source; what is not copied yet is missing
+    #[command(after_help = "Examples:\n  \
+        purlin mirror failover main -b standby:9092\n  \
+        purlin mirror failover main -b standby:9092 --topic 'orders-*' --yes")]
     Failover(cutover::Args),
     /// After a cut-over, make the old Purlin source a mirror of this cluster
     Failback(failback::Args),

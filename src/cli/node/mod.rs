@@ -22,12 +22,27 @@ use crate::node::settings;
 #[derive(Debug, clap::Subcommand)]
 pub(super) enum NodeCommand {
     /// Make a new cluster with this machine as its first node, and serve
+    #[command(after_help = "Examples:\n  \
+        purlin node init --data-dir ./data           # reachable from this machine only\n  \
+        purlin node init --data-dir ./data --secure  # with TLS and logins\n  \
+        purlin node init --data-dir ./data --kafka 0.0.0.0:9092 --rpc 0.0.0.0:9192 \\\n    \
+        --advertise host1:9092 --secure")]
     Init(InitFlags),
     /// Make this machine another node of a cluster, and serve
+    #[command(after_help = "Examples:\n  \
+        purlin node join --seed 127.0.0.1:9192 --data-dir ./data2 \\\n    \
+        --kafka 127.0.0.1:9093 --rpc 127.0.0.1:9193 --admin 127.0.0.1:9645\n  \
+        purlin node join --seed host1:9192 --data-dir ./data --token-file token.txt \\\n    \
+        --kafka 0.0.0.0:9092 --rpc 0.0.0.0:9192 --advertise host2:9092")]
     Join(JoinFlags),
     /// Serve with the node that a directory holds
+    #[command(after_help = "Examples:\n  \
+        purlin node start --data-dir ./data\n  \
+        purlin node start --data-dir ./data --config purlin.toml")]
     Start(StartFlags),
     /// Print an expiring token that lets nodes join a secure cluster
+    #[command(after_help = "Examples:\n  \
+        purlin node token --command-config data/admin.properties --ttl 15m > token.txt")]
     Token(trust::TokenArgs),
     /// Show and rotate the built-in CA of a secure cluster
     #[command(subcommand)]
@@ -35,12 +50,25 @@ pub(super) enum NodeCommand {
     /// Show the nodes of a cluster
     List(list::ListArgs),
     /// Move leadership away from a node, and keep it away
+    #[command(after_help = "Examples:\n  \
+        purlin node drain 2\n  \
+        purlin node drain 2 --undo")]
     Drain(drain::DrainArgs),
     /// Drain a node, and keep it from being replaced while it is down
+    #[command(after_help = "Examples:\n  \
+        purlin node maintenance 2         # before you stop the node\n  \
+        purlin node maintenance 2 --undo  # once it runs again")]
     Maintenance(maintenance::MaintenanceArgs),
     /// Take a node out of the cluster for good, its replicas moved away first
+    #[command(after_help = "Examples:\n  \
+        purlin node remove 3 --dry-run\n  \
+        purlin node remove 3")]
     Remove(remove::RemoveArgs),
     /// Rebuild a writable cluster from survivors after the majority is lost for good
+    #[command(after_help = "Examples:\n  \
+        purlin node recover --data-dir ./data                          # show the changes\n  \
+        purlin node recover --data-dir ./data --yes                    # on one stopped survivor\n  \
+        purlin node recover --data-dir ./data --seed host3:9192 --yes  # on each other survivor")]
     Recover(recover::RecoverArgs),
 }
 

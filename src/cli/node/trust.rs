@@ -40,6 +40,10 @@ pub(in crate::cli) enum CaCommand {
         output: Output,
     },
     /// Add a new CA beside the current one, and revoke all join tokens
+    #[command(after_help = "Examples:\n  \
+        purlin node ca rotate\n  \
+        purlin node ca show --pem > ca.pem  # give this file to every client\n  \
+        purlin node ca rotate --finish")]
     Rotate {
         /// Switch to the new CA and distrust the old one; clients must have the new one first
         #[arg(long)]

@@ -13,7 +13,10 @@ use std::sync::Arc;
 #[derive(Debug, clap::Args)]
 #[command(
     after_help = "Clears possible_loss, records_lost and committed_truncated on the running nodes. Run \
-    `purlin log export` first: acknowledged files go early when the quarantine is full."
+    `purlin log export` first: acknowledged files go early when the quarantine is full.\n\n\
+    Examples:\n  \
+    purlin partition acknowledge-loss orders:0\n  \
+    purlin partition acknowledge-loss --all"
 )]
 pub(in crate::cli) struct AcknowledgeArgs {
     /// Topics, or some of their partitions

@@ -24,6 +24,9 @@ pub(super) enum PipelineCommand {
     /// Show a pipeline's instances, positions and last error
     Describe(DescribeArgs),
     /// Remove a pipeline's stored state; to start it again from the beginning, give its file
+    #[command(after_help = "Examples:\n  \
+        purlin connect delete capture       # only the state in the cluster\n  \
+        purlin connect delete capture.toml  # also the state outside it, such as a replication slot")]
     Delete(DeleteArgs),
     /// Run a jq filter for `connect run`
     #[command(hide = true)]

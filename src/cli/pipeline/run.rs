@@ -28,7 +28,10 @@ const DRAW_EVERY: Duration = Duration::from_millis(100);
     jq = 'select(.level == \"error\")'\n  \
     [sink]\n  \
     type = \"topic\"                 # topic, file or postgres\n  \
-    topic = \"errors\"")]
+    topic = \"errors\"\n\n\
+    Examples:\n  \
+    purlin connect run errors.toml\n  \
+    purlin connect run errors.toml --exit-at-end")]
 pub(in crate::cli) struct RunArgs {
     /// The pipeline file
     file: PathBuf,

@@ -17,22 +17,22 @@ use std::sync::Arc;
 #[derive(Debug, clap::Args)]
 pub(super) struct SchemaArgs {
     /// Read each value as JSON, and encode it with this subject's schema
-    #[arg(long, value_name = "SUBJECT", conflicts_with = "value_format")]
+    #[arg(long, value_name = "SUBJECT", conflicts_with = "value_format", help_heading = "Schemas")]
     schema: Option<String>,
     /// The version of that subject [default: latest]
-    #[arg(long, value_name = "VERSION", requires = "schema")]
+    #[arg(long, value_name = "VERSION", requires = "schema", help_heading = "Schemas")]
     schema_version: Option<Selector>,
     /// The message of a Protobuf schema [default: the first]
-    #[arg(long, value_name = "NAME", requires = "schema")]
+    #[arg(long, value_name = "NAME", requires = "schema", help_heading = "Schemas")]
     message: Option<String>,
     /// The same as --schema, for keys
-    #[arg(long, value_name = "SUBJECT", conflicts_with = "key_format")]
+    #[arg(long, value_name = "SUBJECT", conflicts_with = "key_format", help_heading = "Schemas")]
     key_schema: Option<String>,
     /// The version of the keys' subject [default: latest]
-    #[arg(long, value_name = "VERSION", requires = "key_schema")]
+    #[arg(long, value_name = "VERSION", requires = "key_schema", help_heading = "Schemas")]
     key_schema_version: Option<Selector>,
     /// The keys' Protobuf message [default: the first]
-    #[arg(long, value_name = "NAME", requires = "key_schema")]
+    #[arg(long, value_name = "NAME", requires = "key_schema", help_heading = "Schemas")]
     key_message: Option<String>,
     #[command(flatten)]
     registry: RegistryFlag,

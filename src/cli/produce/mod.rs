@@ -49,67 +49,77 @@ pub(super) struct ProduceArgs {
     files: Vec<PathBuf>,
     /// What the input is: raw records, JSON lines as consume -o jsonl prints them, or CSV, whose
     /// rows become JSON objects by the header
-    #[arg(short = 'i', long, value_enum, default_value_t = InputKind::Raw, value_name = "KIND")]
+    #[arg(short = 'i', long, value_enum, default_value_t = InputKind::Raw, value_name = "KIND",
+          help_heading = "Input")]
     input: InputKind,
     /// The CSV column that is also the record's key
-    #[arg(long, value_name = "NAME", conflicts_with = "key")]
+    #[arg(long, value_name = "NAME", conflicts_with = "key", help_heading = "Input")]
     key_column: Option<String>,
     /// The character between CSV cells [default: the comma, semicolon, tab or | of the header]
-    #[arg(long, value_name = "CHAR", value_parser = csv::parse_delimiter)]
+    #[arg(long, value_name = "CHAR", value_parser = csv::parse_delimiter, help_heading = "Input")]
     csv_delimiter: Option<u8>,
     /// The line of the CSV header; those above it are skipped [default: the first that is not empty]
-    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..),
+          help_heading = "Input")]
     header_line: Option<u64>,
     #[command(flatten)]
     framing: FramingArgs,
     #[command(flatten)]
     schemas: SchemaArgs,
     /// Text between key and value; records without it have no key
-    #[arg(short = 'K', long, value_name = "TEXT")]
+    #[arg(short = 'K', long, value_name = "TEXT", help_heading = "Framing")]
     key_delimiter: Option<String>,
     /// Key of every record that has none of its own
-    #[arg(short = 'k', long, value_name = "KEY")]
+    #[arg(short = 'k', long, value_name = "KEY", help_heading = "Records")]
     key: Option<String>,
     /// Header of every record; may be repeated
-    #[arg(short = 'H', long = "header", value_name = "KEY=VALUE")]
+    #[arg(short = 'H', long = "header", value_name = "KEY=VALUE", help_heading = "Records")]
     headers: Vec<String>,
     /// Empty values become null (tombstones), and so do empty keys
-    #[arg(short = 'Z', long)]
+    #[arg(short = 'Z', long, help_heading = "Records")]
     null_empty: bool,
     /// Partition of every record [default: by the key, or by the record's JSON]
-    #[arg(short = 'p', long, value_name = "N", value_parser = clap::value_parser!(i32).range(0..))]
+    #[arg(short = 'p', long, value_name = "N", value_parser = clap::value_parser!(i32).range(0..),
+          help_heading = "Records")]
     partition: Option<i32>,
     /// Let keys decide, whatever partition the JSON names
-    #[arg(long, conflicts_with = "partition")]
+    #[arg(long, conflicts_with = "partition", help_heading = "Records")]
     ignore_partition: bool,
     /// Timestamp of every record: milliseconds since 1970, or a date [default: now]
-    #[arg(long, value_name = "WHEN", allow_hyphen_values = true)]
+    #[arg(long, value_name = "WHEN", allow_hyphen_values = true, help_heading = "Records")]
     timestamp: Option<String>,
     #[command(flatten)]
     schedule: schedule::Schedule,
     /// How keys find their partition: as Java's client does, or as librdkafka does
-    #[arg(long, value_enum, default_value_t = PartitionerName::Murmur2, value_name = "HOW")]
+    #[arg(long, value_enum, default_value_t = PartitionerName::Murmur2, value_name = "HOW",
+          help_heading = "Records")]
     partitioner: PartitionerName,
     /// Compression codec
-    #[arg(short = 'z', long, value_enum, default_value_t = Codec::None, value_name = "CODEC")]
+    #[arg(short = 'z', long, value_enum, default_value_t = Codec::None, value_name = "CODEC",
+          help_heading = "Delivery")]
     compression: Codec,
     /// Acknowledgement to wait for: 0 none, 1 the leader's, all every in-sync replica's
-    #[arg(short = 'a', long, value_enum, default_value_t = AcksName::All, value_name = "WHO")]
+    #[arg(short = 'a', long, value_enum, default_value_t = AcksName::All, value_name = "WHO",
+          help_heading = "Delivery")]
     acks: AcksName,
     /// Store each record once, whatever is retried [default: true with --acks all]
-    #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true")]
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true",
+          help_heading = "Delivery")]
     idempotence: Option<bool>,
     /// Milliseconds that a batch waits to be filled
-    #[arg(long, value_name = "MS", default_value_t = 20, value_parser = units::milliseconds)]
+    #[arg(long, value_name = "MS", default_value_t = 20, value_parser = units::milliseconds,
+          help_heading = "Delivery")]
     linger: u64,
     /// Bytes of a full batch
-    #[arg(long, value_name = "BYTES", default_value_t = 256 * 1024, value_parser = units::bytes::<usize>(units::ANY))]
+    #[arg(long, value_name = "BYTES", default_value_t = 256 * 1024, value_parser = units::bytes::<usize>(units::ANY),
+          help_heading = "Delivery")]
     batch_bytes: usize,
     /// Requests that may be open per broker
-    #[arg(long, value_name = "N", default_value_t = 5)]
+    #[arg(long, value_name = "N", default_value_t = 5, help_heading = "Delivery")]
     max_in_flight: usize,
     /// Seconds until a record that is not acknowledged is given up
-    #[arg(long, value_name = "SECONDS", default_value_t = 120, value_parser = units::seconds::<u64>(units::ANY))]
+    #[arg(long, value_name = "SECONDS", default_value_t = 120, value_parser = units::seconds::<u64>(units::ANY),
+          help_heading = "Delivery")]
     timeout: u64,
     #[command(flatten)]
     transaction: transactional::TransactionArgs,

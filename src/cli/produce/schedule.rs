@@ -11,10 +11,11 @@ use crate::types::queues::DELIVER_AT;
 #[derive(Debug, Clone, Copy, Default, clap::Args)]
 pub(super) struct Schedule {
     /// Share groups with purlin.share.delay.enable=true get each record this much later, such as 10m
-    #[arg(long, value_name = "DURATION", value_parser = delay, conflicts_with = "at")]
+    #[arg(long, value_name = "DURATION", value_parser = delay, conflicts_with = "at",
+          help_heading = "Records")]
     delay: Option<i64>,
     /// The same for a point in time: milliseconds since 1970, or a date, in UTC unless it has a zone
-    #[arg(long, value_name = "TIME", value_parser = time)]
+    #[arg(long, value_name = "TIME", value_parser = time, help_heading = "Records")]
     at: Option<i64>,
 }
 

@@ -18,13 +18,15 @@ use tokio::sync::mpsc;
 pub(super) struct TransactionArgs {
     /// Write the input in one transaction, which an error or interrupt aborts; fences other
     /// producers with this id
-    #[arg(long, value_name = "ID")]
+    #[arg(long, value_name = "ID", help_heading = "Transactions")]
     transactional_id: Option<String>,
     /// Commit after every N records instead of once at the end
-    #[arg(long, value_name = "N", requires = "transactional_id", value_parser = clap::value_parser!(u64).range(1..))]
+    #[arg(long, value_name = "N", requires = "transactional_id", value_parser = clap::value_parser!(u64).range(1..),
+          help_heading = "Transactions")]
     commit_every: Option<u64>,
     /// Seconds until the cluster aborts an open transaction
-    #[arg(long, value_name = "SECONDS", default_value_t = 60, requires = "transactional_id", value_parser = crate::cli::units::seconds::<u64>(1..=u64::MAX))]
+    #[arg(long, value_name = "SECONDS", default_value_t = 60, requires = "transactional_id", value_parser = crate::cli::units::seconds::<u64>(1..=u64::MAX),
+          help_heading = "Transactions")]
     transaction_timeout: u64,
 }
 

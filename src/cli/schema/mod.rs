@@ -28,10 +28,17 @@ pub(super) enum SchemaCommand {
     /// Check whether a subject would accept a schema file
     Check(register::CheckArgs),
     /// Delete a subject, or one version
+    #[command(after_help = "Examples:\n  \
+        purlin schema delete orders-value --version 2\n  \
+        purlin schema delete orders-value  # every version; records can still be decoded")]
     Delete(delete::DeleteArgs),
     /// Show or set which changes a subject, or the registry, accepts
     Compatibility(settings::CompatibilityArgs),
     /// Show or set whether a subject, or the registry, is writable
+    #[command(after_help = "Examples:\n  \
+        purlin schema mode\n  \
+        purlin schema mode orders-value --set readonly\n  \
+        purlin schema mode orders-value --reset")]
     Mode(settings::ModeArgs),
     /// Copy another registry, with its ids
     Import(import::ImportArgs),

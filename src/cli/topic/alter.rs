@@ -26,34 +26,37 @@ pub(in crate::cli) struct AlterArgs {
     topic: Option<String>,
     /// Every topic, the cluster's own among them; for --replication-factor alone
     #[arg(long, requires = "replication_factor", conflicts_with_all = ["topic", "partitions",
-        "configs", "delete_configs", "append", "subtract", "pin", "unpin"])]
+        "configs", "delete_configs", "append", "subtract", "pin", "unpin"],
+          help_heading = "Partitions and replicas")]
     all: bool,
     /// Raise the number of partitions to this
-    #[arg(short = 'p', long, value_name = "N", value_parser = clap::value_parser!(i32).range(1..))]
+    #[arg(short = 'p', long, value_name = "N", value_parser = clap::value_parser!(i32).range(1..),
+          help_heading = "Partitions and replicas")]
     partitions: Option<i32>,
     /// Give each partition this many replicas, and wait until they are in sync
-    #[arg(short = 'r', long, value_name = "N", value_parser = clap::value_parser!(i16).range(1..))]
+    #[arg(short = 'r', long, value_name = "N", value_parser = clap::value_parser!(i16).range(1..),
+          help_heading = "Partitions and replicas")]
     replication_factor: Option<i16>,
     /// With --replication-factor: begin, and do not wait
-    #[arg(long, requires = "replication_factor")]
+    #[arg(long, requires = "replication_factor", help_heading = "Partitions and replicas")]
     no_wait: bool,
     /// Give a setting a value; may be repeated
-    #[arg(short = 'c', long = "config", value_name = "KEY=VALUE")]
+    #[arg(short = 'c', long = "config", value_name = "KEY=VALUE", help_heading = "Settings")]
     configs: Vec<String>,
     /// Put a setting back to its default; may be repeated
-    #[arg(short = 'd', long = "delete-config", value_name = "KEY")]
+    #[arg(short = 'd', long = "delete-config", value_name = "KEY", help_heading = "Settings")]
     delete_configs: Vec<String>,
     /// Add to a setting that is a list; may be repeated
-    #[arg(long, value_name = "KEY=VALUE")]
+    #[arg(long, value_name = "KEY=VALUE", help_heading = "Settings")]
     append: Vec<String>,
     /// Take from a setting that is a list; may be repeated
-    #[arg(long, value_name = "KEY=VALUE")]
+    #[arg(long, value_name = "KEY=VALUE", help_heading = "Settings")]
     subtract: Vec<String>,
     /// Keep the topic's replicas where they are in every rebalance
-    #[arg(long, conflicts_with = "unpin")]
+    #[arg(long, conflicts_with = "unpin", help_heading = "Partitions and replicas")]
     pin: bool,
     /// Let rebalances move the topic's replicas, also those that were assigned explicitly
-    #[arg(long)]
+    #[arg(long, help_heading = "Partitions and replicas")]
     unpin: bool,
     #[command(flatten)]
     connect: Connect,

@@ -19,14 +19,26 @@ use std::io::Write as _;
 #[derive(Debug, clap::Subcommand)]
 pub(super) enum TopicCommand {
     /// Create topics
+    #[command(after_help = "Examples:\n  \
+        purlin topic create logs\n  \
+        purlin topic create orders --partitions 12 --replication-factor 3\n  \
+        purlin topic create users -c cleanup.policy=compact --if-not-exists")]
     Create(CreateArgs),
     /// List topics
     List(ListArgs),
     /// Show partitions, replicas, offsets and settings of topics
     Describe(describe::DescribeArgs),
     /// Change settings of a topic, add partitions, or change the number of replicas
+    #[command(after_help = "Examples:\n  \
+        purlin topic alter logs -c retention.ms=86400000  # keep records for a day\n  \
+        purlin topic alter logs -d retention.ms           # return to the default\n  \
+        purlin topic alter orders --partitions 24\n  \
+        purlin topic alter --all --replication-factor 3")]
     Alter(alter::AlterArgs),
     /// Delete topics, with all their records
+    #[command(after_help = "Examples:\n  \
+        purlin topic delete logs\n  \
+        purlin topic delete scratch-1 scratch-2 --if-exists --yes")]
     Delete(DeleteArgs),
     /// Delete the records before an offset or a time
     DeleteRecords(delete_records::DeleteRecordsArgs),

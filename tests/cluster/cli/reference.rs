@@ -33,18 +33,25 @@ fn reference() -> String {
     let sample = well_text(purlin().args(["topic", "list", "-h"]));
     let common: Vec<&str> = sample
         .lines()
-        .skip_while(|it| !it.contains("--bootstrap"))
-        .take_while(|it| !it.contains("--help"))
+        .filter(|line| line.trim_start().starts_with('-'))
+        .filter(|line| !["--internal", "--help", "--version"].iter().any(|own| line.contains(own)))
         .collect();
     text.push_str(&format!(
         "\nEach command lists which of these common flags it takes:\n\n```text\n{}\n```\n",
-        common.join("\n")
+        common.iter().map(|line| aligned(line)).collect::<Vec<_>>().join("\n")
     ));
     commands(&[], &common, &mut text);
     broker_settings(&mut text);
     settings("Topic", TOPIC_CONFIGS.iter(), &mut text);
     settings("Group", Named::Group(String::new()).definitions(&Default::default()), &mut text);
     text
+}
+
+/// A flag's line with the description in a fixed column, since each heading has its own width.
+fn aligned(line: &str) -> String {
+    let (flag, description) = line.split_once(">  ").expect("a flag with a value");
+    let flag = format!("{flag}>");
+    format!("{flag:33}  {}", description.trim_start())
 }
 
 /// The help of a command, and of those below it.
@@ -62,7 +69,10 @@ fn commands(words: &[&str], common: &[&str], text: &mut String) {
         help.lines().filter(|line| !is_omitted(line)).map(str::trim_end).partition(is_common);
     let shared: Vec<&str> =
         shared.iter().filter_map(|it| it.trim_start().split([',', ' ']).next()).collect();
-    let help = (lines.join("\n") + "\n\n").replace("\nOptions:\n\n", "\n");
+    // A heading is left out if all its flags are common.
+    let is_bare_heading = |section: &[&str]| matches!(section, [line] if line.ends_with(':'));
+    let sections = lines.split(|line| line.is_empty()).filter(|section| !is_bare_heading(section));
+    let help = sections.map(|section| section.join("\n")).collect::<Vec<_>>().join("\n\n");
     let title = [&["purlin"][..], words].concat().join(" ");
     let level = if words.len() > 1 { "####" } else { "###" };
     text.push_str(&format!("\n{level} {title}\n\n```text\n{}\n```\n", help.trim_end()));
