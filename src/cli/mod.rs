@@ -21,6 +21,8 @@ mod connect;
 mod consume;
 mod context;
 mod dev;
+#[cfg(test)]
+mod documented;
 mod failure;
 mod formats;
 mod framing;
