@@ -16,7 +16,7 @@ idle_s=3
 
 binary=${1:-}
 if [[ -z $binary ]]; then
-    cargo build --release --quiet
+    cargo build --release --quiet -p purlin
     binary=${CARGO_TARGET_DIR:-target}/release/purlin
 fi
 

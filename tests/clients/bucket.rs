@@ -33,7 +33,7 @@ impl Server {
     fn start() -> Self {
         let (dir, ports) = (scratch("seaweedfs-"), std::array::from_fn(|_| Ports::reserve()));
         let numbers: Vec<String> = ports.iter().flat_map(|it: &Ports| it.addresses("")).collect();
-        let mut command = Command::new("weed");
+        let mut command = Command::new(crate::common::tools::seaweedfs().expect("SeaweedFS"));
         command.args(["server", "-dir=.", "-ip=127.0.0.1", "-master.telemetry=false", "-s3"]);
         command.args(["-s3.port.iceberg=0", "-master.volumeSizeLimitMB=64", "-volume.max=100"]);
         for (part, pair) in ["s3", "master", "volume", "filer"].iter().zip(numbers.chunks(2)) {
@@ -43,7 +43,7 @@ impl Server {
         let log = std::fs::File::create(dir.path().join("log")).expect("a file");
         command.env("AWS_ACCESS_KEY_ID", KEY_ID).env("AWS_SECRET_ACCESS_KEY", SECRET);
         let child = command.current_dir(dir.path()).stdout(Stdio::null()).stderr(log).spawn();
-        let process = Guard(child.expect("`weed` of SeaweedFS is missing: use tests/tier"));
+        let process = Guard(child.expect("SeaweedFS starts"));
         let endpoint = format!("http://127.0.0.1{}", numbers[0]);
         let server = Self { process, endpoint, _ports: ports, _dir: dir };
         WAIT.until("a bucket", || server.request("PUT", "", "").is_some());

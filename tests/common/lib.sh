@@ -2,7 +2,10 @@
 # Shared by the test scripts, which source it from the repository root.
 
 target=$(realpath -m "${CARGO_TARGET_DIR:-target}")
-tools=$target/tools
+# Outside the checkout, so that a fresh clone finds it. Nodes would complain of a name that starts with PURLIN_.
+TEST_CACHE_DIR=$(realpath -m "${TEST_CACHE_DIR:-${XDG_CACHE_HOME:-${HOME:-$target}/.cache}/purlin}")
+export TEST_CACHE_DIR
+tools=$TEST_CACHE_DIR/tools
 export PATH=$PATH:/usr/sbin:/sbin
 
 # The git revisions of the releases that stored data, rolling upgrades and the Rust API stay compatible with.
@@ -45,13 +48,61 @@ python_with_venv() {
     python3 -c 'import ensurepip' 2>/dev/null || apt_install python3 python3-venv
 }
 
-# conda_packages PACKAGE=VERSION... sets `prefix` to an environment with these packages from conda-forge.
-conda_packages() {
-    prefix=$tools/${1/=/-}
-    [[ ! -e $prefix/.complete ]] || return 0
+# cached NAME RECIPE COMMAND... sets `prefix` to a directory in the cache, which the command fills once for each recipe.
+# Do not call it in a condition, where bash would ignore failures inside the command.
+cached() {
+    local digest
+    digest=$(sha256sum <<<"$2")
+    prefix=$tools/$1-${digest::12}
+    mkdir -p "$tools"
+    (
+        set -e
+        flock --wait 1200 9 || fail "another process is still installing $prefix"
+        if [[ ! -e $prefix/.complete ]]; then
+            rm -rf "$prefix"
+            "${@:3}" >&2 9>&-
+        fi
+        touch "$prefix/.complete"
+    ) 9>"$prefix.lock"
+}
+
+# Removes the tools that nothing has used for two weeks. Each use truncates the lock file, which sets its time.
+prune_tools() {
+    local lock
+    [[ -d $tools ]] || return 0
+    find "$tools" -maxdepth 1 -name '*.lock' -mtime +14 | while read -r lock; do
+        rm -rf "${lock%.lock}/.complete" "${lock%.lock}" "$lock"
+    done
+}
+
+install_venv() {
+    python3 -m venv "$prefix"
+    "$prefix/bin/pip" install --quiet --disable-pip-version-check -r "$1"
+}
+
+# python_packages REQUIREMENTS_FILE sets `prefix` to a virtual environment.
+python_packages() {
+    cached python "$(python3 -c 'import sys; print(sys.base_prefix, sys.version)' && cat "$1")" install_venv "$1"
+}
+
+install_node_modules() {
+    install -D -m 644 "$1" "$prefix/package.json"
+    npm install --prefix "$prefix" --no-audit --no-fund --ignore-scripts --loglevel=error
+}
+
+# node_packages PACKAGE_JSON sets `prefix` to the directory that holds node_modules.
+node_packages() {
+    cached node "$(<"$1")" install_node_modules "$1"
+}
+
+install_conda() {
     command -v micromamba >/dev/null || fail "install micromamba, to fetch $*"
     micromamba create --yes --quiet --prefix "$prefix" --override-channels --channel conda-forge "$@"
-    touch "$prefix/.complete"
+}
+
+# conda_packages PACKAGE=VERSION... sets `prefix` to an environment with these packages from conda-forge.
+conda_packages() {
+    cached "${1%%=*}" "$*" install_conda "$@"
 }
 
 # conda_tool PROGRAM PACKAGE=VERSION puts a missing program on the PATH.
@@ -62,14 +113,15 @@ conda_tool() {
     PATH=$PATH:$prefix/bin
 }
 
+install_cargo_tool() {
+    { command -v micromamba >/dev/null && install_conda "$1=$2"; } ||
+        CARGO_PROFILE_DEV_DEBUG=false cargo install "$1" --debug --locked --quiet --version "$2" --root "$prefix"
+}
+
 # cargo_tool NAME VERSION puts a Cargo subcommand on the PATH: prebuilt if micromamba is there, or else compiled.
 cargo_tool() {
-    local prefix=$tools/$1-$2
-    if [[ ! -x $prefix/bin/$1 ]]; then
-        { command -v micromamba >/dev/null &&
-            micromamba create --yes --quiet --prefix "$prefix" --override-channels --channel conda-forge "$1=$2"; } ||
-            CARGO_PROFILE_DEV_DEBUG=false cargo install "$1" --debug --locked --quiet --version "$2" --root "$prefix"
-    fi
+    local prefix
+    cached "$1" "$2" install_cargo_tool "$@"
     PATH=$PATH:$prefix/bin
 }
 
@@ -85,11 +137,12 @@ released_tree() {
 # released_binary RELEASE sets `released` to its binary: purlin-RELEASE in the directory PURLIN_TEST_RELEASES,
 # which is built from git if it is missing.
 released_binary() {
-    released=$(realpath -m "${PURLIN_TEST_RELEASES:-$target/releases}/purlin-$1")
+    released=$(realpath -m "${PURLIN_TEST_RELEASES:-$TEST_CACHE_DIR/releases}/purlin-$1")
     [[ ! -x $released ]] || return 0
     released_tree "$1"
     cargo build --locked --manifest-path "$tree/Cargo.toml" --target-dir "$tree/target"
-    install -D "$tree/target/debug/purlin" "$released"
+    install -D "$tree/target/debug/purlin" "$released.$$"
+    mv "$released.$$" "$released"
 }
 
 # Sets PURLIN_TEST_BINARY to a release build, unless the variable names a binary.

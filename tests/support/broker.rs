@@ -1,15 +1,16 @@
 //! What the tests run against: the binary under test or, to know the tests good, Apache Kafka.
 
+use super::ports::Ports;
 use super::shell::{Guard, run_well};
 use super::{Node, scratch, tools};
 use crate::wait::Wait;
-use std::net::{TcpListener, TcpStream};
+use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
 /// A running broker.
-#[expect(clippy::large_enum_variant, reason = "a test has only one")]
+#[allow(clippy::large_enum_variant, reason = "a test has only one")]
 pub enum Broker {
     /// Ours.
     Purlin(Node),
@@ -23,6 +24,8 @@ pub enum Broker {
         start: Box<Command>,
         /// Its files.
         folder: tempfile::TempDir,
+        /// Keeps other tests off its ports while it starts or is down.
+        ports: Ports,
     },
 }
 
@@ -126,12 +129,8 @@ impl Broker {
     }
 }
 
-fn free_port() -> u16 {
-    let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
-    listener.local_addr().expect("its address").port()
-}
-
-fn write_properties(path: &Path, port: u16, controller: u16, data: &Path, settings: &str) {
+fn write_properties(path: &Path, ports: &Ports, data: &Path, settings: &str) {
+    let [port, controller, _] = ports.addresses("").map(|address| address.replace(':', ""));
     let text = format!(
         "process.roles=broker,controller\nnode.id=1\n\
          controller.quorum.voters=1@127.0.0.1:{controller}\n\
@@ -147,25 +146,28 @@ fn write_properties(path: &Path, port: u16, controller: u16, data: &Path, settin
          group.consumer.heartbeat.interval.ms=1000\nlog.dirs={}\n",
         data.display()
     );
-    let settings = settings
-        .replace("{port}", &port.to_string())
-        .replace("{controller}", &controller.to_string());
+    let settings = settings.replace("{port}", &port).replace("{controller}", &controller);
     std::fs::write(path, text + &settings).expect("the properties can be written");
 }
 
-/// Starts Apache Kafka, with one node.
+/// Starts Apache Kafka, with one node and the JVM's optimising compiler, as a benchmark needs it.
 pub fn apache_kafka() -> Broker {
-    apache_kafka_with("")
+    launch_kafka(Command::new("java"), "")
 }
 
-/// The same, with more lines in its properties. They may name its ports as `{port}` and `{controller}`.
+/// Starts Apache Kafka on a JVM that starts quickly, with more lines in its properties. They may
+/// name its ports as `{port}` and `{controller}`.
 pub fn apache_kafka_with(settings: &str) -> Broker {
+    launch_kafka(tools::java(), settings)
+}
+
+fn launch_kafka(mut start: Command, settings: &str) -> Broker {
     let jars = tools::kafka_jars().unwrap_or_else(|error| panic!("{error}"));
     let folder = scratch("apache-kafka-");
     let properties = folder.path().join("server.properties");
-    let port = free_port();
-    write_properties(&properties, port, free_port(), &folder.path().join("data"), settings);
-    let mut format = Command::new("java");
+    let ports = Ports::reserve();
+    write_properties(&properties, &ports, &folder.path().join("data"), settings);
+    let mut format = tools::java();
     format.args([
         "-cp",
         &jars,
@@ -177,14 +179,13 @@ pub fn apache_kafka_with(settings: &str) -> Broker {
     ]);
     run_well(format.arg(&properties), Duration::from_secs(60))
         .unwrap_or_else(|error| panic!("{error}"));
-    let mut start = Command::new("java");
     start.args(["-Xmx1g", "-cp", &jars, "kafka.Kafka"]).arg(&properties);
     start.stdout(Stdio::null()).stderr(Stdio::null());
-    let bootstrap = format!("127.0.0.1:{port}");
+    let [bootstrap, ..] = ports.addresses("127.0.0.1");
     let process = start_kafka(&mut start, &bootstrap);
     // The port opens a little before a new broker is unfenced.
     std::thread::sleep(Duration::from_secs(2));
-    Broker::Kafka { process, bootstrap, start: Box::new(start), folder }
+    Broker::Kafka { process, bootstrap, start: Box::new(start), folder, ports }
 }
 
 pub fn start_kafka(start: &mut Command, bootstrap: &str) -> Guard {

@@ -4,7 +4,7 @@ use super::pipeline::{Pipeline, Topic};
 use super::relay::{Kind, Relay};
 use super::server::Postgres;
 use super::{LIMIT, WAIT, assert_mentions};
-use crate::common::broker::{Broker, apache_kafka};
+use crate::common::broker::{Broker, apache_kafka_with};
 use crate::common::cluster::Cluster;
 use crate::common::shell::run_well;
 use crate::common::{binary, scratch};
@@ -241,7 +241,7 @@ fn a_truncation_applies_once_whatever_the_order_of_partitions() {
 
 #[test]
 fn a_table_is_mirrored_through_apache_kafka() {
-    mirror_with_a_truncation(&apache_kafka());
+    mirror_with_a_truncation(&apache_kafka_with(""));
 }
 
 fn mirror_with_a_truncation(broker: &Broker) {

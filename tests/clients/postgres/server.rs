@@ -46,20 +46,9 @@ impl Postgres {
         let ports = Ports::reserve();
         let [address, ..] = ports.addresses("127.0.0.1");
         let mut server = Self { folder, address, process: None, _ports: ports };
-        let mut initdb = server.unprivileged("initdb");
-        initdb.args([
-            "-D",
-            "data",
-            "-U",
-            "postgres",
-            "-A",
-            "trust",
-            "-E",
-            "UTF8",
-            "--no-locale",
-            "-N",
-        ]);
-        run_well(&mut initdb, LIMIT).unwrap();
+        let template = crate::common::tools::postgres_template(&program("initdb")).unwrap();
+        let data = server.folder.path().join("data");
+        run_well(Command::new("cp").arg("-a").arg(template).arg(data), LIMIT).unwrap();
         // Killing the server loses nothing without fsync.
         let settings = format!(
             "port = {}\nlisten_addresses = '127.0.0.1'\nunix_socket_directories = ''\n\
