@@ -14,5 +14,5 @@ export PURLIN_SPLIT_ROUNDS=${PURLIN_SPLIT_ROUNDS:-3}
 (($#)) || set -- power_loss pause namespaces
 for name in "$@"; do
     if [[ $name == pause ]]; then tier=clients; else tier=privileged; fi
-    RUST_TEST_NOCAPTURE=1 RUST_TEST_THREADS=1 tests/tier "$tier" "$name::"
+    PURLIN_TEST_TIME_LIMIT=14400 RUST_TEST_NOCAPTURE=1 tests/tier "$tier" "$name::"
 done
