@@ -107,6 +107,7 @@ class Plan:
             script("tour", needs=("build",)),
             script("deploy", needs=("build", "deploy-tools")),
             script("console", needs=("build", "console-tools")),
+            step("runbooks", needs=("build",), after=("test",), root=True, limit=1200),
             step("footprint", needs=("build",), after=("test",)),
             # It writes gigabytes, which would slow the syncs of tests.
             step("cache", after=compilers, alone=True),
