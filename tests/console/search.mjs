@@ -63,7 +63,8 @@ export async function search() {
     await finds(...Array(120).keys())
 
     await open('topics/orders/search')
-    await find({ Header: 'source=web', 'jq filter': '.value.total > 195 and .value.gift == false' })
+    // The topic keeps growing, so a slow run would reach the limit of matches without a bound on the orders.
+    await find({ Header: 'source=web', 'jq filter': '.value.order < 103000 and .value.total > 195 and .value.gift == false' })
     await shows('.pager', 'Done')
     await showsRow('order-', /"total":19[5-9]/)
     assert.equal(await main.locator('.record', { hasText: '"gift":true' }).count(), 0)

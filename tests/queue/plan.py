@@ -106,7 +106,7 @@ class Plan:
             self.tier("privileged", "tiers", "privileged-tools"),
             script("tour", needs=("build",)),
             script("deploy", needs=("build", "deploy-tools")),
-            script("console", needs=("build", "console-tools")),
+            script("console", needs=("build", "console-tools"), load=BUSY_LOAD),
             step("runbooks", needs=("build",), after=("test",), root=True, limit=1200),
             step("footprint", needs=("build",), after=("test",)),
             # It writes gigabytes, which would slow the syncs of tests.
