@@ -7,6 +7,7 @@ mod conformance;
 mod connect;
 mod external_tools;
 mod failover;
+mod first_app;
 mod groups;
 mod hostile;
 mod kill_nine;
