@@ -35,14 +35,23 @@ prints() {
     [[ $output =~ $1 ]] || fail "\`$2\` printed: $output"
 }
 
+# node_line NUMBER SUBCOMMAND ARGUMENT... prints a node's command as the pages write it. A restart appends to the log.
+node_line() {
+    local redirect='2>'
+    [[ $2 != start ]] || redirect='2>>'
+    echo "purlin node ${*:2} ${redirect}node$1.log &"
+}
+
 serve() {
-    documented "purlin node ${*:2} &"
+    documented "$(node_line "$@")"
     start_node "node-$1" purlin node "${@:2}"
 }
 
 # As `serve`, for a command in the page's prose.
 serve_inline() {
-    grep -qF "\`purlin node ${*:2} &\`" "$root/$page" || fail "$page does not say \`purlin node ${*:2} &\`"
+    local line
+    line=$(node_line "$@")
+    grep -qF "\`$line\`" "$root/$page" || fail "$page does not say \`$line\`"
     start_node "node-$1" purlin node "${@:2}"
 }
 
