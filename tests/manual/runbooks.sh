@@ -73,8 +73,7 @@ on_site standby signal_unit KILL
 start_node new purlin node init --secure --data-dir new
 stage 'purlin context add new --command-config new/admin.properties'
 follow
-kill -9 $!
-wait $! 2>/dev/null || true
+{ kill -9 $! && wait $!; } 2>/dev/null || true
 
 start_node undo purlin node init --data-dir undo --set purlin.remote.url=file:///mnt/bucket/prod \
     --set purlin.remote.upload.interval.ms=1000
