@@ -1,5 +1,10 @@
 //! Data written by a release opens whole. `tests/upgrade/make-fixture.sh` shows what it holds.
 
+mod groups;
+mod mirror;
+mod restore_point;
+mod secure;
+
 use crate::common::cluster::Cluster;
 use crate::common::load::{Plan, Run};
 use crate::common::ports::Ports;
@@ -13,6 +18,7 @@ use std::process::Command;
 use std::time::Duration;
 
 const LIMIT: Duration = Duration::from_secs(120);
+const BASE_PORT_497593F: u16 = 10_620;
 
 /// The ports that the stored metadata names. Another test process may hold them for a while.
 fn ports(base: u16, node: u16) -> Ports {
@@ -28,11 +34,22 @@ fn unpack(release: &str, folder: &Path) {
 
 fn open(release: &str, base_port: u16, folder: &Path, flags: &[&str]) -> Cluster {
     unpack(release, folder);
+    start([1, 2, 3], base_port, folder, flags)
+}
+
+fn start<const N: usize>(
+    nodes: [u16; N],
+    base_port: u16,
+    folder: &Path,
+    flags: &[&str],
+) -> Cluster {
     // All at once: none is ready without a quorum.
     Cluster::of(std::thread::scope(|scope| {
-        let starting = [1, 2, 3].map(|node| {
-            let (place, ports) =
-                (Place::loopback(&folder.join(format!("node-{node}"))), ports(base_port, node));
+        let starting = nodes.map(|node| {
+            // A stored bucket URL may be relative to the node's working directory.
+            let within = vec!["env".to_owned(), format!("--chdir={}", folder.display())];
+            let place = Place { within, ..Place::loopback(&folder.join(format!("node-{node}"))) };
+            let ports = ports(base_port, node);
             let flags = flags.iter().map(ToString::to_string).collect();
             scope.spawn(move || Node::start_on(&binary(), ports, place, &["start"], flags))
         });
@@ -339,6 +356,66 @@ fn a_backup_of_eddd999_restores_with_its_schemas_and_queue() {
     assert_queue_resumes(&cluster, "1");
 }
 
+#[test]
+fn data_of_497593f_is_whole_and_resumes() {
+    let folder = scratch("fixture-");
+    let folder = folder.path();
+    let assert_all = |cluster: &Cluster| {
+        assert_whole_1691147(cluster, folder);
+        assert_additions_of_eddd999(cluster, folder);
+        groups::assert_streams_offsets(cluster, folder, &groups::STREAMS_INPUTS);
+        groups::assert_streams_member_resumes(cluster, folder);
+    };
+    let mut cluster = open("497593f", BASE_PORT_497593F, folder, &[]);
+    cluster.wait_healthy();
+    assert_eq!(cluster.json("cluster upgrade status")["finalized"], 9);
+    assert_all(&cluster);
+    finalise_and_crash(&mut cluster);
+    assert_all(&cluster);
+    assert_pipelines_resume(&cluster, folder);
+    assert_tier_resumes(&cluster, folder);
+    assert_registry_resumes(&cluster, folder);
+    assert_queue_resumes(&cluster, "2");
+    groups::assert_delayed_jobs_resume(&cluster);
+    assert_backup_continues(&cluster, folder);
+    restore_point::assert_points_continue(&cluster, folder);
+    assert_logins(&mut cluster);
+}
+
+/// An empty node that accepts ACLs, schemas and tiered topics, and lets no old record expire.
+fn restore_target(folder: &Path) -> Cluster {
+    let bucket = folder.join("new-bucket");
+    std::fs::create_dir(&bucket).expect("created");
+    let flags = [
+        &format!("--set=purlin.remote.url=file://{}", bucket.display()),
+        "--set=authorizer.class.name=standard",
+        "--set=super.users=User:ANONYMOUS",
+        "--set=log.retention.ms=-1",
+        "--set=offsets.topic.num.partitions=1",
+        "--set=share.coordinator.state.topic.num.partitions=1",
+        "--schema-registry=127.0.0.1:0",
+    ];
+    Cluster::start_with(1, &flags)
+}
+
+#[test]
+fn a_backup_of_497593f_restores_with_its_delayed_jobs_and_streams_offsets() {
+    let folder = scratch("fixture-");
+    let folder = folder.path();
+    unpack("497593f", folder);
+    let mut cluster = restore_target(folder);
+    let backup = folder.join("backup").display().to_string();
+    cluster.command(&["cluster", "restore", &backup]).expect("a restore");
+    assert_records(&cluster, folder);
+    assert_ledger_and_access(&cluster, folder, 20);
+    assert_additions_of_eddd999(&cluster, folder);
+    assert_registry_resumes(&cluster, folder);
+    assert_queue_resumes(&cluster, "1");
+    groups::assert_delayed_jobs_resume(&cluster);
+    groups::assert_streams_offsets(&cluster, folder, &groups::STREAMS_INPUTS);
+    assert_logins(&mut cluster);
+}
+
 /// Restarts the nodes with SASL, and checks the stored passwords and ACLs.
 fn assert_logins(cluster: &mut Cluster) {
     cluster.nodes_mut().iter_mut().for_each(Node::kill_nine);
@@ -360,6 +437,7 @@ fn assert_logins(cluster: &mut Cluster) {
         ]);
         command.args(["-X", &format!("sasl.username={user}")]);
         command.args(["-X", &format!("sasl.password=password of {owner}")]);
+        command.args(["--connect-timeout", "30"]);
         run(&mut command, LIMIT).expect("it ends")
     };
     let allowed = read("alice", "alice");
