@@ -133,6 +133,9 @@ fn nothing_is_lost_forward_back_forward_and_finalised() {
 
     upgrade.cluster.nodes_mut().iter_mut().for_each(Node::kill_nine);
     // At an unchanged metadata version, finalising does nothing, and the release still starts.
+    if !upgrade.raises_version {
+        upgrade.cluster.node(1).set_binary(&released);
+    }
     for node in upgrade.cluster.nodes().iter().filter(|_| upgrade.raises_version) {
         let mut old = command_of(&released, &[]);
         old.args(["node", "start", "--data-dir"]).arg(node.data());
