@@ -107,12 +107,20 @@ fn json(document: serde_json::Result<String>) -> Result<String, Failure> {
 
 /// The rows as lines of columns, with a heading.
 pub(super) fn table<T: Serialize>(columns: &[&str], rows: &[T]) -> Result<String, Failure> {
+    table_of_values(columns, &mut rows.iter().map(serde_json::to_value))
+}
+
+/// Not generic, so that it is compiled once.
+fn table_of_values(
+    columns: &[&str],
+    rows: &mut dyn Iterator<Item = serde_json::Result<serde_json::Value>>,
+) -> Result<String, Failure> {
     let mut table = Table::new();
     table.load_preset(presets::NOTHING);
     let heading = |column: &&str| column.to_uppercase().replace('_', " ");
     table.set_header(columns.iter().map(heading));
     for row in rows {
-        let row = serde_json::to_value(row).map_err(io::Error::from)?;
+        let row = row.map_err(io::Error::from)?;
         table.add_row(columns.iter().map(|column| cell(row.get(*column))));
     }
     for column in table.column_iter_mut() {

@@ -100,13 +100,19 @@ type Written = (oneshot::Sender<()>, OwnedSemaphorePermit);
 #[derive(Debug)]
 #[must_use = "the answer is lost otherwise"]
 pub struct Pending<R> {
+    queued: Queued,
+    request: PhantomData<fn() -> R>,
+}
+
+/// A [`Pending`] without its type, so that queueing and waiting are compiled once for all APIs.
+#[derive(Debug)]
+struct Queued {
     connection: Connection,
     answer: oneshot::Receiver<Bytes>,
     api: ApiKey,
     version: i16,
     begun: Instant,
     timeout: Duration,
-    request: PhantomData<fn() -> R>,
 }
 
 impl Connection {
@@ -220,7 +226,7 @@ impl Connection {
                 client_software_version: Str::from_static(env!("CARGO_PKG_VERSION")),
                 ..ApiVersionsRequest::default()
             };
-            let frame = self.begin_at(&request, version, None)?.frame().await?;
+            let frame = self.begin_at(&request, version, None)?.queued.frame().await?;
             let error_code = frame.get(4..6).map(|mut code| code.get_i16());
             let unsupported = error_code == Some(ErrorCode::UnsupportedVersion.to_i16());
             // Whoever does not know the version answers in version 0.
@@ -314,7 +320,7 @@ impl Connection {
         let permit = self.0.shared.permits.clone().acquire_owned().await;
         let permit = permit.map_err(|_| self.disconnected())?;
         let mut pending = self.begin_at(request, version, Some(permit))?;
-        pending.timeout = timeout;
+        pending.queued.timeout = timeout;
         pending.wait().await
     }
 
@@ -330,7 +336,7 @@ impl Connection {
     ) -> Result<Pending<R>, Error> {
         let version = self.negotiated::<R>(version_max)?;
         let mut pending = self.begin_at(request, version, None)?;
-        pending.timeout = timeout;
+        pending.queued.timeout = timeout;
         Ok(pending)
     }
 
@@ -369,6 +375,17 @@ impl Connection {
         version: i16,
         permit: Option<OwnedSemaphorePermit>,
     ) -> Result<Pending<R>, Error> {
+        let encode = |correlation_id| self.encode(request, version, correlation_id);
+        Ok(Pending { queued: self.queue(R::KEY, version, permit, &encode)?, request: PhantomData })
+    }
+
+    fn queue(
+        &self,
+        api: ApiKey,
+        version: i16,
+        permit: Option<OwnedSemaphorePermit>,
+        encode: &dyn Fn(i32) -> Vec<Bytes>,
+    ) -> Result<Queued, Error> {
         let permit = match permit {
             Some(permit) => permit,
             None => self.0.shared.permits.clone().try_acquire_owned().map_err(|_| {
@@ -388,7 +405,7 @@ impl Connection {
                 return Err(self.disconnected());
             }
             let correlation_id = open.next_id();
-            let chunks = self.encode(request, version, correlation_id);
+            let chunks = encode(correlation_id);
             // There is room: the queue has as many places as there are permits.
             self.0
                 .outgoing
@@ -396,14 +413,13 @@ impl Connection {
                 .map_err(|_| self.disconnected())?;
             open.waiting.push_back(Waiting { correlation_id, answer: sender, _permit: permit });
         }
-        Ok(Pending {
+        Ok(Queued {
             connection: self.clone(),
             answer,
-            api: R::KEY,
+            api,
             version,
             begun: Instant::now(),
             timeout: self.0.request_timeout,
-            request: PhantomData,
         })
     }
 
@@ -438,12 +454,14 @@ impl<R: Request> Pending<R> {
     /// [`Error::Disconnected`], [`Error::Timeout`] (which also closes the connection: all later
     /// answers stand behind this one), [`Error::Protocol`].
     pub async fn wait(self) -> Result<R::Response, Error> {
-        let version = self.version;
-        let address = self.connection.address().clone();
-        let frame = self.frame().await?;
+        let version = self.queued.version;
+        let address = self.queued.connection.address().clone();
+        let frame = self.queued.frame().await?;
         decode_answer::<R>(&address, frame, version)
     }
+}
 
+impl Queued {
     async fn frame(self) -> Result<Bytes, Error> {
         match tokio::time::timeout_at(self.begun + self.timeout, self.answer).await {
             Ok(Ok(frame)) => Ok(frame),

@@ -97,26 +97,28 @@ impl Cluster {
         topics: impl Fn() -> Vec<&'a str>,
         answer: impl Future<Output = Result<T, Error>>,
     ) -> Result<T, Error> {
-        let gone = async {
-            if self.lock().snapshot.node_at(connection.address()).is_none() {
-                // Reached by another name than it advertises: nobody can say that it is gone.
-                return std::future::pending().await;
-            }
-            let doubt = Duration::from_millis(limits::CLIENT_DOUBT_MS);
-            // Fencing usually comes just after the first check.
-            let mut pauses = [doubt].into_iter().chain([doubt / 8; QUICK_CHECKS]);
-            loop {
-                tokio::time::sleep(pauses.next().unwrap_or(doubt)).await;
-                if self.is_gone(connection.address(), topics()).await {
-                    return;
-                }
-            }
-        };
         tokio::select! {
             biased;
             answer = answer => answer,
-            () = gone => {
+            () = self.until_gone(connection, topics) => {
                 Err(connection.give_up("it is unresponsive, and the cluster has replaced it"))
+            }
+        }
+    }
+
+    /// Apart from [`Self::unless_gone`], so that it is not compiled again for each kind of response.
+    async fn until_gone<'a>(&self, connection: &Connection, topics: impl Fn() -> Vec<&'a str>) {
+        if self.lock().snapshot.node_at(connection.address()).is_none() {
+            // Reached by another name than it advertises: nobody can say that it is gone.
+            return std::future::pending().await;
+        }
+        let doubt = Duration::from_millis(limits::CLIENT_DOUBT_MS);
+        // Fencing usually comes just after the first check.
+        let mut pauses = [doubt].into_iter().chain([doubt / 8; QUICK_CHECKS]);
+        loop {
+            tokio::time::sleep(pauses.next().unwrap_or(doubt)).await;
+            if self.is_gone(connection.address(), topics()).await {
+                return;
             }
         }
     }
