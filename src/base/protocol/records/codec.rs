@@ -121,6 +121,17 @@ pub(super) fn unpack_error(error: &io::Error, bytes_max: usize) -> BatchError {
     }
 }
 
+/// Whether a frame has a format from before zstd 0.8. The library reads those if any crate of the
+/// build enables its default features, but all builds must agree on which batches are valid.
+fn has_legacy_zstd_frame(mut frames: &[u8]) -> bool {
+    while !matches!(frames, [0x1e..=0x27, 0xb5, 0x2f, 0xfd, ..] | [0xfd, 0x2f, 0xb5, 0x1e, ..]) {
+        let size = zstd::zstd_safe::find_frame_compressed_size(frames);
+        let Some(rest) = size.ok().and_then(|size| frames.get(size..)) else { return false };
+        frames = rest;
+    }
+    true
+}
+
 impl<'a> Unpacker<'a> {
     pub(super) fn new(
         codec: Compression,
@@ -134,6 +145,7 @@ impl<'a> Unpacker<'a> {
             }
             Compression::Snappy => Codec::Snappy(Snappy::new(packed)),
             Compression::Lz4 => Codec::Lz4(Box::new(lz4::decoder(packed))),
+            Compression::Zstd if has_legacy_zstd_frame(packed) => return Err(DAMAGED),
             Compression::Zstd => {
                 let mut decoder = zstd::stream::read::Decoder::with_buffer(packed)
                     .map_err(|_| BatchError::Malformed("zstd could not be set up"))?;
@@ -246,6 +258,17 @@ mod tests {
 
     fn text(bytes: usize) -> Vec<u8> {
         (0..bytes).map(|i| b"GET /index.html HTTP/1.1 200 "[(i * i / 7) % 29]).collect()
+    }
+
+    #[test]
+    fn zstd_frames_may_follow_each_other_unless_one_has_a_legacy_format() {
+        let legacy = b"\x27\xb5\x2f\xfd\0\0\x40\0\x01a\xc0\0\0".as_slice();
+        assert_eq!(zstd::decode_all(legacy).unwrap(), b"a", "the tests' library reads it");
+        let current = compress(Compression::Zstd, b"b");
+        let read = |frames: &[&[u8]]| decompress(Compression::Zstd, &frames.concat(), 10);
+        assert_eq!(read(&[&current, &current]), Ok(b"bb".to_vec()));
+        assert_eq!(read(&[legacy]), Err(DAMAGED));
+        assert_eq!(read(&[&current, legacy]), Err(DAMAGED));
     }
 
     #[test]
