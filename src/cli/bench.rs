@@ -207,6 +207,7 @@ pub(super) fn run(args: &BenchArgs) -> Result<(), Failure> {
         let text = format!("--dir {}: results are there already; name another", folder.display());
         return Err(Failure::plain(text));
     }
+    purlin_base::development::warn_of_speed();
     let result = block_on(async {
         let mut interrupts = Interrupts::listen()?;
         let (trigger, stop) = shutdown::channel();

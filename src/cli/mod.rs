@@ -55,6 +55,7 @@ mod units;
 mod user;
 
 use clap::{Parser, Subcommand};
+use purlin_base::development;
 use std::process::ExitCode;
 
 /// A Kafka-class replicated log in one binary.
@@ -155,8 +156,7 @@ pub fn run() -> ExitCode {
             return ExitCode::from(if error.use_stderr() { 2 } else { 0 });
         }
     };
-    #[cfg(any(debug_assertions, feature = "mutants"))]
-    if let Some(failure) = put_a_bug_back() {
+    if let Err(failure) = development::plant_from_environment().map_err(failure::Failure::Usage) {
         failure.report();
         return ExitCode::from(failure.code());
     }
@@ -200,25 +200,6 @@ pub fn run() -> ExitCode {
         Err(failure) => {
             failure.report();
             ExitCode::from(failure.code())
-        }
-    }
-}
-
-/// With `PURLIN_MUTANT=NAME` a known bug is in this process, to see that tests find it.
-#[cfg(any(debug_assertions, feature = "mutants"))]
-fn put_a_bug_back() -> Option<failure::Failure> {
-    let name = std::env::var("PURLIN_MUTANT").ok()?;
-    if let Some(bug) = crate::types::mutant::Planted::by_name(&name) {
-        bug.for_this_process();
-        return None;
-    }
-    match crate::types::mutant::Mutant::by_name(&name) {
-        Some(mutant) => {
-            mutant.for_this_process();
-            None
-        }
-        None => {
-            Some(failure::Failure::Usage(format!("PURLIN_MUTANT: there is no mutant '{name}'")))
         }
     }
 }

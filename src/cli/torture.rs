@@ -529,7 +529,7 @@ impl TortureArgs {
                 node::check_settings(&own.settings)?;
                 if own.mutant.is_some()
                     && self.binary.is_none()
-                    && !cfg!(any(debug_assertions, feature = "mutants"))
+                    && !purlin_base::development::HAS_BUGS
                 {
                     let text = "this build has no known bugs: build with `--features mutants`";
                     return Err(Failure::Usage(text.to_owned()));

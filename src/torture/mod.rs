@@ -382,7 +382,7 @@ fn site_plan(options: &Options, extras: &Extras, own: &Own) -> Result<site::Plan
     let of_tiers = extras.is_tiered.then(|| Tiering::draw(options.seed).node_settings());
     let usual = usual.chain(of_tiers.into_iter().flatten());
     let settings = usual.chain(of_state.into_iter().flatten()).chain(own.settings.iter().cloned());
-    let mutant = own.mutant.iter().map(|name| ("PURLIN_MUTANT".to_owned(), name.clone()));
+    let mutant = own.mutant.iter().flat_map(|name| purlin_base::development::bug_variables(name));
     Ok(site::Plan {
         binary: extras.binary.clone().map_or_else(std::env::current_exe, Ok)?,
         has_bucket: extras.is_tiered,

@@ -682,7 +682,6 @@ fn compact_until(source: &Cluster, mut is_gone: impl FnMut() -> bool) {
 /// `partitions` partitions.
 fn overtaken_backup(source: &Cluster, dir: &Path, partitions: usize, meanwhile: impl FnOnce()) {
     let mut backup = transfer(source, "backup --max-rate 60000", dir);
-    backup.envs(std::env::var_os("PURLIN_MUTANT").map(|name| ("PURLIN_MUTANT", name)));
     let backup = Guard(backup.stdout(Stdio::null()).spawn().expect("the binary runs"));
     WAIT.until("chunk files", || chunk_files(dir).len() >= partitions);
     send_signal(backup.0.id(), rustix::process::Signal::STOP);

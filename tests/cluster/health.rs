@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 fn with_bug_in_node_3(bug: &str, check: impl FnOnce(&mut Cluster)) {
     let folder = scratch("health-");
     let mut places = ["1", "2", "3"].map(|name| Place::loopback(&folder.path().join(name)));
-    places[2].within = vec!["env".to_owned(), format!("PURLIN_MUTANT={bug}")];
+    places[2].within = crate::common::with_bug(bug);
     // A single voter keeps the faulty node from becoming the controller.
     let extra = ["--set", "purlin.metadata.voters=1"].map(String::from).to_vec();
     let [first, others @ ..] = places;

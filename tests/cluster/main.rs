@@ -7,6 +7,7 @@ mod cli;
 mod connect;
 mod console;
 mod dev;
+mod development;
 mod examples;
 mod fixture;
 mod forced_recovery;

@@ -386,7 +386,6 @@ fn an_operator_lists_describes_and_aborts_a_transaction() {
 }
 
 /// A node with the planted bug accepts a write that no coordinator knows of.
-#[cfg(debug_assertions)]
 #[test]
 fn a_hanging_transaction_is_found_and_aborted() {
     use crate::common::direct::{self, Direct};
@@ -395,7 +394,7 @@ fn a_hanging_transaction_is_found_and_aborted() {
     use purlin::types::{Sequence, TimestampMs};
 
     let folder = scratch("hanging-");
-    let within = ["env", "PURLIN_MUTANT=VerificationSkipped"].map(str::to_owned).into();
+    let within = crate::common::with_bug("VerificationSkipped");
     let place = Place { within, ..Place::loopback(&folder.path().join("data")) };
     let node = Node::start_at(place, &["init"], Vec::new());
     let at = node.bootstrap();

@@ -75,7 +75,7 @@ def check_room(folder, needed):
 def purlin(binary):
     """The binary that was named, or else a fully optimised build of this checkout."""
     if not binary:
-        subprocess.run(["cargo", "build", "--profile", "dist"], cwd=ROOT, check=True)
+        subprocess.run(["cargo", "build", "--profile", "dist", "-p", "purlin"], cwd=ROOT, check=True)
         binary = TARGET / "dist/purlin"
     if not os.access(binary, os.X_OK):
         sys.exit(f"there is no program {binary}")

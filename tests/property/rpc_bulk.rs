@@ -274,7 +274,7 @@ fn median(mut values: Vec<f64>) -> f64 {
 
 #[test]
 fn the_bulk_path_keeps_up_with_a_plain_copy() {
-    let release = !cfg!(debug_assertions);
+    let release = !purlin_base::development::IS_ON;
     let fetches = setting("PURLIN_BULK_MIB", if release { 2_048 } else { 64 });
     let rounds = setting("PURLIN_BULK_ROUNDS", if release { 7 } else { 1 });
     let batches = batches();

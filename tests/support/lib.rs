@@ -37,6 +37,7 @@ pub mod wire;
 pub use purlin_base::testing::seed;
 
 use ports::Ports;
+use purlin_base::development::bug_variables;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::path::{Path, PathBuf};
@@ -103,10 +104,16 @@ pub fn command_of(binary: &Path, within: &[String]) -> Command {
     }
     // The developer's own contexts must not apply.
     command.env("XDG_CONFIG_HOME", paths::tmp().join("no-config"));
-    if let Some(bug) = std::env::var_os("PURLIN_TEST_MUTANT") {
-        command.env("PURLIN_MUTANT", bug);
+    if let Ok(bug) = std::env::var("PURLIN_TEST_MUTANT") {
+        command.envs(bug_variables(&bug));
     }
     command
+}
+
+/// The words before the binary's name that switch a planted bug on.
+pub fn with_bug(bug: &str) -> Vec<String> {
+    let variables = bug_variables(bug).map(|(name, value)| format!("{name}={value}"));
+    ["env".to_owned()].into_iter().chain(variables).collect()
 }
 
 /// A fresh directory below `target/`, removed with its owner unless a test is failing.

@@ -67,7 +67,7 @@ const ARROWS: &[(&str, &str)] = &[
 ];
 
 /// Modules that every other one may import.
-const SHARED: &[&str] = &["limits", "logging", "testing", "seed", "version"];
+const SHARED: &[&str] = &["development", "limits", "logging", "testing", "seed", "version"];
 
 /// Rooms that decide and never act: no runtime, clock, chance, files, or order of a hash map.
 const PURE: &[&str] = &[
@@ -115,6 +115,9 @@ const IMPURE: &[&[&str]] = &[
 /// All that may lie in the top directory, besides dot files and what `.gitignore` names.
 const TOP: &[&str] =
     &["Cargo.toml", "Cargo.lock", "LICENSE", "README.md", "src", "tests", "deploy", "docs"];
+
+/// The attribute that moves a test from `cargo test` to the tier of long scenarios.
+const LONG_TIER: &str = r#"#[ignore = "tests/tier long"]"#;
 
 fn root() -> PathBuf {
     PathBuf::from(env!("CARGO_MANIFEST_DIR"))
@@ -306,11 +309,32 @@ fn nothing_is_left_unfinished_or_skipped() {
                 }
             }
             for line in source.attribute_lines("ignore") {
+                // CI runs that tier.
+                if source.text.lines().nth(line - 1).map(str::trim) == Some(LONG_TIER) {
+                    continue;
+                }
                 complaints.push(format!("{}:{line}: a test is switched off", source.name));
             }
         }
     }
     report(&complaints, "No stub, no skipped test.");
+}
+
+#[test]
+fn only_one_module_relies_on_debug_assertions() {
+    let mut complaints = Vec::new();
+    let sources = scanned("src").iter().chain(scanned("tests"));
+    for source in sources.filter(|source| source.name != "src/base/development.rs") {
+        for (ident, line) in &source.idents {
+            if ident.starts_with("debug_assert") {
+                complaints.push(format!("{}:{line}: `{ident}`", source.name));
+            }
+        }
+    }
+    report(
+        &complaints,
+        "Debug assertions are off outside of base: use `purlin_base::development`.",
+    );
 }
 
 #[test]

@@ -3,7 +3,6 @@
 //! Seeds are fixed unless `PURLIN_TEST_SEED` is set. A test with many runs counts up from the seed,
 //! so the seed that a failure prints makes the failing run the first one.
 
-use proptest::test_runner::{Config, RngSeed};
 use std::ops::Range;
 
 /// `PURLIN_TEST_SEED`, or `default` if it is not set.
@@ -21,11 +20,18 @@ pub fn range(default: Range<u64>) -> Range<u64> {
 }
 
 /// A proptest configuration whose cases depend on the seed alone.
-pub fn proptest(cases: u32) -> Config {
-    Config {
-        cases,
-        rng_seed: RngSeed::Fixed(get(1)),
-        failure_persistence: None,
-        ..Config::default()
-    }
+///
+/// A macro, so that the binary that the tests share with `cargo run` needs no proptest.
+#[macro_export]
+macro_rules! seeded_cases {
+    ($cases:expr) => {
+        ::proptest::test_runner::Config {
+            cases: $cases,
+            rng_seed: ::proptest::test_runner::RngSeed::Fixed($crate::testing::seed::get(1)),
+            failure_persistence: None,
+            ..Default::default()
+        }
+    };
 }
+
+pub use seeded_cases as proptest;

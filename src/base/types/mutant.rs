@@ -173,20 +173,12 @@ impl Mutant {
     #[must_use]
     #[inline]
     pub fn is_active(self) -> bool {
-        #[cfg(any(debug_assertions, feature = "mutants"))]
-        {
-            active::get() == Some(self.name())
-        }
-        #[cfg(not(any(debug_assertions, feature = "mutants")))]
-        {
-            false
-        }
+        crate::development::HAS_BUGS && active::get() == Some(self.name())
     }
 
     /// Leaves this guard out in the whole process, for good. Only the first call counts.
-    #[cfg(any(debug_assertions, feature = "mutants"))]
     pub fn for_this_process(self) {
-        active::for_this_process(self.name());
+        active::for_this_process(Some(self.name()));
     }
 
     /// The mutant of that name.
@@ -196,21 +188,20 @@ impl Mutant {
     }
 
     /// Runs `work` with this guard left out, on this thread alone.
-    #[cfg(any(debug_assertions, feature = "mutants"))]
     pub fn with<T>(self, work: impl FnOnce() -> T) -> T {
         let _until_the_end = active::Set::new(self.name());
         work()
     }
 }
 
-#[cfg(any(debug_assertions, feature = "mutants"))]
-mod active {
+pub(crate) mod active {
     use std::cell::Cell;
     use std::sync::OnceLock;
 
-    static PROCESS: OnceLock<&'static str> = OnceLock::new();
+    static PROCESS: OnceLock<Option<&'static str>> = OnceLock::new();
 
-    pub(super) fn for_this_process(mutant: &'static str) {
+    /// `None` keeps every bug off, whatever the unit tests' variable says.
+    pub(crate) fn for_this_process(mutant: Option<&'static str>) {
         // The first one stays: a process has one bug at a time.
         let _ = PROCESS.set(mutant);
     }
@@ -220,7 +211,7 @@ mod active {
     }
 
     pub(super) fn get() -> Option<&'static str> {
-        ACTIVE.get().or_else(|| PROCESS.get().copied()).or_else(of_unit_tests)
+        ACTIVE.get().or_else(|| PROCESS.get().copied().unwrap_or_else(of_unit_tests))
     }
 
     /// `PURLIN_TEST_MUTANT` runs the unit tests with a bug, to see which of them fail.

@@ -3,6 +3,7 @@
 use super::layer::{Layer, Origin, Problems, Setting, excerpt, misspelled, nearest};
 use super::listener_security::listener_key_of_variable;
 use super::{Error, kafka_names, suggestion_text};
+use purlin_base::development::{BUG_VARIABLE, CONFIRMATION, HAS_BUGS};
 use std::collections::BTreeMap;
 
 const PREFIX: &str = "PURLIN_";
@@ -21,8 +22,6 @@ const OTHER_VARIABLES: &[&str] = &[
     "PURLIN_SASL_PASSWORD",
     "PURLIN_SASL_USERNAME",
     "PURLIN_SCHEMA_REGISTRY_URL",
-    #[cfg(any(debug_assertions, feature = "mutants"))]
-    "PURLIN_MUTANT",
 ];
 
 /// Read by the node commands, and never saved.
@@ -110,7 +109,8 @@ pub(super) fn read(
 /// Variables under our prefix that are not settings: those of other commands, and those that
 /// Kubernetes sets in every pod for a service that is called `purlin` or `purlin-…`.
 fn is_foreign(name: &str) -> bool {
-    OTHER_VARIABLES.contains(&name)
+    (HAS_BUGS && [BUG_VARIABLE, CONFIRMATION.0].contains(&name))
+        || OTHER_VARIABLES.contains(&name)
         || SECURITY_VARIABLES.contains(&name)
         || name.contains("_SERVICE_HOST")
         || name.contains("_SERVICE_PORT")

@@ -42,7 +42,7 @@ impl Inner {
             // The followers were caught up until now. Without this, the first record would make them late.
             let tick = Input::Tick { now_ms: self.clock.monotonic_ms() };
             let effects = replica::step(&mut self.replica, tick);
-            debug_assert!(effects.is_empty(), "a settled replica has {effects:?}");
+            purlin_base::dev_assert!(effects.is_empty(), "a settled replica has {effects:?}");
         }
     }
 

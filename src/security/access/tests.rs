@@ -112,7 +112,7 @@ fn any_acl() -> impl Strategy<Value = Acl> {
 }
 
 proptest! {
-    #![proptest_config(crate::seed::proptest(256))]
+    #![proptest_config(crate::seed::proptest!(256))]
 
     #[test]
     fn the_index_decides_as_a_scan_does(

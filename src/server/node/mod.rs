@@ -121,6 +121,7 @@ fn run_with(
     let Some((node, signals)) = start::start_unless_signalled(config, security, launched)? else {
         return Ok(());
     };
+    purlin_base::development::warn_of_speed();
     // Whoever waits for this line may be gone; the node serves all the same.
     let mut stdout = std::io::stdout().lock();
     let _ = std::io::Write::write_all(&mut stdout, format!("{}\n", node.ready_line()).as_bytes());

@@ -21,7 +21,7 @@ impl Checkpoints {
     }
 
     pub(super) fn begin_writing(&mut self) {
-        debug_assert!(!self.is_writing);
+        purlin_base::dev_assert!(!self.is_writing);
         self.is_writing = true;
     }
 

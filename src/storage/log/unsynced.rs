@@ -76,7 +76,9 @@ impl Unsynced {
     }
 
     pub(super) fn begin_flush(&mut self, end: Offset) -> Taken {
-        debug_assert!(self.in_flight.is_none() && self.files.is_empty() && !self.rewrite);
+        purlin_base::dev_assert!(
+            self.in_flight.is_none() && self.files.is_empty() && !self.rewrite
+        );
         let Self { bytes, epochs, names, .. } =
             std::mem::replace(self, Self { in_flight: Some(end), ..Self::default() });
         Taken { bytes, epochs, names }

@@ -601,7 +601,7 @@ impl Volume {
         for (ino, inode) in self.inodes.iter().filter(|(_, inode)| inode.open > 0) {
             open.push(*ino);
             found.insert(*ino);
-            debug_assert!(inode.open > 0, "filtered above");
+            purlin_base::dev_assert!(inode.open > 0, "filtered above");
         }
         while let Some(ino) = open.pop() {
             let Some(Kind::Dir(dir)) = self.inodes.get(&ino).map(|inode| &inode.kind) else {

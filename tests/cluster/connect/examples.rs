@@ -8,6 +8,7 @@ use std::process::Command;
 pub const SCENARIOS: &[Scenario] = &[
     ("example: errors", |site| run(site, "## Collect errors from log files")),
     ("example: split", |site| run(site, "## Split and re-key a topic")),
+    ("example: csv", |site| run(site, "## Load CSV files")),
 ];
 
 /// Runs the first block after `heading`, and compares its output with the second.

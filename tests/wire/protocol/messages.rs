@@ -57,7 +57,7 @@ fn shared_versions<O: Request, T: TheirMessage>() -> RangeInclusive<i16> {
 macro_rules! every_api {
     ($($test:ident: $module:ident::$request:ident, $response:ident;)*) => {
         proptest! {
-            #![proptest_config(crate::seed::proptest(64))]
+            #![proptest_config(crate::seed::proptest!(64))]
             $(#[test]
             fn $test(tape in proptest::collection::vec(any::<u8>(), 0..600)) {
                 type Ours = ours::$module::$request;

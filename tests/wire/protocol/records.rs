@@ -121,7 +121,7 @@ fn check_records(batch: &Bytes, inputs: &[Input]) {
 }
 
 proptest! {
-    #![proptest_config(crate::seed::proptest(128))]
+    #![proptest_config(crate::seed::proptest!(128))]
 
     #[test]
     fn our_batches_are_read_by_the_witness(

@@ -76,7 +76,7 @@ impl Site {
     }
 
     fn purlin(&self, line: &str) -> String {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_purlin"));
+        let mut command = Command::new(crate::common::binary());
         command.args(line.split(' ')).args(["-b", &self.node.kafka_address().to_string()]);
         let output = command.output().expect("it runs");
         assert!(output.status.success(), "{line}: {output:?}");

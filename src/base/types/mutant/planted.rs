@@ -163,14 +163,7 @@ impl Planted {
     #[must_use]
     #[inline]
     pub fn is_active(self) -> bool {
-        #[cfg(any(debug_assertions, feature = "mutants"))]
-        {
-            super::active::get() == Some(self.name())
-        }
-        #[cfg(not(any(debug_assertions, feature = "mutants")))]
-        {
-            false
-        }
+        crate::development::HAS_BUGS && super::active::get() == Some(self.name())
     }
 
     /// Looks a bug up by its name.
@@ -180,13 +173,11 @@ impl Planted {
     }
 
     /// Switches the bug on for every thread, until the process ends.
-    #[cfg(any(debug_assertions, feature = "mutants"))]
     pub fn for_this_process(self) {
-        super::active::for_this_process(self.name());
+        super::active::for_this_process(Some(self.name()));
     }
 
     /// Runs `work` with the bug switched on for this thread.
-    #[cfg(any(debug_assertions, feature = "mutants"))]
     pub fn with<T>(self, work: impl FnOnce() -> T) -> T {
         let _guard = super::active::Set::new(self.name());
         work()

@@ -215,7 +215,7 @@ fn any_record(kind: u8, tape: &[u8]) -> Record {
 }
 
 proptest! {
-    #![proptest_config(crate::seed::proptest(256))]
+    #![proptest_config(crate::seed::proptest!(256))]
 
     #[test]
     fn records_come_back_as_they_were(

@@ -210,7 +210,7 @@ impl<'a> ConfigLayers<'a> {
     pub fn topic_value(&self, name: &str) -> String {
         let value =
             topic_definition(name).and_then(|definition| self.topic_value_and_source(definition).0);
-        debug_assert!(value.is_some(), "{name} is a topic config with a value");
+        purlin_base::dev_assert!(value.is_some(), "{name} is a topic config with a value");
         value.unwrap_or_default()
     }
 

@@ -4,6 +4,7 @@ use crate::client::Address;
 use crate::torture::nemesis::Running;
 use crate::torture::{network, s3};
 use crate::types::NodeId;
+use purlin_base::development::bug_variables;
 use std::fs::{self, File};
 use std::io;
 use std::path::PathBuf;
@@ -90,7 +91,7 @@ impl Tools {
                 command.env_remove(name);
             }
         }
-        command.args(words).envs(self.mutant.iter().map(|name| ("PURLIN_MUTANT", name)));
+        command.args(words).envs(self.mutant.iter().flat_map(|name| bug_variables(name)));
         if is_source {
             command.args(["-b", &self.bootstrap]);
             command.envs(self.command_config.iter().map(|path| ("PURLIN_COMMAND_CONFIG", path)));

@@ -129,7 +129,7 @@ fn large_groups_are_assigned_quickly() {
 }
 
 proptest! {
-    #![proptest_config(crate::seed::proptest(256))]
+    #![proptest_config(crate::seed::proptest!(256))]
 
     /// With whatever members, topics and histories: complete, and balanced where it can be.
     #[test]

@@ -1,0 +1,70 @@
+//! What only a development build has: further assertions, planted bugs and a warning of its speed.
+//!
+//! Of the members, only this crate has debug assertions in the dev profile. They also switch on the
+//! standard library's checks of unsafe code, which slow down both the compiler and the program. The
+//! other crates therefore ask this module, and not `cfg(debug_assertions)`.
+
+use crate::types::mutant;
+
+/// Whether this is a development build, as `cargo run` and `cargo test` make.
+pub const IS_ON: bool = cfg!(debug_assertions);
+
+/// Whether this build has the planted bugs.
+pub const HAS_BUGS: bool = IS_ON || cfg!(feature = "mutants");
+
+/// The variable that names the planted bug of a process.
+pub const BUG_VARIABLE: &str = "PURLIN_MUTANT";
+
+/// The variable that confirms [`BUG_VARIABLE`], and its value. New users run a development build,
+/// so a single stray variable must not cost them data.
+pub const CONFIRMATION: (&str, &str) = ("PURLIN_MUTANT_CONFIRM", "lose-data");
+
+/// As `assert!`, but only in a development build.
+#[macro_export]
+macro_rules! dev_assert {
+    ($($argument:tt)+) => {
+        if $crate::development::IS_ON {
+            assert!($($argument)+);
+        }
+    };
+}
+
+/// In a development build, logs how to get the optimised one.
+pub fn warn_of_speed() {
+    if IS_ON {
+        crate::warn!(
+            "this is a slower development build; for real use and for measurements, run \
+             `cargo install --locked --path .` in the clone"
+        );
+    }
+}
+
+/// The variables that switch a planted bug on in a child process.
+#[must_use]
+pub fn bug_variables(name: &str) -> [(String, String); 2] {
+    [(BUG_VARIABLE, name), CONFIRMATION].map(|(key, value)| (key.to_owned(), value.to_owned()))
+}
+
+/// Switches on the planted bug that [`bug_variables`] name, and otherwise keeps all of them off.
+///
+/// # Errors
+/// When the bug is unknown or not confirmed.
+pub fn plant_from_environment() -> Result<(), String> {
+    let Some(name) = std::env::var(BUG_VARIABLE).ok().filter(|_| HAS_BUGS) else {
+        mutant::active::for_this_process(None);
+        return Ok(());
+    };
+    let bug = (mutant::Planted::by_name(&name).map(mutant::Planted::name))
+        .or_else(|| mutant::Mutant::by_name(&name).map(mutant::Mutant::name))
+        .ok_or_else(|| format!("{BUG_VARIABLE}: there is no mutant '{name}'"))?;
+    let (key, value) = CONFIRMATION;
+    // Building with the feature is confirmation enough.
+    if !cfg!(feature = "mutants") && std::env::var(key).as_deref() != Ok(value) {
+        return Err(format!(
+            "{BUG_VARIABLE} switches on a planted bug that can lose data; unset it, or confirm \
+             with {key}={value}"
+        ));
+    }
+    mutant::active::for_this_process(Some(bug));
+    Ok(())
+}
