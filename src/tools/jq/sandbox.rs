@@ -4,6 +4,7 @@ use super::frame;
 use crate::env::spawn;
 use bytes::Bytes;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+use rustix::time::{ClockId, clock_gettime};
 use std::fs::File;
 use std::io;
 use std::os::fd::AsFd as _;
@@ -14,6 +15,9 @@ use std::time::Duration;
 pub(super) const EXIT_TIMEOUT: i32 = 124;
 
 const TICK_MS: u64 = 100;
+
+/// By this factor, a lack of CPU can extend a record's time. A pipeline's transaction outlasts that.
+const STRETCH_MAX: u64 = 4;
 
 /// The number of the record in progress, or 0 between requests.
 static CURRENT: AtomicU64 = AtomicU64::new(0);
@@ -71,14 +75,42 @@ fn lower_limit(resource: Resource, value: u64) -> io::Result<()> {
 
 /// Counts ticks rather than elapsed time, so that a suspended machine does not blame a record.
 fn watch(record_ms: u64) {
-    let (mut last, mut ticks) = (0, 0);
+    let (mut last, mut ticks, mut cpu_before_ms) = (0, 0, 0);
     loop {
         std::thread::sleep(Duration::from_millis(TICK_MS));
         let current = CURRENT.load(Ordering::Relaxed);
-        ticks = if current != 0 && current == last { ticks + 1 } else { 0 };
-        last = current;
-        if ticks >= record_ms / TICK_MS {
+        if current == 0 || current != last {
+            (last, ticks, cpu_before_ms) = (current, 0, cpu_ms());
+            continue;
+        }
+        ticks += 1;
+        if is_overdue(record_ms, ticks * TICK_MS, cpu_ms().saturating_sub(cpu_before_ms)) {
             std::process::exit(EXIT_TIMEOUT);
         }
+    }
+}
+
+fn cpu_ms() -> u64 {
+    let time = clock_gettime(ClockId::ProcessCPUTime);
+    time.tv_sec as u64 * 1_000 + time.tv_nsec as u64 / 1_000_000
+}
+
+/// On a busy machine, the process may hardly have run. That is no fault of the record, so it gets
+/// more time, up to a bound.
+fn is_overdue(limit_ms: u64, elapsed_ms: u64, cpu_ms: u64) -> bool {
+    elapsed_ms >= limit_ms * STRETCH_MAX || (elapsed_ms >= limit_ms && cpu_ms >= limit_ms / 2)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::is_overdue;
+
+    #[test]
+    fn a_record_gets_more_time_only_while_the_process_is_starved() {
+        assert!(!is_overdue(2_000, 1_900, 1_900));
+        assert!(is_overdue(2_000, 2_000, 1_900));
+        assert!(!is_overdue(2_000, 2_000, 100));
+        assert!(is_overdue(2_000, 5_000, 1_000));
+        assert!(is_overdue(2_000, 8_000, 0));
     }
 }
