@@ -123,6 +123,11 @@ impl Cluster {
             if options.bootstrap.is_empty() {
                 return Err(Error::Settings("the bootstrap list is empty".to_owned()));
             }
+            if security.tls().is_some() || security.credentials().is_some() {
+                // A process seeds its generator on first use, which takes about 0.1 s of CPU. On a
+                // busy machine, that would use up the time that a broker has to respond.
+                let _: [u8; 1] = purlin_security::security::random();
+            }
             let cluster = Arc::new(Self { options, security, state: Mutex::default() });
             match cluster.refresh(Some(&[])).await {
                 Ok(()) => Ok(cluster),
