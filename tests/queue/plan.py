@@ -28,6 +28,7 @@ BUSY = (
     "clients conformance::differential::",
     "clients conformance::every_client_",
     "clients groups::every_client_",
+    "clients groups::the_tools_",
     "clients many_members::",
     "clients many_topics::",
     "privileged links::",
@@ -106,7 +107,7 @@ class Plan:
             self.tier("privileged", "tiers", "privileged-tools"),
             script("tour", needs=("build",)),
             script("deploy", needs=("build", "deploy-tools")),
-            script("console", needs=("build", "console-tools"), load=BUSY_LOAD),
+            script("console", needs=("build", "console-tools"), load=BUSY_LOAD, group="busy"),
             step("runbooks", needs=("build",), after=("test",), root=True, limit=1200),
             step("footprint", needs=("build",), after=("test",)),
             # It writes gigabytes, which would slow the syncs of tests.
@@ -141,7 +142,7 @@ class Plan:
             target, package = artifact["target"]["name"], os.path.dirname(artifact["manifest_path"])
             if tier not in ("long", target):
                 continue
-            binary = [artifact["executable"], *(["--ignored"] if tier == "long" else [])]
+            binary = [artifact["executable"], "--ignored" if tier == "long" else "--include-ignored"]
             listing = subprocess.check_output([*binary, "--list", *self.filters], text=True, timeout=120).splitlines()
             for test in (row.removesuffix(": test") for row in listing if row.endswith(": test")):
                 job = self.job(

@@ -119,6 +119,10 @@ const TOP: &[&str] =
 /// The attribute that moves a test from `cargo test` to the tier of long scenarios.
 const LONG_TIER: &str = r#"#[ignore = "tests/tier long"]"#;
 
+/// The folders whose tests may move there.
+const LONG_SUITES: &[&str] =
+    &["src/", "tests/cluster/", "tests/property/", "tests/simulation/", "tests/wire/"];
+
 fn root() -> PathBuf {
     PathBuf::from(env!("CARGO_MANIFEST_DIR"))
 }
@@ -310,7 +314,9 @@ fn nothing_is_left_unfinished_or_skipped() {
             }
             for line in source.attribute_lines("ignore") {
                 // CI runs that tier.
-                if source.text.lines().nth(line - 1).map(str::trim) == Some(LONG_TIER) {
+                if source.text.lines().nth(line - 1).map(str::trim) == Some(LONG_TIER)
+                    && LONG_SUITES.iter().any(|folder| source.name.starts_with(folder))
+                {
                     continue;
                 }
                 complaints.push(format!("{}:{line}: a test is switched off", source.name));
