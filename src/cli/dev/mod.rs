@@ -135,7 +135,6 @@ pub(super) fn run(args: &DevArgs) -> Result<u8, Failure> {
                 }
             },
             None => {
-                purlin_base::development::warn_of_speed();
                 say(args, &nodes, &summary)?;
                 None
             }
