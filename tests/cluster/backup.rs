@@ -306,6 +306,7 @@ fn increments_follow_every_change_and_restore_durably_on_more_nodes() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn both_commands_resume_after_kill_nine() {
     let (source, dir) = (Cluster::start(1), scratch("backup-"));
     source.create_topic("a", 1, 1, &[]);
@@ -364,6 +365,7 @@ fn both_commands_resume_after_kill_nine() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_bad_backup_or_a_conflict_is_refused_before_anything_changes() {
     let (source, target, dir) = (Cluster::start(1), Cluster::start(1), scratch("backup-"));
     let dir = dir.path();
@@ -424,6 +426,7 @@ fn a_bad_backup_or_a_conflict_is_refused_before_anything_changes() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_partition_that_lost_records_is_copied_again() {
     let (mut source, dir) = (Cluster::start(3), scratch("backup-"));
     let unclean = [("unclean.leader.election.enable", "true"), ("min.insync.replicas", "1")];

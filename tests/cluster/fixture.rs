@@ -113,6 +113,7 @@ fn finalise_and_crash(cluster: &mut Cluster) {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn data_of_4cae6ba_is_whole_before_and_after_finalising() {
     let folder = scratch("fixture-");
     let mut cluster = open("4cae6ba", 10_900, folder.path(), &[]);
@@ -205,6 +206,7 @@ fn assert_pipelines_resume(cluster: &Cluster, folder: &Path) {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn data_of_1691147_is_whole_before_and_after_finalising() {
     let folder = scratch("fixture-");
     let folder = folder.path();
@@ -316,6 +318,7 @@ fn assert_queue_resumes(cluster: &Cluster, deliveries_of_released: &str) {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn data_of_eddd999_is_whole_and_resumes() {
     let folder = scratch("fixture-");
     let folder = folder.path();
@@ -338,6 +341,7 @@ fn data_of_eddd999_is_whole_and_resumes() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_backup_of_eddd999_restores_with_its_schemas_and_queue() {
     let folder = scratch("fixture-");
     let folder = folder.path();

@@ -139,6 +139,7 @@ fn one_survivor_of_three_serves_reads_is_recovered_and_grows_back_to_three() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn other_survivors_rejoin_with_their_records_and_the_former_majority_stops() {
     let mut old = Cluster::start(5);
     fill(&mut old, &[("both", &[1, 4, 5]), ("only-4", &[2, 4]), ("only-5", &[5])]);
@@ -175,6 +176,7 @@ fn other_survivors_rejoin_with_their_records_and_the_former_majority_stops() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn all_nodes_return_at_new_addresses() {
     let mut old = Cluster::start(4);
     fill(&mut old, &[("t", &[4, 1, 2])]);

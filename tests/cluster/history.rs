@@ -111,6 +111,7 @@ fn deleted_records_stay_deleted_when_a_replica_that_missed_it_is_elected() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_copy_from_before_an_expired_tombstone_is_copied_afresh() {
     let (mut cluster, replicas) = compacted();
     let copy = back_up(&mut cluster, replicas[0]);
@@ -125,6 +126,7 @@ fn a_copy_from_before_an_expired_tombstone_is_copied_afresh() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_repair_from_a_less_compacted_peer_returns_no_deleted_key() {
     let (mut cluster, replicas) = compacted();
     for peer in &replicas[1..] {

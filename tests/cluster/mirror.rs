@@ -27,6 +27,7 @@ fn single_nodes() -> (Pair, [Node; 2]) {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn several_mirrors_pass_the_shared_scenarios() {
     let (_, [source, target]) = single_nodes();
     mirror::run_all(source.bootstrap(), target.bootstrap(), &mirror::SHARED);
@@ -57,6 +58,7 @@ fn s02_a_log_start_above_32_bits_survives_a_restart() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn s03_s11_copies_and_cut_overs_survive_kills() {
     let (mut source, mut target) = (node(&[]), Cluster::start_with(3, &SMALL));
     for (round, (verb, delay_ms)) in
@@ -203,6 +205,7 @@ fn s06_members_of_groups_without_offsets_are_told_to_rejoin() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn s12_s13_replicas_copy_afresh_and_stop_together() {
     let (mut source, mut target) = (Broker::Purlin(node(&[])), Cluster::start_with(3, &SMALL));
     mirror::s12_no_deleted_key_returns(&Pair::new(source.bootstrap(), &target.bootstrap(), "keys"));
@@ -230,6 +233,7 @@ fn s16_another_cluster_at_the_address_is_not_copied_and_nothing_expires() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn s18_logins_rights_and_secrets() {
     let folder = scratch("mirror-");
     let [source, target] = ["a", "b"].map(|name| {
@@ -280,6 +284,7 @@ fn s19_schemas_keep_their_ids() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn s20_failback_saves_the_tail_and_copies_the_difference() {
     let (mut first, second) = (Cluster::start_with(3, &SMALL), node(&[]));
     let pair = Pair::new(&first.bootstrap(), second.bootstrap(), "t");
@@ -323,6 +328,7 @@ fn s20_chains_work_and_cycles_are_refused() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn s21_tiers_backups_and_sinks() {
     let folder = scratch("mirror-");
     let [source, target] = ["a", "b"].map(|name| {
@@ -357,6 +363,7 @@ fn s21_tiers_backups_and_sinks() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn s22_many_partitions_share_connections_and_a_rate_limit() {
     let (ports, folder, mut links) = (
         crate::common::ports::Ports::reserve(),
@@ -433,6 +440,7 @@ fn failback_saves_all_of_a_source_that_was_rolled_back() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn revocations_follow_a_failback_but_not_a_moved_topic() {
     let nodes = [(); 2].map(|()| {
         node(&["--set=authorizer.class.name=standard", "--set=super.users=User:ANONYMOUS"])

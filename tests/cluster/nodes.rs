@@ -461,6 +461,7 @@ fn a_replica_that_opens_at_the_second_try_is_in_sync_again() {
 
 /// What a producer was told is stored is stored once and in order, whichever leaders die meanwhile.
 #[test]
+#[ignore = "tests/tier long"]
 fn the_native_producer_goes_on_through_kills_once_and_in_order() {
     let mut cluster = Cluster::start(3);
     cluster.create_topic("orders", 1, 3, &[]);

@@ -196,6 +196,7 @@ fn a_stopping_node_ends_its_handover_when_the_quorum_is_lost() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_node_that_restarts_alone_serves_reads_and_waits_for_its_quorum() {
     let mut cluster = Cluster::start(3);
     cluster.fill("led", &[3, 1]);

@@ -137,6 +137,7 @@ fn leaders(view: &View, topic: &str, nodes: i32) -> Vec<usize> {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn growing_from_one_node_to_three_to_five_under_load_evens_leaders_and_loses_nothing() {
     let mut grown = Growing::start(1, &[]);
     grown.cluster.create_topic("orders", 12, 1, &[]);
@@ -252,6 +253,7 @@ fn assigned_replicas_stay_put_a_drained_node_gets_nothing_and_bytes_are_evened()
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_follower_catches_up_with_a_topic_that_is_faster_than_the_throttle() {
     let throttle = ["--set", "follower.replication.throttled.rate=1000000"];
     let mut grown = Growing::start(1, &[MANUAL, throttle].concat());
@@ -269,6 +271,7 @@ fn a_follower_catches_up_with_a_topic_that_is_faster_than_the_throttle() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn replicas_that_moved_while_their_node_was_down_are_removed_once_the_others_are_whole() {
     let mut grown = Growing::start(3, &[]);
     grown.join();

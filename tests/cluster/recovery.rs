@@ -141,6 +141,7 @@ fn a_bit_flip_in_one_copy_during_an_outage_loses_nothing() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_node_restored_from_an_older_copy_during_an_outage_catches_up() {
     let mut cluster = cluster(3);
     let copy = back_up(&mut cluster, 3);
@@ -155,6 +156,7 @@ fn a_node_restored_from_an_older_copy_during_an_outage_catches_up() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn the_last_node_to_stop_is_rolled_back_and_the_only_complete_one_returns_late() {
     let mut cluster = cluster(3);
     let copy = back_up(&mut cluster, 3);
@@ -183,6 +185,7 @@ fn wipe_last_leader(cluster: &mut Cluster) -> (i32, i32) {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn the_intact_replica_leads_when_the_last_leader_lost_its_directory() {
     let mut cluster = cluster(2);
     let (intact, wiped) = wipe_last_leader(&mut cluster);

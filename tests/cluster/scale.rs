@@ -13,11 +13,13 @@ use std::fs;
 use std::time::Duration;
 
 #[test]
+#[ignore = "tests/tier long"]
 fn partitions_outnumber_descriptors() {
     outnumber_descriptors(450, 400, 200);
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn truncating_many_logs_does_not_rewrite_the_checkpoints_for_each() {
     const PARTITIONS: i32 = 100;
     let mut cluster = Cluster::start(3);

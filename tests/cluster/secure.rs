@@ -432,6 +432,7 @@ fn under_load(mut produce: Command, prefix: &str, work: impl FnOnce()) -> Vec<St
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn two_rolling_restarts_secure_a_plaintext_cluster_under_load() {
     let dirs = scratch("migration-");
     let dir = |index: usize| dirs.path().join(index.to_string());

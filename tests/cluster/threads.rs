@@ -1,7 +1,7 @@
-//! Runs at least four of these tests at once. They mostly wait for timers of their nodes, and the
+//! Runs at least five of these tests at once. They mostly wait for timers of their nodes, and the
 //! default of one for each core leaves a small machine idle.
 
-const THREADS_MIN: usize = 4;
+const THREADS_MIN: usize = 5;
 
 /// The test harness has no hook before it reads `RUST_TEST_THREADS`, so the loader calls this.
 #[used]

@@ -88,6 +88,7 @@ fn wal_files(node: &Node) -> impl Iterator<Item = PathBuf> {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_sole_witness_with_a_flipped_bit_at_the_start_of_an_epoch_waits() {
     let mut cluster = with_one_behind();
     cluster.produce("t", "last-record\n");
@@ -114,6 +115,7 @@ fn with_lost_record() -> Cluster {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_sole_witness_with_a_flipped_bit_in_its_last_write_waits_also_after_another_crash() {
     let mut cluster = with_lost_record();
     assert!(wal_files(cluster.node(1)).any(|path| flip(&path, "last-record")));
@@ -123,6 +125,7 @@ fn a_sole_witness_with_a_flipped_bit_in_its_last_write_waits_also_after_another_
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn an_accepted_loss_is_exported_and_reported_until_it_is_acknowledged() {
     let mut cluster = with_lost_record();
     wal_files(cluster.node(1)).for_each(|path| std::fs::remove_file(path).expect("removed"));
@@ -166,6 +169,7 @@ fn two_nodes_that_crashed_with_a_third_confirm_each_other() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_replaced_voter_and_a_rolled_back_one_wait_for_the_others() {
     let mut cluster = Cluster::start(4);
     cluster.fill_with("t", &[2, 3], "common\n");
@@ -176,6 +180,7 @@ fn a_replaced_voter_and_a_rolled_back_one_wait_for_the_others() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn voters_that_stopped_at_different_times_notice_a_replacement_by_an_unknown_node() {
     for is_copied_first in [true, false] {
         let mut cluster = Cluster::start(3);
@@ -196,6 +201,7 @@ fn voters_that_stopped_at_different_times_notice_a_replacement_by_an_unknown_nod
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn voters_that_wait_for_all_notice_a_replacement_by_an_unknown_node() {
     let folder = scratch("witnesses-");
     let start = |name: &str, how: &[&str]| {

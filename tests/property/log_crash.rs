@@ -6,7 +6,7 @@
 //! with the model, lives on, and crashes once more.
 //!
 //! A failure prints how to repeat it: `PURLIN_TEST_SEED=<seed> PURLIN_CUT=<change> cargo test --test
-//! property log_crash`.
+//! property log_crash -- --include-ignored`.
 
 use super::log_world::World;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -50,7 +50,7 @@ fn changes_of(seed: u64) -> u64 {
 fn guarded(seed: u64, cut: u64) {
     if let Err(panic) = std::panic::catch_unwind(|| crash_at(seed, cut)) {
         eprintln!(
-            "repeat with: PURLIN_TEST_SEED={seed} PURLIN_CUT={cut} cargo test --test property log_crash"
+            "repeat with: PURLIN_TEST_SEED={seed} PURLIN_CUT={cut} cargo test --test property log_crash -- --include-ignored"
         );
         std::panic::resume_unwind(panic);
     }
@@ -61,6 +61,7 @@ fn number(name: &str) -> Option<u64> {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_power_cut_anywhere_loses_nothing_that_was_flushed() {
     let first = crate::seed::get(0);
     if let Some(cut) = number("PURLIN_CUT") {

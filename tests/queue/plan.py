@@ -40,7 +40,7 @@ BUSY_LOAD = 1.2
 SERIAL = ("clients transactions::", "privileged power_loss::")
 
 # These only compute, on a simulated clock, so that no delay can fail them.
-IDLE = ("long simulation ",)
+IDLE = ("long simulation ", "long property ")
 
 # Even a test that mostly waits needs the CPU to start its nodes.
 LOAD_MIN = 0.3

@@ -71,7 +71,7 @@ fn fail(test: &str, seed: u64, mode: Mode, what: &str) -> ! {
     };
     panic!(
         "seed {seed}: {what}\nwith these faults alone:\n{}\nagain: {focus}PURLIN_TEST_SEED={seed} \
-         PURLIN_SIMULATION_SKIP={} cargo test --test simulation {test} -- --nocapture",
+         PURLIN_SIMULATION_SKIP={} cargo test --test simulation {test} -- --include-ignored --nocapture",
         kept.join("\n"),
         skipped.join(",")
     )
@@ -146,17 +146,20 @@ fn seeds(test: &str, mode: Mode, count: u64) {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn nothing_acknowledged_is_lost_whatever_goes_wrong() {
     seeds("nothing_acknowledged_is_lost_whatever_goes_wrong", Mode::Mixed, 500);
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn nothing_acknowledged_is_lost_when_all_nodes_lose_power_at_once() {
     let test = "nothing_acknowledged_is_lost_when_all_nodes_lose_power_at_once";
     seeds(test, Mode::PowerLoss, 250);
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn nothing_acknowledged_is_lost_with_one_bad_disk() {
     seeds("nothing_acknowledged_is_lost_with_one_bad_disk", Mode::BadNode, 300);
 }

@@ -1,6 +1,6 @@
 //! Checks the model of replication, within bounds.
 //!
-//! `cargo test --test simulation model_check` searches every configuration breadth first and by random walks for
+//! `tests/tier long model_check` searches every configuration breadth first and by random walks for
 //! about a minute. `PURLIN_MODEL_STATES` sets the states per configuration and search (60,000
 //! unless told), `PURLIN_TEST_SEED` the seed of the walks, `PURLIN_MODEL_FAULTS` how often in a hundred
 //! times they take a fault that they could take.
@@ -36,6 +36,7 @@ fn report(name: &str, kind: &str, checker: &impl Checker<Cluster>, begun: Instan
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn replication_keeps_the_catalogue_in_every_reachable_state_within_bounds() {
     let states = usize::try_from(number("PURLIN_MODEL_STATES").unwrap_or(60_000)).expect("fits");
     let seed = crate::seed::get(1);

@@ -40,6 +40,7 @@ impl Tally {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn every_replica_shows_one_history() {
     let features = |name| Features::parse(&std::env::var(name).unwrap_or_default());
     let (with, without) =

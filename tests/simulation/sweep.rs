@@ -35,11 +35,13 @@ fn sweep(node: i32) {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn no_storage_fault_of_the_leader_loses_a_record() {
     sweep(LEADER);
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn no_storage_fault_of_a_follower_loses_a_record() {
     sweep(FOLLOWER);
 }

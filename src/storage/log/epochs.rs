@@ -318,7 +318,7 @@ mod tests {
         assert_eq!(entries(&cut), [(3, 20)]);
     }
 
-    /// `PURLIN_TEST_SEED=3 PURLIN_CUT=183 cargo test --test property log_compaction` found offsets without an epoch.
+    /// `PURLIN_TEST_SEED=3 PURLIN_CUT=183 cargo test --test property log_compaction -- --include-ignored` found offsets without an epoch.
     #[test]
     fn epochs_built_from_what_compaction_left_reach_down_to_the_log_start() {
         let mut built = epochs(&[(3, 20), (4, 30)]);

@@ -166,6 +166,7 @@ async fn an_outage_of_the_bucket_at_any_request_leaves_a_snapshot_and_the_next_r
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "tests/tier long"]
 async fn a_paused_run_never_damages_the_run_that_took_its_lock() {
     let original = Server::default();
     run_in(&original, Fault::None).await.unwrap();

@@ -177,6 +177,7 @@ fn has_offset(cluster: &Cluster, group: &str) -> bool {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn offsets_and_producers_expire_only_after_the_longest_default() {
     let dir = scratch("defaults-");
     let clock = ShiftedClock::new(dir.path());
@@ -195,6 +196,7 @@ fn offsets_and_producers_expire_only_after_the_longest_default() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_node_with_a_wrong_clock_expires_nothing_and_says_so() {
     let dir = scratch("clock-");
     let clock = ShiftedClock::new(dir.path());
@@ -236,6 +238,7 @@ fn a_node_with_a_wrong_clock_expires_nothing_and_says_so() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_node_that_boots_a_month_behind_stamps_nothing_that_expires_early() {
     let dir = scratch("clock-");
     let clock = ShiftedClock::new(dir.path());

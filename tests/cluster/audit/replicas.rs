@@ -88,6 +88,7 @@ fn wait_consistent(cluster: &Cluster, topic: &str) {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_replica_with_valid_checksums_and_other_contents_is_outvoted_and_copied_again() {
     let mut cluster = Cluster::start_with(3, &[FEW_PARTITIONS, LONG_SESSION]);
     let mut producer = Transactional::start(&cluster, "id");
@@ -181,6 +182,7 @@ fn the_background_audit_heals_a_minority_and_discards_nothing_without_a_majority
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn compaction_retention_and_transactions_raise_no_false_alarm() {
     let often = ["--set=log.cleaner.backoff.ms=10", "--set=log.retention.check.interval.ms=50"];
     let mut cluster = Cluster::start_with(3, &[FEW_PARTITIONS, LONG_SESSION, often[0], often[1]]);

@@ -165,6 +165,7 @@ fn scenario_22_a_restore_beside_a_live_source_takes_a_prefix_and_leaves_its_obje
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn transactions_keep_their_outcome_through_two_restores_and_a_backup() {
     let (dir, backup) = (scratch("tier-"), scratch("backup-"));
     let (mut source, old) = start(1, dir.path());
@@ -218,6 +219,7 @@ fn transactions_keep_their_outcome_through_two_restores_and_a_backup() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn heads_outrank_an_old_catalog_and_those_of_deleted_topics_are_ignored() {
     let dir = scratch("tier-");
     let (mut source, old) = start(1, dir.path());
@@ -348,6 +350,7 @@ fn a_new_controller_keeps_the_offsets_of_a_lost_coordinator_and_saves_the_rest()
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_secure_cluster_returns_with_its_users_and_only_an_administrator_may_attach() {
     let (dir, files) = (scratch("tier-"), scratch("tier-files-"));
     let flags = format!("--secure {}", flags(dir.path()));

@@ -19,6 +19,7 @@ fn node() -> Node {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn every_line_arrives_once_and_in_order_through_rotation_and_20_kills() {
     let mut node = node();
     let site = Site::new(node.bootstrap());
@@ -34,11 +35,13 @@ fn files_are_followed() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn real_log_directories_are_followed() {
     scenarios(node().bootstrap(), logs::SCENARIOS);
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_linked_log_loses_nothing_through_rotation_in_a_broker_outage() {
     let mut node = node();
     let site = Site::new(node.bootstrap());

@@ -16,6 +16,7 @@ fn restore(site: &mut Site, backup: &str) -> Node {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_sink_resumes_in_a_restored_topic_but_not_in_a_recreated_one() {
     let first = Node::init(&[]);
     let mut site = Site::new(first.bootstrap());

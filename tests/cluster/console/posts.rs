@@ -327,6 +327,7 @@ fn actions_obey_the_acls_of_the_browsers_address_and_are_audited() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn dead_letters_and_groups_need_each_right_at_the_browsers_address() {
     let folder = scratch("console-");
     let few = ["offsets.topic", "transaction.state.log", "share.coordinator.state.topic"]

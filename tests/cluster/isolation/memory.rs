@@ -19,6 +19,7 @@ fn pool(node: &Node, what: &str, name: &str) -> i64 {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn validating_a_huge_record_takes_a_small_multiple_of_its_size() {
     let node = Node::init(&["--set", neighbours::REGISTRY]);
     let mut client = connect(node.bootstrap());
@@ -37,6 +38,7 @@ fn validating_a_huge_record_takes_a_small_multiple_of_its_size() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn other_topics_do_not_queue_behind_a_costly_schema() {
     let node = Node::init(&["--set", neighbours::REGISTRY]);
     let mut client = connect(node.bootstrap());

@@ -275,6 +275,7 @@ impl Visitor for Call<'_, '_> {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn random_requests_of_a_tenant_change_nothing_that_belongs_to_others() {
     let site = Site::start(&[]);
     let mut root = site.login("root");

@@ -14,6 +14,7 @@ fn start(nodes: usize, settings: &str) -> Cluster {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn compaction_and_a_slow_audit_both_keep_up_with_a_busy_topic() {
     let mut cluster = start(
         2,
@@ -66,6 +67,7 @@ fn an_idle_topic_loses_a_deleted_value_after_its_compaction_lag() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn replicas_behind_an_unreadable_write_ahead_log_move_to_a_spare_node() {
     let mut cluster = start(4, "log.flush.offset.checkpoint.interval.ms=3600000");
     cluster.fill("t", &[1, 2, 4]);

@@ -165,6 +165,7 @@ fn her_names_put_no_control_character_into_metrics() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn she_cannot_use_up_the_memory_for_groups() {
     let site = Site::start(&["purlin.memory.bytes=134217728"]);
     let mut jobs = queue(site.login("eve"), "eve-t", "eve-g");

@@ -89,6 +89,7 @@ impl Identity {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn certificates_are_trusted_and_named_as_by_kafka() {
     let (folder, ports) = (scratch("certificates-"), Ports::reserve());
     let [strict, old, mapped] = ports.addresses("127.0.0.1");

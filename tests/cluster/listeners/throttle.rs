@@ -23,6 +23,7 @@ fn try_log_in(address: &str, user: &str, password: &str) -> Option<ErrorCode> {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn clients_with_an_old_password_are_slowed_and_valid_ones_are_not() {
     let (folder, ports) = (scratch("throttle-"), Ports::reserve());
     let [address, ..] = ports.addresses("127.0.0.1");

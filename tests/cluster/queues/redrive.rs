@@ -95,6 +95,7 @@ fn letters_around_a_refused_one_go_back_once_at_either_isolation_level() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn killed_and_concurrent_runs_send_each_letter_once() {
     let mut jobs = Jobs::start(1, &[], &LETTERS[..1]);
     let keys = Vec::from_iter((0..3_000).map(|key| key.to_string()));
@@ -208,6 +209,7 @@ fn the_old_source_does_not_rewind_a_promoted_redrive() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_run_at_the_source_does_not_count_once_one_topic_has_failed_over() {
     let mut jobs = Jobs::start(1, &[], &LETTERS);
     jobs.add("k", b"job");
@@ -240,6 +242,7 @@ fn a_redrive_follows_backwards_too_and_is_promoted_with_its_queue() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_backup_during_a_run_repeats_no_letter() {
     let mut jobs = Jobs::start(1, &[], &LETTERS[..1]);
     jobs.queue.fill(60, 100);

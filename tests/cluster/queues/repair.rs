@@ -58,6 +58,7 @@ fn dead_letters(cluster: &Cluster) -> String {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_group_works_through_corrupt_jobs_state_and_dead_letters_while_peers_repair_them() {
     let mut cluster = start(3);
     block_on(async {

@@ -59,6 +59,7 @@ fn key_order_outlasts_the_removal_of_a_follower_a_planned_move_and_a_restart() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_job_costs_its_own_bytes_and_not_those_of_its_batch() {
     let mut jobs = Jobs::start(1, &[], &[ORDERED]);
     let values = noise(900_000);
@@ -188,6 +189,7 @@ fn retention_is_announced_and_its_victims_are_counted() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn an_idle_worker_takes_the_jobs_of_a_busy_ones_partition() {
     for nodes in [1, 2] {
         idle_worker_helps(nodes);

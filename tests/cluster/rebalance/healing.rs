@@ -26,6 +26,7 @@ impl Growing {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_dead_voter_of_five_is_replaced_so_a_second_may_crash_and_it_is_used_again_on_its_return() {
     let mut five = Growing::start(
         5,
@@ -109,6 +110,7 @@ fn health_says_why_a_node_cannot_be_replaced_until_another_joins() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_small_disk_gets_fewer_replicas_and_sheds_them_before_it_is_full() {
     let two = Growing::start(2, &["--set", "purlin.rebalance.disk.capacity.bytes=30000000"]);
     two.cluster.output("cluster config set purlin.rebalance.disk.capacity.bytes=10000000 --node 2");

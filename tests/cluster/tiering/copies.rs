@@ -90,6 +90,7 @@ fn a_staging_copy_writes_nothing_until_it_leaves_the_bucket() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_snapshot_that_is_put_back_deletes_nothing_and_adopts_the_bucket() {
     let mut site = Site::with_topic(3, &[1, 2, 3]);
     let copies = outdated_copies(&site);
@@ -139,6 +140,7 @@ fn a_copy_that_lacks_only_a_topic_is_fenced_by_the_claim() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_forced_recovery_takes_the_uploads_that_the_survivor_missed() {
     let mut site = Site::with_topic(3, &[1, 2, 3]);
     site.write(0..9);

@@ -18,6 +18,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 #[test]
+#[ignore = "tests/tier long"]
 fn scenario_4_the_late_requests_of_a_deposed_leader_change_nothing() {
     let site = Site::with_topic(2, &[1, 2]);
     site.write(0..6);
@@ -43,6 +44,7 @@ fn scenario_4_the_late_requests_of_a_deposed_leader_change_nothing() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn scenario_5_and_7_a_leader_with_other_segments_covers_counts_and_expires_each_offset_once() {
     let mut site = Site::start(3, "purlin.remote.sweep.interval.ms=300");
     site.cluster.output("cluster config set log.segment.bytes=4096");
@@ -83,6 +85,7 @@ fn elect_uncleanly(site: &mut Site, from: i32, to: i32) {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn scenario_6_an_unclean_leader_continues_after_the_last_upload() {
     let mut site = Site::with_topic(3, &[2, 3]);
     site.alter("min.insync.replicas=1 local.retention.bytes=-2");
@@ -185,6 +188,7 @@ fn scenario_10_a_new_replica_copies_the_local_part_and_knows_duplicates_epochs_a
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_survivor_serves_the_tier_without_a_quorum_and_after_a_forced_recovery() {
     let mut site = Site::with_topic(3, &[1, 2, 3]);
     site.write(0..9);
@@ -240,6 +244,7 @@ fn corrupt_local_records_are_repaired_before_they_are_uploaded() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_node_that_alone_cannot_reach_the_bucket_yields_its_leaders_and_the_catalog() {
     let mut site = Site::start(3, "leader.imbalance.check.interval.seconds=1");
     site.create(&[1, 2, 3], TIERED_TOPIC);

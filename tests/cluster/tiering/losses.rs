@@ -53,6 +53,7 @@ fn a_sole_replica_is_repaired_from_the_bucket() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_lost_manifest_is_rebuilt_by_its_leader_and_by_a_restore() {
     // With a grace period, earlier manifests are at hand.
     for settings in ["", "purlin.remote.delete.grace.ms"] {
@@ -181,6 +182,7 @@ fn commands_say_when_they_wait_for_the_bucket() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn corrupt_downloads_never_shorten_what_the_bucket_restores() {
     for corrupted in [".index", ".data"] {
         let mut site = in_both_tiers("");

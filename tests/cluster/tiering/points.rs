@@ -82,6 +82,7 @@ fn a_pipeline_whose_output_was_not_uploaded_skips_nothing() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_file_source_continues_exactly_after_a_loss_and_after_a_clean_stop_of_three_nodes() {
     let (mut site, dir) = (Site::start(3, ""), scratch("points-"));
     site.cluster.create_topic("t", 1, 3, &TIERED);
@@ -151,6 +152,7 @@ async fn count(bootstrap: &str, name: &str, is_over: &AtomicBool) {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn every_point_has_whole_transactions_and_the_offsets_that_they_committed() {
     let (mut site, dir) = (Site::start(3, "log.cleaner.backoff.ms=200"), scratch("points-"));
     site.create(&[2], TIERED_TOPIC);
@@ -241,6 +243,7 @@ fn a_table_returns_as_of_the_point_although_it_is_overwritten_during_the_copy() 
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_snapshot_outlasts_expired_tombstones_a_failover_damage_a_wrong_retention_and_its_topic() {
     let mut site = Site::start(3, "log.cleaner.backoff.ms=20");
     site.create(&[1, 2, 3], TABLE);
@@ -388,6 +391,7 @@ fn a_restore_needs_no_head_and_no_manifest_of_a_snapshot_and_a_lost_catalog_is_w
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_restore_says_why_its_point_is_old() {
     let mut site = Site::start(3, "");
     site.create(&[3], TIERED_TOPIC);

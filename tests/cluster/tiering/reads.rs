@@ -119,6 +119,7 @@ fn fetch_all(site: &Site, offsets: &mut BTreeMap<i32, i64>, max_wait_ms: i32) ->
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn scenario_17_and_18_more_cold_partitions_than_the_cache_holds_progress_beside_a_hot_one() {
     let site = Site::start(1, "purlin.remote.cache.bytes=1048576");
     site.cluster.create_topic("t", 101, 1, &[("retention.ms", "-1")]);
@@ -150,6 +151,7 @@ fn scenario_17_and_18_more_cold_partitions_than_the_cache_holds_progress_beside_
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn scenario_19_a_lost_or_corrupt_object_is_an_error_until_it_is_back_or_deleted() {
     let mut site = Site::start(1, "");
     site.create(&[1], "segment.bytes=4096");
@@ -250,6 +252,7 @@ fn scenario_20_every_look_up_spans_both_tiers_and_local_data_needs_no_request() 
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_slow_reader_of_many_cold_partitions_costs_at_most_twice_what_it_gets() {
     const PARTITIONS: i32 = 24;
     let site = Site::start(1, "purlin.remote.cache.bytes=16777216");

@@ -92,6 +92,7 @@ fn scenario_14_pausing_copies_or_turning_tiering_off_and_on_leaves_no_hole() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn records_expire_by_age_through_index_pages() {
     let mut site = Site::start(1, "");
     site.create(&[1], "retention.ms=-1");
@@ -132,6 +133,7 @@ fn timestamps_in_the_future_keep_no_uploaded_record_on_the_disk() {
 
 /// No log shows the last committed epoch any more, so the election rests on the recorded commit.
 #[test]
+#[ignore = "tests/tier long"]
 fn a_partition_whose_records_all_expired_continues_after_an_outage() {
     let mut site = Site::with_topic(3, &[1, 2, 3]);
     site.write(0..9);

@@ -98,6 +98,7 @@ fn topic_configs_follow_kafkas_rules() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn one_nodes_url_serves_the_cluster_despite_restarts_a_wrong_node_and_its_removal() {
     let folder = scratch("tiering-");
     let path = |name: &str| folder.path().join(name);

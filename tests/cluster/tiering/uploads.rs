@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 use std::sync::Mutex;
 
 #[test]
+#[ignore = "tests/tier long"]
 fn scenario_2_and_21_a_crash_at_each_step_of_an_upload_is_made_up_without_more_writes() {
     let mut site = Site::with_topic(1, &[1]);
     site.write(0..6);
@@ -49,6 +50,7 @@ fn scenario_3_a_put_whose_response_is_lost_is_stored_once_and_stays() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn scenario_9_an_outage_costs_no_local_write_and_deletes_nothing() {
     let s3 = Server::start().unwrap();
     s3.set_rule(|_| Action::Status(503));

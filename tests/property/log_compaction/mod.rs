@@ -6,7 +6,7 @@
 //! what was flushed stays; epochs, producers, aborted transactions and look-ups by time are right.
 //!
 //! A failure prints how to repeat it: `PURLIN_TEST_SEED=<seed> PURLIN_CUT=<change> cargo test --test
-//! property log_compaction`. `PURLIN_TRACE=1` prints every step.
+//! property log_compaction -- --include-ignored`. `PURLIN_TRACE=1` prints every step.
 
 mod check;
 mod world;
@@ -65,7 +65,7 @@ fn guarded(seed: u64, cut: Option<u64>) {
     if let Err(panic) = std::panic::catch_unwind(run) {
         let cut = cut.map_or_else(String::new, |cut| format!("PURLIN_CUT={cut} "));
         eprintln!(
-            "repeat with: PURLIN_TEST_SEED={seed} {cut}cargo test --test property log_compaction"
+            "repeat with: PURLIN_TEST_SEED={seed} {cut}cargo test --test property log_compaction -- --include-ignored"
         );
         std::panic::resume_unwind(panic);
     }
@@ -81,6 +81,7 @@ fn the_last_value_of_every_key_stays() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_power_cut_anywhere_in_a_compaction_loses_nothing() {
     let first = crate::seed::get(0);
     if let Some(cut) = number("PURLIN_CUT") {

@@ -120,6 +120,7 @@ fn the_scripts_hold_as_long_as_nothing_is_broken() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn every_known_bug_is_found() {
     let wanted = std::env::var("PURLIN_MUTANT").ok();
     let rounds = std::env::var("PURLIN_MUTANT_ROUNDS").ok().and_then(|text| text.parse().ok());
@@ -159,6 +160,6 @@ fn every_known_bug_is_found() {
     let survivors = survivors.into_inner().expect("no panic under it");
     assert!(
         survivors.is_empty(),
-        "nothing found {survivors:?}; again: PURLIN_MUTANT=NAME cargo test --test simulation mutants"
+        "nothing found {survivors:?}; again: PURLIN_MUTANT=NAME cargo test --test simulation mutants -- --include-ignored"
     );
 }

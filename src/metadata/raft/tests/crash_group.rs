@@ -92,6 +92,7 @@ async fn check(node: &Node, answered: u64) -> u64 {
 }
 
 #[tokio::test]
+#[ignore = "tests/tier long"]
 async fn answered_commands_survive_power_cuts_whatever_becomes_of_the_state_store() {
     const STEPS: u64 = 12;
     const NAME: &str = "answered_commands_survive_power_cuts";

@@ -262,6 +262,7 @@ async fn live_and_die(
 }
 
 #[tokio::test]
+#[ignore = "tests/tier long"]
 async fn nothing_answered_is_lost_whatever_write_or_sync_the_power_cut_hits() {
     const NAME: &str = "nothing_answered_is_lost_whatever_write_or_sync";
     for seed in seeds(6) {
@@ -280,6 +281,7 @@ async fn nothing_answered_is_lost_whatever_write_or_sync_the_power_cut_hits() {
 }
 
 #[tokio::test]
+#[ignore = "tests/tier long"]
 async fn nothing_answered_is_lost_over_many_lives() {
     const NAME: &str = "nothing_answered_is_lost_over_many_lives";
     for seed in seeds(60) {

@@ -78,7 +78,10 @@ struct SaySeed(u64, &'static str);
 impl Drop for SaySeed {
     fn drop(&mut self) {
         if std::thread::panicking() {
-            eprintln!("again with: PURLIN_TEST_SEED={} cargo test --lib {}", self.0, self.1);
+            eprintln!(
+                "again with: PURLIN_TEST_SEED={} cargo test --lib {} -- --include-ignored",
+                self.0, self.1
+            );
         }
     }
 }

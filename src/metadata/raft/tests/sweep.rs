@@ -204,16 +204,19 @@ async fn sweep_all(nodes: i32, role: usize) {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "tests/tier long"]
 async fn a_leader_recovers_any_file_from_its_peers() {
     sweep_all(3, 0).await;
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "tests/tier long"]
 async fn a_follower_recovers_any_file_from_its_peers() {
     sweep_all(3, 1).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "tests/tier long"]
 async fn a_sole_voter_recovers_any_file_or_refuses_until_it_is_repaired() {
     sweep_all(1, 0).await;
 }

@@ -294,6 +294,7 @@ fn partitions_have_one_owner_whatever_happens() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn partitions_have_one_owner_in_groups_of_both_protocols() {
     assert!(live_all(1_000..1_100, true) > 100, "hardly any commit came late");
 }

@@ -63,6 +63,7 @@ fn term(random: &mut Seeded, depth: u64) -> String {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn jq_neither_matches_nor_fails_on_a_rejected_record() {
     let mut records = vec![record(b"", None)];
     for value in VALUES.split_whitespace().map(str::as_bytes).chain([&b"\xffx"[..], b"\"\xff\""]) {
@@ -88,7 +89,7 @@ fn jq_neither_matches_nor_fails_on_a_rejected_record() {
             assert_eq!(
                 worker::judge(&filter, input),
                 Ok(false),
-                "{code} on {record:?}\nagain: PURLIN_TEST_SEED={seed} cargo test --lib shortcut"
+                "{code} on {record:?}\nagain: PURLIN_TEST_SEED={seed} cargo test --lib shortcut -- --include-ignored"
             );
             rejected += 1;
         }
