@@ -84,6 +84,12 @@ pub enum Feature {
     StreamsGroups,
     /// `advertised.listeners` can be set while a node runs.
     DynamicListeners,
+    /// A leader drains its log to its successor before a planned change.
+    Handover,
+    /// A node records a clean stop, and elections after an outage count that as evidence.
+    CleanStops,
+    /// The metadata proves a topic's deletion to a node that was down.
+    ProvenDeletions,
 }
 
 impl Feature {
@@ -118,6 +124,7 @@ impl Feature {
             | Self::Mirrors
             | Self::StreamsGroups
             | Self::DynamicListeners => 9,
+            Self::Handover | Self::CleanStops | Self::ProvenDeletions => 10,
         })
     }
 }
@@ -126,7 +133,7 @@ impl MetadataVersion {
     /// The first release, which advertises no version.
     pub const INITIAL: Self = Self(1);
     /// The newest version that this binary supports. New clusters start here.
-    pub const LATEST: Self = Self(9);
+    pub const LATEST: Self = Self(10);
 
     /// The KIP-584 feature level.
     #[must_use]
