@@ -58,8 +58,8 @@ class Plan:
         self.table = timings.read(timings.TABLE)
 
     def job(self, name: str, command: list[str], repeat: str, **options: Any) -> Job:
-        wall, cpu = timings.expected(self.table, name)
-        load = min(max(cpu / max(wall, 0.1), LOAD_MIN), 2)
+        wall = timings.expected(self.table, name).wall
+        load = min(max(timings.load(self.table, name), LOAD_MIN), 2)
         return Job(name, command, repeat, wall, **({"load": load} | options))
 
     def step(self, name: str, **options: Any) -> Job:

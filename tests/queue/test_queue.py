@@ -52,6 +52,10 @@ class Scheduling(unittest.TestCase):
         table = {"a*": Timing(1, 1), "ab*": Timing(2, 2), "abc": Timing(3, 3)}
         self.assertEqual([timings.expected(table, name).wall for name in ("ax", "abcd", "abc", "x")], [1, 2, 3, 30])
 
+    def test_a_measurement_can_raise_the_estimated_load_but_not_lower_it(self) -> None:
+        table = {"a*": Timing(2, 1), "ab": Timing(10, 1), "ac": Timing(1, 1)}
+        self.assertEqual([timings.load(table, name) for name in ("ab", "ac")], [0.5, 1])
+
 
 class Running(unittest.TestCase):
     def setUp(self) -> None:
