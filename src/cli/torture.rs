@@ -10,8 +10,8 @@ use crate::env::shutdown::{self, Trigger};
 use crate::env::{rng, spawn};
 use crate::node;
 use crate::torture::{
-    Bounds, Error, Extras, FaultKind, FileSystem, Options, Own, Scenario, Target, Verdict, Who,
-    Workload, check, history, network, report, run_with,
+    Bounds, Chore, Error, Extras, FaultKind, FileSystem, Options, Own, Routine, Scenario, Target,
+    Verdict, Who, Workload, check, history, network, report, run_with,
 };
 use crate::types::text::shell_word;
 use clap::ValueEnum as _;
@@ -45,6 +45,12 @@ const STATE: &str = "state";
 const SHARE: &str = "share";
 const PIPELINED: &str = "pipelined";
 
+/// Stands for planned work, in which nothing breaks.
+const ROUTINE: &str = "routine";
+
+/// The default of `--stall-max`.
+const STALL_SECONDS: u64 = 15;
+
 /// Stands for no fault.
 const NONE: &str = "none";
 
@@ -62,13 +68,15 @@ const LOOK_EVERY: Duration = Duration::from_millis(50);
 fn fault_names() -> PossibleValuesParser {
     let all = PossibleValue::new(ALL).help("All single faults that are possible, except clock");
     let none = PossibleValue::new(NONE).help("Nothing");
+    let routine = PossibleValue::new(ROUTINE)
+        .help("Only planned work, which must cost no record, error, stall or alarm; needs no root");
     let kinds = FaultKind::ALL.iter().filter_map(FaultKind::to_possible_value);
     let composed = PossibleValue::new(COMPOSED).help("All of the following that are possible");
     let swarm = PossibleValue::new(SWARM)
         .help("About half of the composed faults, crashes and network partitions, by the seed");
     let scenarios = Scenario::value_variants().iter().filter_map(Scenario::to_possible_value);
     PossibleValuesParser::new(
-        [all, none].into_iter().chain(kinds).chain([swarm, composed]).chain(scenarios),
+        [all, none, routine].into_iter().chain(kinds).chain([swarm, composed]).chain(scenarios),
     )
 }
 
@@ -110,6 +118,7 @@ fn is_in_swarm(name: &str, seed: u64) -> bool {
     sudo purlin torture --workload state --faults swarm --nodes 3 --rate 300 --time 300\n  \
     sudo purlin torture --workload share --nodes 3 --time 300\n  \
     sudo purlin torture --tiered --workload state,share --faults swarm --nodes 3 --rate 300\n  \
+    purlin torture --faults routine --rate 200 --time 300\n  \
     purlin torture --cluster broker1:9092 --time 60\n  \
     purlin torture check torture-7/history.jsonl\n\n\
     Exit codes: 0 nothing wrong was found, 1 something was, 2 misuse, 3 it could not tell."
@@ -120,9 +129,9 @@ pub(super) struct TortureArgs {
     /// Seconds under load and faults
     #[arg(long, value_name = "SECONDS", default_value_t = 60, value_parser = super::units::seconds::<u64>(super::units::ANY))]
     time: u64,
-    /// How many nodes to start
+    /// How many nodes to start; 3 with `--faults routine`
     #[arg(long, value_name = "N", default_value_t = 5, value_parser = clap::value_parser!(u8).range(1..=9),
-          help_heading = "Cluster")]
+          default_value_if("faults", ROUTINE, "3"), help_heading = "Cluster")]
     nodes: u8,
     /// Test an existing cluster, without injecting faults
     #[arg(long, value_name = "HOST:PORT,…", conflicts_with_all = ["nodes", "faults", "target", "file_system", "unprivileged", "set"],
@@ -147,6 +156,19 @@ pub(super) struct TortureArgs {
     #[arg(long, value_name = "FAULT,…", value_delimiter = ',', value_parser = fault_names(),
           help_heading = "Faults")]
     faults: Vec<String>,
+    /// The chores of `--faults routine`, each done at least once [default: all, as time allows]
+    #[arg(
+        long,
+        value_enum,
+        value_name = "CHORE,…",
+        value_delimiter = ',',
+        help_heading = "Faults"
+    )]
+    chores: Vec<Chore>,
+    /// Seconds that `--faults routine` lets a writer wait; a consumer gets 15 more [default: 15]
+    #[arg(long, value_name = "SECONDS", value_parser = super::units::seconds::<u64>(1..=3_600),
+          help_heading = "Faults")]
+    stall_max: Option<u64>,
     /// The nodes that faults target [default: each of them]
     #[arg(long, value_enum, value_name = "WHO,…", value_delimiter = ',', help_heading = "Faults")]
     target: Vec<Who>,
@@ -237,7 +259,8 @@ fn judge(path: &Path) -> Result<u8, Failure> {
 fn run_or_enter(args: &TortureArgs) -> Result<u8, Failure> {
     let seed = args.seed.unwrap_or_else(|| u64::from(rng::positive_i32().unsigned_abs()));
     let faults = args.faults(seed)?;
-    if args.cluster.is_none() && args.inside.is_none() && !args.unprivileged {
+    args.check_routine()?;
+    if args.cluster.is_none() && args.inside.is_none() && !args.unprivileged && !args.is_routine() {
         match network::missing() {
             None => return enter(seed),
             Some(missing) if args.file_system.is_some() => {
@@ -377,10 +400,10 @@ fn enter(seed: u64) -> Result<u8, Failure> {
 impl TortureArgs {
     fn faults(&self, seed: u64) -> Result<Vec<FaultKind>, Failure> {
         let has = |name: &str| self.faults.iter().any(|wanted| wanted == name);
-        if has(NONE) {
+        if let Some(alone) = [NONE, ROUTINE].into_iter().find(|name| has(name)) {
             return match self.faults.as_slice() {
                 [_] => Ok(Vec::new()),
-                _ => Err(Failure::Usage(format!("--faults {NONE} stands alone"))),
+                _ => Err(Failure::Usage(format!("--faults {alone} stands alone"))),
             };
         }
         let wants_usual = self.faults.is_empty() || has(ALL);
@@ -389,6 +412,39 @@ impl TortureArgs {
             has(SWARM) && SWARM_SINGLES.contains(kind) && is_in_swarm(kind.name(), seed)
         };
         Ok(all.filter(|it| has(it.name()) || swarms(it) || wants_usual && it.is_usual()).collect())
+    }
+
+    fn is_routine(&self) -> bool {
+        self.faults.iter().any(|name| name == ROUTINE)
+    }
+
+    fn routine(&self) -> Option<Routine> {
+        let must_do_all = !self.chores.is_empty();
+        let chores = if must_do_all { &self.chores } else { Chore::value_variants() };
+        let stall_max = Duration::from_secs(self.stall_max.unwrap_or(STALL_SECONDS));
+        self.is_routine().then(|| Routine { chores: chores.to_vec(), must_do_all, stall_max })
+    }
+
+    /// Refuses flags that would have no effect.
+    fn check_routine(&self) -> Result<(), Failure> {
+        let others = [
+            ("--workload", !self.workload.is_empty()),
+            ("--target", !self.target.is_empty()),
+            ("--file-system", self.file_system.is_some()),
+            ("--tiered", self.tiered),
+            ("--mirror", self.mirror),
+            #[cfg(feature = "librdkafka")]
+            ("--librdkafka", self.librdkafka),
+        ];
+        let other = others.into_iter().find(|(_, is_given)| *is_given);
+        Err(Failure::Usage(match (self.is_routine(), other) {
+            (true, Some((flag, _))) => format!("{ROUTINE} has its own setup; leave {flag} out"),
+            (true, None) if self.nodes < 3 => format!("{ROUTINE} takes 3 nodes"),
+            (false, _) if !self.chores.is_empty() || self.stall_max.is_some() => {
+                format!("--chores and --stall-max apply only with --faults {ROUTINE}")
+            }
+            _ => return Ok(()),
+        }))
     }
 
     fn has_state(&self) -> bool {
@@ -412,8 +468,11 @@ impl TortureArgs {
         let scenarios = Scenario::value_variants().iter().filter(|scenario| scenario.is_usual());
         let scenarios = scenarios.filter(|scenario| self.missing_flag(**scenario).is_none());
         let names = usual.chain(scenarios.map(|scenario| scenario.name()));
-        let missing: Vec<&str> =
-            names.filter(|name| !verdict.injected.contains_key(*name)).collect();
+        let mut missing: Vec<String> = match self.is_routine() {
+            true => Chore::value_variants().iter().map(|chore| chore.name()).collect(),
+            false => names.map(str::to_owned).collect(),
+        };
+        missing.retain(|name| !verdict.injected.contains_key(name));
         match missing.as_slice() {
             [] => String::new(),
             names => format!("not tried: {}\n", names.join(", ")),
@@ -497,14 +556,17 @@ impl TortureArgs {
             path.canonicalize()
                 .map_err(|error| Failure::Usage(format!("--binary {}: {error}", path.display())))
         };
+        let routine = self.routine();
+        let rotates = routine.as_ref().is_some_and(|it| it.chores.contains(&Chore::Certificates));
         Ok(Extras {
             scenarios: self.possible(scenarios, Scenario::name, lacks)?,
-            has_txn,
+            has_txn: has_txn && routine.is_none(),
+            routine,
             has_state,
             has_share,
             has_pipelined,
             binary: self.binary.as_ref().map(resolve).transpose()?,
-            is_secure: self.secure,
+            is_secure: self.secure || rotates,
             is_tiered: self.tiered,
             is_mirrored: self.mirror,
             ..Extras::default()
@@ -553,6 +615,7 @@ impl TortureArgs {
                 some => some.to_vec(),
             },
             workloads: match self.workload.as_slice() {
+                [] if self.is_routine() => Vec::new(),
                 [] => Workload::ALL.to_vec(),
                 some => some.iter().filter_map(|one| Workload::from_str(one, false).ok()).collect(),
             },

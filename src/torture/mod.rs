@@ -10,6 +10,7 @@
 //! | `model` | what a reader may see, given what clients were told |
 //! | `workload` | what clients do |
 //! | `nemesis` | what goes wrong, and its mending |
+//! | `routine` | planned work, in which nothing goes wrong |
 //! | `site` | the processes; [`network`] or `relay` between them, [`disk`] below them |
 //! | `s3` | the bucket of a run with tiered storage |
 //! | `report` | the summary and the page |
@@ -28,6 +29,7 @@ mod nemesis;
 pub mod network;
 mod relay;
 pub mod report;
+mod routine;
 pub mod s3;
 mod site;
 mod workload;
@@ -36,6 +38,7 @@ pub use check::{Anomaly, Bounds, Finding, Verdict};
 pub use disk::FileSystem;
 pub use nemesis::Scenario;
 pub use nemesis::{FaultKind, Who};
+pub use routine::{Chore, Routine};
 pub use site::Error as SiteError;
 pub use workload::Workload;
 
@@ -147,6 +150,8 @@ pub struct Options {
 pub struct Extras {
     /// Composed faults, beside [`Options::faults`].
     pub scenarios: Vec<Scenario>,
+    /// Planned work with its own applications, instead of faults and workloads.
+    pub routine: Option<Routine>,
     /// Whether the workload `txn` runs, beside [`Options::workloads`].
     pub has_txn: bool,
     /// The same for the workload `pipelined`.
@@ -241,6 +246,7 @@ async fn run_unboxed(
         state,
         share,
         workloads: options.workloads.clone(),
+        is_routine: extras.routine.is_some(),
         has_txn: extras.has_txn,
         damages_last_replica: extras.scenarios.contains(&Scenario::TailCorrupt),
         has_pipelined: extras.has_pipelined,
@@ -274,6 +280,7 @@ async fn run_unboxed(
         let plan = nemesis::Plan {
             kinds: options.faults.clone(),
             scenarios: extras.scenarios.clone(),
+            routine: extras.routine.clone().map(|routine| (routine, tools(options, &site, false))),
             whom: options.whom.clone(),
             interval: options.interval,
             stop: stop.clone(),
@@ -372,7 +379,8 @@ fn site_plan(options: &Options, extras: &Extras, own: &Own) -> Result<site::Plan
     let needs_clocks = options.faults.iter().any(|fault| fault.needs_clocks())
         || extras.scenarios.iter().any(|scenario| scenario.needs_clocks());
     let clock_library = clock_library().filter(|_| needs_clocks);
-    let usual = IMPATIENT.iter().map(|setting| (*setting).to_owned());
+    let usual =
+        IMPATIENT.iter().filter(|_| extras.routine.is_none()).map(|setting| (*setting).to_owned());
     let of_state = extras.has_state.then(|| Swarm::draw(options.seed).node_settings());
     let of_share = share::NODE_SETTINGS.iter().filter(|_| extras.has_share);
     let usual = usual.chain(of_share.map(|setting| (*setting).to_owned()));
@@ -385,6 +393,7 @@ fn site_plan(options: &Options, extras: &Extras, own: &Own) -> Result<site::Plan
     let mutant = own.mutant.iter().flat_map(|name| purlin_base::development::bug_variables(name));
     Ok(site::Plan {
         binary: extras.binary.clone().map_or_else(std::env::current_exe, Ok)?,
+        is_direct: extras.routine.is_some(),
         has_bucket: extras.is_tiered,
         has_delays: extras.scenarios.contains(&Scenario::Latency),
         folder: options.folder.clone(),
@@ -536,6 +545,7 @@ fn write_page(
     let words = |names: Vec<String>| names.join(", ");
     let scenarios = extras.scenarios.iter().map(|one| one.name());
     let faults = options.faults.iter().map(|one| one.name()).chain(scenarios);
+    let faults = faults.chain(extras.routine.as_ref().map(|_| check::routine::ROUTINE));
     let about = [
         options.again.clone(),
         format!("workloads: {}", words(world.workload_names())),

@@ -22,6 +22,7 @@ mod order;
 mod records;
 mod registers;
 mod rising;
+pub(super) mod routine;
 mod scope;
 mod service;
 pub(super) mod share;
@@ -118,6 +119,7 @@ anomalies! {
     WatermarkBack "watermark-back" true,
     /// After everything was mended, a partition took no writes for too long, could not be read, or lacked
     /// in-sync replicas. Or it stalled during a minority fault, or health misreported its state.
+    /// Or routine work caused an error, a stall or an alarm.
     Unavailable "unavailable" true,
     /// A process ended by itself.
     NodeDown "node-down" true,
@@ -237,6 +239,7 @@ pub fn check(ops: &[Op], bounds: Bounds) -> Verdict {
     registers::check(ops, &mut verdict);
     service::check(ops, bounds, &mut verdict);
     availability::check(ops, &mut verdict);
+    routine::check(ops, &mut verdict);
     // What was found was looked for.
     verdict.unchecked.retain(|it| !verdict.counts.contains_key(it) && !covered.contains(it));
     for finding in &mut verdict.findings {

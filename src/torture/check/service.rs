@@ -1,5 +1,6 @@
 //! After everything is mended, the cluster serves: every process runs, every partition takes writes.
 
+use super::routine::ROUTINE;
 use super::share::SHARE;
 use super::{Anomaly, Bounds, HEALTH, REACHED, SERVING, STATE, Totals, Verdict};
 use crate::torture::history::{Action, Fault, Key, Kind, Op, Step};
@@ -78,7 +79,7 @@ pub(in crate::torture) const WATCHED: &str = "watched";
 /// Whether something was done to the cluster, and not only told of it.
 pub(in crate::torture) fn is_done(fault: &Fault) -> bool {
     observed(fault).is_none()
-        && ![UNREAD, DOUBT, RUN, WATCHED, SERVING, HEALTH, STATE, SHARE, REACHED]
+        && ![UNREAD, DOUBT, RUN, WATCHED, SERVING, HEALTH, STATE, SHARE, REACHED, ROUTINE]
             .contains(&fault.name.as_str())
 }
 

@@ -33,7 +33,9 @@ pub use targets::Who;
 
 use super::check::{ALL, DOWN, UNSYNCED};
 use super::disk::{Cut, Fault as DiskFault, On};
+use super::routine::{Operator, Routine};
 use super::site::{Error, Site, State};
+use super::workload::state::Tools;
 use super::workload::{self, Recorder, World};
 use crate::client::Admin;
 use crate::client::admin::Move;
@@ -90,6 +92,8 @@ pub(super) struct Plan {
     /// Only such as the site can have: [`FaultKind::lacks`].
     pub(super) kinds: Vec<FaultKind>,
     pub(super) scenarios: Vec<Scenario>,
+    /// Planned work instead of faults, and what runs its commands.
+    pub(super) routine: Option<(Routine, Tools)>,
     pub(super) whom: Vec<Who>,
     /// How long a fault lasts, about.
     pub(super) interval: Duration,
@@ -137,7 +141,9 @@ impl Nemesis {
     }
 
     pub(super) fn has_faults(&self) -> bool {
-        !self.plan.kinds.is_empty() || !self.plan.scenarios.is_empty()
+        !self.plan.kinds.is_empty()
+            || !self.plan.scenarios.is_empty()
+            || self.plan.routine.is_some()
     }
 
     /// Breaks and mends until `until`. `tell` hears of each fault.
@@ -146,6 +152,11 @@ impl Nemesis {
         until: Instant,
         tell: &mut impl FnMut(&str),
     ) -> Result<(), Error> {
+        if let Some(routine) = &self.plan.routine {
+            let operator =
+                Operator::new(&mut self.site, self.world.clone(), routine, self.seed, tell);
+            return Box::pin(operator.run(until, &self.plan.stop)).await;
+        }
         if self.plan.kinds.contains(&FaultKind::Membership) {
             // A node that joins is wiped even if its removal fails, so it must not be given replicas.
             self.operate(&["cluster", "rebalance", "--auto", "off"]).await?;

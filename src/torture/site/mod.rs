@@ -54,6 +54,8 @@ pub(super) struct Plan {
     pub(super) binary: PathBuf,
     /// Whether links can be delayed. That takes relays, also inside namespaces.
     pub(super) has_delays: bool,
+    /// Whether nodes and clients bypass the relays, as no link will fail.
+    pub(super) is_direct: bool,
     /// Whether the nodes get a bucket. It is on loopback, so that takes relays too.
     pub(super) has_bucket: bool,
     /// Arguments of every node.

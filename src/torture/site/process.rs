@@ -64,9 +64,11 @@ impl Node {
     pub(super) fn new(number: usize, plan: &Plan, data: PathBuf, links: &Links) -> Self {
         let (home, ports, relay) = match links {
             Links::Apart(_) => (Network::address(number), [9092, 9192, 9644], None),
-            Links::Relayed(relays) => {
-                (relays.home(number), relays.ports(), Some(relays.address(number)))
-            }
+            Links::Relayed(relays) => (
+                relays.home(number),
+                relays.ports(),
+                (!plan.is_direct).then(|| relays.address(number)),
+            ),
         };
         let [kafka, rpc, _] = ports;
         Self {
@@ -74,7 +76,7 @@ impl Node {
             id: 0,
             state: State::Down,
             data,
-            is_apart: relay.is_none(),
+            is_apart: matches!(links, Links::Apart(_)),
             has_bucket: plan.has_bucket,
             listeners: ports.map(|port| format!("{home}:{port}")),
             relays: relay.map(|host| [kafka, rpc].map(|port| format!("{host}:{port}"))),
@@ -108,7 +110,7 @@ impl Node {
         self.relays.as_ref().map_or(&self.listeners[1], |relays| &relays[1])
     }
 
-    fn log(&self) -> PathBuf {
+    pub(in crate::torture) fn log(&self) -> PathBuf {
         self.folder.join(format!("node-{}.log", self.number))
     }
 

@@ -39,11 +39,19 @@ impl Secrets {
 impl Site {
     /// Writes the clients' files, and returns their settings. Call it before the first fault.
     pub(in crate::torture) fn prepare_clients(&self) -> io::Result<Security> {
-        let (Some(secrets), Some(first)) = (&self.plan.secrets, self.nodes.first()) else {
+        match self.nodes.first().filter(|_| self.plan.secrets.is_some()) {
+            Some(first) => self.trust(&std::fs::read(first.data.join(store::CA_FILE))?),
+            None => Ok(Security::default()),
+        }
+    }
+
+    /// Makes commands trust these CAs, and returns the settings for clients that do.
+    pub(in crate::torture) fn trust(&self, pem: &[u8]) -> io::Result<Security> {
+        let Some(secrets) = &self.plan.secrets else {
             return Ok(Security::default());
         };
         let ca = std::path::absolute(self.plan.folder.join(CA))?;
-        std::fs::write(&ca, std::fs::read(first.data.join(store::CA_FILE))?)?;
+        store::replace(&ca, pem, store::PRIVATE).map_err(io::Error::other)?;
         let settings = [
             ("security.protocol", "SASL_SSL"),
             ("ssl.ca.location", &ca.to_string_lossy()),

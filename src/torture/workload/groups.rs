@@ -1,13 +1,15 @@
 //! Members of one group: they read, commit what they read, stall, leave, crash and come back.
 
+use super::applications::Role;
 use super::queue::take;
 use super::{REST, Workload, World, by_key, zombie};
 use crate::client::group::{Membership, Next};
-use crate::client::{Error, GroupConsumer, GroupOptions, StartAt};
+use crate::client::{Cluster, Error, GroupConsumer, GroupOptions, StartAt};
+use crate::env::shutdown::Shutdown;
 use crate::torture::history::{Action, Key, Kind, LogOffset, Offsets, Own, Process, Step};
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use tokio::time::timeout;
 
 /// Members at once.
@@ -18,6 +20,9 @@ const POLL_INTERVAL_MS_MAX: u64 = 5_000;
 
 /// How long a member waits for records before it looks whether the run is over.
 const POLL_MAX: Duration = Duration::from_millis(500);
+
+/// Between two commits of a member that behaves.
+const COMMIT_EVERY: Duration = Duration::from_millis(500);
 
 /// Lives until the run is over.
 pub(super) async fn live(world: Arc<World>) {
@@ -45,6 +50,32 @@ pub(super) async fn live(world: Arc<World>) {
             }
         }
     }
+}
+
+/// A member that behaves: it reads and commits until `stop` or an error, and then leaves.
+pub(super) async fn serve(
+    world: Arc<World>,
+    cluster: Arc<Cluster>,
+    stop: &Shutdown,
+) -> Result<(), Error> {
+    let (group, topics) = (world.group(), world.topics());
+    let options =
+        GroupOptions { group, topics, commit_interval_ms: None, ..GroupOptions::default() };
+    let consumer = GroupConsumer::join(cluster, options).await?;
+    let (process, action) = (world.new_process(), Action::Subscribe(world.keys()));
+    let mut member = Member { world, process, consumer, told: None, committed: BTreeMap::new() };
+    member.note(Kind::Invoke, action.clone(), None);
+    member.note(Kind::Ok, action, None);
+    let mut committed = Instant::now();
+    while !stop.has_begun() && member.read().await {
+        if committed.elapsed() >= COMMIT_EVERY {
+            member.commit().await;
+            committed = Instant::now();
+        }
+    }
+    member.commit().await;
+    member.note(Kind::Invoke, Action::Crash, None);
+    member.consumer.close().await
 }
 
 async fn join(world: &World) -> Result<GroupConsumer, Error> {
@@ -123,7 +154,7 @@ impl Member {
             Ok(Ok(next)) => next,
             Ok(Err(error)) => {
                 self.note(Kind::Invoke, empty.clone(), None);
-                self.note(Kind::Info, empty, Some(error.to_string()));
+                self.note(Kind::Info, empty, Some(Role::Member.met(&self.world, &error)));
                 return false;
             }
             Err(_) => return true,
@@ -137,7 +168,7 @@ impl Member {
                 let mut seen = BTreeMap::new();
                 let taken = take(&self.world, batch, &mut seen);
                 let kind = if taken.is_ok() { Kind::Ok } else { Kind::Info };
-                let error = taken.err().map(|error| error.to_string());
+                let error = taken.err().map(|error| Role::Member.met(&self.world, &error));
                 let went_well = error.is_none();
                 self.note(kind, Action::Steps(vec![Step::Poll(seen)]), error);
                 went_well
@@ -195,7 +226,7 @@ impl Member {
         let result = timeout(Duration::from_secs(10), self.consumer.commit()).await;
         let error = match result {
             Ok(Ok(())) => None,
-            Ok(Err(error)) => Some(error.to_string()),
+            Ok(Err(error)) => Some(Role::Member.met(&self.world, &error)),
             Err(_) => Some("timed out".to_owned()),
         };
         if error.is_none() {

@@ -8,6 +8,7 @@
 //! | `queue` | records are sent and read, by readers that choose their partitions |
 //! | `idempotent` | batches are sent again that were stored before |
 //! | `pipelined` | several batches are in flight, with librdkafka's reactions to errors |
+//! | `applications` | the well-behaved clients of a routine run |
 //! | `canary` | records that only a wrong clock or a changed default expires |
 //! | `driver` | the client that `queue` uses: ours, or librdkafka |
 //! | `groups`, `zombie` | members of groups read and commit, crash and come back; some do not know that they crashed |
@@ -26,6 +27,7 @@
 //!
 //! Must never: try again by itself what may have taken effect; the client under it does that.
 
+pub(super) mod applications;
 pub(super) mod canary;
 mod compact;
 mod driver;
@@ -51,6 +53,7 @@ pub(super) use metadata::ask_settled;
 pub(super) use probe::{probe, unwritable};
 pub(super) use recorder::Recorder;
 
+use super::check::routine::{Event, ROUTINE};
 use super::history::{Key, Process, Value};
 use crate::client::admin::NewTopic;
 use crate::client::{Address, Admin, Cluster, ClusterOptions, Error, Security};
@@ -59,8 +62,8 @@ use crate::env::spawn;
 use crate::protocol::messages::consumer_group_heartbeat::ConsumerGroupHeartbeatRequest;
 use crate::types::NodeId;
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tokio::task::JoinHandle;
 
@@ -104,6 +107,8 @@ pub(super) struct Load {
     pub(super) workloads: Vec<Workload>,
     /// Whether the workload `txn` runs beside those.
     pub(super) has_txn: bool,
+    /// Whether this is a routine run, whose topics keep their defaults.
+    pub(super) is_routine: bool,
     /// Whether a fault damages the node that was in sync last.
     pub(super) damages_last_replica: bool,
     /// The same for `pipelined`.
@@ -131,7 +136,7 @@ pub(super) struct Load {
 pub(super) struct World {
     pub(super) recorder: Arc<Recorder>,
     pub(super) bootstrap: Vec<Address>,
-    pub(super) security: Security,
+    security: Mutex<Security>,
     pub(super) load: Load,
     /// What keeps the topics of this run apart from those of others on the same cluster.
     name: String,
@@ -168,7 +173,7 @@ impl World {
         let mut world = Self {
             recorder,
             bootstrap,
-            security,
+            security: Mutex::new(security),
             name: format!("torture-{seed}-{:x}", rng::positive_i32()),
             load,
             seed,
@@ -217,6 +222,9 @@ impl World {
             let mut configs = KEEPS_ALL.to_vec();
             configs.extend(self.tier_configs());
             configs.extend(self.can_spare_one().then_some(("min.insync.replicas", least.as_str())));
+            if self.load.is_routine {
+                configs.clear();
+            }
             self.create(admin, self.topic(number), self.load.partitions, &configs).await?;
         }
         if self.load.workloads.contains(&Workload::Compact) {
@@ -234,6 +242,21 @@ impl World {
         Ok(())
     }
 
+    /// How a client connects that starts now.
+    fn security(&self) -> Security {
+        self.security.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    pub(super) fn set_security(&self, security: Security) {
+        *self.security.lock().unwrap_or_else(PoisonError::into_inner) = security;
+    }
+
+    /// Records something for the judge of a routine run.
+    pub(super) fn observe(&self, event: &Event) {
+        let json = serde_json::to_string(event).expect("invariant: plain data");
+        self.recorder.fault(ROUTINE, json, true);
+    }
+
     /// What is done to this cluster.
     pub(super) fn workloads(&self) -> &[Workload] {
         &self.load.workloads
@@ -245,6 +268,7 @@ impl World {
         let names = names.chain(self.load.has_txn.then(|| "Txn".to_owned()));
         let names = names.chain(self.load.has_pipelined.then(|| "Pipelined".to_owned()));
         let names = names.chain(self.load.share.is_some().then(|| "Share".to_owned()));
+        let names = names.chain(self.load.is_routine.then(|| "Applications".to_owned()));
         names.chain(self.load.state.is_some().then(|| "State".to_owned())).collect()
     }
 
@@ -321,7 +345,7 @@ impl World {
     async fn patient_cluster(&self) -> Result<Arc<Cluster>, Error> {
         let usual = cluster_options(self.bootstrap.clone(), "torture");
         let options = ClusterOptions { request_timeout_ms: 10 * PATIENCE_MS, ..usual };
-        Cluster::connect_with(options, self.security.clone()).await
+        Cluster::connect_with(options, self.security()).await
     }
 
     /// As [`Self::cluster`], starting at another address of the bootstrap list.
@@ -337,7 +361,7 @@ impl World {
         client_id: &str,
     ) -> Result<Arc<Cluster>, Error> {
         let options = cluster_options(bootstrap, client_id);
-        Cluster::connect_with(options, self.security.clone()).await
+        Cluster::connect_with(options, self.security()).await
     }
 
     fn topic(&self, number: u32) -> String {
@@ -360,7 +384,7 @@ impl World {
         format!("{}-txn-group", self.name)
     }
 
-    fn topics(&self) -> Vec<String> {
+    pub(super) fn topics(&self) -> Vec<String> {
         (0..self.load.topics).map(|number| self.topic(number)).collect()
     }
 

@@ -37,7 +37,7 @@ fn config(world: &World) -> ClientConfig {
     // It would wait for up to 10 s before it tries a node again.
     config.set("reconnect.backoff.max.ms", "500");
     config.set("socket.timeout.ms", super::PATIENCE_MS.to_string());
-    for (key, value) in world.security.properties() {
+    for (key, value) in world.security().properties() {
         config.set(key, value);
     }
     config

@@ -43,19 +43,19 @@ pub(in crate::torture) struct Tools {
 
 /// A command that has ended.
 #[derive(Debug, Default)]
-pub(super) struct Done {
+pub(in crate::torture) struct Done {
     /// `None` if it was killed, or did not start.
-    pub(super) code: Option<i32>,
-    stdout: String,
-    stderr: String,
+    pub(in crate::torture) code: Option<i32>,
+    pub(in crate::torture) stdout: String,
+    pub(in crate::torture) stderr: String,
 }
 
 impl Done {
-    pub(super) fn json(&self) -> Option<serde_json::Value> {
+    pub(in crate::torture) fn json(&self) -> Option<serde_json::Value> {
         serde_json::from_str(&self.stdout).ok()
     }
 
-    pub(super) fn said(&self) -> String {
+    pub(in crate::torture) fn said(&self) -> String {
         let words = self.stderr.split_whitespace().chain(self.stdout.split_whitespace());
         words.collect::<Vec<_>>().join(" ").chars().take(SHOWN_MAX).collect()
     }
@@ -115,7 +115,7 @@ impl Tools {
     }
 
     /// Runs a command against the cluster under test, and kills it after `limit`.
-    pub(super) async fn on_cluster(
+    pub(in crate::torture) async fn on_cluster(
         &self,
         name: &str,
         words: &[&str],

@@ -1,0 +1,337 @@
+//! Planned work costs no error, no stall and no alarm. Lost records are found as in every history.
+
+use super::{Anomaly, FINDINGS_KEPT, Finding, Verdict, injection};
+use crate::torture::history::{Action, Key, Kind, Op, Step};
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+/// The name of a mark whose text is an [`Event`] in JSON.
+pub(in crate::torture) const ROUTINE: &str = "routine";
+
+/// What a group may take beyond the bound of writers: three heartbeats of a rebalance.
+pub(in crate::torture) const REBALANCE_MAX: Duration = Duration::from_secs(15);
+
+/// The findings of health that speak of loss, corruption, a bad disk or a wrong clock.
+const ALARM_CODES: [&str; 19] = [
+    "clock_wrong",
+    "committed_truncated",
+    "coordinator_load_failed",
+    "disk_full",
+    "disk_hung",
+    "disk_slow",
+    "metadata_mismatch",
+    "metadata_recovering",
+    "peer_rolled_back",
+    "possible_loss",
+    "read_errors",
+    "records_lost",
+    "records_unreadable",
+    "replica_corrupt",
+    "replica_diverged",
+    "replica_failed",
+    "replicas_disagree",
+    "wal_corrupt",
+    "wal_unreadable",
+];
+
+/// The words by which a warning in a log does.
+const ALARM_WORDS: [&str; 10] = [
+    "clock",
+    "corrupt",
+    "disk",
+    "loss",
+    "lost",
+    "may lack",
+    "quarantin",
+    "rolled back",
+    "set aside",
+    "torn",
+];
+
+/// What a routine run observes beside the operations of its clients.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(in crate::torture) enum Event {
+    /// From here on, a majority and the applications run.
+    Open { keys: u32, stall_ms_max: u64 },
+    /// Until here.
+    Closed,
+    /// An error reached an application.
+    Error { role: String, retriable: bool, text: String },
+    /// Health reported a finding.
+    Finding { node: i64, code: String, message: String },
+    /// A node logged a warning or an error.
+    Logged { file: String, message: String },
+    /// The operator could not finish a chore.
+    Stuck(String),
+}
+
+/// Something that the applications do all the time.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Flow {
+    Writes(Key),
+    Transactions,
+    Reads(Key),
+    Commits,
+}
+
+impl Flow {
+    fn all(keys: u32) -> impl Iterator<Item = Self> {
+        let of_keys = (0..keys).flat_map(|key| [Self::Writes(Key(key)), Self::Reads(Key(key))]);
+        of_keys.chain([Self::Transactions, Self::Commits])
+    }
+
+    fn advanced_by(op: &Op) -> Vec<Self> {
+        let of_step = |step: &Step| match step {
+            Step::Send { key, .. } => vec![Self::Writes(*key)],
+            Step::Poll(seen) => {
+                let read = seen.iter().filter(|(_, records)| !records.is_empty());
+                read.map(|(key, _)| Self::Reads(*key)).collect()
+            }
+        };
+        match (&op.action, op.kind) {
+            (Action::Steps(steps), Kind::Ok) => steps.iter().flat_map(of_step).collect(),
+            (Action::Txn(_), Kind::Ok) => vec![Self::Transactions],
+            (Action::Commit(_), Kind::Ok) => vec![Self::Commits],
+            _ => Vec::new(),
+        }
+    }
+}
+
+/// Whether these entries show every partition written and read, a transaction and a commit.
+pub(in crate::torture) fn is_all_served(ops: &[Op], keys: u32) -> bool {
+    let served: BTreeSet<Flow> = ops.iter().flat_map(Flow::advanced_by).collect();
+    Flow::all(keys).all(|flow| served.contains(&flow))
+}
+
+/// A log message without its fields, if it is an alarm.
+fn alarm_in(message: &str) -> Option<String> {
+    let words: Vec<&str> = message.split(' ').take_while(|word| !word.contains('=')).collect();
+    let text = words.join(" ");
+    // Every stop loses connections.
+    let is_alarm =
+        |word: &&str| text.contains(word) && !(*word == "lost" && text.contains("connection"));
+    ALARM_WORDS.iter().any(is_alarm).then_some(text)
+}
+
+#[derive(Default)]
+struct Judge<'a> {
+    /// The latest chore.
+    chore: &'a str,
+    stall_max: Duration,
+    /// When each flow last advanced. Empty while none has to.
+    latest: BTreeMap<Flow, &'a Op>,
+    /// Each cause is reported once for each chore.
+    reported: BTreeSet<(&'a str, String)>,
+    /// By kind, so that many of one kind hide no other.
+    found: BTreeMap<&'static str, Vec<Finding>>,
+}
+
+impl<'a> Judge<'a> {
+    fn report(&mut self, kind: &'static str, cause: &str, ops: Vec<u64>, text: &str) {
+        if self.reported.insert((self.chore, format!("{kind} {cause}"))) {
+            let (anomaly, what) =
+                (Anomaly::Unavailable, format!("{kind} in {}: {text}", self.chore));
+            let finding = Finding { anomaly, what, ops, shown: Vec::new(), time_ns: 0 };
+            self.found.entry(kind).or_default().push(finding);
+        }
+    }
+
+    fn check_gap(&mut self, flow: Flow, from: &Op, to: &Op) {
+        let gap = Duration::from_nanos(to.time_ns.saturating_sub(from.time_ns));
+        let (who, grace) = match flow {
+            Flow::Writes(_) | Flow::Transactions => ("writers", Duration::ZERO),
+            Flow::Reads(_) | Flow::Commits => ("readers", REBALANCE_MAX),
+        };
+        if gap <= self.stall_max + grace {
+            return;
+        }
+        let what = match flow {
+            Flow::Writes(key) => format!("key {key} accepted no writes"),
+            Flow::Transactions => "no transaction committed".to_owned(),
+            Flow::Reads(key) => format!("the group read nothing of key {key}"),
+            Flow::Commits => "the group committed no offset".to_owned(),
+        };
+        let text = format!("{what} for {} ms while a majority ran", gap.as_millis());
+        self.report("stall", who, vec![from.index, to.index], &text);
+    }
+
+    fn observe(&mut self, op: &'a Op, event: Event) {
+        let ops = vec![op.index];
+        match event {
+            Event::Open { keys, stall_ms_max } => {
+                self.stall_max = Duration::from_millis(stall_ms_max);
+                self.latest = Flow::all(keys).map(|flow| (flow, op)).collect();
+            }
+            Event::Closed => {
+                for (flow, from) in std::mem::take(&mut self.latest) {
+                    self.check_gap(flow, from, op);
+                }
+            }
+            Event::Error { role, retriable: false, text } => {
+                self.report("error", &role, ops, &format!("the {role} gave up: {text}"));
+            }
+            Event::Finding { node, code, .. } if ALARM_CODES.contains(&code.as_str()) => {
+                self.report("alarm", &code, ops, &format!("health reported {code} on node {node}"));
+            }
+            Event::Logged { file, message } => {
+                if let Some(alarm) = alarm_in(&message) {
+                    self.report("warning", &alarm, ops, &format!("{file} says: {alarm}"));
+                }
+            }
+            Event::Stuck(text) => self.report("stuck", &text, ops, &text),
+            Event::Error { .. } | Event::Finding { .. } => {}
+        }
+    }
+}
+
+pub(super) fn check(ops: &[Op], verdict: &mut Verdict) {
+    let mut judge = Judge { chore: "the setup", ..Judge::default() };
+    for op in ops {
+        if let Some(chore) = injection(op) {
+            judge.chore = &chore.name;
+        } else if let Action::Fault(mark) = &op.action
+            && mark.name == ROUTINE
+        {
+            match serde_json::from_str(&mark.what) {
+                Ok(event) => judge.observe(op, event),
+                Err(error) => verdict.doubts.push(format!("entry {}: {error}", op.index)),
+            }
+        } else if !judge.latest.is_empty() {
+            for flow in Flow::advanced_by(op) {
+                if let Some(from) = judge.latest.insert(flow, op) {
+                    judge.check_gap(flow, from, op);
+                }
+            }
+        }
+    }
+    for found in judge.found.into_values() {
+        *verdict.counts.entry(Anomaly::Unavailable).or_default() += found.len();
+        verdict.findings.extend(found.into_iter().take(FINDINGS_KEPT));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::torture::check::{self, Bounds};
+    use crate::torture::history::{Fault, Offsets, Process};
+
+    const OPEN: Event = Event::Open { keys: 1, stall_ms_max: 10_000 };
+
+    fn mark(event: &Event) -> Action {
+        let what = serde_json::to_string(event).unwrap();
+        Action::Fault(Fault { name: ROUTINE.to_owned(), what, begins: true })
+    }
+
+    fn action(flow: Flow) -> Action {
+        match flow {
+            Flow::Writes(key) => Action::Steps(vec![Step::Send { key, value: 1, offset: Some(0) }]),
+            Flow::Reads(key) => Action::Steps(vec![Step::Poll([(key, vec![(0, 1)])].into())]),
+            Flow::Transactions => Action::Txn(Vec::new()),
+            Flow::Commits => Action::Commit(Offsets { group: "g".into(), offsets: [].into() }),
+        }
+    }
+
+    /// Successful actions, each at its second.
+    fn history(mut entries: Vec<(u64, Action)>) -> Vec<Op> {
+        entries.sort_by_key(|(second, _)| *second);
+        let op = |((second, action), index): ((u64, Action), u64)| {
+            let time_ns = second * 1_000_000_000;
+            Op { index, time_ns, process: Process::Client(0), kind: Kind::Ok, action, error: None }
+        };
+        entries.into_iter().zip(0..).map(op).collect()
+    }
+
+    fn findings(entries: Vec<(u64, Action)>) -> Vec<String> {
+        let mut verdict = Verdict::default();
+        check(&history(entries), &mut verdict);
+        assert_eq!(verdict.is_good(), verdict.findings.is_empty());
+        verdict.findings.into_iter().map(|finding| finding.what).collect()
+    }
+
+    fn fails(event: &Event) -> bool {
+        !findings(vec![(0, mark(event))]).is_empty()
+    }
+
+    /// A minute in which everything advances each second, except one flow between two times.
+    fn minute(stalled: Flow, from: u64, to: u64) -> Vec<(u64, Action)> {
+        let mut entries = vec![(0, mark(&OPEN)), (60, mark(&Event::Closed))];
+        for second in 1..60 {
+            let flows = Flow::all(1).filter(|it| *it != stalled || second <= from || second >= to);
+            entries.extend(flows.map(|flow| (second, action(flow))));
+        }
+        entries
+    }
+
+    #[test]
+    fn a_gap_is_a_stall_only_beyond_its_bound() {
+        for (flow, bound) in Flow::all(1).zip([10, 25, 10, 25]) {
+            for from in [0, 20, 59 - bound] {
+                assert!(findings(minute(flow, from, from + bound)).is_empty(), "{flow:?}");
+                assert_eq!(findings(minute(flow, from, from + bound + 1)).len(), 1, "{flow:?}");
+            }
+        }
+    }
+
+    #[test]
+    fn the_time_without_a_majority_does_not_count() {
+        let until = |second| {
+            let outage = vec![(6, mark(&Event::Closed)), (30, mark(&OPEN))];
+            findings([minute(Flow::Writes(Key(0)), 5, second), outage].concat())
+        };
+        assert!(until(40).is_empty());
+        assert!(until(41)[0].contains("key 0 accepted no writes for 11000 ms"));
+    }
+
+    #[test]
+    fn failures_and_empty_reads_are_no_service() {
+        let ops = history(Flow::all(1).map(|flow| (0, action(flow))).collect());
+        assert!(is_all_served(&ops, 1) && !is_all_served(&ops, 2));
+        let (mut failed, mut empty) = (ops.clone(), ops);
+        failed[0].kind = Kind::Info;
+        empty[1].action = Action::Steps(vec![Step::Poll([(Key(0), Vec::new())].into())]);
+        assert!(!is_all_served(&failed, 1) && !is_all_served(&empty, 1));
+    }
+
+    #[test]
+    fn an_acknowledged_record_must_be_read_in_the_end() {
+        let is_good = |flows: &[Flow]| {
+            let twice = flows.iter().flat_map(|flow| [(0, action(*flow)), (0, action(*flow))]);
+            let mut ops = history(twice.collect());
+            ops.iter_mut().step_by(2).for_each(|op| op.kind = Kind::Invoke);
+            check::check(&ops, Bounds::default()).is_good()
+        };
+        assert!(is_good(&[Flow::Writes(Key(0)), Flow::Reads(Key(0))]));
+        assert!(!is_good(&[Flow::Writes(Key(0))]));
+    }
+
+    #[test]
+    fn only_an_error_that_is_not_retried_fails() {
+        let error = |retriable| Event::Error { role: "r".into(), retriable, text: "t".into() };
+        assert!(fails(&error(false)) && !fails(&error(true)));
+        assert!(fails(&Event::Stuck("refused again".into())));
+    }
+
+    #[test]
+    fn health_may_report_a_stopped_node_but_no_damage() {
+        let fails_on = |code: &str| {
+            fails(&Event::Finding { node: 1, code: code.into(), message: String::new() })
+        };
+        let alarms = ["possible_loss", "replica_corrupt", "disk_hung", "clock_wrong"];
+        assert!(alarms.into_iter().all(fails_on));
+        assert!(!["under_replicated", "read_only", "clock_unverified"].into_iter().any(fails_on));
+    }
+
+    #[test]
+    fn a_log_may_warn_of_a_stopped_node_but_of_no_damage() {
+        let fails_on =
+            |text: &str| fails(&Event::Logged { file: "f".into(), message: text.into() });
+        assert!(fails_on("electing leaders that may lack acknowledged records count=3"));
+        assert!(fails_on("records are lost; their offsets are skipped"));
+        assert!(fails_on("the disk cannot take writes fault=Hung"));
+        assert!(!fails_on("a connection for records was lost node=2"));
+        assert!(!fails_on("the controller fenced this node path=/mnt/disk"));
+    }
+}

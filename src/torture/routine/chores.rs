@@ -1,0 +1,274 @@
+//! The operator's chores, each done as the manual describes it.
+
+use super::{Halt, Operator};
+use crate::torture::check::routine::Event;
+use crate::torture::nemesis::take;
+use crate::torture::site::Node;
+use crate::torture::workload::applications::Applications;
+use clap::ValueEnum;
+use futures::FutureExt as _;
+use std::time::Duration;
+use tokio::time::sleep;
+
+/// How long the machine is suspended: longer than the timeouts of nodes, and shorter than those of clients.
+const SUSPEND: Duration = Duration::from_secs(15);
+
+/// Changes that delete no record of a run.
+const TOPIC_CONFIGS: [(&str, &str); 5] = [
+    ("max.message.bytes", "2000000"),
+    ("message.timestamp.type", "LogAppendTime"),
+    ("min.insync.replicas", "1"),
+    ("retention.ms", "86400000"),
+    ("segment.ms", "1000"),
+];
+const CLUSTER_CONFIGS: [(&str, &str); 3] = [
+    ("log.retention.ms", "172800000"),
+    ("message.max.bytes", "2000000"),
+    ("min.insync.replicas", "1"),
+];
+
+/// A piece of planned work.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub enum Chore {
+    /// The nodes restart in turn
+    RollingRestart,
+    /// The nodes stop one by one, and start in another order, one of them late
+    StopInTurn,
+    /// The same, but all stop at once
+    StopAtOnce,
+    /// The applications stop first, and then the nodes one by one
+    StopIdle,
+    /// One node is down for maintenance, while a topic is deleted and another node restarts
+    Maintenance,
+    /// All nodes are paused for 15 s, as on a machine that sleeps
+    Suspend,
+    /// A node is drained for a while
+    Drain,
+    /// A node joins, and another is removed
+    Replace,
+    /// The cluster shrinks to one node, and grows again
+    Shrink,
+    /// Replicas are reassigned, preferred leaders elected, and the cluster is rebalanced
+    Moves,
+    /// Configs of a topic and of the cluster are set and reset
+    Configs,
+    /// The CA is rotated; the cluster is secure for that
+    Certificates,
+}
+
+impl Chore {
+    /// Its name in histories and on the command line.
+    pub fn name(self) -> String {
+        self.to_possible_value().expect("invariant: none is skipped").get_name().to_owned()
+    }
+}
+
+impl Operator<'_> {
+    pub(super) async fn perform(
+        &mut self,
+        chore: Chore,
+        applications: &mut Applications,
+    ) -> Result<(), Halt> {
+        let pause = Duration::from_millis(self.chance.below(1_000));
+        // Clients that outlive many chores matter too.
+        let deploys = self.chance.chance(60);
+        let deploy = async |applications: &mut Applications| {
+            if deploys {
+                applications.deploy(pause).await;
+            }
+        };
+        // Nothing deploys without a majority: a member could not leave its group, which would
+        // then wait for its session to end.
+        let work = match chore {
+            Chore::StopInTurn | Chore::StopAtOnce | Chore::StopIdle => {
+                return self.stop_cluster(chore, applications).await;
+            }
+            Chore::Maintenance => return self.maintain().await,
+            Chore::Suspend => return self.suspend().await,
+            Chore::Certificates => return self.rotate_ca(applications).await,
+            Chore::RollingRestart => self.restart_in_turn().boxed_local(),
+            Chore::Drain => self.drain().boxed_local(),
+            Chore::Replace => self.replace().boxed_local(),
+            Chore::Shrink => self.shrink().boxed_local(),
+            Chore::Moves => self.move_replicas().boxed_local(),
+            Chore::Configs => self.change_configs().boxed_local(),
+        };
+        let (result, ()) = tokio::join!(work, deploy(applications));
+        result
+    }
+
+    /// The numbers of all nodes, in a random order.
+    fn shuffled(&mut self) -> Vec<usize> {
+        let mut numbers = self.site.numbers();
+        (0..numbers.len()).map(|_| take(&mut numbers, &mut self.chance)).collect()
+    }
+
+    fn pick<T>(&mut self, mut from: Vec<T>) -> T {
+        take(&mut from, &mut self.chance)
+    }
+
+    fn id(&mut self, number: usize) -> i32 {
+        self.site.node(number).expect("invariant: the number of a member").id
+    }
+
+    async fn restart_in_turn(&mut self) -> Result<(), Halt> {
+        for number in self.shuffled() {
+            self.stop(&[number]).await?;
+            self.start(&[number]).await?;
+            self.site.all_ready().await?;
+            self.wait_healthy().await?;
+        }
+        Ok(())
+    }
+
+    async fn stop_cluster(
+        &mut self,
+        how: Chore,
+        applications: &mut Applications,
+    ) -> Result<(), Halt> {
+        self.world.observe(&Event::Closed);
+        if how == Chore::StopIdle {
+            applications.stop().await;
+        }
+        let order = self.shuffled();
+        for numbers in order.chunks(if how == Chore::StopAtOnce { order.len() } else { 1 }) {
+            self.stop(numbers).await?;
+        }
+        // With more than one node late, a partition could lack a majority of its replicas.
+        let order = self.shuffled();
+        let (late, early) = order.split_at(1);
+        for number in early {
+            sleep(Duration::from_millis(self.chance.below(1_500))).await;
+            self.start(&[*number]).await?;
+        }
+        if how == Chore::StopIdle {
+            applications.start();
+        }
+        self.start_late(late).await
+    }
+
+    /// A majority has just started, and must serve before the rest does.
+    async fn start_late(&mut self, late: &[usize]) -> Result<(), Halt> {
+        self.expect_service();
+        self.wait_served().await;
+        self.start(late).await?;
+        Ok(self.site.all_ready().await?)
+    }
+
+    async fn maintain(&mut self) -> Result<(), Halt> {
+        let order = self.shuffled();
+        let (away, other) = (order[0], order[1]);
+        let (id, topic) = (self.id(away), format!("{}-retired", self.world.name()));
+        self.command(&format!("topic create {topic} -p 1")).await?;
+        self.command(&format!("node maintenance {id}")).await?;
+        self.stop(&[away]).await?;
+        self.command(&format!("topic delete {topic}")).await?;
+        self.wait_served().await;
+        self.world.observe(&Event::Closed);
+        self.stop(&[other]).await?;
+        self.start(&[other]).await?;
+        self.start_late(&[away]).await?;
+        self.command(&format!("node maintenance {id} --undo")).await.map(drop)
+    }
+
+    async fn suspend(&mut self) -> Result<(), Halt> {
+        self.world.observe(&Event::Closed);
+        self.site.nodes.iter_mut().try_for_each(Node::pause)?;
+        sleep(SUSPEND).await;
+        self.site.nodes.iter_mut().try_for_each(Node::resume)?;
+        self.expect_service();
+        self.wait_healthy().await
+    }
+
+    async fn drain(&mut self) -> Result<(), Halt> {
+        let number = self.pick(self.site.numbers());
+        let id = self.id(number);
+        self.command(&format!("node drain {id}")).await?;
+        self.wait_served().await;
+        self.command(&format!("node drain {id} --undo")).await.map(drop)
+    }
+
+    /// Adds a node at the first free address.
+    async fn add(&mut self) -> Result<(), Halt> {
+        let taken = self.site.numbers();
+        let free = (1..=taken.len()).find(|number| !taken.contains(number));
+        let number = free.unwrap_or(taken.len() + 1);
+        (self.tell)(&format!("  join [{number}]"));
+        self.site.add(number).await?;
+        self.site.nodes.iter().for_each(|node| self.logs.follow(node.log()));
+        self.wait_healthy().await
+    }
+
+    /// Returns whether the node is gone.
+    async fn remove(&mut self, number: usize) -> Result<bool, Halt> {
+        let id = self.id(number);
+        if self.command(&format!("node remove {id}")).await?.is_none() {
+            self.command(&format!("node drain {id} --undo")).await?;
+            return Ok(false);
+        }
+        self.wait_ended(&[number], "did not end after its removal").await?;
+        if let Some(node) = self.site.node(number) {
+            std::fs::remove_dir_all(&node.data)?;
+        }
+        self.site.nodes.retain(|node| node.number != number);
+        self.settle().await?;
+        Ok(true)
+    }
+
+    async fn replace(&mut self) -> Result<(), Halt> {
+        let old = self.pick(self.site.numbers());
+        self.add().await?;
+        self.remove(old).await.map(drop)
+    }
+
+    async fn shrink(&mut self) -> Result<(), Halt> {
+        let mut leaving = self.shuffled();
+        let size = leaving.len();
+        // The node that stays must be at one of the clients' bootstrap addresses.
+        let stays = leaving.iter().position(|number| *number <= self.world.bootstrap.len());
+        leaving.remove(stays.unwrap_or_default());
+        for number in leaving {
+            if !self.remove(number).await? {
+                break;
+            }
+        }
+        while self.site.nodes.len() < size {
+            self.add().await?;
+        }
+        self.command("topic alter --all --replication-factor 3").await.map(drop)
+    }
+
+    async fn move_replicas(&mut self) -> Result<(), Halt> {
+        for topic in self.world.topics() {
+            // By way of two replicas, so that they move among three nodes too.
+            for count in [2, 3] {
+                let numbers = self.shuffled().into_iter().take(count);
+                let ids: Vec<String> = numbers.map(|number| self.id(number).to_string()).collect();
+                self.command(&format!("partition reassign {topic} --to {}", ids.join(","))).await?;
+            }
+            self.command("partition elect --all").await?;
+            self.command(&format!("topic alter {topic} --unpin")).await?;
+        }
+        self.command("cluster rebalance").await.map(drop)
+    }
+
+    async fn change_configs(&mut self) -> Result<(), Halt> {
+        let topic = self.pick(self.world.topics());
+        let (of_topic, value) = self.pick(TOPIC_CONFIGS.to_vec());
+        self.command(&format!("topic alter {topic} --config {of_topic}={value}")).await?;
+        let (of_cluster, value) = self.pick(CLUSTER_CONFIGS.to_vec());
+        self.command(&format!("cluster config set {of_cluster}={value}")).await?;
+        self.wait_served().await;
+        self.command(&format!("topic alter {topic} --delete-config {of_topic}")).await?;
+        self.command(&format!("cluster config unset {of_cluster}")).await.map(drop)
+    }
+
+    async fn rotate_ca(&mut self, applications: &mut Applications) -> Result<(), Halt> {
+        self.command("node ca rotate").await?;
+        let Some(both) = self.command("node ca show --pem").await? else { return Ok(()) };
+        self.world.set_security(self.site.trust(both.as_bytes())?);
+        applications.deploy(Duration::ZERO).await;
+        self.wait_served().await;
+        self.command("node ca rotate --finish").await.map(drop)
+    }
+}

@@ -1,0 +1,262 @@
+//! An operator does planned work while applications run and deploy. `check::routine` judges it.
+//!
+//! Invariants:
+//! - Each chore begins on a healthy cluster of the original size, with all applications served.
+//! - The history says when a majority and the applications ran.
+//!
+//! Must never: break anything, or follow advice that gives up records.
+
+mod advice;
+mod chores;
+mod watch;
+
+pub use chores::Chore;
+
+use super::check::DOWN;
+use super::check::routine::{Event, REBALANCE_MAX, is_all_served};
+use super::history::Op;
+use super::nemesis::take;
+use super::site::{Error, Site};
+use super::workload::World;
+use super::workload::applications::Applications;
+use super::workload::state::Tools;
+use crate::env::rng::Seeded;
+use crate::env::shutdown::Shutdown;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use tokio::time::sleep;
+use watch::{Health, Logs};
+
+/// How long the cluster may take to be healthy after a step.
+const HEALTHY_MAX: Duration = Duration::from_secs(120);
+
+const LOOK_EVERY: Duration = Duration::from_millis(500);
+
+/// How often a command is tried while its refusals give new advice.
+const ATTEMPTS_MAX: usize = 6;
+
+/// What a routine run does.
+#[derive(Debug, Clone)]
+pub struct Routine {
+    /// Each is done once before any is repeated. Not empty.
+    pub chores: Vec<Chore>,
+    /// Whether the run outlasts its time until each was done.
+    pub must_do_all: bool,
+    /// How long a writer may wait while a majority runs.
+    pub stall_max: Duration,
+}
+
+pub(super) struct Operator<'a> {
+    site: &'a mut Site,
+    world: Arc<World>,
+    tools: Tools,
+    routine: &'a Routine,
+    chance: Seeded,
+    health: Health,
+    logs: Logs,
+    tell: &'a mut dyn FnMut(&str),
+}
+
+/// Why the operator stops working.
+enum Halt {
+    Site(Error),
+    /// More chores would no longer be routine.
+    Unhealthy(String),
+}
+
+impl<E: Into<Error>> From<E> for Halt {
+    fn from(error: E) -> Self {
+        Self::Site(error.into())
+    }
+}
+
+impl<'a> Operator<'a> {
+    pub(super) fn new(
+        site: &'a mut Site,
+        world: Arc<World>,
+        (routine, tools): &'a (Routine, Tools),
+        seed: u64,
+        tell: &'a mut dyn FnMut(&str),
+    ) -> Self {
+        let mut logs = Logs::default();
+        site.nodes.iter().for_each(|node| logs.follow(node.log()));
+        let health = Health::new(world.clone(), tools.clone(), "health");
+        let (tools, chance) = (tools.clone(), Seeded::new(seed));
+        Self { site, world, tools, routine, chance, health, logs, tell }
+    }
+
+    pub(super) async fn run(mut self, until: Instant, stop: &Shutdown) -> Result<(), Error> {
+        let mut applications = Applications::new(self.world.clone());
+        let monitor = Health::new(self.world.clone(), self.tools.clone(), "monitor");
+        let result = tokio::select! {
+            result = self.work(&mut applications, until, stop) => result,
+            never = monitor.sample() => match never {},
+        };
+        self.world.observe(&Event::Closed);
+        applications.stop().await;
+        self.logs.read(&self.world)?;
+        match result {
+            Err(Halt::Site(error)) => return Err(error),
+            Err(Halt::Unhealthy(why)) => self.stuck(format!("the cluster stays unhealthy: {why}")),
+            Ok(()) => {}
+        }
+        Ok(())
+    }
+
+    async fn work(
+        &mut self,
+        applications: &mut Applications,
+        until: Instant,
+        stop: &Shutdown,
+    ) -> Result<(), Halt> {
+        self.wait_healthy().await?;
+        applications.start();
+        self.expect_service();
+        self.settle().await?;
+        let mut deck = Vec::new();
+        for round in 0_usize.. {
+            let is_owed = self.routine.must_do_all && round < self.routine.chores.len();
+            let is_late = Instant::now() >= until && !is_owed;
+            if is_late || stop.has_begun() || self.world.recorder.is_full() {
+                break;
+            }
+            if deck.is_empty() {
+                deck.clone_from(&self.routine.chores);
+            }
+            let chore = take(&mut deck, &mut self.chance);
+            let name = chore.name();
+            (self.tell)(&name);
+            self.world.recorder.fault(&name, "a chore", true);
+            self.perform(chore, applications).await?;
+            self.settle().await?;
+            self.world.recorder.fault(&name, "a chore", false);
+        }
+        Ok(())
+    }
+
+    async fn settle(&mut self) -> Result<(), Halt> {
+        self.wait_served().await;
+        self.wait_healthy().await?;
+        Ok(self.logs.read(&self.world)?)
+    }
+
+    /// From now on, stalls count.
+    fn expect_service(&self) {
+        let stall_ms_max = u64::try_from(self.routine.stall_max.as_millis()).unwrap_or(u64::MAX);
+        self.world.observe(&Event::Open { keys: self.keys(), stall_ms_max });
+    }
+
+    fn keys(&self) -> u32 {
+        self.world.load.topics * self.world.load.partitions
+    }
+
+    /// Waits until every application has made progress, or the history shows a stall.
+    async fn wait_served(&self) {
+        let (recorder, begun) = (&self.world.recorder, Instant::now());
+        let from = recorder.look(<[Op]>::len);
+        while begun.elapsed() <= self.routine.stall_max + REBALANCE_MAX
+            && !recorder.look(|ops| is_all_served(&ops[from..], self.keys()))
+        {
+            sleep(LOOK_EVERY).await;
+        }
+    }
+
+    async fn wait_healthy(&mut self) -> Result<(), Halt> {
+        let begun = Instant::now();
+        loop {
+            let why = match self.health.ask().await {
+                // A node that joins becomes a voter a moment later.
+                Ok(0) if self.site.nodes.len() >= 3 => "no voter may fail".to_owned(),
+                Ok(_) => return Ok(()),
+                Err(why) => why,
+            };
+            if begun.elapsed() > HEALTHY_MAX {
+                return Err(Halt::Unhealthy(why));
+            }
+            sleep(LOOK_EVERY).await;
+        }
+    }
+
+    fn stuck(&mut self, what: String) {
+        (self.tell)(&format!("  stuck: {what}"));
+        self.world.observe(&Event::Stuck(what));
+    }
+
+    /// Runs a command once. Returns its output, or its refusal.
+    async fn attempt(&mut self, command: &str) -> Result<String, String> {
+        (self.tell)(&format!("  purlin {command}"));
+        let words: Vec<&str> = command.split(' ').collect();
+        let done = self.tools.on_cluster("command", &words, None).await;
+        match done.code {
+            Some(0) => Ok(done.stdout),
+            Some(_) => Err(done.stderr),
+            None => Err(format!("it did not finish\n{}", done.stderr)),
+        }
+    }
+
+    /// Runs a command, and again after doing what each refusal advises. Returns its output, or
+    /// reports that the advice does not help.
+    async fn command(&mut self, command: &str) -> Result<Option<String>, Halt> {
+        let (mut followed, mut refusal) = (BTreeSet::new(), String::new());
+        for _ in 0..ATTEMPTS_MAX {
+            refusal = match self.attempt(command).await {
+                Ok(output) => return Ok(Some(output)),
+                Err(refusal) => refusal,
+            };
+            self.say_refused(&refusal);
+            // Only a removal asks for a replication factor.
+            let advice = advice::commands(&refusal, self.site.nodes.len() - 1);
+            if advice.is_empty() || !followed.insert(advice.clone()) {
+                break;
+            }
+            for step in advice.iter().filter(|step| *step != command) {
+                if step.starts_with("cluster health") {
+                    self.wait_healthy().await?;
+                    continue;
+                }
+                match self.attempt(step).await {
+                    // The advice was the same command, with a flag.
+                    Ok(output) if step.starts_with(&format!("{command} -")) => {
+                        return Ok(Some(output));
+                    }
+                    Ok(_) => {}
+                    Err(refusal) => self.say_refused(&refusal),
+                }
+            }
+        }
+        self.stuck(format!("no advice helps `purlin {command}`: {}", one_line(&refusal)));
+        Ok(None)
+    }
+
+    fn say_refused(&mut self, refusal: &str) {
+        (self.tell)(&format!("    {}", one_line(refusal)));
+    }
+
+    /// Sends SIGTERM to these nodes at once, and waits for them.
+    async fn stop(&mut self, numbers: &[usize]) -> Result<(), Error> {
+        (self.tell)(&format!("  stop {numbers:?}"));
+        for node in self.site.nodes.iter_mut().filter(|node| numbers.contains(&node.number)) {
+            node.terminate()?;
+        }
+        self.wait_ended(numbers, "did not stop in time after SIGTERM").await
+    }
+
+    async fn wait_ended(&mut self, numbers: &[usize], otherwise: &str) -> Result<(), Error> {
+        for node in self.site.nodes.iter_mut().filter(|node| numbers.contains(&node.number)) {
+            if !node.wait().await? {
+                self.world.recorder.fault(DOWN, node.last_words(otherwise), true);
+            }
+        }
+        Ok(())
+    }
+
+    async fn start(&mut self, numbers: &[usize]) -> Result<(), Error> {
+        (self.tell)(&format!("  start {numbers:?}"));
+        self.site.launch(numbers).await.map(drop)
+    }
+}
+
+fn one_line(text: &str) -> String {
+    text.split_whitespace().collect::<Vec<_>>().join(" ")
+}
