@@ -285,7 +285,7 @@ impl Handle {
     /// See [`Error`]; the next heartbeat comes anyway.
     pub async fn heartbeat(&self, heartbeat: Heartbeat) -> Result<HeartbeatAnswer, Error> {
         let within = Duration::from_millis(CONTROL_CALL_MS_MAX);
-        let asked_ms = self.0.clock.monotonic_ms();
+        let asked_ms = self.0.clock.elapsed_ms();
         let proposer = &self.0.proposer;
         let asks_itself = proposer.controller() == Some(proposer.node_id);
         let leaving = heartbeat.wants_shutdown;
@@ -332,7 +332,7 @@ impl Handle {
     /// now what its own metadata says it leads. Clients must not be told of that then.
     #[must_use]
     pub fn is_isolated(&self) -> bool {
-        self.0.contact.is_lost(self.0.clock.monotonic_ms())
+        self.0.contact.is_lost(self.0.clock.elapsed_ms())
     }
 
     /// Whether this process has caught up once. Until then its metadata may be older than what an
@@ -346,7 +346,7 @@ impl Handle {
     /// a session. Stricter than [`Self::is_isolated`], for answers that must not be out of date.
     #[must_use]
     pub fn may_be_fenced(&self) -> bool {
-        self.0.contact.may_be_over(self.0.clock.monotonic_ms())
+        self.0.contact.may_be_over(self.0.clock.elapsed_ms())
     }
 
     /// Registers a broker with the controller, which refuses a second process with the id of one
@@ -429,12 +429,20 @@ impl Handle {
         self.0.proposer.stop();
         let Some(running) = self.0.running.lock().await.take() else { return Ok(()) };
         let written = running.checkpoint().await;
+        let last_write = running.last_write(self.image().state().metadata_version());
         let stopped = self.0.proposer.raft.shutdown().await;
+        let last_write = last_write.filter(|_| written.is_ok() && stopped.is_ok());
         let threads = running.threads.clone();
         drop(running);
         self.0.proposer.publisher.close();
         // The engine has ended, and with it the other ends of the threads' queues.
-        let joined = tokio::task::spawn_blocking(move || threads.join()).await;
+        let finish = move || {
+            threads.join();
+            if let Some(write) = last_write {
+                write();
+            }
+        };
+        let joined = tokio::task::spawn_blocking(finish).await;
         written.map_err(|error| Error::Failed(error.to_string()))?;
         stopped.map_err(|error| Error::Failed(error.to_string()))?;
         joined.map_err(|error| Error::Failed(error.to_string()))

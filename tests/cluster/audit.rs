@@ -1,7 +1,7 @@
 //! No single node decides what is deleted or what a log holds: defaults, clocks, the replica
 //! audit, and delayed markers.
 
-mod expiry;
+pub mod expiry;
 mod markers;
 mod replicas;
 
@@ -71,7 +71,7 @@ pub fn leader(cluster: &Cluster, topic: &str) -> Direct {
 }
 
 /// Writes a batch with `acks=all`, through leader changes.
-fn send(cluster: &Cluster, topic: &str, batch: Bytes, transactional_id: Option<&str>) {
+pub fn send(cluster: &Cluster, topic: &str, batch: Bytes, transactional_id: Option<&str>) {
     let row = PartitionProduceData { records: Some(batch), ..Default::default() };
     let request = ProduceRequest {
         transactional_id: transactional_id.map(Str::from),

@@ -3,11 +3,12 @@
 //! Wall time only ever decides retention, timestamps and what people read. No safety rule
 //! depends on either; waits of tasks use tokio's monotonic timers.
 
+use super::running;
 use crate::types::TimestampMs;
 use std::fmt;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::{Arc, LazyLock};
-use std::time::{Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 /// A source of time.
 pub trait Clock: Send + Sync + fmt::Debug {
@@ -15,8 +16,21 @@ pub trait Clock: Send + Sync + fmt::Debug {
     fn now(&self) -> TimestampMs;
 
     /// Milliseconds since some moment of this process, never going back, whatever becomes of the
-    /// wall clock.
+    /// wall clock. In a node, they leave out the time for which it was paused or its machine slept.
     fn monotonic_ms(&self) -> i64;
+
+    /// As [`Self::monotonic_ms`], but with pauses and sleep: the time that has passed for other nodes.
+    #[doc(hidden)]
+    fn elapsed_ms(&self) -> i64 {
+        self.monotonic_ms()
+    }
+
+    /// Whether the wall clock has just jumped, and the other nodes are being asked if it is right.
+    /// Never true for long, so callers may wait it out.
+    #[doc(hidden)]
+    fn is_settling(&self) -> bool {
+        false
+    }
 
     /// Whether [`Self::now`] may decide that data has expired. False while no majority of the
     /// nodes' clocks is known to agree.
@@ -33,7 +47,21 @@ pub trait Clock: Send + Sync + fmt::Debug {
 }
 
 /// When this process first asked.
-static BEGUN: LazyLock<Instant> = LazyLock::new(Instant::now);
+static BEGUN: LazyLock<Instant> = LazyLock::new(running_now);
+static BEGUN_SINCE_BOOT: LazyLock<Duration> = LazyLock::new(since_boot);
+
+fn running_now() -> Instant {
+    running::watched_now().unwrap_or_else(Instant::now)
+}
+
+/// Unlike `Instant`, this goes on while the machine is suspended.
+fn since_boot() -> Duration {
+    #[cfg(target_os = "linux")]
+    let clock = rustix::time::ClockId::Boottime;
+    #[cfg(not(target_os = "linux"))]
+    let clock = rustix::time::ClockId::Monotonic;
+    rustix::time::clock_gettime(clock).try_into().unwrap_or_default()
+}
 
 /// The machine's clock.
 #[derive(Debug, Clone, Copy, Default)]
@@ -47,7 +75,13 @@ impl Clock for SystemClock {
     }
 
     fn monotonic_ms(&self) -> i64 {
-        i64::try_from(BEGUN.elapsed().as_millis()).unwrap_or(i64::MAX)
+        i64::try_from(running_now().saturating_duration_since(*BEGUN).as_millis())
+            .unwrap_or(i64::MAX)
+    }
+
+    fn elapsed_ms(&self) -> i64 {
+        i64::try_from(since_boot().saturating_sub(*BEGUN_SINCE_BOOT).as_millis())
+            .unwrap_or(i64::MAX)
     }
 }
 
@@ -59,13 +93,14 @@ pub struct ManualClock(Arc<Hands>);
 struct Hands {
     wall_ms: AtomicI64,
     monotonic_ms: AtomicI64,
+    paused_ms: AtomicI64,
 }
 
 impl ManualClock {
     /// A clock that shows `now`.
     #[must_use]
     pub fn at(now: TimestampMs) -> Self {
-        Self(Arc::new(Hands { wall_ms: AtomicI64::new(now.0), monotonic_ms: AtomicI64::new(0) }))
+        Self(Arc::new(Hands { wall_ms: AtomicI64::new(now.0), ..Hands::default() }))
     }
 
     /// Moves the wall clock by `span_ms`, which may be negative, and the monotonic one if it is
@@ -73,6 +108,13 @@ impl ManualClock {
     pub fn advance(&self, span_ms: i64) {
         self.jump(span_ms);
         self.0.monotonic_ms.fetch_add(span_ms.max(0), Ordering::SeqCst);
+    }
+
+    /// Lets time pass while the process does not run.
+    #[doc(hidden)]
+    pub fn pause(&self, span_ms: i64) {
+        self.jump(span_ms);
+        self.0.paused_ms.fetch_add(span_ms, Ordering::SeqCst);
     }
 
     /// Moves the wall clock alone, as somebody who sets it would.
@@ -88,5 +130,9 @@ impl Clock for ManualClock {
 
     fn monotonic_ms(&self) -> i64 {
         self.0.monotonic_ms.load(Ordering::SeqCst)
+    }
+
+    fn elapsed_ms(&self) -> i64 {
+        self.monotonic_ms() + self.0.paused_ms.load(Ordering::SeqCst)
     }
 }

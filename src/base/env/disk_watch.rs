@@ -1,11 +1,12 @@
 //! A disk wrapper that shows how long operations take, including those that never return.
 
 use super::disk::{DirEntry, Disk, DiskFile, DiskSpace, FileIdentity, OpenMode};
+use super::running::RunningInstant;
 use std::io;
 use std::ops::Range;
 use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 /// The operations on one disk.
 #[derive(Debug, Default)]
@@ -20,7 +21,7 @@ pub trait SyncObserver: std::fmt::Debug + Send + Sync {
 #[derive(Debug, Default)]
 struct Operations {
     /// Start times, at most one per thread.
-    in_flight: Vec<Instant>,
+    in_flight: Vec<RunningInstant>,
     finished: Sample,
 }
 
@@ -48,7 +49,8 @@ impl Activity {
 
     pub fn take_sample(&self) -> Sample {
         let mut operations = self.lock();
-        let oldest = operations.in_flight.iter().map(Instant::elapsed).max().unwrap_or_default();
+        let oldest =
+            operations.in_flight.iter().map(RunningInstant::elapsed).max().unwrap_or_default();
         let finished = std::mem::take(&mut operations.finished);
         Sample { slowest: finished.slowest.max(oldest), ..finished }
     }
@@ -58,7 +60,7 @@ impl Activity {
     }
 
     fn sync<T>(&self, scope: &'static str, sync: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
-        let start = Instant::now();
+        let start = RunningInstant::now();
         let result = self.track(sync);
         if let Some(observer) = &self.1 {
             observer.observe(scope, start.elapsed());
@@ -71,7 +73,7 @@ impl Activity {
 
     fn track<T>(&self, operation: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
         use io::ErrorKind::{QuotaExceeded, StorageFull};
-        let start = Instant::now();
+        let start = RunningInstant::now();
         self.lock().in_flight.push(start);
         let result = operation();
         let Operations { in_flight, finished } = &mut *self.lock();

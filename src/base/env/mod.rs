@@ -10,6 +10,7 @@
 //! Must never: know what a record, a topic or a node is.
 
 pub mod alarm;
+pub mod budget;
 pub mod buffers;
 pub mod chores;
 pub mod clock;
@@ -24,6 +25,7 @@ pub mod memory;
 pub mod page_cache;
 pub mod repoll;
 pub mod rng;
+pub mod running;
 pub mod shutdown;
 pub mod spawn;
 pub mod turns;

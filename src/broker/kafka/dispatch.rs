@@ -207,6 +207,9 @@ impl Service for Requests {
     }
 }
 
+/// How often a request looks whether the clock has settled after a jump.
+const CLOCK_POLL: Duration = Duration::from_millis(5);
+
 impl Requests {
     /// An error is the reason to close the connection.
     async fn dispatch(&self, frame: Bytes) -> Result<Outcome, String> {
@@ -220,6 +223,10 @@ impl Requests {
                 return Ok(Outcome::Answer(handlers::api_versions::refuse_version(&call)));
             }
             return Err(format!("{key} version {} is not served", call.version));
+        }
+        // Records and commits are stamped, and timestamps are checked, by the node's clock.
+        while self.broker.context.clock.is_settling() {
+            Box::pin(tokio::time::sleep(CLOCK_POLL)).await;
         }
         self.check_state(key, &call)?;
         let handler =

@@ -11,6 +11,7 @@ use super::super::state::{Command, ElectLeaders, ElectionResult, Response};
 use super::super::{Error, Handle};
 use super::messages::ControlCall;
 use crate::env::clock::Clock;
+use crate::env::running::RunningInstant;
 use crate::env::spawn;
 use crate::limits::recovery::REPEAT_MS;
 use crate::limits::{CONTROL_CALL_MS_MAX, CONTROL_RETRY_MS, METADATA_PROPOSAL_TIMEOUT_MS};
@@ -19,7 +20,7 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::sync::Notify;
-use tokio::time::{Instant, sleep};
+use tokio::time::sleep;
 
 const REPEAT: Duration = Duration::from_millis(REPEAT_MS);
 const PROPOSAL_TIMEOUT: Duration = Duration::from_millis(METADATA_PROPOSAL_TIMEOUT_MS);
@@ -38,7 +39,7 @@ impl Handle {
 pub(super) struct Elector {
     proposer: Arc<Proposer>,
     clock: Arc<dyn Clock>,
-    began: Instant,
+    began: RunningInstant,
     recovery: Mutex<Recovery>,
     reported: Notify,
 }
@@ -51,7 +52,8 @@ impl Elector {
         clock: Arc<dyn Clock>,
     ) -> Arc<Self> {
         let (recovery, reported) = Default::default();
-        let elector = Arc::new(Self { proposer, clock, began: Instant::now(), recovery, reported });
+        let elector =
+            Arc::new(Self { proposer, clock, began: RunningInstant::now(), recovery, reported });
         let task = Arc::clone(&elector);
         spawn::spawn("recovery elections", async move {
             tokio::select! {

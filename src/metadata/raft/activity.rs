@@ -1,9 +1,9 @@
 //! Times the writes that openraft waits for, to tell a slow disk from a hung one.
 
+use crate::env::running::RunningInstant;
 use crate::limits::quorum::{OVERDUE_WRITES, WRITE_TIME_MS_MAX};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
-use tokio::time::Instant;
 
 /// The current and the previous write; openraft makes one at a time. Clones share them.
 #[derive(Debug, Clone, Default)]
@@ -11,8 +11,8 @@ pub(super) struct Activity(Arc<Mutex<Times>>);
 
 #[derive(Debug, Default)]
 struct Times {
-    began: Option<Instant>,
-    ended: Option<Instant>,
+    began: Option<RunningInstant>,
+    ended: Option<RunningInstant>,
     took: Duration,
 }
 
@@ -26,7 +26,7 @@ impl Activity {
     }
 
     pub(super) fn begin(&self) -> Write {
-        self.times().began = Some(Instant::now());
+        self.times().began = Some(RunningInstant::now());
         Write(self.clone())
     }
 
@@ -54,6 +54,6 @@ impl Drop for Write {
         let mut times = self.0.times();
         let took = times.began.take().map_or(Duration::ZERO, |began| began.elapsed());
         times.took = took.min(Duration::from_millis(WRITE_TIME_MS_MAX));
-        times.ended = Some(Instant::now());
+        times.ended = Some(RunningInstant::now());
     }
 }

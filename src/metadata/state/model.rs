@@ -45,6 +45,7 @@ pub struct State {
     pub(super) rebalancing: Arc<Rebalancing>,
     pub(super) healing: Arc<Healing>,
     pub(super) bucket: Arc<BucketState>,
+    pub(super) deletions: super::deletions::Deletions,
     pub(super) access: Arc<Rules>,
     pub(super) mirrors: super::mirror::Mirrors,
     /// Partitions of all topics together. Follows from `topics`.
@@ -68,6 +69,7 @@ impl Default for State {
             rebalancing: Arc::default(),
             healing: Arc::default(),
             bucket: Arc::default(),
+            deletions: Default::default(),
             access: Arc::default(),
             mirrors: Default::default(),
             partition_count: 0,

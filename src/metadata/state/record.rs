@@ -5,6 +5,7 @@
 //! 'a' topic id 16                    pinned partitions, if there are any
 //! 'b' node id u32                    broker
 //! 'c' 0 name | 1 node id u32 | 2     configs of a topic, of a broker, of all brokers
+//! 'd' topic id 16                    a deleted topic's number in the order of deletion
 //! 'f' name                           level of a feature
 //! 'g' 0 name | 1 name                configs of a group, of a client metrics subscription
 //! 'h'                                nodes that are down, and disks, unless it is all defaults
@@ -41,7 +42,7 @@ use super::mirror::record as mirrors;
 use super::model::{Broker, ConfigMap, Node, Partition, State, Topic};
 use super::rebalance::{Healing, Pins, Rebalancing};
 use super::recovery::RiskyElection;
-use super::{access, topics};
+use super::{access, deletions, topics};
 use crate::types::bounds::LogBounds;
 use crate::types::{NodeId, PartitionIndex, ProducerId, TimestampMs, TopicId, TopicName};
 use rpds::{RedBlackTreeMapSync, VectorSync};
@@ -240,7 +241,8 @@ pub fn visit(state: &State, mut each: impl FnMut(Vec<u8>, Vec<u8>)) {
         each(bucket_key(), codec::encode(VERSION, bucket));
     }
     access::visit(state, &mut each);
-    for record in mirrors::changes(&Default::default(), &state.mirrors) {
+    let deleted = state.deletions.changes_since(&Default::default());
+    for record in mirrors::changes(&Default::default(), &state.mirrors).into_iter().chain(deleted) {
         each(record.key, record.after.unwrap_or_default());
     }
 }
@@ -352,6 +354,7 @@ pub fn changes(before: &State, after: &State, delta: &Delta) -> Vec<RecordChange
         }
     }
     access::changes(before, after, &mut out);
+    out.extend(after.deletions.changes_since(&before.deletions));
     out.extend(mirrors::changes(&before.mirrors, &after.mirrors));
     out
 }
@@ -417,6 +420,10 @@ impl Loader {
                 let resource = config_resource(rest).ok_or_else(unknown)?;
                 let configs: ConfigMap = codec::decode(VERSION, value).map_err(wrong)?;
                 self.state.configs.insert_mut(resource, Arc::new(configs));
+            }
+            &deletions::KEY => {
+                let id = TopicId(rest.try_into().map_err(|_| unknown())?);
+                self.state.deletions.load(id, value).map_err(wrong)?;
             }
             b'f' => {
                 let name = std::str::from_utf8(rest).map_err(|_| unknown())?;

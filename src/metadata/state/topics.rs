@@ -268,7 +268,11 @@ pub(super) fn delete(
     command: DeleteTopics,
     delta: &mut Delta,
 ) -> Vec<DeletedTopic> {
-    command.topics.into_iter().map(|selector| delete_one(state, selector, delta)).collect()
+    let results: Vec<_> =
+        command.topics.into_iter().map(|selector| delete_one(state, selector, delta)).collect();
+    let ids: Vec<_> = results.iter().filter(|one| one.outcome.is_ok()).map(|one| one.id).collect();
+    super::deletions::note(state, &ids);
+    results
 }
 
 fn delete_one(state: &mut State, selector: TopicSelector, delta: &mut Delta) -> DeletedTopic {

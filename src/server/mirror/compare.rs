@@ -9,6 +9,7 @@ use super::{Error, Result, Task, fail, logs};
 use crate::backup::copying::Bound;
 use crate::client::cluster::TopicInfo;
 use crate::delivery::Read;
+use crate::env::running::RunningInstant;
 use crate::limits::mirror::{STALL_TIMEOUT, UNMATCHED_KEYS_MAX};
 use crate::metadata::Image;
 use crate::metadata::state::Topic;
@@ -20,7 +21,7 @@ use bytes::Bytes;
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 use std::time::Duration;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{sleep, timeout};
 
 #[derive(Debug, thiserror::Error)]
 pub(super) enum Difference {
@@ -191,7 +192,7 @@ pub(super) async fn partition(
         Log::Source(source, same_topic(&topics, name, link.source_id)?, index.0),
     ];
     let (mut own, theirs) = (logs[0].bounds().await?, logs[1].bounds().await?);
-    let (mut copy, mut moved) = (link.fork(index).unwrap_or(own.end), Instant::now());
+    let (mut copy, mut moved) = (link.fork(index).unwrap_or(own.end), RunningInstant::now());
     while copy != theirs.end {
         if let Some(cause) = super::status::stop_of(task, (id, index)) {
             return fail(cause);
@@ -206,7 +207,7 @@ pub(super) async fn partition(
         sleep(Duration::from_millis(50)).await;
         own = logs[0].bounds().await?;
         if own.end != copy {
-            (copy, moved) = (own.end.min(theirs.end), Instant::now());
+            (copy, moved) = (own.end.min(theirs.end), RunningInstant::now());
         }
     }
     if own.stable.max(own.start) < theirs.stable {

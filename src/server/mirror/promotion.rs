@@ -6,12 +6,13 @@ use super::source::{Source, Topics, same_topic};
 use super::topics::Survey;
 use super::{Result, Task, access, cutover, fail, groups, peers, schemas, status};
 use crate::backup::copying::{Bound, Offsets};
+use crate::env::running::RunningInstant;
 use crate::limits::mirror::{STALL_TIMEOUT, STILLNESS};
 use crate::metadata::state::Topic;
 use crate::metadata::state::mirror::{Intake, Phase, Step};
 use crate::types::TopicId;
 use std::sync::Arc;
-use tokio::time::{Instant, sleep};
+use tokio::time::sleep;
 
 /// Fails only if its decision may not be committed.
 pub(super) async fn run(director: &Director) -> Result<()> {
@@ -126,7 +127,7 @@ impl Promotion<'_> {
 
     /// Waits until every partition has committed all of its source, whose ends do not move.
     async fn catch_up(&self) -> Result<()> {
-        let (mut copied, mut moved) = (0, Instant::now());
+        let (mut copied, mut moved) = (0, RunningInstant::now());
         loop {
             sleep(STILLNESS).await;
             self.check_still().await?;
@@ -184,7 +185,7 @@ impl Promotion<'_> {
             };
             let total = ends.values().map(|it| i128::from(it.committed.0)).sum();
             if total > copied {
-                (copied, moved) = (total, Instant::now());
+                (copied, moved) = (total, RunningInstant::now());
             }
             if moved.elapsed() > STALL_TIMEOUT {
                 return fail(if is_comparing {

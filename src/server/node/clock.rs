@@ -1,7 +1,8 @@
 //! The node's wall clock, checked against those of the other nodes.
 //!
-//! A reading is kept as the other node's time when this node's monotonic clock was zero, its
-//! *origin*. A jump of the own wall clock therefore shows at once, without another call.
+//! A reading is kept as the other node's time when this node's elapsed time was zero, its *origin*.
+//! A jump of the own wall clock therefore shows at once, without another call. The others may have
+//! jumped too, as when their host has slept, so the readings are in doubt until one is taken again.
 //!
 //! Invariant: with one wrong clock, no stamp is early, and nothing expires early. A node uses the
 //! time of a majority. Without one, it stamps with the latest clock, and expires by the earliest.
@@ -24,16 +25,19 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 
 const NO_ORIGIN: i64 = i64::MIN;
+
+/// A smaller change of the own origin cannot be told from the error of two readings.
+const JUMP_MS_MIN: u64 = CLOCK_CALL_MS;
 
 /// The result of comparing the own clock with the others.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Verdict {
     /// It agrees with at least half of them, or there are none.
     Trusted,
-    /// None has been read yet.
+    /// None has been read yet, or none since it jumped.
     Pending,
     /// None could be read for a long time.
     Unverified,
@@ -51,6 +55,8 @@ pub(super) struct CheckedClock {
     extremes_ms: [AtomicI64; 2],
     /// Whether the first readings are in.
     is_compared: watch::Sender<bool>,
+    /// Asks for new readings at once.
+    jumped: Notify,
 }
 
 /// Times named `at` are on the monotonic clock.
@@ -61,6 +67,10 @@ struct Readings {
     others: Option<Others>,
     /// Since when there are other nodes but no readings.
     empty_at_ms: Option<i64>,
+    /// The own origin at the latest reading.
+    own_origin_ms: i64,
+    /// When a jump was noticed that put the readings in doubt.
+    doubted_at_ms: Option<i64>,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -101,10 +111,54 @@ impl Readings {
         Some([origins().min()?, origins().max()?])
     }
 
+    fn outvote(&self, own_origin_ms: i64) -> bool {
+        2 * self.agreeing_with(own_origin_ms) < self.by_node.len()
+    }
+
+    /// How far the own clock has jumped since the latest reading.
+    fn jump_ms(&self, own_origin_ms: i64) -> Option<i64> {
+        let jump_ms = own_origin_ms.saturating_sub(self.own_origin_ms);
+        (jump_ms.unsigned_abs() > JUMP_MS_MIN && !Planted::JumpOutvoted.is_active())
+            .then_some(jump_ms)
+    }
+
+    /// Follows the own clock, and returns whether that has newly put the readings in doubt. A jump
+    /// to the others' time is a correction, and raises none.
+    fn follow(&mut self, own_origin_ms: i64, at_ms: i64) -> bool {
+        let is_doubted = self.jump_ms(own_origin_ms).is_some() && self.outvote(own_origin_ms);
+        let before = self.doubted_at_ms;
+        self.doubted_at_ms = is_doubted.then_some(before.unwrap_or(at_ms));
+        is_doubted && before.is_none()
+    }
+
+    /// After a jump, the older readings stay only if the new one shows that this clock jumped alone.
+    fn insert(&mut self, node: NodeId, reading: Reading, own_origin_ms: i64) {
+        if let Some(jump_ms) = self.jump_ms(own_origin_ms) {
+            let is_unmoved = |old: &Reading| {
+                old.origin_ms.abs_diff(reading.origin_ms) < jump_ms.unsigned_abs() / 2
+            };
+            if !self.by_node.get(&node).is_some_and(is_unmoved) {
+                self.by_node.clear();
+            }
+        }
+        self.by_node.insert(node, reading);
+        (self.own_origin_ms, self.doubted_at_ms) = (own_origin_ms, None);
+    }
+
     /// The earliest and the latest origin that can be right.
     fn bounds(&self, own_origin_ms: i64) -> [i64; 2] {
-        let is_outvoted = 2 * self.agreeing_with(own_origin_ms) < self.by_node.len();
-        let Some([low, high]) = self.extremes().filter(|_| is_outvoted) else {
+        let alone = self.vote(own_origin_ms);
+        let Some(jump_ms) = self.doubted_at_ms.and(self.jump_ms(own_origin_ms)) else {
+            return alone;
+        };
+        let together =
+            self.vote(self.own_origin_ms).map(|origin_ms| origin_ms.saturating_add(jump_ms));
+        [alone[0].min(together[0]), alone[1].max(together[1])]
+    }
+
+    /// As [`Self::bounds`], if the other clocks are still as they were read.
+    fn vote(&self, own_origin_ms: i64) -> [i64; 2] {
+        let Some([low, high]) = self.extremes().filter(|_| self.outvote(own_origin_ms)) else {
             return [own_origin_ms; 2];
         };
         match self.agreed_origin() {
@@ -115,13 +169,14 @@ impl Readings {
     }
 
     fn verdict(&self, own_origin_ms: i64, at_ms: i64) -> Verdict {
-        if let Some(median) = self.median() {
-            return match 2 * self.agreeing_with(own_origin_ms) >= self.by_node.len() {
-                true => Verdict::Trusted,
-                false => Verdict::Wrong { ahead_ms: own_origin_ms.saturating_sub(median) },
+        if let Some(median) = self.median().filter(|_| self.doubted_at_ms.is_none()) {
+            return match self.outvote(own_origin_ms) {
+                true => Verdict::Wrong { ahead_ms: own_origin_ms.saturating_sub(median) },
+                false => Verdict::Trusted,
             };
         }
-        let is_overdue = self.empty_at_ms.is_some_and(|since| at_ms - since >= CLOCK_ALONE_MS);
+        let unread_at_ms = self.doubted_at_ms.or(self.empty_at_ms);
+        let is_overdue = unread_at_ms.is_some_and(|since| at_ms - since >= CLOCK_ALONE_MS);
         match self.others {
             Some(Others::None) => Verdict::Trusted,
             Some(Others::AllFenced) if is_overdue => Verdict::Trusted,
@@ -139,6 +194,7 @@ impl CheckedClock {
             readings: Mutex::default(),
             extremes_ms: [NO_ORIGIN; 2].map(AtomicI64::new),
             is_compared: watch::Sender::new(false),
+            jumped: Notify::new(),
         }
     }
 
@@ -150,22 +206,45 @@ impl CheckedClock {
 
     /// The earliest and the latest time that it can be, by the readings so far.
     fn bounds(&self) -> [TimestampMs; 2] {
-        let (own, at_ms) = (self.own.now(), self.own.monotonic_ms());
-        let origin_ms = own.0.saturating_sub(at_ms);
-        let mut extremes = self.extremes_ms.iter().map(|one| one.load(Ordering::Relaxed));
-        if extremes.all(|one| one == NO_ORIGIN || agree(one, origin_ms))
-            || Planted::WrongClockExpires.is_active()
-        {
+        let (own, elapsed_ms) = (self.own.now(), self.own.elapsed_ms());
+        let origin_ms = own.0.saturating_sub(elapsed_ms);
+        if self.is_undisputed(origin_ms) {
             return [own; 2];
         }
-        self.readings()
+        let (readings, _) = self.followed();
+        readings
             .bounds(origin_ms)
-            .map(|origin_ms| TimestampMs(origin_ms.saturating_add(at_ms)))
+            .map(|origin_ms| TimestampMs(origin_ms.saturating_add(elapsed_ms)))
+    }
+
+    fn is_undisputed(&self, own_origin_ms: i64) -> bool {
+        let mut extremes = self.extremes_ms.iter().map(|one| one.load(Ordering::Relaxed));
+        extremes.all(|one| one == NO_ORIGIN || agree(one, own_origin_ms))
+            || Planted::WrongClockExpires.is_active()
+    }
+
+    fn own_origin_ms(&self) -> i64 {
+        self.own.now().0.saturating_sub(self.own.elapsed_ms())
+    }
+
+    /// The readings, once they know of any jump, and the own origin.
+    fn followed(&self) -> (MutexGuard<'_, Readings>, i64) {
+        let (mut readings, origin_ms) = (self.readings(), self.own_origin_ms());
+        if readings.follow(origin_ms, self.own.monotonic_ms()) {
+            self.jumped.notify_one();
+        }
+        (readings, origin_ms)
     }
 
     fn is_known(&self) -> bool {
-        !matches!(self.verdict(), Verdict::Pending | Verdict::Unverified)
-            || Planted::WrongClockExpires.is_active()
+        let (readings, origin_ms) = self.followed();
+        let is_known = match readings.verdict(origin_ms, self.own.monotonic_ms()) {
+            Verdict::Trusted | Verdict::Wrong { .. } => true,
+            // Readings that are in doubt still bound the time.
+            Verdict::Pending => !readings.by_node.is_empty(),
+            Verdict::Unverified => false,
+        };
+        is_known || Planted::WrongClockExpires.is_active()
     }
 
     /// The machine's time, which is what other nodes compare with.
@@ -174,9 +253,8 @@ impl CheckedClock {
     }
 
     pub(super) fn verdict(&self) -> Verdict {
-        let readings = self.readings();
-        let at_ms = self.own.monotonic_ms();
-        readings.verdict(self.own.now().0.saturating_sub(at_ms), at_ms)
+        let (readings, origin_ms) = self.followed();
+        readings.verdict(origin_ms, self.own.monotonic_ms())
     }
 
     /// Follows the cluster's membership, and returns the nodes whose clocks should be read now.
@@ -199,7 +277,8 @@ impl CheckedClock {
         let is_waiting = readings.by_node.is_empty() && !others.is_empty();
         readings.empty_at_ms = is_waiting.then_some(readings.empty_at_ms.unwrap_or(at_ms));
         self.note_agreement(&readings);
-        let is_fresh = |one: &Reading| is_trusted && age_ms(one) < CLOCK_REFRESH_MS;
+        let is_settled = is_trusted && readings.jump_ms(self.own_origin_ms()).is_none();
+        let is_fresh = |one: &Reading| is_settled && age_ms(one) < CLOCK_REFRESH_MS;
         others.retain(|id| !readings.by_node.get(id).is_some_and(is_fresh));
         others
     }
@@ -207,13 +286,10 @@ impl CheckedClock {
     /// Records another node's time, which was requested at `asked_at_ms` on the monotonic clock.
     pub(super) fn record(&self, node: NodeId, time: TimestampMs, asked_at_ms: i64) {
         let taken_at_ms = self.own.monotonic_ms();
-        // After a pause of this process, the response says little about the present.
-        if taken_at_ms.abs_diff(asked_at_ms) > CLOCK_CALL_MS {
-            return;
-        }
-        let origin_ms = time.0.saturating_sub(asked_at_ms.midpoint(taken_at_ms));
+        let read_ms = self.own.elapsed_ms() - (taken_at_ms - asked_at_ms) / 2;
+        let reading = Reading { origin_ms: time.0.saturating_sub(read_ms), taken_at_ms };
         let mut readings = self.readings();
-        readings.by_node.insert(node, Reading { origin_ms, taken_at_ms });
+        readings.insert(node, reading, self.own_origin_ms());
         self.note_agreement(&readings);
     }
 
@@ -237,6 +313,20 @@ impl Clock for CheckedClock {
 
     fn monotonic_ms(&self) -> i64 {
         self.own.monotonic_ms()
+    }
+
+    fn elapsed_ms(&self) -> i64 {
+        self.own.elapsed_ms()
+    }
+
+    fn is_settling(&self) -> bool {
+        if self.is_undisputed(self.own_origin_ms()) {
+            return false;
+        }
+        let (readings, _) = self.followed();
+        readings
+            .doubted_at_ms
+            .is_some_and(|since| self.own.monotonic_ms().abs_diff(since) < CLOCK_CALL_MS)
     }
 
     fn is_trusted(&self) -> bool {
@@ -267,12 +357,16 @@ pub(super) async fn compare(
         while changes.next().await.is_some_and(|(image, _)| !is_current(&image)) {}
         drop(changes);
         let mut was_wrong = false;
-        loop {
+        'rounds: loop {
             let image = broker.metadata.image();
             let due = clock.due(&image, pool.own().node_id);
             let mut calls: FuturesUnordered<_> =
                 due.into_iter().map(|node| read(&clock, &image, &pool, node)).collect();
-            while calls.next().await.is_some() {
+            while !calls.is_empty() {
+                tokio::select! {
+                    _ = calls.next() => {}
+                    () = clock.jumped.notified() => continue 'rounds,
+                }
                 // A dead node must not delay the start.
                 if clock.is_trusted() {
                     clock.is_compared.send_replace(true);
@@ -295,9 +389,10 @@ pub(super) async fn compare(
                 }
                 _ => {}
             }
-            let pause_ms =
-                if *clock.is_compared.borrow() { CLOCK_CHECK_MS } else { CONTROL_RETRY_MS };
-            tokio::time::sleep(Duration::from_millis(pause_ms)).await;
+            let is_settled = *clock.is_compared.borrow() && !clock.is_settling();
+            let pause_ms = if is_settled { CLOCK_CHECK_MS } else { CONTROL_RETRY_MS };
+            let _ = tokio::time::timeout(Duration::from_millis(pause_ms), clock.jumped.notified())
+                .await;
         }
     };
     tokio::select! {
@@ -308,8 +403,10 @@ pub(super) async fn compare(
 
 async fn read(clock: &CheckedClock, image: &Image, pool: &Pool, node: NodeId) {
     let Some(peer) = image.broker(node).map(|peer| pool.control(node, &peer.rpc)) else { return };
-    let asked_at_ms = clock.monotonic_ms();
+    let (asked, asked_at_ms) = (clock.own_time(), clock.monotonic_ms());
     match peer.clock(Duration::from_millis(CLOCK_CALL_MS)).await {
+        // After a pause or a jump, the response says little about the present.
+        Ok(_) if clock.own_time().0.abs_diff(asked.0) > CLOCK_CALL_MS => {}
         Ok(time) => clock.record(node, time, asked_at_ms),
         Err(error) => purlin_base::debug!(%node, %error, "cannot read a node's clock"),
     }
@@ -349,17 +446,58 @@ mod tests {
     }
 
     #[test]
-    fn a_jump_is_ignored_before_the_next_reading() {
+    fn a_jump_of_one_clock_expires_nothing_and_one_reading_outvotes_it() {
         let (own, clock) = among(&[0, 0]);
         own.advance(60_000);
         assert!(clock.is_trusted());
         own.jump(DAY_MS);
-        assert_eq!(clock.verdict(), Verdict::Wrong { ahead_ms: DAY_MS });
         let expiry = || clock.expiry_time(own.now());
         assert_eq!(expiry(), Some(TimestampMs(NOW_MS + 60_000)));
         assert_eq!(Planted::WrongClockExpires.with(expiry), Some(own.now()));
+        clock.record(NodeId(2), TimestampMs(NOW_MS + 60_000), 60_000);
+        assert_eq!(clock.verdict(), Verdict::Wrong { ahead_ms: DAY_MS });
+        assert_eq!(clock.bounds(), [TimestampMs(NOW_MS + 60_000); 2]);
         own.jump(-DAY_MS);
-        assert!(clock.is_trusted());
+        assert!(clock.is_trusted() && !clock.is_settling());
+    }
+
+    #[test]
+    fn a_jump_of_all_clocks_is_followed_even_if_most_nodes_are_down() {
+        for jump_ms in [DAY_MS, -DAY_MS, 11_000] {
+            let (own, clock) = among(&[0; 4]);
+            own.jump(jump_ms);
+            assert_eq!(Planted::JumpOutvoted.with(|| clock.now().0), NOW_MS);
+            assert_eq!((clock.verdict(), clock.is_settling()), (Verdict::Pending, true));
+            assert_eq!(
+                clock.bounds().map(|time| time.0 - NOW_MS),
+                [jump_ms.min(0), jump_ms.max(0)]
+            );
+            clock.record(NodeId(2), own.now(), 0);
+            assert_eq!((clock.verdict(), clock.is_settling()), (Verdict::Trusted, false));
+            assert_eq!(clock.bounds(), [own.now(); 2]);
+        }
+    }
+
+    #[test]
+    fn a_jump_that_no_node_confirms_holds_requests_briefly_and_is_reported() {
+        let (own, clock) = among(&[0, 0]);
+        clock.readings().others = Some(Others::Alive);
+        own.jump(DAY_MS);
+        assert!(clock.is_settling());
+        own.advance(CLOCK_CALL_MS.cast_signed());
+        assert!(!clock.is_settling() && !clock.is_trusted());
+        own.advance(CLOCK_ALONE_MS);
+        assert_eq!((clock.verdict(), clock.expiry_time(own.now())), (Verdict::Unverified, None));
+    }
+
+    #[test]
+    fn a_pause_changes_no_verdict() {
+        for ahead_ms in [0, DAY_MS] {
+            let (own, clock) = among(&[ahead_ms; 2]);
+            let before = clock.verdict();
+            own.pause(DAY_MS);
+            assert_eq!((clock.verdict(), clock.now().0), (before, own.now().0 + ahead_ms));
+        }
     }
 
     #[test]

@@ -9,6 +9,7 @@ use super::reconcile::Reconciler;
 use crate::env::shutdown::Shutdown;
 use crate::env::spawn;
 use crate::limits::rebalance::LEFTOVER_CHECK_MS;
+use crate::metadata::state::handover::Transfer;
 use crate::metadata::{self, LocalNode};
 use crate::partition::Partition;
 use crate::types::{Offset, PartitionIndex, TopicId, TopicPartition};
@@ -28,6 +29,12 @@ impl LocalNode for Local {
 
     fn high_watermark(&self, partition: &TopicPartition) -> Option<Offset> {
         Some(self.0.upgrade()?.table.get(partition)?.offsets().ok()?.high_watermark)
+    }
+
+    fn hand_over(&self, transfer: &Transfer) -> bool {
+        let Transfer { topic_id, partition, leader_epoch, successor, .. } = *transfer;
+        let replica = self.0.upgrade().and_then(|node| node.table.by_id(topic_id, partition));
+        replica.is_none_or(|replica| replica.hand_over(leader_epoch, successor))
     }
 
     fn setting(&self, name: &str) -> Option<String> {
@@ -51,14 +58,12 @@ pub(super) async fn run(
     }
 }
 
-/// Returns once no directory is left of replicas that moved away while this node was down.
+/// Removes the directories of replicas that moved away or were deleted while this node was down.
 async fn remove_moved(reconciler: &Arc<Reconciler>, metadata: &metadata::Handle) {
     loop {
         tokio::time::sleep(Duration::from_millis(LEFTOVER_CHECK_MS)).await;
         let (reconciler, metadata) = (Arc::clone(reconciler), metadata.clone());
         let check = move || reconciler.remove_moved(|| metadata.image());
-        if spawn::blocking("moved replicas", check).await == Some(true) {
-            return;
-        }
+        spawn::blocking("moved replicas", check).await;
     }
 }

@@ -100,8 +100,10 @@ pub(super) fn start_unless_signalled(
 /// Starts everything that needs no controller.
 fn launch(mut config: NodeConfig, security: secure::Options) -> Result<Launched, Error> {
     let started = Instant::now();
+    crate::env::running::watch_for_pauses()
+        .map_err(|error| Error::System { what: "the thread that detects pauses", error })?;
     descriptors::raise_limit();
-    memory::reuse_large_blocks();
+    memory::reuse_large_blocks(config.broker.memory_budget().bytes());
     security.prepare(&mut config)?;
     let recorder = Arc::new(Recorder::new(config.broker.has_detailed_metrics()));
     metrics::install(Some(Arc::clone(&recorder)));
@@ -443,6 +445,7 @@ impl Startup {
         let flusher = Flusher::start(Arc::clone(&self.disk), self.dir.root(), FLUSH_THREADS)
             .map_err(|error| Error::System { what: "the flusher's threads", error })?;
         let node = self.dir.identity().node_id;
+        pool.limit_memory(self.config.broker.memory_budget());
         let fetchers = {
             // Followers copy on the runtime that serves clients.
             let _inside = self.data.enter();
@@ -564,7 +567,8 @@ impl Startup {
         stop: &Shutdown,
     ) -> Vec<Task> {
         let metadata = &membership.metadata;
-        let server = ReplicaServer::new(Arc::clone(table), Arc::clone(&self.clock));
+        let budget = self.config.broker.memory_budget();
+        let server = ReplicaServer::within(Arc::clone(table), Arc::clone(&self.clock), budget);
         let handlers = rpc::Handlers {
             raft: Arc::new(RaftService { metadata: metadata.clone() }),
             control: Arc::clone(control),
@@ -874,6 +878,7 @@ impl Launched {
 /// reflect that.
 async fn take_up(parts: &Parts, mut taken: watch::Receiver<Option<Taken>>) -> Result<(), Error> {
     let ended = |_| Error::Metadata("the partitions could not be taken up".to_owned());
+    parts.broker.seeds.refuse_if_apart(&parts.broker).await?;
     // The first image that is taken up is as new as the registration.
     taken.wait_for(Option::is_some).await.map_err(ended)?;
     // Else it could be elected for records that were lost here.

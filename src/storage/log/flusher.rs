@@ -10,6 +10,7 @@ use super::flush_batch;
 use super::flush_delay::FlushDelay;
 use super::sync_costs::SyncCosts;
 use crate::env::disk::Disk;
+use crate::env::running::RunningInstant;
 use crate::env::{spawn, wakeups};
 use rustc_hash::FxHashMap;
 use std::collections::VecDeque;
@@ -20,7 +21,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::task::Poll;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 /// A log that can be flushed, with its lock inside.
 pub trait FlushTarget: Send + Sync {
@@ -54,7 +55,7 @@ enum Phase {
 /// What a thread does next.
 enum Step {
     /// Commit the small flushes among these requests, along with these started ones.
-    Collect(VecDeque<(Instant, Target)>, Vec<(Target, FlushJob)>),
+    Collect(VecDeque<(RunningInstant, Target)>, Vec<(Target, FlushJob)>),
     Flush(Target),
     /// Flush these with one sync of the file system.
     FlushAll(Vec<Target>),
@@ -69,18 +70,18 @@ enum Step {
 struct Queue {
     phases: FxHashMap<usize, Phase>,
     /// For the collecting thread: requests, and small flushes that another thread has started.
-    requested: VecDeque<(Instant, Target)>,
+    requested: VecDeque<(RunningInstant, Target)>,
     started: Vec<(Target, FlushJob)>,
     /// Until when all of `requested` can wait.
-    due: Option<Instant>,
+    due: Option<RunningInstant>,
     /// Whether the collecting thread waits for that.
     is_delaying: bool,
     /// The emptied lists of the last round, which take their place in the next.
-    spare_requested: VecDeque<(Instant, Target)>,
+    spare_requested: VecDeque<(RunningInstant, Target)>,
     spare_started: Vec<(Target, FlushJob)>,
     /// For the other threads: requests, and the rest of small flushes.
-    waiting: VecDeque<(Instant, Target)>,
-    handed_over: VecDeque<(Instant, Step)>,
+    waiting: VecDeque<(RunningInstant, Target)>,
+    handed_over: VecDeque<(RunningInstant, Step)>,
     prefers_requests: bool,
     is_collecting: bool,
     /// Threads that work on `waiting` and `handed_over`.
@@ -102,7 +103,7 @@ impl Queue {
     }
 
     /// `None` if some flush must be collected at once.
-    fn due(&self) -> Option<Instant> {
+    fn due(&self) -> Option<RunningInstant> {
         self.due.filter(|_| self.started.is_empty())
     }
 
@@ -118,14 +119,14 @@ impl Queue {
     fn done(&mut self, target: &Target) {
         if self.phases.remove(&identity(target)) == Some(Phase::RunningAgain) {
             self.set(target, Phase::Queued);
-            self.requested.push_back((Instant::now(), Arc::clone(target)));
+            self.requested.push_back((RunningInstant::now(), Arc::clone(target)));
             self.due = None;
         }
     }
 }
 
 struct Work {
-    started: Instant,
+    started: RunningInstant,
     /// How many may sync segments at once.
     threads: usize,
     disk: Arc<dyn Disk>,
@@ -235,7 +236,7 @@ impl Flusher {
     }
 
     pub(super) fn enqueue<'a>(&self, targets: impl Iterator<Item = &'a Target>, can_wait: bool) {
-        let (work, now) = (&self.0.0, Instant::now());
+        let (work, now) = (&self.0.0, RunningInstant::now());
         let mut queue = work.queue();
         // Otherwise a thread is on its way, or will look again when it is done.
         let was_idle = !queue.is_collecting && !queue.can_collect();
@@ -279,7 +280,7 @@ impl Flusher {
 impl Work {
     fn new(disk: Arc<dyn Disk>, data_dir: PathBuf, threads: usize) -> Self {
         let (queue, more, delay, urgent) = Default::default();
-        Self { started: Instant::now(), threads, disk, data_dir, queue, more, delay, urgent }
+        Self { started: RunningInstant::now(), threads, disk, data_dir, queue, more, delay, urgent }
     }
 
     fn now_ms(&self) -> u64 {
@@ -323,7 +324,7 @@ impl Work {
     /// Waits as the collecting thread, unless there is other work.
     fn wait_until_due<'a>(&self, mut queue: MutexGuard<'a, Queue>) -> MutexGuard<'a, Queue> {
         let due = queue.due().filter(|_| queue.can_collect() && !queue.can_sync(self.threads));
-        let Some(rest) = due.and_then(|it| it.checked_duration_since(Instant::now())) else {
+        let Some(rest) = due.and_then(|it| it.remaining()) else {
             return queue;
         };
         (queue.is_collecting, queue.is_delaying) = (true, true);
@@ -398,7 +399,7 @@ impl Work {
 
     fn collect(
         &self,
-        mut requested: VecDeque<(Instant, Target)>,
+        mut requested: VecDeque<(RunningInstant, Target)>,
         mut small: Vec<(Target, FlushJob)>,
     ) {
         let (mut done, mut others) = (Group::new(), Vec::new());
@@ -435,7 +436,7 @@ impl Work {
         });
         self.delay.end_group();
         let mut queue = self.queue();
-        queue.handed_over.extend(rest.into_iter().map(|step| (Instant::now(), step)));
+        queue.handed_over.extend(rest.into_iter().map(|step| (RunningInstant::now(), step)));
         done.iter().for_each(|target| queue.done(target));
         queue.is_collecting = false;
         (queue.spare_requested, queue.spare_started) = (requested, small);
@@ -444,7 +445,7 @@ impl Work {
 
     fn sync(&self, target: Target, job: FlushJob) -> Target {
         guarded(|| {
-            let began = Instant::now();
+            let began = RunningInstant::now();
             let result = job.run();
             let mut queue = self.queue();
             queue.costs.synced_each(began.elapsed());
@@ -459,7 +460,7 @@ impl Work {
     fn flush_together(&self, targets: &[Target]) {
         let started = targets.iter().filter_map(|target| Some((target, target.start_flush()?)));
         let jobs: Vec<_> = started.collect();
-        let began = Instant::now();
+        let began = RunningInstant::now();
         let has_wal = jobs.iter().any(|(_, job)| job.member.is_some());
         let synced = if has_wal { Ok(false) } else { self.disk.sync_file_system(&self.data_dir) };
         {

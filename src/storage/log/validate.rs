@@ -218,6 +218,7 @@ fn check_records(
 ) -> Result<Checked, AppendError> {
     let mut findings = Findings {
         keys: config.compact,
+        now,
         earliest: match config.timestamp_kind {
             TimestampKind::CreateTime => now.0.saturating_sub(config.timestamp_before_ms_max),
             TimestampKind::LogAppendTime => i64::MIN,
@@ -262,6 +263,7 @@ fn check_records(
 struct Findings {
     /// Whether each record needs a key.
     keys: bool,
+    now: TimestampMs,
     earliest: i64,
     latest: i64,
     max_timestamp: TimestampMs,
@@ -283,9 +285,22 @@ impl Findings {
             self.refuse(record.index, "a record of a compacted topic needs a key".to_owned());
         } else if timestamp != TimestampMs::NONE && !in_range {
             self.bad_time = true;
-            let range = format!("[{}, {}]", self.earliest, self.latest);
-            self.refuse(record.index, format!("timestamp {timestamp} is not within {range}"));
+            self.refuse(record.index, self.describe_bad_time(timestamp));
         }
+    }
+
+    /// Names only the limit that is exceeded: the other is usually infinite.
+    #[cold]
+    fn describe_bad_time(&self, timestamp: TimestampMs) -> String {
+        let (side, limit) = match timestamp.0 > self.latest {
+            true => ("after", self.latest),
+            false => ("before", self.earliest),
+        };
+        format!(
+            "timestamp {timestamp} is {} ms {side} the broker's time, and message.timestamp.{side}.max.ms is {}",
+            timestamp.0.abs_diff(self.now.0),
+            limit.abs_diff(self.now.0)
+        )
     }
 
     fn refuse(&mut self, index: usize, message: String) {

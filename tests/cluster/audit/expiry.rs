@@ -26,14 +26,14 @@ const SETTINGS: [&str; 5] = [
 ];
 
 /// A wall clock for nodes, which the test can move.
-struct ShiftedClock {
+pub struct ShiftedClock {
     file: File,
     /// The words that start a program with this clock.
     within: Vec<String>,
 }
 
 impl ShiftedClock {
-    fn new(dir: &Path) -> Self {
+    pub fn new(dir: &Path) -> Self {
         let (library, path) = (dir.join("shifted_clock.so"), dir.join("shift"));
         let source = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/cluster/audit/shifted_clock.c");
         run_well(Command::new("cc").args(["-shared", "-fPIC", source, "-o"]).arg(&library), LIMIT)
@@ -47,13 +47,17 @@ impl ShiftedClock {
     }
 
     /// Sets its difference from the machine's clock.
-    fn shift(&self, ms: i64) {
+    pub fn shift(&self, ms: i64) {
         self.file.write_all_at(format!("{:16}", ms / 1000).as_bytes(), 0).expect("written");
     }
 }
 
 /// Starts one node per entry, with those settings. `shifted` gives some nodes another clock.
-fn start(dir: &Path, settings: &[&[&str]], shifted: Option<(&ShiftedClock, &[usize])>) -> Cluster {
+pub fn start(
+    dir: &Path,
+    settings: &[&[&str]],
+    shifted: Option<(&ShiftedClock, &[usize])>,
+) -> Cluster {
     let mut nodes: Vec<Node> = Vec::new();
     for (index, own) in settings.iter().enumerate() {
         let mut place = Place::loopback(&dir.join(index.to_string()));
@@ -140,7 +144,7 @@ fn the_default_that_keeps_more_applies_while_its_node_is_down_and_after_a_start(
 }
 
 /// The batches that have records.
-fn batches(cluster: &Cluster, topic: &str) -> Vec<BatchHeader> {
+pub fn batches(cluster: &Cluster, topic: &str) -> Vec<BatchHeader> {
     let (mut leader, mut all, mut next) = (leader(cluster, topic), Vec::new(), 0);
     loop {
         let records = leader.fetch(topic, next).records.unwrap_or_default();

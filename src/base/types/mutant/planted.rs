@@ -156,6 +156,18 @@ planted! {
     /// A node that has read only one other clock stamps with its own, which is behind.
     #[doc(hidden)]
     SlowClockStamps,
+    /// Readings from before a jump of the wall clock outvote it.
+    #[doc(hidden)]
+    JumpOutvoted,
+    /// A node keeps the replicas of topics that were deleted while it was down.
+    #[doc(hidden)]
+    DeletionsIgnored,
+    /// Elections after a clean stop wait for absent nodes, as if any disk could be an old copy.
+    #[doc(hidden)]
+    CleanStopIgnored,
+    /// A clean stop vouches for a replica that has not been in sync since a crash.
+    #[doc(hidden)]
+    AnyStopTrusted,
 }
 
 impl Planted {

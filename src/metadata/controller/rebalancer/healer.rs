@@ -4,13 +4,14 @@ use super::super::super::state::Response;
 use super::super::super::state::rebalance::{Change, Disk, Heal, Healer, Sizes};
 use super::super::super::{Error, Handle};
 use super::Rebalancer;
+use crate::env::running::RunningInstant;
 use crate::env::spawn;
 use crate::limits::rebalance::{HEAL_STEP_MS, SIZES_AGE_MS_MAX};
 use crate::types::NodeId;
 use crate::types::rebalance::{DownNode, DownState, HealingStatus, NODE_TIMEOUT_CONFIG};
 use std::sync::{Arc, MutexGuard, PoisonError};
 use std::time::Duration;
-use tokio::time::{Instant, sleep};
+use tokio::time::sleep;
 
 const SIZES_AGE_MAX: Duration = Duration::from_millis(SIZES_AGE_MS_MAX);
 
@@ -18,11 +19,11 @@ impl Rebalancer {
     /// Runs for one term of this controller.
     pub(super) async fn heal(&self) {
         *self.healing() = HealingStatus::default();
-        let (began, mut healer) = (Instant::now(), Healer::default());
+        let (began, mut healer) = (RunningInstant::now(), Healer::default());
         let now_ms = || u64::try_from(began.elapsed().as_millis()).unwrap_or(u64::MAX);
-        let mut sizes: Option<(Instant, Arc<Sizes>)> = None;
+        let mut sizes: Option<(RunningInstant, Arc<Sizes>)> = None;
         // When the metadata was last found to need nothing, and its applied count.
-        let mut idle: Option<(Instant, u64)> = None;
+        let mut idle: Option<(RunningInstant, u64)> = None;
         loop {
             sleep(Duration::from_millis(HEAL_STEP_MS)).await;
             // The node's own settings are not known yet.
@@ -39,12 +40,12 @@ impl Rebalancer {
             });
             sizes.take_if(|(taken, _)| taken.elapsed() >= SIZES_AGE_MAX);
             if !is_idle {
-                idle = Some((Instant::now(), image.applied_count()));
+                idle = Some((RunningInstant::now(), image.applied_count()));
                 healer.note_failed(now_ms(), image.state(), self.timeout_setting());
             }
             if !is_idle && healer.has_work(image.state()) {
                 if sizes.is_none() {
-                    sizes = self.survey().await.map(|all| (Instant::now(), Arc::new(all)));
+                    sizes = self.survey().await.map(|all| (RunningInstant::now(), Arc::new(all)));
                 }
                 let Some((_, sizes)) = sizes.clone() else { continue };
                 let (image, at_ms) = (self.proposer.publisher.image(), now_ms());
@@ -55,7 +56,10 @@ impl Rebalancer {
                     && !self.commit_healing(change).await
                 {
                     // Its own entry must not make the same plan be proposed again at once.
-                    idle = Some((Instant::now(), self.proposer.publisher.image().applied_count()));
+                    idle = Some((
+                        RunningInstant::now(),
+                        self.proposer.publisher.image().applied_count(),
+                    ));
                 }
             }
             self.publish(&healer);

@@ -101,7 +101,7 @@ impl Monitor {
             out_of_space: vitals.reconciler.shared.take_space_rejection() || sample.out_of_space,
             probed: probed.is_some(),
         };
-        let now_ms = ms(vitals.started.elapsed());
+        let now_ms = vitals.reconciler.clock.monotonic_ms().unsigned_abs();
         let fault = self.state.step(now_ms, seen);
         let sync_ms =
             self.speed.step(now_ms, sample.syncs.into(), ms(sample.sync_time), seen.timeout_ms);

@@ -1,6 +1,7 @@
 //! Compares this node's applied metadata with the controller's.
 
 use super::super::admin::Vitals;
+use crate::env::running;
 use crate::env::shutdown::Shutdown;
 use crate::limits::health::METADATA_CHECK_MS;
 use std::sync::Arc;
@@ -20,7 +21,7 @@ async fn check(vitals: &Vitals) {
     let metadata = &vitals.metadata;
     let committed = metadata.quorum().await.map_or(0, |quorum| quorum.high_watermark);
     let applied = metadata.image().applied_count();
-    tokio::time::sleep(Duration::from_millis(METADATA_CHECK_MS)).await;
+    running::sleep(Duration::from_millis(METADATA_CHECK_MS)).await;
     let stalled = applied < committed && metadata.image().applied_count() == applied;
     let stalled_at = stalled.then_some(applied);
     let before = std::mem::replace(&mut vitals.conditions.lock().stalled_at, stalled_at);

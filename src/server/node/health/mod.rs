@@ -17,7 +17,7 @@ mod transactions;
 
 use super::admin::Vitals;
 use crate::env::descriptors::Shares;
-use crate::env::spawn;
+use crate::env::{running, spawn};
 use crate::kafka::{Metrics, Reporter};
 use crate::limits::health::PARTITION_SCAN_MS_MAX;
 use crate::metadata::state::configs::COLD_START;
@@ -93,6 +93,12 @@ fn no_quorum(vitals: &Vitals) -> String {
         tried if tried.is_empty() => tried,
         tried => format!(" ({tried})"),
     };
+    if vitals.reaches_most_voters() {
+        return format!(
+            "no controller responds{tried}; waiting for the quorum: most voters are running, and \
+             elect one within seconds; if not, start the others and check the network between them"
+        );
+    }
     format!(
         "no controller responds{tried}; waiting for the quorum: start a majority of the voters and \
          check the network between them, or run `purlin node recover` if they are lost for good"
@@ -221,6 +227,7 @@ async fn assess(vitals: &Arc<Vitals>) -> (Vec<Finding>, Vec<String>) {
         all.extend(catalog::findings(vitals));
         all.extend(remote::findings(vitals));
         all.extend(super::advertise::findings(vitals));
+        all.extend(vitals.broker.seeds.finding(&vitals.broker));
         all.extend(super::rebalance::findings(vitals));
     }
     if vitals.conditions.is_disk_hung() {
@@ -237,8 +244,8 @@ async fn assess(vitals: &Arc<Vitals>) -> (Vec<Finding>, Vec<String>) {
         };
         spawn::blocking("health", scan).await
     };
-    match tokio::time::timeout(Duration::from_millis(PARTITION_SCAN_MS_MAX), scan).await {
-        Ok(Some((found, names))) => {
+    match running::timeout(Duration::from_millis(PARTITION_SCAN_MS_MAX), scan).await {
+        Some(Some((found, names))) => {
             all.extend(found);
             stalled = names;
         }

@@ -102,6 +102,14 @@ pub(in crate::node) fn storage<F: Fetchers>(reconciler: &Reconciler<F>) -> Vec<F
             clear,
         ),
         listing(
+            "stray_replicas",
+            Notice,
+            "directories that belong to no replica and may hold the only copy of records",
+            reconciler.removal.strays().iter().map(|dir| dir.display().to_string()).collect(),
+            "`purlin log export --data-dir DIR --all` prints their records; delete them, or move them \
+             out of the data directory, which needs no restart",
+        ),
+        listing(
             "wal_corrupt",
             Notice,
             "corrupt ranges in the write-ahead log",

@@ -15,17 +15,41 @@ use crate::types::{TopicId, TopicPartition};
 use std::collections::BTreeSet;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, PoisonError};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
 
 /// Suffix of directories whose partition was deleted, until they are gone.
 const DELETED: &str = "deleted";
 /// Suffix of directories that the metadata does not know.
 const STRAY: &str = "stray";
 
-/// Removes the directories of deleted partitions, in the background: what the metadata decides next
-/// must not wait for that. The next start goes on with what is left.
-pub(in crate::node) fn removal(disk: Arc<dyn Disk>) -> Arc<Chores<PathBuf>> {
-    Chores::new("remove partitions", move |dir: PathBuf| remove(&*disk, &dir))
+/// The directories that belong to no replica of this node any more.
+#[derive(Debug)]
+pub(in crate::node) struct Removal {
+    /// Removes them in the background: what the metadata decides next must not wait for that. The
+    /// next start goes on with what is left.
+    chores: Arc<Chores<PathBuf>>,
+    /// Whether [`Reconciler::remove_moved`] may find something.
+    is_due: AtomicBool,
+    /// The strays that it last found and kept.
+    strays: Mutex<Vec<PathBuf>>,
+}
+
+pub(in crate::node) fn removal(disk: Arc<dyn Disk>) -> Removal {
+    let chores = Chores::new("remove partitions", move |dir: PathBuf| remove(&*disk, &dir));
+    Removal { chores, is_due: AtomicBool::new(true), strays: Mutex::default() }
+}
+
+impl Removal {
+    /// Notes that a directory may be left without a replica.
+    pub(super) fn look_again(&self) {
+        self.is_due.store(true, Ordering::Relaxed);
+    }
+
+    /// The directories that only an operator can decide to remove.
+    pub(in crate::node) fn strays(&self) -> Vec<PathBuf> {
+        self.strays.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
 }
 
 fn remove(disk: &dyn Disk, dir: &Path) {
@@ -37,6 +61,8 @@ fn remove(disk: &dyn Disk, dir: &Path) {
 /// What becomes of the directory of a replica that the metadata no longer puts on this node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Leftover {
+    /// The topic is on record as deleted.
+    Deleted,
     /// The replica moved away, and the partition's replicas are all in sync.
     Redundant,
     /// The replica moved away, but the others are not known to be complete yet.
@@ -45,12 +71,16 @@ enum Leftover {
     Stray,
 }
 
+fn is_deleted(image: &Image, id: TopicId) -> bool {
+    image.state().was_deleted(id) && !Planted::DeletionsIgnored.is_active()
+}
+
 fn leftover(image: &Image, name: &TopicPartition, id: TopicId) -> Leftover {
     let state = image.state();
     let topic = state.topic_by_id(id).filter(|topic| topic.name == name.topic);
     let Some((topic, partition)) = topic.and_then(|t| Some((t, t.partition(name.partition)?)))
     else {
-        return Leftover::Stray;
+        return if is_deleted(image, id) { Leftover::Deleted } else { Leftover::Stray };
     };
     // Older metadata versions keep no record of elections that lost data.
     if !state.holds_recovery_elections() || topic.had_risky_election(name.partition) {
@@ -68,6 +98,7 @@ impl<F: Fetchers> Reconciler<F> {
     /// `checkpointed`, the owner according to the checksummed checkpoint.
     pub(super) fn claim_directory(
         &self,
+        image: &Image,
         topic: &Topic,
         dir: &Path,
         checkpointed: Option<TopicId>,
@@ -104,10 +135,13 @@ impl<F: Fetchers> Reconciler<F> {
         }
         let aside = rename_aside(&self.disk, dir, &owner.to_string(), STRAY)?;
         self.sync_names();
-        purlin_base::warn!(
-            dir = %dir.display(), aside = %aside.display(),
-            "the directory belongs to an older topic of this name; it was set aside"
-        );
+        self.removal.look_again();
+        if !is_deleted(image, owner) {
+            purlin_base::warn!(
+                dir = %dir.display(), aside = %aside.display(),
+                "the directory belongs to an older topic of this name; it was set aside"
+            );
+        }
         Ok(false)
     }
 
@@ -143,14 +177,14 @@ impl<F: Fetchers> Reconciler<F> {
 
     pub(super) fn remove_directories(&self, dirs: Vec<PathBuf>) {
         if F::THREADED {
-            self.removal.add(dirs);
+            self.removal.chores.add(dirs);
         } else {
             dirs.iter().for_each(|dir| remove(&*self.disk, dir));
         }
     }
 
     /// Sets aside the directories that the metadata does not know, and removes what an earlier
-    /// run began to remove. Replicas that moved away are left to [`Self::remove_moved`].
+    /// run began to remove. Moved and deleted replicas are left to [`Self::remove_moved`].
     pub(super) fn tidy_up(&self, image: &Image) {
         let entries = match self.disk.list(&self.logs_dir) {
             Ok(entries) => entries,
@@ -194,55 +228,74 @@ impl<F: Fetchers> Reconciler<F> {
         if known.is_some_and(|topic| self.is_ours(topic, name.partition)) {
             return None;
         }
-        let id =
-            checkpoint::read_topic_id(&self.disk, &self.logs_dir.join(dir_name)).ok().flatten();
-        let id = id.unwrap_or(TopicId::ZERO);
         // An open replica is removed by the change that takes it away.
-        self.table.by_id(id, name.partition).is_none().then(|| (id, leftover(image, &name, id)))
+        if self.table.get(&name).is_some() {
+            return None;
+        }
+        let id = self.owner_of(dir_name);
+        Some((id, leftover(image, &name, id)))
     }
 
-    /// Removes the replicas that moved away while this node was down, once they are redundant.
-    /// Returns whether none is left to wait for. The image is asked for under the lock, so that it
-    /// is no older than the open partitions.
-    pub(in crate::node) fn remove_moved(&self, image: impl FnOnce() -> Arc<Image>) -> bool {
+    /// The topic id that a directory holds, or zero. The id in a stray's name may be a guess.
+    fn owner_of(&self, dir_name: &str) -> TopicId {
+        let id = checkpoint::read_topic_id(&self.disk, &self.logs_dir.join(dir_name));
+        id.ok().flatten().unwrap_or(TopicId::ZERO)
+    }
+
+    /// Removes the replicas that were not open when their topic was deleted or they moved away, the
+    /// latter once they are redundant, and lists the strays. The image is asked for under the lock, so
+    /// that it is no older than the open partitions.
+    pub(in crate::node) fn remove_moved(&self, image: impl FnOnce() -> Arc<Image>) {
+        if !self.removal.is_due.load(Ordering::Relaxed) {
+            return;
+        }
         let turn = self.turn.lock().unwrap_or_else(PoisonError::into_inner);
         let image = &*image();
         if !self.is_current(image) || turn.start.is_some() {
-            return false;
+            return;
         }
-        let Ok(entries) = self.disk.list(&self.logs_dir) else { return false };
-        let (mut doomed, mut moved, mut is_done) = (Vec::new(), BTreeSet::new(), true);
+        let Ok(entries) = self.disk.list(&self.logs_dir) else { return };
+        let (mut doomed, mut moved, mut strays) = (Vec::new(), BTreeSet::new(), Vec::new());
+        let mut is_due = self.failed_count() > 0;
         for entry in entries.into_iter().filter(|entry| entry.is_dir) {
             let dir = self.logs_dir.join(&entry.name);
-            match self.unassigned(image, &entry.name) {
-                Some((id, Leftover::Redundant)) => {
-                    moved.extend(TopicPartition::parse(&entry.name).map(|one| (id, one.partition)));
-                    match rename_aside(&self.disk, &dir, &id.to_string(), DELETED) {
-                        Ok(aside) => doomed.push(aside),
-                        Err(error) => {
-                            purlin_base::error!(%error, dir = %dir.display(), "cannot remove a moved replica")
-                        }
-                    }
+            if dir.extension().is_some_and(|suffix| suffix == STRAY) {
+                match self.owner_of(&entry.name) {
+                    id if is_deleted(image, id) => doomed.extend(self.doom(&dir, id)),
+                    _ => strays.push(dir),
                 }
-                Some((_, Leftover::Pending)) => is_done = false,
-                Some((id, Leftover::Stray)) => self.keep_as_stray(&dir, id),
-                None => {}
+            } else if let Some((id, leftover)) = self.unassigned(image, &entry.name) {
+                match leftover {
+                    Leftover::Deleted | Leftover::Redundant => {
+                        moved.extend(
+                            TopicPartition::parse(&entry.name).map(|one| (id, one.partition)),
+                        );
+                        doomed.extend(self.doom(&dir, id));
+                    }
+                    Leftover::Pending => {}
+                    Leftover::Stray => self.keep_as_stray(&dir, id),
+                }
+            } else {
+                continue;
             }
+            is_due = true;
         }
+        self.removal.is_due.store(is_due, Ordering::Relaxed);
+        *self.removal.strays.lock().unwrap_or_else(PoisonError::into_inner) = strays;
         if !doomed.is_empty() {
             purlin_base::info!(
                 replicas = doomed.len(),
-                "removing replicas that moved to other nodes"
+                "removing replicas that moved to other nodes or were deleted"
             );
             self.sync_names();
             // First, or a replica without its directory would look lost.
-            let stays = |topic, index| !moved.contains(&(topic, index));
+            let stays =
+                |topic, index| !moved.contains(&(topic, index)) && !is_deleted(image, topic);
             if let Err(error) = self.shared.sync_durable_offsets(stays) {
-                purlin_base::warn!(%error, "cannot drop the flushed offsets of moved replicas");
+                purlin_base::warn!(%error, "cannot drop the flushed offsets of removed replicas");
             }
             self.remove_directories(doomed);
         }
-        is_done
     }
 
     /// Makes renames among the partitions' directories durable. When that fails, a crash may bring a
@@ -256,10 +309,16 @@ impl<F: Fetchers> Reconciler<F> {
     /// Renames a deleted partition's directory, so that its name is free.
     pub(super) fn set_aside(&self, partition: &Partition) -> Option<PathBuf> {
         let dir = self.logs_dir.join(partition.topic_partition().to_string());
-        match rename_aside(&self.disk, &dir, &partition.topic_id().to_string(), DELETED) {
+        self.doom(&dir, partition.topic_id())
+    }
+
+    /// Marks a directory for removal, and returns its new path.
+    fn doom(&self, dir: &Path, id: TopicId) -> Option<PathBuf> {
+        match rename_aside(&self.disk, dir, &id.to_string(), DELETED) {
             Ok(aside) => Some(aside),
             Err(error) => {
                 purlin_base::error!(%error, dir = %dir.display(), "a deleted partition's directory cannot be renamed");
+                self.removal.look_again();
                 None
             }
         }

@@ -15,6 +15,7 @@
 mod assign;
 mod checked;
 mod checkpoints;
+mod clean_stop;
 mod directories;
 mod fetchers;
 mod open;
@@ -28,7 +29,6 @@ pub(super) use watermarks::WatermarkFile;
 
 use super::petitions::Petitions;
 use crate::config::BrokerConfig;
-use crate::env::chores::Chores;
 use crate::env::clock::Clock;
 use crate::env::disk::Disk;
 use crate::log::Shared;
@@ -61,7 +61,7 @@ pub(super) struct Reconciler<F = Manager> {
     pub(super) statics: Arc<StaticConfigs>,
     pub(super) notices: Arc<dyn Notices>,
     /// Where directories of deleted partitions go.
-    pub(super) removal: Arc<Chores<PathBuf>>,
+    pub(super) removal: directories::Removal,
     /// Where replicas that cannot be opened are reported.
     pub(super) petitions: Arc<Petitions>,
     /// Who copies from the leaders.

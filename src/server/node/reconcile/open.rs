@@ -64,6 +64,9 @@ impl<F: Fetchers> Reconciler<F> {
             let known = remembered.of(name);
             Known { incomplete: known.incomplete || rolled_back, ..known }
         });
+        if let Some(epoch) = stored.filter(|_| clean_shutdown && !rolled_back) {
+            self.trust_clean_stop((image.cluster_id(), epoch));
+        }
         self.restore_watermarks();
         self.checkpoints.suspend(false);
         self.enable_checked_file(image);
@@ -236,6 +239,7 @@ impl<F: Fetchers> Reconciler<F> {
             Err(error) => {
                 purlin_base::error!(partition = %name, error, "the partition cannot be opened; it is tried again");
                 self.failed().entry((topic.id, index)).and_modify(|one| one.has_failed = true);
+                self.removal.look_again();
                 // Others have to lead it meanwhile.
                 self.petitions.failed((topic.id, index));
             }
@@ -251,9 +255,14 @@ impl<F: Fetchers> Reconciler<F> {
         moment: Moment,
     ) -> Result<Arc<Partition>, String> {
         let dir = self.logs_dir.join(name.to_string());
-        let is_its_own =
-            self.claim_directory(topic, &dir, known.topic_id).map_err(|error| error.to_string())?;
-        if !is_its_own && known.flushed.is_some_and(|flushed| flushed > Offset::ZERO) {
+        let is_its_own = self
+            .claim_directory(image, topic, &dir, known.topic_id)
+            .map_err(|error| error.to_string())?;
+        let is_recreated = known.topic_id.is_some_and(|id| image.state().was_deleted(id));
+        if !is_its_own
+            && !is_recreated
+            && known.flushed.is_some_and(|flushed| flushed > Offset::ZERO)
+        {
             purlin_base::error!(
                 partition = %name, flushed = %known.flushed.unwrap_or(Offset::ZERO),
                 "no directory of this topic is here, although a checkpoint names the partition: \

@@ -1,0 +1,145 @@
+//! Time that passes only while this process runs, for timers that judge a disk, a peer or a client.
+//!
+//! The monotonic clock goes on while a process is stopped or its container is frozen, so everything
+//! that it waited for would look late. A thread that does nothing else therefore ticks, and running
+//! time never gets far ahead of the last tick. That also holds for threads that resume before it.
+//!
+//! Must never: time a lease, which others count down meanwhile.
+
+use super::spawn;
+use std::io;
+use std::ops::Add;
+use std::sync::OnceLock;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::{Duration, Instant};
+
+const TICK: Duration = Duration::from_millis(200);
+
+/// The most that one pause adds to the running time.
+const GAP_NS_MAX: u64 = 2 * TICK.as_nanos() as u64;
+
+/// When the ticks began.
+static ORIGIN: OnceLock<Instant> = OnceLock::new();
+static TICKS: Ticks = Ticks::new();
+
+/// Turns monotonic time into running time. One thread ticks, and any may read.
+#[derive(Debug)]
+struct Ticks {
+    paused_ns: AtomicU64,
+    /// Where running time stands still until the next tick.
+    ceiling_ns: AtomicU64,
+}
+
+impl Ticks {
+    const fn new() -> Self {
+        Self { paused_ns: AtomicU64::new(0), ceiling_ns: AtomicU64::new(u64::MAX) }
+    }
+
+    /// Reads in the reverse order of [`Self::tick`], so that a pause between two steps is harmless.
+    fn running_ns(&self, monotonic_ns: impl FnOnce() -> u64) -> u64 {
+        let ceiling_ns = self.ceiling_ns.load(Ordering::Acquire);
+        let paused_ns = self.paused_ns.load(Ordering::Acquire);
+        monotonic_ns().saturating_sub(paused_ns).min(ceiling_ns)
+    }
+
+    fn tick(&self, monotonic_ns: u64) {
+        let running_ns = self.running_ns(|| monotonic_ns);
+        self.paused_ns.store(monotonic_ns - running_ns, Ordering::Release);
+        self.ceiling_ns.store(running_ns + GAP_NS_MAX, Ordering::Release);
+    }
+}
+
+fn ns_since(origin: Instant) -> u64 {
+    u64::try_from(origin.elapsed().as_nanos()).unwrap_or(u64::MAX)
+}
+
+/// Leaves pauses out of the running time from now until the process ends.
+///
+/// # Errors
+/// If the thread cannot be started.
+pub fn watch_for_pauses() -> io::Result<()> {
+    let origin = Instant::now();
+    if ORIGIN.set(origin).is_ok() {
+        TICKS.tick(0);
+        let tick = move || {
+            loop {
+                TICKS.tick(ns_since(origin));
+                std::thread::sleep(TICK);
+            }
+        };
+        spawn::thread("running-time", tick)
+            .inspect_err(|_| TICKS.ceiling_ns.store(u64::MAX, Ordering::Release))?;
+    }
+    Ok(())
+}
+
+/// A point in running time.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct RunningInstant(Instant);
+
+impl RunningInstant {
+    /// Before [`watch_for_pauses`] it follows tokio's clock, which tests can control.
+    #[must_use]
+    pub fn now() -> Self {
+        Self(watched_now().unwrap_or_else(|| tokio::time::Instant::now().into_std()))
+    }
+
+    #[must_use]
+    pub fn elapsed(&self) -> Duration {
+        Self::now().0.saturating_duration_since(self.0)
+    }
+
+    /// The time until this point, or `None` if it has passed.
+    #[must_use]
+    pub fn remaining(&self) -> Option<Duration> {
+        self.0.checked_duration_since(Self::now().0).filter(|rest| !rest.is_zero())
+    }
+}
+
+impl Add<Duration> for RunningInstant {
+    type Output = Self;
+
+    fn add(self, span: Duration) -> Self {
+        Self(self.0 + span)
+    }
+}
+
+/// The monotonic time less all pauses, if they are watched for.
+pub(super) fn watched_now() -> Option<Instant> {
+    let origin = *ORIGIN.get()?;
+    Some(origin + Duration::from_nanos(TICKS.running_ns(|| ns_since(origin))))
+}
+
+/// Waits until the process has run for `span`.
+pub async fn sleep(span: Duration) {
+    let end = RunningInstant::now() + span;
+    while let Some(rest) = end.remaining() {
+        tokio::time::sleep(rest).await;
+    }
+}
+
+/// The result of `work`, or `None` once the process has run for `span`.
+pub async fn timeout<T>(span: Duration, work: impl Future<Output = T>) -> Option<T> {
+    tokio::select! {
+        biased;
+        done = work => Some(done),
+        () = sleep(span) => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_long_wait_counts_in_full_and_a_pause_as_one_gap() {
+        let ticks = Ticks::new();
+        (0..=100).for_each(|step| ticks.tick(step * GAP_NS_MAX));
+        assert_eq!(ticks.running_ns(|| 100 * GAP_NS_MAX + 7), 100 * GAP_NS_MAX + 7);
+
+        let resumed_ns = 5_000 * GAP_NS_MAX;
+        assert_eq!(ticks.running_ns(|| resumed_ns), 101 * GAP_NS_MAX, "before the next tick");
+        ticks.tick(resumed_ns);
+        assert_eq!(ticks.running_ns(|| resumed_ns + 7), 101 * GAP_NS_MAX + 7);
+    }
+}

@@ -1,0 +1,10 @@
+//! Planned work and ordinary days, which must cost no record, no wait and no alarm.
+
+mod checker;
+mod churn;
+mod handover;
+mod large;
+mod membership;
+mod pauses;
+mod stops;
+mod strays;
