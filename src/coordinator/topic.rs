@@ -105,7 +105,11 @@ impl<M: Machine> Runtime<M> {
     /// Gives the topic more replicas once there are more nodes. The controller's node does it.
     pub(super) async fn raise_replication_factor(&self) {
         let image = self.local.metadata.image();
-        let Replicas::UpTo(most) = self.spec.replicas else { return };
+        let most = match self.spec.replicas {
+            Replicas::UpTo(most) => most,
+            // The removal of a node may have lowered it.
+            Replicas::Exactly(factor) => usize::from(factor.unsigned_abs()),
+        };
         if image.controller() != Some(self.local.node_id) {
             return;
         }

@@ -5,6 +5,8 @@
 //! the log; in the second case another member may hold that entry still, and commit it.
 
 use super::Error;
+use super::controller::Handovers;
+use super::peers::Peers;
 use super::publisher::Publisher;
 use super::raft::{self, LogView};
 use super::state::proposal::Proposal;
@@ -28,6 +30,13 @@ pub(super) struct Written {
     pub(super) applied_count: u64,
 }
 
+/// Whether a proposal waits for the leaders that it replaces.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Urgency {
+    Planned,
+    Immediate,
+}
+
 /// This node's engine, as proposals need it.
 pub(super) struct Proposer {
     pub(super) cluster_id: ClusterId,
@@ -35,10 +44,13 @@ pub(super) struct Proposer {
     pub(super) raft: raft::Raft,
     pub(super) log: LogView,
     pub(super) publisher: Arc<Publisher>,
+    pub(super) handovers: Handovers,
     /// For how long a leader may be without a quorum's answers before it counts as none.
     quorum_ms_max: u64,
     /// When the last successful confirmation of leadership began.
     confirmed: Mutex<Option<Instant>>,
+    /// Held while a change of the quorum's members is decided and made.
+    pub(super) membership_turn: Mutex<()>,
     permits: Semaphore,
     stopped: AtomicBool,
 }
@@ -65,6 +77,7 @@ impl Proposer {
         raft: raft::Raft,
         log: LogView,
         publisher: Arc<Publisher>,
+        peers: Arc<dyn Peers>,
         quorum_ms_max: u64,
     ) -> Self {
         let permits = Semaphore::new(METADATA_PROPOSALS_MAX);
@@ -75,9 +88,11 @@ impl Proposer {
             node_id,
             raft,
             log,
+            handovers: Handovers::new(node_id, Arc::clone(&publisher), peers),
             publisher,
             quorum_ms_max,
             confirmed,
+            membership_turn: Mutex::default(),
             permits,
             stopped,
         }
@@ -156,16 +171,23 @@ impl Proposer {
         Error::NotController { here: self.node_id, controller }
     }
 
-    /// Commits and applies a command, if this node leads the group.
+    /// Commits and applies a command, if this node leads the group. Leaders that it replaces drain
+    /// first, and `within` counts from then.
     pub(super) fn write(
         &self,
         command: impl Into<Proposal>,
         within: Duration,
     ) -> impl Future<Output = Result<Written, Error>> {
-        self.commit(command.into(), within)
+        self.commit(command.into(), Urgency::Planned, within)
     }
 
-    async fn commit(&self, command: Proposal, within: Duration) -> Result<Written, Error> {
+    /// As [`Self::write`], for a caller that decides by itself whether leaders drain.
+    pub(super) async fn commit(
+        &self,
+        command: Proposal,
+        urgency: Urgency,
+        within: Duration,
+    ) -> Result<Written, Error> {
         if let Some(feature) = command.feature() {
             let version = self.publisher.image().state().metadata_version();
             version.require(feature, "this change").map_err(Error::Failed)?;
@@ -175,6 +197,10 @@ impl Proposer {
         }
         check_size(&command)?;
         let _permit = self.permits.try_acquire().map_err(|_| Error::Overloaded)?;
+        let _turn = match urgency {
+            Urgency::Planned => Box::pin(self.handovers.prepare(self, &command)).await,
+            Urgency::Immediate => None,
+        };
         let truncations = self.log.truncations();
         let is_replaced = || self.log.is_stalled() && !self.leads();
         if is_replaced() {

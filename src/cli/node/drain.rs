@@ -1,9 +1,10 @@
 //! `purlin node drain`.
 
+use super::advice::Adviser;
 use super::name_some;
 use crate::cli::connect::Connect;
 use crate::cli::failure::Failure;
-use crate::cli::layout::LOOK_EVERY;
+use crate::cli::layout::{LOOK_EVERY, layout};
 use crate::cli::output::Output;
 use crate::cli::progress::StatusLine;
 use crate::cli::text::counted;
@@ -62,14 +63,14 @@ pub(super) async fn run(args: DrainArgs) -> Result<(), Failure> {
         );
     }
     args.output.one(&result, |_| Ok(String::new()))?;
+    let (layout, healing) = (layout(&admin).await?, admin.healing().await);
     Err(Failure::new(
         format!(
-            "node {node} goes on leading {}, with no other replica in sync: {}",
+            "node {node} goes on leading {}, which no other replica can take over: {}",
             counted(kept.len(), "partition"),
             name_some(&kept)
         ),
-        "purlin topic alter --all --replication-factor 3, so that others can take over; \
-         or purlin cluster health, if there should be others",
+        Adviser::new(&layout, &healing.maintenance, node).on_drain(),
     ))
 }
 

@@ -1,5 +1,6 @@
 //! `purlin node …`.
 
+mod advice;
 mod drain;
 mod list;
 mod maintenance;
@@ -62,7 +63,8 @@ pub(super) enum NodeCommand {
     /// Take a node out of the cluster for good, its replicas moved away first
     #[command(after_help = "Examples:\n  \
         purlin node remove 3 --dry-run\n  \
-        purlin node remove 3")]
+        purlin node remove 3\n  \
+        purlin node remove 3 --lower-replication-factor  # from three nodes to two")]
     Remove(remove::RemoveArgs),
     /// Rebuild a writable cluster from survivors after the majority is lost for good
     #[command(after_help = "Examples:\n  \

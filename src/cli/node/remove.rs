@@ -1,6 +1,7 @@
 //! `purlin node remove`.
 
-use super::drain;
+use super::advice::Adviser;
+use super::{drain, name_some};
 use crate::cli::connect::Connect;
 use crate::cli::failure::Failure;
 use crate::cli::layout::{LOOK_EVERY, carry_out, layout};
@@ -8,12 +9,20 @@ use crate::cli::output::Output;
 use crate::cli::progress::{StatusLine, note};
 use crate::cli::text::counted;
 use crate::client::Admin;
-use crate::metadata::state::plan::plan_weighted_removal;
+use crate::client::admin::QuorumInfo;
+use crate::metadata::state::Reassignment;
+use crate::metadata::state::plan::removal;
 use crate::types::NodeId;
+use crate::types::health::{NO_CONTROLLER, Report};
 use serde_json::json;
+use std::collections::BTreeSet;
+use std::time::Duration;
 
 /// Rounds of planning: topics may come while the first plan is carried out.
 const ROUNDS_MAX: usize = 10;
+
+/// How long an election may take, before or after the removal.
+const ELECTION_MAX: Duration = Duration::from_secs(10);
 
 /// Flags of `node remove`.
 #[derive(Debug, clap::Args)]
@@ -21,6 +30,9 @@ pub(in crate::cli) struct RemoveArgs {
     /// The node
     #[arg(value_name = "NODE", value_parser = clap::value_parser!(i32).range(0..))]
     node: i32,
+    /// Let topics that have a replica on every node keep one replica fewer
+    #[arg(long)]
+    lower_replication_factor: bool,
     /// Show which replicas would move where, and change nothing
     #[arg(long)]
     dry_run: bool,
@@ -30,16 +42,40 @@ pub(in crate::cli) struct RemoveArgs {
     output: Output,
 }
 
+/// What has to move off the node.
+#[derive(Default)]
+struct Plan {
+    moves: Vec<Reassignment>,
+    /// The topics that lose a replica.
+    lowered: BTreeSet<String>,
+}
+
 pub(super) async fn run(args: RemoveArgs) -> Result<(), Failure> {
     let admin = Admin::new(args.connect.cluster_to_change().await?);
     let node = NodeId(args.node);
-    drain::require(&admin, node).await?;
-    let plan = plan(&admin, node, "nothing was changed").await?;
-    let moves = plan
+    let reports = reports(&admin).await?;
+    require_controller(&admin, &reports, node).await?;
+    // A node whose join was interrupted has an id, but is no broker and holds nothing.
+    let mut members = reports.iter().flat_map(|report| &report.versions);
+    let is_broker = match drain::require(&admin, node).await {
+        Err(_) if members.any(|one| one.node == node && one.max.is_none()) => false,
+        known => known.map(|()| true)?,
+    };
+    let Plan { moves: plan, lowered } = match is_broker {
+        true => plan(&admin, &args, "nothing was changed").await?,
+        false => Plan::default(),
+    };
+    let moves: Vec<_> = plan
         .iter()
-        .map(|one| json!({ "topic": one.topic, "partition": one.partition.0, "to": one.replicas }));
+        .map(|one| json!({ "topic": one.topic, "partition": one.partition.0, "to": one.replicas }))
+        .collect();
     let result =
-        json!({ "node": node, "removed": !args.dry_run, "moves": moves.collect::<Vec<_>>() });
+        json!({ "node": node, "removed": !args.dry_run, "moves": moves, "lowered": lowered });
+    if !lowered.is_empty() {
+        let mut names = Vec::from_iter(lowered);
+        names.sort_by_key(|name| name.starts_with('_'));
+        note(&format!("one replica fewer without node {node}: {}", name_some(&names)));
+    }
     if args.dry_run {
         let mut text = String::new();
         for one in &plan {
@@ -50,28 +86,18 @@ pub(super) async fn run(args: RemoveArgs) -> Result<(), Failure> {
         }
         return args.output.one(&result, |_| Ok(text));
     }
-    // From here on nothing new is put there, and it leads only what it alone can lead.
-    drain::begin(&admin, node).await?;
-    let so_far = format!(
-        "it is drained, and the replicas that were moved stay where they are; to let it lead again: \
-         purlin node drain {node} --undo"
-    );
-    for rounds in 1.. {
-        // Planned again after the drain: a rebalance may have moved replicas since the first look.
-        let plan = self::plan(&admin, node, &so_far).await?;
-        if plan.is_empty() && !wait_for_departures(&admin, node).await? {
-            break;
-        }
-        if rounds > ROUNDS_MAX {
-            return Err(Failure::new(
-                format!("node {node} gets new replicas as fast as they are moved away"),
-                format!("purlin node remove {node}, again"),
-            ));
-        }
-        carry_out(&admin, &format!("moving replicas off node {node}"), &plan, true).await?;
+    if is_broker {
+        vacate(&admin, &args).await?;
     }
     let unregistered = admin.unregister(node).await;
     unregistered.map_err(|error| Failure::of_change(error, "purlin node list"))?;
+    // Also waits for the successor of a removed controller, so that the next command finds one.
+    if let Some(quorum) = quorum(&admin, Some(node)).await
+        && let [voter] = quorum.voters.as_slice()
+        && quorum.learners.iter().any(|learner| learner.id != node)
+    {
+        note(&format!("node {} is the only voter now: there is no failover without it", voter.id));
+    }
     let text = format!(
         "node {node} is removed: if its process still runs, it ends by itself; its data directory \
          can be deleted, and its id is not given out again"
@@ -83,6 +109,72 @@ pub(super) async fn run(args: RemoveArgs) -> Result<(), Failure> {
         );
     }
     args.output.done(&result, &text)
+}
+
+/// What the live nodes say about themselves and the cluster's members.
+async fn reports(admin: &Admin) -> Result<Vec<Report>, Failure> {
+    let mut brokers = admin.describe_cluster().await?.brokers;
+    brokers.retain(|broker| !broker.fenced);
+    Ok(admin.reports(&brokers).await.into_values().flatten().collect())
+}
+
+/// Fails if the quorum is lost, as it is when the stopped node was the only voter of two nodes.
+async fn require_controller(
+    admin: &Admin,
+    reports: &[Report],
+    node: NodeId,
+) -> Result<(), Failure> {
+    let mut findings = reports.iter().flat_map(|report| &report.findings);
+    if !findings.any(|one| one.code == NO_CONTROLLER) || quorum(admin, None).await.is_some() {
+        return Ok(());
+    }
+    Err(Failure::new(
+        format!(
+            "node {node} cannot be removed: the cluster has no controller (nothing was changed)"
+        ),
+        "start the nodes that are down, also one that is to be removed; if they are lost for good, \
+         stop a survivor and run purlin node recover --data-dir DIR there",
+    ))
+}
+
+/// The metadata quorum, once it has a leader other than `former`. `None` if that takes too long.
+async fn quorum(admin: &Admin, former: Option<NodeId>) -> Option<QuorumInfo> {
+    let led = async {
+        loop {
+            match admin.describe_quorum().await {
+                Ok(quorum) if quorum.leader.is_some() && quorum.leader != former => return quorum,
+                _ => tokio::time::sleep(LOOK_EVERY).await,
+            }
+        }
+    };
+    tokio::time::timeout(ELECTION_MAX, led).await.ok()
+}
+
+/// Drains the node, and takes every replica off it. The drain also keeps the controller from
+/// raising the internal topics onto it again.
+async fn vacate(admin: &Admin, args: &RemoveArgs) -> Result<(), Failure> {
+    let node = NodeId(args.node);
+    // From here on nothing new is put there, and it leads only what it alone can lead.
+    drain::begin(admin, node).await?;
+    let so_far = format!(
+        "it is drained, and the replicas that were moved stay where they are; to let it lead again: \
+         purlin node drain {node} --undo"
+    );
+    for rounds in 1.. {
+        // Planned again after the drain: a rebalance may have moved replicas since the first look.
+        let plan = plan(admin, args, &so_far).await?.moves;
+        if plan.is_empty() && !wait_for_departures(admin, node).await? {
+            break;
+        }
+        if rounds > ROUNDS_MAX {
+            return Err(Failure::new(
+                format!("node {node} gets new replicas as fast as they are moved away"),
+                "the same command again, once fewer topics are being created",
+            ));
+        }
+        carry_out(admin, &format!("moving replicas off node {node}"), &plan, true).await?;
+    }
+    Ok(())
 }
 
 /// Waits for moves that others began off the node. Returns whether there were any.
@@ -101,20 +193,23 @@ async fn wait_for_departures(admin: &Admin, node: NodeId) -> Result<bool, Failur
     }
 }
 
-/// What has to move off the node. A refusal says `so_far`: what was done already.
-async fn plan(
-    admin: &Admin,
-    node: NodeId,
-    so_far: &str,
-) -> Result<Vec<crate::metadata::state::Reassignment>, Failure> {
-    let layout = layout(admin).await?;
-    plan_weighted_removal(&layout, &admin.healing().await.weights, node).map_err(|refusals| {
-        let mut reasons: Vec<String> =
-            refusals.into_iter().map(|refusal| refusal.message).collect();
-        reasons.dedup();
-        Failure::new(
-            format!("node {node} cannot be removed: {} ({so_far})", super::name_some(&reasons)),
-            "purlin cluster health",
-        )
-    })
+/// Plans the moves. A refusal says `so_far`: what was done already.
+async fn plan(admin: &Admin, args: &RemoveArgs, so_far: &str) -> Result<Plan, Failure> {
+    let node = NodeId(args.node);
+    let (layout, healing) = (layout(admin).await?, admin.healing().await);
+    let topics = admin.all_topics().await?.topics;
+    // The controller raises the internal topics as nodes join, so they need no consent to follow
+    // the cluster down.
+    let may_lower = |name: &str| {
+        args.lower_replication_factor || topics.get(name).is_some_and(|topic| topic.internal)
+    };
+    let moves =
+        removal::plan(&layout, &healing.weights, node, &may_lower).map_err(|obstacles| {
+            let (cause, next) =
+                Adviser::new(&layout, &healing.maintenance, node).on_removal(&obstacles);
+            Failure::new(format!("node {node} cannot be removed: {cause} ({so_far})"), next)
+        })?;
+    let everywhere =
+        layout.partitions.iter().filter(|one| one.replicas.len() >= layout.brokers.len());
+    Ok(Plan { moves, lowered: everywhere.map(|one| one.topic.clone()).collect() })
 }

@@ -7,8 +7,8 @@ use crate::cli::layout::{carry_out, layout};
 use crate::cli::output::Output;
 use crate::client::Admin;
 use crate::client::admin::{ConfigChange, Resource};
-use crate::metadata::state::Reassignment;
 use crate::metadata::state::plan::plan_weighted_replication_factor;
+use crate::metadata::state::{Reassignment, RefusalKind};
 use crate::types::rebalance::{Order, Phase};
 use serde::Serialize;
 
@@ -178,5 +178,15 @@ async fn plan(
     }
     let topics = topic.map(std::slice::from_ref);
     let plan = plan_weighted_replication_factor(&layout, &weights, topics, factor);
-    Ok((plan.map_err(|refusal| Failure::new(refusal.message, "purlin node list"))?, raced))
+    let plan = plan.map_err(|refusal| {
+        let next = match refusal.kind {
+            RefusalKind::ReassignmentInProgress => {
+                "purlin partition reassignments, until it lists none; or cancel with purlin \
+                 partition reassign TOPIC --cancel"
+            }
+            _ => "purlin node list",
+        };
+        Failure::new(refusal.message, next)
+    })?;
+    Ok((plan, raced))
 }

@@ -1,19 +1,21 @@
 //! Who belongs to the Raft group, and who of them votes.
 //!
 //! [`next_change`] decides and is pure; [`keep`] carries its decisions out, one at a time, while
-//! this node leads.
+//! this node leads. [`withdraw_vote`] prepares the removal of a node.
 //!
 //! Invariants: the number of voters is odd; only a member that lives and has nearly everything
 //! becomes a voter; a node that was removed for good stays neither voter nor learner; a dead voter
-//! loses its vote only to a successor.
+//! loses its vote only to a successor; a node loses its vote before it is removed.
 
 use super::super::proposer::Proposer;
 use super::super::raft::{Peer, raft_id};
 use super::super::state::State;
 use crate::limits::{MEMBERSHIP_CHANGE_MS_MAX, MEMBERSHIP_CHECK_MS, MEMBERSHIP_LAG_ENTRIES_MAX};
+use crate::types::NodeId;
 use openraft::ChangeMembers;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
+use tokio::sync::MutexGuard;
 
 /// A change of the membership.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -122,8 +124,8 @@ fn wanted_voters(view: &View, voters: &BTreeSet<u64>) -> BTreeSet<u64> {
     let staying = voters.iter().copied().filter(|id| !view.is_removed(*id));
     let is_dead = |id: &u64| *id != view.own && view.nodes.get(id).is_some_and(|node| node.dead);
     let (dead, mut ranked): (Vec<u64>, Vec<u64>) = staying.partition(is_dead);
-    // The leader first: should there be too many, it is not the one to go.
-    ranked.sort_by_key(|id| (*id != view.own, *id));
+    // The leader first: should there be too many, it is not the one to go. Those that are down are.
+    ranked.sort_by_key(|id| (*id != view.own, !view.is_promotable(*id), *id));
     let rack = |id: &u64| view.nodes.get(id).and_then(|node| node.rack.as_deref());
     while ranked.len() < view.target {
         let joining = view.members.keys().copied();
@@ -144,6 +146,20 @@ fn wanted_voters(view: &View, voters: &BTreeSet<u64>) -> BTreeSet<u64> {
     }
     ranked.truncate(count);
     ranked.into_iter().collect()
+}
+
+/// The voters that take over from a node that is about to be removed, or `None` while too few of
+/// them are up to form a quorum.
+fn successors(mut view: View, leaving: u64) -> Option<BTreeSet<u64>> {
+    view.nodes.get_mut(&leaving)?.removed = true;
+    let last = view.voters.last()?;
+    if view.voters.len() > 1 {
+        // An unfinished change comes first.
+        return Some(last.clone());
+    }
+    let wanted = wanted_voters(&view, last);
+    let up = wanted.iter().filter(|id| **id == view.own || view.is_promotable(**id)).count();
+    (!wanted.contains(&leaving) && up > wanted.len() / 2).then_some(wanted)
 }
 
 /// Moves one vote to a rack that has at least two fewer, for example after that rack's only node has
@@ -202,12 +218,38 @@ fn view(proposer: &Proposer, state: &State, target: usize) -> View {
 /// Keeps the membership as it should be, until it is dropped.
 pub(super) async fn keep(proposer: &Proposer, target: usize) {
     loop {
+        let turn = proposer.membership_turn.lock().await;
         let image = proposer.publisher.image();
         match next_change(&view(proposer, image.state(), target)) {
             Some(change) => carry_out(proposer, change).await,
-            None => tokio::time::sleep(Duration::from_millis(MEMBERSHIP_CHECK_MS)).await,
+            None => {
+                drop(turn);
+                tokio::time::sleep(Duration::from_millis(MEMBERSHIP_CHECK_MS)).await;
+            }
         }
     }
+}
+
+/// Takes a node's vote away while it still runs. A removed node stops at once, and a quorum that
+/// depended on it could never change again. The leader goes on leading without a vote.
+///
+/// The node stays without a vote until the guard is dropped. `None` if no others took over in time.
+pub(super) async fn withdraw_vote(proposer: &Proposer, node: NodeId) -> Option<MutexGuard<'_, ()>> {
+    let withdrawing = async {
+        let turn = proposer.membership_turn.lock().await;
+        let target = proposer.raft.server_metrics().borrow().membership_config.voter_ids().count();
+        loop {
+            let view = view(proposer, proposer.publisher.image().state(), target);
+            if !view.voters.iter().any(|voters| voters.contains(&raft_id(node))) {
+                return turn;
+            }
+            match successors(view, raft_id(node)) {
+                Some(voters) => carry_out(proposer, Change::Voters(voters)).await,
+                None => tokio::time::sleep(Duration::from_millis(MEMBERSHIP_CHECK_MS)).await,
+            }
+        }
+    };
+    tokio::time::timeout(Duration::from_millis(MEMBERSHIP_CHANGE_MS_MAX), withdrawing).await.ok()
 }
 
 async fn carry_out(proposer: &Proposer, change: Change) {
@@ -326,6 +368,20 @@ mod tests {
         let mut last = view(1, &[1], 3);
         last.nodes.get_mut(&1).expect("there").removed = true;
         assert_eq!(next_change(&last), None);
+    }
+
+    #[test]
+    fn a_leaving_voter_is_succeeded_only_by_a_quorum_that_is_up() {
+        let after = |mut view: View, down: &[u64], leaving| {
+            view.nodes.iter_mut().for_each(|(id, node)| node.alive = !down.contains(id));
+            successors(view, leaving).map(Vec::from_iter)
+        };
+        assert_eq!(after(view(2, &[1], 1), &[], 1), Some(vec![2]));
+        assert_eq!(after(view(2, &[1], 1), &[2], 1), None);
+        assert_eq!(after(view(3, &[1, 2, 3], 3), &[2], 1), Some(vec![3]));
+        assert_eq!(after(view(3, &[1, 2, 3], 3), &[2], 3), Some(vec![1]));
+        assert_eq!(after(view(3, &[1, 2, 3], 3), &[2, 3], 1), None);
+        assert_eq!(after(view(4, &[1, 2, 3], 3), &[2], 1), Some(vec![2, 3, 4]));
     }
 
     fn with_dead(mut view: View, ids: &[u64]) -> View {

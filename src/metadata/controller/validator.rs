@@ -2,9 +2,13 @@
 
 use super::super::proposer::{Proposer, Written};
 use super::super::state::configs::defaults;
-use super::super::state::{self, Command, Delta, Response, features, validated};
+use super::super::state::{
+    self, Command, Delta, Refusal, RefusalKind, Response, features, validated,
+};
 use super::super::{Error, Image};
+use super::membership;
 use crate::limits::{CONTROL_RETRY_MS, METADATA_PROPOSAL_TIMEOUT_MS};
+use crate::types::NodeId;
 use std::time::Duration;
 use tokio::sync::Mutex;
 use tokio::time::timeout;
@@ -48,18 +52,19 @@ impl Validator {
             let response = Response::UpdateFeatures(vec![Err(refusal); update.levels.len()]);
             return Ok(Written { response, applied_count: image.applied_count() });
         }
-        if let Command::UnregisterBroker(_) = &command {
-            return unregister(proposer, &image, log_end, command).await;
+        if let Command::UnregisterBroker(removal) = &command {
+            return unregister(proposer, &image, log_end, removal.node_id, command).await;
         }
         write_validated(proposer, image.state(), &command).await
     }
 }
 
-/// Removes a node, after storing the defaults that only it kept.
+/// Removes a node, after moving its vote and storing the defaults that only it kept.
 async fn unregister(
     proposer: &Proposer,
     image: &Image,
     log_end: u64,
+    node: NodeId,
     command: Command,
 ) -> Result<Written, Error> {
     let mut after = image.state().clone();
@@ -67,6 +72,16 @@ async fn unregister(
     if response != Response::UnregisterBroker(Ok(())) {
         return Ok(Written { response, applied_count: image.applied_count() });
     }
+    let Some(_turn) = while_leading(proposer, membership::withdraw_vote(proposer, node)).await?
+    else {
+        let message = format!(
+            "the metadata quorum needs the vote of node {node}, because too few other nodes are up \
+             to date; start those that are down, and remove it then"
+        );
+        let refusal = Refusal::new(RefusalKind::PolicyViolation, message);
+        let response = Response::UnregisterBroker(Err(refusal));
+        return Ok(Written { response, applied_count: image.applied_count() });
+    };
     if let Some(retention) = defaults::retention(image.state(), &after) {
         let written = write_validated(proposer, image.state(), &retention).await?;
         if let Response::AlterConfigs(outcomes) = &written.response
@@ -78,7 +93,10 @@ async fn unregister(
             });
         }
     }
-    proposer.write(command, TIMEOUT).await
+    let written = proposer.write(command, TIMEOUT).await?;
+    // By an older image, the node would get its vote back.
+    proposer.publisher.wait_applied(written.applied_count).await;
+    Ok(written)
 }
 
 async fn write_validated(
@@ -93,7 +111,10 @@ async fn write_validated(
 }
 
 /// Waits, unless this node stops leading first. The caller may then retry elsewhere.
-async fn while_leading<T>(proposer: &Proposer, wait: impl Future<Output = T>) -> Result<T, Error> {
+pub(super) async fn while_leading<T>(
+    proposer: &Proposer,
+    wait: impl Future<Output = T>,
+) -> Result<T, Error> {
     let mut wait = std::pin::pin!(wait);
     while proposer.leads() {
         if let Ok(value) = timeout(Duration::from_millis(CONTROL_RETRY_MS), &mut wait).await {

@@ -4,6 +4,8 @@
 //! All work on a [`Layout`], which the controller takes from its state and a tool from what any
 //! broker answers to Metadata.
 
+pub mod removal;
+
 use super::command::Reassignment;
 use super::delta::{Delta, TopicChange};
 use super::model::{Broker, Partition, State, Topic};
@@ -358,83 +360,8 @@ fn resized<'a>(
 /// One refusal for each reason not to, by topic: too few other brokers, a partition that nobody
 /// could be copied from, no other active broker. Nothing is planned then.
 pub fn plan_removal(layout: &Layout, node: NodeId) -> Result<Vec<Reassignment>, Vec<Refusal>> {
-    plan_weighted_removal(layout, &[], node)
-}
-
-/// As [`plan_removal`], with the load of each broker relative to its disk.
-pub fn plan_weighted_removal(
-    layout: &Layout,
-    weights: &[DiskWeight],
-    node: NodeId,
-) -> Result<Vec<Reassignment>, Vec<Refusal>> {
-    let Some(going) = layout.broker(node) else {
-        return Err(vec![Refusal::new(
-            RefusalKind::BrokerNotRegistered,
-            format!("broker {node} is not registered"),
-        )]);
-    };
-    let others: Vec<&LayoutBroker> =
-        layout.brokers.iter().filter(|broker| broker.id != node && broker.active).collect();
-    if others.is_empty() {
-        return Err(vec![Refusal::new(
-            RefusalKind::PolicyViolation,
-            format!("no broker but {node} is active: there is nowhere to go"),
-        )]);
-    }
-    let mut load = Load::of(layout, weights);
-    let mut plan = Vec::new();
-    let mut reasons: BTreeMap<(&str, Reason), usize> = BTreeMap::new();
-    for partition in layout.partitions.iter().filter(|p| p.replicas.contains(&node)) {
-        let stay: Vec<NodeId> =
-            partition.replicas.iter().copied().filter(|id| *id != node).collect();
-        let free = others.iter().filter(|broker| !broker.draining && !stay.contains(&broker.id));
-        let best = free.min_by_key(|broker| rank(broker, &partition.topic, &stay, layout, &load));
-        let source = partition.leader.is_some_and(|leader| leader != node || going.active);
-        let (Some(best), true) = (best, source) else {
-            let reason = if source { Reason::NoRoom } else { Reason::NoSource };
-            *reasons.entry((partition.topic.as_str(), reason)).or_default() += 1;
-            continue;
-        };
-        let replace = |id: &NodeId| if *id == node { best.id } else { *id };
-        let replicas: Vec<NodeId> = partition.replicas.iter().map(replace).collect();
-        load.take(&partition.topic, &partition.replicas);
-        load.add(&partition.topic, &replicas);
-        let (topic, partition) = (partition.topic.clone(), partition.partition);
-        plan.push(Reassignment { topic, partition, replicas: Some(replicas) });
-    }
-    if reasons.is_empty() {
-        return Ok(plan);
-    }
-    Err(reasons.into_iter().map(|((topic, reason), count)| reason.refusal(topic, count)).collect())
-}
-
-/// Why replicas cannot leave a node.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Reason {
-    NoRoom,
-    NoSource,
-}
-
-impl Reason {
-    fn refusal(self, topic: &str, partitions: usize) -> Refusal {
-        match self {
-            Self::NoRoom => Refusal::new(
-                RefusalKind::InvalidReplicationFactor,
-                format!(
-                    "topic '{topic}': every other active broker holds a replica of {partitions} of \
-                     its partitions already; add a node, or lower the replication factor with \
-                     `purlin topic alter {topic} --replication-factor N`"
-                ),
-            ),
-            Self::NoSource => Refusal::new(
-                RefusalKind::EligibleLeadersNotAvailable,
-                format!(
-                    "topic '{topic}': {partitions} of its partitions have no leader to copy from; \
-                     what they hold would be lost. Bring the nodes with their replicas back first"
-                ),
-            ),
-        }
-    }
+    removal::plan(layout, &[], node, &|_| false)
+        .map_err(|obstacles| obstacles.iter().map(|obstacle| obstacle.refusal(node)).collect())
 }
 
 #[cfg(test)]

@@ -116,6 +116,22 @@ fn a_node_is_emptied_onto_those_that_hold_least() {
 }
 
 #[test]
+fn a_removal_lowers_only_factors_that_exceed_the_remaining_nodes() {
+    use removal::Obstacle::Unavailable;
+    let mut layout =
+        layout(3, vec![partition("full", 0, &[3, 1, 2]), partition("two", 0, &[1, 3])]);
+    let plan = |layout: &Layout, node| removal::plan(layout, &[], NodeId(node), &|_| true);
+    let needed_by = |topic: &str| Unavailable(NodeId(2), topic.to_owned());
+    assert_eq!(show(&plan(&layout, 3).expect("lowered")), ["full-0: 1,2", "two-0: 1,2"]);
+    layout.brokers[1].draining = true;
+    assert_eq!(plan(&layout, 3), Err([needed_by("two")].into()));
+    layout.brokers[1].active = false;
+    layout.partitions[0].isr = nodes(&[3, 1]);
+    assert_eq!(plan(&layout, 3), Err([needed_by("full"), needed_by("two")].into()));
+    assert_eq!(show(&plan(&layout, 2).expect("the stopped node can go")), ["full-0: 3,1"]);
+}
+
+#[test]
 fn a_node_is_not_emptied_where_records_would_be_lost_or_have_no_place() {
     let mut layout = layout(
         3,

@@ -1,0 +1,137 @@
+//! Why a drain or a removal is refused, and the step that resolves it.
+//!
+//! Invariant: the advice starts with a step that clears the named cause, and a command there runs
+//! as printed. Alternatives follow, after "or" or "if".
+
+use super::name_some;
+use crate::cli::text::counted;
+use crate::metadata::state::plan::removal::Obstacle;
+use crate::metadata::state::plan::{Layout, LayoutBroker};
+use crate::types::NodeId;
+use std::collections::BTreeSet;
+
+const ADD_A_NODE: &str = "add a node with purlin node join";
+
+/// How many topics get a command of their own. The next refusal names the others.
+const COMMANDS_MAX: usize = 5;
+
+/// The replication factor that is advised, given enough nodes.
+const REPLICAS_ADVISED: usize = 3;
+
+/// Advises on one node of a cluster.
+pub(super) struct Adviser<'a> {
+    layout: &'a Layout,
+    maintenance: &'a [NodeId],
+    node: NodeId,
+}
+
+impl<'a> Adviser<'a> {
+    pub(super) fn new(layout: &'a Layout, maintenance: &'a [NodeId], node: NodeId) -> Self {
+        Self { layout, maintenance, node }
+    }
+
+    /// The cause and the next step, for the first kind of obstacle.
+    pub(super) fn on_removal(&self, obstacles: &BTreeSet<Obstacle>) -> (String, String) {
+        use Obstacle::{Alone, NoSource, TooFewNodes, Unavailable, Unknown};
+        let (node, first) = (self.node, obstacles.first().unwrap_or(&Unknown));
+        let topics = obstacles.iter().filter_map(|obstacle| match (first, obstacle) {
+            (NoSource(_), NoSource(topic)) | (TooFewNodes(_), TooFewNodes(topic)) => Some(topic),
+            (Unavailable(one, _), Unavailable(other, topic)) if one == other => Some(topic),
+            _ => None,
+        });
+        let topics: BTreeSet<&str> = topics.map(String::as_str).collect();
+        let names = name_some(&Vec::from_iter(topics.iter().map(|topic| format!("'{topic}'"))));
+        match first {
+            Unknown => ("the cluster has no such node".to_owned(), "purlin node list".to_owned()),
+            Alone => ("no other node is active".to_owned(), self.get_another_node()),
+            NoSource(_) => (
+                format!("partitions of {names} have no leader to copy from"),
+                "start the nodes that hold them; if those are lost for good, give up their records \
+                 with purlin partition elect TOPIC --unclean, or with purlin topic delete TOPIC \
+                 where no replica is left"
+                    .to_owned(),
+            ),
+            Unavailable(other, _) => {
+                let (state, step) = self.bring_back(*other);
+                let mut next = format!("{step}; or {ADD_A_NODE}");
+                if !self.is_active(*other) {
+                    // Two lost nodes would each wait for the removal of the other.
+                    let instead = match self.is_active(node) {
+                        true => format!("purlin node remove {other}"),
+                        false => alter(&topics, self.usable().count().max(1)).join(" && "),
+                    };
+                    next += &format!("; if node {other} is lost for good, first run {instead}");
+                }
+                (format!("node {other} is {state}, and is needed for replicas of {names}"), next)
+            }
+            TooFewNodes(_) => (
+                format!(
+                    "{} would remain, too few for the replication factor of {names}",
+                    counted(self.others().count(), "node")
+                ),
+                format!("purlin node remove {node} --lower-replication-factor; or {ADD_A_NODE}"),
+            ),
+        }
+    }
+
+    /// The next step for a drained node that still leads.
+    pub(super) fn on_drain(&self) -> String {
+        let partitions = &self.layout.partitions;
+        let led = || partitions.iter().filter(|one| one.leader == Some(self.node));
+        let usable: Vec<NodeId> = self.usable().map(|broker| broker.id).collect();
+        if usable.is_empty() {
+            return self.get_another_node();
+        }
+        let single: BTreeSet<&str> =
+            led().filter(|one| one.replicas.len() == 1).map(|one| one.topic.as_str()).collect();
+        if !single.is_empty() {
+            let factor = (usable.len() + 1).min(REPLICAS_ADVISED);
+            let lowers_none = partitions.iter().all(|one| one.replicas.len() <= factor);
+            if single.len() > COMMANDS_MAX && lowers_none {
+                return format!("purlin topic alter --all --replication-factor {factor}");
+            }
+            return alter(&single, factor).join("; ");
+        }
+        let stuck = led().filter(|one| !one.replicas.iter().any(|id| usable.contains(id)));
+        match stuck.flat_map(|one| &one.replicas).find(|id| **id != self.node) {
+            Some(other) => self.bring_back(*other).1,
+            None => {
+                "purlin cluster health --until-healthy, while other replicas catch up".to_owned()
+            }
+        }
+    }
+
+    fn others(&self) -> impl Iterator<Item = &LayoutBroker> {
+        self.layout.brokers.iter().filter(|broker| broker.id != self.node)
+    }
+
+    /// The other nodes that can lead and take replicas.
+    fn usable(&self) -> impl Iterator<Item = &LayoutBroker> {
+        self.others().filter(|broker| broker.active && !broker.draining)
+    }
+
+    fn is_active(&self, node: NodeId) -> bool {
+        self.layout.brokers.iter().any(|broker| broker.id == node && broker.active)
+    }
+
+    fn get_another_node(&self) -> String {
+        let nearest = self.others().min_by_key(|broker| !broker.active);
+        nearest.map_or_else(|| ADD_A_NODE.to_owned(), |broker| self.bring_back(broker.id).1)
+    }
+
+    /// The state of a node that is not usable, and the step that ends it.
+    fn bring_back(&self, node: NodeId) -> (&'static str, String) {
+        if !self.is_active(node) {
+            ("down", format!("start node {node}"))
+        } else if self.maintenance.contains(&node) {
+            ("in maintenance", format!("purlin node maintenance {node} --undo"))
+        } else {
+            ("drained", format!("purlin node drain {node} --undo"))
+        }
+    }
+}
+
+fn alter(topics: &BTreeSet<&str>, factor: usize) -> Vec<String> {
+    let command = |topic| format!("purlin topic alter {topic} --replication-factor {factor}");
+    topics.iter().take(COMMANDS_MAX).map(command).collect()
+}
