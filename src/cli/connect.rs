@@ -8,12 +8,18 @@ use super::failure::warn;
 use super::output::printable;
 use super::progress::note;
 use super::sourced::{Sourced, WithSource};
+use super::strangers;
 use crate::client::{Address, Cluster, ClusterOptions, Error, Security};
 use crate::config::KAFKA_ADDRESS_DEFAULT;
 use crate::schema_client::Outside;
 use clap::builder::StringValueParser;
 use std::future::Future;
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+/// How long a silent bootstrap address delays a command, and a destructive one.
+const STRANGERS_WAIT: Duration = Duration::from_millis(250);
+const STRANGERS_WAIT_TO_CHANGE: Duration = Duration::from_secs(1);
 
 /// How to reach the cluster.
 #[derive(Debug, Clone, clap::Args)]
@@ -49,8 +55,17 @@ struct Loaded {
 }
 
 impl Connect {
-    /// Reaches the cluster.
+    /// Reaches the cluster, and warns if the bootstrap list names others too.
     pub(super) async fn cluster(&self) -> Result<Arc<Cluster>, Failure> {
+        let cluster = self.first_cluster().await?;
+        if let Some(found) = Box::pin(strangers::find(&cluster, STRANGERS_WAIT)).await {
+            warn(&format!("{}; see purlin cluster health", found.cause));
+        }
+        Ok(cluster)
+    }
+
+    /// Reaches the cluster of the first address that responds.
+    pub(super) async fn first_cluster(&self) -> Result<Arc<Cluster>, Failure> {
         Cluster::connect_with(self.options()?, self.security()?).await.map_err(
             |error| match error {
                 // The flags were valid; the broker did not agree with them.
@@ -64,10 +79,18 @@ impl Connect {
     }
 
     /// Reaches the cluster for a destructive change. The command line may not show which cluster
-    /// that is, so this names the context.
+    /// that is, so this names the context, and refuses a bootstrap list of several clusters.
     pub(super) async fn cluster_to_change(&self) -> Result<Arc<Cluster>, Failure> {
         self.show_context()?;
-        self.cluster().await
+        let cluster = self.first_cluster().await?;
+        if let Some(found) = Box::pin(strangers::find(&cluster, STRANGERS_WAIT_TO_CHANGE)).await {
+            if found.is_proven {
+                let cause = format!("{}; nothing was changed", found.cause);
+                return Err(Failure::new(cause, strangers::ADVICE));
+            }
+            warn(&found.cause);
+        }
+        Ok(cluster)
     }
 
     /// Names the context on stderr, if one is in use, and the variables that override it.

@@ -46,6 +46,7 @@ mod schema;
 mod selection;
 mod sending;
 mod sourced;
+mod strangers;
 mod template;
 mod text;
 mod topic;

@@ -3,11 +3,17 @@
 use super::{ClusterArgs, watch};
 use crate::cli::failure::Failure;
 use crate::cli::output::printable;
+use crate::cli::strangers;
 use crate::cli::text::counted;
-use crate::client::Admin;
-use crate::client::admin::health::{Health, sentence};
-use crate::types::health::Impact;
+use crate::client::admin::health::{Cause, Health, Reason, sentence};
+use crate::client::{Admin, Cluster};
+use crate::types::NodeId;
+use crate::types::health::{Finding, Impact};
+use std::sync::Arc;
 use std::time::Duration;
+
+/// As long as health waits for a silent node anyway.
+const STRANGERS_WAIT: Duration = Duration::from_secs(2);
 
 /// Flags of `cluster health`.
 #[derive(Debug, clap::Args)]
@@ -31,8 +37,8 @@ pub(super) async fn run(args: HealthArgs) -> Result<(), Failure> {
         return watch::run(&args).await;
     }
     let args = args.cluster;
-    let cluster = args.connect.cluster().await?;
-    let health = Admin::new(cluster.clone()).health().await?;
+    let cluster = args.connect.first_cluster().await?;
+    let (health, next) = assess(&cluster).await?;
     if let Some(address) = crate::client::cluster::detour::bypassed(&cluster).await {
         crate::cli::failure::warn(&format!(
             "the node advertises {address}, where Kafka clients on this machine do not reach it; to change that: \
@@ -45,7 +51,24 @@ pub(super) async fn run(args: HealthArgs) -> Result<(), Failure> {
     }
     let reasons = counted(health.reasons.len(), "reason");
     let cause = format!("the cluster is {}, for {reasons}", health.status);
-    Err(Failure::new(cause, "purlin node list; purlin topic describe TOPIC"))
+    Err(Failure::new(cause, next))
+}
+
+/// The health of the cluster and of the bootstrap list, and the next step if it is not healthy.
+pub(super) async fn assess(cluster: &Arc<Cluster>) -> Result<(Health, &'static str), Failure> {
+    let admin = Admin::new(Arc::clone(cluster));
+    let (health, found) = tokio::join!(admin.health(), strangers::find(cluster, STRANGERS_WAIT));
+    let mut health = health?;
+    let Some(found) = found else {
+        return Ok((health, "purlin node list; purlin topic describe TOPIC"));
+    };
+    let (code, message) = ("several_clusters".to_owned(), found.cause.clone());
+    let cause = Cause::Finding(NodeId::NONE, Finding { code, impact: Impact::Degraded, message });
+    health.reasons.insert(0, Reason { text: found.cause, cause });
+    if health.healthy {
+        (health.healthy, health.status) = (false, "degraded");
+    }
+    Ok((health, strangers::ADVICE))
 }
 
 pub(super) fn as_text(health: &Health) -> String {
@@ -65,8 +88,9 @@ pub(super) fn as_text(health: &Health) -> String {
     for one in health.findings.iter().filter(|one| one.finding.impact == Impact::Notice) {
         text.push_str(&format!("  warning: {}\n", printable(&sentence(one.node, &one.finding))));
     }
-    let head = if health.healthy { "" } else { "still works:\n" };
-    text.push_str(head);
+    if !health.works.is_empty() {
+        text.push_str(if health.healthy { "works:\n" } else { "still works:\n" });
+    }
     for one in &health.works {
         text.push_str(&format!("  {one}\n"));
     }

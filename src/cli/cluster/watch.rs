@@ -1,13 +1,14 @@
 //! `purlin cluster health --watch`.
 
-use super::health::{HealthArgs, as_text};
+use super::health::{HealthArgs, as_text, assess};
 use crate::cli::failure::Failure;
 use crate::cli::interrupt::Interrupts;
 use crate::cli::output::Format;
-use crate::client::Admin;
+use crate::client::Cluster;
 use crate::client::admin::health::Health;
 use crate::env::clock::{Clock as _, SystemClock};
 use serde_json::json;
+use std::sync::Arc;
 use std::time::Duration;
 
 /// Checks until interrupted, or with `--until-healthy` until the cluster is healthy.
@@ -24,9 +25,9 @@ pub(super) async fn run(args: &HealthArgs) -> Result<(), Failure> {
 
 async fn print_changes(args: &HealthArgs) -> Result<(), Failure> {
     let output = &args.cluster.output;
-    let (mut admin, mut shown) = (None, String::new());
+    let (mut cluster, mut shown) = (None, String::new());
     loop {
-        let (mut report, text, healthy) = match check(args, &mut admin).await {
+        let (mut report, text, healthy) = match check(args, &mut cluster).await {
             Ok(health) => (json!(health), as_text(&health), health.healthy),
             Err(Failure::Failed { cause, .. }) => {
                 let text = format!("unreachable: {cause}\n");
@@ -55,13 +56,13 @@ async fn print_changes(args: &HealthArgs) -> Result<(), Failure> {
 }
 
 /// Keeps the connections between checks, and drops them after a failure.
-async fn check(args: &HealthArgs, kept: &mut Option<Admin>) -> Result<Health, Failure> {
-    let admin = match kept.take() {
-        Some(admin) => admin,
-        None => Admin::new(args.cluster.connect.cluster().await?),
+async fn check(args: &HealthArgs, kept: &mut Option<Arc<Cluster>>) -> Result<Health, Failure> {
+    let cluster = match kept.take() {
+        Some(cluster) => cluster,
+        None => args.cluster.connect.first_cluster().await?,
     };
-    let health = admin.health().await?;
-    *kept = Some(admin);
+    let (health, _) = assess(&cluster).await?;
+    *kept = Some(cluster);
     Ok(health)
 }
 

@@ -5,6 +5,7 @@
 
 use super::Error;
 use super::peers::PoolPeers;
+use super::seeds::SeedCheck;
 use crate::env::clock::Clock;
 use crate::env::shutdown::Shutdown;
 use crate::limits::LEAVE_MS_MAX;
@@ -81,6 +82,7 @@ pub(super) struct Broker {
     pub(super) clock: Arc<dyn Clock>,
     /// What is registered; the time is put in anew each time.
     pub(super) registration: RegisterBroker,
+    pub(super) seeds: SeedCheck,
     epoch: AtomicI64,
     /// Counts the controller's responses.
     responses: AtomicU64,
@@ -103,6 +105,7 @@ impl Broker {
             peers,
             clock,
             registration,
+            seeds: SeedCheck::default(),
             epoch: AtomicI64::new(-1),
             responses: AtomicU64::new(0),
             ready: AtomicBool::new(false),

@@ -6,12 +6,13 @@ use crate::config::HostPort;
 use crate::env::shutdown::Shutdown;
 use crate::limits::recovery::DISCOVERY_MS;
 use crate::types::ClusterId;
-use futures::future::join_all;
+use futures::future::{join, join_all};
 use std::sync::Arc;
 use std::time::Duration;
 
 /// Asks the seeds who they are while no controller is in contact, until the shutdown.
 pub(super) async fn run(broker: Arc<Broker>, seeds: Vec<HostPort>, mut shutdown: Shutdown) {
+    let checking = broker.seeds.watch(&broker, &seeds);
     let seeds: Vec<String> = seeds.iter().map(HostPort::to_string).collect();
     let searching = async {
         loop {
@@ -27,7 +28,7 @@ pub(super) async fn run(broker: Arc<Broker>, seeds: Vec<HostPort>, mut shutdown:
     };
     tokio::select! {
         () = shutdown.wait() => {}
-        () = searching => {}
+        ((), ()) = join(searching, checking) => {}
     }
 }
 

@@ -27,6 +27,7 @@ mod evidence;
 mod founding;
 #[doc(hidden)]
 pub mod fuzz;
+mod handover;
 mod health;
 mod history;
 mod join;
@@ -47,6 +48,7 @@ pub mod recover;
 pub mod registry;
 mod replenish;
 pub mod secure;
+mod seeds;
 mod services;
 pub mod settings;
 #[doc(hidden)]

@@ -100,7 +100,8 @@ fn reviewed(mut resolved: Resolved, is_secure: bool) -> Resolved {
 }
 
 /// Runs a node as [`super::run`] does, and reloads its settings on SIGHUP. With `or_start`, a
-/// directory that holds a node is started whatever `mode` says.
+/// directory that holds a node is started whatever `mode` says, unless it was to join and has
+/// created a cluster of its own.
 pub fn serve(
     mode: StartMode,
     flags: NodeFlags,
@@ -110,6 +111,7 @@ pub fn serve(
     let hangups = listen_for_hangups()?;
     let sources = read(&flags);
     let file = sources.file().map(Path::to_owned);
+    let is_join = mode == StartMode::Join;
     let mode = match sources.data_dir() {
         Some(dir) if or_start && super::holds_node(&dir)? => StartMode::Start,
         _ => mode,
@@ -123,7 +125,11 @@ pub fn serve(
     problems.log()?;
     let (data_dir, running) = (config.data_dir.clone(), config.values());
     let root = data_dir.clone();
+    let seeds = config.seeds.clone();
     super::run_with(config, security, move |parts| {
+        if is_join && mode == StartMode::Start {
+            parts.broker.seeds.expect_to_join(seeds);
+        }
         // A new node has just saved all its settings.
         save(&data_dir, to_save.filter(|_| mode == StartMode::Start));
         let (reconciler, metadata) = (Arc::clone(&parts.reconciler), parts.metadata.clone());

@@ -95,8 +95,8 @@ fn no_quorum(vitals: &Vitals) -> String {
     };
     if vitals.reaches_most_voters() {
         return format!(
-            "no controller responds{tried}; waiting for the quorum: most voters are running, and \
-             elect one within seconds; if not, start the others and check the network between them"
+            "no controller responds{tried}; waiting for the quorum: most voters are running; if \
+             this lasts, check their disks and the network, and start any that are down"
         );
     }
     format!(

@@ -1,0 +1,128 @@
+//! Notices seeds that belong to another cluster, as when each machine has created its own.
+//!
+//! Invariant: only a node whose cluster never had another member is refused or reported unhealthy.
+//! For any other node, the seed may be the one that is wrong, or an address that was reused.
+
+use super::Error;
+use super::broker::Broker;
+use crate::config::HostPort;
+use crate::limits::FOUNDING_ANSWER_MS_MAX;
+use crate::rpc;
+use crate::types::ClusterId;
+use crate::types::health::{Finding, Impact};
+use futures::future::join_all;
+use std::sync::{Mutex, OnceLock, PoisonError};
+use std::time::Duration;
+
+/// How often a node that is alone asks its seeds, which may start after it.
+const INTERVAL: Duration = Duration::from_secs(5);
+
+/// What this node knows about the clusters of its seeds.
+#[derive(Debug, Default)]
+pub(super) struct SeedCheck {
+    /// The seeds of a `join --or-start` whose directory held a node already.
+    to_join: OnceLock<Vec<HostPort>>,
+    conflict: Mutex<Option<Conflict>>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+struct Conflict {
+    seed: String,
+    theirs: ClusterId,
+    ours: ClusterId,
+}
+
+impl Conflict {
+    fn message(&self) -> String {
+        let Self { seed, theirs, ours } = self;
+        format!(
+            "this node has created cluster {ours}, but its seed {seed} is in cluster {theirs}; to \
+             join that one, empty the data directory of this node while it is stopped, which \
+             deletes its records, and run `purlin node join --seed {seed} --data-dir DIR`; to keep \
+             this cluster, start the node without that seed"
+        )
+    }
+}
+
+impl SeedCheck {
+    /// Notes that the node was told to join these seeds.
+    pub(super) fn expect_to_join(&self, seeds: Vec<HostPort>) {
+        self.to_join.get_or_init(|| seeds);
+    }
+
+    /// Refuses a node that was told to join, and would serve a cluster of its own instead. Call it
+    /// after the registration, when the metadata is current.
+    pub(super) async fn refuse_if_apart(&self, broker: &Broker) -> Result<(), Error> {
+        let Some(seeds) = self.to_join.get().filter(|_| was_always_alone(broker)) else {
+            return Ok(());
+        };
+        match find_conflict(broker, seeds).await {
+            Some(found) => Err(Error::NotAdmitted { reason: found.message(), seed: found.seed }),
+            None => Ok(()),
+        }
+    }
+
+    /// Asks the seeds once the node serves, and again for as long as it is alone.
+    pub(super) async fn watch(&self, broker: &Broker, seeds: &[HostPort]) {
+        if seeds.is_empty() {
+            return;
+        }
+        broker.unfenced().await;
+        while was_always_alone(broker) {
+            self.record(find_conflict(broker, seeds).await);
+            tokio::time::sleep(INTERVAL).await;
+        }
+        if let Some(Conflict { seed, theirs, ours }) = find_conflict(broker, seeds).await {
+            purlin_base::warn!(
+                "the seed {seed} is in cluster {theirs}, and this node stays in cluster {ours}; \
+                 correct --seed, or let that machine join with an empty data directory"
+            );
+        }
+    }
+
+    fn record(&self, found: Option<Conflict>) {
+        let mut known = self.conflict.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(new) = found.as_ref().filter(|_| found != *known) {
+            purlin_base::warn!("{}", new.message());
+        }
+        *known = found;
+    }
+
+    pub(super) fn finding(&self, broker: &Broker) -> Option<Finding> {
+        let conflict = self.conflict.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        conflict.filter(|_| was_always_alone(broker)).map(|conflict| Finding {
+            code: "seed_conflict".to_owned(),
+            impact: Impact::Degraded,
+            message: conflict.message(),
+        })
+    }
+}
+
+/// Removed nodes count, so this is false for a cluster that has shrunk to one node.
+fn was_always_alone(broker: &Broker) -> bool {
+    broker.metadata.image().state().nodes().count() == 1
+}
+
+async fn find_conflict(broker: &Broker, seeds: &[HostPort]) -> Option<Conflict> {
+    join_all(seeds.iter().map(|seed| ask(broker, seed.to_string())))
+        .await
+        .into_iter()
+        .flatten()
+        .next()
+}
+
+async fn ask(broker: &Broker, seed: String) -> Option<Conflict> {
+    let identifying = async {
+        match broker.peers.identify(&seed).await {
+            // Another secure cluster has another CA, but tells its id to anybody.
+            Err(_) => rpc::identify(&seed).await,
+            found => found,
+        }
+    };
+    let within = Duration::from_millis(FOUNDING_ANSWER_MS_MAX);
+    let theirs = tokio::time::timeout(within, identifying).await.ok()?.ok()?.cluster_id;
+    let ours = broker.metadata.image().cluster_id();
+    // Of two generations of one cluster, `discovery` stops the earlier.
+    let is_related = theirs == ours || theirs.supersedes(ours) || ours.supersedes(theirs);
+    (!is_related).then_some(Conflict { seed, theirs, ours })
+}
