@@ -112,5 +112,5 @@ pub(crate) const CONNECTION_ROWS_KEPT: usize = 64;
 /// A smaller batch of a large request is copied, because it may stay in the write stage for long.
 pub(crate) const PRODUCE_PART_BYTES_MIN: usize = 160 * 1024;
 
-/// The most memory that a batch which is not copied can hold.
+/// The most memory that a batch which is not copied can hold, unless it is most of its request.
 pub(crate) const PRODUCE_DIVIDED_BYTES_MAX: usize = 8 * 1024 * 1024;

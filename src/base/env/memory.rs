@@ -3,6 +3,11 @@
 //! glibc gives back only what is free at the end of its heaps. After a burst, or while a machine stands still for
 //! a moment, pages that are free between others stay with the process for good: up to a third of a busy node's memory.
 
+use std::sync::atomic::{AtomicI32, Ordering::Relaxed};
+
+/// A larger block goes back to the system as soon as it is free.
+static REUSED_BYTES_MAX: AtomicI32 = AtomicI32::new(16 * 1024 * 1024);
+
 /// Gives free pages back to the system. That holds up whoever allocates meanwhile, for milliseconds. Does nothing
 /// with other C libraries, whose allocators do it themselves.
 #[cfg(all(target_os = "linux", target_env = "gnu"))]
@@ -17,22 +22,77 @@ pub fn give_back() {
 pub fn give_back() {}
 
 /// Lets the allocator reuse the memory of large requests. By default glibc returns it once about two requests are
-/// free, and each page then faults again. Both values are half of what glibc's own adjustment can reach.
-#[cfg(all(target_os = "linux", target_env = "gnu"))]
-#[expect(unsafe_code, reason = "glibc has no other way to say so, and it is foreign code")]
-pub fn reuse_large_blocks() {
-    const MIB: libc::c_int = 1024 * 1024;
-    for (parameter, bytes) in
-        [(libc::M_MMAP_THRESHOLD, 16 * MIB), (libc::M_TRIM_THRESHOLD, 32 * MIB)]
-    {
-        // SAFETY: it takes the allocator's lock, and only changes thresholds for later calls.
-        unsafe { libc::mallopt(parameter, bytes) };
-    }
+/// free, and each page then faults again. Each arena keeps such blocks, so a small budget allows only small ones.
+pub fn reuse_large_blocks(budget_bytes: u64) {
+    REUSED_BYTES_MAX.fetch_min(i32::try_from(budget_bytes / 64).unwrap_or(i32::MAX), Relaxed);
+    #[cfg(all(target_os = "linux", target_env = "gnu"))]
+    arenas::keep_free_ends(true);
 }
 
-/// Does nothing: this is about glibc's allocator.
-#[cfg(not(all(target_os = "linux", target_env = "gnu")))]
-pub fn reuse_large_blocks() {}
+/// Makes the calling thread's heap known to [`give_back_all`].
+pub(crate) fn note_thread() {
+    #[cfg(all(target_os = "linux", target_env = "gnu"))]
+    arenas::note_current();
+}
+
+/// As [`give_back`], and also what [`reuse_large_blocks`] has kept so far.
+pub fn give_back_all() {
+    #[cfg(all(target_os = "linux", target_env = "gnu"))]
+    arenas::trim();
+    give_back();
+}
+
+/// glibc has up to eight arenas per core, and `malloc_trim` leaves the free end of all but the first. Only a large
+/// `free` in the same arena returns that. `realloc` stays in a block's arena whichever thread calls it, so one block
+/// from each arena reaches them all.
+#[cfg(all(target_os = "linux", target_env = "gnu"))]
+mod arenas {
+    use std::sync::{Mutex, PoisonError};
+
+    /// The size and alignment of an arena's heaps.
+    const HEAP_BYTES: usize = 64 * 1024 * 1024;
+    /// Too large for a thread's cache, which mixes the blocks of all arenas.
+    const ANCHOR_BYTES: usize = 2048;
+    /// Twice the size from which `free` looks at the end of the heap.
+    const LARGE_BYTES: usize = 128 * 1024;
+    const ANCHORS_MAX: usize = 1024;
+
+    static ANCHORS: Mutex<Vec<Vec<u8>>> = Mutex::new(Vec::new());
+
+    /// The thresholds are at most half of what glibc's own adjustment can reach, and the padding is its default.
+    #[expect(unsafe_code, reason = "glibc has no other way to say so, and it is foreign code")]
+    pub(super) fn keep_free_ends(keeps: bool) {
+        let reused = super::REUSED_BYTES_MAX.load(super::Relaxed);
+        let (end, padding) = if keeps { (2 * reused, 128 * 1024) } else { (0, 0) };
+        for (parameter, bytes) in [
+            (libc::M_MMAP_THRESHOLD, reused),
+            (libc::M_TRIM_THRESHOLD, end),
+            (libc::M_TOP_PAD, padding),
+        ] {
+            // SAFETY: it takes the allocator's lock, and only changes thresholds for later calls.
+            unsafe { libc::mallopt(parameter, bytes) };
+        }
+    }
+
+    pub(super) fn note_current() {
+        let heap = |block: &Vec<u8>| block.as_ptr().addr() / HEAP_BYTES;
+        let anchor = Vec::with_capacity(ANCHOR_BYTES);
+        let mut anchors = ANCHORS.lock().unwrap_or_else(PoisonError::into_inner);
+        if anchors.len() < ANCHORS_MAX && anchors.iter().all(|it| heap(it) != heap(&anchor)) {
+            anchors.push(anchor);
+        }
+    }
+
+    pub(super) fn trim() {
+        let mut anchors = ANCHORS.lock().unwrap_or_else(PoisonError::into_inner);
+        keep_free_ends(false);
+        for anchor in anchors.iter_mut() {
+            anchor.reserve_exact(LARGE_BYTES);
+            std::hint::black_box(anchor).shrink_to(ANCHOR_BYTES);
+        }
+        keep_free_ends(true);
+    }
+}
 
 #[cfg(all(test, target_os = "linux", target_env = "gnu"))]
 mod tests {

@@ -18,7 +18,8 @@
 
 use super::Pools;
 use super::frame::Leases;
-use crate::limits::quorum::{FRAME_STEP_MS_MAX, LARGE_RESPONSE_BYTES, WRITE_STEPS_MAX};
+use super::responses::Watch;
+use crate::limits::quorum::FRAME_STEP_MS_MAX;
 use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::io::{self, IoSlice};
@@ -129,7 +130,7 @@ struct Backlog {
 struct Queued {
     outcome: QueuedOutcome,
     /// Pays for the request until its answer is written.
-    _request: Leases,
+    request: Leases,
     /// Pays for the answer while it waits.
     _response: Option<Lease>,
 }
@@ -172,6 +173,7 @@ pub(super) async fn run(
     let budgets = FrameBudgets {
         node: options.pools.requests.clone(),
         intake: options.pools.intake.clone(),
+        batch_sizes: options.pools.batch_sizes,
         connection: Budget::new(limits::CONNECTION_REQUEST_BYTES_IN_FLIGHT_MAX),
     };
     let mut frames = FrameReader::new(read_half, budgets, options.frames);
@@ -213,6 +215,7 @@ async fn read_requests(
     mut shutdown: Shutdown,
 ) -> Option<String> {
     let mut stop = pin!(shutdown.wait());
+    let mut sends_large_batch = false;
     loop {
         let login_bytes_max = match service.next() {
             Next::Request => None,
@@ -220,6 +223,10 @@ async fn read_requests(
             Next::Close(why) => return Some(why),
         };
         let next = async {
+            if sends_large_batch {
+                // The client's next fetch would wait for that batch's memory, and so evict it.
+                drop(backlog.answers.take(backlog.answers.bytes()).await);
+            }
             if let Some(left) = service.muted_for() {
                 tokio::time::sleep(left).await;
             }
@@ -256,6 +263,8 @@ async fn read_requests(
             () = frames.peer_gone(), if may_abandon => return Some("the client left while waiting".to_owned()),
             () = &mut stop => return Some("the node is shutting down".to_owned()),
         };
+        sends_large_batch =
+            matches!(&outcome, Outcome::Answer(Answer { lease: Some(it), .. }) if it.is_joint());
         let outcome = match outcome {
             Outcome::Answer(answer) => QueuedOutcome::Answer(answer),
             Outcome::Later(future) => QueuedOutcome::Later(future),
@@ -270,7 +279,7 @@ async fn read_requests(
             QueuedOutcome::Answer(answer) => Some(backlog.answers.take(answer.bytes()).await),
             QueuedOutcome::Later(_) => None,
         };
-        let queued = Queued { outcome, _request: frame.leases, _response: response };
+        let queued = Queued { outcome, request: frame.leases, _response: response };
         if sender.send(queued).await.is_err() {
             return Some("the writer ended".to_owned());
         }
@@ -297,8 +306,13 @@ async fn write_answers(
             outbox.push(answer, queued);
         }
         let left = AtomicUsize::new(outbox.chunks.iter().map(Bytes::len).sum());
-        let leased = outbox.paid.iter().flat_map(|it| &it.1).map(Lease::bytes).sum();
-        let eviction = async { Box::pin(eviction(&options.pools, &left, leased, backlog)).await };
+        let watch = options.pools.responses.watch(outbox.paid.iter().flat_map(|it| &it.1));
+        // No request is read behind a large batch, so these are all that the connection holds.
+        let holds_requests =
+            !watch.has_large_batch() || outbox.paid.iter().any(|(it, _)| it.request.1.bytes() > 0);
+        let eviction = async {
+            Box::pin(eviction(&options.pools, &left, watch, holds_requests, backlog)).await
+        };
         tokio::select! {
             biased;
             written = write_all(&mut socket, &mut outbox.chunks, &left, options.write_stall_max) => written?,
@@ -333,19 +347,19 @@ impl Queued {
 }
 
 /// Resolves when a reader with `left` bytes to go makes too little progress while others need its memory.
-async fn eviction(pools: &Pools, left: &AtomicUsize, leased: usize, backlog: &Backlog) {
+async fn eviction(
+    pools: &Pools,
+    left: &AtomicUsize,
+    mut watch: Watch<'_>,
+    holds_requests: bool,
+    backlog: &Backlog,
+) {
     let responses = async {
-        let mut debt = None;
         loop {
             let before = left.load(Relaxed);
             tokio::time::sleep(Duration::from_millis(FRAME_STEP_MS_MAX)).await;
             let now = left.load(Relaxed);
-            // Only records are paid for ahead. Other responses count once they stay.
-            drop(debt.take());
-            debt = pools.responses.try_take(now.max(backlog.answers.held()).saturating_sub(leased));
-            let is_large = now.max(leased) > LARGE_RESPONSE_BYTES;
-            let is_slow = now == before || (is_large && now > (before - now) * WRITE_STEPS_MAX);
-            if is_slow && (debt.is_none() || pools.responses.has_waiters()) {
+            if watch.must_yield(before - now, now, backlog.answers.held()) {
                 return;
             }
         }
@@ -360,7 +374,7 @@ async fn eviction(pools: &Pools, left: &AtomicUsize, leased: usize, backlog: &Ba
     };
     tokio::select! {
         () = responses => {}
-        () = requests => {}
+        () = requests, if holds_requests => {}
     }
 }
 

@@ -4,7 +4,7 @@
 //! frame is budgeted as it arrives (`intake`), and is alone in its memory, so that the records in
 //! it can be stamped and kept without a copy.
 //!
-//! Must never: look further into a frame than its API key.
+//! Must never: look further into a frame than its API key. `skim` does that for it.
 
 use std::future::poll_fn;
 use std::io;
@@ -17,8 +17,10 @@ use futures::future::OptionFuture;
 use tokio::io::{AsyncRead, AsyncReadExt as _, ReadBuf};
 use tokio::time::{Instant, timeout_at};
 
+use super::batch_size::BatchSizes;
 use super::budget::{Budget, Lease};
 use super::intake::{Arrival, Intake};
+use super::skim;
 use crate::env::alarm::Alarm;
 use crate::limits;
 use crate::limits::quorum::{FRAME_CAPACITY_BYTES_MIN, FRAME_STEP_BYTES};
@@ -84,6 +86,7 @@ pub(super) struct FrameBudgets {
     pub(super) node: Budget,
     /// The part of it that incomplete frames may take.
     pub(super) intake: Intake,
+    pub(super) batch_sizes: BatchSizes,
     /// Of this connection.
     pub(super) connection: Budget,
 }
@@ -198,23 +201,27 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
         length: usize,
         weight: usize,
     ) -> Result<(BytesMut, Lease, Option<Lease>), FrameError> {
-        let FrameBudgets { node, intake, .. } = &self.budgets;
+        let FrameBudgets { node, intake, batch_sizes, .. } = &self.budgets;
         let announced = Planted::BudgetByAnnouncedLength.is_active();
         let mut lease = node.take(if announced { length * weight } else { 0 }).await;
         // Waiting for the budget does not count against the client.
         let mut time_left = self.options.stall_max
             + Duration::from_secs((length / limits::FRAME_BYTES_PER_SECOND_MIN) as u64);
         let (mut frame, mut arrival) = (BytesMut::new(), Arrival::default());
-        while frame.len() < length {
-            let step = FRAME_STEP_BYTES.min(length - frame.len());
-            if intake.admit(&mut arrival, step * weight).await {
+        // The bytes that have yet to come, and how many of the next ones belong to a dropped batch.
+        let (mut unread, mut unwanted) = (length, 0);
+        while unread > 0 {
+            let step = FRAME_STEP_BYTES.min(if unwanted > 0 { unwanted } else { unread });
+            if unwanted == 0 && intake.admit(&mut arrival, step * weight).await {
                 lease.merge(node.take(step * weight).await);
             }
             let end = frame.len() + step;
             if end > frame.capacity() {
                 // Capacity that is not written yet takes address space, but no memory.
                 let proven = end.max(self.last_large);
-                let capacity = (4 * proven).max(FRAME_CAPACITY_BYTES_MIN).min(length);
+                let capacity = (4 * proven).max(FRAME_CAPACITY_BYTES_MIN);
+                // A late copy would nearly double the frame's memory.
+                let capacity = if 4 * capacity > length { length } else { capacity };
                 let received = std::mem::replace(&mut frame, BytesMut::with_capacity(capacity));
                 frame.put(received);
             }
@@ -233,6 +240,17 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
                 }
             }
             time_left = deadline.saturating_duration_since(Instant::now());
+            unread -= step;
+            if unwanted > 0 {
+                frame.truncate(end - step);
+                unwanted -= step;
+            } else {
+                unwanted = skim::cut(&mut frame, unread, *batch_sizes).unwrap_or(0);
+            }
+        }
+        if frame.len() < length.min(FRAME_CAPACITY_BYTES_MIN) {
+            // A small batch that is cached would keep the pages that the dropped one has touched.
+            frame = BytesMut::from(&frame[..]);
         }
         self.last_large = length;
         Ok((frame, lease, arrival.oversize))

@@ -86,9 +86,10 @@ impl Intake {
 
     /// Resolves once requests wait for memory that nobody gives back.
     pub(super) async fn stagnation(&self, node: &Budget, is_oversize: bool) {
+        let period = Duration::from_millis(FRAME_STEP_MS_MAX);
         tokio::select! {
-            () = node.stagnation() => {}
-            () = self.oversize.stagnation(), if is_oversize => {}
+            () = node.stagnation(period) => {}
+            () = self.oversize.stagnation(period), if is_oversize => {}
         }
     }
 

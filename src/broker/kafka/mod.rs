@@ -15,7 +15,7 @@
 mod access;
 mod apis;
 mod audit;
-mod budget;
+mod batch_size;
 mod connection;
 mod context;
 mod decoders;
@@ -34,8 +34,10 @@ mod pools;
 mod producer_ids;
 mod read_only;
 mod registry;
+mod responses;
 mod rules;
 mod sasl;
+mod skim;
 #[cfg(test)]
 mod testing;
 mod throttle;
@@ -45,6 +47,7 @@ mod view;
 pub use context::Context;
 pub(crate) use decoders::Decoder;
 pub use decoders::decoder_threads;
+pub use errors::partition_code;
 pub use hooks::ClientSockets;
 pub use hooks::Hooks;
 pub use hooks::Reporter;
@@ -57,6 +60,7 @@ pub use read_only::Outage;
 pub use read_only::ReadOnly;
 pub(crate) use registry::{Registry, Rejection};
 
+use crate::env::budget;
 use futures::future::BoxFuture;
 use std::sync::Arc;
 use std::time::Duration;

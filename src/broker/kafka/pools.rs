@@ -1,8 +1,10 @@
 //! The memory that all clients of a node share.
 
+use super::batch_size::BatchSizes;
 use super::budget::Budget;
 use super::decoders::Decoders;
 use super::intake::Intake;
+use super::responses::Responses;
 use crate::env::turns::Turns;
 use crate::limits::remote::LOOKUPS_MAX;
 use crate::types::memory::{MemoryBudget, Pool};
@@ -16,7 +18,8 @@ pub struct Pools {
     /// The part of it that incomplete requests may take.
     pub(super) intake: Intake,
     /// Pays for responses on their way out.
-    pub(super) responses: Budget,
+    pub(super) responses: Responses,
+    pub(super) batch_sizes: BatchSizes,
     pub(super) decoders: Decoders,
     /// Searches by time decompress a batch on a blocking thread.
     pub(super) local_lookups: Turns,
@@ -36,7 +39,8 @@ impl Pools {
         Self {
             requests: Budget::new(budget.share(Pool::REQUESTS)),
             intake: Intake::within(budget.share(Pool::REQUESTS)),
-            responses: Budget::new(budget.share(Pool::RESPONSES)),
+            responses: Responses::new(budget.share(Pool::RESPONSES)),
+            batch_sizes: BatchSizes::within(budget),
             decoders: Decoders::new(budget.share(Pool::DECODING)),
             local_lookups: Turns::new(8, 2),
             tiered_lookups: Turns::new(2 * LOOKUPS_MAX, LOOKUPS_MAX),

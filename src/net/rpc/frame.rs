@@ -184,6 +184,11 @@ impl FrameReader {
         self.chunk.capacity() + large + self.buffers.bytes()
     }
 
+    /// The size of the large frame that is arriving, or zero.
+    pub(super) fn arriving_bytes(&self) -> usize {
+        self.large.as_ref().map_or(0, |(_, wanted)| *wanted)
+    }
+
     /// Lets go of what was only kept to be used again.
     pub(super) fn rest(&mut self) {
         self.buffers.clear();

@@ -5,6 +5,8 @@
 
 use super::handshake::Class;
 use super::transport::End;
+use super::turnstile::Turnstile;
+use crate::env::budget::Budget;
 use crate::limits::RPC_EVENTS_MAX;
 use crate::security::trust::Trust;
 use crate::types::{IncarnationId, NodeId};
@@ -37,6 +39,8 @@ pub(super) struct Live {
 #[derive(Debug, Default)]
 struct Table {
     next: u64,
+    /// Shared by the turnstiles of all connections.
+    huge_frames: Option<Budget>,
     nodes: BTreeMap<NodeId, Entry>,
 }
 
@@ -69,6 +73,10 @@ impl Live {
     pub(super) fn new(trust: Option<Arc<Trust>>) -> Arc<Self> {
         let (events, _) = broadcast::channel(RPC_EVENTS_MAX);
         Arc::new(Self { table: Mutex::default(), events, trust })
+    }
+
+    pub(super) fn take_turns_above(&self, frame_bytes: usize) {
+        self.table().huge_frames = Some(Budget::new(frame_bytes));
     }
 
     fn table(&self) -> MutexGuard<'_, Table> {
@@ -133,6 +141,10 @@ impl Live {
 }
 
 impl Place {
+    pub(super) fn turnstile(&self) -> Turnstile {
+        Turnstile::new(self.live.table().huge_frames.clone())
+    }
+
     /// Tells that the connection ended, unless it was this side that ended it.
     pub(super) fn vacate(self, end: &End) {
         if end.reason() != Some(OURS) {

@@ -41,6 +41,7 @@ mod service;
 mod tests;
 mod tls;
 mod transport;
+mod turnstile;
 
 pub use dial::identify_with;
 pub use dial::{Alive, identify};

@@ -324,6 +324,7 @@ pub(super) fn start<Req: WireRequest, Resp: WireResponse>(
 ) -> Channel<Req, Resp> {
     let transport = Transport::new(socket, frame_bytes_max(class), end.clone());
     let (client, dispatch) = if class == Class::Bulk {
+        let transport = transport.behind(place.as_ref().map(Place::turnstile).unwrap_or_default());
         let (client, dispatch) = bulk::Client::new(transport, end.clone());
         (Channel::Bulk(client), dispatch.boxed())
     } else {

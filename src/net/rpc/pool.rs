@@ -12,6 +12,7 @@ use super::service::{
 use super::transport::End;
 use super::{Error, Payload};
 use crate::security::trust::Trust;
+use crate::types::memory::{self, MemoryBudget};
 use crate::types::{ClusterId, IncarnationId, NodeId};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -105,6 +106,13 @@ impl<Req: WireRequest, Resp: WireResponse> SlotsOf<Req, Resp> {
 }
 
 impl Pool {
+    /// Makes new bulk connections receive responses that are huge for `budget` one at a time.
+    #[doc(hidden)]
+    pub fn limit_memory(&self, budget: MemoryBudget) {
+        // No cache keeps half of such a frame, so its turn ends with its append.
+        self.live.take_turns_above(budget.share(memory::Pool::RESPONSES));
+    }
+
     /// A pool without connections.
     #[must_use]
     pub fn new(own: Own) -> Self {

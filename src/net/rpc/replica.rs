@@ -288,6 +288,9 @@ impl FetchResponse {
     /// [`Error::Malformed`] when there are fewer bytes than the partitions say.
     pub fn into_partitions(self) -> Result<Vec<(FetchedPartition, Bytes)>, Error> {
         let frame_bytes: usize = self.records.iter().map(Bytes::len).sum();
+        // A large batch may be too large to be cached, and its neighbours must not keep it in memory.
+        let mut fetched = self.partitions.iter().flat_map(|it| &it.outcome);
+        let has_large = fetched.any(|it| it.record_bytes > CACHED_RECORD_BYTES_MAX);
         let mut pieces = Pieces { rest: self.records.into_iter(), current: Bytes::new() };
         let give = |partition: FetchedPartition| {
             let wanted = partition.outcome.as_ref().map_or(0, |f| f.record_bytes) as usize;
@@ -295,11 +298,15 @@ impl FetchResponse {
                 Error::Malformed("fewer record bytes than the partitions name".to_owned())
             })?;
             let few = bytes.len() <= RPC_COPIED_RECORD_BYTES_MAX && bytes.len() * 8 < frame_bytes;
+            let few = few || (has_large && bytes.len() * 2 <= frame_bytes);
             Ok((partition, if few { Bytes::copy_from_slice(&bytes) } else { bytes }))
         };
         self.partitions.into_iter().map(give).collect()
     }
 }
+
+/// Records of one partition that fit the tail cache with any memory budget.
+const CACHED_RECORD_BYTES_MAX: u32 = 4 * 1024 * 1024;
 
 /// A run of bytes in pieces.
 struct Pieces {

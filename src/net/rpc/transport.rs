@@ -8,6 +8,7 @@
 
 use super::frame::{Frame, FrameReader, FrameWriter, Kind};
 use super::service::{Incoming, Outgoing};
+use super::turnstile::Turnstile;
 use crate::limits::{
     RPC_PING_MS, RPC_SILENCE_MS_MAX, RPC_WRITE_QUEUE_BYTES_MAX, RPC_WRITE_STALL_MS_MAX,
 };
@@ -17,7 +18,7 @@ use std::io;
 use std::marker::PhantomData;
 use std::pin::Pin;
 use std::sync::{Arc, OnceLock};
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::Notify;
@@ -58,6 +59,7 @@ impl End {
 pub(super) struct Transport<Io, In, Out> {
     io: Io,
     reader: FrameReader,
+    turnstile: Turnstile,
     writer: FrameWriter,
     length_max: usize,
     beat: Pin<Box<Sleep>>,
@@ -79,6 +81,7 @@ impl<Io: AsyncRead + AsyncWrite + Unpin, In, Out> Transport<Io, In, Out> {
         Self {
             io,
             reader: FrameReader::new(length_max),
+            turnstile: Turnstile::default(),
             writer: FrameWriter::default(),
             length_max,
             beat: Box::pin(sleep(BEAT)),
@@ -88,6 +91,10 @@ impl<Io: AsyncRead + AsyncWrite + Unpin, In, Out> Transport<Io, In, Out> {
             end,
             types: PhantomData,
         }
+    }
+
+    pub(super) fn behind(self, turnstile: Turnstile) -> Self {
+        Self { turnstile, ..self }
     }
 
     pub(super) fn is_full(&self) -> bool {
@@ -142,13 +149,14 @@ impl<Io: AsyncRead + AsyncWrite + Unpin, In, Out> Transport<Io, In, Out> {
         loop {
             match self.reader.next_frame() {
                 Ok(Some(frame)) if frame == Frame::ping() => continue,
-                Ok(Some(frame)) => return Poll::Ready(Some(frame)),
+                Ok(Some(frame)) => return Poll::Ready(Some(self.turnstile.pass(frame))),
                 Ok(None) => {}
                 Err(error) => {
                     self.break_off(error, cx);
                     return Poll::Ready(None);
                 }
             }
+            ready!(self.turnstile.poll_admit(self.reader.arriving_bytes(), cx));
             match self.reader.poll_fill(&mut self.io, cx) {
                 Poll::Pending => return Poll::Pending,
                 Poll::Ready(Ok(0)) => {
@@ -228,7 +236,7 @@ where
             },
             Poll::Ready(None) => Poll::Ready(None),
             Poll::Pending => {
-                this.poll_beat(cx, true);
+                this.poll_beat(cx, !this.turnstile.is_waiting());
                 if this.end.reason().is_some() { Poll::Ready(None) } else { Poll::Pending }
             }
         }

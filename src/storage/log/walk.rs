@@ -18,6 +18,8 @@ use std::ops::Range;
 pub(super) const HEADER_BYTES: u64 = BatchHeader::SIZE as u64;
 /// Position of the format version in a batch header.
 pub(super) const MAGIC_AT: usize = 16;
+/// A larger batch is verified in pieces, since many logs may be recovered at once.
+const BUFFERED_BATCH_BYTES_MAX: usize = 2 * 1024 * 1024;
 
 /// What is known about the offset at which a segment ends.
 #[derive(Debug, Clone, Copy)]
@@ -206,9 +208,18 @@ impl<'a> Walker<'a> {
         let is_intact = in_bounds
             && (is_placeholder(&header)
                 || (bytes <= STORED_BATCH_BYTES_MAX
-                    && BatchHeader::parse_checked(self.bytes(position, bytes)?).is_ok()
+                    && self.has_right_checksum(&header, position)?
                     && self.is_in_place(&header, position)?));
         Ok(is_intact.then_some(header))
+    }
+
+    fn has_right_checksum(&mut self, header: &BatchHeader, position: u64) -> io::Result<bool> {
+        let bytes = header.total_bytes();
+        if bytes <= BUFFERED_BATCH_BYTES_MAX {
+            return Ok(BatchHeader::parse_checked(self.bytes(position, bytes)?).is_ok());
+        }
+        let covered = position + BatchHeader::CRC_COVERS_FROM as u64..position + bytes as u64;
+        Ok(self.checksum(0, covered)? == header.crc)
     }
 
     fn is_in_place(&mut self, header: &BatchHeader, position: u64) -> io::Result<bool> {

@@ -67,6 +67,8 @@ fn other_topics_do_not_queue_behind_a_costly_schema() {
 fn read_all(node: &Node, topic: &Topic) {
     let mut reader = Direct::connect(node.bootstrap(), Duration::from_secs(20)).unwrap();
     let mut request = wide_fetch(topic, 0);
+    // Without a wait, a fetch gives up on memory after a second, which is what one eviction takes.
+    request.max_wait_ms = 15_000;
     while !request.topics[0].partitions.is_empty() {
         let response = reader.call(&request, 12).expect("a response");
         let rows = response.responses[0]

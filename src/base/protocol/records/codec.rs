@@ -24,7 +24,8 @@ const SNAPPY_RATIO_MAX: usize = 22;
 /// Output from which a decoder needs [`LARGE_WINDOW`].
 const SMALL_WINDOW_BYTES: usize = 8 * 1024 * 1024;
 
-/// A few kB of Zstandard can fill a window of 128 MiB, so one decoder at a time may do that.
+/// A few kB of Zstandard can fill a window of 128 MiB, and raw snappy is unpacked as one block. So one
+/// decoder at a time may do either.
 static LARGE_WINDOW: Mutex<()> = Mutex::new(());
 
 const DAMAGED: BatchError = BatchError::Malformed("compressed records cannot be decompressed");
@@ -132,6 +133,42 @@ fn has_legacy_zstd_frame(mut frames: &[u8]) -> bool {
     true
 }
 
+impl Compression {
+    /// The most output that a decoder of `packed` has to keep at once, by what `packed` declares.
+    /// Zero for the codecs whose formats keep that small.
+    #[doc(hidden)]
+    pub fn window_bytes(self, mut packed: &[u8]) -> usize {
+        let mut largest = 0;
+        match self {
+            Self::Snappy => {
+                let mut blocks = Snappy::new(packed);
+                while let Ok(Some(block)) = blocks.next_block() {
+                    largest = largest.max(snap::raw::decompress_len(block).unwrap_or(0));
+                }
+            }
+            Self::Zstd => {
+                while let Ok(size @ 1..) = zstd::zstd_safe::find_frame_compressed_size(packed) {
+                    largest = largest.max(zstd_window(packed).try_into().unwrap_or(usize::MAX));
+                    packed = packed.get(size..).unwrap_or_default();
+                }
+            }
+            Self::None | Self::Gzip | Self::Lz4 => {}
+        }
+        largest
+    }
+}
+
+/// A frame of a single segment has no window descriptor: its window is its content.
+fn zstd_window(frame: &[u8]) -> u64 {
+    const SINGLE_SEGMENT: u8 = 1 << 5;
+    match *frame {
+        [0x28, 0xb5, 0x2f, 0xfd, flags, window, ..] if flags & SINGLE_SEGMENT == 0 => {
+            u64::from(8 + (window & 7)) << (7 + (window >> 3))
+        }
+        _ => zstd::zstd_safe::get_frame_content_size(frame).ok().flatten().unwrap_or(0),
+    }
+}
+
 impl<'a> Unpacker<'a> {
     pub(super) fn new(
         codec: Compression,
@@ -155,7 +192,10 @@ impl<'a> Unpacker<'a> {
                 Codec::Zstd(decoder)
             }
         };
-        Ok(Self { inner, left: bytes_max, produced: 0, large: None })
+        let large = (codec == Compression::Snappy
+            && codec.window_bytes(packed) > SMALL_WINDOW_BYTES)
+            .then(|| LARGE_WINDOW.lock().unwrap_or_else(PoisonError::into_inner));
+        Ok(Self { inner, left: bytes_max, produced: 0, large })
     }
 }
 

@@ -5,6 +5,7 @@
 //! the order of its requests. Only the wait for the commit is left for later.
 
 mod parts;
+mod redirect;
 mod schemas;
 mod targets;
 mod verify;
@@ -43,6 +44,7 @@ use crate::protocol::{ErrorCode, Str};
 use crate::security::access::{Operation, QuotaKind, Resource};
 use crate::types::{Offset, PartitionIndex, TopicId, TopicPartition};
 use parts::Parts;
+use redirect::Redirect;
 use targets::Target;
 use verify::Verified;
 
@@ -121,7 +123,8 @@ pub(in crate::kafka) async fn handle(
         };
     }
     let waits = topics.iter().flat_map(|topic| &topic.rows).any(|(_, row)| row.is_waiting());
-    if !waits {
+    let redirects = Redirect::among(broker, &topics);
+    if !waits && redirects.is_empty() {
         let response = respond(broker, call, &image, topics);
         return Outcome::Answer(call.answer::<ProduceRequest>(&response));
     }
@@ -131,6 +134,9 @@ pub(in crate::kafka) async fn handle(
     let later = async move {
         let mut topics = topics;
         wait_for_commits(&broker, &mut topics, deadline, call.version).await;
+        for redirect in redirects {
+            Box::pin(redirect.wait(&broker.context.metadata, deadline)).await;
+        }
         // Whoever lost a partition meanwhile is told by the newest image who has it.
         let image = broker.context.metadata.image();
         let response = respond(&broker, &call, &image, topics);
@@ -195,15 +201,13 @@ async fn append_topic(
                 append(broker, call, image, write, verified, parts).await
             }
         };
-        if let Ok((_, appended)) = &result {
+        if let Ok((_, appended, _)) = &result {
             Metrics::add(&broker.context.metrics.produce_bytes, batch_bytes);
             traffic.add(appended, batch_bytes);
         }
         let row = match result {
-            Ok((partition, appended)) if acks == Ok(Acks::All) => {
-                Row::Waiting { partition, appended, sent }
-            }
-            Ok((_, appended)) => Row::Done(appended),
+            Ok((partition, appended, Acks::All)) => Row::Waiting { partition, appended, sent },
+            Ok((_, appended, _)) => Row::Done(appended),
             Err(failure) => Row::failed(broker, sent.as_ref(), failure),
         };
         rows.push((index, row));
@@ -228,13 +232,15 @@ async fn append(
     write: Write<'_>,
     verified: &Verified,
     parts: &mut Parts,
-) -> Result<(Arc<Partition>, Appended), ProduceFailure> {
-    let Write { target, index, mut batch, acks, sent } = write;
+) -> Result<(Arc<Partition>, Appended, Acks), ProduceFailure> {
+    let Write { target, index, mut batch, mut acks, sent } = write;
     verified.check(&target.name, index)?;
     let partition = target.writable(broker, call, image, index)?;
     let name = partition.topic_partition();
-    let guard = verified.guard(name, one_batch(&batch, call.version)?)?;
     let decoder = broker.hooks.pools.decoders.of(call.owner(name.topic.as_str()));
+    let is_replicated = || image.partition(name).is_some_and(|it| it.replicas.len() > 1);
+    broker.hooks.pools.batch_sizes.check(batch.bytes(), is_replicated, decoder).await?;
+    let guard = verified.guard(name, one_batch(&batch, call.version)?)?;
     // These are boxed, so that the usual request's future stays small.
     if let Some(rules) = target.validation {
         Box::pin(schemas::validate(broker, rules, name, &batch.share(), decoder)).await?;
@@ -255,7 +261,7 @@ async fn append(
     let is_most = 2 * batch.bytes().len() >= call.frame_bytes;
     let part_bytes = batch.is_part().then(|| batch.bytes().len());
     let batch = if is_most || parts.is_own(&batch) { batch } else { batch.detached() };
-    let appended = partition.append_produced(batch, acks, guard.as_ref());
+    let appended = partition.append_produced(batch, &mut acks, guard.as_ref());
     if let (Some(sent), Ok(_)) = (sent, &appended) {
         rejected.appended(sent);
     }
@@ -263,7 +269,7 @@ async fn append(
     if let Some(bytes) = part_bytes.filter(|_| !appended.duplicate) {
         parts.stored(&partition, bytes);
     }
-    Ok((partition, appended))
+    Ok((partition, appended, acks))
 }
 
 /// Checks that there is exactly one batch of the current format, in a codec that the request's

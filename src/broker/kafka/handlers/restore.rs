@@ -110,7 +110,9 @@ fn admit<'a>(
     }
     let name = TopicPartition::new(name.clone(), data.index);
     let partition = common::hosted(&broker.context, &image, &name)?;
-    Ok((partition, data.records.as_deref().unwrap_or_default()))
+    let batches = data.records.as_deref().unwrap_or_default();
+    broker.hooks.pools.batch_sizes.check_whole(batches)?;
+    Ok((partition, batches))
 }
 
 fn append(

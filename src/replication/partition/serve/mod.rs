@@ -12,6 +12,7 @@
 //!
 //! Must never: hold a lock across an await, or serve bytes whose checksum was not verified.
 
+mod cold;
 mod ready;
 mod session;
 
@@ -28,8 +29,10 @@ use crate::rpc::replica::{
     FetchRequest, FetchResponse, Fetched, FetchedPartition, RangeRequest, ReplicaError, Report,
     ReportPartition, ReportResponse,
 };
+use crate::types::memory::MemoryBudget;
 use crate::types::{NodeId, PartitionIndex, TopicId};
 use bytes::Bytes;
+use cold::ColdReads;
 use futures::future::{BoxFuture, OptionFuture};
 use session::{Part, Session};
 use std::collections::BTreeMap;
@@ -48,6 +51,7 @@ pub struct ReplicaServer {
     sessions: Mutex<Sessions>,
     /// Told when a session has taken a request, for those that came too early.
     moved: Notify,
+    cold: ColdReads,
 }
 
 #[derive(Debug, Default)]
@@ -98,8 +102,14 @@ impl ReplicaServer {
     /// A server without sessions, for the partitions of `table`.
     #[must_use]
     pub fn new(table: Arc<Table>, clock: Arc<dyn Clock>) -> Arc<Self> {
+        Self::within(table, clock, MemoryBudget::default())
+    }
+
+    /// As [`Self::new`], with the memory for large batches that `budget` allows.
+    #[doc(hidden)]
+    pub fn within(table: Arc<Table>, clock: Arc<dyn Clock>, budget: MemoryBudget) -> Arc<Self> {
         let (sessions, moved) = (Mutex::default(), Notify::new());
-        Arc::new(Self { table, clock, sessions, moved })
+        Arc::new(Self { table, clock, sessions, moved, cold: ColdReads::new(budget) })
     }
 
     /// Takes a request into its session. `caller` is the proven sender.
@@ -184,7 +194,12 @@ impl ReplicaServer {
     /// for the disk.
     pub fn poll(&self, fetching: &Fetching) -> Option<FetchResponse> {
         match self.gather(fetching)? {
-            Ok(gathered) => Some(gathered.finish()),
+            Ok(mut gathered) => {
+                for part in &mut gathered.parts {
+                    let _ = part.load(usize::MAX, std::convert::identity);
+                }
+                Some(gathered.finish())
+            }
             Err(error) => Some(FetchResponse::refused(error)),
         }
     }
@@ -225,8 +240,12 @@ impl ReplicaServer {
             news.as_mut().enable();
             match self.gather(&fetching) {
                 Some(Ok(gathered)) if gathered.parts.iter().any(Part::is_cold) => {
-                    let read = spawn::blocking("cold replica read", || gathered.finish()).await;
-                    return read.unwrap_or_else(|| FetchResponse::refused(ReplicaError::Busy));
+                    let Gathered { session_id, session_epoch, parts } = gathered;
+                    let next_turn = || lock(&fetching.session).next_turn();
+                    return match Box::pin(self.cold.load(parts, next_turn)).await {
+                        Some(parts) => Gathered { session_id, session_epoch, parts }.finish(),
+                        None => FetchResponse::refused(ReplicaError::Busy),
+                    };
                 }
                 Some(Ok(gathered)) => return gathered.finish(),
                 Some(Err(error)) => return FetchResponse::refused(error),
@@ -352,7 +371,7 @@ impl Sessions {
 }
 
 impl Gathered {
-    /// Reads what is on disk, and puts the answer together.
+    /// Puts the answer together, once cold records are read.
     fn finish(self) -> FetchResponse {
         let mut records = Vec::new();
         let mut partitions = Vec::with_capacity(self.parts.len());
@@ -394,13 +413,7 @@ impl Part {
                 Ok((fetched, Vec::from_iter(self.seed)))
             }
             ReplicaAnswer::Records { high_watermark, log_start, records, spared_above, .. } => {
-                let chunks = match (records, self.partition) {
-                    (ReplicaRecords::Ready(chunks), _) => chunks,
-                    (ReplicaRecords::Cold(plan), Some(partition)) => {
-                        vec![partition.read_for_replica(&plan)?]
-                    }
-                    (ReplicaRecords::Cold(_), None) => return Err(ReplicaError::Busy),
-                };
+                let ReplicaRecords::Ready(chunks) = records else { return Err(ReplicaError::Busy) };
                 let bytes: usize = chunks.iter().map(Bytes::len).sum();
                 let record_bytes = u32::try_from(bytes).map_err(|_| ReplicaError::Busy)?;
                 let diverging = None;

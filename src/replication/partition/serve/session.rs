@@ -85,6 +85,7 @@ pub(super) struct Session {
     due: Vec<Index>,
     /// What was named and is not here.
     missing: Vec<Part>,
+    turns: usize,
 }
 
 impl Session {
@@ -102,7 +103,14 @@ impl Session {
             partitions: Slab::new(),
             indexes: FxHashMap::default(),
             missing: Vec::new(),
+            turns: 0,
         }
+    }
+
+    /// Counts the responses in which large batches competed, so that none always loses.
+    pub(super) fn next_turn(&mut self) -> usize {
+        self.turns = self.turns.wrapping_add(1);
+        self.turns
     }
 
     pub(super) fn len(&self) -> usize {

@@ -127,21 +127,27 @@ impl Reader<'_> {
             Box::pin(self.fill(wanted, rows, Room { left, loading: 0, at_least_one: false })).await;
             rows.iter().flatten().find(|row| row.backlog.is_some())?;
             rows.iter_mut().for_each(|slot| drop(slot.take_if(|row| !row.is_idle())));
-            lease = timeout_at(limits.memory_deadline, budget.take(least)).await.ok();
+            lease = timeout_at(limits.memory_deadline, budget.take(0, least)).await.ok();
         }
 
+        let mut takes_any = !limits.is_over_quota;
         let total = loop {
             // Without memory nothing is read; with little, less than was asked for.
             let paid = lease.as_ref().map_or(0, Lease::bytes);
-            let at_least_one = lease.is_some() && !limits.is_over_quota;
+            let at_least_one = lease.is_some() && takes_any;
             let room = Room { left: limits.bytes_max.min(paid), loading: 0, at_least_one };
             self.batch_limit.allow(paid.max(least));
             let total = self.fill(wanted, rows, room).await;
             let Some(larger) = self.batch_limit.refused() else { break total };
             rows.iter_mut().for_each(|slot| drop(slot.take_if(|row| !row.is_idle())));
             drop(lease);
-            (least, lease) =
-                (larger, timeout_at(limits.memory_deadline, budget.take(larger)).await.ok());
+            lease = timeout_at(limits.memory_deadline, budget.take(0, larger)).await.ok();
+            if lease.is_some() {
+                least = larger;
+            } else {
+                // The other partitions need not wait for that batch.
+                (takes_any, lease) = (false, budget.try_take_some(asked.min(limits.bytes_max), 0));
+            }
         };
         if let Some(lease) = &mut lease {
             lease.shrink_to(total);

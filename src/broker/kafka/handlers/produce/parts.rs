@@ -25,15 +25,18 @@ impl Parts {
     pub(super) fn of(body: Bytes, topics: &mut [TopicProduceData]) -> Self {
         topics.iter_mut().for_each(|topic| topic.name = topic.name.detach());
         let sizes = topics.iter().flat_map(|it| &it.partition_data).flat_map(|it| &it.records);
-        let large: usize = sizes.map(Bytes::len).filter(|it| *it >= PRODUCE_PART_BYTES_MIN).sum();
         let unstored_bytes = body.len();
-        if 2 * large <= unstored_bytes || unstored_bytes > PRODUCE_DIVIDED_BYTES_MAX {
+        // Only a batch that is most of a huge buffer may keep it in memory.
+        let is_huge = unstored_bytes > PRODUCE_DIVIDED_BYTES_MAX;
+        let part_bytes_min = if is_huge { unstored_bytes / 2 } else { PRODUCE_PART_BYTES_MIN };
+        let large: usize = sizes.map(Bytes::len).filter(|it| *it >= part_bytes_min).sum();
+        if 2 * large <= unstored_bytes {
             return Self::default();
         }
         let (mut batches, mut places) = (VecDeque::new(), Vec::new());
         for data in topics.iter_mut().flat_map(|it| &mut it.partition_data) {
             let mut batch = data.records.take().unwrap_or_default();
-            if batch.len() >= PRODUCE_PART_BYTES_MIN {
+            if batch.len() >= part_bytes_min {
                 let start = batch.as_ptr().addr() - body.as_ptr().addr();
                 places.push((batches.len(), start..start + batch.len()));
                 batch.clear();

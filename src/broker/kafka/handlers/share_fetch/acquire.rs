@@ -174,7 +174,7 @@ async fn take(
     wake: &Notify,
     least: usize,
 ) -> Result<Option<Lease>, usize> {
-    let paying = scope.broker.hooks.pools.responses.take_some(wish.bytes_max.max(least), least);
+    let paying = scope.broker.hooks.pools.responses.take(wish.bytes_max, least);
     let until = wish.deadline.max(Instant::now() + Duration::from_millis(MEMORY_WAIT_MS));
     let Ok(mut lease) = timeout_at(until, paying).await else { return Ok(None) };
     let batch = &Arc::new(BatchLimit::default());

@@ -1,9 +1,9 @@
-//! Budgets of bytes: what is read from and written to clients is paid for first.
+//! Budgets of bytes: what is read from and written to the network is paid for first.
 //!
 //! Invariant: the bytes out on lease never exceed the budget, and a lease that is dropped is
 //! paid back, whatever way its owner ended.
 
-use crate::limits::quorum::FRAME_STEP_MS_MAX;
+use bytes::Bytes;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
@@ -15,7 +15,7 @@ const UNIT_BYTES: usize = 1024;
 
 /// A number of bytes that may be out on lease at one time. Clones share it.
 #[derive(Debug, Clone)]
-pub(super) struct Budget {
+pub struct Budget {
     units: Arc<Semaphore>,
     units_max: usize,
     waits: Arc<Waits>,
@@ -37,17 +37,32 @@ impl Drop for Waiting<'_> {
 
 /// Bytes taken out of a budget, until dropped.
 #[derive(Debug)]
-pub(super) struct Lease(OwnedSemaphorePermit);
+pub struct Lease {
+    units: OwnedSemaphorePermit,
+    /// Of a second budget, which also had to allow these bytes.
+    joined: Option<OwnedSemaphorePermit>,
+}
+
+struct Paid {
+    bytes: Bytes,
+    _lease: Lease,
+}
+
+impl AsRef<[u8]> for Paid {
+    fn as_ref(&self) -> &[u8] {
+        &self.bytes
+    }
+}
 
 impl Budget {
     /// A budget of `bytes`.
-    pub(super) fn new(bytes: usize) -> Self {
+    pub fn new(bytes: usize) -> Self {
         let units_max = bytes.div_ceil(UNIT_BYTES);
         Self { units: Arc::new(Semaphore::new(units_max)), units_max, waits: Arc::default() }
     }
 
     /// Takes `bytes` (at most the whole budget), in the order of asking.
-    pub(super) async fn take(&self, bytes: usize) -> Lease {
+    pub async fn take(&self, bytes: usize) -> Lease {
         // A client that never waits must still yield to other tasks.
         tokio::task::consume_budget().await;
         if let Some(lease) = self.try_take(bytes) {
@@ -58,49 +73,54 @@ impl Budget {
         let units = self.units_of(bytes);
         let permit = Arc::clone(&self.units).acquire_many_owned(units).await;
         self.waits.served.fetch_add(1, Relaxed);
-        Lease(permit.expect("invariant: the semaphore is never closed"))
+        Lease::new(permit.expect("invariant: the semaphore is never closed"))
     }
 
     /// Takes `bytes` if that needs no wait.
-    pub(super) fn try_take(&self, bytes: usize) -> Option<Lease> {
-        Arc::clone(&self.units).try_acquire_many_owned(self.units_of(bytes)).ok().map(Lease)
+    pub fn try_take(&self, bytes: usize) -> Option<Lease> {
+        Arc::clone(&self.units).try_acquire_many_owned(self.units_of(bytes)).ok().map(Lease::new)
     }
 
     /// Takes `bytes`, or half of what is left if that is less, but at least `least`.
-    pub(super) fn try_take_some(&self, bytes: usize, least: usize) -> Option<Lease> {
+    pub fn try_take_some(&self, bytes: usize, least: usize) -> Option<Lease> {
         self.try_take(bytes.min((self.left() / 2).max(least)))
     }
 
     /// As [`Self::try_take_some`], but waits for `least`.
-    pub(super) async fn take_some(&self, bytes: usize, least: usize) -> Lease {
+    pub async fn take_some(&self, bytes: usize, least: usize) -> Lease {
         match self.try_take_some(bytes, least) {
             Some(lease) => lease,
             None => self.take(least.min(bytes)).await,
         }
     }
 
-    pub(super) fn has_waiters(&self) -> bool {
+    pub fn has_waiters(&self) -> bool {
         self.waits.current.load(Relaxed) > 0
     }
 
-    /// Resolves once there are waiters, and none has been served for a while.
-    pub(super) async fn stagnation(&self) {
+    /// Resolves once there are waiters, and none has been served for a `period`.
+    pub async fn stagnation(&self, period: Duration) {
         let look = || self.has_waiters().then(|| self.waits.served.load(Relaxed));
         loop {
             let before = look();
-            tokio::time::sleep(Duration::from_millis(FRAME_STEP_MS_MAX)).await;
+            tokio::time::sleep(period).await;
             if before.is_some() && before == look() {
                 return;
             }
         }
     }
 
-    pub(super) fn held(&self) -> usize {
-        self.units_max * UNIT_BYTES - self.left()
+    /// The size of the whole budget.
+    pub fn bytes(&self) -> usize {
+        self.units_max * UNIT_BYTES
+    }
+
+    pub fn held(&self) -> usize {
+        self.bytes() - self.left()
     }
 
     /// Bytes that are not out on lease.
-    pub(super) fn left(&self) -> usize {
+    pub fn left(&self) -> usize {
         self.units.available_permits() * UNIT_BYTES
     }
 
@@ -111,20 +131,38 @@ impl Budget {
 }
 
 impl Lease {
+    fn new(units: OwnedSemaphorePermit) -> Self {
+        Self { units, joined: None }
+    }
+
+    /// Keeps a lease of another budget for as long as this one.
+    pub fn join(self, other: Self) -> Self {
+        Self { joined: Some(other.units), ..self }
+    }
+
+    pub fn is_joint(&self) -> bool {
+        self.joined.is_some()
+    }
+
+    /// The same `bytes`, whose last slice pays the lease back.
+    pub fn attach(self, bytes: Bytes) -> Bytes {
+        Bytes::from_owner(Paid { bytes, _lease: self })
+    }
+
     /// Bytes on this lease.
-    pub(super) fn bytes(&self) -> usize {
-        self.0.num_permits() * UNIT_BYTES
+    pub fn bytes(&self) -> usize {
+        self.units.num_permits() * UNIT_BYTES
     }
 
     /// Adds another lease of the same budget.
-    pub(super) fn merge(&mut self, other: Self) {
-        self.0.merge(other.0);
+    pub fn merge(&mut self, other: Self) {
+        self.units.merge(other.units);
     }
 
     /// Pays back all but `bytes`.
-    pub(super) fn shrink_to(&mut self, bytes: usize) {
-        let surplus = self.0.num_permits().saturating_sub(bytes.div_ceil(UNIT_BYTES));
-        drop(self.0.split(surplus));
+    pub fn shrink_to(&mut self, bytes: usize) {
+        let surplus = self.units.num_permits().saturating_sub(bytes.div_ceil(UNIT_BYTES));
+        drop(self.units.split(surplus));
     }
 }
 

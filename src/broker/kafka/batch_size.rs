@@ -1,0 +1,72 @@
+//! The largest batches that a node's memory budget lets it accept.
+//!
+//! A large batch is in memory once for a producer, once for a consumer, and once for a background
+//! job. With replication, one more is on its way to a follower, and one comes from a leader. The
+//! limits let those copies fit the container, which is a third larger than the budget.
+
+use super::Decoder;
+use super::errors::ProduceFailure;
+use super::skim;
+use crate::protocol::ErrorCode;
+use crate::protocol::records::{BatchError, BatchHeader, scan_records};
+use crate::types::memory::{CONFIG, MemoryBudget};
+
+#[derive(Debug, Clone, Copy)]
+pub(super) struct BatchSizes {
+    /// For a partition with one replica.
+    pub(super) single: usize,
+    pub(super) replicated: usize,
+}
+
+impl BatchSizes {
+    pub(super) fn within(budget: MemoryBudget) -> Self {
+        let bytes = usize::try_from(budget.bytes()).unwrap_or(usize::MAX);
+        Self { single: bytes / 3, replicated: bytes / 32 * 7 }
+    }
+
+    /// Refuses a batch whose records were [dropped on arrival](skim).
+    pub(super) fn check_whole(self, batch: &[u8]) -> Result<(), ProduceFailure> {
+        match skim::original_bytes(batch) {
+            None => Ok(()),
+            Some(bytes) if bytes > self.single => Err(too_large(bytes, self.single)),
+            Some(_) => Err(ProduceFailure {
+                message: Some(format!(
+                    "this request's batches together are too large for {CONFIG}; send this one again"
+                )),
+                ..ErrorCode::RequestTimedOut.into()
+            }),
+        }
+    }
+
+    /// Refuses a batch that is too large, together with what its decompression has to keep.
+    pub(super) async fn check(
+        self,
+        batch: &[u8],
+        is_replicated: impl FnOnce() -> bool,
+        decoder: Decoder<'_>,
+    ) -> Result<(), ProduceFailure> {
+        let bytes = skim::original_bytes(batch).unwrap_or(batch.len());
+        let codec = BatchHeader::parse(batch).and_then(|header| header.compression());
+        let window = codec.map_or(0, |codec| codec.window_bytes(&batch[BatchHeader::SIZE..]));
+        let needed = bytes.saturating_add(window);
+        if needed > self.replicated {
+            let max = if is_replicated() { self.replicated } else { self.single };
+            let room = max.checked_sub(bytes).ok_or_else(|| too_large(bytes, max))?;
+            // A streaming compressor declares its window before it knows how little there is.
+            let fills = |_| matches!(scan_records(batch, room, drop), Err(BatchError::TooLarge(_)));
+            if window > room && Box::pin(decoder.run(fills, |_| false)).await {
+                return Err(too_large(needed, max));
+            }
+        }
+        self.check_whole(batch)
+    }
+}
+
+fn too_large(bytes: usize, max: usize) -> ProduceFailure {
+    let message = format!(
+        "the batch needs {bytes} bytes of memory, and this node's budget allows {max}; \
+         send smaller batches, or raise {CONFIG} to {}MiB on every node",
+        bytes.saturating_mul(5).div_ceil(1024 * 1024)
+    );
+    ProduceFailure { message: Some(message), ..ErrorCode::MessageTooLarge.into() }
+}

@@ -1,0 +1,132 @@
+//! Drops the batches of an arriving Produce request that the node has no memory for.
+//!
+//! Invariant: the request stays well-formed, and such a batch keeps its header. So its partition
+//! gets an error of its own, and the other partitions are served.
+
+use super::batch_size::BatchSizes;
+use crate::limits::quorum::FRAME_STEP_BYTES;
+use crate::protocol::ApiKey;
+use crate::protocol::records::BatchHeader;
+use bytes::{Buf as _, BufMut as _, BytesMut};
+
+/// A smaller batch may be complete before it is seen.
+const DROPPED_BYTES_MIN: usize = 2 * FRAME_STEP_BYTES;
+/// Bounds the work of one look, which starts at the front each time.
+const FIELDS_MAX: usize = 16 * 1024;
+const FLEXIBLE_SINCE: i16 = 9;
+const TOPIC_IDS_SINCE: i16 = 13;
+
+/// The size that `batch` had, if only its header was kept.
+pub(super) fn original_bytes(batch: &[u8]) -> Option<usize> {
+    let header = (batch.len() == BatchHeader::SIZE).then(|| BatchHeader::parse(batch))?.ok()?;
+    Some(header.total_bytes()).filter(|bytes| *bytes >= DROPPED_BYTES_MIN)
+}
+
+/// If `frame` ends within a batch that does not fit, cuts that down to its header. Returns how many
+/// of the `missing` bytes belong to the batch, and have to be discarded.
+pub(super) fn cut(frame: &mut BytesMut, missing: usize, sizes: BatchSizes) -> Option<usize> {
+    if frame.len() + missing <= sizes.replicated {
+        return None;
+    }
+    let mut fields = Fields { rest: frame, is_flexible: false, left: FIELDS_MAX };
+    let Arriving { from_end, bytes, earlier_bytes, can_retry } = fields.arriving()?;
+    let Fields { rest, is_flexible, .. } = fields;
+    let is_surplus = can_retry && earlier_bytes > 0 && earlier_bytes + bytes > sizes.replicated;
+    let (header, unread) = (*rest.first_chunk::<{ BatchHeader::SIZE }>()?, bytes - rest.len());
+    let is_sound = original_bytes(&header) == Some(bytes) && unread <= missing;
+    if !(is_sound && (is_surplus || bytes > sizes.single)) {
+        return None;
+    }
+    frame.truncate(frame.len() - from_end);
+    match is_flexible {
+        true => frame.put_u8(BatchHeader::SIZE as u8 + 1),
+        false => frame.put_u32(BatchHeader::SIZE as u32),
+    }
+    frame.put_slice(&header);
+    Some(unread)
+}
+
+/// The batch within which a partial request ends.
+struct Arriving {
+    /// Where its length field begins.
+    from_end: usize,
+    bytes: usize,
+    /// Of the large batches before it. Small ones do not count, or they could put it off for ever.
+    earlier_bytes: usize,
+    /// Whether the producer reads the response.
+    can_retry: bool,
+}
+
+/// Steps over a partial request, which the protocol's decoder cannot do.
+struct Fields<'a> {
+    rest: &'a [u8],
+    is_flexible: bool,
+    left: usize,
+}
+
+impl Fields<'_> {
+    /// Stops at the first byte of the batch.
+    fn arriving(&mut self) -> Option<Arriving> {
+        self.rest.try_get_i16().ok().filter(|key| *key == ApiKey::Produce.to_i16())?;
+        let version = self.rest.try_get_i16().ok()?;
+        self.skip(4)?; // correlation id
+        self.string()?; // client id
+        self.is_flexible = version >= FLEXIBLE_SINCE;
+        self.tags()?;
+        self.string()?; // transactional id
+        let can_retry = self.rest.try_get_i16().ok()? != 0;
+        self.skip(4)?; // timeout
+        let mut earlier_bytes = 0;
+        for _ in 0..self.length(4)? {
+            let topic_bytes = if version >= TOPIC_IDS_SINCE { 16 } else { self.length(2)? };
+            self.skip(topic_bytes)?;
+            for _ in 0..self.length(4)? {
+                self.skip(4)?; // partition
+                let (from_end, bytes) = (self.rest.len(), self.length(4)?);
+                if bytes > self.rest.len() {
+                    return Some(Arriving { from_end, bytes, earlier_bytes, can_retry });
+                }
+                earlier_bytes += if bytes >= DROPPED_BYTES_MIN { bytes } else { 0 };
+                self.skip(bytes)?;
+                self.tags()?;
+            }
+            self.tags()?;
+        }
+        None
+    }
+
+    fn skip(&mut self, bytes: usize) -> Option<()> {
+        self.left = self.left.checked_sub(1)?;
+        self.rest = self.rest.get(bytes..)?;
+        Some(())
+    }
+
+    fn varint(&mut self) -> Option<usize> {
+        let last = self.rest.iter().take(5).position(|byte| *byte < 0x80)?;
+        let digits = self.rest.split_off(..=last)?;
+        Some(digits.iter().rfold(0, |value, byte| (value << 7) | usize::from(byte & 0x7f)))
+    }
+
+    /// A length that older versions give in `width` bytes. Null counts as empty.
+    fn length(&mut self, width: usize) -> Option<usize> {
+        let length: i32 = match width {
+            _ if self.is_flexible => return Some(self.varint()?.saturating_sub(1)),
+            2 => self.rest.try_get_i16().ok()?.into(),
+            _ => self.rest.try_get_i32().ok()?,
+        };
+        Some(usize::try_from(length).unwrap_or(0))
+    }
+
+    fn string(&mut self) -> Option<()> {
+        let bytes = self.length(2)?;
+        self.skip(bytes)
+    }
+
+    fn tags(&mut self) -> Option<()> {
+        let count = if self.is_flexible { self.varint()? } else { 0 };
+        (0..count).try_for_each(|_| {
+            let (_tag, bytes) = (self.varint()?, self.varint()?);
+            self.skip(bytes)
+        })
+    }
+}

@@ -1,0 +1,65 @@
+//! Lets the connections of a node receive huge frames one after the other, so that a follower's
+//! memory does not grow with the number of its leaders.
+//!
+//! Invariant: a frame waits for less time than its sender allows a write to stall.
+
+use super::frame::Frame;
+use crate::env::budget::{Budget, Lease};
+use crate::limits::RPC_WRITE_STALL_MS_MAX;
+use futures::future::BoxFuture;
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+use tokio::time::timeout;
+
+const WAIT_MAX: Duration = Duration::from_millis(RPC_WRITE_STALL_MS_MAX / 5 * 4);
+
+/// One connection's access to the turn. The default admits every frame at once.
+#[derive(Default)]
+pub(super) struct Turnstile {
+    /// A frame that exceeds it takes all of it. Others take nothing.
+    budget: Option<Budget>,
+    turn: Turn,
+}
+
+#[derive(Default)]
+enum Turn {
+    #[default]
+    Unasked,
+    Waiting(BoxFuture<'static, Option<Lease>>),
+    Admitted(Option<Lease>),
+}
+
+impl Turnstile {
+    pub(super) fn new(budget: Option<Budget>) -> Self {
+        Self { budget, turn: Turn::Unasked }
+    }
+
+    /// Ready once the rest of a frame of `bytes` may be read.
+    pub(super) fn poll_admit(&mut self, bytes: usize, cx: &mut Context<'_>) -> Poll<()> {
+        if let (Turn::Unasked, Some(budget)) = (&self.turn, &self.budget)
+            && bytes > budget.bytes()
+        {
+            let budget = budget.clone();
+            let wait = async move { timeout(WAIT_MAX, budget.take(bytes)).await.ok() };
+            self.turn = Turn::Waiting(Box::pin(wait));
+        }
+        if let Turn::Waiting(wait) = &mut self.turn {
+            self.turn = Turn::Admitted(ready!(wait.as_mut().poll(cx)));
+        }
+        Poll::Ready(())
+    }
+
+    pub(super) fn is_waiting(&self) -> bool {
+        matches!(self.turn, Turn::Waiting(_))
+    }
+
+    /// Hands the turn to the complete frame, until its records are dropped.
+    pub(super) fn pass(&mut self, mut frame: Frame) -> Frame {
+        if let Turn::Admitted(Some(lease)) = std::mem::take(&mut self.turn)
+            && let Some(raw) = frame.raw.pop()
+        {
+            frame.raw.push(lease.attach(raw));
+        }
+        frame
+    }
+}

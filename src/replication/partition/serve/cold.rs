@@ -1,0 +1,90 @@
+//! Reads the records of a follower's response that are not cached.
+//!
+//! Invariant: a large batch is paid for from before it is read until it is sent, and a response has
+//! at most one. So a leader's memory does not grow with the number of its followers.
+
+use super::session::Part;
+use crate::env::budget::Budget;
+use crate::env::spawn;
+use crate::limits::{REPLICA_FETCH_WAIT_MS, REPLICA_PARTITION_BYTES_MAX};
+use crate::log::BatchLimit;
+use crate::partition::{ReplicaAnswer, ReplicaRecords};
+use crate::rpc::replica::ReplicaError;
+use crate::types::memory::{MemoryBudget, Pool};
+use bytes::Bytes;
+use std::convert::identity;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::timeout;
+
+/// Batches up to this size are read without paying.
+const FREE_BYTES_MAX: usize = 2 * REPLICA_PARTITION_BYTES_MAX;
+
+/// The rest of the response waits this long at most. The follower then asks for the batch again.
+const WAIT_MAX: Duration = Duration::from_millis(REPLICA_FETCH_WAIT_MS as u64);
+
+/// The memory of large batches on their way to followers.
+#[derive(Debug)]
+pub(super) struct ColdReads(Budget);
+
+impl ColdReads {
+    pub(super) fn new(budget: MemoryBudget) -> Self {
+        Self(Budget::new(budget.share(Pool::RESPONSES)))
+    }
+
+    /// Leaves no part cold. `next_turn` chooses among several large batches. `None` if the read
+    /// was abandoned.
+    pub(super) async fn load(
+        &self,
+        mut parts: Vec<Part>,
+        next_turn: impl FnOnce() -> usize,
+    ) -> Option<Vec<Part>> {
+        let small = spawn::blocking("cold replica read", move || {
+            let large = parts.iter_mut().enumerate().filter_map(|(place, part)| {
+                Some((place, part.load(FREE_BYTES_MAX, identity).err()?))
+            });
+            (Vec::from_iter(large), parts)
+        });
+        let (large, mut parts) = small.await?;
+        let (place, bytes) = match large[..] {
+            [] => return Some(parts),
+            [only] => only,
+            _ => large[next_turn() % large.len()],
+        };
+        if let Ok(lease) = timeout(WAIT_MAX, self.0.take(bytes)).await {
+            let read = spawn::blocking("cold replica read", move || {
+                let _ = parts[place].load(bytes, |batch| lease.attach(batch));
+                parts
+            });
+            parts = read.await?;
+        }
+        for part in parts.iter_mut().filter(|part| part.is_cold()) {
+            part.outcome = Err(ReplicaError::NameAgain);
+        }
+        Some(parts)
+    }
+}
+
+impl Part {
+    /// Reads cold records. If their first batch exceeds `allowed`, they stay cold and its size is
+    /// the error.
+    pub(super) fn load(
+        &mut self,
+        allowed: usize,
+        wrap: impl FnOnce(Bytes) -> Bytes,
+    ) -> Result<(), usize> {
+        let Ok(ReplicaAnswer::Records { records, .. }) = &mut self.outcome else { return Ok(()) };
+        let (ReplicaRecords::Cold(plan), Some(partition)) = (&mut *records, &self.partition) else {
+            return Ok(());
+        };
+        let limit = Arc::new(BatchLimit::default());
+        limit.allow(allowed);
+        plan.set_limit(&limit);
+        match (partition.read_for_replica(plan), limit.refused()) {
+            (_, Some(bytes)) => return Err(bytes),
+            (Ok(batches), None) => *records = ReplicaRecords::Ready(vec![wrap(batches)]),
+            (Err(error), None) => self.outcome = Err(error),
+        }
+        Ok(())
+    }
+}
