@@ -1,7 +1,8 @@
 //! The memory of responses on their way out, and which reader has to give it up.
 //!
 //! Invariant: large batches queue among themselves for three quarters of the pool, however large
-//! they are. So other readers neither wait for them, nor cause their eviction.
+//! they are. So other readers neither wait for them, nor cause their eviction. A batch that is
+//! cached, or fits the lease that its fetch got at once, does not count as large.
 
 use super::budget::{Budget, Lease};
 use crate::limits::quorum::{FRAME_STEP_BYTES, LARGE_RESPONSE_BYTES, WRITE_STEPS_MAX};
