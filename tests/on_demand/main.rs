@@ -2,6 +2,7 @@
 
 #[cfg(feature = "librdkafka")]
 mod flink;
+mod handover;
 mod isolation;
 mod rolling_upgrade;
 mod scale_large;

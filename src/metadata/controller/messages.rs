@@ -7,6 +7,7 @@ use super::super::Error;
 use super::super::state::bounds::AdvanceBounds;
 use super::super::state::bucket;
 use super::super::state::configs::named::NamedUpdate;
+use super::super::state::handover::Transfer;
 use super::super::state::rebalance::Change;
 use super::super::state::recovery::LogReports;
 use super::super::state::{Command, Refusal, RegisterBroker, Response};
@@ -131,6 +132,11 @@ pub(crate) enum ControlCall {
     Bucket(bucket::Change),
     /// Needs `Feature::Mirrors`. A proposal, with the response of one.
     Mirror(super::super::state::mirror::Change),
+    /// Needs `Feature::Handover`. To the leader of these partitions after so many entries.
+    HandOver {
+        applied_count: u64,
+        transfers: Vec<Transfer>,
+    },
 }
 
 /// The answer to a [`ControlCall`], in kind.
@@ -160,6 +166,8 @@ pub(crate) enum ControlAnswer {
     ReplicaSizes(Option<ReplicaSizes>),
     /// In the order of the call.
     HighWatermarks(Vec<Option<Offset>>),
+    /// The transfers that are not drained yet.
+    HandingOver(Vec<Transfer>),
 }
 
 impl ControlAnswer {

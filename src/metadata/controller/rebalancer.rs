@@ -6,11 +6,13 @@ use super::super::peers::Peers;
 use super::super::proposer::{self, Proposer, Written};
 use super::super::raft::Contacts;
 use super::super::state::configs::ConfigResource;
+use super::super::state::handover::Transfer;
 use super::super::state::proposal::Extension;
 use super::super::state::rebalance::{Action, Change, Driver, LinkPause, Plan, Sizes};
 use super::super::state::{AlterReassignments, Command, Response, State};
 use super::super::{Error, Handle, wire};
 use super::messages::{ControlAnswer, ControlCall, ReplicaSizes};
+use crate::env::running::RunningInstant;
 use crate::env::spawn;
 use crate::limits::rebalance::STEP_MS;
 use crate::limits::{CONTROL_CALL_MS_MAX, METADATA_PROPOSAL_TIMEOUT_MS};
@@ -20,7 +22,7 @@ use crate::types::{NodeId, Offset, TopicPartition};
 use std::fmt;
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{sleep, timeout};
 
 const CALL_TIMEOUT: Duration = Duration::from_millis(CONTROL_CALL_MS_MAX);
 const PROPOSAL_TIMEOUT: Duration = Duration::from_millis(METADATA_PROPOSAL_TIMEOUT_MS);
@@ -32,6 +34,9 @@ pub trait LocalNode: Send + Sync + fmt::Debug {
 
     /// Of the replica on this node, if there is one. May wait for the disk.
     fn high_watermark(&self, partition: &TopicPartition) -> Option<Offset>;
+
+    /// Seals a partition that this node leads. Returns whether its leader may change now.
+    fn hand_over(&self, transfer: &Transfer) -> bool;
 
     /// A setting of the process.
     fn setting(&self, name: &str) -> Option<String>;
@@ -69,7 +74,7 @@ impl Rebalancer {
     }
 
     async fn rebalance(&self) {
-        let (began, mut driver) = (Instant::now(), Driver::default());
+        let (began, mut driver) = (RunningInstant::now(), Driver::default());
         let mut pause = LinkPause::default();
         loop {
             sleep(Duration::from_millis(STEP_MS)).await;
@@ -179,9 +184,11 @@ impl Handle {
         &self.control_service().rebalancer
     }
 
-    /// Lets this node report its replicas' sizes, and run rebalances while it is the controller.
+    /// Lets this node report its replicas' sizes and hand its partitions over, and run rebalances
+    /// while it is the controller.
     #[doc(hidden)]
     pub fn enable_rebalancing(&self, node: Arc<dyn LocalNode>) {
+        self.control_service().handovers().attach(Arc::clone(&node));
         let _ = self.rebalancer().node.set(node);
     }
 

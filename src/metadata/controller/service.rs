@@ -8,6 +8,7 @@ use super::super::raft::Contacts;
 use super::super::state::proposal::Extension;
 use super::super::state::{AdmitNode, Command, ElectionKind, RegisterBroker, Response};
 use super::super::{ControllerOptions, Error};
+use super::handover::Handovers;
 use super::messages::{
     Admission, Admitted, ControlAnswer, ControlCall, Failure, Heartbeat, HeartbeatAnswer,
 };
@@ -73,6 +74,10 @@ impl Service {
             elector,
             rebalancer,
         }
+    }
+
+    pub(super) fn handovers(&self) -> &Handovers {
+        &self.proposer.handovers
     }
 
     /// The connections of a process were closed or reset.
@@ -146,6 +151,10 @@ impl Service {
             }
             ControlCall::HighWatermarks(partitions) => {
                 Ok(ControlAnswer::HighWatermarks(self.rebalancer.local_ends(partitions).await))
+            }
+            ControlCall::HandOver { applied_count, transfers } => {
+                let pending = self.handovers().serve(applied_count, transfers).await;
+                Ok(ControlAnswer::HandingOver(pending))
             }
             ControlCall::Quorum => {
                 let quorum = quorum::describe(&self.proposer, &self.contacts, self.clock.now());

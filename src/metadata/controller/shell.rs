@@ -14,10 +14,10 @@ use super::super::liveness::{
     Beat, BrokerView, Fitness, Input, Liveness, LivenessConfig, Output, ProbeOutcome,
 };
 use super::super::peers::Peers;
-use super::super::proposer::Proposer;
+use super::super::proposer::{Proposer, Urgency};
 use super::super::raft::{Contacts, node_id};
 use super::super::state::plan::{plan_grown_leaders, plan_preferred_leaders};
-use super::super::state::proposal::Extension;
+use super::super::state::proposal::{Extension, Proposal};
 use super::super::state::{
     Broker, ChangeFencing, Command, ElectLeaders, ElectionKind, FencingChange, Refusal,
     RefusalKind, RegisterBroker, Response,
@@ -28,6 +28,7 @@ use super::membership;
 use super::messages::{Heartbeat, HeartbeatAnswer};
 use super::rebalancer::Rebalancer;
 use super::roll_call::RollCall;
+use crate::env::running::RunningInstant;
 use crate::env::spawn;
 use crate::limits::{
     CONTROL_CALL_MS_MAX, CONTROL_RETRY_MS, CONTROLLER_QUEUE_MAX, LEADER_REBALANCE_PARTITIONS_MAX,
@@ -222,7 +223,7 @@ struct Work {
     session_ms: u64,
     auto_leader_rebalance: bool,
     /// Zero of the time that `liveness` is told.
-    began: Instant,
+    began: RunningInstant,
     liveness: Liveness,
     fitness: Fitness,
     links: LinkWatch,
@@ -230,6 +231,8 @@ struct Work {
     /// What is to be proposed next, and whether a proposal is under way.
     fencing: BTreeMap<NodeId, FencingChange>,
     proposing: bool,
+    /// Dropping it ends that proposal's wait for leaders to drain.
+    draining: Option<oneshot::Sender<()>>,
     roll_call: RollCall,
     /// Registrations that would fence a broker before the roll call has.
     parked: BTreeMap<NodeId, (RegisterBroker, Reply<Registered>)>,
@@ -260,13 +263,14 @@ impl Work {
             peers: Arc::clone(&shell.peers),
             session_ms: options.session_timeout_ms,
             auto_leader_rebalance: options.auto_leader_rebalance,
-            began: Instant::now(),
+            began: RunningInstant::now(),
             liveness: Liveness::new(config),
             fitness: Fitness::default(),
             links: LinkWatch::new(Arc::clone(&shell.contacts)),
             image: Arc::clone(image),
             fencing: BTreeMap::new(),
             proposing: false,
+            draining: None,
             roll_call: RollCall::default(),
             parked: BTreeMap::new(),
             beside: FuturesUnordered::new(),
@@ -348,6 +352,13 @@ impl Work {
 
     /// One proposal at a time; what comes up meanwhile goes into the next.
     fn propose_fencing(&mut self) {
+        // A fenced or demoted broker may be unable to drain, and its partitions are stalled already.
+        let only_stops = (self.fencing.values())
+            .all(|change| !change.fenced && self.liveness.wants_shutdown(change.node_id));
+        if self.fencing.values().any(|change| change.fenced) {
+            // The drain in flight may be waiting for that very broker.
+            self.draining = None;
+        }
         if self.proposing || self.roll_call.is_open() {
             return;
         }
@@ -358,12 +369,19 @@ impl Work {
             return;
         }
         self.proposing = true;
+        let (draining, interrupted) = oneshot::channel();
+        self.draining = only_stops.then_some(draining);
         let changes = std::mem::take(&mut self.fencing).into_values().collect();
         let proposer = Arc::clone(&self.proposer);
         self.beside.push(Box::pin(async move {
-            let command = Command::ChangeFencing(ChangeFencing { changes });
+            let command = Proposal::from(Command::ChangeFencing(ChangeFencing { changes }));
+            let _turn = tokio::select! {
+                biased;
+                _ = interrupted => None,
+                turn = proposer.handovers.prepare(&proposer, &command) => turn,
+            };
             let within = Duration::from_millis(CONTROL_CALL_MS_MAX);
-            match proposer.write(command, within).await {
+            match proposer.commit(command, Urgency::Immediate, within).await {
                 Ok(written) => {
                     if let Response::ChangeFencing(results) = written.response {
                         // A broker that registered anew in the meantime, most likely.

@@ -60,7 +60,9 @@ impl Handle {
         // As long as it takes a node that does not hear of the controller to count as isolated.
         let quorum_ms_max = options.controller.session_timeout_ms.saturating_mul(2);
         let (engine, log) = (running.raft.clone(), running.log());
-        let proposer = Proposer::new(cluster_id, node_id, engine, log, publisher, quorum_ms_max);
+        let peers = Arc::clone(&options.peers);
+        let proposer =
+            Proposer::new(cluster_id, node_id, engine, log, publisher, peers, quorum_ms_max);
         let proposer = Arc::new(proposer);
         let control_service = Arc::new(controller::Service::start(
             Arc::clone(&proposer),

@@ -243,13 +243,19 @@ impl Liveness {
             return BeatAnswer { fenced: true, shutdown_granted: false, unknown: true };
         };
         let view = &session.view;
-        let wants = session.beat.as_ref().is_some_and(|beat| beat.wants_shutdown);
+        let wants = self.wants_shutdown(node_id);
         BeatAnswer {
             fenced: view.fenced,
             // Who is fenced leads nothing: nobody waits for it.
             shutdown_granted: wants && (view.in_controlled_shutdown || view.fenced),
             unknown: false,
         }
+    }
+
+    /// Whether a broker's last heartbeat asked to stop.
+    pub(crate) fn wants_shutdown(&self, node_id: NodeId) -> bool {
+        let session = self.sessions.as_ref().and_then(|sessions| sessions.get(&node_id));
+        session.and_then(|session| session.beat.as_ref()).is_some_and(|beat| beat.wants_shutdown)
     }
 
     /// When the next session of an unfenced broker ends, at the earliest; nothing outside of a

@@ -73,17 +73,19 @@ impl Partition {
         self.append_with(batch, origin, |inner, batch| Ok(inner.append(batch, acks, origin)))
     }
 
-    /// As [`Self::append`], for a parsed batch. One of a transaction needs its `guard`.
+    /// As [`Self::append`], for a parsed batch. One of a transaction needs its `guard`. During a
+    /// handover it may raise `acks`, and the caller must then wait for the commit.
     #[doc(hidden)]
     pub fn append_produced(
         &self,
         batch: Incoming,
-        acks: Acks,
+        acks: &mut Acks,
         guard: Option<&TxnGuard>,
     ) -> Result<Appended, Error> {
         self.append_with(batch, Origin::Client, |inner, batch| {
             guard.map_or(Ok(()), |guard| inner.check_guard(guard))?;
-            Ok(inner.append(batch, acks, Origin::Client))
+            *acks = inner.acks_granted(*acks).unwrap_or(*acks);
+            Ok(inner.append(batch, *acks, Origin::Client))
         })
     }
 
@@ -209,6 +211,10 @@ impl Inner {
         }
         if acks == Acks::All && !self.replica.has_enough_replicas() {
             return (Err(Error::NotEnoughReplicas), Aftermath::default());
+        }
+        // Coordinators always wait for the commit, and would take a refusal for the epoch's end.
+        if matches!(origin, Origin::Client) && self.acks_granted(acks) != Some(acks) {
+            return (Err(Error::NotLeader), Aftermath::default());
         }
         let leader_epoch = self.replica.leader_epoch();
         let Some(log) = self.log.as_mut() else {

@@ -120,6 +120,7 @@ impl Partition {
             witness: Witness::of(&log),
             log: Some(log),
             replica,
+            handover: Default::default(),
             waiters: Waiters::default(),
             changes: Arc::default(),
             history: Default::default(),

@@ -26,6 +26,7 @@ mod damage;
 mod error;
 pub mod fetcher;
 mod follow;
+mod handover;
 mod history;
 mod holdings;
 pub mod inspect;
@@ -135,6 +136,7 @@ struct Inner {
     /// `None` once the partition was closed or deleted.
     log: Option<Log>,
     replica: replica::State,
+    handover: replica::Handover,
     /// Empty between steps, which reuse its memory.
     effects: Vec<Effect>,
     waiters: Waiters,

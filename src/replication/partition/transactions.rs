@@ -92,7 +92,10 @@ impl Partition {
         acks: Acks,
         guard: &TxnGuard,
     ) -> Result<Appended, Error> {
-        self.append_produced(batch.into(), acks, Some(guard))
+        self.append_with(batch, Origin::Client, |inner, batch| {
+            inner.check_guard(guard)?;
+            Ok(inner.append(batch, acks, Origin::Client))
+        })
     }
 
     /// Appends a marker as the leader of `epoch`, or of any epoch if that is unknown.

@@ -21,6 +21,7 @@ mod input;
 mod isr;
 mod judge;
 mod leader;
+mod seal;
 mod watermark;
 
 pub use effect::{Effect, FlushReport};
@@ -29,6 +30,7 @@ pub use input::{Answer, Input};
 pub use isr::IsrProposal;
 pub use judge::{FetchClaim, Verdict};
 pub use leader::{Leader, Progress};
+pub(crate) use seal::{Drain, Handover, Intake};
 
 use crate::types::invariant::{Invariant, ensure};
 use crate::types::{LeaderEpoch, NodeId, Offset};

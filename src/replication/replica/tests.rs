@@ -405,3 +405,47 @@ fn a_follower_that_fetches_but_never_flushes_leaves_the_isr_until_it_does() {
     assert_eq!(proposed(&script.fetch(TWO, 1, 5, 0)), None);
     assert_eq!(proposed(&script.fetch(TWO, 1, 5, 5)), Some(vec![ME, TWO]));
 }
+
+/// A leader of epoch 1 whose followers lack offsets 5 to 8.
+fn ahead_of_its_followers() -> Script {
+    let mut script = Script::new(5);
+    script.lead(1, 1, &[ME, TWO, THREE], &[ME, TWO, THREE]);
+    script.fetch(TWO, 1, 5, 5);
+    script.fetch(THREE, 1, 5, 5);
+    script.append(9);
+    script
+}
+
+#[test]
+fn a_handover_waits_for_the_successor_and_a_stop_for_the_whole_isr() {
+    let (mut script, mut handover) = (ahead_of_its_followers(), Handover::default());
+    assert_eq!(handover.drain_to(&script.state, LeaderEpoch(0), TWO, 0), Drain::Done);
+    assert_eq!(handover.drain_to(&script.state, LeaderEpoch(2), TWO, 0), Drain::Pending);
+    assert_eq!(handover.intake(&script.state, || 0), Intake::Open, "other epochs seal nothing");
+    assert_eq!(handover.drain_to(&script.state, LeaderEpoch(1), TWO, 0), Drain::Pending);
+    script.fetch(TWO, 1, 9, 5);
+    assert_eq!(handover.drain_to(&script.state, LeaderEpoch(1), TWO, 1), Drain::Done);
+    assert_eq!(handover.stop(&script.state, 1), Drain::Pending);
+    script.fetch(THREE, 1, 9, 5);
+    assert_eq!(handover.stop(&script.state, 2), Drain::Done);
+    script.lead(3, 3, &[ME, TWO, THREE], &[ME, TWO]);
+    assert_eq!(handover.intake(&script.state, || 3), Intake::CommitFirst, "it still stops");
+}
+
+#[test]
+fn a_handover_that_does_not_finish_stalls_neither_writes_nor_the_change() {
+    use seal::{DRAIN_MS, PAUSE_MS, SEAL_MS};
+    let (mut script, mut handover) = (ahead_of_its_followers(), Handover::default());
+    let drains = [0, DRAIN_MS - 1, DRAIN_MS]
+        .map(|now_ms| handover.drain_to(&script.state, LeaderEpoch(1), TWO, now_ms));
+    assert_eq!(drains, [Drain::Pending, Drain::Pending, Drain::Overdue(TWO)]);
+    let intakes = [0, PAUSE_MS, SEAL_MS].map(|now_ms| handover.intake(&script.state, || now_ms));
+    assert_eq!(intakes, [Intake::Paused, Intake::CommitFirst, Intake::Open]);
+
+    script.fetch(TWO, 1, 9, 9);
+    script.append(12);
+    let again = handover.drain_to(&script.state, LeaderEpoch(1), TWO, SEAL_MS);
+    assert_eq!(again, Drain::Pending, "the next attempt seals the new end");
+    script.lead(3, 3, &[ME, TWO, THREE], &[ME, TWO]);
+    assert_eq!(handover.intake(&script.state, || SEAL_MS), Intake::Open, "a new leadership");
+}

@@ -223,7 +223,8 @@ impl RunningNode {
     /// When something could not be flushed or closed; the next start then recovers.
     pub fn stop(self) -> Result<(), Error> {
         let Self { dir, control, data, parts, clients, serving, .. } = self;
-        let can_hand_over = parts.vitals.is_serving() && !parts.vitals.is_without_quorum();
+        let has_served = parts.vitals.is_serving();
+        let can_hand_over = has_served && !parts.vitals.is_without_quorum();
         parts.vitals.enter(Phase::Stopping);
         let flush_deadline = Instant::now() + Duration::from_millis(FLUSH_MS_MAX);
         // A removed node leads nothing, and would go on serving stale metadata.
@@ -235,14 +236,8 @@ impl RunningNode {
             control.block_on(flush_to_bucket(&parts.vitals, flush_deadline));
         }
         // Others lead before the clients are sent away, so that they have somewhere to go.
-        if can_hand_over {
-            control.block_on(async {
-                tokio::select! {
-                    () = parts.broker.leave() => {}
-                    // As when all nodes stop at once: nobody is left to take over.
-                    () = parts.vitals.quorum_lost() => {}
-                }
-            });
+        if has_served && is_member {
+            control.block_on(super::handover::leave(&parts.vitals));
         }
         clients.begin();
         let patience = Duration::from_millis(STOP_MS_MAX);
@@ -271,6 +266,7 @@ impl RunningNode {
             trouble.push(format!("metadata: {error}"));
         }
         if trouble.is_empty() && can_stop_cleanly {
+            parts.reconciler.record_clean_stop();
             let disk = &parts.reconciler.disk;
             if let Err(error) = checkpoint::write_clean_shutdown(disk, &parts.reconciler.logs_dir) {
                 trouble.push(error.to_string());

@@ -1,9 +1,10 @@
-//! Purlin's own client as the client of a load: idempotent, with `acks=all`.
+//! Purlin's own client as the client of a load: idempotent, with `acks=all`, unless the plan says otherwise.
 
 use super::{Client, Plan, READ_STALL_LIMIT, Shared, Watch, note, send_by_plan, value_of};
 use crate::cluster::block_on;
 use crate::history::Reading;
 use purlin::client::consumer::Batch;
+use purlin::client::producer::Acks;
 use purlin::client::{
     Address, Admin, Cluster, ClusterOptions, Consumer, ConsumerOptions, Producer, ProducerOptions,
     ProducerRecord, StartAt,
@@ -40,8 +41,13 @@ fn produce(bootstrap: &str, shared: &Arc<Shared>, plan: &Plan) {
     let runtime =
         tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build();
     let runtime = runtime.expect("a runtime");
-    let options =
-        ProducerOptions { request_timeout_ms: millis(REQUEST_TIMEOUT), ..Default::default() };
+    let is_safe = !plan.settings.iter().any(|(key, value)| key == "acks" && value == "1");
+    let options = ProducerOptions {
+        acks: if is_safe { Acks::All } else { Acks::Leader },
+        idempotence: is_safe,
+        request_timeout_ms: millis(REQUEST_TIMEOUT),
+        ..Default::default()
+    };
     let cluster = runtime.block_on(connect(bootstrap, REQUEST_TIMEOUT));
     let producer = runtime.block_on(Producer::start(cluster, options)).expect("a producer");
     let topic: Arc<str> = plan.topic.as_str().into();

@@ -1,0 +1,59 @@
+//! Holds back the refusal of a write during a planned change of leader, until the successor leads.
+//!
+//! The response then names that leader (KIP-951), so the client retries once and without a backoff.
+
+use super::{Row, TopicRows};
+use crate::kafka::dispatch::Broker;
+use crate::metadata::Handle;
+use crate::protocol::ErrorCode;
+use crate::types::{LeaderEpoch, TopicPartition};
+use tokio::time::{Instant, timeout_at};
+
+/// A refused write to a partition that is being handed over.
+pub(super) struct Redirect {
+    name: TopicPartition,
+    sealed: LeaderEpoch,
+    until: Instant,
+}
+
+impl Redirect {
+    pub(super) fn among(broker: &Broker, topics: &[TopicRows]) -> Vec<Self> {
+        let mut found = Vec::new();
+        for topic in topics {
+            for (index, row) in &topic.rows {
+                if let (Row::Failed(failure), Some(target)) = (row, &topic.target)
+                    && failure.code == ErrorCode::NotLeaderOrFollower
+                {
+                    let name = TopicPartition::new(target.name.clone(), *index);
+                    found.extend(Self::of(broker, name));
+                }
+            }
+        }
+        found
+    }
+
+    fn of(broker: &Broker, name: TopicPartition) -> Option<Self> {
+        let (sealed, left) = broker.context.partitions.get(&name)?.handover_pause()?;
+        Some(Self { name, sealed, until: Instant::now() + left })
+    }
+
+    /// Waits until the successor accepts writes, the pause is over, or the request's `deadline`.
+    pub(super) async fn wait(self, metadata: &Handle, deadline: Instant) {
+        let until = self.until.min(deadline);
+        loop {
+            let image = metadata.image();
+            let (Some(now), count) = (image.partition(&self.name), image.applied_count()) else {
+                return;
+            };
+            if now.leader_epoch > self.sealed {
+                if let Some(leader) = now.leader {
+                    let _ = timeout_at(until, metadata.wait_for_successor(leader, count)).await;
+                }
+                return;
+            }
+            if !metadata.wait_beyond(count, until.saturating_duration_since(Instant::now())).await {
+                return;
+            }
+        }
+    }
+}

@@ -1,0 +1,184 @@
+//! Planned changes of leader lose no record that was acknowledged with `acks=1`.
+
+use crate::common::cluster::Cluster;
+use crate::common::direct::{Direct, PRODUCE_VERSION, produce};
+use crate::common::history::Outcome;
+use crate::common::load::{Load, Plan, Start, Watch, native};
+use crate::common::wait::{LIMIT, eventually};
+use purlin::protocol::ErrorCode;
+use purlin::protocol::messages::elect_leaders::ElectLeadersRequest;
+use purlin::protocol::messages::produce::{PartitionProduceResponse, ProduceRequest};
+use rustix::process::Signal;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+/// Keeps followers behind their leader, so that a change without a handover always loses records.
+const ROUND_TRIP: Duration = Duration::from_millis(30);
+/// No overloaded node is fenced, which would be a failover.
+const LONG_SESSIONS: &[&str] = &["--set", "broker.session.timeout.ms=30000"];
+
+/// A producer with `acks=1` on topic `t`, and the operator's steps meanwhile.
+struct Writer {
+    load: Load,
+    start: Start,
+    /// Each step, by the time when it ended.
+    steps: BTreeMap<u64, String>,
+}
+
+impl Writer {
+    fn start(cluster: &Cluster, partitions: i32) -> Self {
+        cluster.create_topic("t", partitions, 3, &[]);
+        let settings = vec![("acks".to_owned(), "1".to_owned())];
+        let plan = Plan { rate: 100, settings, ..Plan::native("t", partitions) };
+        let start = Start::now();
+        let load = Load::start(&cluster.bootstrap(), plan, start);
+        load.wait_for_each(0, LIMIT);
+        Self { load, start, steps: BTreeMap::new() }
+    }
+
+    fn done(&mut self, step: &str) {
+        self.load.wait_for_each(self.start.us(), LIMIT);
+        self.steps.insert(self.start.us(), step.to_owned());
+    }
+
+    /// Runs a command that must make `leader` lead the only partition.
+    fn moves(&mut self, cluster: &Cluster, command: &str, leader: i32) {
+        cluster.output(command);
+        cluster
+            .wait_until(command, LIMIT, |view| view.values().all(|it| it.leader == Some(leader)));
+        self.done(command);
+    }
+
+    fn assert_complete(self, cluster: &Cluster) {
+        assert_eq!(self.load.errors(), Vec::<String>::new());
+        let partitions = self.load.plan().partitions;
+        let sent = self.load.stop();
+        // Readers stop at the high watermark, so commit one more record behind the last.
+        let closing = Plan { producer: 1, rate: 100, ..Plan::native("t", partitions) };
+        Load::start(&cluster.bootstrap(), closing, self.start).wait_for_each(0, LIMIT);
+        let reading = native::read_all(&cluster.bootstrap(), "t", partitions);
+        let stored: BTreeSet<_> = reading.seen.into_values().flatten().collect();
+        let mut lost = BTreeMap::new();
+        for record in sent {
+            let Outcome::Acknowledged(offset) = record.outcome else { panic!("{record:?}") };
+            if !stored.contains(&(offset, record.id)) {
+                let step = self.steps.range(record.answered_us..).next().map(|(_, step)| step);
+                *lost.entry(step).or_insert(0) += 1;
+            }
+        }
+        assert!(lost.is_empty(), "acknowledged records lost, by step: {lost:#?}");
+    }
+}
+
+#[test]
+#[ignore = "tests/tier long"]
+fn no_command_that_moves_a_leader_loses_a_record() {
+    let (mut cluster, links) = Cluster::start_linked(3, LONG_SESSIONS);
+    let mut writer = Writer::start(&cluster, 1);
+    links.set_round_trip(ROUND_TRIP);
+    cluster.output("partition reassign t --to 1,2,3");
+    cluster.elect_preferred(LIMIT);
+    writer.done("the first election");
+    for (away, back) in [("drain", "partition elect t"), ("maintenance", "cluster rebalance")] {
+        writer.moves(&cluster, &format!("node {away} 1"), 2);
+        cluster.output(&format!("node {away} 1 --undo"));
+        writer.moves(&cluster, back, 1);
+    }
+    // The first move only removes replicas, and the second ends with the leader's own ISR change.
+    writer.moves(&cluster, "partition reassign t --to 2", 2);
+    writer.moves(&cluster, "partition reassign t --to 1", 1);
+
+    assert!(cluster.node(3).terminate().success());
+    cluster.output("partition reassign t --to 2,3 --no-wait");
+    cluster.wait_until("node 2 is in sync", LIMIT, |view| view.values().all(|it| it.isr == [1, 2]));
+    writer.moves(&cluster, "partition elect t:0", 2);
+    writer.moves(&cluster, "partition reassign t --cancel", 1);
+    writer.assert_complete(&cluster);
+}
+
+#[test]
+#[ignore = "tests/tier long"]
+fn a_rolling_restart_and_automatic_elections_lose_no_record() {
+    let settings = [LONG_SESSIONS, &["--set", "leader.imbalance.check.interval.seconds=1"]];
+    let (mut cluster, links) = Cluster::start_linked(3, &settings.concat());
+    let mut writer = Writer::start(&cluster, 3);
+    links.set_round_trip(ROUND_TRIP);
+    for id in [3, 2, 1] {
+        assert!(cluster.node(id).terminate().success());
+        writer.done(&format!("the stop of node {id}"));
+        cluster.restart(id);
+        cluster.wait_until("preferred leaders", LIMIT, |view| {
+            view.values().all(|it| it.is_whole() && it.leader == Some(it.replicas[0]))
+        });
+        writer.done(&format!("the return of node {id}"));
+    }
+    writer.assert_complete(&cluster);
+}
+
+#[test]
+#[ignore = "tests/tier long"]
+fn a_stop_of_all_nodes_loses_no_record_although_the_last_leader_stays_down() {
+    let mut cluster = Cluster::start_with(3, LONG_SESSIONS);
+    // Whether the election waits is not the subject here.
+    cluster.output("cluster config set purlin.election.wait.ms=1000");
+    let mut writer = Writer::start(&cluster, 3);
+    for id in [3, 2, 1] {
+        assert!(cluster.node(id).terminate().success());
+    }
+    cluster.restart_together(&[2, 3]);
+    writer.done("a stop in turn");
+    cluster.restart(1);
+    cluster.wait_in_sync(LIMIT);
+    cluster.elect_preferred(LIMIT);
+    writer.done("the return of node 1");
+
+    cluster.nodes().iter().for_each(|node| node.signal(Signal::TERM));
+    for node in cluster.nodes_mut() {
+        assert_eq!(eventually("the node's end", || node.exit_code()), 0);
+    }
+    cluster.restart_together(&[2, 3]);
+    writer.done("a stop at once");
+    writer.assert_complete(&cluster);
+}
+
+fn write(leader: &mut Direct) -> PartitionProduceResponse {
+    let request = ProduceRequest { acks: 1, ..produce("t", 0, "record", 20_000) };
+    let mut response = leader.call(&request, PRODUCE_VERSION).unwrap();
+    response.responses.remove(0).partition_responses.remove(0)
+}
+
+#[test]
+#[ignore = "tests/tier long"]
+fn a_successor_that_never_catches_up_leads_after_a_bounded_wait() {
+    let mut cluster = Cluster::start_with(3, LONG_SESSIONS);
+    let old = eventually("a controller", || cluster.controller());
+    let new = old % 3 + 1;
+    cluster.create_topic("t", 1, 3, &[]);
+    cluster.output(&format!("partition reassign t --to {old},{new}"));
+    cluster.elect_preferred(LIMIT);
+    cluster.output(&format!("partition reassign t --to {new},{old}"));
+    let address = cluster.node(old).bootstrap().to_owned();
+    let mut producer = Direct::connect(&address, LIMIT).unwrap();
+    cluster.node(new).signal(Signal::STOP);
+    eventually("a write", || (write(&mut producer).error_code == ErrorCode::None).then_some(()));
+
+    // A request is lost if it is forwarded to the frozen node.
+    let _operator = Watch::start(move |stop| {
+        let request = ElectLeadersRequest { timeout_ms: 10_000, ..Default::default() };
+        while !stop.load(Ordering::SeqCst) {
+            let connected = Direct::connect(&address, Duration::from_secs(10));
+            let _ = connected.and_then(|mut node| node.call(&request, 2));
+            std::thread::sleep(Duration::from_millis(100));
+        }
+    });
+    eventually("the seal", || (write(&mut producer).error_code != ErrorCode::None).then_some(()));
+    eventually("a refusal that names the successor", || {
+        let response = write(&mut producer);
+        assert_eq!(response.error_code, ErrorCode::NotLeaderOrFollower);
+        (response.current_leader.leader_id.0 == new).then_some(())
+    });
+    eventually("a warning", || {
+        cluster.nodes().iter().find(|node| node.log().contains("records written with acks=1"))
+    });
+}
