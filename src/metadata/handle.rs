@@ -362,6 +362,12 @@ impl Handle {
         let within = Duration::from_millis(REGISTRATION_MS_MAX);
         let deadline = Instant::now() + within;
         match self.ask(ControlCall::Register(registration), within).await? {
+            ControlAnswer::Registered { outcome: Err(refusal), applied_count } => {
+                // A removed node may get no more entries, and must still hear the refusal.
+                let notice = Duration::from_millis(crate::limits::quorum::REMOVAL_NOTICE_MS_MAX);
+                let _ = self.wait_applied(applied_count, Instant::now() + notice).await;
+                Ok(Err(refusal))
+            }
             ControlAnswer::Registered { outcome, applied_count } => {
                 self.wait_applied(applied_count, deadline).await?;
                 Ok(outcome)

@@ -10,6 +10,7 @@
 use super::super::proposer::Proposer;
 use super::super::raft::{Peer, raft_id};
 use super::super::state::State;
+use crate::limits::quorum::REMOVAL_NOTICE_MS_MAX;
 use crate::limits::{MEMBERSHIP_CHANGE_MS_MAX, MEMBERSHIP_CHECK_MS, MEMBERSHIP_LAG_ENTRIES_MAX};
 use crate::types::NodeId;
 use openraft::ChangeMembers;
@@ -221,11 +222,33 @@ pub(super) async fn keep(proposer: &Proposer, target: usize) {
         let turn = proposer.membership_turn.lock().await;
         let image = proposer.publisher.image();
         match next_change(&view(proposer, image.state(), target)) {
+            Some(Change::Remove(ids)) if !ids.contains(&raft_id(proposer.node_id)) => {
+                give_notice(proposer, &ids).await;
+                carry_out(proposer, Change::Remove(ids)).await;
+            }
             Some(change) => carry_out(proposer, change).await,
             None => {
                 drop(turn);
                 tokio::time::sleep(Duration::from_millis(MEMBERSHIP_CHECK_MS)).await;
             }
+        }
+    }
+}
+
+/// Lets removed learners receive their removal, which commits without them. They stop on it, and
+/// secure ones delete their keys.
+async fn give_notice(proposer: &Proposer, ids: &BTreeSet<u64>) {
+    let end = proposer.log.last().map(|log_id| log_id.index);
+    let has_received = |id: &u64| {
+        let replication = proposer.raft.metrics().borrow().replication.clone().unwrap_or_default();
+        replication.get(id).copied().flatten().map(|log_id| log_id.index) >= end
+    };
+    for _ in 0..REMOVAL_NOTICE_MS_MAX / MEMBERSHIP_CHECK_MS {
+        let is_received = ids.iter().all(has_received);
+        // The news of the commit follows the entry.
+        tokio::time::sleep(Duration::from_millis(MEMBERSHIP_CHECK_MS)).await;
+        if is_received {
+            return;
         }
     }
 }

@@ -12,6 +12,12 @@ pub(crate) const WRITE_TIME_MS_MAX: u64 = 1_000;
 /// Leases that a restarted voter waits for the other voters before it trusts its own files.
 pub(crate) const RESTART_LEASES: u32 = 8;
 
+/// A start after a clean stop skips one term for each such time since the stop.
+pub(crate) const SKIPPED_TERM_MS: u64 = 500;
+
+/// Terms that are skipped at that rate: six days' worth. As many again follow ever more slowly.
+pub(crate) const SKIPPED_TERMS_MAX: u64 = 1 << 20;
+
 /// Leases for which a follower believes a leader that responds to surveys but sends nothing.
 pub(crate) const BUSY_LEADER_LEASES: u32 = 12;
 
@@ -41,3 +47,6 @@ pub(crate) const STATE_STORE_FREE_BYTES_MIN: u64 = 8 * 1024 * 1024;
 
 /// Milliseconds by which the controller's own session is shorter than the others, at most.
 pub(crate) const CONTROLLER_SESSION_CUT_MS_MAX: u64 = 300;
+
+/// How long a removed node gets to apply its removal. Less than one attempt to register.
+pub(crate) const REMOVAL_NOTICE_MS_MAX: u64 = 2_000;

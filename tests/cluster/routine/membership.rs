@@ -110,6 +110,14 @@ fn the_only_voter_of_two_nodes_can_be_removed() {
 }
 
 #[test]
+fn a_removed_learner_ends_although_the_removal_commits_without_it() {
+    let mut cluster = Cluster::start(2);
+    cluster.output("node remove 2");
+    eventually("its end", || (!cluster.node(2).runs()).then_some(()));
+    assert_eq!(cluster.node(2).exit_code(), Some(2));
+}
+
+#[test]
 fn the_advice_of_a_refused_drain_or_removal_resolves_it() {
     let cluster = Cluster::start(2);
     cluster.create_topic("orders", 2, 1, &[]);
