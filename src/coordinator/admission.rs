@@ -3,7 +3,6 @@
 
 use crate::protocol::messages::offset_commit::OffsetCommitTopic;
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 /// What anyone may create: about 1,000 groups or transactional ids.
@@ -33,9 +32,24 @@ pub enum Addition<'a> {
     Offsets(&'a [OffsetCommitTopic]),
 }
 
+/// What a refused client is told, if its response has a message.
+pub const REFUSAL: &str = "the coordinator is short of memory, and this user or address has created \
+    many groups, offsets or transactional ids; delete unused groups, or raise purlin.memory.bytes";
+
+/// How short the memory for stored state is.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum Shortage {
+    #[default]
+    None,
+    /// Its largest holders may add no items.
+    Short,
+    /// Nor may they make offsets differ that share their metadata.
+    Exhausted,
+}
+
 #[derive(Debug, Default)]
 pub struct Admission {
-    is_short: AtomicBool,
+    shortage: Mutex<Shortage>,
     tallies: Mutex<BTreeMap<String, Tally>>,
 }
 
@@ -46,13 +60,23 @@ struct Tally {
     refused_ms: Option<i64>,
 }
 
+impl Tally {
+    fn was_refused_lately(&self, now_ms: i64) -> bool {
+        self.refused_ms.is_some_and(|at| now_ms - at < REFUSAL_SHOWN_MS)
+    }
+}
+
 impl Admission {
     fn tallies(&self) -> MutexGuard<'_, BTreeMap<String, Tally>> {
         self.tallies.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub fn set_short(&self, is_short: bool) {
-        self.is_short.store(is_short, Ordering::Relaxed);
+    pub fn set_shortage(&self, shortage: Shortage) {
+        *self.shortage.lock().unwrap_or_else(PoisonError::into_inner) = shortage;
+    }
+
+    pub(super) fn shortage(&self) -> Shortage {
+        *self.shortage.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Counts one new item, unless it is refused. `is_crowded` says that its own store is nearly full.
@@ -70,7 +94,11 @@ impl Admission {
         while now_ms - tally.halved_ms >= HALF_LIFE_MS {
             (tally.bytes, tally.halved_ms) = (tally.bytes / 2, tally.halved_ms + HALF_LIFE_MS);
         }
-        if tally.bytes >= FREE_BYTES && (is_crowded || self.is_short.load(Ordering::Relaxed)) {
+        if tally.bytes >= FREE_BYTES && (is_crowded || self.shortage() != Shortage::None) {
+            if !tally.was_refused_lately(now_ms) {
+                // Most of the responses have only a code.
+                purlin_base::warn!(?owner, "refused a request: {REFUSAL}");
+            }
             tally.refused_ms = Some(now_ms);
             return false;
         }
@@ -80,11 +108,9 @@ impl Admission {
 
     /// The owners beyond their free part, with their bytes, and whether they were refused lately.
     pub fn heavy_owners(&self, now_ms: i64) -> Vec<(String, usize, bool)> {
-        let is_refused =
-            |it: &Tally| it.refused_ms.is_some_and(|at| now_ms - at < REFUSAL_SHOWN_MS);
         let tallies = self.tallies();
         let heavy = tallies.iter().filter(|(_, it)| it.bytes >= FREE_BYTES);
-        heavy.map(|(owner, it)| (owner.clone(), it.bytes, is_refused(it))).collect()
+        heavy.map(|(owner, it)| (owner.clone(), it.bytes, it.was_refused_lately(now_ms))).collect()
     }
 }
 
@@ -97,7 +123,7 @@ mod tests {
         let admission = Admission::default();
         assert!((0..1500).all(|_| admission.admit("heavy", 0, false, 0)));
         assert!(!admission.admit("heavy", 0, true, 0));
-        admission.set_short(true);
+        admission.set_shortage(Shortage::Short);
         assert!((0..2 * OWNERS_MAX).all(|it| admission.admit(&it.to_string(), 0, false, 0)));
         assert!(!admission.admit("heavy", 0, false, 0));
         assert_eq!(admission.heavy_owners(0), [("heavy".to_owned(), 1500 * ITEM_BYTES, true)]);

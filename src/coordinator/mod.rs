@@ -247,10 +247,22 @@ impl Coordinators {
     /// How far the groups of this node's shards have come, for metrics.
     #[must_use]
     pub fn committed(&self) -> Vec<Committed> {
+        self.committed_where(|_| true, usize::MAX)
+    }
+
+    /// The first `count_max` of [`Self::committed`] that are wanted. A copy of all can be larger than the state.
+    #[doc(hidden)]
+    pub fn committed_where(
+        &self,
+        is_wanted: fn(&Committed) -> bool,
+        count_max: usize,
+    ) -> Vec<Committed> {
         let mut all = Vec::new();
         for shard in self.groups.all() {
             shard.inspect(|groups| {
-                all.extend(groups.committed().map(|(whose, offset)| Committed { whose, offset }));
+                let rows = groups.committed().map(|(whose, offset)| Committed { whose, offset });
+                let room = count_max - all.len();
+                all.extend(rows.filter(is_wanted).take(room));
             });
         }
         all
@@ -278,7 +290,9 @@ impl Coordinators {
     ) -> bool {
         let name_of =
             |id| Some(self.groups.local.metadata.image().topic_by_id(id)?.name.as_str().into());
-        let growth = |it: &Groups| Some((it.growth(group, addition, name_of)?, it.is_crowded()));
+        let shortage = self.admission.shortage();
+        let growth =
+            |it: &Groups| Some((it.growth(group, addition, shortage, name_of)?, it.is_crowded()));
         self.groups
             .inspect(group, growth)
             .is_none_or(|(bytes, is_crowded)| self.admit(owner, bytes, is_crowded))

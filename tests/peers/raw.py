@@ -1,4 +1,4 @@
-"""The three Kafka requests that `scale` needs, without a client's retries and back-offs."""
+"""The Kafka requests that `scale` and `churn` share, without a client's retries and back-offs."""
 
 import socket
 import struct
@@ -25,10 +25,11 @@ def crc32c(data):
     return crc ^ 0xFFFFFFFF
 
 
-def record_batch():
-    """One record with the value "x"."""
+def record_batch(producer=-1):
+    """One record with the value "x", as the first of an idempotent producer if one is given."""
+    first = min(producer, 0)
     now = int(time.time() * 1000)
-    checked = struct.pack(">hiqqqhii", 0, 0, now, now, -1, -1, -1, 1) + b"\x0e\0\0\0\x01\x02x\0"
+    checked = struct.pack(">hiqqqhii", 0, 0, now, now, producer, first, first, 1) + b"\x0e\0\0\0\x01\x02x\0"
     return struct.pack(">qiibI", 0, len(checked) + 9, -1, 2, crc32c(checked)) + checked
 
 

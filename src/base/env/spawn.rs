@@ -141,6 +141,7 @@ pub fn keep_on_this_thread() {
 /// Lets [`in_place`] hand over the calling thread's tasks. For the threads of a multi-threaded runtime.
 pub fn allow_handover() {
     CAN_HAND_OVER.set(true);
+    super::memory::note_thread();
 }
 
 /// Runs `work`, which may wait for a disk, on this thread. An async worker first hands its other tasks
@@ -258,6 +259,7 @@ pub fn thread(
     work: impl FnOnce() + Send + 'static,
 ) -> std::io::Result<std::thread::JoinHandle<()>> {
     std::thread::Builder::new().name(name.to_owned()).spawn(move || {
+        super::memory::note_thread();
         if let Err(panic) = std::panic::catch_unwind(AssertUnwindSafe(work)) {
             count_panic(name, panic.as_ref());
         }

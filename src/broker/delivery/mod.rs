@@ -19,6 +19,7 @@ mod deposit;
 mod error;
 mod hazards;
 mod holds;
+mod idle;
 mod letter;
 mod memory;
 mod oversight;

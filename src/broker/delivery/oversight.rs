@@ -30,14 +30,15 @@ impl Delivery {
     async fn oversee_unboxed(self: Arc<Self>) {
         let mut stop = self.host.stop.clone();
         let discovering = async {
-            loop {
-                self.discover().await;
+            for round in 0.. {
+                self.discover(round).await;
                 sleep(Duration::from_millis(DISCOVERY_MS)).await;
             }
         };
         let refreshing = async {
             loop {
                 sleep(Duration::from_millis(REFRESH_MS)).await;
+                self.unload_idle();
                 lock(&self.queues).retain(|_, slot| !is_over(slot));
                 self.forget_retired();
                 for queue in self.all() {
@@ -76,7 +77,7 @@ impl Delivery {
         }
     }
 
-    async fn discover(self: &Arc<Self>) {
+    async fn discover(self: &Arc<Self>, round: usize) {
         if self.host.shares.check_enabled().is_err() {
             return;
         }
@@ -86,6 +87,12 @@ impl Delivery {
             listed.retain(|one| queues.get(&one.key).is_none_or(is_over));
         }
         listed.sort_by_key(|one| !one.has_archiving);
+        let room = self.kept_queues_max().saturating_sub(lock(&self.queues).len());
+        // The others take turns beyond the room, so that one with a backlog displaces one without.
+        let sure = room.max(listed.partition_point(|one| one.has_archiving)).min(listed.len());
+        let turn = (round * DISCOVERY_LOADS_MAX).checked_rem(listed.len() - sure).unwrap_or(0);
+        listed[sure..].rotate_left(turn);
+        listed.truncate(sure + DISCOVERY_LOADS_MAX);
         for some in listed.chunks(DISCOVERY_LOADS_MAX) {
             let loads: Vec<_> = some.iter().map(|one| self.queue(&one.key, "")).collect();
             // The next round tries the failed ones again.

@@ -52,6 +52,9 @@ pub(crate) const READ_GAP_RECORDS_MAX: i64 = 500;
 /// Share-partitions that one node leads.
 pub const SHARE_PARTITIONS_MAX: usize = 20_000;
 
+/// The memory budget for each share-partition that stays loaded although nobody reads it.
+pub(crate) const BUDGET_BYTES_PER_IDLE_QUEUE: u64 = 128 * 1024;
+
 /// Partitions in one share session, or in one request.
 pub(crate) const SESSION_PARTITIONS_MAX: usize = 10_000;
 

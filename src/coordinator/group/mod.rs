@@ -47,7 +47,7 @@ pub use offsets::CopyMode;
 pub use record::OffsetKey as WhoseOffset;
 pub use step::{Effects, Now, Topic, Topics};
 
-use super::admission::Addition;
+use super::admission::{Addition, Shortage};
 use crate::protocol::messages::offset_commit::OffsetCommitRequest;
 use crate::protocol::{ErrorCode, Str};
 use crate::types::{Offset, ProducerId, TopicId};
@@ -122,11 +122,13 @@ impl Groups {
         &self,
         group: &str,
         addition: Addition<'_>,
+        shortage: Shortage,
         name_of: impl Fn(crate::types::TopicId) -> Option<Str>,
     ) -> Option<usize> {
         /// Members come and go, so they count only beyond this in a shard.
         const MEMBERS_BYTES_FREE: usize = 256 * 1024;
         const UPDATE_BYTES_FREE: usize = 16 * 1024;
+        let has_members = self.groups.get(group).is_some_and(|it| !it.is_vacant());
         let bytes = match addition {
             Addition::Member(bytes) if self.members_bytes + bytes > MEMBERS_BYTES_FREE => bytes,
             Addition::Member(_) => 0,
@@ -142,7 +144,7 @@ impl Groups {
                 .filter_map(|topic| {
                     let name =
                         if topic.name.is_empty() { &name_of(topic.topic_id)? } else { &topic.name };
-                    Some(self.offsets.growth(group, name, &topic.partitions))
+                    Some(self.offsets.growth(group, name, &topic.partitions, shortage, has_members))
                 })
                 .sum(),
         };
@@ -332,6 +334,13 @@ impl Groups {
         let replayed = replayed.expect("invariant: a record decodes from its own encoding");
         self.replay(replayed.expect("invariant: we write no kind of record that we do not know"));
         step.record(encoded);
+    }
+}
+
+/// An emptied map keeps a node for eleven entries, which would be most of an empty group's memory.
+fn free_if_empty<K, V>(map: &mut BTreeMap<K, V>) {
+    if map.is_empty() {
+        map.clear();
     }
 }
 

@@ -18,9 +18,18 @@ impl Partition {
         }
     }
 
+    /// The number of known producers, and about their bytes.
     #[doc(hidden)]
-    pub fn producer_count(&self) -> usize {
-        self.lock().log.as_ref().map_or(0, Log::producer_count)
+    pub fn producer_memory(&self) -> (usize, usize) {
+        self.lock().log.as_ref().map_or((0, 0), Log::producer_memory)
+    }
+
+    /// Shrinks the state of producers, and forgets nothing.
+    #[doc(hidden)]
+    pub fn pack_producers(&self) {
+        if let Some(log) = &mut self.lock().log {
+            log.pack_producers();
+        }
     }
 
     /// Expires the producers that have been idle for `idle_ms`.

@@ -51,7 +51,8 @@ pub(super) async fn watch(
             () = shutdown.wait() => return,
             () = tokio::time::sleep(look) => {}
         }
-        let committed = measured(coordinators.committed());
+        // More cost more than the numbers are worth; tools compute them for one group at a time.
+        let committed = coordinators.committed_where(has_lag, GROUP_LAG_OFFSETS_MAX);
         tokio::select! {
             () = shutdown.wait() => return,
             found = find(&committed, &table, &metadata) => lags.set(found),
@@ -59,13 +60,9 @@ pub(super) async fn watch(
     }
 }
 
-/// The offsets whose lag is reported.
-fn measured(mut committed: Vec<Committed>) -> Vec<Committed> {
-    // A negative offset is no position. A finished redrive leaves one.
-    committed.retain(|one| one.offset >= Offset::ZERO);
-    // So many cost more than the numbers are worth; tools compute them for one group at a time.
-    committed.truncate(GROUP_LAG_OFFSETS_MAX);
-    committed
+/// A negative offset is no position. A finished redrive leaves one.
+fn has_lag(committed: &Committed) -> bool {
+    committed.offset >= Offset::ZERO
 }
 
 async fn find(committed: &[Committed], table: &Table, metadata: &metadata::Handle) -> ByGroup {
@@ -142,6 +139,6 @@ mod tests {
         let whose =
             WhoseOffset { group: "g".into(), topic: "t".into(), partition: PartitionIndex(0) };
         let at = |offset| Committed { whose: whose.clone(), offset };
-        assert_eq!(measured(vec![at(Offset::NONE), at(Offset::ZERO)]), [at(Offset::ZERO)]);
+        assert!(!has_lag(&at(Offset::NONE)) && has_lag(&at(Offset::ZERO)));
     }
 }

@@ -1,11 +1,13 @@
 //! Watches the node's memory, and shows who holds it.
 //!
-//! Buffers and caches never exceed their shares. Stored state may, until half of the budget is
-//! resident. From then on its largest holders cannot add to it.
+//! Buffers and caches never exceed their shares. Stored state may, until there is a [`shortage`].
+//! From then on its largest holders cannot add to it.
 
 use super::admin::Vitals;
 use super::health::partitions::listing;
 use super::maintenance::sleep;
+use crate::coordinator::admission::Shortage;
+use crate::env::disk::{Disk as _, OpenMode, RealDisk};
 use crate::env::shutdown::Shutdown;
 use crate::env::{memory, spawn, usage};
 use crate::limits::MEMORY_GROWTH_BYTES_MAX;
@@ -13,16 +15,20 @@ use crate::metrics::Page;
 use crate::types::health::{Finding, Impact};
 use crate::types::memory::Pool;
 use crate::types::text::printable;
+use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Time between two returns of free pages to the system, unless memory is short.
-const TRIM_INTERVAL: Duration = Duration::from_secs(30);
+/// Time between two sweeps, which age the caches and may return free pages to the system.
+const SWEEP_INTERVAL: Duration = Duration::from_secs(30);
 
-/// About what a log keeps for one producer.
-const PRODUCER_BYTES: usize = 400;
+/// A node that took more CPU since the last sweep will need its free pages again.
+const QUIET_CPU_MS_MAX: u64 = 6_000;
+
+/// Even a busy node whose memory does not grow returns them this often.
+const TRIM_INTERVAL_MAX: Duration = Duration::from_secs(300);
 
 /// Producers that every partition may have.
 const PRODUCERS_MIN: usize = 1024;
@@ -43,32 +49,66 @@ impl State {
     }
 }
 
-fn resident_bytes() -> u64 {
-    usage::of(None).map_or(0, |usage| usage.resident_bytes)
+fn own_usage() -> usage::Usage {
+    usage::of(None).unwrap_or_default()
+}
+
+/// Resident memory without the program's code, which the kernel can take back.
+fn anonymous_bytes() -> Option<u64> {
+    let mut status = [0; 4096];
+    let file = RealDisk.open(Path::new("/proc/self/status"), OpenMode::Read).ok()?;
+    let count = file.read_at(&mut status, 0).ok()?;
+    let status = String::from_utf8_lossy(&status[..count]);
+    let kib = status.split_once("RssAnon:")?.1.split_whitespace().next()?;
+    Some(kib.parse::<u64>().ok()? * 1024)
 }
 
 /// Runs until the shutdown.
 pub(super) async fn watch(vitals: Arc<Vitals>, mut shutdown: Shutdown) {
     let half = vitals.reconciler.config.memory_budget().bytes() / 2;
-    let (mut settled, mut trimmed, mut was_short) = (0, Instant::now(), false);
+    let (mut settled, mut trimmed, mut was_high) = (0, Instant::now(), false);
+    let (mut swept, mut swept_cpu_ms) = (Instant::now(), 0);
     // A burst may go on after its trim, by too little to start another.
     let mut was_growing = false;
     while sleep(CHECK_INTERVAL, &mut shutdown).await {
-        let mut resident = resident_bytes();
+        let usage::Usage { resident_bytes: mut resident, cpu_ms } = own_usage();
         let has_grown = resident > settled + MEMORY_GROWTH_BYTES_MAX;
-        let is_due = trimmed.elapsed() >= TRIM_INTERVAL;
-        if (is_due && (has_grown || was_growing)) || (resident > half && (has_grown || is_due)) {
-            spawn::blocking("memory", memory::give_back).await;
-            resident = resident_bytes();
+        let mut trims = resident > half && has_grown;
+        if swept.elapsed() >= SWEEP_INTERVAL {
+            let logs = Arc::clone(&vitals.reconciler.shared);
+            spawn::blocking("memory", move || logs.age_caches()).await;
+            let is_due =
+                cpu_ms < swept_cpu_ms + QUIET_CPU_MS_MAX || trimmed.elapsed() >= TRIM_INTERVAL_MAX;
+            trims = is_due || has_grown || was_growing || resident > half;
+            (swept, swept_cpu_ms) = (Instant::now(), cpu_ms);
+        }
+        if trims {
+            spawn::blocking("memory", memory::give_back_all).await;
+            resident = own_usage().resident_bytes;
             (settled, trimmed, was_growing) = (resident, Instant::now(), has_grown);
         }
         settled = settled.min(resident);
-        let is_short = resident > half;
-        if std::mem::replace(&mut was_short, is_short) || is_short {
+        let is_high = resident > half;
+        if std::mem::replace(&mut was_high, is_high) || is_high {
             let vitals = Arc::clone(&vitals);
-            spawn::blocking("memory", move || limit_state(&vitals, is_short)).await;
+            spawn::blocking("memory", move || limit_state(&vitals, resident)).await;
         }
     }
+}
+
+/// Buffers and caches can fill half of the budget on any busy day, so that alone is no shortage.
+fn shortage(budget: u64, resident: u64, anonymous: u64, stored: u64) -> Shortage {
+    if anonymous > budget / 8 * 7 {
+        Shortage::Exhausted
+    } else if resident > budget / 2 && stored > budget / 8 * 3 {
+        Shortage::Short
+    } else {
+        Shortage::None
+    }
+}
+
+fn producer_bytes(vitals: &Vitals) -> usize {
+    vitals.reconciler.table.all().iter().map(|it| it.producer_memory().1).sum()
 }
 
 fn coordinator_bytes(vitals: &Vitals) -> usize {
@@ -76,18 +116,27 @@ fn coordinator_bytes(vitals: &Vitals) -> usize {
         + vitals.registry.get().map_or(0, |it| it.registry.memory_bytes())
 }
 
-fn limit_state(vitals: &Vitals, is_short: bool) {
+fn limit_state(vitals: &Vitals, resident: u64) {
     let budget = vitals.reconciler.config.memory_budget();
-    let share = |pool| if is_short { budget.share(pool) } else { usize::MAX };
-    vitals
-        .coordinators
-        .admission()
-        .set_short(coordinator_bytes(vitals) > share(Pool::COORDINATORS));
-
     let partitions = vitals.reconciler.table.all();
-    let counts = Vec::from_iter(partitions.iter().map(|it| it.producer_count()));
-    let limit =
-        fair_limit(counts.clone(), share(Pool::PRODUCERS) / PRODUCER_BYTES).max(PRODUCERS_MIN);
+    if producer_bytes(vitals) > budget.share(Pool::PRODUCERS) {
+        partitions.iter().for_each(|it| it.pack_producers());
+    }
+    let (counts, bytes): (Vec<_>, Vec<_>) =
+        partitions.iter().map(|it| it.producer_memory()).unzip();
+    let (coordinators, producers) = (coordinator_bytes(vitals), bytes.iter().sum::<usize>());
+    let anonymous = anonymous_bytes().map_or(resident, |it| it.min(resident));
+    let shortage = shortage(budget.bytes(), resident, anonymous, (coordinators + producers) as u64);
+    let shortage_of =
+        |pool, held| if held > budget.share(pool) { shortage } else { Shortage::None };
+    vitals.coordinators.admission().set_shortage(shortage_of(Pool::COORDINATORS, coordinators));
+
+    let limit = if shortage_of(Pool::PRODUCERS, producers) == Shortage::None {
+        usize::MAX
+    } else {
+        let each = producers.div_ceil(counts.iter().sum::<usize>().max(1));
+        fair_limit(counts.clone(), budget.share(Pool::PRODUCERS) / each).max(PRODUCERS_MIN)
+    };
     vitals.reconciler.shared.limit_producers(limit);
     let mut crowded = Vec::new();
     for (partition, count) in partitions.iter().zip(counts).filter(|it| it.1 >= limit) {
@@ -132,11 +181,10 @@ pub(super) fn findings(vitals: &Vitals) -> impl Iterator<Item = Finding> + use<>
 /// Takes every partition's lock.
 pub(super) fn metrics(out: &mut Page, vitals: &Vitals) {
     let (logs, budget) = (&vitals.reconciler, vitals.reconciler.config.memory_budget());
-    let producers: usize = logs.table.all().iter().map(|it| it.producer_count()).sum();
     let (audit_bytes, is_compacting) = vitals.auditor.sessions.memory();
     let state = [
         (Pool::COORDINATORS, coordinator_bytes(vitals)),
-        (Pool::PRODUCERS, producers * PRODUCER_BYTES),
+        (Pool::PRODUCERS, producer_bytes(vitals)),
         (Pool::AUDIT, audit_bytes),
     ];
     let derived = [vitals.pools.memory(), logs.shared.memory(), state]
@@ -171,6 +219,15 @@ pub(super) fn metrics(out: &mut Page, vitals: &Vitals) {
 
 #[cfg(test)]
 mod tests {
+    #[test]
+    fn full_buffers_beside_modest_state_are_no_shortage() {
+        use super::Shortage::{Exhausted, None, Short};
+        let cases = [(180, 40), (90, 80), (110, 80), (200, 40)];
+        let found =
+            cases.map(|(resident, stored)| super::shortage(192, resident, resident - 20, stored));
+        assert_eq!(found, [None, None, Short, Exhausted]);
+    }
+
     #[test]
     fn only_the_largest_holders_are_limited() {
         assert_eq!(super::fair_limit(vec![500, 10, 90, 0], 100), 45);

@@ -92,9 +92,7 @@ impl Log {
         if origin == Origin::Client
             && self.producers.is_surplus(&header, self.shared.producers_max())
         {
-            return Err(AppendError::DiskFull(
-                "this partition has used up its memory for producers".to_owned(),
-            ));
+            return Err(AppendError::DiskFull(super::error::TOO_MANY_PRODUCERS.to_owned()));
         }
         let segment_bytes = self.config.segment_bytes as usize;
         // A coordinator could only give up on what it decided, so its batch gets a segment that large.

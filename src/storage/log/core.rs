@@ -300,9 +300,16 @@ impl Log {
         &self.shared
     }
 
+    /// The number of known producers, and about their bytes.
     #[doc(hidden)]
-    pub fn producer_count(&self) -> usize {
-        self.producers.len()
+    pub fn producer_memory(&self) -> (usize, usize) {
+        self.producers.memory()
+    }
+
+    /// Shrinks the state of producers, and forgets nothing.
+    #[doc(hidden)]
+    pub fn pack_producers(&mut self) {
+        self.producers.pack();
     }
 
     /// Expires the producers that have been idle for `idle_ms`, ahead of their usual time.

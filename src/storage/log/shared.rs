@@ -159,6 +159,13 @@ impl Shared {
         ]
     }
 
+    /// Frees the read buffers, and the cached batches that were there at the previous call.
+    #[doc(hidden)]
+    pub fn age_caches(&self) {
+        self.tails.age();
+        self.buffers.clear();
+    }
+
     /// Makes the logs that know this many producers refuse new ones.
     #[doc(hidden)]
     pub fn limit_producers(&self, count: usize) {

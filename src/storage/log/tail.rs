@@ -2,7 +2,8 @@
 //! end of a log never touch a file.
 //!
 //! Each log has its own queue; one budget spans all logs of a data directory, and what was
-//! appended first leaves first.
+//! appended first leaves first. Batches also leave with age: on a quiet node, small ones would else
+//! pile up for days, each keeping a page of the heap resident.
 //!
 //! Invariant: a queue holds a gapless run of batches up to the end of its log, or nothing.
 
@@ -93,6 +94,14 @@ impl Tail {
         while chunks.front().is_some_and(|chunk| chunk.last <= last) {
             chunks.pop_front();
         }
+        shrink(&mut chunks);
+    }
+}
+
+/// Frees the space that a burst has left in a queue.
+fn shrink<T>(queue: &mut VecDeque<T>) {
+    if queue.capacity() > 4 * queue.len().max(4) {
+        queue.shrink_to(2 * queue.len());
     }
 }
 
@@ -103,10 +112,29 @@ struct Pushed {
     bytes: usize,
 }
 
+impl Pushed {
+    fn evict(self) {
+        if let Some(log) = self.log.upgrade() {
+            log.evict(self.last);
+        }
+    }
+}
+
 #[derive(Debug, Default)]
 struct Queue {
     pushed: VecDeque<Pushed>,
     bytes: usize,
+    /// How many at the front were there at the last [`TailBudget::age`].
+    old: usize,
+}
+
+impl Queue {
+    fn pop(&mut self) -> Option<Pushed> {
+        let oldest = self.pushed.pop_front()?;
+        self.bytes -= oldest.bytes;
+        self.old = self.old.saturating_sub(1);
+        Some(oldest)
+    }
 }
 
 /// What all tails of a data directory may hold together.
@@ -157,16 +185,25 @@ impl TailBudget {
             queue.bytes += pushed.bytes;
             queue.pushed.push_back(pushed);
             while queue.bytes > self.bytes_max
-                && let Some(oldest) = queue.pushed.pop_front()
+                && let Some(oldest) = queue.pop()
             {
-                queue.bytes -= oldest.bytes;
                 evicted.push(oldest);
             }
         }
-        for oldest in evicted {
-            if let Some(log) = oldest.log.upgrade() {
-                log.evict(oldest.last);
-            }
+        evicted.into_iter().for_each(Pushed::evict);
+    }
+
+    /// Drops the batches that were there at the previous call.
+    pub(super) fn age(&self) {
+        loop {
+            // One at a time, since every append needs this lock.
+            let mut queue = self.queue.lock().unwrap_or_else(PoisonError::into_inner);
+            let Some(oldest) = (queue.old > 0).then(|| queue.pop()).flatten() else {
+                queue.old = queue.pushed.len();
+                return shrink(&mut queue.pushed);
+            };
+            drop(queue);
+            oldest.evict();
         }
     }
 }
@@ -177,6 +214,20 @@ mod tests {
 
     fn bytes(count: usize) -> Bytes {
         Bytes::from(vec![0; count])
+    }
+
+    #[test]
+    fn old_batches_leave_with_their_bookkeeping_and_recent_ones_stay() {
+        let (budget, tail) = (TailBudget::new(1 << 20), Arc::<Tail>::default());
+        let push = |at| budget.push(&tail, Offset(at), Offset(at), bytes(1));
+        let has = |at| tail.read(Offset(at), Offset(at + 1), 9, true).is_some();
+        (0..1000).for_each(push);
+        budget.age();
+        assert!(has(0));
+        push(1000);
+        budget.age();
+        assert_eq!((has(999), has(1000), budget.bytes()), (false, true, 1 + OVERHEAD_BYTES));
+        assert!(tail.chunks().capacity() <= 16);
     }
 
     #[test]

@@ -172,7 +172,7 @@ fn she_cannot_use_up_the_memory_for_groups() {
     let commit_to = |client: &mut Client, group: &str, index: i32| {
         let partitions = vec![msg!(offset_commit::OffsetCommitPartition {
             partition_index: purlin::types::PartitionIndex(index),
-            committed_metadata: Some("x".repeat(4000).into())
+            committed_metadata: Some(format!("{group:x<4000}").into())
         })];
         let topics =
             vec![msg!(offset_commit::OffsetCommitTopic { name: "eve-t".into(), partitions })];
@@ -190,5 +190,14 @@ fn she_cannot_use_up_the_memory_for_groups() {
         [OK; 2]
     );
     site.run("topic alter eve-t --partitions 2");
-    assert_eq!(commit_to(&mut jobs.client, "eve-0", 1), ErrorCode::InvalidCommitOffsetSize);
+    assert_eq!(commit_to(&mut jobs.client, "eve-0", 1), ErrorCode::PolicyViolation);
+    let join = msg!(consumer_group_heartbeat::ConsumerGroupHeartbeatRequest {
+        group_id: "eve-new".into()
+    });
+    let message = jobs.client.call(&join, 0).error_message.unwrap();
+    assert!(message.contains("delete unused groups, or raise purlin.memory.bytes"), "{message}");
+
+    let groups_names = (0..2000).map(|number| format!("eve-{number}").into()).collect();
+    jobs.client.call(&msg!(delete_groups::DeleteGroupsRequest { groups_names }), 2);
+    eventually("room for a group", || (commit(&mut jobs.client, "eve-new") == OK).then_some(()));
 }

@@ -23,6 +23,7 @@ pub(in crate::kafka) async fn handle(
         });
     answer.await.unwrap_or_else(|error_code| ConsumerGroupHeartbeatResponse {
         error_code,
+        error_message: groups::message(error_code),
         ..Default::default()
     })
 }

@@ -1,6 +1,6 @@
 //! What the handlers of group APIs share: the way to the coordinator, and what its silence means.
 
-use crate::coordinator::admission::Addition;
+use crate::coordinator::admission::{Addition, REFUSAL};
 use crate::coordinator::share::Refusal;
 use crate::coordinator::{Caller, Error, Request, Response};
 use crate::env::rng;
@@ -42,19 +42,16 @@ pub(super) fn admit(
     call: &Call,
     group: &str,
     addition: Addition<'_>,
-) -> Result<(), ErrorCode> {
-    match addition {
-        _ if broker.context.coordinators.admits_group(
-            group,
-            call.owner(&call.client_host),
-            addition,
-        ) =>
-        {
-            Ok(())
-        }
-        Addition::Offsets(_) => Err(ErrorCode::InvalidCommitOffsetSize),
-        _ => Err(ErrorCode::GroupMaxSizeReached),
+) -> Result<(), Refusal> {
+    match broker.context.coordinators.admits_group(group, call.owner(&call.client_host), addition) {
+        true => Ok(()),
+        false => Err(Refusal::new(ErrorCode::PolicyViolation, REFUSAL)),
     }
+}
+
+/// The message for an error of [`ask`].
+pub(super) fn message(code: ErrorCode) -> Option<Str> {
+    (code == ErrorCode::PolicyViolation).then(|| Str::from_static(REFUSAL))
 }
 
 /// What a member's request may add.
@@ -81,7 +78,7 @@ pub(super) async fn ask<T>(
         Request::OffsetCommit(it) => Some(Addition::Offsets(&it.topics)),
         _ => None,
     };
-    addition.map_or(Ok(()), |it| admit(broker, call, group, it))?;
+    addition.map_or(Ok(()), |it| admit(broker, call, group, it)).map_err(|it| it.code)?;
     let matches_patterns = matches!(request, Request::ConsumerGroupHeartbeat(_));
     let viewer = matches_patterns.then(|| call.access.viewer()).flatten();
     let answer = tokio::select! {

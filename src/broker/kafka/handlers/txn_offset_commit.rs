@@ -43,6 +43,7 @@ pub(in crate::kafka) async fn handle(
         &commit.group_id,
         Addition::Offsets(&commit.topics),
     )
+    .map_err(|refusal| refusal.code)
     .and(transactions::coordinator(broker))
     {
         Ok(coordinator) => coordinator.commit_offsets(&writer, call.version, commit).await,

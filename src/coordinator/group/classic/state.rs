@@ -201,6 +201,10 @@ impl ClassicGroup {
 
     pub(super) fn remove_pending(&mut self, id: &str) -> bool {
         let removed = self.pending.take(id);
+        if self.pending.is_empty() {
+            // Frees the last node of the tree.
+            self.pending.clear();
+        }
         self.members_bytes -= removed.as_ref().map_or(0, Member::id_bytes);
         removed.is_some()
     }

@@ -13,7 +13,7 @@ use crate::coordinator::group::record::{
     ConsumerGroupValue, CurrentMemberValue, MemberValue, PatternValue, TargetMemberValue,
     TargetValue,
 };
-use crate::coordinator::group::{Group, record};
+use crate::coordinator::group::{Group, free_if_empty, record};
 use crate::protocol::{ErrorCode, Str};
 use crate::types::TimestampMs;
 use crate::types::mutant::Mutant;
@@ -248,6 +248,11 @@ impl ConsumerGroup {
     fn drop_if_gone(&mut self, id: &Str) {
         if self.members.get(id).is_some_and(Member::is_gone) {
             self.members.remove(id);
+            free_if_empty(&mut self.members);
+            free_if_empty(&mut self.statics);
+            free_if_empty(&mut self.holders);
+            free_if_empty(&mut self.held_since);
+            free_if_empty(&mut self.topics);
         }
     }
 

@@ -25,7 +25,7 @@ impl Groups {
             let after = resume.as_ref().filter(|_| group == from.group);
             let rows = page.offsets.entry(group.clone()).or_default();
             for (topic, partition, committed) in self.offsets.store.of_group(name, after) {
-                let (topic_id, offset) = (committed.topic_id, committed.offset);
+                let (topic_id, offset) = (committed.topic_id(), committed.offset);
                 let (topic, metadata) = (topic.to_string(), committed.metadata().to_string());
                 bytes += OFFSET_BYTES + topic.len() + metadata.len();
                 let after = (bytes >= CATALOG_PAGE_BYTES).then(|| (topic.clone(), partition));

@@ -94,7 +94,7 @@ impl Groups {
                     continue;
                 }
                 let committed = self.offsets.store.get(group, name, *partition);
-                partitions.push(match committed.filter(|it| may_be_same(it.topic_id, id)) {
+                partitions.push(match committed.filter(|it| may_be_same(it.topic_id(), id)) {
                     Some(committed) => room.row(*partition, committed)?,
                     None => no_offset(*partition, ErrorCode::None),
                 });
@@ -129,7 +129,7 @@ impl Groups {
             let topic = results.last_mut().expect("invariant: pushed with the first partition");
             if request.require_stable && self.offsets.pending.has(group, name, partition) {
                 topic.partitions.push(no_offset(partition, ErrorCode::UnstableOffsetCommit));
-            } else if may_be_same(committed.topic_id, topic.topic_id) {
+            } else if may_be_same(committed.topic_id(), topic.topic_id) {
                 topic.partitions.push(room.row(partition, committed)?);
             }
         }

@@ -24,7 +24,7 @@ pub enum CopyMode {
     Refresh,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Author {
     Client,
     Mirror,
@@ -70,15 +70,15 @@ impl super::Offsets {
     ) -> BTreeSet<(TopicId, PartitionIndex)> {
         self.store
             .of_group(group, None)
-            .filter(|(_, _, it)| it.author == Author::Mirror && topics.is_cut_over(it.topic_id))
-            .map(|(_, index, it)| (it.topic_id, index))
+            .filter(|(_, _, it)| it.author() == Author::Mirror && topics.is_cut_over(it.topic_id()))
+            .map(|(_, index, it)| (it.topic_id(), index))
             .collect()
     }
 
     pub(in crate::coordinator::group) fn origin(&self, step: &Step<'_>, group: &Str) -> Origin {
-        let origins = self.store.of_group(group, None).map(|(_, _, it)| match it.author {
+        let origins = self.store.of_group(group, None).map(|(_, _, it)| match it.author() {
             Author::Client => Origin::Local,
-            _ if !step.topics.is_cut_over(it.topic_id) => Origin::Local,
+            _ if !step.topics.is_cut_over(it.topic_id()) => Origin::Local,
             Author::Arrival
                 if step.now.time.since(it.commit_time).0.saturating_abs() < RECENT_MS =>
             {
@@ -99,7 +99,7 @@ impl super::Offsets {
     ) -> bool {
         topics.is_cut_over(topic.id)
             && self.store.get(group, &topic.name, row.partition_index).is_none_or(|it| {
-                it.author != Author::Client && it.offset <= arriving_offset(topics, topic, row)
+                it.author() != Author::Client && it.offset <= arriving_offset(topics, topic, row)
             })
     }
 }
@@ -126,15 +126,15 @@ impl Groups {
             || matches!(self.groups.get(group), Some(Group::Classic(it)) if it.is_empty());
         let moved: BTreeSet<_> = store
             .of_group(group, None)
-            .filter(|it| !overrides && it.2.author != Author::Mirror)
-            .map(|it| it.2.topic_id)
+            .filter(|it| !overrides && it.2.author() != Author::Mirror)
+            .map(|it| it.2.topic_id())
             .collect();
         for CommittedOffset { topic, topic_id, partition, offset, metadata } in offsets {
             let stored = self.offsets.store.get(group, &topic, partition);
             // Written again in time, so that it does not expire while the source keeps it.
             let is_current = stored.is_some_and(|it| {
-                it.author == Author::Mirror
-                    && (it.offset, it.topic_id) == (offset, topic_id)
+                it.author() == Author::Mirror
+                    && (it.offset, it.topic_id()) == (offset, topic_id)
                     && *it.metadata() == metadata
                     && now.time.since(it.commit_time).0 < self.config.offsets_retention_ms / 8
             });

@@ -36,6 +36,7 @@ pub use mirrored::CopyMode;
 
 use super::record::{OffsetKey, OffsetValue};
 use super::{Group, Groups};
+use crate::coordinator::admission::Shortage;
 use crate::protocol::messages::offset_commit::OffsetCommitPartition;
 use crate::protocol::{ErrorCode, Str};
 use crate::types::mutant::Planted;
@@ -55,11 +56,23 @@ impl Offsets {
         self.store.bytes() + self.pending.bytes()
     }
 
-    /// The bytes that a commit adds. Short metadata may vary for free.
-    pub(super) fn growth(&self, group: &str, topic: &str, rows: &[OffsetCommitPartition]) -> usize {
+    /// The bytes that a commit adds. Short metadata may vary for free, unless memory is exhausted and
+    /// the group has no members.
+    pub(super) fn growth(
+        &self,
+        group: &str,
+        topic: &str,
+        rows: &[OffsetCommitPartition],
+        shortage: Shortage,
+        has_members: bool,
+    ) -> usize {
         let growth = |row: &OffsetCommitPartition| {
-            let bytes = row.committed_metadata.as_ref().map_or(0, |it| it.len());
+            let metadata = row.committed_metadata.as_deref().unwrap_or_default();
+            let bytes = metadata.len();
+            let is_strict =
+                shortage == Shortage::Exhausted && (!has_members || bytes > store::OFFSET_BYTES);
             match self.store.get(group, topic, row.partition_index) {
+                Some(old) if is_strict && old.would_diverge(metadata) => bytes,
                 Some(old) => bytes.saturating_sub(old.metadata().len().max(store::OFFSET_BYTES)),
                 None => store::OFFSET_BYTES + bytes,
             }

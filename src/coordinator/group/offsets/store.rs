@@ -1,7 +1,10 @@
 //! The committed offsets of one shard, in memory: one ordered map, so that a group's offsets lie
 //! together and a walk over all of them can stop anywhere and go on later.
 //!
-//! Invariant: a name is kept once, however many offsets it has, and only as long as it has one.
+//! Finished jobs leave their offsets for a week, so an offset is small: neighbouring partitions share an
+//! entry of the map, and what offsets have in common is kept apart.
+//!
+//! Invariant: a name or a set of details is kept once, and only as long as an offset has it.
 
 use super::mirrored::Author;
 use crate::coordinator::group::record::{OffsetKey, OffsetValue};
@@ -10,11 +13,16 @@ use crate::types::{LeaderEpoch, Offset, PartitionIndex, TimestampMs, TopicId};
 use std::borrow::Borrow;
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::Bound;
 use std::sync::Arc;
 
-/// Bytes that an offset takes, roughly, without what the client left with it.
+/// Bytes that an offset without neighbours takes, roughly, without what the client left with it.
 pub(super) const OFFSET_BYTES: usize = 160;
+
+/// Bytes that an entry of the map takes, roughly, besides its offsets.
+const BLOCK_BYTES: usize = OFFSET_BYTES - size_of::<Committed>();
+
+/// The partitions that share an entry of the map.
+const BLOCK_PARTITIONS: i32 = 64;
 
 /// Bytes that a name takes, roughly, besides its text. Pays for the group that a commit makes, too.
 const NAME_BYTES: usize = 512;
@@ -50,62 +58,86 @@ impl Borrow<str> for Name {
     }
 }
 
-/// Where an offset stands.
+/// Where the offsets of neighbouring partitions stand.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 struct Place {
     group: Name,
     topic: Name,
-    partition: PartitionIndex,
+    block: i32,
+}
+
+impl Place {
+    fn new(group: Name, topic: Name, partition: PartitionIndex) -> Self {
+        Self { group, topic, block: partition.0.div_euclid(BLOCK_PARTITIONS) }
+    }
 }
 
 /// One committed offset.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, PartialEq, Eq)]
 pub(super) struct Committed {
     pub(super) offset: Offset,
     pub(super) leader_epoch: LeaderEpoch,
     pub(super) commit_time: TimestampMs,
-    /// The topic that it was committed for; [`TopicId::ZERO`] if the record did not say.
-    pub(super) topic_id: TopicId,
-    pub(super) author: Author,
-    /// What few offsets have.
-    rest: Option<Box<Rest>>,
+    partition: PartitionIndex,
+    details: Arc<Details>,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq)]
-struct Rest {
-    metadata: Str,
+/// What many offsets have in common.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Details {
+    topic_id: TopicId,
+    author: Author,
     expire_time: TimestampMs,
+    metadata: Str,
+}
+
+impl Details {
+    fn bytes(&self) -> usize {
+        2 * size_of::<Self>() + self.metadata.len()
+    }
+}
+
+/// Whether only this reference and the store's set are left.
+fn is_last<T>(shared: &Arc<T>) -> bool {
+    Arc::strong_count(shared) == 2
+}
+
+fn search(block: &[Committed], partition: PartitionIndex) -> Result<usize, usize> {
+    block.binary_search_by_key(&partition, |it| it.partition)
 }
 
 impl Committed {
-    fn new(value: &OffsetValue) -> Self {
-        let OffsetValue { offset, leader_epoch, commit_time, topic_id, expire_time, .. } = *value;
-        let is_plain = value.metadata.is_empty() && expire_time == TimestampMs::NONE;
-        let rest = || Box::new(Rest { metadata: value.metadata.detach(), expire_time });
-        let rest = (!is_plain).then(rest);
-        Self { offset, leader_epoch, commit_time, topic_id, author: Author::of(value), rest }
+    /// The topic that it was committed for; [`TopicId::ZERO`] if the record did not say.
+    pub(super) fn topic_id(&self) -> TopicId {
+        self.details.topic_id
+    }
+
+    pub(super) fn author(&self) -> Author {
+        self.details.author
     }
 
     /// What the client left with it.
     pub(super) fn metadata(&self) -> Str {
-        self.rest.as_ref().map_or(Str::EMPTY, |rest| rest.metadata.clone())
+        self.details.metadata.clone()
     }
 
     /// When it expires, if the commit said so.
     pub(super) fn expire_time(&self) -> Option<TimestampMs> {
-        let time = self.rest.as_ref()?.expire_time;
-        (time != TimestampMs::NONE).then_some(time)
+        Some(self.details.expire_time).filter(|it| *it != TimestampMs::NONE)
     }
 
-    fn bytes(&self) -> usize {
-        OFFSET_BYTES + self.rest.as_ref().map_or(0, |rest| size_of::<Rest>() + rest.metadata.len())
+    /// Whether a commit with `metadata` may need details of its own, and frees none.
+    pub(super) fn would_diverge(&self, metadata: &str) -> bool {
+        !is_last(&self.details) && self.details.metadata.as_str() != metadata
     }
 }
 
 /// See the module.
 #[derive(Debug, Default)]
 pub(super) struct Store {
-    offsets: BTreeMap<Place, Committed>,
+    /// Each block is ordered by partition, and not empty.
+    offsets: BTreeMap<Place, Vec<Committed>>,
+    details: BTreeSet<Arc<Details>>,
     names: BTreeSet<Name>,
     bytes: usize,
 }
@@ -124,7 +156,7 @@ impl Store {
     fn place(&self, group: &str, topic: &str, partition: PartitionIndex) -> Option<Place> {
         let group = self.names.get(group)?.clone();
         let topic = self.names.get(topic)?.clone();
-        Some(Place { group, topic, partition })
+        Some(Place::new(group, topic, partition))
     }
 
     pub(super) fn get(
@@ -133,7 +165,8 @@ impl Store {
         topic: &str,
         partition: PartitionIndex,
     ) -> Option<&Committed> {
-        self.offsets.get(&self.place(group, topic, partition)?)
+        let block = self.offsets.get(&self.place(group, topic, partition)?)?;
+        block.get(search(block, partition).ok()?)
     }
 
     /// The offsets of a group in order, from the beginning or after one of them.
@@ -143,55 +176,94 @@ impl Store {
         after: Option<&(Str, PartitionIndex)>,
     ) -> impl Iterator<Item = (&'a Str, PartitionIndex, &'a Committed)> + use<'a> {
         let group = self.names.get(group).cloned();
-        let from = group.clone().map(|group| match after {
-            Some((topic, partition)) => {
-                let topic = Name(Arc::new(topic.clone()));
-                Bound::Excluded(Place { group, topic, partition: *partition })
-            }
-            None => {
-                let topic = Name(Arc::default());
-                Bound::Included(Place { group, topic, partition: PartitionIndex(i32::MIN) })
-            }
+        let after = after.cloned();
+        let from = group.clone().map(|group| {
+            let (topic, partition) =
+                after.clone().unwrap_or((Str::EMPTY, PartitionIndex(i32::MIN)));
+            Place::new(group, Name(Arc::new(topic)), partition)
         });
-        let range = from.map(|from| self.offsets.range((from, Bound::Unbounded)));
+        let range = from.map(|from| self.offsets.range(from..));
         range
             .into_iter()
             .flatten()
             .take_while(move |(place, _)| Some(&place.group) == group.as_ref())
-            .map(|(place, committed)| (&*place.topic.0, place.partition, committed))
+            .flat_map(|(place, block)| {
+                block.iter().map(move |it| (&*place.topic.0, it.partition, it))
+            })
+            .skip_while(move |it| {
+                after.as_ref().is_some_and(|after| (it.0, it.1) <= (&after.0, after.1))
+            })
     }
 
     /// Every offset.
     pub(super) fn all(&self) -> impl Iterator<Item = (OffsetKey, &Committed)> {
-        self.offsets.iter().map(|(place, committed)| {
-            let key = OffsetKey {
-                group: place.group.0.as_ref().clone(),
-                topic: place.topic.0.as_ref().clone(),
-                partition: place.partition,
-            };
-            (key, committed)
+        self.offsets.iter().flat_map(|(place, block)| {
+            block.iter().map(move |committed| {
+                let key = OffsetKey {
+                    group: place.group.0.as_ref().clone(),
+                    topic: place.topic.0.as_ref().clone(),
+                    partition: committed.partition,
+                };
+                (key, committed)
+            })
         })
     }
 
     pub(super) fn set(&mut self, key: &OffsetKey, value: &OffsetValue) {
-        let committed = Committed::new(value);
-        self.bytes += committed.bytes();
-        let group = self.name(&key.group);
-        let topic = self.name(&key.topic);
-        let place = Place { group, topic, partition: key.partition };
-        if let Some(old) = self.offsets.insert(place, committed) {
-            self.bytes -= old.bytes();
+        let OffsetValue { offset, leader_epoch, commit_time, .. } = *value;
+        let (partition, details) = (key.partition, self.details(value));
+        let committed = Committed { offset, leader_epoch, commit_time, partition, details };
+        let place = Place::new(self.name(&key.group), self.name(&key.topic), partition);
+        let block = self.offsets.entry(place).or_default();
+        match search(block, partition) {
+            Ok(at) => {
+                let old = std::mem::replace(&mut block[at], committed);
+                self.release_details(old);
+            }
+            Err(at) => {
+                self.bytes +=
+                    size_of::<Committed>() + if block.is_empty() { BLOCK_BYTES } else { 0 };
+                block.reserve_exact(1);
+                block.insert(at, committed);
+            }
         }
     }
 
     pub(super) fn remove(&mut self, key: &OffsetKey) {
         let Some(place) = self.place(&key.group, &key.topic, key.partition) else { return };
-        if let Some(old) = self.offsets.remove(&place) {
-            self.bytes -= old.bytes();
+        let Some(block) = self.offsets.get_mut(&place) else { return };
+        let Ok(at) = search(block, key.partition) else { return };
+        let old = block.remove(at);
+        block.shrink_to_fit();
+        self.bytes -= size_of::<Committed>();
+        if block.is_empty() {
+            self.offsets.remove(&place);
+            self.bytes -= BLOCK_BYTES;
             // One after the other, as both may be the same name.
             let Place { group, topic, .. } = place;
             self.release(topic);
             self.release(group);
+        }
+        self.release_details(old);
+    }
+
+    fn details(&mut self, value: &OffsetValue) -> Arc<Details> {
+        let OffsetValue { topic_id, expire_time, .. } = *value;
+        let (author, metadata) = (Author::of(value), value.metadata.clone());
+        let wanted = Details { topic_id, author, expire_time, metadata };
+        if let Some(known) = self.details.get(&wanted) {
+            return Arc::clone(known);
+        }
+        let details = Arc::new(Details { metadata: value.metadata.detach(), ..wanted });
+        self.bytes += details.bytes();
+        self.details.insert(Arc::clone(&details));
+        details
+    }
+
+    fn release_details(&mut self, old: Committed) {
+        if is_last(&old.details) {
+            self.details.remove(&old.details);
+            self.bytes -= old.details.bytes();
         }
     }
 
@@ -207,8 +279,7 @@ impl Store {
 
     /// Forgets a name that no other offset has.
     fn release(&mut self, name: Name) {
-        const HERE_AND_AMONG_NAMES: usize = 2;
-        if Arc::strong_count(&name.0) == HERE_AND_AMONG_NAMES {
+        if is_last(&name.0) {
             self.names.remove(&name);
             self.bytes -= NAME_BYTES + name.0.len();
         }
@@ -226,6 +297,26 @@ mod tests {
 
     fn value(offset: i64, metadata: &str) -> OffsetValue {
         OffsetValue { offset: Offset(offset), metadata: metadata.into(), ..Default::default() }
+    }
+
+    #[test]
+    fn neighbours_are_small_and_a_walk_resumes_after_any_of_them() {
+        let mut store = Store::default();
+        for partition in (0..200).map(|it| it * 7 % 200) {
+            store.set(&key("g", "t", partition), &value(partition.into(), "one member"));
+        }
+        assert!(store.bytes() < 200 * 45, "{}", store.bytes());
+        for after in 0..200 {
+            let rest = store.of_group("g", Some(&("t".into(), PartitionIndex(after))));
+            assert!(rest.map(|it| it.2.offset.0).eq(i64::from(after) + 1..200));
+        }
+        store.set(&key("g", "t", 0), &value(0, "its own"));
+        let diverges =
+            |(at, text)| store.get("g", "t", PartitionIndex(at)).map(|it| it.would_diverge(text));
+        assert_eq!(
+            [(0, "new"), (1, "new"), (1, "one member")].map(diverges),
+            [false, true, false].map(Some)
+        );
     }
 
     #[test]

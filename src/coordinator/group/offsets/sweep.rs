@@ -218,8 +218,8 @@ impl TopicState {
     /// Whether the topic of an offset is no more. One that does not say which topic it means goes
     /// with the first of that name.
     fn is_gone(&self, committed: &Committed) -> bool {
-        let is_same = self.id.is_some_and(|id| may_be_same(id, committed.topic_id));
-        !is_same || (self.is_deleted && committed.topic_id.is_zero())
+        let is_same = self.id.is_some_and(|id| may_be_same(id, committed.topic_id()));
+        !is_same || (self.is_deleted && committed.topic_id().is_zero())
     }
 }
 

@@ -1,6 +1,7 @@
 //! A share group's stored membership, and the replay that alone changes it.
 
 use super::assignor::Assignment;
+use crate::coordinator::group::free_if_empty;
 use crate::coordinator::group::record::TopicPartitions;
 use crate::coordinator::group::record::share::{ShareMemberValue, ShareRecord};
 use crate::coordinator::group::step::Step;
@@ -88,6 +89,8 @@ impl ShareGroup {
             }
             self.members.insert(id, Member { metadata: Some(new), ..member });
         }
+        free_if_empty(&mut self.members);
+        free_if_empty(&mut self.subscribers);
     }
 }
 

@@ -5,6 +5,7 @@ use super::member::{Current, Member};
 use super::tasks::{Role, from_stored};
 use super::topology::Layout;
 use crate::coordinator::group::Topics;
+use crate::coordinator::group::free_if_empty;
 use crate::coordinator::group::record::TargetValue;
 use crate::coordinator::group::record::streams::{GroupValue, StreamsRecord};
 use crate::protocol::messages::streams_group_heartbeat::{
@@ -178,7 +179,8 @@ impl StreamsGroup {
             StreamsRecord::Member(id, None)
             | StreamsRecord::TargetMember(id, None)
             | StreamsRecord::CurrentMember(id, None) => {
-                self.members_bytes -= self.members.remove(&id).map_or(0, |it| it.bytes())
+                self.members_bytes -= self.members.remove(&id).map_or(0, |it| it.bytes());
+                free_if_empty(&mut self.members);
             }
         }
     }

@@ -120,7 +120,7 @@ impl Filter {
             now,
             expiry,
             delete_retention_ms,
-            producers: producers.iter().map(|(id, producer)| (id, active(producer))).collect(),
+            producers: producers.iter().map(|(id, producer)| (id, active(&producer))).collect(),
             aborted,
             in_transaction: HashSet::new(),
             last_epoch: None,

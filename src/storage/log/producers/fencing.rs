@@ -11,7 +11,7 @@ impl Log {
     /// another cluster.
     #[doc(hidden)]
     pub fn forget_producers_below(&mut self, fork: Offset) {
-        self.producers.by_id.retain(|_, it| {
+        self.producers.by_id.retain(|it| {
             it.transaction_start.is_some()
                 || it.coordinator_epoch >= 0
                 || it.batches.back().is_none_or(|seen| seen.last_offset >= fork)

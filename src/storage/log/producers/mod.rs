@@ -8,8 +8,10 @@
 //!   they send.
 
 mod fencing;
+mod packed;
 mod snapshot;
 mod stored;
+mod table;
 
 pub(super) use snapshot::{decode, encode, encode_below};
 pub(super) use stored::Stored;
@@ -20,6 +22,7 @@ use crate::limits;
 use crate::protocol::records::{BatchHeader, ControlKind, ControlRecord};
 use crate::types::mutant::Planted;
 use crate::types::{Offset, ProducerEpoch, ProducerId, Sequence, TimestampMs};
+use std::borrow::Cow;
 use std::collections::{BTreeMap, VecDeque};
 
 /// One batch of a producer, as its retry would be recognised.
@@ -112,7 +115,7 @@ pub(super) struct Completed {
 /// All producers of one log.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Producers {
-    by_id: BTreeMap<ProducerId, Producer>,
+    by_id: table::Table,
     /// Open transactions by first offset.
     open: BTreeMap<Offset, ProducerId>,
     /// Ended transactions, first offset by marker, until the high watermark has passed the marker.
@@ -195,10 +198,8 @@ impl Producers {
         }
         self.make_room(header.producer_id);
         self.awaited.remove(&header.producer_id);
-        let producer = self
-            .by_id
-            .entry(header.producer_id)
-            .or_insert_with(|| Producer::new(header.producer_epoch, now));
+        let producer =
+            self.by_id.get_or_insert(header.producer_id, Producer::new(header.producer_epoch, now));
         producer.set_epoch(header.producer_epoch);
         producer.heard = now;
         if header.is_control() {
@@ -281,7 +282,7 @@ impl Producers {
         self.undecided.take_if(|(_, end)| *end <= start);
         // No repair will show which producers wrote in that range, so their sequences are unknown.
         if let Some(end) = self.skipped_upto.take_if(|end| *end <= start) {
-            self.by_id.retain(|_, producer| {
+            self.by_id.retain(|producer| {
                 producer.transaction_start.is_some()
                     || producer.batches.back().is_none_or(|seen| seen.last_offset >= end)
             });
@@ -297,7 +298,7 @@ impl Producers {
             .by_id
             .iter()
             .filter(|(_, producer)| producer.transaction_start.is_none())
-            .map(|(id, producer)| (producer.heard, *id))
+            .map(|(id, producer)| (producer.heard, id))
             .collect();
         quiet.sort_unstable();
         for (_, id) in quiet.into_iter().take(limits::PRODUCERS_PER_LOG_MAX / 16) {
@@ -326,7 +327,7 @@ impl Producers {
     /// Forgets producers that were not heard for `expiration_ms` and have no open transaction, and
     /// ended transactions that the high watermark has passed.
     pub(super) fn expire(&mut self, now: TimestampMs, expiration_ms: i64, high_watermark: Offset) {
-        self.by_id.retain(|_, producer| {
+        self.by_id.retain(|producer| {
             producer.transaction_start.is_some() || now.since(producer.heard).0 < expiration_ms
         });
         self.ended.retain(|marker, _| *marker >= high_watermark);
@@ -347,6 +348,14 @@ impl Producers {
         self.by_id.len()
     }
 
+    pub(super) fn memory(&self) -> (usize, usize) {
+        (self.len(), self.by_id.bytes())
+    }
+
+    pub(super) fn pack(&mut self) {
+        self.by_id.pack();
+    }
+
     /// Whether the batch is from a new producer, and `count_max` are known already.
     pub(super) fn is_surplus(&self, header: &BatchHeader, count_max: usize) -> bool {
         self.len() >= count_max
@@ -355,14 +364,14 @@ impl Producers {
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.by_id.is_empty()
+        self.len() == 0
     }
 
     pub(super) fn active(&self) -> Vec<ActiveProducer> {
         self.by_id
             .iter()
             .map(|(id, producer)| ActiveProducer {
-                producer_id: *id,
+                producer_id: id,
                 producer_epoch: producer.epoch,
                 last_sequence: producer.last_sequence(),
                 last_timestamp: producer.timestamp,
@@ -372,18 +381,18 @@ impl Producers {
             .collect()
     }
 
-    pub(super) fn iter(&self) -> impl Iterator<Item = (ProducerId, &Producer)> {
-        self.by_id.iter().map(|(id, producer)| (*id, producer))
+    pub(super) fn iter(&self) -> impl Iterator<Item = (ProducerId, Cow<'_, Producer>)> {
+        self.by_id.iter()
     }
 
     pub(super) fn shows_markers(&self) -> bool {
-        self.by_id.values().any(|producer| producer.coordinator_epoch >= 0)
+        self.by_id.iter().any(|(_, producer)| producer.coordinator_epoch >= 0)
     }
 
     /// The rows of a snapshot or a recovery checkpoint.
-    fn rows(&self) -> impl Iterator<Item = (ProducerId, &Producer)> {
+    fn rows(&self) -> impl Iterator<Item = (ProducerId, Cow<'_, Producer>)> {
         static NOBODY: Producer = Producer::new(ProducerEpoch::NONE, TimestampMs::NONE);
-        self.iter().chain(self.had_markers.then_some((ProducerId::NONE, &NOBODY)))
+        self.iter().chain(self.had_markers.then_some((ProducerId::NONE, Cow::Borrowed(&NOBODY))))
     }
 
     /// Adds a producer that a snapshot remembers.
@@ -403,7 +412,7 @@ impl Producers {
         if let Some(first) = row.transaction_start {
             self.open.insert(first, row.id);
         }
-        self.by_id.insert(row.id, producer);
+        self.by_id.get_or_insert(row.id, producer);
     }
 }
 

@@ -43,14 +43,15 @@ pub(in crate::log) fn encode(producers: &Producers) -> Vec<u8> {
 pub(in crate::log) fn encode_below(producers: &Producers, start: Offset) -> Option<Vec<u8>> {
     let rows = producers.iter().flat_map(|(id, producer)| {
         let wanted = producer.aborted_upto..start;
-        let batches = producer.batches.iter().filter(move |it| wanted.contains(&it.last_offset));
+        let batches =
+            producer.batches.clone().into_iter().filter(move |it| wanted.contains(&it.last_offset));
         batches.map(move |seen| Row {
             id,
             epoch: producer.epoch,
             coordinator_epoch: -1,
             timestamp: seen.timestamp,
             transaction_start: None,
-            last: Some(*seen),
+            last: Some(seen),
         })
     });
     let mut rows: Vec<Row> = rows.collect();

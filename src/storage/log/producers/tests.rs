@@ -212,3 +212,53 @@ fn a_transaction_that_spans_a_corrupt_range_stays_unstable() {
     end(&mut producers, 1, 20, ControlKind::Commit);
     assert_eq!(producers.last_stable_offset(Offset(21)), Offset(5));
 }
+
+#[test]
+fn the_table_behaves_as_a_map_whatever_is_packed() {
+    let (mut table, mut map) = (table::Table::default(), BTreeMap::<_, Producer>::new());
+    for step in 0..3000_i64 {
+        // Values of all lengths and both signs.
+        let any =
+            |field: i64| (16 * step + field).wrapping_mul(0x61c8_8646_80b5_83eb) >> (step % 64);
+        let id = ProducerId(step * step % 211);
+        let batch = |at| Seen {
+            first_sequence: Sequence(any(at) as i32),
+            last_sequence: Sequence(any(at + 1) as i32),
+            first_offset: Offset(any(at + 2)),
+            last_offset: Offset(any(at + 3)),
+            timestamp: TimestampMs(any(at + 4)),
+        };
+        let new = Producer {
+            epoch: ProducerEpoch(any(8) as i16),
+            coordinator_epoch: any(9) as i32,
+            timestamp: TimestampMs(any(10)),
+            transaction_start: (any(11) >= 0).then_some(Offset(any(11))),
+            batches: (0..step % 6).map(batch).collect(),
+            aborted_upto: Offset(any(12)),
+            heard: TimestampMs(any(13)),
+            opened: TimestampMs(any(14)),
+            ended_at: Offset(any(15)),
+        };
+        assert_eq!(table.get(&id).as_deref(), map.get(&id));
+        match step % 5 {
+            0 if step % 100 == 0 => {
+                table.retain(|it| it.heard.0 < 0);
+                map.retain(|_, it| it.heard.0 < 0);
+            }
+            0 => assert_eq!(table.remove(&id), map.remove(&id)),
+            1 => assert_eq!(table.get_mut(&id), map.get_mut(&id)),
+            _ => assert_eq!(table.get_or_insert(id, new.clone()), map.entry(id).or_insert(new)),
+        }
+        assert_eq!(table.len(), map.len());
+        assert!(table.iter().eq(map.iter().map(|(id, it)| (*id, Cow::Borrowed(it)))));
+    }
+    table.retain(|_| false);
+    assert_eq!(table.bytes(), 0);
+}
+
+#[test]
+fn a_lack_of_memory_is_not_blamed_on_the_disk() {
+    let text = |reason: &str| AppendError::DiskFull(reason.to_owned()).to_string();
+    assert!(!text(crate::log::error::TOO_MANY_PRODUCERS).contains("disk"));
+    assert_eq!(text("writing"), "the disk is full: writing");
+}

@@ -1,0 +1,159 @@
+//! The producers of one log, by id. Most belong to jobs that have ended, so all are packed as new ones
+//! arrive, and a write unpacks its own again.
+//!
+//! Invariant: a producer is either active or packed, and callers cannot tell which.
+
+use super::{Producer, packed};
+use crate::types::ProducerId;
+use std::borrow::Cow;
+use std::collections::BTreeMap;
+
+/// About what an active producer takes.
+const ACTIVE_BYTES: usize = 400;
+
+/// Fewer producers are not worth packing.
+const PACKED_MIN: usize = 16;
+
+#[derive(Debug, Clone, Default)]
+pub(super) struct Table {
+    active: BTreeMap<ProducerId, Producer>,
+    /// Ordered by id.
+    slots: Vec<Slot>,
+    packed: Vec<u8>,
+    /// Slots whose producer was unpacked or removed.
+    vacant: usize,
+    /// New producers since the last packing.
+    added: usize,
+}
+
+/// Where a packed producer is.
+#[derive(Debug, Clone, Copy)]
+struct Slot {
+    id: ProducerId,
+    start: u32,
+    /// Zero if the slot is vacant.
+    bytes: u32,
+}
+
+impl Slot {
+    fn within(self, packed: &[u8]) -> &[u8] {
+        &packed[self.start as usize..][..self.bytes as usize]
+    }
+}
+
+enum Entry<'a> {
+    Active(&'a Producer),
+    Packed(&'a [u8]),
+}
+
+impl Table {
+    pub(super) fn len(&self) -> usize {
+        self.active.len() + self.slots.len() - self.vacant
+    }
+
+    pub(super) fn bytes(&self) -> usize {
+        self.active.len() * ACTIVE_BYTES + size_of_val(&*self.slots) + self.packed.len()
+    }
+
+    fn slot_of(&self, id: &ProducerId) -> Option<usize> {
+        self.slots.binary_search_by_key(id, |it| it.id).ok().filter(|at| self.slots[*at].bytes > 0)
+    }
+
+    fn unpack(&self, slot: usize) -> Producer {
+        packed::unpack(self.slots[slot].within(&self.packed))
+    }
+
+    fn take_packed(&mut self, id: &ProducerId) -> Option<Producer> {
+        let slot = self.slot_of(id)?;
+        let producer = self.unpack(slot);
+        self.slots[slot].bytes = 0;
+        self.vacant += 1;
+        Some(producer)
+    }
+
+    pub(super) fn contains_key(&self, id: &ProducerId) -> bool {
+        self.active.contains_key(id) || self.slot_of(id).is_some()
+    }
+
+    pub(super) fn get(&self, id: &ProducerId) -> Option<Cow<'_, Producer>> {
+        let active = self.active.get(id).map(Cow::Borrowed);
+        active.or_else(|| Some(Cow::Owned(self.unpack(self.slot_of(id)?))))
+    }
+
+    pub(super) fn get_mut(&mut self, id: &ProducerId) -> Option<&mut Producer> {
+        if let Some(producer) = self.take_packed(id) {
+            self.active.insert(*id, producer);
+        }
+        self.active.get_mut(id)
+    }
+
+    pub(super) fn get_or_insert(&mut self, id: ProducerId, mut new: Producer) -> &mut Producer {
+        if !self.active.contains_key(&id) {
+            match self.take_packed(&id) {
+                Some(known) => new = known,
+                // Packing copies all, so it gets rarer as they get more.
+                None if self.added >= PACKED_MIN.max(self.len() / 32) => self.rebuild(),
+                None => self.added += 1,
+            }
+        }
+        self.active.entry(id).or_insert(new)
+    }
+
+    pub(super) fn remove(&mut self, id: &ProducerId) -> Option<Producer> {
+        self.active.remove(id).or_else(|| self.take_packed(id))
+    }
+
+    /// Also packs those that stay.
+    pub(super) fn retain(&mut self, keeps: impl Fn(&Producer) -> bool) {
+        self.active.retain(|_, producer| keeps(producer));
+        for slot in self.slots.iter_mut().filter(|it| it.bytes > 0) {
+            if !keeps(&packed::unpack(slot.within(&self.packed))) {
+                slot.bytes = 0;
+                self.vacant += 1;
+            }
+        }
+        self.pack();
+    }
+
+    /// In the order of the ids.
+    pub(super) fn iter(&self) -> impl Iterator<Item = (ProducerId, Cow<'_, Producer>)> {
+        self.entries().map(|(id, entry)| match entry {
+            Entry::Active(producer) => (id, Cow::Borrowed(producer)),
+            Entry::Packed(bytes) => (id, Cow::Owned(packed::unpack(bytes))),
+        })
+    }
+
+    fn entries(&self) -> impl Iterator<Item = (ProducerId, Entry<'_>)> {
+        let mut active = self.active.iter().peekable();
+        let mut slots = self.slots.iter().filter(|it| it.bytes > 0).peekable();
+        std::iter::from_fn(move || {
+            match slots.next_if(|slot| active.peek().is_none_or(|(id, _)| slot.id < **id)) {
+                Some(slot) => Some((slot.id, Entry::Packed(slot.within(&self.packed)))),
+                None => active.next().map(|(id, producer)| (*id, Entry::Active(producer))),
+            }
+        })
+    }
+
+    /// Packs all, unless that would free little.
+    pub(super) fn pack(&mut self) {
+        if self.active.len() + self.vacant >= PACKED_MIN || self.len() == 0 {
+            self.rebuild();
+        }
+    }
+
+    fn rebuild(&mut self) {
+        let (mut slots, mut packed) = (Vec::with_capacity(self.len()), Vec::new());
+        let end =
+            |it: &[u8]| u32::try_from(it.len()).expect("invariant: a log's producers are bounded");
+        for (id, entry) in self.entries() {
+            let start = end(&packed);
+            match entry {
+                Entry::Active(producer) => packed::pack(producer, &mut packed),
+                Entry::Packed(bytes) => packed.extend_from_slice(bytes),
+            }
+            slots.push(Slot { id, start, bytes: end(&packed) - start });
+        }
+        packed.shrink_to_fit();
+        *self = Self { slots, packed, ..Self::default() };
+    }
+}
