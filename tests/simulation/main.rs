@@ -174,7 +174,8 @@ fn the_same_seed_gives_the_same_trace() {
     use simulation::state::swarm::Feature::*;
     let state = Mode::State(Focus::only(&[Transactions, GroupOffsets, Compaction, Crashes]));
     let tiered = Mode::State(Focus::only(&[Tiering, BucketOutages, LostObjects, ClusterCopies]));
-    let modes = [Mode::Mixed, Mode::Mixed, Mode::PowerLoss, Mode::BadNode, state, tiered];
+    let routine = Mode::State(Focus::only(&[Routine, Replacements, Sleeps]));
+    let modes = [Mode::Mixed, Mode::Mixed, Mode::PowerLoss, Mode::BadNode, state, tiered, routine];
     for (seed, mode) in (11..).zip(modes) {
         let first = run(seed, mode, &BTreeSet::new(), true);
         let second = run(seed, mode, &BTreeSet::new(), true);

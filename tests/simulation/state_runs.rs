@@ -12,9 +12,6 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-const TEST: &str = "every_replica_shows_one_history";
-const SEEDS: u64 = 30;
-
 /// What the runs so far have reached and found.
 #[derive(Default)]
 struct Tally {
@@ -42,9 +39,37 @@ impl Tally {
 #[test]
 #[ignore = "tests/tier long"]
 fn every_replica_shows_one_history() {
-    let features = |name| Features::parse(&std::env::var(name).unwrap_or_default());
-    let (with, without) =
-        (features("PURLIN_SIMULATION_WITH"), features("PURLIN_SIMULATION_WITHOUT"));
+    explore("every_replica_shows_one_history", "", 30);
+}
+
+#[test]
+#[ignore = "tests/tier long"]
+fn routine_costs_no_record_no_wait_and_no_alarm() {
+    explore("routine_costs_no_record_no_wait_and_no_alarm", "Routine", 12);
+}
+
+#[test]
+#[ignore = "tests/tier long"]
+fn routine_finds_the_faults_of_metadata_version_9() {
+    use Feature::*;
+    for (chore, expected) in [(Restarts, "Diverged"), (Drains, "Diverged"), (ClusterStops, "Stall")]
+    {
+        let failure = |seed, features: &[Feature]| {
+            wrong(seed, Mode::State(Focus::only(features)), &BTreeSet::new()).0
+        };
+        let seed = (1..100).find(|seed| {
+            failure(*seed, &[Routine, chore, Version9]).is_some_and(|it| it.contains(expected))
+        });
+        let seed = seed.unwrap_or_else(|| panic!("no run with {chore:?} ends in {expected}"));
+        assert_eq!(failure(seed, &[Routine, chore]), None, "seed {seed}");
+    }
+}
+
+/// Runs so many seeds, which all have the features named in `always`.
+fn explore(test: &str, always: &str, seeds: u64) {
+    let listed = |name| std::env::var(name).unwrap_or_default();
+    let with = Features::parse(&format!("{always},{}", listed("PURLIN_SIMULATION_WITH")));
+    let without = Features::parse(&listed("PURLIN_SIMULATION_WITHOUT"));
     let mode = Mode::State(Focus { with, without });
     if replay(mode) {
         return;
@@ -53,7 +78,7 @@ fn every_replica_shows_one_history() {
     let fresh = || u64::from(purlin::env::rng::positive_i32().unsigned_abs()) * 1_000;
     let first = seed::get(if soak.is_some() { fresh() } else { 1 });
     let count =
-        number("PURLIN_SIMULATION_SEEDS").unwrap_or(if soak.is_some() { u64::MAX } else { SEEDS });
+        number("PURLIN_SIMULATION_SEEDS").unwrap_or(if soak.is_some() { u64::MAX } else { seeds });
     let cores = std::thread::available_parallelism().map_or(2, |cores| cores.get() as u64);
     let (began, next, tally) = (Instant::now(), AtomicU64::new(0), Mutex::new(Tally::default()));
     let work = || {
@@ -85,7 +110,7 @@ fn every_replica_shows_one_history() {
     let tally = tally.into_inner().expect("no panic under it");
     tally.print(first, began.elapsed());
     if let Some((seed, what)) = tally.failures.first_key_value() {
-        fail(TEST, *seed, mode, what);
+        fail(test, *seed, mode, what);
     }
     assert!(tally.reached.contains_key(&Rare::Acknowledged), "no run wrote anything");
 }
@@ -120,12 +145,10 @@ fn seeds_that_once_failed_pass() {
         (380_210_475_277, "a follower truncates into a segment file that was deleted"),
         (2_097_849_301_067, "an old snapshot shows a transaction whose marker was compacted"),
     ];
+    let without = Features::of(&[Feature::Tiering, Feature::PlannedStops, Feature::StoppedCopy]);
     for (seed, case) in found {
-        let (what, _) = wrong(
-            seed,
-            Mode::State(Focus { without: Features::of(&[Feature::Tiering]), ..Focus::default() }),
-            &BTreeSet::new(),
-        );
+        let (what, _) =
+            wrong(seed, Mode::State(Focus { without, ..Focus::default() }), &BTreeSet::new());
         assert_eq!(what, None, "seed {seed}: {case}");
     }
 }

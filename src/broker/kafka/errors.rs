@@ -31,7 +31,7 @@ impl From<ErrorCode> for ProduceFailure {
 }
 
 /// The code for what a partition said.
-pub(super) fn partition_code(error: &partition::Error) -> ErrorCode {
+pub fn partition_code(error: &partition::Error) -> ErrorCode {
     use partition::Error as E;
     match error {
         E::NotLeader => ErrorCode::NotLeaderOrFollower,

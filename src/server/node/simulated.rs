@@ -165,7 +165,7 @@ impl Host {
         petitions.evidence.reports(table, *node, self.broker_epoch)
     }
 
-    /// Reviews the ISRs, and retries partitions that stopped or did not open.
+    /// Reviews the ISRs, retries partitions that stopped or did not open, and removes deleted ones.
     pub fn tick(&self) {
         self.reconciler.table.tick();
         for partition in self.reconciler.table.active() {
@@ -174,6 +174,7 @@ impl Host {
             }
         }
         self.reconciler.retry_failed(|| Arc::clone(&self.image));
+        self.reconciler.remove_moved(|| Arc::clone(&self.image));
     }
 
     /// Writes the checkpoint files.
@@ -186,6 +187,7 @@ impl Host {
     /// # Errors
     /// Those of the disk.
     pub fn close(self) -> Result<(), log::Error> {
+        let can_stop_cleanly = self.reconciler.can_stop_cleanly();
         let mut found = BTreeMap::new();
         for partition in self.reconciler.table.all() {
             let closed =
@@ -194,9 +196,10 @@ impl Host {
         }
         self.reconciler.shared.clear_wal()?;
         self.reconciler.save_checkpoints(&found)?;
-        if self.unopened_count() > 0 {
+        if self.unopened_count() > 0 || !can_stop_cleanly {
             return Ok(());
         }
+        self.reconciler.record_clean_stop();
         checkpoint::write_clean_shutdown(&self.reconciler.disk, &self.reconciler.logs_dir)
     }
 }

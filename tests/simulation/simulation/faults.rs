@@ -36,6 +36,10 @@ impl Sim {
                 }
                 None
             }
+            FaultKind::Terminate { node, back_after_ms } => {
+                self.terminate(NodeId(*node), Some(*back_after_ms));
+                None
+            }
             FaultKind::PowerCutAll { back_after_ms } => {
                 for id in (1..=self.plan.nodes).map(NodeId) {
                     let back = *back_after_ms + self.below(50);
@@ -94,6 +98,7 @@ impl Sim {
                 None
             }
             FaultKind::Interrupt { .. }
+            | FaultKind::Chore(_)
             | FaultKind::Move { .. }
             | FaultKind::DeleteTopic { .. }
             | FaultKind::UnevenFailover { .. }

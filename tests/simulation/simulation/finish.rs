@@ -18,7 +18,7 @@ impl Sim {
     fn what_is_missing(&self) -> Option<String> {
         let state = self.group.newest();
         for node in &self.nodes {
-            if !node.up {
+            if !node.up || node.leave.is_some() {
                 return Some(format!("node {} is down", node.id));
             }
             if node.host.as_ref().is_none_or(|host| host.unopened_count() > 0) {

@@ -68,6 +68,15 @@ pub fn registration(id: NodeId, incarnation: IncarnationId, clean_shutdown: bool
     })
 }
 
+pub fn admission(id: NodeId) -> Command {
+    Command::AdmitNode(state::AdmitNode {
+        directory: directory(id),
+        wanted: Some(id),
+        rpc: format!("n{id}:9192"),
+        now: TimestampMs(0),
+    })
+}
+
 fn latest_version() -> Vec<(String, i16)> {
     vec![(FEATURE_NAME.to_owned(), MetadataVersion::LATEST.level())]
 }
@@ -103,6 +112,16 @@ impl Group {
         &self.log.last().expect("never empty").state
     }
 
+    pub fn voters(&self) -> &[NodeId] {
+        &self.voters
+    }
+
+    /// Gives a removed node's vote to one of the members.
+    pub fn replace_voter(&mut self, removed: NodeId, members: &[NodeId]) {
+        let spare = *members.iter().find(|id| !self.voters.contains(id)).unwrap_or(&removed);
+        self.voters.iter_mut().filter(|id| **id == removed).for_each(|id| *id = spare);
+    }
+
     fn views(&self) -> Vec<BrokerView> {
         self.newest().brokers().map(|broker| self.view(broker.id)).collect()
     }
@@ -128,17 +147,13 @@ impl Sim {
         for id in (1..=nodes).map(NodeId) {
             self.node_mut(id).boot = 1;
             let incarnation = self.node(id).incarnation();
-            commands.push(Command::AdmitNode(state::AdmitNode {
-                directory: directory(id),
-                wanted: Some(id),
-                rpc: format!("n{id}:9192"),
-                now: TimestampMs(0),
-            }));
+            commands.push(admission(id));
             commands.push(registration(id, incarnation, true));
         }
         if self.plan.finalised {
-            let is_old = self.plan.swarm.as_ref().is_some_and(|it| it.has(Feature::Version7));
-            let levels = if is_old { vec![(FEATURE_NAME.to_owned(), 7)] } else { latest_version() };
+            let has = |feature| self.plan.swarm.as_ref().is_some_and(|it| it.has(feature));
+            let old = has(Feature::Version7).then_some(7).or(has(Feature::Version9).then_some(9));
+            let levels = old.map_or_else(latest_version, |it| vec![(FEATURE_NAME.to_owned(), it)]);
             let update = state::UpdateFeatures { levels, validate_only: false };
             commands.push(Command::UpdateFeatures(update));
         }
@@ -231,6 +246,12 @@ impl Sim {
         (response, delta)
     }
 
+    /// The nodes that have not been removed.
+    pub fn members(&self) -> Vec<NodeId> {
+        let is_member = |id: &NodeId| self.group.newest().node(*id).is_some_and(|it| !it.removed);
+        (1..=self.plan.nodes).map(NodeId).filter(is_member).collect()
+    }
+
     fn has_quorum(&self, id: NodeId) -> bool {
         let alive = |id: NodeId| {
             let node = self.node(id);
@@ -256,8 +277,8 @@ impl Sim {
             return;
         }
         let delay = 1 + self.below(self.plan.delay_ms_max);
-        let term = self.group.term;
-        self.after(delay, Event::Commit { controller: to, term, from, boot, id, command });
+        let (term, drain) = (self.group.term, Default::default());
+        self.after(delay, Event::Commit { controller: to, term, from, boot, id, command, drain });
     }
 
     /// What the controller, or an administrator at it, proposes.
@@ -269,15 +290,11 @@ impl Sim {
     pub fn commit(
         &mut self,
         controller: NodeId,
-        term: u64,
         from: NodeId,
         boot: u32,
         id: u64,
         command: Command,
     ) {
-        if !self.can_commit(controller, term) {
-            return;
-        }
         let (response, delta) = self.apply(command);
         let index = self.group.log.len() - 1;
         self.tell(|| format!("  entry {index}: {response:?}"));
@@ -285,8 +302,10 @@ impl Sim {
         let deleted = delta.topics.iter().filter(|(_, it)| matches!(it, TopicChange::Deleted(_)));
         self.note_topics(deleted.map(|(id, _)| *id));
         for broker in delta.brokers {
-            let view = self.group.view(broker);
-            self.feed(Input::Registered(view));
+            self.feed(match self.group.newest().broker(broker) {
+                Some(_) => Input::Registered(self.group.view(broker)),
+                None => Input::Unregistered(broker),
+            });
         }
         if id != NO_CALL {
             let outcome = Some((index, Box::new(response)));
@@ -353,9 +372,16 @@ impl Sim {
 
     /// Tells the sessions something, and does what they say.
     fn feed(&mut self, input: Input) {
+        let changes = self.fencing_after(input);
+        if !changes.is_empty() {
+            self.administer(Command::ChangeFencing(ChangeFencing { changes }));
+        }
+    }
+
+    fn fencing_after(&mut self, input: Input) -> Vec<FencingChange> {
         let now_ms = u64::try_from(self.now_ms).expect("time begins at zero");
         let outputs = self.group.liveness.step(now_ms, input);
-        let Some(controller) = self.group.controller else { return };
+        let Some(controller) = self.group.controller else { return Vec::new() };
         let mut changes = Vec::new();
         for output in outputs {
             let change = |node_id, broker_epoch, fenced, in_controlled_shutdown| FencingChange {
@@ -366,7 +392,9 @@ impl Sim {
             };
             match output {
                 Output::Fence { node_id, broker_epoch, .. } => {
-                    changes.push(change(node_id, broker_epoch, true, false));
+                    let broker = self.group.newest().broker(node_id);
+                    let is_leaving = broker.is_some_and(|it| it.in_controlled_shutdown);
+                    changes.push(change(node_id, broker_epoch, true, is_leaving));
                 }
                 Output::Unfence { node_id, broker_epoch } => {
                     changes.push(change(node_id, broker_epoch, false, false));
@@ -381,9 +409,7 @@ impl Sim {
                 }
             }
         }
-        if !changes.is_empty() {
-            self.administer(Command::ChangeFencing(ChangeFencing { changes }));
-        }
+        changes
     }
 
     pub fn heartbeat(&mut self, to: NodeId, from: NodeId, beat: Beat, sent_ms: i64) {
@@ -413,6 +439,10 @@ impl Sim {
         if self.group.controller != Some(controller) || self.group.term != term {
             return;
         }
+        self.feed(self.probe(controller, id, epoch));
+    }
+
+    fn probe(&self, controller: NodeId, id: NodeId, epoch: BrokerEpoch) -> Input {
         let node = self.node(id);
         let reached = self.passes(controller, id) && self.passes(id, controller);
         let outcome = if !reached || node.paused_until_ms > self.now_ms {
@@ -422,7 +452,7 @@ impl Sim {
         } else {
             ProbeOutcome::Refused
         };
-        self.feed(Input::Probed { node_id: id, broker_epoch: epoch, outcome });
+        Input::Probed { node_id: id, broker_epoch: epoch, outcome }
     }
 
     pub fn group_tick(&mut self) {
@@ -461,6 +491,21 @@ impl Sim {
         self.group.recovery = Recovery::default();
         let views = self.group.views();
         self.feed(Input::TermStarted(views));
+        if self.is_routine() {
+            self.call_roll(able[pick]);
+        }
+    }
+
+    /// A new controller fences the brokers that have stopped in one command, which shortens the
+    /// elections. Runs with faults omit that, since safety must not depend on it.
+    fn call_roll(&mut self, controller: NodeId) {
+        let mut changes = Vec::new();
+        for view in self.group.views().iter().filter(|view| view.node_id != controller) {
+            let probed = self.probe(controller, view.node_id, view.broker_epoch);
+            changes.extend(self.fencing_after(probed));
+        }
+        let command = Command::ChangeFencing(ChangeFencing { changes });
+        self.commit(controller, controller, 0, NO_CALL, command);
     }
 
     /// Nodes that missed entries are sent them again.

@@ -13,6 +13,8 @@ mod clients;
 mod faults;
 mod finish;
 mod group;
+mod handover;
+mod leave;
 mod node;
 pub mod plan;
 pub mod state;
@@ -129,6 +131,10 @@ pub enum Event {
         node: NodeId,
         boot: u32,
     },
+    Leave {
+        node: NodeId,
+        boot: u32,
+    },
     Boot {
         node: NodeId,
     },
@@ -143,6 +149,7 @@ pub enum Event {
         boot: u32,
         id: u64,
         command: Box<Command>,
+        drain: handover::Drain,
     },
     CommitElections {
         controller: NodeId,
@@ -338,7 +345,8 @@ impl Sim {
             sim.start_workload();
         }
         sim.at(20, Event::GroupTick);
-        sim.at(sim.plan.calm_from_ms, Event::Calm);
+        let last = if sim.is_routine() { Event::State(state::Step::Operate) } else { Event::Calm };
+        sim.at(sim.plan.calm_from_ms, last);
         sim
     }
 
@@ -470,10 +478,19 @@ impl Sim {
             }
             Event::Beat { node, boot } => self.beat(node, boot),
             Event::Tick { node, boot } => self.tick(node, boot),
+            Event::Leave { node, boot } => self.go_on_leaving(node, boot),
             Event::Boot { node } => self.boot(node),
             Event::Learn { node, upto } => self.learn(node, upto),
-            Event::Commit { controller, term, from, boot, id, command } => {
-                self.commit(controller, term, from, boot, id, *command);
+            Event::Commit { controller, term, .. } if !self.can_commit(controller, term) => {}
+            Event::Commit { controller, term, from, boot, id, command, mut drain } => {
+                if self.drain(controller, &mut drain, self.transfers_of(&command)) {
+                    return self.commit(controller, from, boot, id, *command);
+                }
+                let delay = 2 + self.below(self.plan.delay_ms_max * 2);
+                self.after(
+                    delay,
+                    Event::Commit { controller, term, from, boot, id, command, drain },
+                );
             }
             Event::CommitElections { controller, term, command } => {
                 self.commit_elections(controller, term, command);
@@ -519,6 +536,7 @@ fn node_of(event: &Event) -> Option<NodeId> {
         | Event::Wake { node, .. }
         | Event::Beat { node, .. }
         | Event::Tick { node, .. }
+        | Event::Leave { node, .. }
         | Event::Learn { node, .. }
         | Event::State(state::Step::Request { node, .. })
         | Event::Produce { node, .. } => Some(*node),

@@ -1,5 +1,6 @@
 //! One node: carries calls and time to the production reconciler, fetchers and replica server.
 
+use super::leave::Leave;
 use super::state::Process;
 use super::state::rare::Rare;
 use super::state::swarm::Work;
@@ -10,6 +11,7 @@ use purlin::env::disk::Disk;
 use purlin::env::disk_memory::MemoryDisk;
 use purlin::log::flush::Flusher;
 use purlin::metadata::liveness::Beat;
+use purlin::metadata::state::configs::ConfigResource;
 use purlin::metadata::state::{Command, Response};
 use purlin::node::simulated::{FetchOrder, Host};
 use purlin::partition::fetcher::{Core, Options, Throttle};
@@ -53,6 +55,9 @@ pub struct Node {
     pub process: Option<Process>,
     /// Until then the controller cannot have fenced this process.
     pub lease_until_ms: i64,
+    /// When a controller with a quorum last responded.
+    pub answered_ms: i64,
+    pub leave: Option<Leave>,
     /// Power losses that wait for background work, each after so many changes to the disk.
     pub interrupts: Vec<(Work, u64)>,
     ready: bool,
@@ -119,6 +124,8 @@ impl Node {
             host: None,
             process: None,
             lease_until_ms: 0,
+            answered_ms: 0,
+            leave: None,
             interrupts: Vec::new(),
             ready: false,
             backup: None,
@@ -263,6 +270,7 @@ impl Sim {
     pub fn stop(&mut self, id: NodeId) {
         let node = self.node_mut(id);
         node.up = false;
+        node.leave = None;
         node.paused_until_ms = 0;
         node.cores.clear();
         node.fetching.clear();
@@ -343,9 +351,20 @@ impl Sim {
         }
         let commits = node.host.iter().flat_map(|host| host.upkeep().commits()).collect();
         self.propose_bounds(id, commits);
+        // Only a node that has just joined has any.
+        let defaults = self.node(id).host.as_ref().filter(|_| self.is_routine());
+        if let Some(command) = defaults.and_then(|host| host.upkeep().publication()) {
+            self.administer(command);
+        }
         let has_time = self.state.is_none() || self.node(id).ready || self.compare_clocks(id);
         let node = self.node_mut(id);
         node.ready |= has_time && node.host.as_ref().is_some_and(Host::is_ready);
+        self.send_heartbeat(id);
+        self.after(BEAT_MS, Event::Beat { node: id, boot });
+    }
+
+    pub fn send_heartbeat(&mut self, id: NodeId) {
+        let node = self.node(id);
         let reports: Vec<_> = node.host.iter().flat_map(Host::log_reports).collect();
         let beat = Beat {
             node_id: id,
@@ -353,7 +372,7 @@ impl Sim {
             incarnation: node.incarnation(),
             applied_index: node.applied as u64,
             ready: node.ready,
-            wants_shutdown: false,
+            wants_shutdown: node.leave.as_ref().is_some_and(Leave::wants_shutdown),
         };
         if node.broker_epoch.is_some() {
             if let Some(controller) = self.group.controller {
@@ -365,7 +384,6 @@ impl Sim {
         } else {
             self.register(id);
         }
-        self.after(BEAT_MS, Event::Beat { node: id, boot });
     }
 
     pub fn tick(&mut self, id: NodeId, boot: u32) {
@@ -437,7 +455,9 @@ impl Sim {
     /// The settings that the node's process starts with.
     pub fn config_of(&self, id: NodeId) -> BrokerConfig {
         let mut config = BrokerConfig::default();
-        config.set("replica.lag.time.max.ms", &LAG_MS_MAX.to_string());
+        if !self.is_routine() {
+            config.set("replica.lag.time.max.ms", &LAG_MS_MAX.to_string());
+        }
         let settings =
             self.plan.swarm.iter().flat_map(|it| &it.settings[usize::from(self.is_bad(id))]);
         settings.for_each(|(name, value)| config.set(name, value));
@@ -489,6 +509,12 @@ impl Sim {
                 if node.boot == boot {
                     let extended = node.lease_until_ms.max(lease_until_ms);
                     node.lease_until_ms = if answer.fenced { 0 } else { extended };
+                    if lease_until_ms > 0 {
+                        node.answered_ms = now_ms;
+                        node.leave
+                            .iter_mut()
+                            .for_each(|it| it.is_granted |= answer.shutdown_granted);
+                    }
                 }
                 if node.boot == boot && answer.unknown && node.asked.is_empty() {
                     node.broker_epoch = None;
@@ -657,6 +683,13 @@ impl Sim {
         }
     }
 
+    /// Only an operator's chore sets `write.caching`, and none unsets it.
+    fn caches_writes(&self, partition: &Partition) -> bool {
+        let topic = ConfigResource::Topic(partition.topic_partition().topic.clone());
+        let mut configs = self.group.log.iter().filter_map(|entry| entry.state.configs(&topic));
+        configs.any(|all| all.contains_key("write.caching"))
+    }
+
     /// Holds what can be seen of a node against the catalogue.
     fn watch(&mut self, id: NodeId) {
         for partition in self.node(id).table.all() {
@@ -685,7 +718,9 @@ impl Sim {
             self.broken(monotonic);
             let durable = catalogue::check(
                 Invariant::DurableAcknowledgement,
-                offsets.high_watermark <= offsets.flushed || before == offsets.high_watermark,
+                offsets.high_watermark <= offsets.flushed
+                    || before == offsets.high_watermark
+                    || self.caches_writes(&partition),
                 || format!("leader {id} shows {offsets:?}"),
             );
             self.broken(durable);

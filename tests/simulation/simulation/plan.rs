@@ -1,6 +1,7 @@
 //! What one seed stands for: the size of the cluster, the weather on the network, the load, and the
 //! list of faults. All drawn before the run begins, so that faults can be left out one by one.
 
+use super::state::routine::chores::Chore;
 use super::state::swarm::{Focus, Swarm, Work};
 use super::storage::Damage;
 use purlin::env::rng::Seeded;
@@ -36,6 +37,10 @@ pub enum FaultKind {
     PowerCut { node: i32, changes: u64, back_after_ms: i64 },
     /// A process is killed; its page cache stays.
     Kill { node: i32, back_after_ms: i64 },
+    /// A process gets SIGTERM, and starts again so long after its exit.
+    Terminate { node: i32, back_after_ms: i64 },
+    /// The operator of a routine run takes on more work.
+    Chore(Chore),
     /// Every node loses power at the same moment.
     PowerCutAll { back_after_ms: i64 },
     /// The node does not start again for so long.
@@ -165,8 +170,26 @@ impl Plan {
                 }
             }
         }
+        if matches!(mode, Mode::Mixed | Mode::BadNode) && matches!(seed % 5, 1 | 4) {
+            plan.draw_planned_stops(&mut rng);
+        }
         plan.faults.sort_by_key(|fault| fault.at_ms);
         plan
+    }
+
+    /// Some nodes get SIGTERM just before another fault, which interrupts their handover or stop.
+    pub(super) fn draw_planned_stops(&mut self, rng: &mut Seeded) {
+        for _ in 0..=rng.below(2) {
+            let other = self.faults.get(rng.below(self.faults.len() as u64 + 1) as usize);
+            let near_ms = other.map_or(self.calm_from_ms / 2, |fault| fault.at_ms);
+            let (first, spread_ms) = (small(rng.below(5)), if rng.chance(70) { 60 } else { 600 });
+            for rank in 0..if rng.chance(60) { 1 } else { self.nodes } {
+                let (node, back_after_ms) = (1 + (first + rank) % self.nodes, big(rng.below(600)));
+                let at_ms = (near_ms - big(rng.below(spread_ms))).max(0);
+                self.faults
+                    .push(Fault { at_ms, kind: FaultKind::Terminate { node, back_after_ms } });
+            }
+        }
     }
 
     fn set_bad_node(&mut self, node: i32, backup_at_ms: i64) {

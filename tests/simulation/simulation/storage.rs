@@ -205,9 +205,7 @@ impl Sim {
                 Moment::QuickRestart if id == bad => self.kill(id, 1),
                 Moment::Running | Moment::QuickRestart => {}
                 Moment::CleanStop => {
-                    node.process = None;
-                    node.clean = node.host.take().is_some_and(|host| host.close().is_ok());
-                    self.stop(id);
+                    self.close(id);
                     self.after(back_after_ms, Event::Boot { node: id });
                 }
                 Moment::KillAll => self.kill(id, back_after_ms),

@@ -5,6 +5,7 @@ use super::process::Server;
 use super::rare::Rare;
 use super::records::{encode, fetch, seen};
 use super::reference::{Reach, View, Write};
+use super::routine::clients::hasty_writer;
 use super::swarm::Feature;
 use bytes::Bytes;
 use purlin::partition::Acks;
@@ -54,7 +55,7 @@ pub enum Produced {
 async fn produce(world: &World, place: Place, writes: &[Write], batch: Bytes) -> Produced {
     let handle = async move |server: Server| {
         let Some(partition) = server.partition(place) else { return Produced::Rejected };
-        match partition.append(batch, Acks::All) {
+        match partition.append(batch, Acks::All).inspect_err(|error| server.refuse(error)) {
             Ok(appended) => server.committed(&partition, appended).await,
             // A failed write may have left the batch in the file.
             Err(purlin::partition::Error::Storage(_)) => Produced::Unknown,
@@ -67,27 +68,35 @@ async fn produce(world: &World, place: Place, writes: &[Write], batch: Bytes) ->
 
 /// An idempotent producer, which retries each batch until it is acknowledged.
 pub async fn idempotent_writer(world: Rc<World>) {
-    let id = ProducerId(world.fresh_id() as i64);
-    let mut sequences = BTreeMap::new();
     while !world.is_calm.get() {
+        write_until_deploy(&world).await;
+    }
+}
+
+async fn write_until_deploy(world: &World) {
+    let (id, deploys) = (ProducerId(world.fresh_id() as i64), world.deploys.get());
+    let mut sequences = BTreeMap::new();
+    while !world.is_calm.get() && world.deploys.get() == deploys {
+        let waiting = world.waiting("an idempotent producer");
         let place = world.any_place();
-        let writes = draw_writes(&world, place, None);
+        let writes = draw_writes(world, place, None);
         let sequence: &mut i32 = sequences.entry(place).or_default();
         let batch = encode(&writes, Some((id, ProducerEpoch(0), Sequence(*sequence))));
         *sequence += writes.len() as i32;
         while world.exists(place) {
-            if let Produced::At(base) = produce(&world, place, &writes, batch.clone()).await {
-                acknowledge(&world, &writes, base);
+            if let Produced::At(base) = produce(world, place, &writes, batch.clone()).await {
+                acknowledge(world, &writes, base);
                 break;
             }
             world.sleep(RETRY_MS).await;
         }
+        drop(waiting);
         world.pause(1).await;
     }
 }
 
 /// One attempt without a producer id. Returns whether it was acknowledged.
-async fn write_once(world: &World, place: Place) -> bool {
+pub async fn write_once(world: &World, place: Place) -> bool {
     let writes = draw_writes(world, place, None);
     match produce(world, place, &writes, encode(&writes, None)).await {
         Produced::At(base) => {
@@ -230,6 +239,9 @@ pub fn of_run(world: &Rc<World>) -> Vec<super::Client> {
     }
     if swarm.inspect_percent > 0 {
         all.push(Box::pin(scanner(own())));
+    }
+    if swarm.has(Feature::Routine) {
+        all.push(Box::pin(hasty_writer(own())));
     }
     all
 }

@@ -127,6 +127,44 @@ impl Nemesis<'_> {
         self.harm(at_ms + 1_800, target, harm, moment);
     }
 
+    /// The bad node is copied while it is stopped. In its next run, it commits records with one other
+    /// node. Both stop cleanly, the copy or some of its files return, and the other node is late.
+    pub(super) fn stopped_copy(&mut self) {
+        use Target::*;
+        let at_ms = self.extend(4_000);
+        let rank = self.rng.below(2) as usize;
+        let replicas = self.assign(at_ms, rank);
+        let (bad, late, behind) = (self.bad, replicas[1 - rank], replicas[2]);
+        self.add(at_ms, Terminate { node: bad, back_after_ms: 400 });
+        self.add(at_ms + 350, Backup { node: bad });
+        self.add(at_ms + 1_800, Terminate { node: behind, back_after_ms: 2_200 });
+        self.add(at_ms + 3_000, writes(3));
+        self.add(at_ms + 3_800, Late { node: late, for_ms: 10_000 });
+        let (target, harm) = pick(
+            self.rng,
+            &[
+                (Everything, Harm::OlderVersion),
+                (PartitionDirectory, Harm::OlderVersion),
+                (AnyKind, Harm::OlderVersion),
+                (Tail, Harm::Truncation),
+            ],
+        );
+        self.harm(at_ms + 3_800, target, harm, Moment::CleanStop);
+    }
+
+    /// The bad node is rolled back to a copy from the same run, while the other witness is late.
+    /// A clean restart must not make that copy trusted.
+    pub(super) fn restarted_copy(&mut self) {
+        let at_ms = self.extend(4_000);
+        let [bad, late, behind] = self.assign(at_ms, 0);
+        self.add(at_ms, Kill { node: behind, back_after_ms: 1_600 });
+        self.add(at_ms + 600, Backup { node: bad });
+        self.add(at_ms + 900, writes(3));
+        self.add(at_ms + 1_500, Late { node: late, for_ms: 10_000 });
+        self.harm(at_ms + 1_500, Target::Everything, Harm::OlderVersion, Moment::KillAll);
+        self.add(at_ms + 3_500, Terminate { node: bad, back_after_ms: 100 });
+    }
+
     /// The bad node leads an epoch that nobody copies, and is backed up. The next leader commits
     /// older records in its place. All crash, and the backup returns.
     pub(super) fn stale_epoch(&mut self) {

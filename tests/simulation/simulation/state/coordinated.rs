@@ -6,15 +6,17 @@ use super::process::Server;
 use super::rare::Rare;
 use super::records::encode;
 use super::reference::{Commit, OffsetRead, Outcome};
+use super::routine::chores::DAY_MS;
 use super::swarm::{Feature, OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
 use purlin::coordinator::{Caller, FetchOffsets, Request, Response};
-use purlin::node::simulated::Transactor;
+use purlin::node::simulated::{Refusal, Transactor};
 use purlin::protocol::ErrorCode;
 use purlin::protocol::messages::offset_commit::{
     OffsetCommitPartition, OffsetCommitRequest, OffsetCommitResponse, OffsetCommitTopic,
 };
 use purlin::protocol::messages::offset_fetch::{OffsetFetchGroup, OffsetFetchGroupTopic};
 use purlin::types::{Offset, ProducerId, Sequence, TopicName, TopicPartition};
+use purlin_broker::kafka::partition_code;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
@@ -23,15 +25,21 @@ const TIMEOUT_MS: i32 = 1_500;
 const ATTEMPTS: u32 = 12;
 /// The first version of OffsetCommit and OffsetFetch that names topics by id.
 const BY_ID: i16 = 10;
-const GROUPS: [&str; 2] = ["g", "h"];
+/// The clients' default, which no planned work may exhaust.
+const ROUTINE_TIMEOUT_MS: i32 = 60_000;
+/// How long offsets and transactional ids last by default.
+const EXPIRY_MS: i64 = 7 * DAY_MS;
+pub const GROUPS: [&str; 2] = ["g", "h"];
 
 /// Their futures end after one success in the calm.
 pub fn of_run(world: &Rc<World>) -> Vec<super::Client> {
     let mut all: Vec<super::Client> = Vec::new();
     for number in 0..world.swarm.transactors {
         let transactor = Transactor::new(format!("txn-{number}"), world.chance(50));
-        let sequences = BTreeMap::new();
-        all.push(Box::pin(Producer { world: Rc::clone(world), transactor, sequences }.run()));
+        let (world, sequences) = (Rc::clone(world), BTreeMap::new());
+        all.push(Box::pin(
+            Producer { world, transactor, sequences, began_ms: 0, adopted_ms: 0 }.run(),
+        ));
     }
     if world.swarm.has(Feature::GroupOffsets) {
         all.push(Box::pin(committer(Rc::clone(world))));
@@ -48,9 +56,30 @@ struct Producer {
     world: Rc<World>,
     transactor: Transactor,
     sequences: BTreeMap<Place, i32>,
+    /// When the current transaction began.
+    began_ms: i64,
+    /// When the coordinator last confirmed the producer.
+    adopted_ms: i64,
 }
 
 impl Producer {
+    /// The transaction timeout, and the attempts at one request.
+    fn limits(&self) -> (i32, u32) {
+        match self.world.swarm.has(Feature::Routine) {
+            true => (ROUTINE_TIMEOUT_MS, u32::MAX),
+            false => (TIMEOUT_MS, ATTEMPTS),
+        }
+    }
+
+    /// A transaction that was open during a long sleep rightly fails, and so does an expired id.
+    fn complain(&self, code: ErrorCode, request: &str) {
+        let now = self.world.now();
+        if now - self.began_ms < i64::from(ROUTINE_TIMEOUT_MS) && now - self.adopted_ms < EXPIRY_MS
+        {
+            self.world.complaints.refused(code, &format!("{request} of {:?}", self.transactor));
+        }
+    }
+
     async fn run(mut self) {
         let world = Rc::clone(&self.world);
         let mut is_current = false;
@@ -74,13 +103,17 @@ impl Producer {
         request: impl AsyncFn(Server, Transactor) -> Result<Transactor, ErrorCode> + Clone + 'static,
     ) -> Option<Transactor> {
         let route = Route::Leader(self.world.internal(TRANSACTIONS_TOPIC));
-        for _ in 0..ATTEMPTS {
+        let _waiting = self.world.waiting("a transactional producer");
+        for _ in 0..self.limits().1 {
             let (request, transactor) = (request.clone(), self.transactor.clone());
-            let label = format!("{label} {transactor:?}");
+            let line = format!("{label} {transactor:?}");
             let handle = async move |server: Server| request(server, transactor).await;
-            match self.world.ask(route, label, handle).await {
+            match self.world.ask(route, line, handle).await {
                 Some(Ok(next)) => return Some(next),
-                Some(Err(code)) if !is_transient(code) => return None,
+                Some(Err(code)) if !is_transient(code) => {
+                    self.complain(code, label);
+                    return None;
+                }
                 _ => self.world.sleep(RETRY_MS).await,
             }
         }
@@ -91,15 +124,17 @@ impl Producer {
         if (next.producer_id, next.epoch) != (self.transactor.producer_id, self.transactor.epoch) {
             self.sequences.clear();
         }
-        self.transactor = next;
+        (self.transactor, self.adopted_ms) = (next, self.world.now());
     }
 
     /// Starts a new epoch, which aborts an open transaction.
     async fn init(&mut self) {
+        let (timeout_ms, _) = self.limits();
+        self.began_ms = self.world.now();
         loop {
             let fresh = ProducerId(self.world.fresh_id() as i64);
             let init = async move |server: Server, transactor: Transactor| {
-                server.services.init(&transactor, TIMEOUT_MS, fresh).await
+                server.services.init(&transactor, timeout_ms, fresh).await
             };
             match self.call("init", init).await {
                 Some(next) => return self.adopt(next),
@@ -111,7 +146,8 @@ impl Producer {
     /// One transaction. After `None`, the producer needs a new epoch.
     async fn transact(&mut self, must_commit: bool) -> Option<()> {
         let world = Rc::clone(&self.world);
-        let id = world.fresh_id();
+        let (id, deploys) = (world.fresh_id(), world.deploys.get());
+        self.began_ms = world.now();
         for _ in 0..=world.below(3) {
             self.write(id, world.any_place()).await?;
         }
@@ -128,6 +164,10 @@ impl Producer {
         }
         if world.chance(30) {
             world.pause(1).await;
+        }
+        if world.deploys.get() != deploys {
+            world.count(Rare::Abandoned);
+            return None;
         }
         let commit = must_commit || world.chance(55);
         if commit {
@@ -170,19 +210,32 @@ impl Producer {
         *next += writes.len() as i32;
         let Transactor { producer_id, epoch, .. } = self.transactor;
         let batch = encode(&writes, Some((producer_id, epoch, sequence)));
-        for _ in 0..ATTEMPTS {
+        let _waiting = self.world.waiting("a transactional producer");
+        for _ in 0..self.limits().1 {
             let (transactor, batch) = (self.transactor.clone(), batch.clone());
             let handle = async move |server: Server| {
                 let partition = server.partition(place)?;
                 let appended = server.services.append(&transactor, &partition, batch, sequence);
-                Some(server.committed(&partition, appended.await.ok()?).await)
+                Some(match appended.await {
+                    Ok(appended) => Ok(server.committed(&partition, appended).await),
+                    Err(Refusal::Coordinator(code)) => Err(code),
+                    Err(Refusal::Partition(error)) => Err(partition_code(&error)),
+                    Err(other) => panic!("not simulated: {other:?}"),
+                })
             };
             let label = label(&format!("produce in {transaction}"), place, &writes);
-            if let Some(Some(Produced::At(base))) =
-                world.ask(Route::Leader(place), label, handle).await
-            {
-                acknowledge(world, &writes, base);
-                return Some(());
+            let is_routine = world.swarm.has(Feature::Routine);
+            match world.ask(Route::Leader(place), label, handle).await.flatten() {
+                Some(Ok(Produced::At(base))) => {
+                    acknowledge(world, &writes, base);
+                    return Some(());
+                }
+                _ if is_routine && !world.exists(place) => return None,
+                Some(Err(code)) if is_routine && !code.is_retriable() => {
+                    self.complain(code, "produce");
+                    return None;
+                }
+                _ => {}
             }
             world.sleep(RETRY_MS).await;
         }
@@ -195,14 +248,15 @@ impl Producer {
         let (id, request) = draw_commit(world, place, Some(transaction));
         let transactor = self.transactor.clone();
         let handle = async move |server: Server| {
-            server
-                .services
-                .commit_offsets(&transactor, request)
-                .await
-                .is_ok_and(|it| is_stored(&it))
+            let response = server.services.commit_offsets(&transactor, request).await;
+            response.map_or_else(|code| code, |it| code_of(&it))
         };
         let label = format!("commit offset {id} in {transaction}");
-        world.ask(Route::Leader(offsets), label, handle).await.filter(|stored| *stored)?;
+        let code = world.ask(Route::Leader(offsets), label, handle).await?;
+        if code != ErrorCode::None {
+            self.complain(code, "TxnOffsetCommit");
+            return None;
+        }
         world.count(Rare::OffsetInTransaction);
         world.model.borrow_mut().offset_outcome(id, Outcome::Acknowledged(world.now()));
         Some(())
@@ -220,8 +274,8 @@ fn is_transient(code: ErrorCode) -> bool {
     )
 }
 
-fn is_stored(response: &OffsetCommitResponse) -> bool {
-    response.topics[0].partitions[0].error_code == ErrorCode::None
+fn code_of(response: &OffsetCommitResponse) -> ErrorCode {
+    response.topics[0].partitions[0].error_code
 }
 
 /// Draws a commit, whose id is also its offset, and reports it as sent.
@@ -263,28 +317,41 @@ async fn committer(world: Rc<World>) {
     while !world.is_calm.get() {
         let place = world.any_place();
         if world.chance(50) {
-            read_offset(&world, GROUPS[world.below(2) as usize], place).await;
+            read_offset(&world, GROUPS[world.below(2) as usize], place, true).await;
         } else {
-            let (id, request) = draw_commit(&world, place, None);
-            let group = request.group_id.to_string();
-            let response = call_group(&world, group, Request::OffsetCommit(request)).await;
-            if matches!(response, Some(Response::OffsetCommit(response)) if is_stored(&response)) {
-                world.count(Rare::OffsetCommitted);
-                world.model.borrow_mut().offset_outcome(id, Outcome::Acknowledged(world.now()));
-            }
+            commit_once(&world, place).await;
         }
         world.pause(1).await;
     }
     for group in GROUPS {
         for at in 0..world.data_places().len() {
-            while read_offset(&world, group, world.data_places()[at]).await.is_none() {
+            while read_offset(&world, group, world.data_places()[at], true).await.is_none() {
                 world.sleep(100).await;
             }
         }
     }
 }
 
-async fn read_offset(world: &World, group: &str, place: Place) -> Option<()> {
+async fn commit_once(world: &World, place: Place) {
+    let (id, request) = draw_commit(world, place, None);
+    let (group, sent_ms) = (request.group_id.to_string(), world.now());
+    let response = call_group(world, group.clone(), Request::OffsetCommit(request)).await;
+    let Some(Response::OffsetCommit(response)) = response else { return };
+    world.complaints.refused(code_of(&response), &"OffsetCommit");
+    if code_of(&response) == ErrorCode::None {
+        world.count(Rare::OffsetCommitted);
+        world.committed_ms.borrow_mut().insert((group, place), sent_ms);
+        world.model.borrow_mut().offset_outcome(id, Outcome::Acknowledged(world.now()));
+    }
+}
+
+/// Only a stable offset is judged: another may lack a transaction that has committed.
+pub async fn read_offset(
+    world: &World,
+    group: &str,
+    place: Place,
+    require_stable: bool,
+) -> Option<()> {
     let began = world.now();
     let topic = OffsetFetchGroupTopic {
         topic_id: place.id(),
@@ -296,7 +363,7 @@ async fn read_offset(world: &World, group: &str, place: Place) -> Option<()> {
         topics: Some(vec![topic]),
         ..Default::default()
     };
-    let request = Request::OffsetFetch(FetchOffsets { group: asked, require_stable: true });
+    let request = Request::OffsetFetch(FetchOffsets { group: asked, require_stable });
     let Response::OffsetFetch(response) = call_group(world, group.to_owned(), request).await?
     else {
         return None;
@@ -304,6 +371,11 @@ async fn read_offset(world: &World, group: &str, place: Place) -> Option<()> {
     let row = response.topics.first()?.partitions.first()?;
     if row.error_code != ErrorCode::None || !world.exists(place) {
         return None;
+    }
+    let committed_ms = world.committed_ms.borrow().get(&(group.to_owned(), place)).copied();
+    let may_expire = world.now() - committed_ms.unwrap_or(0) >= EXPIRY_MS;
+    if !require_stable || (may_expire && row.committed_offset.0 < 0) {
+        return Some(());
     }
     world.count(Rare::OffsetRead);
     let anomalies = world.model.borrow_mut().observe_offset(OffsetRead {

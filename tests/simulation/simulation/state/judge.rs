@@ -105,8 +105,8 @@ impl Sim {
         let view = View {
             observer: format!("node {id} ({})", if leads { "leader" } else { "follower" }),
             partition: world.named(place),
-            began: self.now_ms,
-            ended: self.now_ms,
+            began: world.now(),
+            ended: world.now(),
             start: contents.start,
             end: contents.end,
             reach,
@@ -158,7 +158,7 @@ impl Sim {
         let is_decided = leads_now && !world.swarm.has(Feature::Version7);
         if let Some(offsets) = replica.offsets().ok().filter(|_| is_decided) {
             let (name, start) = (world.named(place), offsets.log_start.0);
-            world.model.borrow_mut().start_reported(&name, start, self.now_ms);
+            world.model.borrow_mut().start_reported(&name, start, world.now());
         }
         match self.contents(id, place) {
             Ok(contents) => self.present_to_model(id, place, reach, &contents),
@@ -260,6 +260,9 @@ impl Sim {
 
     /// Whether all replicas are in sync, with no open transaction, and health says so.
     pub(super) fn converged(&self) -> Result<(), String> {
+        if self.nodes.iter().any(|node| node.leave.is_some()) {
+            return Err("NotHealed: a node is still stopping".to_owned());
+        }
         for place in self.all_places() {
             let name = self.world().named(place);
             let decided = self.decided(place).ok_or("NotHealed: a topic is missing")?;
@@ -378,6 +381,7 @@ impl Sim {
 
     pub fn is_absent(&self, id: NodeId) -> bool {
         self.state.as_ref().is_some_and(|workload| workload.ending.absent == Some(id))
+            || !self.members().contains(&id)
     }
 
     /// The metadata, files and batches of every replica, for the trace of a failed run.

@@ -10,6 +10,7 @@ mod port;
 mod process;
 pub mod rare;
 mod records;
+pub mod routine;
 pub mod swarm;
 mod tiers;
 mod upkeep;
@@ -29,6 +30,7 @@ use purlin::types::invariant::{Invariant, check};
 use purlin::types::{NodeId, PartitionIndex, TimestampMs};
 use purlin_torture::torture::model as reference;
 use rare::Rare;
+use routine::operator::Operator;
 use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -75,6 +77,8 @@ pub enum Step {
     },
     /// Checks whether the cluster has healed.
     Review,
+    /// The operator of a routine run goes on.
+    Operate,
 }
 
 /// Who waits for a response.
@@ -100,6 +104,7 @@ pub struct Workload {
     older: Option<copies::Directories>,
     /// While it runs, the model sees nothing.
     copy: Option<copies::Copy>,
+    operator: Operator,
     pub ending: judge::Ending,
 }
 
@@ -115,6 +120,7 @@ impl Workload {
             proposals: BTreeMap::new(),
             older: None,
             copy: None,
+            operator: Operator::default(),
             ending: judge::Ending::default(),
         }
     }
@@ -163,12 +169,13 @@ impl Sim {
         let world = self.world();
         let topic = &world.swarm.topics[at];
         let places: Vec<Place> = world.places_of(at).collect();
+        let members = self.members();
         let assign = |place: &Place| {
             if self.workload().copy.is_none() {
                 world.model.borrow_mut().create(&world.named(*place), topic.policy);
             }
-            let first = at as i32 + place.index.0 + i32::from(place.incarnation);
-            (place.index, (0..3).map(|rank| NodeId(1 + (first + rank) % self.plan.nodes)).collect())
+            let first = at + place.index.0 as usize + usize::from(place.incarnation);
+            (place.index, (0..3).map(|rank| members[(first + rank) % members.len()]).collect())
         };
         let configs =
             topic.configs.iter().map(|(name, value)| ((*name).into(), Some(value.clone())));
@@ -259,6 +266,7 @@ impl Sim {
             },
             Step::Pulse => self.pulse(),
             Step::Elected { node, place } => self.inspect_replica(node, place),
+            Step::Operate => self.do_chores(),
             Step::Review => self.review(),
             Step::CommitTier { controller, term, call } => self.commit_tier(controller, term, call),
         }
@@ -285,6 +293,9 @@ impl Sim {
         self.trouble_bucket();
         self.take_copy();
         self.inspect();
+        if self.is_routine() {
+            self.heed_complaints();
+        }
     }
 
     /// Counts a replica that is open on a node from which it had been moved.
@@ -449,6 +460,7 @@ impl Sim {
                     self.start_client(Box::pin(clients::delete_soon(self.world(), place)));
                 }
             }
+            FaultKind::Chore(chore) => self.workload_mut().operator.schedule(chore),
             FaultKind::Quiet { for_ms } => self.world().quiet_until_ms.set(self.now_ms + for_ms),
             FaultKind::CleanerStalls { node, for_ms } => {
                 let until_ms = self.now_ms + for_ms;

@@ -3,6 +3,7 @@
 use super::process::Server;
 use super::rare::{Counts, Rare};
 use super::reference::{self, Anomaly, Model};
+use super::routine::{Complaints, Pending};
 use super::swarm::Swarm;
 use super::tiers::Store;
 use futures::FutureExt as _;
@@ -11,6 +12,7 @@ use purlin::env::rng::Seeded;
 use purlin::metadata::state::bounds::AdvanceBounds;
 use purlin::types::{NodeId, PartitionIndex, TopicId};
 use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::task::Poll;
@@ -64,6 +66,13 @@ pub enum Want {
 pub struct World {
     pub swarm: Swarm,
     pub now_ms: Cell<i64>,
+    /// How far sleeps have put the wall clock ahead of the event queue.
+    pub slept_ms: Cell<i64>,
+    /// Producers begin anew when this changes.
+    pub deploys: Cell<u64>,
+    pub complaints: Complaints,
+    /// When each group last sent a commit that was acknowledged.
+    pub committed_ms: RefCell<BTreeMap<(String, Place), i64>>,
     /// Faults are over: each client completes one more operation, and ends.
     pub is_calm: Cell<bool>,
     /// Clients pause until then, as in the idle period.
@@ -87,6 +96,10 @@ impl World {
             incarnations: RefCell::new(vec![0; swarm.topics.len()]),
             swarm,
             now_ms: Cell::new(0),
+            slept_ms: Cell::new(0),
+            deploys: Cell::new(0),
+            complaints: Complaints::default(),
+            committed_ms: RefCell::default(),
             is_calm: Cell::new(false),
             quiet_until_ms: Cell::new(0),
             model: RefCell::default(),
@@ -100,8 +113,14 @@ impl World {
         }
     }
 
+    /// The true wall time since the start of the run, which is the model's time.
     pub fn now(&self) -> i64 {
-        self.now_ms.get()
+        self.now_ms.get() + self.slept_ms.get()
+    }
+
+    /// The client counts as waiting until it drops the result.
+    pub fn waiting(&self, client: &'static str) -> Rc<Pending> {
+        self.complaints.waiting(client, self.now_ms.get())
     }
 
     pub fn below(&self, bound: u64) -> u64 {
@@ -174,6 +193,10 @@ impl World {
     /// The pause between two operations, which lasts through the run's idle period.
     pub async fn pause(&self, factor: u64) {
         self.sleep(1 + self.below(self.swarm.pause_ms * factor)).await;
+        self.await_work().await;
+    }
+
+    pub async fn await_work(&self) {
         let is_idle = |now| self.swarm.idle_ms.contains(&now) || now < self.quiet_until_ms.get();
         while is_idle(self.now()) && !self.is_calm.get() {
             self.sleep(100).await;

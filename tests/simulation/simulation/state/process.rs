@@ -12,8 +12,9 @@ use futures::future::LocalBoxFuture;
 use purlin::env::{shutdown, spawn};
 use purlin::metadata::state::State;
 use purlin::node::simulated::{Host, Services};
-use purlin::partition::{Appended, Partition, Table};
+use purlin::partition::{Appended, Error, Partition, Table};
 use purlin::types::{NodeId, Offset};
+use purlin_broker::kafka::partition_code;
 use purlin_broker::tiering::Tiering;
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -42,6 +43,11 @@ pub struct Server {
 impl Server {
     pub fn partition(&self, place: Place) -> Option<Arc<Partition>> {
         self.table.by_id(place.id(), place.index)
+    }
+
+    /// Notes the code that a client gets for this error.
+    pub fn refuse(&self, error: &Error) {
+        self.world.complaints.refused(partition_code(error), error);
     }
 
     pub async fn committed(&self, partition: &Partition, appended: Appended) -> Produced {
@@ -114,7 +120,7 @@ impl Process {
             server: Server { node, services, tiering, table, metadata, world: Rc::clone(world) },
             link,
             has_tasks: is_tiered || world.swarm.topics.iter().any(|topic| topic.is_internal()),
-            now_ms: world.now(),
+            now_ms: world.now_ms.get(),
             runtime,
         }
     }

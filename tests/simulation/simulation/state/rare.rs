@@ -58,6 +58,16 @@ rare! {
     CopyFenced "older copy of the cluster fenced",
     CopyLeft "clone left the bucket to its original",
     CopyAdopted "rolled-back cluster adopted the bucket",
+    Drained "leader drained for a planned change",
+    SuccessorBehind "planned change waited for the successor",
+    StopInHandover "leader gone during a handover",
+    HandedOver "node stopped after a handover",
+    StoppedAlone "node stopped without a controller",
+    AcknowledgedByLeader "routine: write acknowledged with acks=1",
+    NodeReplaced "routine: node added, and another removed",
+    Slept "routine: machine slept",
+    Paused "routine: all processes paused",
+    Aged "routine: days passed",
 }
 
 /// How often each state was reached.

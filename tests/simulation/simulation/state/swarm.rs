@@ -4,6 +4,7 @@
 use super::super::plan::{Fault, FaultKind, Plan};
 use super::super::storage::{Damage, Harm, Moment, Target};
 use super::reference::Policy;
+use super::routine::chores::DAY_MS;
 use purlin::env::rng::Seeded;
 
 pub const OFFSETS_TOPIC: &str = "__consumer_offsets";
@@ -54,14 +55,36 @@ features! {
     BucketOutages 50,
     LostObjects 60,
     ClusterCopies 60,
+    // SIGTERM among the other faults.
+    PlannedStops 35,
+    StoppedCopy 10,
+    // A cluster from before handovers and the evidence of clean stops. Only on request.
+    Version9 0,
+    // Planned work replaces all faults. The features below it apply only with it.
+    Routine 0,
+    Restarts 40,
+    ClusterStops 55,
+    Drains 30,
+    Replacements 20,
+    ConfigChanges 40,
+    Deploys 25,
+    Sleeps 30,
+    Pauses 30,
+    Ageing 20,
 }
+
+/// The faults that are not drawn by [`Nemesis`], and that a routine run lacks as well.
+const AMBIENT_FAULTS: Features = {
+    use Feature::*;
+    Features::of(&[Network, LateMarkers, OtherSettings, BucketOutages, LostObjects, ClusterCopies])
+};
 
 /// A set of features.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
-pub struct Features(u32);
+pub struct Features(u64);
 
 impl Features {
-    pub const ALL: Self = Self(u32::MAX);
+    pub const ALL: Self = Self(u64::MAX);
 
     pub const fn of(mut features: &[Feature]) -> Self {
         let mut bits = 0;
@@ -239,6 +262,9 @@ impl Swarm {
             settings: [good, bad],
             finale: pick(rng, &[Finale::Nothing, Finale::Lose(lost), Finale::PowerLoss]),
         };
+        if features.has(Feature::Routine) {
+            swarm.finale = Finale::Nothing;
+        }
         swarm.draw_topics(rng, tombstone_ms);
         swarm
     }
@@ -274,6 +300,8 @@ impl Swarm {
             if expires {
                 // The longest never elapses in a run, except on a wrong clock.
                 let retention_ms = pick(rng, &[0, 700, 1_500, 120_000]);
+                let ages = self.has(Feature::Routine) && self.has(Feature::Ageing);
+                let retention_ms = if ages { 7 * DAY_MS } else { retention_ms };
                 policy.retention = Some(retention_ms);
                 configs.push(match retention_ms {
                     0 => ("retention.bytes", "1500".to_owned()),
@@ -336,7 +364,10 @@ impl Plan {
             let is_drawn = rng.chance(*percent);
             focus.with.has(*feature) || (is_drawn && !focus.without.has(*feature))
         });
-        let features = Features::of(&drawn.map(|(feature, _)| *feature).collect::<Vec<_>>());
+        let mut features = Features::of(&drawn.map(|(feature, _)| *feature).collect::<Vec<_>>());
+        if features.has(Feature::Routine) {
+            features.0 &= !AMBIENT_FAULTS.0;
+        }
         self.nodes = if features.has(Feature::Moves) { 4 } else { 3 };
         (self.partitions, self.producers, self.finalised, self.insync_min) = (0, 0, true, 2);
         self.calm_from_ms = pick(rng, &[2_500, 4_000, 6_000]);
@@ -359,6 +390,9 @@ impl Plan {
 
 impl Nemesis<'_> {
     fn draw(&mut self) {
+        if self.swarm.has(Feature::Routine) {
+            return self.draw_chores();
+        }
         type Draw<'a> = fn(&mut Nemesis<'a>, i64);
         let kinds: [(Feature, u64, Draw<'_>); 12] = [
             (Feature::Crashes, 3, Self::crash),
@@ -391,6 +425,12 @@ impl Nemesis<'_> {
         }
         if self.swarm.has(Feature::LateReturns) {
             self.late_return();
+        }
+        if self.swarm.has(Feature::PlannedStops) {
+            self.plan.draw_planned_stops(self.rng);
+        }
+        if self.swarm.has(Feature::StoppedCopy) {
+            if self.rng.chance(50) { self.stopped_copy() } else { self.restarted_copy() }
         }
     }
 

@@ -34,7 +34,10 @@ impl Sim {
             world.count(Rare::WrongClock);
         }
         let stalls = self.workload().cleaner_stalls.get(&id).is_some_and(|end| *end > self.now_ms);
-        let cleans = self.rng.chance(swarm.cleaner_percent[id.0 as usize - 1]) && !stalls;
+        let cleans = self
+            .rng
+            .chance(swarm.cleaner_percent[(id.0 as usize - 1) % swarm.cleaner_percent.len()])
+            && !stalls;
         let scrubs = self.is_bad(id) && (self.calm || self.rng.chance(swarm.scrub_percent));
         if self.rng.chance(60) {
             self.retain(id, &upkeep);
@@ -75,7 +78,7 @@ impl Sim {
         self.node_mut(id).set_time(now_ms);
         upkeep.compare_clocks(&|peer| self.reaches(id, peer).then(|| self.node(peer).time(now_ms)));
         let Some(time) = upkeep.time() else { return false };
-        let early_ms = WALL_MS + now_ms - time.0;
+        let early_ms = WALL_MS + self.world().now() - time.0;
         if early_ms > CLOCK_TOLERANCE_MS && !self.world().swarm.has(Feature::Version7) {
             self.fail(
                 Invariant::LeaderCompleteness,
@@ -90,7 +93,7 @@ impl Sim {
     }
 
     pub(super) fn has_wrong_clock(&self, id: NodeId) -> bool {
-        self.node(id).time(self.now_ms).0 != WALL_MS + self.now_ms
+        self.node(id).time(self.now_ms).0 != WALL_MS + self.world().now()
     }
 
     /// The node's findings about its replicas, defaults and clock.
