@@ -117,6 +117,9 @@ impl Voter {
             // A rolled-back leader must not lead one of its forgotten terms again.
             let _ = self.raft.vote(VoteRequest::new(highest, candidate.last)).await;
         }
+        if self.voters().iter().flatten().any(|id| *id != self.id && !survey.contains_key(id)) {
+            self.skip_terms().await;
+        }
         purlin_base::info!("no controller responds; standing for election");
         let _ = self.raft.trigger().elect().await;
         let _ = self.raft.with_raft_state(|_| ()).await;

@@ -4,6 +4,7 @@
 //!
 //! ```text
 //! vote, purged, flushed   small checked files (`vote`)
+//! stopped                 only after a clean stop (`clean_stop`)
 //! log/                    the Raft log, in the same engine as partitions (`log_store`)
 //! snapshots/              the applied state at some entries (`snapshots`)
 //! recovering, quarantine/ only after a loss (`salvage`)
@@ -18,6 +19,7 @@
 mod activity;
 mod campaign;
 mod checked_file;
+mod clean_stop;
 mod cold_start;
 pub(super) mod dump;
 mod entry;
@@ -58,7 +60,9 @@ use super::{MetadataOptions, StartAs};
 use crate::env::disk::Disk;
 use crate::limits::{RAFT_SNAPSHOT_PIECE_BYTES, RAFT_SNAPSHOT_PIECE_MS_MAX};
 use crate::types::mutant::Planted;
+use crate::types::version::{Feature, MetadataVersion};
 use checked_file::FileError;
+use clean_stop::{CleanStop, StopFile};
 use inspect::Inspection;
 use log_store::{LogStore, Opened};
 use machine::Machine;
@@ -143,6 +147,7 @@ pub(super) struct Member {
     threads: Threads,
     room: Room,
     trust: Trust,
+    stop: Option<CleanStop>,
     publisher: Arc<Publisher>,
 }
 
@@ -189,6 +194,8 @@ pub(super) fn open(options: &MetadataOptions, publisher: Arc<Publisher>) -> Resu
     threads.add(log_thread);
     log.forget_leader();
     let start = choose(&log, ends, newest, store.as_ref(), owner)?;
+    let stop = StopFile::of(options).take(&log.view()).map_err(Error::io(dir))?;
+    let stop = stop.filter(|_| trust != Trust::Lost && !Planted::CleanStopIgnored.is_active());
     log.view().progress().note_state(&start.state);
     publisher.set_access_logged(access_logged(&log, &start, ends));
     let (writer, thread) = match store {
@@ -207,7 +214,7 @@ pub(super) fn open(options: &MetadataOptions, publisher: Arc<Publisher>) -> Resu
         writer,
         room.clone(),
     );
-    Ok(Member { log, machine, threads, room, trust, publisher })
+    Ok(Member { log, machine, threads, room, trust, stop, publisher })
 }
 
 /// The entry count up to the last unapplied change of ACLs or users; 0 if there is none. An
@@ -362,6 +369,7 @@ pub(super) struct Running {
     /// The threads behind it.
     pub(super) threads: Threads,
     room: Room,
+    stop_file: StopFile,
 }
 
 impl Member {
@@ -384,7 +392,7 @@ impl Member {
             ..openraft::Config::default()
         };
         let config = Arc::new(config.validate().map_err(|error| error.to_string())?);
-        let Self { log, machine, threads, room, trust, publisher } = self;
+        let Self { log, machine, threads, room, trust, stop, publisher } = self;
         log.attach(publisher, timing.overdue());
         let contacts = Arc::new(Contacts::default());
         let network = Network {
@@ -399,8 +407,9 @@ impl Member {
         let node = raft_id(options.node_id);
         let raft = Raft::new(node, config, network.clone(), log.clone(), machine.clone()).await;
         let raft = raft.map_err(|error| error.to_string())?;
-        let voter = Voter::new(node, raft.clone(), network, trust);
-        Ok(Running { raft, voter, contacts, log, machine, threads, room })
+        let voter = Voter::new(node, raft.clone(), network, trust, stop);
+        let stop_file = StopFile::of(options);
+        Ok(Running { raft, voter, contacts, log, machine, threads, room, stop_file })
     }
 }
 
@@ -415,6 +424,18 @@ impl Running {
         self.room.stop_waiting();
         self.machine.flush_store().await;
         self.log.checkpoint().await
+    }
+
+    /// The write that records a clean stop, if this member can vouch for its files. Ask while the
+    /// engine runs, and call it once the threads have ended.
+    pub(super) fn last_write(&self, version: MetadataVersion) -> Option<impl FnOnce() + use<>> {
+        let (voter, file) = (Arc::clone(&self.voter), self.stop_file.clone());
+        (version.supports(Feature::CleanStops) && !voter.is_faulty()).then_some(move || {
+            let stop = voter.cold_start.next_stop(voter.log(), voter.network.clock.now());
+            if let Some(Err(error)) = stop.map(|stop| file.write(stop)) {
+                purlin_base::warn!(%error, "after the next start, the quorum may wait for absent nodes");
+            }
+        })
     }
 }
 

@@ -44,8 +44,11 @@ impl Progress {
     }
 
     pub(super) fn note_state(&self, state: &State) {
-        for broker in state.brokers().filter(|broker| !broker.fenced) {
-            self.note_unfenced(broker.id, broker.epoch);
+        for broker in state.brokers() {
+            let serving = (!broker.fenced).then_some(broker.epoch);
+            if let Some(epoch) = serving.or(state.last_served(broker.id)) {
+                self.note_unfenced(broker.id, epoch);
+            }
         }
     }
 

@@ -143,6 +143,10 @@ impl Service {
                 voter.cold_start.is_over(),
             ));
         }
+        if request == cold_start::stop_request() {
+            let is_clean = voter.cold_start.stop().is_some();
+            return Ok(VoteResponse::new(voter.log().vote(), voter.log().last(), is_clean));
+        }
         if voter.is_faulty() || !voter.standing().may_vote_for(request.last_log_id) {
             return Err(declined("this node does not vote until it has caught up"));
         }
@@ -178,9 +182,11 @@ impl Service {
         let Some(Incoming { meta, bytes, .. }) = self.gathered().0.take() else {
             return Err(declined("the snapshot was taken by another call"));
         };
-        let cluster_id = self.cluster_id;
+        let (cluster_id, voter, last) =
+            (self.cluster_id, Arc::clone(&self.voter), meta.last_log_id);
         let checked = spawn::blocking("snapshot check", move || {
-            snapshots::decode(cluster_id, &bytes).map(|_| bytes)
+            let state = snapshots::decode(cluster_id, &bytes)?;
+            voter.check_snapshot(last, &state).map(|()| bytes)
         });
         let bytes = match checked.await {
             Some(Ok(bytes)) => bytes,

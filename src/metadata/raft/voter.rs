@@ -1,6 +1,8 @@
 //! This member's part in the quorum beyond openraft: whether it trusts its storage and its leader.
 
+use super::super::state::State;
 use super::super::{Image, RaftTiming};
+use super::clean_stop::CleanStop;
 use super::cold_start::ColdStart;
 use super::log_store::LogView;
 use super::network::Network;
@@ -8,7 +10,8 @@ use super::rules::{self, Standing, Trust, Voters};
 use super::types::{LogId, Membership, Raft, Vote, node_id, raft_id};
 use crate::env::spawn;
 use crate::limits::quorum::{RESTART_LEASES, SURVEY_PAUSE_MS};
-use crate::types::NodeId;
+use crate::types::{BrokerEpoch, NodeId};
+use openraft::raft::VoteRequest;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
@@ -25,6 +28,8 @@ pub(in crate::metadata) struct Voter {
     pub(super) cold_start: ColdStart,
     /// The last change of members that the log showed to be committed at the start.
     committed: OnceLock<Option<LogId>>,
+    /// The registration with which this node last served before the start.
+    served: OnceLock<Option<BrokerEpoch>>,
 }
 
 /// The last contact with a leader, or with a candidate that got this member's vote.
@@ -36,7 +41,13 @@ pub(super) struct Heard {
 }
 
 impl Voter {
-    pub(super) fn new(id: u64, raft: Raft, network: Network, trust: Trust) -> Arc<Self> {
+    pub(super) fn new(
+        id: u64,
+        raft: Raft,
+        network: Network,
+        trust: Trust,
+        stop: Option<CleanStop>,
+    ) -> Arc<Self> {
         Arc::new(Self {
             id,
             raft,
@@ -44,8 +55,9 @@ impl Voter {
             standing: Mutex::new(Standing { trust, target: None }),
             heard: Mutex::new(Heard { at: Instant::now(), disconnected: false }),
             divergence: OnceLock::new(),
-            cold_start: ColdStart::default(),
+            cold_start: ColdStart::after(stop),
             committed: OnceLock::new(),
+            served: OnceLock::new(),
         })
     }
 
@@ -55,6 +67,7 @@ impl Voter {
         let committed =
             self.raft.with_raft_state(|state| *state.membership_state.committed().log_id());
         let committed = committed.await.ok().flatten();
+        self.served.get_or_init(|| stored.state().last_served(node_id(self.id)));
         self.committed.get_or_init(|| committed);
         self.compare_with_learners().await;
         let this = Arc::clone(self);
@@ -186,19 +199,38 @@ impl Voter {
             && sender >= self.log().vote()
             && let Some(other) = entries.find(|entry| rules::diverge(applied, *entry))
         {
-            let reason = format!(
-                "this node applied metadata entry {applied}, but the controller has {other}: a \
-                 rollback went undetected and committed changes were lost. Keep this data \
-                 directory, which may hold the only copy of records; remove the node with `purlin \
-                 node remove` and join again with an empty one"
-            );
-            // A member that forgot its vote may be hearing from a deposed leader.
-            if !self.is_recovering() && self.divergence.set(reason.clone()).is_ok() {
-                purlin_base::error!("{reason}");
-            }
-            return Err(reason);
+            return Err(self.diverged(&format!(
+                "this node applied metadata entry {applied}, but the controller has {other}"
+            )));
         }
         self.divergence().map_or(Ok(()), Err)
+    }
+
+    /// Rejects a newer snapshot that has forgotten a run of this node. The entries that would
+    /// contradict this member's are purged, so [`Self::check_history`] cannot tell.
+    pub(super) fn check_snapshot(&self, last: Option<LogId>, state: &State) -> Result<(), String> {
+        let applied = self.raft.data_metrics().borrow().last_applied;
+        let served = self.served.get().copied().flatten();
+        match served.zip(state.last_served(node_id(self.id))) {
+            Some((served, known)) if known < served && last > applied => Err(self.diverged(&format!(
+                "this node served with broker epoch {served}, but the controller knows only {known}"
+            ))),
+            _ => Ok(()),
+        }
+    }
+
+    /// Stops following, and returns the reason.
+    fn diverged(&self, evidence: &str) -> String {
+        let reason = format!(
+            "{evidence}: a rollback went undetected and committed changes were lost. Keep this data \
+             directory, which may hold the only copy of records; remove the node with `purlin \
+             node remove` and join again with an empty one"
+        );
+        // A member that forgot its vote may be hearing from a deposed leader.
+        if !self.is_recovering() && self.divergence.set(reason.clone()).is_ok() {
+            purlin_base::error!("{reason}");
+        }
+        reason
     }
 
     /// A sole voter has every entry that its learners have. If one has more, this is an older
@@ -215,7 +247,9 @@ impl Voter {
         for (id, peer) in learners {
             calls.push(timeout(self.timing().overdue(), self.ask(*id, &peer.rpc)));
         }
-        for response in futures::future::join_all(calls).await {
+        let responses = futures::future::join_all(calls).await;
+        let is_one_absent = responses.iter().any(|response| !matches!(response, Ok(Some(_))));
+        for response in responses {
             if let Ok(Some((node, Some(report)))) = response
                 && report.last > self.log().last()
             {
@@ -226,6 +260,18 @@ impl Voter {
                 );
                 self.standing().trust = Trust::Lost;
             }
+        }
+        if is_one_absent && !self.is_recovering() {
+            self.skip_terms().await;
+        }
+    }
+
+    /// Precedes an election that a member misses: see [`CleanStop::fresh_term`].
+    pub(super) async fn skip_terms(&self) {
+        let fresh = self.cold_start.stop().map(|stop| stop.fresh_term(self.network.clock.now()));
+        if let Some(term) = fresh.filter(|term| *term > self.log().vote().leader_id.term) {
+            // An error means that openraft has stopped.
+            let _ = self.raft.vote(VoteRequest::new(Vote::new(term, 0), self.log().last())).await;
         }
     }
 

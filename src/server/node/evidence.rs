@@ -58,6 +58,21 @@ impl Evidence {
         self.replicas().suspect.insert(place);
     }
 
+    /// A replica is as a clean stop left it. What speaks against it still counts.
+    pub(super) fn stopped(&self, place: Place) {
+        let mut replicas = self.replicas();
+        if replicas.trust_in(place) == Trust::Restarted {
+            replicas.trust.insert(place, Trust::Stopped);
+        }
+    }
+
+    /// Whether a clean stop vouches for a replica. Were that so for all, a restart would turn any
+    /// old copy into a trusted one.
+    pub(super) fn can_vouch_for(&self, place: Place) -> bool {
+        matches!(self.replicas().trust_in(place), Trust::Continuous | Trust::Stopped)
+            || Planted::AnyStopTrusted.is_active()
+    }
+
     pub(super) fn has_suspects(&self) -> bool {
         !self.replicas().suspect.is_empty()
     }

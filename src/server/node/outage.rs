@@ -73,6 +73,12 @@ impl Vitals {
             && *self.outage.accepts_clients.borrow()
     }
 
+    /// Whether most voters are up, so that the quorum is not lost.
+    pub(super) fn reaches_most_voters(&self) -> bool {
+        let voters = self.metadata.status().voters;
+        2 * voters.iter().filter(|id| self.is_alive(**id)).count() > voters.len()
+    }
+
     /// Whether a node is up. Without a quorum the metadata is outdated, so probes decide.
     pub(super) fn is_alive(&self, node: NodeId) -> bool {
         if self.is_without_quorum() {

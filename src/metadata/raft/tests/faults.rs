@@ -318,3 +318,44 @@ async fn a_voter_starts_on_a_full_disk() {
     assert!(group.commit(full).await > committed);
     group.stop().await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_member_rejects_a_snapshot_only_if_it_has_forgotten_one_of_its_runs() {
+    let [voter, learner] = [1, 2].map(NodeId);
+    for is_put_back in [false, true] {
+        let mut group = Group::with_entries_kept(2, 1, 0).await;
+        group.finalize().await;
+        let (mesh, mut copy) = (group.mesh.clone(), None);
+        for run in 0..3 {
+            group.agree().await;
+            group.node_mut(learner).halt(&mesh, true).await;
+            group.node_mut(voter).halt(&mesh, true).await;
+            let previous = copy.replace(group.node(1).disk.fork());
+            if run == 2 && is_put_back {
+                group.restore(voter, previous.expect("copied"));
+            }
+            group.node(1).clock.advance(10_000);
+            for id in if run == 2 { vec![voter] } else { vec![voter, learner] } {
+                group.restart(id).await;
+                register(group.node(id.0)).await;
+            }
+        }
+        for _ in 0..30 {
+            group.commit(voter).await;
+        }
+        let leader = group.node(1).handle().clone();
+        leader.trigger_snapshot().await.expect("asked");
+        wait("the snapshot", async || leader.status().snapshot_index).await;
+        sleep(Duration::from_secs(1)).await;
+        group.restart(learner).await;
+        if is_put_back {
+            let failure = async || group.node(2).handle().status().failure;
+            let failure = wait("the divergence", failure).await;
+            assert!(failure.contains("served with broker epoch"), "{failure}");
+        } else {
+            group.agree().await;
+        }
+        assert!(mesh.pieces() > 0);
+        group.stop().await;
+    }
+}

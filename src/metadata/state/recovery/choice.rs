@@ -1,7 +1,8 @@
 //! Ranks the reported logs of one partition.
 //!
 //! An eligible replica holds every committed record unless its storage is faulty. With one faulty
-//! node, a log that covers two eligible logs is therefore complete.
+//! node, a log that covers two eligible logs is therefore complete. So is one that covers an
+//! eligible log whose clean stop shows that it is not the faulty one.
 //!
 //! The highest epoch alone does not decide: a leader can commit records of an earlier epoch, so
 //! an ineligible replica may hold a newer epoch that was never committed. So may a rolled-back
@@ -46,13 +47,22 @@ pub(super) struct Choice {
     pub(super) absent: Vec<NodeId>,
 }
 
+/// The settings that bear on a [`Choice`].
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Policy {
+    pub(super) insync_min: usize,
+    /// The cluster waits for ever for an absent witness, however the present one stopped.
+    pub(super) insists_on_witness: bool,
+}
+
 /// `reported` is in replica order. Returns `None` if no candidate can lead.
 pub(super) fn choose(
     partition: &Partition,
     commit: Option<Commit>,
+    policy: Policy,
     reported: &[Candidate<'_>],
 ) -> Option<Choice> {
-    let ballot = Ballot { partition, commit, reported };
+    let ballot = Ballot { partition, commit, policy, reported };
     let continuous = ballot
         .active()
         .filter(|one| one.log.trust == Trust::Continuous && partition.elr.contains(&one.node))
@@ -74,6 +84,7 @@ pub(super) fn choose(
 struct Ballot<'a> {
     partition: &'a Partition,
     commit: Option<Commit>,
+    policy: Policy,
     reported: &'a [Candidate<'a>],
 }
 
@@ -168,14 +179,35 @@ impl<'a> Ballot<'a> {
         // A report can confirm the end of a log, but only its replica can fill a hole.
         let is_damaged = leader.log.corrupt > 0
             || (!confirmed && (base.log.corrupt > 0 || base.log.trust == Trust::Suspect));
+        let is_vouched =
+            self.is_vouched_for(leader) && !(is_sole && self.policy.insists_on_witness);
         let (wait, risk) = match self.absent().next() {
             None => (Wait::None, None),
             Some(_) if is_sole && is_damaged => (Wait::ForOperator, Some(Risk::Unconfirmed)),
-            Some(_) if confirmed => (Wait::ForAll, None),
+            Some(_) if confirmed || is_vouched => (Wait::ForAll, None),
             Some(_) if is_sole => (Wait::ForWitness, Some(Risk::Unconfirmed)),
             Some(_) => (Wait::ForSecond, Some(Risk::Unconfirmed)),
         };
         self.choice(leader, wait, if elr.is_empty() { Some(Risk::NoEligibleLog) } else { risk })
+    }
+
+    /// Whether a clean stop shows that `leader` has every acknowledged record.
+    ///
+    /// Nothing is committed without an ELR member, but a leader can acknowledge `acks=1` after one
+    /// has left. It does not if that stop leaves it with a minority of the replicas, and with a
+    /// minimum of one, the ELR left together with it.
+    fn is_vouched_for(&self, leader: Candidate<'_>) -> bool {
+        let Partition { replicas, elr, leader_last_known, .. } = self.partition;
+        let none_went_on =
+            self.policy.insync_min == 1 || 2 * self.active().count() > replicas.len();
+        self.active().any(|one| {
+            one.log.trust == Trust::Stopped
+                && one.log.corrupt == 0
+                && elr.contains(&one.node)
+                && self.is_trusted(&one)
+                && leader.log.covers(one.log)
+                && (none_went_on || *leader_last_known == Some(one.node))
+        })
     }
 
     /// No active replica is known to be complete: elects the one that loses least.

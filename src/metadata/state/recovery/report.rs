@@ -28,6 +28,9 @@ pub enum Trust {
     Incomplete,
     /// Recovery discarded a tail, which may have been durable. From `Feature::Witnesses` on.
     Suspect,
+    /// Every run since the log was in the ISR has stopped cleanly, the log ended where the last
+    /// one left it, and the metadata knows no later run. From `Feature::CleanStops` on.
+    Stopped,
 }
 
 /// One replica's log. All of it is flushed.

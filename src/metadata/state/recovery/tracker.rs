@@ -5,7 +5,7 @@ use super::super::configs::ConfigResource;
 use super::super::election::Standings;
 use super::super::model::{Partition, State, Topic};
 use super::super::sweep;
-use super::choice::{Candidate, Choice, Wait, choose};
+use super::choice::{Candidate, Choice, Policy, Wait, choose};
 use super::command::{ElectRecovered, Recovered};
 use super::report::{LogReport, LogReports};
 use crate::limits::recovery::{
@@ -89,11 +89,7 @@ impl Recovery {
     pub fn due(&mut self, now_ms: u64, state: &State, at: TimestampMs) -> Option<ElectRecovered> {
         self.rounds.retain(|place, round| leaderless(state, *place, round.leader_epoch).is_some());
         self.starting_ms.retain(|_, seen_ms| now_ms.saturating_sub(*seen_ms) < STARTING_VALID_MS);
-        let set =
-            state.configs(&ConfigResource::BrokerDefault).and_then(|all| all.get(WAIT_CONFIG));
-        // -1 waits for ever.
-        let witness_ms =
-            set.map_or(WAIT_FOR_WITNESS_MS, |ms| ms.trim().parse().unwrap_or(u64::MAX));
+        let witness_ms = witness_wait_ms(state);
         self.elections(state, at, BATCH_PARTITIONS_MAX, |topic, _, round, choice| {
             let starting = || choice.absent.iter().any(|id| self.starting_ms.contains_key(id));
             let unclean = || sweep::shared_config(state, &topic.name).unclean_leader_election;
@@ -130,10 +126,13 @@ impl Recovery {
         is_due: impl Fn(&Topic, PartitionIndex, &Round, &Choice) -> bool,
     ) -> Option<ElectRecovered> {
         let standings = Standings::of(state);
+        let insists_on_witness = witness_wait_ms(state) == u64::MAX;
         let decide = |(place, round): (&Place, &Round)| {
             let (topic, partition) = leaderless(state, *place, round.leader_epoch)?;
             let candidates = round.candidates(state, &standings, partition);
-            let choice = choose(partition, topic.binding_commit(place.1), &candidates)?;
+            let insync_min = state.insync_replicas_min(&topic.name, partition);
+            let policy = Policy { insync_min, insists_on_witness };
+            let choice = choose(partition, topic.binding_commit(place.1), policy, &candidates)?;
             let (broker_epoch, _) = round.reports.get(&choice.leader)?;
             is_due(topic, place.1, round, &choice).then_some(Recovered {
                 topic_id: place.0,
@@ -166,6 +165,12 @@ impl Round {
         };
         partition.replicas.iter().copied().filter_map(candidate).collect()
     }
+}
+
+fn witness_wait_ms(state: &State) -> u64 {
+    let set = state.configs(&ConfigResource::BrokerDefault).and_then(|all| all.get(WAIT_CONFIG));
+    // -1 waits for ever.
+    set.map_or(WAIT_FOR_WITNESS_MS, |ms| ms.trim().parse().unwrap_or(u64::MAX))
 }
 
 fn leaderless(state: &State, place: Place, epoch: LeaderEpoch) -> Option<(&Topic, &Partition)> {

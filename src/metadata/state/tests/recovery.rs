@@ -323,3 +323,73 @@ fn a_stale_tail_does_not_extend_a_log_that_retention_emptied() {
     outage.returns(2, &emptied);
     assert_eq!(outage.returns(3, &emptied), Some(2));
 }
+
+fn stopped(end: i64) -> LogReport {
+    LogReport { trust: Trust::Stopped, ..upto(end) }
+}
+
+#[test]
+fn after_clean_stops_any_majority_elects_as_after_a_crash() {
+    for [behind, ahead] in [[1, 2], [1, 3], [2, 3]] {
+        let mut outage = Outage::new(&[1, 2, 3]);
+        outage.returns(behind, &stopped(5));
+        outage.returns(ahead, &stopped(10));
+        assert_eq!((outage.after(WAIT_FOR_ALL_MS), outage.risk()), (Some(ahead), None));
+    }
+}
+
+#[test]
+fn a_clean_stop_lets_a_replica_lead_alone_only_if_none_went_on_without_it() {
+    for replicas in [&[2, 3][..], &[1, 2, 3]] {
+        for (id, leader) in [(2, None), (3, Some(3))] {
+            let mut outage = Outage::new(replicas);
+            outage.returns(id, &stopped(10));
+            assert_eq!((outage.after(WAIT_FOR_ALL_MS), outage.risk()), (leader, None));
+        }
+    }
+}
+
+#[test]
+fn a_clean_stop_does_not_vouch_for_a_corrupt_a_contradicted_or_another_log() {
+    for (ineligible, witness) in [
+        (stopped(5), LogReport { corrupt: 1, ..stopped(10) }),
+        (LogReport { high_watermark: Offset(11), ..stopped(11) }, stopped(10)),
+        (stopped(10), upto(10)),
+    ] {
+        let mut outage = Outage::new(&[1, 2, 3]);
+        outage.returns(1, &ineligible);
+        outage.returns(3, &witness);
+        assert_eq!(outage.after(WAIT_FOR_WITNESS_MS - 1), None, "{witness:?}");
+    }
+}
+
+#[test]
+fn a_cluster_that_waits_for_ever_does_so_after_clean_stops_too() {
+    let mut outage = Outage::new(&[1, 2, 3]);
+    let wait = [(super::super::recovery::WAIT_CONFIG.to_owned(), "-1".to_owned())];
+    let cluster = super::super::configs::ConfigResource::BrokerDefault;
+    outage.script.state.configs.insert_mut(cluster, std::sync::Arc::new(wait.into()));
+    outage.returns(1, &stopped(10));
+    outage.returns(3, &stopped(10));
+    assert_eq!(outage.after(100 * WAIT_FOR_WITNESS_MS), None);
+    assert_eq!(outage.returns(2, &stopped(10)), Some(1));
+}
+
+#[test]
+fn only_a_planned_stop_of_most_replicas_leaves_a_leader_in_the_minority() {
+    for (replicas, insync_min, is_planned, expected) in [
+        (&[1, 2, 3][..], "2", true, true),
+        (&[1, 2, 3], "2", false, false),
+        (&[1, 2, 3], "1", true, false),
+        (&[1, 2], "2", true, false),
+    ] {
+        let mut script = Script::with_brokers(3);
+        script.by_hand("t", &[replicas], &[("min.insync.replicas", insync_min)]);
+        script.state.features.insert_mut(FEATURE_NAME.to_owned(), LEVEL);
+        let topic = script.state.topic_by_name("t").expect("there").id;
+        for (id, expected) in [(3, false), (2, expected)] {
+            script.change(id, true, is_planned).expect("fences");
+            assert_eq!(script.state.is_left_in_minority(topic, PartitionIndex(0)), expected);
+        }
+    }
+}

@@ -97,9 +97,8 @@ fn explain(cause: &Cause, message: String) -> Reason {
         Cause::NoController => (
             "no_controller",
             "impaired",
-            "Start a majority of the voters. If they are lost for good, force a recovery from a \
-             surviving node.",
-            Some("purlin node recover --help"),
+            "Start a majority of the voters. Each node's finding says what it waits for.",
+            NODES,
         ),
         Cause::NodeDown(_) => (
             "node_down",

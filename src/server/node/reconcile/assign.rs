@@ -106,6 +106,7 @@ impl<F: Fetchers> Reconciler<F> {
         let was_absent =
             topic.open_risk(index).is_some_and(|risk| risk.absent.contains(&self.node));
         partition.set_witness(is_witness, is_witness && was_absent);
+        partition.set_in_minority(image.state().is_left_in_minority(topic.id, index));
         partition.assign(
             self.node,
             Assignment {

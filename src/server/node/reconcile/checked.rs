@@ -6,6 +6,7 @@ use crate::env::disk::Disk;
 use crate::log::{self, read_small, replace_small};
 use crate::metadata::state::codec;
 use crate::types::{BrokerEpoch, Offset, TopicId, TopicPartition};
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -39,7 +40,7 @@ impl Checked {
     pub(super) fn read(disk: &dyn Disk, logs_dir: &Path) -> Option<Self> {
         let path = logs_dir.join(FILE);
         let bytes = read_small(disk, &path).transpose()?;
-        let checked = bytes.ok().and_then(|bytes| Self::decode(&bytes));
+        let checked = bytes.ok().and_then(|bytes| decode(&bytes));
         if checked.is_none() {
             purlin_base::error!(file = %path.display(), "corrupt or unreadable; cross-checking the text checkpoints instead");
         }
@@ -48,20 +49,19 @@ impl Checked {
 
     pub(super) fn write(&self, disk: &dyn Disk, logs_dir: &Path) -> Result<(), log::Error> {
         let path = logs_dir.join(FILE);
-        replace_small(disk, &path, &self.encode()).map_err(|source| log::Error::Io { path, source })
+        replace_small(disk, &path, &encode(self)).map_err(|source| log::Error::Io { path, source })
     }
+}
 
-    fn encode(&self) -> Vec<u8> {
-        let mut bytes = codec::encode(VERSION, self);
-        bytes.extend(crc32c::crc32c(&bytes).to_be_bytes());
-        bytes
-    }
+pub(super) fn encode(value: &impl Serialize) -> Vec<u8> {
+    let mut bytes = codec::encode(VERSION, value);
+    bytes.extend(crc32c::crc32c(&bytes).to_be_bytes());
+    bytes
+}
 
-    fn decode(bytes: &[u8]) -> Option<Self> {
-        let (body, crc) = bytes.split_last_chunk()?;
-        (crc32c::crc32c(body) == u32::from_be_bytes(*crc))
-            .then(|| codec::decode(VERSION, body).ok())?
-    }
+pub(super) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Option<T> {
+    let (body, crc) = bytes.split_last_chunk()?;
+    (crc32c::crc32c(body) == u32::from_be_bytes(*crc)).then(|| codec::decode(VERSION, body).ok())?
 }
 
 #[cfg(test)]
@@ -73,14 +73,14 @@ mod tests {
         let row = Known { flushed: Some(Offset(5)), incomplete: true, ..Known::default() };
         let rows = BTreeMap::from([(TopicPartition::parse("t-1").expect("valid"), row)]);
         let checked = Checked { broker_epoch: BrokerEpoch(7), rows };
-        let bytes = checked.encode();
+        let bytes = encode(&checked);
         assert_eq!(bytes[..bytes.len() - 4], [1, 14, 1, 1, b't', 2, 0, 1, 10, 0, 0, 0, 1]);
-        assert_eq!(Checked::decode(&bytes), Some(checked));
+        assert_eq!(decode::<Checked>(&bytes), Some(checked));
         for bit in 0..bytes.len() * 8 {
             let mut flipped = bytes.clone();
             flipped[bit / 8] ^= 1 << (bit % 8);
-            assert_eq!(Checked::decode(&flipped), None, "bit {bit}");
-            assert_eq!(Checked::decode(&bytes[..bit / 8]), None);
+            assert_eq!(decode::<Checked>(&flipped), None, "bit {bit}");
+            assert_eq!(decode::<Checked>(&bytes[..bit / 8]), None);
         }
     }
 }

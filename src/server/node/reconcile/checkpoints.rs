@@ -6,7 +6,7 @@ use crate::log::checkpoint::{self, COMPACTED, HIGH_WATERMARK, LOG_START, RECOVER
 use crate::metadata::Image;
 use crate::partition::{Checkpoint, Partition};
 use crate::types::version::Feature;
-use crate::types::{BrokerEpoch, Offset, TopicPartition};
+use crate::types::{BrokerEpoch, ClusterId, Offset, TopicPartition};
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
@@ -17,12 +17,16 @@ pub(in crate::node) struct Checkpoints {
     /// Held while gathering and writing, so that older offsets never replace newer ones.
     writing: Mutex<()>,
     /// This process's registration; set once the checksummed file may be written.
-    checked_as: OnceLock<BrokerEpoch>,
+    checked_as: OnceLock<(ClusterId, BrokerEpoch)>,
     /// Set until all stored partitions are open, because a write would drop the rows of the others.
     suspended: AtomicBool,
 }
 
 impl Checkpoints {
+    pub(super) fn run(&self) -> Option<(ClusterId, BrokerEpoch)> {
+        self.checked_as.get().copied()
+    }
+
     pub(super) fn suspend(&self, suspended: bool) {
         self.suspended.store(suspended, Ordering::Release);
     }
@@ -35,7 +39,7 @@ impl Checkpoints {
 impl<F: Fetchers> Reconciler<F> {
     /// Enables the checksummed file if the metadata version allows it. True the first time.
     pub(super) fn enable_checked_file(&self, image: &Image) -> bool {
-        let enable = |epoch| self.checkpoints.checked_as.set(epoch).is_ok();
+        let enable = |epoch| self.checkpoints.checked_as.set((image.cluster_id(), epoch)).is_ok();
         image.state().metadata_version().supports(Feature::CheckedFiles)
             && image.broker(self.node).is_some_and(|broker| enable(broker.epoch))
     }
@@ -112,7 +116,7 @@ impl<F: Fetchers> Reconciler<F> {
             let Some(found) = found.get(name) else { continue };
             known.insert(name.clone(), self.known(&partition, found));
         }
-        if let Some(&broker_epoch) = self.checkpoints.checked_as.get() {
+        if let Some((_, broker_epoch)) = self.checkpoints.run() {
             Checked { broker_epoch, rows: known.clone() }.write(&*self.disk, &self.logs_dir)?;
         }
         let write = |file: &str, column: fn(&Known) -> Option<Offset>| {

@@ -1,0 +1,95 @@
+//! The record of a member's clean stop (decision 021).
+//!
+//! Invariant: it is the last write of a run, and the next run removes it before it votes or
+//! appends. A copy of a running member therefore has none.
+
+use super::super::MetadataOptions;
+use super::super::state::codec;
+use super::checked_file::{self, Magic};
+use super::log_store::LogView;
+use super::types::LogId;
+use super::vote::{VERSION, read_as};
+use crate::env::disk::Disk;
+use crate::limits::quorum::{SKIPPED_TERM_MS, SKIPPED_TERMS_MAX};
+use crate::types::TimestampMs;
+use serde::{Deserialize, Serialize};
+use std::io;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+const FILE: &str = "stopped";
+const MAGIC: Magic = *b"PURLSTOP";
+
+/// Where a member stood when it stopped. The order of fields is a format.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct CleanStop {
+    term: u64,
+    last: Option<LogId>,
+    at: TimestampMs,
+}
+
+impl CleanStop {
+    pub(super) fn of(log: &LogView, at: TimestampMs) -> Self {
+        Self { term: log.vote().leader_id.term, last: log.last(), at }
+    }
+
+    /// This record for a run that has met no leader, and so has learned nothing about the time
+    /// since the stop.
+    pub(super) fn carried_to(self, log: &LogView) -> Self {
+        Self::of(log, self.at)
+    }
+
+    /// The term to go on from while a member is absent. If this directory is a copy that was put
+    /// back, a forgotten run began from the same record. A later start gets a higher term, so
+    /// that the absent member can tell the two histories apart.
+    pub(super) fn fresh_term(self, now: TimestampMs) -> u64 {
+        let steps = now.0.abs_diff(self.at.0) / SKIPPED_TERM_MS;
+        // There are only 2^31 terms, which a wrong clock must not use up.
+        let beyond = steps.saturating_sub(SKIPPED_TERMS_MAX).isqrt();
+        self.term + steps.min(SKIPPED_TERMS_MAX) + beyond.min(SKIPPED_TERMS_MAX)
+    }
+}
+
+/// The file of one member.
+#[derive(Debug, Clone)]
+pub(super) struct StopFile {
+    disk: Arc<dyn Disk>,
+    dir: PathBuf,
+}
+
+impl StopFile {
+    pub(super) fn of(options: &MetadataOptions) -> Self {
+        Self { disk: Arc::clone(&options.disk), dir: options.dir.clone() }
+    }
+
+    pub(super) fn write(&self, stop: CleanStop) -> io::Result<()> {
+        checked_file::replace(&*self.disk, &self.dir, FILE, MAGIC, &codec::encode(VERSION, &stop))
+    }
+
+    /// Removes the record durably, and returns it if it is intact and describes `log`.
+    pub(super) fn take(&self, log: &LogView) -> io::Result<Option<CleanStop>> {
+        let found = read_as::<CleanStop>(&*self.disk, &self.dir, FILE, MAGIC);
+        if !matches!(found, Ok(None)) {
+            checked_file::remove(&*self.disk, &self.dir, FILE)?;
+        }
+        Ok(found.ok().flatten().filter(|stop| *stop == CleanStop::of(log, stop.at)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const STOP: CleanStop = CleanStop { term: 7, last: None, at: TimestampMs(100) };
+
+    #[test]
+    fn the_format_is_stable() {
+        assert_eq!(codec::encode(VERSION, &STOP), [1, 7, 0, 200]);
+    }
+
+    #[test]
+    fn a_later_start_gets_a_higher_term_and_a_wrong_clock_a_bounded_one() {
+        let terms = [100, 10_100, 40_100, i64::MIN].map(|ms| STOP.fresh_term(TimestampMs(ms)));
+        assert_eq!(terms, [7, 27, 87, 7 + 2 * SKIPPED_TERMS_MAX]);
+    }
+}

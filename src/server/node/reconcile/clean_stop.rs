@@ -1,0 +1,53 @@
+//! `clean-stop`: where the logs ended that a run could vouch for when it stopped (decision 010).
+//!
+//! Invariant: the file counts only together with the clean-shutdown marker, and with checkpoints of
+//! the same run. A copy of a running node has neither.
+
+use super::checked::{self, Checked};
+use super::{Fetchers, Reconciler};
+use crate::log::{read_small, replace_small};
+use crate::types::mutant::Planted;
+use crate::types::version::Feature;
+use crate::types::{BrokerEpoch, ClusterId, Offset, PartitionIndex, TopicId};
+use serde::{Deserialize, Serialize};
+
+const FILE: &str = "clean-stop";
+
+/// The file's content. The order of fields is a format.
+#[derive(Debug, Serialize, Deserialize)]
+struct CleanStop {
+    /// A forced recovery changes the cluster id. Its ELRs prove nothing about a survivor.
+    run: (ClusterId, BrokerEpoch),
+    ends: Vec<((TopicId, PartitionIndex), Offset)>,
+}
+
+impl<F: Fetchers> Reconciler<F> {
+    /// Follows the last checkpoint of the closed logs. A run that never registered has changed no
+    /// log, and leaves the record of the one before it.
+    pub(in crate::node) fn record_clean_stop(&self) {
+        let run = self.checkpoints.run().filter(|_| self.shared.supports(Feature::CleanStops));
+        let Some(run) = run else { return };
+        let Some(last) = Checked::read(&*self.disk, &self.logs_dir) else { return };
+        let ends = last.rows.iter().filter_map(|(name, row)| {
+            let place = (row.topic_id?, name.partition);
+            self.petitions.evidence.can_vouch_for(place).then_some((place, row.flushed?))
+        });
+        let bytes = checked::encode(&CleanStop { run, ends: ends.collect() });
+        if let Err(error) = replace_small(&*self.disk, &self.logs_dir.join(FILE), &bytes) {
+            purlin_base::warn!(%error, "after the next start, elections may wait for a second replica");
+        }
+    }
+
+    /// Trusts the open logs that end where `run`, the latest one, left them.
+    pub(super) fn trust_clean_stop(&self, run: (ClusterId, BrokerEpoch)) {
+        let bytes = read_small(&*self.disk, &self.logs_dir.join(FILE)).ok().flatten();
+        let stop = bytes.and_then(|bytes| checked::decode::<CleanStop>(&bytes));
+        let stop = stop.filter(|stop| stop.run == run && !Planted::CleanStopIgnored.is_active());
+        for (place, end) in stop.into_iter().flat_map(|stop| stop.ends) {
+            let log = self.table.by_id(place.0, place.1).and_then(|one| one.log_summary());
+            if log.is_some_and(|log| log.end == end) {
+                self.petitions.evidence.stopped(place);
+            }
+        }
+    }
+}
