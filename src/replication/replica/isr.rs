@@ -1,5 +1,6 @@
 //! Who counts: the ISR, proposals to change it, and when a follower joins or leaves.
 
+use super::chase::Chase;
 use super::{Effect, Leader, Role, State, watermark};
 use crate::types::mutant::Mutant;
 use crate::types::{BrokerEpoch, LeaderEpoch, NodeId, Offset, PartitionEpoch};
@@ -117,6 +118,7 @@ pub(super) fn consider_loss(state: &mut State, follower: NodeId, effects: &mut V
 /// Time passes: proposes an ISR without the followers that have not caught up for too long, and
 /// with those that have.
 pub(super) fn tick(state: &mut State, now_ms: i64, effects: &mut Vec<Effect>) {
+    tick_chases(state, effects);
     let lag_ms_max = state.settings.lag_ms_max;
     let (log_end, high_watermark) = (state.log.end, state.high_watermark);
     let write_caching = state.settings.write_caching;
@@ -144,6 +146,23 @@ pub(super) fn tick(state: &mut State, now_ms: i64, effects: &mut Vec<Effect>) {
     let join = leader.waiting(log_end, high_watermark, write_caching);
     let wanted = stay.chain(join).filter(|node| !leader.has_lost(*node, high_watermark)).collect();
     propose_changes(leader, wanted, high_watermark, effects);
+}
+
+fn tick_chases(state: &mut State, effects: &mut Vec<Effect>) {
+    let Role::Leader(leader) = &mut state.role else { return };
+    let mut has_waited = false;
+    for (node, progress) in &mut leader.followers {
+        has_waited |= progress.chase.is_awaited();
+        let reached = if state.settings.write_caching { progress.end } else { progress.flushed };
+        if leader.isr.decided.contains(node) || progress.broker_epoch.is_none() {
+            progress.chase = Chase::default();
+        } else {
+            progress.chase.tick(reached, state.high_watermark);
+        }
+    }
+    if has_waited {
+        watermark::advance(state, effects);
+    }
 }
 
 /// The controller refused the open proposal: the decided ISR alone counts again.
@@ -228,5 +247,8 @@ fn propose(
         isr,
         lost,
     }));
+    for (_, progress) in leader.followers.iter_mut().filter(|(node, _)| wanted.contains(node)) {
+        progress.chase.end_wait();
+    }
     leader.isr.proposed = Some(wanted);
 }

@@ -1,5 +1,6 @@
 //! Taking up leadership, and what followers report.
 
+use super::chase::Chase;
 use super::isr::Isr;
 use super::{Effect, LogView, Role, Settings, State, isr, watermark};
 use crate::types::mutant::{Mutant, Planted};
@@ -39,6 +40,7 @@ pub struct Progress {
     unflushed_since_ms: Option<i64>,
     /// Whether that is longer ago than the lag limit.
     pub(super) flush_overdue: bool,
+    pub(super) chase: Chase,
 }
 
 /// One follower's report.
@@ -128,6 +130,7 @@ impl Progress {
             fell_back: false,
             unflushed_since_ms: None,
             flush_overdue: false,
+            chase: Chase::default(),
         }
     }
 

@@ -15,6 +15,7 @@
 //!
 //! Must never: read a clock, draw a random number, touch a file, start a task, or walk a hash map.
 
+mod chase;
 mod effect;
 mod follower;
 mod input;

@@ -449,3 +449,42 @@ fn a_handover_that_does_not_finish_stalls_neither_writes_nor_the_change() {
     script.lead(3, 3, &[ME, TWO, THREE], &[ME, TWO]);
     assert_eq!(handover.intake(&script.state, || SEAL_MS), Intake::Open, "a new leadership");
 }
+
+/// A hundred records a tick, which `THREE` fetches `behind` records late. Returns the ticks after which a
+/// commit waited, and whether the follower was proposed.
+fn chase(behind: i64, last_fetch: i64) -> (Vec<i64>, bool) {
+    let mut script = Script::new(100);
+    script.lead(0, 0, &[ME, TWO, THREE], &[ME, TWO]);
+    let (mut waits, mut joins) = (Vec::new(), false);
+    for end in 101..800 {
+        script.append(end);
+        script.flush(end);
+        script.fetch(TWO, 0, end, end);
+        if script.watermark() < end {
+            waits.push((end - 101) / 100);
+        }
+        if end <= last_fetch
+            && proposed(&script.fetch(THREE, 0, end - behind, end - behind)).is_some()
+        {
+            joins = true;
+            script.step(Input::IsrRefused { partition_epoch: PartitionEpoch(0) });
+            assert_eq!(script.watermark(), end, "a refusal ends the wait");
+        }
+        if end % 100 == 0 {
+            script.step(Input::Tick { now_ms: 0 });
+        }
+    }
+    waits.dedup();
+    (waits, joins)
+}
+
+#[test]
+fn commits_wait_for_a_distant_follower_to_join_and_back_off_if_it_is_refused() {
+    assert_eq!(chase(3, i64::MAX), (vec![2, 3, 5], true));
+}
+
+#[test]
+fn commits_do_not_wait_for_a_follower_that_is_far_behind_or_has_stopped() {
+    assert_eq!(chase(15, i64::MAX), (vec![], false));
+    assert_eq!(chase(3, 300), (vec![2], false));
+}

@@ -86,16 +86,12 @@ fn no_command_that_moves_a_leader_loses_a_record() {
         writer.moves(&cluster, back, 1);
     }
     // The first move only removes replicas, and the second ends with the leader's own ISR change.
-    writer.moves(&cluster, "partition reassign t --to 2,3", 2);
-    writer.moves(&cluster, "partition reassign t --to 1,3", 1);
-    cluster.output("partition reassign t --to 1");
+    writer.moves(&cluster, "partition reassign t --to 2", 2);
+    writer.moves(&cluster, "partition reassign t --to 1", 1);
 
     assert!(cluster.node(3).terminate().success());
-    // A distant follower never reaches the high watermark of a busy leader that commits alone.
-    links.set_round_trip(Duration::ZERO);
     cluster.output("partition reassign t --to 2,3 --no-wait");
     cluster.wait_until("node 2 is in sync", LIMIT, |view| view.values().all(|it| it.isr == [1, 2]));
-    links.set_round_trip(ROUND_TRIP);
     writer.moves(&cluster, "partition elect t:0", 2);
     writer.moves(&cluster, "partition reassign t --cancel", 1);
     writer.assert_complete(&cluster);
