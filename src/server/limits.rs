@@ -52,6 +52,10 @@ pub const CONTROL_THREADS: usize = 2;
 /// Threads of the control runtime that may wait for a disk at once.
 pub const CONTROL_BLOCKING_THREADS_MAX: usize = 8;
 
+/// How long such a thread waits for more work. Periodic jobs go to the threads in turn, so with a long
+/// wait all those of a burst would stay, each with its stack and its cache of free memory.
+pub(crate) const BLOCKING_THREAD_IDLE_MS: u64 = 1_500;
+
 /// Bytes by which a node may grow before it looks for free memory to give back.
 pub const MEMORY_GROWTH_BYTES_MAX: u64 = 16 * 1024 * 1024;
 

@@ -214,6 +214,7 @@ fn runtime(name: &str, threads: usize, blocking_threads: usize) -> Result<Runtim
         .thread_name(name)
         .worker_threads(threads)
         .max_blocking_threads(blocking_threads)
+        .thread_keep_alive(Duration::from_millis(crate::limits::BLOCKING_THREAD_IDLE_MS))
         .enable_all()
         .build()
         .map_err(|error| Error::System { what: "a runtime's threads", error })
