@@ -22,7 +22,7 @@ fn a_command_gets_its_own_cluster_and_leaves_nothing() {
             [[ $(purlin topic describe orders) == *77000* && $(purlin node list) == *$PURLIN_BOOTSTRAP* ]]; purlin schema list >&2
             purlin produce orders -q -p 2; purlin consume orders -g g -eq
             sleep 600 & exit 7' <<<record || echo $?
-        purlin dev -n 1 -- no-such-program || echo $?
+        purlin dev -n 1 -- ./no-such-program || echo $?
         purlin dev -n 1 --set no.such=1 -- echo ran || echo $?
         purlin dev -n 1 --topic t:1:no.such=1 -- echo ran || echo $?
         [[ $(purlin dev --topic t --topic t:2 -- echo ran 2>&1) == *twice* ]]
