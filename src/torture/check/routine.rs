@@ -12,14 +12,16 @@ pub(in crate::torture) const ROUTINE: &str = "routine";
 /// What a group may take beyond the bound of writers: three heartbeats of a rebalance.
 pub(in crate::torture) const REBALANCE_MAX: Duration = Duration::from_secs(15);
 
-/// The findings of health that speak of loss, corruption, a bad disk or a wrong clock.
-const ALARM_CODES: [&str; 19] = [
+/// The findings of health that speak of loss, corruption, a bad disk or a wrong clock, and
+/// those of a mess that the chores left behind.
+const ALARM_CODES: [&str; 23] = [
     "clock_wrong",
     "committed_truncated",
     "coordinator_load_failed",
     "disk_full",
     "disk_hung",
     "disk_slow",
+    "memory_short",
     "metadata_mismatch",
     "metadata_recovering",
     "peer_rolled_back",
@@ -31,6 +33,9 @@ const ALARM_CODES: [&str; 19] = [
     "replica_diverged",
     "replica_failed",
     "replicas_disagree",
+    "seed_conflict",
+    "stray_replicas",
+    "transaction_hanging",
     "wal_corrupt",
     "wal_unreadable",
 ];
@@ -59,6 +64,8 @@ pub(in crate::torture) enum Event {
     Closed,
     /// An error reached an application.
     Error { role: String, retriable: bool, text: String },
+    /// A client passed on an error that it could have retried.
+    PassedOn { role: String, text: String },
     /// Health reported a finding.
     Finding { node: i64, code: String, message: String },
     /// A node logged a warning or an error.
@@ -138,6 +145,12 @@ impl<'a> Judge<'a> {
         }
     }
 
+    /// Whether a majority runs, and everything has recovered from the last time that none did.
+    fn is_serving(&self) -> bool {
+        !self.latest.is_empty()
+            && self.latest.values().all(|op| !matches!(op.action, Action::Fault(_)))
+    }
+
     fn check_gap(&mut self, flow: Flow, from: &Op, to: &Op) {
         let gap = Duration::from_nanos(to.time_ns.saturating_sub(from.time_ns));
         let (who, grace) = match flow {
@@ -172,6 +185,9 @@ impl<'a> Judge<'a> {
             Event::Error { role, retriable: false, text } => {
                 self.report("error", &role, ops, &format!("the {role} gave up: {text}"));
             }
+            Event::PassedOn { role, text } if self.is_serving() => {
+                self.report("error", &role, ops, &format!("the {role} did not retry: {text}"));
+            }
             Event::Finding { node, code, .. } if ALARM_CODES.contains(&code.as_str()) => {
                 self.report("alarm", &code, ops, &format!("health reported {code} on node {node}"));
             }
@@ -181,7 +197,7 @@ impl<'a> Judge<'a> {
                 }
             }
             Event::Stuck(text) => self.report("stuck", &text, ops, &text),
-            Event::Error { .. } | Event::Finding { .. } => {}
+            Event::Error { .. } | Event::PassedOn { .. } | Event::Finding { .. } => {}
         }
     }
 }
@@ -312,6 +328,15 @@ mod tests {
         let error = |retriable| Event::Error { role: "r".into(), retriable, text: "t".into() };
         assert!(fails(&error(false)) && !fails(&error(true)));
         assert!(fails(&Event::Stuck("refused again".into())));
+    }
+
+    #[test]
+    fn a_client_may_pass_on_a_retriable_error_only_around_an_outage() {
+        let fails_at = |second| {
+            let error = mark(&Event::PassedOn { role: "r".into(), text: "t".into() });
+            !findings([minute(Flow::Commits, 0, 5), vec![(second, error)]].concat()).is_empty()
+        };
+        assert_eq!([4, 6, 61].map(fails_at), [false, true, false]);
     }
 
     #[test]

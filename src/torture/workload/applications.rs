@@ -51,8 +51,14 @@ impl Role {
         };
         let text = error.to_string();
         if world.load.is_routine {
-            let retriable = error.is_retriable();
-            world.observe(&Event::Error { role: role.to_owned(), retriable, text: text.clone() });
+            let (role, retriable, text) = (role.to_owned(), error.is_retriable(), text.clone());
+            // Timeouts are judged as stalls, and with `acks=1` the application retries.
+            let is_for_client = !matches!(self, Self::LeaderAcks)
+                && matches!(error, Error::Refused { .. } | Error::Disconnected { .. });
+            world.observe(&match retriable && is_for_client {
+                true => Event::PassedOn { role, text },
+                false => Event::Error { role, retriable, text },
+            });
         }
         text
     }
