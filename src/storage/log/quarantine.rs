@@ -300,7 +300,12 @@ impl Quarantine {
         let written = self.evict(&mut files, reason, wanted).and_then(|allowed| {
             let Some(allowed) = allowed else { return Ok(()) };
             entry.bytes = self.write(&entry, pieces, allowed)?;
-            purlin_base::warn!(path = %entry.path.display(), wanted, kept = entry.bytes, "quarantined part of a log");
+            if reason == Reason::Divergent {
+                // Only a precaution: any leader that stops may leave an unacknowledged write.
+                purlin_base::info!(path = %entry.path.display(), wanted, kept = entry.bytes, "quarantined part of a log");
+            } else {
+                purlin_base::warn!(path = %entry.path.display(), wanted, kept = entry.bytes, "quarantined part of a log");
+            }
             files.push(entry);
             Ok(())
         });
