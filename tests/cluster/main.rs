@@ -28,6 +28,7 @@ mod read_only;
 mod rebalance;
 mod recovery;
 mod registry;
+mod routine;
 mod scale;
 mod schema_tools;
 mod secure;
