@@ -50,3 +50,13 @@ fn the_tests_of_one_member_get_the_features_of_all() {
     let named = names(&manifest("tests/features")["dependencies"]);
     assert!(all.is_subset(&named), "tests/features lacks {:?}", &all - &named);
 }
+
+#[test]
+fn packaged_builds_optimise_every_crate_fully() {
+    let profiles = &manifest(".")["profile"];
+    for name in names(&profiles["release"]["package"]) {
+        let level = |profile: &str| profiles[profile]["package"].get(&name)?.get("opt-level");
+        let level = level("dist").or_else(|| level("release"));
+        assert!(level.is_none_or(|it| it.as_integer() == Some(3)), "profile.dist lacks {name}");
+    }
+}
