@@ -18,7 +18,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 const FILE: &str = "stopped";
-const MAGIC: Magic = *b"PURLSTOP";
+pub(super) const MAGIC: Magic = *b"PURLSTOP";
 
 /// Where a member stood when it stopped. The order of fields is a format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -26,17 +26,29 @@ pub(super) struct CleanStop {
     term: u64,
     last: Option<LogId>,
     at: TimestampMs,
+    /// The term at that time. Later runs that met no leader may have raised `term`.
+    term_then: u64,
 }
 
 impl CleanStop {
     pub(super) fn of(log: &LogView, at: TimestampMs) -> Self {
-        Self { term: log.vote().leader_id.term, last: log.last(), at }
+        let term = log.vote().leader_id.term;
+        Self { term, last: log.last(), at, term_then: term }
+    }
+
+    /// For `purlin log dump`.
+    pub(super) fn describe(self) -> Vec<(&'static str, String)> {
+        vec![
+            ("stopped_at_ms", self.at.0.to_string()),
+            ("term", self.term.to_string()),
+            ("last_log_id", self.last.map_or("none".to_owned(), |id| id.to_string())),
+        ]
     }
 
     /// This record for a run that has met no leader, and so has learned nothing about the time
     /// since the stop.
     pub(super) fn carried_to(self, log: &LogView) -> Self {
-        Self::of(log, self.at)
+        Self { term_then: self.term_then, ..Self::of(log, self.at) }
     }
 
     /// The term to go on from while a member is absent. If this directory is a copy that was put
@@ -46,7 +58,7 @@ impl CleanStop {
         let steps = now.0.abs_diff(self.at.0) / SKIPPED_TERM_MS;
         // There are only 2^31 terms, which a wrong clock must not use up.
         let beyond = steps.saturating_sub(SKIPPED_TERMS_MAX).isqrt();
-        self.term + steps.min(SKIPPED_TERMS_MAX) + beyond.min(SKIPPED_TERMS_MAX)
+        self.term_then + steps.min(SKIPPED_TERMS_MAX) + beyond.min(SKIPPED_TERMS_MAX)
     }
 }
 
@@ -72,7 +84,7 @@ impl StopFile {
         if !matches!(found, Ok(None)) {
             checked_file::remove(&*self.disk, &self.dir, FILE)?;
         }
-        Ok(found.ok().flatten().filter(|stop| *stop == CleanStop::of(log, stop.at)))
+        Ok(found.ok().flatten().filter(|stop| *stop == stop.carried_to(log)))
     }
 }
 
@@ -80,11 +92,11 @@ impl StopFile {
 mod tests {
     use super::*;
 
-    const STOP: CleanStop = CleanStop { term: 7, last: None, at: TimestampMs(100) };
+    const STOP: CleanStop = CleanStop { term: 9, last: None, at: TimestampMs(100), term_then: 7 };
 
     #[test]
     fn the_format_is_stable() {
-        assert_eq!(codec::encode(VERSION, &STOP), [1, 7, 0, 200]);
+        assert_eq!(codec::encode(VERSION, &STOP), [1, 9, 0, 200, 7]);
     }
 
     #[test]

@@ -3,6 +3,7 @@
 use super::super::state::codec;
 use super::super::state::proposal::Proposal;
 use super::checked_file;
+use super::clean_stop::{self, CleanStop};
 use super::types::Entry;
 use super::{entry, snapshots, vote};
 use crate::env::disk::{Disk, OpenMode};
@@ -31,6 +32,9 @@ pub fn describe_file(
             .map(|id| id.map(|id: super::types::LogId| vec![("purged_up_to", id.to_string())])),
         vote::FLUSHED_MAGIC => vote::read_as(disk, dir, name, magic)
             .map(|end| end.map(|end: u64| vec![("flushed_below", end.to_string())])),
+        clean_stop::MAGIC => {
+            vote::read_as(disk, dir, name, magic).map(|stop| stop.map(CleanStop::describe))
+        }
         snapshots::MAGIC => snapshots::read_at(disk, dir, name).map(|loaded| {
             loaded.map(|(meta, payload)| {
                 let last = meta.last_log_id.map_or("none".to_owned(), |id| id.to_string());
