@@ -67,6 +67,10 @@ impl Hazards {
         };
     }
 
+    pub(super) fn is_at_risk(&self) -> bool {
+        self.risk.is_some()
+    }
+
     /// Notes that nothing is unfinished.
     pub(super) fn clear_risk(&mut self) {
         self.risk = None;

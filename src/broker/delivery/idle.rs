@@ -12,27 +12,33 @@ impl Delivery {
         count.min(SHARE_PARTITIONS_MAX as u64 / 2) as usize
     }
 
-    /// Those with the least backlog go first, since their figures matter least.
+    /// Those without a warning and with the least backlog go first, since their figures matter least.
     pub(super) fn unload_idle(&self) {
-        let mut queues = self.all();
+        let queues = self.all();
         let surplus = queues.len().saturating_sub(self.kept_queues_max());
         if surplus == 0 {
             return;
         }
-        queues.retain(|queue| !lock(&self.sessions).has_group(&queue.key.group));
-        let mut idle =
-            Vec::from_iter(queues.iter().filter_map(|it| Some((it.idle_backlog()?, it))));
-        idle.sort_unstable_by_key(|(backlog, _)| *backlog);
-        idle.iter().take(surplus).for_each(|(_, queue)| queue.close(Error::NotLeader));
+        let importance = |queue: &Queue| {
+            let is_read = lock(&self.sessions).has_group(&queue.key.group);
+            if is_read { None } else { queue.importance_if_idle() }
+        };
+        let mut idle = Vec::from_iter(queues.iter().filter_map(|it| Some((importance(it)?, it))));
+        idle.sort_unstable_by_key(|(importance, _)| *importance);
+        // A consumer may have arrived meanwhile.
+        let still_idle = idle.iter().filter(|(_, queue)| importance(queue).is_some());
+        still_idle.take(surplus).for_each(|(_, queue)| queue.close(Error::NotLeader));
     }
 }
 
 impl Queue {
-    /// `None` while it has locks, dead letters or acknowledgements to see to.
-    fn idle_backlog(&self) -> Option<u64> {
+    /// Whether retention threatens it, and its backlog. `None` while it has locks, dead letters,
+    /// acknowledgements or unwritten state to see to.
+    fn importance_if_idle(&self) -> Option<(bool, u64)> {
         let inner = self.lock();
         let counts = inner.state.counts(inner.offsets.high_watermark);
-        (counts.acquired == 0 && counts.archiving == 0 && inner.receipts.is_empty())
-            .then_some(counts.backlog)
+        let is_stored = inner.receipts.is_empty() && !inner.state.needs_write();
+        (counts.acquired == 0 && counts.archiving == 0 && is_stored)
+            .then_some((inner.hazards.is_at_risk(), counts.backlog))
     }
 }

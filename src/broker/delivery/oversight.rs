@@ -6,8 +6,8 @@ use super::queue::Queue;
 use super::state::Totals;
 use super::{Delivery, Error, is_over, lock};
 use crate::limits::delivery::{
-    AGE_DOWNLOAD_MS, DISCOVERY_LOADS_MAX, DISCOVERY_MS, REFRESH_MS, SHARE_PARTITIONS_MAX,
-    STORE_FULL_REPORT_MS,
+    AGE_DOWNLOAD_MS, DISCOVERY_LOADS_MAX, DISCOVERY_MS, DISCOVERY_ROUNDS_PER_TURN, REFRESH_MS,
+    SHARE_PARTITIONS_MAX, STORE_FULL_REPORT_MS,
 };
 use crate::partition::Isolation;
 use crate::protocol::records::BatchHeader;
@@ -38,7 +38,6 @@ impl Delivery {
         let refreshing = async {
             loop {
                 sleep(Duration::from_millis(REFRESH_MS)).await;
-                self.unload_idle();
                 lock(&self.queues).retain(|_, slot| !is_over(slot));
                 self.forget_retired();
                 for queue in self.all() {
@@ -50,6 +49,7 @@ impl Delivery {
                     }
                     tokio::task::coop::consume_budget().await;
                 }
+                self.unload_idle();
             }
         };
         let reporting = async {
@@ -90,9 +90,11 @@ impl Delivery {
         let room = self.kept_queues_max().saturating_sub(lock(&self.queues).len());
         // The others take turns beyond the room, so that one with a backlog displaces one without.
         let sure = room.max(listed.partition_point(|one| one.has_archiving)).min(listed.len());
-        let turn = (round * DISCOVERY_LOADS_MAX).checked_rem(listed.len() - sure).unwrap_or(0);
+        let seen = round / DISCOVERY_ROUNDS_PER_TURN * DISCOVERY_LOADS_MAX;
+        let turn = seen.checked_rem(listed.len() - sure).unwrap_or(0);
         listed[sure..].rotate_left(turn);
-        listed.truncate(sure + DISCOVERY_LOADS_MAX);
+        let is_turn = round.is_multiple_of(DISCOVERY_ROUNDS_PER_TURN);
+        listed.truncate(if is_turn { sure + DISCOVERY_LOADS_MAX } else { sure });
         for some in listed.chunks(DISCOVERY_LOADS_MAX) {
             let loads: Vec<_> = some.iter().map(|one| self.queue(&one.key, "")).collect();
             // The next round tries the failed ones again.

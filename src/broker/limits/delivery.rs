@@ -97,6 +97,9 @@ pub(crate) const DISCOVERY_MS: u64 = 5_000;
 /// Share-partitions that a leader loads at once without a client.
 pub(crate) const DISCOVERY_LOADS_MAX: usize = 64;
 
+/// Share-partitions for which there is no room are looked at only this rarely, since each load writes to the store.
+pub(crate) const DISCOVERY_ROUNDS_PER_TURN: usize = 60;
+
 /// Pause after a failed call to the store, or a read that found nothing.
 pub(crate) const RETRY_MS: u64 = 100;
 
