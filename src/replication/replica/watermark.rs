@@ -44,7 +44,9 @@ pub(super) fn advance(state: &mut State, effects: &mut Vec<Effect>) {
     let own = if counts_appended { state.log.end } else { state.log.flushed };
     let mut least = own;
     let counts_appended = write_caching || Mutant::FollowerCountedBeforeFlush.is_active();
-    let joining = leader.followers().filter(|(_, progress)| progress.chase.is_awaited());
+    let joining = leader
+        .followers()
+        .filter(|(_, progress)| progress.chase.is_awaited() && progress.broker_epoch.is_some());
     for node in leader.isr.maximal().chain(joining.map(|(node, _)| node)) {
         if node == state.node {
             continue;
