@@ -251,6 +251,8 @@ impl Error {
             | Self::Disconnected { .. }
             | Self::Timeout { .. }
             | Self::Stalled { .. } => true,
+            // The metadata may not know the broker yet, or any more.
+            Self::Refused { code: ErrorCode::BrokerNotAvailable, .. } => true,
             Self::Refused { code, .. } => code.is_retriable(),
             _ => false,
         }
@@ -269,6 +271,13 @@ impl Error {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_broker_that_left_the_metadata_is_worth_a_retry() {
+        let refused = |code| Error::refused("broker 3", code, None);
+        assert!(refused(ErrorCode::BrokerNotAvailable).is_retriable());
+        assert!(!refused(ErrorCode::InvalidRequest).is_retriable());
+    }
 
     #[test]
     fn what_a_group_has_not_read_is_named() {

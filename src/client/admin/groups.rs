@@ -3,7 +3,7 @@
 use super::{Admin, check, left_out};
 use crate::client::Error;
 use crate::client::cluster::Purpose;
-use crate::client::group::coordinator::{Coordinator, may_pass};
+use crate::client::group::coordinator::Coordinator;
 use crate::client::group::offsets::{self, Committed, Place};
 use bytes::Bytes;
 use purlin_base::protocol::messages::consumer_group_describe::{
@@ -97,7 +97,7 @@ impl Admin {
                     return Ok(by_name.into_values().collect());
                 }
                 // Shards that are being loaded; or a broker that is gone, which metadata will tell.
-                Err(error) if may_pass(&error) && begun.elapsed() < patience => {
+                Err(error) if error.is_retriable() && begun.elapsed() < patience => {
                     backoff.wait().await
                 }
                 Err(error) => return Err(error),
@@ -241,7 +241,7 @@ impl Admin {
                 }
                 Err(error) => error,
             };
-            if !may_pass(&error) || begun.elapsed() >= patience {
+            if !error.is_retriable() || begun.elapsed() >= patience {
                 return Err(error);
             }
             backoff.wait().await;

@@ -2,7 +2,7 @@
 
 use super::{Admin, check, left_out};
 use crate::client::Error;
-use crate::client::group::coordinator::{Coordinator, may_pass};
+use crate::client::group::coordinator::Coordinator;
 use crate::client::group::offsets::{self, Place};
 use purlin_base::protocol::messages::describe_producers::{DescribeProducersRequest, TopicRequest};
 use purlin_base::protocol::messages::describe_transactions::{
@@ -354,7 +354,9 @@ impl Admin {
         let mut backoff = self.cluster.backoff();
         loop {
             match attempt().await {
-                Err(error) if may_pass(&error) && begun.elapsed() < timeout => backoff.wait().await,
+                Err(error) if error.is_retriable() && begun.elapsed() < timeout => {
+                    backoff.wait().await
+                }
                 result => return result,
             }
         }

@@ -52,7 +52,7 @@ impl Admin {
                     continue;
                 }
                 Ok(_) => format!("node {node} no longer leads it"),
-                Err(error) if is_transient(&error) => error.to_string(),
+                Err(error) if error.is_retriable() => error.to_string(),
                 Err(error) => return Err(error),
             };
             if heard.elapsed() >= Duration::from_millis(LEADER_WAIT_MS) {
@@ -92,10 +92,6 @@ impl Admin {
     ) -> Result<Reply, Error> {
         reply_of(subject, &self.cluster.broker(node).await?.call(request).await?)
     }
-}
-
-fn is_transient(error: &Error) -> bool {
-    error.is_retriable() || error.code() == Some(ErrorCode::BrokerNotAvailable)
 }
 
 fn request_for(asked: &Request) -> DescribeClusterRequest {

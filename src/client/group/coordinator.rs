@@ -30,12 +30,6 @@ pub struct Coordinator {
     node: Mutex<Option<NodeId>>,
 }
 
-/// Whether an error of reaching the coordinator may pass.
-pub fn may_pass(error: &Error) -> bool {
-    // Metadata may not know the broker yet, or any more.
-    error.is_retriable() || error.code() == Some(ErrorCode::BrokerNotAvailable)
-}
-
 fn has_moved(code: ErrorCode) -> bool {
     matches!(code, ErrorCode::NotCoordinator | ErrorCode::CoordinatorNotAvailable)
 }
@@ -168,7 +162,7 @@ impl Coordinator {
                     code if code.is_retriable() => self.refusal(what, code),
                     _ => return Ok(answer),
                 },
-                Err(error) if may_pass(&error) => error,
+                Err(error) if error.is_retriable() => error,
                 Err(error) => return Err(error),
             };
             let is_busy = error.code() == Some(ErrorCode::ConcurrentTransactions);

@@ -1,6 +1,6 @@
 //! Where a member begins in partitions that it takes on.
 
-use super::coordinator::{Coordinator, may_pass};
+use super::coordinator::Coordinator;
 use super::member::Assignment;
 use super::offsets::{self, Identity, Place};
 use crate::client::consumer::{Isolation, StartAt, fetch};
@@ -104,7 +104,7 @@ pub(super) async fn find(
 /// Whether trying again can help.
 pub(super) fn is_passing(error: &Error) -> bool {
     let stale = [ErrorCode::StaleMemberEpoch, ErrorCode::UnknownMemberId];
-    may_pass(error)
+    error.is_retriable()
         || error.code().is_some_and(|code| stale.contains(&code) || fetch::may_pass(code))
 }
 

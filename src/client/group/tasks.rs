@@ -1,7 +1,7 @@
 //! What goes on while the application is busy: heartbeats, and commits.
 
 use super::commits::{Commits, Mark};
-use super::coordinator::{Coordinator, may_pass};
+use super::coordinator::Coordinator;
 use super::member::Member;
 use super::offsets::{self, Place};
 use crate::client::Error;
@@ -108,7 +108,7 @@ pub(super) async fn heartbeats(
         let mut state = shared.lock();
         match answer {
             Ok(answer) => state.member.answered(now_ms, &answer),
-            Err(error) if may_pass(&error) => state.member.failed(now_ms, error),
+            Err(error) if error.is_retriable() => state.member.failed(now_ms, error),
             Err(error) => state.member.refused(error),
         }
         drop(state);
@@ -183,7 +183,7 @@ async fn commit(shared: &Shared, coordinator: &Coordinator) -> Result<(), Error>
                     error
                 }
             },
-            Err(error) if may_pass(&error) => error,
+            Err(error) if error.is_retriable() => error,
             Err(error) => return Err(error),
         };
         if begun.elapsed() >= patience {

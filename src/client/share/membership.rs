@@ -4,7 +4,7 @@
 
 use super::ShareOptions;
 use crate::client::cluster::Backoff;
-use crate::client::group::coordinator::{Coordinator, may_pass};
+use crate::client::group::coordinator::Coordinator;
 use crate::client::{Cluster, Error};
 use crate::env::shutdown::{self, Shutdown, Trigger};
 use crate::env::{rng, spawn};
@@ -142,7 +142,7 @@ impl Heartbeats {
             if is_removed && self.epoch != EPOCH_JOIN {
                 self.epoch = EPOCH_JOIN;
                 self.shared.standing().assignment = Assignment::default();
-            } else if !may_pass(&error) {
+            } else if !error.is_retriable() {
                 return Err(error);
             } else if begun.elapsed() >= self.patience {
                 let waited_ms = begun.elapsed().as_millis() as u64;

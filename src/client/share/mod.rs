@@ -20,7 +20,6 @@ pub use acks::{AckKind, Acknowledgement, Commit};
 
 use super::admin::TopicPartition;
 use super::consumer::{ConsumerRecord, fetch};
-use super::group::coordinator;
 use super::{Cluster, Error};
 use crate::env::spawn;
 use crate::limits;
@@ -530,7 +529,7 @@ const LOCK_DURATION_MAX: Duration = Duration::from_secs(3_600);
 
 fn may_pass(error: &Error) -> bool {
     let is_stale = |code| fetch::may_pass(code) || code == ErrorCode::FencedStateEpoch;
-    coordinator::may_pass(error) || error.code().is_some_and(is_stale)
+    error.is_retriable() || error.code().is_some_and(is_stale)
 }
 
 fn session_lost(node: NodeId) -> Error {

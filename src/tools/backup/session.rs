@@ -2,7 +2,6 @@
 
 use super::Meter;
 use crate::client::cluster::{Purpose, Snapshot};
-use crate::client::group::coordinator::may_pass;
 use crate::client::{Admin, Cluster, Error};
 use crate::limits::backup::{CONCURRENCY, PARTITIONS_PER_REQUEST, REQUEST_BYTES};
 use crate::protocol::messages::list_offsets::{
@@ -99,7 +98,7 @@ impl<'a> Session<'a> {
         let mut backoff = self.cluster.backoff();
         loop {
             match step().await {
-                Err(error) if may_pass(&error) && Instant::now() < deadline => {
+                Err(error) if error.is_retriable() && Instant::now() < deadline => {
                     if error.code() == Some(ErrorCode::KafkaStorageError)
                         && !self.has_waited.replace(true)
                     {

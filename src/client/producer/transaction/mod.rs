@@ -17,7 +17,6 @@ pub(super) use session::{Partitions, Session, Transaction};
 
 use super::accumulator::Identity;
 use super::{Delivery, Producer, ProducerOptions, ProducerRecord, Totals};
-use crate::client::group::coordinator::may_pass;
 use crate::client::{Cluster, Error};
 use purlin_base::protocol::ErrorCode;
 use purlin_base::types::{ProducerEpoch, ProducerId};
@@ -193,7 +192,7 @@ impl TransactionalProducer {
             self.phase = Phase::Committing;
             match self.session.end(self.identity, true, &mut may_have_committed).await {
                 Ok(identity) => self.identity = identity,
-                Err(error) if may_pass(&error) => {
+                Err(error) if error.is_retriable() => {
                     return Err(TransactionError::Retriable(error));
                 }
                 Err(error) if may_have_committed || !rules_out_commit(&error) => {
@@ -304,7 +303,7 @@ impl TransactionalProducer {
         }
         match self.session.end(self.identity, false, &mut false).await {
             Ok(identity) => self.identity = identity,
-            Err(error) if may_pass(&error) => return Err(TransactionError::Retriable(error)),
+            Err(error) if error.is_retriable() => return Err(TransactionError::Retriable(error)),
             // The coordinator aborted it already, or never heard of it.
             Err(_) => self.raise_epoch().await?,
         }
@@ -319,7 +318,7 @@ impl TransactionalProducer {
                 self.identity = identity;
                 Ok(())
             }
-            Err(error) if may_pass(&error) => Err(TransactionError::Retriable(error)),
+            Err(error) if error.is_retriable() => Err(TransactionError::Retriable(error)),
             Err(error) if is_epoch_rejected(&error) => {
                 Err(self.die(TransactionError::Fenced(error)))
             }

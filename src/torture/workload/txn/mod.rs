@@ -10,7 +10,6 @@ mod process;
 
 use super::driver::DELIVERY_MS_MAX;
 use super::{PATIENCE_MS, REST, World};
-use crate::client::group::coordinator::may_pass;
 use crate::client::producer::TransactionVersion;
 use crate::client::{Error, ProducerOptions, TransactionOptions, TransactionalProducer};
 use crate::torture::history::Kind;
@@ -54,7 +53,7 @@ pub(super) async fn warm_up(world: &World) -> Result<(), Error> {
     };
     loop {
         match attempt().await {
-            Err(error) if !may_pass(&error) => return Err(error),
+            Err(error) if !error.is_retriable() => return Err(error),
             Err(_) if Instant::now() < until => tokio::time::sleep(REST).await,
             // A cluster that stays unavailable shows as an idle workload.
             _ => return Ok(()),
