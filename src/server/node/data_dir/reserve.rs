@@ -14,6 +14,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 const FILE: &str = "reserve";
+/// Each write is timed, and a single large one could make a busy disk look hung.
+const PIECE_BYTES: usize = 256 * 1024;
 
 /// Halves the reserve if the disk is full, but keeps `kept` bytes.
 pub(super) fn release(disk: &dyn Disk, root: &Path, kept: u64) -> io::Result<()> {
@@ -34,9 +36,8 @@ fn refill(disk: &dyn Disk, root: &Path) -> io::Result<()> {
         return Ok(());
     }
     let file = disk.open(&root.join(FILE), OpenMode::CreateOrWrite)?;
-    let length = file.len()?;
-    if length < RESERVE_FILE_BYTES {
-        file.write_all_at(&vec![0; (RESERVE_FILE_BYTES - length) as usize], length)?;
+    for at in (file.len()?..RESERVE_FILE_BYTES).step_by(PIECE_BYTES) {
+        file.write_all_at(&vec![0; PIECE_BYTES.min((RESERVE_FILE_BYTES - at) as usize)], at)?;
     }
     Ok(())
 }
