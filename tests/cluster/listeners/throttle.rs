@@ -41,8 +41,13 @@ fn clients_with_an_old_password_are_slowed_and_valid_ones_are_not() {
         let node = &mut KilledOnDrop(&mut node);
         for _ in 0..60 {
             scope.spawn(|| {
-                while try_log_in(&address, "alice", "outdated").is_some() {
-                    refusals.fetch_add(1, Ordering::Relaxed);
+                // A busy node may close a connection, and the delay needs all of these clients.
+                loop {
+                    if try_log_in(&address, "alice", "outdated").is_some() {
+                        refusals.fetch_add(1, Ordering::Relaxed);
+                    } else if std::net::TcpStream::connect(&address).is_err() {
+                        break;
+                    }
                 }
             });
         }
