@@ -301,7 +301,7 @@ impl Quarantine {
             let Some(allowed) = allowed else { return Ok(()) };
             entry.bytes = self.write(&entry, pieces, allowed)?;
             if reason == Reason::Divergent {
-                // Only a precaution: any leader that stops may leave an unacknowledged write.
+                // It was never committed, and a planned stop can leave such a write too.
                 purlin_base::info!(path = %entry.path.display(), wanted, kept = entry.bytes, "quarantined part of a log");
             } else {
                 purlin_base::warn!(path = %entry.path.display(), wanted, kept = entry.bytes, "quarantined part of a log");
