@@ -44,6 +44,13 @@ pub trait Clock: Send + Sync + fmt::Debug {
     fn expiry_time(&self, now: TimestampMs) -> Option<TimestampMs> {
         self.is_trusted().then_some(now)
     }
+
+    /// As [`Self::now`], but the earliest time that it can be while the nodes' clocks disagree.
+    #[doc(hidden)]
+    fn earliest(&self) -> TimestampMs {
+        let now = self.now();
+        self.expiry_time(now).unwrap_or(now)
+    }
 }
 
 /// When this process first asked.

@@ -168,7 +168,8 @@ impl Queue {
         let start = match claimed.start {
             Some(start) => start,
             None => {
-                first_offset(&partition, &settings, epoch, host.clock.now(), on_download).await?
+                first_offset(&partition, &settings, epoch, host.clock.earliest(), on_download)
+                    .await?
             }
         };
         let token = claimed.token;

@@ -5,12 +5,12 @@ use crate::types::{Offset, TimestampMs};
 use std::ops::Range;
 use std::sync::{Mutex, OnceLock, PoisonError};
 
-/// What a log has seen by a trusted clock.
+/// When a log has seen things, whatever their stamps say.
 #[derive(Debug, Default)]
 pub(super) struct Ages {
     started: OnceLock<TimestampMs>,
-    /// The high watermark reached this offset before this time.
-    reached: Mutex<Option<(Offset, TimestampMs)>>,
+    /// The high watermark reached this offset before this elapsed time.
+    reached: Mutex<Option<(Offset, i64)>>,
 }
 
 impl Ages {
@@ -25,19 +25,22 @@ impl Ages {
     }
 
     /// An upper bound for the append time of a segment, which the committed offsets `later` follow. A stamp
-    /// from the future counts from when it was first seen, or it would hold retention up.
+    /// after `now` counts from when it was first seen, or it would hold retention up. That age is
+    /// elapsed time, which is right whichever clock is wrong.
     pub(super) fn appended(
         &self,
         clock: &dyn Clock,
+        now: TimestampMs,
         stamp: TimestampMs,
         later: Range<Offset>,
     ) -> TimestampMs {
-        let now = clock.now();
-        if stamp <= now || !clock.is_trusted() {
+        if stamp <= now {
             return stamp;
         }
+        let elapsed_ms = clock.elapsed_ms();
         let mut reached = self.reached.lock().unwrap_or_else(PoisonError::into_inner);
         reached.take_if(|(offset, _)| *offset < later.start);
-        reached.get_or_insert((later.end, now)).1
+        let (_, seen_ms) = *reached.get_or_insert((later.end, elapsed_ms));
+        TimestampMs(now.0.saturating_sub(elapsed_ms - seen_ms))
     }
 }

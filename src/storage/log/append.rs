@@ -77,8 +77,13 @@ impl Log {
         );
         let now = self.clock.now();
         let checked = incoming.checked.take();
+        let check = |time| validate::check(&incoming, &self.config, origin, time);
+        // While the nodes' clocks disagree, a timestamp is valid if it is so by either.
         let Checked { mut header, max_timestamp } =
-            checked.unwrap_or_else(|| validate::check(&incoming, &self.config, origin, now))?;
+            checked.unwrap_or_else(|| check(now)).or_else(|error| {
+                let earliest = self.clock.expiry_time(now).filter(|time| *time < now);
+                earliest.map_or(Err(error), check)
+            })?;
         let Incoming { batch, may_queue, .. } = incoming;
         let mut marker = self.marker_of(&header, &batch)?;
         if let Some(seen) = self.producers.check(&header, marker.map(|found| found.0), origin)?

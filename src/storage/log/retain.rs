@@ -170,6 +170,7 @@ impl Log {
             if self.config.timestamp_kind == TimestampKind::LogAppendTime {
                 newest = self.ages.appended(
                     &*self.clock,
+                    now,
                     newest,
                     self.segment_end(place)..high_watermark,
                 );
