@@ -3,9 +3,10 @@
 use super::state::configs::{
     ConfigLayers, ConfigResource, StaticConfigs, TopicConfig, defaults, tier,
 };
-use super::state::{Broker, Partition, State, Topic, record};
+use super::state::{Broker, INTERNAL_TOPICS, Partition, State, Topic, record};
 use crate::env::spawn;
 use crate::limits::METADATA_DEPARTED_LISTED_MS;
+use crate::types::mutant::Planted;
 use crate::types::restore::RESTORE_CONFIG;
 use crate::types::tier::{TierConfig, TierSettings};
 use crate::types::{ClusterId, NodeId, TopicId, TopicName, TopicPartition};
@@ -216,6 +217,9 @@ impl Image {
         if self.state.mirrors().is_mirrored(topic.id) {
             (config.retention_ms, config.retention_bytes) = (-1, -1);
         }
+        // Topics that are synced depend on their records.
+        config.write_caching &= !INTERNAL_TOPICS.contains(&topic.name.as_str())
+            || Planted::InternalTopicsCached.is_active();
         config
     }
 

@@ -84,6 +84,8 @@ pub enum Feature {
     StreamsGroups,
     /// `advertised.listeners` can be set while a node runs.
     DynamicListeners,
+    /// `write.caching` applies neither to transaction markers nor to internal topics.
+    SyncedMarkers,
     /// A leader drains its log to its successor before a planned change.
     Handover,
     /// A node records a clean stop, and elections after an outage count that as evidence.
@@ -124,7 +126,7 @@ impl Feature {
             | Self::Mirrors
             | Self::StreamsGroups
             | Self::DynamicListeners => 9,
-            Self::Handover | Self::CleanStops | Self::ProvenDeletions => 10,
+            Self::SyncedMarkers | Self::Handover | Self::CleanStops | Self::ProvenDeletions => 10,
         })
     }
 }

@@ -3,20 +3,35 @@
 //! Everything that changes a partition which exists comes through here, so that the delta names it
 //! and its epochs are counted.
 
+use super::capacity::INTERNAL_TOPICS;
 use super::configs::{ConfigResource, SharedConfig};
 use super::delta::Delta;
 use super::election::{Election, Standings};
-use super::model::{Partition, State, Topic};
+use super::model::{ConfigMap, Partition, State, Topic};
 use super::response::{Refusal, RefusalKind};
+use crate::types::version::Feature;
 use crate::types::{PartitionIndex, TopicId, TopicName};
 use std::sync::Arc;
 
 /// The configs of a topic that decide about its replicas, as the whole group has them.
 pub(super) fn shared_config(state: &State, topic: &TopicName) -> SharedConfig {
-    SharedConfig::of(
-        state.configs(&ConfigResource::Topic(topic.clone())),
-        state.configs(&ConfigResource::BrokerDefault),
-    )
+    let own = state.configs(&ConfigResource::Topic(topic.clone()));
+    shared_config_of(state, topic, own, state.configs(&ConfigResource::BrokerDefault))
+}
+
+/// As [`shared_config`], with these configs of the topic and of the cluster.
+pub(super) fn shared_config_of(
+    state: &State,
+    topic: &TopicName,
+    own: Option<&ConfigMap>,
+    default: Option<&ConfigMap>,
+) -> SharedConfig {
+    let mut config = SharedConfig::of(own, default);
+    if config.write_caching && INTERNAL_TOPICS.contains(&topic.as_str()) {
+        // Nodes of older releases cache these too.
+        config.write_caching = !state.metadata_version().supports(Feature::SyncedMarkers);
+    }
+    config
 }
 
 /// What decides about a topic's partitions.

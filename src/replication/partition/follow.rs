@@ -132,11 +132,10 @@ impl Partition {
             high_watermark,
         };
         let view = inner.replica.log();
-        let is_awaited = view.flushed < view.end && !inner.replica.settings().write_caching;
         Some(Standing {
             position,
             is_sound: follower.is_matched() && log.is_whole(),
-            flush_target: is_awaited.then_some(view.end),
+            flush_target: inner.replica.needs_flush().then_some(view.end),
         })
     }
 

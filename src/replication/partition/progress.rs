@@ -36,13 +36,11 @@ impl Inner {
         let (mark, leader) = (self.mark?, self.replica.leader()?);
         let waited_ms = self.clock.monotonic_ms() - mark.since_ms;
         (waited_ms >= waited_ms_min).then_some(())?;
-        let is_cached = self.replica.settings().write_caching;
-        let log = self.replica.log();
+        let (counting, log) = (self.replica.counting(), self.replica.log());
         let lacks = |id: &NodeId| {
             let reached = match leader.progress(*id) {
-                Some(progress) if is_cached => progress.end,
-                Some(progress) => progress.flushed,
-                None => (*id == node).then_some(if is_cached { log.end } else { log.flushed }),
+                Some(progress) => counting.counted(progress.end, progress.flushed),
+                None => counting.counted(Some(log.end), Some(log.flushed)).filter(|_| *id == node),
             };
             reached < Some(mark.end)
         };

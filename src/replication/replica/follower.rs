@@ -60,8 +60,9 @@ pub(super) fn follow(
     if Mutant::TruncateToHighWatermark.is_active() {
         effects.push(Effect::Truncate { to: state.high_watermark, unclean: false });
     }
-    // What an earlier role left unflushed holds up the leader's high watermark until it is.
-    if state.log.flushed < state.log.end && !state.settings.write_caching {
+    // What an earlier role left unflushed holds up the leader's high watermark until it is. With
+    // `write.caching`, an earlier process may have left a transaction marker there.
+    if state.log.flushed < state.log.end {
         effects.push(Effect::RequestFlush);
     }
 }
@@ -139,6 +140,8 @@ pub(super) fn answered(
 /// The shell has cut the log.
 pub(super) fn cut(state: &mut State, log: LogView, effects: &mut Vec<Effect>) {
     state.log = log;
+    state.markers.from = state.markers.from.min(log.end);
+    state.markers.end = state.markers.end.min(log.end);
     let before = state.high_watermark;
     state.high_watermark = before.min(log.end).max(log.start);
     match state.high_watermark {

@@ -1,7 +1,7 @@
 //! Who counts: the ISR, proposals to change it, and when a follower joins or leaves.
 
 use super::chase::Chase;
-use super::{Effect, Leader, Role, State, watermark};
+use super::{Counting, Effect, Leader, Role, State, watermark};
 use crate::types::mutant::Mutant;
 use crate::types::{BrokerEpoch, LeaderEpoch, NodeId, Offset, PartitionEpoch};
 use std::collections::BTreeSet;
@@ -75,12 +75,12 @@ impl Isr {
 /// the high watermark and to the start of the leader's epoch, and its registration is current.
 pub(super) fn consider_joining(state: &mut State, follower: NodeId, effects: &mut Vec<Effect>) {
     let high_watermark = state.high_watermark;
-    let write_caching = state.settings.write_caching;
+    let counting = state.counting();
     let Role::Leader(leader) = &mut state.role else { return };
     if leader.isr.decided.contains(&follower) || !leader.may_propose() {
         return;
     }
-    if leader.has_reached(follower, high_watermark, write_caching) {
+    if leader.has_reached(follower, high_watermark, counting) {
         let mut wanted = leader.isr.decided.clone();
         wanted.insert(follower);
         propose(leader, wanted, high_watermark, effects);
@@ -91,13 +91,13 @@ pub(super) fn consider_joining(state: &mut State, follower: NodeId, effects: &mu
 /// they may have nothing new to say.
 pub(super) fn consider_all(state: &mut State, effects: &mut Vec<Effect>) {
     let (log_end, high_watermark) = (state.log.end, state.high_watermark);
-    let write_caching = state.settings.write_caching;
+    let counting = state.counting();
     let Role::Leader(leader) = &mut state.role else { return };
     if !leader.may_propose() {
         return;
     }
     let stay = leader.isr.decided.iter().copied();
-    let join = leader.waiting(log_end, high_watermark, write_caching);
+    let join = leader.waiting(log_end, high_watermark, counting);
     let wanted = stay.chain(join).filter(|node| !leader.has_lost(*node, high_watermark)).collect();
     propose_changes(leader, wanted, high_watermark, effects);
 }
@@ -121,10 +121,10 @@ pub(super) fn tick(state: &mut State, now_ms: i64, effects: &mut Vec<Effect>) {
     tick_chases(state, effects);
     let lag_ms_max = state.settings.lag_ms_max;
     let (log_end, high_watermark) = (state.log.end, state.high_watermark);
-    let write_caching = state.settings.write_caching;
+    let counting = state.counting();
     let Role::Leader(leader) = &mut state.role else { return };
     for progress in leader.followers.values_mut() {
-        progress.check_flush(now_ms, &state.settings);
+        progress.check_flush(now_ms, lag_ms_max, counting);
         // A follower that has everything does not fetch anew while nothing is written. It was
         // caught up until now, so the first record after a long silence does not make it late.
         if progress.end == Some(log_end) {
@@ -143,17 +143,18 @@ pub(super) fn tick(state: &mut State, now_ms: i64, effects: &mut Vec<Effect>) {
         })
     };
     let stay = leader.isr.decided.iter().copied().filter(|node| !late(node));
-    let join = leader.waiting(log_end, high_watermark, write_caching);
+    let join = leader.waiting(log_end, high_watermark, counting);
     let wanted = stay.chain(join).filter(|node| !leader.has_lost(*node, high_watermark)).collect();
     propose_changes(leader, wanted, high_watermark, effects);
 }
 
 fn tick_chases(state: &mut State, effects: &mut Vec<Effect>) {
+    let counting = state.counting();
     let Role::Leader(leader) = &mut state.role else { return };
     let mut has_waited = false;
     for (node, progress) in &mut leader.followers {
         has_waited |= progress.chase.is_awaited();
-        let reached = if state.settings.write_caching { progress.end } else { progress.flushed };
+        let reached = counting.reached(progress.end, progress.flushed);
         if leader.isr.decided.contains(node) || progress.broker_epoch.is_none() {
             progress.chase = Chase::default();
         } else {
@@ -194,21 +195,21 @@ impl Leader {
     /// The followers that could join, and that have no reason to fetch and thereby ask for it: they
     /// have everything. (One that is as far as the high watermark may have stopped fetching, and
     /// just have been dropped for it.)
-    fn waiting(&self, log_end: Offset, high_watermark: Offset, write_caching: bool) -> Vec<NodeId> {
+    fn waiting(&self, log_end: Offset, high_watermark: Offset, counting: Counting) -> Vec<NodeId> {
         let outside = self.followers.iter().filter(|(node, _)| !self.isr.decided.contains(node));
         outside
             .filter(|(_, progress)| {
                 progress.end == Some(log_end) || Mutant::JoinWithoutFetch.is_active()
             })
             .map(|(node, _)| *node)
-            .filter(|node| self.has_reached(*node, high_watermark, write_caching))
+            .filter(|node| self.has_reached(*node, high_watermark, counting))
             .collect()
     }
 
     /// Whether a follower outside of the ISR has all that a member must have.
-    fn has_reached(&self, follower: NodeId, high_watermark: Offset, write_caching: bool) -> bool {
+    fn has_reached(&self, follower: NodeId, high_watermark: Offset, counting: Counting) -> bool {
         let Some(progress) = self.followers.get(&follower) else { return false };
-        let reached = if write_caching { progress.end } else { progress.flushed };
+        let reached = counting.reached(progress.end, progress.flushed);
         let reached = reached.or(Mutant::JoinWithoutFetch.is_active().then_some(high_watermark));
         let far_enough = reached.is_some_and(|end| {
             (end >= high_watermark || Mutant::JoinBelowHighWatermark.is_active())

@@ -2,7 +2,7 @@
 
 use super::chase::Chase;
 use super::isr::Isr;
-use super::{Effect, LogView, Role, Settings, State, isr, watermark};
+use super::{Counting, Effect, LogView, Role, State, isr, watermark};
 use crate::types::mutant::{Mutant, Planted};
 use crate::types::{BrokerEpoch, LeaderEpoch, NodeId, Offset, PartitionEpoch};
 use std::collections::{BTreeMap, BTreeSet};
@@ -140,12 +140,12 @@ impl Progress {
     }
 
     /// A follower that fetches but does not flush holds the high watermark back, so it lags too.
-    pub(super) fn check_flush(&mut self, now_ms: i64, settings: &Settings) {
-        let awaited = self.flushed < self.end && !settings.write_caching;
+    pub(super) fn check_flush(&mut self, now_ms: i64, lag_ms_max: i64, counting: Counting) {
+        let awaited = self.flushed < self.end && counting.awaits(self.flushed);
         let since_ms = self.unflushed_since_ms.unwrap_or(now_ms);
         self.unflushed_since_ms = awaited.then_some(since_ms);
         self.flush_overdue = awaited
-            && now_ms.saturating_sub(since_ms) > settings.lag_ms_max
+            && now_ms.saturating_sub(since_ms) > lag_ms_max
             && !Planted::LagByLogEnd.is_active();
     }
 

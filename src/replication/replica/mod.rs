@@ -6,7 +6,8 @@
 //! Invariants:
 //! - The high watermark never goes back (`MonotonicHighWatermark`).
 //! - It only passes an offset that every member of the maximal ISR (ISR and open proposal
-//!   together) has reported in this leader epoch as flushed; with `write.caching`, as appended.
+//!   together) has reported in this leader epoch as flushed; with `write.caching`, as appended,
+//!   unless it is that of a transaction marker.
 //! - It stands still while the ISR is smaller than `min.insync.replicas` (KIP-966).
 //! - An input of an older leader epoch changes nothing, nor does an answer to a fetch that was
 //!   made before the log was cut.
@@ -22,6 +23,7 @@ mod input;
 mod isr;
 mod judge;
 mod leader;
+mod markers;
 mod seal;
 mod watermark;
 
@@ -35,6 +37,7 @@ pub(crate) use seal::{Drain, Handover, Intake};
 
 use crate::types::invariant::{Invariant, ensure};
 use crate::types::{LeaderEpoch, NodeId, Offset};
+use markers::{Counting, Markers};
 use watermark::Barrier;
 
 /// Settings of the topic that the rules depend on.
@@ -93,6 +96,7 @@ pub struct State {
     high_watermark: Offset,
     role: Role,
     barrier: Barrier,
+    markers: Markers,
 }
 
 impl State {
@@ -105,7 +109,8 @@ impl State {
         });
         let high_watermark = checkpointed.min(log.end).max(log.start);
         let role = Role::Idle { epoch: LeaderEpoch::NONE };
-        Self { node, settings, log, high_watermark, role, barrier: Barrier::default() }
+        let (barrier, markers) = (Barrier::default(), Markers::NONE);
+        Self { node, settings, log, high_watermark, role, barrier, markers }
     }
 
     /// The best known high watermark.
@@ -184,6 +189,23 @@ impl State {
         self.barrier = Barrier::over(unrecorded);
     }
 
+    /// Announces that the next [`Input::Appended`] has transaction markers, the last of which ends
+    /// at `end`. With `are_awaited`, every release in the cluster flushes them.
+    pub(crate) fn note_markers(&mut self, end: Offset, are_awaited: bool) {
+        let are_committed = self.markers.end <= self.high_watermark;
+        let from = if are_committed { self.log.end } else { self.markers.from };
+        self.markers = Markers { from, end, are_awaited };
+    }
+
+    pub(crate) fn counting(&self) -> Counting {
+        Counting { is_cached: self.settings.write_caching, markers: self.markers }
+    }
+
+    /// Whether the local log has unflushed records that a commit needs on disk.
+    pub(crate) fn needs_flush(&self) -> bool {
+        self.log.flushed < self.log.end && self.counting().needs_flush(self.log.flushed)
+    }
+
     /// The high watermark that this leader will show once the metadata has recorded it.
     pub(crate) fn withheld(&self) -> Option<Offset> {
         self.leader().and(self.barrier.withheld()).filter(|end| *end > self.high_watermark)
@@ -240,7 +262,7 @@ fn dispatch(state: &mut State, input: Input, effects: &mut Vec<Effect>) {
         }
         Input::Appended { end } => {
             state.log.end = state.log.end.max(end);
-            if !state.settings.write_caching {
+            if state.counting().needs_flush(state.log.flushed) {
                 effects.push(Effect::RequestFlush);
             }
             watermark::advance(state, effects);
@@ -271,7 +293,7 @@ fn dispatch(state: &mut State, input: Input, effects: &mut Vec<Effect>) {
         Input::Tick { now_ms } => isr::tick(state, now_ms, effects),
         Input::Configured(settings) => {
             state.settings = settings;
-            if !settings.write_caching && state.log.flushed < state.log.end {
+            if state.needs_flush() {
                 effects.push(Effect::RequestFlush);
             }
             watermark::advance(state, effects);

@@ -39,11 +39,10 @@ pub(super) fn advance(state: &mut State, effects: &mut Vec<Effect>) {
     if !enough && !Mutant::MinIsrNotChecked.is_active() {
         return;
     }
-    let write_caching = state.settings.write_caching;
-    let counts_appended = write_caching || Mutant::AckBeforeFlush.is_active();
-    let own = if counts_appended { state.log.end } else { state.log.flushed };
-    let mut least = own;
-    let counts_appended = write_caching || Mutant::FollowerCountedBeforeFlush.is_active();
+    let (counting, log) = (state.counting(), state.log);
+    let own = counting.counted(Some(log.end), Some(log.flushed)).unwrap_or(log.flushed);
+    let mut least = if Mutant::AckBeforeFlush.is_active() { log.end } else { own };
+    let counts_appended = Mutant::FollowerCountedBeforeFlush.is_active();
     let joining = leader
         .followers()
         .filter(|(_, progress)| progress.chase.is_awaited() && progress.broker_epoch.is_some());
@@ -51,10 +50,9 @@ pub(super) fn advance(state: &mut State, effects: &mut Vec<Effect>) {
         if node == state.node {
             continue;
         }
-        let counted = leader
-            .followers
-            .get(&node)
-            .and_then(|progress| if counts_appended { progress.end } else { progress.flushed });
+        let counted = leader.followers.get(&node).and_then(|it| {
+            if counts_appended { it.end } else { counting.counted(it.end, it.flushed) }
+        });
         if counted.is_none() && Mutant::UnreportedMemberCounted.is_active() {
             continue;
         }
@@ -63,7 +61,7 @@ pub(super) fn advance(state: &mut State, effects: &mut Vec<Effect>) {
         least = least.min(counted);
     }
     // Unflushed records may be lost, whatever the metadata says.
-    let least = if write_caching { least } else { state.barrier.limit(least) };
+    let least = if counting.is_cached { least } else { state.barrier.limit(least) };
     set(state, least, effects);
 }
 

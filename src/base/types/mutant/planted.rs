@@ -141,6 +141,18 @@ planted! {
     /// After a cold start, voters elect a controller without hearing the other nodes.
     #[doc(hidden)]
     ColdStartUnchecked,
+    /// A connection speaks for a transactional producer that has moved to a newer one.
+    #[doc(hidden)]
+    OldConnectionsServed,
+    /// A transactional request counts as new unless a newer connection has been used.
+    #[doc(hidden)]
+    LateRequestsTrusted,
+    /// `write.caching` also applies to transaction markers.
+    #[doc(hidden)]
+    MarkersCached,
+    /// `write.caching` also applies to internal topics.
+    #[doc(hidden)]
+    InternalTopicsCached,
     /// Transactions commit while a restore point reads its offsets.
     #[doc(hidden)]
     PointDuringCommits,

@@ -4,9 +4,9 @@ use super::super::delta::Delta;
 use super::super::election::{Standings, insync_min};
 use super::super::model::{ConfigMap, Partition, State, Topic};
 use super::super::response::{Refusal, RefusalKind};
-use super::super::sweep::{self, shared_config};
+use super::super::sweep::{self, shared_config, shared_config_of};
+use super::ConfigResource;
 use super::condition::Condition;
-use super::{ConfigResource, SharedConfig};
 use crate::types::NodeId;
 
 /// Holds the elections that follow from configs that changed since `before`.
@@ -71,11 +71,11 @@ pub(super) fn check_caching(
     let default = state.configs(&ConfigResource::BrokerDefault);
     let next = |topic: &Topic| match resource {
         ConfigResource::Topic(name) if *name == topic.name => {
-            SharedConfig::of(Some(configs), default)
+            shared_config_of(state, name, Some(configs), default)
         }
         ConfigResource::BrokerDefault => {
             let own = state.configs(&ConfigResource::Topic(topic.name.clone()));
-            SharedConfig::of(own, Some(configs))
+            shared_config_of(state, &topic.name, own, Some(configs))
         }
         _ => shared_config(state, &topic.name),
     };

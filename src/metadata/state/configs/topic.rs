@@ -449,7 +449,7 @@ pub static TOPIC_CONFIGS: &[ConfigDef] = &[
         "false",
         Valid::Any,
         &[same("write.caching")],
-        "Whether acks=all is acknowledged from the page cache, before fsync. This is faster, but a power loss on all replicas at once loses acknowledged records.",
+        "Whether acks=all is acknowledged from the page cache, before fsync. This is faster, but a power loss on all replicas at once loses acknowledged records. Transaction markers and internal topics are always synced.",
     ),
 ];
 

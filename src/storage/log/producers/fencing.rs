@@ -43,6 +43,21 @@ impl Log {
         producer.is_some_and(|known| known.epoch == epoch && known.transaction_start.is_some())
     }
 
+    /// Whether the producer's last marker or batch here is an abort; `None` if it has neither at
+    /// this epoch.
+    #[doc(hidden)]
+    pub fn has_aborted(&self, id: ProducerId, epoch: ProducerEpoch) -> Option<bool> {
+        let producer = self.producers.by_id.get(&id).filter(|known| known.epoch == epoch)?;
+        let last = producer.batches.back().map_or(Offset::ZERO, |seen| seen.last_offset);
+        Some(last < producer.aborted_upto)
+    }
+
+    /// The offset after the newest transaction marker, if this log has appended one since it opened.
+    #[doc(hidden)]
+    pub fn marker_end(&self) -> Option<Offset> {
+        self.producers.marker_end
+    }
+
     /// Remembers a batch that awaits verification, so that a later one cannot overtake it. A known
     /// producer's sequence does that by itself.
     #[doc(hidden)]
@@ -124,7 +139,7 @@ impl Log {
     /// than `age_ms`.
     #[doc(hidden)]
     pub fn transactions_older_than(&self, age_ms: i64) -> Vec<(ProducerId, Offset)> {
-        let now = self.clock.now();
+        let now = self.clock.earliest();
         let is_old = |id: &ProducerId| {
             self.producers.by_id.get(id).is_some_and(|known| now.since(known.opened).0 > age_ms)
         };

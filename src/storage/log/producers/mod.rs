@@ -129,6 +129,8 @@ pub(super) struct Producers {
     awaited: BTreeMap<ProducerId, (ProducerEpoch, Sequence)>,
     /// The log has markers of producers that have expired. Stored as a row without a producer id.
     pub(super) had_markers: bool,
+    /// The offset after the last marker that was appended or replayed.
+    marker_end: Option<Offset>,
 }
 
 impl Producers {
@@ -208,6 +210,7 @@ impl Producers {
             if !ends {
                 return None;
             }
+            self.marker_end = Some(header.next_offset());
             producer.coordinator_epoch = marker.coordinator_epoch;
             producer.timestamp = timestamp;
             let aborted = marker.kind == ControlKind::Abort;

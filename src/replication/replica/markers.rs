@@ -1,0 +1,54 @@
+//! How much of a replica's log counts towards a commit.
+//!
+//! With `write.caching` that is what it has appended, except for transaction markers. Without its
+//! abort marker, a transaction's records would become part of the producer's next commit.
+
+use crate::types::Offset;
+use crate::types::mutant::Planted;
+
+/// The transaction markers at the end of the local log.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub(super) struct Markers {
+    /// Every marker below this is committed.
+    pub(super) from: Offset,
+    /// The offset after the last one.
+    pub(super) end: Offset,
+    /// Whether followers are known to flush them. Those of older releases do not.
+    pub(super) are_awaited: bool,
+}
+
+impl Markers {
+    pub(super) const NONE: Self =
+        Self { from: Offset::ZERO, end: Offset::ZERO, are_awaited: false };
+}
+
+/// The rule for one partition at one time.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Counting {
+    pub(super) is_cached: bool,
+    pub(super) markers: Markers,
+}
+
+impl Counting {
+    /// Whether this node has to flush its log, which is on disk up to `flushed`.
+    pub(crate) fn needs_flush(self, flushed: Offset) -> bool {
+        !self.is_cached || (flushed < self.markers.end && !Planted::MarkersCached.is_active())
+    }
+
+    /// Whether a commit waits for the flush of a replica that is on disk up to `flushed`.
+    pub(super) fn awaits(self, flushed: Option<Offset>) -> bool {
+        let is_awaited = !self.is_cached || self.markers.are_awaited;
+        is_awaited && self.needs_flush(flushed.unwrap_or(Offset::ZERO))
+    }
+
+    /// How far a replica outside the ISR has come. It may lack markers that are committed.
+    pub(super) fn reached(self, end: Option<Offset>, flushed: Option<Offset>) -> Option<Offset> {
+        if self.awaits(flushed) { flushed } else { end }
+    }
+
+    /// How far a member of the ISR lets the high watermark go.
+    pub(crate) fn counted(self, end: Option<Offset>, flushed: Option<Offset>) -> Option<Offset> {
+        let below_markers = end.min(self.is_cached.then_some(self.markers.from));
+        self.reached(end, flushed).max(below_markers)
+    }
+}
