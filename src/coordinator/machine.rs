@@ -3,7 +3,7 @@
 use super::group::record::Encoded;
 use super::group::{Now, Ticket, Topics, TopicsChange};
 use crate::metadata::state::State;
-use crate::types::ProducerId;
+use crate::types::{ProducerId, TimestampMs};
 use bytes::Bytes;
 use std::fmt::Debug;
 
@@ -22,6 +22,9 @@ pub(super) trait Machine: Debug + Send + Sized + 'static {
 
     /// Applies one entry of the log. Unknown record types are skipped; malformed ones are errors.
     fn replay(&mut self, entry: Entry) -> Result<(), ReplayError>;
+
+    /// Tells [`Self::loaded`] the earliest time that it can be; `None` if the time is unknown.
+    fn limit_ages(&mut self, _earliest: Option<TimestampMs>) {}
 
     /// Starts serving, after the whole log was replayed.
     fn loaded(&mut self, now: Now, topics: &dyn Topics) -> Output<Self>;

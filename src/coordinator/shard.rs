@@ -235,7 +235,9 @@ impl<M: Machine> Shard<M> {
         if !matches!(*state, State::Loading { .. }) {
             return;
         }
-        let output = machine.loaded(self.now(), &ImageTopics(&self.metadata.image()));
+        let now = self.now();
+        machine.limit_ages(self.clock.expiry_time(now.time));
+        let output = machine.loaded(now, &ImageTopics(&self.metadata.image()));
         *state = State::Serving(Box::new(Serving {
             machine,
             waiting: BTreeMap::new(),

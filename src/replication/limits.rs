@@ -16,6 +16,12 @@ pub const READ_AHEAD_MS_MAX: u64 = 2_000;
 /// own in-flight bounds let through in practice.
 pub const COMMIT_WAITERS_PER_PARTITION_MAX: usize = 65_536;
 
+/// Producers of transaction version 1 whose connection one partition remembers, at about 100 bytes each.
+pub(crate) const TXN_WRITERS_MAX: usize = 16_384;
+
+/// Milliseconds for which it remembers them. By default, an abandoned connection is closed sooner.
+pub(crate) const TXN_WRITER_IDLE_MS: i64 = 900_000;
+
 /// Fetches that wait for news of one partition.
 pub const WATCHERS_PER_PARTITION_MAX: usize = 65_536;
 

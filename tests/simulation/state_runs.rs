@@ -145,7 +145,7 @@ fn seeds_that_once_failed_pass() {
         (380_210_475_277, "a follower truncates into a segment file that was deleted"),
         (2_097_849_301_067, "an old snapshot shows a transaction whose marker was compacted"),
     ];
-    let without = Features::of(&[Feature::Tiering, Feature::PlannedStops, Feature::StoppedCopy]);
+    let without = Features::parse("Tiering,PlannedStops,StoppedCopy,LateRequests,CachedDefault");
     for (seed, case) in found {
         let (what, _) =
             wrong(seed, Mode::State(Focus { without, ..Focus::default() }), &BTreeSet::new());

@@ -2,6 +2,7 @@
 //! docs/contributing/TESTING.md#scenarios, together with those in `coordinator::txn` and `partition`.
 
 mod failures;
+mod late;
 mod offsets;
 mod protocol;
 mod reading;

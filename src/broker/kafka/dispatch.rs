@@ -23,6 +23,7 @@ use super::producer_ids::ProducerIds;
 use super::read_only::{self, Referrals};
 use super::throttle::{self, Mute, Quotas};
 use crate::env::spawn::Handover;
+use crate::partition::late;
 use crate::protocol::messages::served;
 use crate::protocol::{
     ApiKey, DecodeError, Message as _, Reader, Request, RequestHeader, ResponseHeader, Str, Writer,
@@ -96,6 +97,8 @@ pub(super) struct Call {
     /// Ends the connection's share sessions when it closes.
     pub(super) shares: Arc<delivery::Connection>,
     pub(super) targets: Arc<handlers::produce::Targets>,
+    /// Tells a transactional producer's late requests from its new ones.
+    pub(super) connection: Arc<late::Connection>,
     /// The principal, address and listener.
     pub(super) session: Arc<Session>,
     pub(super) access: Access,
@@ -141,6 +144,7 @@ pub(super) struct Requests {
     referrals: Arc<Referrals>,
     shares: Arc<delivery::Connection>,
     targets: Arc<handlers::produce::Targets>,
+    connection: Arc<late::Connection>,
     /// The session until [`Self::authenticate`] is called.
     unauthenticated: Arc<Session>,
     authenticated: OnceLock<(Arc<Session>, Option<Arc<Restrictions>>)>,
@@ -156,6 +160,7 @@ impl Requests {
             referrals: Arc::new(Referrals::new(&broker)),
             shares: Arc::default(),
             targets: Arc::default(),
+            connection: Arc::default(),
             broker,
             unauthenticated: Arc::new(Session {
                 principal: Principal::anonymous(),
@@ -232,6 +237,9 @@ impl Requests {
         let handler =
             async { Ok::<_, String>(apis::route(key, &self.broker, &call, reader)?.await) };
         let outcome = call.quotas.timed(handler).await?;
+        if self.connection.is_superseded() {
+            return Err(format!("{key} came late: its transactional producer has reconnected"));
+        }
         if matches!(outcome, Outcome::Nothing | Outcome::Close(_)) {
             metrics::request(key, call.received_at.elapsed());
         }
@@ -277,6 +285,7 @@ impl Requests {
             referrals: Arc::clone(&self.referrals),
             shares: Arc::clone(&self.shares),
             targets: Arc::clone(&self.targets),
+            connection: Arc::clone(&self.connection),
             session: Arc::clone(session),
             access,
             quotas,

@@ -9,6 +9,7 @@ use crate::coordinator::txn::{Completion, Config, Request, TxnShard};
 use crate::limits::txn::{MARKER_BACKOFF_MS_MAX, MARKER_BACKOFF_MS_MIN, MARKER_COMMIT_MS};
 use crate::log::AppendError;
 use crate::metadata::Image;
+use crate::partition::late::Moment;
 use crate::partition::{self, Marker, Partition};
 use crate::protocol::ErrorCode;
 use crate::types::mutant::Planted;
@@ -31,7 +32,7 @@ pub(super) struct Markers {
 
 impl Driver<TxnShard> for Markers {
     fn create(&self) -> TxnShard {
-        TxnShard::new(self.config)
+        TxnShard::new(self.config, Moment::now())
     }
 
     fn perform(&self, completion: Completion, epoch: LeaderEpoch) -> BoxFuture<'_, Request> {

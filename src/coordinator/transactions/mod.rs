@@ -21,10 +21,12 @@ use crate::limits::txn::{BUSY_WAIT_MS, HANGING_GRACE_MS_MAX, ID_BYTES_MAX, PEER_
 use crate::limits::{GROUP_NAME_BYTES_MAX, INTERNAL_REPLICAS_MAX};
 use crate::log::AppendError;
 use crate::metadata;
+use crate::partition::late::{Connection, Late};
 use crate::partition::{Marker, Partition, TxnGuard};
 use crate::protocol::messages::offset_commit::{OffsetCommitRequest, OffsetCommitResponse};
 use crate::protocol::{ErrorCode, Str};
 use crate::rpc::{Declined, Payload};
+use crate::types::hash::fnv1a;
 use crate::types::mutant::Planted;
 use crate::types::version::Feature;
 use crate::types::{LeaderEpoch, PartitionIndex, ProducerId, Sequence, TopicName, TopicPartition};
@@ -53,6 +55,8 @@ pub struct Writer {
     pub producer: Producer,
     /// Transaction version 2: the leader adds the partition, where version 1 only verifies it.
     pub adds_partitions: bool,
+    /// The connection that the write came on.
+    pub connection: Option<Arc<Connection>>,
 }
 
 impl Transactions {
@@ -112,12 +116,13 @@ impl Transactions {
     }
 
     /// Runs an operation on an id that this node coordinates. Never returns
-    /// [`txn::Response::Failed`].
+    /// [`txn::Response::Failed`] or [`txn::Response::Late`]. `connection` is the producer's.
     pub async fn call(
         &self,
         id: &Str,
         operation: &Operation,
         fresh: Option<ProducerId>,
+        connection: Option<&Connection>,
     ) -> Result<txn::Response, ErrorCode> {
         self.check_enabled().map_err(|_| ErrorCode::UnsupportedVersion)?;
         if id.is_empty() || id.len() > ID_BYTES_MAX {
@@ -130,7 +135,9 @@ impl Transactions {
         let deadline = Instant::now() + Duration::from_millis(BUSY_WAIT_MS);
         loop {
             let completed = shard.effect_done();
-            let request = txn::Request::Id { id: id.clone(), operation: operation.clone(), fresh };
+            let sender = connection.map(Connection::sender);
+            let request =
+                txn::Request::Id { id: id.clone(), operation: operation.clone(), fresh, sender };
             let commits = matches!(operation, Operation::End { commit: true, .. })
                 && !Planted::PointDuringCommits.is_active();
             let gate = if commits { Some(self.commits.enter().await) } else { None };
@@ -148,7 +155,20 @@ impl Transactions {
                     }
                     return Err(error);
                 }
-                response => return Ok(response),
+                txn::Response::Late(why) => {
+                    connection.inspect(|connection| connection.reject(why));
+                    return Err(ErrorCode::CoordinatorLoadInProgress);
+                }
+                response => {
+                    // A repeated EndTxn succeeds on an abandoned connection too.
+                    let is_end = matches!(operation, Operation::End { .. });
+                    if let (Some(connection), txn::Response::Done(_), false) =
+                        (connection, &response, is_end)
+                    {
+                        connection.confirm();
+                    }
+                    return Ok(response);
+                }
             }
         }
     }
@@ -222,7 +242,7 @@ impl Transactions {
             true => Operation::Add { producer, partitions },
             false => Operation::Verify { producer, partitions },
         };
-        match self.call(&transactional_id.into(), &operation, None).await? {
+        match self.call(&transactional_id.into(), &operation, None, None).await? {
             txn::Response::Missing(partitions) => Ok(partitions),
             _ => Ok(Vec::new()),
         }
@@ -249,7 +269,7 @@ impl Transactions {
         self.check_enabled().map_err(|_| ErrorCode::UnsupportedVersion)?;
         let name = self.offsets_partition(&request.group_id)?;
         let shard = self.markers.groups.loaded_shard(name.partition).await.map_err(Error::code)?;
-        let guard =
+        let mut guard =
             writer.guard(shard.partition(), None).map_err(|error| meaning(&error).code())?;
         if !guard.is_open() {
             match self.enlist(writer, vec![name]).await {
@@ -263,6 +283,13 @@ impl Transactions {
                 Err(error) => return Err(error),
             }
         }
+        writer.screen(shard.partition(), &mut guard, digest(&request)).map_err(
+            |why| match why {
+                // Clients abort after this code, where INVALID_TXN_STATE would be fatal.
+                Late::Contradicted => ErrorCode::IllegalGeneration,
+                Late::Superseded | Late::Unproven => ErrorCode::CoordinatorLoadInProgress,
+            },
+        )?;
         let producer_id = writer.producer.id;
         let request = GroupRequest::TxnOffsetCommit { version, producer_id, request };
         match shard.call_in_transaction(request, &guard).await {
@@ -340,4 +367,27 @@ impl Writer {
         let Producer { id, epoch } = self.producer;
         partition.guard_transaction((id, epoch), sequence, self.adds_partitions)
     }
+
+    /// Fails if the verified write may belong to an earlier transaction. In transaction version 2,
+    /// its epoch has shown that it does not.
+    pub fn screen(
+        &self,
+        partition: &Partition,
+        guard: &mut TxnGuard,
+        digest: u64,
+    ) -> Result<(), Late> {
+        let connection = self.connection.as_ref().filter(|_| !self.adds_partitions);
+        connection.map_or(Ok(()), |connection| partition.screen(guard, connection, digest))
+    }
+}
+
+/// A checksum of a commit's offsets, in any order.
+fn digest(request: &OffsetCommitRequest) -> u64 {
+    let rows = request.topics.iter().flat_map(|topic| {
+        topic.partitions.iter().map(|row| {
+            let place = topic.name.as_str().bytes().chain(row.partition_index.0.to_be_bytes());
+            fnv1a(place.chain(row.committed_offset.0.to_be_bytes()))
+        })
+    });
+    rows.fold(0, u64::wrapping_add)
 }

@@ -1,6 +1,7 @@
 //! The requests, responses and effects of the transaction state machine.
 
 use super::record::{State, Transaction};
+use crate::partition::late::{Late, Sender};
 use crate::protocol::{ErrorCode, Str};
 use crate::types::{ProducerEpoch, ProducerId, TopicPartition};
 use serde::{Deserialize, Serialize};
@@ -37,6 +38,8 @@ pub(crate) enum Request {
         operation: Operation,
         /// An unused producer id, after [`Response::NeedsProducerId`].
         fresh: Option<ProducerId>,
+        /// The producer's connection, unless a node or a tool asks.
+        sender: Option<Sender>,
     },
     List(Arc<Filter>),
     /// Every marker of the id's [`Completion`] is replicated.
@@ -65,6 +68,8 @@ pub enum Response {
     Listed(Vec<(Str, ProducerId, State)>),
     /// Nothing changed. Repeat the request with an unused producer id.
     NeedsProducerId,
+    /// Nothing changed, because the request may belong to an earlier transaction.
+    Late(Late),
     Failed(ErrorCode),
 }
 

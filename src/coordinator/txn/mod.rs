@@ -17,6 +17,7 @@
 //! Must never: read a clock, draw a random number, wait, or look at a file.
 
 mod api;
+mod connections;
 pub mod record;
 #[cfg(test)]
 mod tests;
@@ -33,8 +34,11 @@ use super::machine::{Access, Entry, Machine, Output, ReplayError};
 use crate::limits::GROUP_STEP_BYTES;
 use crate::limits::txn::{EXPIRY_RECHECK_MS, PARTITIONS_MAX, SHARD_BYTES_MAX, TIMERS_PER_STEP_MAX};
 use crate::metadata::state::{self, configs::defaults};
+use crate::partition::late::Moment;
 use crate::protocol::Str;
+use crate::types::TimestampMs;
 use crate::types::mutant::Planted;
+use connections::Connections;
 use record::{Record, State, Transaction};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -74,6 +78,10 @@ pub(super) struct TxnShard {
     bytes: usize,
     /// The longest expiration of any node; `None` while the wall clock is not trusted.
     expiration_ms_min: Option<i64>,
+    /// Stored times are aged up to this at the load. A clock that is ahead would abort transactions.
+    earliest: Option<TimestampMs>,
+    /// When this node began to coordinate.
+    since: Moment,
 }
 
 #[derive(Debug)]
@@ -82,6 +90,7 @@ struct Slot {
     due_ms: Option<i64>,
     /// When this shard wrote or loaded it, on the monotonic clock.
     seen_ms: i64,
+    connections: Connections,
 }
 
 /// The time and the output of one step.
@@ -108,9 +117,9 @@ impl TxnShard {
         (!self.ids.contains_key(id)).then_some(self.bytes > self.config.bytes_max / 4 * 3)
     }
 
-    pub(super) fn new(config: Config) -> Self {
+    pub(super) fn new(config: Config, since: Moment) -> Self {
         let (ids, timers) = Default::default();
-        Self { config, ids, timers, bytes: 0, expiration_ms_min: Some(0) }
+        Self { config, ids, timers, bytes: 0, expiration_ms_min: Some(0), earliest: None, since }
     }
 
     pub(super) fn open_count(&self) -> usize {
@@ -123,7 +132,12 @@ impl TxnShard {
     }
 
     fn apply(&mut self, Record { id, value }: Record) {
+        let mut connections = Connections::default();
         if let Some(old) = self.ids.remove(&id) {
+            connections = old.connections;
+            if value.as_ref().is_none_or(|new| new.producer() != old.stored.producer()) {
+                connections.begin_epoch();
+            }
             self.bytes -= bytes_of(&id, &old.stored);
             if let Some(due_ms) = old.due_ms {
                 self.timers.remove(&(due_ms, id.clone()));
@@ -131,24 +145,31 @@ impl TxnShard {
         }
         if let Some(stored) = value {
             self.bytes += bytes_of(&id, &stored);
-            self.ids.insert(id, Slot { stored, due_ms: None, seen_ms: 0 });
+            self.ids.insert(id, Slot { stored, due_ms: None, seen_ms: 0, connections });
         }
     }
 
     /// Stores a new state of `id`, or deletes the id.
     fn write(&mut self, step: &mut Step, id: &Str, value: Option<Transaction>) {
+        let now_ms = step.now.monotonic_ms;
         let value = value.map(|value| Transaction { updated: step.now.time, ..value });
         // Detached, or the id would keep its request's frame alive.
         let record = Record { id: id.detach(), value };
         let encoded = record.encode();
         step.bytes += encoded.key.len() + encoded.value.as_ref().map_or(0, |value| value.len());
         step.output.records.push(encoded);
+        let open = self.ids.get(id.as_str()).filter(|slot| slot.stored.state == State::Ongoing);
+        let timeout_at_ms = open.and_then(|slot| slot.due_ms);
         self.apply(record);
-        self.schedule(step, id);
+        self.schedule(step, id, |stored, limit_ms| match timeout_at_ms {
+            Some(due_ms) if stored.state == State::Ongoing => due_ms - now_ms,
+            _ => limit_ms,
+        });
     }
 
-    /// Starts what follows the stored state: its markers, its time-out or its expiry.
-    fn schedule(&mut self, step: &mut Step, id: &str) {
+    /// Starts what follows the stored state: its markers, its time-out or its expiry. `left_ms` says
+    /// how much remains of the whole time-out or expiration.
+    fn schedule(&mut self, step: &mut Step, id: &str, left_ms: impl Fn(&Transaction, i64) -> i64) {
         let Some((id, Slot { stored, .. })) = self.ids.get_key_value(id) else { return };
         let id = id.clone();
         if stored.state.is_prepared() {
@@ -160,13 +181,11 @@ impl TxnShard {
                 partitions: stored.partitions.iter().cloned().collect(),
             });
         }
-        let (since, limit_ms) = match stored.state {
-            State::Ongoing => (stored.started, i64::from(stored.timeout_ms)),
-            _ => (stored.updated, self.config.expiration_ms),
+        let limit_ms = match stored.state {
+            State::Ongoing => i64::from(stored.timeout_ms),
+            _ => self.config.expiration_ms,
         };
-        // The previous coordinator's clock may have been ahead of this one.
-        let elapsed_ms = step.now.time.0.saturating_sub(since.0).max(0);
-        let due_ms = step.now.monotonic_ms.saturating_add(limit_ms.saturating_sub(elapsed_ms));
+        let due_ms = step.now.monotonic_ms.saturating_add(left_ms(stored, limit_ms));
         if let Some(slot) = self.ids.get_mut(&id) {
             (slot.due_ms, slot.seen_ms) = (Some(due_ms), step.now.monotonic_ms);
         }
@@ -231,10 +250,24 @@ impl Machine for TxnShard {
         Ok(())
     }
 
+    fn limit_ages(&mut self, earliest: Option<TimestampMs>) {
+        self.earliest = earliest;
+    }
+
     fn loaded(&mut self, now: Now, _: &dyn Topics) -> Output<Self> {
-        let mut step = Step::new(now);
+        let (mut step, earliest) = (Step::new(now), self.earliest);
+        let left_ms = |stored: &Transaction, limit_ms: i64| {
+            let since =
+                if stored.state == State::Ongoing { stored.started } else { stored.updated };
+            // The previous coordinator's clock may have been ahead of this one.
+            let age_ms = earliest.map_or(0, |time| time.0.saturating_sub(since.0).max(0));
+            limit_ms.saturating_sub(age_ms)
+        };
+        for slot in self.ids.values_mut() {
+            slot.connections = Connections::unseen_before(self.since);
+        }
         for id in self.ids.keys().cloned().collect::<Vec<_>>() {
-            self.schedule(&mut step, &id);
+            self.schedule(&mut step, &id, left_ms);
             self.misload(&mut step, &id);
         }
         step.output
@@ -249,9 +282,23 @@ impl Machine for TxnShard {
     ) -> Output<Self> {
         let mut step = Step::new(now);
         let response = match request {
-            Request::Id { id, operation, fresh } => self
-                .operate(&mut step, topics, &id, operation, fresh)
-                .unwrap_or_else(Response::Failed),
+            Request::Id { id, operation, fresh, sender } => {
+                let slot = self.ids.get_mut(&id).zip(sender);
+                let screened = slot.map_or(Ok(()), |(slot, sender)| {
+                    slot.connections.screen(&slot.stored, &operation, sender)
+                });
+                let is_init = matches!(operation, Operation::Init { .. });
+                let response = match screened {
+                    Ok(()) => self.operate(&mut step, topics, &id, operation, fresh),
+                    Err(why) => Ok(Response::Late(why)),
+                };
+                if let (true, Ok(Response::Done(_)), Some((slot, sender))) =
+                    (is_init, &response, self.ids.get_mut(&id).zip(sender))
+                {
+                    slot.connections.note_init(sender);
+                }
+                response.unwrap_or_else(Response::Failed)
+            }
             Request::List(filter) => self.list(now, &filter),
             Request::MarkersWritten(id) => {
                 self.complete(&mut step, &id);

@@ -3,6 +3,7 @@
 use super::*;
 use crate::coordinator::group::Topic;
 use crate::coordinator::group::record::Encoded;
+use crate::partition::late::{Connection, Late};
 use crate::protocol::ErrorCode as E;
 use crate::types::{
     PartitionIndex, ProducerEpoch, ProducerId, TimestampMs, TopicId, TopicName, TopicPartition,
@@ -53,7 +54,7 @@ fn producer(id: i64, epoch: i16) -> Producer {
 impl Script {
     fn with(config: Config) -> Self {
         let now = Now { monotonic_ms: 0, time: TimestampMs(1_700_000_000_000) };
-        let shard = TxnShard::new(config);
+        let shard = TxnShard::new(config, Moment::now());
         Self { shard, now, log: Vec::new(), markers: Vec::new(), last_id: 0, id: "id".into() }
     }
 
@@ -79,7 +80,7 @@ impl Script {
     }
 
     fn load(&self) -> TxnShard {
-        let mut shard = TxnShard::new(self.shard.config);
+        let mut shard = TxnShard::new(self.shard.config, Moment::now());
         for Encoded { key, value } in self.log.iter().cloned() {
             shard.replay(Entry::Record { transaction: None, key, value }).expect("well-formed");
         }
@@ -97,6 +98,7 @@ impl Script {
         self.shard = self.load();
         self.markers.clear();
         self.now.monotonic_ms += 1_000_000;
+        self.shard.limit_ages(Some(self.now.time));
         let output = self.shard.loaded(self.now, &OneTopic);
         self.take(output);
     }
@@ -121,6 +123,7 @@ impl Script {
                 id: self.id.clone(),
                 operation: operation.clone(),
                 fresh,
+                sender: None,
             }) {
                 Some(Response::Done(producer)) => return Ok(producer),
                 Some(Response::Failed(error)) => return Err(error),
@@ -351,4 +354,51 @@ fn records_have_kafkas_layout() {
     assert_eq!(decoded.and_then(|record| record.value), Some(script.stored()));
     old[16] = 8;
     assert!(Record::decode(key, Some(old.into())).is_err(), "there is no state 8");
+}
+
+impl Script {
+    /// Why the operation is refused on this connection, if it is.
+    fn late(&mut self, connection: &Connection, operation: &Operation) -> Option<Late> {
+        let (id, operation, sender) =
+            (self.id.clone(), operation.clone(), Some(connection.sender()));
+        match self.send(Request::Id { id, operation, fresh: None, sender }) {
+            Some(Response::Late(why)) => Some(why),
+            _ => None,
+        }
+    }
+}
+
+#[test]
+fn after_a_failover_an_old_connection_ends_a_transaction_only_by_asking_twice() {
+    let add = Operation::Add { producer: producer(1, 0), partitions: vec![partition(1)] };
+    let end = Operation::End { producer: producer(1, 0), commit: false, bumps_epoch: false };
+    let (old, mut script) = (Connection::default(), Script::open_at(0));
+    script.fail_over();
+    assert_eq!(script.late(&old, &add), Some(Late::Unproven));
+    assert_eq!(script.late(&old, &end), Some(Late::Unproven), "pipelined, and no retry");
+    assert_eq!(script.stored().state, State::Ongoing);
+    assert_eq!(script.late(&old, &end), None);
+    assert_eq!(script.stored().state, State::PrepareAbort);
+
+    let mut script = Script::open_at(0);
+    script.fail_over();
+    assert_eq!(script.late(&Connection::default(), &add), None);
+    assert_eq!(script.late(&old, &end), Some(Late::Superseded));
+}
+
+#[test]
+fn a_clock_that_may_be_ahead_times_no_transaction_out() {
+    let mut script = Script::open_at(0);
+    let earliest = TimestampMs(script.now.time.0 + 1_000);
+    script.now.time.0 += 86_400_000;
+    for (earliest, left_ms) in [(None, TIMEOUT_MS), (Some(earliest), TIMEOUT_MS - 1_000)] {
+        script.shard = script.load();
+        script.shard.limit_ages(earliest);
+        drop(script.shard.loaded(script.now, &OneTopic));
+        let due_at_ms = Some(script.now.monotonic_ms + i64::from(left_ms));
+        assert_eq!(script.shard.due_at_ms(), due_at_ms);
+        script.now.monotonic_ms += 500;
+        script.add(producer(1, 0), &[left_ms % 7 + 1]).expect("added");
+        assert_eq!(script.shard.due_at_ms(), due_at_ms, "another partition changes nothing");
+    }
 }

@@ -17,7 +17,7 @@ const EPOCH_MAX: ProducerEpoch = ProducerEpoch(i16::MAX - 1);
 type Outcome = Result<Response, ErrorCode>;
 
 impl Transaction {
-    fn producer(&self) -> Producer {
+    pub(super) fn producer(&self) -> Producer {
         Producer { id: self.producer_id, epoch: self.epoch }
     }
 

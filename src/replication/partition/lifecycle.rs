@@ -118,6 +118,7 @@ impl Partition {
         let must_refetch = log.owes_fresh_copy();
         let inner = Inner {
             witness: Witness::of(&log),
+            writers: Default::default(),
             log: Some(log),
             replica,
             handover: Default::default(),

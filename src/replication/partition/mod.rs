@@ -30,6 +30,7 @@ mod handover;
 mod history;
 mod holdings;
 pub mod inspect;
+pub mod late;
 mod lifecycle;
 mod offsets;
 mod pipeline;
@@ -77,6 +78,7 @@ use crate::log::flush::{FlushTarget, Flusher};
 use crate::log::{self, Log};
 use crate::log::{ActiveProducer, FlushJob};
 use crate::replica::{self, Effect, FlushReport, Input, IsrProposal};
+use crate::types::version::Feature;
 use crate::types::{LeaderEpoch, NodeId, Offset, TopicId, TopicPartition};
 use std::fmt;
 use std::io;
@@ -142,6 +144,7 @@ struct Inner {
     waiters: Waiters,
     changes: Arc<changes::Changes>,
     witness: witness::Witness,
+    writers: late::Writers,
     history: history::History,
     condition: condition::Condition,
     activity: activity::Activity,
@@ -361,6 +364,11 @@ impl Inner {
         if !matches!(input, Input::Tick { .. }) {
             self.wake();
         }
+        if let (Input::Appended { .. }, Some(log)) = (&input, &self.log)
+            && let Some(end) = log.marker_end().filter(|end| *end > self.replica.log().end)
+        {
+            self.replica.note_markers(end, log.shared().supports(Feature::SyncedMarkers));
+        }
         let mut effects = std::mem::take(&mut self.effects);
         replica::step_into(&mut self.replica, input, &mut effects);
         self.mark_progress();
@@ -379,6 +387,7 @@ impl Inner {
                     if let Some(log) = &mut self.log {
                         log.assign_epoch(epoch, start);
                     }
+                    self.writers = late::Writers::since(late::Moment::now());
                     aftermath.wake = true;
                     aftermath.followers = true;
                 }
@@ -396,6 +405,7 @@ impl Inner {
                 }
                 Effect::ProposeIsr(proposal) => aftermath.isr = Some(proposal),
                 Effect::LeadershipLost => {
+                    self.writers = late::Writers::default();
                     self.waiters.fail_all(Outcome::NotLeader);
                     aftermath.wake = true;
                     aftermath.followers = true;

@@ -3,8 +3,9 @@
 //! A leader asks the coordinator about a batch without holding the lock. A [`TxnGuard`] taken before
 //! that, and checked with the append, detects a marker that landed in between.
 
+use super::late::{Connection, Late, Moment, Past, Sender, Write};
 use super::{Acks, Appended, Error, Inner, Partition};
-use crate::log::Origin;
+use crate::log::{Log, Origin};
 use crate::protocol::records::{BatchBuilder, Compression, ControlKind, ControlRecord};
 use crate::types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence, TimestampMs};
 use bytes::Bytes;
@@ -44,6 +45,8 @@ pub struct TxnGuard {
     leader_epoch: LeaderEpoch,
     log_end: Offset,
     is_open: bool,
+    /// Set once the write has passed [`Partition::screen`].
+    sender: Option<Sender>,
 }
 
 impl TxnGuard {
@@ -75,7 +78,33 @@ impl Partition {
             log.await_batch(id, epoch, sequence);
         }
         let (log_end, is_open) = (log.log_end_offset(), log.is_in_transaction(id, epoch));
-        Ok(TxnGuard { id, epoch, sequence, starts_at_zero, leader_epoch, log_end, is_open })
+        let sender = None;
+        Ok(TxnGuard { id, epoch, sequence, starts_at_zero, leader_epoch, log_end, is_open, sender })
+    }
+
+    /// Fails if a verified write of transaction version 1 may belong to an earlier transaction.
+    /// `digest` is a checksum of its contents.
+    #[doc(hidden)]
+    pub fn screen(
+        &self,
+        guard: &mut TxnGuard,
+        connection: &Connection,
+        digest: u64,
+    ) -> Result<(), Late> {
+        let mut inner = self.lock();
+        // If the guard is broken, the append fails and reports why.
+        let Ok(log) = inner.check_unended(guard) else { return Ok(()) };
+        let (id, epoch) = guard.producer();
+        let past = match log.has_aborted(id, epoch) {
+            None => Past::Nothing,
+            Some(_) if log.is_in_transaction(id, epoch) => Past::Open,
+            Some(false) => Past::Committed,
+            Some(true) => Past::Aborted { has_batches: log.next_sequence(id, epoch).is_some() },
+        };
+        let write = Write { sender: connection.sender(), sequence: guard.sequence, digest };
+        guard.sender = Some(write.sender);
+        let verdict = inner.writers.check((id, epoch), write, past, self.monotonic_ms());
+        verdict.inspect_err(|why| connection.reject(*why))
     }
 
     /// Whether the guarded write may still be appended.
@@ -107,7 +136,8 @@ impl Partition {
         epoch: LeaderEpoch,
         is_current: &dyn Fn(LeaderEpoch) -> bool,
     ) -> Result<Appended, Error> {
-        let batch = marker.to_batch(self.clock.now());
+        // A time in the future would stop retention. An early one expires no record.
+        let batch = marker.to_batch(self.clock.earliest());
         self.append_with(batch, Origin::Coordinator, |inner, batch| {
             let log = inner.led_log(epoch)?;
             if !is_current(inner.replica.leader_epoch()) {
@@ -116,10 +146,15 @@ impl Partition {
             if marker.bumps_epoch {
                 log.check_bumped(marker.producer_id, marker.producer_epoch)?;
             }
+            let was_open = log.is_in_transaction(marker.producer_id, marker.producer_epoch);
             let (result, aftermath) = inner.append(batch, Acks::All, Origin::Coordinator);
             if let (Ok(appended), Some(log), false) = (&result, &mut inner.log, marker.bumps_epoch)
             {
                 log.note_unbumped_marker(marker.producer_id, appended.base_offset);
+                if !marker.commit && !was_open {
+                    let producer = (marker.producer_id, marker.producer_epoch);
+                    inner.writers.note_missing_write(producer, Moment::now(), self.monotonic_ms());
+                }
             }
             Ok((result, aftermath))
         })
@@ -137,15 +172,25 @@ impl Partition {
 
 impl Inner {
     pub(super) fn check_guard(&self, guard: &TxnGuard) -> Result<(), Error> {
+        let log = self.check_unended(guard)?;
+        // The newer connection was first used after the screening. A retry is screened again.
+        if guard.sender.is_some_and(|sender| self.writers.is_superseded(guard.producer(), sender)) {
+            return Err(Error::NotLeader);
+        }
+        if let Some(sequence) = guard.sequence {
+            log.check_first_sequence(guard.id, guard.epoch, sequence, guard.starts_at_zero)?;
+        }
+        Ok(())
+    }
+
+    /// The log, if the transaction is still the one that `guard` was taken in.
+    fn check_unended(&self, guard: &TxnGuard) -> Result<&Log, Error> {
         let log = self.led_log(LeaderEpoch::NONE)?;
         // Another leader may have appended the marker.
         if self.replica.leader_epoch() != guard.leader_epoch {
             return Err(Error::NotLeader);
         }
         log.check_transaction(guard.id, guard.epoch, guard.log_end)?;
-        if let Some(sequence) = guard.sequence {
-            log.check_first_sequence(guard.id, guard.epoch, sequence, guard.starts_at_zero)?;
-        }
-        Ok(())
+        Ok(log)
     }
 }

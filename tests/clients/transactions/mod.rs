@@ -6,6 +6,7 @@
 mod command;
 mod connect;
 mod copiers;
+mod late;
 mod librdkafka;
 mod streams;
 

@@ -1,6 +1,6 @@
 //! A node with other defaults, or with a wrong clock, deletes nothing that the others would keep.
 
-use super::{coordinator_of, create, leader, record, send, write};
+use super::{Transactional, committed, coordinator_of, create, leader, record, send, write};
 use crate::common::cluster::{Cluster, metric};
 use crate::common::shell::run_well;
 use crate::common::wait::{LIMIT, eventually};
@@ -266,6 +266,29 @@ fn a_node_that_boots_a_month_behind_stamps_nothing_that_expires_early() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
+fn a_node_that_boots_a_day_ahead_aborts_no_transaction_and_stops_no_retention() {
+    let dir = scratch("clock-");
+    let clock = ShiftedClock::new(dir.path());
+    let few = ["transaction.state.log.num.partitions=3"];
+    let mut cluster = start(dir.path(), &[&few, &few, &few], Some((&clock, &[1][..])));
+    create(&mut cluster, "orders", &[1, 2, 3], "message.timestamp.before.max.ms=3600000");
+    let mut producer = Transactional::start(&cluster, "id");
+    producer.write(&cluster, "orders", "key", Some("before"));
+    cluster.wait_in_sync(LIMIT);
+    cluster.kill_together(&[1, 2, 3]);
+    clock.shift(86_400_000);
+    cluster.restart_together(&[1, 2]);
+    cluster.wait_until("two in sync", LIMIT, |view| view.values().all(|one| one.isr.len() == 2));
+
+    producer.write(&cluster, "orders", "key", Some("after"));
+    producer.end(&cluster, true);
+    eventually("the commit", || (committed(&cluster, "orders") == "before\nafter\n").then_some(()));
+    cluster.output("topic alter orders -c retention.ms=1");
+    eventually("retention", || has_deleted(&cluster, "orders").then_some(()));
+}
+
+#[test]
 fn retention_goes_on_under_a_leader_whose_clock_is_off() {
     for nodes in [3, 2] {
         let dir = scratch("clock-");
@@ -286,6 +309,5 @@ fn a_stamp_from_a_fast_peers_clock_does_not_hold_retention_up() {
     let mut cluster = start(dir.path(), &[&[], &[]], Some((&clock, &[1][..])));
     create(&mut cluster, "stamped", &[2], "message.timestamp.type=LogAppendTime retention.ms=1000");
     write(&cluster, "stamped", "key", Some("value"));
-    clock.shift(0);
     eventually("retention", || has_deleted(&cluster, "stamped").then_some(()));
 }

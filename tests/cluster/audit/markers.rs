@@ -1,4 +1,4 @@
-//! A transaction marker that arrives after its retry.
+//! Transaction markers that arrive after their retry, or in a topic with `write.caching`.
 
 use super::{Transactional, committed, coordinator_of, create};
 use crate::common::cluster::Cluster;
@@ -117,4 +117,21 @@ fn a_delayed_marker_does_not_end_the_next_transaction_of_a_version_1_producer() 
         Some(committed(&cluster, TOPIC)).filter(|read| read.ends_with("last\n"))
     });
     assert_eq!(read, "committed\nlast\n");
+}
+
+#[test]
+fn with_write_caching_all_replicas_sync_a_marker_at_once() {
+    // A periodic flush must not come to the rescue.
+    let rare = "--set=log.flush.offset.checkpoint.interval.ms=3600000";
+    let mut cluster =
+        Cluster::start_with(3, &[rare, "--set=transaction.state.log.num.partitions=1"]);
+    cluster.output("cluster config set write.caching=true");
+    create(&mut cluster, "cached", &[1, 2, 3], "");
+    let mut producer = Transactional::start(&cluster, "id");
+    for (value, commit) in [("aborted", false), ("committed", true)] {
+        producer.write(&cluster, "cached", "key", Some(value));
+        producer.end(&cluster, commit);
+    }
+    eventually("the commit", || (committed(&cluster, "cached") == "committed\n").then_some(()));
+    assert_eq!(cluster.view().expect("a view")[&("cached".to_owned(), 0)].isr.len(), 3);
 }

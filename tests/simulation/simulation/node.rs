@@ -16,10 +16,14 @@ use purlin::metadata::state::{Command, Response};
 use purlin::node::simulated::{FetchOrder, Host};
 use purlin::partition::fetcher::{Core, Options, Throttle};
 use purlin::partition::serve::{Fetching, ReplicaServer};
-use purlin::partition::{Partition, Table};
+use purlin::partition::{Isolation, Partition, ReadRequest, Records, Table};
+use purlin::protocol::records::BatchIter;
 use purlin::rpc::replica::{FetchResponse, Report, ReportResponse};
 use purlin::types::invariant::{self as catalogue, Invariant};
-use purlin::types::{BrokerEpoch, IncarnationId, NodeId, PartitionIndex, TimestampMs};
+use purlin::types::version::Feature;
+use purlin::types::{
+    BrokerEpoch, IncarnationId, LeaderEpoch, NodeId, Offset, PartitionIndex, TimestampMs,
+};
 use std::collections::BTreeMap;
 use std::fmt;
 use std::path::{Path, PathBuf};
@@ -683,11 +687,31 @@ impl Sim {
         }
     }
 
-    /// Only an operator's chore sets `write.caching`, and none unsets it.
-    fn caches_writes(&self, partition: &Partition) -> bool {
+    /// Whether the committed records from `unflushed` on may be only in the page cache: a chore has
+    /// set `write.caching` on their topic, and none of them is a transaction marker.
+    fn may_be_cached(&self, partition: &Partition, unflushed: Offset) -> bool {
         let topic = ConfigResource::Topic(partition.topic_partition().topic.clone());
         let mut configs = self.group.log.iter().filter_map(|entry| entry.state.configs(&topic));
-        configs.any(|all| all.contains_key("write.caching"))
+        if !configs.any(|all| all.get("write.caching").is_some_and(|value| value == "true")) {
+            return false;
+        }
+        if !self.group.newest().metadata_version().supports(Feature::SyncedMarkers) {
+            return true;
+        }
+        let request = ReadRequest {
+            offset: unflushed,
+            bytes_max: 1 << 20,
+            at_least_one: true,
+            isolation: Isolation::ReadUncommitted,
+            current_leader_epoch: LeaderEpoch::NONE,
+        };
+        match partition.read(request).map(|answer| answer.records) {
+            Ok(Records::Ready(bytes)) => {
+                BatchIter::new(&bytes).flatten().all(|(header, _)| !header.is_control())
+            }
+            // Only the tail cache can be read without changing the run.
+            Ok(Records::Cold(_)) | Err(_) => true,
+        }
     }
 
     /// Holds what can be seen of a node against the catalogue.
@@ -720,7 +744,7 @@ impl Sim {
                 Invariant::DurableAcknowledgement,
                 offsets.high_watermark <= offsets.flushed
                     || before == offsets.high_watermark
-                    || self.caches_writes(&partition),
+                    || self.may_be_cached(&partition, offsets.flushed.max(before)),
                 || format!("leader {id} shows {offsets:?}"),
             );
             self.broken(durable);

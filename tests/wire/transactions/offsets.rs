@@ -32,12 +32,23 @@ impl Group {
         Self { id, topic, member: (Str::EMPTY, -1, None) }
     }
 
-    fn send(&self, session: &mut Session, version: i16, offset: i64) -> E {
+    fn add(&self, session: &mut Session) {
+        let add = AddOffsetsToTxnRequest {
+            transactional_id: session.id.clone(),
+            producer_id: session.producer.0,
+            producer_epoch: session.producer.1,
+            group_id: self.id.clone(),
+            ..Default::default()
+        };
+        assert_eq!(session.client.call(&add, 0).error_code, OK);
+    }
+
+    fn request(&self, session: &Session, offset: i64) -> TxnOffsetCommitRequest {
         let row = TxnOffsetCommitRequestPartition {
             committed_offset: Offset(offset),
             ..Default::default()
         };
-        let request = TxnOffsetCommitRequest {
+        TxnOffsetCommitRequest {
             transactional_id: session.id.clone(),
             group_id: self.id.clone(),
             producer_id: session.producer.0,
@@ -52,7 +63,11 @@ impl Group {
                 ..Default::default()
             }],
             ..Default::default()
-        };
+        }
+    }
+
+    fn send(&self, session: &mut Session, version: i16, offset: i64) -> E {
+        let request = self.request(session, offset);
         settled(|| session.client.call(&request, version).topics[0].partitions[0].error_code)
     }
 
@@ -91,18 +106,30 @@ fn scenario_01_offsets_outside_the_transaction_are_not_stored() {
     let group = Group::new(&mut session, topic);
     assert_eq!(group.send(&mut session, 3, 5), E::InvalidTxnState);
     assert_eq!(group.send(&mut session, 4, 5), E::TransactionAbortable);
-    let add = AddOffsetsToTxnRequest {
-        transactional_id: session.id.clone(),
-        producer_id: session.producer.0,
-        producer_epoch: session.producer.1,
-        group_id: group.id.clone(),
-        ..Default::default()
-    };
-    assert_eq!(session.client.call(&add, 0).error_code, OK);
+    group.add(&mut session);
     assert_eq!(group.send(&mut session, 3, 6), OK);
     session.finish(END_V1, true);
     assert_eq!(group.send(&mut session, 3, 7), E::InvalidTxnState);
     assert_eq!(group.fetch(&mut session.client, true), Ok(6));
+}
+
+#[test]
+fn late_offsets_of_an_aborted_transaction_are_not_committed_by_the_next() {
+    for was_retried in [true, false] {
+        let (mut old, topic) = Session::start();
+        let group = Group::new(&mut old, topic);
+        let mut live = old.twin();
+        group.add(&mut live);
+        if was_retried {
+            assert_eq!(group.send(&mut live, 3, 5), OK);
+        }
+        live.finish(END_V1, false);
+        group.add(&mut live);
+        old.client.send(&group.request(&old, 5), 3);
+        assert_eq!(old.client.receive_frame().is_none(), was_retried, "whether it was closed");
+        live.finish(END_V1, true);
+        assert_eq!(group.fetch(&mut live.client, true), Ok(-1));
+    }
 }
 
 #[test]

@@ -122,20 +122,23 @@ impl Session {
         response.error_code
     }
 
-    pub(super) fn add_all(&mut self, topics: &[&Topic]) -> Vec<ErrorCode> {
+    pub(super) fn add_request(&self, topics: &[&Topic]) -> AddPartitionsToTxnRequest {
         let topic = |topic: &&Topic| AddPartitionsToTxnTopic {
             name: topic.name.clone(),
             partitions: vec![PartitionIndex(0)],
             ..Default::default()
         };
-        let request = AddPartitionsToTxnRequest {
+        AddPartitionsToTxnRequest {
             v3_and_below_transactional_id: self.id.clone(),
             v3_and_below_producer_id: self.producer.0,
             v3_and_below_producer_epoch: self.producer.1,
             v3_and_below_topics: topics.iter().map(topic).collect(),
             ..Default::default()
-        };
-        let rows = self.client.call(&request, 3).results_by_topic_v3_and_below;
+        }
+    }
+
+    pub(super) fn add_all(&mut self, topics: &[&Topic]) -> Vec<ErrorCode> {
+        let rows = self.client.call(&self.add_request(topics), 3).results_by_topic_v3_and_below;
         rows.iter().map(|row| row.results_by_partition[0].partition_error_code).collect()
     }
 
@@ -169,15 +172,18 @@ impl Session {
         assert_eq!(eventually(&mut write), OK);
     }
 
-    pub(super) fn end(&mut self, version: i16, committed: bool) -> ErrorCode {
-        let request = EndTxnRequest {
+    pub(super) fn end_request(&self, committed: bool) -> EndTxnRequest {
+        EndTxnRequest {
             transactional_id: self.id.clone(),
             producer_id: self.producer.0,
             producer_epoch: self.producer.1,
             committed,
             ..Default::default()
-        };
-        let response = self.client.call(&request, version);
+        }
+    }
+
+    pub(super) fn end(&mut self, version: i16, committed: bool) -> ErrorCode {
+        let response = self.client.call(&self.end_request(committed), version);
         if response.error_code == OK && version >= END_V2 {
             self.producer = (response.producer_id, response.producer_epoch);
         }

@@ -16,12 +16,16 @@ pub(in crate::kafka) async fn handle(
     call: &Call,
     request: AddOffsetsToTxnRequest,
 ) -> AddOffsetsToTxnResponse {
-    let error = add(broker, request).await.err().unwrap_or(ErrorCode::None);
+    let error = add(broker, call, request).await.err().unwrap_or(ErrorCode::None);
     let error_code = transactions::fenced_as(error, call.version >= FENCED_SINCE);
     AddOffsetsToTxnResponse { error_code, ..Default::default() }
 }
 
-async fn add(broker: &Broker, request: AddOffsetsToTxnRequest) -> Result<Producer, ErrorCode> {
+async fn add(
+    broker: &Broker,
+    call: &Call,
+    request: AddOffsetsToTxnRequest,
+) -> Result<Producer, ErrorCode> {
     let coordinator = transactions::coordinator(broker)?;
     let coordinators = &broker.context.coordinators;
     // A producer sends this before it looks for the group's coordinator.
@@ -30,5 +34,5 @@ async fn add(broker: &Broker, request: AddOffsetsToTxnRequest) -> Result<Produce
         producer: Producer { id: request.producer_id, epoch: request.producer_epoch },
         partitions: vec![coordinator.offsets_partition(&request.group_id)?],
     };
-    transactions::operate(broker, &request.transactional_id, operation).await
+    transactions::operate(broker, call, &request.transactional_id, operation).await
 }

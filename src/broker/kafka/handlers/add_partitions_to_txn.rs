@@ -37,11 +37,11 @@ pub(in crate::kafka) async fn handle(
             topics: request.v3_and_below_topics,
             ..Default::default()
         };
-        response.results_by_topic_v3_and_below = add(broker, call.version, &asked).await;
+        response.results_by_topic_v3_and_below = add(broker, call, &asked).await;
     }
     for (done, asked) in request.transactions.into_iter().enumerate() {
         response.results_by_transaction.push(AddPartitionsToTxnResult {
-            topic_results: add(broker, call.version, &asked).await,
+            topic_results: add(broker, call, &asked).await,
             transactional_id: asked.transactional_id,
             ..Default::default()
         });
@@ -52,10 +52,10 @@ pub(in crate::kafka) async fn handle(
 
 async fn add(
     broker: &Broker,
-    version: i16,
+    call: &Call,
     asked: &AddPartitionsToTxnTransaction,
 ) -> Vec<AddPartitionsToTxnTopicResult> {
-    let image = broker.context.metadata.image();
+    let (image, version) = (broker.context.metadata.image(), call.version);
     let known = |topic: &AddPartitionsToTxnTopic, index| {
         common::topic_partition(&topic.name, index)
             .filter(|name| image.partition(name).is_some() && !is_barred(version, &topic.name))
@@ -65,7 +65,7 @@ async fn add(
         .iter()
         .flat_map(|topic| topic.partitions.iter().map(move |index| (topic, *index)));
     let outcome = match rows.map(|(topic, index)| known(topic, index)).collect() {
-        Some(partitions) => call(broker, asked, partitions).await,
+        Some(partitions) => operate(broker, call, asked, partitions).await,
         None => Err(ErrorCode::OperationNotAttempted),
     };
     let result = |topic: &AddPartitionsToTxnTopic| {
@@ -95,8 +95,9 @@ async fn add(
 }
 
 /// Returns the partitions that a verification did not find.
-async fn call(
+async fn operate(
     broker: &Broker,
+    call: &Call,
     asked: &AddPartitionsToTxnTransaction,
     partitions: Vec<TopicPartition>,
 ) -> Result<BTreeSet<TopicPartition>, ErrorCode> {
@@ -110,8 +111,10 @@ async fn call(
         true => Operation::Verify { producer, partitions },
         false => Operation::Add { producer, partitions },
     };
-    match transactions::coordinator(broker)?.call(&asked.transactional_id, &operation, None).await?
-    {
+    // Later versions come from brokers.
+    let connection = (call.version < BATCHED_SINCE).then_some(&*call.connection);
+    let coordinator = transactions::coordinator(broker)?;
+    match coordinator.call(&asked.transactional_id, &operation, None, connection).await? {
         Response::Missing(partitions) => Ok(partitions.into_iter().collect()),
         _ => Ok(BTreeSet::new()),
     }

@@ -203,6 +203,7 @@ mod tests {
             referrals: Default::default(),
             shares: Default::default(),
             targets: Default::default(),
+            connection: Default::default(),
             session: std::sync::Arc::new(crate::security::access::Session {
                 principal: crate::security::access::Principal::anonymous(),
                 address: [127, 0, 0, 1].into(),

@@ -32,7 +32,8 @@ pub(in crate::kafka) async fn handle(
 
 async fn describe(broker: &Broker, id: &Str) -> Result<TransactionState, ErrorCode> {
     let transactions = super::transactions::coordinator(broker)?;
-    let Response::Described(stored) = transactions.call(id, &Operation::Describe, None).await?
+    let Response::Described(stored) =
+        transactions.call(id, &Operation::Describe, None, None).await?
     else {
         return Err(ErrorCode::TransactionalIdNotFound);
     };

@@ -19,7 +19,7 @@ pub(in crate::kafka) async fn handle(
         commit: request.committed,
         bumps_epoch: call.version >= EPOCH_BUMP_SINCE,
     };
-    match transactions::operate(broker, &request.transactional_id, operation).await {
+    match transactions::operate(broker, call, &request.transactional_id, operation).await {
         Ok(next) => EndTxnResponse {
             producer_id: next.id,
             producer_epoch: next.epoch,

@@ -3,7 +3,7 @@
 use super::common;
 use crate::coordinator::transactions::Transactions;
 use crate::coordinator::txn::{Operation, Producer, Response, TRANSACTIONS_TOPIC};
-use crate::kafka::dispatch::Broker;
+use crate::kafka::dispatch::{Broker, Call};
 use crate::kafka::read_only;
 use crate::limits::GROUP_TOPIC_WAIT_MS;
 use crate::limits::txn::ID_BYTES_MAX;
@@ -25,14 +25,15 @@ pub(super) fn coordinator(broker: &Broker) -> Result<&Transactions, ErrorCode> {
 /// Runs an operation on an id that this node coordinates, and returns the producer to go on with.
 pub(super) async fn operate(
     broker: &Broker,
+    call: &Call,
     id: &Str,
     operation: Operation,
 ) -> Result<Producer, ErrorCode> {
-    let transactions = coordinator(broker)?;
-    let mut response = transactions.call(id, &operation, None).await?;
+    let (transactions, connection) = (coordinator(broker)?, Some(&*call.connection));
+    let mut response = transactions.call(id, &operation, None, connection).await?;
     if response == Response::NeedsProducerId {
         let fresh = broker.producer_ids.next(&broker.context).await?;
-        response = transactions.call(id, &operation, Some(fresh)).await?;
+        response = transactions.call(id, &operation, Some(fresh), connection).await?;
     }
     match response {
         Response::Done(producer) => Ok(producer),

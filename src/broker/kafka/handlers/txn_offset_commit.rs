@@ -13,6 +13,7 @@ use crate::protocol::messages::txn_offset_commit::{
     TxnOffsetCommitRequest, TxnOffsetCommitRequestTopic, TxnOffsetCommitResponse,
     TxnOffsetCommitResponsePartition, TxnOffsetCommitResponseTopic,
 };
+use std::sync::Arc;
 
 const ABORTABLE_SINCE: i16 = 4;
 const ADDS_PARTITION_SINCE: i16 = 5;
@@ -27,6 +28,7 @@ pub(in crate::kafka) async fn handle(
         transactional_id: request.transactional_id,
         producer: Producer { id: request.producer_id, epoch: request.producer_epoch },
         adds_partitions: call.version >= ADDS_PARTITION_SINCE,
+        connection: Some(Arc::clone(&call.connection)),
     };
     let topics: Vec<_> = request.topics.into_iter().map(plain_topic).collect();
     let commit = OffsetCommitRequest {

@@ -63,3 +63,30 @@ fn the_previous_transactions_marker_does_not_refuse_the_next_batch() {
     assert_eq!(fixture.write(&guard).expect("appended").base_offset, Offset(1));
     assert!(fixture.guard().is_open());
 }
+
+/// How many batches a power loss leaves of a record and its abort, once both are committed.
+fn kept_with_write_caching(seed: u64) -> i64 {
+    let fixture = Fixture::at(MemoryDisk::new(), None, MetadataVersion::LATEST);
+    let config = LogConfig { write_caching: true, ..LogConfig::default() };
+    fixture.partition.configure(config, Settings { write_caching: true, ..Settings::default() });
+    fixture.lead(3);
+    fixture.flusher.flush_waiting();
+    fixture.write(&fixture.guard()).expect("appended");
+    assert_eq!(
+        (fixture.offsets().high_watermark, fixture.offsets().flushed),
+        (Offset(1), Offset(0))
+    );
+    fixture.abort(1, false);
+    fixture.flusher.flush_waiting();
+    assert_eq!(fixture.offsets().high_watermark, Offset(2));
+    let disk = fixture.disk.fork();
+    disk.crash(seed);
+    Fixture::at(disk, None, MetadataVersion::LATEST).offsets().log_end.0
+}
+
+#[test]
+fn write_caching_loses_no_committed_marker() {
+    let keeps_all = || (0..20).all(|seed| kept_with_write_caching(seed) == 2);
+    assert!(keeps_all());
+    assert!(!crate::types::mutant::Planted::MarkersCached.with(keeps_all));
+}

@@ -10,9 +10,11 @@ use crate::coordinator::txn::{Operation, Producer, Response};
 use crate::env::spawn;
 use crate::metadata::Delta;
 use crate::metadata::state::bounds::{Advance, AdvanceBounds};
+use crate::partition::late::{Connection, Late};
 use crate::partition::{Acks, Appended, Error, Partition};
 use crate::protocol::ErrorCode;
 use crate::protocol::messages::offset_commit::{OffsetCommitRequest, OffsetCommitResponse};
+use crate::protocol::records::BatchHeader;
 use crate::rpc::Payload;
 use crate::types::{Offset, ProducerEpoch, ProducerId, Sequence, TopicPartition};
 use bytes::Bytes;
@@ -30,13 +32,22 @@ pub struct Transactor {
     pub epoch: ProducerEpoch,
     /// Whether it speaks transaction version 2.
     pub is_version_2: bool,
+    /// The connection that its request is sent on. Without one, no request counts as late.
+    #[doc(hidden)]
+    pub connection: Option<Arc<Connection>>,
 }
 
 impl Transactor {
     /// A producer that has yet to call InitProducerId.
     #[must_use]
     pub fn new(id: String, is_version_2: bool) -> Self {
-        Self { id, producer_id: ProducerId::NONE, epoch: ProducerEpoch::NONE, is_version_2 }
+        Self {
+            id,
+            producer_id: ProducerId::NONE,
+            epoch: ProducerEpoch::NONE,
+            is_version_2,
+            connection: None,
+        }
     }
 
     fn producer(&self) -> Producer {
@@ -48,6 +59,7 @@ impl Transactor {
             transactional_id: self.id.as_str().into(),
             producer: self.producer(),
             adds_partitions: self.is_version_2,
+            connection: self.connection.clone(),
         }
     }
 }
@@ -160,8 +172,8 @@ impl Services {
         operation: Operation,
         fresh: Option<ProducerId>,
     ) -> Result<Transactor, ErrorCode> {
-        let id = transactor.id.as_str().into();
-        match self.coordinators.transactions().call(&id, &operation, fresh).await? {
+        let (id, connection) = (transactor.id.as_str().into(), transactor.connection.as_deref());
+        match self.coordinators.transactions().call(&id, &operation, fresh, connection).await? {
             Response::Done(Producer { id: producer_id, epoch }) => {
                 Ok(Transactor { producer_id, epoch, ..transactor.clone() })
             }
@@ -181,7 +193,7 @@ impl Services {
         sequence: Sequence,
     ) -> Result<Appended, Refusal> {
         let writer = transactor.writer();
-        let guard = writer.guard(partition, Some(sequence)).map_err(Refusal::Partition)?;
+        let mut guard = writer.guard(partition, Some(sequence)).map_err(Refusal::Partition)?;
         if !guard.is_open() {
             let names = vec![partition.topic_partition().clone()];
             let missing = self.coordinators.transactions().enlist(&writer, names).await;
@@ -189,6 +201,11 @@ impl Services {
                 return Err(Refusal::Coordinator(ErrorCode::TransactionAbortable));
             }
         }
+        let digest = BatchHeader::parse(&batch).map_or(0, |header| header.crc.into());
+        writer.screen(partition, &mut guard, digest).map_err(|why| match why {
+            Late::Contradicted => Refusal::Coordinator(ErrorCode::InvalidTxnState),
+            Late::Superseded | Late::Unproven => Refusal::Coordinator(ErrorCode::NotEnoughReplicas),
+        })?;
         partition.append_transactional(batch, Acks::All, &guard).map_err(Refusal::Partition)
     }
 

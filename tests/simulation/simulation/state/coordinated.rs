@@ -1,6 +1,7 @@
 //! The clients of the coordinators: transactional producers, and groups that commit offsets.
 
 use super::clients::{Produced, RETRY_MS, acknowledge, draw_writes, label};
+use super::late::{Connections, Lane};
 use super::port::{Place, Route, World};
 use super::process::Server;
 use super::rare::Rare;
@@ -36,9 +37,11 @@ pub fn of_run(world: &Rc<World>) -> Vec<super::Client> {
     let mut all: Vec<super::Client> = Vec::new();
     for number in 0..world.swarm.transactors {
         let transactor = Transactor::new(format!("txn-{number}"), world.chance(50));
+        let connections = Connections::new(Rc::clone(world));
         let (world, sequences) = (Rc::clone(world), BTreeMap::new());
         all.push(Box::pin(
-            Producer { world, transactor, sequences, began_ms: 0, adopted_ms: 0 }.run(),
+            Producer { world, transactor, connections, sequences, began_ms: 0, adopted_ms: 0 }
+                .run(),
         ));
     }
     if world.swarm.has(Feature::GroupOffsets) {
@@ -52,9 +55,18 @@ fn name_of(world: &World, place: Place) -> TopicPartition {
     TopicPartition::new(topic, place.index)
 }
 
+/// How a write ended, if the producer can go on in its epoch.
+#[derive(PartialEq)]
+enum Written {
+    Acknowledged,
+    /// The application aborts without waiting for it.
+    GivenUp,
+}
+
 struct Producer {
     world: Rc<World>,
     transactor: Transactor,
+    connections: Connections,
     sequences: BTreeMap<Place, i32>,
     /// When the current transaction began.
     began_ms: i64,
@@ -107,8 +119,8 @@ impl Producer {
         for _ in 0..self.limits().1 {
             let (request, transactor) = (request.clone(), self.transactor.clone());
             let line = format!("{label} {transactor:?}");
-            let handle = async move |server: Server| request(server, transactor).await;
-            match self.world.ask(route, line, handle).await {
+            match self.connections.ask((Lane::Coordinator, route), line, transactor, request).await
+            {
                 Some(Ok(next)) => return Some(next),
                 Some(Err(code)) if !is_transient(code) => {
                     self.complain(code, label);
@@ -125,6 +137,7 @@ impl Producer {
             self.sequences.clear();
         }
         (self.transactor, self.adopted_ms) = (next, self.world.now());
+        self.transactor.connection = None;
     }
 
     /// Starts a new epoch, which aborts an open transaction.
@@ -149,13 +162,19 @@ impl Producer {
         let (id, deploys) = (world.fresh_id(), world.deploys.get());
         self.began_ms = world.now();
         for _ in 0..=world.below(3) {
-            self.write(id, world.any_place()).await?;
+            if self.write(id, world.any_place()).await? == Written::GivenUp {
+                return self.abort_early(id).await;
+            }
         }
         let place = world.any_place();
         // TxnOffsetCommit names the topic, so it could reach a later incarnation.
         let is_stable = !world.swarm.topics[place.topic].is_recreated;
-        if world.swarm.has(Feature::GroupOffsets) && is_stable && world.chance(50) {
-            self.commit_offset(id, place).await?;
+        if world.swarm.has(Feature::GroupOffsets)
+            && is_stable
+            && world.chance(50)
+            && self.commit_offset(id, place).await? == Written::GivenUp
+        {
+            return self.abort_early(id).await;
         }
         if !must_commit && world.chance(8) {
             world.count(Rare::Abandoned);
@@ -169,7 +188,21 @@ impl Producer {
             world.count(Rare::Abandoned);
             return None;
         }
-        let commit = must_commit || world.chance(55);
+        self.end(id, must_commit || world.chance(55)).await
+    }
+
+    /// Whether the application aborts while the network holds its write.
+    fn gives_up(&self) -> bool {
+        self.connections.was_held() && self.world.chance(50)
+    }
+
+    async fn abort_early(&mut self, id: u64) -> Option<()> {
+        self.world.count(Rare::NeverRetried);
+        self.end(id, false).await
+    }
+
+    async fn end(&mut self, id: u64, commit: bool) -> Option<()> {
+        let world = Rc::clone(&self.world);
         if commit {
             world.model.borrow_mut().commit_sent(id, world.now());
         }
@@ -201,7 +234,7 @@ impl Producer {
         self.call("add", add).await.map(drop)
     }
 
-    async fn write(&mut self, transaction: u64, place: Place) -> Option<()> {
+    async fn write(&mut self, transaction: u64, place: Place) -> Option<Written> {
         self.add(place).await?;
         let world = &self.world;
         let writes = draw_writes(world, place, Some(transaction));
@@ -211,9 +244,9 @@ impl Producer {
         let Transactor { producer_id, epoch, .. } = self.transactor;
         let batch = encode(&writes, Some((producer_id, epoch, sequence)));
         let _waiting = self.world.waiting("a transactional producer");
-        for _ in 0..self.limits().1 {
+        for attempt in 0..self.limits().1 {
             let (transactor, batch) = (self.transactor.clone(), batch.clone());
-            let handle = async move |server: Server| {
+            let handle = async move |server: Server, transactor: Transactor| {
                 let partition = server.partition(place)?;
                 let appended = server.services.append(&transactor, &partition, batch, sequence);
                 Some(match appended.await {
@@ -225,10 +258,16 @@ impl Producer {
             };
             let label = label(&format!("produce in {transaction}"), place, &writes);
             let is_routine = world.swarm.has(Feature::Routine);
-            match world.ask(Route::Leader(place), label, handle).await.flatten() {
+            let way = (Lane::Writes, Route::Leader(place));
+            match self.connections.ask(way, label, transactor, handle).await.flatten() {
                 Some(Ok(Produced::At(base))) => {
                     acknowledge(world, &writes, base);
-                    return Some(());
+                    return Some(Written::Acknowledged);
+                }
+                None if attempt == 0 && self.gives_up() => {
+                    // librdkafka gives the sequence to its next batch.
+                    self.sequences.insert(place, sequence.0);
+                    return Some(Written::GivenUp);
                 }
                 _ if is_routine && !world.exists(place) => return None,
                 Some(Err(code)) if is_routine && !code.is_retriable() => {
@@ -242,24 +281,35 @@ impl Producer {
         None
     }
 
-    async fn commit_offset(&self, transaction: u64, place: Place) -> Option<()> {
+    async fn commit_offset(&self, transaction: u64, place: Place) -> Option<Written> {
         let (world, offsets) = (&self.world, self.world.internal(OFFSETS_TOPIC));
         self.add(offsets).await?;
         let (id, request) = draw_commit(world, place, Some(transaction));
-        let transactor = self.transactor.clone();
-        let handle = async move |server: Server| {
+        let handle = async move |server: Server, transactor: Transactor| {
             let response = server.services.commit_offsets(&transactor, request).await;
             response.map_or_else(|code| code, |it| code_of(&it))
         };
         let label = format!("commit offset {id} in {transaction}");
-        let code = world.ask(Route::Leader(offsets), label, handle).await?;
+        let mut attempts = if self.connections.are_modelled() { ATTEMPTS } else { 1 };
+        let code = loop {
+            let (way, transactor) =
+                ((Lane::Writes, Route::Leader(offsets)), self.transactor.clone());
+            attempts -= 1;
+            match self.connections.ask(way, label.clone(), transactor, handle.clone()).await {
+                None if self.gives_up() => return Some(Written::GivenUp),
+                code if attempts > 0 && code.is_none_or(is_transient) => {
+                    world.sleep(RETRY_MS).await
+                }
+                code => break code?,
+            }
+        };
         if code != ErrorCode::None {
             self.complain(code, "TxnOffsetCommit");
             return None;
         }
         world.count(Rare::OffsetInTransaction);
         world.model.borrow_mut().offset_outcome(id, Outcome::Acknowledged(world.now()));
-        Some(())
+        Some(Written::Acknowledged)
     }
 }
 

@@ -6,6 +6,7 @@ mod composed;
 mod coordinated;
 mod copies;
 mod judge;
+mod late;
 mod port;
 mod process;
 pub mod rare;
@@ -22,6 +23,7 @@ use super::{Event, Sim};
 use futures::FutureExt as _;
 use futures::future::LocalBoxFuture;
 use port::{Handler, Place, Route, Want, World};
+use purlin::metadata::state::configs::ConfigResource;
 use purlin::metadata::state::{
     AlterReassignments, Command, CreateTopics, DeleteTopics, NewTopic, Reassignment, TopicSelector,
 };
@@ -284,6 +286,9 @@ impl Sim {
             if self.group.newest().topic_by_name(topic.name).is_none() {
                 self.administer(self.creation(at));
             }
+        }
+        if world.swarm.has(Feature::CachedDefault) {
+            self.configure(ConfigResource::BrokerDefault, "write.caching", "true");
         }
         for place in world.data_places() {
             for id in (1..=self.plan.nodes).map(NodeId) {

@@ -20,6 +20,8 @@ rare! {
     Abandoned "transaction timed out or fenced",
     CommitUnknown "commit with an unknown outcome",
     LateMarker "call between coordinator and leader delayed",
+    LateRequest "request of a transaction delivered after its client gave up",
+    NeverRetried "transaction aborted with a write still in flight",
     OffsetCommitted "group offset committed",
     OffsetInTransaction "group offset committed in a transaction",
     OffsetRead "group offset judged",

@@ -71,12 +71,24 @@ features! {
     Sleeps 30,
     Pauses 30,
     Ageing 20,
+    // The last two apply without `Routine` too. Requests of transactions arrive in later ones.
+    LateRequests 40,
+    // `write.caching` is the cluster's default, and only the data topics turn it off.
+    CachedDefault 15,
 }
 
 /// The faults that are not drawn by [`Nemesis`], and that a routine run lacks as well.
 const AMBIENT_FAULTS: Features = {
     use Feature::*;
-    Features::of(&[Network, LateMarkers, OtherSettings, BucketOutages, LostObjects, ClusterCopies])
+    Features::of(&[
+        Network,
+        LateMarkers,
+        LateRequests,
+        OtherSettings,
+        BucketOutages,
+        LostObjects,
+        ClusterCopies,
+    ])
 };
 
 /// A set of features.
@@ -285,6 +297,9 @@ impl Swarm {
             let (expires, takes_deletions) =
                 (wants(Feature::Retention), wants(Feature::DeleteRecords));
             let mut configs = common.clone();
+            if self.has(Feature::CachedDefault) {
+                configs.push(("write.caching", "false".to_owned()));
+            }
             let mut policy = Policy {
                 compaction: compacts.then_some(tombstone_ms),
                 retention: None,

@@ -8,7 +8,8 @@ use crate::kafka::dispatch::{Broker, Call};
 use crate::kafka::errors::{self, ProduceFailure};
 use crate::kafka::handlers::{common, transactions};
 use crate::metadata::Image;
-use crate::partition::TxnGuard;
+use crate::partition::late::Late;
+use crate::partition::{Partition, TxnGuard};
 use crate::protocol::ErrorCode;
 use crate::protocol::messages::produce::ProduceRequest;
 use crate::protocol::records::BatchHeader;
@@ -21,7 +22,10 @@ const ADDS_PARTITIONS_SINCE: i16 = 12;
 
 /// The verdict on each partition with a transactional batch.
 #[derive(Debug, Default)]
-pub(super) struct Verified(BTreeMap<TopicPartition, Result<TxnGuard, ProduceFailure>>);
+pub(super) struct Verified {
+    verdicts: BTreeMap<TopicPartition, Result<TxnGuard, ProduceFailure>>,
+    writer: Option<Writer>,
+}
 
 fn failure(code: ErrorCode, message: impl Into<String>) -> ProduceFailure {
     ProduceFailure { code, message: Some(message.into()), records: Vec::new() }
@@ -36,7 +40,7 @@ impl Verified {
         request: &ProduceRequest,
     ) -> Self {
         let mut verdicts = BTreeMap::new();
-        let Some(transactional_id) = &request.transactional_id else { return Self(verdicts) };
+        let Some(transactional_id) = &request.transactional_id else { return Self::default() };
         let mut writer = None;
         let mut unopened = Vec::new();
         for (target, index, header) in transactional_batches(broker, call, image, request) {
@@ -50,9 +54,11 @@ impl Verified {
             };
             let producer = Producer { id: header.producer_id, epoch: header.producer_epoch };
             let writer = writer.get_or_insert_with(|| Writer {
-                transactional_id: transactional_id.clone(),
+                // Detached, or it would keep the frame shared.
+                transactional_id: transactional_id.detach(),
                 producer,
                 adds_partitions: call.version >= ADDS_PARTITIONS_SINCE,
+                connection: Some(Arc::clone(&call.connection)),
             });
             let guard = if writer.producer == producer && header.has_producer() {
                 let guard = writer.guard(&partition, Some(header.base_sequence));
@@ -67,17 +73,19 @@ impl Verified {
             }
             verdicts.insert(name, guard);
         }
-        let Some(writer) = writer.filter(|_| !unopened.is_empty()) else { return Self(verdicts) };
+        let Some(asking) = writer.as_ref().filter(|_| !unopened.is_empty()) else {
+            return Self { verdicts, writer };
+        };
         let coordinator = broker.context.coordinators.transactions();
         let (rejected, why) = match coordinator.check_enabled() {
             Err(message) => (unopened, failure(ErrorCode::InvalidTxnState, message)),
-            Ok(()) => match coordinator.enlist(&writer, unopened.clone()).await {
+            Ok(()) => match coordinator.enlist(asking, unopened.clone()).await {
                 Ok(missing) => (missing, explain(ErrorCode::TransactionAbortable, call.version)),
                 Err(error) => (unopened, explain(error, call.version)),
             },
         };
         verdicts.extend(rejected.into_iter().map(|name| (name, Err(why.clone()))));
-        Self(verdicts)
+        Self { verdicts, writer }
     }
 
     /// Fails if the partition's transactional batch was rejected.
@@ -86,16 +94,16 @@ impl Verified {
         topic: &TopicName,
         index: PartitionIndex,
     ) -> Result<(), ProduceFailure> {
-        if self.0.is_empty() {
+        if self.verdicts.is_empty() {
             return Ok(());
         }
-        self.0.get(&TopicPartition::new(topic.clone(), index)).cloned().transpose().map(drop)
+        self.verdicts.get(&TopicPartition::new(topic.clone(), index)).cloned().transpose().map(drop)
     }
 
     /// The guard under which a batch is appended; `None` outside of a transaction.
     pub(super) fn guard(
         &self,
-        name: &TopicPartition,
+        partition: &Partition,
         header: &BatchHeader,
     ) -> Result<Option<TxnGuard>, ProduceFailure> {
         if !header.is_transactional() {
@@ -104,8 +112,12 @@ impl Verified {
         // A request may name a partition twice, with different producers.
         let is_own =
             |guard: &TxnGuard| guard.producer() == (header.producer_id, header.producer_epoch);
-        match self.0.get(name).cloned().transpose()?.filter(is_own) {
-            Some(guard) => Ok(Some(guard)),
+        let guard = self.verdicts.get(partition.topic_partition()).cloned().transpose()?;
+        match guard.filter(is_own).zip(self.writer.as_ref()) {
+            Some((mut guard, writer)) => {
+                writer.screen(partition, &mut guard, header.crc.into()).map_err(explain_late)?;
+                Ok(Some(guard))
+            }
             None => {
                 Err(failure(ErrorCode::InvalidTxnState, "the producer has no open transaction"))
             }
@@ -133,6 +145,20 @@ fn transactional_batches(
         }
     }
     batches
+}
+
+fn explain_late(why: Late) -> ProduceFailure {
+    match why {
+        Late::Contradicted => failure(
+            ErrorCode::InvalidTxnState,
+            "a delayed batch of the aborted transaction has joined this one; abort it too",
+        ),
+        // Every client retries this code, without a metadata refresh.
+        Late::Superseded | Late::Unproven => failure(
+            ErrorCode::NotEnoughReplicas,
+            "the batch may be a delayed one of the aborted transaction; send it again",
+        ),
+    }
 }
 
 /// The coordinator's error, as a code that producers of this version handle in a Produce response.

@@ -178,7 +178,12 @@ impl Sim {
             && self.layout().partitions.iter().all(is_full)
     }
 
-    fn configure(&mut self, resource: ConfigResource, name: &str, value: &str) -> bool {
+    pub(in super::super) fn configure(
+        &mut self,
+        resource: ConfigResource,
+        name: &str,
+        value: &str,
+    ) -> bool {
         let stored = self.group.newest().configs(&resource).and_then(|all| all.get(name));
         if stored.is_some_and(|stored| stored == value) {
             return true;

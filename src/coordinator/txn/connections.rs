@@ -1,0 +1,62 @@
+//! Keeps the late requests of one transactional id from acting on a later transaction.
+//!
+//! Only a request that would change the state is refused. A fenced producer and a repeated EndTxn
+//! get their usual responses, on any connection.
+
+use super::Operation;
+use super::record::{State, Transaction};
+use crate::partition::late::{Doubt, Late, Moment, Newest, Sender};
+
+/// What a coordinator has seen of an id's connections. None of it is stored.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct Connections {
+    /// The newest that has added to or ended a transaction in this epoch.
+    newest: Newest,
+    /// The producer may have left a connection for the previous coordinator.
+    failover: Doubt,
+    /// It may have left one that is older than that of its InitProducerId.
+    init: Doubt,
+}
+
+impl Connections {
+    pub(super) fn unseen_before(moment: Moment) -> Self {
+        Self { failover: Doubt::before(moment), ..Self::default() }
+    }
+
+    /// The epoch fences all earlier requests, except an InitProducerId that names none.
+    pub(super) fn begin_epoch(&mut self) {
+        *self = Self { init: self.init, ..Self::default() };
+    }
+
+    pub(super) fn note_init(&mut self, sender: Sender) {
+        self.init = Doubt::before(sender.opened);
+    }
+
+    pub(super) fn screen(
+        &mut self,
+        stored: &Transaction,
+        operation: &Operation,
+        Sender { opened, confirmed }: Sender,
+    ) -> Result<(), Late> {
+        // A client may send EndTxn behind AddPartitionsToTxn, without waiting.
+        let (producer, acts, position) = match operation {
+            // A connection that has served before belongs to a pool of producers, as in Flink.
+            Operation::Init { held: None, .. } if confirmed == opened => {
+                return self.init.check(opened, opened, 0);
+            }
+            Operation::Add { producer, .. } => (producer, true, 0),
+            Operation::End { producer, bumps_epoch: false, .. } => {
+                (producer, stored.state == State::Ongoing, 1)
+            }
+            _ => return Ok(()),
+        };
+        if *producer != stored.producer() {
+            return Ok(());
+        }
+        let order = self.newest.check(opened);
+        if !acts {
+            return Ok(());
+        }
+        order.and_then(|()| self.failover.check(opened, opened, position))
+    }
+}

@@ -1,0 +1,87 @@
+//! Recognises requests that the network has delayed into a later transaction.
+//!
+//! In transaction version 1, one producer epoch spans many transactions, so only its connection tells
+//! a late request from a new one. A client that gives up on a request leaves its connection for good,
+//! and never reads the response. Three rules follow:
+//!
+//! - Once the producer has used a newer connection, an older one is [`Late::Superseded`].
+//! - Where this node may have missed the newer connection, a request must be repeated. Until then it
+//!   is [`Late::Unproven`].
+//! - If the first write after an abort was late all the same, the producer's own write contradicts it.
+//!   That one is [`Late::Contradicted`], so the transaction cannot commit.
+//!
+//! Each coordinator shard and each partition judges its own requests, so a client may use several
+//! connections to one node. The rules are pure; only [`Connection`] and [`Moment::now`] are not.
+
+mod connection;
+#[cfg(test)]
+mod tests;
+mod writers;
+
+pub use connection::{Connection, Moment};
+pub use writers::Write;
+pub(super) use writers::{Past, Writers};
+
+use crate::types::mutant::Planted;
+
+/// Why a request must have no effect.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Late {
+    /// Close its connection. A live client reconnects, and is then the newest.
+    Superseded,
+    /// Respond with an error that clients retry.
+    Unproven,
+    /// Respond with an error after which clients abort.
+    Contradicted,
+}
+
+/// What is known of a request's connection.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Sender {
+    /// When it was accepted. No two connections share this.
+    pub opened: Moment,
+    /// When a coordinator last acted on it, or else `opened`.
+    pub confirmed: Moment,
+}
+
+/// Asks connections from before some moment to repeat a request.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Doubt {
+    before: Moment,
+    /// The connection that was asked last, and the highest position that it had sent.
+    asked: Option<(Moment, i32)>,
+}
+
+impl Doubt {
+    pub fn before(moment: Moment) -> Self {
+        Self { before: moment, asked: None }
+    }
+
+    /// Ends the doubt if the client is known to be there: `alive` is recent enough, or it has
+    /// gone back to an earlier request. Requests that are pipelined must have rising `position`s.
+    pub fn check(&mut self, opened: Moment, alive: Moment, position: i32) -> Result<(), Late> {
+        let is_repeat = self.asked.is_some_and(|(who, upto)| who == opened && position <= upto);
+        if alive >= self.before || is_repeat || Planted::LateRequestsTrusted.is_active() {
+            *self = Self::default();
+            return Ok(());
+        }
+        self.asked = Some((opened, position));
+        Err(Late::Unproven)
+    }
+}
+
+/// The newest connection that one producer has used in one place.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Newest(Moment);
+
+impl Newest {
+    /// Notes a request on the connection `opened`, and fails if a newer one has been used.
+    pub fn check(&mut self, opened: Moment) -> Result<(), Late> {
+        self.0 = self.0.max(opened);
+        if self.supersedes(opened) { Err(Late::Superseded) } else { Ok(()) }
+    }
+
+    fn supersedes(self, opened: Moment) -> bool {
+        opened < self.0 && !Planted::OldConnectionsServed.is_active()
+    }
+}

@@ -1,0 +1,156 @@
+//! The rules for the writes to one partition, during one leadership.
+
+use super::{Doubt, Late, Moment, Newest, Sender};
+use crate::limits::{TXN_WRITER_IDLE_MS, TXN_WRITERS_MAX};
+use crate::types::mutant::Planted;
+use crate::types::{ProducerEpoch, ProducerId, Sequence};
+use std::collections::BTreeMap;
+
+/// A transactional batch, or an offset commit.
+#[derive(Debug, Clone, Copy)]
+pub struct Write {
+    pub sender: Sender,
+    /// The first sequence of a batch. Offset commits have none.
+    pub sequence: Option<Sequence>,
+    /// A checksum of the contents, which a retry repeats.
+    pub digest: u64,
+}
+
+/// What the log shows of the producer's latest transaction, in its current epoch.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(in crate::partition) enum Past {
+    Nothing,
+    Open,
+    Committed,
+    /// With `has_batches`, sequence 0 was used before.
+    Aborted {
+        has_batches: bool,
+    },
+}
+
+/// The producers of transaction version 1 that have written lately.
+#[derive(Debug, Default)]
+pub(in crate::partition) struct Writers {
+    /// When the leadership began. What producers did before, they may have done on another node.
+    since: Moment,
+    by_id: BTreeMap<ProducerId, Writer>,
+    /// The count at which idle producers are dropped next.
+    sweep_at: usize,
+}
+
+#[derive(Debug)]
+struct Writer {
+    epoch: ProducerEpoch,
+    newest: Newest,
+    doubt: Doubt,
+    /// The write that opened the transaction, if that followed an abort.
+    opening: Option<Write>,
+    used_ms: i64,
+}
+
+impl Write {
+    /// Whether this write shows that `opening` belongs to the aborted transaction. A client reuses
+    /// the sequence of a batch that it has given up, and sends it on a newer connection or behind it.
+    fn contradicts(&self, opening: &Self) -> bool {
+        let replaces = match self.sequence {
+            Some(_) => self.sequence == opening.sequence,
+            None => self.sender.opened > opening.sender.opened,
+        };
+        replaces && self.digest != opening.digest && !Planted::LateRequestsTrusted.is_active()
+    }
+}
+
+impl Writers {
+    pub(in crate::partition) fn since(moment: Moment) -> Self {
+        Self { since: moment, ..Self::default() }
+    }
+
+    /// Judges a write that the coordinator has verified.
+    pub(in crate::partition) fn check(
+        &mut self,
+        producer: (ProducerId, ProducerEpoch),
+        write: Write,
+        past: Past,
+        now_ms: i64,
+    ) -> Result<(), Late> {
+        let Write { sender: Sender { opened, confirmed }, sequence, .. } = write;
+        let follows_abort = matches!(past, Past::Aborted { .. });
+        // Sequences reject the copy of a batch that another leader took, and nothing else.
+        let may_have_missed = follows_abort || (sequence.is_none() && past != Past::Nothing);
+        let before = if may_have_missed { self.since } else { Moment::default() };
+        let writer = self.writer(producer, Doubt::before(before), now_ms);
+        writer.newest.check(opened)?;
+        if past == Past::Open && writer.opening.is_some_and(|it| write.contradicts(&it)) {
+            return Err(Late::Contradicted);
+        }
+        // The log lets sequences restart after an abort, so it would take a copy of the first batch.
+        if past == (Past::Aborted { has_batches: true }) && sequence == Some(Sequence(0)) {
+            writer.doubt.before = Moment::NEVER;
+        }
+        writer.doubt.check(opened, confirmed, sequence.map_or(0, |it| it.0))?;
+        if past != Past::Open {
+            writer.opening = follows_abort.then_some(write);
+        } else if writer.opening.is_some_and(|it| it.sender.opened < opened) {
+            // A newer connection has gone on from it.
+            writer.opening = None;
+        }
+        Ok(())
+    }
+
+    /// Notes the abort of a transaction that had added this partition, and whose write never arrived.
+    pub(in crate::partition) fn note_missing_write(
+        &mut self,
+        producer: (ProducerId, ProducerEpoch),
+        moment: Moment,
+        now_ms: i64,
+    ) {
+        self.writer(producer, Doubt::default(), now_ms).doubt = Doubt::before(moment);
+    }
+
+    /// Whether the producer has used a newer connection than that of `sender`.
+    pub(in crate::partition) fn is_superseded(
+        &self,
+        (id, epoch): (ProducerId, ProducerEpoch),
+        sender: Sender,
+    ) -> bool {
+        let writer = self.by_id.get(&id);
+        writer.is_some_and(|it| it.epoch == epoch && it.newest.supersedes(sender.opened))
+    }
+
+    /// The producer's entry. A new one starts with `doubt`.
+    fn writer(
+        &mut self,
+        (id, epoch): (ProducerId, ProducerEpoch),
+        doubt: Doubt,
+        now_ms: i64,
+    ) -> &mut Writer {
+        if self.by_id.len() >= self.sweep_at && !self.by_id.contains_key(&id) {
+            self.sweep(now_ms);
+        }
+        let fresh =
+            || Writer { epoch, newest: Newest::default(), doubt, opening: None, used_ms: now_ms };
+        let writer = self.by_id.entry(id).or_insert_with(fresh);
+        if writer.epoch != epoch {
+            *writer = fresh();
+        }
+        writer.used_ms = now_ms;
+        writer
+    }
+
+    /// Drops the idle producers, and as many of the least recent others as leaves half the limit.
+    fn sweep(&mut self, now_ms: i64) {
+        let mut recent: Vec<_> = self.by_id.iter().map(|(id, it)| (it.used_ms, *id)).collect();
+        recent.sort_unstable();
+        let idle = recent.partition_point(|(used_ms, _)| now_ms - used_ms > TXN_WRITER_IDLE_MS);
+        let surplus = recent.len().saturating_sub(TXN_WRITERS_MAX / 2);
+        for (_, id) in &recent[..idle.max(surplus)] {
+            self.by_id.remove(id);
+        }
+        self.sweep_at = 2 * self.by_id.len();
+    }
+
+    #[cfg(test)]
+    pub(super) fn count(&self) -> usize {
+        self.by_id.len()
+    }
+}

@@ -1,0 +1,65 @@
+//! Requests of transaction version 1 that arrive on a connection which their producer has left.
+
+use purlin::protocol::ErrorCode as E;
+
+use super::session::{END_V1, OK, PRODUCE_V1, Session, settled};
+use crate::harness::{Topic, eventually};
+
+impl Session {
+    /// The previous transaction's markers may take any time.
+    fn open(&mut self, topic: &Topic) {
+        eventually(|| (self.add(topic) == OK).then_some(()));
+    }
+}
+
+#[test]
+fn a_late_end_or_add_closes_its_connection_and_changes_nothing() {
+    let (mut first, topic) = Session::start();
+    let (mut second, mut third) = (first.twin(), first.twin());
+    // A node orders connections as it accepts them, and a client waits for a first response.
+    for session in [&mut second, &mut third] {
+        session.describe();
+    }
+    let mut live = first.twin();
+    live.open(&topic);
+    assert_eq!(live.write(&topic, PRODUCE_V1, 0, "one"), OK);
+    for (old, commit) in [(&mut first, false), (&mut second, true)] {
+        old.client.send(&old.end_request(commit), END_V1);
+        assert!(old.client.is_closed());
+    }
+    third.client.send(&third.add_request(&[&topic]), 3);
+    assert!(third.client.is_closed());
+    assert_eq!(live.write(&topic, PRODUCE_V1, 1, "two"), OK);
+    live.finish(END_V1, true);
+    assert_eq!(live.read(&topic), ["one", "two"]);
+}
+
+#[test]
+fn a_late_init_does_not_fence_its_own_producer() {
+    let (first, topic) = Session::start();
+    let mut old = first.twin();
+    old.describe();
+    let mut live = first.twin();
+    assert_eq!(live.init(false), OK);
+    live.open(&topic);
+    assert_eq!(old.init(false), E::CoordinatorLoadInProgress);
+    live.finish(END_V1, true);
+    assert_eq!(settled(|| old.init(false)), OK, "a client that is there retries");
+}
+
+/// As librdkafka does, in either order of the two.
+#[test]
+fn separate_connections_to_the_coordinator_and_the_leader_are_both_served() {
+    for is_leader_newer in [false, true] {
+        let (older, topic) = Session::start();
+        let newer = older.twin();
+        let (mut coordinator, mut leader) =
+            if is_leader_newer { (older, newer) } else { (newer, older) };
+        for (sequence, commit) in (0..).zip([true, false, false, true]) {
+            coordinator.open(&topic);
+            assert_eq!(leader.write(&topic, PRODUCE_V1, sequence, &sequence.to_string()), OK);
+            coordinator.finish(END_V1, commit);
+        }
+        assert_eq!(leader.read(&topic), ["0", "3"]);
+    }
+}
