@@ -7,6 +7,7 @@ use crate::env::spawn;
 use crate::limits::remote::{
     OBJECT_BLOCKS_MAX, OBJECT_BYTES, PARTITION_UPLOADS_MAX, READ_BYTES, ROUND_OBJECTS_MAX,
 };
+use crate::log::Queueing;
 use crate::partition::{LocalLog, Partition};
 use crate::remote::{BlockBuilder, Summary};
 use crate::types::mutant::Planted;
@@ -32,6 +33,8 @@ struct Packer {
     now: TimestampMs,
     /// What is left of the round.
     plan: Upload,
+    /// Whether the last read found no memory for its batch.
+    lacks_memory: bool,
 }
 
 impl Packer {
@@ -56,16 +59,17 @@ impl Packer {
         Ok(object)
     }
 
-    fn block(&self, position: u32) -> Result<Option<(Summary, Vec<Bytes>)>, Error> {
+    fn block(&mut self, position: u32) -> Result<Option<(Summary, Vec<Bytes>)>, Error> {
         let Upload { offsets, block_bytes, .. } = &self.plan;
         let mut block = BlockBuilder::new(self.id, position, offsets.start);
         while block.bytes() < *block_bytes && block.end() < offsets.end {
             let bytes_max = READ_BYTES.min(block_bytes - block.bytes()) as usize;
             let rest = block.end()..offsets.end;
-            let batches = self.partition.read_for_upload(self.epoch, rest, bytes_max)?;
-            if batches.is_empty() {
-                break;
-            }
+            let is_first = position == 0 && block.bytes() == 0;
+            let queueing = if is_first { Queueing::Wait } else { Queueing::Never };
+            let read = self.partition.read_for_upload(self.epoch, rest, bytes_max, queueing)?;
+            self.lacks_memory = read.is_none();
+            let Some(batches) = read.filter(|batches| !batches.is_empty()) else { break };
             block.push(batches);
         }
         if block.bytes() == 0 {
@@ -94,10 +98,20 @@ impl<'a> Target<'a> {
         let memory = self.tiering.upload_memory.acquire_many(bytes as u32).await;
         let memory = memory.map_err(|_| Error::Superseded)?;
         let (partition, now) = (Arc::clone(self.partition), self.tiering.host.clock.now());
-        let mut packer = Packer { partition, epoch: self.epoch, id, now, plan };
-        let pack = move || packer.object().map(|object| (object, packer.plan));
-        let (object, rest) = spawn::blocking("upload", pack).await.ok_or(Error::Superseded)??;
-        Ok((!object.blocks.is_empty()).then_some(((object, memory), rest)))
+        let mut packer =
+            Packer { partition, epoch: self.epoch, id, now, plan, lacks_memory: false };
+        // Each attempt queues for a few seconds, and every holder of the memory has a deadline.
+        loop {
+            let pack = move || packer.object().map(|object| (object, packer));
+            let object;
+            (object, packer) = spawn::blocking("upload", pack).await.ok_or(Error::Superseded)??;
+            if !object.blocks.is_empty() {
+                return Ok(Some(((object, memory), packer.plan)));
+            }
+            if !packer.lacks_memory {
+                return Ok(None);
+            }
+        }
     }
 }
 

@@ -1,7 +1,7 @@
 //! Reads for the replica audit, on a leader or a follower. May wait for the disk.
 
 use super::{Inner, Partition, next_offset};
-use crate::log::{self, AbortedTransaction, Log};
+use crate::log::{self, AbortedTransaction, Log, Queueing};
 use crate::protocol::records::BatchIter;
 use crate::types::{LeaderEpoch, Offset};
 use bytes::Bytes;
@@ -68,8 +68,11 @@ impl Partition {
         upto: Offset,
         bytes_max: usize,
     ) -> Result<Chunk, Obstacle> {
-        let plan = self.lock().audited_log(epoch)?.read(from, upto, bytes_max, true);
-        let batches = plan.and_then(|plan| plan.execute()).map_err(|error| self.obstacle(error))?;
+        let plan = |log: &Log| (log.read(from, upto, bytes_max, true), log.job_memory());
+        let (plan, memory) = self.lock().audited_log(epoch).map(plan)?;
+        let read = memory.read(plan.map_err(|error| self.obstacle(error))?, Queueing::Wait);
+        let read = read.map_err(|_| Obstacle::Busy("waits for memory".to_owned()))?;
+        let batches = read.map_err(|error| self.obstacle(error))?;
         let mut headers = BatchIter::new(&batches).map_while(Result::ok);
         let has_transactions = headers.any(|(header, _)| header.is_transactional());
         let aborted = {

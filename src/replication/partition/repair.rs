@@ -5,7 +5,7 @@
 
 use super::{Error, Inner, Partition};
 use crate::limits::storage::{REPAIR_READ_BYTES_MAX, SCRUB_SEGMENT_COST_BYTES};
-use crate::log::{self, Log, RepairJob, is_filler};
+use crate::log::{self, Log, Queueing, RepairJob, is_filler};
 use crate::protocol::records::BatchIter;
 use crate::replica::Follower;
 use crate::rpc::replica::{RangeRequest, ReplicaError};
@@ -217,7 +217,7 @@ impl Partition {
     /// # Errors
     /// Why this replica cannot supply the range.
     pub fn read_range(&self, request: &RangeRequest) -> Result<Bytes, ReplicaError> {
-        let (plan, leads, is_compacted) = {
+        let (plan, memory, leads, is_compacted) = {
             let inner = self.lock();
             let agrees = inner.agreed_epoch() == Some(request.leader_epoch);
             let log =
@@ -227,9 +227,10 @@ impl Partition {
             let plan = plan.filter(|_| request.from < request.upto && request.upto <= end);
             let plan = plan.filter(|_| !inner.history.may_differ_at(request.from));
             let plan = plan.ok_or(ReplicaError::OffsetOutOfRange { start, end })?;
-            (plan, inner.replica.leader().is_some(), log.config().compact)
+            (plan, log.job_memory(), inner.replica.leader().is_some(), log.config().compact)
         };
-        let batches = plan.execute().map_err(|error| {
+        let read = memory.read(plan, Queueing::Wait).map_err(|_| ReplicaError::Busy)?;
+        let batches = read.map_err(|error| {
             self.found_damage(&error);
             ReplicaError::Storage
         })?;

@@ -1,7 +1,7 @@
 //! What a leader's uploads read from its log, each within one leader epoch. May wait for the disk.
 
 use super::{Error, Partition};
-use crate::log::{Log, Position};
+use crate::log::{Log, Position, Queueing};
 use crate::remote::format::Aborted;
 use crate::types::tier::{Retention, TierConfig};
 use crate::types::{LeaderEpoch, Offset, TimestampMs};
@@ -63,16 +63,20 @@ impl Partition {
         Ok((from, log.bytes_from(log.position_of(from)?)))
     }
 
-    /// Verified batches, including those without records.
+    /// Verified batches, including those without records. `None` if other jobs hold the memory.
     #[doc(hidden)]
     pub fn read_for_upload(
         &self,
         epoch: LeaderEpoch,
         offsets: Range<Offset>,
         bytes_max: usize,
-    ) -> Result<Bytes, Error> {
-        let plan = self.lock().led_log(epoch)?.read(offsets.start, offsets.end, bytes_max, true)?;
-        Ok(plan.execute().inspect_err(|error| self.found_damage(error))?)
+        queueing: Queueing,
+    ) -> Result<Option<Bytes>, Error> {
+        let plan =
+            |log: &Log| (log.read(offsets.start, offsets.end, bytes_max, true), log.job_memory());
+        let (plan, memory) = self.lock().led_log(epoch).map(plan)?;
+        let read = memory.read(plan?, queueing).ok().transpose();
+        Ok(read.inspect_err(|error| self.found_damage(error))?)
     }
 
     /// The aborted transactions that overlap stable offsets.

@@ -9,6 +9,7 @@ use super::error::Error;
 use super::files::FileKind;
 use super::gap_index::GapIndex;
 use super::index::PositionEntry;
+use super::job_memory::JobMemory;
 use super::moves::MoveWatch;
 use super::page_window::{Access, Readers};
 use super::placeholder::is_placeholder;
@@ -136,6 +137,12 @@ impl Log {
             buffers: Arc::clone(&self.shared.buffers),
             has_peers: self.has_peers,
         })
+    }
+
+    /// Executes the reads of background jobs.
+    #[doc(hidden)]
+    pub fn job_memory(&self) -> JobMemory {
+        self.shared.job_memory.clone()
     }
 
     fn views(&self, from: Offset) -> Vec<View> {

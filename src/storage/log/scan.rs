@@ -55,6 +55,10 @@ impl<'a> Scanner<'a> {
         }
     }
 
+    pub(super) fn free_buffer(&mut self) {
+        self.buffer = Vec::new();
+    }
+
     /// `count` bytes at `position`, or fewer where the file ends.
     pub(super) fn bytes(&mut self, position: u64, count: usize) -> io::Result<&[u8]> {
         let buffered = self.buffer_at + self.buffer.len() as u64;

@@ -5,6 +5,7 @@ use super::durable::Durable;
 use super::epoch_starts::EpochStarts;
 use super::error::Error;
 use super::files::{OpenFiles, read_small};
+use super::job_memory::JobMemory;
 use super::page_window::PageWindow;
 use super::quarantine::{Quarantine, Quarantined};
 use super::removed::RemovedFiles;
@@ -89,6 +90,7 @@ pub struct Shared {
     /// Room for bytes that are read before anybody asks.
     pub(super) ahead_bytes: Arc<Semaphore>,
     ahead_bytes_max: usize,
+    pub(super) job_memory: JobMemory,
     producers_max: AtomicU64,
     pub(super) durable: Slots<Durable>,
     pub(super) epoch_starts: Arc<EpochStarts>,
@@ -142,6 +144,7 @@ impl Shared {
             buffers: Buffers::new(limits::READ_BUFFER_BYTES_KEPT_MAX.min(half)),
             ahead_bytes: Arc::new(Semaphore::new(ahead_bytes_max)),
             ahead_bytes_max,
+            job_memory: JobMemory::new(budget),
             producers_max: AtomicU64::new(u64::MAX),
             segments: AtomicU64::new(0),
             flushed_bytes: AtomicU64::new(0),

@@ -192,6 +192,11 @@ impl<'a> Walker<'a> {
         }
     }
 
+    /// Frees the memory that [`Self::bytes`] took.
+    pub(super) fn free_buffer(&mut self) {
+        self.source.free_buffer();
+    }
+
     fn header(&mut self, position: u64) -> io::Result<Option<BatchHeader>> {
         Ok(BatchHeader::parse(self.bytes(position, BatchHeader::SIZE)?).ok())
     }

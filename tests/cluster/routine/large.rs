@@ -1,6 +1,6 @@
 //! Records that are large for the memory budget of a small container.
 
-use crate::audit::create;
+use crate::audit::{create, send};
 use crate::common::Node;
 use crate::common::cluster::{Cluster, metric};
 use crate::common::direct::Direct;
@@ -173,6 +173,33 @@ fn three_replicas_stay_within_their_containers() {
     assert_eq!(row.error_code, ErrorCode::MessageTooLarge);
     assert!(row.error_message.unwrap().contains("raise purlin.memory.bytes to 239MiB"));
     check(&cluster);
+}
+
+#[test]
+#[ignore = "tests/tier long"]
+fn audits_of_many_partitions_load_one_large_batch_at_a_time() {
+    let mut cluster = Cluster::start_with(2, &BUDGET);
+    let batch = record(30 * MB);
+    for (number, replicas) in [[1, 2], [2, 1]].repeat(4).iter().enumerate() {
+        let name = format!("t{number}");
+        create(&mut cluster, &name, replicas, "max.message.bytes=100000000");
+        send(&cluster, &name, batch.clone(), None);
+    }
+    let peaks = |cluster: &Cluster| [0, 1].map(|place| peak_mib(cluster.nodes()[place].pid()));
+    for node in cluster.nodes() {
+        // Lowers the peak to the current size.
+        std::fs::write(format!("/proc/{}/clear_refs", node.pid()), "5").unwrap();
+    }
+    let before = peaks(&cluster);
+    thread::scope(|scope| {
+        for number in 0..8 {
+            let cluster = &cluster;
+            scope.spawn(move || cluster.output(&format!("cluster verify t{number}")));
+        }
+    });
+    for (before, after) in before.into_iter().zip(peaks(&cluster)) {
+        assert!(after < before + 55, "from {before} to {after} MiB");
+    }
 }
 
 #[test]

@@ -16,6 +16,7 @@ use crate::protocol::records::{
 };
 use crate::types::mutant::Mutant;
 use crate::types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence, TimestampMs};
+use std::borrow::Cow;
 use std::collections::{BTreeMap, HashMap, HashSet};
 
 /// What becomes of a batch.
@@ -214,11 +215,14 @@ impl Filter {
     /// Picks the records that stay; `None` when there are none.
     fn select(&mut self, header: &BatchHeader, batch: &[u8]) -> Result<Option<Judged>, BatchError> {
         let (records, count) = unpack_records(batch, COMPACT_BATCH_BYTES_MAX)?;
-        let mut kept = Vec::with_capacity(records.len());
+        // Most large batches stay as they are, so the records are copied only after a gap.
+        let (mut kept, mut read_bytes) = (Cow::Borrowed(&records[..0]), 0);
         let (mut kept_count, mut has_tombstone) = (0, false);
         let mut max = TimestampMs::NONE;
         for record in RawRecords::new(&records, count) {
             let record = record?;
+            let follows_gap = kept.len() < read_bytes;
+            read_bytes += record.bytes.len();
             let offset = header.base_offset.plus(i64::from(record.offset_delta));
             // As Kafka does: without a key a record has no place in a compacted log.
             let Some(key) = record.key else { continue };
@@ -233,7 +237,11 @@ impl Filter {
             kept_count += 1;
             has_tombstone |= !record.has_value;
             max = max.max(header.record_timestamp(record.timestamp_delta));
-            kept.extend_from_slice(record.bytes);
+            if follows_gap {
+                kept.to_mut().extend_from_slice(record.bytes);
+            } else {
+                kept = Cow::Borrowed(&records[..read_bytes]);
+            }
         }
         self.records_removed += (count - kept_count) as u64;
         if kept_count == 0 {

@@ -11,6 +11,7 @@ use crate::log::append::is_full;
 use crate::log::error::Error;
 use crate::log::files::FileKind;
 use crate::log::gap_index::GapIndex;
+use crate::log::job_memory::Queueing;
 use crate::log::walk::{End, Extent, Item, Walker};
 use crate::protocol::records::{BatchHeader, RawRecords, unpack_records};
 use crate::types::Offset;
@@ -294,11 +295,18 @@ fn each_batch(
             }
             _ => return Ok(()),
         };
+        // The next round tries again.
+        let paid = plan.shared.job_memory.pay(header.total_bytes(), Queueing::Wait);
+        let lease = paid.map_err(|_| Error::CalledOff)?;
         let batch = walker.bytes(position, header.total_bytes()).map_err(io)?;
         // A corrupt field must not decide which batch stays as the first of its epoch.
         header.leader_epoch =
             plan.epochs.epoch_for(header.base_offset).unwrap_or(header.leader_epoch);
-        if !look(&header, batch, position)? {
+        let goes_on = look(&header, batch, position);
+        if lease.is_some() {
+            walker.free_buffer();
+        }
+        if !goes_on? {
             return Ok(());
         }
     }

@@ -1,0 +1,98 @@
+//! The memory of large batches that background jobs load: the cleaner, audits, uploads and repairs.
+//!
+//! Invariant: a large batch is paid for from before it is read until it is dropped. So a node's
+//! memory does not grow with the number of jobs that meet one.
+
+use super::error::Error;
+use super::read::{BatchLimit, ReadPlan};
+use crate::env::budget::{Budget, Lease};
+use crate::env::spawn;
+use crate::types::memory::{MemoryBudget, Pool};
+use bytes::Bytes;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::runtime::Handle;
+use tokio::time::timeout;
+
+/// Batches up to this size are read without paying.
+const FREE_BYTES_MAX: usize = 2 * 1024 * 1024;
+
+/// Shorter than the deadlines of the calls that audits and repairs make.
+const WAIT_MAX: Duration = Duration::from_secs(3);
+
+/// Whether a job may wait for other jobs to drop their batches.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Queueing {
+    Wait,
+    /// For a job that holds batches already, and could therefore be waiting for itself.
+    Never,
+}
+
+/// Other jobs hold the memory.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct MemoryTaken;
+
+/// Shared by the logs of a node. A batch that exceeds it is loaded alone.
+#[derive(Debug, Clone)]
+pub struct JobMemory(Budget);
+
+impl JobMemory {
+    pub(super) fn new(budget: MemoryBudget) -> Self {
+        Self(Budget::new(budget.share(Pool::RESPONSES)))
+    }
+
+    /// Pays for a batch, unless it is small. Blocks the thread.
+    pub(super) fn pay(
+        &self,
+        bytes: usize,
+        queueing: Queueing,
+    ) -> Result<Option<Lease>, MemoryTaken> {
+        if bytes <= FREE_BYTES_MAX {
+            return Ok(None);
+        }
+        let wait = || {
+            let runtime = Handle::try_current().ok().filter(|_| queueing == Queueing::Wait)?;
+            let turn = async { timeout(WAIT_MAX, self.0.take(bytes)).await.ok() };
+            spawn::in_place(|| runtime.block_on(turn))
+        };
+        self.0.try_take(bytes).or_else(wait).map(Some).ok_or(MemoryTaken)
+    }
+
+    /// As [`ReadPlan::execute`]. The last slice of a large batch gives its memory back.
+    pub fn read(
+        &self,
+        mut plan: ReadPlan,
+        queueing: Queueing,
+    ) -> Result<Result<Bytes, Error>, MemoryTaken> {
+        let limit = Arc::new(BatchLimit::default());
+        limit.allow(FREE_BYTES_MAX);
+        plan.set_limit(&limit);
+        let small = plan.execute();
+        let Some(bytes) = limit.refused() else { return Ok(small) };
+        let lease = self.pay(bytes, queueing)?;
+        limit.allow(usize::MAX);
+        Ok(plan.execute().map(|batch| match lease {
+            Some(lease) => lease.attach(batch),
+            None => batch,
+        }))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MIB: usize = 1024 * 1024;
+
+    #[test]
+    fn small_batches_are_free_and_large_ones_share_the_memory() {
+        let memory = JobMemory::new(MemoryBudget::new(192 * MIB as u64));
+        let pay = |mib| memory.pay(mib * MIB, Queueing::Never);
+        let both = [pay(10), pay(10)].map(|lease| lease.expect("room for two"));
+        assert!(pay(10).is_err() && pay(40).is_err());
+        drop(both);
+        let _alone = pay(40).expect("a batch above the pool is loaded alone");
+        assert!(pay(3).is_err());
+        assert!(matches!(pay(1), Ok(None)));
+    }
+}
