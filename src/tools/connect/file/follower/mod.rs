@@ -224,15 +224,14 @@ impl Follower {
 
     fn scan(&mut self) -> Result<(), Error> {
         let started = Instant::now();
-        let mut truncated = self.find_truncated()?;
+        let mut truncated = BTreeSet::new();
+        self.find_truncated(&mut truncated)?;
         let mut scan = self.discover()?;
         // The listing must follow each truncation, to have the copy that was made before it.
         for _ in 0..LISTINGS_MAX {
-            let later = self.find_truncated()?;
-            if later.is_subset(&truncated) {
+            if !self.find_truncated(&mut truncated)? {
                 break;
             }
-            truncated.extend(later);
             self.carried = scan.new;
             scan = self.discover()?;
         }
@@ -273,14 +272,18 @@ impl Follower {
         Ok(())
     }
 
-    fn find_truncated(&mut self) -> Result<BTreeSet<FileId>, Error> {
-        let mut truncated = BTreeSet::new();
+    /// Adds to `truncated`. Returns whether a file may have been copied since the last call: other
+    /// first bytes also reveal a second truncation, or one of a file that was empty.
+    fn find_truncated(&mut self, truncated: &mut BTreeSet<FileId>) -> Result<bool, Error> {
+        let mut has_news = false;
         for tail in self.tails.values_mut() {
+            let peeked = tail.peeked;
             if tail.is_truncated().map_err(|error| failure("read", &tail.path, &error))? {
-                truncated.insert(tail.id);
+                has_news |= truncated.insert(tail.id);
             }
+            has_news |= tail.peeked != peeked;
         }
-        Ok(truncated)
+        Ok(has_news)
     }
 
     fn is_history(&self, found: &Found) -> bool {
