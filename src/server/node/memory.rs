@@ -75,6 +75,7 @@ pub(super) async fn watch(vitals: Arc<Vitals>, mut shutdown: Shutdown) {
         let has_grown = resident > settled + MEMORY_GROWTH_BYTES_MAX;
         let mut trims = resident > half && has_grown;
         if swept.elapsed() >= SWEEP_INTERVAL {
+            super::metrics::forget_deleted_topics(&vitals);
             let logs = Arc::clone(&vitals.reconciler.shared);
             spawn::blocking("memory", move || logs.age_caches()).await;
             let is_due =

@@ -24,6 +24,14 @@ fn largest<L: Ord, V: Ord>(rows: impl IntoIterator<Item = (L, V)>) -> BTreeMap<L
     rows.into_iter().take(SERIES_MAX).collect()
 }
 
+/// Drops the counters of deleted topics, which are otherwise kept for the node's whole run.
+pub(super) fn forget_deleted_topics(vitals: &Vitals) {
+    if let Some(recorder) = metrics::current() {
+        let image = vitals.metadata.image();
+        recorder.retain_topics(|topic| image.topic_by_name(topic).is_some());
+    }
+}
+
 /// Everything, as text.
 pub(super) fn render(vitals: &Vitals, findings: &[Finding]) -> String {
     let mut out = Page::default();
@@ -49,8 +57,7 @@ pub(super) fn render(vitals: &Vitals, findings: &[Finding]) -> String {
         );
     }
     if let Some(recorder) = metrics::current() {
-        let image = vitals.metadata.image();
-        recorder.retain_topics(|topic| image.topic_by_name(topic).is_some());
+        forget_deleted_topics(vitals);
         recorder.export(&mut out);
     }
     compaction(&mut out, vitals);
