@@ -2,6 +2,7 @@
 
 mod check;
 mod export;
+mod missing;
 
 pub(super) use check::hold_stopped;
 
@@ -29,8 +30,8 @@ pub(super) enum LogCommand {
         purlin log repair --data-dir ./data  # show what would be discarded\n  \
         purlin log repair --data-dir ./data --partition orders-0 --apply")]
     Repair(check::RepairArgs),
-    /// Print the records that a node has discarded into its quarantine, as JSON lines
-    Export(export::ExportArgs),
+    /// Print the records that a node has discarded, or that the cluster lacks, as JSON lines
+    Export(Box<export::ExportArgs>),
 }
 
 /// Flags of `log dump`.

@@ -1,5 +1,7 @@
 //! `purlin log export`.
 
+use super::missing;
+use crate::cli::connect::{Connect, block_on};
 use crate::cli::failure::Failure;
 use crate::cli::json_record::{self, Schemas};
 use crate::cli::text::counted;
@@ -8,8 +10,8 @@ use crate::env::disk::RealDisk;
 use crate::limits::CLI_WRITE_BUFFER_BYTES;
 use crate::log::checkpoint::META_PROPERTIES;
 use crate::log::{Quarantined, list_quarantine, list_strays};
-use crate::protocol::records::decode_records;
-use crate::types::TopicPartition;
+use crate::protocol::records::{BatchHeader, decode_records};
+use crate::types::{Offset, TopicPartition};
 use bytes::Bytes;
 use purlin_base::limits::DECOMPRESSED_BYTES_MAX;
 use std::io::{self, BufWriter, Write};
@@ -23,10 +25,11 @@ use std::sync::Arc;
     they can include aborted and unacknowledged records, and some that a producer has sent again.\n\n\
     Examples:\n  \
     purlin log export --data-dir ./data --partition orders-0 > lost.jsonl\n  \
+    purlin log export --data-dir ./data --partition orders-0 --missing -b node1:9092 > lost.jsonl\n  \
     purlin produce orders -i jsonl lost.jsonl"
 )]
 pub(in crate::cli) struct ExportArgs {
-    /// Data directory; its node may be running
+    /// Data directory; its node may be running, except with --missing
     #[arg(long, value_name = "DIR", env = "PURLIN_DATA_DIR")]
     data_dir: PathBuf,
     /// Only this partition, such as orders-0; may be repeated
@@ -35,6 +38,11 @@ pub(in crate::cli) struct ExportArgs {
     /// Also acknowledged losses, torn, corrupt and divergent ranges, and whole replicas that were set aside
     #[arg(long)]
     all: bool,
+    /// Instead compare a stopped node's replicas with the cluster, and print the records that it lacks
+    #[arg(long, conflicts_with = "all")]
+    missing: bool,
+    #[command(flatten)]
+    connect: Connect,
 }
 
 fn partition(text: &str) -> Result<TopicPartition, &'static str> {
@@ -46,6 +54,9 @@ pub(super) fn run(args: &ExportArgs) -> Result<(), Failure> {
         let cause = format!("{} is no data directory: {error}", args.data_dir.display());
         return Err(Failure::new(cause, "check the path"));
     }
+    if args.missing {
+        return block_on(missing::export(&args.data_dir, &args.partition, &args.connect));
+    }
     let files = list_quarantine(Arc::new(RealDisk), &args.data_dir);
     let mut files = files.map_err(|error| Failure::new(error.to_string(), "check the disk"))?;
     let strays = list_strays(&RealDisk, &args.data_dir.join("logs"));
@@ -56,7 +67,9 @@ pub(super) fn run(args: &ExportArgs) -> Result<(), Failure> {
     for file in &files {
         let is_chosen = |name: &_| args.partition.is_empty() || args.partition.contains(name);
         match TopicPartition::parse(&file.log).filter(is_chosen) {
-            Some(name) if args.all || file.reason.is_loss() => export(file, &name, &mut out)?,
+            Some(name) if args.all || file.reason.is_loss() => {
+                export(file, &name, Offset::ZERO, &mut out)?;
+            }
             Some(_) => omitted += 1,
             None => {}
         }
@@ -70,29 +83,47 @@ pub(super) fn run(args: &ExportArgs) -> Result<(), Failure> {
     Ok(())
 }
 
-fn export(file: &Quarantined, name: &TopicPartition, out: &mut impl Write) -> io::Result<()> {
-    let topic: Arc<str> = name.topic.as_str().into();
+/// The records of a batch. A transaction marker has none.
+pub(super) fn records(
+    name: &TopicPartition,
+    header: &BatchHeader,
+    batch: &[u8],
+) -> io::Result<impl Iterator<Item = io::Result<ConsumerRecord>> + use<>> {
+    let (topic, partition) = (Arc::<str>::from(name.topic.as_str()), name.partition.0);
+    let decode = || decode_records(&Bytes::copy_from_slice(batch), DECOMPRESSED_BYTES_MAX);
+    let decoded = (!header.is_control()).then(decode).transpose().map_err(io::Error::other)?;
+    let header = header.clone();
+    Ok(decoded.into_iter().flatten().map(move |record| {
+        let record = record.map_err(io::Error::other)?;
+        Ok(ConsumerRecord {
+            topic: Arc::clone(&topic),
+            partition,
+            offset: header.base_offset.plus(record.offset_delta.into()),
+            timestamp: header.record_timestamp(record.timestamp_delta),
+            timestamp_kind: header.timestamp_kind(),
+            leader_epoch: header.leader_epoch,
+            key: record.key,
+            value: record.value,
+            headers: record.headers,
+        })
+    }))
+}
+
+/// Prints the batches of a file that begin at `from` or later.
+pub(super) fn export(
+    file: &Quarantined,
+    name: &TopicPartition,
+    from: Offset,
+    out: &mut impl Write,
+) -> io::Result<()> {
     let (mut count, mut end) = (0, file.from);
     let corrupt = file.read_batches(&RealDisk, &mut |header, batch| {
         end = header.next_offset();
-        if header.is_control() {
+        if header.base_offset < from {
             return Ok(());
         }
-        let records = decode_records(&Bytes::copy_from_slice(batch), DECOMPRESSED_BYTES_MAX);
-        for record in records.map_err(io::Error::other)? {
-            let record = record.map_err(io::Error::other)?;
-            let record = ConsumerRecord {
-                topic: Arc::clone(&topic),
-                partition: name.partition.0,
-                offset: header.base_offset.plus(record.offset_delta.into()),
-                timestamp: header.record_timestamp(record.timestamp_delta),
-                timestamp_kind: header.timestamp_kind(),
-                leader_epoch: header.leader_epoch,
-                key: record.key,
-                value: record.value,
-                headers: record.headers,
-            };
-            json_record::write(&record, Schemas::default(), out)?;
+        for record in records(name, header, batch)? {
+            json_record::write(&record?, Schemas::default(), out)?;
             writeln!(out)?;
             count += 1;
         }

@@ -105,7 +105,7 @@ pub use job_memory::{JobMemory, MemoryTaken, Queueing};
 pub use lifecycle::CheckpointJob;
 pub use offline::OfflineLogs;
 pub use placeholder::is_filler;
-pub use quarantine::{Quarantined, Reason, list_quarantine, list_strays};
+pub use quarantine::{Quarantined, Reason, list_quarantine, list_segments, list_strays};
 pub use read::BatchLimit;
 pub use read::ReadPlan;
 pub use removed::remove_dir;

@@ -135,23 +135,23 @@ pub fn list_strays(disk: &dyn Disk, logs_dir: &Path) -> io::Result<Vec<Quarantin
         else {
             continue;
         };
-        let dir = logs_dir.join(&dir.name);
-        for entry in disk.list(&dir)? {
-            if let Some((from, FileKind::Log)) = parse_name(&entry.name) {
-                let (log, path) = (log.to_owned(), dir.join(&entry.name));
-                let bytes = disk.open(&path, OpenMode::Read)?.len()?;
-                files.push(Quarantined {
-                    log,
-                    from,
-                    upto: from,
-                    time: TimestampMs::NONE,
-                    reason: Reason::Divergent,
-                    bytes,
-                    path,
-                });
-            }
+        files.extend(list_segments(disk, &logs_dir.join(&dir.name), log)?);
+    }
+    Ok(files)
+}
+
+/// The segments in the directory of the replica `log`, in order, as if they were quarantined.
+pub fn list_segments(disk: &dyn Disk, dir: &Path, log: &str) -> io::Result<Vec<Quarantined>> {
+    let mut files = Vec::new();
+    for entry in disk.list(dir)? {
+        if let Some((from, FileKind::Log)) = parse_name(&entry.name) {
+            let (log, path) = (log.to_owned(), dir.join(&entry.name));
+            let bytes = disk.open(&path, OpenMode::Read)?.len()?;
+            let (time, reason) = (TimestampMs::NONE, Reason::Divergent);
+            files.push(Quarantined { log, from, upto: from, time, reason, bytes, path });
         }
     }
+    files.sort_by_key(|file| file.from);
     Ok(files)
 }
 
