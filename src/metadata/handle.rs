@@ -189,6 +189,19 @@ impl Handle {
         self.0.asker.ask(call, within).await
     }
 
+    /// If this node holds a history that the cluster has lost, has the controller record that.
+    /// Returns whether it did.
+    #[doc(hidden)]
+    pub fn report_divergence(&self) -> futures::future::BoxFuture<'_, bool> {
+        Box::pin(async move {
+            let call = ControlCall::Diverged(self.0.proposer.node_id);
+            let within = Duration::from_millis(crate::limits::quorum::DIVERGENCE_REPORT_MS_MAX);
+            self.0.voter.divergence().is_some()
+                && self.image().state().metadata_version().supports(Feature::DivergedNodes)
+                && self.0.asker.ask(call, within).await.is_ok()
+        })
+    }
+
     /// Says that the node's partitions are what an image says that so many entries went into.
     pub fn set_taken_up(&self, applied_count: u64) {
         self.0.proposer.publisher.set_taken_up(applied_count);

@@ -11,6 +11,7 @@ mod development;
 mod examples;
 mod fixture;
 mod forced_recovery;
+mod forks;
 mod harness;
 mod health;
 mod history;

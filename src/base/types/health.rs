@@ -22,6 +22,9 @@ pub const NO_CONTROLLER: &str = "no_controller";
 /// The node serves reads without a quorum.
 pub const READ_ONLY: &str = "read_only";
 
+/// The cluster has lost a part of its history, which a node still holds.
+pub const HISTORY_FORKED: &str = "history_forked";
+
 /// What a finding means for clients, least severe first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -76,6 +79,9 @@ pub struct Report {
     /// The directory in the bucket under which the cluster writes. Absent from older releases.
     #[serde(default)]
     pub bucket_prefix: Option<String>,
+    /// The nodes that hold a history which the cluster has lost. Absent from older releases.
+    #[serde(default)]
+    pub diverged: Vec<NodeId>,
 }
 
 /// A node's recent load, for the console's charts.

@@ -92,6 +92,10 @@ pub enum Feature {
     CleanStops,
     /// The metadata proves a topic's deletion to a node that was down.
     ProvenDeletions,
+    /// A topic's leader epochs start above those of any deleted topic of its name.
+    RisingEpochs,
+    /// The metadata records the nodes that hold a history which the cluster has lost.
+    DivergedNodes,
 }
 
 impl Feature {
@@ -99,6 +103,7 @@ impl Feature {
     #[must_use]
     pub const fn since(self) -> MetadataVersion {
         MetadataVersion(match self {
+            Self::RisingEpochs | Self::DivergedNodes => 10,
             Self::ValidatedCommands | Self::MetadataDigest => 2,
             Self::DiskDemotion
             | Self::RecoveryElections

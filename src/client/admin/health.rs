@@ -10,7 +10,7 @@ use purlin_base::protocol::messages::describe_configs::{
 };
 use purlin_base::protocol::{ErrorCode, Str};
 use purlin_base::types::NodeId;
-use purlin_base::types::health::{CLUSTER_WIDE, Finding, Impact, Report};
+use purlin_base::types::health::{CLUSTER_WIDE, Finding, HISTORY_FORKED, Impact, Report};
 use purlin_base::types::rebalance::{DownState, HealingStatus, code};
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
@@ -121,7 +121,7 @@ pub struct NodeFinding {
 
 /// A finding as a sentence about the cluster.
 pub fn sentence(node: NodeId, finding: &Finding) -> String {
-    if code::ALL.contains(&&*finding.code) {
+    if code::ALL.contains(&&*finding.code) || finding.code == HISTORY_FORKED {
         return finding.message.clone();
     }
     format!("node {node}: {}", finding.message)
@@ -351,9 +351,11 @@ pub fn judge(facts: &Facts) -> Health {
             }
         }
     }
-    health.reasons = reasons(&health, cluster);
+    // What is said of other absent nodes would make one with the only copy look expendable.
+    let diverged = reports.values().flat_map(|report| report.diverged.iter().copied()).collect();
+    health.reasons = reasons(&health, cluster, &diverged);
     health.warnings.extend(single_replicas(&health));
-    health.warnings.extend(absences(&health));
+    health.warnings.extend(absences(&health, &diverged));
     health.works = works(&health);
     health.healthy = health.reasons.is_empty();
     let impaired = !elects || !lossy.is_empty() || written(&health) < health.partitions;
@@ -421,7 +423,7 @@ fn no_controller(health: &Health) -> Option<String> {
 }
 
 /// What is wrong, the worst first.
-fn reasons(health: &Health, cluster: &ClusterInfo) -> Vec<Reason> {
+fn reasons(health: &Health, cluster: &ClusterInfo, diverged: &BTreeSet<NodeId>) -> Vec<Reason> {
     let mut reasons = Vec::new();
     let mut add = |cause: Cause, text: String| reasons.push(Reason { text, cause });
     if let Some(text) = no_controller(health) {
@@ -430,6 +432,7 @@ fn reasons(health: &Health, cluster: &ClusterInfo) -> Vec<Reason> {
     for broker in &cluster.brokers {
         let (id, address) = (broker.id, &broker.address);
         let outlook = match down_state(health, id) {
+            _ if diverged.contains(&id) => "; it holds another history, and cannot rejoin",
             Some(DownState::Replaced) if broker.fenced => continue,
             Some(DownState::Waiting) => "; it is replaced if it stays down",
             _ => "",
@@ -516,8 +519,8 @@ fn down_state(health: &Health, node: NodeId) -> Option<DownState> {
 }
 
 /// Warnings about nodes that were replaced or are in maintenance.
-fn absences(health: &Health) -> Vec<Reason> {
-    let fenced = health.fenced.iter().map(|id| NodeId(*id));
+fn absences(health: &Health, diverged: &BTreeSet<NodeId>) -> Vec<Reason> {
+    let fenced = health.fenced.iter().map(|id| NodeId(*id)).filter(|id| !diverged.contains(id));
     let replaced = fenced.filter(|id| down_state(health, *id) == Some(DownState::Replaced));
     let replaced = replaced.map(|id| Reason {
         text: format!(

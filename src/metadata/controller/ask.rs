@@ -53,6 +53,8 @@ impl Asker {
     ) -> Result<ControlAnswer, Error> {
         let deadline = Instant::now() + within;
         let repeatable = !matches!(call, ControlCall::Propose(_) | ControlCall::Rebalance(_));
+        // A diverged node knows only the controller of its own history, which may be itself.
+        let is_diverged = matches!(call, ControlCall::Diverged(_));
         let mut named: Option<Target> = None;
         let mut last = None;
         // Whether to ask around next, since the controller that is known of can't be reached.
@@ -65,7 +67,7 @@ impl Asker {
             if left.is_zero() {
                 break;
             }
-            let known = if around { None } else { self.proposer.controller() };
+            let known = if around || is_diverged { None } else { self.proposer.controller() };
             let node = known.or_else(|| self.somebody(tries));
             let target = named.take().or(node.map(|node| Target { node, address: None }));
             let miss = match target {

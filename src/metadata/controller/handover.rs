@@ -19,8 +19,8 @@ use crate::env::spawn;
 use crate::limits::recovery::BATCH_PARTITIONS_MAX;
 use crate::limits::{CONTROL_CALL_MS_MAX, CONTROL_RETRY_MS};
 use crate::rpc::Alive;
-use crate::types::NodeId;
-use futures::future::{BoxFuture, join_all};
+use crate::types::{BrokerEpoch, NodeId};
+use futures::future::{BoxFuture, join, join_all};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock, PoisonError};
 use std::time::Duration;
@@ -152,6 +152,26 @@ impl Handovers {
         rest
     }
 
+    /// Tells the running nodes that this one stops, which the metadata will show as a failure.
+    async fn announce_stop(&self) {
+        let image = self.publisher.image();
+        let Some(own) = image.broker(self.node_id) else { return };
+        let call = ControlCall::Stopping(own.id, own.epoch);
+        let mut calls = Vec::new();
+        for peer in image.brokers().filter(|peer| peer.id != own.id && !peer.fenced) {
+            calls.push(self.peers.control(peer.id, &peer.rpc, wire::pack(&call), CALL_TIMEOUT));
+        }
+        // A peer that does not respond has failed, or has stopped too.
+        join_all(calls).await;
+    }
+
+    pub(super) async fn note_stop(&self, node: NodeId, epoch: BrokerEpoch) {
+        let Some(local) = self.local.get().cloned() else { return };
+        let publisher = Arc::clone(&self.publisher);
+        let note = move || local.note_stop(node, epoch, &|| publisher.image());
+        spawn::blocking("stop of a peer", note).await;
+    }
+
     fn taken_up_by(&self, node: NodeId) -> Arc<Mutex<u64>> {
         let mut all = self.taken_up.lock().unwrap_or_else(PoisonError::into_inner);
         Arc::clone(all.entry(node).or_default())
@@ -181,7 +201,13 @@ impl Handle {
                 if has_left && 2 * staying > voters.len() {
                     transfers.retain(|it| state.is_left_in_minority(it.topic_id, it.partition));
                 }
-                let _ = timeout(HANDOVER_MAX, handovers.drain(&mut transfers)).await;
+                let announce = async {
+                    if !has_left {
+                        handovers.announce_stop().await;
+                    }
+                };
+                let _ =
+                    timeout(HANDOVER_MAX, join(announce, handovers.drain(&mut transfers))).await;
             }
         })
     }

@@ -137,6 +137,10 @@ pub(crate) enum ControlCall {
         applied_count: u64,
         transfers: Vec<Transfer>,
     },
+    /// Needs `Feature::DivergedNodes`. A proposal, with the response of one.
+    Diverged(NodeId),
+    /// Needs `Feature::CleanStops`. To any node, from one whose stop no controller has confirmed.
+    Stopping(NodeId, BrokerEpoch),
 }
 
 /// The answer to a [`ControlCall`], in kind.
@@ -168,6 +172,7 @@ pub(crate) enum ControlAnswer {
     HighWatermarks(Vec<Option<Offset>>),
     /// The transfers that are not drained yet.
     HandingOver(Vec<Transfer>),
+    StopNoted,
 }
 
 impl ControlAnswer {

@@ -10,7 +10,7 @@ use super::super::state::handover::Transfer;
 use super::super::state::proposal::Extension;
 use super::super::state::rebalance::{Action, Change, Driver, LinkPause, Plan, Sizes};
 use super::super::state::{AlterReassignments, Command, Response, State};
-use super::super::{Error, Handle, wire};
+use super::super::{Error, Handle, Image, wire};
 use super::messages::{ControlAnswer, ControlCall, ReplicaSizes};
 use crate::env::running::RunningInstant;
 use crate::env::spawn;
@@ -18,7 +18,7 @@ use crate::limits::rebalance::STEP_MS;
 use crate::limits::{CONTROL_CALL_MS_MAX, METADATA_PROPOSAL_TIMEOUT_MS};
 use crate::types::rebalance::{AUTO_CONFIG, HealingStatus, Order, Query, Reply};
 use crate::types::version::Feature;
-use crate::types::{NodeId, Offset, TopicPartition};
+use crate::types::{BrokerEpoch, NodeId, Offset, TopicPartition};
 use std::fmt;
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
@@ -37,6 +37,9 @@ pub trait LocalNode: Send + Sync + fmt::Debug {
 
     /// Seals a partition that this node leads. Returns whether its leader may change now.
     fn hand_over(&self, transfer: &Transfer) -> bool;
+
+    /// Another node ends this registration by plan. May wait for the disk.
+    fn note_stop(&self, node: NodeId, epoch: BrokerEpoch, image: &dyn Fn() -> Arc<Image>);
 
     /// A setting of the process.
     fn setting(&self, name: &str) -> Option<String>;

@@ -118,12 +118,14 @@ impl Service {
             | ControlCall::AdvanceBounds(_)
             | ControlCall::Bucket(_)
             | ControlCall::Mirror(_)
+            | ControlCall::Diverged(_)
                 if !self.proposer.leads() =>
             {
                 Err(self.proposer.not_controller())
             }
             ControlCall::AlterAccess(changes) => self.write(Extension::AlterAccess(changes)).await,
             ControlCall::Mirror(change) => self.write(Extension::Mirror(change)).await,
+            ControlCall::Diverged(node) => self.write(Extension::Diverged(node)).await,
             ControlCall::Bucket(change) => self.write(Extension::Bucket(change)).await,
             ControlCall::AdvanceBounds(command) => {
                 self.write(Extension::AdvanceBounds(command)).await
@@ -155,6 +157,10 @@ impl Service {
             ControlCall::HandOver { applied_count, transfers } => {
                 let pending = self.handovers().serve(applied_count, transfers).await;
                 Ok(ControlAnswer::HandingOver(pending))
+            }
+            ControlCall::Stopping(node, epoch) => {
+                self.handovers().note_stop(node, epoch).await;
+                Ok(ControlAnswer::StopNoted)
             }
             ControlCall::Quorum => {
                 let quorum = quorum::describe(&self.proposer, &self.contacts, self.clock.now());

@@ -18,6 +18,12 @@ pub(crate) const SKIPPED_TERM_MS: u64 = 500;
 /// Terms that are skipped at that rate: six days' worth. As many again follow ever more slowly.
 pub(crate) const SKIPPED_TERMS_MAX: u64 = 1 << 20;
 
+/// A start after a crash skips a random number of terms, up to this.
+pub(crate) const RANDOM_TERMS_MAX: u64 = 4_096;
+
+/// How long a node that has diverged tries to tell the controller, before it gives up its start.
+pub(crate) const DIVERGENCE_REPORT_MS_MAX: u64 = 30_000;
+
 /// Leases for which a follower believes a leader that responds to surveys but sends nothing.
 pub(crate) const BUSY_LEADER_LEASES: u32 = 12;
 

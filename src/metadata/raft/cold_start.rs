@@ -11,7 +11,9 @@ use super::log_store::LogView;
 use super::rules::{self, Survey};
 use super::types::Vote;
 use super::voter::Voter;
+use crate::env::rng;
 use crate::env::running::RunningInstant;
+use crate::limits::quorum::RANDOM_TERMS_MAX;
 use crate::limits::recovery::{WAIT_FOR_VOTER_MS, WAIT_FOR_WITNESS_MS};
 use crate::types::TimestampMs;
 use crate::types::mutant::Planted;
@@ -35,6 +37,7 @@ pub(super) struct ColdStart {
     serving: OnceLock<BTreeSet<u64>>,
     /// How the previous run ended, if cleanly.
     stop: Option<CleanStop>,
+    random_term: OnceLock<u64>,
 }
 
 /// The values of [`COLD_START`](crate::metadata::state::configs::COLD_START).
@@ -97,6 +100,16 @@ impl ColdStart {
     /// The clean stop before this cold start, while that lasts.
     pub(super) fn stop(&self) -> Option<CleanStop> {
         self.stop.filter(|_| !self.is_over())
+    }
+
+    /// The term to go on from while a member is absent. If this directory is an old copy, the absent
+    /// member may know a run with the same terms and leaders, whose entries Raft would take for these.
+    pub(super) fn fresh_term(&self, present: u64, now: TimestampMs) -> Option<u64> {
+        let random = || present + u64::from(rng::positive_i32().unsigned_abs()) % RANDOM_TERMS_MAX;
+        (!self.is_over()).then(|| match self.stop {
+            Some(stop) => stop.fresh_term(now),
+            None => *self.random_term.get_or_init(random),
+        })
     }
 
     /// What a clean stop records now. A run that has met no leader knows no more than the one

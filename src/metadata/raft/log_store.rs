@@ -89,6 +89,16 @@ impl LogView {
         self.waits_for_room() || self.overdue().is_some()
     }
 
+    /// The applied metadata, once the engine runs.
+    pub(super) fn image(&self) -> Option<Arc<super::super::Image>> {
+        Some(self.0.attached.get()?.publisher.image())
+    }
+
+    /// The id of an entry, unless it is purged or unreadable. Waits for the disk.
+    pub(super) fn id_at(&self, index: u64) -> Option<LogId> {
+        Some(self.0.read(index, index + 1, 1).ok()?.pop()?.log_id)
+    }
+
     pub(super) fn activity(&self) -> &Activity {
         &self.0.activity
     }

@@ -110,6 +110,7 @@ impl Service {
         voter
             .check_history(sender, ids.chain(request.prev_log_id).chain(committed))
             .map_err(Declined)?;
+        voter.check_earlier_leader(sender, committed).await.map_err(Declined)?;
         // The sender may have been deposed by a vote that this member forgot. Until the other
         // voters rule that out, acknowledge only entries that are committed anyway.
         let unverified = standing.trust == Trust::Lost && standing.target.is_none();
@@ -149,6 +150,9 @@ impl Service {
         }
         if voter.is_faulty() || !voter.standing().may_vote_for(request.last_log_id) {
             return Err(declined("this node does not vote until it has caught up"));
+        }
+        if voter.is_known_as_diverged(request.vote.leader_id.node_id) {
+            return Err(declined("the candidate holds another history"));
         }
         let response = voter.raft.vote(request).await.map_err(declined)?;
         if response.vote_granted {

@@ -206,26 +206,66 @@ impl Voter {
         self.divergence().map_or(Ok(()), Err)
     }
 
-    /// Rejects a newer snapshot that has forgotten a run of this node. The entries that would
-    /// contradict this member's are purged, so [`Self::check_history`] cannot tell.
-    pub(super) fn check_snapshot(&self, last: Option<LogId>, state: &State) -> Result<(), String> {
+    /// Rejects a leader of an earlier term that has committed another history. Its quorum has gone on
+    /// without this member, which would otherwise depose it, and make that quorum the one that stops.
+    pub(super) async fn check_earlier_leader(
+        &self,
+        sender: Vote,
+        committed: Option<LogId>,
+    ) -> Result<(), String> {
+        // A member that has met a leader in this run belongs to a quorum of its own.
+        if sender >= self.log().vote() || self.cold_start.is_over() {
+            return Ok(());
+        }
         let applied = self.raft.data_metrics().borrow().last_applied;
-        let served = self.served.get().copied().flatten();
-        match served.zip(state.last_served(node_id(self.id))) {
-            Some((served, known)) if known < served && last > applied => Err(self.diverged(&format!(
-                "this node served with broker epoch {served}, but the controller knows only {known}"
+        let Some((applied, theirs)) = applied.zip(committed) else { return Ok(()) };
+        let log = self.log().clone();
+        let read = move || log.id_at(theirs.index.min(applied.index));
+        let own = spawn::blocking("metadata history", read).await.flatten().unwrap_or(applied);
+        match rules::diverge(own, theirs) {
+            true => Err(self.diverged(&format!(
+                "this node applied metadata entry {own}, but the controller has committed {theirs}"
             ))),
-            _ => Ok(()),
+            false => Ok(()),
+        }
+    }
+
+    /// Whether the metadata says that this member holds another history.
+    pub(super) fn is_known_as_diverged(&self, id: u64) -> bool {
+        self.log().image().is_some_and(|it| it.state().diverged_nodes().contains(&node_id(id)))
+    }
+
+    /// Rejects a snapshot of another history. The entries that would contradict this member's are
+    /// purged, so [`Self::check_history`] cannot tell.
+    pub(super) fn check_snapshot(&self, last: Option<LogId>, state: &State) -> Result<(), String> {
+        let own = node_id(self.id);
+        if state.diverged_nodes().contains(&own) {
+            return Err(self.diverged("this node has reported another history before"));
+        }
+        let image = self.log().image();
+        if last <= self.raft.data_metrics().borrow().last_applied {
+            return Ok(());
+        }
+        let served = self.served.get().copied().flatten();
+        if let Some((served, known)) = served.zip(state.last_served(own))
+            && known < served
+        {
+            return Err(self.diverged(&format!(
+                "this node served with broker epoch {served}, but the controller knows only {known}"
+            )));
+        }
+        let image = image.filter(|_| !self.is_recovering());
+        match image.and_then(|image| unknown_registration(&image, state)) {
+            Some(epoch) => Err(self.diverged(&format!(
+                "the controller's metadata entry {epoch} is a registration that this node's is not"
+            ))),
+            None => Ok(()),
         }
     }
 
     /// Stops following, and returns the reason.
     fn diverged(&self, evidence: &str) -> String {
-        let reason = format!(
-            "{evidence}: a rollback went undetected and committed changes were lost. Keep this data \
-             directory, which may hold the only copy of records; remove the node with `purlin \
-             node remove` and join again with an empty one"
-        );
+        let reason = format!("{evidence}: {}", State::divergence_advice(&[node_id(self.id)]));
         // A member that forgot its vote may be hearing from a deposed leader.
         if !self.is_recovering() && self.divergence.set(reason.clone()).is_ok() {
             purlin_base::error!("{reason}");
@@ -266,10 +306,11 @@ impl Voter {
         }
     }
 
-    /// Precedes an election that a member misses: see [`CleanStop::fresh_term`].
+    /// Precedes an election that a member misses: see [`ColdStart::fresh_term`].
     pub(super) async fn skip_terms(&self) {
-        let fresh = self.cold_start.stop().map(|stop| stop.fresh_term(self.network.clock.now()));
-        if let Some(term) = fresh.filter(|term| *term > self.log().vote().leader_id.term) {
+        let present = self.log().vote().leader_id.term;
+        let fresh = self.cold_start.fresh_term(present, self.network.clock.now());
+        if let Some(term) = fresh.filter(|term| *term > present) {
             // An error means that openraft has stopped.
             let _ = self.raft.vote(VoteRequest::new(Vote::new(term, 0), self.log().last())).await;
         }
@@ -317,4 +358,14 @@ impl Voter {
             sleep(Duration::from_millis(SURVEY_PAUSE_MS)).await;
         }
     }
+}
+
+/// A registration in the `later` state that `own` would have applied, if both had one history. A
+/// broker epoch is the index of its entry.
+fn unknown_registration(own: &Image, later: &State) -> Option<BrokerEpoch> {
+    let is_applied = |epoch: BrokerEpoch| epoch.0.unsigned_abs() < own.applied_count();
+    let unknown = later.brokers().filter(|theirs| is_applied(theirs.epoch)).find(|theirs| {
+        own.state().broker(theirs.id).is_none_or(|known| known.incarnation != theirs.incarnation)
+    });
+    unknown.map(|broker| broker.epoch)
 }

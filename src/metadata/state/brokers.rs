@@ -20,6 +20,7 @@ pub(super) fn register(
 ) -> Result<BrokerEpoch, Refusal> {
     let id = command.node_id;
     nodes::check_admitted(state, id, &command.directories)?;
+    super::diverged::refuse_registration(state, id)?;
     check_features(state, &command)?;
     let known = state.broker(id).filter(|before| before.incarnation == command.incarnation);
     if let Some(before) = known {

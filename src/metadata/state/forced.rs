@@ -71,6 +71,10 @@ pub fn recover(before: &State, own: NodeId, survivors: &BTreeSet<NodeId>) -> Sta
         }
         state.topics.insert_mut(topic.name.clone(), next);
     }
+    if before.metadata_version().supports(Feature::RisingEpochs) {
+        state.first_epochs.skip(FORCED_EPOCH_GAP);
+    }
+    state.diverged.retain(|id| survivors.contains(id));
     state.bucket = Arc::new(before.bucket.moved(None));
     state.producer_id_next.0 = state.producer_id_next.0.saturating_add(FORCED_PRODUCER_ID_GAP);
     state

@@ -18,7 +18,7 @@ use crate::types::{
 };
 use rpds::{RedBlackTreeMapSync, VectorSync};
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// The configs of one resource: only what was set, by name.
@@ -46,6 +46,9 @@ pub struct State {
     pub(super) healing: Arc<Healing>,
     pub(super) bucket: Arc<BucketState>,
     pub(super) deletions: super::deletions::Deletions,
+    pub(super) first_epochs: super::first_epochs::FirstEpochs,
+    /// Empty before `Feature::DivergedNodes`.
+    pub(super) diverged: BTreeSet<NodeId>,
     pub(super) access: Arc<Rules>,
     pub(super) mirrors: super::mirror::Mirrors,
     /// Partitions of all topics together. Follows from `topics`.
@@ -70,6 +73,8 @@ impl Default for State {
             healing: Arc::default(),
             bucket: Arc::default(),
             deletions: Default::default(),
+            first_epochs: Default::default(),
+            diverged: BTreeSet::new(),
             access: Arc::default(),
             mirrors: Default::default(),
             partition_count: 0,
@@ -127,6 +132,8 @@ pub struct Topic {
     pub id: TopicId,
     /// When it was created.
     pub created_at: TimestampMs,
+    /// Zero before `Feature::RisingEpochs`.
+    pub(super) first_epoch: LeaderEpoch,
     pub(super) partitions: VectorSync<Arc<Partition>>,
     pub(super) risky_elections: RedBlackTreeMapSync<PartitionIndex, RiskyElection>,
     /// Only from `Feature::ForcedRecovery` on.
@@ -201,6 +208,11 @@ pub struct Partition {
 }
 
 impl Partition {
+    /// This new partition, for a topic that starts at `first_epoch`.
+    pub(super) fn starting_at(self, first_epoch: LeaderEpoch) -> Arc<Self> {
+        Arc::new(Self { leader_epoch: first_epoch, ..self })
+    }
+
     /// Whether a reassignment is under way.
     #[must_use]
     pub fn is_reassigning(&self) -> bool {

@@ -181,6 +181,7 @@ pub(super) fn unregister(
         delta.brokers.insert(id);
     }
     super::rebalance::forget(state, id);
+    state.diverged.remove(&id);
     let configs = ConfigResource::Broker(id);
     if state.configs.remove_mut(&configs) {
         delta.configs.insert(configs);

@@ -12,7 +12,6 @@ use super::topics::check_bounds;
 use crate::limits::PARTITIONS_PER_TOPIC_MAX;
 use crate::types::{NodeId, PartitionIndex, TopicId};
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 /// Adds partitions, topic by topic.
 pub(super) fn create(
@@ -73,7 +72,7 @@ pub(super) fn append(state: &mut State, topic: &Topic, added: Vec<Partition>, de
     state.partition_count += added.len();
     if let Some(topic) = state.topics.get_mut(&topic.name) {
         for partition in added {
-            topic.partitions.push_back_mut(Arc::new(partition));
+            topic.partitions.push_back_mut(partition.starting_at(topic.first_epoch));
         }
     }
     delta.change_partitions(topic.id, indexes);

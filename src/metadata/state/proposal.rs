@@ -12,6 +12,7 @@ use super::recovery::{self, ElectRecovered};
 use super::validated::{self, AddedPartitions, AddedTopic, ConfigUpdate, WithPins, unpinned};
 use super::{Command, Delta, Response, State};
 use crate::security::access::Change;
+use crate::types::NodeId;
 use crate::types::mutant::Planted;
 use crate::types::version::Feature;
 use serde::de::value::{EnumAccessDeserializer, U32Deserializer};
@@ -44,6 +45,7 @@ pub(crate) enum Extension {
     MoveLeaders(Vec<LeaderMove>),
     Bucket(bucket::Change),
     Mirror(super::mirror::Change),
+    Diverged(NodeId),
 }
 
 impl Proposal {
@@ -65,6 +67,7 @@ impl Proposal {
             Extension::MoveLeaders(_) => Feature::SelfHealing,
             Extension::Bucket(_) => Feature::BucketClaims,
             Extension::Mirror(_) => Feature::Mirrors,
+            Extension::Diverged(_) => Feature::DivergedNodes,
         })
     }
 
@@ -99,6 +102,10 @@ impl Proposal {
             }
             Extension::Mirror(change) => {
                 super::mirror::apply(state, change, delta);
+                Vec::new()
+            }
+            Extension::Diverged(node) => {
+                super::diverged::note(state, node);
                 Vec::new()
             }
             Extension::MoveLeaders(moves) => {

@@ -6,10 +6,12 @@
 //! 'b' node id u32                    broker
 //! 'c' 0 name | 1 node id u32 | 2     configs of a topic, of a broker, of all brokers
 //! 'd' topic id 16                    a deleted topic's number in the order of deletion
+//! 'e' name                           first leader epoch of the next such topic; any, without a name
 //! 'f' name                           level of a feature
 //! 'g' 0 name | 1 name                configs of a group, of a client metrics subscription
 //! 'h'                                nodes that are down, and disks, unless it is all defaults
 //! 'i'                                next producer id
+//! 'j' topic id 16                    first leader epoch, unless it is zero
 //! 'k' topic id 16, partition u32     latest commit of records from an older epoch
 //! 'l' topic id 16, partition u32     log start and compaction horizon, unless both are zero
 //! 'm'                                rebalancing, unless it is all defaults
@@ -25,6 +27,7 @@
 //! 'w' topic id 16                    replication factor to restore after a forced recovery
 //! 'x' item                           an ACL, a SCRAM credential or a quota
 //! 'y' topic id 16                    link to another cluster
+//! 'z'                                nodes that hold a lost history, if there are any
 //! ```
 //!
 //! Numbers in keys are big-endian, so that keys sort as numbers do. Values are in the form of
@@ -42,12 +45,14 @@ use super::mirror::record as mirrors;
 use super::model::{Broker, ConfigMap, Node, Partition, State, Topic};
 use super::rebalance::{Healing, Pins, Rebalancing};
 use super::recovery::RiskyElection;
-use super::{access, deletions, topics};
+use super::{access, deletions, first_epochs, topics};
 use crate::types::bounds::LogBounds;
-use crate::types::{NodeId, PartitionIndex, ProducerId, TimestampMs, TopicId, TopicName};
+use crate::types::{
+    LeaderEpoch, NodeId, PartitionIndex, ProducerId, TimestampMs, TopicId, TopicName,
+};
 use rpds::{RedBlackTreeMapSync, VectorSync};
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// Version of all values below.
@@ -121,6 +126,22 @@ fn bucket_key() -> Vec<u8> {
 
 fn stored_bucket(state: &State) -> Option<&BucketState> {
     Some(&*state.bucket).filter(|stored| **stored != BucketState::default())
+}
+
+fn diverged_key() -> Vec<u8> {
+    b"z".to_vec()
+}
+
+fn stored_diverged(state: &State) -> Option<&BTreeSet<NodeId>> {
+    Some(&state.diverged).filter(|nodes| !nodes.is_empty())
+}
+
+fn first_epoch_key(topic: TopicId) -> Vec<u8> {
+    [&b"j"[..], &topic.0].concat()
+}
+
+fn stored_first_epoch(topic: &Topic) -> Option<&LeaderEpoch> {
+    Some(&topic.first_epoch).filter(|epoch| **epoch != LeaderEpoch::ZERO)
 }
 
 fn broker_key(id: NodeId) -> Vec<u8> {
@@ -215,6 +236,9 @@ pub fn visit(state: &State, mut each: impl FnMut(Vec<u8>, Vec<u8>)) {
         for (index, partition) in topic.partitions() {
             each(partition_key(topic.id, index), codec::encode(VERSION, partition));
         }
+        if let Some(epoch) = stored_first_epoch(topic) {
+            each(first_epoch_key(topic.id), codec::encode(VERSION, epoch));
+        }
         if let Some(factor) = &topic.replenish_to {
             each(replenish_key(topic.id), codec::encode(VERSION, factor));
         }
@@ -240,8 +264,12 @@ pub fn visit(state: &State, mut each: impl FnMut(Vec<u8>, Vec<u8>)) {
     if let Some(bucket) = stored_bucket(state) {
         each(bucket_key(), codec::encode(VERSION, bucket));
     }
+    if let Some(nodes) = stored_diverged(state) {
+        each(diverged_key(), codec::encode(VERSION, nodes));
+    }
     access::visit(state, &mut each);
-    let deleted = state.deletions.changes_since(&Default::default());
+    let mut deleted = state.deletions.changes_since(&Default::default());
+    deleted.extend(state.first_epochs.changes_since(&Default::default()));
     for record in mirrors::changes(&Default::default(), &state.mirrors).into_iter().chain(deleted) {
         each(record.key, record.after.unwrap_or_default());
     }
@@ -282,7 +310,7 @@ pub fn changes(before: &State, after: &State, delta: &Delta) -> Vec<RecordChange
     }
     if delta.features {
         let names = before.features().chain(after.features()).map(|(name, _)| name);
-        let names: std::collections::BTreeSet<&str> = names.collect();
+        let names: BTreeSet<&str> = names.collect();
         for name in names {
             let of = |state: &State| value(state.features.get(name));
             push(feature_key(name), of(before), of(after));
@@ -316,6 +344,7 @@ pub fn changes(before: &State, after: &State, delta: &Delta) -> Vec<RecordChange
     if !Arc::ptr_eq(&before.bucket, &after.bucket) {
         push(bucket_key(), value(stored_bucket(before)), value(stored_bucket(after)));
     }
+    push(diverged_key(), value(stored_diverged(before)), value(stored_diverged(after)));
     for id in &delta.nodes {
         let of = |state: &State| value(state.node(*id).map(|node| &**node));
         push(node_key(*id), of(before), of(after));
@@ -326,6 +355,8 @@ pub fn changes(before: &State, after: &State, delta: &Delta) -> Vec<RecordChange
         push(topic_key(*id), of(old), of(new));
         let of = |topic: Option<&Topic>| value(topic?.replenish_to.as_ref());
         push(replenish_key(*id), of(old), of(new));
+        let of = |topic: Option<&Topic>| value(topic.and_then(stored_first_epoch));
+        push(first_epoch_key(*id), of(old), of(new));
         if !old.zip(new).is_some_and(|(old, new)| Arc::ptr_eq(&old.pins, &new.pins)) {
             push(pins_key(*id), value(old.and_then(stored_pins)), value(new.and_then(stored_pins)));
         }
@@ -355,6 +386,7 @@ pub fn changes(before: &State, after: &State, delta: &Delta) -> Vec<RecordChange
     }
     access::changes(before, after, &mut out);
     out.extend(after.deletions.changes_since(&before.deletions));
+    out.extend(after.first_epochs.changes_since(&before.first_epochs));
     out.extend(mirrors::changes(&before.mirrors, &after.mirrors));
     out
 }
@@ -387,6 +419,7 @@ pub struct Loader {
     partitions: BTreeMap<TopicId, BTreeMap<PartitionIndex, Partition>>,
     risky_elections: BTreeMap<TopicId, RedBlackTreeMapSync<PartitionIndex, RiskyElection>>,
     replenish_to: BTreeMap<TopicId, i16>,
+    first_epochs: BTreeMap<TopicId, LeaderEpoch>,
     pins: BTreeMap<TopicId, Pins>,
     bounds: BTreeMap<TopicId, RedBlackTreeMapSync<PartitionIndex, LogBounds>>,
 }
@@ -425,6 +458,10 @@ impl Loader {
                 let id = TopicId(rest.try_into().map_err(|_| unknown())?);
                 self.state.deletions.load(id, value).map_err(wrong)?;
             }
+            &first_epochs::KEY => {
+                let name = std::str::from_utf8(rest).map_err(|_| unknown())?;
+                self.state.first_epochs.load(name, value).map_err(wrong)?;
+            }
             b'f' => {
                 let name = std::str::from_utf8(rest).map_err(|_| unknown())?;
                 let level: i16 = codec::decode(VERSION, value).map_err(wrong)?;
@@ -441,6 +478,10 @@ impl Loader {
             b'i' if rest.is_empty() => {
                 let next: ProducerId = codec::decode(VERSION, value).map_err(wrong)?;
                 self.state.producer_id_next = next;
+            }
+            b'j' => {
+                let id = TopicId(rest.try_into().map_err(|_| unknown())?);
+                self.first_epochs.insert(id, codec::decode(VERSION, value).map_err(wrong)?);
             }
             b'k' | b'l' | b'o' | b'q' => {
                 let (id, index) = place(rest).ok_or_else(unknown)?;
@@ -499,6 +540,9 @@ impl Loader {
                 let id = TopicId(rest.try_into().map_err(|_| unknown())?);
                 self.replenish_to.insert(id, codec::decode(VERSION, value).map_err(wrong)?);
             }
+            b'z' if rest.is_empty() => {
+                self.state.diverged = codec::decode(VERSION, value).map_err(wrong)?;
+            }
             &(mirrors::MIRROR_KEY | mirrors::LINK_KEY) => {
                 mirrors::load(&mut self.state.mirrors, key, value).map_err(wrong)?
             }
@@ -527,6 +571,7 @@ impl Loader {
                 name: record.name,
                 id,
                 created_at: record.created_at,
+                first_epoch: self.first_epochs.remove(&id).unwrap_or(LeaderEpoch::ZERO),
                 partitions: partitions.into_values().map(Arc::new).collect::<VectorSync<_>>(),
                 risky_elections: self.risky_elections.remove(&id).unwrap_or_default(),
                 replenish_to: self.replenish_to.remove(&id),
@@ -543,6 +588,7 @@ impl Loader {
             .keys()
             .chain(self.risky_elections.keys())
             .chain(self.pins.keys())
+            .chain(self.first_epochs.keys())
             .chain(self.bounds.keys())
             .next()
         {

@@ -11,7 +11,6 @@ use super::rebalance;
 use super::response::{CreatedTopic, DeletedTopic, Refusal, RefusalKind, TopicResult};
 use crate::limits::{PARTITIONS_MAX, PARTITIONS_PER_TOPIC_MAX, TOPICS_MAX};
 use crate::types::{PartitionIndex, TimestampMs, TopicId, TopicName};
-use rpds::VectorSync;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -102,11 +101,13 @@ fn create_one(
         return Err(Refusal::new(RefusalKind::InvalidRequest, "the topic id is not a new one"));
     }
     load.add(state, &new.name, &partitions)?;
+    let first_epoch = state.first_epochs.of(name.as_str());
     let topic = Topic {
         name: name.clone(),
         id: new.id,
         created_at: defaults.now,
-        partitions: partitions.into_iter().map(Arc::new).collect::<VectorSync<_>>(),
+        first_epoch,
+        partitions: partitions.into_iter().map(|new| new.starting_at(first_epoch)).collect(),
         risky_elections: Default::default(),
         replenish_to: None,
         pins: Arc::default(),
@@ -302,6 +303,7 @@ fn delete_one(state: &mut State, selector: TopicSelector, delta: &mut Delta) -> 
     };
     super::bucket::note_deleted(state, &topic);
     super::mirror::note_deleted(state, &topic);
+    super::first_epochs::note_deleted(state, &topic);
     remove(state, &topic);
     let resource = ConfigResource::Topic(topic.name.clone());
     if state.configs.remove_mut(&resource) {

@@ -11,7 +11,6 @@ use crate::types::mutant::Planted;
 use crate::types::version::Feature;
 use crate::types::{NodeId, PartitionIndex, TimestampMs, TopicId, TopicName};
 use serde::{Deserialize, Serialize};
-use std::sync::Arc;
 
 /// A new topic, with its replicas by partition.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -151,13 +150,24 @@ pub(super) fn add_topics(
             return Err(conflict(&format!("topic id {id}")));
         }
         let partitions = partitions::on_replicas(state, &replicas, 0, None)?;
-        let partitions = partitions.into_iter().map(Arc::new).collect();
+        let first_epoch = state.first_epochs.of(name.as_str());
+        let partitions = partitions.into_iter().map(|new| new.starting_at(first_epoch)).collect();
         let resource = ConfigResource::Topic(name.clone());
         let (risky_elections, pins, replenish_to, bounds) = Default::default();
         rebalance::note_first_topic(state);
         topics::insert(
             state,
-            Topic { name, id, created_at, partitions, risky_elections, replenish_to, pins, bounds },
+            Topic {
+                name,
+                id,
+                created_at,
+                first_epoch,
+                partitions,
+                risky_elections,
+                replenish_to,
+                pins,
+                bounds,
+            },
         );
         if pinned {
             rebalance::pin_new(state, id, 0);

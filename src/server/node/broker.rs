@@ -176,6 +176,7 @@ impl Broker {
                     last = refusal.message;
                 }
                 Err(error @ (metadata::Error::Stopped | metadata::Error::Failed(_))) => {
+                    self.metadata.report_divergence().await;
                     return Err(Error::Metadata(error.to_string()));
                 }
                 Err(error) => last = error.to_string(),
@@ -269,6 +270,14 @@ impl Broker {
                         },
                     }
                 }
+                // If it holds another history, it ends as soon as the cluster knows that.
+                Ok(Err(metadata::Error::Failed(reason))) => tokio::select! {
+                    () = shutdown.wait() => return,
+                    is_reported = self.metadata.report_divergence() => if is_reported {
+                        self.gone(Gone::for_now(reason));
+                        return shutdown.wait().await;
+                    },
+                },
                 Ok(Err(error)) => purlin_base::debug!(%error, "a heartbeat failed"),
                 Err(_) => purlin_base::debug!("a heartbeat timed out"),
             }

@@ -160,7 +160,9 @@ async fn switch(vitals: &Vitals) {
         }
         // A node that never registered holds nothing.
         let has_served = image.broker(vitals.broker.node_id()).is_some();
-        let opens = is_lost && has_served && !*state.accepts_clients.borrow();
+        let is_due = is_lost && has_served && !*state.accepts_clients.borrow();
+        // One whose start is failing may hold another history than the cluster.
+        let opens = is_due && vitals.metadata.status().failure.is_none();
         if opens {
             let reconciler = Arc::clone(&vitals.reconciler);
             spawn::blocking("open partition", move || reconciler.open_for_reading(&image)).await;

@@ -10,9 +10,9 @@ use crate::env::shutdown::Shutdown;
 use crate::env::spawn;
 use crate::limits::rebalance::LEFTOVER_CHECK_MS;
 use crate::metadata::state::handover::Transfer;
-use crate::metadata::{self, LocalNode};
+use crate::metadata::{self, Image, LocalNode};
 use crate::partition::Partition;
-use crate::types::{Offset, PartitionIndex, TopicId, TopicPartition};
+use crate::types::{BrokerEpoch, NodeId, Offset, PartitionIndex, TopicId, TopicPartition};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -35,6 +35,12 @@ impl LocalNode for Local {
         let Transfer { topic_id, partition, leader_epoch, successor, .. } = *transfer;
         let replica = self.0.upgrade().and_then(|node| node.table.by_id(topic_id, partition));
         replica.is_none_or(|replica| replica.hand_over(leader_epoch, successor))
+    }
+
+    fn note_stop(&self, node: NodeId, epoch: BrokerEpoch, image: &dyn Fn() -> Arc<Image>) {
+        if let Some(reconciler) = self.0.upgrade() {
+            reconciler.note_stop(node, epoch, image);
+        }
     }
 
     fn setting(&self, name: &str) -> Option<String> {

@@ -96,6 +96,7 @@ impl Host {
                 table,
                 failed: Default::default(),
                 checkpoints: Default::default(),
+                departures: Default::default(),
                 turn: Default::default(),
             }
         });

@@ -495,6 +495,7 @@ impl Startup {
             table,
             failed: Default::default(),
             checkpoints: Default::default(),
+            departures: Default::default(),
             turn: Default::default(),
         });
         notices.connect(&reconciler, fetchers);

@@ -14,13 +14,14 @@ pub(in crate::torture) const REBALANCE_MAX: Duration = Duration::from_secs(15);
 
 /// The findings of health that speak of loss, corruption, a bad disk or a wrong clock, and
 /// those of a mess that the chores left behind.
-const ALARM_CODES: [&str; 23] = [
+const ALARM_CODES: [&str; 24] = [
     "clock_wrong",
     "committed_truncated",
     "coordinator_load_failed",
     "disk_full",
     "disk_hung",
     "disk_slow",
+    "history_forked",
     "memory_short",
     "metadata_mismatch",
     "metadata_recovering",

@@ -5,7 +5,9 @@ use crate::common::direct::{self, Direct};
 use crate::common::shell::Guard;
 use crate::common::wait::{LIMIT, eventually};
 use crate::common::{Node, purlin, send_signal, try_http_get};
+use crate::forks::{assert_reported, write_back};
 use crate::recovery::{restore, snapshot};
+use purlin::protocol::ErrorCode;
 use rustix::process::Signal;
 use std::collections::BTreeSet;
 use std::process::Stdio;
@@ -110,12 +112,6 @@ fn launch(node: &Node, extra: &[&str]) -> Guard {
     Guard(start.stdout(Stdio::null()).stderr(log).spawn().expect("the binary runs"))
 }
 
-fn assert_reports_loss(witness: &Node) {
-    let _process = launch(witness, &[]);
-    let log = || std::fs::read_to_string(witness.data().with_extension("log")).ok();
-    eventually("the report", || log().filter(|log| log.contains("committed changes were lost")));
-}
-
 fn terminate(mut process: Guard) {
     send_signal(process.0.id(), Signal::TERM);
     assert!(eventually("the exit", || process.0.try_wait().expect("a child")).success());
@@ -179,7 +175,7 @@ fn one_of_two_restarts_alone_and_the_other_reports_a_copy_that_was_put_back() {
     stop(&mut cluster, &[&[2], &[1]]);
     restore(&copy, cluster.node(1).data());
     resume(&mut cluster, &[1]);
-    assert_reports_loss(cluster.node(2));
+    assert_reported(&mut cluster, 2);
 }
 
 #[test]
@@ -189,10 +185,14 @@ fn a_voter_reports_the_run_that_a_stopped_copy_undid() {
     stop(&mut cluster, &[&[3], &[2], &[1]]);
     let copy = snapshot(cluster.node(1));
     resume(&mut cluster, &[1, 2]);
+    cluster.produce("t", "undone\n");
     stop(&mut cluster, &[&[2, 1]]);
     restore(&copy, cluster.node(1).data());
     resume(&mut cluster, &[1, 3]);
-    assert_reports_loss(cluster.node(2));
+    assert_reported(&mut cluster, 2);
+    write_back(&mut cluster, 2, "t");
+    let read = cluster.output("consume t --offset earliest -e -q");
+    assert_eq!(["first", "undone"].map(|value| read.matches(value).count()), [1, 1]);
 }
 
 #[test]
@@ -218,4 +218,51 @@ fn a_clean_restart_does_not_vouch_for_what_a_crash_left() {
     // Twice the wait of a partition that has a trusted log.
     std::thread::sleep(Duration::from_secs(4));
     assert!(cluster.view().expect("a view").values().all(|one| one.leader.is_none()));
+}
+
+/// Waits until node 1 is alone in the ISR, and returns its response to a write with `acks=1`.
+fn write_alone(cluster: &mut Cluster) -> Result<i64, ErrorCode> {
+    cluster.wait_until("node 1 alone", LIMIT, |view| view[&("t".to_owned(), 0)].isr == [1]);
+    let mut request = direct::produce("t", 0, "alone", 1_000);
+    request.acks = 1;
+    eventually("a leader's response", || {
+        let mut client = cluster.node(1).direct();
+        client.send(&request, direct::PRODUCE_VERSION).ok()?;
+        let response = client.receive_produced().ok()?;
+        matches!(response, Ok(_) | Err(ErrorCode::NotEnoughReplicas)).then_some(response)
+    })
+}
+
+#[test]
+#[ignore = "tests/tier long"]
+fn a_lone_leader_refuses_acks_1_after_unconfirmed_stops_but_not_after_crashes() {
+    let mut cluster = Cluster::start(5);
+    cluster.fill_with("t", &[1, 4, 5], "first\n");
+    let restart_leader = |cluster: &mut Cluster| {
+        stop(cluster, &[&[1]]);
+        cluster.restart(1);
+    };
+    // Nodes 2 and 3 are voters, so no controller hears of the later stops.
+    stop(&mut cluster, &[&[3], &[2], &[4, 5]]);
+    let stopped = std::time::Instant::now();
+    cluster.restart_together(&[2, 3]);
+    // Until the seal that the stopping followers asked for has expired.
+    std::thread::sleep(Duration::from_secs(31).saturating_sub(stopped.elapsed()));
+    assert_eq!(write_alone(&mut cluster), Err(ErrorCode::NotEnoughReplicas));
+    restart_leader(&mut cluster);
+    assert_eq!(write_alone(&mut cluster), Err(ErrorCode::NotEnoughReplicas));
+
+    // A leader that stopped first has heard nothing.
+    cluster.restart_together(&[4, 5]);
+    cluster.wait_in_sync(LIMIT);
+    stop(&mut cluster, &[&[3], &[2], &[1], &[4, 5]]);
+    cluster.restart_together(&[1, 2, 3]);
+    assert_eq!(write_alone(&mut cluster), Err(ErrorCode::NotEnoughReplicas));
+
+    cluster.restart_together(&[4, 5]);
+    cluster.wait_in_sync(LIMIT);
+    cluster.kill_together(&[4, 5]);
+    assert_eq!(write_alone(&mut cluster), Ok(1));
+    restart_leader(&mut cluster);
+    assert_eq!(write_alone(&mut cluster), Ok(2));
 }

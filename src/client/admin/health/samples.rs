@@ -70,6 +70,7 @@ pub(super) fn report() -> Report {
         stalled: Vec::new(),
         unreadable: Vec::new(),
         bucket_prefix: None,
+        diverged: Vec::new(),
     }
 }
 

@@ -2,6 +2,7 @@
 
 use super::super::inspect::Inspection;
 use super::super::segments;
+use super::super::types::{LogId, Vote};
 use super::members::{cut_the_log, propose_on, register};
 use super::mesh::{DIR, Group, wait};
 use super::slow_disk::HUNG;
@@ -9,7 +10,9 @@ use super::*;
 use crate::env::disk_memory::MemoryDisk;
 use crate::limits::quorum::RESTART_LEASES;
 use crate::metadata::state::{Command, UnregisterBroker};
+use crate::metadata::{RaftCall, wire};
 use crate::types::mutant::Planted;
+use openraft::raft::VoteRequest;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
@@ -108,6 +111,71 @@ fn an_undetected_rollback_loses_an_entry_and_its_holder_says_so() {
             group.stop().await;
         });
     });
+}
+
+/// Nodes 1 and 3 have gone on without entries that the stopped node 2 has applied.
+async fn forked() -> Group {
+    let mut group = Group::with_entries_kept(3, 3, 0).await;
+    group.finalize().await;
+    group.agree().await;
+    group.kill(NodeId(3), None).await;
+    let copy = group.node(3).disk.fork();
+    group.restart(NodeId(3)).await;
+    register(group.node(3)).await;
+    group.agree().await;
+    group.kill(NodeId(1), None).await;
+    for _ in 0..10 {
+        group.commit(NodeId(2)).await;
+    }
+    group.kill(NodeId(2), None).await;
+    group.kill(NodeId(3), None).await;
+    group.restore(NodeId(3), copy);
+    group.restart(NodeId(1)).await;
+    group.restart(NodeId(3)).await;
+    group.commit(NodeId(1)).await;
+    register(group.node(1)).await;
+    group
+}
+
+#[test]
+fn a_diverged_voter_is_recorded_although_it_has_a_later_term_or_gets_a_snapshot() {
+    for has_later_term in [true, false] {
+        let test = async {
+            tokio::time::pause();
+            let mut group = forked().await;
+            let term = group.node(1).handle().status().term;
+            group.mesh.isolate(NodeId(2), &group.ids(), true);
+            group.restart(NodeId(2)).await;
+            if has_later_term {
+                let vote = Vote::new(term + 1_000, 0);
+                let request = VoteRequest::new(vote, Some(LogId::new(vote.leader_id, 1_000)));
+                let (witness, call) = (group.node(2).handle(), wire::pack(&request));
+                wait("the later term", async || {
+                    witness.serve_raft(RaftCall::Vote(call.clone())).await.ok()?;
+                    (witness.status().term > term).then_some(())
+                })
+                .await;
+            } else {
+                for _ in 0..20 {
+                    group.commit(NodeId(1)).await;
+                }
+                let controller = group.node(1).handle().status().controller.expect("elected");
+                cut_the_log(group.node(controller.0).handle()).await;
+            }
+            group.mesh.isolate(NodeId(2), &group.ids(), false);
+            let failure = wait("the divergence", async || group.node(2).handle().status().failure);
+            let failure = failure.await;
+            let evidence = if has_later_term { "has committed" } else { "is a registration" };
+            assert!(failure.contains(evidence), "{failure}");
+            assert!(group.node(2).handle().report_divergence().await);
+            group.commit(NodeId(1)).await;
+            let cluster = group.node(1).handle();
+            assert_eq!((cluster.status().term, cluster.status().failure), (term, None));
+            assert_eq!(cluster.image().state().diverged_nodes(), [NodeId(2)]);
+            group.stop().await;
+        };
+        Planted::RolledBackVoterVotes.with(|| block_on(test));
+    }
 }
 
 /// Node 4 has replaced voter 1. Only nodes 1 and 2 run, and neither knows that.

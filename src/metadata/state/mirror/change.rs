@@ -295,7 +295,7 @@ impl Edit<'_> {
             else {
                 continue;
             };
-            let unused = unused_epoch(topic);
+            let unused = topic.unused_epoch().0;
             let mut link = self.new_link(origin, since, unused);
             (link.phase, link.is_failback, link.source_epochs.start) =
                 (Phase::Returning, true, unused);
@@ -308,7 +308,7 @@ impl Edit<'_> {
 
     fn link(&mut self, origin: Origin, now: TimestampMs) {
         let id = origin.local_id;
-        let Some(unused) = self.state.topic_by_id(id).map(unused_epoch) else {
+        let Some(unused) = self.state.topic_by_id(id).map(|it| it.unused_epoch().0) else {
             let old = self.state.mirrors.link(id).filter(|it| it.was_deleted);
             let mut link = self.new_link(origin, now, 0);
             if let Some(old) = old {
@@ -395,10 +395,6 @@ fn epoch_above(epoch: i32) -> i32 {
     epoch.min(i32::MAX / 2) + EPOCH_GAP
 }
 
-fn unused_epoch(topic: &Topic) -> i32 {
-    topic.partitions().map(|(_, it)| it.leader_epoch.next().0).max().unwrap_or(0)
-}
-
 impl Topic {
     /// Whether no partition has deleted or uploaded records beyond its entry in `ends`.
     #[doc(hidden)]
@@ -436,7 +432,7 @@ pub(crate) fn note_deleted(state: &mut State, topic: &Topic) {
         *link = Link {
             was_deleted: true,
             since: link.since,
-            source_epochs: 0..unused_epoch(topic),
+            source_epochs: 0..topic.unused_epoch().0,
             ..Link::default()
         };
     }

@@ -24,15 +24,26 @@ pub(super) use tracker::WAIT_CONFIG;
 use super::model::State;
 use crate::types::mutant::Planted;
 use crate::types::version::Feature;
-use crate::types::{PartitionIndex, TopicId};
+use crate::types::{NodeId, PartitionIndex, TopicId};
 
 impl State {
     /// Whether a planned stop has left an ISR that can commit nothing, and that a majority of the
     /// replicas could later do without. Its leader must not acknowledge what only it holds.
     #[doc(hidden)]
     pub fn is_left_in_minority(&self, topic_id: TopicId, index: PartitionIndex) -> bool {
-        let partition = self.topic_by_id(topic_id).and_then(|topic| topic.partition(index));
         let has_left = |id| self.broker(id).is_some_and(|broker| broker.in_controlled_shutdown);
+        self.is_left_in_minority_by(topic_id, index, has_left)
+    }
+
+    /// As [`Self::is_left_in_minority`], for a caller that knows better who has stopped by plan.
+    #[doc(hidden)]
+    pub fn is_left_in_minority_by(
+        &self,
+        topic_id: TopicId,
+        index: PartitionIndex,
+        has_left: impl Fn(NodeId) -> bool,
+    ) -> bool {
+        let partition = self.topic_by_id(topic_id).and_then(|topic| topic.partition(index));
         // The ELR is empty while the ISR has its minimum.
         partition.is_some_and(|it| {
             2 * it.isr.len() < it.replicas.len() && it.elr.iter().copied().any(has_left)

@@ -21,10 +21,12 @@ use crate::env::{running, spawn};
 use crate::kafka::{Metrics, Reporter};
 use crate::limits::health::PARTITION_SCAN_MS_MAX;
 use crate::metadata::state::configs::COLD_START;
-use crate::metadata::state::features;
+use crate::metadata::state::{State, features};
 use crate::types::BrokerEpoch;
 use crate::types::audit::{Reply, Request};
-use crate::types::health::{Finding, Impact, NO_CONTROLLER, NodeVersions, READ_ONLY, Report};
+use crate::types::health::{
+    Finding, HISTORY_FORKED, Impact, NO_CONTROLLER, NodeVersions, READ_ONLY, Report,
+};
 use disk_state::DiskFault;
 use futures::future::BoxFuture;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -218,6 +220,10 @@ pub(super) async fn findings(vitals: &Arc<Vitals>) -> Vec<Finding> {
 async fn assess(vitals: &Arc<Vitals>) -> (Vec<Finding>, Vec<String>) {
     let (mut all, mut stalled) = (node_findings(vitals), Vec::new());
     all.extend(links::findings(vitals));
+    let diverged = vitals.metadata.image().state().diverged_nodes();
+    if !diverged.is_empty() {
+        all.push(finding(HISTORY_FORKED, Impact::Impaired, State::divergence_advice(&diverged)));
+    }
     if vitals.is_serving() {
         all.extend(expiry::findings(&*vitals.reconciler, &vitals.metadata.image(), &vitals.clock));
         all.extend(audit::findings(vitals));
@@ -298,6 +304,7 @@ async fn report(vitals: Arc<Vitals>) -> Report {
         activity: Some(activity::current(&vitals)),
         stalled,
         bucket_prefix: Some(image.bucket_prefix().to_string()),
+        diverged: state.diverged_nodes(),
         unreadable: unreadable.map(|it| it.name.to_string()).collect(),
     }
 }

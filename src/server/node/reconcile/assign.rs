@@ -8,9 +8,9 @@ use crate::metadata::{Delta, Image};
 use crate::partition::{Assignment, Partition};
 use crate::protocol::records::TimestampKind;
 use crate::replica::Settings;
-use crate::types::{NodeId, PartitionIndex};
+use crate::types::{BrokerEpoch, NodeId, PartitionIndex};
 use std::collections::BTreeSet;
-use std::sync::Arc;
+use std::sync::{Arc, PoisonError};
 
 /// The config for the speed of replicas that are far behind.
 const THROTTLED_RATE: &str = "follower.replication.throttled.rate";
@@ -106,7 +106,7 @@ impl<F: Fetchers> Reconciler<F> {
         let was_absent =
             topic.open_risk(index).is_some_and(|risk| risk.absent.contains(&self.node));
         partition.set_witness(is_witness, is_witness && was_absent);
-        partition.set_in_minority(image.state().is_left_in_minority(topic.id, index));
+        partition.set_in_minority(self.departures.review(image.state(), self.node, topic, index));
         partition.assign(
             self.node,
             Assignment {
@@ -135,6 +135,29 @@ impl<F: Fetchers> Reconciler<F> {
                 self.fetchers.assign(partition, leader.id, &leader.rpc, decided.leader_epoch);
             }
             None => self.fetchers.remove(topic.id, index),
+        }
+    }
+
+    /// Takes a peer's word that it stops. The image is asked for under the lock, so that it is no
+    /// older than the assignments.
+    pub(in crate::node) fn note_stop(
+        &self,
+        node: NodeId,
+        epoch: BrokerEpoch,
+        image: &dyn Fn() -> Arc<Image>,
+    ) {
+        self.departures.note_stop(node, epoch);
+        let _turn = self.turn.lock().unwrap_or_else(PoisonError::into_inner);
+        let image = image();
+        for partition in self.table.all() {
+            let Some(topic) = image.topic_by_id(partition.topic_id()) else { continue };
+            let index = partition.topic_partition().partition;
+            partition.set_in_minority(self.departures.review(
+                image.state(),
+                self.node,
+                topic,
+                index,
+            ));
         }
     }
 

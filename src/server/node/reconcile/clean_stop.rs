@@ -8,7 +8,7 @@ use super::{Fetchers, Reconciler};
 use crate::log::{read_small, replace_small};
 use crate::types::mutant::Planted;
 use crate::types::version::Feature;
-use crate::types::{BrokerEpoch, ClusterId, Offset, PartitionIndex, TopicId};
+use crate::types::{BrokerEpoch, ClusterId, NodeId, Offset, PartitionIndex, TopicId};
 use serde::{Deserialize, Serialize};
 
 const FILE: &str = "clean-stop";
@@ -19,6 +19,8 @@ struct CleanStop {
     /// A forced recovery changes the cluster id. Its ELRs prove nothing about a survivor.
     run: (ClusterId, BrokerEpoch),
     ends: Vec<((TopicId, PartitionIndex), Offset)>,
+    /// The peers that may stop, or have stopped, by plan.
+    peers: Vec<NodeId>,
 }
 
 impl<F: Fetchers> Reconciler<F> {
@@ -32,7 +34,8 @@ impl<F: Fetchers> Reconciler<F> {
             let place = (row.topic_id?, name.partition);
             self.petitions.evidence.can_vouch_for(place).then_some((place, row.flushed?))
         });
-        let bytes = checked::encode(&CleanStop { run, ends: ends.collect() });
+        let peers = self.departures.not_failed();
+        let bytes = checked::encode(&CleanStop { run, ends: ends.collect(), peers });
         if let Err(error) = replace_small(&*self.disk, &self.logs_dir.join(FILE), &bytes) {
             purlin_base::warn!(%error, "after the next start, elections may wait for a second replica");
         }
@@ -43,7 +46,9 @@ impl<F: Fetchers> Reconciler<F> {
         let bytes = read_small(&*self.disk, &self.logs_dir.join(FILE)).ok().flatten();
         let stop = bytes.and_then(|bytes| checked::decode::<CleanStop>(&bytes));
         let stop = stop.filter(|stop| stop.run == run && !Planted::CleanStopIgnored.is_active());
-        for (place, end) in stop.into_iter().flat_map(|stop| stop.ends) {
+        let Some(CleanStop { ends, peers, .. }) = stop else { return };
+        self.departures.resume(peers);
+        for (place, end) in ends {
             let log = self.table.by_id(place.0, place.1).and_then(|one| one.log_summary());
             if log.is_some_and(|log| log.end == end) {
                 self.petitions.evidence.stopped(place);

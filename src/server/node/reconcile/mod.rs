@@ -16,6 +16,7 @@ mod assign;
 mod checked;
 mod checkpoints;
 mod clean_stop;
+mod departures;
 mod directories;
 mod fetchers;
 mod open;
@@ -70,6 +71,7 @@ pub(super) struct Reconciler<F = Manager> {
     /// Partitions that did not open, to be tried again, with what the checkpoints say of them.
     pub(super) failed: Mutex<BTreeMap<(TopicId, PartitionIndex), Unopened>>,
     pub(super) checkpoints: Checkpoints,
+    pub(super) departures: departures::Departures,
     /// Held by whoever opens or deletes, so that no directory is opened twice.
     pub(super) turn: Mutex<Deferred>,
 }

@@ -1,0 +1,81 @@
+//! Which peers have stopped by plan, and which have failed (decision 022).
+//!
+//! Replicas that stopped cleanly can later elect a leader among themselves, so a leader must not
+//! acknowledge what they lack. After their failure it may, as `acks=1` allows. The metadata tells the
+//! two apart only if a controller confirmed the stop, and only until the peer registers again.
+//!
+//! Invariant: a peer counts as failed only if this node knew it to be running, and was running itself
+//! when that peer was fenced without a word.
+
+use crate::metadata::state::{Broker, State, Topic};
+use crate::types::{BrokerEpoch, NodeId, PartitionIndex};
+use std::collections::BTreeMap;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Peer {
+    Running,
+    Failed,
+    /// It has said that this registration ends. The metadata may still show it in sync.
+    Stopping(BrokerEpoch),
+    /// It has stopped, or may have while this node was stopped, and has not been in sync since.
+    Away,
+}
+
+impl Peer {
+    /// `is_in_sync`: the peer is in an ISR together with this node.
+    fn after(self, broker: &Broker, is_in_sync: bool) -> Self {
+        match self {
+            Self::Stopping(epoch) if epoch == broker.epoch => self,
+            _ if broker.in_controlled_shutdown => Self::Away,
+            _ if is_in_sync => Self::Running,
+            Self::Stopping(_) | Self::Away => Self::Away,
+            Self::Running | Self::Failed if broker.fenced => Self::Failed,
+            Self::Running | Self::Failed => Self::Running,
+        }
+    }
+}
+
+/// One entry for each node that has shared a partition with this one, or has announced its stop.
+#[derive(Debug, Default)]
+pub(in crate::node) struct Departures(Mutex<BTreeMap<NodeId, Peer>>);
+
+impl Departures {
+    fn peers(&self) -> MutexGuard<'_, BTreeMap<NodeId, Peer>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn note_stop(&self, node: NodeId, epoch: BrokerEpoch) {
+        self.peers().insert(node, Peer::Stopping(epoch));
+    }
+
+    /// What a clean stop passes on to [`Self::resume`].
+    pub(super) fn not_failed(&self) -> Vec<NodeId> {
+        self.peers().iter().filter(|(_, peer)| **peer != Peer::Failed).map(|(id, _)| *id).collect()
+    }
+
+    pub(super) fn resume(&self, not_failed: Vec<NodeId>) {
+        self.peers().extend(not_failed.into_iter().map(|id| (id, Peer::Away)));
+    }
+
+    /// Takes note of a partition's other replicas. Returns whether `own`, if it leads, may
+    /// acknowledge only committed records.
+    pub(super) fn review(
+        &self,
+        state: &State,
+        own: NodeId,
+        topic: &Topic,
+        index: PartitionIndex,
+    ) -> bool {
+        let Some(partition) = topic.partition(index) else { return false };
+        let (mut peers, isr) = (self.peers(), &partition.isr);
+        let others = partition.replicas.iter().filter(|id| **id != own);
+        for broker in others.filter_map(|id| state.broker(*id)) {
+            let peer = peers.entry(broker.id).or_insert(Peer::Running);
+            *peer = peer.after(broker, isr.contains(&own) && isr.contains(&broker.id));
+        }
+        let is_stopping = |id: &NodeId| matches!(peers.get(id), Some(Peer::Stopping(_)));
+        let has_left = |id| is_stopping(&id) || peers.get(&id) == Some(&Peer::Away);
+        isr.iter().any(is_stopping) || state.is_left_in_minority_by(topic.id, index, has_left)
+    }
+}
