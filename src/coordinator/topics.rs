@@ -64,6 +64,13 @@ impl Topics for ImageTopics<'_> {
             .fork(index)
     }
 
+    fn first_epoch(&self, topic: TopicId) -> LeaderEpoch {
+        // The consumers of a mirror's source bring that cluster's epochs.
+        let is_copy = self.0.state().mirrors().link(topic).is_some_and(|it| it.source_id.is_some());
+        let own = self.0.topic_by_id(topic).filter(|_| !is_copy);
+        own.map_or(LeaderEpoch::ZERO, state::Topic::first_epoch)
+    }
+
     fn is_single_node(&self) -> bool {
         self.0.state().broker_count() <= 1
     }

@@ -18,6 +18,7 @@ mod mirror;
 mod pause;
 mod pipes;
 mod postgres;
+mod recreation;
 mod schema_oracles;
 mod schemas_page;
 mod serializers;

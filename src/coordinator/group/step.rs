@@ -70,6 +70,11 @@ pub trait Topics {
     ) -> Option<crate::types::Offset> {
         None
     }
+    /// The leader epochs below this one are those of deleted topics of the same name.
+    #[doc(hidden)]
+    fn first_epoch(&self, _: TopicId) -> crate::types::LeaderEpoch {
+        crate::types::LeaderEpoch::ZERO
+    }
     /// Whether the cluster has one node.
     fn is_single_node(&self) -> bool {
         false

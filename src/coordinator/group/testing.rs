@@ -34,6 +34,7 @@ pub(super) struct TestTopics {
     created: u64,
     pub(super) has_mirrored: bool,
     pub(super) is_cut_over: bool,
+    pub(super) first_epoch: i32,
 }
 
 impl TestTopics {
@@ -64,6 +65,10 @@ impl Topics for TestTopics {
 
     fn is_cut_over(&self, _: TopicId) -> bool {
         self.is_cut_over
+    }
+
+    fn first_epoch(&self, _: TopicId) -> crate::types::LeaderEpoch {
+        crate::types::LeaderEpoch(self.first_epoch)
     }
 
     fn by_name(&self, name: &str) -> Option<Topic> {

@@ -214,6 +214,9 @@ impl Groups {
             Author::Arrival.sign(&mut value);
             value.offset = arriving_offset(step.topics, topic, row);
         }
+        if !self.offsets.fit_to_topic(step, &key, &mut value) {
+            return ErrorCode::None;
+        }
         let record = Record::Offset { key: key.clone(), value: Some(value.clone()) };
         match commit.transaction {
             Some(producer_id) => {

@@ -16,6 +16,7 @@
 //! | `fetch` | OffsetFetch |
 //! | `export` | all offsets, for the catalog of tiered storage |
 //! | `mirrored` | offsets from another cluster |
+//! | `recreated` | commits that are meant for a deleted topic of the same name |
 //! | `delete` | OffsetDelete, and the end of a group |
 //! | `sweep` | offsets that expired or whose topic is gone, and groups that have nothing left |
 
@@ -27,6 +28,7 @@ mod fetch;
 mod life;
 mod mirrored;
 mod pending;
+mod recreated;
 mod store;
 mod sweep;
 #[cfg(test)]
@@ -49,6 +51,7 @@ pub(super) struct Offsets {
     store: Store,
     pending: pending::Pending,
     sweeps: sweep::Sweeps,
+    recreated: recreated::Recreated,
 }
 
 impl Offsets {

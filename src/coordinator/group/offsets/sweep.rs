@@ -101,6 +101,7 @@ impl Groups {
             Sweep { expires, deleted, ..Default::default() }
         });
         sweep.expires &= !sweeps.is_expiry_suspended;
+        self.offsets.recreated.expire(step.now);
         let is_done = self.sweep(step, &mut sweep);
         let sweeps = &mut self.offsets.sweeps;
         let due_ms = if is_done && sweeps.deleted.is_none() {
@@ -162,6 +163,9 @@ impl Groups {
             let is_expired = !state.is_subscribed
                 && unread_since
                     .is_some_and(|since| is_expired(committed, since, step.now.time, retention_ms));
+            if state.is_gone(committed) && state.is_subscribed && !group.is_vacant() {
+                self.offsets.recreated.note(step.now, &sweep.group, name, partition, committed);
+            }
             if is_expired || state.is_gone(committed) {
                 doomed.push((name.clone(), partition));
             }
