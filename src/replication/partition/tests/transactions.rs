@@ -67,6 +67,7 @@ fn the_previous_transactions_marker_does_not_refuse_the_next_batch() {
 /// How many batches a power loss leaves of a record and its abort, once both are committed.
 fn kept_with_write_caching(seed: u64) -> i64 {
     let fixture = Fixture::at(MemoryDisk::new(), None, MetadataVersion::LATEST);
+    fixture.disk.sync_dir(Path::new("/")).expect("the data directory is durable");
     let config = LogConfig { write_caching: true, ..LogConfig::default() };
     fixture.partition.configure(config, Settings { write_caching: true, ..Settings::default() });
     fixture.lead(3);
