@@ -21,6 +21,9 @@ pub const ORDERS: &str = "GROUPS_MEMBER";
 /// How long records are handled before their offsets are committed.
 const COMMIT_EVERY: Duration = Duration::from_millis(200);
 
+/// Java's setting, with which a member of either client commits after each record.
+pub const EACH_RECORD: &str = "max.poll.records=1";
+
 fn say(words: std::fmt::Arguments<'_>) {
     let line = format!("{} {words}\n", now_ms());
     // Nobody listens any more when the test has ended.
@@ -104,7 +107,7 @@ fn consumer(words: &[&str]) -> Result<BaseConsumer<Listener>, KafkaError> {
     let mut config = ClientConfig::new();
     config.set("bootstrap.servers", words[0]).set("group.id", words[1]);
     config.set("enable.auto.commit", "false").set("auto.offset.reset", "earliest");
-    for pair in &words[3..] {
+    for pair in words[3..].iter().filter(|pair| **pair != EACH_RECORD) {
         let (name, value) = pair.split_once('=').expect("NAME=VALUE");
         config.set(name, value);
     }
@@ -136,7 +139,7 @@ pub fn be_a_member(orders: &str) {
             Some(Err(error)) => say(format_args!("failed {error}")),
             None => {}
         }
-        if committed.elapsed() >= COMMIT_EVERY {
+        if words.contains(&EACH_RECORD) || committed.elapsed() >= COMMIT_EVERY {
             consumer.context().commit(&consumer);
             committed = Instant::now();
         }

@@ -158,6 +158,20 @@ public final class Scenarios {
         }
     }
 
+    void s02EachStageIsSpread() throws Exception {
+        sh("a topic create $T -p 4; a topic create $T-in -p 4");
+        Callable<App> start = () -> {
+            var builder = new StreamsBuilder();
+            builder.<String, String>stream(name + "-in").to(name);
+            return new App(name, builder);
+        };
+        try (var first = start.call(); var second = start.call()) {
+            until(() -> first.tasks(true).size() == 6 && second.tasks(true).size() == 6);
+            var stages = first.tasks(true).stream().map(it -> it.split("_")[0]).toList();
+            assert stages.equals(List.of("0", "0", "1", "1", "2", "2")) : first.tasks(true);
+        }
+    }
+
     void s03StandbysTakeOver() throws Exception {
         sh("a topic create $T -p 6; a group alter $T -c streams.num.standby.replicas=1");
         var victim = new ProcessBuilder("java", "-XX:TieredStopAtLevel=1", "-cp", System.getProperty("java.class.path"), "App", name)

@@ -44,6 +44,7 @@ fn applications_scale_fail_and_move() {
             "s10ToolsBackupsAndMirrors",
             "s03StandbysTakeOver",
             "s02FewTasksMove",
+            "s02EachStageIsSpread",
             "s04MissingAndGrownSources",
             "s04Joins",
             "s04NoRightToCreate",

@@ -1,8 +1,9 @@
 //! One member of a consumer group: what it wants, what it should have, what it has.
 
-use super::partitions::{Partitions, from_record, to_record};
-use crate::coordinator::group::record::{CurrentMemberValue, MemberValue};
+use super::partitions::{Partition, Partitions, from_record, to_record};
+use crate::coordinator::group::record::{CurrentMemberValue, MemberValue, TopicPartitions};
 use crate::protocol::Str;
+use std::collections::BTreeMap;
 
 /// The epoch of a static member that is away and will be back.
 pub(super) const EPOCH_AWAY: i32 = -2;
@@ -34,6 +35,8 @@ pub(super) struct Current {
     pub(super) assigned: Partitions,
     /// What it may still have, and has to give up.
     pub(super) revoking: Partitions,
+    /// For each partition of those two sets, the oldest epoch that may commit it (KIP-1251).
+    pub(super) held_since: BTreeMap<Partition, i32>,
 }
 
 impl Current {
@@ -48,14 +51,29 @@ impl Current {
                 State::Waiting => 2,
                 State::Unknown => 127,
             },
-            assigned: to_record(&self.assigned),
-            pending_revocation: to_record(&self.revoking),
+            assigned: self.with_epochs(&self.assigned),
+            pending_revocation: self.with_epochs(&self.revoking),
             ..Default::default()
         }
     }
 
+    fn with_epochs(&self, partitions: &Partitions) -> Vec<TopicPartitions> {
+        let mut rows = to_record(partitions);
+        for row in &mut rows {
+            let since = row.partitions.iter().map(|it| self.held_since.get(&(row.topic, *it)));
+            row.assignment_epochs = Some(since.map(|it| *it.unwrap_or(&self.epoch)).collect());
+        }
+        rows
+    }
+
     /// From what is stored.
     pub(super) fn from_record(value: &CurrentMemberValue) -> Self {
+        let held_since = value.assigned.iter().chain(&value.pending_revocation).flat_map(|row| {
+            // Older releases store no epochs.
+            let stored = row.assignment_epochs.iter().flatten().copied();
+            let epochs = stored.chain(std::iter::repeat(value.epoch));
+            row.partitions.iter().map(|it| (row.topic, *it)).zip(epochs)
+        });
         Self {
             epoch: value.epoch,
             previous_epoch: value.previous_epoch,
@@ -67,11 +85,12 @@ impl Current {
             },
             assigned: from_record(&value.assigned),
             revoking: from_record(&value.pending_revocation),
+            held_since: held_since.collect(),
         }
     }
 
     /// All that the member may have in its hands.
-    pub(super) fn held(&self) -> impl Iterator<Item = &super::partitions::Partition> {
+    pub(super) fn held(&self) -> impl Iterator<Item = &Partition> {
         self.assigned.iter().chain(&self.revoking)
     }
 }

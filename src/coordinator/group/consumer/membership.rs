@@ -5,6 +5,7 @@ use super::member::{Current, EPOCH_AWAY, Member, State};
 use super::partitions::Partitions;
 use super::reconcile::reconcile;
 use super::state::ConsumerGroup;
+use crate::coordinator::group::offsets::Claim;
 use crate::coordinator::group::record::{MemberValue, Record};
 use crate::coordinator::group::step::Step;
 use crate::coordinator::group::timers::Timer;
@@ -140,6 +141,27 @@ impl Groups {
         let (group, member) = (group.clone(), member.clone());
         let value = Some(current.to_record());
         self.write(step, &Record::CurrentMember { group, member, value });
+    }
+
+    /// Keeps commits of older epochs from undoing the rewinds of this one.
+    pub(in crate::coordinator::group) fn note_consumer_rewinds(
+        &mut self,
+        step: &mut Step<'_>,
+        group: &Str,
+        id: &Str,
+        claim: &Claim<'_>,
+    ) {
+        let Some(old) = self.consumer_member(group, id).and_then(|it| it.current.as_ref()) else {
+            return;
+        };
+        let mut rewound = (claim.rewinds().map(|(topic, partition)| (topic.id, partition)))
+            .filter(|it| old.held_since.get(it).is_some_and(|since| *since < old.epoch))
+            .peekable();
+        if rewound.peek().is_some() {
+            let mut new = old.clone();
+            new.held_since.extend(rewound.map(|it| (it, old.epoch)));
+            self.write_current(step, group, id, &new);
+        }
     }
 
     /// Puts a new member in the place of one with the same static name: it gets what that one had, and

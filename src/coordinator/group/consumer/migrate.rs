@@ -196,6 +196,7 @@ fn migrants_of(group: &ClassicGroup, topics: &dyn Topics) -> Option<Vec<Migrant>
             epoch: group.generation,
             previous_epoch: group.generation,
             state: if revoking.is_empty() { State::Stable } else { State::Revoking },
+            held_since: assigned.union(&revoking).map(|it| (*it, group.generation)).collect(),
             assigned,
             revoking,
         };

@@ -24,10 +24,8 @@ pub(super) fn reconcile(
     };
     let epoch = match current.state {
         State::Stable if current.epoch == target_epoch => return Some(current.clone()),
-        State::Stable | State::Waiting => current.epoch,
         State::Revoking if still_has(&current.revoking) => return Some(current.clone()),
-        // The new epoch refuses a late commit of the partitions that it has given up.
-        State::Revoking => current.epoch.saturating_add(1),
+        State::Stable | State::Waiting | State::Revoking => current.epoch,
         State::Unknown if owned.is_some_and(Partitions::is_empty) => target_epoch,
         State::Unknown => return None,
     };
@@ -49,5 +47,11 @@ pub(super) fn reconcile(
     };
     let previous_epoch =
         if epoch == current.epoch { current.previous_epoch } else { current.epoch };
-    Some(Current { epoch, previous_epoch, state, assigned, revoking })
+    let since = |partition: &Partition| {
+        let kept =
+            current.held_since.get(partition).filter(|_| current.assigned.contains(partition));
+        (*partition, kept.copied().unwrap_or(epoch))
+    };
+    let held_since = assigned.iter().chain(&revoking).map(since).collect();
+    Some(Current { epoch, previous_epoch, state, assigned, revoking, held_since })
 }

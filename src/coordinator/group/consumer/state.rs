@@ -9,15 +9,16 @@ use super::member::{Current, Member, State, wish_bytes};
 use super::partitions::{Partition, Partitions, from_record};
 use super::patterns::Scan;
 use crate::coordinator::group::Groups;
+use crate::coordinator::group::offsets::Claim;
 use crate::coordinator::group::record::{
     ConsumerGroupValue, CurrentMemberValue, MemberValue, PatternValue, TargetMemberValue,
     TargetValue,
 };
-use crate::coordinator::group::{Group, free_if_empty, record};
+use crate::coordinator::group::{Group, Topic, free_if_empty, record};
 use crate::protocol::{ErrorCode, Str};
 use crate::types::TimestampMs;
 use crate::types::mutant::Mutant;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 /// A consumer group.
 #[derive(Debug)]
@@ -41,8 +42,6 @@ pub(in crate::coordinator::group) struct ConsumerGroup {
     /// How many members may have a partition. More than one only where classic members brought it
     /// with them.
     holders: BTreeMap<Partition, u32>,
-    /// The member epoch at which each partition's holder got it. Not stored: a load may find a later one.
-    held_since: BTreeMap<Partition, i32>,
     /// How many members name a topic.
     topics: BTreeMap<Str, u32>,
     /// Memory that the members' wishes take, roughly.
@@ -68,7 +67,6 @@ impl Default for ConsumerGroup {
             patterns: BTreeMap::new(),
             statics: BTreeMap::new(),
             holders: BTreeMap::new(),
-            held_since: BTreeMap::new(),
             topics: BTreeMap::new(),
             bytes: 0,
             is_stale: true,
@@ -91,50 +89,37 @@ fn count<K: Ord + Clone>(counts: &mut BTreeMap<K, u32>, key: &K, is_more: bool) 
 }
 
 impl ConsumerGroup {
-    /// Whether this member may commit offsets now.
-    ///
-    /// Without a member and an epoch, offsets may be set as long as nobody is in the group. Members of
-    /// the new protocol need version 9, which knows their errors.
-    pub(in crate::coordinator::group) fn check_commit(
-        &mut self,
+    /// Members of the new protocol need version 9 of OffsetCommit, which knows their errors.
+    pub(in crate::coordinator::group) fn check_commit_version(
+        &self,
         version: i16,
-        member: &str,
-        _instance: Option<&str>,
-        epoch: i32,
+        id: &str,
     ) -> Result<(), ErrorCode> {
-        if (epoch < 0 && self.is_empty()) || Mutant::StaleEpochCommits.is_active() {
-            return Ok(());
+        match self.members.get(id) {
+            Some(member) if !member.is_classic() && version < 9 => {
+                Err(ErrorCode::UnsupportedVersion)
+            }
+            _ => Ok(()),
         }
-        let member = self.members.get(member).ok_or(ErrorCode::UnknownMemberId)?;
-        if !member.is_classic() && version < 9 {
-            return Err(ErrorCode::UnsupportedVersion);
-        }
-        member.check_epoch(epoch)
     }
 
-    /// Whether a member may commit offsets in a transaction. A producer learns of new member epochs
-    /// late, so an older one is valid for partitions that the member has held since (KIP-1251).
-    pub(in crate::coordinator::group) fn check_txn_commit(
+    /// Whether this member may commit these offsets now.
+    ///
+    /// Without a member and an epoch, offsets may be set as long as nobody is in the group.
+    pub(in crate::coordinator::group) fn check_commit(
         &self,
         id: &str,
-        epoch: i32,
-        mut partitions: impl Iterator<Item = Partition>,
+        claim: &Claim<'_>,
     ) -> Result<(), ErrorCode> {
-        if epoch < 0 && self.is_empty() {
+        if (claim.epoch() < 0 && self.is_empty()) || Mutant::StaleEpochCommits.is_active() {
             return Ok(());
         }
         let member = self.members.get(id).ok_or(ErrorCode::UnknownMemberId)?;
-        let was_held = |partition| self.held_since.get(&partition).is_some_and(|at| *at <= epoch);
-        let holds = |partition: &Partition| {
-            let current = member.current.as_ref();
-            current.is_some_and(|it| {
-                it.assigned.contains(partition) || it.revoking.contains(partition)
-            })
+        let held_since = |topic: &Topic, partition| {
+            member.current.as_ref()?.held_since.get(&(topic.id, partition)).copied()
         };
-        if epoch < member.epoch() && partitions.all(|it| holds(&it) && was_held(it)) {
-            return Ok(());
-        }
-        member.check_epoch(epoch)
+        let is_valid = claim.is_valid(member.epoch(), member.is_revoking(), held_since);
+        if is_valid { Ok(()) } else { Err(member.stale_epoch_error()) }
     }
 
     /// Whether a member that says who it is may fetch offsets now.
@@ -234,14 +219,6 @@ impl ConsumerGroup {
         new.into_iter()
             .flat_map(Current::held)
             .for_each(|partition| count(&mut self.holders, partition, true));
-        let before: BTreeSet<&Partition> = old.iter().flat_map(Current::held).collect();
-        if let Some(new) = new {
-            let gained = new.held().filter(|partition| !before.contains(partition));
-            self.held_since.extend(gained.map(|partition| (*partition, new.epoch)));
-        }
-        for partition in before.into_iter().filter(|it| !self.holders.contains_key(it)) {
-            self.held_since.remove(partition);
-        }
         self.drop_if_gone(id);
     }
 
@@ -251,7 +228,6 @@ impl ConsumerGroup {
             free_if_empty(&mut self.members);
             free_if_empty(&mut self.statics);
             free_if_empty(&mut self.holders);
-            free_if_empty(&mut self.held_since);
             free_if_empty(&mut self.topics);
         }
     }
@@ -269,13 +245,13 @@ impl ConsumerGroup {
 }
 
 impl Member {
-    /// Whether the member is in this epoch, as it says with a commit or a fetch of offsets.
-    pub(super) fn check_epoch(&self, epoch: i32) -> Result<(), ErrorCode> {
-        match (epoch == self.epoch(), self.is_classic()) {
-            (true, _) => Ok(()),
-            (false, true) => Err(ErrorCode::IllegalGeneration),
-            (false, false) => Err(ErrorCode::StaleMemberEpoch),
-        }
+    /// Whether the member is in this epoch, as it says with a fetch of offsets.
+    fn check_epoch(&self, epoch: i32) -> Result<(), ErrorCode> {
+        if epoch == self.epoch() { Ok(()) } else { Err(self.stale_epoch_error()) }
+    }
+
+    fn stale_epoch_error(&self) -> ErrorCode {
+        if self.is_classic() { ErrorCode::IllegalGeneration } else { ErrorCode::StaleMemberEpoch }
     }
 
     /// Whether it was told to give up partitions and has not said that it did.

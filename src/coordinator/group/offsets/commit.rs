@@ -2,7 +2,7 @@
 
 use super::mirrored::{Author, arriving_offset};
 use super::store::OFFSET_BYTES;
-use super::{OffsetKey, OffsetValue, no_topic};
+use super::{Claim, OffsetKey, OffsetValue, no_topic};
 use crate::coordinator::group::api::Response;
 use crate::coordinator::group::record::Record;
 use crate::coordinator::group::step::{Step, Topic};
@@ -93,10 +93,10 @@ impl Groups {
         Response::OffsetCommit(OffsetCommitResponse { topics, ..Default::default() })
     }
 
-    /// Whether the caller may commit to this group.
+    /// Whether the caller may commit to this group. If so, the group takes note of it.
     fn check_commit(
         &mut self,
-        step: &Step<'_>,
+        step: &mut Step<'_>,
         version: i16,
         request: &OffsetCommitRequest,
         topics: &[Option<Topic>],
@@ -112,17 +112,24 @@ impl Groups {
                 Ok(())
             }
             Some(Group::Consumer(group)) => {
-                group.check_commit(version, member_id, instance, *epoch)
+                let claim = Claim::new(&self.offsets, request, topics, false);
+                group.check_commit_version(version, member_id)?;
+                group.check_commit(member_id, &claim)?;
+                self.note_consumer_rewinds(step, &request.group_id, member_id, &claim);
+                Ok(())
             }
             Some(Group::Streams(group)) => {
-                match group.check_commit(member_id, *epoch, named(request, topics)) {
+                let claim = Claim::new(&self.offsets, request, topics, false);
+                match group.check_commit(member_id, &claim) {
                     Ok(()) | Err(ErrorCode::StaleMemberEpoch)
                         if version < GROUP_NOT_FOUND_FROM && !group.is_empty() =>
                     {
-                        Err(ErrorCode::UnsupportedVersion)
+                        return Err(ErrorCode::UnsupportedVersion);
                     }
-                    checked => checked,
+                    checked => checked?,
                 }
+                self.note_streams_rewinds(step, &request.group_id, member_id, &claim);
+                Ok(())
             }
             Some(Group::Share(_)) => Err(ErrorCode::GroupIdNotFound),
             // A consumer outside of any group's protocol: its commit makes the group.
@@ -145,21 +152,13 @@ impl Groups {
         let instance = request.group_instance_id.as_deref();
         let is_anonymous = epoch < 0 && member.is_empty() && instance.is_none();
         let has_room = self.groups.len() < GROUPS_PER_SHARD_MAX;
+        let claim = || Claim::new(&self.offsets, request, topics, true);
         let checked = match self.groups.get_mut(&request.group_id) {
             Some(Group::Share(_)) => Err(ErrorCode::GroupIdNotFound),
             Some(_) if is_anonymous => Ok(()),
-            Some(Group::Streams(group)) => {
-                group.check_commit(member, epoch, named(request, topics))
-            }
+            Some(Group::Streams(group)) => group.check_commit(member, &claim()),
             Some(Group::Classic(group)) => group.check_commit(member, instance, epoch),
-            Some(Group::Consumer(group)) => {
-                let known = request.topics.iter().zip(topics);
-                let known = known.filter_map(|(asked, topic)| Some((asked, topic.as_ref()?.id)));
-                let partitions = known.flat_map(|(asked, id)| {
-                    asked.partitions.iter().map(move |row| (id, row.partition_index))
-                });
-                group.check_txn_commit(member, epoch, partitions)
-            }
+            Some(Group::Consumer(group)) => group.check_commit(member, &claim()),
             None if epoch < 0 && has_room => Ok(()),
             None if epoch < 0 => Err(ErrorCode::InvalidCommitOffsetSize),
             None => Err(ErrorCode::GroupIdNotFound),
@@ -251,18 +250,4 @@ fn record_bytes(request: &OffsetCommitRequest, topics: &[Option<Topic>]) -> usiz
         asked.partitions.iter().map(|row| names + metadata(row)).sum::<usize>()
     };
     request.topics.iter().zip(topics).map(row_bytes).sum()
-}
-
-/// The partitions of a commit that exist, by topic.
-fn named<'a>(
-    request: &'a OffsetCommitRequest,
-    topics: &'a [Option<Topic>],
-) -> impl Iterator<Item = (&'a Str, impl Iterator<Item = crate::types::PartitionIndex>)> {
-    request.topics.iter().zip(topics).filter_map(|(asked, topic)| {
-        let topic = topic.as_ref()?;
-        Some((
-            &topic.name,
-            asked.partitions.iter().map(|it| it.partition_index).filter(|it| topic.has(*it)),
-        ))
-    })
 }

@@ -13,6 +13,7 @@
 //! | `store` | the offsets in memory |
 //! | `pending` | offsets of open transactions |
 //! | `commit` | OffsetCommit and TxnOffsetCommit |
+//! | `claim` | the commits that a member's epoch allows |
 //! | `fetch` | OffsetFetch |
 //! | `export` | all offsets, for the catalog of tiered storage |
 //! | `mirrored` | offsets from another cluster |
@@ -20,6 +21,7 @@
 //! | `delete` | OffsetDelete, and the end of a group |
 //! | `sweep` | offsets that expired or whose topic is gone, and groups that have nothing left |
 
+mod claim;
 mod commit;
 mod delete;
 mod export;
@@ -34,6 +36,7 @@ mod sweep;
 #[cfg(test)]
 pub(super) mod tests;
 
+pub(super) use claim::Claim;
 pub use mirrored::CopyMode;
 
 use super::record::{OffsetKey, OffsetValue};

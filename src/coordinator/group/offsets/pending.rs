@@ -42,6 +42,11 @@ impl Pending {
         !self.by_key.is_empty() && self.by_key.contains_key(&key())
     }
 
+    /// What open transactions have written for this offset.
+    pub(super) fn values(&self, key: &OffsetKey) -> impl Iterator<Item = &OffsetValue> + use<'_> {
+        self.by_key.get(key).into_iter().flatten().map(|write| &write.value)
+    }
+
     /// The group's first partition with a pending offset.
     pub(super) fn first_of(&self, group: &Str) -> Option<(Str, PartitionIndex)> {
         let partition = PartitionIndex(i32::MIN);

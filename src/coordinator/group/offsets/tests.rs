@@ -48,6 +48,22 @@ pub(super) fn send(
     }
 }
 
+/// Commits one offset, given with its topic and partition, as a member.
+pub(in crate::coordinator::group) fn commit_as(
+    script: &mut Script,
+    version: i16,
+    member: &str,
+    epoch: i32,
+    (topic, partition, offset): (&str, i32, i64),
+) -> ErrorCode {
+    let request = OffsetCommitRequest {
+        member_id: member.into(),
+        generation_id_or_member_epoch: epoch,
+        ..commit(topic, partition, offset)
+    };
+    send(script, version, request)[0]
+}
+
 fn ask(script: &mut Script, version: i16, group: OffsetFetchGroup) -> OffsetFetchGroupResult {
     let request = FetchOffsets { group, require_stable: true };
     match script.call(version, Request::OffsetFetch(request)) {

@@ -1,11 +1,18 @@
 //! The sticky assignor: balances tasks over members, and keeps them near their state.
 //!
+//! Stages (subtopologies) differ in their work, so each is spread for itself.
+//!
 //! Invariants:
 //! - Every task is active on one member, and no process has a task twice.
-//! - Members differ by at most one active task, unless standbys have just taken over.
+//! - Members differ by at most one active task of each stage, and a process has the share of its
+//!   threads, unless standbys have just taken over.
+//! - The same holds for the stateful tasks, and for all tasks. Among processes with different
+//!   numbers of threads, the latter can be off by one more.
 
+use super::apportion::{Affinity, Cell, Holder, divide};
 use super::tasks::{Role, Task, Tasks};
-use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, BTreeSet};
 
 pub(super) struct Candidate<'a> {
     pub(super) process: &'a str,
@@ -27,6 +34,8 @@ enum Warmth {
 /// A task, the members that have its state, and those that get it: the active one first.
 struct Placement<'a> {
     task: &'a Task,
+    /// The position of its subtopology among the stateful, or the stateless ones.
+    stage: usize,
     warm: Vec<(Warmth, usize)>,
     owners: Vec<usize>,
 }
@@ -37,7 +46,9 @@ struct Loads {
     threads: Vec<Vec<usize>>,
     of_member: Vec<usize>,
     of_process: Vec<usize>,
-    /// Each member's share, and how many may still take one more.
+    /// The active tasks that a member may still take, by stage and member.
+    vacancies: BTreeMap<Cell, usize>,
+    /// Each member's share of all copies, and how many may still take one more.
     quota: usize,
     extras: usize,
     /// Of those, what each process has left of its own part, and the rest, of which it may take one.
@@ -63,6 +74,7 @@ impl Loads {
             of_member: vec![0; members.len()],
             of_process: vec![0; threads.len()],
             threads,
+            vacancies: BTreeMap::new(),
             quota: 0,
             extras: 0,
             reserved: Vec::new(),
@@ -114,8 +126,67 @@ impl Loads {
             .unwrap_or(member)
     }
 
+    /// The member, or another thread of its process, if one has a vacancy in this stage.
+    fn vacancy_near(&self, stage: usize, member: usize) -> Option<usize> {
+        let siblings = self.threads[self.process_of[member]].iter().copied();
+        std::iter::once(member)
+            .chain(siblings)
+            .find(|it| self.vacancies.contains_key(&(stage, *it)))
+    }
+
+    /// Divides the stages among the processes, and each process's part among its threads. Returns
+    /// the stages and processes that gain tasks.
+    fn open_vacancies(&mut self, placements: &[Placement<'_>]) -> BTreeSet<Cell> {
+        let sizes: Vec<_> =
+            placements.chunk_by(|a, b| a.stage == b.stage).map(<[_]>::len).collect();
+        let mut of_processes: BTreeMap<Cell, Affinity> = BTreeMap::new();
+        let mut of_threads = vec![BTreeMap::<Cell, Affinity>::new(); self.threads.len()];
+        for Placement { stage, warm, .. } in placements {
+            let is_running = warm.first().is_some_and(|(warmth, _)| *warmth == Warmth::Active);
+            for (_, member) in warm.iter().take(if is_running { 1 } else { usize::MAX }) {
+                let process = self.process_of[*member];
+                let thread = self.threads[process].partition_point(|it| it < member);
+                for affinity in [
+                    of_processes.entry((*stage, process)).or_default(),
+                    of_threads[process].entry((*stage, thread)).or_default(),
+                ] {
+                    affinity.running += usize::from(is_running);
+                    affinity.warm += usize::from(!is_running);
+                }
+            }
+        }
+        let processes: Vec<_> = (self.threads.iter().zip(&self.of_process))
+            .map(|(threads, load)| Holder { weight: threads.len(), load: *load })
+            .collect();
+        let parts = divide(&sizes, &processes, &of_processes);
+        self.vacancies.clear();
+        for (process, (members, affinities)) in self.threads.iter().zip(&of_threads).enumerate() {
+            let part = |stage| parts.get(&(stage, process)).copied().unwrap_or(0);
+            let sizes: Vec<_> = (0..sizes.len()).map(part).collect();
+            let threads: Vec<_> =
+                members.iter().map(|it| Holder { weight: 1, load: self.of_member[*it] }).collect();
+            for ((stage, thread), count) in divide(&sizes, &threads, affinities) {
+                self.vacancies.insert((stage, members[thread]), count);
+            }
+        }
+        let running = |cell: &Cell| of_processes.get(cell).map_or(0, |it| it.running);
+        parts
+            .into_iter()
+            .filter(|(cell, count)| *count > running(cell))
+            .map(|(cell, _)| cell)
+            .collect()
+    }
+
     fn give(&mut self, placement: &mut Placement<'_>, member: usize) {
         let process = self.process_of[member];
+        if placement.owners.is_empty()
+            && let Entry::Occupied(mut vacancies) = self.vacancies.entry((placement.stage, member))
+        {
+            *vacancies.get_mut() -= 1;
+            if *vacancies.get() == 0 {
+                vacancies.remove();
+            }
+        }
         if self.of_member[member] >= self.quota {
             self.extras = self.extras.saturating_sub(1);
             self.reserved[process] -= 1;
@@ -147,14 +218,20 @@ impl Loads {
 
     fn place_active(&mut self, placements: &mut [Placement<'_>]) {
         self.expect(placements.len());
+        let gaining = self.open_vacancies(placements);
+        let stays = |loads: &Self, it: &Placement<'_>| {
+            let (warmth, member) = *it.warm.first()?;
+            let is_vacant = loads.vacancies.contains_key(&(it.stage, member));
+            (warmth == Warmth::Active && is_vacant).then_some(member)
+        };
+        // A member with too many tasks keeps first those that another would have to restore.
         self.pass(placements, 1, |loads, it| {
-            it.warm
-                .first()
-                .filter(|(warmth, member)| *warmth == Warmth::Active && loads.has_capacity(*member))
-                .map(|it| it.1)
+            let mut others = it.warm.iter().skip(1).map(|(_, member)| loads.process_of[*member]);
+            stays(loads, it).filter(|_| !others.any(|other| gaining.contains(&(it.stage, other))))
         });
+        self.pass(placements, 1, stays);
         self.pass(placements, 1, |loads, it| {
-            it.warm.iter().map(|it| loads.near(it.1)).find(|it| loads.has_capacity(*it))
+            it.warm.iter().find_map(|(_, member)| loads.vacancy_near(it.stage, *member))
         });
         // A task that has lost its owner should not also wait for a restore.
         self.pass(placements, 1, |loads, it| {
@@ -164,8 +241,9 @@ impl Loads {
                 .min_by_key(|it| loads.load(*it))
                 .filter(|it| loads.of_member[*it] <= 2 * loads.quota)
         });
-        self.pass(placements, 1, |loads, _| {
-            (0..loads.of_member.len()).min_by_key(|it| loads.load(*it))
+        self.pass(placements, 1, |loads, it| {
+            let vacant = loads.vacancies.range((it.stage, 0)..(it.stage + 1, 0));
+            vacant.map(|((_, member), _)| *member).min_by_key(|it| loads.load(*it))
         });
     }
 
@@ -221,7 +299,7 @@ impl Loads {
     }
 }
 
-/// The tasks of each member.
+/// The tasks of each member. In both lists, the tasks of a subtopology are adjacent.
 pub(super) fn assign(
     members: &[Candidate<'_>],
     stateful: &[Task],
@@ -241,22 +319,19 @@ pub(super) fn assign(
         }
     }
     warm.values_mut().for_each(|it| it.sort_unstable());
-    let mut all: Vec<_> = stateful
-        .iter()
-        .chain(stateless)
-        .map(|task| Placement {
-            task,
-            warm: warm.remove(task).unwrap_or_default(),
-            owners: Vec::new(),
-        })
-        .collect();
+    let mut all = Vec::with_capacity(stateful.len() + stateless.len());
+    for tasks in [stateful, stateless] {
+        for (stage, tasks) in tasks.chunk_by(|a, b| a.0 == b.0).enumerate() {
+            all.extend(tasks.iter().map(|task| {
+                let warm = warm.remove(task).unwrap_or_default();
+                Placement { task, stage, warm, owners: Vec::new() }
+            }));
+        }
+    }
     let (mut loads, (stateful, stateless)) =
         (Loads::new(members), all.split_at_mut(stateful.len()));
-    for placements in [&mut *stateful, stateless] {
-        // A member that gives tasks away keeps some of each subtopology.
-        placements.sort_by_key(|it| it.task.1);
-        loads.place_active(placements);
-    }
+    loads.place_active(stateful);
+    loads.place_active(stateless);
     loads.place_standbys(stateful, members, standbys);
     let mut assigned = vec![Tasks::new(); members.len()];
     for Placement { task, owners, .. } in all {

@@ -2,9 +2,10 @@
 
 use super::assignor::{Candidate, assign};
 use super::group::StreamsGroup;
-use super::limits::{STANDBYS_MAX, TAGS_MAX};
+use super::limits::{REVIEW_DELAY_MS, STANDBYS_MAX, TAGS_MAX};
 use super::member::{Current, EPOCH_AWAY, EPOCH_JOIN};
 use super::tasks::{Role, Task, Tasks, to_stored};
+use crate::coordinator::group::offsets::Claim;
 use crate::coordinator::group::record::TargetValue;
 use crate::coordinator::group::record::streams::{
     GroupValue, MemberValue, StreamsRecord, TasksValue,
@@ -131,6 +132,25 @@ impl<'a, 's> Editor<'a, 's> {
         self.end_shutdown();
     }
 
+    /// Keeps commits of older epochs from undoing the rewinds of this one.
+    pub(super) fn note_rewinds(&mut self, id: &Str, claim: &Claim<'_>) {
+        let group = &*self.group;
+        let Some(old) = group.members.get(id).map(|it| &it.current) else { return };
+        let mut rewound = (claim.rewinds().filter_map(|(topic, at)| group.active_task(topic, at)))
+            .filter(|task| old.held_since(task).is_some_and(|since| since < old.epoch))
+            .peekable();
+        if rewound.peek().is_some() {
+            let mut new = old.clone();
+            for task in rewound {
+                for tasks in [&mut new.assigned, &mut new.revoking] {
+                    tasks.entry(task.clone()).and_modify(|since| *since = old.epoch);
+                }
+            }
+            // Not `write_current`, which would extend the time for a revocation.
+            self.write(&StreamsRecord::CurrentMember(id.clone(), Some(new.to_value())));
+        }
+    }
+
     fn end_shutdown(&mut self) {
         if self.group.members.values().all(|it| it.current.epoch == EPOCH_AWAY) {
             self.write_head(|it| it.stopped_by = Str::EMPTY);
@@ -170,6 +190,36 @@ impl<'a, 's> Editor<'a, 's> {
         if group.assign_at_ms > self.now_ms() {
             return Some(group.assign_at_ms - self.now_ms());
         }
+        let changed = self.new_targets(settings);
+        for (id, target) in &changed {
+            self.write_target(id, target);
+        }
+        self.write_target_epoch();
+        if !changed.is_empty() {
+            self.group.assign_at_ms = self.now_ms() + settings.assignment_interval_ms;
+            self.group.review_at_ms = Some(self.now_ms() + REVIEW_DELAY_MS);
+        }
+        None
+    }
+
+    /// Raises the epoch if a review is due, and another assignment would move active tasks.
+    pub(super) fn review(&mut self, settings: &StreamsSettings) {
+        let now_ms = self.now_ms();
+        if self.group.review_at_ms.take_if(|at_ms| *at_ms <= now_ms).is_none() {
+            return;
+        }
+        let moves = |(id, new): &(Str, Tasks)| {
+            let old = &self.group.members[id].target;
+            new.keys().any(|copy| copy.1 == Role::Active && !old.contains_key(copy))
+        };
+        if self.new_targets(settings).iter().any(moves) {
+            self.write_head(|it| it.epoch = it.epoch.saturating_add(1));
+        }
+    }
+
+    /// The members whose targets an assignment would change now, with the new ones.
+    fn new_targets(&self, settings: &StreamsSettings) -> Vec<(Str, Tasks)> {
+        let group = &*self.group;
         let [stateful, stateless] = [false, true].map(|is_stateless| {
             let parts = group
                 .topology
@@ -217,21 +267,13 @@ impl<'a, 's> Editor<'a, 's> {
             &stateless,
             settings.standbys.min(STANDBYS_MAX / stateful.len().max(1)),
         );
-        let changed: Vec<_> = group
+        group
             .members
             .iter()
             .zip(targets)
             .filter(|((_, member), new)| member.target != *new)
             .map(|((id, _), new)| (id.clone(), new))
-            .collect();
-        for (id, target) in &changed {
-            self.write_target(id, target);
-        }
-        self.write_target_epoch();
-        if !changed.is_empty() {
-            self.group.assign_at_ms = self.now_ms() + settings.assignment_interval_ms;
-        }
-        None
+            .collect()
     }
 
     /// Takes a member one step towards its target. Returns whether its tasks have changed.

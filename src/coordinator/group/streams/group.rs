@@ -2,12 +2,12 @@
 
 use super::limits::OFFSETS_MAX;
 use super::member::{Current, Member};
-use super::tasks::{Role, from_stored};
+use super::tasks::{Role, Task, from_stored};
 use super::topology::Layout;
-use crate::coordinator::group::Topics;
-use crate::coordinator::group::free_if_empty;
+use crate::coordinator::group::offsets::Claim;
 use crate::coordinator::group::record::TargetValue;
 use crate::coordinator::group::record::streams::{GroupValue, StreamsRecord};
+use crate::coordinator::group::{Topic, Topics, free_if_empty};
 use crate::protocol::messages::streams_group_heartbeat::{
     EndpointPartitions, Subtopology, TaskOffset, Topology,
 };
@@ -33,6 +33,8 @@ pub(in crate::coordinator::group) struct StreamsGroup {
     layout_hash: Option<u64>,
     /// No target is computed before then.
     pub(super) assign_at_ms: i64,
+    /// When to check that the targets are balanced.
+    pub(super) review_at_ms: Option<i64>,
     /// A cache of the members' endpoints, with its epoch.
     pub(super) directory: Option<(i32, Vec<EndpointPartitions>)>,
 }
@@ -91,29 +93,28 @@ impl StreamsGroup {
         if member.current.epoch == epoch { Ok(()) } else { Err(ErrorCode::StaleMemberEpoch) }
     }
 
-    /// A thread learns of its epoch late, so an older one is valid for tasks that it has run since.
-    pub(in crate::coordinator::group) fn check_commit<'a>(
+    pub(in crate::coordinator::group) fn check_commit(
         &self,
         id: &str,
-        epoch: i32,
-        mut topics: impl Iterator<Item = (&'a Str, impl Iterator<Item = PartitionIndex>)>,
+        claim: &Claim<'_>,
     ) -> Result<(), ErrorCode> {
-        let has_run = |Member { current, .. }: &Member| {
-            epoch < current.epoch
-                && topics.all(|(topic, mut partitions)| {
-                    self.reader_of(topic).is_some_and(|part| {
-                        partitions.all(|it| {
-                            current
-                                .held_since(&((part.subtopology_id.clone(), it), Role::Active))
-                                .is_some_and(|since| since <= epoch)
-                        })
-                    })
-                })
-        };
-        if (epoch < 0 && self.is_empty()) || self.members.get(id).is_some_and(has_run) {
+        if claim.epoch() < 0 && self.is_empty() {
             return Ok(());
         }
-        self.check_epoch(id, epoch)
+        let current = &self.members.get(id).ok_or(ErrorCode::UnknownMemberId)?.current;
+        let held_since =
+            |topic: &Topic, partition| current.held_since(&self.active_task(topic, partition)?);
+        let is_valid = claim.is_valid(current.epoch, !current.revoking.is_empty(), held_since);
+        if is_valid { Ok(()) } else { Err(ErrorCode::StaleMemberEpoch) }
+    }
+
+    /// The task that commits this partition.
+    pub(super) fn active_task(
+        &self,
+        topic: &Topic,
+        partition: PartitionIndex,
+    ) -> Option<(Task, Role)> {
+        Some(((self.reader_of(&topic.name)?.subtopology_id.clone(), partition), Role::Active))
     }
 
     /// Follows the topics, and returns a hash of them.

@@ -277,6 +277,7 @@ impl Heartbeat {
                 [request.task_offsets.as_deref(), request.task_end_offsets.as_deref()],
             );
         }
+        editor.review(&self.settings);
         let delay_ms = editor.assign(&self.settings);
         let is_reassigned = editor.reconcile(id, self.owned.as_ref());
         Ok(StreamsResponse::Heartbeat(

@@ -22,3 +22,6 @@ pub(super) const TAGS_MAX: usize = 8;
 pub(super) const TASK_BYTES: usize = 80;
 /// A member that waits for tasks returns after this long, not after a whole interval.
 pub const QUICK_HEARTBEAT_MS: i32 = 500;
+/// Time after an assignment until tasks that standbys took over beyond their share are moved on. The
+/// members that will get them restore their state meanwhile, as standbys.
+pub(super) const REVIEW_DELAY_MS: i64 = 60_000;

@@ -8,6 +8,7 @@
 //! - A member commits only in its epoch, or for tasks that it has run since an older one.
 //! - No task is assigned until all topics exist, with the right partition counts.
 
+mod apportion;
 mod assignor;
 mod describe;
 mod editor;
@@ -24,6 +25,7 @@ pub(super) use group::StreamsGroup;
 pub(in crate::coordinator) use heartbeat::Heartbeat;
 pub use limits::QUICK_HEARTBEAT_MS;
 
+use super::offsets::Claim;
 use super::record::streams::StreamsRecord;
 use super::step::Step;
 use super::{Effects, Group, Groups, Now, Topics};
@@ -144,6 +146,16 @@ impl Groups {
         self.edit_streams(step, name, |editor| editor.remove(id));
     }
 
+    pub(super) fn note_streams_rewinds(
+        &mut self,
+        step: &mut Step<'_>,
+        name: &Str,
+        id: &Str,
+        claim: &Claim<'_>,
+    ) {
+        self.edit_streams(step, name, |editor| editor.note_rewinds(id, claim));
+    }
+
     /// It must be empty. Its offsets stay.
     pub(super) fn forget_streams_group(&mut self, step: &mut Step<'_>, name: &Str) {
         let tombstones = [
@@ -185,6 +197,7 @@ impl Groups {
         for (name, group) in &mut self.groups {
             let Group::Streams(group) = group else { continue };
             group.refresh(step.topics);
+            group.review_at_ms = Some(step.now.monotonic_ms + limits::REVIEW_DELAY_MS);
             let ids: Vec<Str> = group.members.keys().cloned().collect();
             let mut editor = Editor::new(name, group, step, &mut self.timers);
             for id in &ids {

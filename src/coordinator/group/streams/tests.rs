@@ -1,5 +1,6 @@
 //! Seeded runs of whole groups, and the assignor's promises.
 
+use super::super::offsets::tests::{all, commit_as};
 use super::super::testing::Script;
 use super::super::{Caller, Request, Response};
 use super::assignor::{Candidate, assign};
@@ -8,9 +9,6 @@ use super::*;
 use crate::env::rng::Seeded;
 use crate::metadata::state::configs::streams::StreamsSettings;
 use crate::protocol::messages::join_group::{JoinGroupProtocol, JoinGroupRequest};
-use crate::protocol::messages::offset_commit::{
-    OffsetCommitPartition, OffsetCommitRequest, OffsetCommitTopic,
-};
 use crate::protocol::messages::streams_group_heartbeat::{
     StreamsGroupHeartbeatRequest, Subtopology, Topology,
 };
@@ -116,24 +114,7 @@ impl Thread {
     }
 
     fn commit(&self, script: &mut Script, epoch: i32, partition: i32) -> ErrorCode {
-        let partitions = vec![OffsetCommitPartition {
-            partition_index: PartitionIndex(partition),
-            ..Default::default()
-        }];
-        let topics =
-            vec![OffsetCommitTopic { name: "in".into(), partitions, ..Default::default() }];
-        let request = OffsetCommitRequest {
-            group_id: "g".into(),
-            member_id: self.id(),
-            generation_id_or_member_epoch: epoch,
-            topics,
-            ..Default::default()
-        };
-        let Some(Response::OffsetCommit(it)) = script.call(9, Request::OffsetCommit(request))
-        else {
-            panic!()
-        };
-        it.topics[0].partitions[0].error_code
+        commit_as(script, 9, &self.id(), epoch, ("in", partition, 0))
     }
 }
 
@@ -220,6 +201,56 @@ fn an_old_epoch_commits_only_tasks_held_since_and_a_stuck_member_is_fenced() {
     threads[0].beat(&mut script);
     script.advance(20_000);
     assert_eq!(threads[0].commit(&mut script, threads[0].epoch, 0), ErrorCode::UnknownMemberId);
+}
+
+#[test]
+fn only_the_current_epoch_rewinds_and_no_older_one_undoes_that() {
+    let (mut script, mut threads) = (script(), threads(2));
+    threads[0].beat(&mut script);
+    let (id, old) = (threads[0].id(), threads[0].epoch);
+    settle(&mut script, &mut threads);
+    let new = threads[0].epoch;
+    for (epoch, offset, code) in [
+        (old, 10, ErrorCode::None),
+        (old, 9, ErrorCode::StaleMemberEpoch),
+        (new, 5, ErrorCode::None),
+        (old, 11, ErrorCode::StaleMemberEpoch),
+    ] {
+        assert_eq!(commit_as(&mut script, 9, &id, epoch, ("in", 0, offset)), code, "{offset}");
+        script.fail_over();
+    }
+    assert_eq!(all(&mut script, "g"), [("in".into(), 0, 5)]);
+}
+
+#[test]
+fn tasks_that_standbys_took_over_are_evened_out_later_and_then_stay() {
+    let active = |it: &Thread| it.told.keys().filter(|copy| copy.1 == Role::Active).count();
+    let spread = |all: &[Thread]| {
+        all.iter().map(active).max().unwrap() - all.iter().map(active).min().unwrap()
+    };
+    let mut uneven = 0;
+    for (count, leaving) in (3..=5).flat_map(|count| (0..count).map(move |it| (count, it))) {
+        let mut script = script();
+        let mut threads: Vec<_> =
+            (1..=count).map(|it| Thread { number: 2 * it, ..Thread::default() }).collect();
+        settle(&mut script, &mut threads);
+        threads.remove(leaving).send(&mut script, -1).unwrap();
+        settle(&mut script, &mut threads);
+        uneven += usize::from(spread(&threads) > 1);
+        let mut wait = |threads: &mut [Thread]| {
+            script.fail_over();
+            for _ in 0..3 {
+                script.advance(30_000);
+                settle(&mut script, threads);
+            }
+        };
+        wait(&mut threads);
+        assert!(spread(&threads) <= 1, "{leaving} of {count}");
+        let epoch = threads[0].epoch;
+        wait(&mut threads);
+        assert_eq!(threads[0].epoch, epoch);
+    }
+    assert!(uneven > 0, "no standby took more than its share");
 }
 
 #[test]
@@ -350,6 +381,83 @@ fn instances_share_the_tasks_and_the_load_of_one_that_fails() {
             if (3..=4).contains(&instances) {
                 assert_eq!(next(&all[..all.len() - threads]).1, 0);
             }
+        }
+    }
+}
+
+/// Assigns stages of these sizes to threads, each given by its process and its previous tasks.
+fn assign_stages(threads: &[(String, Tasks)], stages: &[Vec<i32>; 2]) -> Vec<Tasks> {
+    let [stateful, stateless] = [0, 1].map(|kind| {
+        let tasks = stages[kind].iter().enumerate().flat_map(|(stage, size)| {
+            (0..*size).map(move |it| (Str::from(format!("{kind}{stage}")), PartitionIndex(it)))
+        });
+        tasks.collect::<Vec<Task>>()
+    });
+    let members: Vec<_> = threads
+        .iter()
+        .map(|(process, previous)| Candidate {
+            process,
+            tags: Vec::new(),
+            previous,
+            stored: Vec::new(),
+        })
+        .collect();
+    assign(&members, &stateful, &stateless, 0)
+}
+
+/// Whether each thread and each process has its share of the tasks whose stage has this prefix.
+fn is_spread(threads: &[(String, Tasks)], prefix: &str) -> bool {
+    let count = |(_, tasks): &(String, Tasks)| {
+        tasks.keys().filter(|((stage, _), _)| stage.starts_with(prefix)).count()
+    };
+    let total: usize = threads.iter().map(count).sum();
+    threads.chunks(1).chain(threads.chunk_by(|a, b| a.0 == b.0)).all(|part| {
+        let held: usize = part.iter().map(count).sum();
+        (held * threads.len()).abs_diff(total * part.len()) < threads.len()
+    })
+}
+
+#[test]
+fn each_stage_is_spread_over_instances_and_threads_as_they_come_and_go() {
+    for seed in crate::seed::range(0..200) {
+        let mut random = Seeded::new(seed);
+        let stages = [(); 2]
+            .map(|()| (0..random.below(4)).map(|_| 1 + random.below(9) as i32).collect::<Vec<_>>());
+        let width = (seed % 2 == 0).then(|| 1 + random.below(4));
+        let mut threads: Vec<(String, Tasks)> = Vec::new();
+        for step in 0..8 {
+            let leaving = threads.first().filter(|_| random.chance(30)).map(|it| it.0.clone());
+            threads.retain(|(process, _)| Some(process) != leaving.as_ref());
+            if leaving.is_none() || threads.is_empty() {
+                let width = width.unwrap_or_else(|| 1 + random.below(4));
+                threads.extend((0..width).map(|_| (step.to_string(), Tasks::new())));
+            }
+            let assigned = assign_stages(&threads, &stages);
+            let tasks: usize = assigned.iter().map(Tasks::len).sum();
+            assert_eq!(tasks as i32, stages.iter().flatten().sum::<i32>(), "seed {seed}");
+            threads.iter_mut().zip(&assigned).for_each(|(it, new)| it.1 = new.clone());
+            for stage in ["00", "01", "02", "10", "11", "12"] {
+                assert!(is_spread(&threads, stage), "seed {seed}: {stage} in {threads:?}");
+            }
+            if width.is_some() {
+                assert!(is_spread(&threads, "0") && is_spread(&threads, ""), "seed {seed}");
+                assert_eq!(assign_stages(&threads, &stages), assigned, "seed {seed}: tasks moved");
+            }
+        }
+    }
+}
+
+#[test]
+fn a_new_instance_takes_its_share_of_many_small_stages_and_nothing_else_moves() {
+    let stages = [vec![1; 12], vec![2; 6]];
+    let mut threads: Vec<(String, Tasks)> = Vec::new();
+    for count in 1..=4 {
+        threads.push((count.to_string(), Tasks::new()));
+        let assigned = assign_stages(&threads, &stages);
+        for ((_, old), new) in threads.iter_mut().zip(assigned) {
+            assert_eq!(new.len(), 24 / count);
+            assert!(old.is_empty() || new.keys().all(|it| old.contains_key(it)), "{count}");
+            *old = new;
         }
     }
 }

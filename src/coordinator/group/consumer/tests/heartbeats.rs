@@ -1,6 +1,7 @@
 //! Heartbeats of the new protocol, one by one.
 
 use super::*;
+use crate::coordinator::group::offsets::tests::commit_as;
 use crate::coordinator::group::{Group, GroupConfig};
 
 /// A member joins, gets everything, shares it with a second one, and gets it back.
@@ -222,15 +223,18 @@ fn trap_8_commit_checks_the_epoch() {
     let mut script = Script::default();
     script.create_topic("t", 2);
     script.beat(join("a", &["t"]));
-    let Some(Group::Consumer(group)) = script.groups.groups.get_mut("g") else {
+    let Some(Group::Consumer(group)) = script.groups.groups.get("g") else {
         panic!("a consumer group");
     };
     assert!(group.is_subscribed("t") && !group.is_subscribed("u") && !group.is_empty());
-    assert_eq!(group.check_commit(9, "a", None, 1), Ok(()));
-    assert_eq!(group.check_commit(9, "a", None, 0), Err(ErrorCode::StaleMemberEpoch));
-    assert_eq!(group.check_commit(8, "a", None, 0), Err(ErrorCode::UnsupportedVersion));
-    assert_eq!(group.check_commit(9, "b", None, 1), Err(ErrorCode::UnknownMemberId));
-    assert_eq!(group.check_commit(9, "", None, -1), Err(ErrorCode::UnknownMemberId));
+    let mut commit =
+        |version, member, epoch| commit_as(&mut script, version, member, epoch, ("t", 0, 1));
+    assert_eq!(commit(9, "a", 1), ErrorCode::None);
+    assert_eq!(commit(9, "a", 0), ErrorCode::StaleMemberEpoch);
+    assert_eq!(commit(9, "a", 2), ErrorCode::StaleMemberEpoch);
+    assert_eq!(commit(8, "a", 0), ErrorCode::UnsupportedVersion);
+    assert_eq!(commit(9, "b", 1), ErrorCode::UnknownMemberId);
+    assert_eq!(commit(9, "", -1), ErrorCode::UnknownMemberId);
 }
 
 /// Section 8, topics: new and changed ones lead to a new assignment.

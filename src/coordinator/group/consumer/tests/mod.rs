@@ -1,6 +1,7 @@
 //! Tests of consumer groups, as scripts and as random lives.
 
 mod classic;
+mod commits;
 mod heartbeats;
 mod lives;
 mod migration;

@@ -1,5 +1,5 @@
 //! What members do with partitions that they have: they go on where the group has come to, and
-//! commit. Commits of members that died or were given up may arrive late. What was acknowledged
+//! commit. Commits of former members and of former epochs may arrive late. What was acknowledged
 //! never goes back.
 
 use super::*;
@@ -42,10 +42,10 @@ impl Reading {
         for reader in readers {
             let request = request(script, dice, reader);
             let before = self.last.insert(reader.id.clone(), request.clone());
-            // It was given up, and has begun anew.
-            let given_up =
-                before.filter(|before| before.generation_id_or_member_epoch > reader.epoch);
-            self.late.extend(given_up);
+            // It has a new epoch, or was given up and has begun anew.
+            let outdated =
+                before.filter(|before| before.generation_id_or_member_epoch != reader.epoch);
+            self.late.extend(outdated);
             // Its answer may get lost, or the commit itself may come late.
             if dice.chance(80) && commit(script, request.clone()) && dice.chance(80) {
                 self.acknowledge(&request);

@@ -1,0 +1,93 @@
+//! Which commits a member of a consumer group or a streams group may make (KIP-1251).
+//!
+//! A heartbeat raises the member's epoch while its commits are in flight, so an older epoch is valid
+//! for partitions that the member has held since. The epoch cannot tell such a commit from one that
+//! the network has delayed, so two more rules protect the offsets:
+//!
+//! - Only the current epoch moves an offset back.
+//! - After such a rewind, the partition counts as held since that epoch, which refuses older commits.
+
+use super::{Offsets, may_be_same};
+use crate::coordinator::group::record::OffsetKey;
+use crate::coordinator::group::step::Topic;
+use crate::protocol::messages::offset_commit::OffsetCommitRequest;
+use crate::types::PartitionIndex;
+use std::cmp::Ordering;
+
+/// A commit's epoch, and those of its partitions that exist.
+#[derive(Debug)]
+pub(in crate::coordinator::group) struct Claim<'a> {
+    epoch: i32,
+    is_transactional: bool,
+    rows: Vec<Row<'a>>,
+}
+
+#[derive(Debug)]
+struct Row<'a> {
+    topic: &'a Topic,
+    partition: PartitionIndex,
+    /// Whether the offset is below the committed one, or one that a transaction has pending.
+    is_rewind: bool,
+}
+
+impl<'a> Claim<'a> {
+    /// `topics` has an entry for each topic of the request.
+    pub(super) fn new(
+        offsets: &Offsets,
+        request: &OffsetCommitRequest,
+        topics: &'a [Option<Topic>],
+        is_transactional: bool,
+    ) -> Self {
+        let mut rows = Vec::new();
+        for (asked, topic) in request.topics.iter().zip(topics) {
+            let Some(topic) = topic else { continue };
+            for row in asked.partitions.iter().filter(|row| topic.has(row.partition_index)) {
+                let (group, partition) = (request.group_id.clone(), row.partition_index);
+                let stored = offsets.store.get(&group, &topic.name, partition);
+                let key = OffsetKey { group, topic: topic.name.clone(), partition };
+                let pending = offsets.pending.values(&key).map(|it| (it.topic_id, it.offset));
+                let is_rewind = pending
+                    .chain(stored.map(|it| (it.topic_id(), it.offset)))
+                    .any(|(id, offset)| may_be_same(id, topic.id) && offset > row.committed_offset);
+                rows.push(Row { topic, partition, is_rewind });
+            }
+        }
+        Self { epoch: request.generation_id_or_member_epoch, is_transactional, rows }
+    }
+
+    pub(in crate::coordinator::group) fn epoch(&self) -> i32 {
+        self.epoch
+    }
+
+    /// Whether a member that is at `member_epoch` may make this commit. `held_since` gives the epoch
+    /// in which it got a partition, if it still holds it.
+    pub(in crate::coordinator::group) fn is_valid(
+        &self,
+        member_epoch: i32,
+        is_revoking: bool,
+        held_since: impl Fn(&Topic, PartitionIndex) -> Option<i32>,
+    ) -> bool {
+        let since = |row: &Row<'_>| held_since(row.topic, row.partition);
+        let mut rows = self.rows.iter();
+        match self.epoch.cmp(&member_epoch) {
+            Ordering::Greater => false,
+            // A member keeps its epoch through a series of revocations, so the partitions that it
+            // gave up first can have a new owner already.
+            Ordering::Equal => {
+                !is_revoking || rows.all(|row| !row.is_rewind || since(row).is_some())
+            }
+            // The transaction fences its own late requests, and its producer may keep an old epoch.
+            Ordering::Less => rows.all(|row| {
+                (self.is_transactional || !row.is_rewind)
+                    && since(row).is_some_and(|since| since <= self.epoch)
+            }),
+        }
+    }
+
+    /// The partitions whose offsets the commit moves back.
+    pub(in crate::coordinator::group) fn rewinds(
+        &self,
+    ) -> impl Iterator<Item = (&'a Topic, PartitionIndex)> {
+        self.rows.iter().filter(|row| row.is_rewind).map(|row| (row.topic, row.partition))
+    }
+}

@@ -1,0 +1,174 @@
+//! Divides the tasks of several stages among holders: instances, or the threads of one instance.
+//!
+//! A holder's share of each stage, and of all tasks, is proportional to its weight, rounded up or
+//! down. Each holder gets the rounded-down shares; the choice is who gets each stage's remainder. That is a
+//! bipartite matching, which starts from the holders that have the tasks, and grows by augmenting paths.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+/// A stage and a holder, by position.
+pub(super) type Cell = (usize, usize);
+
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Holder {
+    pub(super) weight: usize,
+    /// The tasks that it has from an earlier division.
+    pub(super) load: usize,
+}
+
+/// The tasks of one stage that a holder could take without restoring their state.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct Affinity {
+    pub(super) running: usize,
+    /// Tasks without an owner.
+    pub(super) warm: usize,
+}
+
+/// The number of tasks in each cell that has any. `sizes` are those of the stages.
+pub(super) fn divide(
+    sizes: &[usize],
+    holders: &[Holder],
+    affinities: &BTreeMap<Cell, Affinity>,
+) -> BTreeMap<Cell, usize> {
+    let mut matching = Matching::new(sizes, holders, affinities);
+    for counts_warm in [false, true] {
+        for (cell, affinity) in affinities {
+            let near = affinity.running + if counts_warm { affinity.warm } else { 0 };
+            if near > matching.base(*cell)
+                && matching.left[cell.0] > 0
+                && matching.is_open(*cell)
+                && matching.has_room(cell.1)
+            {
+                matching.add(*cell);
+            }
+        }
+    }
+    for stage in 0..sizes.len() {
+        while matching.left[stage] > 0 {
+            matching.augment(stage);
+        }
+    }
+    let cells = (0..sizes.len()).flat_map(|stage| (0..holders.len()).map(move |it| (stage, it)));
+    cells.map(|cell| (cell, matching.count(cell))).filter(|(_, count)| *count > 0).collect()
+}
+
+struct Matching<'a> {
+    sizes: &'a [usize],
+    holders: &'a [Holder],
+    affinities: &'a BTreeMap<Cell, Affinity>,
+    weight: usize,
+    /// All tasks, with those of earlier divisions.
+    total: usize,
+    loads: Vec<usize>,
+    /// For each holder, the stages whose share is rounded up.
+    extras: Vec<BTreeSet<usize>>,
+    /// What is left of each stage's remainder.
+    left: Vec<usize>,
+    /// How many more holders may have their share of all tasks rounded up.
+    spare: usize,
+}
+
+impl<'a> Matching<'a> {
+    fn new(
+        sizes: &'a [usize],
+        holders: &'a [Holder],
+        affinities: &'a BTreeMap<Cell, Affinity>,
+    ) -> Self {
+        let mut loads: Vec<_> = holders.iter().map(|it| it.load).collect();
+        let total = loads.iter().chain(sizes).sum::<usize>();
+        let weight = holders.iter().map(|it| it.weight).sum::<usize>();
+        let mut left = sizes.to_vec();
+        for (size, left) in sizes.iter().zip(&mut left) {
+            for (holder, load) in holders.iter().zip(&mut loads) {
+                let base = size * holder.weight / weight;
+                (*load, *left) = (*load + base, *left - base);
+            }
+        }
+        let due =
+            holders.iter().zip(&loads).map(|(it, load)| (total * it.weight / weight).max(*load));
+        let spare = total.saturating_sub(due.sum());
+        let extras = vec![BTreeSet::new(); holders.len()];
+        Self { sizes, holders, affinities, weight, total, loads, extras, left, spare }
+    }
+
+    fn base(&self, (stage, holder): Cell) -> usize {
+        self.sizes[stage] * self.holders[holder].weight / self.weight
+    }
+
+    fn count(&self, cell: Cell) -> usize {
+        self.base(cell) + usize::from(self.extras[cell.1].contains(&cell.0))
+    }
+
+    /// Whether the cell can still be rounded up.
+    fn is_open(&self, cell: Cell) -> bool {
+        self.count(cell) * self.weight < self.sizes[cell.0] * self.holders[cell.1].weight
+    }
+
+    /// How far the holder is below its exact share of all tasks, in units of `1 / self.weight`.
+    fn deficit(&self, holder: usize) -> isize {
+        (self.total * self.holders[holder].weight).cast_signed()
+            - (self.loads[holder] * self.weight).cast_signed()
+    }
+
+    fn needs_more(&self, holder: usize) -> bool {
+        self.deficit(holder) >= self.weight.cast_signed()
+    }
+
+    fn has_room(&self, holder: usize) -> bool {
+        self.needs_more(holder) || (self.spare > 0 && self.deficit(holder) > 0)
+    }
+
+    fn add(&mut self, (stage, holder): Cell) {
+        self.spare = self.spare.saturating_sub(usize::from(!self.needs_more(holder)));
+        self.extras[holder].insert(stage);
+        self.loads[holder] += 1;
+        self.left[stage] -= 1;
+    }
+
+    /// Places one task of a stage's remainder. A full holder can take it by passing on that of another stage.
+    fn augment(&mut self, first: usize) {
+        // For each stage that was reached, the cell that would replace its task in that holder.
+        let mut replaced_by: BTreeMap<usize, Cell> = BTreeMap::new();
+        let mut is_seen = vec![false; self.holders.len()];
+        let mut queue = VecDeque::from([first]);
+        while let Some(stage) = queue.pop_front() {
+            let best = self.open(stage).filter(|it| self.has_room(*it));
+            if let Some(holder) = best.min_by_key(|it| -self.deficit(*it)) {
+                self.add((stage, holder));
+                let mut moved = stage;
+                while let Some(&(stage, holder)) = replaced_by.get(&moved) {
+                    self.extras[holder].remove(&moved);
+                    self.extras[holder].insert(stage);
+                    self.left[moved] += 1;
+                    self.left[stage] -= 1;
+                    moved = stage;
+                }
+                return;
+            }
+            for holder in self.open(stage) {
+                if std::mem::replace(&mut is_seen[holder], true) {
+                    continue;
+                }
+                for &other in &self.extras[holder] {
+                    if other == first || replaced_by.contains_key(&other) {
+                        continue;
+                    }
+                    replaced_by.insert(other, (stage, holder));
+                    // A task that moves anyway is passed on first.
+                    let running = self.affinities.get(&(other, holder)).map_or(0, |it| it.running);
+                    match running > self.base((other, holder)) {
+                        true => queue.push_back(other),
+                        false => queue.push_front(other),
+                    }
+                }
+            }
+        }
+        // Earlier loads leave no exact solution. The stage is spread all the same.
+        let holder = self.open(first).min_by_key(|it| -self.deficit(*it));
+        self.add((first, holder.expect("invariant: a remainder is the sum of the open fractions")));
+    }
+
+    fn open(&self, stage: usize) -> impl Iterator<Item = usize> {
+        (0..self.holders.len()).filter(move |it| self.is_open((stage, *it)))
+    }
+}
