@@ -7,9 +7,11 @@
 
 mod commands;
 mod consume;
+mod deploys;
 pub(crate) mod journal;
 mod librdkafka;
 pub(crate) mod members;
+mod moves;
 mod rolling;
 mod watch;
 
@@ -48,6 +50,18 @@ fn every_client_consumes_through_twenty_coordinator_kills() {
 fn a_rolling_restart_rebalances_no_group_more_than_once_a_restart() {
     let _alone = alone();
     rolling::a_rolling_restart_rebalances_no_group_more_than_once_a_restart();
+}
+
+#[test]
+fn no_commit_fails_while_another_member_joins_and_leaves() {
+    let _alone = alone();
+    deploys::no_commit_fails_while_another_member_joins_and_leaves();
+}
+
+#[test]
+fn librdkafka_reads_on_when_it_asks_a_former_coordinator_for_offsets() {
+    let _alone = alone();
+    moves::librdkafka_reads_on_when_it_asks_a_former_coordinator_for_offsets();
 }
 
 #[test]

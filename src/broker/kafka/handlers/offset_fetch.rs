@@ -4,11 +4,11 @@
 use super::groups::{self, Allowance};
 use crate::coordinator::{FetchOffsets, Request, Response};
 use crate::kafka::dispatch::{Broker, Call};
-use crate::protocol::ErrorCode;
 use crate::protocol::messages::offset_fetch::{
-    OffsetFetchGroup, OffsetFetchGroupResult, OffsetFetchGroupTopic, OffsetFetchPartitionResult,
-    OffsetFetchRequest, OffsetFetchResponse, OffsetFetchTopicResult,
+    OffsetFetchGroup, OffsetFetchGroupResult, OffsetFetchGroupTopic, OffsetFetchGroupTopicResult,
+    OffsetFetchPartitionResult, OffsetFetchRequest, OffsetFetchResponse, OffsetFetchTopicResult,
 };
+use crate::protocol::{ErrorCode, Str};
 use crate::types::{LeaderEpoch, Offset};
 
 /// First version with several groups in one request.
@@ -16,6 +16,12 @@ pub(in crate::kafka) const BATCHED_SINCE: i16 = 8;
 
 /// First version with an error of the whole group.
 pub(in crate::kafka) const GROUP_ERROR_SINCE: i16 = 2;
+
+/// First version that knows UNSTABLE_OFFSET_COMMIT.
+const UNSTABLE_SINCE: i16 = 7;
+
+/// librdkafka's `RD_KAFKA_OFFSET_STORED`. Like -1, it is no offset to other clients.
+const OFFSET_TO_BE_FETCHED: Offset = Offset(-1000);
 
 /// Answers the request.
 pub(in crate::kafka) async fn handle(
@@ -31,10 +37,7 @@ pub(in crate::kafka) async fn handle(
     for (done, group) in request.groups.into_iter().enumerate() {
         let result = match allowance.check() {
             Ok(()) => fetch(broker, call, group, request.require_stable).await,
-            Err(error_code) => {
-                let group_id = group.group_id;
-                OffsetFetchGroupResult { group_id, error_code, ..Default::default() }
-            }
+            Err(error_code) => failed_group(call.version, group, error_code),
         };
         allowance.take(&result, call.version);
         results.push(result);
@@ -49,9 +52,8 @@ async fn fetch(
     group: OffsetFetchGroup,
     require_stable: bool,
 ) -> OffsetFetchGroupResult {
-    let group_id = group.group_id.clone();
-    let request = Request::OffsetFetch(FetchOffsets { group, require_stable });
-    let answer = groups::ask(broker, call, &group_id, request, |response| match response {
+    let request = Request::OffsetFetch(FetchOffsets { group: group.clone(), require_stable });
+    let answer = groups::ask(broker, call, &group.group_id, request, |response| match response {
         Response::OffsetFetch(result) => Some(result),
         _ => None,
     });
@@ -62,8 +64,41 @@ async fn fetch(
             ErrorCode::CoordinatorNotAvailable => ErrorCode::NotCoordinator,
             other => other,
         };
-        OffsetFetchGroupResult { group_id, error_code, ..Default::default() }
+        failed_group(call.version, group, error_code)
     })
+}
+
+/// The result for a group whose coordinator did not respond.
+///
+/// On NOT_COORDINATOR alone, librdkafka finds the new coordinator but never asks it, and so never reads
+/// its partitions. It does ask again if a partition is unstable, so each is reported as such. Other
+/// clients act on the group's error, and ignore the partitions.
+fn failed_group(
+    version: i16,
+    group: OffsetFetchGroup,
+    error_code: ErrorCode,
+) -> OffsetFetchGroupResult {
+    let is_passing =
+        matches!(error_code, ErrorCode::NotCoordinator | ErrorCode::CoordinatorLoadInProgress);
+    let asked = group.topics.filter(|_| is_passing && version >= UNSTABLE_SINCE);
+    let row = |partition_index| OffsetFetchPartitionResult {
+        partition_index,
+        // If its assignment has changed meanwhile, librdkafka starts from this. With -1 it would
+        // apply `auto.offset.reset`.
+        committed_offset: OFFSET_TO_BE_FETCHED,
+        committed_leader_epoch: LeaderEpoch::NONE,
+        metadata: Some(Str::EMPTY),
+        error_code: ErrorCode::UnstableOffsetCommit,
+        ..Default::default()
+    };
+    let topics = asked.into_iter().flatten().map(|topic| OffsetFetchGroupTopicResult {
+        name: topic.name,
+        topic_id: topic.topic_id,
+        partitions: topic.partition_indexes.into_iter().map(row).collect(),
+        ..Default::default()
+    });
+    let (group_id, topics) = (group.group_id, topics.collect());
+    OffsetFetchGroupResult { group_id, topics, error_code, ..Default::default() }
 }
 
 /// The older form.
