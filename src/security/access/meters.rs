@@ -5,7 +5,8 @@
 
 use super::{Limit, QuotaKind};
 use crate::limits::access::{
-    METERS_MAX, MUTATION_BURST_MS, QUOTA_BURST_MS, REQUEST_THROTTLE_MS_MAX, THROTTLE_MS_MAX,
+    METERS_MAX, MUTATION_BURST_MS, QUOTA_BURST_MS, QUOTA_SAVINGS_MS, REQUEST_THROTTLE_MS_MAX,
+    THROTTLE_MS_MAX,
 };
 use std::collections::HashMap;
 use std::hash::{BuildHasher as _, RandomState};
@@ -28,7 +29,7 @@ struct Buckets {
 
 #[derive(Debug, Clone, Copy)]
 struct Bucket {
-    /// Usage that has not drained yet, in the quota's unit.
+    /// Usage that has not drained yet, in the quota's unit. Savings are negative.
     used: f64,
     rate: f64,
     at: Instant,
@@ -36,7 +37,7 @@ struct Bucket {
 
 impl Bucket {
     fn used_at(self, now: Instant) -> f64 {
-        (self.used - now.saturating_duration_since(self.at).as_secs_f64() * self.rate).max(0.0)
+        self.used - now.saturating_duration_since(self.at).as_secs_f64() * self.rate
     }
 }
 
@@ -54,10 +55,13 @@ impl Meters {
         delay_max: Duration,
         now: Instant,
     ) -> Duration {
-        let [burst, debt_max] = match limit.kind {
-            QuotaKind::Mutation => [MUTATION_BURST_MS, THROTTLE_MS_MAX],
-            QuotaKind::Request => [QUOTA_BURST_MS, REQUEST_THROTTLE_MS_MAX],
-            _ => [QUOTA_BURST_MS, THROTTLE_MS_MAX],
+        let [burst, savings_max, debt_max] = match limit.kind {
+            QuotaKind::Produce | QuotaKind::Fetch => {
+                [QUOTA_BURST_MS, QUOTA_SAVINGS_MS, THROTTLE_MS_MAX]
+            }
+            QuotaKind::Request => [QUOTA_BURST_MS, QUOTA_SAVINGS_MS, REQUEST_THROTTLE_MS_MAX],
+            QuotaKind::Mutation => [MUTATION_BURST_MS, 0, THROTTLE_MS_MAX],
+            _ => [QUOTA_BURST_MS, 0, THROTTLE_MS_MAX],
         }
         .map(|ms| Duration::from_millis(ms).as_secs_f64());
         let mut key = self.hasher.hash_one((limit.kind, &limit.owner));
@@ -67,9 +71,10 @@ impl Meters {
             key = self.hasher.hash_one(limit.kind);
         }
         let before = buckets.by_owner.get(&key).map_or(0.0, |bucket| bucket.used_at(now));
-        let used = (before + amount).min((burst + debt_max) * limit.rate);
+        let used =
+            (before.max(-savings_max * limit.rate) + amount).min((burst + debt_max) * limit.rate);
         let delay = Duration::try_from_secs_f64(used / limit.rate - burst).unwrap_or_default();
-        if used > 0.0 && delay <= delay_max {
+        if (amount > 0.0 || before != 0.0) && delay <= delay_max {
             buckets.by_owner.insert(key, Bucket { used, rate: limit.rate, at: now });
         }
         delay

@@ -199,6 +199,15 @@ fn a_client_that_waits_out_its_delays_gets_its_rate() {
 }
 
 #[test]
+fn a_client_within_its_rate_saves_up_for_bursts_of_ten_seconds() {
+    let (meters, start, limit) = (Meters::default(), Instant::now(), limit("u", "c"));
+    let charge = |at_s, bytes| meters.charge(&limit, bytes, start + Duration::from_secs(at_s));
+    assert!(charge(0, 100.0).is_zero());
+    assert!((1..=5).all(|period| charge(10 * period, 9000.0).is_zero()));
+    assert_eq!(charge(3600, 12_000.0), Duration::from_secs(2));
+}
+
+#[test]
 fn owners_beyond_the_bound_share_a_budget() {
     let (meters, now, first) = (Meters::default(), Instant::now(), limit("u", "c"));
     let of = |user: usize| {

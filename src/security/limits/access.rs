@@ -11,10 +11,14 @@ pub const SCRAM_ITERATIONS: RangeInclusive<u32> = 4096..=16_384;
 /// Bytes of a SCRAM salt.
 pub(crate) const SALT_BYTES_MAX: usize = 256;
 
-/// Milliseconds of its quota that an idle client may use at once.
+/// Milliseconds of its quota that a new client may use at once.
 pub(crate) const QUOTA_BURST_MS: u64 = 1000;
 
-/// The same for controller mutations, where Kafka allows eleven seconds' worth.
+/// Milliseconds of an unused byte or request quota that a client saves beyond that. Together they are
+/// the ten seconds that Kafka lets an idle client use at once.
+pub(crate) const QUOTA_SAVINGS_MS: u64 = 9000;
+
+/// The burst of controller mutations, where Kafka allows eleven seconds' worth.
 pub(crate) const MUTATION_BURST_MS: u64 = 11_000;
 
 /// Longest delay of a throttled client, in milliseconds. Further debt is forgiven.
