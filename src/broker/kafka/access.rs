@@ -127,6 +127,11 @@ impl Access {
         image.topic_by_id(id).map(|topic| topic.name.clone())
     }
 
+    /// Whether a topic that a restricted request names does not exist.
+    pub(super) fn is_topic_missing(&self, name: &str) -> bool {
+        !self.check(|_, image, _| image.topic_by_name(name).is_some())
+    }
+
     /// Checks a topic that is given by its id, unless that is zero.
     pub(super) fn check_topic(
         &self,

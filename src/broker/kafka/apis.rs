@@ -135,8 +135,8 @@ pub(super) fn route<'a>(
         describe_cluster::DescribeClusterRequest: cluster::describe_cluster;
         describe_quorum::DescribeQuorumRequest: on_cluster!(Describe), no_throttle_field;
         describe_log_dirs::DescribeLogDirsRequest: on_cluster!(Describe);
-        list_partition_reassignments::ListPartitionReassignmentsRequest: on_cluster!(Describe);
-        alter_partition_reassignments::AlterPartitionReassignmentsRequest: on_cluster!(Alter), audited;
+        list_partition_reassignments::ListPartitionReassignmentsRequest: cluster::list_reassignments;
+        alter_partition_reassignments::AlterPartitionReassignmentsRequest: cluster::alter_reassignments, audited;
         alter_replica_log_dirs::AlterReplicaLogDirsRequest: cluster::alter_replica_log_dirs;
         elect_leaders::ElectLeadersRequest: cluster::elect_leaders, audited;
         update_features::UpdateFeaturesRequest: on_cluster!(Alter), audited;

@@ -138,6 +138,39 @@ fn a_denied_topic_looks_the_same_whether_or_not_it_exists() {
 }
 
 #[test]
+fn a_name_that_no_topic_can_have_is_denied_like_any_other() {
+    let mut user = User::new();
+    for name in ["", "a/b"] {
+        let topic = Topic { name: name.into(), id: TopicId::ZERO };
+        let code =
+            |client: &mut Client| row_of(&client.call(&fetch_request(&topic, 0), 11)).error_code;
+        assert_eq!(code(&mut user.client), DENIED);
+        assert_eq!(code(&mut user.admin), ErrorCode::UnknownTopicOrPartition);
+    }
+}
+
+#[test]
+fn a_refused_deletion_says_what_describe_would_show() {
+    let mut user = User::new();
+    let [shown, hidden] = ["shown", "hidden"].map(|stem| user.admin.create(stem, 1, &[]));
+    let missing = Str::from(fresh_name("missing"));
+    user.add(ALLOW, &[(DESCRIBE, TOPIC, &shown.name), (DESCRIBE, TOPIC, &missing)]);
+    let mut delete = |name, topic_id| {
+        let topics = vec![msg!(delete_topics::DeleteTopicState { name, topic_id })];
+        let row = user
+            .client
+            .call(&msg!(delete_topics::DeleteTopicsRequest { topics }), 6)
+            .responses
+            .remove(0);
+        (row.error_code, row.name)
+    };
+    assert_eq!(delete(Some(missing), TopicId::ZERO).0, ErrorCode::UnknownTopicOrPartition);
+    assert_eq!(delete(Some(shown.name.clone()), TopicId::ZERO).0, DENIED);
+    assert_eq!(delete(None, shown.id), (DENIED, Some(shown.name)));
+    assert_eq!(delete(None, hidden.id), (DENIED, None));
+}
+
+#[test]
 fn a_deletion_by_both_name_and_id_is_invalid_for_any_user() {
     let mut user = User::new();
     let topic = user.admin.create("both", 1, &[]);

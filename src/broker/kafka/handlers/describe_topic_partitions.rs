@@ -41,7 +41,8 @@ pub(in crate::kafka) async fn handle(
         let is_allowed = all || call.access.may(Operation::Describe, Resource::topic(name));
         denied.extend((!is_allowed).then(|| DescribeTopicPartitionsResponseTopic {
             error_code: ErrorCode::TopicAuthorizationFailed,
-            ..unknown(name)
+            name: Some(Str::from(*name)),
+            ..Default::default()
         }));
         is_allowed
     });
@@ -132,6 +133,7 @@ fn unknown(name: &str) -> DescribeTopicPartitionsResponseTopic {
         error_code,
         name: Some(Str::from(name)),
         is_internal: common::is_internal(name),
+        topic_authorized_operations: common::TOPIC_OPERATIONS,
         ..Default::default()
     }
 }

@@ -107,11 +107,19 @@ struct Row {
 
 impl Row {
     fn failed(key: &PartitionKey, error_code: ErrorCode) -> Self {
+        // Kafka's list is null only after an attempt to read.
+        let is_unread = matches!(
+            error_code,
+            ErrorCode::TopicAuthorizationFailed
+                | ErrorCode::UnknownTopicOrPartition
+                | ErrorCode::UnknownTopicId
+        );
         // Zero records, never null: librdkafka and Sarama fail on null.
         let data = PartitionData {
             partition_index: key.1,
             error_code,
             high_watermark: Offset::NONE,
+            aborted_transactions: is_unread.then(Vec::new),
             ..Default::default()
         };
         Self { data, endpoint: None, backlog: None, is_loading: false, source: None }

@@ -61,7 +61,8 @@ pub(in crate::kafka) async fn handle(
     };
     let view = View::of(context, call, &image);
     if request.include_topic_authorized_operations {
-        for topic in topics.iter_mut().filter(|topic| topic.error_code.is_ok()) {
+        let hidden = [ErrorCode::TopicAuthorizationFailed, ErrorCode::UnknownTopicId];
+        for topic in topics.iter_mut().filter(|topic| !hidden.contains(&topic.error_code)) {
             let resource = Resource::topic(topic.name.as_deref().unwrap_or_default());
             topic.topic_authorized_operations = call.access.operations(TOPIC_OPERATIONS, resource);
         }
@@ -201,22 +202,23 @@ impl Lookup<'_> {
         }
         let name = topic.name.as_deref().unwrap_or_default();
         if !may_describe(name) {
-            return failed(topic, ErrorCode::TopicAuthorizationFailed);
+            let denied = failed(topic, ErrorCode::TopicAuthorizationFailed);
+            return MetadataResponseTopic { is_internal: false, ..denied };
         }
         if let Some(found) = self.view.image.topic_by_name(name) {
             return self.found(found);
         }
+        // Internal topics are made by their coordinators, with configs of their own.
+        let creates =
+            may_create && !common::is_internal(name) && name != common::CLUSTER_METADATA_TOPIC;
+        if creates && !access.may_create_topic(name) {
+            return failed(topic, ErrorCode::TopicAuthorizationFailed);
+        }
         let Ok(valid) = TopicName::new(name) else {
             return failed(topic, ErrorCode::InvalidTopicException);
         };
-        // Internal topics are made by their coordinators, with configs of their own.
-        if may_create && !common::is_internal(name) && name != common::CLUSTER_METADATA_TOPIC {
-            if !access.may_create_topic(name) {
-                return failed(topic, ErrorCode::TopicAuthorizationFailed);
-            }
-            if !self.broker.context.metadata.image().state().mirrors().reserves(name) {
-                missing.push(valid);
-            }
+        if creates && !self.broker.context.metadata.image().state().mirrors().reserves(name) {
+            missing.push(valid);
         }
         match self.mode.is_some_and(Mode::has_outdated_metadata) {
             true => failed(topic, ErrorCode::LeaderNotAvailable),

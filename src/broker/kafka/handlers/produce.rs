@@ -331,6 +331,16 @@ async fn wait_for_commits(
     }
 }
 
+/// The errors that come with the log start offset, as in Kafka. A producer compares it with its last
+/// acknowledged offset, to tell retention from a loss.
+const REJECTED_BY_LOG: [ErrorCode; 5] = [
+    ErrorCode::OutOfOrderSequenceNumber,
+    ErrorCode::UnknownProducerId,
+    ErrorCode::InvalidProducerEpoch,
+    ErrorCode::InvalidRecord,
+    ErrorCode::InvalidTimestamp,
+];
+
 fn respond(broker: &Broker, call: &Call, image: &Image, topics: Vec<TopicRows>) -> ProduceResponse {
     let mut node_endpoints: Vec<NodeEndpoint> = Vec::new();
     let mut responses = Vec::with_capacity(topics.len());
@@ -346,6 +356,14 @@ fn respond(broker: &Broker, call: &Call, image: &Image, topics: Vec<TopicRows>) 
                 let hint = View::of(&broker.context, call, image).leader_hint(&name);
                 response.current_leader = leader(&hint);
                 add_endpoint(&mut node_endpoints, hint);
+            }
+            if REJECTED_BY_LOG.contains(&response.error_code)
+                && let Some(target) = &topic.target
+                && let name = TopicPartition::new(target.name.clone(), index)
+                && let Some(Ok(offsets)) =
+                    broker.context.partitions.get(&name).map(|it| it.offsets())
+            {
+                response.log_start_offset = offsets.log_start;
             }
             partition_responses.push(response);
         }

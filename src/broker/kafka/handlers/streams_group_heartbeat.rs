@@ -27,6 +27,7 @@ pub(in crate::kafka) async fn handle(
         StreamsGroupHeartbeatResponse {
             error_code: refusal.code,
             error_message: Some(refusal.message),
+            status: Some(Vec::new()),
             ..Default::default()
         }
     })

@@ -1,9 +1,13 @@
 //! Rules of cluster-wide APIs that need more than one check, or report a refusal per item.
 
-use super::{Verdict, message, require};
+use super::{Verdict, message};
 use crate::kafka::dispatch::Call;
 use crate::protocol::messages::alter_client_quotas::{
     AlterClientQuotasRequest, AlterClientQuotasResponse, EntryResult,
+};
+use crate::protocol::messages::alter_partition_reassignments::{
+    AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse,
+    ReassignablePartitionResponse, ReassignableTopicResponse,
 };
 use crate::protocol::messages::alter_replica_log_dirs::{
     AlterReplicaLogDirPartitionResult, AlterReplicaLogDirTopicResult, AlterReplicaLogDirsRequest,
@@ -24,9 +28,14 @@ use crate::protocol::messages::describe_cluster::{
 };
 use crate::protocol::messages::describe_user_scram_credentials::{
     DescribeUserScramCredentialsRequest, DescribeUserScramCredentialsResponse,
+    DescribeUserScramCredentialsResult,
 };
 use crate::protocol::messages::elect_leaders::{
     ElectLeadersRequest, ElectLeadersResponse, PartitionResult, ReplicaElectionResult,
+};
+use crate::protocol::messages::list_partition_reassignments::{
+    ListPartitionReassignmentsRequest, ListPartitionReassignmentsResponse,
+    OngoingPartitionReassignment, OngoingTopicReassignment,
 };
 use crate::protocol::{ErrorCode, Str, TaggedFields};
 use crate::security::access::{CREDENTIAL_TAG, Operation, Resource};
@@ -107,6 +116,48 @@ pub(in crate::kafka) fn elect_leaders(
     })
 }
 
+pub(in crate::kafka) fn alter_reassignments(
+    call: &Call,
+    request: &mut AlterPartitionReassignmentsRequest,
+) -> Verdict<AlterPartitionReassignmentsResponse> {
+    let responses = request.topics.iter().map(|topic| {
+        let rows = topic.partitions.iter().map(|asked| ReassignablePartitionResponse {
+            partition_index: asked.partition_index,
+            error_code: DENIED,
+            error_message: message(DENIED),
+            ..Default::default()
+        });
+        let (name, partitions) = (topic.name.clone(), rows.collect());
+        ReassignableTopicResponse { name, partitions, ..Default::default() }
+    });
+    unless(call, Operation::Alter, || AlterPartitionReassignmentsResponse {
+        error_code: DENIED,
+        error_message: message(DENIED),
+        responses: responses.collect(),
+        ..Default::default()
+    })
+}
+
+pub(in crate::kafka) fn list_reassignments(
+    call: &Call,
+    request: &mut ListPartitionReassignmentsRequest,
+) -> Verdict<ListPartitionReassignmentsResponse> {
+    let topics = request.topics.iter().flatten().map(|topic| {
+        let rows = topic.partition_indexes.iter().map(|index| OngoingPartitionReassignment {
+            partition_index: *index,
+            ..Default::default()
+        });
+        let (name, partitions) = (topic.name.clone(), rows.collect());
+        OngoingTopicReassignment { name, partitions, ..Default::default() }
+    });
+    unless(call, Operation::Describe, || ListPartitionReassignmentsResponse {
+        error_code: DENIED,
+        error_message: message(DENIED),
+        topics: topics.collect(),
+        ..Default::default()
+    })
+}
+
 pub(in crate::kafka) fn create_acls(
     call: &Call,
     request: &mut CreateAclsRequest,
@@ -155,10 +206,15 @@ pub(in crate::kafka) fn describe_credentials(
     call: &Call,
     request: &mut DescribeUserScramCredentialsRequest,
 ) -> Verdict<DescribeUserScramCredentialsResponse> {
-    type R = DescribeUserScramCredentialsRequest;
     let exports = has(&request.unknown_tagged_fields, CREDENTIAL_TAG);
     let operation = if exports { Operation::Alter } else { Operation::Describe };
-    require!(call.access.may(operation, Resource::CLUSTER), ClusterAuthorizationFailed)
+    let row = DescribeUserScramCredentialsResult { error_code: DENIED, ..Default::default() };
+    unless(call, operation, || DescribeUserScramCredentialsResponse {
+        error_code: DENIED,
+        error_message: message(DENIED),
+        results: vec![row; request.users.as_ref().map_or(0, Vec::len)],
+        ..Default::default()
+    })
 }
 
 pub(in crate::kafka) fn alter_credentials(

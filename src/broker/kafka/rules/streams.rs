@@ -32,6 +32,7 @@ pub(in crate::kafka) fn heartbeat(
     Verdict::Refuse(StreamsGroupHeartbeatResponse {
         error_code,
         error_message: message(error_code),
+        status: Some(Vec::new()),
         ..Default::default()
     })
 }

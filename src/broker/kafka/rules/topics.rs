@@ -28,7 +28,7 @@ use crate::protocol::messages::offset_for_leader_epoch::{
 };
 use crate::protocol::{ErrorCode, Str};
 use crate::security::access::{Operation, Resource};
-use crate::types::{Offset, TopicId};
+use crate::types::{Offset, TopicId, TopicName};
 
 const DENIED: ErrorCode = ErrorCode::TopicAuthorizationFailed;
 
@@ -88,6 +88,8 @@ pub(in crate::kafka) fn describe_producers(
             error_message: message(DENIED),
             ..Default::default()
         });
+        // As in Kafka, this API rejects an illegal name for any user.
+        TopicName::new(&topic.name).ok()?;
         denies(call, Operation::Read, &topic.name).then(|| TopicResponse {
             name: topic.name.clone(),
             partitions: rows.collect(),
@@ -138,7 +140,8 @@ pub(in crate::kafka) fn create_partitions(
     Verdict::then(|response: &mut CreatePartitionsResponse| response.results.extend(refused))
 }
 
-/// Delete on the cluster covers every topic. A refusal does not reveal the name behind an id.
+/// Delete on the cluster covers every topic. Only a caller with Describe learns whether a name
+/// exists, or the name behind an id.
 pub(in crate::kafka) fn delete_topics(
     call: &Call,
     request: &mut DeleteTopicsRequest,
@@ -148,9 +151,14 @@ pub(in crate::kafka) fn delete_topics(
     }
     let refuse = |name: Option<&Str>, topic_id: TopicId| {
         let text = name.map_or("", Str::as_str);
-        let error_code = call.access.check_topic(Operation::Delete, text, topic_id).err()?;
+        let access = &call.access;
+        let mut error_code = access.check_topic(Operation::Delete, text, topic_id).err()?;
+        if name.is_some_and(|name| access.sees_topic(name) && access.is_topic_missing(name)) {
+            error_code = ErrorCode::UnknownTopicOrPartition;
+        }
+        let found = access.topic_name(topic_id).filter(|name| access.sees_topic(name.as_str()));
         Some(DeletableTopicResult {
-            name: name.cloned(),
+            name: name.cloned().or(found.map(|name| name.as_str().into())),
             topic_id,
             error_code,
             error_message: message(error_code),

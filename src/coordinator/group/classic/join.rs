@@ -65,7 +65,7 @@ impl Groups {
             self.forget_streams_group(step, &request.group_id);
         }
         if self.refuses_classic_members(&request.group_id) {
-            return Some(refused(&request.member_id, ErrorCode::InconsistentGroupProtocol));
+            return Some(refused(&Str::EMPTY, ErrorCode::InconsistentGroupProtocol));
         }
         if matches!(self.groups.get(&request.group_id), Some(Group::Consumer(_))) {
             return self.join_consumer_group(step, ticket, caller, request);

@@ -66,13 +66,13 @@ impl Groups {
         caller: &Caller,
         request: SyncGroupRequest,
     ) -> Option<Response> {
-        if request.group_id.is_empty() {
-            return Some(refused(ErrorCode::InvalidGroupId));
-        }
         if caller.version >= PROTOCOL_REQUIRED_FROM
             && (request.protocol_type.is_none() || request.protocol_name.is_none())
         {
             return Some(refused(ErrorCode::InconsistentGroupProtocol));
+        }
+        if request.group_id.is_empty() {
+            return Some(refused(ErrorCode::InvalidGroupId));
         }
         if self.refuses_classic_members(&request.group_id) {
             return Some(refused(ErrorCode::UnknownMemberId));

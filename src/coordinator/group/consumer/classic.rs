@@ -103,14 +103,14 @@ impl Groups {
         }))
     }
 
-    /// All that can be said against a join; the error comes with the id that the member should have.
+    /// All that can be said against a join; only MEMBER_ID_REQUIRED comes with an id.
     fn check_join(
         &self,
         topics: &dyn Topics,
         caller: &Caller,
         request: &JoinGroupRequest,
     ) -> Result<Join, (ErrorCode, Str)> {
-        let fail = |code| (code, request.member_id.clone());
+        let fail = |code| (code, Str::EMPTY);
         let name = request.group_id.detach();
         let Some(Group::Consumer(group)) = self.groups.get(&name) else {
             return Err(fail(ErrorCode::UnknownMemberId));

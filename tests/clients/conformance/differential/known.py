@@ -27,17 +27,13 @@ KNOWN: dict[str, Callable[[Difference], bool]] = {
         or codes(one, "TxnOffsetCommit", UNKNOWN_TOPIC, {47, 48, 90, 120})
         or codes(one, "OffsetCommit", {12}, {22, 113})
         or codes(one, "IncrementalAlterConfigs", {40}, {42})
+        or codes(one, "SyncGroup", {23}, {30})
+        or (one.api in ("ShareFetch", "ShareAcknowledge") and codes(one, one.api, {122}, {42}) and not one.request["GroupId"])
         or (one.api.endswith(("AlterConfigs", "Topics", "Partitions")) and codes(one, one.api, {42}, DENIED))
         or (one.path.endswith("+]") and one.kafka is None and one.purlin.get("ErrorCode") in DENIED)
     ),
-    "DeleteTopics of a missing topic, with Describe but not Delete": lambda one: codes(one, "DeleteTopics", {3}, {29}),
     "A caller's own rights on the cluster, without Describe": lambda one: (
         one.path == ".ClusterAuthorizedOperations" and one.kafka == 0 and not one.purlin & 1 << DESCRIBE
-    ),
-    "A member that has given up partitions, and must give up more": lambda one: (
-        one.request.get("GroupId", "").startswith(("ConsumerMembers", "MixedMembers"))
-        and one.path in (".MemberEpoch", ".GenerationId")
-        and one.purlin == one.kafka - one.epoch_lead + 1
     ),
     "Classic members after another member leaves a KIP-848 group": lambda one: (
         one.request.get("GroupId", "").startswith("Mixed") and codes(one, "Heartbeat", {0}, {27})
@@ -68,6 +64,9 @@ KNOWN: dict[str, Callable[[Difference], bool]] = {
     ),
     "Assignment interval and offloading": lambda one: bool(
         re.search(r"Configs\[(consumer\.assignment\.interval|(consumer|share|streams)\.assignor\.offload)", one.path)
+    ),
+    "DescribeShareGroupOffsets of named topics, with an empty group id": lambda one: (
+        codes(one, "DescribeShareGroupOffsets", {-1}, {0}) and not one.request["Groups"][0]["GroupId"]
     ),
     "Start offset after an acknowledgement": lambda one: (
         one.api == "DescribeShareGroupOffsets"

@@ -38,7 +38,6 @@ class Difference:
     path: str
     kafka: Any
     purlin: Any
-    epoch_lead: int
     #: All of Kafka's response.
     response: Message
 
@@ -173,9 +172,9 @@ class Pair:
         if name in IGNORED:
             return
         if isinstance(kafka, dict) and isinstance(purlin, dict):
-            # The other fields of a failed entry mean nothing.
-            failed = kafka.get("ErrorCode") or purlin.get("ErrorCode")
-            for key in ["ErrorCode"] if failed else sorted(kafka.keys() | purlin.keys()):
+            # The other fields follow from the error, so one difference is reported once.
+            differs = kafka.get("ErrorCode") != purlin.get("ErrorCode")
+            for key in ["ErrorCode"] if differs else sorted(kafka.keys() | purlin.keys()):
                 yield from self.compare(kafka.get(key), purlin.get(key), f"{path}.{key}")
         elif isinstance(kafka, list) and isinstance(purlin, list):
             ours, theirs = self.keyed(purlin, lambda item: item), self.keyed(kafka, self.translate)
@@ -220,7 +219,7 @@ class Pair:
 
     def differences(self, sent: Sent, kafka: Message, purlin: Message) -> list[Difference]:
         found = list(self.compare(kafka, purlin, ""))
-        return [Difference(sent.api, sent.version, sent.request, *one, self.epoch_lead or 0, kafka) for one in found]
+        return [Difference(sent.api, sent.version, sent.request, *one, kafka) for one in found]
 
     def judge(self, sent: Sent, kafka: Message, purlin: Message) -> Message:
         """Fails on a difference that is not documented, and returns Kafka's response."""

@@ -15,6 +15,7 @@ import access  # noqa: E402
 import known  # noqa: E402
 import machine  # noqa: E402
 import members  # noqa: E402
+import refusals  # noqa: E402
 import sequences  # noqa: E402
 import sessions  # noqa: E402
 import shares  # noqa: E402
@@ -29,7 +30,7 @@ STEPS = 40
 
 KINDS: list[type[Sequence]] = [
     *(sequences.Topics, sequences.Configs, sequences.Records, sequences.ClassicGroups, sequences.ConsumerGroups),
-    *(sequences.Transactions, sequences.TransactionsV2, sessions.FetchSessions, access.Acls),
+    *(sequences.Transactions, sequences.TransactionsV2, sessions.FetchSessions, access.Acls, refusals.Refusals),
     *(members.ClassicMembers, members.ConsumerMembers, members.MixedMembers),
     *(shares.ShareOffsets, shares.ShareMembers, shares.ShareDelivery, streams.StreamsMembers),
 ]

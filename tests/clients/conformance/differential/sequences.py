@@ -110,7 +110,8 @@ class Sequence:
 
     def offsets(self) -> list[Message]:
         topic, topic_id, partition = self.place()
-        offset = {"PartitionIndex": partition, "CommittedOffset": self.random.randrange(100)}
+        # Only Kafka lets a late commit move an offset back, so offsets grow.
+        offset = {"PartitionIndex": partition, "CommittedOffset": self.pair.requests}
         offset["CommittedMetadata"] = self.mostly("note", None, "x" * 4097)
         # In Kafka, a first commit that fails for its size still creates the group.
         if offset["CommittedMetadata"] not in ("note", None) and not self.has_group():
@@ -305,10 +306,7 @@ class Groups(Sequence):
         return {"GroupId": self.name, "MemberId": self.mostly(self.member, "", "stranger"), generation_field: generation}
 
     def commit(self) -> None:
-        identity = self.identity("GenerationIdOrMemberEpoch")
-        # Only Kafka accepts an older member epoch, which would leave different offsets.
-        if not (self.pair.epoch_lead and 0 < identity["GenerationIdOrMemberEpoch"] < self.generation):
-            self.call("OffsetCommit", identity | {"Topics": self.offsets()})
+        self.call("OffsetCommit", self.identity("GenerationIdOrMemberEpoch") | {"Topics": self.offsets()})
 
     def describe(self) -> None:
         self.call("DescribeGroups", {"Groups": [self.mostly(self.name, "missing")]})

@@ -26,6 +26,7 @@ use crate::protocol::messages::fetch::{
     AbortedTransaction, EpochEndOffset, LeaderIdAndEpoch, PartitionData,
 };
 use crate::protocol::records::{BatchHeader, BatchIter, Compression};
+use crate::security::access::{Operation, Resource};
 use crate::types::{NodeId, Offset, TopicPartition};
 
 /// First version that may be sent zstd (KIP-110).
@@ -188,7 +189,7 @@ impl Reader<'_> {
         let (name, topic) = match resolve(image, key) {
             Ok(found) if self.call.access.may_read(&found.0.topic) => found,
             Ok(_) => return Row::failed(key, ErrorCode::TopicAuthorizationFailed),
-            Err(code) => return Row::failed(key, self.deleted(image, key).unwrap_or(code)),
+            Err(code) => return Row::failed(key, self.unresolved(image, key).unwrap_or(code)),
         };
         let limit = usize::try_from(wanted.bytes_max).unwrap_or(0);
         let mut request = ReadRequest {
@@ -234,8 +235,13 @@ impl Reader<'_> {
         }
     }
 
-    /// The error for a topic that was deleted after the session added it.
-    fn deleted(&self, image: &Image, key: &PartitionKey) -> Option<ErrorCode> {
+    /// The error for a denied name that no topic can have, or for a topic that was deleted after the
+    /// session added it.
+    fn unresolved(&self, image: &Image, key: &PartitionKey) -> Option<ErrorCode> {
+        if let TopicRef::Name(name) = &key.0 {
+            let is_denied = !self.call.access.may(Operation::Read, Resource::topic(name));
+            return is_denied.then_some(ErrorCode::TopicAuthorizationFailed);
+        }
         let name = TopicPartition::new(self.watch.name_of(key)?, key.1);
         Some(match image.partition(&name) {
             _ if !self.call.access.may_read(&name.topic) => ErrorCode::TopicAuthorizationFailed,

@@ -90,11 +90,11 @@ pub(in crate::kafka::handlers) fn admit<'a>(
     broker.context.coordinators.shares().check_enabled().map_err(unsupported)?;
     let delivery = broker.hooks.delivery.as_ref();
     let delivery = delivery.ok_or_else(|| unsupported("share groups need a whole node".into()))?;
-    let group = group.filter(|group| (1..=GROUP_NAME_BYTES_MAX).contains(&group.len()));
-    let group = group.ok_or_else(|| Refusal::invalid("the group id is missing or too long"))?;
-    if !call.access.may(Operation::Read, Resource::group(group)) {
+    if group.is_some_and(|group| !call.access.may(Operation::Read, Resource::group(group))) {
         return Err(ErrorCode::GroupAuthorizationFailed.into());
     }
+    let group = group.filter(|group| (1..=GROUP_NAME_BYTES_MAX).contains(&group.len()));
+    let group = group.ok_or_else(|| Refusal::invalid("the group id is missing or too long"))?;
     let member = member.filter(|id| (1..=MEMBER_ID_CHARS_MAX).contains(&id.chars().count()));
     let member = member.ok_or_else(|| {
         Refusal::invalid(format!("a member id has 1 to {MEMBER_ID_CHARS_MAX} characters"))

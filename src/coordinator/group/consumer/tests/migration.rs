@@ -3,6 +3,8 @@
 use super::classic::Classic;
 use super::*;
 use crate::coordinator::group::GroupConfig;
+use crate::coordinator::group::subscription::{CONSUMER, Subscription};
+use crate::protocol::messages::join_group::{JoinGroupProtocol, JoinGroupRequest};
 
 /// The group's type as ListGroups has it.
 fn type_of(script: &mut Script) -> String {
@@ -151,4 +153,35 @@ fn classic_members_have_to_join_in_time() {
         script.advance(5_000);
     }
     assert_eq!(last, ErrorCode::UnknownMemberId);
+}
+
+#[test]
+fn a_refused_join_gets_no_member_id() {
+    let mut script = Script::default();
+    script.create_topic("t", 1);
+    script.beat(named(join("a", &["t"]), "one"));
+    let metadata = Subscription::default().to_bytes(0);
+    for (instance, code) in
+        [("one", ErrorCode::FencedInstanceId), ("two", ErrorCode::UnknownMemberId)]
+    {
+        let protocol = JoinGroupProtocol {
+            name: "range".into(),
+            metadata: metadata.clone(),
+            ..Default::default()
+        };
+        let request = JoinGroupRequest {
+            group_id: "g".into(),
+            member_id: "former".into(),
+            group_instance_id: Some(instance.into()),
+            session_timeout_ms: 10_000,
+            protocol_type: CONSUMER.into(),
+            protocols: vec![protocol],
+            ..Default::default()
+        };
+        let Some(Response::JoinGroup(response)) = script.call(9, Request::JoinGroup(request))
+        else {
+            panic!("no response");
+        };
+        assert_eq!((response.error_code, response.member_id), (code, Str::EMPTY));
+    }
 }
