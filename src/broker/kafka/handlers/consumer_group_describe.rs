@@ -31,7 +31,7 @@ pub(in crate::kafka) async fn handle(
         missing,
     )
     .await;
-    for group in &mut groups {
+    for group in groups.iter_mut().filter(|group| group.error_code.is_ok()) {
         group.authorized_operations = groups::operations(request.include_authorized_operations);
     }
     ConsumerGroupDescribeResponse { groups, ..Default::default() }

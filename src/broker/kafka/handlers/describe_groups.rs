@@ -21,7 +21,7 @@ pub(in crate::kafka) async fn handle(
         |group_id, error_code| DescribedGroup { group_id, error_code, ..Default::default() };
     let mut groups =
         groups::ask_each(broker, call, request.groups, Request::DescribeGroup, open, missing).await;
-    for group in &mut groups {
+    for group in groups.iter_mut().filter(|group| group.error_code.is_ok()) {
         group.authorized_operations = groups::operations(request.include_authorized_operations);
     }
     DescribeGroupsResponse { groups, ..Default::default() }

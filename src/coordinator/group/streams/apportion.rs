@@ -31,22 +31,22 @@ pub(super) fn divide(
     affinities: &BTreeMap<Cell, Affinity>,
 ) -> BTreeMap<Cell, usize> {
     let mut matching = Matching::new(sizes, holders, affinities);
+    let mut left: Vec<_> = (0..sizes.len()).map(|stage| matching.remainder(stage)).collect();
     for counts_warm in [false, true] {
         for (cell, affinity) in affinities {
             let near = affinity.running + if counts_warm { affinity.warm } else { 0 };
             if near > matching.base(*cell)
-                && matching.left[cell.0] > 0
+                && left[cell.0] > 0
                 && matching.is_open(*cell)
                 && matching.has_room(cell.1)
             {
                 matching.add(*cell);
+                left[cell.0] -= 1;
             }
         }
     }
-    for stage in 0..sizes.len() {
-        while matching.left[stage] > 0 {
-            matching.augment(stage);
-        }
+    for (stage, left) in left.into_iter().enumerate() {
+        (0..left).for_each(|_| matching.augment(stage));
     }
     let cells = (0..sizes.len()).flat_map(|stage| (0..holders.len()).map(move |it| (stage, it)));
     cells.map(|cell| (cell, matching.count(cell))).filter(|(_, count)| *count > 0).collect()
@@ -62,8 +62,6 @@ struct Matching<'a> {
     loads: Vec<usize>,
     /// For each holder, the stages whose share is rounded up.
     extras: Vec<BTreeSet<usize>>,
-    /// What is left of each stage's remainder.
-    left: Vec<usize>,
     /// How many more holders may have their share of all tasks rounded up.
     spare: usize,
 }
@@ -77,22 +75,22 @@ impl<'a> Matching<'a> {
         let mut loads: Vec<_> = holders.iter().map(|it| it.load).collect();
         let total = loads.iter().chain(sizes).sum::<usize>();
         let weight = holders.iter().map(|it| it.weight).sum::<usize>();
-        let mut left = sizes.to_vec();
-        for (size, left) in sizes.iter().zip(&mut left) {
-            for (holder, load) in holders.iter().zip(&mut loads) {
-                let base = size * holder.weight / weight;
-                (*load, *left) = (*load + base, *left - base);
-            }
+        for (holder, load) in holders.iter().zip(&mut loads) {
+            *load += sizes.iter().map(|size| size * holder.weight / weight).sum::<usize>();
         }
         let due =
             holders.iter().zip(&loads).map(|(it, load)| (total * it.weight / weight).max(*load));
         let spare = total.saturating_sub(due.sum());
         let extras = vec![BTreeSet::new(); holders.len()];
-        Self { sizes, holders, affinities, weight, total, loads, extras, left, spare }
+        Self { sizes, holders, affinities, weight, total, loads, extras, spare }
     }
 
     fn base(&self, (stage, holder): Cell) -> usize {
         self.sizes[stage] * self.holders[holder].weight / self.weight
+    }
+
+    fn remainder(&self, stage: usize) -> usize {
+        self.sizes[stage] - (0..self.holders.len()).map(|it| self.base((stage, it))).sum::<usize>()
     }
 
     fn count(&self, cell: Cell) -> usize {
@@ -122,7 +120,6 @@ impl<'a> Matching<'a> {
         self.spare = self.spare.saturating_sub(usize::from(!self.needs_more(holder)));
         self.extras[holder].insert(stage);
         self.loads[holder] += 1;
-        self.left[stage] -= 1;
     }
 
     /// Places one task of a stage's remainder. A full holder can take it by passing on that of another stage.
@@ -139,8 +136,6 @@ impl<'a> Matching<'a> {
                 while let Some(&(stage, holder)) = replaced_by.get(&moved) {
                     self.extras[holder].remove(&moved);
                     self.extras[holder].insert(stage);
-                    self.left[moved] += 1;
-                    self.left[stage] -= 1;
                     moved = stage;
                 }
                 return;

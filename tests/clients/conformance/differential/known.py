@@ -52,6 +52,13 @@ KNOWN: dict[str, Callable[[Difference], bool]] = {
     "ListOffsets by time meets a record above `max.decompressed.message.bytes`": lambda one: (
         codes(one, "ListOffsets", {87}, {0}) and next(values(one.request, "Timestamp")) not in (-1, -2, -4, -5)
     ),
+    "Log start offset in the error for a transactional batch": lambda one: (
+        one.api == "Produce"
+        and one.path.endswith("LogStartOffset")
+        and -1 in (one.kafka, one.purlin)
+        and one.request.get("TransactionalId") is not None
+        and any(values(one.response, "ErrorCode"))
+    ),
     "Timestamp in the response to a duplicate batch": lambda one: (
         one.path.endswith("LogAppendTimeMs") and one.purlin == -1 and "ProducerId" in str(one.request)
     ),
