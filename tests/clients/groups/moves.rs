@@ -57,9 +57,14 @@ pub fn librdkafka_reads_on_when_it_asks_a_former_coordinator_for_offsets() {
 
     let (site, groups) = (Site::Purlin(cluster), ["plain".to_owned()]);
     let Site::Purlin(cluster) = &site else { unreachable!() };
-    let next = 3 - site.coordinator(&groups);
-    cluster.output(&format!("partition reassign __consumer_offsets:0 --to {next}"));
-    Wait::up_to(PATIENCE).until("the move", || site.coordinator(&groups) == next);
+    let former = site.coordinator(&groups);
+    let next = 3 - former;
+    cluster.output(&format!("partition reassign __consumer_offsets:0 --to {next},{former}"));
+    Wait::up_to(PATIENCE).until("the move", || {
+        // Fails until the new leader is in sync.
+        let _ = cluster.command(&["partition", "elect", "__consumer_offsets:0"]);
+        site.coordinator(&groups) == next
+    });
 
     plain.assign(&list(&[0, 1], Offset::Stored)).expect("assigned");
     assert_eq!(first_records(&plain), (vec![COMMITTED; 2], Vec::new()));

@@ -9,6 +9,8 @@ from pair import Difference, values
 UNKNOWN_TOPIC = {3, 100}
 #: For a topic, a group, the cluster, and a transactional id.
 DENIED = {29, 30, 31, 53}
+#: The APIs that sequences send after they have created a topic again.
+RECREATING = ("Fetch", "Metadata", "DescribeTopicPartitions")
 #: The number of the operation.
 DESCRIBE = 8
 
@@ -51,6 +53,9 @@ KNOWN: dict[str, Callable[[Difference], bool]] = {
     ),
     "ListOffsets by time meets a record above `max.decompressed.message.bytes`": lambda one: (
         codes(one, "ListOffsets", {87}, {0}) and next(values(one.request, "Timestamp")) not in (-1, -2, -4, -5)
+    ),
+    "Leader epochs of a topic that was deleted and created again": lambda one: (
+        one.path.endswith("LeaderEpoch") and one.kafka == 0 and one.purlin > 0 and one.api in RECREATING
     ),
     "Log start offset in the error for a transactional batch": lambda one: (
         one.api == "Produce"
