@@ -87,7 +87,10 @@ KNOWN: dict[str, Callable[[Difference], bool]] = {
         and 0 <= one.kafka < one.purlin
     ),
     "A classic member replaces the last KIP-848 member, whose assignment is outdated": lambda one: (
-        one.request.get("GroupId", "").startswith("Mixed") and one.path == ".GenerationId" and one.kafka == 0
+        one.request.get("GroupId", "").startswith("Mixed")
+        and one.path == ".GenerationId"
+        and one.request["GroupInstanceId"] is not None
+        and not one.request["MemberId"]
     ),
     "The processor graph": lambda one: (
         one.path.endswith((".TopologyDescriptionRequired", ".TopologyDescription", ".TopologyDescriptionStatus"))
