@@ -45,11 +45,13 @@ class Cluster:
 
     def __init__(self, count, folder, round_trip_ms=0):
         self.count = count
-        #: Between nodes; clients are always near.
+        #: Between nodes; clients are near, unless they are given `relay_ports`.
         self.round_trip_ms = round_trip_ms
         self.folder = pathlib.Path(folder)
         self.folder.mkdir(parents=True)
         self.ports = free_ports(count)
+        #: What the nodes advertise to clients in place of `ports`.
+        self.relay_ports = []
         self.processes = {}
         #: Clients and relays that were started for it.
         self.clients = []
@@ -84,7 +86,7 @@ class Cluster:
     @property
     def address(self):
         """Where clients begin."""
-        return ",".join(f"127.0.0.1:{port}" for port in self.ports)
+        return ",".join(f"127.0.0.1:{port}" for port in self.relay_ports or self.ports)
 
     @property
     def pids(self):

@@ -50,6 +50,7 @@ class Broker(Cluster):
     is_jvm = True
     #: Settings of every node, beside those that it takes to run at all.
     settings = {}
+    jvm = JVM
 
     @classmethod
     def version(cls):
@@ -60,10 +61,12 @@ class Broker(Cluster):
     def prepare(self):
         self.jars = jars()
         ports = {"PLAINTEXT": self.ports, "CONTROLLER": free_ports(self.count)}
-        if self.round_trip_ms:
-            # Replication needs a listener of its own, or clients would be delayed too.
+        is_relayed = self.round_trip_ms or self.relay_ports
+        if is_relayed:
+            # Replication needs a listener of its own, or it would share its delay with the clients.
             ports["REPLICATION"] = free_ports(self.count)
         advertised = {name: own if name == "PLAINTEXT" else self.from_afar(own) for name, own in ports.items()}
+        advertised["PLAINTEXT"] = self.relay_ports or self.ports
         voters = ",".join(f"{node}@127.0.0.1:{port}" for node, port in enumerate(advertised["CONTROLLER"], 1))
         replicas = min(self.count, 3)
         for node in range(1, self.count + 1):
@@ -82,13 +85,13 @@ class Broker(Cluster):
                 "log.segment.delete.delay.ms": 1000,
                 **self.settings,
             }
-            if self.round_trip_ms:
+            if is_relayed:
                 settings["advertised.listeners"] = listeners(advertised, node)
                 settings["inter.broker.listener.name"] = "REPLICATION"
             file = self.folder / f"{node}.properties"
             file.write_text("".join(f"{key}={value}\n" for key, value in settings.items()))
-            tool = ["java", "-cp", self.jars, "kafka.tools.StorageTool", "format", "-t", CLUSTER, "-c", file]
-            subprocess.run(tool, check=True, stdout=subprocess.DEVNULL)
+            tool = ["java", "-XX:TieredStopAtLevel=1", "-cp", self.jars, "kafka.tools.StorageTool"]
+            subprocess.run([*tool, "format", "-t", CLUSTER, "-c", file], check=True, stdout=subprocess.DEVNULL)
 
     def command(self, node):
-        return ["java", *JVM, "-cp", self.jars, "kafka.Kafka", os.fspath(self.folder / f"{node}.properties")]
+        return ["java", *self.jvm, "-cp", self.jars, "kafka.Kafka", os.fspath(self.folder / f"{node}.properties")]

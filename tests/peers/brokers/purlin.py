@@ -37,6 +37,8 @@ class Broker(Cluster):
         words += ["--rpc", f"127.0.0.1:{self.rpc[node - 1]}", "--admin", "127.0.0.1:0"]
         if self.round_trip_ms:
             words += ["--advertise-rpc", f"127.0.0.1:{self.advertised_rpc[node - 1]}"]
+        if self.relay_ports:
+            words += ["--advertise", f"127.0.0.1:{self.relay_ports[node - 1]}"]
         return [os.fspath(word) for word in words]
 
     def start(self):

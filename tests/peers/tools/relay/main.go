@@ -1,7 +1,7 @@
-// Distance on loopback, for kernels without netem. Usage: relay ROUND_TRIP PORT...
+// Distance on loopback, for kernels without netem. Usage: relay ROUND_TRIP PORT[:OWN_PORT]...
 //
-// For each port it listens on another, and it prints those on one line. Bytes take half the round trip in each
-// direction. Reading goes on while earlier bytes wait, so the delay does not limit throughput.
+// For each port it listens on another, by default a free one, and it prints those on one line. Bytes take half the
+// round trip in each direction. Reading goes on while earlier bytes wait, so the delay does not limit throughput.
 package main
 
 import (
@@ -10,6 +10,7 @@ import (
 	"net"
 	"os"
 	"runtime"
+	"strings"
 	"sync"
 	"time"
 
@@ -86,7 +87,8 @@ func relay(caller *net.TCPConn, port string, delay time.Duration) {
 	defer caller.Close()
 	connection, err := net.Dial("tcp", "127.0.0.1:"+port)
 	if err != nil {
-		// The node has not started yet; the caller retries.
+		// The node is down. A reset is the nearest to a refusal: clients take a plain close for a TLS mismatch.
+		caller.SetLinger(0)
 		return
 	}
 	node := connection.(*net.TCPConn)
@@ -99,15 +101,18 @@ func relay(caller *net.TCPConn, port string, delay time.Duration) {
 
 func main() {
 	if len(os.Args) < 3 {
-		log.Fatal("usage: relay ROUND_TRIP PORT...")
+		log.Fatal("usage: relay ROUND_TRIP PORT[:OWN_PORT]...")
 	}
 	roundTrip, err := time.ParseDuration(os.Args[1])
 	check(err)
 	// Idle threads would spin on the brokers' cores.
 	runtime.GOMAXPROCS(1)
 	var ports []any
-	for _, port := range os.Args[2:] {
-		listener, err := net.ListenTCP("tcp", &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1)})
+	for _, argument := range os.Args[2:] {
+		port, own, _ := strings.Cut(argument, ":")
+		address, err := net.ResolveTCPAddr("tcp", "127.0.0.1:"+own)
+		check(err)
+		listener, err := net.ListenTCP("tcp", address)
 		check(err)
 		ports = append(ports, listener.Addr().(*net.TCPAddr).Port)
 		go func() {
