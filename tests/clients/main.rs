@@ -5,6 +5,7 @@ mod bucket;
 mod compaction;
 mod conformance;
 mod connect;
+mod dev;
 mod external_tools;
 mod failover;
 mod first_app;

@@ -1,10 +1,16 @@
 //! A broker for an application's tests: `purlin dev`, and a node behind a mapped port.
 
 use crate::common::cluster::Cluster;
+use crate::common::commands::LIMIT;
 use crate::common::link::Links;
 use crate::common::mirror::Pair;
 use crate::common::rest::Rest;
 use crate::common::script::Shell;
+use crate::common::shell::Guard;
+use crate::common::wait::Wait;
+use std::io::{BufRead as _, BufReader};
+use std::net::{TcpListener, TcpStream};
+use std::process::Stdio;
 
 /// Output is read to its end, so a process that stays behind fails the test too.
 fn run(script: &str) -> String {
@@ -64,6 +70,107 @@ fn a_fixture_reads_one_line_of_addresses() {
             .iter()
             .all(|key| json[key].as_str().unwrap().starts_with("http://127.0.0.1:"))
     );
+}
+
+/// The output is read to its end, which `dev` and its nodes hold open.
+#[test]
+fn a_fixture_ends_with_its_test_runner_but_a_background_job_stays() {
+    let said = run(r#"
+        for signal in TERM KILL; do
+            bash -c 'exec 3< <(exec purlin dev -n 1 -o json); read -r line <&3; kill -$0 $$' $signal 2>&1 | cat || echo $?
+        done
+        bash -c 'purlin dev -n 1 -o json > >(head -1 >line) & echo $! >pid; until [[ -s line ]]; do sleep 0.1; done'
+        sleep 1; [[ $(<line) =~ \"bootstrap\":\"([^\"]*) ]]; purlin topic create t -b "${BASH_REMATCH[1]}" >&2
+        kill $(<pid); until [[ ! $(ls tmp) ]]; do sleep 0.1; done"#);
+    assert_eq!(said, "143\n137\n");
+}
+
+#[test]
+fn a_command_is_not_warned_of_the_variables_that_dev_gave_it() {
+    let said = run(r#"
+        mkdir -p purlin/contexts; echo bootstrap.servers=127.0.0.1:1 >purlin/contexts/other.properties; echo other >purlin/current-context
+        purlin dev -n 1 --topic t -- sh -c 'purlin topic delete t --yes 2>&1'"#);
+    assert!(said.contains("deleted") && !said.contains("warning"), "{said}");
+}
+
+#[test]
+fn the_settings_of_a_kafka_container_are_applied_or_named() {
+    let said = run(r#"
+        export PURLIN_LOG=off
+        purlin dev -n 1 --topic t --set min.insync.replicas=3 --set min.insync.replicas=2 --set unclean.leader.election.enable=true \
+            --set group.coordinator.rebalance.protocols=classic,consumer,share --set offsets.topic.replication.factor=1 \
+            --set process.roles=broker,controller --set controller.quorum.voters=1@localhost:9093 -- bash -ec '
+            purlin cluster config get -o json | tr -d " \n" >configs; echo record | purlin produce t -q; purlin consume t -g g -eq' 2>&1
+        grep -c 'min.insync.replicas","value":"2".*unclean.leader.election.enable","value":"true"' configs
+        purlin dev -n 1 --topic t --set group.coordinator.rebalance.protocols=classic -- purlin consume t -g g -eq 2>refusal || echo $?
+        grep -c 'group.coordinator.rebalance.protocols lacks consumer' refusal
+        for wrong in min.insync.replicas=0 group.coordinator.rebalance.protocols=consumer group.share.max.siz=5 ssl.keystore.password=x; do
+            purlin dev -n 1 --set $wrong -- echo ran || echo $?
+        done"#);
+    let ignored =
+        "ignoring Kafka settings that do not apply: process.roles, controller.quorum.voters";
+    assert_eq!(said, format!("warning: {ignored}\nrecord\n1\n1\n1\n2\n2\n2\n2\n"));
+}
+
+#[test]
+fn a_secure_cluster_gives_its_login_to_the_command_and_survives_chaos() {
+    let said = run(r#"
+        purlin dev -n 2 --secure --chaos --seed 1 --set offsets.topic.num.partitions=1 --topic t -- bash -ec '
+            [[ $SCHEMA_REGISTRY_URL == https://* && $(stat -c %a "$KAFKA_CLIENT_CONFIG" "$KAFKA_JAVA_CLIENT_CONFIG") == 600?600 ]]
+            env -u PURLIN_COMMAND_CONFIG purlin topic list --connect-timeout 1 >&2 && exit 1
+            echo record | purlin produce t -q --connect-timeout 30
+            until (($(grep -c "^chaos: [ks]" faults) > 1)); do sleep 0.1; done
+            # Two nodes have no quorum while the first is down.
+            until env -u PURLIN_COMMAND_CONFIG purlin consume t --from-beginning -eq -X security.protocol=$KAFKA_SECURITY_PROTOCOL \
+                -X ssl.ca.location=$KAFKA_SSL_CA_LOCATION -X sasl.mechanism=$KAFKA_SASL_MECHANISM -X "sasl.jaas.config=$KAFKA_SASL_JAAS_CONFIG" >records
+            do sleep 0.5; done; cat records
+        ' 2>faults || { cat faults; false; }
+        grep -c 'the application met .* Produce' faults"#);
+    assert_eq!(said, "record\n1\n");
+}
+
+#[test]
+fn a_short_command_meets_faults_and_an_idle_one_is_warned() {
+    let said = run(r#"
+        purlin dev --chaos --seed 4 --topic t:1 -- bash -ec 'echo record | purlin produce t -q; purlin consume t --from-beginning -eq' 2>short || { cat short; false; }
+        purlin dev -n 1 --chaos -- sh -c 'until grep -q " node 1 for" idle; do sleep 0.1; done; exit 7' 2>idle || echo $?
+        tail -1 short; tail -2 idle"#);
+    let lines: Vec<&str> = said.lines().collect();
+    assert!(
+        matches!(lines[..], ["record", "7", short, idle, warning]
+            if short.starts_with("chaos: the application met") && short.contains(" Produce)")
+                && idle.starts_with("chaos: the application met 0 lost responses, 0 broken")
+                && warning.starts_with("warning: the application met no fault")),
+        "{said}"
+    );
+}
+
+/// The consumer can be removed a second time only if it has joined again.
+#[test]
+fn chaos_removes_a_consumer_from_its_group() {
+    let said = run(r#"
+        purlin dev -n 1 --chaos --seed 1 --set offsets.topic.num.partitions=1 --topic t:1 -- bash -ec '
+            purlin consume t -g g -q --connect-timeout 30 >records & consumer=$!
+            until (($(grep -c "removing client .purlin-cli. from group .g." faults) > 1)); do kill -0 $consumer; sleep 0.2; done
+            kill -9 $consumer' 2>faults || { cat faults; false; }
+        tail -1 faults"#);
+    assert!(said.contains("the application met") && !said.contains("0 rebalances"), "{said}");
+}
+
+#[test]
+fn no_other_server_can_take_the_port_of_a_node_that_is_down() {
+    let shell = Shell::new("127.0.0.1:1");
+    let mut command = shell.command("exec purlin dev -n 1 --chaos --seed 1 -o json");
+    let mut dev = Guard(command.stdout(Stdio::piped()).stderr(Stdio::null()).spawn().unwrap());
+    let line = BufReader::new(dev.0.stdout.take().unwrap()).lines().next().unwrap().unwrap();
+    let json: serde_json::Value = serde_json::from_str(&line).unwrap();
+    let address = json["bootstrap"].as_str().unwrap();
+    for is_up in [false, true] {
+        Wait::up_to(LIMIT).until("the node goes down, and comes back", || {
+            assert!(TcpListener::bind(address).is_err(), "{address} was free");
+            TcpStream::connect(address).is_ok() == is_up
+        });
+    }
 }
 
 #[test]

@@ -21,7 +21,9 @@ use super::handlers;
 use super::metrics::Metrics;
 use super::producer_ids::ProducerIds;
 use super::read_only::{self, Referrals};
+use super::tap::TappedConnection;
 use super::throttle::{self, Mute, Quotas};
+use crate::env::shutdown::Shutdown;
 use crate::env::spawn::Handover;
 use crate::partition::late;
 use crate::protocol::messages::served;
@@ -149,6 +151,7 @@ pub(super) struct Requests {
     unauthenticated: Arc<Session>,
     authenticated: OnceLock<(Arc<Session>, Option<Arc<Restrictions>>)>,
     mute: Arc<Mute>,
+    tap: Option<Box<dyn TappedConnection>>,
 }
 
 impl Requests {
@@ -169,7 +172,14 @@ impl Requests {
             }),
             authenticated: OnceLock::new(),
             mute: Arc::default(),
+            tap: None,
         }
+    }
+
+    /// Connects the node's tap, if it has one.
+    pub(super) fn tapped(mut self, shutdown: &Shutdown) -> Self {
+        self.tap = self.broker.hooks.tap.clone().map(|tap| tap.connect(shutdown.clone()));
+        self
     }
 
     /// Sets the principal. A connection keeps its first one.
@@ -204,11 +214,15 @@ impl Service for Requests {
     async fn call(&self, frame: Bytes) -> Outcome {
         let metrics = &self.broker.context.metrics;
         Metrics::add(&metrics.requests, 1);
+        let interest = self.tap.as_ref().and_then(|tap| tap.request(&frame));
         let outcome = self.dispatch(frame).await.unwrap_or_else(Outcome::Close);
         if matches!(outcome, Outcome::Close(_)) {
             Metrics::add(&metrics.requests_rejected, 1);
         }
-        outcome
+        match interest {
+            Some(interest) => Box::pin(interest.apply(outcome)).await,
+            None => outcome,
+        }
     }
 }
 

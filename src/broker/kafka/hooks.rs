@@ -24,6 +24,7 @@ pub struct Hooks {
     pub delivery: Option<Arc<crate::delivery::Delivery>>,
     /// Attaches the tiers of restored topics.
     pub tiering: Option<Arc<crate::tiering::Tiering>>,
+    pub tap: Option<Arc<dyn super::Tap>>,
 }
 
 /// The source of the node's health report, and of audits on demand.

@@ -116,7 +116,8 @@ impl Port {
                 }
             }
         };
-        let requests = Requests::new(Arc::clone(&broker), peer.ip(), Arc::clone(&listener.name));
+        let requests = Requests::new(Arc::clone(&broker), peer.ip(), Arc::clone(&listener.name))
+            .tapped(&self.shutdown);
         if listener.sasl.is_none() {
             requests.authenticate(principal);
         }

@@ -38,6 +38,7 @@ mod responses;
 mod rules;
 mod sasl;
 mod skim;
+mod tap;
 #[cfg(test)]
 mod testing;
 mod throttle;
@@ -59,6 +60,7 @@ pub use pools::Pools;
 pub use read_only::Outage;
 pub use read_only::ReadOnly;
 pub(crate) use registry::{Registry, Rejection};
+pub use tap::{Interest, Tap, TappedConnection};
 
 use crate::env::budget;
 use futures::future::BoxFuture;

@@ -13,9 +13,14 @@ use std::time::{Duration, Instant};
 use tokio::signal::unix::{self, SignalKind};
 use tokio::sync::mpsc;
 
-/// They would lead `purlin` to another cluster.
-const REMOVED: [&str; 4] =
-    ["PURLIN_CONTEXT", "PURLIN_COMMAND_CONFIG", "PURLIN_SASL_USERNAME", "PURLIN_SASL_PASSWORD"];
+/// They would lead `purlin` or the application to another cluster.
+const REMOVED: [&str; 5] = [
+    "PURLIN_COMMAND_CONFIG",
+    "PURLIN_SASL_USERNAME",
+    "PURLIN_SASL_PASSWORD",
+    "PURLIN_SCHEMA_REGISTRY_URL",
+    "SCHEMA_REGISTRY_URL",
+];
 
 /// Linux's `si_code` of a signal that a terminal sends.
 const SI_KERNEL: i32 = 0x80;
@@ -46,7 +51,7 @@ fn is_in_foreground() -> bool {
 }
 
 /// Whether this process was started to ignore a hangup, as by `nohup`.
-fn ignores_hangup() -> bool {
+pub(super) fn ignores_hangup() -> bool {
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
     let mask = status
         .lines()
@@ -103,21 +108,14 @@ impl Command {
     pub(super) fn start(
         program: &OsStr,
         arguments: &[OsString],
-        cluster: &Summary<'_>,
+        cluster: &Summary,
     ) -> io::Result<Self> {
         let mut command = std::process::Command::new(program);
-        command.args(arguments).envs(
-            ["PURLIN_BOOTSTRAP", "KAFKA_BOOTSTRAP_SERVERS"].map(|it| (it, &cluster.bootstrap)),
-        );
         for name in REMOVED {
             command.env_remove(name);
         }
-        for name in ["SCHEMA_REGISTRY_URL", "PURLIN_SCHEMA_REGISTRY_URL"] {
-            match &cluster.schema_registry {
-                Some(url) => command.env(name, url),
-                None => command.env_remove(name),
-            };
-        }
+        // The empty name turns the user's current context off, so nothing warns that the variables override it.
+        command.args(arguments).env("PURLIN_CONTEXT", "").envs(&cluster.environment);
         let mut shell = std::process::Command::new("/bin/sh");
         let run = format!("{}-{:08x}", std::process::id(), rng::positive_i32());
         shell.args(["-c", WATCHDOG, &format!("{RUN_VARIABLE}={run}")]);

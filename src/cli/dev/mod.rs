@@ -2,18 +2,26 @@
 
 mod chaos;
 mod command;
+mod fixture;
 mod nodes;
+mod secure;
 mod serve;
+mod settings;
 
 use super::failure::Failure;
 use super::output::{Format, Output};
 use super::text::counted;
-use crate::client::admin::NewTopic;
+use crate::client::admin::{Admin, NewTopic, Resource};
 use crate::env::rng;
 use crate::types::TopicName;
+use crate::types::text::shell_word;
+use chaos::Met;
 use command::{Command, Signals};
+use fixture::Fixture;
 use nodes::Nodes;
 use serde::Serialize;
+use settings::Settings;
+use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::io::Write as _;
 use std::path::Path;
@@ -22,6 +30,7 @@ use std::path::Path;
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Examples:\n  \
     purlin dev -n 1 --topic orders:3 -- pytest\n  \
+    purlin dev --secure --set min.insync.replicas=2 -- mvn verify\n  \
     purlin dev --chaos -- ./integration-tests")]
 pub(super) struct DevArgs {
     /// How many nodes
@@ -31,13 +40,17 @@ pub(super) struct DevArgs {
     /// A topic to create, such as orders:3 or users:1:cleanup.policy=compact; may be repeated
     #[arg(long = "topic", value_name = "NAME[:PARTITIONS[:KEY=VALUE]...]", value_parser = topic)]
     topics: Vec<NewTopic>,
-    /// One broker setting of every node under Kafka's name; may be repeated
+    /// One broker setting under Kafka's name, such as min.insync.replicas=2; may be repeated
     #[arg(long = "set", value_name = "KEY=VALUE")]
     set: Vec<String>,
     /// Listener for the schema registry; '' turns it off [default: 127.0.0.1:8081, or a free port]
     #[arg(long, value_name = "HOST:PORT", value_parser = super::node::registry_address)]
     schema_registry: Option<String>,
-    /// Kill and restart nodes, one at a time, and move leaders
+    /// Require TLS and a login. The command gets the settings in KAFKA_SASL_PASSWORD and other variables, and
+    /// in the files KAFKA_CLIENT_CONFIG and KAFKA_JAVA_CLIENT_CONFIG
+    #[arg(long)]
+    secure: bool,
+    /// Kill and restart nodes, move leaders, lose responses and rebalance groups; say what the application met
     #[arg(long)]
     chaos: bool,
     /// Repeat the faults of an earlier run [default: random]
@@ -82,12 +95,46 @@ fn topic(text: &str) -> Result<NewTopic, String> {
 
 /// What a fixture needs.
 #[derive(Serialize)]
-struct Summary<'a> {
+struct Summary {
     bootstrap: String,
     schema_registry: Option<String>,
     console: String,
-    directory: std::borrow::Cow<'a, str>,
+    directory: String,
     seed: Option<u64>,
+    /// The variables that a command gets.
+    environment: BTreeMap<String, String>,
+}
+
+impl Summary {
+    /// Also writes the files that the variables of a secure cluster name.
+    fn of(nodes: &Nodes, seed: Option<u64>) -> Result<Self, Failure> {
+        let (first, bootstrap) = (&nodes.started()[0].addresses, nodes.bootstrap());
+        let login = nodes.login();
+        let scheme = if login.is_some() { "https" } else { "http" };
+        let schema_registry = first.registry.map(|at| format!("{scheme}://{at}"));
+        let variables = [
+            ("PURLIN_BOOTSTRAP", Some(&bootstrap)),
+            ("KAFKA_BOOTSTRAP_SERVERS", Some(&bootstrap)),
+            ("SCHEMA_REGISTRY_URL", schema_registry.as_ref()),
+            // `purlin` sends its login only to a registry that it has found through the cluster.
+            ("PURLIN_SCHEMA_REGISTRY_URL", schema_registry.as_ref().filter(|_| login.is_none())),
+        ];
+        let mut environment: BTreeMap<String, String> = variables
+            .into_iter()
+            .filter_map(|(name, value)| Some((name.to_owned(), value?.clone())))
+            .collect();
+        if let Some(login) = login {
+            environment.extend(login.publish(nodes.directory(), &bootstrap)?);
+        }
+        Ok(Self {
+            bootstrap,
+            schema_registry,
+            console: format!("{scheme}://{}/", first.admin),
+            directory: nodes.directory().display().to_string(),
+            seed,
+            environment,
+        })
+    }
 }
 
 /// Returns the exit code.
@@ -99,27 +146,24 @@ pub(super) fn run(args: &DevArgs) -> Result<u8, Failure> {
     if let Some(topic) = args.topics.iter().find(|it| !names.insert(&it.name)) {
         return Err(Failure::plain(format!("--topic names '{}' twice", topic.name)));
     }
+    let mut settings = Settings::sort(&args.set)?;
+    if args.chaos {
+        settings.hasten_heartbeats();
+    }
+    let seed =
+        args.chaos.then(|| args.seed.unwrap_or_else(|| rng::positive_i32().unsigned_abs().into()));
     super::connect::block_on(async {
-        let mut signals = Signals::listen()?;
-        let mut nodes = Nodes::new(args)?;
+        let (mut signals, met) = (Signals::listen()?, Met::new());
+        let mut nodes = Nodes::new(args, settings.of_nodes.clone(), seed, met.clone())?;
         tokio::select! {
-            started = start(args, &mut nodes) => started?,
+            started = start(args, &settings, &mut nodes) => started?,
             (signal, _) = signals.next() => return Ok(command::code_of(signal.as_raw())),
         }
-        let seed = args
-            .chaos
-            .then(|| args.seed.unwrap_or_else(|| rng::positive_i32().unsigned_abs().into()));
-        let first = &nodes.started()[0].addresses;
-        let summary = Summary {
-            bootstrap: nodes.bootstrap(),
-            schema_registry: first.registry.map(|at| format!("http://{at}")),
-            console: format!("http://{}/", first.admin),
-            directory: nodes.directory().to_string_lossy(),
-            seed,
-        };
+        let summary = Summary::of(&nodes, seed)?;
         if let Some(seed) = seed {
             chaos::report(&format!("repeat with --seed {seed}"));
         }
+        let fixture = Fixture::find().filter(|_| args.command.is_empty());
         let mut command = match args.command.split_first() {
             Some((program, arguments)) => match Command::start(program, arguments, &summary) {
                 Ok(command) => Some(command),
@@ -140,42 +184,54 @@ pub(super) fn run(args: &DevArgs) -> Result<u8, Failure> {
             }
         };
         let work = async {
-            match &mut command {
-                Some(command) => command.wait(&mut signals).await,
-                None => {
-                    signals.next().await;
-                    Ok(0)
-                }
+            match (&mut command, &fixture) {
+                (Some(command), _) => return command.wait(&mut signals).await,
+                (None, Some(fixture)) => tokio::select! {
+                    _ = signals.next() => {}
+                    () = fixture.ended() => {}
+                },
+                (None, None) => _ = signals.next().await,
             }
+            Ok(0)
         };
         let cluster = async {
             match seed {
-                Some(seed) => chaos::run(&mut nodes, seed).await,
+                Some(seed) => chaos::run(&mut nodes, &met, seed).await,
                 None => nodes.watch().await,
             }
         };
-        tokio::select! {
+        let code = tokio::select! {
             biased;
-            code = work => code,
-            Err(failure) = cluster => Err(failure),
+            code = work => code?,
+            Err(failure) = cluster => return Err(failure),
+        };
+        drop(command);
+        nodes.finish().await;
+        if args.chaos {
+            met.summarise();
         }
+        Ok(code)
     })
 }
 
-async fn start(args: &DevArgs, nodes: &mut Nodes) -> Result<(), Failure> {
+async fn start(args: &DevArgs, settings: &Settings, nodes: &mut Nodes) -> Result<(), Failure> {
     for _ in 0..args.nodes {
         nodes.add().await?;
     }
-    if !args.topics.is_empty() {
-        let admin = nodes.admin().await?;
-        for topic in &args.topics {
-            admin.create_topic(topic, false).await?;
-        }
+    if args.topics.is_empty() && settings.of_cluster.is_empty() {
+        return Ok(());
+    }
+    let admin = Admin::new(nodes.connect().await?);
+    if !settings.of_cluster.is_empty() {
+        admin.alter_configs(&Resource::Broker(None), &settings.of_cluster, false).await?;
+    }
+    for topic in &args.topics {
+        admin.create_topic(topic, false).await?;
     }
     Ok(())
 }
 
-fn say(args: &DevArgs, nodes: &Nodes, summary: &Summary<'_>) -> Result<(), Failure> {
+fn say(args: &DevArgs, nodes: &Nodes, summary: &Summary) -> Result<(), Failure> {
     let mut out = std::io::stdout().lock();
     if !matches!(args.output.format, Format::Table) {
         // One line, because the reader gets no end of file.
@@ -191,11 +247,21 @@ fn say(args: &DevArgs, nodes: &Nodes, summary: &Summary<'_>) -> Result<(), Failu
         .as_ref()
         .map(|url| format!("schema registry: {url}\n"))
         .unwrap_or_default();
+    let variable = |name: &str| summary.environment.get(name);
+    let login = variable("KAFKA_SASL_PASSWORD").map(|password| {
+        format!(
+            "login: {}, password {password}; client.properties and java.properties in that directory have it\n",
+            secure::USER
+        )
+    });
+    let export = variable("PURLIN_COMMAND_CONFIG")
+        .map(|file| format!(" PURLIN_COMMAND_CONFIG={}", shell_word(file)));
+    let (login, export) = (login.unwrap_or_default(), export.unwrap_or_default());
     writeln!(
         out,
         "\n{} in {directory}; Ctrl-C stops them and removes it\n\n\
-         console: {console}\n{registry}\n  \
-         export PURLIN_BOOTSTRAP={bootstrap}\n  \
+         console: {console}\n{registry}{login}\n  \
+         export PURLIN_BOOTSTRAP={bootstrap}{export}\n  \
          purlin topic create hello -p 3\n  \
          echo world | purlin produce hello\n  \
          purlin consume hello --from-beginning --exit-at-end",

@@ -1,43 +1,61 @@
 //! The processes and the directory of a throw-away cluster. Both end with their owner.
 
 use super::DevArgs;
-use super::serve::{self, Addresses, Order, Reply, Start, Started};
+use super::chaos::{CLIENT_ID, Event, Met};
+use super::secure::{self, Login};
+use super::serve::{self, Addresses, Order, Reply, Report, Start, Started};
 use crate::cli::failure::{Failure, warn};
 use crate::cli::output::Format;
-use crate::client::admin::Admin;
 use crate::client::{Address, Cluster, ClusterOptions};
 use crate::env::disk::{Disk as _, RealDisk};
-use crate::env::rng;
+use crate::env::{rng, spawn};
 use crate::types::DirectoryId;
 use rustix::process::{Pid, Signal, kill_process};
+use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::io::{self, Write as _};
 use std::net::SocketAddr;
 use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::{AsyncBufReadExt as _, BufReader};
 use tokio::net::TcpSocket;
 use tokio::net::unix::pipe;
+use tokio::sync::oneshot;
+use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 
 /// How long a node may take to start or to stop.
 const TIMEOUT: Duration = Duration::from_secs(120);
+/// How long the last reports of a dead node may take to be read.
+const REPORTS_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(super) struct Nodes {
     name: String,
     directory: PathBuf,
-    /// Then the nodes log only if `PURLIN_LOG` is set.
-    is_quiet: bool,
+    settings: Vec<String>,
+    password: Option<String>,
+    /// With `--chaos`. Then the nodes log only if `PURLIN_LOG` is set.
+    seed: Option<u64>,
+    met: Met,
     /// Then they ignore settings in the environment, which could name another cluster's address or bucket.
     is_for_tests: bool,
     children: Vec<Child>,
     started: Vec<Started>,
+    /// By index: the task that reads a process's reports, and returns how many connections it left open.
+    readers: BTreeMap<usize, JoinHandle<Option<usize>>>,
+    reservations: Vec<TcpSocket>,
 }
 
 impl Nodes {
-    pub(super) fn new(args: &DevArgs) -> Result<Self, Failure> {
+    pub(super) fn new(
+        args: &DevArgs,
+        settings: Vec<String>,
+        seed: Option<u64>,
+        met: Met,
+    ) -> Result<Self, Failure> {
         let name = DirectoryId(rng::id_bytes()).to_string();
         let directory = serve::directory(&name);
         RealDisk.create_dir_all(&directory).map_err(|error| {
@@ -46,12 +64,17 @@ impl Nodes {
         Ok(Self {
             name,
             directory,
-            is_quiet: args.chaos,
+            settings,
+            password: args.secure.then(secure::new_password),
+            seed,
+            met,
             is_for_tests: args.chaos
                 || !args.command.is_empty()
                 || args.output.format != Format::Table,
             children: Vec::new(),
             started: Vec::new(),
+            readers: BTreeMap::new(),
+            reservations: Vec::new(),
         })
     }
 
@@ -67,26 +90,36 @@ impl Nodes {
         self.started.iter().map(|it| it.addresses.kafka.to_string()).collect::<Vec<_>>().join(",")
     }
 
-    pub(super) async fn admin(&self) -> Result<Admin, Failure> {
+    pub(super) fn login(&self) -> Option<Login> {
+        Some(Login::new(&serve::data_dir(&self.name, 0), self.password.as_ref()?))
+    }
+
+    pub(super) async fn connect(&self) -> Result<Arc<Cluster>, Failure> {
         let bootstrap = self
             .started
             .iter()
             .map(|it| Address::new(it.addresses.kafka.ip().to_string(), it.addresses.kafka.port()))
             .collect();
-        Ok(Admin::new(
-            Cluster::connect(ClusterOptions {
-                bootstrap,
-                reach_timeout_ms: 30_000,
-                ..ClusterOptions::default()
-            })
-            .await?,
-        ))
+        let options = ClusterOptions {
+            bootstrap,
+            client_id: CLIENT_ID.to_owned(),
+            reach_timeout_ms: 30_000,
+            ..ClusterOptions::default()
+        };
+        let security = self.login().map(|it| it.security()).transpose()?;
+        Ok(Cluster::connect_with(options, security.unwrap_or_default()).await?)
     }
 
     pub(super) async fn add(&mut self) -> Result<(), Failure> {
         let start = self.started.first().map_or(Start::Init, |it| Start::Join(it.addresses.rpc));
         self.children.push(self.spawn()?);
         let started = self.start(self.started.len(), start).await?;
+        if serve::has_reserved_ports(self.seed) {
+            let Addresses { kafka, rpc, admin, registry } = started.addresses;
+            let all = [kafka, rpc, admin].into_iter().chain(registry);
+            // Without a reservation, a restart only fails if another program does take the port.
+            self.reservations.extend(all.flat_map(reserve));
+        }
         self.started.push(started);
         Ok(())
     }
@@ -107,7 +140,7 @@ impl Nodes {
                 command.env_remove(name);
             }
         }
-        if self.is_quiet && std::env::var_os("PURLIN_LOG").is_none() {
+        if self.seed.is_some() && std::env::var_os("PURLIN_LOG").is_none() {
             command.env("PURLIN_LOG", "off");
         }
         command
@@ -123,12 +156,22 @@ impl Nodes {
     }
 
     async fn start(&mut self, index: usize, start: Start) -> Reply {
-        let order = serde_json::json!(Order { cluster: self.name.clone(), index, start });
+        let order = Order {
+            cluster: self.name.clone(),
+            index,
+            start,
+            settings: self.settings.clone(),
+            password: self.password.clone(),
+            seed: self.seed,
+        };
         let reply = async {
-            self.tell(index, &order.to_string()).ok()?;
+            self.tell(index, &serde_json::to_string(&order).ok()?).ok()?;
             let stdout =
                 pipe::Receiver::from_owned_fd(self.children[index].stdout.take()?.into()).ok()?;
-            serde_json::from_str(&BufReader::new(stdout).lines().next_line().await.ok()??).ok()
+            let (ready, reply) = oneshot::channel();
+            let reading = read_reports(stdout, index + 1, ready, self.met.clone());
+            self.readers.insert(index, spawn::spawn("reports", reading));
+            reply.await.ok()
         };
         timeout(TIMEOUT, reply)
             .await
@@ -150,16 +193,21 @@ impl Nodes {
         }
         self.children[index].kill()?;
         self.children[index].wait()?;
-        let addresses @ Addresses { kafka, rpc, admin, registry } = self.started[index].addresses;
-        let mut reserved: Vec<_> =
-            [kafka, rpc, admin].into_iter().chain(registry).map(reserve).collect();
-        sleep(downtime).await;
-        // Only Linux lets a listener share its port with a reservation.
-        if !cfg!(target_os = "linux") {
-            reserved.clear();
+        if let Some(reader) = self.readers.remove(&index)
+            && let Ok(Ok(Some(open))) = timeout(REPORTS_TIMEOUT, reader).await
+        {
+            self.met.add_broken(open);
         }
+        sleep(downtime).await;
         self.children[index] = self.spawn()?;
-        self.start(index, Start::Again(addresses)).await.map(drop)
+        self.start(index, Start::Again(self.started[index].addresses)).await.map(drop)
+    }
+
+    /// Removes the cluster, and reads its last reports.
+    pub(super) async fn finish(mut self) {
+        let readers = std::mem::take(&mut self.readers);
+        drop(self);
+        let _ = timeout(REPORTS_TIMEOUT, futures::future::join_all(readers.into_values())).await;
     }
 
     /// Fails when a node ends by itself.
@@ -169,15 +217,44 @@ impl Nodes {
     }
 }
 
+/// Returns how many of the application's connections were open when the process ended.
+async fn read_reports(
+    stdout: pipe::Receiver,
+    node: usize,
+    ready: oneshot::Sender<Reply>,
+    met: Met,
+) -> usize {
+    let (mut lines, mut ready, mut open) = (BufReader::new(stdout).lines(), Some(ready), 0_usize);
+    while let Ok(Some(line)) = lines.next_line().await {
+        match serde_json::from_str(&line) {
+            Ok(Report::Ready(reply)) => drop(ready.take().map(|it| it.send(reply))),
+            Ok(Report::Seen(event)) => {
+                match event {
+                    Event::Connected => open += 1,
+                    Event::Disconnected { .. } => open = open.saturating_sub(1),
+                    _ => {}
+                }
+                met.record(node, event);
+            }
+            // A kill can cut the last line short.
+            Err(_) => {}
+        }
+    }
+    open
+}
+
 fn failed(index: usize, how: &str) -> Failure {
     Failure::new(format!("node {} {how}", index + 1), "PURLIN_LOG=info, for its log")
 }
 
-/// Keeps the kernel from giving a port to another program. Connections are still refused.
+/// Keeps a node's port from other programs, also while the node is down. Connections are then refused.
 fn reserve(address: SocketAddr) -> io::Result<TcpSocket> {
     let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
     socket.set_reuseaddr(true)?;
+    socket.set_reuseport(true)?;
     socket.bind(address)?;
+    // Else any server could bind it too.
+    socket.set_reuseaddr(false)?;
     Ok(socket)
 }
 

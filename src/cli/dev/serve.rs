@@ -1,19 +1,22 @@
 //! One node of `purlin dev`, in a process of its own so that it can be killed.
 //!
-//! It reads an [`Order`] from stdin, and prints a [`Reply`]. Another line stops it cleanly. The end of stdin
+//! It reads an [`Order`] from stdin, and prints [`Report`]s. Another line stops it cleanly. The end of stdin
 //! means that its parent was killed.
 
-use super::DevArgs;
+use super::chaos::{Event, NodeTap};
+use super::{DevArgs, secure};
 use crate::cli::failure::Failure;
 use crate::cli::output::Format;
 use crate::config::{NodeFlags, StartMode};
 use crate::env::disk::{Disk as _, RealDisk};
 use crate::env::loggers;
+use crate::node::throwaway::{self, Ports};
 use crate::node::{self, RunningNode, registry};
 use serde::{Deserialize, Serialize};
 use std::io::{self, Write as _};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// The usual ports. The client ports of further nodes follow the first.
@@ -44,6 +47,12 @@ pub(super) struct Order {
     pub(super) cluster: String,
     pub(super) index: usize,
     pub(super) start: Start,
+    /// As `KEY=VALUE`.
+    pub(super) settings: Vec<String>,
+    /// That of `--secure`. It is no argument, since other users can read those.
+    pub(super) password: Option<String>,
+    /// That of `--chaos`.
+    pub(super) seed: Option<u64>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -54,8 +63,33 @@ pub(super) struct Started {
 
 pub(super) type Reply = Result<Started, Failure>;
 
+/// One line of a node's output.
+#[derive(Serialize, Deserialize)]
+pub(super) enum Report {
+    Ready(Reply),
+    Seen(Event),
+}
+
+impl Report {
+    /// Not buffered, so that a kill loses no report of something that a client has seen.
+    pub(super) fn print(&self) {
+        let _ = io::stdout().write_all(format!("{}\n", serde_json::json!(self)).as_bytes());
+    }
+}
+
 pub(super) fn directory(cluster: &str) -> PathBuf {
-    std::env::temp_dir().join(format!("purlin-dev-{cluster}"))
+    let path = std::env::temp_dir().join(format!("purlin-dev-{cluster}"));
+    // The command may change its working directory before it reads the client settings.
+    std::path::absolute(&path).unwrap_or(path)
+}
+
+pub(super) fn data_dir(cluster: &str, index: usize) -> PathBuf {
+    directory(cluster).join(format!("node-{}", index + 1))
+}
+
+/// Only Linux lets a listener share its port with a socket that gets no connections.
+pub(super) fn has_reserved_ports(seed: Option<u64>) -> bool {
+    seed.is_some() && cfg!(target_os = "linux")
 }
 
 pub(super) fn run(args: &DevArgs) -> Result<u8, Failure> {
@@ -75,7 +109,7 @@ pub(super) fn run(args: &DevArgs) -> Result<u8, Failure> {
         }
         Err(failure) => (None, Err(failure)),
     };
-    let _ = writeln!(io::stdout(), "{}", serde_json::json!(reply));
+    Report::Ready(reply).print();
     if lines.next().is_some() {
         node.map(RunningNode::stop).transpose()?;
     } else {
@@ -99,7 +133,7 @@ fn remove(directory: &Path) {
 
 fn start(args: &DevArgs, order: &Order) -> Result<RunningNode, Failure> {
     let local = |port| SocketAddr::from(([127, 0, 0, 1], port));
-    // While a node is down, the next fixture would take its usual ports, and get its clients.
+    // Without a reservation, the next fixture would take the usual ports of a node that is down.
     let is_chaotic_fixture = args.chaos && args.output.format != Format::Table;
     let usual = |port| local(if args.command.is_empty() && !is_chaotic_fixture { port } else { 0 });
     let first = |port| usual(if order.index == 0 { port } else { 0 });
@@ -118,11 +152,11 @@ fn start(args: &DevArgs, order: &Order) -> Result<RunningNode, Failure> {
     loop {
         let flags = NodeFlags {
             seed: seed.clone(),
-            data_dir: Some(directory(&order.cluster).join(format!("node-{}", order.index + 1))),
+            data_dir: Some(data_dir(&order.cluster, order.index)),
             kafka: Some(at.kafka.to_string()),
             rpc: Some(at.rpc.to_string()),
             admin: Some(at.admin.to_string()),
-            set: args.set.clone(),
+            set: order.settings.clone(),
             ..NodeFlags::default()
         };
         let mut config = node::load_config(mode, &flags)?;
@@ -135,7 +169,7 @@ fn start(args: &DevArgs, order: &Order) -> Result<RunningNode, Failure> {
             registry::LISTENER_SETTING,
             &given.or(at.registry.map(|it| it.to_string())).unwrap_or_default(),
         );
-        let result = node::start(config);
+        let result = throwaway::start(config, options(order, is_new)?);
         let mut movable = [&mut at.kafka, &mut at.admin]
             .into_iter()
             .chain(&mut at.registry)
@@ -148,4 +182,19 @@ fn start(args: &DevArgs, order: &Order) -> Result<RunningNode, Failure> {
             return Ok(result?);
         }
     }
+}
+
+fn options(order: &Order, is_new: bool) -> Result<throwaway::Options, Failure> {
+    // A directory stays secure by itself.
+    let password = order.password.as_deref().filter(|_| is_new);
+    let tap = |seed: u64| Arc::new(NodeTap::new(seed ^ order.index as u64, is_new)) as _;
+    Ok(throwaway::Options {
+        security: password.map(secure::node_options).transpose()?.unwrap_or_default(),
+        tap: order.seed.map(tap),
+        ports: match has_reserved_ports(order.seed) {
+            false => Ports::Exclusive,
+            true if is_new => Ports::Reservable,
+            true => Ports::Reserved,
+        },
+    })
 }

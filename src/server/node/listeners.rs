@@ -1,5 +1,6 @@
 //! The client listeners of a running node: binding them, and keeping certificates and keys current.
 
+use super::throwaway::Ports;
 use super::{Error, advertise, registry, start};
 use crate::config::{self, HostPort, ListenerConfig, NodeConfig};
 use crate::env::shutdown::Shutdown;
@@ -70,11 +71,12 @@ pub fn check_certificates(config: &NodeConfig) -> Result<(), config::Error> {
 
 impl Listeners {
     /// Binds every listener, and loads the operator's certificates.
-    pub(super) async fn bind(config: &NodeConfig) -> Result<Self, Error> {
+    pub(super) async fn bind(config: &NodeConfig, ports: Ports) -> Result<Self, Error> {
         let flag = if config.broker.get("listeners").is_some() { "set listeners" } else { "kafka" };
         let mut all = Vec::new();
         for config in config.listeners()? {
-            let start::Listener { socket, address } = start::listen(&config.bind, flag).await?;
+            let start::Listener { socket, address } =
+                start::listen(&config.bind, flag, ports).await?;
             let tokens = config.security.sasl.as_ref().and_then(|sasl| sasl.tokens.clone());
             all.push(Bound {
                 socket: Some(socket),
@@ -86,7 +88,7 @@ impl Listeners {
             });
         }
         let registry_host = registry::wanted(config)?.map(|address| address.host);
-        Ok(Self { kafka: all, registry: registry::bind(config).await?, registry_host })
+        Ok(Self { kafka: all, registry: registry::bind(config, ports).await?, registry_host })
     }
 
     /// Loads the node's own certificate, which it has once it is a member.

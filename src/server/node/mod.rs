@@ -54,6 +54,7 @@ pub mod settings;
 #[doc(hidden)]
 pub mod simulated;
 mod start;
+pub mod throwaway;
 mod version;
 
 pub use error::Error;

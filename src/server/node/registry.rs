@@ -52,9 +52,12 @@ pub(super) fn wanted(config: &NodeConfig) -> Result<Option<HostPort>, config::Er
     text.map(|text| HostPort::parse(text).ok_or_else(|| invalid(text))).transpose()
 }
 
-pub(super) async fn bind(config: &NodeConfig) -> Result<Option<start::Listener>, Error> {
+pub(super) async fn bind(
+    config: &NodeConfig,
+    ports: super::throwaway::Ports,
+) -> Result<Option<start::Listener>, Error> {
     let Some(address) = wanted(config)? else { return Ok(None) };
-    start::listen(&address, FLAG).await.map(Some)
+    start::listen(&address, FLAG, ports).await.map(Some)
 }
 
 /// What the registry is built from.

@@ -21,6 +21,7 @@ use super::petitions;
 use super::reconcile::{Reconciler, removal};
 use super::secure::{self, Security, Upkeep};
 use super::services::{ControlService, RaftService, ReplicaService};
+use super::throwaway::{self, Ports};
 use super::{Error, defaults, discovery, registry, replenish, version};
 use crate::config::{HostPort, NodeConfig, StartMode};
 use crate::coordinator::Coordinators;
@@ -73,7 +74,14 @@ use tokio::sync::watch;
 /// # Errors
 /// Everything that people meet at a start, each with its cause and the next step.
 pub fn start(config: NodeConfig) -> Result<RunningNode, Error> {
-    let mut node = launch(config, secure::Options::default())?;
+    start_with(config, throwaway::Options::default())
+}
+
+pub(super) fn start_with(
+    config: NodeConfig,
+    options: throwaway::Options,
+) -> Result<RunningNode, Error> {
+    let mut node = launch(config, options)?;
     node.become_ready(std::future::pending())?;
     Ok(node.into_running())
 }
@@ -84,7 +92,7 @@ pub(super) fn start_unless_signalled(
     security: secure::Options,
     launched: impl FnOnce(&Parts),
 ) -> Result<Option<(RunningNode, Signals)>, Error> {
-    let mut node = launch(config, security)?;
+    let mut node = launch(config, throwaway::Options { security, ..Default::default() })?;
     let mut signals = node.startup.control.block_on(async { Signals::listen() })?;
     node.startup.control.block_on(async { launched(&node.parts) });
     let signalled = async {
@@ -98,7 +106,8 @@ pub(super) fn start_unless_signalled(
 }
 
 /// Starts everything that needs no controller.
-fn launch(mut config: NodeConfig, security: secure::Options) -> Result<Launched, Error> {
+fn launch(mut config: NodeConfig, options: throwaway::Options) -> Result<Launched, Error> {
+    let throwaway::Options { security, tap, ports } = options;
     let started = Instant::now();
     crate::env::running::watch_for_pauses()
         .map_err(|error| Error::System { what: "the thread that detects pauses", error })?;
@@ -128,9 +137,9 @@ fn launch(mut config: NodeConfig, security: secure::Options) -> Result<Launched,
     )?;
 
     // Listeners first: a port that is taken should be said before anything is changed.
-    let listeners = data.block_on(Listeners::bind(&config))?;
-    let rpc = control.block_on(listen(&config.rpc, "rpc"))?;
-    let admin = control.block_on(listen(&config.admin, "admin"))?;
+    let listeners = data.block_on(Listeners::bind(&config, ports))?;
+    let rpc = control.block_on(listen(&config.rpc, "rpc", ports))?;
+    let admin = control.block_on(listen(&config.admin, "admin", ports))?;
 
     let startup = Startup {
         incarnation: IncarnationId(rng::id_bytes()),
@@ -138,6 +147,7 @@ fn launch(mut config: NodeConfig, security: secure::Options) -> Result<Launched,
         addresses: [listeners.address(), rpc.address, admin.address],
         listeners,
         security,
+        tap,
         config,
         disk,
         disk_activity,
@@ -167,6 +177,7 @@ struct Startup {
     listeners: Listeners,
     /// `None` on a plaintext node.
     security: Option<Security>,
+    tap: Option<Arc<dyn kafka::Tap>>,
     /// What other nodes are told.
     advertised_rpc: String,
     addresses: [SocketAddr; 3],
@@ -220,12 +231,16 @@ fn runtime(name: &str, threads: usize, blocking_threads: usize) -> Result<Runtim
         .map_err(|error| Error::System { what: "a runtime's threads", error })
 }
 
-pub(super) async fn listen(wanted: &HostPort, flag: &'static str) -> Result<Listener, Error> {
+pub(super) async fn listen(
+    wanted: &HostPort,
+    flag: &'static str,
+    ports: Ports,
+) -> Result<Listener, Error> {
     let cannot = |error: io::Error| match error.kind() {
         io::ErrorKind::AddrInUse => Error::PortTaken { address: wanted.to_string(), flag },
         _ => Error::CannotListen { address: wanted.to_string(), flag, error },
     };
-    let socket = TcpListener::bind((wanted.host.as_str(), wanted.port)).await.map_err(cannot)?;
+    let socket = ports.bind(wanted).await.map_err(cannot)?;
     let address = socket.local_addr().map_err(cannot)?;
     Ok(Listener { socket, address })
 }
@@ -696,6 +711,7 @@ impl Startup {
             trust: upkeep.map(|upkeep| upkeep as _),
             delivery: Some(Arc::clone(&parts.vitals.delivery)),
             tiering: Some(Arc::clone(&parts.vitals.tiering)),
+            tap: self.tap.take(),
         };
         let mut accepts = parts.vitals.outage.accepts_clients.subscribe();
         let serving = {

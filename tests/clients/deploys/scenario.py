@@ -6,7 +6,7 @@ import sys
 import time
 
 import machine
-from applications import GROUPS, PARTITIONS, PRODUCERS, Hosts
+from applications import GROUPS, PARTITIONS, PRODUCERS, Event, Hosts
 from cluster import free_ports
 from confluent_kafka import Consumer, KafkaException, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
@@ -17,6 +17,7 @@ ROUND_TRIP_MS = 60
 #: A join takes up to two heartbeats of 5 s, and a leave one. The load is measured in the seconds that remain.
 JOIN_S, LEAVE_S, RESTART_S = 15, 9, 5
 WAIT_S = 120
+STOP_S = 45
 #: Longer than a session timeout, after which a group that lost a member unnoticed goes on.
 DRAIN_S = 60
 
@@ -106,7 +107,10 @@ class Scenario:
         since = len(self.hosts.events)
         for application in applications:
             self.hosts.tell("stop", application, instance)
-        self.require(lambda: len(self.reporters("stopped", since)) == len(applications), f"{instance} did not stop")
+        names = {it.name for it in applications}
+        wait_for(lambda: names <= self.reporters("stopped", since), STOP_S)
+        for name in names - self.reporters("stopped", since):
+            self.hosts.events.append(Event(now_ms(), name, instance, "failed", f"HUNG it did not stop within {STOP_S} s"))
 
     def open_relay(self, node):
         ports = f"{self.cluster.ports[node - 1]}:{self.cluster.relay_ports[node - 1]}"

@@ -13,6 +13,13 @@ pub(in crate::kafka) async fn handle(
     call: &Call,
     request: ConsumerGroupHeartbeatRequest,
 ) -> ConsumerGroupHeartbeatResponse {
+    if let Err(refusal) = groups::check_protocol(broker, "consumer") {
+        return ConsumerGroupHeartbeatResponse {
+            error_code: refusal.code,
+            error_message: Some(refusal.message),
+            ..Default::default()
+        };
+    }
     let group = request.group_id.clone();
     let answer =
         groups::ask(broker, call, &group, Request::ConsumerGroupHeartbeat(request), |response| {

@@ -7,6 +7,7 @@ use crate::env::rng;
 use crate::kafka::dispatch::{Broker, Call};
 use crate::kafka::{errors, read_only};
 use crate::limits::{GROUP_ANSWER_BYTES_MAX, GROUPS_PER_TURN};
+use crate::metadata::state::configs::REBALANCE_PROTOCOLS;
 use crate::protocol::schema::{Layout, Wire};
 use crate::protocol::{ErrorCode, Str, Writer};
 
@@ -46,6 +47,17 @@ pub(super) fn admit(
     match broker.context.coordinators.admits_group(group, call.owner(&call.client_host), addition) {
         true => Ok(()),
         false => Err(Refusal::new(ErrorCode::PolicyViolation, REFUSAL)),
+    }
+}
+
+/// Refuses the members of a protocol that `group.coordinator.rebalance.protocols` leaves out.
+pub(super) fn check_protocol(broker: &Broker, protocol: &str) -> Result<(), Refusal> {
+    match broker.context.config.get(REBALANCE_PROTOCOLS) {
+        Some(list) if list.split(',').all(|it| it.trim() != protocol) => Err(Refusal::new(
+            ErrorCode::UnsupportedVersion,
+            format!("the broker's {REBALANCE_PROTOCOLS} lacks {protocol}"),
+        )),
+        _ => Ok(()),
     }
 }
 

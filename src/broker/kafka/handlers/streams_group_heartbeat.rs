@@ -38,6 +38,7 @@ async fn heartbeat(
     call: &Call,
     request: StreamsGroupHeartbeatRequest,
 ) -> Result<StreamsGroupHeartbeatResponse, Refusal> {
+    groups::check_protocol(broker, "streams")?;
     let reserved = request
         .topology
         .iter()

@@ -51,6 +51,13 @@ impl ConfigDef {
         if name == crate::types::rebalance::MAINTENANCE_CONFIG {
             return Err(format!("{name} is not a setting: use `purlin node maintenance`"));
         }
+        if name == super::REBALANCE_PROTOCOLS
+            && super::value::entries(value).all(|it| it != "classic")
+        {
+            return Err(format!(
+                "{name} cannot be '{value}': the classic protocol cannot be left out"
+            ));
+        }
         self.check(value)
     }
 }

@@ -25,7 +25,7 @@ pub use broker::BROKER_CONFIGS;
 pub use definition::{ConfigDef, ConfigKind, Dynamic, Synonym, Valid};
 pub use effective::fixed_default;
 pub use effective::{ConfigEntry, ConfigLayers, ConfigSource, ConfigSynonymValue, StaticConfigs};
-pub use shared::SharedConfig;
+pub use shared::{SharedConfig, belongs_to_cluster};
 pub use topic::RECORD_BYTES_UNLIMITED;
 pub use topic::{TOPIC_CONFIGS, TopicConfig};
 pub use value::canonical;
@@ -34,6 +34,9 @@ use crate::types::version::Feature;
 use crate::types::{NodeId, TopicName};
 use serde::{Deserialize, Serialize};
 use std::fmt;
+
+/// The broker config that lists the group protocols which are served.
+pub const REBALANCE_PROTOCOLS: &str = "group.coordinator.rebalance.protocols";
 
 /// The broker config that moves leadership away from a broker.
 pub const DRAIN: &str = "purlin.drain";

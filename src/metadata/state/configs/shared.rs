@@ -18,6 +18,12 @@ pub(super) const MIN_ISR: &str = "min.insync.replicas";
 const UNCLEAN: &str = "unclean.leader.election.enable";
 const WRITE_CACHING: &str = "write.caching";
 
+/// Whether a broker config is set in the metadata only, and is refused among a node's settings.
+#[must_use]
+pub fn belongs_to_cluster(name: &str) -> bool {
+    SHARED.contains(&name) || CLUSTER_ONLY.contains(&name)
+}
+
 /// Their values for one topic.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct SharedConfig {

@@ -1,4 +1,12 @@
-//! `--chaos`: one fault at a time, in an order that a seed decides.
+//! `--chaos`: one fault of a node at a time, in an order that a seed decides. Meanwhile the nodes lose responses
+//! ([`tap`]) and groups are rebalanced ([`groups`]).
+
+mod groups;
+mod met;
+mod tap;
+
+pub(super) use met::{Event, Met};
+pub(super) use tap::NodeTap;
 
 use super::nodes::Nodes;
 use crate::cli::failure::Failure;
@@ -8,7 +16,10 @@ use crate::env::rng::Seeded;
 use std::convert::Infallible;
 use std::io::Write as _;
 use std::time::Duration;
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
+
+/// Tells the requests of `dev` itself from the application's.
+pub(super) const CLIENT_ID: &str = "purlin-dev";
 
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(60);
 const RECOVERY_POLL: Duration = Duration::from_millis(200);
@@ -24,9 +35,30 @@ pub(super) fn report(text: &str) {
     let _ = std::io::stderr().write_all(format!("chaos: {text}\n").as_bytes());
 }
 
-pub(super) async fn run(nodes: &mut Nodes, seed: u64) -> Result<Infallible, Failure> {
-    let (mut random, count, admin) =
-        (Seeded::new(seed), nodes.started().len(), nodes.admin().await?);
+/// These faults depend on what the application does, so a seed does not repeat their order.
+fn report_for_clients(text: &str) {
+    let _ = std::io::stderr().write_all(format!("chaos (clients): {text}\n").as_bytes());
+}
+
+pub(super) async fn run(nodes: &mut Nodes, met: &Met, seed: u64) -> Result<Infallible, Failure> {
+    let (cluster, admin) = (nodes.connect().await?, Admin::new(nodes.connect().await?));
+    tokio::select! {
+        failed = fail_nodes(nodes, &admin, met, seed) => failed,
+        never = groups::run(&cluster, met, !seed) => match never {},
+    }
+}
+
+async fn fail_nodes(
+    nodes: &mut Nodes,
+    admin: &Admin,
+    met: &Met,
+    seed: u64,
+) -> Result<Infallible, Failure> {
+    let (mut random, count) = (Seeded::new(seed), nodes.started().len());
+    let announce = |text: &str| {
+        report(text);
+        met.begin();
+    };
     let mut round = Vec::new();
     loop {
         // In rounds, so that a short run meets each kind.
@@ -41,20 +73,23 @@ pub(super) async fn run(nodes: &mut Nodes, seed: u64) -> Result<Infallible, Fail
         let index = random.below(count as u64) as usize;
         let [pause, downtime] =
             [1_000, 500].map(|least_ms| Duration::from_millis(least_ms + random.below(2_000)));
-        if let Ok(failed) = timeout(pause, nodes.watch()).await {
-            return failed;
+        tokio::select! {
+            () = sleep(pause) => {}
+            // A short command would be over before the pause is.
+            () = met.first_use() => {}
+            failed = nodes.watch() => return failed,
         }
         match fault {
             Fault::MoveLeaders => {
-                report("moving all leaders");
+                announce("moving all leaders");
                 // The application may be deleting a topic.
-                if let Err(error) = move_leaders(&admin).await {
+                if let Err(error) = move_leaders(admin).await {
                     report(&format!("some leaders stayed: {error}"));
                 }
             }
             Fault::Kill | Fault::Stop => {
                 let is_clean = matches!(fault, Fault::Stop);
-                report(&format!(
+                announce(&format!(
                     "{} node {} for {downtime:.1?}",
                     if is_clean { "stopping" } else { "killing" },
                     index + 1
@@ -64,7 +99,7 @@ pub(super) async fn run(nodes: &mut Nodes, seed: u64) -> Result<Infallible, Fail
         }
         loop {
             tokio::select! {
-                () = recovery(&admin) => break,
+                () = recovery(admin) => break,
                 failed = nodes.watch() => return failed,
                 () = sleep(RECOVERY_TIMEOUT) => report("waiting for replicas to catch up"),
             }

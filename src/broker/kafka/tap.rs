@@ -1,0 +1,50 @@
+//! Lets `purlin dev --chaos` see the requests of clients, after TLS and the login, and lose responses.
+//!
+//! Other nodes have no tap.
+
+use super::connection::{Answer, Outcome};
+use crate::env::shutdown::Shutdown;
+use bytes::Bytes;
+use futures::FutureExt as _;
+use std::fmt;
+use std::sync::Arc;
+
+/// Observes a node's client connections.
+pub trait Tap: fmt::Debug + Send + Sync {
+    /// The result is dropped when the connection ends. `shutdown` tells whether a stop of the node ended it.
+    fn connect(self: Arc<Self>, shutdown: Shutdown) -> Box<dyn TappedConnection>;
+}
+
+/// Observes one connection.
+pub trait TappedConnection: fmt::Debug + Send + Sync {
+    /// Gets each request, without its length, before it is handled.
+    fn request(&self, frame: &Bytes) -> Option<Interest>;
+}
+
+/// A tap's interest in one response.
+pub struct Interest {
+    /// Then no later request is handled before `inspect` has returned.
+    pub may_lose: bool,
+    /// Gets the response without its length. With `may_lose`, true closes the connection instead of sending it.
+    pub inspect: Box<dyn FnOnce(Bytes) -> bool + Send>,
+}
+
+impl Interest {
+    pub(super) async fn apply(self, outcome: Outcome) -> Outcome {
+        let Self { may_lose, inspect } = self;
+        let inspect =
+            move |answer: &Answer| inspect(Bytes::from(answer.chunks.concat()).slice(4..));
+        let answer = match outcome {
+            Outcome::Answer(answer) => answer,
+            Outcome::Later(answer) if may_lose => answer.await,
+            Outcome::Later(answer) => {
+                return Outcome::Later(answer.inspect(|it| _ = inspect(it)).boxed());
+            }
+            Outcome::Nothing | Outcome::Close(_) => return outcome,
+        };
+        if inspect(&answer) && may_lose {
+            return Outcome::Close("--chaos loses a response".to_owned());
+        }
+        Outcome::Answer(answer)
+    }
+}

@@ -1,0 +1,252 @@
+//! Rebalances the application's groups, with the requests of an ordinary member.
+//!
+//! A group's turns alternate. In one, another member joins and leaves, as in a deploy, so partitions are revoked. In the
+//! next, one of the application's members is removed, as after a session timeout, so partitions are lost.
+
+use super::met::Met;
+use super::{CLIENT_ID, report_for_clients};
+use crate::cli::output::printable;
+use crate::client::admin::{Admin, GroupInfo};
+use crate::client::group::coordinator::Coordinator;
+use crate::client::{Cluster, Error};
+use crate::env::rng::{self, Seeded};
+use crate::protocol::messages::{
+    consumer_group_heartbeat::ConsumerGroupHeartbeatRequest,
+    join_group::{JoinGroupProtocol, JoinGroupRequest},
+    leave_group::{LeaveGroupRequest, LeavingMember},
+    share_group_heartbeat::ShareGroupHeartbeatRequest,
+    streams_group_heartbeat::StreamsGroupHeartbeatRequest,
+    sync_group::SyncGroupRequest,
+};
+use crate::protocol::{ErrorCode, Request, Str, Writer};
+use futures::stream::{FuturesUnordered, StreamExt as _};
+use std::collections::BTreeSet;
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::{sleep, timeout};
+
+/// Further groups wait until one of these is empty.
+const GROUPS_MAX: usize = 64;
+/// How long a visitor waits for the other members to make room.
+const VISIT_TIMEOUT: Duration = Duration::from_secs(10);
+const VISITOR_HEARTBEAT: Duration = Duration::from_millis(200);
+/// The default of `group.min.session.timeout.ms`.
+const VISITOR_SESSION_MS: i32 = 6_000;
+const EPOCH_LEAVE: i32 = -1;
+
+/// Assignors of classic groups that need no more than a member's topics. Others, such as those of Streams and
+/// Connect, would fail on a visitor.
+const PLAIN_ASSIGNORS: [&str; 5] =
+    ["range", "roundrobin", "sticky", "cooperative-sticky", "RoundRobinAssigner"];
+
+enum Turn {
+    Taken,
+    /// The group is rebalancing already.
+    TooEarly,
+    NoMembers,
+}
+
+pub(super) async fn run(cluster: &Arc<Cluster>, met: &Met, seed: u64) -> Infallible {
+    let mut random = Seeded::new(seed);
+    let (mut names, mut groups) = (BTreeSet::new(), FuturesUnordered::new());
+    loop {
+        tokio::select! {
+            name = met.group_other_than(&names), if names.len() < GROUPS_MAX => {
+                names.insert(name.clone());
+                groups.push(disturb(cluster, met, name, random.next_u64()));
+            }
+            Some(name) = groups.next() => {
+                names.remove(&name);
+            }
+        }
+    }
+}
+
+/// Returns the group's name once it has no members.
+async fn disturb(cluster: &Arc<Cluster>, met: &Met, name: String, seed: u64) -> String {
+    let (mut random, mut is_deploy) = (Seeded::new(seed), true);
+    loop {
+        sleep(Duration::from_millis(200 + random.below(500))).await;
+        let choice = random.below(1 << 16) as usize;
+        match rebalance(cluster, met, &name, is_deploy, choice).await {
+            Ok(Turn::NoMembers) => return name,
+            Ok(Turn::TooEarly) => continue,
+            Ok(Turn::Taken) => is_deploy = !is_deploy,
+            Err(error) => {
+                let (name, error) = (printable(&name), error.to_string());
+                report_for_clients(&format!("cannot rebalance '{name}': {}", printable(&error)));
+            }
+        }
+        // Long enough for the group to settle, and to get work done.
+        sleep(Duration::from_millis(5_000 + random.below(5_000))).await;
+    }
+}
+
+async fn rebalance(
+    cluster: &Arc<Cluster>,
+    met: &Met,
+    name: &str,
+    is_deploy: bool,
+    choice: usize,
+) -> Result<Turn, Error> {
+    // Read first, so that a member which joins meanwhile is not forgotten.
+    let known = met.members_of(name);
+    let mut info = match Admin::new(Arc::clone(cluster)).describe_group(name).await {
+        Err(error) if error.code() == Some(ErrorCode::GroupIdNotFound) => None,
+        described => Some(described?),
+    };
+    if let Some(info) = &mut info {
+        // A new coordinator may not have heard that a visitor left.
+        info.members.retain(|it| it.client_id != CLIENT_ID);
+    }
+    let Some(info) = info.filter(|it| !it.members.is_empty()) else {
+        met.forget(&known);
+        return Ok(Turn::NoMembers);
+    };
+    if is_deploy && info.state != "Stable" {
+        return Ok(Turn::TooEarly);
+    }
+    let (group, shown) = (Group::new(Arc::clone(cluster), &info), printable(name));
+    if !is_deploy || !has_room_for_visitor(&info) {
+        let member = &info.members[choice % info.members.len()];
+        let client = printable(&member.client_id);
+        report_for_clients(&format!("removing client '{client}' from group '{shown}'"));
+        return group.remove(member.id.as_str().into()).await.map(|()| Turn::Taken);
+    }
+    // A classic join blocks its connection, so the visitor has its own.
+    let own = Cluster::connect_with(cluster.options().clone(), cluster.security().clone()).await?;
+    report_for_clients(&format!("another member joins group '{shown}', and leaves again"));
+    let mut id = Str::EMPTY;
+    let visited = timeout(VISIT_TIMEOUT, Group::new(own, &info).visit(&mut id)).await;
+    if !id.is_empty() {
+        group.remove(id).await?;
+    }
+    visited.unwrap_or(Ok(())).map(|()| Turn::Taken)
+}
+
+/// Whether the present members would notice one more.
+fn has_room_for_visitor(info: &GroupInfo) -> bool {
+    let partitions: usize = info.members.iter().map(|it| it.partitions.len()).sum();
+    match info.kind {
+        "classic" => partitions > 0 && PLAIN_ASSIGNORS.contains(&info.assignor.as_str()),
+        "consumer" => partitions > info.members.len(),
+        _ => false,
+    }
+}
+
+struct Group<'a> {
+    coordinator: Coordinator,
+    info: &'a GroupInfo,
+}
+
+impl<'a> Group<'a> {
+    fn new(cluster: Arc<Cluster>, info: &'a GroupInfo) -> Self {
+        Self { coordinator: Coordinator::new(cluster, &info.group), info }
+    }
+
+    fn id(&self) -> Str {
+        self.info.group.as_str().into()
+    }
+
+    fn topics(&self) -> Vec<Str> {
+        let partitions = self.info.members.iter().flat_map(|it| &it.partitions);
+        let topics: BTreeSet<&str> = partitions.map(|(topic, _)| topic.as_str()).collect();
+        topics.into_iter().map(Str::from).collect()
+    }
+
+    /// A refusal is no error: the application may change its group at the same time.
+    async fn call<R: Request>(
+        &self,
+        request: &R,
+        code: fn(&R::Response) -> ErrorCode,
+    ) -> Result<R::Response, Error> {
+        self.coordinator.call(R::KEY.name(), request, 0..=i16::MAX, code).await
+    }
+
+    async fn remove(&self, member_id: Str) -> Result<(), Error> {
+        macro_rules! leave {
+            ($request:ident) => {{
+                let (group_id, member_epoch) = (self.id(), EPOCH_LEAVE);
+                let request = $request { group_id, member_id, member_epoch, ..Default::default() };
+                self.call(&request, |it| it.error_code).await.map(drop)
+            }};
+        }
+        match self.info.kind {
+            "consumer" => leave!(ConsumerGroupHeartbeatRequest),
+            "share" => leave!(ShareGroupHeartbeatRequest),
+            "streams" => leave!(StreamsGroupHeartbeatRequest),
+            _ => {
+                let members = vec![LeavingMember { member_id, ..Default::default() }];
+                let request =
+                    LeaveGroupRequest { group_id: self.id(), members, ..Default::default() };
+                self.call(&request, |it| it.error_code).await.map(drop)
+            }
+        }
+    }
+
+    /// Joins, and returns once the others have made room. `id` is set as soon as there is a member to remove.
+    async fn visit(self, id: &mut Str) -> Result<(), Error> {
+        if self.info.kind == "classic" {
+            return self.visit_classic(id).await;
+        }
+        *id = format!("{CLIENT_ID}-{:08x}", rng::positive_i32()).into();
+        let mut request = ConsumerGroupHeartbeatRequest {
+            group_id: self.id(),
+            member_id: id.clone(),
+            rebalance_timeout_ms: VISITOR_SESSION_MS,
+            subscribed_topic_names: Some(self.topics()),
+            topic_partitions: Some(Vec::new()),
+            ..Default::default()
+        };
+        loop {
+            let response = self.call(&request, |it| it.error_code).await?;
+            if response.error_code.is_err()
+                || response.assignment.is_some_and(|it| !it.topic_partitions.is_empty())
+            {
+                return Ok(());
+            }
+            request.member_epoch = response.member_epoch;
+            sleep(VISITOR_HEARTBEAT).await;
+        }
+    }
+
+    async fn visit_classic(&self, id: &mut Str) -> Result<(), Error> {
+        // Version 0 of a subscription: the topics, and no user data.
+        let (mut subscription, topics) = (Writer::new(), self.topics());
+        subscription.put(&0_i16.to_be_bytes());
+        subscription.put_count(Some(topics.len()), false);
+        topics.iter().for_each(|it| subscription.put_string(Some(it.as_str()), false));
+        subscription.put(&0_i32.to_be_bytes());
+        let mut join = JoinGroupRequest {
+            group_id: self.id(),
+            session_timeout_ms: VISITOR_SESSION_MS,
+            rebalance_timeout_ms: VISITOR_SESSION_MS,
+            protocol_type: Str::from_static("consumer"),
+            protocols: vec![JoinGroupProtocol {
+                name: self.info.assignor.as_str().into(),
+                metadata: subscription.into_bytes(),
+                ..Default::default()
+            }],
+            ..Default::default()
+        };
+        // The first join only gets the id (KIP-394).
+        *id = self.call(&join, |it| it.error_code).await?.member_id;
+        join.member_id = id.clone();
+        let joined = self.call(&join, |it| it.error_code).await?;
+        // As the leader it could assign nothing, and the others would wait for it.
+        if joined.error_code.is_err() || joined.leader == *id {
+            return Ok(());
+        }
+        let sync = SyncGroupRequest {
+            group_id: self.id(),
+            generation_id: joined.generation_id,
+            member_id: id.clone(),
+            ..Default::default()
+        };
+        self.call(&sync, |it| it.error_code).await?;
+        // So that the others get this assignment too.
+        sleep(VISITOR_HEARTBEAT).await;
+        Ok(())
+    }
+}

@@ -1,0 +1,221 @@
+//! What the application has met, by the responses and connections that the nodes report.
+
+use super::{report, report_for_clients};
+use crate::cli::failure::warn;
+use crate::cli::output::printable;
+use crate::cli::text::counted;
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+use tokio::sync::watch;
+
+/// Members that have left stay until their group is found empty.
+const MEMBERS_MAX: usize = 10_000;
+
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(in crate::cli::dev) struct Member {
+    pub(super) group: String,
+    pub(super) id: String,
+}
+
+/// Something that happened to one of the application's connections.
+#[derive(Debug, Serialize, Deserialize)]
+pub(in crate::cli::dev) enum Event {
+    Connected,
+    Disconnected {
+        by_stop: bool,
+    },
+    Lost {
+        api: String,
+        client: String,
+    },
+    /// A response said that a leader or coordinator has moved.
+    Redirected,
+    Assigned {
+        member: Member,
+        owned: BTreeSet<String>,
+    },
+    /// The member was told to join its group again.
+    Displaced(Member),
+}
+
+#[derive(Default)]
+struct Tally {
+    /// Since the first fault of a node was announced.
+    has_begun: bool,
+    /// Lines that wait for that, so that a seed repeats how the output begins. The first ends the wait.
+    held_back: Vec<String>,
+    has_connected: bool,
+    has_had_members: bool,
+    /// Those that have an assignment.
+    members: BTreeMap<Member, BTreeSet<String>>,
+    lost: BTreeMap<String, usize>,
+    broken: usize,
+    redirected: usize,
+    rebalanced: usize,
+}
+
+impl Tally {
+    fn record(&mut self, node: usize, event: Event) {
+        match event {
+            Event::Connected => self.has_connected = true,
+            Event::Disconnected { by_stop } => self.broken += usize::from(by_stop),
+            Event::Lost { api, client } => {
+                let client = printable(&client);
+                let line = format!("node {node} loses its {api} response to client '{client}'");
+                if self.has_begun {
+                    report_for_clients(&line);
+                } else {
+                    self.held_back.push(line);
+                }
+                *self.lost.entry(api).or_default() += 1;
+            }
+            // Before any fault, it is about a topic that is just being created.
+            Event::Redirected => self.redirected += usize::from(self.has_begun),
+            Event::Assigned { member, owned } => {
+                let has_lost = self.members.get(&member).is_some_and(|it| !it.is_subset(&owned));
+                self.rebalanced += usize::from(has_lost);
+                self.has_had_members = true;
+                if self.members.len() >= MEMBERS_MAX {
+                    self.members.pop_first();
+                }
+                self.members.insert(member, owned);
+            }
+            Event::Displaced(member) => {
+                self.rebalanced += usize::from(self.members.remove(&member).is_some());
+            }
+        }
+    }
+
+    fn summary(&self) -> String {
+        let lost = counted(self.lost.values().sum(), "lost response");
+        let apis: Vec<_> = self.lost.iter().map(|(api, count)| format!("{count} {api}")).collect();
+        let apis = if apis.is_empty() { String::new() } else { format!(" ({})", apis.join(", ")) };
+        format!(
+            "the application met {lost}{apis}, {} to nodes that went down, {} to a new leader or \
+             coordinator, and {}",
+            counted(self.broken, "broken connection"),
+            counted(self.redirected, "redirection"),
+            counted(self.rebalanced, "rebalance"),
+        )
+    }
+
+    fn warning(&self) -> Option<&'static str> {
+        if !self.has_connected {
+            Some(
+                "the application met no fault, because it did not use the cluster; check that it \
+                 takes its brokers from KAFKA_BOOTSTRAP_SERVERS",
+            )
+        } else if self.lost.is_empty() && self.broken + self.redirected + self.rebalanced == 0 {
+            Some(
+                "the application met no fault, so this run shows nothing about failures; let it \
+                 produce or consume, or run for longer",
+            )
+        } else if self.has_had_members && self.rebalanced == 0 {
+            Some("the application met no rebalance; keep a consumer in its group for ten seconds")
+        } else {
+            None
+        }
+    }
+}
+
+/// A handle to the tally.
+#[derive(Clone)]
+pub(in crate::cli::dev) struct Met(watch::Sender<Tally>);
+
+impl Met {
+    pub(in crate::cli::dev) fn new() -> Self {
+        Self(watch::Sender::new(Tally::default()))
+    }
+
+    /// Nodes count from 1.
+    pub(in crate::cli::dev) fn record(&self, node: usize, event: Event) {
+        self.0.send_modify(|it| it.record(node, event));
+    }
+
+    /// A node was killed while the application had so many connections to it.
+    pub(in crate::cli::dev) fn add_broken(&self, connections: usize) {
+        self.0.send_modify(|it| it.broken += connections);
+    }
+
+    /// Call it after the announcement of each fault of a node.
+    pub(super) fn begin(&self) {
+        self.0.send_modify(|it| {
+            it.has_begun = true;
+            it.held_back.drain(..).for_each(|line| report_for_clients(&line));
+        });
+    }
+
+    /// Resolves if the application is at work, and no node has had a fault yet.
+    pub(super) async fn first_use(&self) {
+        self.until(|it| !it.has_begun && (it.has_had_members || !it.lost.is_empty())).await;
+    }
+
+    /// Waits for a further group that has, or had, a member with an assignment.
+    pub(super) async fn group_other_than(&self, known: &BTreeSet<String>) -> String {
+        let mut found = None;
+        self.until(|tally| {
+            let mut groups = tally.members.keys().map(|it| &it.group);
+            found = groups.find(|it| !known.contains(*it)).cloned();
+            tally.has_begun && found.is_some()
+        })
+        .await;
+        found.expect("invariant: the wait ends only with a group")
+    }
+
+    async fn until(&self, condition: impl FnMut(&Tally) -> bool) {
+        // Fails only without a sender, and this is one.
+        let _ = self.0.subscribe().wait_for(condition).await;
+    }
+
+    /// The members of a group that has, or had, some.
+    pub(super) fn members_of(&self, group: &str) -> Vec<Member> {
+        self.0.borrow().members.keys().filter(|it| it.group == group).cloned().collect()
+    }
+
+    pub(super) fn forget(&self, members: &[Member]) {
+        self.0.send_modify(|tally| members.iter().for_each(|it| _ = tally.members.remove(it)));
+    }
+
+    pub(in crate::cli::dev) fn summarise(&self) {
+        self.begin();
+        let tally = self.0.borrow();
+        report(&tally.summary());
+        tally.warning().into_iter().for_each(warn);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn member() -> Member {
+        Member { group: "g".to_owned(), id: "m".to_owned() }
+    }
+
+    fn assigned(owned: &[&str]) -> Event {
+        Event::Assigned { member: member(), owned: owned.iter().map(|it| (*it).into()).collect() }
+    }
+
+    fn tally(events: impl IntoIterator<Item = Event>) -> Tally {
+        let mut tally = Tally::default();
+        tally.record(1, Event::Connected);
+        events.into_iter().for_each(|event| tally.record(1, event));
+        tally
+    }
+
+    #[test]
+    fn an_ordinary_start_and_end_are_no_fault() {
+        let end = Event::Disconnected { by_stop: false };
+        let tally = tally([Event::Redirected, assigned(&[]), assigned(&["t-0", "t-1"]), end]);
+        assert!(tally.warning().is_some_and(|it| it.contains("shows nothing")));
+    }
+
+    #[test]
+    fn a_rebalance_counts_once_for_each_assignment_that_it_disturbs() {
+        let displaced = || Event::Displaced(member());
+        assert_eq!(tally([displaced(), assigned(&[]), displaced(), displaced()]).rebalanced, 1);
+        let both = || assigned(&["t-0", "t-1"]);
+        let revoked = tally([both(), assigned(&["t-0"]), assigned(&["t-0"]), both()]);
+        assert_eq!((revoked.rebalanced, revoked.warning()), (1, None));
+    }
+}

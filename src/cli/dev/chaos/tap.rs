@@ -1,0 +1,267 @@
+//! The part of `--chaos` inside a node: loses responses, and reports what the application is told.
+
+use super::CLIENT_ID;
+use super::met::{Event, Member};
+use crate::cli::dev::serve::Report;
+use crate::env::rng::Seeded;
+use crate::env::shutdown::Shutdown;
+use crate::node::throwaway::{Interest, Tap, TappedConnection};
+use crate::protocol::header::{decode_request, decode_response};
+use crate::protocol::messages::{
+    consumer_group_heartbeat::ConsumerGroupHeartbeatRequest, end_txn::EndTxnRequest,
+    fetch::FetchRequest, heartbeat::HeartbeatRequest, offset_commit::OffsetCommitRequest,
+    produce::ProduceRequest, share_acknowledge::ShareAcknowledgeRequest,
+    share_fetch::ShareFetchRequest, share_group_heartbeat::ShareGroupHeartbeatRequest,
+    streams_group_heartbeat::StreamsGroupHeartbeatRequest, sync_group::SyncGroupRequest,
+    txn_offset_commit::TxnOffsetCommitRequest,
+};
+use crate::protocol::{ApiKey, ErrorCode, Message as _, Reader, Request, RequestHeader, Writer};
+use bytes::Bytes;
+use std::collections::BTreeSet;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+/// The APIs that move records or offsets. A lost join would only stall a group for a session timeout, and a
+/// lost CreateTopics would fail a test's set-up.
+const LOSABLE: [ApiKey; 7] = [
+    ApiKey::Produce,
+    ApiKey::Fetch,
+    ApiKey::OffsetCommit,
+    ApiKey::TxnOffsetCommit,
+    ApiKey::EndTxn,
+    ApiKey::ShareFetch,
+    ApiKey::ShareAcknowledge,
+];
+
+/// Between two lost responses of one API and node. Clients back off from a node that drops them more often.
+const PAUSE_MS_MIN: u64 = 5_000;
+const PAUSE_MS_SPREAD: u64 = 10_000;
+
+const NOT_THE_APPLICATION: [&str; 2] = [CLIENT_ID, "purlin-console"];
+const MOVED: [ErrorCode; 3] =
+    [ErrorCode::NotLeaderOrFollower, ErrorCode::FencedLeaderEpoch, ErrorCode::NotCoordinator];
+const DISPLACED: [ErrorCode; 3] =
+    [ErrorCode::RebalanceInProgress, ErrorCode::UnknownMemberId, ErrorCode::FencedMemberEpoch];
+
+#[derive(Debug)]
+pub(in crate::cli::dev) struct NodeTap(Mutex<Schedule>);
+
+#[derive(Debug)]
+struct Schedule {
+    random: Seeded,
+    /// For each of [`LOSABLE`].
+    due: [Instant; LOSABLE.len()],
+}
+
+impl Schedule {
+    fn postpone(&mut self, slot: usize) {
+        let pause_ms = PAUSE_MS_MIN + self.random.below(PAUSE_MS_SPREAD);
+        self.due[slot] = Instant::now() + Duration::from_millis(pause_ms);
+    }
+
+    fn is_due(&self, slot: usize) -> bool {
+        self.due[slot] <= Instant::now()
+    }
+}
+
+impl NodeTap {
+    /// A new node loses the first response of each kind, so that the shortest command meets a fault.
+    pub(in crate::cli::dev) fn new(seed: u64, is_new: bool) -> Self {
+        let mut schedule =
+            Schedule { random: Seeded::new(seed), due: [Instant::now(); LOSABLE.len()] };
+        if !is_new {
+            (0..LOSABLE.len()).for_each(|slot| schedule.postpone(slot));
+        }
+        Self(Mutex::new(schedule))
+    }
+
+    fn schedule(&self) -> MutexGuard<'_, Schedule> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// False if another connection has taken this turn meanwhile.
+    fn take_turn(&self, slot: usize) -> bool {
+        let mut schedule = self.schedule();
+        let is_due = schedule.is_due(slot);
+        if is_due {
+            schedule.postpone(slot);
+        }
+        is_due
+    }
+}
+
+impl Tap for NodeTap {
+    fn connect(self: Arc<Self>, shutdown: Shutdown) -> Box<dyn TappedConnection> {
+        Box::new(Client { tap: self, shutdown, is_counted: AtomicBool::new(false) })
+    }
+}
+
+#[derive(Debug)]
+struct Client {
+    tap: Arc<NodeTap>,
+    shutdown: Shutdown,
+    is_counted: AtomicBool,
+}
+
+impl TappedConnection for Client {
+    fn request(&self, frame: &Bytes) -> Option<Interest> {
+        let mut body = Reader::new(frame.clone());
+        let header = RequestHeader::decode(&mut body).ok()?;
+        let (api, client) = (header.api_key, header.client_id.as_deref().unwrap_or_default());
+        // Probes and idle bootstrap connections send nothing else.
+        if matches!(api, ApiKey::ApiVersions | ApiKey::Metadata)
+            || NOT_THE_APPLICATION.contains(&client)
+        {
+            return None;
+        }
+        if !self.is_counted.swap(true, Relaxed) {
+            Report::Seen(Event::Connected).print();
+        }
+        let slot = LOSABLE.iter().position(|it| *it == api);
+        let slot = slot.filter(|slot| self.tap.schedule().is_due(*slot));
+        let (tap, client, version) = (Arc::clone(&self.tap), client.to_owned(), header.api_version);
+        let inspect = move |response| {
+            let mut exchange = Exchange { version, body, response, errors: Vec::new() };
+            let meaning = exchange.meaning(api);
+            let is_lost = matches!(meaning, Some(Meaning::Progress))
+                && exchange.errors.is_empty()
+                && slot.is_some_and(|slot| tap.take_turn(slot));
+            let event = match meaning {
+                _ if is_lost => Event::Lost { api: api.name().to_owned(), client },
+                Some(Meaning::Membership(event)) => event,
+                _ if exchange.has(&MOVED) => Event::Redirected,
+                _ => return false,
+            };
+            Report::Seen(event).print();
+            is_lost
+        };
+        Some(Interest { may_lose: slot.is_some(), inspect: Box::new(inspect) })
+    }
+}
+
+impl Drop for Client {
+    fn drop(&mut self) {
+        if *self.is_counted.get_mut() {
+            Report::Seen(Event::Disconnected { by_stop: self.shutdown.has_begun() }).print();
+        }
+    }
+}
+
+/// What a response means to its client.
+enum Meaning {
+    /// Records or offsets have moved, unless it has errors.
+    Progress,
+    Membership(Event),
+}
+
+struct Exchange {
+    version: i16,
+    body: Reader,
+    response: Bytes,
+    /// Those of the response, once it is decoded.
+    errors: Vec<ErrorCode>,
+}
+
+impl Exchange {
+    fn decode<R: Request>(&mut self) -> Option<(R, R::Response)> {
+        let request = decode_request::<R>(&mut self.body, self.version).ok()?;
+        let (_, response) = decode_response::<R>(self.response.clone(), self.version).ok()?;
+        // The encoder collects the error codes, wherever they are nested.
+        let mut writer = Writer::new();
+        response.encode(&mut writer, self.version);
+        self.errors = writer.errors().to_vec();
+        Some((request, response))
+    }
+
+    fn has(&self, codes: &[ErrorCode]) -> bool {
+        self.errors.iter().any(|it| codes.contains(it))
+    }
+
+    /// `owned` is the member's new assignment, if the response has one.
+    fn membership(
+        &self,
+        group: &str,
+        id: &str,
+        owned: Option<BTreeSet<String>>,
+    ) -> Option<Meaning> {
+        let member = Member { group: group.to_owned(), id: id.to_owned() };
+        Some(Meaning::Membership(if self.has(&DISPLACED) {
+            Event::Displaced(member)
+        } else {
+            Event::Assigned { member, owned: owned.filter(|_| self.errors.is_empty())? }
+        }))
+    }
+
+    fn meaning(&mut self, api: ApiKey) -> Option<Meaning> {
+        let progress_if = |has_records: bool| has_records.then_some(Meaning::Progress);
+        match api {
+            ApiKey::Produce => self.decode::<ProduceRequest>().map(|_| Meaning::Progress),
+            ApiKey::EndTxn => self.decode::<EndTxnRequest>().map(|_| Meaning::Progress),
+            ApiKey::TxnOffsetCommit => {
+                self.decode::<TxnOffsetCommitRequest>().map(|_| Meaning::Progress)
+            }
+            ApiKey::ShareAcknowledge => {
+                let (request, _) = self.decode::<ShareAcknowledgeRequest>()?;
+                progress_if(!request.topics.is_empty())
+            }
+            ApiKey::Fetch => {
+                let (_, response) = self.decode::<FetchRequest>()?;
+                let partitions = response.responses.iter().flat_map(|it| &it.partitions);
+                progress_if(partitions.flat_map(|it| &it.records).any(|it| !it.is_empty()))
+            }
+            ApiKey::ShareFetch => {
+                let (_, response) = self.decode::<ShareFetchRequest>()?;
+                let mut partitions = response.responses.iter().flat_map(|it| &it.partitions);
+                progress_if(partitions.any(|it| !it.acquired_records.is_empty()))
+            }
+            ApiKey::OffsetCommit => {
+                let (request, _) = self.decode::<OffsetCommitRequest>()?;
+                self.membership(&request.group_id, &request.member_id, None)
+                    .or(Some(Meaning::Progress))
+            }
+            _ => self.meaning_to_member(api),
+        }
+    }
+
+    /// A classic member loses partitions only by an error, and a share group's member holds none exclusively.
+    /// Their assignments are therefore reported as empty.
+    fn meaning_to_member(&mut self, api: ApiKey) -> Option<Meaning> {
+        match api {
+            ApiKey::SyncGroup => {
+                let (request, _) = self.decode::<SyncGroupRequest>()?;
+                self.membership(&request.group_id, &request.member_id, Some(BTreeSet::new()))
+            }
+            ApiKey::Heartbeat => {
+                let (request, _) = self.decode::<HeartbeatRequest>()?;
+                self.membership(&request.group_id, &request.member_id, None)
+            }
+            ApiKey::ShareGroupHeartbeat => {
+                let (request, response) = self.decode::<ShareGroupHeartbeatRequest>()?;
+                let owned = response.assignment.map(|_| BTreeSet::new());
+                self.membership(&request.group_id, &request.member_id, owned)
+            }
+            ApiKey::ConsumerGroupHeartbeat => {
+                let (request, response) = self.decode::<ConsumerGroupHeartbeatRequest>()?;
+                let owned = response.assignment.map(|assignment| {
+                    let topics = assignment.topic_partitions.iter();
+                    topics.flat_map(|it| named(&it.topic_id, &it.partitions)).collect()
+                });
+                let id = response.member_id.unwrap_or(request.member_id);
+                self.membership(&request.group_id, &id, owned)
+            }
+            ApiKey::StreamsGroupHeartbeat => {
+                let (request, response) = self.decode::<StreamsGroupHeartbeatRequest>()?;
+                let owned = response.active_tasks.map(|tasks| {
+                    tasks.iter().flat_map(|it| named(&it.subtopology_id, &it.partitions)).collect()
+                });
+                self.membership(&request.group_id, &request.member_id, owned)
+            }
+            _ => None,
+        }
+    }
+}
+
+fn named(source: &impl std::fmt::Display, partitions: &[impl std::fmt::Display]) -> Vec<String> {
+    partitions.iter().map(|partition| format!("{source}-{partition}")).collect()
+}

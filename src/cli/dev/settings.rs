@@ -1,0 +1,76 @@
+//! `--set`: sorts Kafka's broker settings, so that those of a test container can be copied.
+
+use crate::cli::failure::{Failure, warn};
+use crate::cli::units::config_value;
+use crate::client::admin::ConfigChange;
+use crate::metadata::state::configs::{ConfigDef, belongs_to_cluster};
+use crate::node::settings::definitions;
+
+/// Beginnings of Kafka's settings for parts that Purlin lacks, or that `dev` sets up by itself. Those of logins
+/// and certificates are not here, because a test of security must not pass without them.
+#[rustfmt::skip]
+const WITHOUT_EFFECT: &[&str] = &[
+    "add.partitions.to.txn.", "background.threads", "broker.id", "cluster.id", "confluent.",
+    "control.plane.", "controlled.shutdown.", "controller.", "delete.records.purgatory.",
+    "early.start.listeners", "fetch.purgatory.", "group.consumer.assignment.",
+    "group.consumer.assignor.offload.", "group.consumer.max.assignment.",
+    "group.consumer.min.assignment.", "group.consumer.regex.", "group.coordinator.", "group.share.",
+    "group.streams.", "initial.broker.registration.", "inter.broker.", "internal.metadata.",
+    "kafka.metrics.", "log.cleaner.io.buffer.", "log.dir", "log.flush.start.", "log.initial.task.",
+    "log.message.downconversion.", "log.message.format.", "metadata.", "metric", "node.id",
+    "num.replica.alter.", "offsets.commit.", "offsets.load.", "offsets.topic.compression.",
+    "process.roles", "producer.id.expiration.check.", "producer.purgatory.", "queued.max.",
+    "quota.window.", "replica.fetch.", "replica.high.watermark.", "replica.selector.",
+    "replica.socket.", "replication.quota.", "request.timeout.ms", "reserved.broker.",
+    "sasl.mechanism.controller.", "sasl.mechanism.inter.", "security.inter.broker.",
+    "server.max.startup.", "share.", "socket.connection.", "socket.listen.", "telemetry.",
+    "transaction.state.log.load.", "unclean.leader.election.interval.", "unstable.", "zookeeper.",
+];
+
+#[derive(Debug, Default)]
+pub(super) struct Settings {
+    /// As `KEY=VALUE`. The nodes check these, and suggest a name for one that is unknown.
+    pub(super) of_nodes: Vec<String>,
+    /// Those that all nodes must agree on, and so are stored in the metadata.
+    pub(super) of_cluster: Vec<ConfigChange>,
+}
+
+impl Settings {
+    pub(super) fn sort(pairs: &[String]) -> Result<Self, Failure> {
+        let (mut settings, mut ignored) = (Self::default(), Vec::new());
+        for pair in pairs {
+            match pair.split_once('=').map(|(key, value)| (key.trim(), value.trim())) {
+                Some((key, value)) if belongs_to_cluster(key) => {
+                    let value = checked(key, value).map_err(Failure::Usage)?;
+                    settings.of_cluster.retain(|it| it.name() != key);
+                    settings.of_cluster.push(ConfigChange::Set(key.to_owned(), value));
+                }
+                Some((key, _)) if has_no_effect(key) => ignored.push(key),
+                _ => settings.of_nodes.push(pair.clone()),
+            }
+        }
+        if !ignored.is_empty() {
+            warn(&format!("ignoring Kafka settings that do not apply: {}", ignored.join(", ")));
+        }
+        Ok(settings)
+    }
+
+    /// A member of a KIP-848 group hears of a rebalance by its heartbeat, and a short one would miss it.
+    pub(super) fn hasten_heartbeats(&mut self) {
+        if !self.of_nodes.iter().any(|it| it.trim_start().starts_with("group.consumer.")) {
+            self.of_nodes.push("group.consumer.heartbeat.interval.ms=1000".to_owned());
+        }
+    }
+}
+
+fn checked(key: &str, value: &str) -> Result<String, String> {
+    let value = config_value(key, value)?;
+    definitions().filter(|it| it.name == key).try_for_each(|it| it.check(&value))?;
+    Ok(value)
+}
+
+/// A key that is close to one of Purlin's is a misspelling.
+fn has_no_effect(key: &str) -> bool {
+    let is_close = |it: &ConfigDef| strsim::osa_distance(key, it.name) <= 2;
+    WITHOUT_EFFECT.iter().any(|start| key.starts_with(start)) && !definitions().any(is_close)
+}
