@@ -190,7 +190,8 @@ async fn hear(voter: &Voter, survey: &Survey) -> Hearing {
     {
         return Hearing { longer, ..Hearing::default() };
     }
-    let learners: Vec<u64> = membership.membership().learner_ids().collect();
+    let learners = membership.membership().learner_ids();
+    let learners: Vec<u64> = learners.filter(|id| !voter.is_known_as_diverged(*id)).collect();
     let responses = join_all(learners.iter().copied().map(&ask)).await;
     let is_contradicted = responses.iter().flatten().any(|it| it.last_log_id > last);
     let silent = learners.iter().zip(&responses).filter(|(_, response)| response.is_none());

@@ -65,7 +65,9 @@ impl Voter {
         let call = RaftCall::Vote(wire::pack(&request()));
         let payload = self.network.call(id, address, call, self.timing().overdue()).await.ok()?;
         let response: VoteResponse<u64> = wire::unpack(&payload).ok()?;
-        let report = (response.vote != abstention()).then(|| Report {
+        // A member with another history abstains too, even before it has noticed that in this run.
+        let counts = response.vote != abstention() && !self.is_known_as_diverged(id);
+        let report = counts.then(|| Report {
             vote: response.vote,
             last: response.last_log_id,
             // The first release never sets the flag; it shows a timeout by standing itself.

@@ -34,8 +34,8 @@ impl State {
         let nodes: Vec<String> = nodes.iter().map(|id| format!("node {id}")).collect();
         format!(
             "committed changes were lost in a rollback, and the only copy of their records is on {}; \
-             keep the data directory, run `purlin log export --missing --data-dir DIR` there, and \
-             then replace the node: see \"A forked history\" in docs/operating/RECOVERY.md",
+             keep the data directory, run `purlin log export --missing --data-dir DIR -b \
+             RUNNING_NODE` there, and then replace the node: see \"A forked history\" in docs/operating/RECOVERY.md",
             nodes.join(" and ")
         )
     }

@@ -8,7 +8,7 @@ use super::mesh::{DIR, Group, wait};
 use super::slow_disk::HUNG;
 use super::*;
 use crate::env::disk_memory::MemoryDisk;
-use crate::limits::quorum::RESTART_LEASES;
+use crate::limits::quorum::{RANDOM_TERMS_MAX, RESTART_LEASES};
 use crate::metadata::state::{Command, UnregisterBroker};
 use crate::metadata::{RaftCall, wire};
 use crate::types::mutant::Planted;
@@ -113,8 +113,21 @@ fn an_undetected_rollback_loses_an_entry_and_its_holder_says_so() {
     });
 }
 
-/// Nodes 1 and 3 have gone on without entries that the stopped node 2 has applied.
-async fn forked() -> Group {
+/// Has a member that knows no leader vote in `term`.
+async fn raise_term(group: &Group, id: i32, term: u64) {
+    let vote = Vote::new(term, 0);
+    let request = VoteRequest::new(vote, Some(LogId::new(vote.leader_id, 1_000)));
+    let (member, call) = (group.node(id).handle(), wire::pack(&request));
+    wait("the later term", async || {
+        member.serve_raft(RaftCall::Vote(call.clone())).await.ok()?;
+        (member.status().term >= term).then_some(())
+    })
+    .await;
+}
+
+/// Nodes 1 and 3 have gone on without entries that the stopped node 2 has applied. With
+/// `outranks`, those are of a later term than their own.
+async fn forked(outranks: bool) -> Group {
     let mut group = Group::with_entries_kept(3, 3, 0).await;
     group.finalize().await;
     group.agree().await;
@@ -124,6 +137,13 @@ async fn forked() -> Group {
     register(group.node(3)).await;
     group.agree().await;
     group.kill(NodeId(1), None).await;
+    if outranks {
+        group.kill(NodeId(2), None).await;
+        group.kill(NodeId(3), None).await;
+        group.restart(NodeId(2)).await;
+        raise_term(&group, 2, 100 * RANDOM_TERMS_MAX).await;
+        group.restart(NodeId(3)).await;
+    }
     for _ in 0..10 {
         group.commit(NodeId(2)).await;
     }
@@ -142,19 +162,12 @@ fn a_diverged_voter_is_recorded_although_it_has_a_later_term_or_gets_a_snapshot(
     for has_later_term in [true, false] {
         let test = async {
             tokio::time::pause();
-            let mut group = forked().await;
+            let mut group = forked(false).await;
             let term = group.node(1).handle().status().term;
             group.mesh.isolate(NodeId(2), &group.ids(), true);
             group.restart(NodeId(2)).await;
             if has_later_term {
-                let vote = Vote::new(term + 1_000, 0);
-                let request = VoteRequest::new(vote, Some(LogId::new(vote.leader_id, 1_000)));
-                let (witness, call) = (group.node(2).handle(), wire::pack(&request));
-                wait("the later term", async || {
-                    witness.serve_raft(RaftCall::Vote(call.clone())).await.ok()?;
-                    (witness.status().term > term).then_some(())
-                })
-                .await;
+                raise_term(&group, 2, term + 1_000).await;
             } else {
                 for _ in 0..20 {
                     group.commit(NodeId(1)).await;
@@ -176,6 +189,37 @@ fn a_diverged_voter_is_recorded_although_it_has_a_later_term_or_gets_a_snapshot(
         };
         Planted::RolledBackVoterVotes.with(|| block_on(test));
     }
+}
+
+#[test]
+fn a_restart_of_all_does_not_wait_for_the_longer_log_of_a_diverged_voter() {
+    let test = async {
+        tokio::time::pause();
+        let mut group = forked(true).await;
+        for _ in 0..20 {
+            group.commit(NodeId(1)).await;
+        }
+        group.restart(NodeId(2)).await;
+        wait("the divergence", async || group.node(2).handle().status().failure).await;
+        assert!(group.node(2).handle().report_divergence().await);
+        group.kill(NodeId(2), None).await;
+        group.commit(NodeId(1)).await;
+        group.agree().await;
+        let mesh = group.mesh.clone();
+        for id in [1, 3] {
+            group.node_mut(NodeId(id)).halt(&mesh, true).await;
+        }
+        for id in [2, 1, 3] {
+            group.restart(NodeId(id)).await;
+        }
+        let began = tokio::time::Instant::now();
+        group.commit(NodeId(1)).await;
+        assert!(began.elapsed() < Duration::from_secs(60), "{:?}", began.elapsed());
+        assert_eq!(group.node(1).handle().image().state().diverged_nodes(), [NodeId(2)]);
+        group.kill(NodeId(2), None).await;
+        group.stop().await;
+    };
+    Planted::RolledBackVoterVotes.with(|| block_on(test));
 }
 
 /// Node 4 has replaced voter 1. Only nodes 1 and 2 run, and neither knows that.
