@@ -3,12 +3,13 @@
 use super::state::configs::{
     ConfigLayers, ConfigResource, StaticConfigs, TopicConfig, defaults, tier,
 };
-use super::state::{Broker, INTERNAL_TOPICS, Partition, State, Topic, record};
+use super::state::{Broker, INTERNAL_TOPICS, Partition, State, Topic, features, record};
 use crate::env::spawn;
 use crate::limits::METADATA_DEPARTED_LISTED_MS;
 use crate::types::mutant::Planted;
 use crate::types::restore::RESTORE_CONFIG;
 use crate::types::tier::{TierConfig, TierSettings};
+use crate::types::version::Feature;
 use crate::types::{ClusterId, NodeId, TopicId, TopicName, TopicPartition};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
@@ -217,9 +218,12 @@ impl Image {
         if self.state.mirrors().is_mirrored(topic.id) {
             (config.retention_ms, config.retention_bytes) = (-1, -1);
         }
-        // Topics that are synced depend on their records.
-        config.write_caching &= !INTERNAL_TOPICS.contains(&topic.name.as_str())
-            || Planted::InternalTopicsCached.is_active();
+        // Topics that are synced depend on their records. A follower of an older release caches
+        // them anyway, and a leader would wait in vain for its flush.
+        if config.write_caching && INTERNAL_TOPICS.contains(&topic.name.as_str()) {
+            config.write_caching = !features::is_installed(&self.state, Feature::SyncedMarkers)
+                || Planted::InternalTopicsCached.is_active();
+        }
         config
     }
 

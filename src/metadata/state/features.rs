@@ -6,7 +6,7 @@ use super::model::State;
 use super::response::{Refusal, RefusalKind};
 use crate::limits::FEATURES_MAX;
 use crate::types::NodeId;
-use crate::types::version::{FEATURE_NAME, MetadataVersion};
+use crate::types::version::{FEATURE_NAME, Feature, MetadataVersion};
 use std::ops::RangeInclusive;
 
 /// A registration holds one level per name, so the low end of the range has a name of its own.
@@ -28,6 +28,12 @@ pub fn supported_by(state: &State, node: NodeId) -> Option<RangeInclusive<Metada
         found.map_or(MetadataVersion::INITIAL, |(_, level)| MetadataVersion(*level))
     };
     Some(level(MINIMUM_NAME)..=level(FEATURE_NAME))
+}
+
+/// Whether every registered node runs a release that has the feature, finalised or not.
+pub(crate) fn is_installed(state: &State, feature: Feature) -> bool {
+    let mut ranges = state.brokers().filter_map(|broker| supported_by(state, broker.id));
+    state.metadata_version().supports(feature) || ranges.all(|range| range.end().supports(feature))
 }
 
 /// The update that finalises a metadata version.

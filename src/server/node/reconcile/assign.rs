@@ -3,11 +3,12 @@
 use super::{Fetchers, Reconciler};
 use crate::log::LogConfig;
 use crate::metadata::state::configs::{ConfigResource, TopicConfig};
-use crate::metadata::state::{LeaderRecoveryState, Topic, TopicChange};
+use crate::metadata::state::{INTERNAL_TOPICS, LeaderRecoveryState, Topic, TopicChange};
 use crate::metadata::{Delta, Image};
 use crate::partition::{Assignment, Partition};
 use crate::protocol::records::TimestampKind;
 use crate::replica::Settings;
+use crate::types::version::Feature;
 use crate::types::{BrokerEpoch, NodeId, PartitionIndex};
 use std::collections::BTreeSet;
 use std::sync::{Arc, PoisonError};
@@ -19,10 +20,15 @@ impl<F: Fetchers> Reconciler<F> {
     pub(super) fn configure_changed(&self, image: &Image, delta: &Delta) {
         // Another broker's defaults apply here too, if they keep more.
         let everywhere = delta.configs.iter().any(|of| !matches!(of, ConfigResource::Topic(_)));
+        // During an upgrade, the nodes' releases decide whether internal topics are cached.
+        let is_final = image.state().metadata_version().supports(Feature::SyncedMarkers);
+        let internal = if is_final { delta.features } else { !delta.brokers.is_empty() };
         let changed = |topic: &&Topic| {
-            everywhere || delta.configs.contains(&ConfigResource::Topic(topic.name.clone()))
+            everywhere
+                || delta.configs.contains(&ConfigResource::Topic(topic.name.clone()))
+                || (internal && INTERNAL_TOPICS.contains(&topic.name.as_str()))
         };
-        if delta.configs.is_empty() {
+        if delta.configs.is_empty() && !internal {
             return;
         }
         if everywhere {
