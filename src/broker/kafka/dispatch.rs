@@ -6,6 +6,7 @@
 //! before authentication.
 
 use std::net::IpAddr;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
@@ -101,6 +102,9 @@ pub(super) struct Call {
     pub(super) targets: Arc<handlers::produce::Targets>,
     /// Tells a transactional producer's late requests from its new ones.
     pub(super) connection: Arc<late::Connection>,
+    /// Whether the client can be asked to repeat a transactional request. KafkaJS passes such an
+    /// error to the application, and encodes a batch anew for each attempt.
+    pub(super) can_repeat: bool,
     /// The principal, address and listener.
     pub(super) session: Arc<Session>,
     pub(super) access: Access,
@@ -116,6 +120,15 @@ impl Call {
         } else {
             self.session.principal.as_str()
         }
+    }
+
+    /// The connection of a transactional request. A client that cannot prove itself alive by
+    /// repeating the request is taken to be so, unless it has used a newer connection.
+    pub(super) fn producer_connection(&self) -> &Arc<late::Connection> {
+        if !self.can_repeat {
+            self.connection.confirm();
+        }
+        &self.connection
     }
 
     /// The answer to this call as it goes onto the wire.
@@ -147,6 +160,7 @@ pub(super) struct Requests {
     shares: Arc<delivery::Connection>,
     targets: Arc<handlers::produce::Targets>,
     connection: Arc<late::Connection>,
+    is_flexible: AtomicBool,
     /// The session until [`Self::authenticate`] is called.
     unauthenticated: Arc<Session>,
     authenticated: OnceLock<(Arc<Session>, Option<Arc<Restrictions>>)>,
@@ -164,6 +178,7 @@ impl Requests {
             shares: Arc::default(),
             targets: Arc::default(),
             connection: Arc::default(),
+            is_flexible: AtomicBool::new(false),
             broker,
             unauthenticated: Arc::new(Session {
                 principal: Principal::anonymous(),
@@ -279,7 +294,17 @@ impl Requests {
         Ok(())
     }
 
+    /// Whether this request or an earlier one has a flexible version (KIP-482). librdkafka and Java
+    /// begin each connection with one.
+    fn note_version(&self, header: &RequestHeader) -> bool {
+        let is_flexible = self.is_flexible.load(Relaxed)
+            || served(header.api_key).is_some_and(|api| header.api_version >= api.flexible_from);
+        self.is_flexible.store(is_flexible, Relaxed);
+        is_flexible
+    }
+
     fn call_of(&self, header: RequestHeader, frame_bytes: usize) -> Call {
+        let can_repeat = self.note_version(&header);
         let (session, access, quotas) = match self.authenticated.get() {
             Some((session, restrictions)) => {
                 let image = self.broker.context.metadata.image();
@@ -300,6 +325,7 @@ impl Requests {
             shares: Arc::clone(&self.shares),
             targets: Arc::clone(&self.targets),
             connection: Arc::clone(&self.connection),
+            can_repeat,
             session: Arc::clone(session),
             access,
             quotas,

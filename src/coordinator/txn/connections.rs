@@ -57,6 +57,6 @@ impl Connections {
         if !acts {
             return Ok(());
         }
-        order.and_then(|()| self.failover.check(opened, opened, position))
+        order.and_then(|()| self.failover.check(opened, confirmed, position))
     }
 }

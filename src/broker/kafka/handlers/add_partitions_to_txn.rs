@@ -112,7 +112,7 @@ async fn operate(
         false => Operation::Add { producer, partitions },
     };
     // Later versions come from brokers.
-    let connection = (call.version < BATCHED_SINCE).then_some(&*call.connection);
+    let connection = (call.version < BATCHED_SINCE).then(|| &**call.producer_connection());
     let coordinator = transactions::coordinator(broker)?;
     match coordinator.call(&asked.transactional_id, &operation, None, connection).await? {
         Response::Missing(partitions) => Ok(partitions.into_iter().collect()),

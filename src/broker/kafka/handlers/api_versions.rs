@@ -204,6 +204,7 @@ mod tests {
             shares: Default::default(),
             targets: Default::default(),
             connection: Default::default(),
+            can_repeat: false,
             session: std::sync::Arc::new(crate::security::access::Session {
                 principal: crate::security::access::Principal::anonymous(),
                 address: [127, 0, 0, 1].into(),

@@ -29,7 +29,7 @@ pub(super) async fn operate(
     id: &Str,
     operation: Operation,
 ) -> Result<Producer, ErrorCode> {
-    let (transactions, connection) = (coordinator(broker)?, Some(&*call.connection));
+    let (transactions, connection) = (coordinator(broker)?, Some(&**call.producer_connection()));
     let mut response = transactions.call(id, &operation, None, connection).await?;
     if response == Response::NeedsProducerId {
         let fresh = broker.producer_ids.next(&broker.context).await?;

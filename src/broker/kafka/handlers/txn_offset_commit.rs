@@ -28,7 +28,7 @@ pub(in crate::kafka) async fn handle(
         transactional_id: request.transactional_id,
         producer: Producer { id: request.producer_id, epoch: request.producer_epoch },
         adds_partitions: call.version >= ADDS_PARTITION_SINCE,
-        connection: Some(Arc::clone(&call.connection)),
+        connection: Some(Arc::clone(call.producer_connection())),
     };
     let topics: Vec<_> = request.topics.into_iter().map(plain_topic).collect();
     let commit = OffsetCommitRequest {

@@ -58,7 +58,7 @@ impl Verified {
                 transactional_id: transactional_id.detach(),
                 producer,
                 adds_partitions: call.version >= ADDS_PARTITIONS_SINCE,
-                connection: Some(Arc::clone(&call.connection)),
+                connection: Some(Arc::clone(call.producer_connection())),
             });
             let guard = if writer.producer == producer && header.has_producer() {
                 let guard = writer.guard(&partition, Some(header.base_sequence));
@@ -103,6 +103,7 @@ impl Verified {
     /// The guard under which a batch is appended; `None` outside of a transaction.
     pub(super) fn guard(
         &self,
+        call: &Call,
         partition: &Partition,
         header: &BatchHeader,
     ) -> Result<Option<TxnGuard>, ProduceFailure> {
@@ -115,7 +116,9 @@ impl Verified {
         let guard = self.verdicts.get(partition.topic_partition()).cloned().transpose()?;
         match guard.filter(is_own).zip(self.writer.as_ref()) {
             Some((mut guard, writer)) => {
-                writer.screen(partition, &mut guard, header.crc.into()).map_err(explain_late)?;
+                // Otherwise a retry may have other timestamps, so its checksum proves nothing.
+                let digest = if call.can_repeat { header.crc.into() } else { 0 };
+                writer.screen(partition, &mut guard, digest).map_err(explain_late)?;
                 Ok(Some(guard))
             }
             None => {
