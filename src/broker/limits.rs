@@ -8,7 +8,7 @@ pub mod read_only;
 pub(crate) mod registry;
 pub mod remote;
 
-pub(crate) use purlin_base::limits::{DECOMPRESSED_BYTES_MAX, REQUEST_BYTES_MAX};
+pub(crate) use purlin_base::limits::{DECOMPRESSED_BYTES_MAX, PARTITIONS_MAX, REQUEST_BYTES_MAX};
 pub(crate) use purlin_coordinator::limits::backup;
 pub(crate) use purlin_coordinator::limits::txn;
 pub(crate) use purlin_coordinator::limits::{GROUP_ANSWER_BYTES_MAX, GROUP_MEMBERS_MAX};

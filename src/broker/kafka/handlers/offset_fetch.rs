@@ -4,6 +4,7 @@
 use super::groups::{self, Allowance};
 use crate::coordinator::{FetchOffsets, Request, Response};
 use crate::kafka::dispatch::{Broker, Call};
+use crate::limits::PARTITIONS_MAX;
 use crate::protocol::messages::offset_fetch::{
     OffsetFetchGroup, OffsetFetchGroupResult, OffsetFetchGroupTopic, OffsetFetchGroupTopicResult,
     OffsetFetchPartitionResult, OffsetFetchRequest, OffsetFetchResponse, OffsetFetchTopicResult,
@@ -37,7 +38,11 @@ pub(in crate::kafka) async fn handle(
     for (done, group) in request.groups.into_iter().enumerate() {
         let result = match allowance.check() {
             Ok(()) => fetch(broker, call, group, request.require_stable).await,
-            Err(error_code) => failed_group(call.version, group, error_code),
+            // Without rows, because the response is full.
+            Err(error_code) => {
+                let group_id = group.group_id;
+                OffsetFetchGroupResult { group_id, error_code, ..Default::default() }
+            }
         };
         allowance.take(&result, call.version);
         results.push(result);
@@ -80,7 +85,10 @@ fn failed_group(
 ) -> OffsetFetchGroupResult {
     let is_passing =
         matches!(error_code, ErrorCode::NotCoordinator | ErrorCode::CoordinatorLoadInProgress);
-    let asked = group.topics.filter(|_| is_passing && version >= UNSTABLE_SINCE);
+    // A coordinator would refuse more rows, too.
+    let rows: usize = group.topics.iter().flatten().map(|it| it.partition_indexes.len()).sum();
+    let asked =
+        group.topics.filter(|_| is_passing && version >= UNSTABLE_SINCE && rows <= PARTITIONS_MAX);
     let row = |partition_index| OffsetFetchPartitionResult {
         partition_index,
         // If its assignment has changed meanwhile, librdkafka starts from this. With -1 it would
