@@ -70,8 +70,14 @@ def main():
             record(side, broker)
     runs = {side: kept(side) for side in sides}
     print(f"Apache Kafka {runs['kafka']['version']}\nPurlin {runs['purlin']['version']}\nEvents and logs: {RESULTS}")
-    if worse := verdict.compare(**runs):
+    worse = verdict.compare(**runs)
+    overloaded = [side for side, run in runs.items() if verdict.is_overloaded(run)]
+    for side in overloaded:
+        print(f"\nwarning: the machine was overloaded, so stalls and loads say little; repeat with --run {side}")
+    if worse:
         sys.exit("\nPurlin is worse:\n" + "\n".join(f"  {it}" for it in worse))
+    if overloaded:
+        sys.exit("\nThe comparison is inconclusive.")
     print("\nPurlin is nowhere worse.")
 
 

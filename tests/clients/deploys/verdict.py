@@ -135,7 +135,4 @@ def compare(kafka, purlin):
             cells = "".join(f"{f'{cell(theirs)} / {cell(ours)}':>15}" for cell in COLUMNS.values())
             print(f"{application.name:34}{cells}{'  worse' if found else ''}")
             worse += found
-    for side, run in ("kafka", kafka), ("purlin", purlin):
-        if is_overloaded(run):
-            print(f"\nwarning: the machine was overloaded, so stalls and loads say little; repeat with --run {side}")
     return worse
