@@ -102,7 +102,7 @@ fn the_settings_of_a_kafka_container_are_applied_or_named() {
             --set process.roles=broker,controller --set controller.quorum.voters=1@localhost:9093 -- bash -ec '
             purlin cluster config get -o json | tr -d " \n" >configs; echo record | purlin produce t -q; purlin consume t -g g -eq' 2>&1
         grep -c 'min.insync.replicas","value":"2".*unclean.leader.election.enable","value":"true"' configs
-        purlin dev -n 1 --topic t --set group.coordinator.rebalance.protocols=classic -- purlin consume t -g g -eq 2>refusal || echo $?
+        purlin dev -n 1 --topic t --set group.coordinator.rebalance.protocols=CLASSIC -- purlin consume t -g g -eq 2>refusal || echo $?
         grep -c 'group.coordinator.rebalance.protocols lacks consumer' refusal
         for wrong in min.insync.replicas=0 group.coordinator.rebalance.protocols=consumer group.share.max.siz=5 ssl.keystore.password=x; do
             purlin dev -n 1 --set $wrong -- echo ran || echo $?
@@ -110,6 +110,24 @@ fn the_settings_of_a_kafka_container_are_applied_or_named() {
     let ignored =
         "ignoring Kafka settings that do not apply: process.roles, controller.quorum.voters";
     assert_eq!(said, format!("warning: {ignored}\nrecord\n1\n1\n1\n2\n2\n2\n2\n"));
+}
+
+#[test]
+fn other_nodes_ignore_the_group_protocols_of_a_kafka_file() {
+    let said = run(r#"
+        echo group.coordinator.rebalance.protocols=consumer >server.properties
+        purlin config show --config server.properties 2>&1"#);
+    assert!(said.contains("ignoring unknown setting 'group.coordinator.rebalance"), "{said}");
+}
+
+#[test]
+fn a_command_that_begins_after_a_restart_still_loses_a_response() {
+    let said = run(r#"
+        purlin dev -n 1 --chaos --seed 1 --topic t:1 -- bash -ec '
+            until (($(grep -c " node 1 for" faults) > 1)); do sleep 0.1; done
+            echo record | purlin produce t -q --connect-timeout 30' 2>faults || { cat faults; false; }
+        cat faults"#);
+    assert!(said.contains("loses its Produce response"), "{said}");
 }
 
 #[test]

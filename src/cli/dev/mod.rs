@@ -154,7 +154,7 @@ pub(super) fn run(args: &DevArgs) -> Result<u8, Failure> {
         args.chaos.then(|| args.seed.unwrap_or_else(|| rng::positive_i32().unsigned_abs().into()));
     super::connect::block_on(async {
         let (mut signals, met) = (Signals::listen()?, Met::new());
-        let mut nodes = Nodes::new(args, settings.of_nodes.clone(), seed, met.clone())?;
+        let mut nodes = Nodes::new(args, &settings, seed, met.clone())?;
         tokio::select! {
             started = start(args, &settings, &mut nodes) => started?,
             (signal, _) = signals.next() => return Ok(command::code_of(signal.as_raw())),

@@ -4,6 +4,7 @@ use super::DevArgs;
 use super::chaos::{CLIENT_ID, Event, Met};
 use super::secure::{self, Login};
 use super::serve::{self, Addresses, Order, Reply, Report, Start, Started};
+use super::settings::Settings;
 use crate::cli::failure::{Failure, warn};
 use crate::cli::output::Format;
 use crate::client::{Address, Cluster, ClusterOptions};
@@ -36,6 +37,7 @@ pub(super) struct Nodes {
     name: String,
     directory: PathBuf,
     settings: Vec<String>,
+    protocols: Option<String>,
     password: Option<String>,
     /// With `--chaos`. Then the nodes log only if `PURLIN_LOG` is set.
     seed: Option<u64>,
@@ -52,7 +54,7 @@ pub(super) struct Nodes {
 impl Nodes {
     pub(super) fn new(
         args: &DevArgs,
-        settings: Vec<String>,
+        settings: &Settings,
         seed: Option<u64>,
         met: Met,
     ) -> Result<Self, Failure> {
@@ -64,7 +66,8 @@ impl Nodes {
         Ok(Self {
             name,
             directory,
-            settings,
+            settings: settings.of_nodes.clone(),
+            protocols: settings.protocols.clone(),
             password: args.secure.then(secure::new_password),
             seed,
             met,
@@ -163,6 +166,8 @@ impl Nodes {
             settings: self.settings.clone(),
             password: self.password.clone(),
             seed: self.seed,
+            lost: self.met.lost_apis(),
+            protocols: self.protocols.clone(),
         };
         let reply = async {
             self.tell(index, &serde_json::to_string(&order).ok()?).ok()?;

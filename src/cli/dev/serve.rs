@@ -10,6 +10,7 @@ use crate::cli::output::Format;
 use crate::config::{NodeFlags, StartMode};
 use crate::env::disk::{Disk as _, RealDisk};
 use crate::env::loggers;
+use crate::metadata::state::configs::REBALANCE_PROTOCOLS;
 use crate::node::throwaway::{self, Ports};
 use crate::node::{self, RunningNode, registry};
 use serde::{Deserialize, Serialize};
@@ -53,6 +54,10 @@ pub(super) struct Order {
     pub(super) password: Option<String>,
     /// That of `--chaos`.
     pub(super) seed: Option<u64>,
+    /// The APIs of which `--chaos` has lost a response so far.
+    pub(super) lost: Vec<String>,
+    /// The value of `group.coordinator.rebalance.protocols`.
+    pub(super) protocols: Option<String>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -161,6 +166,9 @@ fn start(args: &DevArgs, order: &Order) -> Result<RunningNode, Failure> {
         };
         let mut config = node::load_config(mode, &flags)?;
         config.broker.default_to_console_actions();
+        if let Some(protocols) = &order.protocols {
+            config.broker.set(REBALANCE_PROTOCOLS, protocols);
+        }
         let given =
             args.schema_registry.as_deref().or(config.broker.get(registry::LISTENER_SETTING));
         let given =
@@ -187,7 +195,7 @@ fn start(args: &DevArgs, order: &Order) -> Result<RunningNode, Failure> {
 fn options(order: &Order, is_new: bool) -> Result<throwaway::Options, Failure> {
     // A directory stays secure by itself.
     let password = order.password.as_deref().filter(|_| is_new);
-    let tap = |seed: u64| Arc::new(NodeTap::new(seed ^ order.index as u64, is_new)) as _;
+    let tap = |seed: u64| Arc::new(NodeTap::new(seed ^ order.index as u64, &order.lost)) as _;
     Ok(throwaway::Options {
         security: password.map(secure::node_options).transpose()?.unwrap_or_default(),
         tap: order.seed.map(tap),

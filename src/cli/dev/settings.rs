@@ -3,7 +3,7 @@
 use crate::cli::failure::{Failure, warn};
 use crate::cli::units::config_value;
 use crate::client::admin::ConfigChange;
-use crate::metadata::state::configs::{ConfigDef, belongs_to_cluster};
+use crate::metadata::state::configs::{BROKER_CONFIGS, REBALANCE_PROTOCOLS, belongs_to_cluster};
 use crate::node::settings::definitions;
 
 /// Beginnings of Kafka's settings for parts that Purlin lacks, or that `dev` sets up by itself. Those of logins
@@ -33,6 +33,8 @@ pub(super) struct Settings {
     pub(super) of_nodes: Vec<String>,
     /// Those that all nodes must agree on, and so are stored in the metadata.
     pub(super) of_cluster: Vec<ConfigChange>,
+    /// The group protocols. No other node takes this setting.
+    pub(super) protocols: Option<String>,
 }
 
 impl Settings {
@@ -44,6 +46,9 @@ impl Settings {
                     let value = checked(key, value).map_err(Failure::Usage)?;
                     settings.of_cluster.retain(|it| it.name() != key);
                     settings.of_cluster.push(ConfigChange::Set(key.to_owned(), value));
+                }
+                Some((REBALANCE_PROTOCOLS, value)) => {
+                    settings.protocols = Some(protocols(value).map_err(Failure::Usage)?);
                 }
                 Some((key, _)) if has_no_effect(key) => ignored.push(key),
                 _ => settings.of_nodes.push(pair.clone()),
@@ -69,8 +74,17 @@ fn checked(key: &str, value: &str) -> Result<String, String> {
     Ok(value)
 }
 
+/// Kafka takes them in any case.
+fn protocols(value: &str) -> Result<String, String> {
+    let value = value.to_ascii_lowercase();
+    let mut named = BROKER_CONFIGS.iter().filter(|it| it.name == REBALANCE_PROTOCOLS);
+    named.try_for_each(|it| it.check_setting(&value))?;
+    Ok(value)
+}
+
 /// A key that is close to one of Purlin's is a misspelling.
 fn has_no_effect(key: &str) -> bool {
-    let is_close = |it: &ConfigDef| strsim::osa_distance(key, it.name) <= 2;
-    WITHOUT_EFFECT.iter().any(|start| key.starts_with(start)) && !definitions().any(is_close)
+    let mut names = definitions().map(|it| it.name).chain([REBALANCE_PROTOCOLS]);
+    WITHOUT_EFFECT.iter().any(|start| key.starts_with(start))
+        && !names.any(|name| strsim::osa_distance(key, name) <= 2)
 }

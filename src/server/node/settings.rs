@@ -13,7 +13,7 @@ use crate::env::spawn;
 use crate::log::replace_small;
 use crate::metadata;
 use crate::metadata::state::configs::{
-    BROKER_CONFIGS, ConfigDef, DISK_TIMEOUT, TOPIC_CONFIGS, tier,
+    BROKER_CONFIGS, ConfigDef, DISK_TIMEOUT, REBALANCE_PROTOCOLS, TOPIC_CONFIGS, tier,
 };
 use crate::security::trust::store;
 use std::collections::{BTreeMap, BTreeSet};
@@ -55,8 +55,11 @@ pub fn is_reloadable(key: &str) -> bool {
 }
 
 /// The broker configs that a node's settings may name.
+///
+/// Only `purlin dev` restricts the group protocols. Other nodes ignore that line of a `server.properties`, as
+/// every release has, because applying it would stop running groups.
 pub fn definitions() -> impl Iterator<Item = &'static ConfigDef> {
-    BROKER_CONFIGS.iter().filter(|definition| !DERIVED.contains(&definition.name))
+    BROKER_CONFIGS.iter().filter(|it| !DERIVED.contains(&it.name) && it.name != REBALANCE_PROTOCOLS)
 }
 
 pub(super) fn with_known_keys<T>(work: impl FnOnce(KnownBrokerKeys<'_>) -> T) -> T {

@@ -145,9 +145,14 @@ impl Met {
         });
     }
 
-    /// Resolves if the application is at work, and no node has had a fault yet.
+    /// Resolves once the application is at work.
     pub(super) async fn first_use(&self) {
-        self.until(|it| !it.has_begun && (it.has_had_members || !it.lost.is_empty())).await;
+        self.until(|it| it.has_had_members || !it.lost.is_empty()).await;
+    }
+
+    /// The APIs of which a response was lost.
+    pub(in crate::cli::dev) fn lost_apis(&self) -> Vec<String> {
+        self.0.borrow().lost.keys().cloned().collect()
     }
 
     /// Waits for a further group that has, or had, a member with an assignment.

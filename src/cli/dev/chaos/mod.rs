@@ -59,7 +59,7 @@ async fn fail_nodes(
         report(text);
         met.begin();
     };
-    let mut round = Vec::new();
+    let (mut round, mut is_in_use) = (Vec::new(), false);
     loop {
         // In rounds, so that a short run meets each kind.
         if round.is_empty() {
@@ -76,7 +76,7 @@ async fn fail_nodes(
         tokio::select! {
             () = sleep(pause) => {}
             // A short command would be over before the pause is.
-            () = met.first_use() => {}
+            () = met.first_use(), if !is_in_use => is_in_use = true,
             failed = nodes.watch() => return failed,
         }
         match fault {

@@ -66,12 +66,15 @@ impl Schedule {
 }
 
 impl NodeTap {
-    /// A new node loses the first response of each kind, so that the shortest command meets a fault.
-    pub(in crate::cli::dev) fn new(seed: u64, is_new: bool) -> Self {
+    /// `lost` names the APIs of which the application has lost a response. Of the others, the first is lost,
+    /// so that the shortest command meets a fault, however late it begins.
+    pub(in crate::cli::dev) fn new(seed: u64, lost: &[String]) -> Self {
         let mut schedule =
             Schedule { random: Seeded::new(seed), due: [Instant::now(); LOSABLE.len()] };
-        if !is_new {
-            (0..LOSABLE.len()).for_each(|slot| schedule.postpone(slot));
+        for (slot, api) in LOSABLE.iter().enumerate() {
+            if lost.iter().any(|it| it == api.name()) {
+                schedule.postpone(slot);
+            }
         }
         Self(Mutex::new(schedule))
     }
