@@ -63,3 +63,19 @@ fn separate_connections_to_the_coordinator_and_the_leader_are_both_served() {
         assert_eq!(leader.read(&topic), ["0", "3"]);
     }
 }
+
+/// KafkaJS sends all batches of a request again if one was refused, with new timestamps.
+#[test]
+fn a_client_without_flexible_versions_may_encode_its_retry_anew() {
+    for (version, expected) in [(7, OK), (PRODUCE_V1, E::InvalidTxnState)] {
+        let (mut coordinator, topic) = Session::start();
+        let mut leader = coordinator.twin();
+        coordinator.open(&topic);
+        assert_eq!(leader.write(&topic, version, 0, "aborted"), OK);
+        coordinator.finish(END_V1, false);
+        coordinator.open(&topic);
+        assert_eq!(leader.write(&topic, version, 1, "first"), OK);
+        assert_eq!(leader.write(&topic, version, 1, "again"), expected);
+        coordinator.finish(END_V1, false);
+    }
+}

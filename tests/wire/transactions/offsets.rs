@@ -132,6 +132,25 @@ fn late_offsets_of_an_aborted_transaction_are_not_committed_by_the_next() {
     }
 }
 
+/// KafkaJS would abort instead of repeating the commit, and so meet the same doubt for ever.
+#[test]
+fn a_client_without_flexible_versions_is_not_asked_to_repeat_its_offsets() {
+    for (version, expected) in [(1, OK), (3, E::CoordinatorLoadInProgress)] {
+        let (mut session, topic) = Session::start();
+        let group = Group::new(&mut session, topic);
+        let mut committer = session.twin();
+        group.add(&mut session);
+        assert_eq!(group.send(&mut committer, version, 4), OK);
+        session.finish(END_V1, true);
+        group.add(&mut session);
+        session.finish(END_V1, false);
+        group.add(&mut session);
+        let response = committer.client.call(&group.request(&committer, 5), version);
+        assert_eq!(response.topics[0].partitions[0].error_code, expected);
+        session.finish(END_V1, false);
+    }
+}
+
 #[test]
 fn scenario_23_a_former_member_of_a_classic_group_cannot_commit() {
     let (mut session, topic) = Session::start();
