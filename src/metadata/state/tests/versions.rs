@@ -1,11 +1,10 @@
 //! The metadata version: finalising it, and what it gates.
 
-use super::super::configs::{ConfigResource, DISK_TIMEOUT, StaticConfigs};
+use super::super::configs::{ConfigResource, DISK_TIMEOUT};
 use super::super::proposal::{Extension, Proposal};
 use super::*;
-use crate::metadata::Image;
-use crate::types::version::MetadataVersion;
-use crate::types::{ClusterId, TopicName};
+use crate::types::TopicName;
+use crate::types::version::{Feature, MetadataVersion};
 
 const LATEST: MetadataVersion = MetadataVersion::LATEST;
 
@@ -62,21 +61,11 @@ fn finalising_needs_every_node_and_is_permanent() {
 }
 
 #[test]
-fn internal_topics_are_cached_only_while_a_node_runs_an_older_release() {
+fn a_feature_is_installed_once_no_node_runs_an_older_release() {
     let mut script = Script::with_brokers(2);
-    let names = ["__consumer_offsets", "orders"];
-    for name in names {
-        script.by_hand(name, &[&[1, 2]], &[]);
-    }
-    script.set(ConfigResource::BrokerDefault, "write.caching", "true");
-    for (id, expected) in [(1, [true, true]), (2, [false, true])] {
+    for (id, expected) in [(1, false), (2, true)] {
         upgrade_binary(&mut script, id);
-        let image = Image::of(ClusterId([0; 16]), script.state.clone(), 0, None);
-        let is_cached = |name: &str| {
-            let topic = script.state.topic_by_name(name).unwrap();
-            image.topic_config(topic, NodeId(1), &StaticConfigs::default()).write_caching
-        };
-        assert_eq!(names.map(is_cached), expected);
+        assert_eq!(features::is_installed(&script.state, Feature::SyncedMarkers), expected);
     }
 }
 
