@@ -77,7 +77,9 @@ fn a_fixture_reads_one_line_of_addresses() {
 fn a_fixture_ends_with_its_test_runner_but_a_background_job_stays() {
     let said = run(r#"
         for signal in TERM KILL; do
-            bash -c 'exec 3< <(exec purlin dev -n 1 -o json); read -r line <&3; kill -$0 $$' $signal 2>&1 | cat || echo $?
+            bash -c 'exec 3< <(exec purlin dev -n 1 -o json); read -r line <&3; kill -$0 $$' $signal 2>&1 | timeout 60 cat || echo $?
+            # From here on, as on a CI agent under nohup.
+            trap '' HUP
         done
         bash -c 'purlin dev -n 1 -o json > >(head -1 >line) & echo $! >pid; until [[ -s line ]]; do sleep 0.1; done'
         sleep 1; [[ $(<line) =~ \"bootstrap\":\"([^\"]*) ]]; purlin topic create t -b "${BASH_REMATCH[1]}" >&2

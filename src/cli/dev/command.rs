@@ -50,9 +50,10 @@ fn is_in_foreground() -> bool {
     matches!(fields[..], [_, _, group, _, _, foreground, ..] if group == foreground)
 }
 
-/// Whether this process was started to ignore a hangup, as by `nohup`.
-pub(super) fn ignores_hangup() -> bool {
-    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
+/// Whether a process was started to ignore a hangup, as by `nohup`.
+pub(super) fn ignores_hangup(process: Pid) -> bool {
+    let path = format!("/proc/{}/status", process.as_raw_nonzero());
+    let status = std::fs::read_to_string(path).unwrap_or_default();
     let mask = status
         .lines()
         .find_map(|it| u64::from_str_radix(it.strip_prefix("SigIgn:")?.trim(), 16).ok());
@@ -63,7 +64,7 @@ impl Signals {
     pub(super) fn listen() -> io::Result<Self> {
         let all = [Signal::INT, Signal::TERM, Signal::QUIT, Signal::USR1, Signal::USR2]
             .into_iter()
-            .chain((!ignores_hangup()).then_some(Signal::HUP));
+            .chain((!ignores_hangup(rustix::process::getpid())).then_some(Signal::HUP));
         let mut signals = SignalsInfo::<WithRawSiginfo>::new(all.map(Signal::as_raw))?;
         let (sender, receiver) = mpsc::channel(1);
         std::thread::Builder::new().spawn(move || {

@@ -3,7 +3,8 @@
 //! A fixture is a parent process that reads the output itself. A script that starts `dev` to leave it running
 //! redirects or pipes the output instead, or uses `nohup`.
 
-use rustix::process::{Pid, getppid};
+use super::command::ignores_hangup;
+use rustix::process::{Pid, getpid, getppid};
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 use std::time::Duration;
@@ -17,7 +18,8 @@ pub(super) struct Fixture(Pid);
 impl Fixture {
     /// Call it before anything is printed, while the parent still waits for that.
     pub(super) fn find() -> Option<Self> {
-        let parent = getppid().filter(|_| !super::command::ignores_hangup())?;
+        // A test runner that itself runs under `nohup`, as on many CI agents, only passes that on.
+        let parent = getppid().filter(|it| !ignores_hangup(getpid()) || ignores_hangup(*it))?;
         let output = fs::read_link("/proc/self/fd/1").ok()?;
         let descriptors = fs::read_dir(format!("/proc/{}/fd", parent.as_raw_nonzero())).ok()?;
         let mut same = descriptors
