@@ -178,8 +178,12 @@ fn a_diverged_voter_is_recorded_although_it_has_a_later_term_or_gets_a_snapshot(
             group.mesh.isolate(NodeId(2), &group.ids(), false);
             let failure = wait("the divergence", async || group.node(2).handle().status().failure);
             let failure = failure.await;
-            let evidence = if has_later_term { "has committed" } else { "is a registration" };
-            assert!(failure.contains(evidence), "{failure}");
+            // An append that was prepared before the purge can still overtake the snapshot.
+            let evidence: &[&str] = match has_later_term {
+                true => &["the controller has committed"],
+                false => &["is a registration", "the controller has T"],
+            };
+            assert!(evidence.iter().any(|it| failure.contains(it)), "{failure}");
             assert!(group.node(2).handle().report_divergence().await);
             group.commit(NodeId(1)).await;
             let cluster = group.node(1).handle();
