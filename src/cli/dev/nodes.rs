@@ -232,7 +232,11 @@ async fn read_reports(
     let (mut lines, mut ready, mut open) = (BufReader::new(stdout).lines(), Some(ready), 0_usize);
     while let Ok(Some(line)) = lines.next_line().await {
         match serde_json::from_str(&line) {
-            Ok(Report::Ready(reply)) => drop(ready.take().map(|it| it.send(reply))),
+            Ok(Report::Ready(reply)) => {
+                if let Some(ready) = ready.take() {
+                    let _ = ready.send(reply);
+                }
+            }
             Ok(Report::Seen(event)) => {
                 match event {
                     Event::Connected => open += 1,
