@@ -103,7 +103,6 @@ impl Feature {
     #[must_use]
     pub const fn since(self) -> MetadataVersion {
         MetadataVersion(match self {
-            Self::RisingEpochs | Self::DivergedNodes => 10,
             Self::ValidatedCommands | Self::MetadataDigest => 2,
             Self::DiskDemotion
             | Self::RecoveryElections
@@ -131,7 +130,12 @@ impl Feature {
             | Self::Mirrors
             | Self::StreamsGroups
             | Self::DynamicListeners => 9,
-            Self::SyncedMarkers | Self::Handover | Self::CleanStops | Self::ProvenDeletions => 10,
+            Self::SyncedMarkers
+            | Self::Handover
+            | Self::CleanStops
+            | Self::ProvenDeletions
+            | Self::RisingEpochs
+            | Self::DivergedNodes => 10,
         })
     }
 }
