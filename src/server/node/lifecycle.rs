@@ -29,6 +29,8 @@ pub(super) type Task = JoinHandle<Option<()>>;
 /// How long threads that wait for a disk may hold up the end of the process.
 const RUNTIME_STOP_MAX: Duration = Duration::from_secs(5);
 
+const OPENING_POLL: Duration = Duration::from_millis(10);
+
 /// What a start brings up besides the runtimes.
 #[derive(Debug)]
 pub(super) struct Parts {
@@ -260,7 +262,7 @@ impl RunningNode {
             }
         });
         parts.reconciler.fetchers.stop();
-        let can_stop_cleanly = parts.reconciler.can_stop_cleanly();
+        let can_stop_cleanly = control.block_on(await_open_logs(&parts.reconciler));
         let mut trouble = close_logs(&parts.reconciler);
         if let Err(error) = control.block_on(parts.metadata.shutdown()) {
             trouble.push(format!("metadata: {error}"));
@@ -283,6 +285,20 @@ impl RunningNode {
             Err(Error::Unclean(trouble.join("; ")))
         }
     }
+}
+
+/// Waits for logs that a start is still opening, and returns whether the stop can be clean. Otherwise
+/// a stop soon after a start would lose the evidence of the clean stop before it.
+async fn await_open_logs(reconciler: &Reconciler) -> bool {
+    let deadline = Instant::now() + Duration::from_millis(STOP_MS_MAX);
+    while Instant::now() < deadline {
+        if let Some(can_stop_cleanly) = reconciler.can_stop_cleanly() {
+            return can_stop_cleanly;
+        }
+        tokio::time::sleep(OPENING_POLL).await;
+    }
+    purlin_base::warn!("partitions are still being opened; the next start recovers them");
+    false
 }
 
 /// Whether this node can write to a bucket. Soon after its start, it may still be finding out.

@@ -3,7 +3,7 @@
 use crate::common::cluster::Cluster;
 use crate::common::direct::{self, Direct};
 use crate::common::shell::Guard;
-use crate::common::wait::{LIMIT, eventually};
+use crate::common::wait::{LIMIT, Wait, eventually};
 use crate::common::{Node, purlin, send_signal, try_http_get};
 use crate::forks::{assert_reported, write_back};
 use crate::recovery::{restore, snapshot};
@@ -70,7 +70,7 @@ fn stop_under_load(cluster: &mut Cluster, groups: &[&[i32]]) -> Vec<String> {
 fn resume(cluster: &mut Cluster, ids: &[i32]) {
     cluster.restart_together(ids);
     let view = cluster.view().expect("a view");
-    for ((_, index), partition) in view {
+    for ((_, index), partition) in view.into_iter().filter(|((topic, _), _)| topic == "t") {
         let present = partition.replicas.iter().filter(|id| ids.contains(id)).count();
         if 2 * present >= partition.replicas.len() {
             let accepts = |node: &Node| {
@@ -140,6 +140,23 @@ fn the_first_and_the_last_node_to_stop_resume_without_the_third() {
     stop(&mut cluster, &[&[1]]);
     cluster.restart(1);
     complete(&mut cluster, &[2], &[]);
+}
+
+#[test]
+#[ignore = "tests/tier long"]
+fn a_stop_while_logs_are_opened_for_reading_is_clean() {
+    let mut cluster = cluster(3, 3, &[]);
+    cluster.create_topic("wide", 300, 3, &[]);
+    cluster.wait_in_sync(LIMIT);
+    stop(&mut cluster, &[&[3], &[2], &[1]]);
+    let node = cluster.node(1);
+    let (alone, log) = (launch(node, &[]), node.data().with_extension("log"));
+    Wait::up_to(LIMIT).every_ms(1).eventually("the outage", || {
+        std::fs::read_to_string(&log).ok()?.contains("no controller responds").then_some(())
+    });
+    terminate(alone);
+    resume(&mut cluster, &[1, 3]);
+    assert!(!cluster.logs().contains("clean_shutdown=false"), "{}", cluster.logs());
 }
 
 #[test]

@@ -45,7 +45,7 @@ use checkpoints::Checkpoints;
 use open::{Moment, Unopened};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError, TryLockError};
 
 /// What the reconciler works with.
 #[derive(Debug)]
@@ -83,6 +83,8 @@ pub(super) struct Deferred {
     start: Option<bool>,
     /// Changes were skipped.
     changes: bool,
+    /// The logs are about to be closed.
+    is_stopping: bool,
 }
 
 impl<F: Fetchers> Reconciler<F> {
@@ -102,16 +104,25 @@ impl<F: Fetchers> Reconciler<F> {
     /// them already. They stay idle, and are kept if current metadata confirms them.
     pub(super) fn open_for_reading(&self, image: &Image) {
         let deferred = self.turn.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(clean_shutdown) = deferred.start {
+        if let Some(clean_shutdown) = deferred.start.filter(|_| !deferred.is_stopping) {
             self.open_unconfirmed(image, clean_shutdown);
         }
     }
 
     /// Whether closing the open logs makes a clean stop. Before current metadata has opened them
-    /// all, that depends on the previous run.
-    pub(super) fn can_stop_cleanly(&self) -> bool {
-        !self.checkpoints.is_suspended()
-            || self.turn.try_lock().is_ok_and(|deferred| deferred.start == Some(true))
+    /// all, that depends on the previous run. `None` while logs are being opened; once it is known,
+    /// no more are opened for reading.
+    pub(super) fn can_stop_cleanly(&self) -> Option<bool> {
+        if !self.checkpoints.is_suspended() {
+            return Some(true);
+        }
+        let mut deferred = match self.turn.try_lock() {
+            Ok(deferred) => deferred,
+            Err(TryLockError::WouldBlock) => return None,
+            Err(TryLockError::Poisoned(_)) => return Some(false),
+        };
+        deferred.is_stopping = true;
+        Some(deferred.start == Some(true) || !self.checkpoints.is_suspended())
     }
 
     /// Whether the image contains this process's registration, and so everything that an earlier
