@@ -1,26 +1,48 @@
 //! Gives the cells of a table, which are all text, the types of a schema's fields.
+//!
+//! A refusal names the option with which the cell can be read.
 
+use super::cell_format::{CellFormat, DecimalMark, Moment};
 use super::document::{self, Node, Value};
-use super::error::{Mismatch, quoted};
+use super::error::{Error, Mismatch, quoted};
+use std::cell::OnceCell;
+
+/// What exports write for null.
+const NULLS: [&str; 12] =
+    ["NA", "N/A", "n/a", "#N/A", "<NA>", "NULL", "null", "None", "\\N", "nan", "NaT", "-"];
+
+/// Booleans of databases, and of spreadsheets in the most common languages.
+const TRUE: [&str; 10] =
+    ["true", "t", "yes", "y", "1", "wahr", "vrai", "verdadero", "vero", "waar"];
+const FALSE: [&str; 9] = ["false", "f", "no", "n", "0", "falsch", "faux", "falso", "onwaar"];
 
 /// What a field takes.
 #[derive(Clone, Copy)]
 pub(super) struct Column {
     pub(super) kind: Kind,
     pub(super) empty: Empty,
+    /// False where the schema takes any name.
+    pub(super) is_named: bool,
 }
 
 /// Of a field with several types, the first in this order applies.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Kind {
     Text,
+    /// Text that should be a date or a time.
+    TimeText,
+    Date,
     /// Any JSON but a string; or else text.
     Json,
     /// An object with named fields.
     Record,
+    Float,
     Decimal,
     Integer,
-    Time,
+    Timestamp,
+    LocalTimestamp,
+    TimeOfDay,
+    Boolean,
 }
 
 /// What an empty cell stands for.
@@ -31,74 +53,250 @@ pub(super) enum Empty {
     Text,
 }
 
-/// Describes the field with a name, or the whole value.
-type Columns<'a> = &'a dyn Fn(Option<&str>) -> Option<Column>;
+/// The fields of a schema.
+pub(super) trait Fields {
+    /// Describes the field with a name, or the whole value.
+    fn column(&self, name: Option<&str>) -> Option<Column>;
 
-pub(super) fn row(
-    mut row: Node,
-    key_column: Option<&str>,
-    columns: Columns<'_>,
-) -> Result<Node, Mismatch> {
-    let Value::Object(members) = &mut row.value else { return Ok(row) };
-    for (name, cell) in std::mem::take(members) {
-        let cell = match columns(Some(&name)) {
-            Some(column) => column.typed(cell).map_err(|mismatch| mismatch.in_field(&name))?,
-            None => Some(cell).filter(|_| key_column != Some(&name)),
-        };
-        members.extend(cell.map(|cell| (name, cell)));
-    }
-    Ok(row)
+    fn names(&self) -> Vec<String>;
 }
 
-pub(super) fn single(name: &str, text: &str, columns: Columns<'_>) -> Result<Node, Mismatch> {
-    match columns(None) {
-        Some(column) if column.kind != Kind::Record || text.starts_with('{') => {
-            Ok(column.typed(text.into())?.unwrap_or_else(|| text.into()))
+/// Types one row or cell.
+pub(super) struct Typing<'a> {
+    fields: &'a dyn Fields,
+    format: &'a CellFormat,
+    /// The first cell that is valid, but may be misread.
+    doubt: Option<Mismatch>,
+    /// The first column that no field takes.
+    unknown: Option<String>,
+}
+
+impl<'a> Typing<'a> {
+    pub(super) fn new(fields: &'a dyn Fields, format: &'a CellFormat) -> Self {
+        Self { fields, format, doubt: None, unknown: None }
+    }
+
+    pub(super) fn row(
+        &mut self,
+        mut row: Node,
+        key_column: Option<&str>,
+    ) -> Result<Node, Mismatch> {
+        let Value::Object(members) = &mut row.value else { return Ok(row) };
+        let (fields, names) = (self.fields, OnceCell::new());
+        let mut dropped = Vec::new();
+        for index in 0..members.len() {
+            let mut column = fields.column(Some(&members[index].0));
+            let is_key = key_column == Some(&members[index].0);
+            if !column.is_some_and(|column| column.is_named)
+                && let Some(field) =
+                    similar(&members[index].0, names.get_or_init(|| fields.names()))
+                && members.iter().all(|(name, _)| name != field)
+            {
+                (members[index].0, column) = (field.clone(), fields.column(Some(field)));
+            }
+            let (name, cell) = &mut members[index];
+            let Some(column) = column else {
+                if is_key {
+                    dropped.push(index);
+                } else {
+                    self.unknown.get_or_insert_with(|| name.clone());
+                }
+                continue;
+            };
+            let had_doubt = self.doubt.is_some();
+            let given = std::mem::replace(cell, Value::Null.into());
+            match self.typed(column, given).map_err(|mismatch| mismatch.in_field(name))? {
+                Some(typed) => *cell = typed,
+                None => dropped.push(index),
+            }
+            if !had_doubt {
+                self.doubt = self.doubt.take().map(|doubt| doubt.in_field(name));
+            }
         }
-        _ => row(Value::Object(vec![(name.to_owned(), text.into())]).into(), None, columns),
+        dropped.into_iter().rev().for_each(|index| drop(members.remove(index)));
+        Ok(row)
     }
-}
 
-impl Column {
+    pub(super) fn single(&mut self, name: &str, text: &str) -> Result<Node, Mismatch> {
+        match self.fields.column(None) {
+            Some(column) if column.kind != Kind::Record || text.starts_with('{') => {
+                Ok(self.typed(column, text.into())?.unwrap_or_else(|| text.into()))
+            }
+            _ => self.row(Value::Object(vec![(name.to_owned(), text.into())]).into(), None),
+        }
+    }
+
+    pub(super) fn warning(self) -> Option<String> {
+        self.doubt.map(|doubt| Error::from(doubt).to_string())
+    }
+
+    /// Adds the cure to an encoder's error about an unknown column.
+    pub(super) fn explain(&self, error: Error) -> Error {
+        match (error, &self.unknown) {
+            (Error::Payload(cause), Some(name)) if cause.contains(name) => Error::Payload(format!(
+                "{cause}; leave the column out with {}, or give the columns the fields' names with {}",
+                self.format.syntax.text("skip_column", name),
+                self.format.syntax.name("columns"),
+            )),
+            (error, _) => error,
+        }
+    }
+
     /// A cell that does not have the field's form stays text, for the encoder to judge.
-    fn typed(self, cell: Node) -> Result<Option<Node>, Mismatch> {
-        let Some(text) = cell.as_str() else { return Ok(Some(cell)) };
-        let text = if self.kind == Kind::Text { text } else { text.trim() };
-        Ok(Some(match (self.kind, text.is_empty().then_some(self.empty)) {
+    fn typed(&mut self, column: Column, cell: Node) -> Result<Option<Node>, Mismatch> {
+        let Column { kind, empty, .. } = column;
+        let Some(text) = cell.as_str() else {
+            let is_marker = matches!(cell.value, Value::Null) && !self.format.nulls.is_empty();
+            return Ok(Some(cell).filter(|_| !(is_marker && empty == Empty::Absent)));
+        };
+        let text = if kind <= Kind::TimeText { text } else { text.trim() };
+        Ok(Some(match (kind, text.is_empty().then_some(empty)) {
             (_, Some(Empty::Null)) => Value::Null.into(),
             (_, Some(Empty::Absent)) => return Ok(None),
+            (Kind::Text, _) if text == "\\N" && empty != Empty::Text => {
+                let doubt = format!("\\N is stored as text{}", self.advise_on_null(text));
+                self.doubt.get_or_insert(Mismatch::new(doubt));
+                cell
+            }
             (Kind::Text, _) | (_, Some(Empty::Text)) => cell,
+            (Kind::TimeText, _) => {
+                self.format.plain_time(text).map_or(cell, |it| it.as_str().into())
+            }
             _ if text.eq_ignore_ascii_case("true") => Value::Bool(true).into(),
             _ if text.eq_ignore_ascii_case("false") => Value::Bool(false).into(),
-            // Only these lengths are times since 1970. Others may be a spreadsheet's days, or 20260301.
-            (Kind::Time, _) if ![13, 16, 19].contains(&text.len()) => text.into(),
-            (Kind::Decimal, _) if text.contains("E+") => {
-                return Err(Mismatch::new(format!(
-                    "expected a number in plain digits, found {}",
-                    quoted(text)
-                )));
-            }
-            // Spreadsheets round long numbers to 1.23457E+15, and some write a thousand as 1.000.
-            (Kind::Integer, _) => match text
-                .strip_suffix(".0")
-                .or(text.strip_suffix(".00"))
-                .unwrap_or(text)
-                .parse::<i128>()
-            {
-                Ok(number) => Value::Number(number.to_string()).into(),
-                Err(_) => {
-                    return Err(Mismatch::new(format!(
-                        "expected a whole number in plain digits, found {}",
-                        quoted(text)
-                    )));
-                }
-            },
-            _ if !text
-                .starts_with(|first: char| first.is_ascii_digit() || "-[{".contains(first)) =>
-            {
-                text.into()
-            }
-            _ => document::parse(text).unwrap_or_else(|_| text.into()),
+            (Kind::Json | Kind::Record, _) => json(text),
+            (Kind::Boolean, _) => self.boolean(text)?,
+            (Kind::Integer, _) => self.integer(text)?,
+            (Kind::Float | Kind::Decimal, _) => self.number(kind, text)?,
+            _ => self.time(kind, text)?,
         }))
     }
+
+    fn advise_on_null(&self, text: &str) -> String {
+        format!("; if it means null, use {}", self.format.syntax.text("null_marker", text))
+    }
+
+    fn refusal(&self, expected: &str, text: &str, mut advice: String) -> Mismatch {
+        if NULLS.contains(&text) || text == "NaN" {
+            advice = self.advise_on_null(text);
+        }
+        Mismatch::new(format!("expected {expected}, found {}{advice}", quoted(text)))
+    }
+
+    fn boolean(&self, text: &str) -> Result<Node, Mismatch> {
+        let is_among = |words: &[&str]| words.iter().any(|word| word.eq_ignore_ascii_case(text));
+        match (is_among(&TRUE), is_among(&FALSE)) {
+            (false, false) => Err(self.refusal("a boolean", text, String::new())),
+            (value, _) => Ok(Value::Bool(value).into()),
+        }
+    }
+
+    /// Spreadsheets round long numbers to 1.23457E+15, and some write a thousand as 1.000.
+    fn integer(&self, text: &str) -> Result<Node, Mismatch> {
+        fn whole(plain: &str) -> Option<i128> {
+            let (whole, fraction) = plain.split_once('.').unwrap_or((plain, ""));
+            whole.parse().ok().filter(|_| fraction.bytes().all(|digit| digit == b'0'))
+        }
+        let number = match self.format.decimal_mark {
+            Some(mark) => mark.number(text).and_then(|plain| whole(&plain)),
+            None => {
+                text.strip_suffix(".0").or(text.strip_suffix(".00")).unwrap_or(text).parse().ok()
+            }
+        };
+        number.map(|number| Value::Number(number.to_string()).into()).ok_or_else(|| {
+            let advice = self.format.advise_on_number(text, |plain| whole(plain).is_some());
+            self.refusal("a whole number in plain digits", text, advice)
+        })
+    }
+
+    fn number(&self, kind: Kind, text: &str) -> Result<Node, Mismatch> {
+        if kind == Kind::Decimal && text.contains("E+") {
+            return Err(self.refusal("a number in plain digits", text, String::new()));
+        }
+        let plain = match self.format.decimal_mark {
+            Some(mark) => mark.number(text),
+            None => match json(text) {
+                node if node.as_str().is_none() => return Ok(node),
+                _ if text.bytes().any(|byte| b", '".contains(&byte) || !byte.is_ascii()) => None,
+                _ => DecimalMark::Point.number(text),
+            },
+        };
+        match (plain, text) {
+            (Some(plain), _) => Ok(json(&plain)),
+            // As data frames write them.
+            (_, "inf" | "Inf") => Ok("Infinity".into()),
+            (_, "-inf" | "-Inf") => Ok("-Infinity".into()),
+            (_, "NaN") if kind == Kind::Float => Ok(text.into()),
+            _ => match self.format.advise_on_number(text, |_| true) {
+                advice if advice.is_empty() && !NULLS.contains(&text) && text != "NaN" => {
+                    Ok(text.into())
+                }
+                advice => Err(self.refusal("a number", text, advice)),
+            },
+        }
+    }
+
+    fn time(&mut self, kind: Kind, text: &str) -> Result<Node, Mismatch> {
+        let syntax = self.format.syntax;
+        let moment = match (self.format.moment(text), kind) {
+            (Some(moment), _) => moment,
+            // Only these lengths are times since 1970. Others may be a spreadsheet's days, or 20260301.
+            _ if kind != Kind::Date
+                && [13, 16, 19].contains(&text.len())
+                && text.parse::<i64>().is_ok() =>
+            {
+                return Ok(json(text));
+            }
+            _ => match Moment::iso(text) {
+                Some(moment) if kind == Kind::Timestamp => moment,
+                Some(_) => return Ok(text.into()),
+                None => {
+                    let advice = self.format.advise_on_time(text);
+                    if advice.is_empty() && !NULLS.contains(&text) {
+                        return Ok(text.into());
+                    }
+                    return Err(self.refusal("a date or time in ISO 8601", text, advice));
+                }
+            },
+        };
+        let moment = match (kind, &self.format.time_zone) {
+            (Kind::Timestamp, _) if moment.has_offset() => moment.with_midnight(),
+            (Kind::Timestamp, Some(zone)) => {
+                let (moment, is_uncertain) = moment.in_zone(zone);
+                if is_uncertain {
+                    let doubt =
+                        "falls in a change of the clocks, and gets the offset from before it";
+                    self.doubt.get_or_insert(Mismatch::new(format!("{} {doubt}", quoted(text))));
+                }
+                moment
+            }
+            (Kind::Timestamp, None) => {
+                let advice = format!("; name its zone, as in {}", syntax.text("time_zone", "UTC"));
+                return Err(self.refusal("a timestamp with an offset", text, advice));
+            }
+            _ => moment,
+        };
+        Ok(moment.to_iso().as_deref().unwrap_or(text).into())
+    }
+}
+
+/// The value, if text is JSON other than a string.
+fn json(text: &str) -> Node {
+    let may_be_json =
+        text.starts_with(|first: char| first.is_ascii_digit() || "-[{".contains(first));
+    may_be_json.then(|| document::parse(text).ok()).flatten().unwrap_or_else(|| text.into())
+}
+
+/// Whether two names differ only in case and separators, as `Event Time` and `event_time` do.
+pub fn is_same_name(one: &str, other: &str) -> bool {
+    fn letters(name: &str) -> impl Iterator<Item = char> {
+        name.chars().filter(|it| !" _-.".contains(*it)).flat_map(char::to_lowercase)
+    }
+    letters(one).eq(letters(other))
+}
+
+/// The only field with the same name as a column.
+fn similar<'a>(column: &str, fields: &'a [String]) -> Option<&'a String> {
+    let mut found = fields.iter().filter(|field| is_same_name(column, field));
+    found.next().filter(|_| found.next().is_none())
 }

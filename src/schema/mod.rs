@@ -7,6 +7,7 @@
 
 mod allowance;
 mod avro;
+mod cell_format;
 mod cells;
 mod compatibility;
 mod diff;
@@ -22,6 +23,8 @@ mod value;
 mod wire;
 
 pub use allowance::{Allowance, Exceeded};
+pub use cell_format::{CellFormat, DecimalMark, Syntax, parse_time_format, parse_time_zone};
+pub use cells::is_same_name;
 pub use compatibility::Level;
 pub use compatibility::Policy;
 pub use diff::Change;
@@ -165,6 +168,14 @@ impl Schema {
         }
     }
 
+    /// Refuses a Protobuf message that clients would not agree on, if records were written as it.
+    pub fn check_path(&self, path: &[u32]) -> Result<(), Error> {
+        match &self.0.model {
+            Model::Protobuf(protobuf) if path.len() > 1 => protobuf.check_path(path),
+            _ => Ok(()),
+        }
+    }
+
     /// Checks that the payload is one whole value of this schema.
     pub fn validate_within(&self, body: &Body<'_>, allowance: &Allowance<'_>) -> Result<(), Error> {
         let verdict = match &self.0.model {
@@ -207,22 +218,54 @@ impl Schema {
         path: &[u32],
         allowance: &Allowance<'_>,
     ) -> Result<Encoded, Error> {
-        let column = |name: Option<&str>| match &self.0.model {
-            Model::Avro(avro) => avro.column(name),
-            Model::Protobuf(protobuf) => protobuf.column(path, name),
-            Model::Json(json) => json.column(name),
-        };
-        let (node, size) = match input {
-            Input::Json(json) => (document::parse_payload(json)?, json.len()),
-            Input::Row { json, key_column } => {
-                (cells::row(document::parse_payload(json)?, key_column, &column)?, json.len())
-            }
-            Input::Cell { name, text } => (cells::single(name, text, &column)?, text.len()),
-        };
-        let mut encoded = match &self.0.model {
-            Model::Avro(avro) => avro.encode(&node, size)?,
+        let message;
+        let fields: &dyn cells::Fields = match &self.0.model {
+            Model::Avro(avro) => avro,
             Model::Protobuf(protobuf) => {
-                Encoded { bytes: protobuf.encode(&node, path)?, warning: None }
+                message = protobuf.message(path)?;
+                &message
+            }
+            Model::Json(json) => &**json,
+        };
+        let (typing, node, size) = match input {
+            Input::Json(json) => {
+                return self.encode_node(
+                    id,
+                    &document::parse_payload(json)?,
+                    json.len(),
+                    path,
+                    allowance,
+                );
+            }
+            Input::Row { json, key_column, format } => {
+                let mut typing = cells::Typing::new(fields, format);
+                let node = typing.row(document::parse_payload(json)?, key_column)?;
+                (typing, node, json.len())
+            }
+            Input::Cell { name, text, format } => {
+                let mut typing = cells::Typing::new(fields, format);
+                let node = typing.single(name, text)?;
+                (typing, node, text.len())
+            }
+        };
+        let encoded = self.encode_node(id, &node, size, path, allowance);
+        let Encoded { bytes, warning } = encoded.map_err(|error| typing.explain(error))?;
+        Ok(Encoded { bytes, warning: warning.or(typing.warning()) })
+    }
+
+    /// `size` is that of the node's JSON.
+    fn encode_node(
+        &self,
+        id: i32,
+        node: &document::Node,
+        size: usize,
+        path: &[u32],
+        allowance: &Allowance<'_>,
+    ) -> Result<Encoded, Error> {
+        let mut encoded = match &self.0.model {
+            Model::Avro(avro) => avro.encode(node, size)?,
+            Model::Protobuf(protobuf) => {
+                Encoded { bytes: protobuf.encode(node, path)?, warning: None }
             }
             Model::Json(schema) => {
                 let bytes = node.compact().into_bytes();

@@ -1,6 +1,7 @@
 //! The values that go into an encoder, and come out of a decoder.
 
 use super::avro::Decimal;
+use super::cell_format::CellFormat;
 use super::document::write_string;
 use std::fmt::{Debug, Display, Write as _};
 use std::ops::{Deref, DerefMut};
@@ -21,9 +22,9 @@ pub enum Input<'a> {
     /// JSON with the types of the schema.
     Json(&'a [u8]),
     /// A row of a table, as an object of strings. The schema need not have its key column.
-    Row { json: &'a [u8], key_column: Option<&'a str> },
+    Row { json: &'a [u8], key_column: Option<&'a str>, format: &'a CellFormat },
     /// One cell, as the whole value or as the field with its column's name.
-    Cell { name: &'a str, text: &'a str },
+    Cell { name: &'a str, text: &'a str, format: &'a CellFormat },
 }
 
 /// An encoded value.
@@ -112,6 +113,12 @@ pub fn parse_float<F: FromStr + Into<f64> + Debug + Copy>(text: &str) -> Result<
         }
     }
     Ok(value)
+}
+
+/// Whether a float or a double prints as the same number again.
+pub(super) fn survives_as<F: FromStr + Debug>(text: &str) -> bool {
+    let printed = text.parse::<F>().ok().and_then(|value| Decimal::parse(&format!("{value:?}")));
+    printed.zip(Decimal::parse(text)).is_some_and(|(printed, given)| printed.has_value_of(given))
 }
 
 /// Reads a whole number, also as data frames write it: `1.0` or `1e3`.

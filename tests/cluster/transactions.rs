@@ -291,10 +291,11 @@ fn json_of(bootstrap: &str, line: &str) -> Value {
 }
 
 fn produce(bootstrap: &str, flags: &str, input: &str) -> Output {
-    let folder = scratch("input-");
-    let file = folder.path().join("input");
-    std::fs::write(&file, input).expect("written");
-    finish(command(bootstrap, &format!("produce {flags}")).arg(file))
+    // A pipe, since a bad file is refused before its transaction begins.
+    let (reader, mut writer) = std::io::pipe().expect("a pipe");
+    writer.write_all(input.as_bytes()).expect("written");
+    drop(writer);
+    finish(command(bootstrap, &format!("produce {flags}")).stdin(reader))
 }
 
 #[track_caller]
@@ -330,6 +331,7 @@ fn produce_commits_its_input_or_aborts_it() {
         assert_ends(&output, 1, "(0 records committed, 3 aborted)");
         let output = produce(at, &format!("{flags} -i jsonl --commit-every 2"), bad);
         assert_ends(&output, 1, "(2 records committed, 1 aborted)");
+        assert_ends(&output, 1, "--skip 2");
         assert_ends(&produce(at, &format!("{flags} --acks 1"), ""), 2, "acks=all");
         assert_ends(&produce(at, "t --commit-every 2", ""), 2, "--transactional-id");
         let output = produce(at, &format!("{flags} --transaction-timeout 100000"), "");

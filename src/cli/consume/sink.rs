@@ -31,6 +31,8 @@ pub(super) struct Sink {
     left: u64,
     /// Records of a queue that the filter did not select.
     unselected: usize,
+    /// Whether the filter's warning has been printed.
+    has_warned: bool,
     /// The partition of the batch in progress.
     place: Option<(Arc<str>, i32)>,
     /// Its records before this offset are printed or filtered out.
@@ -58,6 +60,7 @@ impl Sink {
             shares_terminal: shows_progress && is_terminal,
             left: args.count.unwrap_or(u64::MAX),
             unselected: 0,
+            has_warned: false,
             place: None,
             done_to: Offset::ZERO,
         }
@@ -140,6 +143,11 @@ impl Sink {
             self.done_to = record.offset.next();
         }
         self.schemas.clear();
+        if let Some(warning) = self.filter.as_ref().and_then(Filter::warning)
+            && !std::mem::replace(&mut self.has_warned, true)
+        {
+            self.progress.suspend(|| warn(warning));
+        }
         if self.shares_terminal && !self.out.buffer().is_empty() {
             self.progress.suspend(|| self.out.flush())?;
         }

@@ -7,12 +7,14 @@ use crate::cli::formats::FormatArgs;
 use crate::cli::json_record::Typed;
 use crate::cli::registry::{RegistryFlag, explain};
 use crate::client::{Cluster, ProducerRecord};
+use crate::limits::CLI_SUBJECT_LOOKUP_MS;
 use crate::schema::{Allowance, Encoded, Input};
-use crate::schema_client::Selector;
+use crate::schema_client::{Registry, Selector};
 use crate::typed::{Encoder, Part};
 
 use serde::de::IgnoredAny;
 use std::sync::Arc;
+use std::time::Duration;
 
 #[derive(Debug, clap::Args)]
 pub(super) struct SchemaArgs {
@@ -43,6 +45,28 @@ pub(super) struct SchemaArgs {
 impl SchemaArgs {
     fn is_used(&self) -> bool {
         self.schema.is_some() || self.key_schema.is_some()
+    }
+
+    pub(super) fn has_schema(&self) -> bool {
+        self.schema.is_some()
+    }
+
+    /// Warns if plain JSON enters a topic that has a schema. It is only a hint, so errors are ignored.
+    pub(super) async fn warn_of_subject(
+        &self,
+        connect: &Connect,
+        cluster: &Arc<Cluster>,
+        topic: &str,
+    ) {
+        let Ok(outside) = self.registry.outside(connect) else { return };
+        let (registry, subject) =
+            (outside.unwrap_or_else(|| Registry::through(cluster)), format!("{topic}-value"));
+        let limit = Duration::from_millis(CLI_SUBJECT_LOOKUP_MS);
+        if let Ok(Ok(_)) = tokio::time::timeout(limit, registry.versions(&subject, false)).await {
+            warn(&format!(
+                "the values are sent as plain JSON, but '{topic}' has a schema; to encode them, add --schema {subject}"
+            ));
+        }
     }
 
     pub(super) fn check(&self) -> Result<(), Failure> {
@@ -100,6 +124,10 @@ impl Encoders {
         self.value.is_some()
     }
 
+    pub(super) fn has_any(&self) -> bool {
+        self.key.is_some() || self.has_value()
+    }
+
     pub(super) fn typed(&self) -> Typed {
         Typed { key: self.key.is_some(), value: self.value.is_some() }
     }
@@ -126,11 +154,11 @@ impl Encoders {
         ];
         for (part, encoder, bytes) in parts {
             if let (Some(encoder), Some(json)) = (encoder, bytes) {
-                let input = match (part, key_column) {
-                    (Part::Key, Some(name)) => {
-                        Input::Cell { name, text: &String::from_utf8_lossy(json) }
+                let input = match (part, key_column, csv.map(|csv| &csv.format)) {
+                    (Part::Key, Some(name), Some(format)) => {
+                        Input::Cell { name, text: &String::from_utf8_lossy(json), format }
                     }
-                    (Part::Value, _) if csv.is_some() => Input::Row { json, key_column },
+                    (Part::Value, _, Some(format)) => Input::Row { json, key_column, format },
                     _ => Input::Json(json),
                 };
                 let encoded = encode(encoder, part, input)?;

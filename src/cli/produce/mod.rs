@@ -1,34 +1,34 @@
 //! `purlin produce`: a stream of bytes into a topic.
 
+mod check;
+mod csv;
 mod encode;
 mod input;
+mod plain;
 mod schedule;
 mod transactional;
 
 use super::connect::{Connect, block_on};
 use super::failure::{Failure, warn};
 use super::framing::FramingArgs;
-use super::interrupt::Interrupts;
 use super::output::Output;
-use super::progress::Progress;
 use super::sending::{AcksName, Codec};
 use super::text::{timestamp, unescape};
 use super::units;
 use crate::client::partitioner::Partitioner;
 use crate::client::producer::Acks;
-use crate::client::{Producer, ProducerOptions};
+use crate::client::{Admin, Cluster, Producer, ProducerOptions};
 use crate::env::clock::{Clock as _, SystemClock};
 use crate::env::spawn;
 use crate::limits;
 use crate::protocol::records::Header;
-use crate::typed::csv;
 use bytes::Bytes;
+use check::Acceptance;
 use encode::{Encoders, SchemaArgs};
-use input::{Chunk, Shape};
-use std::io::Write as _;
+use input::{Input, Shape};
 use std::path::PathBuf;
 use std::sync::Arc;
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, oneshot};
 
 /// Flags of `produce`.
 #[derive(Debug, clap::Args)]
@@ -37,6 +37,7 @@ use tokio::sync::mpsc;
     purlin produce users -K : -z zstd users.txt\n  \
     purlin consume a -o jsonl --exit-at-end | purlin produce b -i jsonl\n  \
     purlin produce customers -i csv --key-column id customers.csv\n  \
+    purlin produce sales -i csv --encoding windows-1252 --decimal-mark , sales.csv\n  \
     purlin produce orders --transactional-id import orders.txt\n  \
     purlin produce orders --schema orders-value orders.jsonl\n  \
     find . -print0 | purlin produce paths -0")]
@@ -52,16 +53,17 @@ pub(super) struct ProduceArgs {
     #[arg(short = 'i', long, value_enum, default_value_t = InputKind::Raw, value_name = "KIND",
           help_heading = "Input")]
     input: InputKind,
-    /// The CSV column that is also the record's key
-    #[arg(long, value_name = "NAME", conflicts_with = "key", help_heading = "Input")]
-    key_column: Option<String>,
-    /// The character between CSV cells [default: the comma, semicolon, tab or | of the header]
-    #[arg(long, value_name = "CHAR", value_parser = csv::parse_delimiter, help_heading = "Input")]
-    csv_delimiter: Option<u8>,
-    /// The line of the CSV header; those above it are skipped [default: the first that is not empty]
-    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..),
-          help_heading = "Input")]
-    header_line: Option<u64>,
+    /// Leave out the first N records, which an earlier run has sent
+    #[arg(
+        long,
+        value_name = "N",
+        default_value_t = 0,
+        hide_default_value = true,
+        help_heading = "Input"
+    )]
+    skip: u64,
+    #[command(flatten)]
+    csv: csv::CsvArgs,
     #[command(flatten)]
     framing: FramingArgs,
     #[command(flatten)]
@@ -183,14 +185,10 @@ impl ProduceArgs {
         }
     }
 
-    fn csv(&self) -> Result<Option<csv::Options>, Failure> {
-        let (delimiter, header_line, key_column) =
-            (self.csv_delimiter, self.header_line, self.key_column.clone());
+    fn csv(&self) -> Result<Option<crate::typed::csv::Options>, Failure> {
         let is_csv = self.input == InputKind::Csv;
-        if !is_csv && (delimiter.is_some() || header_line.is_some() || key_column.is_some()) {
-            return Err(Failure::Usage(
-                "--key-column, --csv-delimiter and --header-line need -i csv".to_owned(),
-            ));
+        if let Some(flag) = self.csv.given().filter(|_| !is_csv) {
+            return Err(Failure::Usage(format!("{flag} and the other flags of CSV need -i csv")));
         }
         if is_csv
             && (self.framing.is_given()
@@ -201,15 +199,7 @@ impl ProduceArgs {
                         --framing, --delimiter, --nul, --key-delimiter and --value-format out";
             return Err(Failure::Usage(what.to_owned()));
         }
-        let names =
-            csv::OptionNames { delimiter: "--csv-delimiter", header_line: "--header-line " };
-        Ok(is_csv.then_some(csv::Options {
-            delimiter,
-            header_line,
-            key_column,
-            checks_title: true,
-            names,
-        }))
+        Ok(is_csv.then(|| self.csv.options(self.schemas.has_schema())))
     }
 
     fn shape(&self) -> Result<Shape, Failure> {
@@ -273,6 +263,7 @@ impl ProduceArgs {
             timestamp_ms,
             schedule: self.schedule,
             encoders: Encoders::default(),
+            skipped: self.skip,
         })
     }
 }
@@ -287,15 +278,17 @@ pub(super) fn run(args: ProduceArgs) -> Result<(), Failure> {
 async fn produce(
     args: ProduceArgs,
     mut shape: Shape,
-    inputs: Vec<input::Input>,
+    mut inputs: Vec<Input>,
 ) -> Result<(), Failure> {
     let cluster = args.connect.cluster().await?;
+    let admin = Admin::new(cluster.clone());
     if args.create && args.schedule.is_given() {
         cluster.require_or_create_topic(&args.topic).await?;
     }
+    let mut partitions = None;
     if !args.create {
         let topic = cluster.require_topic(&args.topic).await?;
-        let count = topic.partitions.len();
+        let count = *partitions.insert(topic.partitions.len());
         if let Some(partition) = args.partition
             && topic.partition(partition).is_none()
         {
@@ -303,102 +296,53 @@ async fn produce(
             return Err(crate::client::Error::UnknownPartition { topic, partition, count }.into());
         }
     }
-    args.schedule.check(&crate::client::Admin::new(cluster.clone()), &args.topic).await?;
+    args.schedule.check(&admin, &args.topic).await?;
     shape.encoders = args.schemas.encoders(&args.connect, &cluster).await?;
-    let (sender, mut chunks) = mpsc::channel(limits::CLI_HANDOVERS_MAX);
-    let read = || spawn::thread("read-input", move || input::read_all(inputs, &shape, &sender));
-    if let Some(options) = args.transaction.options(args.options()) {
-        let producer = transactional::init(cluster, options).await?;
-        drop(read()?);
-        return transactional::produce(&args, producer, chunks).await;
+    if inputs.iter().any(Input::is_regular) {
+        let acceptance = Acceptance::of(&admin, &args.topic, partitions, &args.options()).await;
+        let check = move || (check::files(&mut inputs, &shape, &acceptance), inputs, shape);
+        let checked;
+        (checked, inputs, shape) = spawn::blocking("check input", check)
+            .await
+            .ok_or_else(|| Failure::plain("the check of the input failed"))?;
+        checked.map_err(|failure| plain::with_count(failure, 0, args.skip))?;
     }
-    let producer = Producer::start(cluster, args.options()).await?;
-    drop(read()?);
-    let mut progress = Progress::new(!args.quiet);
-    let mut interrupts = Interrupts::listen()?;
-    let first = interrupts.clone();
-    let feeding = async {
-        let fed = feed(&producer, &mut chunks, &mut progress, first).await;
-        producer.flush().await;
-        fed
+    let ((plain_json, has_plain_json), (ended, has_ended)) =
+        (oneshot::channel(), oneshot::channel::<()>());
+    let sending = async {
+        let _ended = ended;
+        send(&args, &cluster, shape, inputs, plain_json).await
     };
-    // After one interrupt what was read is still delivered; the second ends the waiting.
-    let fed = tokio::select! {
-        fed = feeding => Some(fed),
-        () = interrupts.wait(2) => None,
-    };
-    progress.finish();
-    match fed {
-        Some(fed) => conclude(&args, &producer, &progress, fed),
-        None => {
-            let acknowledged = producer.totals().acknowledged;
-            Err(Failure::plain(format!("interrupted with {acknowledged} records acknowledged")))
+    let warning = async {
+        tokio::select! {
+            biased;
+            Ok(()) = has_plain_json => args.schemas.warn_of_subject(&args.connect, &cluster, &args.topic).await,
+            _ = has_ended => {}
         }
-    }
+    };
+    tokio::join!(sending, warning).0
 }
 
-/// Sends what the reader hands over, and says whether an interrupt ended that.
-async fn feed(
-    producer: &Producer,
-    chunks: &mut mpsc::Receiver<Result<Chunk, Failure>>,
-    progress: &mut Progress,
-    mut interrupts: Interrupts,
-) -> Result<bool, Failure> {
-    let mut interrupted = false;
-    loop {
-        let chunk = tokio::select! {
-            chunk = chunks.recv() => chunk,
-            () = interrupts.wait(1), if !interrupted => {
-                // What the reader handed over before is still taken.
-                chunks.close();
-                interrupted = true;
-                continue;
-            }
-        };
-        let Some(chunk) = chunk else { return Ok(interrupted) };
-        let Chunk { records, bytes } = chunk?;
-        let count = records.len() as u64;
-        for (place, record) in records {
-            producer.send(record).await.map_err(|error| {
-                let mut failure = explain(error);
-                if let Failure::Failed { cause, .. } = &mut failure {
-                    *cause = format!("{place}: {cause}");
-                }
-                failure
-            })?;
-        }
-        progress.add(count, bytes);
-        // Once something failed, more input would only fail too.
-        if producer.totals().first_error.is_some() {
-            return Ok(interrupted);
-        }
-    }
-}
-
-fn conclude(
+async fn send(
     args: &ProduceArgs,
-    producer: &Producer,
-    progress: &Progress,
-    fed: Result<bool, Failure>,
+    cluster: &Arc<Cluster>,
+    shape: Shape,
+    inputs: Vec<Input>,
+    plain_json: oneshot::Sender<()>,
 ) -> Result<(), Failure> {
-    let totals = producer.totals();
-    if let Some(error) = totals.first_error {
-        let failure = explain(error);
-        let Failure::Failed { cause, next } = failure else { return Err(failure) };
-        let (done, not) = (totals.acknowledged, totals.failed);
-        let cause = format!("{cause} ({done} records acknowledged, {not} not)");
-        return Err(Failure::Failed { cause, next });
+    let is_finite = inputs.iter().all(Input::is_regular);
+    let (sender, chunks) = mpsc::channel(limits::CLI_HANDOVERS_MAX);
+    let read = || {
+        spawn::thread("read-input", move || input::read_all(inputs, &shape, &sender, plain_json))
+    };
+    if let Some(options) = args.transaction.options(args.options()) {
+        let producer = transactional::init(cluster.clone(), options).await?;
+        drop(read()?);
+        return transactional::produce(args, producer, chunks).await;
     }
-    let interrupted = fed?;
-    if !args.quiet {
-        let interrupted = if interrupted { "interrupted; " } else { "" };
-        let mut text = format!("{interrupted}{} to '{}'", progress.text(), args.topic);
-        if interrupted.is_empty() && totals.acknowledged != progress.records {
-            text.push_str(&format!(", {} acknowledged", totals.acknowledged));
-        }
-        let _ = writeln!(std::io::stderr(), "{text}");
-    }
-    args.print_totals(totals.acknowledged, progress.bytes, None)
+    let producer = Producer::start(cluster.clone(), args.options()).await?;
+    drop(read()?);
+    plain::produce(args, &Admin::new(cluster.clone()), &producer, chunks, is_finite).await
 }
 
 fn explain(error: crate::client::Error) -> Failure {

@@ -104,6 +104,9 @@ pub(super) async fn produce(
     let fate = if writer.is_in_doubt && !aborted { "in doubt" } else { "aborted" };
     let (committed, pending) = (writer.committed, writer.pending);
     let cause = format!("{cause} ({committed} records committed, {pending} {fate})");
+    let is_certain = aborted || !writer.is_in_doubt;
+    let next =
+        if is_certain { super::plain::then_resume(next, committed, args.skip) } else { next };
     Err(Failure::Failed { cause, next })
 }
 

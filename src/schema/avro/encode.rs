@@ -6,7 +6,7 @@ use crate::limits::schema::{DEPTH_MAX, ENCODE_STEPS_FREE, OUTPUT_BYTES_MAX, VALU
 use crate::schema::document::{Node, Value};
 use crate::schema::error::{Error, Mismatch, quoted};
 use crate::schema::source::Guid;
-use crate::schema::value::{Encoded, parse_float, parse_integer};
+use crate::schema::value::{Encoded, parse_float, parse_integer, survives_as};
 use crate::schema::wire::write_zigzag;
 use base64::Engine;
 use base64::engine::general_purpose::{STANDARD_NO_PAD, URL_SAFE_NO_PAD};
@@ -177,8 +177,9 @@ impl<'a> Encoder<'a> {
         if let (true, [(key, inner)]) = (natural, node.members()) {
             candidates.extend(self.avro.branch_named(branches, key).map(|at| (0, at, inner)));
         }
+        let has_decimal = branches.iter().any(|branch| is_decimal(&self.avro.types[*branch]));
         for (at, &branch) in branches.iter().enumerate() {
-            let rank = rank(&self.avro.types[branch], node);
+            let rank = rank(&self.avro.types[branch], node, has_decimal);
             candidates.extend(rank.map(|rank| (if natural { rank } else { 1 }, at, node)));
         }
         candidates.sort_by_key(|&(rank, at, _)| (rank, at));
@@ -288,13 +289,20 @@ impl<'a> Encoder<'a> {
     }
 }
 
+fn is_decimal(kind: &Type) -> bool {
+    matches!(
+        kind,
+        Type::Bytes(Binary::Decimal { .. } | Binary::BigDecimal)
+            | Type::Fixed { meaning: Binary::Decimal { .. }, .. }
+    )
+}
+
 /// How well a branch suits a bare value: lower is better. Types that lose nothing come first.
-fn rank(kind: &Type, node: &Node) -> Option<u8> {
+fn rank(kind: &Type, node: &Node, has_decimal: bool) -> Option<u8> {
     let meaning = match kind {
         Type::Bytes(meaning) | Type::Fixed { meaning, .. } => Some(*meaning),
         _ => None,
     };
-    let decimal = matches!(meaning, Some(Binary::Decimal { .. } | Binary::BigDecimal));
     Some(match (&node.value, kind) {
         (Value::Null, Type::Null)
         | (Value::Bool(_), Type::Boolean)
@@ -302,10 +310,12 @@ fn rank(kind: &Type, node: &Node) -> Option<u8> {
         | (Value::Object(_), Type::Record { .. } | Type::Map(_)) => 1,
         (Value::Object(_), Type::Fixed { meaning: Binary::Duration, .. }) => 2,
         (Value::Number(_), Type::Int(None) | Type::Long(None)) if node.as_i64().is_some() => 1,
+        (Value::Number(text), Type::Double) if has_decimal && !survives_as::<f64>(text) => 5,
+        (Value::Number(text), Type::Float) if has_decimal && !survives_as::<f32>(text) => 6,
         (Value::Number(_), Type::Double) => 2,
         (Value::Number(_), Type::Float) => 3,
         (Value::Number(_), Type::Int(_) | Type::Long(_)) => 4,
-        (Value::Number(_), _) if decimal => 4,
+        (Value::Number(_), _) if is_decimal(kind) => 4,
         (Value::String(_), Type::String { .. } | Type::Enum { .. }) => 1,
         (Value::String(_), Type::Int(Some(_)) | Type::Long(Some(_))) => 2,
         (Value::String(_), _) if matches!(meaning, Some(Binary::Plain)) => 3,

@@ -269,6 +269,11 @@ impl Decimal {
         (&self.unscaled % &factor == BigInt::ZERO).then(|| self.unscaled / factor)
     }
 
+    pub(in crate::schema) fn has_value_of(self, other: Decimal) -> bool {
+        let scale = self.scale.max(other.scale);
+        self.rescaled(scale) == other.rescaled(scale)
+    }
+
     /// The digits, with as many after the point as the scale says.
     pub(super) fn format(&self) -> String {
         let scale = match usize::try_from(self.scale) {

@@ -16,7 +16,7 @@ pub(super) use logical::Decimal;
 pub(super) use model::Avro;
 
 use super::Allowance;
-use super::cells::{Column, Empty, Kind};
+use super::cells::{Column, Empty, Fields, Kind};
 use super::compatibility::Findings;
 use super::document::Node;
 use super::value::{Encoded, Json};
@@ -74,8 +74,14 @@ impl Avro {
         self.warnings.clone()
     }
 
-    /// What the field `name` takes, or the whole value.
-    pub(super) fn column(&self, name: Option<&str>) -> Option<Column> {
+    /// Whether this schema reads all data of `writer`.
+    pub(super) fn reads(&self, writer: &Avro, findings: &mut Findings) -> bool {
+        resolution::reads(self, writer, findings)
+    }
+}
+
+impl Fields for Avro {
+    fn column(&self, name: Option<&str>) -> Option<Column> {
         let (id, has_default) = match name {
             None => (&self.root, false),
             Some(name) => self.branches(&self.root).find_map(|kind| match kind {
@@ -93,10 +99,16 @@ impl Avro {
                 Type::Record { .. } => Kind::Record,
                 Type::String { .. }
                 | Type::Enum { .. }
-                | Type::Int(Some(Temporal::Date))
                 | Type::Bytes(Binary::Plain)
                 | Type::Fixed { meaning: Binary::Plain | Binary::Uuid, .. } => Kind::Text,
-                Type::Int(_) | Type::Long(_) => Kind::Time,
+                Type::Int(Some(temporal)) | Type::Long(Some(temporal)) => match temporal {
+                    Temporal::Date => Kind::Date,
+                    Temporal::Time(_) => Kind::TimeOfDay,
+                    Temporal::Timestamp(_) => Kind::Timestamp,
+                    Temporal::LocalTimestamp(_) => Kind::LocalTimestamp,
+                },
+                Type::Float | Type::Double => Kind::Float,
+                Type::Boolean => Kind::Boolean,
                 Type::Bytes(meaning) | Type::Fixed { meaning, .. } => match meaning {
                     Binary::Decimal { scale: 0, precision: ..=38 } => Kind::Integer,
                     Binary::Decimal { .. } | Binary::BigDecimal => Kind::Decimal,
@@ -111,11 +123,14 @@ impl Avro {
             _ if has_default => Empty::Absent,
             _ => Empty::Text,
         };
-        Some(Column { kind: kinds.min().unwrap_or(Kind::Text), empty })
+        Some(Column { kind: kinds.min().unwrap_or(Kind::Text), empty, is_named: true })
     }
 
-    /// Whether this schema reads all data of `writer`.
-    pub(super) fn reads(&self, writer: &Avro, findings: &mut Findings) -> bool {
-        resolution::reads(self, writer, findings)
+    fn names(&self) -> Vec<String> {
+        let fields = self.branches(&self.root).flat_map(|kind| match kind {
+            Type::Record { fields, .. } => &fields[..],
+            _ => &[],
+        });
+        fields.map(|field| field.name.clone()).collect()
     }
 }

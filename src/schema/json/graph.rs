@@ -28,6 +28,8 @@ pub(super) struct Node {
     /// The keywords in [`CONSTRAINTS`].
     pub(super) constraints: Map<String, Value>,
     pub(super) has_default: bool,
+    /// Whether its `format` is a date or a time.
+    pub(super) is_time: bool,
     /// Subschemas by keyword, in order. `$ref` counts as part of `allOf`.
     lists: BTreeMap<&'static str, Vec<NodeId>>,
     /// Subschemas by keyword and key.
@@ -139,6 +141,8 @@ impl Graph {
             let modern = !matches!(draft, Draft::Draft4 | Draft::Draft6 | Draft::Draft7);
             if modern || children.is_empty() {
                 node.constraints = constraints(schema);
+                let format = schema.get("format").and_then(Value::as_str);
+                node.is_time = matches!(format, Some("date" | "date-time" | "time"));
                 for (keyword, key, child) in subschemas(schema) {
                     if !modern && keyword.starts_with("unevaluated") {
                         continue;

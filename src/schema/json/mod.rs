@@ -6,7 +6,7 @@ mod pattern;
 mod rules;
 
 use super::Allowance;
-use super::cells::{Column, Empty, Kind};
+use super::cells::{Column, Empty, Fields, Kind};
 use super::compatibility::{Findings, Policy};
 use super::document::{self, Node};
 use super::error::{Error, Mismatch, cause, quoted};
@@ -152,54 +152,6 @@ impl JsonSchema {
         self.title.clone()
     }
 
-    /// What the property `name` takes, or the whole value.
-    pub(super) fn column(&self, name: Option<&str>) -> Option<Column> {
-        let graph = &self.graph;
-        let mut subschemas: Vec<_> = graph.applied(graph.root).collect();
-        let is_required =
-            subschemas.iter().any(|node| name.is_some_and(|name| node.lists("required", name)));
-        if let Some(name) = name {
-            let mut ids: Vec<_> = subschemas
-                .iter()
-                .filter_map(|node| node.map("properties").get(name).copied())
-                .collect();
-            if ids.is_empty() {
-                ids.extend(subschemas.iter().map(|node| node.single("additionalProperties")));
-            }
-            if ids.contains(&graph::FALSE) {
-                return None;
-            }
-            subschemas = ids.into_iter().flat_map(|id| graph.applied(id)).collect();
-        }
-        let has = |kind| subschemas.iter().any(|node| node.lists("type", kind));
-        let listed = || {
-            subschemas
-                .iter()
-                .flat_map(|node| node.values("enum").iter().chain(node.values("const")))
-        };
-        let kind = match () {
-            () if has("string") || listed().any(Value::is_string) => Kind::Text,
-            () if has("number") || has("boolean") || has("array") || listed().next().is_some() => {
-                Kind::Json
-            }
-            () if has("object")
-                || subschemas.iter().any(|node| !node.map("properties").is_empty()) =>
-            {
-                Kind::Record
-            }
-            () if has("integer") => Kind::Integer,
-            () => Kind::Text,
-        };
-        let empty = if has("null") {
-            Empty::Null
-        } else if is_required {
-            Empty::Text
-        } else {
-            Empty::Absent
-        };
-        Some(Column { kind, empty })
-    }
-
     /// Checks that `payload` is JSON that this schema accepts.
     pub(super) fn validate(&self, payload: &[u8], allowance: &Allowance<'_>) -> Result<(), Error> {
         reserve_tree(payload, allowance)?;
@@ -249,6 +201,66 @@ impl JsonSchema {
         findings: &mut Findings,
     ) -> bool {
         rules::reads(&self.graph, &writer.graph, policy, findings)
+    }
+}
+
+impl Fields for JsonSchema {
+    fn column(&self, name: Option<&str>) -> Option<Column> {
+        let graph = &self.graph;
+        let mut subschemas: Vec<_> = graph.applied(graph.root).collect();
+        let is_required =
+            subschemas.iter().any(|node| name.is_some_and(|name| node.lists("required", name)));
+        let mut is_named = true;
+        if let Some(name) = name {
+            let mut ids: Vec<_> = subschemas
+                .iter()
+                .filter_map(|node| node.map("properties").get(name).copied())
+                .collect();
+            is_named = !ids.is_empty();
+            if !is_named {
+                ids.extend(subschemas.iter().map(|node| node.single("additionalProperties")));
+            }
+            if ids.contains(&graph::FALSE) {
+                return None;
+            }
+            subschemas = ids.into_iter().flat_map(|id| graph.applied(id)).collect();
+        }
+        let has = |kind| subschemas.iter().any(|node| node.lists("type", kind));
+        let listed = || {
+            subschemas
+                .iter()
+                .flat_map(|node| node.values("enum").iter().chain(node.values("const")))
+        };
+        let kind = match () {
+            () if has("string") && subschemas.iter().any(|node| node.is_time) => Kind::TimeText,
+            () if has("string") || listed().any(Value::is_string) => Kind::Text,
+            () if has("array") || listed().next().is_some() => Kind::Json,
+            () if has("number") => Kind::Float,
+            () if has("boolean") && (has("object") || has("integer")) => Kind::Json,
+            () if has("boolean") => Kind::Boolean,
+            () if has("object")
+                || subschemas.iter().any(|node| !node.map("properties").is_empty()) =>
+            {
+                Kind::Record
+            }
+            () if has("integer") => Kind::Integer,
+            () => Kind::Text,
+        };
+        let empty = if has("null") {
+            Empty::Null
+        } else if is_required {
+            Empty::Text
+        } else {
+            Empty::Absent
+        };
+        Some(Column { kind, empty, is_named })
+    }
+
+    fn names(&self) -> Vec<String> {
+        let subschemas = self.graph.applied(self.graph.root);
+        let names: BTreeSet<_> =
+            subschemas.flat_map(|node| node.map("properties").keys()).collect();
+        names.into_iter().cloned().collect()
     }
 }
 

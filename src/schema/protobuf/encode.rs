@@ -74,21 +74,29 @@ fn is_null(kind: &Kind) -> bool {
     kind.as_enum().is_some_and(|values| values.full_name() == "google.protobuf.NullValue")
 }
 
-/// What the field `name` takes from a table's cell.
-pub(super) fn column(message: &MessageDescriptor, name: &str) -> Option<Column> {
-    let mut field = Field::named(message, name)?;
-    if let Some(Special::Wrapper(inner)) = field.kind.as_message().and_then(special) {
-        field.kind = inner.kind();
-    }
-    let kind = match field.kind {
-        _ if field.is_list => cells::Kind::Json,
-        Kind::String | Kind::Bytes => cells::Kind::Text,
-        Kind::Message(_) | Kind::Enum(_) | Kind::Bool | Kind::Float | Kind::Double => {
-            cells::Kind::Json
+impl cells::Fields for MessageDescriptor {
+    fn column(&self, name: Option<&str>) -> Option<Column> {
+        let mut field = Field::named(self, name?)?;
+        if let Some(Special::Wrapper(inner)) = field.kind.as_message().and_then(special) {
+            field.kind = inner.kind();
         }
-        _ => cells::Kind::Integer,
-    };
-    Some(Column { kind, empty: Empty::Absent })
+        let kind = match field.kind {
+            _ if field.is_list => cells::Kind::Json,
+            Kind::String | Kind::Bytes => cells::Kind::Text,
+            Kind::Message(message) if message.full_name() == "google.protobuf.Timestamp" => {
+                cells::Kind::Timestamp
+            }
+            Kind::Message(_) | Kind::Enum(_) => cells::Kind::Json,
+            Kind::Bool => cells::Kind::Boolean,
+            Kind::Float | Kind::Double => cells::Kind::Float,
+            _ => cells::Kind::Integer,
+        };
+        Some(Column { kind, empty: Empty::Absent, is_named: true })
+    }
+
+    fn names(&self) -> Vec<String> {
+        self.fields().map(|field| field.name().to_owned()).collect()
+    }
 }
 
 pub(super) fn encode(

@@ -77,6 +77,16 @@ impl Layout {
             .filter(|it| !it.is_map_entry())
     }
 
+    /// Whether Java too finds `message` at `path`.
+    pub(super) fn is_agreed(
+        &self,
+        file: &FileDescriptor,
+        path: &[u32],
+        message: &MessageDescriptor,
+    ) -> bool {
+        follow(file, path, |it| !self.hidden.contains(it.full_name())).as_ref() == Some(message)
+    }
+
     pub(super) fn warning(&self) -> Option<String> {
         let (outer, _) = self.hidden.first()?.rsplit_once('.')?;
         Some(format!(

@@ -10,7 +10,6 @@ mod print;
 mod rules;
 mod walk;
 
-use super::cells::Column;
 use super::compatibility::Findings;
 use super::document::Node;
 use super::error::{Error, cause, quoted};
@@ -92,9 +91,17 @@ impl Protobuf {
         Vec::from_iter(self.layout.warning())
     }
 
-    /// What the field `name` of the message at `path` takes.
-    pub(super) fn column(&self, path: &[u32], name: Option<&str>) -> Option<Column> {
-        encode::column(&self.message(path).ok()?, name?)
+    /// Refuses a message for which no path means the same to Java and to other clients.
+    pub(super) fn check_path(&self, path: &[u32]) -> Result<(), Error> {
+        let message = self.message(path)?;
+        if self.layout.is_agreed(&self.file, path, &message) {
+            return Ok(());
+        }
+        Err(Error::Payload(format!(
+            "{} follows a map field, so Java would take its records for another message; register \
+             a version that declares the nested messages before the map",
+            message.full_name()
+        )))
     }
 
     /// The message at `path` for a JSON value.

@@ -34,6 +34,8 @@ pub(crate) struct Context {
     pub(crate) record_bytes_max: usize,
     /// Whether the sink's topic is named after each record's table.
     pub(crate) has_topic_per_table: bool,
+    /// Whether an encoder gets the cells of a source's rows as they were read.
+    pub(crate) types_cells: bool,
     /// Lag and other gauges, for `describe` and the metrics.
     pub(crate) report: Arc<Report>,
 }
@@ -93,6 +95,19 @@ pub(crate) struct Batch {
     /// The positions at which a record of this batch is read next. With it, a pipeline that stops at
     /// a bad record first commits the records before it.
     pub(crate) positions_before: Option<PositionsBefore>,
+    /// Of an empty batch.
+    pub(crate) rest: Rest,
+}
+
+/// What a source that has caught up has not sent. It decides how a run to the end ends.
+#[derive(Default)]
+pub(crate) enum Rest {
+    #[default]
+    Nothing,
+    /// It follows within a bounded time.
+    Soon,
+    /// The text names it, without values of records.
+    Withheld(String),
 }
 
 /// See [`Batch::positions_before`].

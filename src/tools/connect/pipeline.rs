@@ -93,16 +93,12 @@ impl Pipeline {
             return Err(top.invalid("decode", "needs a topic as the source"));
         }
         let mut schemas = Schemas::parse(decode, encode, schema_registry)?;
-        let transform =
-            transform.map(|table| jq::Program::parse(table, schemas.encodes_key())).transpose()?;
-        if let Route::Import(source, _) = &route
-            && let Some(csv) = source.csv()
-        {
-            schemas.read_rows(
-                csv.key_column
-                    .clone()
-                    .filter(|_| !transform.as_ref().is_some_and(jq::Program::sets_key)),
-            );
+        let csv = if let Route::Import(source, _) = &route { source.csv() } else { None };
+        let transform = transform
+            .map(|table| jq::Program::parse(table, schemas.encodes_key(), csv.is_some()))
+            .transpose()?;
+        if let Some(csv) = csv {
+            schemas.read_rows(csv, transform.as_ref());
         }
         Ok(Self {
             name,

@@ -14,7 +14,7 @@ pub(crate) struct Record {
     pub(crate) key: Option<Bytes>,
     /// The value; `None` is a tombstone.
     pub(crate) value: Option<Bytes>,
-    /// Where a decoded value has strings that stand for numbers.
+    /// Where the value has fields that its schema declares numeric, and JSON shows as strings.
     pub(crate) numbers: Vec<u32>,
     /// The headers, in order.
     pub(crate) headers: Vec<Header>,

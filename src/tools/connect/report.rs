@@ -164,6 +164,13 @@ impl Report {
         self.update(|status| {
             status.state = state;
             status.retries += u64::from(state == State::Retrying);
+        });
+        self.set_last_error(cause);
+    }
+
+    /// Readers of the status may have no access to the records, so `cause` quotes none.
+    pub(crate) fn set_last_error(&self, cause: &str) {
+        self.update(|status| {
             status.last_error = Some(shorten(cause));
             status.last_error_ms = Some(SystemClock.now().0);
         });

@@ -4,12 +4,13 @@
 //! registry ends the attempt, so no record is rejected because of it.
 
 use super::error::Error;
+use super::jq::Program;
 use super::record::Record;
 use super::settings::Settings;
 use crate::client::Cluster;
-use crate::schema::{Allowance, Input, SchemaId};
+use crate::schema::{Allowance, CellFormat, Input, SchemaId};
 use crate::schema_client::{self as schemas, Outside, Registry, Selector};
-use crate::typed::{Decoder, Encoder, NumberFormats, Part};
+use crate::typed::{Decoder, Encoder, NumberFormats, Part, csv};
 use bytes::Bytes;
 use std::sync::{Arc, Once};
 
@@ -24,9 +25,17 @@ pub(super) struct Schemas {
     encoded: Vec<Target>,
     decoded_formats: NumberFormats,
     encoded_formats: NumberFormats,
-    /// Whether values are rows of text, and the column from which the key comes.
-    has_rows: bool,
+    rows: Option<Rows>,
+}
+
+/// How the encoders read values that are rows of text.
+struct Rows {
+    /// Unless a transform sets the key.
     key_column: Option<String>,
+    key_format: CellFormat,
+    format: CellFormat,
+    /// Whether the value's encoder gets the cells as they were read.
+    types_cells: bool,
 }
 
 /// The schema that a key or value is encoded with.
@@ -101,8 +110,22 @@ impl Schemas {
     }
 
     /// Makes the encoders give text the types of the schema.
-    pub(super) fn read_rows(&mut self, key_column: Option<String>) {
-        (self.has_rows, self.key_column) = (true, key_column);
+    pub(super) fn read_rows(&mut self, csv: &csv::Options, transform: Option<&Program>) {
+        let types_cells = self.encoded.iter().any(|target| target.part == Part::Value)
+            && !transform.is_some_and(Program::sets_value);
+        self.rows = Some(Rows {
+            key_column: csv
+                .key_column
+                .clone()
+                .filter(|_| !transform.is_some_and(Program::sets_key)),
+            key_format: csv.format.clone(),
+            format: if types_cells { csv.format.clone() } else { csv.format.converted() },
+            types_cells,
+        });
+    }
+
+    pub(super) fn types_cells(&self) -> bool {
+        self.rows.as_ref().is_some_and(|rows| rows.types_cells)
     }
 
     fn uses_registry(&self) -> bool {
@@ -269,12 +292,13 @@ impl Codec<'_> {
         let mut results = Vec::new();
         for (part, encoder) in &self.encoders {
             let Some(json) = usable(record, *part) else { continue };
-            let key_column = self.schemas.key_column.as_deref();
-            let input = match (part, key_column) {
-                (Part::Key, Some(name)) => {
-                    Input::Cell { name, text: &String::from_utf8_lossy(json) }
+            let input = match (part, &self.schemas.rows) {
+                (Part::Key, Some(Rows { key_column: Some(name), key_format, .. })) => {
+                    Input::Cell { name, text: &String::from_utf8_lossy(json), format: key_format }
                 }
-                (Part::Value, _) if self.schemas.has_rows => Input::Row { json, key_column },
+                (Part::Value, Some(Rows { key_column, format, .. })) => {
+                    Input::Row { json, key_column: key_column.as_deref(), format }
+                }
                 _ => Input::Json(json),
             };
             match encoder.encode(*part, input, &Allowance::unlimited()) {

@@ -195,6 +195,11 @@ impl<'a> Settings<'a> {
         self.error_at(at, &format!("`{shown}`{section} {cause}"))
     }
 
+    /// How many of the keys that were asked for are present.
+    pub(crate) fn used(&self) -> usize {
+        self.table.len() - self.unknown().count()
+    }
+
     /// Rejects any key that nobody has asked for.
     pub(super) fn finish(&self) -> Result<(), Error> {
         let Some(key) = self.unknown().next() else { return Ok(()) };

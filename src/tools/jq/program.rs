@@ -1,6 +1,6 @@
 //! Compiles and evaluates jq programs with jaq, without any limits.
 
-use super::numbers::{self, QuotedNumbers};
+use super::numbers::{self, FieldNames, Rules, Subject};
 use jaq_core::data::{DataT, HasLut};
 use jaq_core::load::parse::Def;
 use jaq_core::load::{self, Arena, File, Loader};
@@ -8,9 +8,8 @@ use jaq_core::{Compiler, Ctx, Filter, Lut, Vars};
 use jaq_json::Val;
 
 pub(crate) struct Compiled {
-    plain: Filter<Data>,
-    /// For records with quoted numbers. `None` for a program with a module header.
-    rewritten: Option<Filter<Data>>,
+    filter: Filter<Data>,
+    names: FieldNames,
 }
 
 /// Tells jaq the types of values, and of the data that functions get.
@@ -19,7 +18,7 @@ pub(super) struct Data;
 #[derive(Clone)]
 pub(super) struct Context<'a> {
     lut: &'a Lut<Data>,
-    pub(super) numbers: &'a QuotedNumbers,
+    pub(super) rules: Rules<'a>,
 }
 
 impl DataT for Data {
@@ -35,15 +34,19 @@ impl<'a> HasLut<'a, Data> for Context<'a> {
 
 /// Compiles a program, or says what is wrong with it.
 pub(crate) fn compile(code: &str, variables: &[&'static str]) -> Result<Compiled, String> {
-    let plain = compile_after(Vec::new(), code, variables)?;
+    // The program as it was written gives the errors that its author can understand.
+    compile_after(Vec::new(), code, variables)?;
     let call = if variables.is_empty() {
         "_main".to_owned()
     } else {
         format!("_main({})", variables.join(";"))
     };
-    let rewritten =
-        numbers::definitions(code, variables).map(|all| compile_after(all, &call, variables));
-    Ok(Compiled { plain, rewritten: rewritten.transpose()? })
+    // A module header changes nothing, and ends at a semicolon.
+    let mut bodies =
+        [code].into_iter().chain(code.match_indices(';').map(|(at, _)| &code[at + 1..]));
+    let (definitions, names) =
+        bodies.find_map(|body| numbers::definitions(body, variables)).ok_or("expected a term")?;
+    Ok(Compiled { filter: compile_after(definitions, &call, variables)?, names })
 }
 
 fn compile_after(
@@ -88,11 +91,11 @@ pub(crate) fn evaluate<'a>(
     filter: &'a Compiled,
     value: Val,
     variables: &[Val],
-    numbers: &'a QuotedNumbers,
+    subject: &'a Subject,
 ) -> impl Iterator<Item = Result<Val, String>> + use<'a> {
-    let filter = filter.rewritten.as_ref().filter(|_| !numbers.is_empty()).unwrap_or(&filter.plain);
+    let (rules, filter) = (Rules::new(subject, &filter.names), &filter.filter);
     let context =
-        Ctx::<Data>::new(Context { lut: &filter.lut, numbers }, Vars::new(variables.to_vec()));
+        Ctx::<Data>::new(Context { lut: &filter.lut, rules }, Vars::new(variables.to_vec()));
     filter.id.run((context, value)).map(|result| {
         result.map_err(|exception| match exception.get_err() {
             Ok(error) => format!("jq: {error}"),

@@ -21,6 +21,9 @@ pub const CHUNK_BYTES: usize = 1024 * 1024;
 /// Nesting beyond which text does not count as JSON, as in jq.
 pub(crate) const JSON_DEPTH_MAX: usize = 256;
 
+/// Digits after the point, or zeros before it, beyond which arithmetic rounds to a double.
+pub(crate) const EXACT_SCALE_MAX: u64 = 20_000;
+
 /// Characters of a filter's error that are reported.
 pub(crate) const CAUSE_CHARS_MAX: usize = 200;
 

@@ -36,8 +36,10 @@ impl Encoder {
         let version = registry.version(subject, version, false).await?;
         let schema = registry.parse(subject, &version.source).await?;
         let path = message.map(|name| schema.message_path(name)).transpose();
-        let path = path.map_err(|error| Error::Invalid(error.to_string()))?;
-        Ok(Self(Target::Schema { schema, id: version.id, path: path.unwrap_or_default() }))
+        let invalid = |error: crate::schema::Error| Error::Invalid(error.to_string());
+        let path = path.map_err(invalid)?.unwrap_or_default();
+        schema.check_path(&path).map_err(invalid)?;
+        Ok(Self(Target::Schema { schema, id: version.id, path }))
     }
 
     pub fn has_schema(&self) -> bool {
@@ -47,9 +49,7 @@ impl Encoder {
     /// The schema's warnings that concern these records.
     pub fn warnings(&self) -> Vec<String> {
         match &self.0 {
-            Target::Schema { schema, path, .. }
-                if schema.format() != crate::schema::Format::Protobuf || path.len() > 1 =>
-            {
+            Target::Schema { schema, .. } if schema.format() != crate::schema::Format::Protobuf => {
                 schema.warnings()
             }
             _ => Vec::new(),

@@ -2,7 +2,7 @@
 //! and pipelines.
 //!
 //! A value is JSON. It passes in either direction exactly, or is refused with the field and the
-//! cause. Numbers that JSON would round are strings, and [`Numbers`] tells filters which those are.
+//! cause. Numbers that JSON would round are strings, and [`Numbers`] tells filters where those are.
 
 pub mod csv;
 mod decode;

@@ -105,7 +105,7 @@ fn the_file_source_resumes_within_a_file_and_reports_what_it_cannot_read() {
     let mut written = 0;
     for end in [text.find("Leeds").unwrap(), text.find("rgen").unwrap(), text.len()] {
         shell.write("part", &text[std::mem::replace(&mut written, end)..end]);
-        shell.ends(&format!("cat part >> in.csv; {run}"), 0, &["titled.csv", "header_line = 2"]);
+        shell.ends(&format!("cat part >> in.csv; {run}"), 1, &["titled.csv", "header_line = 2"]);
     }
     assert_eq!(shell.run("purlin consume t -e -K :"), RECORDS);
     assert_eq!(shell.run("purlin consume bad -e"), "short\n");

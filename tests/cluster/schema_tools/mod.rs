@@ -2,8 +2,10 @@
 
 mod commands;
 mod csv;
+mod exports;
 mod import;
 mod layout;
+mod numbers;
 mod outside;
 mod page;
 mod queue;

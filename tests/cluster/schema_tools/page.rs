@@ -1,4 +1,4 @@
-//! Runs the commands of docs/using/SCHEMAS.md, and compares their output.
+//! Runs the commands of the pages on schemas, CSV and numbers, and compares their output.
 
 use super::{Shell, Site};
 
@@ -31,4 +31,11 @@ fn the_schemas_page_runs_as_written() {
     let (before, import) = PAGE.split_once("## Import a registry").unwrap();
     assert!(follow(before, &first.shell()) >= 9);
     assert_eq!(follow(import, &second.shell().with("OLD_REGISTRY", first.url())), 1);
+}
+
+#[test]
+fn the_pages_on_csv_and_numbers_run_as_written() {
+    let site = Site::start(&[]);
+    assert_eq!(follow(include_str!("../../../docs/using/CSV.md"), &site.shell()), 4);
+    assert_eq!(follow(include_str!("../../../docs/using/NUMBERS.md"), &site.shell()), 1);
 }

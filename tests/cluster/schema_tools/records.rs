@@ -88,7 +88,8 @@ fn keys_tombstones_and_windows_files(shell: &Shell) {
 }
 
 fn bad_lines_are_named(shell: &Shell) {
-    let produce = "purlin produce bad --create --schema id lines";
+    let produce = "purlin produce bad --schema id lines";
+    shell.run("purlin topic create bad");
     for (lines, expected) in [
         ("{\"id\":1}\n\n{\"id\":\"x\"}\n{\"id\":4}\n", &["lines, line 3", "id"][..]),
         ("{\n  \"id\": 1\n}\n", &["line 1", "jq -c ."]),
@@ -98,7 +99,7 @@ fn bad_lines_are_named(shell: &Shell) {
         shell.write("lines", lines);
         shell.ends(produce, 1, expected);
     }
-    assert_eq!(shell.run("purlin consume bad -e --decode"), "{\"id\":1}\n");
+    assert_eq!(shell.run("purlin consume bad -e --decode"), "");
     shell.ends("purlin produce bad --schema avr", 1, &["did you mean 'avro'"]);
     shell.ends("purlin produce bad --schema proto --message Evnt", 1, &["Event"]);
 }

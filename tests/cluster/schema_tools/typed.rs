@@ -22,7 +22,7 @@ fn with_proto_field(kind: &str) -> String {
 }
 
 #[test]
-fn quoted_numbers_compare_as_numbers_and_stay_strings() {
+fn declared_numbers_are_numbers_and_print_as_strings() {
     let site = Site::start(&[]);
     let shell = site.shell();
     let fields = format!(
@@ -50,15 +50,15 @@ fn quoted_numbers_compare_as_numbers_and_stay_strings() {
         (".key.v < 10 and .key == {v: 9}", "0"),
         (".key.v > 18446744073709551614", "1"),
         (r#".value.total == "12.30" and .value.total != "12.3""#, "0"),
-        (r#".value.total | startswith("12.") and length == 5 and type == "string""#, "0"),
+        (r#".value.total | startswith("12.") and length == 5 and type == "number""#, "0"),
         (r#".value.total + " EUR" == "12.30 EUR""#, "0"),
         (".value.total | tonumber < 100", "0"),
-        ("(.value.total | tostring) > 100", "01"),
-        (".value.code > 100", "01"),
+        ("(.value.total | tostring) > 100", "1"),
+        (".offset == 0 and .value.code < 100", "0"),
         (".value.total | . + 1 - 1 == .", "01"),
         (".value.all[0] | . + . + 0.1 == 0.3", "1"),
         (".value.total | ceil - floor == 1", "01"),
-        (r#".key.v + .key.v | . + "x" == "99x" and . == 18"#, "0"),
+        (r#".key.v | . + . == 18 and . + "x" == "9x""#, "0"),
         ("[limit(20; range(.key.v))] | length == 9", "0"),
         (".value.all | . - [9] == [10] and bsearch(10) == 1", "0"),
     ] {

@@ -16,6 +16,8 @@ const UTF_8_BOM: &[u8] = b"\xef\xbb\xbf";
 pub(super) struct Lines<'a> {
     shape: &'a Shape,
     name: Arc<str>,
+    /// Whether the input has been read before, without encoding it.
+    is_quiet: bool,
     /// Whether the file's first line ended in CRLF.
     crlf: bool,
     warned_of_cr: bool,
@@ -27,11 +29,12 @@ pub(super) struct Lines<'a> {
 }
 
 impl<'a> Lines<'a> {
-    pub(super) fn new(shape: &'a Shape, name: Arc<str>) -> Self {
+    pub(super) fn new(shape: &'a Shape, name: Arc<str>, is_quiet: bool) -> Self {
         let warned_of_timestamp = shape.timestamp_ms.is_some();
         Self {
             shape,
             name,
+            is_quiet,
             crlf: false,
             warned_of_cr: false,
             warned_of_mark: false,
@@ -39,6 +42,12 @@ impl<'a> Lines<'a> {
             warned_of_field: false,
             warned_of_timestamp,
             without_key: 0,
+        }
+    }
+
+    pub(super) fn warn(&self, text: &str) {
+        if !self.is_quiet {
+            warn(text);
         }
     }
 
@@ -54,13 +63,13 @@ impl<'a> Lines<'a> {
                 if is_text {
                     return Err(problem.to_owned());
                 }
-                warn(&format!("{}: {problem}; it is sent as it is", self.name));
+                self.warn(&format!("{}: {problem}; it is sent as it is", self.name));
             }
             self.crlf = line.ends_with(b"\r");
         }
         if !is_text {
             if line.starts_with(UTF_8_BOM) && !std::mem::replace(&mut self.warned_of_mark, true) {
-                warn(&format!(
+                self.warn(&format!(
                     "{}, line {number}: it starts with a byte order mark; it is sent as it is",
                     self.name
                 ));
@@ -80,7 +89,7 @@ impl<'a> Lines<'a> {
             && line.windows(UTF_8_BOM.len()).any(|window| window == UTF_8_BOM)
         {
             self.warned_of_mark = true;
-            warn(&format!(
+            self.warn(&format!(
                 "{}, line {number}: a byte order mark is kept in the record; if files were joined, \
                  the first lacks its final newline",
                 self.name
@@ -91,7 +100,7 @@ impl<'a> Lines<'a> {
         }
         let has_cr = if number == 1 { line.contains(&b'\r') } else { line.ends_with(b"\r") };
         if has_cr && !std::mem::replace(&mut self.warned_of_cr, true) {
-            warn(&format!(
+            self.warn(&format!(
                 "{}, line {number}: a carriage return is kept in the record; \
                  convert the line ends to LF or CRLF if that is not intended",
                 self.name
@@ -107,7 +116,7 @@ impl<'a> Lines<'a> {
             let delimiter = self.shape.key_delimiter.as_deref().unwrap_or_default();
             let unit = if is_lines(&self.shape.framing) { "line" } else { "record" };
             let sent = if is_empty { "an empty record" } else { "a record" };
-            warn(&format!(
+            self.warn(&format!(
                 "{}, {unit} {number}: no key delimiter '{}', so it is sent as {sent} without a key",
                 self.name,
                 delimiter.escape_ascii()
@@ -120,7 +129,7 @@ impl<'a> Lines<'a> {
             && let Some(warning) = record.timestamp_ms.and_then(timestamp_warning)
         {
             self.warned_of_timestamp = true;
-            warn(&format!("{}, line {number}: {warning}", self.name));
+            self.warn(&format!("{}, line {number}: {warning}", self.name));
         }
     }
 
@@ -138,7 +147,7 @@ impl<'a> Lines<'a> {
         };
         if !self.warned_of_quote && record.key.iter().chain(&record.value).any(is_cut) {
             self.warned_of_quote = true;
-            warn(&format!(
+            self.warn(&format!(
                 "{}, line {number}: a quoted cell is cut in two, because -K does not read CSV; use -i csv --key-column NAME",
                 self.name
             ));
@@ -154,7 +163,7 @@ impl<'a> Lines<'a> {
     /// Sums up at the end of the input.
     pub(super) fn finish(&self) {
         if self.without_key > 1 {
-            warn(&format!(
+            self.warn(&format!(
                 "{}: {} had no key delimiter",
                 self.name,
                 counted(self.without_key, "record")

@@ -73,7 +73,7 @@ export interface Records {
 
 export interface SearchProgress {
   searched: number; total: number; matched: number; failed: number; first_failure: Maybe<string>
-  undecoded: number; first_undecoded: Maybe<string>
+  undecoded: number; first_undecoded: Maybe<string>; warning: Maybe<string>
   unavailable: number[]; read_only: boolean; after: Maybe<string>
 }
 export interface SearchLine { record?: TopicRecord; progress?: SearchProgress; end?: string; error?: Maybe<Failure> }

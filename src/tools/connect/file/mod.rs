@@ -7,9 +7,11 @@ mod keeper;
 mod multiline;
 mod names;
 mod position;
+mod rewrites;
 mod rows;
 mod sink;
 mod source;
+mod survey;
 mod tail;
 
 pub(super) use sink::parse as sink;

@@ -111,6 +111,10 @@ pub(super) struct Position {
     pub(super) mark: Mark,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) born_ns: Option<u64>,
+    /// The CRC-32C of all bytes before the offset, for a CSV file. An export may be written again
+    /// with the same start and end.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) crc: Option<u32>,
     /// The offset is inside a line that was rejected for its length.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) in_long_line: bool,
@@ -126,6 +130,13 @@ pub(super) struct Position {
 }
 
 impl Position {
+    /// Moves past `count` new bytes of a buffer, as [`Mark::after`] takes it.
+    pub(super) fn advance(&mut self, buffer: &[u8], count: usize) {
+        let new = &buffer[self.mark.window()..][..count];
+        self.crc = self.crc.map(|crc| crc32c::crc32c_append(crc, new));
+        self.mark = self.mark.after(buffer, count);
+    }
+
     /// Returns whether that changed it.
     pub(super) fn set_name(&mut self, entry: &Entry) -> bool {
         let path = entry.path.to_string_lossy();

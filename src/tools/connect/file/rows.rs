@@ -1,34 +1,89 @@
 //! Records from the rows of a CSV file. Its header is read again after a restart.
+//!
+//! Many exports end without a line end. Such a last row is sent once it is valid, and the file has
+//! stayed unchanged for a while.
 
 use super::position::{self, Position};
 use crate::connect::error::Error;
 use crate::connect::record::{Origin, Record};
 use crate::connect::settings::Settings;
 use crate::limits::connect as limits;
-use crate::typed::csv::{self, OptionNames, Options, Table};
+use crate::schema::{CellFormat, DecimalMark, Syntax, parse_time_format, parse_time_zone};
+use crate::typed::csv::{self, Options, Reader};
 use bytes::Bytes;
 use std::fs::File;
 use std::io;
 use std::sync::Arc;
 
+/// Enough for the header and the first row of most files.
+const START_BYTES: usize = 64 * 1024;
+
 /// Reads `format`, and the settings of CSV.
 pub(super) fn parse(settings: &mut Settings<'_>) -> Result<Option<Options>, Error> {
     let is_csv = settings.choice("format", &[("lines", false), ("csv", true)])?.unwrap_or(false);
-    let delimiter = settings.parsed("delimiter", csv::parse_delimiter)?;
-    let header_line = settings.integer("header_line", 1..=u32::MAX.into())?;
-    let key_column = settings.string("key_column")?;
-    if !is_csv && (delimiter.is_some() || header_line.is_some() || key_column.is_some()) {
+    let given = settings.used();
+    let time_formats = settings.strings("time_format")?.unwrap_or_default();
+    if let Some(cause) = time_formats.iter().find_map(|format| parse_time_format(format).err()) {
+        return Err(settings.invalid("time_format", cause));
+    }
+    let options = Options {
+        delimiter: settings.parsed("delimiter", csv::parse_delimiter)?,
+        header_line: settings.integer("header_line", 1..=u32::MAX.into())?,
+        key_column: settings.string("key_column")?,
+        columns: settings.strings("columns")?.unwrap_or_default(),
+        skipped_columns: settings.strings("skip_column")?.unwrap_or_default(),
+        encoding: settings.parsed("encoding", csv::parse_encoding)?,
+        pads_rows: settings.boolean("pad_rows")?.unwrap_or(false),
+        has_backslashes: settings.boolean("backslash_escapes")?.unwrap_or(false),
+        format: CellFormat {
+            nulls: settings.strings("null_marker")?.unwrap_or_default(),
+            decimal_mark: settings.parsed("decimal_mark", DecimalMark::parse)?,
+            time_formats,
+            time_zone: settings.parsed("time_zone", parse_time_zone)?,
+            syntax: Syntax::PipelineFile,
+        },
+        ..Options::default()
+    };
+    if !is_csv && settings.used() > given {
         return Err(settings.missing("format", "format = \"csv\""));
     }
-    let names = OptionNames { delimiter: "`delimiter`", header_line: "header_line = " };
-    Ok(is_csv.then_some(Options { delimiter, header_line, key_column, checks_title: true, names }))
+    Ok(is_csv.then_some(options))
 }
 
-/// The layout of one file, once it is known.
+/// What is known about the end of a piece.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Ending {
+    /// The file goes on.
+    Unknown,
+    /// The file ends here, but has changed lately.
+    Fresh,
+    Settled,
+    /// The writer has left the file for good.
+    Final,
+}
+
+/// What follows the last row that was read.
+#[derive(Default, PartialEq, Eq)]
+pub(super) enum Remainder {
+    #[default]
+    Nothing,
+    /// A valid row without a line end.
+    Row,
+    /// The start of a row, and why it is not valid as it is.
+    Broken(String),
+}
+
 #[derive(Default)]
-pub(super) struct Rows(Option<Table>);
+pub(super) struct Rows {
+    reader: Option<Reader>,
+    remainder: Remainder,
+}
 
 impl Rows {
+    pub(super) fn remainder(&self) -> &Remainder {
+        &self.remainder
+    }
+
     /// Finds the header before the position. The inner error says why the file cannot be read.
     pub(super) fn resume(
         &mut self,
@@ -36,50 +91,88 @@ impl Rows {
         offset: u64,
         options: &Options,
     ) -> io::Result<Result<(), String>> {
-        if self.0.is_some() || offset == 0 {
+        if self.reader.is_some() || offset == 0 {
             return Ok(Ok(()));
         }
-        let start = position::read(file, 0, offset.min(csv::ROW_BYTES_MAX as u64) as usize)?;
-        let opened = Table::open(&start, true, &Options { checks_title: false, ..options.clone() });
-        Ok(opened.map(|table| self.0 = table))
+        let start =
+            position::read(file, 0, START_BYTES + offset.min(csv::ROW_BYTES_MAX as u64) as usize)?;
+        Ok(Reader::resume(options, &start).map(|reader| self.reader = reader))
     }
 
-    /// The records of `new`, which starts at the position, and how many bytes they take.
+    /// The records of a fetched buffer, and how many new bytes they take.
     pub(super) fn split(
         &mut self,
-        new: &Bytes,
+        buffer: &Bytes,
+        position: &Position,
+        options: &Options,
+        ending: Ending,
+    ) -> Result<(Vec<Record>, usize), String> {
+        self.remainder = Remainder::Nothing;
+        let (records, count) = self.read(buffer, position, options, ending == Ending::Final)?;
+        if count > 0 || matches!(ending, Ending::Unknown | Ending::Final) {
+            self.warn(position);
+            return Ok((records, count));
+        }
+        let (records, count) = match self.read(buffer, position, options, true) {
+            Err(cause) if ending == Ending::Fresh => {
+                self.remainder = Remainder::Broken(cause);
+                return Ok((Vec::new(), 0));
+            }
+            result => result?,
+        };
+        match records.last().map(|last| last.fault.as_deref()) {
+            // A header alone is read again with its first row, which tells the delimiter.
+            None if position.mark.offset == 0 => self.warn(position),
+            Some(Some(cause)) => self.remainder = Remainder::Broken(cause.to_owned()),
+            Some(None) if ending == Ending::Fresh => self.remainder = Remainder::Row,
+            _ if ending == Ending::Fresh => {}
+            _ => {
+                self.warn(position);
+                return Ok((records, count));
+            }
+        }
+        Ok((Vec::new(), 0))
+    }
+
+    fn warn(&mut self, position: &Position) {
+        for warning in self.reader.iter_mut().flat_map(Reader::take_warnings) {
+            purlin_base::warn!("{}: {warning}", position.path);
+        }
+    }
+
+    fn read(
+        &mut self,
+        buffer: &Bytes,
         position: &Position,
         options: &Options,
         is_last: bool,
     ) -> Result<(Vec<Record>, usize), String> {
         let (path, offset) = (Arc::<str>::from(&*position.path), position.mark.offset);
-        let is_first = offset == 0 || self.0.is_none();
-        if is_first {
-            self.0 = Table::open(new, is_last, options)?;
-        }
-        let Some(table) = &self.0 else {
-            return Ok((Vec::new(), if is_last { new.len() } else { 0 }));
-        };
-        if let Some(warning) = table.warning().filter(|_| is_first) {
-            purlin_base::warn!("{path}, {warning}");
-        }
-        let start = if is_first { table.start() } else { 0 };
-        let text = new.slice(start..);
-        let mut rows = table.rows(&text, is_last);
-        let records = rows.by_ref().take(limits::BATCH_RECORDS_MAX).map(|(place, row)| {
+        let (before, new) = buffer.split_at(position.mark.window());
+        self.reader.take_if(|_| offset == 0);
+        let is_continued = self.reader.as_ref().is_some_and(|it| !it.is_between_lines(before, new));
+        let reader = self.reader.get_or_insert_with(|| Reader::new(options.clone()));
+        let mut records = Vec::new();
+        let count = reader.read(new, is_last, &mut |place, mut row| {
+            if records.len() == limits::BATCH_RECORDS_MAX {
+                return false;
+            }
+            if is_continued && place.bytes.start == 0 {
+                row = Err("it continues a last row that was sent without its line end; if the \
+                           writer pauses within rows, raise rotate_wait"
+                    .to_owned());
+            }
             let origin =
-                Origin::File { path: path.clone(), byte: offset + (start + place.start) as u64 };
-            match row {
-                Ok(row) => Record {
-                    numbers: row.numbers(),
-                    ..Record::new(row.key, Some(row.json), origin)
-                },
+                Origin::File { path: path.clone(), byte: offset + place.bytes.start as u64 };
+            records.push(match row {
+                Ok(row) => Record::new(row.key, Some(row.json), origin),
                 Err(cause) => Record {
                     fault: Some(cause.into()),
-                    ..Record::new(None, Some(text.slice(place)), origin)
+                    ..Record::new(None, Some(buffer.slice_ref(&new[place.bytes])), origin)
                 },
-            }
-        });
-        Ok((records.collect(), start + rows.end()))
+            });
+            true
+        })?;
+        Ok((records, count))
     }
 }

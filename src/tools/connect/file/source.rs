@@ -5,6 +5,7 @@ use super::found::open_regular;
 use super::keeper::{self, OpenFiles};
 use super::multiline::Multiline;
 use super::names::{self, Glob};
+use super::survey::Survey;
 use super::tail::Framing;
 use super::{blocking, failure};
 use crate::connect::connector::{Batch, Context, Positions, Reply, Source, SourceConnector};
@@ -68,8 +69,12 @@ impl SourceConnector for FileSource {
     }
 
     fn check<'a>(&'a self, _context: &'a Context) -> Reply<'a, Vec<String>> {
-        let globs = self.globs.clone();
-        Box::pin(blocking(move || globs.iter().map(check_glob).collect()))
+        let (globs, mut survey) = (self.globs.clone(), self.csv.clone().map(Survey::new));
+        Box::pin(blocking(move || {
+            let lines: Result<Vec<_>, _> =
+                globs.iter().map(|it| check_glob(it, survey.as_mut())).collect();
+            Ok([lines?, survey.map_or(Ok(Vec::new()), Survey::finish)?].concat())
+        }))
     }
 
     fn open<'a>(
@@ -78,10 +83,11 @@ impl SourceConnector for FileSource {
         committed: watch::Receiver<Positions>,
     ) -> Reply<'a, Box<dyn Source>> {
         let (bytes_max, multiline) = (context.record_bytes_max, self.multiline.clone());
+        let is_typed_later = context.types_cells;
+        let csv = self.csv.clone().map(|options| csv::Options { is_typed_later, ..options });
         let options = Options {
             globs: self.globs.clone(),
-            rotate_wait: self.rotate_wait,
-            framing: Framing { bytes_max, multiline, csv: self.csv.clone() },
+            framing: Framing { bytes_max, multiline, csv, rotate_wait: self.rotate_wait },
         };
         let (report, open_files) = (context.report.clone(), self.open_files.clone());
         Box::pin(blocking(move || {
@@ -106,7 +112,7 @@ impl SourceConnector for FileSource {
     }
 }
 
-fn check_glob(glob: &Glob) -> Result<String, Error> {
+fn check_glob(glob: &Glob, mut survey: Option<&mut Survey>) -> Result<String, Error> {
     let listing = list_one(glob)?;
     if let Some((path, cause)) = listing.unreadable.first_key_value() {
         return Err(Error::Fatal(format!("cannot list {}: {cause}", path.display())));
@@ -114,8 +120,11 @@ fn check_glob(glob: &Glob) -> Result<String, Error> {
     let mut count = 0;
     for entry in listing.files.iter().filter(|entry| is_matching_file(entry)) {
         let opened = open_regular(entry.location());
-        count +=
-            usize::from(opened.map_err(|error| failure("open", &entry.path, &error))?.is_some());
+        let Some((file, _)) = opened.map_err(|error| failure("open", &entry.path, &error))? else {
+            continue;
+        };
+        count += 1;
+        survey.iter_mut().for_each(|survey| survey.add(&entry.path, &file));
     }
     Ok(match count {
         0 => format!("{} matches no file yet", glob.text),

@@ -3,7 +3,8 @@
 use super::found::Found;
 use super::multiline::Multiline;
 use super::position::{self, FileId, Mark, Position};
-use super::rows::Rows;
+use super::rewrites::Rewrites;
+use super::rows::{Ending, Remainder, Rows};
 use crate::connect::connector::{Batch, PositionChanges};
 use crate::connect::record::{Origin, Record};
 use crate::limits::connect as limits;
@@ -15,7 +16,7 @@ use std::ops::Range;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 /// Size and modification time, which show that a file has changed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -37,6 +38,8 @@ pub(super) struct Framing {
     pub(super) bytes_max: usize,
     pub(super) multiline: Option<Multiline>,
     pub(super) csv: Option<csv::Options>,
+    /// How long a file must stay unchanged before its end counts as final.
+    pub(super) rotate_wait: Duration,
 }
 
 /// The result of [`Tail::read`].
@@ -72,6 +75,7 @@ pub(super) struct Tail {
     /// Why the rest of the file is not read, as it continues a sentence about the file.
     pub(super) refusal: Option<String>,
     rows: Rows,
+    rewrites: Rewrites,
     /// See [`Found::archive`].
     pub(super) archive: Option<String>,
     pub(super) is_unpacked: bool,
@@ -85,6 +89,8 @@ impl Tail {
         let born_ns = position::born_ns(&metadata);
         let mut position = Position { born_ns, is_closed: false, ..position };
         position.set_name(&handle.entry);
+        let is_unchanged = position.crc.is_some()
+            && position.modified_ns.map(i128::from) == Some(Stamp::of(&metadata).modified_ns);
         Self {
             id: FileId::of(&metadata),
             file: handle.file,
@@ -101,6 +107,7 @@ impl Tail {
             is_suspect: true,
             refusal: None,
             rows: Rows::default(),
+            rewrites: Rewrites::new(!is_unchanged),
             archive,
             is_unpacked,
         }
@@ -125,6 +132,7 @@ impl Tail {
             let now = Instant::now();
             (self.stamp, self.changed_at, self.written_at) = (stamp, now, now);
             (self.is_waiting, self.is_suspect) = (false, true);
+            self.rewrites.suspect();
         }
         Ok(())
     }
@@ -136,13 +144,12 @@ impl Tail {
     }
 
     /// Looks for a truncation, if the file has changed.
-    pub(super) fn is_truncated(&mut self) -> io::Result<bool> {
+    pub(super) fn is_truncated(&mut self, framing: &Framing) -> io::Result<bool> {
         self.refresh()?;
-        if !std::mem::take(&mut self.is_suspect) {
-            return Ok(false);
-        }
-        let is_truncated = !self.is_intact()?;
-        if is_truncated || self.peeked.offset == 0 {
+        let is_suspect = std::mem::take(&mut self.is_suspect);
+        let is_truncated = (is_suspect && !self.is_intact()?)
+            || (framing.csv.is_some() && self.rewrites.find(&self.file, &mut self.position)?);
+        if is_truncated || (is_suspect && self.peeked.offset == 0) {
             self.peeked = Mark::peek(&self.file)?;
         }
         Ok(is_truncated)
@@ -167,8 +174,25 @@ impl Tail {
 
     /// Moves the position past `count` new bytes of a fetched buffer.
     pub(super) fn advance(&mut self, buffer: &[u8], count: usize) {
-        self.position.mark = self.position.mark.after(buffer, count);
-        self.position.modified_ns = self.stamp.modified_ns.try_into().ok();
+        self.position.advance(buffer, count);
+        // With an older time, the next instance compares the content that this one has not.
+        if self.position.crc.is_none() || !self.rewrites.is_suspected() {
+            self.position.modified_ns = self.stamp.modified_ns.try_into().ok();
+        }
+    }
+
+    /// What a CSV file holds after its last row that was read.
+    pub(super) fn remainder(&self) -> &Remainder {
+        if self.is_waiting && self.unread_bytes() > 0 {
+            self.rows.remainder()
+        } else {
+            &Remainder::Nothing
+        }
+    }
+
+    /// How much longer the file must stay unchanged, before a last row needs no line end.
+    pub(super) fn settles_in(&self, framing: &Framing) -> Duration {
+        framing.rotate_wait.saturating_sub(self.written_at.elapsed())
     }
 
     /// Where the next record starts.
@@ -184,6 +208,9 @@ impl Tail {
             self.is_suspect = true;
             return Ok(Read::End);
         }
+        if self.position.mark.offset == 0 {
+            self.position.crc = framing.csv.as_ref().map(|_| 0);
+        }
         let (before, unread) = (self.position.clone(), self.unread_bytes());
         let (mark, window) = (before.mark, before.mark.window());
         // The second size holds the largest record, and the line that ends it.
@@ -195,16 +222,21 @@ impl Tail {
             let (new, has_all) = (buffer.slice(window..), (buffer.len() - window) as u64 == unread);
             let split = match &framing.csv {
                 // Its newlines are not single bytes.
-                _ if mark.offset == 0 && is_utf16(&buffer) => {
+                None if mark.offset == 0 && is_utf16(&buffer) => {
                     Err("is UTF-16, and is not read; convert it with iconv -f UTF-16 -t UTF-8"
                         .to_owned())
                 }
                 None => Ok(self.split(&new, framing, is_complete && has_all)),
                 Some(options) => {
+                    let ending = match has_all {
+                        false => Ending::Unknown,
+                        true if is_complete => Ending::Final,
+                        true if self.settles_in(framing).is_zero() => Ending::Settled,
+                        true => Ending::Fresh,
+                    };
                     let resumed = self.rows.resume(&self.file, mark.offset, options)?;
-                    match resumed.and_then(|()| {
-                        self.rows.split(&new, &before, options, is_complete && has_all)
-                    }) {
+                    match resumed.and_then(|()| self.rows.split(&buffer, &before, options, ending))
+                    {
                         // Where such a row ends is unknown.
                         Ok((_, 0)) if new.len() > 2 * framing.bytes_max && !has_all => {
                             Err("a row exceeds max_record_bytes, or a quote is never closed"
@@ -230,15 +262,16 @@ impl Tail {
                 let Origin::File { byte, .. } = record.origin else {
                     return PositionChanges::new();
                 };
-                let mark = mark.after(&buffer, (byte - mark.offset) as usize);
-                let position =
-                    Position { mark, in_long_line: false, has_unread: true, ..before.clone() };
+                let mut position =
+                    Position { in_long_line: false, has_unread: true, ..before.clone() };
+                position.advance(&buffer, (byte - mark.offset) as usize);
                 PositionChanges::from([(key.clone(), Some(position.to_json()))])
             };
             return Ok(Read::Batch(Batch {
                 records,
                 positions: PositionChanges::from([self.store()]),
                 positions_before: Some(Box::new(positions_before)),
+                ..Batch::default()
             }));
         }
         self.is_waiting = true;

@@ -1,7 +1,7 @@
 //! Runs a transform's jq programs on one record.
 
 use super::Program;
-use crate::jq::numbers::QuotedNumbers;
+use crate::jq::numbers::{self, Reading, Subject};
 use crate::jq::program::{self, Compiled, evaluate};
 use crate::limits::connect as limits;
 use crate::typed::text::without_bom;
@@ -31,6 +31,7 @@ pub(super) struct Filters {
     is_text_input: bool,
     is_text_output: bool,
     is_json_key: bool,
+    has_cells: bool,
     result_bytes_max: usize,
 }
 
@@ -42,29 +43,48 @@ impl Filters {
             is_text_input: program.is_text_input,
             is_text_output: program.is_text_output,
             is_json_key: program.is_json_key,
+            has_cells: program.has_cells,
             result_bytes_max: limits::JQ_RESULT_BYTES_MAX + record_bytes_max,
         })
     }
 
     /// Passes key and value of each result to `emit`, and returns their number. After an error,
-    /// the results so far are void.
+    /// the results so far are void. Sets `warning`, unless an earlier record has.
     pub(super) fn run(
         &self,
         input: &Input,
+        warning: &mut Option<String>,
+        emit: impl FnMut(Option<&[u8]>, &[u8]),
+    ) -> Result<usize, String> {
+        let Some(parsed) = self.parse(input)? else { return Ok(0) };
+        let reading = Reading {
+            has_declared: !input.numbers.is_empty(),
+            has_cells: self.has_cells,
+            wants_warning: warning.is_none(),
+        };
+        let subject = Subject::new(parsed, reading);
+        let outcome = self.run_on(input, &subject, emit);
+        *warning = warning.take().or_else(|| subject.warning().map(str::to_owned));
+        outcome
+    }
+
+    fn run_on(
+        &self,
+        input: &Input,
+        subject: &Subject,
         mut emit: impl FnMut(Option<&[u8]>, &[u8]),
     ) -> Result<usize, String> {
-        let mut numbers = QuotedNumbers::default();
-        let Some(parsed) = self.parse(input, &mut numbers)? else { return Ok(0) };
+        let parsed = subject.record();
         let key = input.key.clone().map_or(Val::Null, Val::utf8_str);
         let variables = [key, Val::utf8_str(input.source.clone()), parsed.clone()];
         let Some(filter) = &self.value else {
-            emit(self.key_of(input, &parsed, &variables, &numbers)?.as_deref(), &input.value);
+            emit(self.key_of(input, &parsed, &variables, subject)?.as_deref(), &input.value);
             return Ok(1);
         };
         let (mut count, mut bytes, mut text) = (0, 0, Vec::new());
-        for result in evaluate(filter, parsed, &variables, &numbers) {
+        for result in evaluate(filter, parsed, &variables, subject) {
             let result = result?;
-            let key = self.key_of(input, &result, &variables, &numbers)?;
+            let key = self.key_of(input, &result, &variables, subject)?;
             text.clear();
             write(&mut text, &result, self.is_text_output)?;
             (count, bytes) = (count + 1, bytes + text.len() + key.as_ref().map_or(0, Bytes::len));
@@ -81,14 +101,12 @@ impl Filters {
     }
 
     /// `None` for a blank value, which jq does not take for an input either.
-    fn parse(&self, input: &Input, numbers: &mut QuotedNumbers) -> Result<Option<Val>, String> {
+    fn parse(&self, input: &Input) -> Result<Option<Val>, String> {
         let json = without_bom(&input.value);
         if self.is_text_input {
             return Ok(Some(Val::utf8_str(input.value.slice_ref(json))));
         }
-        if !input.numbers.is_empty()
-            && let Some(value) = numbers.parse(&input.value, &input.numbers)
-        {
+        if let Some(value) = numbers::parse_declared(&input.value, &input.numbers) {
             return Ok(Some(value));
         }
         if json.trim_ascii().is_empty() {
@@ -104,10 +122,10 @@ impl Filters {
         input: &Input,
         result: &Val,
         variables: &[Val; 3],
-        numbers: &QuotedNumbers,
+        subject: &Subject,
     ) -> Result<Option<Bytes>, String> {
         let Some(filter) = &self.key else { return Ok(input.key.clone()) };
-        let mut keys = evaluate(filter, result.clone(), variables, numbers);
+        let mut keys = evaluate(filter, result.clone(), variables, subject);
         let (Some(key), None) = (keys.next().transpose()?, keys.next()) else {
             return Err("the key filter must give exactly one result; null means no key".to_owned());
         };
@@ -144,7 +162,7 @@ fn write(out: &mut Vec<u8>, value: &Val, is_raw: bool) -> Result<(), String> {
         Val::Obj(members) => {
             out.push(b'{');
             for (index, (name, member)) in members.iter().enumerate() {
-                if !matches!(name, Val::TStr(_)) {
+                if !matches!(name, Val::TStr(_) | Val::BStr(_)) {
                     return Err(format!(
                         "jq: a result has the object key {name}, which is no string"
                     ));

@@ -29,15 +29,22 @@ pub(super) struct Program {
     is_text_output: bool,
     /// Whether a key that is a string keeps its quotes, for an encoder.
     is_json_key: bool,
+    /// Whether the values are rows of a CSV file.
+    has_cells: bool,
 }
 
 impl Program {
-    pub(super) fn parse(mut settings: Settings<'_>, is_json_key: bool) -> Result<Self, Error> {
+    pub(super) fn parse(
+        mut settings: Settings<'_>,
+        is_json_key: bool,
+        has_cells: bool,
+    ) -> Result<Self, Error> {
         let formats = [("json", false), ("text", true)];
         let program = Self {
             value: settings.string("jq")?,
             key: settings.string("key")?,
             is_json_key,
+            has_cells,
             is_text_input: settings.choice("input", &formats)?.unwrap_or(false),
             is_text_output: settings.choice("output", &formats)?.unwrap_or(false),
         };
@@ -51,6 +58,10 @@ impl Program {
             }
         }
         Ok(program)
+    }
+
+    pub(super) fn sets_value(&self) -> bool {
+        self.value.is_some()
     }
 
     pub(super) fn sets_key(&self) -> bool {
@@ -148,6 +159,14 @@ fn decode(mut response: frame::Fields, input: &mut VecDeque<Record>) -> Option<V
             worker::FAILED => {
                 let cause = String::from_utf8_lossy(&response.field()??).into();
                 output.push(Record { fault: Some(cause), ..input.pop_front()? });
+            }
+            worker::WARNING => {
+                let warning = response.field()??;
+                purlin_base::warn!(
+                    "{}: {}",
+                    input.front()?.origin,
+                    String::from_utf8_lossy(&warning)
+                );
             }
             _ => return None,
         }

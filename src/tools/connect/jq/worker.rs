@@ -1,6 +1,6 @@
 //! The jq process: runs a program on the records from stdin, within limits of time and memory.
 //!
-//! A request has value, key, source name and quoted numbers of several records. Its response covers one or more of
+//! A request has value, key, source name and declared numbers of several records. Its response covers one or more of
 //! them, in order.
 
 use super::Program;
@@ -21,6 +21,8 @@ pub(super) const DONE: u8 = 1;
 pub(super) const UNCHANGED: u8 = 2;
 /// The record is bad. The cause follows.
 pub(super) const FAILED: u8 = 3;
+/// A warning about the record follows, and then its results. A process sends at most one.
+pub(super) const WARNING: u8 = 4;
 
 /// The first request.
 #[derive(Serialize, Deserialize)]
@@ -36,6 +38,7 @@ pub fn serve() -> io::Result<()> {
     let per_record = limits::JQ_MEMORY_PER_RECORD_BYTE * record_bytes_max as u64;
     sandbox.limit(limits::JQ_MEMORY_BYTES + per_record, limits::JQ_MS_MAX)?;
     let filters = Filters::new(&program, record_bytes_max).map_err(io::Error::other)?;
+    let mut warning = None;
     while let Some(request) = sandbox.receive()? {
         let mut request = frame::Fields::new(request);
         let (mut response, mut results, started) = (Vec::new(), 0, Instant::now());
@@ -49,7 +52,7 @@ pub fn serve() -> io::Result<()> {
                 key,
                 source: source.unwrap_or_default(),
             });
-            results += respond(&filters, input, &mut response);
+            results += respond(&filters, input, &mut warning, &mut response);
             // The runner sends the rest again. That bounds its memory, and its wait.
             if response.len() >= limits::WRITE_BYTES
                 || results >= 4 * limits::BATCH_RECORDS_MAX
@@ -64,13 +67,18 @@ pub fn serve() -> io::Result<()> {
 }
 
 /// Adds one record's part of the response, and returns the number of its results.
-fn respond(filters: &Filters, input: Option<Input>, response: &mut Vec<u8>) -> usize {
+fn respond(
+    filters: &Filters,
+    input: Option<Input>,
+    warning: &mut Option<String>,
+    response: &mut Vec<u8>,
+) -> usize {
     let Some(input) = input else {
         response.push(UNCHANGED);
         return 0;
     };
-    let start = response.len();
-    let outcome = filters.run(&input, |key, value| {
+    let (start, has_warned) = (response.len(), warning.is_some());
+    let outcome = filters.run(&input, warning, |key, value| {
         response.push(RESULT);
         frame::put(response, key);
         frame::put(response, Some(value));
@@ -82,6 +90,11 @@ fn respond(filters: &Filters, input: Option<Input>, response: &mut Vec<u8>) -> u
             response.push(FAILED);
             frame::put(response, Some(shorten(cause).as_bytes()));
         }
+    }
+    if let Some(warning) = warning.as_ref().filter(|_| !has_warned) {
+        let mut message = vec![WARNING];
+        frame::put(&mut message, Some(warning.as_bytes()));
+        response.splice(start..start, message);
     }
     outcome.unwrap_or(0)
 }

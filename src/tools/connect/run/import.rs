@@ -2,7 +2,7 @@
 
 use super::writer::{Identity, Targets, Writer};
 use super::{Attempt, Task};
-use crate::connect::connector::{Batch, PositionChanges, Positions, Source, SourceConnector};
+use crate::connect::connector::{Batch, PositionChanges, Positions, Rest, Source, SourceConnector};
 use crate::connect::error::Error;
 use crate::connect::pipeline::TopicSink;
 use crate::connect::store::{self, Entry, View};
@@ -136,7 +136,7 @@ impl Import<'_> {
                 }
                 batch = batches.recv() => batch,
             };
-            let batch = match batch {
+            let mut batch = match batch {
                 Some(Ok(batch)) => batch,
                 Some(Err(error)) => return self.commit(has_work).await.and(Err(error)),
                 None => return Err(Error::Fatal("the source panicked; see the log".to_owned())),
@@ -145,14 +145,20 @@ impl Import<'_> {
             if !is_empty && !std::mem::replace(&mut has_work, true) {
                 due = Instant::now() + runner.pipeline.commit_interval;
             }
+            let rest = std::mem::take(&mut batch.rest);
             self.deliver(batch).await?;
             // The first batch fixes where the source starts, so it is stored before `ready`.
             if std::mem::take(&mut is_first) {
                 self.commit(std::mem::take(&mut has_work)).await?;
                 self.attempt.set_running();
             }
-            if is_empty && runner.options.exit_at_end {
-                return self.commit(has_work).await;
+            match rest {
+                _ if !is_empty || !runner.options.exit_at_end => {}
+                Rest::Soon => {}
+                Rest::Nothing => return self.commit(has_work).await,
+                Rest::Withheld(text) => {
+                    return self.commit(has_work).await.and(Err(Error::Fatal(text)));
+                }
             }
         }
     }

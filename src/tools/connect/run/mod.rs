@@ -69,6 +69,7 @@ pub(super) fn context(pipeline: &Pipeline) -> Context {
             .route
             .topic_sink()
             .is_some_and(|sink| sink.topic.contains(TABLE_PLACEHOLDER)),
+        types_cells: pipeline.schemas.types_cells(),
         report: Arc::default(),
     };
     let external_state = match &pipeline.route {

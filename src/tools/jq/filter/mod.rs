@@ -48,6 +48,7 @@ pub struct Filter {
     suspects: usize,
     failed: usize,
     first_failure: Option<String>,
+    warning: Option<String>,
 }
 
 /// The size of a record's key, value and headers.
@@ -79,13 +80,15 @@ impl Filter {
             suspects: 0,
             failed: 0,
             first_failure: None,
+            warning: None,
         })
     }
 
     /// Queues a record, or drops it if it certainly does not match. Returns whether the queue is
     /// full, and must be emptied with [`Self::next`].
     pub fn offer(&mut self, record: ConsumerRecord, numbers: Numbers) -> bool {
-        if self.shortcut.as_ref().is_some_and(|shortcut| shortcut.rejects(&record, &numbers)) {
+        let wants_warning = self.warning.is_none();
+        if self.shortcut.as_ref().is_some_and(|it| it.rejects(&record, &numbers, wants_warning)) {
             return false;
         }
         self.waiting_bytes += record_bytes(&record);
@@ -105,9 +108,7 @@ impl Filter {
         self.waiting_bytes -= record_bytes(&record);
         if let Verdict::Failed(cause) = &verdict {
             self.failed += 1;
-            let ConsumerRecord { topic, partition, offset, .. } = &record;
-            self.first_failure
-                .get_or_insert_with(|| format!("{topic}-{partition} at offset {offset}: {cause}"));
+            self.first_failure.get_or_insert_with(|| located(&record, cause));
         }
         Ok(Some((record, matches!(verdict, Verdict::Match))))
     }
@@ -117,12 +118,17 @@ impl Filter {
         Some((self.failed, self.first_failure.as_deref()?))
     }
 
+    /// The first use of text that was probably meant as a number, with the position of its record.
+    pub fn warning(&self) -> Option<&str> {
+        self.warning.as_deref()
+    }
+
     /// Adds verdicts for the oldest records. It may add none, but repeated calls make progress.
     async fn judge(&mut self) -> Result<(), Error> {
         let is_alone = self.suspects > 0;
         let fits =
             |(record, _): &&(ConsumerRecord, _)| record_bytes(record) <= limits::RECORD_BYTES_MAX;
-        let (mut request, mut sent) = (Vec::new(), 0);
+        let (mut request, mut sent) = (vec![u8::from(self.warning.is_none())], 0);
         for (record, numbers) in
             self.waiting.iter().take(if is_alone { 1 } else { usize::MAX }).take_while(fits)
         {
@@ -139,9 +145,14 @@ impl Filter {
         match process.exchange(&request).await {
             Ok((process, response)) => {
                 self.process = Some(process);
-                let verdicts = worker::decode(frame::Fields::new(response));
-                let fit = verdicts.filter(|all| (1..=sent).contains(&all.len()));
-                self.verdicts = fit.ok_or_else(malformed)?;
+                let decoded = worker::decode(frame::Fields::new(response));
+                let fit = decoded.filter(|(verdicts, _)| (1..=sent).contains(&verdicts.len()));
+                let warning;
+                (self.verdicts, warning) = fit.ok_or_else(malformed)?;
+                if let Some((index, text)) = warning {
+                    let (record, _) = self.waiting.get(index).ok_or_else(malformed)?;
+                    self.warning = Some(located(record, &text));
+                }
             }
             Err(Ended::ByFilter(cause)) if sent == 1 => {
                 self.verdicts.push_back(Verdict::Failed(cause))
@@ -151,6 +162,10 @@ impl Filter {
         }
         Ok(())
     }
+}
+
+fn located(ConsumerRecord { topic, partition, offset, .. }: &ConsumerRecord, text: &str) -> String {
+    format!("{topic}-{partition} at offset {offset}: {text}")
 }
 
 fn start_process(code: &str) -> Result<Process, Error> {

@@ -1,13 +1,14 @@
 //! The process that runs a record filter, and the messages that it understands.
 //!
 //! The setup is the filter's source. An empty request asks for the outcome of compiling it. Any
-//! other has records, and its response has a verdict for one or more of them, in order.
+//! other says whether a warning is wanted, and has records. Its response has a verdict for one or
+//! more of them, in order.
 
 use super::shortcut::Shortcut;
 use super::{Verdict, json};
 use crate::client::consumer::ConsumerRecord;
 use crate::jq::frame::{self, Fields};
-use crate::jq::numbers::QuotedNumbers;
+use crate::jq::numbers::{self, Reading, Subject};
 use crate::jq::program::{self, Compiled};
 use crate::jq::sandbox::Sandbox;
 use crate::limits::jq as limits;
@@ -23,6 +24,8 @@ const MISS: u8 = 0;
 const MATCH: u8 = 1;
 /// The cause follows.
 const FAILED: u8 = 2;
+/// Its text follows, and then the verdict of the same record. A response has at most one.
+const WARNING: u8 = 3;
 
 /// A slow filter responds early, so that its parent can report progress.
 const RESPOND_AFTER: Duration = Duration::from_millis(200);
@@ -47,9 +50,16 @@ pub fn serve() -> io::Result<()> {
 fn judge_all(filter: &Compiled, request: Bytes, sandbox: &mut Sandbox) -> Vec<u8> {
     let (mut request, mut response) = (Fields::new(request), Vec::new());
     let (started, mut has_failed) = (Instant::now(), false);
+    let mut wants_warning = request.tag() == Some(1);
     sandbox.begin_record();
-    while let Some(record) = input(&mut request) {
-        match judge(filter, record) {
+    while let Some(subject) = input(&mut request, wants_warning) {
+        let verdict = judge(filter, &subject);
+        if let Some(warning) = subject.warning() {
+            response.push(WARNING);
+            frame::put(&mut response, Some(warning.as_bytes()));
+            wants_warning = false;
+        }
+        match verdict {
             Ok(is_match) => response.push(if is_match { MATCH } else { MISS }),
             Err(cause) => {
                 let length = if has_failed { 0 } else { limits::CAUSE_CHARS_MAX };
@@ -66,11 +76,8 @@ fn judge_all(filter: &Compiled, request: Bytes, sandbox: &mut Sandbox) -> Vec<u8
     response
 }
 
-pub(super) fn judge(
-    filter: &Compiled,
-    (record, numbers): (Val, QuotedNumbers),
-) -> Result<bool, String> {
-    for result in program::evaluate(filter, record, &[], &numbers) {
+pub(super) fn judge(filter: &Compiled, subject: &Subject) -> Result<bool, String> {
+    for result in program::evaluate(filter, subject.record(), &[], subject) {
         if !matches!(result?, Val::Null | Val::Bool(false)) {
             return Ok(true);
         }
@@ -94,16 +101,14 @@ pub(super) fn encode(record: &ConsumerRecord, numbers: &Numbers, request: &mut V
 }
 
 /// The next record of a request, as the filter sees it.
-pub(super) fn input(request: &mut Fields) -> Option<(Val, QuotedNumbers)> {
+pub(super) fn input(request: &mut Fields, wants_warning: bool) -> Option<Subject> {
     let name = |name: &'static str| Val::utf8_str(name);
     let mut record = Map::with_capacity_and_hasher(6, Default::default());
-    let mut numbers = QuotedNumbers::default();
+    let mut reading = Reading { wants_warning, ..Reading::default() };
     for part in ["key", "value"] {
         let (field, offsets) = (request.field()?, request.offsets()?);
-        let decoded = field
-            .as_ref()
-            .filter(|_| !offsets.is_empty())
-            .and_then(|json| numbers.parse(json, &offsets));
+        let decoded = field.as_ref().and_then(|json| numbers::parse_declared(json, &offsets));
+        reading.has_declared |= decoded.is_some();
         record.insert(name(part), decoded.unwrap_or_else(|| parsed(field)));
     }
     let mut headers = Map::default();
@@ -114,7 +119,7 @@ pub(super) fn input(request: &mut Fields) -> Option<(Val, QuotedNumbers)> {
     for field in ["partition", "offset", "timestamp"] {
         record.insert(name(field), Val::from(request.number()? as isize));
     }
-    Some((Val::obj(record), numbers))
+    Some(Subject::new(Val::obj(record), reading))
 }
 
 /// jaq alone would also parse text such as `007`, `NaN` or `1 # one`.
@@ -125,9 +130,17 @@ fn parsed(field: Option<Bytes>) -> Val {
     value.unwrap_or_else(|| Val::utf8_str(bytes))
 }
 
-pub(super) fn decode(mut response: Fields) -> Option<VecDeque<Verdict>> {
-    let mut verdicts = VecDeque::new();
+/// A warning, and the index of its record in the request.
+type Warning = (usize, String);
+
+pub(super) fn decode(mut response: Fields) -> Option<(VecDeque<Verdict>, Option<Warning>)> {
+    let (mut verdicts, mut warning) = (VecDeque::new(), None);
     while let Some(tag) = response.tag() {
+        if tag == WARNING {
+            let text = String::from_utf8_lossy(&response.field()??).into_owned();
+            warning = Some((verdicts.len(), text));
+            continue;
+        }
         verdicts.push_back(match tag {
             MISS => Verdict::Miss,
             MATCH => Verdict::Match,
@@ -135,5 +148,5 @@ pub(super) fn decode(mut response: Fields) -> Option<VecDeque<Verdict>> {
             _ => return None,
         });
     }
-    Some(verdicts)
+    Some((verdicts, warning))
 }

@@ -1,79 +1,203 @@
-//! Makes a program's operators and ordering functions see quoted numbers.
+//! Makes a program's operators and functions follow the rule for numbers.
+//!
+//! jq's own definitions stay as they are: they tell types apart by the order of values.
 
+use super::fields::FieldNames;
 use jaq_core::load::lex::StrPart;
 use jaq_core::load::parse::{BinaryOp, Def, Pattern, Term};
-use jaq_core::path::Part;
+use jaq_core::ops::{Cmp, Math};
+use jaq_core::path::{Part, Path};
 
-/// A definition sees itself, so each function is first saved under another name.
+/// Each conversion, and the functions that need it for their input and arguments. A digit after a
+/// slash is a number of arguments.
+pub(super) const CONVERTED: [(&str, &str); 8] = [
+    (
+        "_shown",
+        "length utf8bytelength explode ascii_downcase ascii_upcase trim ltrim rtrim fromjson \
+         fromdate fromdateiso8601 toboolean startswith/1 endswith/1 ltrimstr/1 rtrimstr/1 \
+         strptime/1 split/1 split/2 splits/1 splits/2 test/1 test/2 match/1 match/2 capture/1 \
+         capture/2 scan/1 scan/2 sub/2 sub/3 gsub/2 gsub/3",
+    ),
+    (
+        "_all_shown",
+        "tostring tojson join/1 @text @json @html @htmld @uri @urid @sh @base64 @base64d",
+    ),
+    ("_unquoted", "type isnumber isstring isnan isinfinite isfinite isnormal"),
+    (
+        "_number",
+        "acos acosh asin asinh atan atanh cbrt cos cosh erf erfc exp exp10 exp2 expm1 fabs frexp \
+         gamma ilogb j0 j1 lgamma log log10 log1p log2 logb modf nearbyint pow10 rint significand \
+         sin sinh sqrt tan tanh tgamma trunc y0 y1 todate todateiso8601 gmtime localtime atan2/2 \
+         copysign/2 drem/2 fdim/2 fmax/2 fmin/2 fmod/2 hypot/2 ldexp/2 pow/2 remainder/2 scalb/2 \
+         scalbln/2 fma/3 range/1 range/2 range/3",
+    ),
+    ("_spelled", "tonumber"),
+    ("_down", "floor"),
+    ("_up", "ceil"),
+    ("_nearest", "round"),
+];
+
+/// A definition sees itself, so a function that is still needed is first saved under another name.
 const FUNCTIONS: &str = r#"
-def _sort_by(f): sort_by(f);   def sort_by(f): _sort_by(f | _unquoted);   def sort: sort_by(.);
-def _group_by(f): group_by(f); def group_by(f): _group_by(f | _unquoted);
-def _min_by(f): min_by(f);     def min_by(f): _min_by(f | _unquoted);     def min: min_by(.);
-def _max_by(f): max_by(f);     def max_by(f): _max_by(f | _unquoted);     def max: max_by(.);
+def sort_by(f): _sorted(.; map([f])); def sort: _sorted(.; .);
+def min_by(f): sort_by(f)[0];  def min: sort[0];
+def max_by(f): sort_by(f)[-1]; def max: sort[-1];
+def group_by(f): _grouped(.; map([f]));
 def unique_by(f): [group_by(f)[][0]]; def unique: unique_by(.);
-def add(f): reduce f as $x (null; . + $x); def add: add(.[]);
+def add(f): [f] | if any(isnumber) then map(_number) end | reduce .[] as $x (null; . + $x);
+def add: add(.[]);
 def abs: if . < 0 then -. end;
-def _floor: floor; def floor: _down | _floor;
-def _ceil: ceil;   def ceil: _up | _ceil;
-def _round: round; def round: _nearest | _round;
-def _fabs: fabs;   def fabs: _unquoted | _fabs;
-def _sqrt: sqrt;   def sqrt: _unquoted | _sqrt;
-def _isnan: isnan; def isnan: _unquoted | _isnan;
-def _todate: todate; def todate: _unquoted | _todate;
-def _pow(a; b): pow(a; b); def pow(a; b): _pow(a | _unquoted; b | _unquoted);
-def _range(a; b; c): range(a; b; c); def range(a; b; c): _range(a | _unquoted; b | _unquoted; c | _unquoted);
-def range(a; b): range(a; b; 1); def range(b): range(0; b);
-def _bsearch($x): bsearch($x); def bsearch($x): if $x | isnumber then _unquoted end | _bsearch($x);
-def isinfinite: . == infinite or . == -infinite;
+def numbers: select(_unquoted | isnumber); def strings: select(_unquoted | isstring);
+def finites: select(_unquoted | isfinite); def normals: select(_unquoted | isnormal);
+def _limit($n; f): limit($n; f); def limit($n; f): _limit($n | _number; f);
+def _strftime($f): strftime($f); def strftime($f): _number | _strftime($f);
+def _bsearch($x): bsearch($x);
+def bsearch($x): if $x | _unquoted | isnumber then _all_unquoted end | _bsearch($x | _unquoted);
 def _contains($x): contains($x);
-def contains($x): _contains($x) or (_unquoted | _contains($x | _unquoted));
+def contains($x):
+    (_all_shown | _contains($x | _all_shown)) or (_all_unquoted | _contains($x | _all_unquoted));
 def inside(all): . as $x | all | contains($x);
 def _indices($x): indices($x);
-def indices($x): if isarray and ($x | isarray | not) then map(. == $x) | _indices(true) else _indices($x) end;
+def indices($x):
+    if isarray and ($x | isarray | not) then map(. == $x) | _indices(true)
+    else _shown | _indices($x | _shown) end;
 def index($x): indices($x)[0]; def rindex($x): indices($x)[-1];
-def tostring: "\(.)";
+def _sliced: if isstring and (_unquoted | isnumber) then _shown end;
 "#;
 
 /// The definitions that end with the program, as `_main` with these parameters.
 pub(in crate::jq) fn definitions<'s>(
     code: &'s str,
     parameters: &[&'s str],
-) -> Option<Vec<Def<&'s str>>> {
-    let mut all = jaq_core::load::parse(FUNCTIONS, |parser| parser.defs())?;
-    let body = jaq_core::load::parse(code, |parser| parser.term())?;
+) -> Option<(Vec<Def<&'s str>>, FieldNames)> {
+    let mut all: Vec<Def<&str>> = jaq_core::load::parse(FUNCTIONS, |parser| parser.defs())?;
+    all.iter_mut().for_each(|definition| rewrite(&mut definition.body, &mut FieldNames::default()));
+    for (conversion, functions) in CONVERTED {
+        for function in functions.split_whitespace() {
+            let (name, arity) = function.split_once('/').unwrap_or((function, "0"));
+            if code.contains(name) {
+                all.extend(converting(name, arity.parse().ok()?, conversion));
+            }
+        }
+    }
+    let mut body = jaq_core::load::parse(code, |parser| parser.term())?;
+    let mut names = FieldNames::default();
+    rewrite(&mut body, &mut names);
     all.push(Def { name: "_main", args: parameters.to_vec(), body });
-    all.iter_mut().for_each(|definition| rewrite(&mut definition.body));
-    Some(all)
+    Some((all, names))
 }
 
-fn rewrite(term: &mut Term<&str>) {
-    children(term).into_iter().for_each(rewrite);
-    let binary = |left, operator, right| Term::BinOp(Box::new(left), operator, Box::new(right));
+/// Redefines a function, so that its input and arguments pass through `conversion`.
+fn converting<'s>(name: &'s str, arity: usize, conversion: &'s str) -> [Def<&'s str>; 2] {
+    let parameters = &["a", "b", "c"][..arity];
+    let given = || parameters.iter().map(|parameter| Term::Call(*parameter, Vec::new()));
+    let call = Term::Call("saved ", given().map(|it| then(it, conversion)).collect());
+    // A function such as `pow(.a; 2)` takes its numbers from the arguments alone.
+    let body = if conversion == "_number" && arity > 0 {
+        call
+    } else {
+        binary(Term::Call(conversion, Vec::new()), BinaryOp::Pipe(None), call)
+    };
+    [
+        Def {
+            name: "saved ",
+            args: parameters.to_vec(),
+            body: Term::Call(name, given().collect()),
+        },
+        Def { name, args: parameters.to_vec(), body },
+    ]
+}
+
+fn binary<'s>(
+    left: Term<&'s str>,
+    operator: BinaryOp<&'s str>,
+    right: Term<&'s str>,
+) -> Term<&'s str> {
+    Term::BinOp(Box::new(left), operator, Box::new(right))
+}
+
+fn then<'s>(term: Term<&'s str>, function: &'s str) -> Term<&'s str> {
+    binary(term, BinaryOp::Pipe(None), Term::Call(function, Vec::new()))
+}
+
+/// The function for an operator with these operands, which are rewritten already.
+fn function(operator: Math, operands: &[&Term<&str>]) -> &'static str {
+    let is_text =
+        |term: &&Term<&str>| matches!(term, Term::Str(..) | Term::Call("text +" | "text *", _));
+    match (operator, operands.iter().any(is_text)) {
+        (Math::Add, true) => "text +",
+        (Math::Mul, true) => "text *",
+        (Math::Div, true) => "text /",
+        _ => operator.as_str(),
+    }
+}
+
+fn rewrite(term: &mut Term<&str>, names: &mut FieldNames) {
+    note_names(term, names);
+    children(term).into_iter().for_each(|child| rewrite(child, names));
     *term = match std::mem::take(term) {
         Term::BinOp(left, BinaryOp::Cmp(test), right) => {
-            binary(Term::Call("!compare", vec![*left, *right]), BinaryOp::Cmp(test), Term::Num("0"))
+            Term::Call(test.as_str(), vec![*left, *right])
         }
         Term::BinOp(left, BinaryOp::Math(operator), right) => {
-            Term::Call(operator.as_str(), vec![*left, *right])
+            Term::Call(function(operator, &[&left, &right]), vec![*left, *right])
         }
         Term::BinOp(path, BinaryOp::UpdateMath(operator), right) => {
-            let update = binary(
-                *path,
-                BinaryOp::Update,
-                Term::Call(operator.as_str(), vec![Term::Id, Term::Var("$!")]),
-            );
+            let call = Term::Call(function(operator, &[&right]), vec![Term::Id, Term::Var("$!")]);
+            let update = binary(*path, BinaryOp::Update, call);
             binary(*right, BinaryOp::Pipe(Some(Pattern::Var("$!"))), update)
         }
-        Term::Neg(operand) => Term::Neg(
-            binary(*operand, BinaryOp::Pipe(None), Term::Call("_unquoted", Vec::new())).into(),
-        ),
-        // Joining copies the string, so that it no longer stands for a number.
-        Term::Str(format, mut parts) if matches!(parts[..], [StrPart::Term(_)]) => {
-            parts.insert(0, StrPart::Str(""));
-            Term::Str(format, parts)
+        Term::Neg(operand) if !matches!(*operand, Term::Num(_)) => {
+            Term::Neg(then(*operand, "_number").into())
+        }
+        Term::Str(format, parts) => {
+            let shown = |part| match part {
+                StrPart::Term(term) => StrPart::Term(then(term, "_all_shown")),
+                other => other,
+            };
+            Term::Str(format, parts.into_iter().map(shown).collect())
+        }
+        // A slice of a declared number is text.
+        Term::Path(start, Path(mut parts)) => {
+            let slice = parts.iter().position(
+                |(part, _)| matches!(part, Part::Range(from, to) if from.is_some() || to.is_some()),
+            );
+            match slice.map(|at| parts.split_off(at)) {
+                Some(rest) => {
+                    let whole =
+                        if parts.is_empty() { *start } else { Term::Path(start, Path(parts)) };
+                    Term::Path(then(whole, "_sliced").into(), Path(rest))
+                }
+                None => Term::Path(start, Path(parts)),
+            }
         }
         other => other,
     };
+}
+
+fn note_names(term: &Term<&str>, names: &mut FieldNames) {
+    let mut note = |term: &Term<&str>, is_operand| {
+        let Term::Path(_, Path(parts)) = term else { return };
+        let name = parts.iter().rev().find_map(|(part, _)| match part {
+            Part::Index(Term::Str(None, name)) => name.first(),
+            _ => None,
+        });
+        if let Some(StrPart::Str(name)) = name {
+            names.add(name, is_operand);
+        }
+    };
+    match term {
+        Term::BinOp(_, BinaryOp::Cmp(Cmp::Eq | Cmp::Ne), _) => {}
+        Term::BinOp(
+            left,
+            BinaryOp::Cmp(_) | BinaryOp::Math(_) | BinaryOp::UpdateMath(_),
+            right,
+        ) => {
+            note(left, true);
+            note(right, true);
+        }
+        _ => note(term, false),
+    }
 }
 
 fn children<'a, 's>(term: &'a mut Term<&'s str>) -> Vec<&'a mut Term<&'s str>> {

@@ -1,12 +1,35 @@
 //! Finds the delimiter and the columns at the start of a file.
 
 use super::rows::{Quoting, Rows};
-use super::{DELIMITERS, Options, Table, line_ends};
+use super::table::{Column, Fault, Table, is_row_number};
+use super::{DELIMITERS, Options, line_ends};
+use crate::schema::{Syntax, is_same_name};
 use crate::typed::text::{quoted, without_bom};
 use std::collections::BTreeSet;
 
 /// Rows among which a header is suggested, if the first is none.
 const SAMPLE_ROWS: usize = 20;
+
+/// The most columns for which advice lists names.
+const ADVISED_NAMES_MAX: usize = 40;
+
+/// The field for a data frame's index, if that is more than row numbers.
+const INDEX: &str = "index";
+
+/// What the start of a file says about its rows.
+pub(super) struct Header {
+    pub(super) delimiter: u8,
+    /// Whether the header has no delimiter, so that it may be a title.
+    pub(super) may_lack_delimiter: bool,
+    /// The names in the file. Empty if it has no header.
+    pub(super) written: Vec<String>,
+    pub(super) names: Vec<String>,
+    pub(super) columns: Vec<Column>,
+    pub(super) key: Option<usize>,
+    pub(super) end: usize,
+    pub(super) warnings: Vec<String>,
+    line: u64,
+}
 
 /// The first rows, as one delimiter splits them.
 struct Sample {
@@ -16,6 +39,7 @@ struct Sample {
 
 struct Row {
     line: u64,
+    start: usize,
     end: usize,
     cells: Vec<String>,
     is_valid: bool,
@@ -25,17 +49,22 @@ impl Row {
     fn filled(&self) -> usize {
         self.cells.iter().filter(|cell| !cell.trim().is_empty()).count()
     }
+
+    fn has_value(&self) -> bool {
+        self.cells.iter().any(|cell| is_value(cell))
+    }
 }
 
 impl Sample {
-    fn read(text: &[u8], start: usize, delimiter: u8, is_last: bool) -> Self {
-        let mut rows = Rows::new(&text[start..], delimiter, is_last);
+    fn read(text: &[u8], start: usize, delimiter: u8, is_last: bool, options: &Options) -> Self {
+        let mut rows = Rows::new(&text[start..], delimiter, options.has_backslashes, is_last);
         let next = || {
             let (place, quoting) = rows.next()?;
             let cells =
                 rows.cells.iter().map(|cell| String::from_utf8_lossy(cell).into_owned()).collect();
             Some(Row {
                 line: 1 + line_ends(&text[..start + place.start]),
+                start: start + place.start,
                 end: start + place.end,
                 cells,
                 is_valid: quoting == Quoting::Valid,
@@ -55,124 +84,301 @@ impl Sample {
     }
 }
 
-impl Table {
-    /// Reads the header from the start of a file. `None` until the row after it is there too, and for an empty file.
-    pub fn open(text: &[u8], is_last: bool, options: &Options) -> Result<Option<Self>, String> {
-        check_kind(text)?;
-        let mut start = text.len() - without_bom(text).len();
-        let mut given = options.delimiter;
-        // Excel's way to name the delimiter.
-        if let Some([delimiter, b'\r' | b'\n', ..]) = text[start..].strip_prefix(b"sep=") {
-            (given, start) = (given.or(Some(*delimiter)), start + 5);
+/// Reads the header from the start of a file. `None` until the row after it is there too, and for an
+/// empty file. An error may have a line.
+pub(super) fn open(
+    text: &[u8],
+    is_last: bool,
+    options: &Options,
+) -> Result<Option<Table>, (Option<u64>, Fault)> {
+    let whole_file = |cause: String| (None, Fault::Other(cause));
+    let syntax = options.format.syntax;
+    check_kind(text).map_err(|cause| whole_file(cause.to_owned()))?;
+    let mut start = text.len() - without_bom(text).len();
+    let mut given = options.delimiter;
+    // Excel's way to name the delimiter.
+    if let Some([delimiter, b'\r' | b'\n', ..]) = text[start..].strip_prefix(b"sep=") {
+        (given, start) = (given.or(Some(*delimiter)), start + 5);
+    }
+    if let Some(above) = options.header_line.and_then(|line| line.checked_sub(2)) {
+        match super::line_end_offsets(text).nth(above as usize) {
+            Some(at) => start = at + 1,
+            None if is_last => return Err(whole_file(format!("it has no line {}", above + 2))),
+            None => return Ok(None),
         }
-        if let Some(above) = options.header_line.and_then(|line| line.checked_sub(2)) {
-            match super::line_end_offsets(text).nth(above as usize) {
-                Some(at) => start = at + 1,
-                None if is_last => return Err(format!("it has no line {}", above + 2)),
-                None => return Ok(None),
-            }
+    }
+    let delimiters = if given.is_some() { given.as_slice() } else { &DELIMITERS };
+    let samples: Vec<_> =
+        delimiters.iter().map(|it| Sample::read(text, start, *it, is_last, options)).collect();
+    let Some(fitting) = fitting(&samples, is_last, options) else { return Ok(None) };
+    let first = &fitting[0].rows[0];
+    let header = match fitting[..] {
+        [one, other, ..] => Err(Fault::Other(format!(
+            "both {:?} and {:?} could be the delimiter; name it with {}",
+            char::from(one.delimiter),
+            char::from(other.delimiter),
+            syntax.name("delimiter")
+        ))),
+        _ => Header::of(fitting[0], given.is_some(), options),
+    };
+    let later = below_title(&samples, first)
+        .filter(|_| options.header_line.is_none() && options.has_header());
+    let explain = |line, fault| match (fault, later) {
+        (Fault::Other(cause), Some(row)) => {
+            // Other advice would take the title for the header.
+            let cause = cause.split("; ").next().unwrap_or_default();
+            let option = syntax.bare("header_line", row.line);
+            (
+                Some(line),
+                Fault::Other(format!("{cause}; if a title stands above the header, use {option}")),
+            )
         }
-        let delimiters = if given.is_some() { given.as_slice() } else { &DELIMITERS };
-        let samples: Vec<_> =
-            delimiters.iter().map(|it| Sample::read(text, start, *it, is_last)).collect();
-        let mut fitting: Vec<_> = samples.iter().filter(|it| it.splits_header()).collect();
-        if fitting.is_empty() {
-            fitting.push(&samples[0]);
+        (fault, _) => (Some(line), fault),
+    };
+    let table = Table::new(header.map_err(|fault| explain(first.line, fault))?);
+    if let Some(later) = later.filter(|_| !options.is_resumed) {
+        // Otherwise the lines of a long title would become records.
+        let rest = &text[table.start()..later.end.max(table.start())];
+        let (mut rows, mut is_next) = (table.rows(rest, true, options), true);
+        while let Some((place, quoting)) = rows.next().filter(|_| is_next || first.filled() == 1) {
+            let checked = table.check(&rest[place.clone()], &mut rows.cells, quoting, options);
+            let row = checked.and_then(|()| {
+                table.row(&rows.cells, options, usize::MAX, &mut Default::default())
+            });
+            row.map_err(|fault| {
+                explain(1 + line_ends(&text[..table.start() + place.start]), fault)
+            })?;
+            is_next = false;
         }
-        if fitting.iter().any(|it| it.rows.len() < 2 - usize::from(is_last)) {
-            return Ok(None);
+    }
+    Ok(Some(table))
+}
+
+/// The samples whose delimiters suit best. `None` while they have too few rows to tell.
+fn fitting<'a>(samples: &'a [Sample], is_last: bool, options: &Options) -> Option<Vec<&'a Sample>> {
+    let mut fitting: Vec<_> = samples.iter().filter(|it| it.splits_header()).collect();
+    if fitting.is_empty() {
+        fitting.push(&samples[0]);
+    }
+    let rows_min = if is_last || !options.has_header() { 1 } else { 2 };
+    if fitting.iter().any(|it| it.rows.len() < rows_min) {
+        return None;
+    }
+    let has_columns = |it: &Sample| it.rows[0].cells.len() == options.columns.len();
+    let fits_next_row = |it: &Sample| !options.has_header() || it.fits_next_row();
+    for test in [&has_columns as &dyn Fn(&Sample) -> bool, &fits_next_row] {
+        if fitting.iter().any(|it| test(it)) {
+            fitting.retain(|it| test(it));
         }
-        if fitting.iter().any(|it| it.fits_next_row()) {
-            fitting.retain(|it| it.fits_next_row());
-        }
-        let header = &fitting[0].rows[0];
-        let table = match fitting[..] {
-            [one, other, ..] => Err(format!(
-                "both {:?} and {:?} could be the delimiter; name it with {}",
-                char::from(one.delimiter),
-                char::from(other.delimiter),
-                options.names.delimiter
-            )),
-            _ => Self::of(fitting[0], given.is_some(), options),
-        };
-        // A title has fewer cells than the real header below it.
-        let later = samples
-            .iter()
-            .flat_map(|it| &it.rows)
-            .filter(|row| row.is_valid && row.line > header.line && row.filled() > header.filled());
-        let later = later
-            .min_by_key(|row| (std::cmp::Reverse(row.filled()), row.line))
-            .filter(|_| options.header_line.is_none());
-        let explain = |line, cause| match later {
-            Some(row) => format!(
-                "line {line}: {cause}; if a title stands above the header, use {}{}",
-                options.names.header_line, row.line
+    }
+    Some(fitting)
+}
+
+/// The row that is the header, if `first` is a title. A title has fewer cells.
+fn below_title<'a>(samples: &'a [Sample], first: &Row) -> Option<&'a Row> {
+    let rows = samples.iter().flat_map(|it| &it.rows);
+    rows.filter(|row| row.is_valid && row.line > first.line && row.filled() > first.filled())
+        .min_by_key(|row| (std::cmp::Reverse(row.filled()), row.line))
+        .filter(|row| first.filled() == 1 || 2 * first.filled() <= row.filled() || !row.has_value())
+}
+
+impl Header {
+    fn of(sample: &Sample, has_delimiter: bool, options: &Options) -> Result<Self, Fault> {
+        let first = &sample.rows[0];
+        let cells: Vec<String> = first.cells.iter().map(|name| name.trim().to_owned()).collect();
+        let mut header = Self {
+            delimiter: sample.delimiter,
+            may_lack_delimiter: !has_delimiter && cells.len() == 1,
+            names: if options.columns.is_empty() { cells.clone() } else { options.columns.clone() },
+            written: if options.has_header() { cells } else { Vec::new() },
+            columns: Vec::new(),
+            key: None,
+            end: if options.has_header() { first.end } else { first.start },
+            warnings: Vec::from_iter(
+                doubt(sample, options).map(|it| format!("line {}: {it}", first.line)),
             ),
-            None => format!("line {line}: {cause}"),
+            line: first.line,
         };
-        let table = table.map_err(|cause| explain(header.line, cause))?;
-        if let Some(later) = later.filter(|_| options.checks_title) {
-            // Otherwise the lines of a long title would become records.
-            let rest = &text[table.start..later.end.max(table.start)];
-            let mut rows = table.rows(rest, true).enumerate();
-            if let Some((index, at, cause)) =
-                rows.find_map(|(index, (place, row))| Some((index, place.start, row.err()?)))
-                && (index == 0 || header.filled() == 1)
-            {
-                return Err(explain(1 + line_ends(&text[..table.start + at]), cause));
-            }
-        }
-        Ok(Some(table))
+        header.check(first, options)?;
+        let has_row_numbers = header.name_index(sample, options);
+        let position = |name: &String| {
+            header.names.iter().position(|own| own == name).ok_or_else(|| {
+                let known: Vec<_> = header.names.iter().take(20).map(|it| quoted(it)).collect();
+                Fault::Other(format!(
+                    "the header has no column {}, only {}",
+                    quoted(name),
+                    known.join(", ")
+                ))
+            })
+        };
+        options.skipped_columns.iter().try_for_each(|name| position(name).map(drop))?;
+        let key = options.key_column.as_ref().map(position).transpose()?;
+        let column = |(index, name): (usize, &String)| match name.as_str() {
+            _ if options.skipped_columns.contains(name) => Column::Skipped,
+            "" if !options.columns.is_empty() => Column::Skipped,
+            "" if index == 0 && has_row_numbers => Column::RowNumber,
+            "" => Column::Unnamed,
+            name => Column::Kept(format!("{}:", serde_json::Value::from(name))),
+        };
+        Ok(Self { columns: header.names.iter().enumerate().map(column).collect(), key, ..header })
     }
 
-    fn of(sample: &Sample, has_delimiter: bool, options: &Options) -> Result<Self, String> {
-        let header = &sample.rows[0];
-        let names: Vec<String> = header.cells.iter().map(|name| name.trim().to_owned()).collect();
-        let mut seen = BTreeSet::new();
-        if !header.is_valid || names.iter().any(|name| name.starts_with('"')) {
-            return Err("the header has a misplaced quote, or a space before one".to_owned());
-        } else if names.iter().any(|name| name.contains([char::REPLACEMENT_CHARACTER, '\0'])) {
-            return Err(super::NOT_UTF8.to_owned());
-        } else if let Some(twice) =
-            names.iter().find(|name| !name.is_empty() && !seen.insert(*name))
-        {
-            return Err(format!("the header has the column {} twice", quoted(twice)));
+    fn check(&self, first: &Row, options: &Options) -> Result<(), Fault> {
+        let (syntax, mut seen) = (options.format.syntax, BTreeSet::new());
+        let is_kept = |name: &&String| !name.is_empty() && !options.skipped_columns.contains(name);
+        let twice = self.names.iter().filter(is_kept).find(|name| !seen.insert(*name));
+        let is_name =
+            |(cell, name): (&String, &String)| !name.is_empty() && is_same_name(cell, name);
+        let is_not_text = |name: &String| name.contains([char::REPLACEMENT_CHARACTER, '\0']);
+        let has_quote = self.written.iter().any(|name| name.starts_with('"'));
+        Err(Fault::Other(match twice {
+            _ if options.has_header() && (!first.is_valid || has_quote) => {
+                "the header has a misplaced quote, or a space before one".to_owned()
+            }
+            _ if options.columns.is_empty() && self.names.iter().any(is_not_text) => {
+                return Err(Fault::NotText);
+            }
+            Some(name) if !options.columns.is_empty() => {
+                format!("{} has {} twice", syntax.name("columns"), quoted(name))
+            }
+            Some(name) if first.has_value() && options.header_line.is_none() => {
+                format!(
+                    "the header has the column {} twice; {}",
+                    quoted(name),
+                    advise_no_header(options)
+                )
+            }
+            Some(name) => {
+                format!(
+                    "the header has the column {} twice; {}",
+                    quoted(name),
+                    self.advise_names(options)
+                )
+            }
+            None if first.is_valid
+                && self.names.len() != first.cells.len()
+                && !(options.pads_rows && self.names.len() > first.cells.len()) =>
+            {
+                format!(
+                    "{} has {} names, but the row has {} cells",
+                    syntax.name("columns"),
+                    self.names.len(),
+                    first.cells.len()
+                )
+            }
+            None if !options.has_header()
+                && !first.has_value()
+                && first.cells.iter().zip(&self.names).any(is_name) =>
+            {
+                format!(
+                    "it looks like a header; to replace its names, add {}",
+                    syntax.bare("header_line", first.line)
+                )
+            }
+            None => return Ok(()),
+        }))
+    }
+
+    /// Handles a first column without a name, which is how data frames write their index. Returns
+    /// whether it holds mere row numbers.
+    fn name_index(&mut self, sample: &Sample, options: &Options) -> bool {
+        let ([index, others @ ..], Some(row)) = (&self.names[..], sample.rows.get(1)) else {
+            return false;
+        };
+        let is_index = index.is_empty()
+            && options.columns.is_empty()
+            && !others.is_empty()
+            && !others.contains(&String::new())
+            && row.cells.len() == self.names.len()
+            && !row.cells[0].trim().is_empty();
+        if is_index && is_row_number(&row.cells[0]) {
+            // Data frames count from 0 or 1. Other numbers may be ids.
+            if !matches!(&*row.cells[0], "0" | "1") {
+                let (line, advice) = (self.line, self.advise_names(options));
+                self.warnings.push(format!("line {line}: the first column has no name, and is left out; to keep it, {advice}"));
+            }
+            return true;
         }
-        let key = options.key_column.as_ref().map(|key| {
-            names.iter().position(|name| name == key).ok_or_else(|| {
-                let known: Vec<_> = names.iter().take(20).map(|name| quoted(name)).collect();
-                format!("the header has no column {}, only {}", quoted(key), known.join(", "))
-            })
-        });
-        Ok(Self {
-            delimiter: sample.delimiter,
-            may_lack_delimiter: !has_delimiter && names.len() == 1,
-            delimiter_option: options.names.delimiter,
-            labels: names
-                .iter()
-                .map(|name| format!("{}:", serde_json::Value::from(name.as_str())))
-                .collect(),
-            key: key.transpose()?,
-            start: header.end,
-            warning: doubt(sample, options).map(|doubt| format!("line {}: {doubt}", header.line)),
-            names,
-        })
+        // One name above words is more likely a title.
+        if is_index && (others.len() > 1 || row.has_value()) && !others.iter().any(|it| it == INDEX)
+        {
+            self.names[0] = INDEX.to_owned();
+        }
+        false
+    }
+
+    /// The options that give each column a name of its own.
+    pub(super) fn advise_names(&self, options: &Options) -> String {
+        let syntax = options.format.syntax;
+        let mut names: Vec<String> = Vec::new();
+        for (index, name) in self.names.iter().enumerate().take(ADVISED_NAMES_MAX) {
+            let base = if name.is_empty() {
+                format!("column_{}", index + 1)
+            } else {
+                name.replace(',', "_")
+            };
+            let candidates =
+                [base.clone()].into_iter().chain((2..).map(|count| format!("{base}_{count}")));
+            names.extend(candidates.filter(|it| !names.contains(it)).take(1).collect::<Vec<_>>());
+        }
+        let columns = if names.len() < self.names.len() {
+            syntax.name("columns")
+        } else {
+            syntax.list("columns", &names)
+        };
+        let and = if syntax == Syntax::Flags { " " } else { " and " };
+        format!("name the columns with {}{and}{columns}", syntax.bare("header_line", self.line))
     }
 }
 
-/// Why a header that can be read may not be what the user meant.
+/// Whether a cell is more likely data than a name: a number, a time or a mail address.
+fn is_value(cell: &str) -> bool {
+    let cell = cell.trim();
+    let digits = cell.bytes().filter(u8::is_ascii_digit).count();
+    (digits > 0 && !cell.contains(char::is_alphabetic))
+        || (digits >= 8 && cell.starts_with(|first: char| first.is_ascii_digit()))
+        || cell.split_once('@').is_some_and(|(user, host)| !user.is_empty() && host.contains('.'))
+}
+
+/// Whether two cells differ only in their digits, as `A100` and `A101` do.
+fn are_alike(one: &str, other: &str) -> bool {
+    let shape = |cell: &str| cell.replace(|it: char| it.is_ascii_digit(), "");
+    one.contains(|it: char| it.is_ascii_digit())
+        && other != shape(other)
+        && shape(one) == shape(other)
+}
+
+fn advise_no_header(options: &Options) -> String {
+    format!(
+        "if the file has no header, name its columns with {}",
+        options.format.syntax.name("columns")
+    )
+}
+
+/// Why a first row that can be read may not be what the user meant.
 fn doubt(sample: &Sample, options: &Options) -> Option<String> {
     let (header, is_assumed) = (&sample.rows[0], options.header_line.is_none());
-    let is_data = |name: &&String| {
-        name.contains(|it: char| it.is_ascii_digit()) && !name.contains(char::is_alphabetic)
+    let (below, syntax) = (sample.rows.get(1), options.format.syntax);
+    if !options.has_header() {
+        return (!header.has_value() && below?.has_value()).then(|| {
+            format!(
+                "it is read as a row; if it is a header, add {}",
+                syntax.bare("header_line", header.line)
+            )
+        });
+    }
+    let is_data = |(index, name): &(usize, &String)| {
+        is_value(name)
+            || below.and_then(|row| row.cells.get(*index)).is_some_and(|it| are_alike(name, it))
     };
-    if let Some(name) = header.cells.iter().find(is_data).filter(|_| is_assumed) {
+    if let Some((_, name)) = header.cells.iter().enumerate().find(is_data).filter(|_| is_assumed) {
         return Some(format!(
-            "it is read as the header, although {} looks like a value",
-            quoted(name)
+            "it is read as the header, although {} looks like a value; {}",
+            quoted(name),
+            advise_no_header(options)
         ));
     }
-    if header.cells.iter().any(|name| name.trim() != name) {
+    if options.columns.is_empty() && header.cells.iter().any(|name| name.trim() != name) {
         return Some(
             "the header has spaces around its names; spaces around values are kept".to_owned(),
         );
@@ -180,8 +386,8 @@ fn doubt(sample: &Sample, options: &Options) -> Option<String> {
     let [_, first, second, ..] = &sample.rows[..] else { return None };
     (is_assumed && first.line > header.line + 1 && second.line == first.line + 1).then(|| {
         format!(
-            "it is read as the header; if it is a title, use {}{}",
-            options.names.header_line, first.line
+            "it is read as the header; if it is a title, use {}",
+            syntax.bare("header_line", first.line)
         )
     })
 }

@@ -1,55 +1,33 @@
-//! CSV rows as JSON objects of strings, named by the header.
+//! CSV rows as JSON objects of strings, named by the header. `produce` and the file source share it.
 //!
 //! Callers pass pieces of a file, and get the same rows however they cut it. What could be read in two
-//! ways is refused with its cause.
+//! ways is refused with its cause, and with the option that settles it.
 
 mod header;
+mod options;
+mod piece;
 mod rows;
+mod table;
 #[cfg(test)]
 mod tests;
 
-use super::text::{quoted, without_bom};
-use bytes::{BufMut, Bytes, BytesMut};
-use rows::{Quoting, Rows};
+pub use options::{Encoding, Options, parse_delimiter, parse_encoding};
+pub use table::Row;
+
+use bytes::BytesMut;
+use rows::Quoting;
+use std::io;
 use std::ops::Range;
+use table::{Fault, Table};
 
 /// Bytes up to the end of the row after the header, and of any row that `produce` reads.
 pub const ROW_BYTES_MAX: usize = 16 * 1024 * 1024;
 
-const BUFFER_BYTES: usize = 8 * 1024;
+const READ_BYTES: usize = 128 * 1024;
 const DELIMITERS: [u8; 4] = *b",;\t|";
-const NOT_UTF8: &str =
-    "the text is not UTF-8; save the file as CSV UTF-8, or convert it with iconv";
-
-#[derive(Debug, Clone)]
-pub struct Options {
-    /// By default, the one that splits the header.
-    pub delimiter: Option<u8>,
-    /// Counted from 1. By default, the first line that is not empty.
-    pub header_line: Option<u64>,
-    pub key_column: Option<String>,
-    /// Whether later rows may show the header to be a title. Not for a file that was read in part.
-    pub checks_title: bool,
-    pub names: OptionNames,
-}
-
-/// How the user writes the options, for messages. A number follows `header_line`.
-#[derive(Debug, Clone, Copy)]
-pub struct OptionNames {
-    pub delimiter: &'static str,
-    pub header_line: &'static str,
-}
-
-pub fn parse_delimiter(text: &str) -> Result<u8, &'static str> {
-    match text.as_bytes() {
-        b"tab" | b"\\t" => Ok(b'\t'),
-        [byte] if !b"\"\r\n".contains(byte) => Ok(*byte),
-        _ => Err("must be one ASCII character, or tab"),
-    }
-}
 
 /// How many lines end in `text`, with LF, CRLF or CR.
-pub fn line_ends(text: &[u8]) -> u64 {
+fn line_ends(text: &[u8]) -> u64 {
     line_end_offsets(text).count() as u64
 }
 
@@ -57,164 +35,184 @@ fn line_end_offsets(text: &[u8]) -> impl Iterator<Item = usize> {
     memchr::memchr2_iter(b'\r', b'\n', text).filter(|&at| !text[at..].starts_with(b"\r\n"))
 }
 
-/// The layout of one file.
-pub struct Table {
-    delimiter: u8,
-    /// Whether the header has no delimiter, so that it may be a title.
-    may_lack_delimiter: bool,
-    delimiter_option: &'static str,
-    /// A column without a name must be empty.
-    names: Vec<String>,
-    /// Each name as it precedes a value in JSON.
-    labels: Vec<String>,
-    key: Option<usize>,
-    start: usize,
-    warning: Option<String>,
+/// Where a row stands.
+#[derive(Debug, Clone)]
+pub struct Place {
+    /// Within the piece, without the line end.
+    pub bytes: Range<usize>,
+    /// Counted from the first piece.
+    pub line: u64,
+    /// Whether more text could still belong to the row.
+    pub is_open: bool,
 }
 
-#[derive(Debug, PartialEq, Eq)]
-pub struct Row {
-    pub key: Option<Bytes>,
-    pub json: Bytes,
-}
+/// Gets each row, and returns whether it takes it. Reading stops before one that it leaves.
+pub type Each<'a> = &'a mut dyn FnMut(Place, Result<Row, String>) -> bool;
 
-impl Row {
-    /// Where the cells begin that are plain numbers, so that jq compares them as such. `007` is none.
-    pub fn numbers(&self) -> Vec<u32> {
-        let is_number = |quote: &usize| {
-            let rest = &self.json[quote + 1..];
-            let length =
-                rest.iter().take_while(|byte| matches!(byte, b'0'..=b'9' | b'-' | b'.')).count();
-            rest.get(length) == Some(&b'"')
-                && serde_json::from_slice::<serde::de::IgnoredAny>(&rest[..length]).is_ok()
-        };
-        memchr::memmem::find_iter(&self.json, b"\":\"")
-            .map(|at| at + 2)
-            .filter(is_number)
-            .map(|at| at as u32)
-            .collect()
-    }
-}
-
-/// The whole rows of a piece, each with its place there.
-pub struct Records<'a> {
-    table: &'a Table,
-    text: &'a [u8],
-    rows: Rows<'a>,
+/// Reads one file.
+pub struct Reader {
+    options: Options,
+    encoding: &'static Encoding,
+    table: Option<Table>,
+    /// Of the next piece.
+    line: u64,
+    /// Whether the last piece ended with a CR, which may be half of a line end.
+    is_after_cr: bool,
+    /// A row whose JSON is certainly smaller is only checked.
+    json_bytes_min: usize,
+    warnings: Warnings,
+    /// The cause for rows in another encoding. It is costly to find.
+    not_text: Option<String>,
     /// Rows share an allocation, because another thread frees them.
     buffer: BytesMut,
 }
 
-impl Table {
-    /// Where the header ends in the file.
-    pub fn start(&self) -> usize {
-        self.start
-    }
+/// Each kind is given once for a file.
+#[derive(Default)]
+struct Warnings {
+    pending: Vec<String>,
+    has_doubted_number: bool,
+    has_doubted_encoding: bool,
+}
 
-    pub fn warning(&self) -> Option<&str> {
-        self.warning.as_deref()
-    }
-
-    /// `text` starts at a row or a line end. If it `is_last`, its last row needs no line end.
-    pub fn rows<'a>(&'a self, text: &'a [u8], is_last: bool) -> Records<'a> {
-        Records {
-            table: self,
-            text,
-            rows: Rows::new(text, self.delimiter, is_last),
+impl Reader {
+    pub fn new(options: Options) -> Self {
+        Self {
+            options,
+            encoding: encoding_rs::UTF_8,
+            table: None,
+            line: 1,
+            is_after_cr: false,
+            json_bytes_min: 0,
+            warnings: Warnings::default(),
+            not_text: None,
             buffer: BytesMut::new(),
         }
     }
 
-    fn check(&self, raw: &[u8], cells: &csv::ByteRecord, quoting: Quoting) -> Result<(), String> {
-        let is_header = || {
-            cells.len() > 1
-                && self
-                    .names
-                    .iter()
-                    .all(|name| cells.iter().any(|cell| cell.trim_ascii() == name.as_bytes()))
+    /// A reader that leaves [`Row::json`] empty, unless it might have `bytes_min`.
+    pub fn checking(options: Options, bytes_min: usize) -> Self {
+        Self { json_bytes_min: bytes_min, ..Self::new(options) }
+    }
+
+    /// A reader for the rest of a file that begins with `start`. `None` if that has no header.
+    pub fn resume(options: &Options, start: &[u8]) -> Result<Option<Self>, String> {
+        let mut reader = Self::new(Options { is_resumed: true, ..options.clone() });
+        for is_last in [false, true] {
+            if reader.table.is_none() {
+                reader.read(start, is_last, &mut |_, _| false)?;
+            }
+        }
+        reader.warnings.pending.clear();
+        Ok(reader.table.is_some().then_some(reader))
+    }
+
+    /// The warnings since the last call.
+    pub fn take_warnings(&mut self) -> Vec<String> {
+        std::mem::take(&mut self.warnings.pending)
+    }
+
+    /// Whether a line end stands before or after the point where `before` meets `after`.
+    pub fn is_between_lines(&self, before: &[u8], after: &[u8]) -> bool {
+        let width = piece::width(self.encoding);
+        let units = [before.rchunks(width).next(), after.chunks(width).next()];
+        units.into_iter().any(|unit| unit.is_none_or(|it| piece::is_line_end(it, self.encoding)))
+    }
+
+    /// Passes the whole rows of `raw` to `each`, and returns where the next piece starts. If it
+    /// `is_last`, its last row needs no line end. An error concerns the whole file.
+    pub fn read(&mut self, raw: &[u8], is_last: bool, each: Each<'_>) -> Result<usize, String> {
+        let (is_first, syntax) = (self.table.is_none(), self.options.format.syntax);
+        if is_first {
+            self.encoding = piece::encoding_of(raw, self.options.encoding);
+        }
+        let text = piece::decode(raw, self.encoding, is_last);
+        if is_first {
+            self.table = header::open(&text, is_last, &self.options).map_err(|(line, fault)| {
+                let cause = fault.or_else(|| piece::explain(raw, self.encoding, syntax));
+                line.map_or(cause.clone(), |line| format!("line {line}: {cause}"))
+            })?;
+        }
+        let Some(table) = &self.table else { return Ok(if is_last { raw.len() } else { 0 }) };
+        let start = if is_first { table.start() } else { 0 };
+        self.warnings.pending.extend(table.warnings().iter().filter(|_| is_first).cloned());
+        if !self.warnings.has_doubted_encoding && piece::seems_utf8(raw, self.encoding) {
+            self.warnings.has_doubted_encoding = true;
+            let name = self.encoding.name();
+            self.warnings.pending.push(format!("it looks like UTF-8, but is read as {name}"));
+        }
+        let mut offsets = piece::Offsets::new(raw, &text, self.encoding);
+        let mut rows = table.rows(&text[start..], is_last, &self.options);
+        let mut counted = usize::from(self.is_after_cr && text.starts_with(b"\n"));
+        let (end, raw_end) = loop {
+            let Some((within, quoting)) = rows.next() else {
+                break (start + rows.end, offsets.raw(start + rows.end));
+            };
+            let (from, to) = (start + within.start, start + within.end);
+            self.line += line_ends(&text[std::mem::replace(&mut counted, from)..from]);
+            let bytes = offsets.raw(from)..offsets.raw(to);
+            let row = table
+                .check(&text[from..to], &mut rows.cells, quoting, &self.options)
+                .and_then(|()| {
+                    table.row(&rows.cells, &self.options, self.json_bytes_min, &mut self.buffer)
+                })
+                .map_err(|fault: Fault| {
+                    let explain = || piece::explain(&raw[bytes.start..], self.encoding, syntax);
+                    fault.or_else(|| self.not_text.get_or_insert_with(explain).clone())
+                });
+            if !self.warnings.has_doubted_number
+                && let Some(doubt) = table.doubt_number(&rows.cells, &self.options)
+            {
+                self.warnings.has_doubted_number = true;
+                self.warnings.pending.push(doubt);
+            }
+            let is_open = quoting == Quoting::Unclosed || to == text.len();
+            if !each(Place { bytes: bytes.clone(), line: self.line, is_open }, row) {
+                break (from, bytes.start);
+            }
         };
-        let unquoted = if self.may_lack_delimiter && !raw.starts_with(b"\"") { raw } else { &[] };
-        Err(match (quoting, unquoted.iter().find(|byte| DELIMITERS.contains(byte))) {
-            (Quoting::Unclosed, _) => "a quote is never closed".to_owned(),
-            (Quoting::SpaceBeforeQuote, _) => "a space stands before an opening quote".to_owned(),
-            (Quoting::TextAfterQuote, _) => {
-                "text follows a closing quote; a quote within a cell is written twice".to_owned()
-            }
-            _ if without_bom(raw).len() < raw.len() || is_header() => {
-                "another header starts here; pass joined files one by one".to_owned()
-            }
-            _ if cells.len() != self.names.len() => format!(
-                "the row has {} cells, but the header has {}, with the delimiter {:?}",
-                cells.len(),
-                self.names.len(),
-                char::from(self.delimiter)
-            ),
-            (_, Some(other)) => format!(
-                "the row has a {:?}, but the header has one column; name the delimiter with {}",
-                char::from(*other),
-                self.delimiter_option
-            ),
-            _ => return Ok(()),
-        })
+        if end > 0 {
+            self.line += line_ends(&text[counted..end]);
+            self.is_after_cr = text[end - 1] == b'\r';
+        }
+        Ok(raw_end)
     }
 
-    fn row(&self, cells: &csv::ByteRecord, json: &mut BytesMut) -> Result<Row, String> {
-        let bytes =
-            cells.as_slice().len() + self.labels.iter().map(|label| label.len() + 4).sum::<usize>();
-        json.clear();
-        if json.capacity() < bytes {
-            *json = BytesMut::with_capacity(bytes.max(BUFFER_BYTES));
-        }
-        let text = str::from_utf8(cells.as_slice()).map_err(|_| NOT_UTF8)?;
-        // Without an early exit, so that it is vectorised.
-        let has_escapes = text
-            .bytes()
-            .fold(false, |found, it| found | (it < b' ') | (it == b'"') | (it == b'\\'));
-        for index in 0..cells.len() {
-            let cell = cells.range(index).and_then(|range| text.get(range)).ok_or(NOT_UTF8)?;
-            if !self.names[index].is_empty() {
-                json.extend_from_slice(if json.is_empty() { b"{" } else { b"," });
-                json.extend_from_slice(self.labels[index].as_bytes());
-                if has_escapes {
-                    serde_json::to_writer(json.writer(), cell)
-                        .expect("invariant: writing to memory cannot fail");
-                } else {
-                    for part in [b"\"", cell.as_bytes(), b"\""] {
-                        json.extend_from_slice(part);
-                    }
+    /// Reads a whole stream, until `each` leaves a row. Before a read that may wait, and at the end,
+    /// `pause` gets the new warnings, and returns whether to go on.
+    pub fn read_to_end(
+        &mut self,
+        from: &mut dyn io::Read,
+        each: Each<'_>,
+        pause: &mut dyn FnMut(Vec<String>) -> bool,
+    ) -> Result<(), String> {
+        let (mut raw, mut buffer, mut is_last) = (Vec::new(), vec![0; READ_BYTES], false);
+        while !is_last {
+            if raw.len() > ROW_BYTES_MAX {
+                let cause =
+                    format!("the row exceeds {ROW_BYTES_MAX} bytes, or a quote is never closed");
+                return Err(format!("line {}: {cause}", self.line));
+            }
+            // An unfinished row is parsed again, so a long one must grow by much.
+            let wanted = if raw.len() > READ_BYTES { 2 * raw.len() } else { raw.len() + 1 };
+            while !is_last && raw.len() < wanted {
+                match from.read(&mut buffer) {
+                    Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+                    Err(error) => return Err(error.to_string()),
+                    Ok(0) => is_last = true,
+                    Ok(count) => raw.extend_from_slice(&buffer[..count]),
                 }
-            } else if !cell.trim().is_empty() {
-                return Err(format!(
-                    "column {} holds {}, but has no name in the header",
-                    index + 1,
-                    quoted(cell)
-                ));
+            }
+            let mut goes_on = true;
+            let end = self.read(&raw, is_last, &mut |place, row| {
+                goes_on = each(place, row);
+                goes_on
+            })?;
+            raw.drain(..end);
+            if !pause(self.take_warnings()) || !goes_on {
+                break;
             }
         }
-        json.extend_from_slice(if json.is_empty() { b"{}" } else { b"}" });
-        Ok(Row {
-            key: self
-                .key
-                .map(|index| Bytes::copy_from_slice(&cells[index]))
-                .filter(|key| !key.is_empty()),
-            json: json.split().freeze(),
-        })
-    }
-}
-
-impl Records<'_> {
-    /// The bytes that the rows so far take. The next piece starts there.
-    pub fn end(&self) -> usize {
-        self.rows.end
-    }
-}
-
-impl Iterator for Records<'_> {
-    type Item = (Range<usize>, Result<Row, String>);
-
-    fn next(&mut self) -> Option<Self::Item> {
-        let (place, quoting) = self.rows.next()?;
-        let checked = self.table.check(&self.text[place.clone()], &self.rows.cells, quoting);
-        Some((place, checked.and_then(|()| self.table.row(&self.rows.cells, &mut self.buffer))))
+        Ok(())
     }
 }

@@ -7,6 +7,7 @@ pub(super) struct Rows<'a> {
     reader: Reader<std::io::Chain<&'a [u8], &'a [u8]>>,
     text: &'a [u8],
     delimiter: u8,
+    has_backslashes: bool,
     is_last: bool,
     /// Of the last row.
     pub(super) cells: ByteRecord,
@@ -25,15 +26,16 @@ pub(super) enum Quoting {
 
 impl<'a> Rows<'a> {
     /// `text` starts at a row. Unless it `is_last`, a row without its line end is left out.
-    pub(super) fn new(text: &'a [u8], delimiter: u8, is_last: bool) -> Self {
+    pub(super) fn new(text: &'a [u8], delimiter: u8, has_backslashes: bool, is_last: bool) -> Self {
         // After a line end, the reader keeps a byte order mark wherever the piece starts.
         let input = std::io::Read::chain(&b"\n"[..], text);
         let reader = ReaderBuilder::new()
             .has_headers(false)
             .flexible(true)
             .delimiter(delimiter)
+            .escape(has_backslashes.then_some(b'\\'))
             .from_reader(input);
-        Self { reader, text, delimiter, is_last, cells: ByteRecord::new(), end: 0 }
+        Self { reader, text, delimiter, has_backslashes, is_last, cells: ByteRecord::new(), end: 0 }
     }
 
     /// The next row that is not empty, without its line end.
@@ -44,8 +46,10 @@ impl<'a> Rows<'a> {
             self.reader.read_byte_record(&mut self.cells).ok().filter(|has_row| *has_row)?;
             let (start, end) = (self.end, self.reader.position().byte() as usize - 1);
             let raw = &self.text[start..end];
-            let (quoting, line_end) =
-                (quoting(raw, self.delimiter), raw.iter().rev().take_while(is_line_end).count());
+            let (quoting, line_end) = (
+                quoting(raw, self.delimiter, self.has_backslashes),
+                raw.iter().rev().take_while(is_line_end).count(),
+            );
             if !self.is_last && (line_end == 0 || quoting == Quoting::Unclosed) {
                 return None;
             }
@@ -60,7 +64,11 @@ impl<'a> Rows<'a> {
     }
 }
 
-fn quoting(row: &[u8], delimiter: u8) -> Quoting {
+fn quoting(row: &[u8], delimiter: u8, has_backslashes: bool) -> Quoting {
+    let is_escaped = |at: usize| {
+        has_backslashes
+            && row[..at].iter().rev().take_while(|byte| **byte == b'\\').count() % 2 == 1
+    };
     let (mut quotes, mut is_open, mut verdict) =
         (memchr::memchr_iter(b'"', row), false, Quoting::Valid);
     while let Some(at) = quotes.next() {
@@ -76,6 +84,7 @@ fn quoting(row: &[u8], delimiter: u8) -> Quoting {
                     verdict = Quoting::SpaceBeforeQuote;
                 }
             }
+            _ if is_escaped(at) => {}
             Some(b'"') => _ = quotes.next(),
             Some(next) if ![delimiter, b'\r', b'\n'].contains(next) => {
                 (is_open, verdict) = (false, Quoting::TextAfterQuote)

@@ -3,34 +3,38 @@
 use super::*;
 use crate::env::rng::Seeded;
 
-/// Reads a file that grows by `step` bytes at a time.
-fn read(
-    text: &[u8],
-    step: usize,
-    delimiter: Option<u8>,
-) -> Result<Vec<Result<Row, String>>, String> {
-    let names = OptionNames { delimiter: "", header_line: "" };
-    let options =
-        Options { delimiter, header_line: None, key_column: None, checks_title: false, names };
-    let (mut table, mut done, mut all) = (None, 0, Vec::new());
+type Read = Vec<(u64, Result<Row, String>)>;
+
+/// Reads a file that grows by `step` bytes at a time. Each row comes with its line.
+fn read(text: &[u8], step: usize, options: &Options) -> Result<Read, String> {
+    let mut reader = Reader::new(Options { is_resumed: true, ..options.clone() });
+    let (mut done, mut all) = (0, Vec::new());
     for end in (0..text.len()).step_by(step).chain([text.len()]) {
-        let is_last = end == text.len();
-        if table.is_none() {
-            table = Table::open(&text[..end], is_last, &options)?;
-            done = table.as_ref().map_or(0, Table::start);
-        }
-        let Some(table) = &table else { continue };
-        let mut rows = table.rows(&text[done..end], is_last);
-        all.extend(rows.by_ref().map(|(_, row)| row));
-        done += rows.end();
+        done += reader.read(&text[done..end], end == text.len(), &mut |place, row| {
+            all.push((place.line, row));
+            true
+        })?;
     }
-    assert!(table.is_none() || done == text.len());
+    assert_eq!(done, text.len());
     Ok(all)
 }
 
+/// The text in each kind of encoding, with the option that names it.
+fn encodings(text: &str) -> Vec<(Vec<u8>, Option<&'static Encoding>)> {
+    let wide = |unit: fn(u16) -> [u8; 2]| text.encode_utf16().flat_map(unit).collect();
+    vec![
+        (text.into(), None),
+        (wide(u16::to_le_bytes), Some(encoding_rs::UTF_16LE)),
+        (wide(u16::to_be_bytes), Some(encoding_rs::UTF_16BE)),
+        (encoding_rs::GB18030.encode(text).0.into(), Some(encoding_rs::GB18030)),
+    ]
+}
+
 fn noise(random: &mut Seeded, length: u64) -> String {
-    let pieces =
-        ["a", "b", "é", ",", ",", ";", "\"", "\n", "\r\n", "\r", " ", "\t", "\\", "\u{feff}"];
+    let pieces = [
+        "a", "b", "é", ",", ",", ";", "\"", "\n", "\r\n", "\r", " ", "\t", "\\", "\u{feff}", "上",
+        "億", "😀",
+    ];
     (0..random.below(length)).map(|_| pieces[random.below(pieces.len() as u64) as usize]).collect()
 }
 
@@ -49,11 +53,15 @@ fn written_cells_come_back_wherever_the_file_is_cut() {
         let expected = rows.iter().map(|[x, y]| {
             Ok(Row { key: None, json: serde_json::json!({"x": x, "y": y}).to_string().into() })
         });
-        assert_eq!(
-            read(&writer.into_inner().unwrap(), 1 + round % 9, None),
-            Ok(expected.collect()),
-            "PURLIN_TEST_SEED={seed}"
-        );
+        for (bytes, encoding) in encodings(str::from_utf8(&writer.into_inner().unwrap()).unwrap()) {
+            let found = read(&bytes, 1 + round % 9, &Options { encoding, ..Options::default() });
+            let found: Vec<_> = found.unwrap().into_iter().map(|(_, row)| row).collect();
+            assert_eq!(
+                found,
+                expected.clone().collect::<Vec<_>>(),
+                "{encoding:?}; PURLIN_TEST_SEED={seed}"
+            );
+        }
     }
 }
 
@@ -63,8 +71,38 @@ fn any_text_is_read_alike_whole_and_in_pieces() {
     let mut random = Seeded::new(seed);
     for round in 0..400 {
         let text = ["x,y\n", ""][round % 2].to_owned() + &noise(&mut random, 30);
-        let [whole, cut] =
-            [usize::MAX, 1 + round % 7].map(|step| read(text.as_bytes(), step, Some(b',')).ok());
-        assert_eq!(whole, cut, "{text:?}; PURLIN_TEST_SEED={seed}");
+        let options = Options {
+            delimiter: Some(b','),
+            has_backslashes: round % 3 == 0,
+            columns: if round % 5 == 0 { vec!["x".into(), "z".into()] } else { Vec::new() },
+            ..Options::default()
+        };
+        let text = if text.starts_with('\u{feff}') { format!("a{text}") } else { text };
+        let whole = read(text.as_bytes(), usize::MAX, &options).ok();
+        for (bytes, encoding) in encodings(&text) {
+            let cut = read(&bytes, 1 + round % 7, &Options { encoding, ..options.clone() }).ok();
+            assert_eq!(whole, cut, "{text:?} in {encoding:?}; PURLIN_TEST_SEED={seed}");
+        }
+    }
+}
+
+#[test]
+fn any_bytes_are_read_without_a_panic() {
+    let seed = crate::seed::get(1);
+    let mut random = Seeded::new(seed);
+    for round in 0..2_000 {
+        let choices = b"\0\0\n\r,,\"a1\xd8\xdc\xff\xfe\x81\xef\xbb\xbf";
+        let mut bytes = [&b"x,y\n"[..], b""][round % 2].to_vec();
+        bytes.extend(
+            (0..random.below(24)).map(|_| choices[random.below(choices.len() as u64) as usize]),
+        );
+        let label =
+            ["utf-8", "utf-16le", "utf-16be", "gb18030", "shift_jis", "latin1", "big5"][round % 7];
+        let options = Options { encoding: parse_encoding(label).ok(), ..Options::default() };
+        let lines = read(&bytes, 1 + round % 5, &options)
+            .unwrap_or_default()
+            .into_iter()
+            .map(|(line, _)| line);
+        assert!(lines.is_sorted(), "{bytes:?} in {label}; PURLIN_TEST_SEED={seed}");
     }
 }

@@ -59,7 +59,7 @@ class Search {
   /** Of the latest request. @type {Maybe<SearchProgress>} */
   progress = null
   /** Of the requests before it. */
-  earlier = { searched: 0, failed: 0, undecoded: 0, dropped: 0, firstFailure: /** @type {Maybe<string>} */ (null), firstUndecoded: /** @type {Maybe<string>} */ (null) }
+  earlier = { searched: 0, failed: 0, undecoded: 0, dropped: 0, firstFailure: /** @type {Maybe<string>} */ (null), firstUndecoded: /** @type {Maybe<string>} */ (null), warning: /** @type {Maybe<string>} */ (null) }
   /** @type {Maybe<{ message: string, next: string, code: string }>} */
   error = null
   running = new AbortController()
@@ -138,7 +138,7 @@ class Search {
       this.isDue = false
       this.records = []
       this.progress = null
-      this.earlier = { searched: 0, failed: 0, undecoded: 0, dropped: 0, firstFailure: null, firstUndecoded: null }
+      this.earlier = { searched: 0, failed: 0, undecoded: 0, dropped: 0, firstFailure: null, firstUndecoded: null, warning: null }
       this.table.expanded.clear()
       this.run()
     }
@@ -169,6 +169,7 @@ class Search {
           earlier.searched += before.searched
           earlier.undecoded += before.undecoded
           earlier.firstUndecoded ??= before.first_undecoded
+          earlier.warning ??= before.warning
           earlier.failed += before.failed
           earlier.firstFailure ??= before.first_failure
         }
@@ -197,11 +198,13 @@ class Search {
     const { progress, earlier, error, state, records } = this
     const failed = earlier.failed + (progress?.failed ?? 0)
     const undecoded = earlier.undecoded + (progress?.undecoded ?? 0)
+    const warning = earlier.warning ?? progress?.warning
     const unavailable = progress?.unavailable ?? []
     update(this.notices,
       error && h('div', { role: 'alert' }, notice('bad', h('strong', {}, `${sentence(printable(error.message))}. `), error.code !== 'bad_request' && error.next)),
       failed > 0 && notice('warn', h('strong', {}, `Skipped ${counted(failed, 'record')} that made the filter fail. `),
         `The first is ${printable(earlier.firstFailure ?? progress?.first_failure ?? '')}.`),
+      warning && notice('warn', h('strong', {}, 'The filter takes a number for text. '), `In ${printable(warning)}.`),
       undecoded > 0 && notice('warn', h('strong', {}, `${counted(undecoded, 'record')} could not be decoded, so matches may be missing. `),
         `The first is ${printable(earlier.firstUndecoded ?? progress?.first_undecoded ?? '')}.`),
       unavailable.length > 0 && notice('warn', h('strong', {}, `${counted(unavailable.length, 'partition')} could not be searched. `), `Partition ${unavailable[0]} has no leader.`),

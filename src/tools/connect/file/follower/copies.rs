@@ -179,7 +179,7 @@ impl Follower {
             *seen = (stamp, Instant::now());
         }
         // A copy that no pattern matches is of interest only after a truncation.
-        Ok(!found.handle.entry.is_match || seen.1.elapsed() < self.options.rotate_wait)
+        Ok(!found.handle.entry.is_match || seen.1.elapsed() < self.options.framing.rotate_wait)
     }
 }
 

@@ -9,12 +9,14 @@
 mod archives;
 mod copies;
 mod discover;
+mod unsent;
 
 use super::found::Found;
 use super::keeper::{self, OpenFiles};
 use super::multiline::Joined;
 use super::names::{self, Entry, Glob};
 use super::position::{FileId, Mark, Position};
+use super::rows::Remainder;
 use super::tail::{Framing, Read, Stamp, Tail};
 use super::{archive, failure};
 use crate::connect::connector::{Batch, PositionChanges, Positions};
@@ -44,7 +46,6 @@ const UNFINISHED_SHOWN_MAX: usize = 20;
 /// What a follower is to read.
 pub(super) struct Options {
     pub(super) globs: Arc<[Glob]>,
-    pub(super) rotate_wait: Duration,
     pub(super) framing: Framing,
 }
 
@@ -80,6 +81,7 @@ pub(super) struct Follower {
     round: VecDeque<(FileId, u64)>,
     /// Positions that a scan has changed.
     changes: PositionChanges,
+    unsent: unsent::Unsent,
     history: History,
     has_scanned: bool,
     scan_due: Instant,
@@ -112,6 +114,7 @@ impl Follower {
                 Some(started) if started.is_boolean() => History::Unlisted,
                 Some(_) => History::None,
             },
+            unsent: unsent::Unsent::default(),
             has_scanned: false,
             scan_due: Instant::now(),
         };
@@ -145,8 +148,18 @@ impl Follower {
                 });
             }
             let Some(&(id, end)) = self.round.front() else {
-                self.report_unfinished();
-                return Ok(Batch::default());
+                let framing = &self.options.framing;
+                if framing.csv.is_none() {
+                    self.report_unfinished();
+                    return Ok(Batch::default());
+                }
+                let rest = self.unsent.review(
+                    &mut self.tails.values(),
+                    &self.unreadable,
+                    framing,
+                    &self.report,
+                );
+                return Ok(Batch { rest, ..Batch::default() });
             };
             let Some(tail) = self.tails.get_mut(&id).filter(|tail| tail.position.mark.offset < end)
             else {
@@ -154,7 +167,7 @@ impl Follower {
                 continue;
             };
             let (is_complete, was_refused) =
-                (is_complete(tail, self.options.rotate_wait), tail.refusal.is_some());
+                (is_complete(tail, self.options.framing.rotate_wait), tail.refusal.is_some());
             let read = tail.read(&self.options.framing, is_complete);
             match read.map_err(|error| failure("read", &tail.path, &error))? {
                 Read::Batch(batch) => return Ok(batch),
@@ -202,8 +215,10 @@ impl Follower {
             }));
             chain.sort_by_cached_key(|tail| order(tail));
         }
-        let files: Vec<(&Tail, bool)> =
-            chain.iter().map(|tail| (*tail, is_complete(tail, self.options.rotate_wait))).collect();
+        let files: Vec<(&Tail, bool)> = chain
+            .iter()
+            .map(|tail| (*tail, is_complete(tail, self.options.framing.rotate_wait)))
+            .collect();
         let joined = rule.join(&files, *bytes_max);
         let Some(Joined { value, parts }) =
             joined.map_err(|error| failure("read", &tail.path, &error))?
@@ -219,7 +234,12 @@ impl Follower {
             positions.extend([tail.store()]);
         }
         let positions_before = Box::new(|_: &Record| PositionChanges::new());
-        Ok(Some(Batch { records, positions, positions_before: Some(positions_before) }))
+        Ok(Some(Batch {
+            records,
+            positions,
+            positions_before: Some(positions_before),
+            ..Batch::default()
+        }))
     }
 
     fn scan(&mut self) -> Result<(), Error> {
@@ -277,9 +297,12 @@ impl Follower {
     fn find_truncated(&mut self, truncated: &mut BTreeSet<FileId>) -> Result<bool, Error> {
         let mut has_news = false;
         for tail in self.tails.values_mut() {
-            let peeked = tail.peeked;
-            if tail.is_truncated().map_err(|error| failure("read", &tail.path, &error))? {
+            let (peeked, crc) = (tail.peeked, tail.position.crc);
+            let is_truncated = tail.is_truncated(&self.options.framing);
+            if is_truncated.map_err(|error| failure("read", &tail.path, &error))? {
                 has_news |= truncated.insert(tail.id);
+            } else if tail.position.crc != crc {
+                self.changes.extend([tail.store()]);
             }
             has_news |= tail.peeked != peeked;
         }
@@ -323,7 +346,7 @@ impl Follower {
         let committed = self.committed.borrow();
         let is_finished = |tail: &Tail| {
             !tail.is_listed
-                && is_complete(tail, self.options.rotate_wait)
+                && is_complete(tail, self.options.framing.rotate_wait)
                 && (tail.unread_bytes() == 0 || tail.refusal.is_some())
                 && committed.get(&tail.id.key()) == Some(&tail.position.to_json())
         };
@@ -367,9 +390,12 @@ impl Follower {
         for tail in self.tails.values_mut() {
             tail.refresh().map_err(|error| failure("read", &tail.path, &error))?;
         }
-        // Time alone can end a record of several lines.
+        // Time alone can end a record of several lines, or the last row of a CSV file.
+        let framing = &self.options.framing;
         let may_have_ended = |tail: &Tail| {
-            self.options.framing.multiline.is_some() || is_complete(tail, self.options.rotate_wait)
+            framing.multiline.is_some()
+                || is_complete(tail, framing.rotate_wait)
+                || (*tail.remainder() == Remainder::Row && tail.settles_in(framing).is_zero())
         };
         let has_lines = |tail: &&Tail| {
             tail.unread_bytes() > 0
@@ -432,9 +458,6 @@ impl Follower {
     fn report_unfinished(&self) {
         let what = match self.options.framing.multiline {
             Some(_) => "its last record waits for the next one, a newline or multiline_wait",
-            None if self.options.framing.csv.is_some() => {
-                "its last row waits for a newline or a closing quote, or its header for a row"
-            }
             None => "its last line waits for a newline",
         };
         let is_held =

@@ -1,7 +1,7 @@
 //! Change events in Debezium's JSON envelope, without schemas.
 
 use super::position::Sequence;
-use crate::connect::postgres::values::{self, Format, UNCHANGED};
+use crate::connect::postgres::values::{self, Format, Kind, UNCHANGED};
 use crate::connect::postgres::{TABLE_HEADER, UNCHANGED_HEADER};
 use crate::connect::record::{Origin, Record};
 use crate::protocol::records::Header;
@@ -79,7 +79,14 @@ impl Layout {
         self.fields.iter().zip(a.iter().zip(b)).all(|(field, (a, b))| !field.is_key || a == b)
     }
 
-    fn write_row(&self, row: Option<&[ColumnData]>, key_only: bool, out: &mut Vec<u8>) {
+    /// Adds to `numbers` where the strings of `numeric` columns begin in `out`.
+    fn write_row(
+        &self,
+        row: Option<&[ColumnData]>,
+        key_only: bool,
+        out: &mut Vec<u8>,
+        numbers: &mut Vec<usize>,
+    ) {
         let Some(row) = row else { return out.extend_from_slice(b"null") };
         out.push(b'{');
         let start = out.len();
@@ -97,7 +104,12 @@ impl Layout {
             } else if cell.is_unchanged() {
                 values::write_string(UNCHANGED.as_bytes(), out);
             } else {
+                let at = out.len();
                 field.format.write_json(cell.as_bytes(), out);
+                if field.format.kind == Kind::Decimal {
+                    let quotes = memchr::memchr_iter(b'"', &out[at..]);
+                    numbers.extend(quotes.step_by(2).map(|quote| at + quote));
+                }
             }
         }
         out.push(b'}');
@@ -148,6 +160,7 @@ pub(super) struct Events {
 struct Span {
     key: Option<Range<usize>>,
     value: Option<Range<usize>>,
+    numbers: Vec<u32>,
     origin: Origin,
     header: Header,
     unchanged: Option<Bytes>,
@@ -184,15 +197,20 @@ impl Events {
         let key_start = out.len();
         match after.or(before) {
             Some(_) if !layout.has_key => {}
-            Some(row) => layout.write_row(Some(row), true, out),
+            Some(row) => layout.write_row(Some(row), true, out, &mut Vec::new()),
             // A compacted topic accepts no record without a key.
             None => drop(write!(out, r#"{{"truncate":{}}}"#, json(&layout.label))),
         }
-        let value_start = out.len();
+        let (value_start, mut numbers) = (out.len(), Vec::new());
         out.extend_from_slice(br#"{"before":"#);
-        layout.write_row(before, matches!(change, Change::Delete { key_only: true, .. }), out);
+        layout.write_row(
+            before,
+            matches!(change, Change::Delete { key_only: true, .. }),
+            out,
+            &mut numbers,
+        );
         out.extend_from_slice(br#","after":"#);
-        layout.write_row(after, false, out);
+        layout.write_row(after, false, out, &mut numbers);
         out.push(b',');
         out.extend_from_slice(layout.source.as_bytes());
         if matches!(change, Change::Delete { is_rekeyed: true, .. }) {
@@ -223,6 +241,7 @@ impl Events {
             unchanged: has_stand_in.then(|| format!("[{}]", unchanged.join(",")).into()),
             key: Some(key_start..value_start).filter(|key| !key.is_empty()),
             value: Some(value_start..out.len()),
+            numbers: numbers.into_iter().map(|at| (at - value_start) as u32).collect(),
             origin: Origin::Table { table: layout.label.clone(), lsn: commit.0 },
             header: layout.header.clone(),
             is_truncate: op == 't',
@@ -234,7 +253,15 @@ impl Events {
     pub(super) fn push_tombstone(&mut self) {
         let last = self.spans.last().expect("invariant: a tombstone follows its delete event");
         let (key, origin, header) = (last.key.clone(), last.origin.clone(), last.header.clone());
-        self.spans.push(Span { key, value: None, origin, header, unchanged: None, ..*last });
+        self.spans.push(Span {
+            key,
+            value: None,
+            numbers: Vec::new(),
+            origin,
+            header,
+            unchanged: None,
+            ..*last
+        });
     }
 
     /// Leaves these records out of the batch.
@@ -248,7 +275,7 @@ impl Events {
         let record = |span: Span| {
             let value = span.value.map(|value| buffer.slice(value));
             let mut record = Record::new(span.key.map(|key| buffer.slice(key)), value, span.origin);
-            record.headers = vec![span.header];
+            (record.headers, record.numbers) = (vec![span.header], span.numbers);
             if span.unchanged.is_some() {
                 record.headers.push(Header { key: UNCHANGED_HEADER.into(), value: span.unchanged });
             }

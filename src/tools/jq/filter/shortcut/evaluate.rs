@@ -19,43 +19,57 @@ type Emit<'a> = &'a mut dyn FnMut(Value<'_>) -> Option<()>;
 pub(super) struct Evaluation<'a> {
     record: &'a ConsumerRecord,
     numbers: &'a Numbers,
+    wants_warning: bool,
     bytes_left: Cell<usize>,
     depth: Cell<usize>,
 }
 
 impl<'a> Evaluation<'a> {
-    pub(super) fn new(record: &'a ConsumerRecord, numbers: &'a Numbers, bytes: usize) -> Self {
+    pub(super) fn new(
+        record: &'a ConsumerRecord,
+        numbers: &'a Numbers,
+        bytes: usize,
+        wants_warning: bool,
+    ) -> Self {
         let bytes_left = Cell::new(SHORTCUT_SCANS_MAX * (bytes + 4 * SHORTCUT_STEP_BYTES));
-        Self { record, numbers, bytes_left, depth: Cell::new(0) }
+        Self { record, numbers, wants_warning, bytes_left, depth: Cell::new(0) }
     }
 
-    /// Whether it is a string that stands for a number.
-    fn is_quoted(&self, value: Value<'_>) -> bool {
-        let Value::Text(text) = value else { return false };
+    /// Whether a declared number begins at this part of the key or the value.
+    fn is_declared(&self, part: &[u8]) -> bool {
         [(&self.record.key, &self.numbers.key), (&self.record.value, &self.numbers.value)]
             .into_iter()
+            .filter(|(_, offsets)| !offsets.is_empty())
             .any(|(json, offsets)| {
                 let at = json
                     .as_ref()
-                    .and_then(|json| text.as_ptr().addr().checked_sub(json.as_ptr().addr() + 1));
+                    .and_then(|json| part.as_ptr().addr().checked_sub(json.as_ptr().addr()));
                 at.is_some_and(|at| {
                     offsets.binary_search_by_key(&at, |offset| *offset as usize).is_ok()
                 })
             })
     }
 
-    fn compare(&self, left: Value<'_>, right: Value<'_>) -> Option<Ordering> {
-        let is_numeric = |value: Value<'_>| value.kind() == Kind::Number || self.is_quoted(value);
-        if !((self.is_quoted(left) && is_numeric(right))
-            || (self.is_quoted(right) && is_numeric(left)))
-        {
-            return left.compare(right);
-        }
-        let rounded = |value: Value<'_>| {
-            if let Value::Text(text) = value { Value::number(text)?.float() } else { value.float() }
-        };
+    /// For an equality, any order but `Equal` means unequal.
+    fn compare(&self, left: Value<'_>, right: Value<'_>, is_equality: bool) -> Option<Ordering> {
+        use Value::{Declared, Float, Integer, Text};
         // Rounding keeps the order, but can make two numbers equal.
-        rounded(left)?.partial_cmp(&rounded(right)?).filter(|order| order.is_ne())
+        let as_numbers = || left.spelled()?.partial_cmp(&right.spelled()?).filter(|it| it.is_ne());
+        let may_warn = || self.wants_warning && left.spelled().and(right.spelled()).is_some();
+        match (left, right) {
+            (Text(one) | Declared(one), Text(other)) | (Text(one), Declared(other))
+                if is_equality =>
+            {
+                Some(one.cmp(other))
+            }
+            (Text(one), Text(other)) => (!may_warn()).then(|| one.cmp(other)),
+            (Text(_), Integer(_) | Float(_)) | (Integer(_) | Float(_), Text(_)) => {
+                if is_equality && !may_warn() { Some(Ordering::Less) } else { as_numbers() }
+            }
+            (Declared(_), Declared(_) | Text(_) | Integer(_) | Float(_))
+            | (Text(_) | Integer(_) | Float(_), Declared(_)) => as_numbers(),
+            _ => left.compare(right),
+        }
     }
 
     fn charge(&self, bytes: usize) -> Option<()> {
@@ -90,7 +104,8 @@ impl<'a> Evaluation<'a> {
             Expression::Compare(both, outcomes) => self.run(&both[0], input, &mut |left| {
                 self.run(&both[1], input, &mut |right| {
                     self.charge(right.size())?;
-                    emit(Value::Bool(outcomes[(self.compare(left, right)? as isize + 1) as usize]))
+                    let order = self.compare(left, right, outcomes[0] == outcomes[2])?;
+                    emit(Value::Bool(outcomes[(order as isize + 1) as usize]))
                 })
             }),
             Expression::Calculate(both, operator) => self.run(&both[0], input, &mut |left| {
@@ -151,8 +166,8 @@ impl<'a> Evaluation<'a> {
             (E::Has(name), Value::Object(text)) => {
                 emit(Value::Bool(json::member(text, name.as_bytes())?.is_some()))
             }
-            (E::ToString, Value::Text(text)) if self.is_quoted(input) => {
-                emit(Value::Text(&Box::<[u8]>::from(text)))
+            (E::Find(_) | E::ToString | E::ToNumber | E::Length, Value::Declared(text)) => {
+                self.apply(expression, Value::Text(text), emit)
             }
             (E::Only(kind), _) if *kind != input.kind() => Some(()),
             (E::Only(_), _)
@@ -222,6 +237,7 @@ impl<'a> Evaluation<'a> {
                 self.walk_json(rest, found, emit)
             }
             (Step::Name(_) | Step::Index(_), Value::Null) => self.walk(rest, input, emit),
+            (_, Value::Declared(_)) => None,
             // The step fails, unless it is on an object.
             _ => (*is_optional && input.kind() != Kind::Object).then_some(()),
         })
@@ -253,6 +269,7 @@ impl<'a> Evaluation<'a> {
         let text = text.unwrap_or(b"null");
         let unescaped: String;
         let value = match text {
+            [b'"', inner @ .., b'"'] if self.is_declared(text) => Value::Declared(inner),
             [b'"', inner @ .., b'"'] if !inner.contains(&b'\\') => Value::Text(inner),
             [b'"', ..] => {
                 unescaped = serde_json::from_slice(text).ok()?;

@@ -1,8 +1,8 @@
 //! Rejects records without running jq.
 //!
 //! jaq spends most of its time building values. A shortcut evaluates the common part of the language
-//! on the record's own bytes, and rejects a record only where jq would neither match it nor fail on
-//! it. All other records go to jq, so only jq ever reports a match or a failure.
+//! on the record's own bytes, and rejects a record only where jq would not match it, fail on it or
+//! warn of it. All other records go to jq, so only jq ever reports anything.
 
 mod evaluate;
 mod expression;
@@ -29,11 +29,16 @@ impl Shortcut {
         Expression::of(&term, 0).map(Self)
     }
 
-    pub(super) fn rejects(&self, record: &ConsumerRecord, numbers: &Numbers) -> bool {
+    pub(super) fn rejects(
+        &self,
+        record: &ConsumerRecord,
+        numbers: &Numbers,
+        wants_warning: bool,
+    ) -> bool {
         let bytes = record_bytes(record);
         let mut is_false = |result: Value<'_>| (!result.is_true()).then_some(());
         bytes <= SHORTCUT_RECORD_BYTES_MAX
-            && Evaluation::new(record, numbers, bytes)
+            && Evaluation::new(record, numbers, bytes, wants_warning)
                 .run(&self.0, Value::Record, &mut is_false)
                 .is_some()
     }

@@ -82,13 +82,15 @@ fn jq_neither_matches_nor_fails_on_a_rejected_record() {
         let decoded = record(br#"{"a":"7.00","b":["0.5"]}"#, None);
         let all =
             records.iter().map(|record| (record, Numbers::default())).chain([(&decoded, typed)]);
-        for (record, numbers) in all.filter(|(record, numbers)| shortcut.rejects(record, numbers)) {
+        for (record, numbers) in
+            all.filter(|(record, numbers)| shortcut.rejects(record, numbers, true))
+        {
             let mut request = Vec::new();
             worker::encode(record, &numbers, &mut request);
-            let input = worker::input(&mut frame::Fields::new(request.into())).unwrap();
+            let input = worker::input(&mut frame::Fields::new(request.into()), true).unwrap();
             assert_eq!(
-                worker::judge(&filter, input),
-                Ok(false),
+                (worker::judge(&filter, &input), input.warning()),
+                (Ok(false), None),
                 "{code} on {record:?}\nagain: PURLIN_TEST_SEED={seed} cargo test --lib shortcut -- --include-ignored"
             );
             rejected += 1;
@@ -99,9 +101,13 @@ fn jq_neither_matches_nor_fails_on_a_rejected_record() {
 
 #[test]
 fn common_filters_take_the_shortcut() {
-    let order = record(br#"{"id": 8, "a": {"b": "y"}, "total": 1.5, "items": [{"n": 1}]}"#, None);
+    let order = record(
+        br#"{"id": 8, "a": {"b": "y"}, "total": 1.5, "cell": "12.30", "items": [{"n": 1}]}"#,
+        None,
+    );
     for code in [
         ".value.id == 7",
+        ".value.cell > 100 or .value.cell == 7",
         "select(\"x\" == .value.a.b) | .value",
         ".value.id == 7 and (.value | keys)",
         ".key == \"k\" or .headers.h == 1",
@@ -112,7 +118,7 @@ fn common_filters_take_the_shortcut() {
         ".value.items | length != 1",
         &[".value.id == 7"; 50].join(" or "),
     ] {
-        assert!(shortcut(code).unwrap().rejects(&order, &Numbers::default()), "{code}");
+        assert!(shortcut(code).unwrap().rejects(&order, &Numbers::default(), true), "{code}");
     }
 }
 
@@ -124,7 +130,11 @@ fn a_costly_filter_is_left_to_the_jq_process() {
         format!(".key{}", ".a".repeat(5_000)),
     ] {
         assert!(
-            !shortcut(&code).unwrap().rejects(&record(&[b'x'; 100_000], None), &Numbers::default()),
+            !shortcut(&code).unwrap().rejects(
+                &record(&[b'x'; 100_000], None),
+                &Numbers::default(),
+                true
+            ),
             "{code}"
         );
     }

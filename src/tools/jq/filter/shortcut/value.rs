@@ -1,5 +1,6 @@
 //! jq's values, borrowed from a record. `None` always means that only jq can tell.
 
+use crate::jq::numbers::is_spelled;
 use serde::{Deserialize, Serialize};
 use std::cmp::Ordering;
 
@@ -12,6 +13,8 @@ pub(super) enum Value<'a> {
     Float(f64),
     /// Unescaped.
     Text(&'a [u8]),
+    /// The printed form of a field that its schema declares numeric.
+    Declared(&'a [u8]),
     /// Valid JSON, like `Object`.
     Array(&'a [u8]),
     Object(&'a [u8]),
@@ -67,7 +70,7 @@ impl Value<'_> {
         match self {
             Self::Null => Kind::Null,
             Self::Bool(_) => Kind::Boolean,
-            Self::Integer(_) | Self::Float(_) => Kind::Number,
+            Self::Integer(_) | Self::Float(_) | Self::Declared(_) => Kind::Number,
             Self::Text(_) => Kind::String,
             Self::Array(_) => Kind::Array,
             Self::Object(_) | Self::Record | Self::Headers => Kind::Object,
@@ -77,7 +80,10 @@ impl Value<'_> {
     /// The bytes that an operation on it may scan.
     pub(super) fn size(self) -> usize {
         match self {
-            Self::Text(bytes) | Self::Array(bytes) | Self::Object(bytes) => bytes.len(),
+            Self::Text(bytes)
+            | Self::Declared(bytes)
+            | Self::Array(bytes)
+            | Self::Object(bytes) => bytes.len(),
             _ => 0,
         }
     }
@@ -87,6 +93,16 @@ impl Value<'_> {
             Self::Integer(number) => Some(number as f64),
             Self::Float(number) => Some(number),
             _ => None,
+        }
+    }
+
+    /// The nearest double of a number, or of text that spells one.
+    pub(super) fn spelled(self) -> Option<f64> {
+        match self {
+            Self::Text(text) | Self::Declared(text) if is_spelled(text) => {
+                str::from_utf8(text).ok()?.parse().ok()
+            }
+            _ => self.float(),
         }
     }
 

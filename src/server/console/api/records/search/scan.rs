@@ -43,6 +43,7 @@ pub(super) struct Tally {
     matched: usize,
     failed: usize,
     first_failure: Option<String>,
+    warning: Option<String>,
     /// Records of which only the bytes were searched.
     undecoded: usize,
     first_undecoded: Option<String>,
@@ -65,6 +66,7 @@ impl Tally {
             "matched": self.matched,
             "failed": self.failed,
             "first_failure": self.first_failure,
+            "warning": self.warning,
             "undecoded": self.undecoded,
             "first_undecoded": self.first_undecoded,
             "unavailable": self.unavailable.keys().collect::<Vec<_>>(),
@@ -230,6 +232,9 @@ impl Found<'_> {
 
     async fn drain(&mut self, filter: &mut Filter) -> Result<bool, Error> {
         while let Some((record, is_match)) = filter.next().await? {
+            if let Some(warning) = filter.warning() {
+                self.tally.borrow_mut().warning.get_or_insert_with(|| warning.to_owned());
+            }
             let record = self.stored.remove(&record.offset).unwrap_or(record);
             if is_match && self.add(&record).await? {
                 return Ok(true);

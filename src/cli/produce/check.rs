@@ -1,0 +1,129 @@
+//! Reads regular files once before anything is sent, so that a bad record leaves the topic as it was.
+//!
+//! Encoding takes most of the time, and the cluster is idle meanwhile, so several threads share it.
+
+use super::input::{self, Chunk, Input, Shape};
+use crate::cli::failure::Failure;
+use crate::client::admin::Resource;
+use crate::client::{Admin, Error, ProducerOptions, ProducerRecord};
+use crate::limits::{CLI_CHECK_THREADS_MAX, CLI_HANDOVERS_MAX, CLIENT_RECORD_BYTES_MAX};
+use std::sync::mpsc::sync_channel;
+use std::sync::{Mutex, PoisonError};
+
+/// What the producer and the topic are known to refuse.
+#[derive(Debug, Clone)]
+pub(super) struct Acceptance {
+    buffer_bytes: usize,
+    /// The topic's `max.message.bytes`, if records are sent as they are.
+    message_bytes_max: Option<usize>,
+    partitions: Option<usize>,
+    needs_key: bool,
+}
+
+impl Acceptance {
+    /// Goes without the topic's configs if they cannot be read.
+    pub(super) async fn of(
+        admin: &Admin,
+        topic: &str,
+        partitions: Option<usize>,
+        options: &ProducerOptions,
+    ) -> Self {
+        let configs = admin.describe_configs(&Resource::Topic(topic.to_owned()), false).await;
+        let configs = configs.unwrap_or_default();
+        let value = |name| configs.iter().find(|it| it.name == name)?.value.as_deref();
+        let is_compressed = options.compression != crate::protocol::records::Compression::None;
+        Self {
+            buffer_bytes: options.buffer_bytes.min(CLIENT_RECORD_BYTES_MAX),
+            message_bytes_max: value("max.message.bytes")
+                .and_then(|bytes| bytes.parse().ok())
+                .filter(|_| !is_compressed),
+            partitions,
+            needs_key: value("cleanup.policy").is_some_and(|it| it.contains("compact")),
+        }
+    }
+
+    pub(super) fn needs_key(&self) -> bool {
+        self.needs_key
+    }
+
+    /// A record of fewer bytes certainly fits.
+    pub(super) fn fitting_bytes(&self) -> usize {
+        self.message_bytes_max.unwrap_or(usize::MAX).min(self.buffer_bytes) / 2
+    }
+
+    pub(super) fn check(&self, record: &ProducerRecord) -> Result<(), Failure> {
+        let (topic, bytes) = (&record.topic, record.bytes_max());
+        if bytes > self.buffer_bytes {
+            return Err(Error::RecordTooLarge { bytes, bytes_max: self.buffer_bytes }.into());
+        }
+        // The estimate of a record's framing is below the header of its batch, which counts too.
+        if let Some(most) = self.message_bytes_max.filter(|most| bytes > *most) {
+            return Err(Failure::new(
+                format!(
+                    "the record would get MESSAGE_TOO_LARGE: it has {bytes} bytes, and '{topic}' has max.message.bytes={most}"
+                ),
+                format!(
+                    "compress it with -z zstd; or purlin topic alter {topic} -c max.message.bytes=BYTES"
+                ),
+            ));
+        }
+        if let Some((partition, count)) = record.partition.zip(self.partitions)
+            && usize::try_from(partition).is_ok_and(|index| index >= count)
+        {
+            let topic = topic.to_string();
+            return Err(super::explain(Error::UnknownPartition { topic, partition, count }));
+        }
+        if self.needs_key && record.key.is_none() {
+            return Err(Failure::new(
+                format!("the record has no key, which the compacted topic '{topic}' needs"),
+                "give it one with -K, --key-column or --key",
+            ));
+        }
+        Ok(())
+    }
+}
+
+/// Fails with the first record of the regular files that would stop the load.
+pub(super) fn files(
+    inputs: &mut [Input],
+    shape: &Shape,
+    acceptance: &Acceptance,
+) -> Result<(), Failure> {
+    let (sender, receiver) = sync_channel::<(usize, Chunk)>(CLI_HANDOVERS_MAX);
+    let (receiver, first) = (Mutex::new(receiver), Mutex::new(None::<(usize, Failure)>));
+    let first_failure = || first.lock().unwrap_or_else(PoisonError::into_inner);
+    let work = || {
+        let next = || receiver.lock().unwrap_or_else(PoisonError::into_inner).recv();
+        while let Ok((index, chunk)) = next() {
+            if let Err(failure) = check_chunk(chunk, shape, acceptance) {
+                let mut first = first_failure();
+                if first.as_ref().is_none_or(|(earliest, _)| index < *earliest) {
+                    *first = Some((index, failure));
+                }
+            }
+        }
+    };
+    let cores = std::thread::available_parallelism().map_or(1, usize::from);
+    let read = std::thread::scope(|scope| {
+        for _ in 0..cores.min(CLI_CHECK_THREADS_MAX) {
+            scope.spawn(work);
+        }
+        let (sender, mut count) = (sender, 0);
+        input::check_all(inputs, shape, acceptance, &mut |chunk| {
+            count += 1;
+            first_failure().is_none() && sender.send((count, chunk)).is_ok()
+        })
+    });
+    // The reader stops at its own error, so any that a worker found comes before it.
+    let found = first_failure().take();
+    // A lone record cannot be stored in part, so the cluster's own verdict is the better one.
+    let found = found.filter(|_| !(matches!(read, Ok(1)) && inputs.iter().all(Input::is_regular)));
+    found.map(|(_, failure)| failure).or(read.err().flatten()).map_or(Ok(()), Err)
+}
+
+fn check_chunk(chunk: Chunk, shape: &Shape, acceptance: &Acceptance) -> Result<(), Failure> {
+    chunk.records.into_iter().try_for_each(|(place, mut record)| {
+        let encoded = shape.encoders.apply(&mut record, shape.csv.as_ref()).map_err(Failure::plain);
+        encoded.and_then(|_| acceptance.check(&record)).map_err(|failure| place.locate(failure))
+    })
+}

@@ -1,0 +1,84 @@
+//! Says which CSV files were not sent to their end: in the status, and to a run that is meant to end.
+
+use crate::connect::connector::Rest;
+use crate::connect::file::rows::Remainder;
+use crate::connect::file::tail::{Framing, Tail};
+use crate::connect::report::Report;
+use std::collections::BTreeSet;
+use std::path::PathBuf;
+use std::time::{Duration, Instant};
+
+/// The longest that a run to the end waits for last rows.
+const WAIT_MAX: Duration = Duration::from_secs(60);
+
+/// Lets a run wait for files that were written just after the first.
+const WAIT_MARGIN: Duration = Duration::from_secs(2);
+
+/// Files that an error names.
+const NAMED_MAX: usize = 5;
+
+#[derive(Default)]
+pub(super) struct Unsent {
+    /// Since when a last row has waited. A file that keeps growing must not keep a run from ending.
+    waiting_since: Option<Instant>,
+    /// The files of the last error.
+    reported: Vec<String>,
+}
+
+impl Unsent {
+    /// Called when all that can be read has been.
+    pub(super) fn review(
+        &mut self,
+        tails: &mut dyn Iterator<Item = &Tail>,
+        unreadable: &BTreeSet<PathBuf>,
+        framing: &Framing,
+        report: &Report,
+    ) -> Rest {
+        // The rest of a file that is still being written may yet come.
+        let (mut stuck, mut fresh, mut is_soon) = (Vec::new(), Vec::new(), false);
+        stuck.extend(unreadable.iter().map(|path| path.display().to_string()));
+        for tail in tails {
+            let name =
+                || format!("{} after byte {}", tail.path.display(), tail.position.mark.offset);
+            let settles_in = tail.settles_in(framing);
+            match tail.remainder() {
+                _ if tail.refusal.is_some() => stuck.push(name()),
+                Remainder::Nothing => {}
+                Remainder::Broken(cause) if settles_in.is_zero() => {
+                    if !self.reported.contains(&name()) {
+                        purlin_base::warn!("{} is not sent: {cause}", name());
+                    }
+                    stuck.push(name());
+                }
+                Remainder::Broken(_) => fresh.push(name()),
+                Remainder::Row => {
+                    let waited = self.waiting_since.get_or_insert_with(Instant::now).elapsed();
+                    is_soon |=
+                        waited + settles_in <= WAIT_MAX.min(framing.rotate_wait + WAIT_MARGIN);
+                    fresh.push(name());
+                }
+            }
+        }
+        report.set_gauge(
+            "unsent_files",
+            "CSV files that cannot be sent to their end",
+            stuck.len() as u64,
+        );
+        if !stuck.is_empty() && stuck != self.reported {
+            report.set_last_error(&explain(&stuck));
+        }
+        self.reported = stuck;
+        match [&self.reported[..], &fresh].concat() {
+            _ if is_soon => Rest::Soon,
+            all if all.is_empty() => Rest::Nothing,
+            all => Rest::Withheld(explain(&all)),
+        }
+    }
+}
+
+fn explain(files: &[String]) -> String {
+    let (named, others) = files.split_at(files.len().min(NAMED_MAX));
+    let others =
+        if others.is_empty() { String::new() } else { format!(" and {} more", others.len()) };
+    format!("not sent: {}{others}; `purlin connect check` names the cause", named.join(", "))
+}

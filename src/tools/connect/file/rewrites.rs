@@ -1,0 +1,48 @@
+//! Notices that a CSV file was written again, although its first and last bytes are as they were.
+
+use super::position::{self, Position};
+use std::fs::File;
+use std::io;
+use std::time::Instant;
+
+const READ_BYTES: u64 = 1024 * 1024;
+
+/// Comparisons take at most about this part of the time, since a growing file is compared again and again.
+const PAUSE_FACTOR: u32 = 10;
+
+/// Compares all that was read of one file with its checksum, after a change.
+pub(super) struct Rewrites {
+    is_suspected: bool,
+    due: Instant,
+}
+
+impl Rewrites {
+    pub(super) fn new(is_suspected: bool) -> Self {
+        Self { is_suspected, due: Instant::now() }
+    }
+
+    pub(super) fn suspect(&mut self) {
+        self.is_suspected = true;
+    }
+
+    /// Whether a change has not been looked at yet.
+    pub(super) fn is_suspected(&self) -> bool {
+        self.is_suspected
+    }
+
+    /// Whether the content before the position has changed. A position of release 497593f or earlier
+    /// gets its checksum here.
+    pub(super) fn find(&mut self, file: &File, position: &mut Position) -> io::Result<bool> {
+        let (began, end) = (Instant::now(), position.mark.offset);
+        if !self.is_suspected || began < self.due {
+            return Ok(false);
+        }
+        let mut crc = 0;
+        for offset in (0..end).step_by(READ_BYTES as usize) {
+            let bytes = position::read(file, offset, READ_BYTES.min(end - offset) as usize)?;
+            crc = crc32c::crc32c_append(crc, &bytes);
+        }
+        *self = Self { is_suspected: false, due: Instant::now() + began.elapsed() * PAUSE_FACTOR };
+        Ok(end > 0 && *position.crc.get_or_insert(crc) != crc)
+    }
+}

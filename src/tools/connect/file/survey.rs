@@ -1,0 +1,73 @@
+//! Reads the CSV files of a source for `connect check`, and says what a run would not send.
+
+use crate::connect::error::Error;
+use crate::typed::csv::{Options, Reader};
+use std::fs::File;
+use std::path::Path;
+
+/// Bytes of rows that are read in all. Of later files, only the header and the first row are.
+const BYTES_MAX: u64 = 1024 * 1024 * 1024;
+
+/// Findings of each kind that are listed.
+const LISTED_MAX: usize = 20;
+
+pub(super) struct Survey {
+    options: Options,
+    bytes: u64,
+    notes: Vec<String>,
+    /// Why the rest of a file would not be sent.
+    refusals: Vec<String>,
+}
+
+impl Survey {
+    pub(super) fn new(options: Options) -> Self {
+        Self { options, bytes: 0, notes: Vec::new(), refusals: Vec::new() }
+    }
+
+    pub(super) fn add(&mut self, path: &Path, mut file: &File) {
+        let (mut bad, mut first_bad, mut last_open, mut notes) = (0, None, None, Vec::new());
+        let mut reader = Reader::checking(self.options.clone(), usize::MAX);
+        let mut each = |place: crate::typed::csv::Place, row: Result<_, String>| {
+            let row = row.map(drop).map_err(|cause| format!("line {}: {cause}", place.line));
+            if place.is_open {
+                last_open = Some(row);
+            } else if let Err(cause) = row {
+                bad += 1;
+                first_bad.get_or_insert(cause);
+            }
+            self.bytes += place.bytes.len() as u64;
+            self.bytes < BYTES_MAX
+        };
+        let read = reader.read_to_end(&mut file, &mut each, &mut |warnings| {
+            notes.extend(warnings);
+            true
+        });
+        notes.extend(first_bad.map(|first| format!("bad records: {bad}; the first is at {first}")));
+        match read.and(last_open.transpose()) {
+            Ok(None) => {}
+            Ok(Some(())) => notes.push(
+                "its last row has no line end, and is sent once the file has been unchanged for rotate_wait"
+                    .to_owned(),
+            ),
+            Err(cause) => self.refusals.push(format!("{} cannot be read to its end: {cause}", path.display())),
+        }
+        self.notes.extend(notes.iter().map(|note| format!("{}: {note}", path.display())));
+    }
+
+    pub(super) fn finish(self) -> Result<Vec<String>, Error> {
+        let listed = |mut lines: Vec<String>| {
+            let others = lines.len().saturating_sub(LISTED_MAX);
+            lines.truncate(LISTED_MAX);
+            lines.extend((others > 0).then(|| format!("and {others} more")));
+            lines
+        };
+        if !self.refusals.is_empty() {
+            return Err(Error::Fatal(listed(self.refusals).join("\n")));
+        }
+        let limit = format!("only the first {BYTES_MAX} bytes of rows were checked");
+        Ok(listed(self.notes)
+            .into_iter()
+            .chain((self.bytes >= BYTES_MAX).then_some(limit))
+            .collect())
+    }
+}

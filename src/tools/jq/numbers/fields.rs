@@ -1,0 +1,55 @@
+//! Finds the field that a text came from, for messages. jaq's values do not know their path.
+
+use jaq_json::Val;
+use std::collections::BTreeSet;
+
+/// The names that a program uses. They decide among fields with the same text.
+#[derive(Default)]
+pub(in crate::jq) struct FieldNames {
+    /// Those that end an operand of an ordering or of arithmetic.
+    operands: BTreeSet<String>,
+    all: BTreeSet<String>,
+}
+
+impl FieldNames {
+    pub(super) fn add(&mut self, name: &str, is_operand: bool) {
+        if is_operand { &mut self.operands } else { &mut self.all }.insert(name.to_owned());
+    }
+
+    /// The path of the likeliest field of `record` that holds `text`.
+    pub(super) fn path_of(&self, text: &Val, record: &Val) -> Option<String> {
+        let mut best = None;
+        visit(record, &mut Vec::new(), &mut |path, value| {
+            if value == text {
+                let name = path.iter().rev().find_map(name_of).unwrap_or_default();
+                let rank = (self.operands.contains(name), self.all.contains(name));
+                if best.as_ref().is_none_or(|(best, _)| rank > *best) {
+                    best = Some((rank, path.iter().map(step).collect::<String>()));
+                }
+            }
+        });
+        best.map(|(_, path)| if path.starts_with('.') { path } else { format!(".{path}") })
+    }
+}
+
+fn visit(value: &Val, path: &mut Vec<Val>, each: &mut dyn FnMut(&[Val], &Val)) {
+    let children: Vec<(Val, &Val)> = match value {
+        Val::Arr(items) => items.iter().enumerate().map(|(at, it)| (Val::from(at), it)).collect(),
+        Val::Obj(members) => members.iter().map(|(name, it)| (name.clone(), it)).collect(),
+        _ => return each(path, value),
+    };
+    for (key, child) in children {
+        path.push(key);
+        visit(child, path, each);
+        path.pop();
+    }
+}
+
+fn name_of(key: &Val) -> Option<&str> {
+    if let Val::TStr(name) = key { str::from_utf8(name).ok() } else { None }
+}
+
+fn step(key: &Val) -> String {
+    let is_word = |name: &&str| name.chars().all(|it| it.is_alphanumeric() || it == '_');
+    name_of(key).filter(is_word).map_or_else(|| format!("[{key}]"), |name| format!(".{name}"))
+}

@@ -1,0 +1,98 @@
+//! Reads numbers from text, and compares and combines them without rounding.
+
+use crate::limits::jq::EXACT_SCALE_MAX;
+use bigdecimal::{BigDecimal, RoundingMode};
+use jaq_core::ops::Math;
+use jaq_json::{Num, Val};
+use jaq_std::ValT as _;
+use std::cmp::Ordering;
+
+/// Whether text is a decimal number, such as `12.30`, `-.5`, `007` or `1e-05`. `5.` is none, because
+/// programs join it to more digits.
+pub(in crate::jq) fn is_spelled(text: &[u8]) -> bool {
+    let count = |part: &[u8]| part.iter().take_while(|byte| byte.is_ascii_digit()).count();
+    let whole = count(unsigned(text));
+    let (digits, rest) = match &unsigned(text)[whole..] {
+        [b'.', fraction @ ..] => (count(fraction), &fraction[count(fraction)..]),
+        rest => (whole, rest),
+    };
+    digits > 0
+        && match rest {
+            [] => true,
+            [b'e' | b'E', exponent @ ..] => {
+                let exponent = unsigned(exponent);
+                !exponent.is_empty() && count(exponent) == exponent.len()
+            }
+            _ => false,
+        }
+}
+
+fn unsigned(text: &[u8]) -> &[u8] {
+    if let [b'+' | b'-', rest @ ..] = text { rest } else { text }
+}
+
+/// Whether digits are more likely a name than an amount, as in `007`.
+pub(super) fn is_code(text: &[u8]) -> bool {
+    matches!(unsigned(text), [b'0', b'0'..=b'9', ..])
+}
+
+/// The number that text spells. It prints as JSON.
+pub(super) fn spelled(text: &[u8]) -> Option<Num> {
+    let text = str::from_utf8(text).ok().filter(|_| is_spelled(text))?;
+    Some(Num::from_str_radix(text, 10).unwrap_or_else(|| {
+        let sign = if text.starts_with('-') { "-" } else { "" };
+        let digits = text.trim_start_matches(['+', '-', '0']);
+        let zero = if digits.starts_with(['.', 'e', 'E']) { "0" } else { "" };
+        Num::Dec([sign, zero, digits].concat().into())
+    }))
+}
+
+/// The number for the printed form of a numeric field.
+pub(super) fn declared(text: &[u8]) -> Option<Num> {
+    match text {
+        b"NaN" => Some(Num::Float(f64::NAN)),
+        b"Infinity" => Some(Num::Float(f64::INFINITY)),
+        b"-Infinity" => Some(Num::Float(f64::NEG_INFINITY)),
+        _ => spelled(text),
+    }
+}
+
+/// A total order, in which NaN comes first.
+pub(super) fn order(left: &Num, right: &Num) -> Ordering {
+    if let (Num::Int(left), Num::Int(right)) = (left, right) {
+        return left.cmp(right);
+    }
+    let float = |number: &Num| Val::Num(number.clone()).as_f64().unwrap_or(f64::NAN);
+    let (one, other) = (float(left), float(right));
+    match one.partial_cmp(&other) {
+        None => other.is_nan().cmp(&one.is_nan()),
+        // Rounding keeps the order, but can make two numbers equal.
+        Some(Ordering::Equal) if one.is_finite() => decimal(left).cmp(&decimal(right)),
+        Some(order) => order,
+    }
+}
+
+/// `None` for NaN and the infinities.
+fn decimal(number: &Num) -> Option<BigDecimal> {
+    number.to_string().parse().ok()
+}
+
+/// As [`decimal`], unless writing out its digits would take too much memory.
+fn bounded(number: &Num) -> Option<BigDecimal> {
+    decimal(number).filter(|it| it.fractional_digit_count().unsigned_abs() <= EXACT_SCALE_MAX)
+}
+
+/// The exact sum, difference or product. `None` leaves the operation to jq.
+pub(super) fn exactly(left: &Num, operator: Math, right: &Num) -> Option<Num> {
+    let result = match (left, operator, right) {
+        (Num::Int(_), _, Num::Int(_)) | (_, Math::Div | Math::Rem, _) => return None,
+        (_, Math::Add, _) => bounded(left)? + bounded(right)?,
+        (_, Math::Sub, _) => bounded(left)? - bounded(right)?,
+        (_, Math::Mul, _) => bounded(left)? * bounded(right)?,
+    };
+    spelled(result.to_plain_string().as_bytes())
+}
+
+pub(super) fn rounded(number: &Num, mode: RoundingMode) -> Option<Num> {
+    spelled(bounded(number)?.with_scale_round(0, mode).to_plain_string().as_bytes())
+}

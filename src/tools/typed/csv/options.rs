@@ -1,0 +1,61 @@
+//! What a user can say about a CSV file.
+
+use crate::schema::CellFormat;
+pub use encoding_rs::Encoding;
+
+#[derive(Debug, Clone, Default)]
+pub struct Options {
+    /// By default, the one that splits the header.
+    pub delimiter: Option<u8>,
+    /// Counted from 1. By default, the first line that is not empty.
+    pub header_line: Option<u64>,
+    /// Replaces the header's names. Without `header_line`, the file then has no header.
+    pub columns: Vec<String>,
+    pub skipped_columns: Vec<String>,
+    pub key_column: Option<String>,
+    /// Of a file that is not UTF-16, and has no byte order mark. By default, UTF-8.
+    pub encoding: Option<&'static Encoding>,
+    /// Whether a row may leave out its last cells.
+    pub pads_rows: bool,
+    /// Whether a backslash escapes the next character within quotes.
+    pub has_backslashes: bool,
+    pub format: CellFormat,
+    /// Whether an encoder applies `format` field by field, so that rows keep their numbers and times.
+    pub is_typed_later: bool,
+    /// Whether a part of the file has been read, so that its header cannot turn out to be a title.
+    pub is_resumed: bool,
+}
+
+impl Options {
+    pub(super) fn has_header(&self) -> bool {
+        self.columns.is_empty() || self.header_line.is_some()
+    }
+}
+
+pub fn parse_delimiter(text: &str) -> Result<u8, &'static str> {
+    match text.as_bytes() {
+        b"tab" | b"\\t" => Ok(b'\t'),
+        [byte] if !b"\"\r\n".contains(byte) => Ok(*byte),
+        _ => Err("must be one ASCII character, or tab"),
+    }
+}
+
+/// Takes the names of the WHATWG Encoding Standard, and the usual ones of Python and Windows.
+pub fn parse_encoding(text: &str) -> Result<&'static Encoding, &'static str> {
+    let text = text.to_ascii_lowercase();
+    let label = match &*text {
+        "latin-1" | "latin_1" => "latin1",
+        "utf-8-sig" | "utf_8" => "utf-8",
+        "cp932" => "shift_jis",
+        "cp936" => "gbk",
+        "cp949" => "euc-kr",
+        "cp950" => "big5",
+        "macroman" | "mac_roman" => "macintosh",
+        label => label,
+    };
+    // A file is read from the middle too, which an encoding with shift states does not allow.
+    let found = Encoding::for_label_no_replacement(label.as_bytes());
+    found
+        .filter(|encoding| *encoding != encoding_rs::ISO_2022_JP)
+        .ok_or("must be an encoding such as windows-1252, iso-8859-2, shift_jis, gbk or utf-16le")
+}

@@ -1,0 +1,231 @@
+//! The layout of one file, which turns the cells of a row into JSON.
+
+use super::header::Header;
+use super::rows::{Quoting, Rows};
+use super::{DELIMITERS, Options};
+use crate::schema::DecimalMark;
+use crate::typed::text::{quoted, without_bom};
+use bytes::{BufMut, Bytes, BytesMut};
+use csv::ByteRecord;
+
+const BUFFER_BYTES: usize = 8 * 1024;
+
+/// The most that JSON makes of one byte, as in `\u001b`.
+const ESCAPE_BYTES: usize = 6;
+
+/// The most that a conversion adds to a cell, with its quotes and its comma.
+const CELL_GROWTH_MAX: usize = 48;
+
+#[derive(Debug, PartialEq, Eq)]
+pub struct Row {
+    pub key: Option<Bytes>,
+    pub json: Bytes,
+}
+
+/// Why a row or a header cannot be read.
+pub(super) enum Fault {
+    /// It is in another encoding, which only the file's own bytes can tell.
+    NotText,
+    Other(String),
+}
+
+impl Fault {
+    pub(super) fn or_else(self, not_text: impl FnOnce() -> String) -> String {
+        if let Self::Other(cause) = self { cause } else { not_text() }
+    }
+}
+
+/// What becomes of a column's cells.
+pub(super) enum Column {
+    /// With its name as it precedes a value in JSON.
+    Kept(String),
+    Skipped,
+    /// The row numbers that a data frame writes first, without a name.
+    RowNumber,
+    /// Its cells must be empty.
+    Unnamed,
+}
+
+pub(super) struct Table {
+    header: Header,
+    label_bytes: usize,
+}
+
+impl Table {
+    pub(super) fn new(header: Header) -> Self {
+        let label =
+            |column: &Column| if let Column::Kept(label) = column { label.len() } else { 0 };
+        Self { label_bytes: header.columns.iter().map(label).sum(), header }
+    }
+
+    /// Where the header ends in the file's text.
+    pub(super) fn start(&self) -> usize {
+        self.header.end
+    }
+
+    pub(super) fn warnings(&self) -> &[String] {
+        &self.header.warnings
+    }
+
+    pub(super) fn rows<'a>(&self, text: &'a [u8], is_last: bool, options: &Options) -> Rows<'a> {
+        Rows::new(text, self.header.delimiter, options.has_backslashes, is_last)
+    }
+
+    /// Checks the form of a row, and pads it if that is allowed.
+    pub(super) fn check(
+        &self,
+        raw: &[u8],
+        cells: &mut ByteRecord,
+        quoting: Quoting,
+        options: &Options,
+    ) -> Result<(), Fault> {
+        let (Header { written, delimiter, columns, .. }, syntax) =
+            (&self.header, options.format.syntax);
+        while options.pads_rows && cells.len() < columns.len() {
+            cells.push_field(b"");
+        }
+        let is_header = || {
+            let has = |name: &String| cells.iter().any(|cell| cell.trim_ascii() == name.as_bytes());
+            cells.len() > 1 && !written.is_empty() && written.iter().all(has)
+        };
+        let unquoted =
+            if self.header.may_lack_delimiter && !raw.starts_with(b"\"") { raw } else { &[] };
+        let backslashes = || match memchr::memmem::find(raw, b"\\\"") {
+            Some(_) if !options.has_backslashes => {
+                format!("; if \\\" stands for a quote, use {}", syntax.switch("backslash_escapes"))
+            }
+            _ => String::new(),
+        };
+        let cause = match (quoting, unquoted.iter().find(|byte| DELIMITERS.contains(byte))) {
+            (Quoting::Unclosed, _) => format!("a quote is never closed{}", backslashes()),
+            (Quoting::SpaceBeforeQuote, _) => "a space stands before an opening quote".to_owned(),
+            (Quoting::TextAfterQuote, _) => format!(
+                "text follows a closing quote; a quote within a cell is written twice{}",
+                backslashes()
+            ),
+            _ if without_bom(raw).len() < raw.len() || is_header() => {
+                "another header starts here; pass joined files one by one".to_owned()
+            }
+            _ if cells.len() != columns.len() => format!(
+                "the row has {} cells, but the header has {}, with the delimiter {:?}; {}",
+                cells.len(),
+                columns.len(),
+                char::from(*delimiter),
+                match cells.len() {
+                    1 => "remove the line if it is a note".to_owned(),
+                    count if count < columns.len() => {
+                        format!("if its last cells are empty, use {}", syntax.switch("pad_rows"))
+                    }
+                    _ => "a cell that holds the delimiter needs quotes".to_owned(),
+                }
+            ),
+            (_, Some(other)) => format!(
+                "the row has a {:?}, but the header has one column; name the delimiter with {}",
+                char::from(*other),
+                syntax.name("delimiter")
+            ),
+            _ => return Ok(()),
+        };
+        // In some encodings, half of a character looks like a delimiter or a backslash.
+        Err(if str::from_utf8(raw).is_ok() { Fault::Other(cause) } else { Fault::NotText })
+    }
+
+    /// Leaves the JSON empty if it is certain to have less than `bytes_min`.
+    pub(super) fn row(
+        &self,
+        cells: &ByteRecord,
+        options: &Options,
+        bytes_min: usize,
+        json: &mut BytesMut,
+    ) -> Result<Row, Fault> {
+        let text = str::from_utf8(cells.as_slice()).map_err(|_| Fault::NotText)?;
+        let cell =
+            |index| cells.range(index).and_then(|range| text.get(range)).ok_or(Fault::NotText);
+        let format = &options.format;
+        let key = self.header.key.map(cell).transpose()?;
+        let key = key.filter(|key| !key.is_empty() && !format.is_null(key));
+        let key = key.map(|key| Bytes::copy_from_slice(key.as_bytes()));
+        let is_wanted =
+            ESCAPE_BYTES * text.len() + self.label_bytes + CELL_GROWTH_MAX * cells.len()
+                >= bytes_min;
+        let bytes = text.len() + self.label_bytes + 4 * cells.len();
+        json.clear();
+        if is_wanted && json.capacity() < bytes {
+            *json = BytesMut::with_capacity(bytes.max(BUFFER_BYTES));
+        }
+        // Without an early exit, so that it is vectorised.
+        let has_escapes = is_wanted
+            && text
+                .bytes()
+                .fold(false, |found, it| found | (it < b' ') | (it == b'"') | (it == b'\\'));
+        let converts = !options.is_typed_later && format.converts();
+        for (index, column) in self.header.columns.iter().enumerate() {
+            let cell = cell(index)?;
+            match column {
+                Column::Kept(label) if is_wanted => {
+                    json.extend_from_slice(if json.is_empty() { b"{" } else { b"," });
+                    json.extend_from_slice(label.as_bytes());
+                    if !format.nulls.is_empty() && format.is_null(cell) {
+                        json.extend_from_slice(b"null");
+                    } else if converts && let Some(plain) = format.plain(cell) {
+                        write_string(json, &plain, false);
+                    } else {
+                        write_string(json, cell, has_escapes);
+                    }
+                }
+                Column::Kept(_) | Column::Skipped => {}
+                Column::RowNumber if is_row_number(cell) => {}
+                Column::RowNumber | Column::Unnamed if cell.trim().is_empty() => {}
+                Column::RowNumber | Column::Unnamed => {
+                    return Err(Fault::Other(format!(
+                        "column {} holds {}, but has no name in the header; {}",
+                        index + 1,
+                        quoted(cell),
+                        self.header.advise_names(options)
+                    )));
+                }
+            }
+        }
+        if is_wanted {
+            json.extend_from_slice(if json.is_empty() { b"{}" } else { b"}" });
+            return Ok(Row { key, json: json.split().freeze() });
+        }
+        Ok(Row { key, json: Bytes::new() })
+    }
+
+    /// Where semicolons part the cells, a point usually separates thousands.
+    pub(super) fn doubt_number(&self, cells: &ByteRecord, options: &Options) -> Option<String> {
+        if self.header.delimiter != b';' || options.format.decimal_mark.is_some() {
+            return None;
+        }
+        let is_grouped = |cell: &[u8]| cell.len() <= 8 && matches!(cell, [.., b'.', _, _, _]);
+        let (index, cell) = cells.iter().enumerate().find_map(|(index, cell)| {
+            let is_kept = matches!(self.header.columns.get(index), Some(Column::Kept(_)));
+            let cell = str::from_utf8(Some(cell).filter(|it| is_kept && is_grouped(it))?).ok()?;
+            DecimalMark::Comma.number(cell).filter(|_| !cell.contains(',')).map(|_| (index, cell))
+        })?;
+        let option = |mark| options.format.syntax.text("decimal_mark", mark);
+        Some(format!(
+            "{cell} in the column {} is read with a decimal point; if it means {}, use {}, and otherwise {}",
+            quoted(&self.header.names[index]),
+            cell.replace('.', ""),
+            option(","),
+            option(".")
+        ))
+    }
+}
+
+pub(super) fn is_row_number(cell: &str) -> bool {
+    !cell.is_empty() && cell.bytes().all(|byte| byte.is_ascii_digit())
+}
+
+fn write_string(json: &mut BytesMut, text: &str, has_escapes: bool) {
+    if has_escapes {
+        serde_json::to_writer(json.writer(), text)
+            .expect("invariant: writing to memory cannot fail");
+    } else {
+        for part in [b"\"", text.as_bytes(), b"\""] {
+            json.extend_from_slice(part);
+        }
+    }
+}
