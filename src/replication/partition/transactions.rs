@@ -45,6 +45,8 @@ pub struct TxnGuard {
     leader_epoch: LeaderEpoch,
     log_end: Offset,
     is_open: bool,
+    /// The batch's latest timestamp, if a retry would repeat it.
+    timestamp: Option<TimestampMs>,
     /// Set once the write has passed [`Partition::screen`].
     sender: Option<Sender>,
 }
@@ -53,6 +55,13 @@ impl TxnGuard {
     /// Whether the transaction was open in the partition, so that the coordinator need not be asked.
     pub fn is_open(&self) -> bool {
         self.is_open
+    }
+
+    /// Lets [`Partition::screen`] compare the batch with one that another leader has appended.
+    #[doc(hidden)]
+    pub fn note_timestamp(&mut self, latest: TimestampMs) {
+        // Some clients leave it to the broker.
+        self.timestamp = Some(latest).filter(|latest| latest.0 > 0);
     }
 
     pub fn producer(&self) -> (ProducerId, ProducerEpoch) {
@@ -78,8 +87,18 @@ impl Partition {
             log.await_batch(id, epoch, sequence);
         }
         let (log_end, is_open) = (log.log_end_offset(), log.is_in_transaction(id, epoch));
-        let sender = None;
-        Ok(TxnGuard { id, epoch, sequence, starts_at_zero, leader_epoch, log_end, is_open, sender })
+        let (timestamp, sender) = (None, None);
+        Ok(TxnGuard {
+            id,
+            epoch,
+            sequence,
+            starts_at_zero,
+            leader_epoch,
+            log_end,
+            is_open,
+            timestamp,
+            sender,
+        })
     }
 
     /// Fails if a verified write of transaction version 1 may belong to an earlier transaction.
@@ -101,9 +120,16 @@ impl Partition {
             Some(false) => Past::Committed,
             Some(true) => Past::Aborted { has_batches: log.next_sequence(id, epoch).is_some() },
         };
+        // An earlier leader's checksums are unknown here, but the log has each batch's timestamp. A
+        // retry's is never later: a header that is inexact names an earlier record's.
+        let contradicts_log =
+            log.opening_after_abort(id, epoch).is_some_and(|(sequence, stored)| {
+                guard.sequence == Some(sequence) && guard.timestamp.is_some_and(|own| own > stored)
+            });
         let write = Write { sender: connection.sender(), sequence: guard.sequence, digest };
         guard.sender = Some(write.sender);
         let verdict = inner.writers.check((id, epoch), write, past, self.monotonic_ms());
+        let verdict = verdict.and(if contradicts_log { Err(Late::Contradicted) } else { Ok(()) });
         verdict.inspect_err(|why| connection.reject(*why))
     }
 

@@ -1,9 +1,11 @@
 //! Requests of transaction version 1 that arrive on a connection which their producer has left.
 
-use purlin::protocol::ErrorCode as E;
+use purlin::protocol::{ErrorCode as E, Str};
+use purlin::types::TimestampMs;
 
-use super::session::{END_V1, OK, PRODUCE_V1, Session, settled};
-use crate::harness::{Topic, eventually};
+use super::session::{END_V1, OK, PRODUCE_V1, Session, coordinator, settled};
+use crate::cluster::TestCluster;
+use crate::harness::{Topic, eventually, fresh_name, now};
 
 impl Session {
     /// The previous transaction's markers may take any time.
@@ -62,6 +64,33 @@ fn separate_connections_to_the_coordinator_and_the_leader_are_both_served() {
         }
         assert_eq!(leader.read(&topic), ["0", "3"]);
     }
+}
+
+/// The next leader has only the log to tell the producer's own write from a retry of the late one.
+#[test]
+fn a_late_write_is_noticed_after_a_change_of_leader_and_a_retry_is_not() {
+    let mut cluster = TestCluster::start();
+    let topic = cluster.known_topic(1, "late");
+    let leader = cluster.leader_in_sync(1, &topic);
+    let is_local = |id: &Str| coordinator(&mut cluster.client(leader), 1, id).node_id.0 == leader;
+    let id = eventually(|| Some(Str::from(fresh_name("id"))).filter(is_local));
+    let mut session = Session::new(cluster.client(leader), id, 600_000);
+    let write = |session: &mut Session, sequence, record| {
+        let mut attempt = || Some(session.write_at(&topic, PRODUCE_V1, sequence, record));
+        eventually(|| attempt().filter(|code| !code.is_retriable()))
+    };
+    let (late, own) = ((now(), "late"), (TimestampMs(now().0 + 5), "own"));
+    session.open(&topic);
+    assert_eq!(write(&mut session, 0, (now(), "aborted")), OK);
+    session.finish(END_V1, false);
+    session.open(&topic);
+    assert_eq!(write(&mut session, 1, late), OK);
+    cluster.stop(leader);
+    let successor = || Some(cluster.partition(leader % 3 + 1, &topic).leader_id.0);
+    session.client =
+        cluster.client(eventually(|| successor().filter(|id| *id > 0 && *id != leader)));
+    assert_eq!(write(&mut session, 1, late), OK, "a retry");
+    assert_eq!(write(&mut session, 1, own), E::InvalidTxnState);
 }
 
 /// KafkaJS sends all batches of a request again if one was refused, with new timestamps.

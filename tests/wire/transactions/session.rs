@@ -21,7 +21,7 @@ use purlin::protocol::messages::write_txn_markers::{
 };
 use purlin::protocol::records::{BatchBuilder, BatchIter, Compression, decode_records};
 use purlin::protocol::{ErrorCode, Str};
-use purlin::types::{PartitionIndex, ProducerEpoch, ProducerId, Sequence};
+use purlin::types::{PartitionIndex, ProducerEpoch, ProducerId, Sequence, TimestampMs};
 
 use crate::harness::{
     Client, TestNode, Topic, eventually, fetch_request, fresh_name, now, produce_request, row_of,
@@ -154,10 +154,20 @@ impl Session {
         sequence: i32,
         value: &str,
     ) -> ErrorCode {
+        self.write_at(topic, version, sequence, (now(), value))
+    }
+
+    pub(super) fn write_at(
+        &mut self,
+        topic: &Topic,
+        version: i16,
+        sequence: i32,
+        (time, value): (TimestampMs, &str),
+    ) -> ErrorCode {
         let mut builder = BatchBuilder::new(Compression::None);
         builder.set_producer(self.producer.0, self.producer.1, Sequence(sequence));
         builder.set_transactional(true);
-        builder.append(now(), Some(b"k"), Some(value.as_bytes()), &[]);
+        builder.append(time, Some(b"k"), Some(value.as_bytes()), &[]);
         let request = ProduceRequest {
             transactional_id: Some(self.id.clone()),
             ..produce_request(topic, Some(builder.build()), -1)

@@ -4,7 +4,8 @@
 use crate::limits::txn::AWAITED_PRODUCERS_MAX;
 use crate::log::core::Log;
 use crate::log::error::AppendError;
-use crate::types::{Offset, ProducerEpoch, ProducerId, Sequence};
+use crate::protocol::records::TimestampKind;
+use crate::types::{Offset, ProducerEpoch, ProducerId, Sequence, TimestampMs};
 
 impl Log {
     /// Forgets the idempotent producers that last wrote below `fork`. Their sequences went on in
@@ -50,6 +51,22 @@ impl Log {
         let producer = self.producers.by_id.get(&id).filter(|known| known.epoch == epoch)?;
         let last = producer.batches.back().map_or(Offset::ZERO, |seen| seen.last_offset);
         Some(last < producer.aborted_upto)
+    }
+
+    /// The first sequence and the producer's own timestamp of the batch that opened its transaction,
+    /// if that followed an abort and is still remembered.
+    #[doc(hidden)]
+    pub fn opening_after_abort(
+        &self,
+        id: ProducerId,
+        epoch: ProducerEpoch,
+    ) -> Option<(Sequence, TimestampMs)> {
+        let producer = self.producers.by_id.get(&id).filter(|known| known.epoch == epoch)?;
+        let first = producer.batches.iter().find(|it| it.last_offset >= producer.aborted_upto)?;
+        let applies = producer.aborted_upto > Offset::ZERO
+            && producer.transaction_start == Some(first.first_offset)
+            && self.config.timestamp_kind != TimestampKind::LogAppendTime;
+        applies.then_some((first.first_sequence, first.timestamp))
     }
 
     /// The offset after the newest transaction marker, if this log has appended one since it opened.

@@ -118,6 +118,9 @@ impl Verified {
             Some((mut guard, writer)) => {
                 // Otherwise a retry may have other timestamps, so its checksum proves nothing.
                 let digest = if call.can_repeat { header.crc.into() } else { 0 };
+                if call.can_repeat {
+                    guard.note_timestamp(header.max_timestamp);
+                }
                 writer.screen(partition, &mut guard, digest).map_err(explain_late)?;
                 Ok(Some(guard))
             }
