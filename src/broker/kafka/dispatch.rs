@@ -161,6 +161,8 @@ pub(super) struct Requests {
     targets: Arc<handlers::produce::Targets>,
     connection: Arc<late::Connection>,
     is_flexible: AtomicBool,
+    /// Set by the first Produce.
+    as_producer: OnceLock<Arc<()>>,
     /// The session until [`Self::authenticate`] is called.
     unauthenticated: Arc<Session>,
     authenticated: OnceLock<(Arc<Session>, Option<Arc<Restrictions>>)>,
@@ -179,6 +181,7 @@ impl Requests {
             targets: Arc::default(),
             connection: Arc::default(),
             is_flexible: AtomicBool::new(false),
+            as_producer: OnceLock::new(),
             broker,
             unauthenticated: Arc::new(Session {
                 principal: Principal::anonymous(),
@@ -263,6 +266,9 @@ impl Requests {
             Box::pin(tokio::time::sleep(CLOCK_POLL)).await;
         }
         self.check_state(key, &call)?;
+        if key == ApiKey::Produce {
+            self.as_producer.get_or_init(|| self.broker.hooks.sockets.count_producer());
+        }
         let handler =
             async { Ok::<_, String>(apis::route(key, &self.broker, &call, reader)?.await) };
         let outcome = call.quotas.timed(handler).await?;

@@ -37,7 +37,11 @@ pub trait Reporter: fmt::Debug + Send + Sync {
 
 /// Open client connections, which any thread can close even while their tasks are blocked.
 #[derive(Debug, Default)]
-pub struct ClientSockets(Mutex<Vec<Client>>);
+pub struct ClientSockets {
+    clients: Mutex<Vec<Client>>,
+    /// Each connection that has produced holds a clone.
+    producers: Arc<()>,
+}
 
 #[derive(Debug)]
 struct Client {
@@ -47,17 +51,26 @@ struct Client {
 
 impl ClientSockets {
     pub(super) fn add(&self, socket: &Arc<OwnedWriteHalf>) {
-        let mut clients = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut clients = self.clients.lock().unwrap_or_else(PoisonError::into_inner);
         if clients.len() == clients.capacity() {
             clients.retain(|client| client.socket.strong_count() > 0);
         }
         clients.push(Client { socket: Arc::downgrade(socket), marked: false });
     }
 
+    /// Counts a connection as a producer's, until the result is dropped.
+    pub(super) fn count_producer(&self) -> Arc<()> {
+        Arc::clone(&self.producers)
+    }
+
+    pub fn has_producers(&self) -> bool {
+        Arc::strong_count(&self.producers) > 1
+    }
+
     /// Closes the connections that two consecutive sweeps with `evict` have seen. A passing
     /// condition closes nothing, and short requests such as health checks still finish.
     pub fn sweep(&self, evict: bool) {
-        for client in self.0.lock().unwrap_or_else(PoisonError::into_inner).iter_mut() {
+        for client in self.clients.lock().unwrap_or_else(PoisonError::into_inner).iter_mut() {
             if std::mem::replace(&mut client.marked, evict)
                 && evict
                 && let Some(socket) = client.socket.upgrade()

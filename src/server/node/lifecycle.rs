@@ -8,6 +8,7 @@ use super::maintenance::NodeNotices;
 use super::reconcile::Reconciler;
 use crate::env::shutdown::{Shutdown, Trigger};
 use crate::env::spawn;
+use crate::kafka::ClientSockets;
 use crate::limits::remote::{FLUSH_LINGER_MS, FLUSH_MS_MAX, LOOK_MS};
 use crate::limits::{PARTITION_OPENERS_MAX, STOP_MS_MAX};
 use crate::log::checkpoint;
@@ -39,6 +40,7 @@ pub(super) struct Parts {
     pub(super) metadata: metadata::Handle,
     pub(super) broker: Arc<Broker>,
     pub(super) vitals: Arc<Vitals>,
+    pub(super) sockets: Arc<ClientSockets>,
     pub(super) background: Trigger,
     pub(super) stop_background: Shutdown,
     pub(super) tasks: Vec<Task>,
@@ -240,6 +242,7 @@ impl RunningNode {
         // Others lead before the clients are sent away, so that they have somewhere to go.
         if has_served && is_member {
             control.block_on(super::handover::leave(&parts.vitals));
+            control.block_on(super::handover::redirect_producers(&parts.vitals, &parts.sockets));
         }
         clients.begin();
         let patience = Duration::from_millis(STOP_MS_MAX);
@@ -291,8 +294,9 @@ impl RunningNode {
 /// a stop soon after a start would lose the evidence of the clean stop before it.
 async fn await_open_logs(reconciler: &Reconciler) -> bool {
     let deadline = Instant::now() + Duration::from_millis(STOP_MS_MAX);
+    let mut was_opening = false;
     while Instant::now() < deadline {
-        if let Some(can_stop_cleanly) = reconciler.can_stop_cleanly() {
+        if let Some(can_stop_cleanly) = reconciler.can_stop_cleanly(std::mem::replace(&mut was_opening, true)) {
             return can_stop_cleanly;
         }
         tokio::time::sleep(OPENING_POLL).await;

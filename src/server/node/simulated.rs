@@ -188,7 +188,7 @@ impl Host {
     /// # Errors
     /// Those of the disk.
     pub fn close(self) -> Result<(), log::Error> {
-        let can_stop_cleanly = self.reconciler.can_stop_cleanly() == Some(true);
+        let can_stop_cleanly = self.reconciler.can_stop_cleanly(false) == Some(true);
         let mut found = BTreeMap::new();
         for partition in self.reconciler.table.all() {
             let closed =

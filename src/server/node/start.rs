@@ -198,7 +198,6 @@ struct Launched {
     startup: Startup,
     parts: Parts,
     coordinators: Arc<Coordinators>,
-    sockets: Arc<kafka::ClientSockets>,
     clients: Trigger,
     serving: Task,
 }
@@ -352,6 +351,7 @@ impl Startup {
         let maintaining = self.listeners.maintain(node, stop_background.clone());
         tasks.push(self.spawn_control("listeners", maintaining));
         let parts = Parts {
+            sockets: Arc::default(),
             reconciler,
             notices,
             metadata,
@@ -701,10 +701,9 @@ impl Startup {
             disk: Arc::clone(&self.disk),
             metrics: Arc::clone(&parts.vitals.kafka),
         };
-        let sockets = Arc::new(kafka::ClientSockets::default());
         let hooks = kafka::Hooks {
             registry: parts.vitals.registry.get().map(|it| Arc::clone(&it.registry) as _),
-            sockets: Arc::clone(&sockets),
+            sockets: Arc::clone(&parts.sockets),
             pools: Arc::clone(&parts.vitals.pools),
             read_only: Arc::clone(&parts.vitals.outage.read_only),
             reporter: Some(Arc::<Vitals>::clone(&parts.vitals)),
@@ -724,19 +723,21 @@ impl Startup {
                 kafka::serve_with(context, hooks, listeners, stop_clients).await;
             })
         };
-        Launched { startup: self, parts, coordinators, sockets, clients, serving }
+        Launched { startup: self, parts, coordinators, clients, serving }
     }
 
     /// Starts the background health checks.
-    fn monitor_health(
-        &self,
-        parts: &mut Parts,
-        sockets: Arc<kafka::ClientSockets>,
-    ) -> Result<(), Error> {
+    fn monitor_health(&self, parts: &mut Parts) -> Result<(), Error> {
         let (vitals, stop) = (Arc::clone(&parts.vitals), parts.stop_background.clone());
         let (root, activity) = (self.dir.root().to_owned(), Arc::clone(&self.disk_activity));
-        health::disk_monitor::start(&vitals, root, activity, sockets, stop.clone())
-            .map_err(|error| Error::System { what: "the disk monitor's threads", error })?;
+        health::disk_monitor::start(
+            &vitals,
+            root,
+            activity,
+            Arc::clone(&parts.sockets),
+            stop.clone(),
+        )
+        .map_err(|error| Error::System { what: "the disk monitor's threads", error })?;
         let auditing = Arc::clone(&vitals.auditor).run(stop.clone());
         parts.tasks.push(self.spawn_control("replica audit", auditing));
         let publishing = defaults::maintain(Arc::clone(&vitals), stop.clone());
@@ -846,8 +847,8 @@ impl Launched {
 
     /// Starts the periodic work, and lets clients in.
     fn serve(&mut self) -> Result<(), Error> {
-        let Self { startup, parts, coordinators, sockets, .. } = self;
-        startup.monitor_health(parts, Arc::clone(sockets))?;
+        let Self { startup, parts, coordinators, .. } = self;
+        startup.monitor_health(parts)?;
         {
             let _inside = startup.data.enter();
             let maintaining = startup.maintenance(parts);

@@ -65,12 +65,14 @@ class Scenario:
         for instance in "ab":
             self.step("deploy", f"{instance} restarts", JOIN_S, lambda: (self.stop(GROUPS, instance), self.start(instance)))
         self.step("deploy", "d leaves", LEAVE_S, lambda: self.stop(GROUPS, "d"))
+        # A member that left unnoticed stalls its group for a session. That is no result of the restarts.
+        self.catch_up()
         for node in range(1, NODES + 1):
             self.step("restart", f"node {node} restarts", RESTART_S, lambda: self.restart(node))
         self.step("restart", "all nodes run", RESTART_S, lambda: None)
 
         self.stop(PRODUCERS, "a")
-        wait_for(self.is_drained, DRAIN_S)
+        self.catch_up()
         events = list(self.hosts.events)
         return {"steps": self.steps, "events": events, "outputs": self.read(writers)}
 
@@ -139,12 +141,22 @@ class Scenario:
         partitions = [it for topic in known.topics.values() for it in topic.partitions.values()]
         return len(known.brokers) == NODES and all(len(it.isrs) == len(it.replicas) for it in partitions)
 
-    def is_drained(self):
-        handled = {it.name: set() for it in PRODUCERS + GROUPS}
+    def handled(self):
+        values = {it.name: set() for it in PRODUCERS + GROUPS}
         for event in list(self.hosts.events):
             if event.what == "handled":
-                handled[event.application].add(event.detail)
-        return all(handled[it.producer.name] <= handled[it.name] for it in GROUPS)
+                values[event.application].add(event.detail)
+        return values
+
+    def catch_up(self):
+        """Waits until the groups have handled what is acknowledged now."""
+        due = self.handled()
+
+        def has_caught_up():
+            handled = self.handled()
+            return all(due[it.producer.name] <= handled[it.name] for it in GROUPS)
+
+        wait_for(has_caught_up, DRAIN_S)
 
     def read(self, writers):
         """What each application has written and committed. Its own reports omit retries, and doubtful commits."""

@@ -14,6 +14,8 @@ INCIDENT_MS = 1000
 
 # Noise. Whether a change meets a request in flight, or just misses a heartbeat or a commit, is a matter of chance.
 HEARTBEAT_S = 5
+#: A producer has no heartbeat to miss.
+PRODUCER_NOISE_S = 1.5
 #: The records of one auto-commit interval.
 REPEATS_NOISE = 5000 // INTERVAL_MS
 #: One partition of an instance's two or three.
@@ -64,7 +66,8 @@ def measure(run, application, phase):
     events = [it for it in run["events"] if it.application == name]
     steps = [it for it in run["steps"] if it["phase"] == phase]
     start_ms = 0 if phase == PHASES[0] else steps[0]["start_ms"]
-    end_ms = float("inf") if phase == PHASES[-1] else steps[-1]["end_ms"]
+    later = [it["start_ms"] for it in run["steps"] if it["start_ms"] > steps[-1]["start_ms"]]
+    end_ms = min(later, default=float("inf"))
 
     handled = [it for it in events if it.what == "handled"]
     first_ms = {it.detail: it.time_ms for it in reversed(handled)}
@@ -96,7 +99,8 @@ def shortfalls(application, ours, theirs):
         allowed = 2 * theirs.exceptions[kind] + 3 if theirs.exceptions[kind] else 1
         if count > allowed:
             yield f"{kind} {count} times, against {theirs.exceptions[kind]}: {ours.texts[kind][:160]}"
-    for name, summary, noise_s in ("longest", max, HEARTBEAT_S), ("mean", statistics.mean, HEARTBEAT_S / 2):
+    longest_s = PRODUCER_NOISE_S if application.kind == "producer" else HEARTBEAT_S
+    for name, summary, noise_s in ("longest", max, longest_s), ("mean", statistics.mean, longest_s / 2):
         if summary(ours.stalls_s) > summary(theirs.stalls_s) + noise_s:
             yield f"{name} stall {summary(ours.stalls_s):.1f} s, against {summary(theirs.stalls_s):.1f} s"
     if ours.repeats > (0 if application.kind == "transactional" else 2 * theirs.repeats + REPEATS_NOISE):

@@ -181,3 +181,32 @@ fn a_successor_that_never_catches_up_leads_after_a_bounded_wait() {
         cluster.nodes().iter().find(|node| node.log().contains("records written with acks=1"))
     });
 }
+
+#[test]
+#[ignore = "tests/tier long"]
+fn a_stopping_node_stays_only_to_direct_connected_producers() {
+    let mut cluster = Cluster::start_with(3, LONG_SESSIONS);
+    cluster.fill_with("t", &[2, 1, 3], "first\n");
+    let mut producer = cluster.node(2).direct();
+    let mut write = || {
+        producer.send(&produce("t", 0, "next", 5_000), PRODUCE_VERSION)?;
+        producer.receive_produced()
+    };
+    eventually("a write", || write().ok()?.ok());
+    let signalled = std::time::Instant::now();
+    cluster.node(2).signal(Signal::TERM);
+    let mut last = Ok(0);
+    while let Ok(response) = write() {
+        last = response;
+        std::thread::sleep(Duration::from_millis(100));
+    }
+    assert!(signalled.elapsed() >= Duration::from_secs(2));
+    assert_eq!(last, Err(ErrorCode::NotLeaderOrFollower));
+    assert_eq!(eventually("the exit", || cluster.node(2).exit_code()), 0);
+
+    cluster.restart(2);
+    cluster.wait_in_sync(LIMIT);
+    cluster.node(3).signal(Signal::TERM);
+    assert_eq!(eventually("the exit", || cluster.node(3).exit_code()), 0);
+    assert!(!cluster.node(3).log().contains("directing producers"));
+}

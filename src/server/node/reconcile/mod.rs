@@ -111,9 +111,10 @@ impl<F: Fetchers> Reconciler<F> {
 
     /// Whether closing the open logs makes a clean stop. Before current metadata has opened them
     /// all, that depends on the previous run. `None` while logs are being opened; once it is known,
-    /// no more are opened for reading.
-    pub(super) fn can_stop_cleanly(&self) -> Option<bool> {
-        if !self.checkpoints.is_suspended() {
+    /// no more are opened.
+    pub(super) fn can_stop_cleanly(&self, was_opening: bool) -> Option<bool> {
+        // Whoever opened the logs goes on to write their checkpoints.
+        if !self.checkpoints.is_suspended() && !was_opening {
             return Some(true);
         }
         let mut deferred = match self.turn.try_lock() {
@@ -134,7 +135,7 @@ impl<F: Fetchers> Reconciler<F> {
     /// Takes one image with what changed in it.
     pub(super) fn apply(&self, image: &Image, delta: &Delta) {
         let mut deferred = self.turn.lock().unwrap_or_else(PoisonError::into_inner);
-        if !self.is_current(image) {
+        if !self.is_current(image) || deferred.is_stopping {
             deferred.changes = true;
             return;
         }
