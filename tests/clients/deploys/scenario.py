@@ -14,8 +14,8 @@ from confluent_kafka.admin import AdminClient, NewTopic
 NODES = 3
 #: Between clients and brokers. Without it, a request would hardly ever be in flight while a group changes.
 ROUND_TRIP_MS = 60
-#: A join takes up to two heartbeats of 5 s, and a leave one. The load is measured in the seconds that remain.
-JOIN_S, LEAVE_S, RESTART_S = 15, 9, 5
+#: A join takes up to two heartbeats of 5 s, and a leave one. The load is measured in the seconds that follow.
+JOIN_S, LEAVE_S, LOAD_S, RESTART_S = 11, 5, 4, 5
 WAIT_S = 120
 STOP_S = 45
 #: Longer than a session timeout, after which a group that lost a member unnoticed goes on.
@@ -65,8 +65,6 @@ class Scenario:
         for instance in "ab":
             self.step("deploy", f"{instance} restarts", JOIN_S, lambda: (self.stop(GROUPS, instance), self.start(instance)))
         self.step("deploy", "d leaves", LEAVE_S, lambda: self.stop(GROUPS, "d"))
-        # A member that left unnoticed stalls its group for a session. That is no result of the restarts.
-        self.catch_up()
         for node in range(1, NODES + 1):
             self.step("restart", f"node {node} restarts", RESTART_S, lambda: self.restart(node))
         self.step("restart", "all nodes run", RESTART_S, lambda: None)
@@ -81,6 +79,11 @@ class Scenario:
         start_ms = now_ms()
         action()
         time.sleep(settle_s)
+        if phase == "deploy":
+            # A classic Streams instance leaves unnoticed, which stalls its group for a session. If the next step began
+            # meanwhile, the client's random assignment would decide how many sessions a partition waits.
+            self.catch_up()
+            time.sleep(LOAD_S)
         self.steps.append(
             {"phase": phase, "name": name, "start_ms": start_ms, "end_ms": now_ms(), "instances": sorted(self.instances)}
         )
