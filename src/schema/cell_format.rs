@@ -159,15 +159,21 @@ impl CellFormat {
 
     /// A cell of unknown type in plain digits or ISO 8601, if it is a number or a time in this format.
     pub fn plain(&self, text: &str) -> Option<String> {
-        // Four groups of digits are more likely an IP address, and a plus sign begins a telephone number.
-        let may_be_number = text.matches('.').count() != 3 && !text.starts_with('+');
+        // Without a fraction, these are more likely IP addresses and telephone numbers.
+        let is_address =
+            text.matches('.').count() == 3 || text.starts_with('+') || text.trim().contains(' ');
+        let may_be_number = !is_address
+            || self.decimal_mark.is_some_and(|it| text.matches(it.as_str()).count() == 1);
         let number = || self.decimal_mark.filter(|_| may_be_number)?.number(text.trim());
         self.plain_time(text).or_else(number)
     }
 
     pub(super) fn plain_time(&self, text: &str) -> Option<String> {
         let local = || Moment::iso(text).filter(|it| it.time.is_some() && it.offset.is_none());
-        let moment = self.moment(text.trim()).or_else(|| self.time_zone.as_ref().and(local()))?;
+        let moment = self
+            .moment(text.trim())
+            .filter(|_| !self.is_ambiguous(text.trim()))
+            .or_else(|| self.time_zone.as_ref().and(local()))?;
         match &self.time_zone {
             Some(zone) if moment.time.is_some() => moment.in_zone(zone).0.to_iso(),
             _ => moment.to_iso(),
@@ -177,6 +183,13 @@ impl CellFormat {
     /// The time that text is in one of the user's formats.
     pub(super) fn moment(&self, text: &str) -> Option<Moment> {
         self.time_formats.iter().find_map(|format| Moment::read(format, text))
+    }
+
+    /// Whether two of the user's formats read text as different times.
+    pub(super) fn is_ambiguous(&self, text: &str) -> bool {
+        let mut readings = self.time_formats.iter().filter_map(|format| Moment::read(format, text));
+        self.time_formats.len() > 1
+            && readings.next().is_some_and(|first| readings.any(|it| it != first))
     }
 
     /// The options with which text is a time. Empty if no usual format fits.
@@ -208,7 +221,7 @@ impl CellFormat {
 }
 
 /// The parts of a time that a cell has.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, PartialEq)]
 pub(super) struct Moment {
     date: Option<Date>,
     time: Option<Time>,
@@ -237,7 +250,10 @@ impl Moment {
     pub(super) fn iso(text: &str) -> Option<Self> {
         let (text, utc) =
             text.strip_suffix(" UTC").map_or((text, None), |it| (it, Some(Offset::UTC)));
-        let pieces = Pieces::parse(text).ok()?;
+        // SQL Server puts a space before the offset.
+        let joined =
+            || Pieces::parse(&text.replace(" +", "+").replace(" -", "-")).map(Pieces::into_owned);
+        let pieces = Pieces::parse(text).or_else(|_| joined()).ok()?;
         let offset = pieces.to_numeric_offset().or(utc);
         Some(Self { date: Some(pieces.date()), time: pieces.time(), offset })
     }

@@ -5,6 +5,7 @@
 use super::cell_format::{CellFormat, DecimalMark, Moment};
 use super::document::{self, Node, Value};
 use super::error::{Error, Mismatch, quoted};
+use super::value::parse_integer;
 use std::cell::OnceCell;
 
 /// What exports write for null.
@@ -153,8 +154,8 @@ impl<'a> Typing<'a> {
         Ok(Some(match (kind, text.is_empty().then_some(empty)) {
             (_, Some(Empty::Null)) => Value::Null.into(),
             (_, Some(Empty::Absent)) => return Ok(None),
-            (Kind::Text, _) if text == "\\N" && empty != Empty::Text => {
-                let doubt = format!("\\N is stored as text{}", self.advise_on_null(text));
+            (Kind::Text, _) if ["\\N", "NULL"].contains(&text) && empty != Empty::Text => {
+                let doubt = format!("{text} is stored as text{}", self.advise_on_null(text));
                 self.doubt.get_or_insert(Mismatch::new(doubt));
                 cell
             }
@@ -203,6 +204,8 @@ impl<'a> Typing<'a> {
                 text.strip_suffix(".0").or(text.strip_suffix(".00")).unwrap_or(text).parse().ok()
             }
         };
+        // R writes 100000 as 1e+05, and rounds nothing.
+        let number = number.or_else(|| parse_integer(text).filter(|_| text.contains("e+")));
         number.map(|number| Value::Number(number.to_string()).into()).ok_or_else(|| {
             let advice = self.format.advise_on_number(text, |plain| whole(plain).is_some());
             self.refusal("a whole number in plain digits", text, advice)
@@ -238,6 +241,13 @@ impl<'a> Typing<'a> {
 
     fn time(&mut self, kind: Kind, text: &str) -> Result<Node, Mismatch> {
         let syntax = self.format.syntax;
+        if self.format.is_ambiguous(text) {
+            let advice = format!(
+                "; two of the {} read it differently, so keep one",
+                syntax.name("time_format")
+            );
+            return Err(self.refusal("one time", text, advice));
+        }
         let moment = match (self.format.moment(text), kind) {
             (Some(moment), _) => moment,
             // Only these lengths are times since 1970. Others may be a spreadsheet's days, or 20260301.
@@ -251,9 +261,11 @@ impl<'a> Typing<'a> {
                 Some(moment) if kind == Kind::Timestamp => moment,
                 Some(_) => return Ok(text.into()),
                 None => {
-                    let advice = self.format.advise_on_time(text);
-                    if advice.is_empty() && !NULLS.contains(&text) {
+                    let mut advice = self.format.advise_on_time(text);
+                    if advice.is_empty() && text.parse::<i64>().is_ok() {
                         return Ok(text.into());
+                    } else if advice.is_empty() {
+                        advice = format!("; name its format with {}", syntax.name("time_format"));
                     }
                     return Err(self.refusal("a date or time in ISO 8601", text, advice));
                 }

@@ -7,6 +7,8 @@ use crate::cli::failure::Failure;
 use crate::client::admin::Resource;
 use crate::client::{Admin, Error, ProducerOptions, ProducerRecord};
 use crate::limits::{CLI_CHECK_THREADS_MAX, CLI_HANDOVERS_MAX, CLIENT_RECORD_BYTES_MAX};
+use crate::protocol::records::{BatchBuilder, Compression};
+use crate::types::TimestampMs;
 use std::sync::mpsc::sync_channel;
 use std::sync::{Mutex, PoisonError};
 
@@ -14,7 +16,8 @@ use std::sync::{Mutex, PoisonError};
 #[derive(Debug, Clone)]
 pub(super) struct Acceptance {
     buffer_bytes: usize,
-    /// The topic's `max.message.bytes`, if records are sent as they are.
+    compression: Compression,
+    /// The topic's `max.message.bytes`.
     message_bytes_max: Option<usize>,
     partitions: Option<usize>,
     needs_key: bool,
@@ -31,12 +34,10 @@ impl Acceptance {
         let configs = admin.describe_configs(&Resource::Topic(topic.to_owned()), false).await;
         let configs = configs.unwrap_or_default();
         let value = |name| configs.iter().find(|it| it.name == name)?.value.as_deref();
-        let is_compressed = options.compression != crate::protocol::records::Compression::None;
         Self {
             buffer_bytes: options.buffer_bytes.min(CLIENT_RECORD_BYTES_MAX),
-            message_bytes_max: value("max.message.bytes")
-                .and_then(|bytes| bytes.parse().ok())
-                .filter(|_| !is_compressed),
+            message_bytes_max: value("max.message.bytes").and_then(|bytes| bytes.parse().ok()),
+            compression: options.compression,
             partitions,
             needs_key: value("cleanup.policy").is_some_and(|it| it.contains("compact")),
         }
@@ -51,13 +52,27 @@ impl Acceptance {
         self.message_bytes_max.unwrap_or(usize::MAX).min(self.buffer_bytes) / 2
     }
 
+    /// The size of a batch that holds only this record.
+    fn batch_bytes(&self, record: &ProducerRecord) -> usize {
+        let mut batch = BatchBuilder::new(self.compression);
+        batch.append(
+            TimestampMs(0),
+            record.key.as_deref(),
+            record.value.as_deref(),
+            &record.headers,
+        );
+        batch.build().len()
+    }
+
     pub(super) fn check(&self, record: &ProducerRecord) -> Result<(), Failure> {
         let (topic, bytes) = (&record.topic, record.bytes_max());
         if bytes > self.buffer_bytes {
             return Err(Error::RecordTooLarge { bytes, bytes_max: self.buffer_bytes }.into());
         }
-        // The estimate of a record's framing is below the header of its batch, which counts too.
-        if let Some(most) = self.message_bytes_max.filter(|most| bytes > *most) {
+        if let Some(most) = self
+            .message_bytes_max
+            .filter(|most| bytes > *most / 2 && self.batch_bytes(record) > *most)
+        {
             return Err(Failure::new(
                 format!(
                     "the record would get MESSAGE_TOO_LARGE: it has {bytes} bytes, and '{topic}' has max.message.bytes={most}"

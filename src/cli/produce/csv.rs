@@ -39,7 +39,10 @@ pub(super) struct CsvArgs {
     /// Take the missing last cells of a short row as empty
     #[arg(long, help_heading = "CSV")]
     pad_rows: bool,
-    /// Within quotes, a backslash escapes the next character, as Spark writes it
+    /// Quotes are characters like any other, as in the text formats of databases
+    #[arg(long, help_heading = "CSV")]
+    no_quoting: bool,
+    /// A backslash escapes the next character: within quotes as Spark writes it, or anywhere with --no-quoting
     #[arg(long, help_heading = "CSV")]
     backslash_escapes: bool,
 }
@@ -59,6 +62,7 @@ impl CsvArgs {
             ("--time-format", !self.time_format.is_empty()),
             ("--time-zone", self.time_zone.is_some()),
             ("--pad-rows", self.pad_rows),
+            ("--no-quoting", self.no_quoting),
             ("--backslash-escapes", self.backslash_escapes),
         ];
         flags.into_iter().find_map(|(flag, is_given)| is_given.then_some(flag))
@@ -73,6 +77,7 @@ impl CsvArgs {
             key_column: self.key_column.clone(),
             encoding: self.encoding,
             pads_rows: self.pad_rows,
+            has_no_quoting: self.no_quoting,
             has_backslashes: self.backslash_escapes,
             format: CellFormat {
                 nulls: self.null_marker.clone(),

@@ -282,10 +282,11 @@ async fn produce(
 ) -> Result<(), Failure> {
     let cluster = args.connect.cluster().await?;
     let admin = Admin::new(cluster.clone());
-    if args.create && args.schedule.is_given() {
-        cluster.require_or_create_topic(&args.topic).await?;
+    let (mut partitions, has_files) = (None, inputs.iter().any(Input::is_regular));
+    // The checks need the topic's configs.
+    if args.create && (has_files || args.schedule.is_given()) {
+        partitions = Some(cluster.require_or_create_topic(&args.topic).await?.partitions.len());
     }
-    let mut partitions = None;
     if !args.create {
         let topic = cluster.require_topic(&args.topic).await?;
         let count = *partitions.insert(topic.partitions.len());
@@ -298,7 +299,7 @@ async fn produce(
     }
     args.schedule.check(&admin, &args.topic).await?;
     shape.encoders = args.schemas.encoders(&args.connect, &cluster).await?;
-    if inputs.iter().any(Input::is_regular) {
+    if has_files {
         let acceptance = Acceptance::of(&admin, &args.topic, partitions, &args.options()).await;
         let check = move || (check::files(&mut inputs, &shape, &acceptance), inputs, shape);
         let checked;

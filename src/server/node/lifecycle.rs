@@ -296,7 +296,9 @@ async fn await_open_logs(reconciler: &Reconciler) -> bool {
     let deadline = Instant::now() + Duration::from_millis(STOP_MS_MAX);
     let mut was_opening = false;
     while Instant::now() < deadline {
-        if let Some(can_stop_cleanly) = reconciler.can_stop_cleanly(std::mem::replace(&mut was_opening, true)) {
+        if let Some(can_stop_cleanly) =
+            reconciler.can_stop_cleanly(std::mem::replace(&mut was_opening, true))
+        {
             return can_stop_cleanly;
         }
         tokio::time::sleep(OPENING_POLL).await;

@@ -34,6 +34,8 @@ pub(crate) struct Context {
     pub(crate) record_bytes_max: usize,
     /// Whether the sink's topic is named after each record's table.
     pub(crate) has_topic_per_table: bool,
+    /// Without a dead-letter topic, a bad record stops the pipeline.
+    pub(crate) has_dead_letters: bool,
     /// Whether an encoder gets the cells of a source's rows as they were read.
     pub(crate) types_cells: bool,
     /// Lag and other gauges, for `describe` and the metrics.

@@ -27,7 +27,21 @@ struct Case {
     records: &'static str,
 }
 
-const CASES: [Case; 13] = [
+const CASES: [Case; 15] = [
+    Case {
+        file: b"id\tnote\tx\n1\tline\\\nnext\ta\\tb\\\\\n",
+        field: None,
+        flags: "--no-quoting --backslash-escapes",
+        settings: "no_quoting = true and backslash_escapes = true",
+        records: r#"{"id":"1","note":"line\nnext","x":"a\tb\\"}"#,
+    },
+    Case {
+        file: b",name\na,Ann\n",
+        field: None,
+        flags: "--header-line 1 --columns column_1,name",
+        settings: "header_line = 1 and columns = [\"column_1\",\"name\"]",
+        records: r#"{"column_1":"a","name":"Ann"}"#,
+    },
     Case {
         file: b"id,name\r\n1,Ann\r\n2,M\xfcller\r\n",
         field: None,
@@ -184,7 +198,17 @@ fn default_exports_load_and_doubtful_ones_get_a_warning() {
             "",
             r#"{"index":"Fiat","mpg":"32.4","cyl":"4"}"#,
         ),
-        (",name\n1001,Ann\n", "", "--columns column_1,name", r#"{"name":"Ann"}"#),
+        (",name\n1001,Ann\n", "", "", r#"{"index":"1001","name":"Ann"}"#),
+        (",n\n1,5\n7,2\n", "", "--columns column_1,n", r#"{"n":"5"} {"n":"2"}"#),
+        ("id,name\n--,----\n1,Ann\n\n(1 rows affected)\n", "", "", r#"{"id":"1","name":"Ann"}"#),
+        ("cc,n\n\"NA\",NA\n", "--null-marker NA", "", r#"{"cc":"NA","n":null}"#),
+        ("id,total\n1e+05,1\n", "--schema s", "", r#"{"id":100000,"total":"1.00"}"#),
+        (
+            "at\n2026-03-01 12:00:00.0000000 +01:00\n",
+            "--schema proto",
+            "",
+            r#"{"at":"2026-03-01T11:00:00Z"}"#,
+        ),
         (
             no_header,
             "",
@@ -230,6 +254,20 @@ fn default_exports_load_and_doubtful_ones_get_a_warning() {
     assert_eq!(read(&shell, "t"), expected.join(" "));
     shell.write("in", "id,note\n1,a\n");
     shell.ends("purlin produce t -i csv --columns id,text in", 1, &["--header-line 1"]);
+    for file in ["1,Ann,\n2,Bob,x\n", "1,,\n2,Bob,x\n"] {
+        shell.write("in", file);
+        shell.ends(
+            "purlin produce t -i csv in",
+            1,
+            &["has no name in the header; if the file has no header"],
+        );
+    }
+    shell.write("in", "at\n3/1/2026\n");
+    shell.ends(
+        "purlin produce t -i csv --schema proto --time-format %d/%m/%Y --time-format %m/%d/%Y in",
+        1,
+        &["keep one"],
+    );
 }
 
 #[test]
@@ -240,6 +278,7 @@ fn files_are_checked_first_and_a_pipe_can_be_continued() {
     shell.run("purlin topic create t -p 1 -c max.message.bytes=100000; purlin topic create table -c cleanup.policy=compact");
     let good: String = (0..3_000).map(|id| format!("{{\"id\":{id},\"note\":null}}\n")).collect();
     let large = "x".repeat(100_001);
+    let noise = shell.run("head -c 120000 /dev/urandom | base64 -w0");
     shell.write("good", &good);
     for (file, command, words) in [
         (format!("{good}{{\"id\":\"x\"}}\n{good}{{\n"), "t --schema s good in", "in, line 3001"),
@@ -250,6 +289,8 @@ fn files_are_checked_first_and_a_pipe_can_be_continued() {
             "t -i jsonl in",
             "--ignore-partition",
         ),
+        (format!("a\n{}\n", large.repeat(20)), "new --create in", "max.message.bytes"),
+        (format!("a\n{noise}\n"), "t -z zstd in", "max.message.bytes"),
         ("k:a\nb\n".to_owned(), "table -K : in", "no key"),
         ("k,v\n1,a\n,b\n".to_owned(), "table -i csv --key-column k in", "no key"),
     ] {
@@ -316,8 +357,10 @@ fn the_file_source_sends_a_whole_export_or_says_what_is_left() {
         "more",
         "by\r\n3,Cy\r\n".encode_utf16().flat_map(u16::to_le_bytes).collect::<Vec<_>>(),
     );
-    shell.ends(&format!("cat more >>in; {run}"), 0, &["1 dead letter"]);
-    assert!(read(&shell, "t").ends_with(r#""Bob"} {"id":"3","name":"Cy"}"#));
+    shell.run(&format!("cat more >>in; {run}"));
+    assert!(
+        read(&shell, "t").ends_with(r#""Bob"} {"id":"2","name":"Bobby"} {"id":"3","name":"Cy"}"#)
+    );
     assert_eq!(last_error(), "null");
 
     for (file, cause) in

@@ -115,6 +115,9 @@ pub(super) struct Position {
     /// with the same start and end.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) crc: Option<u32>,
+    /// The length of the CSV row before the offset, if it was sent without a line end.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub(super) open_bytes: usize,
     /// The offset is inside a line that was rejected for its length.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) in_long_line: bool,
@@ -135,6 +138,9 @@ impl Position {
         let new = &buffer[self.mark.window()..][..count];
         self.crc = self.crc.map(|crc| crc32c::crc32c_append(crc, new));
         self.mark = self.mark.after(buffer, count);
+        if count > 0 {
+            self.open_bytes = 0;
+        }
     }
 
     /// Returns whether that changed it.
@@ -168,6 +174,10 @@ impl Position {
     pub(super) fn is_born_with(&self, metadata: &Metadata) -> bool {
         self.born_ns.zip(born_ns(metadata)).is_none_or(|(stored, found)| stored == found)
     }
+}
+
+fn is_zero(count: &usize) -> bool {
+    *count == 0
 }
 
 /// Reads up to `count` bytes: fewer only at the end of the file.

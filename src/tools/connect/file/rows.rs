@@ -1,7 +1,7 @@
 //! Records from the rows of a CSV file. Its header is read again after a restart.
 //!
 //! Many exports end without a line end. Such a last row is sent once it is valid, and the file has
-//! stayed unchanged for a while.
+//! stayed unchanged for a while. If it goes on after all, it is sent again, whole.
 
 use super::position::{self, Position};
 use crate::connect::error::Error;
@@ -34,6 +34,7 @@ pub(super) fn parse(settings: &mut Settings<'_>) -> Result<Option<Options>, Erro
         skipped_columns: settings.strings("skip_column")?.unwrap_or_default(),
         encoding: settings.parsed("encoding", csv::parse_encoding)?,
         pads_rows: settings.boolean("pad_rows")?.unwrap_or(false),
+        has_no_quoting: settings.boolean("no_quoting")?.unwrap_or(false),
         has_backslashes: settings.boolean("backslash_escapes")?.unwrap_or(false),
         format: CellFormat {
             nulls: settings.strings("null_marker")?.unwrap_or_default(),
@@ -77,6 +78,8 @@ pub(super) enum Remainder {
 pub(super) struct Rows {
     reader: Option<Reader>,
     remainder: Remainder,
+    /// The last row that was sent, if it had no line end.
+    open_row: Vec<u8>,
 }
 
 impl Rows {
@@ -84,13 +87,20 @@ impl Rows {
         &self.remainder
     }
 
+    /// The length of the last row that was read, if it had no line end.
+    pub(super) fn open_bytes(&self) -> usize {
+        self.open_row.len()
+    }
+
     /// Finds the header before the position. The inner error says why the file cannot be read.
     pub(super) fn resume(
         &mut self,
         file: &File,
-        offset: u64,
+        position: &Position,
         options: &Options,
     ) -> io::Result<Result<(), String>> {
+        let (offset, open) = (position.mark.offset, position.open_bytes);
+        self.open_row = position::read(file, offset.saturating_sub(open as u64), open)?;
         if self.reader.is_some() || offset == 0 {
             return Ok(Ok(()));
         }
@@ -151,28 +161,35 @@ impl Rows {
         let (before, new) = buffer.split_at(position.mark.window());
         self.reader.take_if(|_| offset == 0);
         let is_continued = self.reader.as_ref().is_some_and(|it| !it.is_between_lines(before, new));
+        let again = if is_continued { position.open_bytes.min(self.open_row.len()) } else { 0 };
+        let raw = if again > 0 {
+            [&self.open_row[..again], new].concat().into()
+        } else {
+            buffer.slice_ref(new)
+        };
         let reader = self.reader.get_or_insert_with(|| Reader::new(options.clone()));
-        let mut records = Vec::new();
-        let count = reader.read(new, is_last, &mut |place, mut row| {
+        let (mut records, mut open) = (Vec::new(), None);
+        let count = reader.read(&raw, is_last, &mut |place, row| {
             if records.len() == limits::BATCH_RECORDS_MAX {
                 return false;
             }
-            if is_continued && place.bytes.start == 0 {
-                row = Err("it continues a last row that was sent without its line end; if the \
-                           writer pauses within rows, raise rotate_wait"
-                    .to_owned());
-            }
-            let origin =
-                Origin::File { path: path.clone(), byte: offset + place.bytes.start as u64 };
+            open = place.is_open.then(|| place.bytes.clone());
+            let origin = Origin::File {
+                path: path.clone(),
+                byte: offset + place.bytes.start.saturating_sub(again) as u64,
+            };
             records.push(match row {
                 Ok(row) => Record::new(row.key, Some(row.json), origin),
                 Err(cause) => Record {
                     fault: Some(cause.into()),
-                    ..Record::new(None, Some(buffer.slice_ref(&new[place.bytes])), origin)
+                    ..Record::new(None, Some(raw.slice(place.bytes)), origin)
                 },
             });
             true
         })?;
-        Ok((records, count))
+        if count > again {
+            self.open_row = open.map_or_else(Vec::new, |place| raw[place].to_vec());
+        }
+        Ok((records, count.saturating_sub(again)))
     }
 }

@@ -68,8 +68,11 @@ impl SourceConnector for FileSource {
         format!("file {}", patterns.join(","))
     }
 
-    fn check<'a>(&'a self, _context: &'a Context) -> Reply<'a, Vec<String>> {
-        let (globs, mut survey) = (self.globs.clone(), self.csv.clone().map(Survey::new));
+    fn check<'a>(&'a self, context: &'a Context) -> Reply<'a, Vec<String>> {
+        let (globs, mut survey) = (
+            self.globs.clone(),
+            self.csv.clone().map(|csv| Survey::new(csv, context.has_dead_letters)),
+        );
         Box::pin(blocking(move || {
             let lines: Result<Vec<_>, _> =
                 globs.iter().map(|it| check_glob(it, survey.as_mut())).collect();

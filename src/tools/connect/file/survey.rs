@@ -13,6 +13,7 @@ const LISTED_MAX: usize = 20;
 
 pub(super) struct Survey {
     options: Options,
+    has_dead_letters: bool,
     bytes: u64,
     notes: Vec<String>,
     /// Why the rest of a file would not be sent.
@@ -20,8 +21,8 @@ pub(super) struct Survey {
 }
 
 impl Survey {
-    pub(super) fn new(options: Options) -> Self {
-        Self { options, bytes: 0, notes: Vec::new(), refusals: Vec::new() }
+    pub(super) fn new(options: Options, has_dead_letters: bool) -> Self {
+        Self { options, has_dead_letters, bytes: 0, notes: Vec::new(), refusals: Vec::new() }
     }
 
     pub(super) fn add(&mut self, path: &Path, mut file: &File) {
@@ -42,6 +43,7 @@ impl Survey {
             notes.extend(warnings);
             true
         });
+        let read = first_bad.take_if(|_| !self.has_dead_letters).map_or(read, Err);
         notes.extend(first_bad.map(|first| format!("bad records: {bad}; the first is at {first}")));
         match read.and(last_open.transpose()) {
             Ok(None) => {}

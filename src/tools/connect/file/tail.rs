@@ -209,7 +209,7 @@ impl Tail {
             return Ok(Read::End);
         }
         if self.position.mark.offset == 0 {
-            self.position.crc = framing.csv.as_ref().map(|_| 0);
+            (self.position.crc, self.position.open_bytes) = (framing.csv.as_ref().map(|_| 0), 0);
         }
         let (before, unread) = (self.position.clone(), self.unread_bytes());
         let (mark, window) = (before.mark, before.mark.window());
@@ -234,7 +234,7 @@ impl Tail {
                         true if self.settles_in(framing).is_zero() => Ending::Settled,
                         true => Ending::Fresh,
                     };
-                    let resumed = self.rows.resume(&self.file, mark.offset, options)?;
+                    let resumed = self.rows.resume(&self.file, &before, options)?;
                     match resumed.and_then(|()| self.rows.split(&buffer, &before, options, ending))
                     {
                         // Where such a row ends is unknown.
@@ -256,6 +256,7 @@ impl Tail {
                 continue;
             }
             self.advance(&buffer, count);
+            self.position.open_bytes = self.rows.open_bytes();
             self.is_waiting = false;
             let key = self.id.key();
             let positions_before = move |record: &Record| {

@@ -69,6 +69,7 @@ pub(super) fn context(pipeline: &Pipeline) -> Context {
             .route
             .topic_sink()
             .is_some_and(|sink| sink.topic.contains(TABLE_PLACEHOLDER)),
+        has_dead_letters: pipeline.dead_letter.is_some(),
         types_cells: pipeline.schemas.types_cells(),
         report: Arc::default(),
     };

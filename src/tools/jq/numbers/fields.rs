@@ -9,11 +9,21 @@ pub(in crate::jq) struct FieldNames {
     /// Those that end an operand of an ordering or of arithmetic.
     operands: BTreeSet<String>,
     all: BTreeSet<String>,
+    /// Its other constant strings.
+    strings: BTreeSet<Vec<u8>>,
 }
 
 impl FieldNames {
     pub(super) fn add(&mut self, name: &str, is_operand: bool) {
         if is_operand { &mut self.operands } else { &mut self.all }.insert(name.to_owned());
+    }
+
+    pub(super) fn add_string(&mut self, text: &str) {
+        self.strings.insert(text.into());
+    }
+
+    pub(super) fn has_string(&self, text: &[u8]) -> bool {
+        self.strings.contains(text)
     }
 
     /// The path of the likeliest field of `record` that holds `text`.

@@ -5,7 +5,7 @@ use crate::jq::program::Data;
 use bigdecimal::RoundingMode;
 use jaq_core::native::{Fun, bome, run, v};
 use jaq_core::ops::{Cmp, Math};
-use jaq_core::{Cv, RunPtr, ValXs};
+use jaq_core::{Cv, RunPtr, ValT as _, ValXs};
 use jaq_json::{Val, ValR};
 
 type Call<'a> = Cv<'a, Data>;
@@ -34,6 +34,18 @@ fn compare(call: Call<'_>, test: Cmp) -> ValXs<'_, Val> {
     })
 }
 
+fn compare_text(call: Call<'_>, test: Cmp) -> ValXs<'_, Val> {
+    of_operands(call, |rules, left, right| {
+        Ok(Val::Bool(test.run(&(rules.order_text(&left, &right)? as i8), &0)))
+    })
+}
+
+fn equal_items(call: Call<'_>) -> ValXs<'_, Val> {
+    of_operands(call, |rules, items, wanted| {
+        items.values().map(|item| Ok(Val::Bool(rules.equal(&item?, &wanted)))).collect()
+    })
+}
+
 fn calculate(call: Call<'_>, operator: Math) -> ValXs<'_, Val> {
     of_operands(call, |rules, left, right| rules.calculate(left, operator, right))
 }
@@ -59,7 +71,10 @@ fn grouped(call: Call<'_>) -> ValXs<'_, Val> {
 }
 
 pub(in crate::jq) fn functions() -> impl Iterator<Item = Fun<Data>> {
-    let of_one: [(&str, RunPtr<Data>); 9] = [
+    let of_one: [(&str, RunPtr<Data>); 12] = [
+        ("_all_numeric", |call| of_input(call, |rules, it| Ok(rules.all_numeric(it)))),
+        ("_negated", |call| of_input(call, Rules::negate)),
+        ("_sum", |call| of_input(call, Rules::sum)),
         ("_shown", |call| of_input(call, |rules, it| Ok(rules.shown(it)))),
         ("_all_shown", |call| of_input(call, |rules, it| Ok(rules.all_shown(it)))),
         ("_unquoted", |call| of_input(call, |rules, it| Ok(rules.unquoted(it)))),
@@ -70,7 +85,8 @@ pub(in crate::jq) fn functions() -> impl Iterator<Item = Fun<Data>> {
         ("_up", |call| round(call, RoundingMode::Ceiling)),
         ("_nearest", |call| round(call, RoundingMode::HalfUp)),
     ];
-    let of_two: [(&str, RunPtr<Data>); 16] = [
+    let of_two: [(&str, RunPtr<Data>); 21] = [
+        ("_equal_items", |call| equal_items(call)),
         ("_sorted", |call| sorted(call)),
         ("_grouped", |call| grouped(call)),
         ("<", |call| compare(call, Cmp::Lt)),
@@ -84,6 +100,10 @@ pub(in crate::jq) fn functions() -> impl Iterator<Item = Fun<Data>> {
         ("*", |call| calculate(call, Math::Mul)),
         ("/", |call| calculate(call, Math::Div)),
         ("%", |call| calculate(call, Math::Rem)),
+        ("text <", |call| compare_text(call, Cmp::Lt)),
+        ("text <=", |call| compare_text(call, Cmp::Le)),
+        ("text >", |call| compare_text(call, Cmp::Gt)),
+        ("text >=", |call| compare_text(call, Cmp::Ge)),
         ("text +", |call| calculate_text(call, Math::Add)),
         ("text *", |call| calculate_text(call, Math::Mul)),
         ("text /", |call| calculate_text(call, Math::Div)),

@@ -17,7 +17,7 @@ mod tests;
 
 pub(super) use fields::FieldNames;
 pub(super) use functions::functions;
-pub(super) use number::is_spelled;
+pub(super) use number::{is_spelled, may_order_wrongly};
 pub(super) use rewrite::definitions;
 pub(super) use rules::Rules;
 pub(crate) use rules::{Reading, Subject};

@@ -27,6 +27,13 @@ pub(in crate::jq) fn is_spelled(text: &[u8]) -> bool {
         }
 }
 
+/// Whether two texts spell numbers whose order may differ from their own. Dates such as `20260301`
+/// have the same number of digits, and so the same order.
+pub(in crate::jq) fn may_order_wrongly(one: &[u8], other: &[u8]) -> bool {
+    let are_alike = one.len() == other.len() && one.iter().chain(other).all(u8::is_ascii_digit);
+    !are_alike && is_spelled(one) && is_spelled(other)
+}
+
 fn unsigned(text: &[u8]) -> &[u8] {
     if let [b'+' | b'-', rest @ ..] = text { rest } else { text }
 }

@@ -44,22 +44,24 @@ def min_by(f): sort_by(f)[0];  def min: sort[0];
 def max_by(f): sort_by(f)[-1]; def max: sort[-1];
 def group_by(f): _grouped(.; map([f]));
 def unique_by(f): [group_by(f)[][0]]; def unique: unique_by(.);
-def add(f): [f] | if any(isnumber) then map(_number) end | reduce .[] as $x (null; . + $x);
-def add: add(.[]);
+def add(f): [f] | _sum; def add: _sum;
 def abs: if . < 0 then -. end;
 def numbers: select(_unquoted | isnumber); def strings: select(_unquoted | isstring);
 def finites: select(_unquoted | isfinite); def normals: select(_unquoted | isnormal);
 def _limit($n; f): limit($n; f); def limit($n; f): _limit($n | _number; f);
+def _skip($n; f): skip($n; f); def skip($n; f): _skip($n | _number; f);
+def nth($n; f): first(skip($n; f));
+def _strflocaltime($f): strflocaltime($f); def strflocaltime($f): _number | _strflocaltime($f);
 def _strftime($f): strftime($f); def strftime($f): _number | _strftime($f);
 def _bsearch($x): bsearch($x);
 def bsearch($x): if $x | _unquoted | isnumber then _all_unquoted end | _bsearch($x | _unquoted);
 def _contains($x): contains($x);
 def contains($x):
-    (_all_shown | _contains($x | _all_shown)) or (_all_unquoted | _contains($x | _all_unquoted));
+    (_all_shown | _contains($x | _all_shown)) or (_all_numeric | _contains($x | _all_numeric));
 def inside(all): . as $x | all | contains($x);
 def _indices($x): indices($x);
 def indices($x):
-    if isarray and ($x | isarray | not) then map(. == $x) | _indices(true)
+    if isarray and ($x | isarray | not) then _equal_items(.; $x) | _indices(true)
     else _shown | _indices($x | _shown) end;
 def index($x): indices($x)[0]; def rindex($x): indices($x)[-1];
 def _sliced: if isstring and (_unquoted | isnumber) then _shown end;
@@ -120,15 +122,37 @@ fn then<'s>(term: Term<&'s str>, function: &'s str) -> Term<&'s str> {
     binary(term, BinaryOp::Pipe(None), Term::Call(function, Vec::new()))
 }
 
+/// Whether a rewritten term asks for a string by its form, whatever the record holds.
+fn is_text(term: &Term<&str>) -> bool {
+    const FUNCTIONS: &str = "tostring tojson join ascii_downcase ascii_upcase";
+    match term {
+        Term::Str(..) | Term::Call("text +" | "text *", _) => true,
+        Term::Call(name, _) => name.starts_with('@') || FUNCTIONS.split(' ').any(|it| it == *name),
+        Term::BinOp(_, BinaryOp::Pipe(_), last) => is_text(last),
+        Term::Path(_, Path(parts)) => {
+            matches!(parts.last(), Some((Part::Range(from, to), _)) if from.is_some() || to.is_some())
+        }
+        _ => false,
+    }
+}
+
 /// The function for an operator with these operands, which are rewritten already.
 fn function(operator: Math, operands: &[&Term<&str>]) -> &'static str {
-    let is_text =
-        |term: &&Term<&str>| matches!(term, Term::Str(..) | Term::Call("text +" | "text *", _));
-    match (operator, operands.iter().any(is_text)) {
-        (Math::Add, true) => "text +",
-        (Math::Mul, true) => "text *",
-        (Math::Div, true) => "text /",
+    match operator {
+        Math::Add if operands.iter().any(|it| is_text(it)) => "text +",
+        Math::Div if operands.iter().any(|it| is_text(it)) => "text /",
+        Math::Mul if operands.iter().any(|it| matches!(it, Term::Str(..))) => "text *",
         _ => operator.as_str(),
+    }
+}
+
+fn comparison(test: Cmp, has_text: bool) -> &'static str {
+    match test {
+        Cmp::Lt if has_text => "text <",
+        Cmp::Le if has_text => "text <=",
+        Cmp::Gt if has_text => "text >",
+        Cmp::Ge if has_text => "text >=",
+        _ => test.as_str(),
     }
 }
 
@@ -137,7 +161,7 @@ fn rewrite(term: &mut Term<&str>, names: &mut FieldNames) {
     children(term).into_iter().for_each(|child| rewrite(child, names));
     *term = match std::mem::take(term) {
         Term::BinOp(left, BinaryOp::Cmp(test), right) => {
-            Term::Call(test.as_str(), vec![*left, *right])
+            Term::Call(comparison(test, is_text(&left) || is_text(&right)), vec![*left, *right])
         }
         Term::BinOp(left, BinaryOp::Math(operator), right) => {
             Term::Call(function(operator, &[&left, &right]), vec![*left, *right])
@@ -147,9 +171,7 @@ fn rewrite(term: &mut Term<&str>, names: &mut FieldNames) {
             let update = binary(*path, BinaryOp::Update, call);
             binary(*right, BinaryOp::Pipe(Some(Pattern::Var("$!"))), update)
         }
-        Term::Neg(operand) if !matches!(*operand, Term::Num(_)) => {
-            Term::Neg(then(*operand, "_number").into())
-        }
+        Term::Neg(operand) if !matches!(*operand, Term::Num(_)) => then(*operand, "_negated"),
         Term::Str(format, parts) => {
             let shown = |part| match part {
                 StrPart::Term(term) => StrPart::Term(then(term, "_all_shown")),
@@ -159,6 +181,13 @@ fn rewrite(term: &mut Term<&str>, names: &mut FieldNames) {
         }
         // A slice of a declared number is text.
         Term::Path(start, Path(mut parts)) => {
+            for (part, _) in &mut parts {
+                if let Part::Range(from, to) = part {
+                    for bound in [from, to] {
+                        *bound = bound.take().map(|it| then(it, "_unquoted"));
+                    }
+                }
+            }
             let slice = parts.iter().position(
                 |(part, _)| matches!(part, Part::Range(from, to) if from.is_some() || to.is_some()),
             );
@@ -196,7 +225,24 @@ fn note_names(term: &Term<&str>, names: &mut FieldNames) {
             note(left, true);
             note(right, true);
         }
+        Term::Str(None, parts) => {
+            if let [StrPart::Str(text)] = parts[..] {
+                names.add_string(text);
+            }
+        }
         _ => note(term, false),
+    }
+}
+
+/// The terms that give the keys of a pattern.
+fn keys<'a, 's>(pattern: &'a mut Pattern<&'s str>) -> Vec<&'a mut Term<&'s str>> {
+    match pattern {
+        Pattern::Var(_) => Vec::new(),
+        Pattern::Arr(items) => items.iter_mut().flat_map(keys).collect(),
+        Pattern::Obj(members) => members
+            .iter_mut()
+            .flat_map(|(key, inner)| keys(inner).into_iter().chain([key]))
+            .collect(),
     }
 }
 
@@ -211,6 +257,9 @@ fn children<'a, 's>(term: &'a mut Term<&'s str>) -> Vec<&'a mut Term<&'s str>> {
         Term::Arr(Some(one)) | Term::Neg(one) | Term::Label(_, one) | Term::TryCatch(one, None) => {
             vec![one]
         }
+        Term::BinOp(one, BinaryOp::Pipe(Some(pattern)), other) => {
+            keys(pattern).into_iter().chain([&mut **one, &mut **other]).collect()
+        }
         Term::BinOp(one, _, other) | Term::TryCatch(one, Some(other)) => vec![one, other],
         Term::Str(_, parts) => parts
             .iter_mut()
@@ -219,7 +268,9 @@ fn children<'a, 's>(term: &'a mut Term<&'s str>) -> Vec<&'a mut Term<&'s str>> {
         Term::Obj(members) => {
             members.iter_mut().flat_map(|(name, value)| value.iter_mut().chain([name])).collect()
         }
-        Term::Fold(_, items, _, steps) => steps.iter_mut().chain([&mut **items]).collect(),
+        Term::Fold(_, items, pattern, steps) => {
+            steps.iter_mut().chain([&mut **items]).chain(keys(pattern)).collect()
+        }
         Term::IfThenElse(branches, rest) => branches
             .iter_mut()
             .flat_map(|(test, then)| [test, then])

@@ -3,15 +3,17 @@
 use super::fields::FieldNames;
 use super::number;
 use bigdecimal::RoundingMode;
+use jaq_core::ValT as _;
 use jaq_core::ops::Math;
 use jaq_json::{Error, Num, Rc, Val, ValR};
-use std::cell::{Cell, OnceCell};
+use std::cell::{OnceCell, RefCell};
 use std::cmp::Ordering;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 const ORDERED: &str = "and is ordered as text; to order numbers, use tonumber";
 const JOINED: &str = "and is joined as text; to add numbers, use tonumber";
-const APPENDED: &str = "which is not a number, so a numeric field is joined to it as text";
+const APPENDED: &str = "so a numeric field is joined to it as text";
+const ADDED: &str = "and is added to a numeric field; to join them, use string interpolation";
 const UNEQUAL: &str = "and text never equals a number; use tonumber, or compare with a string";
 
 /// How the text of a record is read.
@@ -28,15 +30,14 @@ pub(crate) struct Reading {
 pub(crate) struct Subject {
     record: Val,
     reading: Reading,
-    /// Whether arithmetic has taken a number from text. Its results look like JSON's numbers, so all
-    /// later arithmetic on this record keeps every digit. Until then, jq's doubles apply.
-    is_exact: Cell<bool>,
+    /// The fractions that exact arithmetic has given. They look like JSON's own, which are doubles.
+    exact: RefCell<BTreeSet<Rc<String>>>,
     warning: OnceCell<String>,
 }
 
 impl Subject {
     pub(crate) fn new(record: Val, reading: Reading) -> Self {
-        Self { record, reading, is_exact: Cell::new(false), warning: OnceCell::new() }
+        Self { record, reading, exact: RefCell::default(), warning: OnceCell::new() }
     }
 
     pub(crate) fn record(&self) -> Val {
@@ -102,10 +103,20 @@ impl<'a> Rules<'a> {
         self.deeply(value, Self::unquoted)
     }
 
+    /// [`Self::all_unquoted`], and numeric cells too.
+    pub(super) fn all_numeric(self, value: Val) -> Val {
+        self.deeply(value, |rules, value| match &value {
+            Val::TStr(text) if rules.is_numeric_cell(text) => {
+                rules.number(&value).map_or(value, Val::Num)
+            }
+            _ => rules.unquoted(value),
+        })
+    }
+
     fn deeply(self, value: Val, change: fn(Self, Val) -> Val) -> Val {
         let inner = |it: &Val| self.deeply(it.clone(), change);
         match &value {
-            _ if !self.subject.reading.has_declared => value,
+            _ if !self.subject.reading.has_declared && !self.subject.reading.has_cells => value,
             Val::Arr(items) => items.iter().map(inner).collect(),
             Val::Obj(members) => Val::obj(
                 members.iter().map(|(name, it)| (self.shown(name.clone()), inner(it))).collect(),
@@ -135,14 +146,37 @@ impl<'a> Rules<'a> {
         if matches!(self.operand(&value), Operand::Plain(_) | Operand::Other) {
             return Ok(value);
         }
-        self.subject.is_exact.set(true);
         self.require_number(&value, "calculate").map(Val::Num)
+    }
+
+    /// Whether arithmetic keeps every digit of a value.
+    fn is_exact(self, value: &Val) -> bool {
+        match self.operand(value) {
+            Operand::Plain(Num::Dec(digits)) => self.subject.exact.borrow().contains(digits),
+            Operand::Plain(_) | Operand::Other => false,
+            Operand::Declared(_) | Operand::Text(_) => true,
+        }
+    }
+
+    fn keep_exact(self, number: Num) -> Val {
+        if let Num::Dec(digits) = &number {
+            self.subject.exact.borrow_mut().insert(Rc::clone(digits));
+        }
+        Val::Num(number)
+    }
+
+    pub(super) fn negate(self, value: Val) -> ValR {
+        match (self.is_exact(&value), self.for_arithmetic(value)?) {
+            (true, Val::Num(number)) => Ok(self.keep_exact(-number)),
+            (_, other) => -other,
+        }
     }
 
     /// Rounds where a double would lose digits, and otherwise leaves that to jq.
     pub(super) fn round(self, value: Val, mode: RoundingMode) -> ValR {
+        let is_exact = self.is_exact(&value);
         Ok(match self.for_arithmetic(value)? {
-            Val::Num(number @ Num::Dec(_)) if self.subject.is_exact.get() => {
+            Val::Num(number @ Num::Dec(_)) if is_exact => {
                 Val::Num(number::rounded(&number, mode).unwrap_or(number))
             }
             other => other,
@@ -170,30 +204,36 @@ impl<'a> Rules<'a> {
         self.subject.reading.has_cells && number::is_spelled(text) && !number::is_code(text)
     }
 
-    fn order_plain(self, left: &Num, right: &Num) -> Ordering {
-        if self.subject.is_exact.get() { number::order(left, right) } else { left.cmp(right) }
-    }
-
     pub(super) fn order(self, left: &Val, right: &Val) -> Result<Ordering, Error> {
         use Operand::{Other, Plain, Text};
         match (self.operand(left), self.operand(right)) {
-            (Plain(one), Plain(other)) => Ok(self.order_plain(one, other)),
+            (Plain(one), Plain(other)) if !self.is_exact(left) && !self.is_exact(right) => {
+                Ok(one.cmp(other))
+            }
             (Other, _) | (_, Other) => {
                 order_parts(left, right, &|one, other| self.order(one, other))
             }
             (Text(one), Text(other))
                 if !(self.is_numeric_cell(one) && self.is_numeric_cell(other)) =>
             {
-                if number::is_spelled(one) && number::is_spelled(other) {
-                    self.warn(&[left, right], ORDERED);
-                }
-                Ok(one.cmp(other))
+                self.order_text(left, right)
             }
             _ => Ok(number::order(
                 &self.require_number(left, "compare")?,
                 &self.require_number(right, "compare")?,
             )),
         }
+    }
+
+    /// As [`Self::order`], where the program asks for a string on one side.
+    pub(super) fn order_text(self, left: &Val, right: &Val) -> Result<Ordering, Error> {
+        let (Val::TStr(one), Val::TStr(other)) = (left, right) else {
+            return self.order(left, right);
+        };
+        if number::may_order_wrongly(one, other) {
+            self.warn(&[left, right], ORDERED);
+        }
+        Ok(one.cmp(other))
     }
 
     pub(super) fn equal(self, left: &Val, right: &Val) -> bool {
@@ -203,7 +243,9 @@ impl<'a> Rules<'a> {
             both.is_some_and(|(one, other)| number::order(&one, &other).is_eq())
         };
         match (self.operand(left), self.operand(right)) {
-            (Plain(one), Plain(other)) if !self.subject.is_exact.get() => one == other,
+            (Plain(one), Plain(other)) if !self.is_exact(left) && !self.is_exact(right) => {
+                one == other
+            }
             (Plain(_) | Declared(_), Plain(_) | Declared(_)) => has_same_number(),
             (Plain(_), Text(text)) | (Text(text), Plain(_)) => {
                 let is_same = !number::is_code(text) && has_same_number();
@@ -221,7 +263,7 @@ impl<'a> Rules<'a> {
     }
 
     pub(super) fn calculate(self, left: Val, operator: Math, right: Val) -> ValR {
-        use Operand::{Declared, Other, Text};
+        use Operand::{Declared, Other, Plain, Text};
         if let (Val::Arr(all), Math::Sub, Val::Arr(unwanted)) = (&left, operator, &right) {
             let stays = |item: &&Val| !unwanted.iter().any(|it| self.equal(item, it));
             return Ok(all.iter().filter(stays).cloned().collect());
@@ -240,37 +282,57 @@ impl<'a> Rules<'a> {
             }
             (Text(_), Math::Div, Text(text)) => !number::is_spelled(text),
             // Pipelines also join names and ids.
-            (Declared(_), Math::Add, Text(text)) | (Text(text), Math::Add, Declared(_))
-                if !number::is_spelled(text) =>
-            {
-                self.warn(&[if matches!(left, Val::TStr(_)) { &left } else { &right }], APPENDED);
-                true
+            (Declared(_), Math::Add, Text(text)) | (Text(text), Math::Add, Declared(_)) => {
+                let is_name = !number::is_spelled(text) || number::is_code(text);
+                let text = if matches!(left, Val::TStr(_)) { &left } else { &right };
+                self.warn(&[text], if is_name { APPENDED } else { ADDED });
+                is_name
             }
+            (Text(text), Math::Mul, Plain(_)) => self.is_own_text(text, &left),
+            (Plain(_), Math::Mul, Text(text)) => self.is_own_text(text, &right),
             _ => false,
         };
         if is_jqs {
             return operator.run(self.shown(left), self.shown(right));
         }
+        let is_exact = self.is_exact(&left) || self.is_exact(&right);
         let (left, right) = (self.for_arithmetic(left)?, self.for_arithmetic(right)?);
-        if let (Val::Num(one), Val::Num(other), true) = (&left, &right, self.subject.is_exact.get())
+        if let (Val::Num(one), Val::Num(other), true) = (&left, &right, is_exact)
             && let Some(result) = number::exactly(one, operator, other)
         {
-            return Ok(Val::Num(result));
+            return Ok(self.keep_exact(result));
         }
         operator.run(left, right)
     }
 
-    /// As [`Self::calculate`], where the program spells out a string. That asks for joining, splitting
-    /// or repeating, as in `"0" * 3 + .id`.
+    /// Whether text can only be a string of the program, such as the padding that a function repeats.
+    fn is_own_text(self, text: &[u8], value: &Val) -> bool {
+        self.names.has_string(text) && self.names.path_of(value, &self.subject.record).is_none()
+    }
+
+    /// As [`Self::calculate`], where the program asks for a string on one side. That means joining,
+    /// splitting or repeating, as in `"0" * 3 + .id`.
     pub(super) fn calculate_text(self, left: Val, operator: Math, right: Val) -> ValR {
         let has_plain = matches!((&left, &right), (Val::Num(_), _) | (_, Val::Num(_)));
         let has_numeric_text = matches!(&right, Val::TStr(text) if number::is_spelled(text));
         match operator {
             Math::Add if !has_plain => self.shown(left) + self.shown(right),
             Math::Div if !has_plain && !has_numeric_text => self.shown(left) / self.shown(right),
-            Math::Mul if !has_numeric_text => self.unquoted(left) * self.unquoted(right),
+            Math::Mul => self.unquoted(left) * self.unquoted(right),
             _ => self.calculate(left, operator, right),
         }
+    }
+
+    /// The sum of the items. One plain number among them makes all their texts numbers.
+    pub(super) fn sum(self, items: Val) -> ValR {
+        let items: Vec<Val> = items.values().collect::<Result<_, _>>()?;
+        let has = |test: fn(&Val) -> bool| items.iter().any(test);
+        let is_mixed = has(|it| matches!(it, Val::Num(_))) && has(|it| matches!(it, Val::TStr(_)));
+        let mut sum = if is_mixed { Val::from(0isize) } else { Val::Null };
+        for item in items {
+            sum = self.calculate(sum, Math::Add, item)?;
+        }
+        Ok(sum)
     }
 
     /// Sorts `items` by their `keys`, in runs of equal keys. Grouping is like `==`, and converts no text.
@@ -320,8 +382,8 @@ impl<'a> Rules<'a> {
             }
         } else {
             let numeric = texts.iter().map(|text| &**text).filter(|it| self.number(it).is_some());
-            if let [one, other] = numeric.take(2).collect::<Vec<_>>()[..] {
-                self.warn(&[one, other], ORDERED);
+            for pair in numeric.collect::<Vec<_>>().windows(2) {
+                self.order_text(pair[0], pair[1])?;
             }
         }
         parts.into_values().try_for_each(|values| self.unify(values))

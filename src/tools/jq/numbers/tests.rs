@@ -63,6 +63,12 @@ fn a_declared_field_is_an_exact_number_with_its_printed_form() {
                 "(.total | floor, ceil, -., tonumber), (.net | sqrt), pow(.tax; 2)",
                 "12 13 -12.30 12.30 10.0 400.0",
             ),
+            (r#"(.net | tostring) + .tax, .big[:2] + .tax, .big[:.n]"#, r#""10020" "9020" "900""#),
+            (
+                "[.x * 3, .total + 1 + .x, .x * 3], .total / 3 * 3",
+                "[0.30000000000000004,13.40,0.30000000000000004] 12.3",
+            ),
+            (r#". as {net: $n} | {"100": 5} as {($n + ""): $v} | $v"#, "5"),
             (".nan | isnan, . < 0", "true true"),
             ("[.net, 100, .tax] | unique", r#"["20","100"]"#),
         ],
@@ -101,6 +107,8 @@ fn ordinary_programs_are_as_in_jq() {
                 r#".a == "9", .a == 10, .na == 1, .a == .b, "ab" * 2"#,
                 r#"true false false false "abab""#,
             ),
+            (r#"def pad($c): $c * (3 - length) + .; .a | pad(" "), 2 * "0""#, r#""  9" "00""#),
+            (r#".b >= "09", .b[:1] + .a"#, r#"true "19""#),
             ("[.na, 1, .a, .b, null] | unique", r#"[null,1,"10","9","N/A"]"#),
             (
                 "[1, 2, 3] | (.[1:] = [7]), (.[:2][] += 1), path(.[1:]), . - [2]",
@@ -138,7 +146,10 @@ fn two_numeric_texts_get_a_warning() {
         (r#""100" > .a"#, "false", "ordered"),
         ("[.a, .b] | max", r#""9""#, "ordered"),
         ("[{v: .a}, {v: .b}] | sort_by(.v)[0].v", r#""10""#, "ordered"),
-        (".net + .na", r#""100N/A""#, ".na is 'N/A', which is not a number"),
+        (".net + .na", r#""100N/A""#, ".na is 'N/A', so a numeric field is joined"),
+        (r#"def pad($c): $c * (3 - length) + .; .a | pad("0")"#, r#""009""#, "joined"),
+        (".code + .net", r#""007100""#, "joined"),
+        (".a + .net", "109", "is added"),
         (".a == 9", "false", ".a is '9', and text never equals"),
     ] {
         let (found, warning) = run(code, false);
@@ -155,7 +166,8 @@ fn the_cells_of_a_file_source_keep_their_released_results() {
         &[(r#".a == 9, .a < .b, ([.a, .b] | max), .a + .half"#, r#"true true "10" 9.5"#)],
         true,
     );
-    assert_eq!(run(".a + .b, .code == 7", true).0, r#""910" false"#);
+    let (found, _) = run(r#".a + .b, .code == 7, .b < "2", ([.a] | contains([9]))"#, true);
+    assert_eq!(found, r#""910" false true true"#);
 }
 
 #[test]

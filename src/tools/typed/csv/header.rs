@@ -1,7 +1,7 @@
 //! Finds the delimiter and the columns at the start of a file.
 
 use super::rows::{Quoting, Rows};
-use super::table::{Column, Fault, Table, is_row_number};
+use super::table::{Column, Fault, Table};
 use super::{DELIMITERS, Options, line_ends};
 use crate::schema::{Syntax, is_same_name};
 use crate::typed::text::{quoted, without_bom};
@@ -29,6 +29,9 @@ pub(super) struct Header {
     pub(super) end: usize,
     pub(super) warnings: Vec<String>,
     line: u64,
+    /// Whether the header looks like data.
+    pub(super) has_value: bool,
+    is_assumed: bool,
 }
 
 /// The first rows, as one delimiter splits them.
@@ -57,7 +60,7 @@ impl Row {
 
 impl Sample {
     fn read(text: &[u8], start: usize, delimiter: u8, is_last: bool, options: &Options) -> Self {
-        let mut rows = Rows::new(&text[start..], delimiter, options.has_backslashes, is_last);
+        let mut rows = Rows::new(&text[start..], delimiter, options, is_last);
         let next = || {
             let (place, quoting) = rows.next()?;
             let cells =
@@ -126,7 +129,9 @@ pub(super) fn open(
     let explain = |line, fault| match (fault, later) {
         (Fault::Other(cause), Some(row)) => {
             // Other advice would take the title for the header.
-            let cause = cause.split("; ").next().unwrap_or_default();
+            let may_be_index = first.cells[0].is_empty() && first.cells.len() == row.cells.len();
+            let cause =
+                if may_be_index { &cause } else { cause.split("; ").next().unwrap_or_default() };
             let option = syntax.bare("header_line", row.line);
             (
                 Some(line),
@@ -143,7 +148,13 @@ pub(super) fn open(
         while let Some((place, quoting)) = rows.next().filter(|_| is_next || first.filled() == 1) {
             let checked = table.check(&rest[place.clone()], &mut rows.cells, quoting, options);
             let row = checked.and_then(|()| {
-                table.row(&rows.cells, options, usize::MAX, &mut Default::default())
+                table.row(
+                    &rest[place.clone()],
+                    &rows.cells,
+                    options,
+                    usize::MAX,
+                    &mut Default::default(),
+                )
             });
             row.map_err(|fault| {
                 explain(1 + line_ends(&text[..table.start() + place.start]), fault)
@@ -179,7 +190,14 @@ fn below_title<'a>(samples: &'a [Sample], first: &Row) -> Option<&'a Row> {
     let rows = samples.iter().flat_map(|it| &it.rows);
     rows.filter(|row| row.is_valid && row.line > first.line && row.filled() > first.filled())
         .min_by_key(|row| (std::cmp::Reverse(row.filled()), row.line))
-        .filter(|row| first.filled() == 1 || 2 * first.filled() <= row.filled() || !row.has_value())
+        .filter(|row| {
+            // A row with values may be a header of years, but only below what is clearly a title.
+            let is_title = first.cells.len() < row.cells.len()
+                || (!first.cells[0].is_empty()
+                    && !first.has_value()
+                    && 2 * first.filled() <= row.filled());
+            is_title || !row.has_value()
+        })
 }
 
 impl Header {
@@ -198,7 +216,16 @@ impl Header {
                 doubt(sample, options).map(|it| format!("line {}: {it}", first.line)),
             ),
             line: first.line,
+            has_value: first.has_value(),
+            is_assumed: options.header_line.is_none(),
         };
+        // SQL Server's tools underline the header.
+        let is_rule = |cell: &String| cell.len() > 1 && cell.bytes().all(|byte| byte == b'-');
+        if let Some(rule) =
+            sample.rows.get(1).filter(|it| options.has_header() && it.cells.iter().all(is_rule))
+        {
+            header.end = rule.end;
+        }
         header.check(first, options)?;
         let has_row_numbers = header.name_index(sample, options);
         let position = |name: &String| {
@@ -230,7 +257,8 @@ impl Header {
         let is_name =
             |(cell, name): (&String, &String)| !name.is_empty() && is_same_name(cell, name);
         let is_not_text = |name: &String| name.contains([char::REPLACEMENT_CHARACTER, '\0']);
-        let has_quote = self.written.iter().any(|name| name.starts_with('"'));
+        let has_quote =
+            !options.has_no_quoting && self.written.iter().any(|name| name.starts_with('"'));
         Err(Fault::Other(match twice {
             _ if options.has_header() && (!first.is_valid || has_quote) => {
                 "the header has a misplaced quote, or a space before one".to_owned()
@@ -240,13 +268,6 @@ impl Header {
             }
             Some(name) if !options.columns.is_empty() => {
                 format!("{} has {} twice", syntax.name("columns"), quoted(name))
-            }
-            Some(name) if first.has_value() && options.header_line.is_none() => {
-                format!(
-                    "the header has the column {} twice; {}",
-                    quoted(name),
-                    advise_no_header(options)
-                )
             }
             Some(name) => {
                 format!(
@@ -291,12 +312,8 @@ impl Header {
             && !others.contains(&String::new())
             && row.cells.len() == self.names.len()
             && !row.cells[0].trim().is_empty();
-        if is_index && is_row_number(&row.cells[0]) {
-            // Data frames count from 0 or 1. Other numbers may be ids.
-            if !matches!(&*row.cells[0], "0" | "1") {
-                let (line, advice) = (self.line, self.advise_names(options));
-                self.warnings.push(format!("line {line}: the first column has no name, and is left out; to keep it, {advice}"));
-            }
+        // Data frames count from 0 or 1. Other numbers may be ids.
+        if is_index && matches!(&*row.cells[0], "0" | "1") {
             return true;
         }
         // One name above words is more likely a title.
@@ -327,7 +344,15 @@ impl Header {
             syntax.list("columns", &names)
         };
         let and = if syntax == Syntax::Flags { " " } else { " and " };
-        format!("name the columns with {}{and}{columns}", syntax.bare("header_line", self.line))
+        let advice = format!(
+            "name the columns with {}{and}{columns}",
+            syntax.bare("header_line", self.line)
+        );
+        if self.has_value && self.is_assumed {
+            format!("{}; otherwise {advice}", advise_no_header(options))
+        } else {
+            advice
+        }
     }
 }
 
@@ -373,9 +398,10 @@ fn doubt(sample: &Sample, options: &Options) -> Option<String> {
     };
     if let Some((_, name)) = header.cells.iter().enumerate().find(is_data).filter(|_| is_assumed) {
         return Some(format!(
-            "it is read as the header, although {} looks like a value; {}",
+            "it is read as the header, although {} looks like a value; {}; otherwise {} ends this warning",
             quoted(name),
-            advise_no_header(options)
+            advise_no_header(options),
+            syntax.bare("header_line", header.line)
         ));
     }
     if options.columns.is_empty() && header.cells.iter().any(|name| name.trim() != name) {

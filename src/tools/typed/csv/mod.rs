@@ -67,12 +67,30 @@ pub struct Reader {
     buffer: BytesMut,
 }
 
-/// Each kind is given once for a file.
 #[derive(Default)]
 struct Warnings {
     pending: Vec<String>,
-    has_doubted_number: bool,
-    has_doubted_encoding: bool,
+    /// Whether each [`Doubt`] has been raised.
+    given: [bool; 4],
+    last_row_number: Option<u64>,
+}
+
+enum Doubt {
+    Encoding,
+    Number,
+    Index,
+    Escapes,
+}
+
+impl Warnings {
+    /// Gives each kind once for a file.
+    fn check(&mut self, doubt: Doubt, find: impl FnOnce(&mut Option<u64>) -> Option<String>) {
+        let is_given = &mut self.given[doubt as usize];
+        if !*is_given && let Some(warning) = find(&mut self.last_row_number) {
+            *is_given = true;
+            self.pending.push(warning);
+        }
+    }
 }
 
 impl Reader {
@@ -136,11 +154,11 @@ impl Reader {
         let Some(table) = &self.table else { return Ok(if is_last { raw.len() } else { 0 }) };
         let start = if is_first { table.start() } else { 0 };
         self.warnings.pending.extend(table.warnings().iter().filter(|_| is_first).cloned());
-        if !self.warnings.has_doubted_encoding && piece::seems_utf8(raw, self.encoding) {
-            self.warnings.has_doubted_encoding = true;
-            let name = self.encoding.name();
-            self.warnings.pending.push(format!("it looks like UTF-8, but is read as {name}"));
-        }
+        self.warnings.check(Doubt::Encoding, |_| {
+            let warning =
+                || format!("it looks like UTF-8, but is read as {}", self.encoding.name());
+            piece::seems_utf8(raw, self.encoding).then(warning)
+        });
         let mut offsets = piece::Offsets::new(raw, &text, self.encoding);
         let mut rows = table.rows(&text[start..], is_last, &self.options);
         let mut counted = usize::from(self.is_after_cr && text.starts_with(b"\n"));
@@ -148,27 +166,36 @@ impl Reader {
             let Some((within, quoting)) = rows.next() else {
                 break (start + rows.end, offsets.raw(start + rows.end));
             };
+            if table.is_footer(&rows.cells) {
+                continue;
+            }
             let (from, to) = (start + within.start, start + within.end);
             self.line += line_ends(&text[std::mem::replace(&mut counted, from)..from]);
             let bytes = offsets.raw(from)..offsets.raw(to);
             let row = table
                 .check(&text[from..to], &mut rows.cells, quoting, &self.options)
                 .and_then(|()| {
-                    table.row(&rows.cells, &self.options, self.json_bytes_min, &mut self.buffer)
+                    table.row(
+                        &text[from..to],
+                        &rows.cells,
+                        &self.options,
+                        self.json_bytes_min,
+                        &mut self.buffer,
+                    )
                 })
                 .map_err(|fault: Fault| {
                     let explain = || piece::explain(&raw[bytes.start..], self.encoding, syntax);
                     fault.or_else(|| self.not_text.get_or_insert_with(explain).clone())
                 });
-            if !self.warnings.has_doubted_number
-                && let Some(doubt) = table.doubt_number(&rows.cells, &self.options)
-            {
-                self.warnings.has_doubted_number = true;
-                self.warnings.pending.push(doubt);
-            }
             let is_open = quoting == Quoting::Unclosed || to == text.len();
             if !each(Place { bytes: bytes.clone(), line: self.line, is_open }, row) {
                 break (from, bytes.start);
+            }
+            let (cells, options) = (&rows.cells, &self.options);
+            self.warnings.check(Doubt::Number, |_| table.doubt_number(cells, options));
+            self.warnings.check(Doubt::Escapes, |_| table.doubt_escapes(&text[from..to], options));
+            if !is_open {
+                self.warnings.check(Doubt::Index, |last| table.doubt_index(cells, last, options));
             }
         };
         if end > 0 {

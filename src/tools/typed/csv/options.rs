@@ -17,8 +17,10 @@ pub struct Options {
     pub encoding: Option<&'static Encoding>,
     /// Whether a row may leave out its last cells.
     pub pads_rows: bool,
-    /// Whether a backslash escapes the next character within quotes.
+    /// Whether a backslash escapes the next character within quotes, or anywhere if the file has no quoting.
     pub has_backslashes: bool,
+    /// Whether a quote is a character like any other, as in the text formats of databases.
+    pub has_no_quoting: bool,
     pub format: CellFormat,
     /// Whether an encoder applies `format` field by field, so that rows keep their numbers and times.
     pub is_typed_later: bool,

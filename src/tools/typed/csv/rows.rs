@@ -1,5 +1,6 @@
 //! Splits a piece of a CSV file into whole rows.
 
+use super::Options;
 use csv::{ByteRecord, Reader, ReaderBuilder};
 use std::ops::Range;
 
@@ -8,6 +9,7 @@ pub(super) struct Rows<'a> {
     text: &'a [u8],
     delimiter: u8,
     has_backslashes: bool,
+    has_no_quoting: bool,
     is_last: bool,
     /// Of the last row.
     pub(super) cells: ByteRecord,
@@ -26,7 +28,8 @@ pub(super) enum Quoting {
 
 impl<'a> Rows<'a> {
     /// `text` starts at a row. Unless it `is_last`, a row without its line end is left out.
-    pub(super) fn new(text: &'a [u8], delimiter: u8, has_backslashes: bool, is_last: bool) -> Self {
+    pub(super) fn new(text: &'a [u8], delimiter: u8, options: &Options, is_last: bool) -> Self {
+        let Options { has_backslashes, has_no_quoting, .. } = *options;
         // After a line end, the reader keeps a byte order mark wherever the piece starts.
         let input = std::io::Read::chain(&b"\n"[..], text);
         let reader = ReaderBuilder::new()
@@ -35,7 +38,16 @@ impl<'a> Rows<'a> {
             .delimiter(delimiter)
             .escape(has_backslashes.then_some(b'\\'))
             .from_reader(input);
-        Self { reader, text, delimiter, has_backslashes, is_last, cells: ByteRecord::new(), end: 0 }
+        Self {
+            reader,
+            text,
+            delimiter,
+            has_backslashes,
+            has_no_quoting,
+            is_last,
+            cells: ByteRecord::new(),
+            end: 0,
+        }
     }
 
     /// The next row that is not empty, without its line end.
@@ -43,13 +55,9 @@ impl<'a> Rows<'a> {
         let is_line_end = |byte: &&u8| matches!(byte, b'\r' | b'\n');
         loop {
             self.end += self.text[self.end..].iter().take_while(is_line_end).count();
-            self.reader.read_byte_record(&mut self.cells).ok().filter(|has_row| *has_row)?;
-            let (start, end) = (self.end, self.reader.position().byte() as usize - 1);
-            let raw = &self.text[start..end];
-            let (quoting, line_end) = (
-                quoting(raw, self.delimiter, self.has_backslashes),
-                raw.iter().rev().take_while(is_line_end).count(),
-            );
+            let start = self.end;
+            let (end, line_end, quoting) =
+                if self.has_no_quoting { self.split_unquoted()? } else { self.split()? };
             if !self.is_last && (line_end == 0 || quoting == Quoting::Unclosed) {
                 return None;
             }
@@ -62,6 +70,53 @@ impl<'a> Rows<'a> {
             }
         }
     }
+
+    /// Reads the cells of a row. Returns its end, the length of its line end, and its quoting.
+    fn split(&mut self) -> Option<(usize, usize, Quoting)> {
+        self.reader.read_byte_record(&mut self.cells).ok().filter(|has_row| *has_row)?;
+        let end = self.reader.position().byte() as usize - 1;
+        let raw = &self.text[self.end..end];
+        let line_end = raw.iter().rev().take_while(|byte| matches!(byte, b'\r' | b'\n')).count();
+        Some((end, line_end, quoting(raw, self.delimiter, self.has_backslashes)))
+    }
+
+    /// The same for the text format of PostgreSQL and MySQL, which the `csv` crate does not read.
+    fn split_unquoted(&mut self) -> Option<(usize, usize, Quoting)> {
+        let (mut bytes, mut cell) = (self.text[self.end..].iter(), Vec::new());
+        bytes.as_slice().first()?;
+        self.cells.clear();
+        let line_end = loop {
+            match bytes.next().copied() {
+                None => break 0,
+                Some(b'\r' | b'\n') => break 1,
+                Some(b'\\') if self.has_backslashes => match bytes.next().copied() {
+                    // The marker of null stays, for the option that names it.
+                    Some(b'N') => cell.extend(b"\\N"),
+                    Some(letter) => {
+                        let index = b"0btnvfrZ".iter().position(|it| *it == letter);
+                        cell.push(index.map_or(letter, |index| b"\0\x08\t\n\x0b\x0c\r\x1a"[index]));
+                    }
+                    None => cell.push(b'\\'),
+                },
+                Some(byte) if byte == self.delimiter => {
+                    self.cells.push_field(cell.drain(..).as_slice())
+                }
+                Some(byte) => cell.push(byte),
+            }
+        };
+        self.cells.push_field(&cell);
+        Some((self.text.len() - bytes.len(), line_end, Quoting::Valid))
+    }
+}
+
+/// Whether each cell of a valid row stands in quotes.
+pub(super) fn quoted_cells(row: &[u8], delimiter: u8) -> Vec<bool> {
+    let mut is_open = false;
+    let cells = row.split(|byte| {
+        is_open ^= *byte == b'"';
+        *byte == delimiter && !is_open
+    });
+    cells.map(|cell| cell.starts_with(b"\"")).collect()
 }
 
 fn quoting(row: &[u8], delimiter: u8, has_backslashes: bool) -> Quoting {

@@ -1,9 +1,9 @@
 //! The layout of one file, which turns the cells of a row into JSON.
 
 use super::header::Header;
-use super::rows::{Quoting, Rows};
+use super::rows::{Quoting, Rows, quoted_cells};
 use super::{DELIMITERS, Options};
-use crate::schema::DecimalMark;
+use crate::schema::{DecimalMark, Syntax};
 use crate::typed::text::{quoted, without_bom};
 use bytes::{BufMut, Bytes, BytesMut};
 use csv::ByteRecord;
@@ -68,7 +68,7 @@ impl Table {
     }
 
     pub(super) fn rows<'a>(&self, text: &'a [u8], is_last: bool, options: &Options) -> Rows<'a> {
-        Rows::new(text, self.header.delimiter, options.has_backslashes, is_last)
+        Rows::new(text, self.header.delimiter, options, is_last)
     }
 
     /// Checks the form of a row, and pads it if that is allowed.
@@ -86,7 +86,10 @@ impl Table {
         }
         let is_header = || {
             let has = |name: &String| cells.iter().any(|cell| cell.trim_ascii() == name.as_bytes());
-            cells.len() > 1 && !written.is_empty() && written.iter().all(has)
+            cells.len() > 1
+                && !written.is_empty()
+                && !written.iter().all(|it| is_row_number(it))
+                && written.iter().all(has)
         };
         let unquoted =
             if self.header.may_lack_delimiter && !raw.starts_with(b"\"") { raw } else { &[] };
@@ -94,6 +97,10 @@ impl Table {
             Some(_) if !options.has_backslashes => {
                 format!("; if \\\" stands for a quote, use {}", syntax.switch("backslash_escapes"))
             }
+            _ if *delimiter == b'\t' => format!(
+                "; if the file does not quote its cells, use {}",
+                syntax.switch("no_quoting")
+            ),
             _ => String::new(),
         };
         let cause = match (quoting, unquoted.iter().find(|byte| DELIMITERS.contains(byte))) {
@@ -112,6 +119,18 @@ impl Table {
                 columns.len(),
                 char::from(*delimiter),
                 match cells.len() {
+                    _ if raw.ends_with(b"\\")
+                        || raw.windows(2).any(|it| it == [b'\\', *delimiter]) =>
+                        advise_escapes(options),
+                    count
+                        if count == columns.len() + 1
+                            && matches!(&cells[0], b"0" | b"1")
+                            && options.columns.is_empty() =>
+                        format!(
+                            "a cell that holds the delimiter needs quotes; if the first cell is a row number, add {}, and name it too with {}",
+                            syntax.switch("pad_rows"),
+                            syntax.name("columns")
+                        ),
                     1 => "remove the line if it is a note".to_owned(),
                     count if count < columns.len() => {
                         format!("if its last cells are empty, use {}", syntax.switch("pad_rows"))
@@ -133,6 +152,7 @@ impl Table {
     /// Leaves the JSON empty if it is certain to have less than `bytes_min`.
     pub(super) fn row(
         &self,
+        raw: &[u8],
         cells: &ByteRecord,
         options: &Options,
         bytes_min: usize,
@@ -142,9 +162,16 @@ impl Table {
         let cell =
             |index| cells.range(index).and_then(|range| text.get(range)).ok_or(Fault::NotText);
         let format = &options.format;
-        let key = self.header.key.map(cell).transpose()?;
-        let key = key.filter(|key| !key.is_empty() && !format.is_null(key));
-        let key = key.map(|key| Bytes::copy_from_slice(key.as_bytes()));
+        // Where only some cells have quotes, those are text, as R's "NA" for Namibia is.
+        let is_null = |index: usize, cell: &str| {
+            format.is_null(cell) && {
+                let quoted = quoted_cells(raw, self.header.delimiter);
+                quoted.get(index) != Some(&true) || !quoted.contains(&false)
+            }
+        };
+        let key = self.header.key.map(|index| cell(index).map(|key| (index, key))).transpose()?;
+        let key = key.filter(|(index, key)| !key.is_empty() && !is_null(*index, key));
+        let key = key.map(|(_, key)| Bytes::copy_from_slice(key.as_bytes()));
         let is_wanted =
             ESCAPE_BYTES * text.len() + self.label_bytes + CELL_GROWTH_MAX * cells.len()
                 >= bytes_min;
@@ -165,7 +192,7 @@ impl Table {
                 Column::Kept(label) if is_wanted => {
                     json.extend_from_slice(if json.is_empty() { b"{" } else { b"," });
                     json.extend_from_slice(label.as_bytes());
-                    if !format.nulls.is_empty() && format.is_null(cell) {
+                    if is_null(index, cell) {
                         json.extend_from_slice(b"null");
                     } else if converts && let Some(plain) = format.plain(cell) {
                         write_string(json, &plain, false);
@@ -193,6 +220,40 @@ impl Table {
         Ok(Row { key, json: Bytes::new() })
     }
 
+    /// Whether a row is the count that database tools print last, as in `(2 rows affected)`.
+    pub(super) fn is_footer(&self, cells: &ByteRecord) -> bool {
+        let count =
+            || cells[0].strip_prefix(b"(")?.strip_suffix(b")")?.split(|it| *it == b' ').nth(1);
+        cells.len() == 1
+            && self.header.columns.len() > 1
+            && matches!(count(), Some(b"row" | b"rows"))
+    }
+
+    /// Row numbers that do not count up may be ids. `last` is that of the row before.
+    pub(super) fn doubt_index(
+        &self,
+        cells: &ByteRecord,
+        last: &mut Option<u64>,
+        options: &Options,
+    ) -> Option<String> {
+        matches!(self.header.columns[0], Column::RowNumber).then_some(())?;
+        let number: u64 = str::from_utf8(&cells[0]).ok()?.parse().ok()?;
+        last.replace(number).filter(|last| last.checked_add(1) != Some(number))?;
+        Some(format!(
+            "the first column has no name, and is left out although it does not count the rows; to keep it, {}",
+            self.header.advise_names(options)
+        ))
+    }
+
+    /// Databases double each backslash in their files with tabs.
+    pub(super) fn doubt_escapes(&self, raw: &[u8], options: &Options) -> Option<String> {
+        let is_doubtful = self.header.delimiter == b'\t'
+            && !options.has_backslashes
+            && memchr::memmem::find(raw, br"\\").is_some();
+        is_doubtful
+            .then(|| format!("its doubled backslashes are kept; {}", advise_escapes(options)))
+    }
+
     /// Where semicolons part the cells, a point usually separates thousands.
     pub(super) fn doubt_number(&self, cells: &ByteRecord, options: &Options) -> Option<String> {
         if self.header.delimiter != b';' || options.format.decimal_mark.is_some() {
@@ -206,7 +267,7 @@ impl Table {
         })?;
         let option = |mark| options.format.syntax.text("decimal_mark", mark);
         Some(format!(
-            "{cell} in the column {} is read with a decimal point; if it means {}, use {}, and otherwise {}",
+            "{cell} in the column {} is read with a decimal point; if it means {}, use {} and otherwise {}",
             quoted(&self.header.names[index]),
             cell.replace('.', ""),
             option(","),
@@ -215,7 +276,16 @@ impl Table {
     }
 }
 
-pub(super) fn is_row_number(cell: &str) -> bool {
+fn advise_escapes(options: &Options) -> String {
+    let [quoting, escapes] =
+        ["no_quoting", "backslash_escapes"].map(|it| options.format.syntax.switch(it));
+    let and = if options.format.syntax == Syntax::Flags { " " } else { " and " };
+    format!(
+        "if a backslash is an escape, as PostgreSQL and MySQL write it, use {quoting}{and}{escapes}"
+    )
+}
+
+fn is_row_number(cell: &str) -> bool {
     !cell.is_empty() && cell.bytes().all(|byte| byte.is_ascii_digit())
 }
 

@@ -74,6 +74,7 @@ fn any_text_is_read_alike_whole_and_in_pieces() {
         let options = Options {
             delimiter: Some(b','),
             has_backslashes: round % 3 == 0,
+            has_no_quoting: round % 4 == 0,
             columns: if round % 5 == 0 { vec!["x".into(), "z".into()] } else { Vec::new() },
             ..Options::default()
         };

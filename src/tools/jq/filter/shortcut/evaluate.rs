@@ -7,6 +7,7 @@ use super::expression::{Expression, Needle, Step};
 use super::value::{Kind, Value};
 use crate::client::consumer::ConsumerRecord;
 use crate::jq::filter::json;
+use crate::jq::numbers::may_order_wrongly;
 use crate::limits::jq::{SHORTCUT_DEPTH_MAX, SHORTCUT_SCANS_MAX, SHORTCUT_STEP_BYTES};
 use crate::typed::Numbers;
 use crate::typed::text::without_bom;
@@ -62,7 +63,9 @@ impl<'a> Evaluation<'a> {
             {
                 Some(one.cmp(other))
             }
-            (Text(one), Text(other)) => (!may_warn()).then(|| one.cmp(other)),
+            (Text(one), Text(other)) => {
+                (!self.wants_warning || !may_order_wrongly(one, other)).then(|| one.cmp(other))
+            }
             (Text(_), Integer(_) | Float(_)) | (Integer(_) | Float(_), Text(_)) => {
                 if is_equality && !may_warn() { Some(Ordering::Less) } else { as_numbers() }
             }
