@@ -103,7 +103,7 @@ pub(super) struct Call {
     /// Tells a transactional producer's late requests from its new ones.
     pub(super) connection: Arc<late::Connection>,
     /// Whether the client can be asked to repeat a transactional request. KafkaJS passes such an
-    /// error to the application, and encodes a batch anew for each attempt.
+    /// error to the application.
     pub(super) can_repeat: bool,
     /// The principal, address and listener.
     pub(super) session: Arc<Session>,

@@ -9,6 +9,7 @@ mod pause;
 pub use network::Network;
 
 use super::group::Groups;
+use super::group::record::Record;
 use super::groups::{GroupRequest, GroupResponse};
 use super::runtime::Runtime;
 use super::shard::{TxnWriteError, meaning};
@@ -24,16 +25,18 @@ use crate::metadata;
 use crate::partition::late::{Connection, Late};
 use crate::partition::{Marker, Partition, TxnGuard};
 use crate::protocol::messages::offset_commit::{OffsetCommitRequest, OffsetCommitResponse};
+use crate::protocol::records::decode_records;
 use crate::protocol::{ErrorCode, Str};
 use crate::rpc::{Declined, Payload};
-use crate::types::hash::fnv1a;
 use crate::types::mutant::Planted;
 use crate::types::version::Feature;
 use crate::types::{LeaderEpoch, PartitionIndex, ProducerId, Sequence, TopicName, TopicPartition};
+use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::future::join_all;
 use markers::Markers;
 use network::{Enlistment, PeerRequest};
+use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, timeout, timeout_at};
@@ -283,7 +286,7 @@ impl Transactions {
                 Err(error) => return Err(error),
             }
         }
-        writer.screen(shard.partition(), &mut guard, digest(&request)).map_err(
+        writer.screen(shard.partition(), &mut guard, &|stored| repeats(&request, stored)).map_err(
             |why| match why {
                 // Clients abort after this code, where INVALID_TXN_STATE would be fatal.
                 Late::Contradicted => ErrorCode::IllegalGeneration,
@@ -374,20 +377,29 @@ impl Writer {
         &self,
         partition: &Partition,
         guard: &mut TxnGuard,
-        digest: u64,
+        repeats: &dyn Fn(&Bytes) -> bool,
     ) -> Result<(), Late> {
         let connection = self.connection.as_ref().filter(|_| !self.adds_partitions);
-        connection.map_or(Ok(()), |connection| partition.screen(guard, connection, digest))
+        connection.map_or(Ok(()), |connection| partition.screen(guard, connection, repeats))
     }
 }
 
-/// A checksum of a commit's offsets, in any order.
-fn digest(request: &OffsetCommitRequest) -> u64 {
+/// Whether a commit has every offset of a stored batch.
+fn repeats(request: &OffsetCommitRequest, stored: &Bytes) -> bool {
     let rows = request.topics.iter().flat_map(|topic| {
-        topic.partitions.iter().map(|row| {
-            let place = topic.name.as_str().bytes().chain(row.partition_index.0.to_be_bytes());
-            fnv1a(place.chain(row.committed_offset.0.to_be_bytes()))
-        })
+        topic.partitions.iter().map(|row| (&topic.name, row.partition_index, row.committed_offset))
     });
-    rows.fold(0, u64::wrapping_add)
+    let rows: HashSet<_> = rows.collect();
+    // Coordinators do not compress.
+    decode_records(stored, 0).is_ok_and(|mut records| {
+        records.all(|record| {
+            match record.map(|it| Record::decode(it.key.unwrap_or_default(), it.value)) {
+                Ok(Ok(Some(Record::Offset { key, value: Some(value) }))) => {
+                    key.group == request.group_id
+                        && rows.contains(&(&key.topic, key.partition, value.offset))
+                }
+                _ => false,
+            }
+        })
+    })
 }

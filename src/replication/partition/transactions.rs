@@ -5,6 +5,7 @@
 
 use super::late::{Connection, Late, Moment, Past, Sender, Write};
 use super::{Acks, Appended, Error, Inner, Partition};
+use crate::env::spawn;
 use crate::log::{Log, Origin};
 use crate::protocol::records::{BatchBuilder, Compression, ControlKind, ControlRecord};
 use crate::types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence, TimestampMs};
@@ -45,8 +46,6 @@ pub struct TxnGuard {
     leader_epoch: LeaderEpoch,
     log_end: Offset,
     is_open: bool,
-    /// The batch's latest timestamp, if a retry would repeat it.
-    timestamp: Option<TimestampMs>,
     /// Set once the write has passed [`Partition::screen`].
     sender: Option<Sender>,
 }
@@ -55,13 +54,6 @@ impl TxnGuard {
     /// Whether the transaction was open in the partition, so that the coordinator need not be asked.
     pub fn is_open(&self) -> bool {
         self.is_open
-    }
-
-    /// Lets [`Partition::screen`] compare the batch with one that another leader has appended.
-    #[doc(hidden)]
-    pub fn note_timestamp(&mut self, latest: TimestampMs) {
-        // Some clients leave it to the broker.
-        self.timestamp = Some(latest).filter(|latest| latest.0 > 0);
     }
 
     pub fn producer(&self) -> (ProducerId, ProducerEpoch) {
@@ -87,49 +79,41 @@ impl Partition {
             log.await_batch(id, epoch, sequence);
         }
         let (log_end, is_open) = (log.log_end_offset(), log.is_in_transaction(id, epoch));
-        let (timestamp, sender) = (None, None);
-        Ok(TxnGuard {
-            id,
-            epoch,
-            sequence,
-            starts_at_zero,
-            leader_epoch,
-            log_end,
-            is_open,
-            timestamp,
-            sender,
-        })
+        let sender = None;
+        Ok(TxnGuard { id, epoch, sequence, starts_at_zero, leader_epoch, log_end, is_open, sender })
     }
 
     /// Fails if a verified write of transaction version 1 may belong to an earlier transaction.
-    /// `digest` is a checksum of its contents.
+    /// `repeats` tells whether the write has the contents of a stored batch.
     #[doc(hidden)]
     pub fn screen(
         &self,
         guard: &mut TxnGuard,
         connection: &Connection,
-        digest: u64,
+        repeats: &dyn Fn(&Bytes) -> bool,
     ) -> Result<(), Late> {
-        let mut inner = self.lock();
+        let inner = &mut *self.lock();
         // If the guard is broken, the append fails and reports why.
-        let Ok(log) = inner.check_unended(guard) else { return Ok(()) };
+        let is_unended = inner.check_unended(guard).is_ok();
+        let Some(log) = inner.log.as_ref().filter(|_| is_unended) else { return Ok(()) };
         let (id, epoch) = guard.producer();
+        let opening = log.opening_after_abort(id, epoch);
         let past = match log.has_aborted(id, epoch) {
             None => Past::Nothing,
-            Some(_) if log.is_in_transaction(id, epoch) => Past::Open,
+            Some(_) if log.is_in_transaction(id, epoch) => {
+                Past::Open { opening: opening.map(|(sequence, _)| sequence) }
+            }
             Some(false) => Past::Committed,
             Some(true) => Past::Aborted { has_batches: log.next_sequence(id, epoch).is_some() },
         };
-        // An earlier leader's checksums are unknown here, but the log has each batch's timestamp. A
-        // retry's is never later: a header that is inexact names an earlier record's.
-        let contradicts_log =
-            log.opening_after_abort(id, epoch).is_some_and(|(sequence, stored)| {
-                guard.sequence == Some(sequence) && guard.timestamp.is_some_and(|own| own > stored)
-            });
-        let write = Write { sender: connection.sender(), sequence: guard.sequence, digest };
+        // The log has it whichever replica appended it. If it is unreadable, an abort is safe.
+        let differs = || {
+            let plan = opening.and_then(|(_, at)| log.read(at, log.log_end_offset(), 0, true).ok());
+            spawn::in_place(|| plan?.execute().ok().filter(repeats)).is_none()
+        };
+        let write = Write { sender: connection.sender(), sequence: guard.sequence };
         guard.sender = Some(write.sender);
-        let verdict = inner.writers.check((id, epoch), write, past, self.monotonic_ms());
-        let verdict = verdict.and(if contradicts_log { Err(Late::Contradicted) } else { Ok(()) });
+        let verdict = inner.writers.check((id, epoch), write, past, differs, self.monotonic_ms());
         verdict.inspect_err(|why| connection.reject(*why))
     }
 

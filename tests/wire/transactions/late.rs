@@ -75,36 +75,40 @@ fn a_late_write_is_noticed_after_a_change_of_leader_and_a_retry_is_not() {
     let is_local = |id: &Str| coordinator(&mut cluster.client(leader), 1, id).node_id.0 == leader;
     let id = eventually(|| Some(Str::from(fresh_name("id"))).filter(is_local));
     let mut session = Session::new(cluster.client(leader), id, 600_000);
-    let write = |session: &mut Session, sequence, record| {
-        let mut attempt = || Some(session.write_at(&topic, PRODUCE_V1, sequence, record));
+    let time = now();
+    let write = |session: &mut Session, sequence, value| {
+        let mut attempt = || Some(session.write_at(&topic, PRODUCE_V1, sequence, (time, value)));
         eventually(|| attempt().filter(|code| !code.is_retriable()))
     };
-    let (late, own) = ((now(), "late"), (TimestampMs(now().0 + 5), "own"));
     session.open(&topic);
-    assert_eq!(write(&mut session, 0, (now(), "aborted")), OK);
+    assert_eq!(write(&mut session, 0, "aborted"), OK);
     session.finish(END_V1, false);
     session.open(&topic);
-    assert_eq!(write(&mut session, 1, late), OK);
+    assert_eq!(write(&mut session, 1, "late"), OK);
     cluster.stop(leader);
     let successor = || Some(cluster.partition(leader % 3 + 1, &topic).leader_id.0);
     session.client =
         cluster.client(eventually(|| successor().filter(|id| *id > 0 && *id != leader)));
-    assert_eq!(write(&mut session, 1, late), OK, "a retry");
-    assert_eq!(write(&mut session, 1, own), E::InvalidTxnState);
+    assert_eq!(write(&mut session, 1, "late"), OK, "a retry");
+    assert_eq!(write(&mut session, 1, "own"), E::InvalidTxnState);
 }
 
-/// KafkaJS sends all batches of a request again if one was refused, with new timestamps.
+/// KafkaJS gives a retry new timestamps, and a topic's configs change what is stored.
 #[test]
-fn a_client_without_flexible_versions_may_encode_its_retry_anew() {
-    for (version, expected) in [(7, OK), (PRODUCE_V1, E::InvalidTxnState)] {
-        let (mut coordinator, topic) = Session::start();
+fn a_retry_is_known_by_its_records() {
+    let stamped = [("message.timestamp.type", "LogAppendTime"), ("compression.type", "zstd")];
+    for (version, configs) in [(7, &[][..]), (PRODUCE_V1, &[]), (PRODUCE_V1, &stamped)] {
+        let (mut coordinator, _) = Session::start();
+        let topic = coordinator.client.create("retry", 1, configs);
         let mut leader = coordinator.twin();
         coordinator.open(&topic);
         assert_eq!(leader.write(&topic, version, 0, "aborted"), OK);
         coordinator.finish(END_V1, false);
         coordinator.open(&topic);
         assert_eq!(leader.write(&topic, version, 1, "first"), OK);
-        assert_eq!(leader.write(&topic, version, 1, "again"), expected);
+        let later = TimestampMs(now().0 + 5);
+        assert_eq!(leader.write_at(&topic, version, 1, (later, "first")), OK);
+        assert_eq!(leader.write(&topic, version, 1, "other"), E::InvalidTxnState);
         coordinator.finish(END_V1, false);
     }
 }

@@ -15,6 +15,7 @@ use purlin::protocol::{ErrorCode as E, Str};
 use purlin::types::{Offset, PartitionIndex};
 
 use super::session::{END_V1, END_V2, OK, Session, coordinator, settled};
+use crate::cluster::TestCluster;
 use crate::harness::{Client, TestNode, Topic, eventually, fresh_name};
 
 /// A group that reads partition 0 of one topic.
@@ -129,6 +130,28 @@ fn late_offsets_of_an_aborted_transaction_are_not_committed_by_the_next() {
         assert_eq!(old.client.receive_frame().is_none(), was_retried, "whether it was closed");
         live.finish(END_V1, true);
         assert_eq!(group.fetch(&mut live.client, true), Ok(-1));
+    }
+}
+
+#[test]
+fn late_offsets_are_noticed_after_a_change_of_coordinator_and_a_retry_is_not() {
+    for (own, expected) in [(5, OK), (6, E::IllegalGeneration)] {
+        let mut cluster = TestCluster::start();
+        let topic = cluster.known_topic(1, "late");
+        let place = |kind, id: &Str| coordinator(&mut cluster.client(1), kind, id).node_id.0;
+        let group = Group { id: fresh_name("group").into(), topic, member: (Str::EMPTY, -1, None) };
+        let first = place(0, &group.id);
+        let id =
+            eventually(|| Some(Str::from(fresh_name("id"))).filter(|id| place(1, id) == first));
+        let mut session = Session::new(cluster.client(first), id, 600_000);
+        group.add(&mut session);
+        session.finish(END_V1, false);
+        group.add(&mut session);
+        assert_eq!(group.send(&mut session, 3, 5), OK);
+        cluster.stop(first);
+        let next = || coordinator(&mut cluster.client(first % 3 + 1), 0, &group.id).node_id.0;
+        session.client = cluster.client(eventually(|| Some(next()).filter(|id| *id != first)));
+        assert_eq!(group.send(&mut session, 3, own), expected);
     }
 }
 

@@ -240,7 +240,7 @@ async fn append(
     let decoder = broker.hooks.pools.decoders.of(call.owner(name.topic.as_str()));
     let is_replicated = || image.partition(name).is_some_and(|it| it.replicas.len() > 1);
     broker.hooks.pools.batch_sizes.check(batch.bytes(), is_replicated, decoder).await?;
-    let guard = verified.guard(call, &partition, one_batch(&batch, call.version)?)?;
+    let guard = verified.guard(&partition, one_batch(&batch, call.version)?, batch.bytes())?;
     // These are boxed, so that the usual request's future stays small.
     if let Some(rules) = target.validation {
         Box::pin(schemas::validate(broker, rules, name, &batch.share(), decoder)).await?;

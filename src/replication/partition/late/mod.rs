@@ -14,13 +14,14 @@
 //! connections to one node. The rules are pure; only [`Connection`] and [`Moment::now`] are not.
 
 mod connection;
+mod contents;
 #[cfg(test)]
 mod tests;
 mod writers;
 
 pub use connection::{Connection, Moment};
-pub use writers::Write;
-pub(super) use writers::{Past, Writers};
+pub use contents::have_same_records;
+pub(super) use writers::{Past, Write, Writers};
 
 use crate::types::mutant::Planted;
 

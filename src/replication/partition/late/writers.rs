@@ -8,19 +8,20 @@ use std::collections::BTreeMap;
 
 /// A transactional batch, or an offset commit.
 #[derive(Debug, Clone, Copy)]
-pub struct Write {
+pub(in crate::partition) struct Write {
     pub sender: Sender,
     /// The first sequence of a batch. Offset commits have none.
     pub sequence: Option<Sequence>,
-    /// A checksum of the contents, which a retry repeats.
-    pub digest: u64,
 }
 
 /// What the log shows of the producer's latest transaction, in its current epoch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(in crate::partition) enum Past {
     Nothing,
-    Open,
+    /// With `opening`, the first sequence of its first write, which may have followed an abort.
+    Open {
+        opening: Option<Sequence>,
+    },
     Committed,
     /// With `has_batches`, sequence 0 was used before.
     Aborted {
@@ -43,21 +44,10 @@ struct Writer {
     epoch: ProducerEpoch,
     newest: Newest,
     doubt: Doubt,
-    /// The write that opened the transaction, if that followed an abort.
-    opening: Option<Write>,
+    /// The connection that opened the transaction, until a newer one has gone on from there. One of
+    /// an earlier leader counts as older than all.
+    opener: Option<Moment>,
     used_ms: i64,
-}
-
-impl Write {
-    /// Whether this write shows that `opening` belongs to the aborted transaction. A client reuses
-    /// the sequence of a batch that it has given up, and sends it on a newer connection or behind it.
-    fn contradicts(&self, opening: &Self) -> bool {
-        let replaces = match self.sequence {
-            Some(_) => self.sequence == opening.sequence,
-            None => self.sender.opened > opening.sender.opened,
-        };
-        replaces && self.digest != opening.digest && !Planted::LateRequestsTrusted.is_active()
-    }
 }
 
 impl Writers {
@@ -65,22 +55,31 @@ impl Writers {
         Self { since: moment, ..Self::default() }
     }
 
-    /// Judges a write that the coordinator has verified.
+    /// Judges a write that the coordinator has verified. `differs` compares its contents with those
+    /// of the write that opened the transaction.
     pub(in crate::partition) fn check(
         &mut self,
         producer: (ProducerId, ProducerEpoch),
         write: Write,
         past: Past,
+        differs: impl FnOnce() -> bool,
         now_ms: i64,
     ) -> Result<(), Late> {
-        let Write { sender: Sender { opened, confirmed }, sequence, .. } = write;
+        let Write { sender: Sender { opened, confirmed }, sequence } = write;
         let follows_abort = matches!(past, Past::Aborted { .. });
         // Sequences reject the copy of a batch that another leader took, and nothing else.
         let may_have_missed = follows_abort || (sequence.is_none() && past != Past::Nothing);
         let before = if may_have_missed { self.since } else { Moment::default() };
         let writer = self.writer(producer, Doubt::before(before), now_ms);
         writer.newest.check(opened)?;
-        if past == Past::Open && writer.opening.is_some_and(|it| write.contradicts(&it)) {
+        let is_newer = writer.opener.is_some_and(|opener| opener < opened);
+        // A client reuses the sequence of a batch that it has given up. Offsets have none, and follow
+        // on a newer connection.
+        if let Past::Open { opening: Some(first) } = past
+            && sequence.map_or(is_newer, |own| own == first)
+            && !Planted::LateRequestsTrusted.is_active()
+            && differs()
+        {
             return Err(Late::Contradicted);
         }
         // The log lets sequences restart after an abort, so it would take a copy of the first batch.
@@ -88,11 +87,10 @@ impl Writers {
             writer.doubt.before = Moment::NEVER;
         }
         writer.doubt.check(opened, confirmed, sequence.map_or(0, |it| it.0))?;
-        if past != Past::Open {
-            writer.opening = follows_abort.then_some(write);
-        } else if writer.opening.is_some_and(|it| it.sender.opened < opened) {
-            // A newer connection has gone on from it.
-            writer.opening = None;
+        if !matches!(past, Past::Open { .. }) {
+            writer.opener = Some(opened);
+        } else if is_newer {
+            writer.opener = None;
         }
         Ok(())
     }
@@ -127,8 +125,8 @@ impl Writers {
         if self.by_id.len() >= self.sweep_at && !self.by_id.contains_key(&id) {
             self.sweep(now_ms);
         }
-        let fresh =
-            || Writer { epoch, newest: Newest::default(), doubt, opening: None, used_ms: now_ms };
+        let opener = Some(Moment::default());
+        let fresh = || Writer { epoch, newest: Newest::default(), doubt, opener, used_ms: now_ms };
         let writer = self.by_id.entry(id).or_insert_with(fresh);
         if writer.epoch != epoch {
             *writer = fresh();

@@ -14,7 +14,6 @@ use crate::partition::late::{Connection, Late};
 use crate::partition::{Acks, Appended, Error, Partition};
 use crate::protocol::ErrorCode;
 use crate::protocol::messages::offset_commit::{OffsetCommitRequest, OffsetCommitResponse};
-use crate::protocol::records::BatchHeader;
 use crate::rpc::Payload;
 use crate::types::{Offset, ProducerEpoch, ProducerId, Sequence, TopicPartition};
 use bytes::Bytes;
@@ -201,8 +200,8 @@ impl Services {
                 return Err(Refusal::Coordinator(ErrorCode::TransactionAbortable));
             }
         }
-        let digest = BatchHeader::parse(&batch).map_or(0, |header| header.crc.into());
-        writer.screen(partition, &mut guard, digest).map_err(|why| match why {
+        let repeats = |stored: &Bytes| crate::partition::late::have_same_records(&batch, stored);
+        writer.screen(partition, &mut guard, &repeats).map_err(|why| match why {
             Late::Contradicted => Refusal::Coordinator(ErrorCode::InvalidTxnState),
             Late::Superseded | Late::Unproven => Refusal::Coordinator(ErrorCode::NotEnoughReplicas),
         })?;

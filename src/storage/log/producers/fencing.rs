@@ -4,8 +4,7 @@
 use crate::limits::txn::AWAITED_PRODUCERS_MAX;
 use crate::log::core::Log;
 use crate::log::error::AppendError;
-use crate::protocol::records::TimestampKind;
-use crate::types::{Offset, ProducerEpoch, ProducerId, Sequence, TimestampMs};
+use crate::types::{Offset, ProducerEpoch, ProducerId, Sequence};
 
 impl Log {
     /// Forgets the idempotent producers that last wrote below `fork`. Their sequences went on in
@@ -53,20 +52,21 @@ impl Log {
         Some(last < producer.aborted_upto)
     }
 
-    /// The first sequence and the producer's own timestamp of the batch that opened its transaction,
-    /// if that followed an abort and is still remembered.
+    /// The first sequence and offset of the batch that opened the producer's transaction, if that
+    /// may have followed an abort and is still remembered.
     #[doc(hidden)]
     pub fn opening_after_abort(
         &self,
         id: ProducerId,
         epoch: ProducerEpoch,
-    ) -> Option<(Sequence, TimestampMs)> {
+    ) -> Option<(Sequence, Offset)> {
         let producer = self.producers.by_id.get(&id).filter(|known| known.epoch == epoch)?;
-        let first = producer.batches.iter().find(|it| it.last_offset >= producer.aborted_upto)?;
-        let applies = producer.aborted_upto > Offset::ZERO
-            && producer.transaction_start == Some(first.first_offset)
-            && self.config.timestamp_kind != TimestampKind::LogAppendTime;
-        applies.then_some((first.first_sequence, first.timestamp))
+        let start = producer.transaction_start.filter(|_| producer.aborted_upto != Offset::ZERO)?;
+        let first = producer.batches.iter().find(|it| match producer.aborted_upto {
+            Offset::NONE => it.first_offset >= start,
+            aborted_upto => it.last_offset >= aborted_upto,
+        })?;
+        (first.first_offset == start).then_some((first.first_sequence, start))
     }
 
     /// The offset after the newest transaction marker, if this log has appended one since it opened.

@@ -45,7 +45,8 @@ pub(super) struct Producer {
     pub(super) transaction_start: Option<Offset>,
     /// The last batches of this epoch, oldest first.
     pub(super) batches: VecDeque<Seen>,
-    /// What lies below was aborted: never answer a retry with it.
+    /// What lies below was aborted: never answer a retry with it. `NONE` if only a snapshot knows
+    /// of the last marker, since that does not record its kind.
     pub(super) aborted_upto: Offset,
     /// When it was last heard, by our clock.
     heard: TimestampMs,
@@ -214,9 +215,10 @@ impl Producers {
             producer.coordinator_epoch = marker.coordinator_epoch;
             producer.timestamp = timestamp;
             let aborted = marker.kind == ControlKind::Abort;
-            if aborted {
-                producer.aborted_upto = header.next_offset();
-            }
+            producer.aborted_upto = match aborted {
+                true => header.next_offset(),
+                false => producer.aborted_upto.max(Offset::ZERO),
+            };
             let first_offset = producer.transaction_start.take()?;
             return Some(self.complete(header, first_offset, aborted));
         }
@@ -408,6 +410,9 @@ impl Producers {
         producer.coordinator_epoch = row.coordinator_epoch;
         producer.timestamp = row.timestamp;
         producer.transaction_start = row.transaction_start;
+        if row.coordinator_epoch >= 0 {
+            producer.aborted_upto = Offset::NONE;
+        }
         // A leader's snapshot for a new replica has a row for each batch of the window.
         producer.batches = self.by_id.remove(&row.id).map(|it| it.batches).unwrap_or_default();
         producer.batches.truncate(limits::PRODUCER_BATCHES_KEPT - 1);

@@ -8,12 +8,13 @@ use crate::kafka::dispatch::{Broker, Call};
 use crate::kafka::errors::{self, ProduceFailure};
 use crate::kafka::handlers::{common, transactions};
 use crate::metadata::Image;
-use crate::partition::late::Late;
+use crate::partition::late::{Late, have_same_records};
 use crate::partition::{Partition, TxnGuard};
 use crate::protocol::ErrorCode;
 use crate::protocol::messages::produce::ProduceRequest;
 use crate::protocol::records::BatchHeader;
 use crate::types::{PartitionIndex, TopicName, TopicPartition};
+use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -103,9 +104,9 @@ impl Verified {
     /// The guard under which a batch is appended; `None` outside of a transaction.
     pub(super) fn guard(
         &self,
-        call: &Call,
         partition: &Partition,
         header: &BatchHeader,
+        batch: &[u8],
     ) -> Result<Option<TxnGuard>, ProduceFailure> {
         if !header.is_transactional() {
             return Ok(None);
@@ -116,12 +117,8 @@ impl Verified {
         let guard = self.verdicts.get(partition.topic_partition()).cloned().transpose()?;
         match guard.filter(is_own).zip(self.writer.as_ref()) {
             Some((mut guard, writer)) => {
-                // Otherwise a retry may have other timestamps, so its checksum proves nothing.
-                let digest = if call.can_repeat { header.crc.into() } else { 0 };
-                if call.can_repeat {
-                    guard.note_timestamp(header.max_timestamp);
-                }
-                writer.screen(partition, &mut guard, digest).map_err(explain_late)?;
+                let repeats = |stored: &Bytes| have_same_records(batch, stored);
+                writer.screen(partition, &mut guard, &repeats).map_err(explain_late)?;
                 Ok(Some(guard))
             }
             None => {
