@@ -60,6 +60,8 @@ pub enum Error {
     Superseded,
     #[error("the bucket is ahead of this cluster: {0}")]
     Fenced(String),
+    #[error("other jobs hold the memory that a large batch needs")]
+    Memory,
     /// An operator has to act.
     #[error("{0}")]
     Refused(String),

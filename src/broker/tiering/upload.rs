@@ -18,6 +18,9 @@ use futures::{StreamExt as _, stream};
 use std::sync::Arc;
 use tokio::sync::SemaphorePermit;
 
+/// Each queues for a few seconds for the memory of a large batch. A later round tries again.
+const MEMORY_ATTEMPTS_MAX: usize = 20;
+
 #[derive(Default)]
 struct Object {
     blocks: Vec<Summary>,
@@ -100,8 +103,7 @@ impl<'a> Target<'a> {
         let (partition, now) = (Arc::clone(self.partition), self.tiering.host.clock.now());
         let mut packer =
             Packer { partition, epoch: self.epoch, id, now, plan, lacks_memory: false };
-        // Each attempt queues for a few seconds, and every holder of the memory has a deadline.
-        loop {
+        for _ in 0..MEMORY_ATTEMPTS_MAX {
             let pack = move || packer.object().map(|object| (object, packer));
             let object;
             (object, packer) = spawn::blocking("upload", pack).await.ok_or(Error::Superseded)??;
@@ -112,6 +114,7 @@ impl<'a> Target<'a> {
                 return Ok(None);
             }
         }
+        Err(Error::Memory)
     }
 }
 

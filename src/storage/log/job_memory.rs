@@ -4,12 +4,11 @@
 //! memory does not grow with the number of jobs that meet one.
 
 use super::error::Error;
-use super::read::{BatchLimit, ReadPlan};
+use super::read::ReadPlan;
 use crate::env::budget::{Budget, Lease};
 use crate::env::spawn;
 use crate::types::memory::{MemoryBudget, Pool};
 use bytes::Bytes;
-use std::sync::Arc;
 use std::time::Duration;
 use tokio::runtime::Handle;
 use tokio::time::timeout;
@@ -64,13 +63,11 @@ impl JobMemory {
         mut plan: ReadPlan,
         queueing: Queueing,
     ) -> Result<Result<Bytes, Error>, MemoryTaken> {
-        let limit = Arc::new(BatchLimit::default());
-        limit.allow(FREE_BYTES_MAX);
-        plan.set_limit(&limit);
-        let small = plan.execute();
-        let Some(bytes) = limit.refused() else { return Ok(small) };
+        let bytes = match plan.execute_within(FREE_BYTES_MAX, ReadPlan::execute) {
+            Ok(small) => return Ok(small),
+            Err(bytes) => bytes,
+        };
         let lease = self.pay(bytes, queueing)?;
-        limit.allow(usize::MAX);
         Ok(plan.execute().map(|batch| match lease {
             Some(lease) => lease.attach(batch),
             None => batch,

@@ -207,6 +207,22 @@ impl ReadPlan {
         self.limit = Some(Arc::clone(limit));
     }
 
+    /// The result of `execute`. If the first batch exceeds `allowed`, it is left unread, and its size
+    /// is the error.
+    #[doc(hidden)]
+    pub fn execute_within<T>(
+        &mut self,
+        allowed: usize,
+        execute: impl FnOnce(&Self) -> T,
+    ) -> Result<T, usize> {
+        let limit = Arc::new(BatchLimit::default());
+        limit.allow(allowed);
+        self.set_limit(&limit);
+        let result = execute(self);
+        self.limit = None;
+        limit.refused().map_or(Ok(result), Err)
+    }
+
     /// The offset that was asked for.
     #[must_use]
     pub fn from(&self) -> Offset {

@@ -7,13 +7,11 @@ use super::session::Part;
 use crate::env::budget::Budget;
 use crate::env::spawn;
 use crate::limits::{REPLICA_FETCH_WAIT_MS, REPLICA_PARTITION_BYTES_MAX};
-use crate::log::BatchLimit;
 use crate::partition::{ReplicaAnswer, ReplicaRecords};
 use crate::rpc::replica::ReplicaError;
 use crate::types::memory::{MemoryBudget, Pool};
 use bytes::Bytes;
 use std::convert::identity;
-use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::timeout;
 
@@ -77,13 +75,9 @@ impl Part {
         let (ReplicaRecords::Cold(plan), Some(partition)) = (&mut *records, &self.partition) else {
             return Ok(());
         };
-        let limit = Arc::new(BatchLimit::default());
-        limit.allow(allowed);
-        plan.set_limit(&limit);
-        match (partition.read_for_replica(plan), limit.refused()) {
-            (_, Some(bytes)) => return Err(bytes),
-            (Ok(batches), None) => *records = ReplicaRecords::Ready(vec![wrap(batches)]),
-            (Err(error), None) => self.outcome = Err(error),
+        match plan.execute_within(allowed, |plan| partition.read_for_replica(plan))? {
+            Ok(batches) => *records = ReplicaRecords::Ready(vec![wrap(batches)]),
+            Err(error) => self.outcome = Err(error),
         }
         Ok(())
     }
