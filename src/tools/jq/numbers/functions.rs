@@ -85,7 +85,8 @@ pub(in crate::jq) fn functions() -> impl Iterator<Item = Fun<Data>> {
         ("_up", |call| round(call, RoundingMode::Ceiling)),
         ("_nearest", |call| round(call, RoundingMode::HalfUp)),
     ];
-    let of_two: [(&str, RunPtr<Data>); 21] = [
+    let of_two: [(&str, RunPtr<Data>); 22] = [
+        ("_key", |call| of_operands(call, |rules, container, key| Ok(rules.key(&container, key)))),
         ("_equal_items", |call| equal_items(call)),
         ("_sorted", |call| sorted(call)),
         ("_grouped", |call| grouped(call)),

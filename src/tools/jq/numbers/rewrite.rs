@@ -6,7 +6,7 @@ use super::fields::FieldNames;
 use jaq_core::load::lex::StrPart;
 use jaq_core::load::parse::{BinaryOp, Def, Pattern, Term};
 use jaq_core::ops::{Cmp, Math};
-use jaq_core::path::{Part, Path};
+use jaq_core::path::{Opt, Part, Path};
 
 /// Each conversion, and the functions that need it for their input and arguments. A digit after a
 /// slash is a number of arguments.
@@ -50,7 +50,12 @@ def numbers: select(_unquoted | isnumber); def strings: select(_unquoted | isstr
 def finites: select(_unquoted | isfinite); def normals: select(_unquoted | isnormal);
 def _limit($n; f): limit($n; f); def limit($n; f): _limit($n | _number; f);
 def _skip($n; f): skip($n; f); def skip($n; f): _skip($n | _number; f);
-def nth($n; f): first(skip($n; f));
+def nth($n; f): first(skip($n; f)); def nth($n): .[$n];
+def _has($key): has($key); def has($key): _has(_key(.; $key));
+def in(all): . as $key | all | has($key);
+def getpath($keys): reduce $keys[] as $key (.; .[$key]);
+def setpath($keys; $value): getpath($keys) = $value;
+def delpaths($paths): reduce $paths[] as $keys (.; getpath($keys) |= empty);
 def _strflocaltime($f): strflocaltime($f); def strflocaltime($f): _number | _strflocaltime($f);
 def _strftime($f): strftime($f); def strftime($f): _number | _strftime($f);
 def _bsearch($x): bsearch($x);
@@ -193,15 +198,39 @@ fn rewrite(term: &mut Term<&str>, names: &mut FieldNames) {
             );
             match slice.map(|at| parts.split_off(at)) {
                 Some(rest) => {
-                    let whole =
-                        if parts.is_empty() { *start } else { Term::Path(start, Path(parts)) };
-                    Term::Path(then(whole, "_sliced").into(), Path(rest))
+                    let whole = then(path(*start, parts), "_sliced");
+                    path(whole, rest)
                 }
-                None => Term::Path(start, Path(parts)),
+                None => path(*start, parts),
             }
         }
         other => other,
     };
+}
+
+/// A path in which a declared number can index an array. Each index that the program computes is
+/// bound first, because it reads the path's input, and `_key` needs the container.
+fn path<'s>(start: Term<&'s str>, mut parts: Vec<(Part<Term<&'s str>>, Opt)>) -> Term<&'s str> {
+    let is_computed = |(part, _): &(Part<Term<&str>>, Opt)| matches!(part, Part::Index(index) if !is_literal(index));
+    let rest = parts.split_off(parts.iter().rposition(is_computed).map_or(0, |at| at + 1));
+    let start = match parts.pop() {
+        Some((Part::Index(index), optional)) => {
+            let key = Term::Call("_key", vec![Term::Id, Term::Var("$!")]);
+            let item = Term::Path(Term::Id.into(), Path(vec![(Part::Index(key), optional)]));
+            let items = binary(path(start, parts), BinaryOp::Pipe(None), item);
+            binary(index, BinaryOp::Pipe(Some(Pattern::Var("$!"))), items)
+        }
+        _ => start,
+    };
+    if rest.is_empty() { start } else { Term::Path(start.into(), Path(rest)) }
+}
+
+fn is_literal(term: &Term<&str>) -> bool {
+    match term {
+        Term::Num(_) | Term::Str(..) | Term::Neg(_) => true,
+        Term::BinOp(one, BinaryOp::Comma, other) => is_literal(one) && is_literal(other),
+        _ => false,
+    }
 }
 
 fn note_names(term: &Term<&str>, names: &mut FieldNames) {

@@ -13,7 +13,8 @@ use std::collections::{BTreeMap, BTreeSet};
 const ORDERED: &str = "and is ordered as text; to order numbers, use tonumber";
 const JOINED: &str = "and is joined as text; to add numbers, use tonumber";
 const APPENDED: &str = "so a numeric field is joined to it as text";
-const ADDED: &str = "and is added to a numeric field; to join them, use string interpolation";
+const ADDED: &str = "and is added to a numeric field";
+const JOINING: &str = "to join them, use string interpolation";
 const UNEQUAL: &str = "and text never equals a number; use tonumber, or compare with a string";
 
 /// How the text of a record is read.
@@ -281,13 +282,8 @@ impl<'a> Rules<'a> {
                 !is_sum
             }
             (Text(_), Math::Div, Text(text)) => !number::is_spelled(text),
-            // Pipelines also join names and ids.
-            (Declared(_), Math::Add, Text(text)) | (Text(text), Math::Add, Declared(_)) => {
-                let is_name = !number::is_spelled(text) || number::is_code(text);
-                let text = if matches!(left, Val::TStr(_)) { &left } else { &right };
-                self.warn(&[text], if is_name { APPENDED } else { ADDED });
-                is_name
-            }
+            (Declared(_), Math::Add, Text(_)) => self.is_joined(&right)?,
+            (Text(_), Math::Add, Declared(_)) => self.is_joined(&left)?,
             (Text(text), Math::Mul, Plain(_)) => self.is_own_text(text, &left),
             (Plain(_), Math::Mul, Text(text)) => self.is_own_text(text, &right),
             _ => false,
@@ -303,6 +299,27 @@ impl<'a> Rules<'a> {
             return Ok(self.keep_exact(result));
         }
         operator.run(left, right)
+    }
+
+    /// Whether `+` joins text to a declared number. Only text that the program has made is joined.
+    fn is_joined(self, text: &Val) -> Result<bool, Error> {
+        let is_number = self.number(text).is_some();
+        if !is_number && self.names.path_of(text, &self.subject.record).is_some() {
+            let field = self.describe(&[text]);
+            return Err(Error::str(format!(
+                "cannot calculate: {field}, which is not a number; {JOINING}"
+            )));
+        }
+        self.warn(
+            &[text],
+            &if is_number { format!("{ADDED}; {JOINING}") } else { APPENDED.into() },
+        );
+        Ok(!is_number)
+    }
+
+    /// The index of an array, or else the key as it is.
+    pub(super) fn key(self, container: &Val, key: Val) -> Val {
+        if matches!(container, Val::Arr(_)) { self.unquoted(key) } else { key }
     }
 
     /// Whether text can only be a string of the program, such as the padding that a function repeats.
