@@ -52,6 +52,11 @@ impl Syntax {
         }
     }
 
+    /// Two options that are needed together.
+    pub fn both(self, one: &str, other: &str) -> String {
+        if self == Self::Flags { format!("{one} {other}") } else { format!("{one} and {other}") }
+    }
+
     pub fn list(self, name: &str, values: &[String]) -> String {
         match self {
             Self::Flags => self.text(name, &values.join(",")),

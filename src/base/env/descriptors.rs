@@ -1,8 +1,11 @@
-//! How many files and connections the process may have open.
+//! How many files and connections the process may have open, and who else has a file open.
 
 use crate::limits::quorum::{ADMIN_CONNECTIONS_MAX, WORKING_DESCRIPTORS_MAX};
 use crate::limits::{OPEN_SEGMENT_FILES_MAX, RPC_CONNECTIONS_MAX};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+use std::fs::{self, File};
+use std::os::fd::AsRawFd as _;
+use std::path::Path;
 
 /// Raises the process's limit of open files and connections to what the system allows it, and
 /// gives that; `None` for no limit.
@@ -19,6 +22,20 @@ pub fn raise_limit() -> Option<u64> {
             limit.current
         }
     }
+}
+
+/// Whether a process has this file open for writing. Only those that `/proc` shows to this user count.
+pub fn has_writer(file: &File) -> bool {
+    let Ok(path) = fs::read_link(format!("/proc/self/fd/{}", file.as_raw_fd())) else {
+        return false;
+    };
+    let entries = |directory: &Path| fs::read_dir(directory).into_iter().flatten().flatten();
+    let mut links = entries(Path::new("/proc")).flat_map(|it| entries(&it.path().join("fd")));
+    // Following a link could hang on a network's file system. Its own mode is that of the descriptor.
+    links.any(|link| {
+        fs::read_link(link.path()).is_ok_and(|target| target == path)
+            && link.metadata().is_ok_and(|own| !own.permissions().readonly())
+    })
 }
 
 /// How the descriptor limit is divided, so that no kind of connection can starve the storage.

@@ -24,23 +24,26 @@ pub(super) struct Acceptance {
 }
 
 impl Acceptance {
-    /// Goes without the topic's configs if they cannot be read.
+    /// Goes without the topic's configs if the cluster refuses to tell them.
     pub(super) async fn of(
         admin: &Admin,
         topic: &str,
         partitions: Option<usize>,
         options: &ProducerOptions,
-    ) -> Self {
+    ) -> Result<Self, Error> {
         let configs = admin.describe_configs(&Resource::Topic(topic.to_owned()), false).await;
-        let configs = configs.unwrap_or_default();
+        let configs = match configs {
+            Err(error) if !error.is_retriable() => Vec::new(),
+            result => result?,
+        };
         let value = |name| configs.iter().find(|it| it.name == name)?.value.as_deref();
-        Self {
+        Ok(Self {
             buffer_bytes: options.buffer_bytes.min(CLIENT_RECORD_BYTES_MAX),
             message_bytes_max: value("max.message.bytes").and_then(|bytes| bytes.parse().ok()),
             compression: options.compression,
             partitions,
             needs_key: value("cleanup.policy").is_some_and(|it| it.contains("compact")),
-        }
+        })
     }
 
     pub(super) fn needs_key(&self) -> bool {

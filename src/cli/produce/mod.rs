@@ -300,7 +300,7 @@ async fn produce(
     args.schedule.check(&admin, &args.topic).await?;
     shape.encoders = args.schemas.encoders(&args.connect, &cluster).await?;
     if has_files {
-        let acceptance = Acceptance::of(&admin, &args.topic, partitions, &args.options()).await;
+        let acceptance = Acceptance::of(&admin, &args.topic, partitions, &args.options()).await?;
         let check = move || (check::files(&mut inputs, &shape, &acceptance), inputs, shape);
         let checked;
         (checked, inputs, shape) = spawn::blocking("check input", check)

@@ -71,7 +71,8 @@ async fn feed(
         for (place, record) in records {
             // The cluster would refuse it only after later records have been stored.
             if acceptance.is_none() && record.bytes_max() > CLI_LARGE_RECORD_BYTES {
-                acceptance = Some(Acceptance::of(admin, &args.topic, None, &args.options()).await);
+                // In an outage the producer decides how long to wait, and the next record asks again.
+                acceptance = Acceptance::of(admin, &args.topic, None, &args.options()).await.ok();
             }
             acceptance
                 .iter()

@@ -38,6 +38,8 @@ pub(crate) struct Context {
     pub(crate) has_dead_letters: bool,
     /// Whether an encoder gets the cells of a source's rows as they were read.
     pub(crate) types_cells: bool,
+    /// During a check, takes the records that a source can read without any effect.
+    pub(crate) preview: Option<tokio::sync::mpsc::Sender<Vec<Record>>>,
     /// Lag and other gauges, for `describe` and the metrics.
     pub(crate) report: Arc<Report>,
 }

@@ -1,16 +1,22 @@
 //! Checks a pipeline before it runs, and deletes its state afterwards.
 
+use super::connector::Context;
 use super::error::Error;
 use super::inspect;
 use super::pipeline::{Pipeline, Route, TABLE_PLACEHOLDER};
+use super::record::Record;
+use super::report::shorten;
 use super::run::{self, writer};
+use super::steps::Steps;
 use super::store::{self, Entry, STATE_TOPIC, View};
 use super::topics;
 use crate::client::admin::NewTopic;
 use crate::client::{Admin, Cluster};
 use crate::protocol::ErrorCode;
 use serde::Serialize;
+use std::collections::VecDeque;
 use std::sync::Arc;
+use tokio::sync::mpsc;
 
 /// The result of one test.
 #[derive(Debug, Clone, Serialize)]
@@ -59,8 +65,16 @@ pub async fn check(cluster: &Arc<Cluster>, pipeline: &Pipeline) -> Vec<Finding> 
         }
         Err(error) => findings.push(Finding { part, ok: false, message: error.to_string() }),
     };
+    let mut steps = Steps::open(pipeline, cluster).await;
     if let Route::Import(source, _) = &pipeline.route {
-        add("source", source.check(&context).await);
+        let (sender, records) = mpsc::channel(1);
+        let read = async move {
+            source.check(&Context { preview: Some(sender), ..run::context(pipeline) }).await
+        };
+        let (read, rehearsed) =
+            tokio::join!(read, rehearse(steps.as_mut().ok(), records, context.has_dead_letters));
+        add("source", read);
+        add("source", rehearsed);
     }
     for topic in pipeline.route.topics() {
         let found = cluster.require_topic(topic).await.map_err(Error::from);
@@ -76,13 +90,41 @@ pub async fn check(cluster: &Arc<Cluster>, pipeline: &Pipeline) -> Vec<Finding> 
             add("sink", check_topic(cluster, &topic, |_| Ok(())).await);
         }
     }
-    add("schemas", pipeline.schemas.check(cluster).await);
+    match steps {
+        Ok(_) => add("schemas", pipeline.schemas.check().await),
+        Err(error) => add("schemas", Err(error)),
+    }
     if let Some(name) = &pipeline.dead_letter {
         let topic = topics::plain(name, None);
         add("dead_letter", check_topic(cluster, &topic, writer::verify_dead_letters).await);
     }
     add("state", check_topic(cluster, &store::new_topic(cluster), store::verify).await);
     findings
+}
+
+/// Fails at the first record that would stop a run. With dead letters, it counts the bad ones.
+async fn rehearse(
+    steps: Option<&mut Steps<'_>>,
+    mut records: mpsc::Receiver<Vec<Record>>,
+    has_dead_letters: bool,
+) -> Result<Vec<String>, Error> {
+    let Some(steps) = steps else { return Ok(Vec::new()) };
+    let (mut count, mut first) = (0, None);
+    while let Some(mut input) = records.recv().await.map(VecDeque::from) {
+        while !input.is_empty() {
+            for bad in steps.process(&mut input).await?.iter().filter(|it| it.fault.is_some()) {
+                if !has_dead_letters {
+                    return Err(bad.to_error());
+                }
+                count += 1;
+                first.get_or_insert_with(|| (bad.origin.clone(), bad.fault.clone()));
+            }
+        }
+    }
+    Ok(Vec::from_iter(first.map(|(origin, cause)| {
+        let cause = shorten(&cause.unwrap_or_default());
+        format!("rows that become dead letters: {count}; the first is {origin}: {cause}")
+    })))
 }
 
 async fn check_topic(

@@ -21,6 +21,7 @@ mod report;
 mod run;
 mod schemas;
 mod settings;
+mod steps;
 mod store;
 mod topics;
 

@@ -166,9 +166,9 @@ impl Schemas {
         }))
     }
 
-    /// Tests the registry and the subjects, and says what was found.
-    pub(super) async fn check(&self, cluster: &Arc<Cluster>) -> Result<Vec<String>, Error> {
-        if !self.uses_registry() || self.open(cluster).await?.is_none() {
+    /// After [`Self::open`], tests what that has not, and says what was found.
+    pub(super) async fn check(&self) -> Result<Vec<String>, Error> {
+        if !self.uses_registry() {
             return Ok(Vec::new());
         }
         if let (Some(outside), []) = (&self.outside, &self.encoded[..]) {

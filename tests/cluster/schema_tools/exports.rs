@@ -169,6 +169,7 @@ fn the_file_source_gives_the_same_advice_and_records() {
             1,
             &[settings],
         );
+        shell.ends(&format!("purlin connect check bad{index}.toml"), 1, &[settings]);
         let settings = settings.replace(" and ", "\n");
         shell.run(&shell.pipeline(&format!("t{index}"), &format!("{CSV}\n{settings}\n{encode}")));
         assert_eq!(read(&shell, &format!("t{index}")), *records);
@@ -378,6 +379,33 @@ fn the_file_source_sends_a_whole_export_or_says_what_is_left() {
     eventually("the last row", || {
         read(&shell, "t").ends_with(r#"{"id":"7","name":"Gil"}"#).then_some(())
     });
+}
+
+#[test]
+fn a_check_finds_the_rows_that_a_run_would_refuse() {
+    let site = Site::start(&[]);
+    let shell = site.shell();
+    register(&shell, "total", DECIMAL);
+    shell.write("in", format!("id,total\n{}2,N/A\n3,\n", "1,5\n".repeat(50_000)));
+    for steps in ["[encode]\nsubject = 's'", "[transform]\njq = 'select(.total > 100)'"] {
+        shell.pipeline("t", &format!("{CSV}\n{steps}"));
+        shell.ends("purlin connect check t.toml", 1, &["in at byte 200009", "total"]);
+    }
+    shell.pipeline("t", &format!("{CSV}\n[encode]\nsubject = 's'\n[dead_letter]\ntopic = 'bad'"));
+    shell.ends("purlin connect check t.toml", 0, &["rows that become dead letters: 2"]);
+    shell.pipeline("t", &format!("{CSV}\nnull_marker = 'N/A'"));
+    assert!(!shell.run("purlin connect check t.toml").contains("dead letters"));
+}
+
+#[test]
+fn a_last_row_waits_while_its_writer_has_the_file_open() {
+    let site = Site::start(&[]);
+    let shell = site.shell();
+    let run = shell.pipeline("t", &format!("{CSV}\nrotate_wait = '100ms'"));
+    let paused = format!("exec 3>in; printf 'id,total\\n1,5\\n2,12' >&3; {run} 3>&-; exit");
+    shell.ends(&paused, 1, &["open for writing", "in after byte 13"]);
+    shell.run(&format!("printf .30 >>in; exec 3<in; {run}"));
+    assert_eq!(read(&shell, "t"), r#"{"id":"1","total":"5"} {"id":"2","total":"12.30"}"#);
 }
 
 #[test]

@@ -1,7 +1,7 @@
 //! Records from the rows of a CSV file. Its header is read again after a restart.
 //!
 //! Many exports end without a line end. Such a last row is sent once it is valid, and the file has
-//! stayed unchanged for a while. If it goes on after all, it is sent again, whole.
+//! stayed unchanged for a while, without a writer. If it goes on after all, it is sent again, whole.
 
 use super::position::{self, Position};
 use crate::connect::error::Error;

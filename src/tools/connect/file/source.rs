@@ -62,6 +62,12 @@ pub(in crate::connect) fn parse(
     }))
 }
 
+impl FileSource {
+    fn csv_for(&self, context: &Context) -> Option<csv::Options> {
+        self.csv.clone().map(|it| csv::Options { is_typed_later: context.types_cells, ..it })
+    }
+}
+
 impl SourceConnector for FileSource {
     fn summary(&self) -> String {
         let patterns: Vec<&str> = self.globs.iter().map(|glob| glob.text.as_str()).collect();
@@ -69,10 +75,8 @@ impl SourceConnector for FileSource {
     }
 
     fn check<'a>(&'a self, context: &'a Context) -> Reply<'a, Vec<String>> {
-        let (globs, mut survey) = (
-            self.globs.clone(),
-            self.csv.clone().map(|csv| Survey::new(csv, context.has_dead_letters)),
-        );
+        let (globs, mut survey) =
+            (self.globs.clone(), self.csv_for(context).map(|csv| Survey::new(csv, context)));
         Box::pin(blocking(move || {
             let lines: Result<Vec<_>, _> =
                 globs.iter().map(|it| check_glob(it, survey.as_mut())).collect();
@@ -86,8 +90,7 @@ impl SourceConnector for FileSource {
         committed: watch::Receiver<Positions>,
     ) -> Reply<'a, Box<dyn Source>> {
         let (bytes_max, multiline) = (context.record_bytes_max, self.multiline.clone());
-        let is_typed_later = context.types_cells;
-        let csv = self.csv.clone().map(|options| csv::Options { is_typed_later, ..options });
+        let csv = self.csv_for(context);
         let options = Options {
             globs: self.globs.clone(),
             framing: Framing { bytes_max, multiline, csv, rotate_wait: self.rotate_wait },

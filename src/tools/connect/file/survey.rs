@@ -1,9 +1,14 @@
 //! Reads the CSV files of a source for `connect check`, and says what a run would not send.
 
+use crate::connect::connector::Context;
 use crate::connect::error::Error;
-use crate::typed::csv::{Options, Reader};
+use crate::connect::record::{Origin, Record};
+use crate::typed::csv::{Options, Place, Reader, Row};
+use std::cell::RefCell;
 use std::fs::File;
 use std::path::Path;
+use std::sync::Arc;
+use tokio::sync::mpsc;
 
 /// Bytes of rows that are read in all. Of later files, only the header and the first row are.
 const BYTES_MAX: u64 = 1024 * 1024 * 1024;
@@ -14,6 +19,7 @@ const LISTED_MAX: usize = 20;
 pub(super) struct Survey {
     options: Options,
     has_dead_letters: bool,
+    preview: Option<mpsc::Sender<Vec<Record>>>,
     bytes: u64,
     notes: Vec<String>,
     /// Why the rest of a file would not be sent.
@@ -21,15 +27,26 @@ pub(super) struct Survey {
 }
 
 impl Survey {
-    pub(super) fn new(options: Options, has_dead_letters: bool) -> Self {
-        Self { options, has_dead_letters, bytes: 0, notes: Vec::new(), refusals: Vec::new() }
+    pub(super) fn new(options: Options, context: &Context) -> Self {
+        Self {
+            options,
+            has_dead_letters: context.has_dead_letters,
+            preview: context.preview.clone(),
+            bytes: 0,
+            notes: Vec::new(),
+            refusals: Vec::new(),
+        }
     }
 
     pub(super) fn add(&mut self, path: &Path, mut file: &File) {
         let (mut bad, mut first_bad, mut last_open, mut notes) = (0, None, None, Vec::new());
-        let mut reader = Reader::checking(self.options.clone(), usize::MAX);
-        let mut each = |place: crate::typed::csv::Place, row: Result<_, String>| {
-            let row = row.map(drop).map_err(|cause| format!("line {}: {cause}", place.line));
+        let mut reader = Reader::new(self.options.clone());
+        let (name, records) = (Arc::<str>::from(path.to_string_lossy()), RefCell::new(Vec::new()));
+        let mut each = |place: Place, row: Result<Row, String>| {
+            let origin = Origin::File { path: name.clone(), byte: place.offset };
+            let record = |row: Row| Record::new(row.key, Some(row.json), origin);
+            let row = row.map(|row| records.borrow_mut().push(record(row)));
+            let row = row.map_err(|cause| format!("line {}: {cause}", place.line));
             if place.is_open {
                 last_open = Some(row);
             } else if let Err(cause) = row {
@@ -41,6 +58,9 @@ impl Survey {
         };
         let read = reader.read_to_end(&mut file, &mut each, &mut |warnings| {
             notes.extend(warnings);
+            // The receiver leaves at a record that would stop a run. The files are still read.
+            self.preview.take_if(|preview| preview.blocking_send(records.take()).is_err());
+            records.borrow_mut().clear();
             true
         });
         let read = first_bad.take_if(|_| !self.has_dead_letters).map_or(read, Err);

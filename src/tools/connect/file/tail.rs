@@ -7,6 +7,7 @@ use super::rewrites::Rewrites;
 use super::rows::{Ending, Remainder, Rows};
 use crate::connect::connector::{Batch, PositionChanges};
 use crate::connect::record::{Origin, Record};
+use crate::env::descriptors::has_writer;
 use crate::limits::connect as limits;
 use crate::typed::csv;
 use bytes::Bytes;
@@ -70,6 +71,8 @@ pub(super) struct Tail {
     pub(super) retired_at: Option<Instant>,
     /// Whether it was read up to an unfinished record, and has not changed since.
     pub(super) is_waiting: bool,
+    /// Whether its last row waits for a program that has the file open for writing.
+    pub(super) is_held: bool,
     /// Whether its content must be compared with the position again.
     pub(super) is_suspect: bool,
     /// Why the rest of the file is not read, as it continues a sentence about the file.
@@ -104,6 +107,7 @@ impl Tail {
             is_deleted: metadata.nlink() == 0,
             retired_at: None,
             is_waiting: false,
+            is_held: false,
             is_suspect: true,
             refusal: None,
             rows: Rows::default(),
@@ -131,7 +135,7 @@ impl Tail {
         if stamp != self.stamp {
             let now = Instant::now();
             (self.stamp, self.changed_at, self.written_at) = (stamp, now, now);
-            (self.is_waiting, self.is_suspect) = (false, true);
+            (self.is_waiting, self.is_held, self.is_suspect) = (false, false, true);
             self.rewrites.suspect();
         }
         Ok(())
@@ -195,6 +199,23 @@ impl Tail {
         framing.rotate_wait.saturating_sub(self.written_at.elapsed())
     }
 
+    /// Whether the file's end is that of a row. A buffered writer can pause anywhere, for any time.
+    fn has_settled(&mut self, framing: &Framing, rest: &[u8]) -> bool {
+        if !self.settles_in(framing).is_zero() {
+            return false;
+        }
+        self.is_held = !rest.ends_with(b"\n") && has_writer(&self.file);
+        if self.is_held {
+            self.written_at = Instant::now();
+        }
+        !self.is_held
+    }
+
+    /// Whether a change has not been compared with what was read.
+    pub(super) fn may_be_rewritten(&self) -> bool {
+        self.rewrites.is_suspected()
+    }
+
     /// Where the next record starts.
     pub(super) fn origin(&self) -> Origin {
         let path = Arc::from(self.position.path.as_str());
@@ -231,7 +252,7 @@ impl Tail {
                     let ending = match has_all {
                         false => Ending::Unknown,
                         true if is_complete => Ending::Final,
-                        true if self.settles_in(framing).is_zero() => Ending::Settled,
+                        true if self.has_settled(framing, &new) => Ending::Settled,
                         true => Ending::Fresh,
                     };
                     let resumed = self.rows.resume(&self.file, &before, options)?;

@@ -139,7 +139,7 @@ impl Export<'_> {
             let before = input.len();
             let (mut output, mut bytes) = (Vec::new(), 0);
             while !input.is_empty() && bytes < limits::WRITE_BYTES {
-                let part = self.attempt.process(input).await?;
+                let part = self.attempt.steps.process(input).await?;
                 bytes += part.iter().map(|one| one.bytes() + size_of::<Record>()).sum::<usize>();
                 if output.is_empty() { output = part } else { output.extend(part) }
             }

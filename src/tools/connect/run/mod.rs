@@ -16,11 +16,10 @@ pub(super) mod writer;
 
 use super::connector::Context;
 use super::error::Error;
-use super::jq::Transform;
 use super::pipeline::{Pipeline, Route, TABLE_PLACEHOLDER};
 use super::record::Record;
 use super::report::{Report, State};
-use super::schemas::Codec;
+use super::steps::Steps;
 use super::store;
 use crate::client::{self, Cluster};
 use crate::env::shutdown::Shutdown;
@@ -71,6 +70,7 @@ pub(super) fn context(pipeline: &Pipeline) -> Context {
             .is_some_and(|sink| sink.topic.contains(TABLE_PLACEHOLDER)),
         has_dead_letters: pipeline.dead_letter.is_some(),
         types_cells: pipeline.schemas.types_cells(),
+        preview: None,
         report: Arc::default(),
     };
     let external_state = match &pipeline.route {
@@ -183,10 +183,8 @@ impl Runner {
             store::prepare(cluster).await?;
             *reporter = Some(Reporter::start(cluster.clone(), self.context.clone()));
         }
-        let transform = self.pipeline.transform.clone();
-        let transform = transform.map(|jq| Transform::new(jq, self.pipeline.record_bytes_max));
-        let codec = self.pipeline.schemas.open(cluster).await?;
-        let attempt = Attempt { runner: self, cluster, transform, codec, decoded: 0 };
+        let steps = Steps::open(&self.pipeline, cluster).await?;
+        let attempt = Attempt { runner: self, cluster, steps };
         match &self.pipeline.route {
             Route::Import(from, to) => import::run(attempt, &**from, to, ownership).await,
             Route::Copy(from, to) => copy::run(attempt, from, to).await,
@@ -199,53 +197,10 @@ impl Runner {
 struct Attempt<'a> {
     runner: &'a Runner,
     cluster: &'a Arc<Cluster>,
-    transform: Option<Transform>,
-    codec: Option<Codec<'a>>,
-    /// Records at the front of the input that are decoded, but not yet transformed.
-    decoded: usize,
+    steps: Steps<'a>,
 }
 
 impl Attempt<'_> {
-    /// Takes records from the front of `input`, and returns their results. A bad record is returned
-    /// with its fault.
-    async fn process(&mut self, input: &mut VecDeque<Record>) -> Result<Vec<Record>, Error> {
-        let bytes_max = self.runner.pipeline.record_bytes_max;
-        let Some(codec) = &self.codec else { return self.transform(input).await };
-        // JSON can be much larger than its encoding, so only one batch is decoded at a time.
-        if self.decoded == 0 {
-            let mut bytes = 0;
-            for record in input.iter_mut() {
-                record.check_size(bytes_max);
-                codec.decode(record, bytes_max).await?;
-                (self.decoded, bytes) = (self.decoded + 1, bytes + record.bytes());
-                if bytes >= limits::BATCH_BYTES {
-                    break;
-                }
-            }
-        }
-        let mut batch: VecDeque<Record> = input.drain(..self.decoded).collect();
-        let mut output = self.transform(&mut batch).await?;
-        self.decoded = batch.len();
-        batch.into_iter().rev().for_each(|record| input.push_front(record));
-        if let Some(codec) = &self.codec {
-            for record in &mut output {
-                codec.encode(record);
-                record.check_size(bytes_max);
-            }
-        }
-        Ok(output)
-    }
-
-    /// The step of [`Self::process`] between decoding and encoding.
-    async fn transform(&mut self, input: &mut VecDeque<Record>) -> Result<Vec<Record>, Error> {
-        let bytes_max = self.runner.pipeline.record_bytes_max;
-        input.iter_mut().for_each(|record| record.check_size(bytes_max));
-        let Some(transform) = &mut self.transform else { return Ok(std::mem::take(input).into()) };
-        let mut output = transform.apply(input).await?;
-        output.iter_mut().for_each(|record| record.check_size(bytes_max));
-        Ok(output)
-    }
-
     fn set_running(&self) {
         self.runner.context.report.update(|status| status.state = State::Running);
     }

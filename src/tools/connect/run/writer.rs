@@ -105,7 +105,7 @@ impl Writer {
         let mut stop = None;
         self.counts.read += input.len() as u64;
         while !input.is_empty() && stop.is_none() {
-            let mut output = attempt.process(input).await?;
+            let mut output = attempt.steps.process(input).await?;
             targets.admit(attempt.cluster, &mut output).await?;
             if self.dead_letters.is_none() {
                 stop = stop_at_fault(&mut output, input);

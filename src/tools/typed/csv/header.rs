@@ -3,7 +3,7 @@
 use super::rows::{Quoting, Rows};
 use super::table::{Column, Fault, Table};
 use super::{DELIMITERS, Options, line_ends};
-use crate::schema::{Syntax, is_same_name};
+use crate::schema::is_same_name;
 use crate::typed::text::{quoted, without_bom};
 use std::collections::BTreeSet;
 
@@ -146,16 +146,8 @@ pub(super) fn open(
         let rest = &text[table.start()..later.end.max(table.start())];
         let (mut rows, mut is_next) = (table.rows(rest, true, options), true);
         while let Some((place, quoting)) = rows.next().filter(|_| is_next || first.filled() == 1) {
-            let checked = table.check(&rest[place.clone()], &mut rows.cells, quoting, options);
-            let row = checked.and_then(|()| {
-                table.row(
-                    &rest[place.clone()],
-                    &rows.cells,
-                    options,
-                    usize::MAX,
-                    &mut Default::default(),
-                )
-            });
+            let (raw, json) = (&rest[place.clone()], &mut Default::default());
+            let row = table.row(raw, &mut rows.cells, quoting, options, usize::MAX, json);
             row.map_err(|fault| {
                 explain(1 + line_ends(&text[..table.start() + place.start]), fault)
             })?;
@@ -343,11 +335,8 @@ impl Header {
         } else {
             syntax.list("columns", &names)
         };
-        let and = if syntax == Syntax::Flags { " " } else { " and " };
-        let advice = format!(
-            "name the columns with {}{and}{columns}",
-            syntax.bare("header_line", self.line)
-        );
+        let both = syntax.both(&syntax.bare("header_line", self.line), &columns);
+        let advice = format!("name the columns with {both}");
         if self.has_value && self.is_assumed {
             format!("{}; otherwise {advice}", advise_no_header(options))
         } else {

@@ -40,7 +40,8 @@ fn line_end_offsets(text: &[u8]) -> impl Iterator<Item = usize> {
 pub struct Place {
     /// Within the piece, without the line end.
     pub bytes: Range<usize>,
-    /// Counted from the first piece.
+    /// Its first byte and its line, counted from the first piece.
+    pub offset: u64,
     pub line: u64,
     /// Whether more text could still belong to the row.
     pub is_open: bool,
@@ -55,6 +56,7 @@ pub struct Reader {
     encoding: &'static Encoding,
     table: Option<Table>,
     /// Of the next piece.
+    offset: u64,
     line: u64,
     /// Whether the last piece ended with a CR, which may be half of a line end.
     is_after_cr: bool,
@@ -99,6 +101,7 @@ impl Reader {
             options,
             encoding: encoding_rs::UTF_8,
             table: None,
+            offset: 0,
             line: 1,
             is_after_cr: false,
             json_bytes_min: 0,
@@ -172,23 +175,16 @@ impl Reader {
             let (from, to) = (start + within.start, start + within.end);
             self.line += line_ends(&text[std::mem::replace(&mut counted, from)..from]);
             let bytes = offsets.raw(from)..offsets.raw(to);
+            let (options, json) = (&self.options, &mut self.buffer);
             let row = table
-                .check(&text[from..to], &mut rows.cells, quoting, &self.options)
-                .and_then(|()| {
-                    table.row(
-                        &text[from..to],
-                        &rows.cells,
-                        &self.options,
-                        self.json_bytes_min,
-                        &mut self.buffer,
-                    )
-                })
+                .row(&text[from..to], &mut rows.cells, quoting, options, self.json_bytes_min, json)
                 .map_err(|fault: Fault| {
                     let explain = || piece::explain(&raw[bytes.start..], self.encoding, syntax);
                     fault.or_else(|| self.not_text.get_or_insert_with(explain).clone())
                 });
             let is_open = quoting == Quoting::Unclosed || to == text.len();
-            if !each(Place { bytes: bytes.clone(), line: self.line, is_open }, row) {
+            let offset = self.offset + bytes.start as u64;
+            if !each(Place { bytes: bytes.clone(), offset, line: self.line, is_open }, row) {
                 break (from, bytes.start);
             }
             let (cells, options) = (&rows.cells, &self.options);
@@ -202,6 +198,7 @@ impl Reader {
             self.line += line_ends(&text[counted..end]);
             self.is_after_cr = text[end - 1] == b'\r';
         }
+        self.offset += raw_end as u64;
         Ok(raw_end)
     }
 

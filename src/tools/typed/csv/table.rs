@@ -3,7 +3,7 @@
 use super::header::Header;
 use super::rows::{Quoting, Rows, quoted_cells};
 use super::{DELIMITERS, Options};
-use crate::schema::{DecimalMark, Syntax};
+use crate::schema::DecimalMark;
 use crate::typed::text::{quoted, without_bom};
 use bytes::{BufMut, Bytes, BytesMut};
 use csv::ByteRecord;
@@ -72,7 +72,7 @@ impl Table {
     }
 
     /// Checks the form of a row, and pads it if that is allowed.
-    pub(super) fn check(
+    fn check(
         &self,
         raw: &[u8],
         cells: &mut ByteRecord,
@@ -153,11 +153,13 @@ impl Table {
     pub(super) fn row(
         &self,
         raw: &[u8],
-        cells: &ByteRecord,
+        cells: &mut ByteRecord,
+        quoting: Quoting,
         options: &Options,
         bytes_min: usize,
         json: &mut BytesMut,
     ) -> Result<Row, Fault> {
+        self.check(raw, cells, quoting, options)?;
         let text = str::from_utf8(cells.as_slice()).map_err(|_| Fault::NotText)?;
         let cell =
             |index| cells.range(index).and_then(|range| text.get(range)).ok_or(Fault::NotText);
@@ -277,12 +279,9 @@ impl Table {
 }
 
 fn advise_escapes(options: &Options) -> String {
-    let [quoting, escapes] =
-        ["no_quoting", "backslash_escapes"].map(|it| options.format.syntax.switch(it));
-    let and = if options.format.syntax == Syntax::Flags { " " } else { " and " };
-    format!(
-        "if a backslash is an escape, as PostgreSQL and MySQL write it, use {quoting}{and}{escapes}"
-    )
+    let syntax = options.format.syntax;
+    let both = syntax.both(&syntax.switch("no_quoting"), &syntax.switch("backslash_escapes"));
+    format!("if a backslash is an escape, as PostgreSQL and MySQL write it, use {both}")
 }
 
 fn is_row_number(cell: &str) -> bool {

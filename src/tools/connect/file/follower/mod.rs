@@ -395,7 +395,8 @@ impl Follower {
         let may_have_ended = |tail: &Tail| {
             framing.multiline.is_some()
                 || is_complete(tail, framing.rotate_wait)
-                || (*tail.remainder() == Remainder::Row && tail.settles_in(framing).is_zero())
+                || ((tail.is_held || *tail.remainder() == Remainder::Row)
+                    && tail.settles_in(framing).is_zero())
         };
         let has_lines = |tail: &&Tail| {
             tail.unread_bytes() > 0

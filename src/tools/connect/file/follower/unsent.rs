@@ -14,6 +14,8 @@ const WAIT_MAX: Duration = Duration::from_secs(60);
 /// Lets a run wait for files that were written just after the first.
 const WAIT_MARGIN: Duration = Duration::from_secs(2);
 
+const HELD: &str = "its last row has no line end, and a program still has it open for writing";
+
 /// Files that an error names.
 const NAMED_MAX: usize = 5;
 
@@ -21,6 +23,8 @@ const NAMED_MAX: usize = 5;
 pub(super) struct Unsent {
     /// Since when a last row has waited. A file that keeps growing must not keep a run from ending.
     waiting_since: Option<Instant>,
+    /// The same for a comparison that was put off.
+    doubted_since: Option<Instant>,
     /// The files of the last error.
     reported: Vec<String>,
 }
@@ -41,15 +45,20 @@ impl Unsent {
             let name =
                 || format!("{} after byte {}", tail.path.display(), tail.position.mark.offset);
             let settles_in = tail.settles_in(framing);
+            if tail.may_be_rewritten() {
+                is_soon |= self.doubted_since.get_or_insert_with(Instant::now).elapsed() < WAIT_MAX;
+            }
+            let mut withhold = |cause: &str| {
+                if !self.reported.contains(&name()) {
+                    purlin_base::warn!("{} is not sent: {cause}", name());
+                }
+                stuck.push(name());
+            };
             match tail.remainder() {
                 _ if tail.refusal.is_some() => stuck.push(name()),
                 Remainder::Nothing => {}
-                Remainder::Broken(cause) if settles_in.is_zero() => {
-                    if !self.reported.contains(&name()) {
-                        purlin_base::warn!("{} is not sent: {cause}", name());
-                    }
-                    stuck.push(name());
-                }
+                _ if tail.is_held => withhold(HELD),
+                Remainder::Broken(cause) if settles_in.is_zero() => withhold(cause),
                 Remainder::Broken(_) => fresh.push(name()),
                 Remainder::Row => {
                     let waited = self.waiting_since.get_or_insert_with(Instant::now).elapsed();

@@ -1,0 +1,75 @@
+//! What a pipeline does to a record between its source and its sink.
+
+use super::error::Error;
+use super::jq::Transform;
+use super::pipeline::Pipeline;
+use super::record::Record;
+use super::schemas::Codec;
+use crate::client::Cluster;
+use crate::limits::connect as limits;
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+/// Decodes, transforms and encodes.
+pub(super) struct Steps<'a> {
+    bytes_max: usize,
+    transform: Option<Transform>,
+    codec: Option<Codec<'a>>,
+    /// Records at the front of the input that are decoded, but not yet transformed.
+    decoded: usize,
+}
+
+impl<'a> Steps<'a> {
+    /// Fetches the schemas to encode with.
+    pub(super) async fn open(
+        pipeline: &'a Pipeline,
+        cluster: &Arc<Cluster>,
+    ) -> Result<Self, Error> {
+        let bytes_max = pipeline.record_bytes_max;
+        let transform = pipeline.transform.clone().map(|jq| Transform::new(jq, bytes_max));
+        Ok(Self { bytes_max, transform, codec: pipeline.schemas.open(cluster).await?, decoded: 0 })
+    }
+
+    /// Takes records from the front of `input`, and returns their results. A bad record is returned
+    /// with its fault.
+    pub(super) async fn process(
+        &mut self,
+        input: &mut VecDeque<Record>,
+    ) -> Result<Vec<Record>, Error> {
+        let bytes_max = self.bytes_max;
+        let Some(codec) = &self.codec else { return self.transform(input).await };
+        // JSON can be much larger than its encoding, so only one batch is decoded at a time.
+        if self.decoded == 0 {
+            let mut bytes = 0;
+            for record in input.iter_mut() {
+                record.check_size(bytes_max);
+                codec.decode(record, bytes_max).await?;
+                (self.decoded, bytes) = (self.decoded + 1, bytes + record.bytes());
+                if bytes >= limits::BATCH_BYTES {
+                    break;
+                }
+            }
+        }
+        let mut batch: VecDeque<Record> = input.drain(..self.decoded).collect();
+        let mut output = self.transform(&mut batch).await?;
+        self.decoded = batch.len();
+        batch.into_iter().rev().for_each(|record| input.push_front(record));
+        if let Some(codec) = &self.codec {
+            for record in &mut output {
+                codec.encode(record);
+                record.check_size(bytes_max);
+            }
+        }
+        Ok(output)
+    }
+
+    /// The step of [`Self::process`] between decoding and encoding.
+    async fn transform(&mut self, input: &mut VecDeque<Record>) -> Result<Vec<Record>, Error> {
+        let bytes_max = self.bytes_max;
+        input.iter_mut().for_each(|record| record.check_size(bytes_max));
+        let Some(transform) = &mut self.transform else { return Ok(std::mem::take(input).into()) };
+        let mut output = transform.apply(input).await?;
+        output.iter_mut().for_each(|record| record.check_size(bytes_max));
+        Ok(output)
+    }
+}
