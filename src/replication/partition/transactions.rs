@@ -3,10 +3,10 @@
 //! A leader asks the coordinator about a batch without holding the lock. A [`TxnGuard`] taken before
 //! that, and checked with the append, detects a marker that landed in between.
 
-use super::late::{Connection, Late, Moment, Past, Sender, Write};
+use super::late::{COMPARED_BYTES_MAX, Connection, Late, Moment, Past, Sender, Write};
 use super::{Acks, Appended, Error, Inner, Partition};
 use crate::env::spawn;
-use crate::log::{Log, Origin};
+use crate::log::{Log, Origin, ReadPlan};
 use crate::protocol::records::{BatchBuilder, Compression, ControlKind, ControlRecord};
 use crate::types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence, TimestampMs};
 use bytes::Bytes;
@@ -106,10 +106,11 @@ impl Partition {
             Some(false) => Past::Committed,
             Some(true) => Past::Aborted { has_batches: log.next_sequence(id, epoch).is_some() },
         };
-        // The log has it whichever replica appended it. If it is unreadable, an abort is safe.
+        // The log has it whichever replica appended it. If it cannot be compared, an abort is safe.
         let differs = || {
             let plan = opening.and_then(|(_, at)| log.read(at, log.log_end_offset(), 0, true).ok());
-            spawn::in_place(|| plan?.execute().ok().filter(repeats)).is_none()
+            let read = || plan?.execute_within(COMPARED_BYTES_MAX, ReadPlan::execute).ok()?.ok();
+            spawn::in_place(|| read().filter(repeats)).is_none()
         };
         let write = Write { sender: connection.sender(), sequence: guard.sequence };
         guard.sender = Some(write.sender);

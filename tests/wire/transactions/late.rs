@@ -5,7 +5,7 @@ use purlin::types::TimestampMs;
 
 use super::session::{END_V1, OK, PRODUCE_V1, Session, coordinator, settled};
 use crate::cluster::TestCluster;
-use crate::harness::{Topic, eventually, fresh_name, now};
+use crate::harness::{TestNode, Topic, eventually, fresh_name, now};
 
 impl Session {
     /// The previous transaction's markers may take any time.
@@ -91,6 +91,24 @@ fn a_late_write_is_noticed_after_a_change_of_leader_and_a_retry_is_not() {
         cluster.client(eventually(|| successor().filter(|id| *id > 0 && *id != leader)));
     assert_eq!(write(&mut session, 1, "late"), OK, "a retry");
     assert_eq!(write(&mut session, 1, "own"), E::InvalidTxnState);
+}
+
+#[test]
+fn a_restart_does_not_make_a_new_batch_the_duplicate_of_an_aborted_one() {
+    let mut node = TestNode::start(&[]);
+    let (mut session, topic) = Session::on(node.address(), 600_000);
+    session.open(&topic);
+    assert_eq!(session.write(&topic, PRODUCE_V1, 0, "aborted"), OK);
+    session.finish(END_V1, false);
+    node.restart();
+    session.client = node.client();
+    session.open(&topic);
+    for _retry in 0..2 {
+        let mut attempt = || Some(session.write(&topic, PRODUCE_V1, 0, "own"));
+        assert_eq!(eventually(|| attempt().filter(|code| !code.is_retriable())), OK);
+    }
+    session.finish(END_V1, true);
+    assert_eq!(session.read(&topic), ["own"]);
 }
 
 /// KafkaJS gives a retry new timestamps, and a topic's configs change what is stored.

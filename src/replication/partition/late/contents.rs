@@ -3,8 +3,8 @@
 use crate::protocol::records::{BatchHeader, Record, decode_records};
 use bytes::Bytes;
 
-/// Larger batches are only compared as they are, which bounds the time under a partition's lock.
-const UNPACKED_BYTES_MAX: usize = 16 * 1024 * 1024;
+/// Bytes that a comparison reads, copies or unpacks of each batch. It runs under a partition's lock.
+pub(in crate::partition) const COMPARED_BYTES_MAX: usize = 8 * 1024 * 1024;
 
 /// Whether two batches hold the same keys, values and headers. The broker may have changed the
 /// timestamps and the codec of the stored one, and KafkaJS gives a retry new timestamps.
@@ -13,8 +13,11 @@ pub fn have_same_records(sent: &[u8], stored: &Bytes) -> bool {
         return true;
     }
     let contents = |batch: &Bytes| {
-        let records = decode_records(batch, UNPACKED_BYTES_MAX).ok()?;
+        let records = decode_records(batch, COMPARED_BYTES_MAX).ok()?;
         Some(records.map(|record| record.map(|it| Record { timestamp_delta: 0, ..it }).ok()))
     };
-    contents(&Bytes::copy_from_slice(sent)).zip(contents(stored)).is_some_and(|(a, b)| a.eq(b))
+    sent.len() <= COMPARED_BYTES_MAX
+        && contents(&Bytes::copy_from_slice(sent))
+            .zip(contents(stored))
+            .is_some_and(|(a, b)| a.eq(b))
 }

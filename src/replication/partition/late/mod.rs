@@ -20,6 +20,7 @@ mod tests;
 mod writers;
 
 pub use connection::{Connection, Moment};
+pub(super) use contents::COMPARED_BYTES_MAX;
 pub use contents::have_same_records;
 pub(super) use writers::{Past, Write, Writers};
 

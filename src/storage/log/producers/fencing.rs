@@ -43,13 +43,13 @@ impl Log {
         producer.is_some_and(|known| known.epoch == epoch && known.transaction_start.is_some())
     }
 
-    /// Whether the producer's last marker or batch here is an abort; `None` if it has neither at
+    /// Whether the producer's last marker or batch here may be an abort; `None` if it has neither at
     /// this epoch.
     #[doc(hidden)]
     pub fn has_aborted(&self, id: ProducerId, epoch: ProducerEpoch) -> Option<bool> {
         let producer = self.producers.by_id.get(&id).filter(|known| known.epoch == epoch)?;
         let last = producer.batches.back().map_or(Offset::ZERO, |seen| seen.last_offset);
-        Some(last < producer.aborted_upto)
+        Some(last < producer.void_upto(true))
     }
 
     /// The first sequence and offset of the batch that opened the producer's transaction, if that
@@ -62,10 +62,8 @@ impl Log {
     ) -> Option<(Sequence, Offset)> {
         let producer = self.producers.by_id.get(&id).filter(|known| known.epoch == epoch)?;
         let start = producer.transaction_start.filter(|_| producer.aborted_upto != Offset::ZERO)?;
-        let first = producer.batches.iter().find(|it| match producer.aborted_upto {
-            Offset::NONE => it.first_offset >= start,
-            aborted_upto => it.last_offset >= aborted_upto,
-        })?;
+        let first =
+            producer.batches.iter().find(|it| it.last_offset >= producer.void_upto(true))?;
         (first.first_offset == start).then_some((first.first_sequence, start))
     }
 

@@ -92,11 +92,20 @@ impl Producer {
         self.batches.back().map_or(Sequence::NONE, |seen| seen.last_sequence)
     }
 
+    /// The offset below which a batch counts as aborted. If the last marker's kind is unknown, a
+    /// transactional client has no retry left for anything before its open transaction.
+    fn void_upto(&self, is_transactional: bool) -> Offset {
+        match self.aborted_upto {
+            Offset::NONE if is_transactional => self.transaction_start.unwrap_or(Offset(i64::MAX)),
+            known => known,
+        }
+    }
+
     fn continues(&self, header: &BatchHeader) -> bool {
         let last = self.last_sequence();
         let expected = if last == Sequence::NONE { Sequence(0) } else { last.plus(1) };
-        let all_aborted =
-            self.batches.back().is_none_or(|seen| seen.last_offset < self.aborted_upto);
+        let void_upto = self.void_upto(header.is_transactional());
+        let all_aborted = self.batches.back().is_none_or(|seen| seen.last_offset < void_upto);
         header.base_sequence == expected || (header.base_sequence == Sequence(0) && all_aborted)
     }
 }
@@ -151,7 +160,7 @@ impl Producers {
             let repeated = producer.batches.iter().find(|seen| {
                 seen.first_sequence == header.base_sequence
                     && seen.last_sequence == header.last_sequence()
-                    && seen.last_offset >= producer.aborted_upto
+                    && seen.last_offset >= producer.void_upto(header.is_transactional())
             });
             if let Some(seen) = repeated {
                 return Ok(Some(*seen));
@@ -217,7 +226,7 @@ impl Producers {
             let aborted = marker.kind == ControlKind::Abort;
             producer.aborted_upto = match aborted {
                 true => header.next_offset(),
-                false => producer.aborted_upto.max(Offset::ZERO),
+                false => producer.void_upto(producer.transaction_start.is_some()),
             };
             let first_offset = producer.transaction_start.take()?;
             return Some(self.complete(header, first_offset, aborted));
