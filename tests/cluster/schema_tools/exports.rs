@@ -404,6 +404,7 @@ fn a_last_row_waits_while_its_writer_has_the_file_open() {
     let run = shell.pipeline("t", &format!("{CSV}\nrotate_wait = '100ms'"));
     let paused = format!("exec 3>in; printf 'id,total\\n1,5\\n2,12' >&3; {run} 3>&-; exit");
     shell.ends(&paused, 1, &["open for writing", "in after byte 13"]);
+    shell.ends("exec 3>>in; purlin connect check t.toml", 0, &["open for writing"]);
     shell.run(&format!("printf .30 >>in; exec 3<in; {run}"));
     assert_eq!(read(&shell, "t"), r#"{"id":"1","total":"5"} {"id":"2","total":"12.30"}"#);
 }

@@ -18,6 +18,10 @@ use std::sync::Arc;
 /// Enough for the header and the first row of most files.
 const START_BYTES: usize = 64 * 1024;
 
+/// Why a valid last row waits although the file has not changed.
+pub(super) const HELD: &str =
+    "its last row has no line end, and a program still has it open for writing";
+
 /// Reads `format`, and the settings of CSV.
 pub(super) fn parse(settings: &mut Settings<'_>) -> Result<Option<Options>, Error> {
     let is_csv = settings.choice("format", &[("lines", false), ("csv", true)])?.unwrap_or(false);

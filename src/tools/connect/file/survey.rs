@@ -1,8 +1,10 @@
 //! Reads the CSV files of a source for `connect check`, and says what a run would not send.
 
+use super::rows::HELD;
 use crate::connect::connector::Context;
 use crate::connect::error::Error;
 use crate::connect::record::{Origin, Record};
+use crate::env::descriptors::has_writer;
 use crate::typed::csv::{Options, Place, Reader, Row};
 use std::cell::RefCell;
 use std::fs::File;
@@ -67,6 +69,7 @@ impl Survey {
         notes.extend(first_bad.map(|first| format!("bad records: {bad}; the first is at {first}")));
         match read.and(last_open.transpose()) {
             Ok(None) => {}
+            Ok(Some(())) if has_writer(file) => notes.push(HELD.to_owned()),
             Ok(Some(())) => notes.push(
                 "its last row has no line end, and is sent once the file has been unchanged for rotate_wait"
                     .to_owned(),

@@ -28,6 +28,20 @@ impl FieldNames {
 
     /// The path of the likeliest field of `record` that holds `text`.
     pub(super) fn path_of(&self, text: &Val, record: &Val) -> Option<String> {
+        let (_, path) = self.likeliest(text, record)?;
+        Some(if path.starts_with('.') { path } else { format!(".{path}") })
+    }
+
+    /// Whether `text` is that of a field which the program reads. A string of the program may equal
+    /// it by chance, and then only an operand counts.
+    pub(super) fn is_field(&self, text: &Val, record: &Val) -> bool {
+        let is_own = matches!(text, Val::TStr(text) if self.has_string(text));
+        let rank = self.likeliest(text, record).map(|(rank, _)| rank);
+        rank.is_some_and(|(is_operand, is_named)| is_operand || (is_named && !is_own))
+    }
+
+    /// Whether that field is an operand, whether the program names it, and its path.
+    fn likeliest(&self, text: &Val, record: &Val) -> Option<((bool, bool), String)> {
         let mut best = None;
         visit(record, &mut Vec::new(), &mut |path, value| {
             if value == text {
@@ -38,7 +52,7 @@ impl FieldNames {
                 }
             }
         });
-        best.map(|(_, path)| if path.starts_with('.') { path } else { format!(".{path}") })
+        best
     }
 }
 

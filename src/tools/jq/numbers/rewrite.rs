@@ -208,29 +208,50 @@ fn rewrite(term: &mut Term<&str>, names: &mut FieldNames) {
     };
 }
 
-/// A path in which a declared number can index an array. Each index that the program computes is
-/// bound first, because it reads the path's input, and `_key` needs the container.
+/// A path in which a declared number can index an array. Its terms are bound first and in jq's order,
+/// because they read the path's input, while `_key` needs the container.
 fn path<'s>(start: Term<&'s str>, mut parts: Vec<(Part<Term<&'s str>>, Opt)>) -> Term<&'s str> {
-    let is_computed = |(part, _): &(Part<Term<&str>>, Opt)| matches!(part, Part::Index(index) if !is_literal(index));
-    let rest = parts.split_off(parts.iter().rposition(is_computed).map_or(0, |at| at + 1));
-    let start = match parts.pop() {
-        Some((Part::Index(index), optional)) => {
-            let key = Term::Call("_key", vec![Term::Id, Term::Var("$!")]);
-            let item = Term::Path(Term::Id.into(), Path(vec![(Part::Index(key), optional)]));
-            let items = binary(path(start, parts), BinaryOp::Pipe(None), item);
-            binary(index, BinaryOp::Pipe(Some(Pattern::Var("$!"))), items)
-        }
-        _ => start,
-    };
-    if rest.is_empty() { start } else { Term::Path(start.into(), Path(rest)) }
+    const VARIABLES: [&str; 8] = ["$!0", "$!1", "$!2", "$!3", "$!4", "$!5", "$!6", "$!7"];
+    let pipe = |left, right| binary(left, BinaryOp::Pipe(None), right);
+    let bind = |value, name, body| binary(value, BinaryOp::Pipe(Some(Pattern::Var(name))), body);
+    let computed: Vec<_> = terms(&mut parts).filter(|it| !is_constant(it)).collect();
+    if computed.is_empty() || computed.len() > VARIABLES.len() {
+        return if parts.is_empty() { start } else { Term::Path(start.into(), Path(parts)) };
+    }
+    let bound = computed.into_iter().zip(VARIABLES);
+    let bound: Vec<_> =
+        bound.map(|(term, name)| (std::mem::replace(term, Term::Var(name)), name)).collect();
+    let steps = parts.into_iter().map(|(part, optional)| {
+        let part = match part {
+            Part::Index(key @ Term::Var(_)) => Part::Index(Term::Call("_key", vec![Term::Id, key])),
+            other => other,
+        };
+        Term::Path(Term::Id.into(), Path(vec![(part, optional)]))
+    });
+    let body = bound.into_iter().rfold(steps.fold(Term::Id, pipe), |body, (term, name)| {
+        bind(pipe(Term::Var("$!in"), term), name, body)
+    });
+    bind(Term::Id, "$!in", pipe(start, body))
 }
 
-fn is_literal(term: &Term<&str>) -> bool {
+fn is_constant(term: &Term<&str>) -> bool {
     match term {
-        Term::Num(_) | Term::Str(..) | Term::Neg(_) => true,
-        Term::BinOp(one, BinaryOp::Comma, other) => is_literal(one) && is_literal(other),
+        Term::Num(_) => true,
+        Term::Str(_, parts) => !parts.iter().any(|part| matches!(part, StrPart::Term(_))),
+        Term::Neg(operand) => is_constant(operand),
         _ => false,
     }
+}
+
+/// The indexes and bounds of a path.
+fn terms<'a, 's>(
+    parts: &'a mut [(Part<Term<&'s str>>, Opt)],
+) -> impl Iterator<Item = &'a mut Term<&'s str>> {
+    let of_each = parts.iter_mut().flat_map(|(part, _)| match part {
+        Part::Index(index) => [Some(index), None],
+        Part::Range(from, to) => [from.as_mut(), to.as_mut()],
+    });
+    of_each.flatten()
 }
 
 fn note_names(term: &Term<&str>, names: &mut FieldNames) {
@@ -254,11 +275,11 @@ fn note_names(term: &Term<&str>, names: &mut FieldNames) {
             note(left, true);
             note(right, true);
         }
-        Term::Str(None, parts) => {
-            if let [StrPart::Str(text)] = parts[..] {
-                names.add_string(text);
-            }
-        }
+        Term::Str(None, parts) => match parts[..] {
+            [] => names.add_string(""),
+            [StrPart::Str(text)] => names.add_string(text),
+            _ => {}
+        },
         _ => note(term, false),
     }
 }
@@ -309,12 +330,6 @@ fn children<'a, 's>(term: &'a mut Term<&'s str>) -> Vec<&'a mut Term<&'s str>> {
             definitions.iter_mut().map(|it| &mut it.body).chain([&mut **body]).collect()
         }
         Term::Call(_, arguments) => arguments.iter_mut().collect(),
-        Term::Path(start, path) => {
-            let indexes = path.0.iter_mut().flat_map(|(part, _)| match part {
-                Part::Index(index) => [Some(index), None],
-                Part::Range(from, to) => [from.as_mut(), to.as_mut()],
-            });
-            indexes.flatten().chain([&mut **start]).collect()
-        }
+        Term::Path(start, path) => terms(&mut path.0).chain([&mut **start]).collect(),
     }
 }

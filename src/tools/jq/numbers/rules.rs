@@ -304,7 +304,7 @@ impl<'a> Rules<'a> {
     /// Whether `+` joins text to a declared number. Only text that the program has made is joined.
     fn is_joined(self, text: &Val) -> Result<bool, Error> {
         let is_number = self.number(text).is_some();
-        if !is_number && self.names.path_of(text, &self.subject.record).is_some() {
+        if !is_number && self.names.is_field(text, &self.subject.record) {
             let field = self.describe(&[text]);
             return Err(Error::str(format!(
                 "cannot calculate: {field}, which is not a number; {JOINING}"

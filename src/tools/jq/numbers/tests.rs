@@ -125,6 +125,10 @@ fn ordinary_programs_are_as_in_jq() {
                 r#"{a: [5]} | setpath(["a", 0]; 6), delpaths([["a", 0]]), getpath(["b", "c"])"#,
                 r#"{"a":[6]} {"a":[]} null"#,
             ),
+            (
+                "[0, 1] as $i | [[1, 2], [3, 4]] | [.[$i[]][$i[]]], [.[0, 1][1:]]",
+                "[1,2,3,4] [[2],[4]]",
+            ),
             ("([] | min, max, add), [.note | tonumber], (.na > 1)? // 5", "null null null [] 5"),
             ("module {a: \";\"}; def log: 1; .a | log", "1"),
         ],
@@ -162,6 +166,7 @@ fn two_numeric_texts_get_a_warning() {
         ("[{v: .a}, {v: .b}] | sort_by(.v)[0].v", r#""10""#, "ordered"),
         (r#""id-" as $tag | $tag + .net"#, r#""id-100""#, "so a numeric field is joined"),
         (r#"def pad($c): $c * (3 - length) + .; .a | pad("0")"#, r#""009""#, "joined"),
+        (r#".note as $unused | reduce .net as $x (""; . + $x)"#, r#""100""#, "is joined"),
         (".code + .net", "107", "is added"),
         (".a + .net", "109", "is added"),
         (".a == 9", "false", ".a is '9', and text never equals"),

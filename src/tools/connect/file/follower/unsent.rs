@@ -1,7 +1,7 @@
 //! Says which CSV files were not sent to their end: in the status, and to a run that is meant to end.
 
 use crate::connect::connector::Rest;
-use crate::connect::file::rows::Remainder;
+use crate::connect::file::rows::{HELD, Remainder};
 use crate::connect::file::tail::{Framing, Tail};
 use crate::connect::report::Report;
 use std::collections::BTreeSet;
@@ -13,8 +13,6 @@ const WAIT_MAX: Duration = Duration::from_secs(60);
 
 /// Lets a run wait for files that were written just after the first.
 const WAIT_MARGIN: Duration = Duration::from_secs(2);
-
-const HELD: &str = "its last row has no line end, and a program still has it open for writing";
 
 /// Files that an error names.
 const NAMED_MAX: usize = 5;
