@@ -9,7 +9,7 @@ pub mod limits;
 use purlin_base::{env, protocol, types};
 use purlin_client::internal as client;
 use purlin_metadata::metadata;
-use purlin_net::config;
+use purlin_net::{config, settings};
 use purlin_schema::schema;
 use purlin_security::security;
 use purlin_server::version;

@@ -9,6 +9,6 @@ pub mod metadata;
 #[cfg(test)]
 use purlin_base::testing::seed;
 use purlin_base::{env, protocol, types};
-use purlin_net::rpc;
+use purlin_net::{rpc, settings};
 use purlin_security::security;
 use purlin_storage::log;

@@ -5,6 +5,7 @@
 pub mod config;
 pub mod limits;
 pub mod rpc;
+pub mod settings;
 
 #[cfg(test)]
 use purlin_base::testing::seed;

@@ -9,6 +9,9 @@ pub(crate) use purlin_base::limits::{
     CLIENT_CONNECTIONS_MAX_DEFAULT, REQUEST_BYTES_MAX, RPC_CONNECTIONS_MAX,
 };
 
+/// The least `purlin.page.cache.bytes`.
+pub const PAGE_CACHE_BYTES_MIN: u64 = 128 * 1024 * 1024;
+
 /// Bytes of one fetch response.
 pub const FETCH_BYTES_MAX: usize = 55 * 1024 * 1024;
 

@@ -33,6 +33,7 @@ mod routine;
 mod scale;
 mod schema_tools;
 mod secure;
+mod settings_table;
 mod share_state;
 mod smoke;
 mod storage_faults;

@@ -129,6 +129,25 @@ fn the_scrub_finds_corruption_on_every_replica_and_peers_repair_it_online() {
 }
 
 #[test]
+fn a_repair_follows_a_throttle_that_is_set_for_the_cluster() {
+    let mut cluster = Cluster::start(2);
+    cluster.create_topic("t", 1, 2, &[]);
+    produce(&cluster, 0..3);
+    cluster.output("cluster config set follower.replication.throttled.rate=1");
+    let segment = segment(&mut cluster, 2);
+    zero_batch(&segment, 1);
+    let deadline = Wait::up_to(LIMIT).every_ms(100).start();
+    while !cluster.logs().contains("corrupt") {
+        deadline.pause(|| format!("not found\n{}", cluster.logs()));
+    }
+    // The batch has over 70 bytes.
+    std::thread::sleep(Duration::from_secs(4));
+    assert_eq!(end_of(&segment, 1), None);
+    cluster.output("cluster config unset follower.replication.throttled.rate");
+    wait_until_stored(&segment, 1);
+}
+
+#[test]
 fn a_deleted_directory_is_found_offline_and_its_loss_is_recorded() {
     let mut cluster = Cluster::start(1);
     cluster.create_topic("t", 1, 1, &[]);

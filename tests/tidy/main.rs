@@ -18,14 +18,15 @@ const ARROWS: &[(&str, &str)] = &[
     ("protocol", "types"),
     ("plot", ""),
     ("metrics", "types protocol env"),
-    ("config", "types env security"),
+    ("settings", "types security"),
+    ("config", "types env security settings"),
     ("rpc", "types env protocol metrics security"),
     ("bucket", "types env"),
     ("remote", "types env protocol bucket"),
     ("log", "types env protocol metrics"),
     ("replica", "types"),
     ("partition", "types env protocol metrics config log rpc replica remote"),
-    ("metadata::state", "types protocol security"),
+    ("metadata::state", "types protocol security settings"),
     (
         "delivery",
         "types env protocol metrics config security log rpc partition metadata coordinator",
@@ -47,16 +48,16 @@ const ARROWS: &[(&str, &str)] = &[
         "connect",
         "types env protocol metrics security config client jq schema schema_client typed bucket",
     ),
-    ("backup", "types env protocol security client schema bucket remote schema_client"),
+    ("backup", "types env protocol security settings client schema bucket remote schema_client"),
     (
         "mirror",
-        "types env protocol security config rpc partition metadata coordinator client backup delivery registry schema_client",
+        "types env protocol security settings config rpc partition metadata coordinator client backup delivery registry schema_client",
     ),
     ("bench", "types env protocol plot client"),
     ("schema_client", "types env protocol security schema client"),
     (
         "node",
-        "types env protocol metrics security config log rpc replica partition metadata \
+        "types env protocol metrics security settings config log rpc replica partition metadata \
          coordinator kafka client console backup bucket remote tiering schema delivery registry mirror",
     ),
     (
@@ -72,6 +73,7 @@ const SHARED: &[&str] = &["development", "limits", "logging", "testing", "seed",
 /// Rooms that decide and never act: no runtime, clock, chance, files, or order of a hash map.
 const PURE: &[&str] = &[
     "types",
+    "settings",
     "replica",
     "metadata::state",
     "metadata::liveness",

@@ -76,7 +76,10 @@ pub(super) async fn run(args: DescribeArgs) -> Result<(), Failure> {
     let mut descriptions = Vec::new();
     for name in &args.topics {
         let topic = cluster.require_topic(name).await?;
-        let configs = admin.describe_configs(&Resource::Topic(name.clone()), args.all).await?;
+        let configs = match args.all {
+            true => super::all_configs(&admin, name).await?,
+            false => admin.describe_configs(&Resource::Topic(name.clone()), false).await?,
+        };
         let shown = |entry: &ConfigEntry| args.all || entry.source == "topic";
         let configs = configs.into_iter().filter(shown).map(config_row).collect();
         descriptions.push(Description {

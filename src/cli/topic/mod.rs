@@ -8,10 +8,11 @@ use super::confirm::Confirm;
 use super::connect::{Connect, block_on};
 use super::failure::{Failure, did_you_mean, nearest};
 use super::output::Output;
-use crate::client::admin::{CreatedTopic, NewTopic, Resource};
+use crate::client::admin::{ConfigEntry, CreatedTopic, NewTopic, Resource};
 use crate::client::cluster::TopicInfo;
 use crate::client::{Admin, Error};
 use crate::protocol::ErrorCode;
+use crate::settings::Listed;
 use serde::Serialize;
 use std::io::Write as _;
 
@@ -227,8 +228,26 @@ async fn refuse_unknown(admin: &Admin, keys: &[String]) -> Result<(), Failure> {
 async fn known_keys(admin: &Admin) -> Vec<String> {
     let Ok(snapshot) = admin.all_topics().await else { return Vec::new() };
     let Some(any) = snapshot.topics.keys().next() else { return Vec::new() };
-    let described = admin.describe_configs(&Resource::Topic(any.clone()), false).await;
-    described.unwrap_or_default().into_iter().map(|entry| entry.name).collect()
+    all_configs(admin, any).await.unwrap_or_default().into_iter().map(|entry| entry.name).collect()
+}
+
+/// A topic's configs, with those that Purlin lists only where they are set.
+async fn all_configs(admin: &Admin, topic: &str) -> Result<Vec<ConfigEntry>, Failure> {
+    let mut entries = admin.describe_configs(&Resource::Topic(topic.to_owned()), true).await?;
+    if admin.is_purlin().await? {
+        let own = crate::settings::TOPIC.iter().filter(|it| it.listed == Listed::WhereSet);
+        entries.extend(own.map(|it| ConfigEntry {
+            name: it.name().to_owned(),
+            value: it.definition.default.map(str::to_owned),
+            source: "default",
+            read_only: false,
+            documentation: Some(it.definition.doc.to_owned()),
+        }));
+        // The sort is stable, so the cluster's entry stays.
+        entries.sort_by(|one, other| one.name.cmp(&other.name));
+        entries.dedup_by(|one, other| one.name == other.name);
+    }
+    Ok(entries)
 }
 
 #[derive(Serialize)]

@@ -7,36 +7,8 @@ use crate::backup::copying::{Described, describe_request, described};
 use crate::limits::mirror::ROWS_MAX;
 use crate::metadata::state::{ConfigMap, State};
 use crate::protocol::ErrorCode;
+use crate::settings::{self, Setting};
 use std::collections::BTreeMap;
-
-/// Set even where the source has its default, since this cluster's may differ.
-const PINNED: [&str; 11] = [
-    "cleanup.policy",
-    "compression.type",
-    "delete.retention.ms",
-    "max.compaction.lag.ms",
-    "max.message.bytes",
-    "message.timestamp.after.max.ms",
-    "message.timestamp.before.max.ms",
-    "message.timestamp.type",
-    "min.compaction.lag.ms",
-    "retention.bytes",
-    "retention.ms",
-];
-
-/// Prefixes of the configs for replication, durability and tiering, which each cluster decides.
-const LOCAL: [&str; 10] = [
-    "flush.",
-    "follower.replication.",
-    "leader.replication.",
-    "local.retention.",
-    "min.insync.replicas",
-    "purlin.remote.",
-    "purlin.restore",
-    "remote.",
-    "unclean.",
-    "write.caching",
-];
 
 #[derive(Default)]
 pub(super) struct Configs {
@@ -75,10 +47,12 @@ pub(super) async fn read(
 fn sort(Described { own, of_broker, effective }: Described, state: &State) -> Configs {
     let mut configs = Configs::default();
     for (key, value) in effective.into_iter().filter(|(key, _)| {
-        PINNED.contains(&key.as_str()) || own.contains_key(key) || of_broker.contains_key(key)
+        settings::topic(key).is_some_and(Setting::is_pinned)
+            || own.contains_key(key)
+            || of_broker.contains_key(key)
     }) {
         let reason = match () {
-            () if LOCAL.iter().any(|it| key.starts_with(it)) => "this cluster decides it",
+            () if settings::topic(&key).is_some_and(|it| it.is_local) => "this cluster decides it",
             () if (&*key, &*value) == ("max.message.bytes", "0") => "it fences the source",
             () if !state.accepts_topic_config(&key, &value) => "Purlin does not support it",
             () => {

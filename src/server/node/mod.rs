@@ -63,11 +63,6 @@ pub use listeners::check_certificates;
 pub use start::start;
 
 use crate::config::{self, NodeConfig, NodeFlags, StartMode};
-use crate::metadata::state::configs::VERSION;
-
-/// Broker configs that follow from flags of our own, and are not taken as settings.
-const DERIVED: [&str; 7] =
-    ["broker.id", "cluster.id", "log.dir", "log.dirs", "node.id", "process.roles", VERSION];
 
 /// Puts the settings of a node together from flags, the process's environment and files.
 ///

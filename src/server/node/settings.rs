@@ -4,7 +4,7 @@ mod ineffective;
 pub(super) mod remote;
 
 use super::reconcile::Reconciler;
-use super::{DERIVED, Error, secure};
+use super::{Error, secure};
 use crate::config::{
     self, KEPT_SETTINGS_FILE, KnownBrokerKeys, NodeFlags, Resolved, Sources, StartMode,
 };
@@ -12,46 +12,16 @@ use crate::env::disk::RealDisk;
 use crate::env::spawn;
 use crate::log::replace_small;
 use crate::metadata;
-use crate::metadata::state::configs::{
-    BROKER_CONFIGS, ConfigDef, DISK_TIMEOUT, REBALANCE_PROTOCOLS, TOPIC_CONFIGS, tier,
-};
 use crate::security::trust::store;
+use crate::settings::{self, ConfigDef, Listed, Owner, REBALANCE_PROTOCOLS, Setting};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
-/// Settings that are read at each use, besides the defaults of topic configs.
-const RELOADABLE: [&str; 23] = [
-    "auto.create.topics.enable",
-    "default.replication.factor",
-    "delete.topic.enable",
-    "follower.replication.throttled.rate",
-    "log.cleaner.backoff.ms",
-    "log.cleaner.dedupe.buffer.size",
-    "log.cleaner.io.max.bytes.per.second",
-    "max.connections",
-    "max.connections.per.ip",
-    "num.partitions",
-    "producer.id.expiration.ms",
-    crate::types::audit::INTERVAL_CONFIG,
-    crate::types::audit::RATE_CONFIG,
-    DISK_TIMEOUT,
-    crate::metadata::state::configs::ROUTING_PROXY,
-    crate::types::rebalance::DISK_CAPACITY_CONFIG,
-    crate::types::rebalance::DISK_THRESHOLD_CONFIG,
-    crate::types::rebalance::NODE_TIMEOUT_CONFIG,
-    tier::COPY_RATE,
-    tier::DELETE_GRACE,
-    tier::FETCH_RATE,
-    tier::SWEEP_INTERVAL,
-    tier::UPLOAD_INTERVAL,
-];
-
 /// Whether a reload applies a change of this setting.
 pub fn is_reloadable(key: &str) -> bool {
-    let mut topic_defaults = TOPIC_CONFIGS.iter().flat_map(|definition| definition.synonyms);
-    RELOADABLE.contains(&key) || topic_defaults.any(|synonym| synonym.name == key)
+    settings::broker(key).is_some_and(Setting::is_reloadable)
 }
 
 /// The broker configs that a node's settings may name.
@@ -59,7 +29,12 @@ pub fn is_reloadable(key: &str) -> bool {
 /// Only `purlin dev` restricts the group protocols. Other nodes ignore that line of a `server.properties`, as
 /// every release has, because applying it would stop running groups.
 pub fn definitions() -> impl Iterator<Item = &'static ConfigDef> {
-    BROKER_CONFIGS.iter().filter(|it| !DERIVED.contains(&it.name) && it.name != REBALANCE_PROTOCOLS)
+    let is_given = |it: &&Setting| {
+        it.listed == Listed::Always
+            && it.owner != Owner::Derived
+            && it.name() != REBALANCE_PROTOCOLS
+    };
+    settings::BROKER.iter().filter(is_given).map(|it| &it.definition)
 }
 
 pub(super) fn with_known_keys<T>(work: impl FnOnce(KnownBrokerKeys<'_>) -> T) -> T {

@@ -11,15 +11,12 @@ use super::{Error, Session, TopicFilter};
 use crate::client::{self, cluster::TopicInfo};
 use crate::env::clock::{Clock as _, SystemClock};
 use crate::limits::backup::{CUT_ATTEMPTS, REDRIVE_PAUSE, REDRIVE_WAIT};
+use crate::settings::{self, Setting};
 use crate::types::TimestampMs;
 use crate::types::restore::RESTORE_CONFIG;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Instant;
-
-/// Saved with the topic when a broker's settings supply them. Brokers with other settings would
-/// delete restored records.
-pub const RETENTION_KEYS: [&str; 3] = ["cleanup.policy", "retention.bytes", "retention.ms"];
 
 /// Not saved, because they name brokers of the source.
 pub(super) const THROTTLE_KEYS: [&str; 2] =
@@ -36,7 +33,9 @@ impl From<Described> for TopicConfigs {
         own.retain(|key, value| {
             !THROTTLE_KEYS.contains(&key.as_str()) && (key != RESTORE_CONFIG || !value.is_empty())
         });
-        own.extend(of_broker.into_iter().filter(|(key, _)| RETENTION_KEYS.contains(&key.as_str())));
+        // Brokers with other settings would delete restored records.
+        let is_saved = |key: &str| settings::topic(key).is_some_and(Setting::protects_records);
+        own.extend(of_broker.into_iter().filter(|(key, _)| is_saved(key)));
         let number = |key: &str| effective.get(key).and_then(|text| text.trim().parse().ok());
         let expires = effective.get("cleanup.policy").is_some_and(|text| text.contains("delete"));
         Self {

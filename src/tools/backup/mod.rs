@@ -37,7 +37,6 @@ pub mod tier;
 mod transactions;
 mod verify;
 
-pub use cut::RETENTION_KEYS;
 pub use error::Error;
 pub use format::Resource;
 pub use format::Summary;

@@ -2,8 +2,9 @@
 
 use super::{json_lines, well_text};
 use crate::common::purlin;
-use purlin::metadata::state::configs::{BROKER_CONFIGS, ConfigDef, Dynamic, TOPIC_CONFIGS, Valid};
+use purlin::metadata::state::configs::{BROKER_CONFIGS, ConfigDef, Dynamic, Valid};
 use purlin_metadata::metadata::state::configs::{fixed_default, named::Named};
+use purlin_net::settings::{Listed, TOPIC};
 
 const REGENERATE: &str = "PURLIN_TEST_REGENERATE=1 cargo test --test cluster cli::reference";
 
@@ -42,7 +43,8 @@ fn reference() -> String {
     ));
     commands(&[], &common, &mut text);
     broker_settings(&mut text);
-    settings("Topic", TOPIC_CONFIGS.iter(), &mut text);
+    let of_users = TOPIC.iter().filter(|it| it.listed != Listed::Internal);
+    settings("Topic", of_users.map(|it| &it.definition), &mut text);
     settings("Group", Named::Group(String::new()).definitions(&Default::default()), &mut text);
     text
 }

@@ -3,7 +3,8 @@
 //! It ends with the process. Otherwise a copy of the data directory would send clients to the original.
 
 use super::super::{Broker, Delta, Endpoint, State};
-use super::{ConfigResource, change, value};
+use super::{ConfigResource, change};
+use crate::settings;
 use crate::types::NodeId;
 use core::net::{IpAddr, Ipv6Addr};
 use std::borrow::Cow;
@@ -29,7 +30,7 @@ fn parse(item: &str) -> Option<(&str, &str, u16)> {
 
 pub(super) fn check(broker: &Broker, list: &str) -> Result<(), String> {
     let mut seen = BTreeSet::new();
-    for item in value::entries(list) {
+    for item in settings::entries(list) {
         let (name, ..) = parse(item).ok_or_else(|| {
             format!("{CONFIG}: write {item:?} as NAME://HOST:PORT, with an address for clients")
         })?;
@@ -54,7 +55,7 @@ pub fn endpoint<'a>(
     let registered = broker.endpoint(listener)?;
     let list = state.configs(&ConfigResource::Broker(broker.id)).and_then(|it| it.get(CONFIG));
     let set = list.and_then(|list| {
-        value::entries(list).filter_map(parse).find(|it| it.0.eq_ignore_ascii_case(listener))
+        settings::entries(list).filter_map(parse).find(|it| it.0.eq_ignore_ascii_case(listener))
     });
     Some(match set {
         Some((_, host, port)) => {

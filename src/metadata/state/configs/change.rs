@@ -5,11 +5,9 @@ use super::super::delta::Delta;
 use super::super::model::{ConfigMap, State};
 use super::super::response::{Refusal, RefusalKind};
 use super::super::validated::{ConfigUpdate, conflict};
-use super::definition::{ConfigDef, ConfigKind, Dynamic};
-use super::effective::{broker_definition, topic_definition};
-use super::shared::{CLUSTER_ONLY, SHARED};
-use super::{ConfigResource, GATED, defaults, effects, tier, value};
+use super::{ConfigResource, defaults, effects, tier};
 use crate::limits::CONFIG_VALUE_BYTES_MAX;
+use crate::settings::{self, ConfigDef, ConfigKind, Dynamic, Listed, Owner, Setting};
 use crate::types::version::Feature;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -123,7 +121,7 @@ pub(in super::super) fn changed(
     change: &ConfigChange,
 ) -> Result<ConfigMap, Refusal> {
     let version = state.metadata_version();
-    let next = merged(current, change, |name| definition(resource, name))?;
+    let next = merged(current, change, |name| Ok(&setting(resource, name)?.definition))?;
     for (name, value) in &next {
         if current.get(name) != Some(value) {
             check_value(resource, name, value)?;
@@ -134,8 +132,8 @@ pub(in super::super) fn changed(
                 super::advertised::check(broker, value)
                     .map_err(|message| Refusal::new(RefusalKind::InvalidRequest, message))?;
             }
-            if let Some((_, feature)) = GATED.iter().find(|(gated, _)| gated == name) {
-                let enabled = version.require(*feature, name);
+            if let Some(feature) = setting(resource, name)?.since {
+                let enabled = version.require(feature, name);
                 enabled.map_err(|message| Refusal::new(RefusalKind::InvalidConfig, message))?;
             }
         }
@@ -184,7 +182,7 @@ pub(super) fn merged(
         ConfigChange::Incremental(_) => current.clone(),
         // Clients do not see a node's publication, so they cannot repeat it.
         ConfigChange::Replace(_) => {
-            let hidden = defaults::HIDDEN.iter().filter_map(|name| current.get_key_value(*name));
+            let hidden = current.iter().filter(|(name, _)| defaults::is_published(name));
             hidden.map(|(name, value)| (name.clone(), value.clone())).collect()
         }
     };
@@ -252,8 +250,8 @@ fn apply_op(
             let current = configs
                 .get(&op.name)
                 .map_or(definition.default.unwrap_or_default(), String::as_str);
-            let mut list: Vec<&str> = value::entries(current).collect();
-            for entry in value::entries(given) {
+            let mut list: Vec<&str> = settings::entries(current).collect();
+            for entry in settings::entries(given) {
                 if op.kind == ConfigOpKind::Subtract {
                     list.retain(|have| *have != entry);
                 } else if !list.contains(&entry) {
@@ -267,14 +265,12 @@ fn apply_op(
     Ok(())
 }
 
-fn definition(resource: &ConfigResource, name: &str) -> Result<&'static ConfigDef, Refusal> {
+fn setting(resource: &ConfigResource, name: &str) -> Result<&'static Setting, Refusal> {
     let (found, of) = match resource {
-        ConfigResource::Topic(_) => (topic_definition(name), "topic"),
-        ConfigResource::Broker(_) if defaults::HIDDEN.contains(&name) => {
-            (Some(&defaults::DEFINITION), "broker")
-        }
-        ConfigResource::Broker(_) | ConfigResource::BrokerDefault => {
-            (broker_definition(name), "broker")
+        ConfigResource::Topic(_) => (settings::topic(name), "topic"),
+        ConfigResource::Broker(_) => (settings::broker(name), "broker"),
+        ConfigResource::BrokerDefault => {
+            (settings::broker(name).filter(|it| it.listed != Listed::Never), "broker")
         }
     };
     found.ok_or_else(|| {
@@ -283,7 +279,7 @@ fn definition(resource: &ConfigResource, name: &str) -> Result<&'static ConfigDe
 }
 
 fn check_value(resource: &ConfigResource, name: &str, text: &str) -> Result<(), Refusal> {
-    let definition = definition(resource, name)?;
+    let Setting { definition, owner, .. } = setting(resource, name)?;
     if text.len() > CONFIG_VALUE_BYTES_MAX {
         return Err(Refusal::new(
             RefusalKind::InvalidConfig,
@@ -301,10 +297,10 @@ fn check_value(resource: &ConfigResource, name: &str, text: &str) -> Result<(), 
         (ConfigResource::BrokerDefault, Dynamic::PerBroker) => {
             return refuse(format!("{name} is set for each broker, not for all at once"));
         }
-        (ConfigResource::Broker(_), _) if CLUSTER_ONLY.contains(&name) => {
+        (ConfigResource::Broker(_), _) if *owner == Owner::Cluster => {
             return refuse(format!("{name} is set for all brokers at once"));
         }
-        (ConfigResource::Broker(_), _) if SHARED.contains(&name) => {
+        (ConfigResource::Broker(_), _) if *owner == Owner::TopicOrCluster => {
             return refuse(format!(
                 "{name} must be the same on every broker: set it for a topic, or for all brokers \
                  at once"
@@ -313,7 +309,7 @@ fn check_value(resource: &ConfigResource, name: &str, text: &str) -> Result<(), 
         _ if name == defaults::RETAINED => defaults::check_retained(text).or_else(refuse)?,
         _ => {}
     }
-    value::check(definition, text).map_err(|message| {
+    definition.check(text).map_err(|message| {
         // Kafka answers bad broker configs with INVALID_REQUEST, and clients know it so.
         let kind = match resource {
             ConfigResource::Topic(_) => RefusalKind::InvalidConfig,
@@ -331,7 +327,8 @@ fn check_together(resource: &ConfigResource, configs: &ConfigMap) -> Result<(), 
         return Ok(());
     }
     let number = |name: &str| {
-        let text = configs.get(name).map(String::as_str).or(topic_definition(name)?.default)?;
+        let text =
+            configs.get(name).map(String::as_str).or(settings::topic(name)?.definition.default)?;
         text.trim().parse::<i64>().ok()
     };
     let (least, most) = (number("min.compaction.lag.ms"), number("max.compaction.lag.ms"));

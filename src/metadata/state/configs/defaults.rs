@@ -1,5 +1,5 @@
 //! Defaults that decide what is deleted. Each node publishes its own, and where they differ, the
-//! value that keeps more applies on every node.
+//! value that the table of settings calls [`Safer`] applies on every node.
 //!
 //! A publication is a hidden config of the node's broker resource. It therefore counts while the
 //! node is down, and goes when the node is removed. Values that only it kept move to [`RETAINED`].
@@ -8,13 +8,14 @@ use super::super::command::{
     AlterConfigs, Command, ConfigAlteration, ConfigChange, ConfigOp, ConfigOpKind,
 };
 use super::super::model::{ConfigMap, State};
-use super::definition::{ConfigDef, ConfigKind, Dynamic, Valid};
 use super::effective::{ConfigLayers, StaticConfigs};
 use super::{ConfigResource, remote_url};
+use crate::settings::{self, ConfigDef, Dynamic, Listed, Safer, Setting};
 use crate::types::NodeId;
 use crate::types::mutant::Planted;
 use crate::types::version::Feature;
 use std::collections::BTreeMap;
+use std::sync::LazyLock;
 
 /// The broker config that holds a publication, as `KEY=VALUE;…`.
 pub(super) const PUBLISHED: &str = "purlin.published.defaults";
@@ -22,40 +23,75 @@ pub(super) const PUBLISHED: &str = "purlin.published.defaults";
 /// The cluster config that holds the values of removed nodes, in the same form.
 pub const RETAINED: &str = "purlin.retained.defaults";
 
-/// The broker configs that only their node sets.
-pub(crate) const HIDDEN: [&str; 4] =
-    [PUBLISHED, super::condition::CONFIG, remote_url::OWN, remote_url::INHERITED];
-
-pub(super) static DEFINITION: ConfigDef = ConfigDef {
-    name: PUBLISHED,
-    kind: ConfigKind::String,
-    default: None,
-    valid: Valid::Any,
-    synonyms: &[],
-    dynamic: Dynamic::PerBroker,
-    doc: "The settings for retention, cleanup and expiry that this broker runs with.",
-};
+/// Whether only its node sets a broker config, and clients do not see it.
+pub(crate) fn is_published(name: &str) -> bool {
+    settings::broker(name).is_some_and(|it| it.listed == Listed::Never)
+}
 
 /// How long the offsets of an empty group are kept.
 pub const OFFSETS_RETENTION: &str = "offsets.retention.minutes";
 /// How long an unused transactional id is kept.
 pub const TRANSACTIONAL_ID_EXPIRATION: &str = "transactional.id.expiration.ms";
-const POLICY: &str = "log.cleanup.policy";
 
-/// The compared broker configs, each with the topic config that it is the default of.
-const SETTINGS: [(&str, Option<&str>); 11] = [
-    ("log.cleaner.delete.retention.ms", Some("delete.retention.ms")),
-    ("log.cleaner.max.compaction.lag.ms", Some("max.compaction.lag.ms")),
-    ("log.cleaner.min.compaction.lag.ms", Some("min.compaction.lag.ms")),
-    (POLICY, Some("cleanup.policy")),
-    ("log.local.retention.bytes", Some("local.retention.bytes")),
-    ("log.local.retention.ms", Some("local.retention.ms")),
-    ("log.retention.bytes", Some("retention.bytes")),
-    ("log.retention.ms", Some("retention.ms")),
-    (OFFSETS_RETENTION, None),
-    ("producer.id.expiration.ms", None),
-    (TRANSACTIONAL_ID_EXPIRATION, None),
-];
+/// A broker config that decides what is deleted.
+struct Compared {
+    name: &'static str,
+    safer: Safer,
+    /// The topic config that it is the default of.
+    topic: Option<&'static ConfigDef>,
+    is_dynamic: bool,
+}
+
+static COMPARED: LazyLock<Vec<Compared>> = LazyLock::new(|| {
+    let compared = |it: &'static Setting| {
+        let topic = it.topic_config().map(|topic| &topic.definition);
+        let is_dynamic = it.definition.dynamic != Dynamic::ReadOnly;
+        Some(Compared { name: it.name(), safer: it.safer?, topic, is_dynamic })
+    };
+    settings::BROKER.iter().filter_map(compared).collect()
+});
+
+impl Compared {
+    /// Whether most nodes decide. A removed node then has no say, and neither has one whose release
+    /// does not publish the setting.
+    fn is_vote(&self) -> bool {
+        matches!(self.safer, Safer::Majority { .. })
+    }
+
+    fn value_in(&self, layers: &ConfigLayers<'_>) -> String {
+        let of_topic = self.topic.map(|it| layers.topic_value(it.name));
+        self.normalised(&of_topic.or_else(|| layers.broker_value(self.name)).unwrap_or_default())
+    }
+
+    /// One spelling for each meaning.
+    fn normalised(&self, value: &str) -> String {
+        match self.safer {
+            Safer::Largest { unlimited } => {
+                let count = value.trim().parse::<i64>().ok().filter(|count| *count >= 0);
+                count.unwrap_or(unlimited).to_string()
+            }
+            Safer::Shared => policies(|policy| has_policy(value, policy)),
+            Safer::Majority { .. } => value.trim().to_owned(),
+        }
+    }
+
+    /// The one to apply, of normalised values and how many nodes have each.
+    fn kept<'a>(
+        &self,
+        values: impl Iterator<Item = (&'a String, usize)> + Clone,
+    ) -> Option<String> {
+        let found = match self.safer {
+            Safer::Largest { .. } => {
+                values.max_by_key(|(value, _)| value.parse::<u64>().unwrap_or(u64::MAX))
+            }
+            Safer::Shared => {
+                return Some(policies(|policy| values.clone().all(|it| has_policy(it.0, policy))));
+            }
+            Safer::Majority { tie } => values.max_by_key(|(value, count)| (*count, *value == tie)),
+        };
+        found.map(|(value, _)| value.clone())
+    }
+}
 
 /// A setting on which the nodes disagree.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -68,15 +104,25 @@ pub struct Difference {
     pub kept: String,
 }
 
-/// The broker configs that [`SETTINGS`] can come from.
+/// The broker configs that [`COMPARED`] can come from, in all their units.
 fn keys() -> impl Iterator<Item = &'static str> {
-    let other_units = ["log.retention.hours", "log.retention.minutes"];
-    SETTINGS.iter().map(|(name, _)| *name).chain(other_units)
+    COMPARED.iter().flat_map(|it| {
+        let synonyms = it.topic.into_iter().flat_map(|topic| topic.synonyms).map(|one| one.name);
+        synonyms.chain(it.topic.is_none().then_some(it.name))
+    })
 }
 
 fn encode(statics: &StaticConfigs) -> String {
     let given = keys().filter_map(|key| Some(format!("{key}={}", statics.0.get(key)?.trim())));
     given.collect::<Vec<_>>().join(";")
+}
+
+/// What a node publishes. A vote is stated even at its default, to tell it from none.
+fn own_text(statics: &StaticConfigs) -> String {
+    let unstated = COMPARED.iter().filter(|it| it.is_vote() && !statics.0.contains_key(it.name));
+    let votes = unstated.filter_map(|it| Some(format!("{}={}", it.name, it.topic?.default?)));
+    let given = Some(encode(statics)).filter(|text| !text.is_empty());
+    given.into_iter().chain(votes).collect::<Vec<_>>().join(";")
 }
 
 fn decode(text: &str) -> StaticConfigs {
@@ -105,7 +151,7 @@ fn layers<'a>(state: &'a State, node: NodeId, statics: &'a StaticConfigs) -> Con
 
 /// The command that publishes a node's settings, unless the metadata has them or is too old.
 pub fn publication(state: &State, node: NodeId, statics: &StaticConfigs) -> Option<Command> {
-    let text = encode(statics);
+    let text = own_text(statics);
     let version = state.metadata_version();
     let mut wanted = vec![(PUBLISHED, Some(text.as_str()))];
     if version.supports(Feature::Tiering) {
@@ -114,7 +160,7 @@ pub fn publication(state: &State, node: NodeId, statics: &StaticConfigs) -> Opti
     version.supports(Feature::ReplicaAudit).then(|| publish(state, node, wanted))?
 }
 
-/// The command that sets or deletes those of a node's [`HIDDEN`] configs that differ.
+/// The command that sets or deletes those of a node's published configs that differ.
 pub(super) fn publish(
     state: &State,
     node: NodeId,
@@ -145,10 +191,14 @@ fn retained(state: &State) -> ConfigMap {
     values
 }
 
+fn retainable() -> impl Iterator<Item = &'static Compared> {
+    COMPARED.iter().filter(|it| !it.is_vote())
+}
+
 /// Checks a value of [`RETAINED`]: a typo would drop what it keeps.
 pub(super) fn check_retained(text: &str) -> Result<(), String> {
     let is_valid = |(name, value): (&str, &str)| {
-        SETTINGS.iter().any(|(known, _)| *known == name) && normalised(name, value) == value
+        retainable().any(|it| it.name == name && it.normalised(value) == value)
     };
     match text.split(';').find(|pair| !pair.split_once('=').is_some_and(is_valid)) {
         Some(pair) => {
@@ -158,23 +208,19 @@ pub(super) fn check_retained(text: &str) -> Result<(), String> {
     }
 }
 
-fn value_in(layers: &ConfigLayers<'_>, name: &str, of_topic: Option<&str>) -> String {
-    let value = of_topic.map(|it| layers.topic_value(it)).or_else(|| layers.broker_value(name));
-    normalised(name, &value.unwrap_or_default())
-}
-
 /// The command that keeps the defaults as they are, if a removal of nodes would change them.
 pub(crate) fn retention(before: &State, after: &State) -> Option<Command> {
     let values = |state| {
         in_cluster(state, &ConfigMap::new(), |layers| {
-            SETTINGS.map(|(name, of_topic)| (name, value_in(layers, name, of_topic)))
+            Vec::from_iter(retainable().map(|it| it.value_in(layers)))
         })
     };
-    let changed = values(before).into_iter().zip(values(after)).filter(|(old, new)| old != new);
     let can_retain = before.metadata_version().supports(Feature::RetainedDefaults);
-    let can_set = |name| ![OFFSETS_RETENTION, TRANSACTIONAL_ID_EXPIRATION].contains(&name);
-    let mut changed =
-        changed.map(|(old, _)| old).filter(|old| can_retain || can_set(old.0)).peekable();
+    let mut changed = retainable()
+        .zip(values(before).into_iter().zip(values(after)))
+        .filter(|(it, (old, new))| old != new && (can_retain || it.is_dynamic))
+        .map(|(it, (old, _))| (it.name, old))
+        .peekable();
     changed.peek()?;
     let (mut kept, mut set) = (retained(before), Vec::new());
     let cluster = before.configs(&ConfigResource::BrokerDefault);
@@ -204,7 +250,7 @@ pub fn differences(state: &State, node: NodeId, statics: &StaticConfigs) -> Vec<
         ids.filter_map(|id| Some((id, published(state, id)?)))
     };
     // This runs for every partition that is configured, and nodes nearly always agree.
-    let own = encode(statics);
+    let own = own_text(statics);
     let is_like_own = |(id, text): (NodeId, &String)| {
         let [theirs, ours] = [id, node].map(|id| dynamic(state, id));
         let is_same =
@@ -217,24 +263,23 @@ pub fn differences(state: &State, node: NodeId, statics: &StaticConfigs) -> Vec<
     }
     let mut all: BTreeMap<_, _> = others().map(|(id, text)| (id, decode(text))).collect();
     all.insert(node, decode(&own));
-    let compare = |(name, of_topic): &(&'static str, Option<&str>)| {
+    let compare = |it: &Compared| {
         let mut nodes: BTreeMap<String, Vec<NodeId>> = BTreeMap::new();
         for (id, statics) in &all {
-            nodes
-                .entry(value_in(&layers(state, *id, statics), name, *of_topic))
-                .or_default()
-                .push(*id);
+            if !it.is_vote() || statics.0.contains_key(it.name) {
+                nodes.entry(it.value_in(&layers(state, *id, statics))).or_default().push(*id);
+            }
         }
         let keeps_more = |old: &String| {
-            nodes.keys().any(|new| keeping_more(name, old.clone(), new.clone()) != *new)
+            nodes.keys().any(|new| it.kept([(old, 0), (new, 0)].into_iter()).as_ref() != Some(new))
         };
-        if let Some(old) = retained.get(*name).map(|it| normalised(name, it)).filter(keeps_more) {
+        if let Some(old) = retained.get(it.name).map(|old| it.normalised(old)).filter(keeps_more) {
             nodes.entry(old).or_default();
         }
-        let kept = nodes.keys().cloned().reduce(|a, b| keeping_more(name, a, b))?;
-        (nodes.len() > 1).then_some(Difference { name, nodes, kept })
+        let kept = it.kept(nodes.iter().map(|(value, ids)| (value, ids.len())))?;
+        (nodes.len() > 1).then_some(Difference { name: it.name, nodes, kept })
     };
-    SETTINGS.iter().filter_map(compare).collect()
+    COMPARED.iter().filter_map(compare).collect()
 }
 
 /// The broker layer of `node` with the values that keep more, if any setting differs.
@@ -281,23 +326,6 @@ pub(super) fn has_policy(list: &str, policy: &str) -> bool {
 fn policies(is_included: impl Fn(&str) -> bool) -> String {
     let included = ["compact", "delete"].into_iter().filter(|policy| is_included(policy));
     included.collect::<Vec<_>>().join(",")
-}
-
-/// One spelling for each meaning. Anything but a count means "no limit".
-fn normalised(name: &str, value: &str) -> String {
-    if name == POLICY {
-        return policies(|policy| has_policy(value, policy));
-    }
-    let unlimited = if name.starts_with("log.local.") { -2 } else { -1 };
-    value.trim().parse::<i64>().ok().filter(|count| *count >= 0).unwrap_or(unlimited).to_string()
-}
-
-/// Combines two normalised values. A cleanup policy applies only if both have it.
-fn keeping_more(name: &str, a: String, b: String) -> String {
-    if name == POLICY {
-        return policies(|policy| has_policy(&a, policy) && has_policy(&b, policy));
-    }
-    std::cmp::max_by_key(a, b, |value| value.parse::<u64>().unwrap_or(u64::MAX))
 }
 
 #[cfg(test)]
@@ -361,6 +389,23 @@ mod tests {
         assert_eq!(retention(&before, &script.state), None);
         for typo in ["nonsense", "log.retention=-1", "log.retention.ms=7d"] {
             assert!(check_retained(typo).is_err(), "{typo}");
+        }
+    }
+
+    #[test]
+    fn most_nodes_choose_the_timestamp_type_and_an_older_release_abstains() {
+        const STAMPS: &str = "log.message.timestamp.type=LogAppendTime";
+        for (settings, third, expected) in [
+            ([STAMPS, ""], STAMPS, true),
+            ([STAMPS, ""], "log.message.timestamp.type=CreateTime", false),
+            ([STAMPS, ""], "", true),
+            (["", ""], "", false),
+        ] {
+            let mut script = cluster(settings);
+            let as_published = publish(&script.state, NodeId(3), vec![(PUBLISHED, Some(third))]);
+            script.apply(as_published.expect("a third node"));
+            let found = NODES.map(|node| defaults_on(&script.state, node).log_append_time);
+            assert_eq!(found, [expected; 2], "{settings:?} {third}");
         }
     }
 

@@ -2,11 +2,11 @@
 
 use super::super::election::insync_min_of;
 use super::super::model::ConfigMap;
-use super::broker::BROKER_CONFIGS;
-use super::definition::{ConfigDef, ConfigKind, Dynamic};
-use super::shared::{MIN_ISR, SHARED};
-use super::topic::{INTERNAL_TOPIC_CONFIGS, TOPIC_CONFIGS};
+use super::shared::MIN_ISR;
 use crate::limits;
+use crate::settings::{
+    self, BROKER_CONFIGS, ConfigDef, ConfigKind, Dynamic, Listed, Owner, fixed_default,
+};
 use std::collections::BTreeMap;
 
 /// The settings of this process that stand behind the dynamic ones: broker config name to value.
@@ -80,12 +80,12 @@ pub struct ConfigLayers<'a> {
 }
 
 /// The definition of a topic config.
-pub(super) fn topic_definition(name: &str) -> Option<&'static ConfigDef> {
-    find(TOPIC_CONFIGS, name).or_else(|| find(INTERNAL_TOPIC_CONFIGS, name))
+fn topic_definition(name: &str) -> Option<&'static ConfigDef> {
+    settings::topic(name).map(|it| &it.definition)
 }
 
 /// The definition of a broker config.
-pub(super) fn broker_definition(name: &str) -> Option<&'static ConfigDef> {
+fn broker_definition(name: &str) -> Option<&'static ConfigDef> {
     find(BROKER_CONFIGS, name)
 }
 
@@ -98,11 +98,10 @@ impl<'a> ConfigLayers<'a> {
     /// Every topic config with the value that counts, sorted by name.
     #[must_use]
     pub fn describe_topic(&self) -> Vec<ConfigEntry> {
-        let mut definitions: Vec<&ConfigDef> = TOPIC_CONFIGS.iter().collect();
-        definitions.extend(INTERNAL_TOPIC_CONFIGS.iter().filter(|one| self.topic_sets(one.name)));
-        definitions.sort_by_key(|definition| definition.name);
-        definitions
-            .into_iter()
+        settings::TOPIC
+            .iter()
+            .filter(|it| it.listed == Listed::Always || self.topic_sets(it.name()))
+            .map(|it| &it.definition)
             .map(|definition| {
                 let mut synonyms = Vec::new();
                 let own = self.topic.and_then(|map| map.get(definition.name));
@@ -217,7 +216,7 @@ impl<'a> ConfigLayers<'a> {
     /// The layers of broker configs that count for a config of this name: what all nodes must
     /// agree on is not taken from one of them.
     fn broker_layers(&self, name: &str) -> [(Option<&'a ConfigMap>, ConfigSource); 3] {
-        let own = !SHARED.contains(&name);
+        let own = settings::owner(name) != Owner::TopicOrCluster;
         [
             (self.broker.filter(|_| own), ConfigSource::Broker),
             (self.broker_default, ConfigSource::BrokerDefault),
@@ -302,16 +301,5 @@ fn entry(
         sensitive,
         doc: definition.doc,
         synonyms,
-    }
-}
-
-/// The default of a broker config, apart from the cluster's size. Some are lower than Kafka's in the table.
-pub fn fixed_default(definition: &ConfigDef) -> Option<String> {
-    match definition.name {
-        "max.connections" => Some(limits::CLIENT_CONNECTIONS_MAX_DEFAULT.to_string()),
-        "max.connections.per.ip" => {
-            Some(limits::CLIENT_CONNECTIONS_PER_ADDRESS_MAX_DEFAULT.to_string())
-        }
-        _ => definition.default.map(str::to_owned),
     }
 }

@@ -12,10 +12,11 @@ use super::super::command::ConfigChange;
 use super::super::model::{ConfigMap, State};
 use super::super::response::{Refusal, RefusalKind};
 use super::super::validated::conflict;
-use super::definition::{ConfigDef, ConfigKind};
 use super::effective::{ConfigLayers, find};
-use super::{change, share, value};
+use super::{change, share};
 use crate::limits::{CONFIG_VALUE_BYTES_MAX, GROUP_NAME_BYTES_MAX};
+use crate::settings;
+use crate::settings::{ConfigDef, ConfigKind};
 use crate::types::version::Feature;
 use definitions::{CLIENT_METRICS_CONFIGS, GROUP_CONFIGS, INTERNAL_GROUP_CONFIGS, MATCH_KEYS};
 use serde::{Deserialize, Serialize};
@@ -203,7 +204,7 @@ fn check_match(configs: &ConfigMap) -> Result<(), String> {
     let is_valid = |entry: &&str| {
         entry.split_once('=').is_some_and(|(key, _)| MATCH_KEYS.contains(&key.trim()))
     };
-    let mut entries = configs.get("match").into_iter().flat_map(|list| value::entries(list));
+    let mut entries = configs.get("match").into_iter().flat_map(|list| settings::entries(list));
     match entries.find(|entry| !is_valid(entry)) {
         Some(entry) => Err(format!(
             "match entry {entry:?} must be KEY=PATTERN, with a key among {}",

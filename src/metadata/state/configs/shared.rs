@@ -6,13 +6,7 @@
 //! whole cluster, never for one broker (KIP-966), and settings of a process do not count.
 
 use super::super::model::ConfigMap;
-
-/// These configs, in broker and topic scope alike.
-pub(super) const SHARED: &[&str] = &[MIN_ISR, UNCLEAN, WRITE_CACHING];
-
-/// Configs that are set for the cluster, and neither for a node nor for a topic.
-pub(super) const CLUSTER_ONLY: [&str; 2] =
-    [super::super::recovery::WAIT_CONFIG, super::defaults::RETAINED];
+use crate::settings::{self, Owner};
 
 pub(super) const MIN_ISR: &str = "min.insync.replicas";
 const UNCLEAN: &str = "unclean.leader.election.enable";
@@ -21,7 +15,7 @@ const WRITE_CACHING: &str = "write.caching";
 /// Whether a broker config is set in the metadata only, and is refused among a node's settings.
 #[must_use]
 pub fn belongs_to_cluster(name: &str) -> bool {
-    SHARED.contains(&name) || CLUSTER_ONLY.contains(&name)
+    matches!(settings::owner(name), Owner::Cluster | Owner::TopicOrCluster)
 }
 
 /// Their values for one topic.

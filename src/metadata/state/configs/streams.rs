@@ -2,9 +2,10 @@
 
 use super::super::ConfigMap;
 use super::super::State;
+use super::ConfigLayers;
 use super::group_layers::{ASSIGNMENT_INTERVAL, GroupLayers, HEARTBEAT_INTERVAL, SESSION_TIMEOUT};
 use super::named::Named;
-use super::{ConfigLayers, value};
+use crate::settings;
 
 pub const ASSIGNOR: &str = "sticky";
 const STANDBYS: &str = "streams.num.standby.replicas";
@@ -50,7 +51,7 @@ impl StreamsSettings {
                 .number("streams.initial.rebalance.delay.ms")
                 .unwrap_or(default_delay_ms),
             standbys: count(standbys.min(layers.of_broker("max.", "standby.replicas"))),
-            tags: value::entries(
+            tags: settings::entries(
                 layers.text("streams.rack.aware.assignment.tags").unwrap_or(&default_tags),
             )
             .map(str::to_owned)

@@ -2,6 +2,7 @@
 
 use super::super::model::State;
 use super::ConfigResource;
+use crate::settings::SUBJECT_STRATEGIES;
 use crate::types::TopicName;
 
 pub(super) const KEY_VALIDATION: &str = "confluent.key.schema.validation";
@@ -9,19 +10,6 @@ pub(super) const KEY_STRATEGY: &str = "confluent.key.subject.name.strategy";
 pub(super) const VALUE_VALIDATION: &str = "confluent.value.schema.validation";
 pub(super) const VALUE_STRATEGY: &str = "confluent.value.subject.name.strategy";
 pub(super) const MODE: &str = "purlin.schema.validation.mode";
-
-/// Three spellings of each [`SubjectStrategy`], in the order of its variants.
-pub(super) const STRATEGIES: &[&str] = &[
-    "topic",
-    "TopicNameStrategy",
-    "io.confluent.kafka.serializers.subject.TopicNameStrategy",
-    "record",
-    "RecordNameStrategy",
-    "io.confluent.kafka.serializers.subject.RecordNameStrategy",
-    "topic_record",
-    "TopicRecordNameStrategy",
-    "io.confluent.kafka.serializers.subject.TopicRecordNameStrategy",
-];
 
 /// How the subject of a record's schema is named.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -52,7 +40,7 @@ impl Validation {
         let text = |name: &str| configs.get(name).map_or("", |text| text.trim());
         let part = |flag: &str, strategy: &str| {
             text(flag).eq_ignore_ascii_case("true").then(|| {
-                match STRATEGIES.iter().position(|name| *name == text(strategy)) {
+                match SUBJECT_STRATEGIES.iter().position(|name| *name == text(strategy)) {
                     Some(3..=5) => SubjectStrategy::RecordName,
                     Some(6..) => SubjectStrategy::TopicRecordName,
                     _ => SubjectStrategy::TopicName,

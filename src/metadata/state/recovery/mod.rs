@@ -19,7 +19,6 @@ pub use report::LogReports;
 pub use report::Trust;
 pub use status::{Risk, RiskyElection};
 pub use tracker::Recovery;
-pub(super) use tracker::WAIT_CONFIG;
 
 use super::model::State;
 use crate::types::mutant::Planted;

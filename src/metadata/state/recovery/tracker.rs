@@ -18,7 +18,7 @@ use crate::types::{
 use std::collections::BTreeMap;
 
 /// The cluster config that replaces [`WAIT_FOR_WITNESS_MS`].
-pub(in super::super) const WAIT_CONFIG: &str = "purlin.election.wait.ms";
+const WAIT_CONFIG: &str = "purlin.election.wait.ms";
 
 type Place = (TopicId, PartitionIndex);
 

@@ -366,7 +366,7 @@ fn a_clean_stop_does_not_vouch_for_a_corrupt_a_contradicted_or_another_log() {
 #[test]
 fn a_cluster_that_waits_for_ever_does_so_after_clean_stops_too() {
     let mut outage = Outage::new(&[1, 2, 3]);
-    let wait = [(super::super::recovery::WAIT_CONFIG.to_owned(), "-1".to_owned())];
+    let wait = [("purlin.election.wait.ms".to_owned(), "-1".to_owned())];
     let cluster = super::super::configs::ConfigResource::BrokerDefault;
     outage.script.state.configs.insert_mut(cluster, std::sync::Arc::new(wait.into()));
     outage.returns(1, &stopped(10));

@@ -1,12 +1,13 @@
 //! The part of the catalog that the metadata has.
 
+use crate::backup::Resource;
 use crate::backup::tier::catalog::{Catalog, CatalogTopic};
-use crate::backup::{RETENTION_KEYS, Resource};
 use crate::metadata::Image;
 use crate::metadata::state::configs::named::Named;
 use crate::metadata::state::configs::share::DEAD_LETTER_AUTHOR;
 use crate::metadata::state::configs::{ConfigLayers, ConfigResource, StaticConfigs};
 use crate::metadata::state::{ConfigMap, INTERNAL_TOPICS, Topic};
+use crate::settings;
 use crate::types::NodeId;
 use crate::types::tier::TopicFacts;
 
@@ -14,13 +15,19 @@ use crate::types::tier::TopicFacts;
 pub(super) fn describe(image: &Image, node: NodeId, statics: &StaticConfigs) -> Catalog {
     let state = image.state();
     let retention = |layers: &ConfigLayers<'_>| {
-        ConfigMap::from(RETENTION_KEYS.map(|key| (key.to_owned(), layers.topic_value(key))))
+        let keys = settings::TOPIC.iter().filter(|it| it.protects_records()).map(|it| it.name());
+        ConfigMap::from_iter(keys.map(|key| (key.to_owned(), layers.topic_value(key))))
     };
     let (own, unset) = (image.config_layers(None, node, statics), StaticConfigs::default());
     let restorable = retention(&ConfigLayers { broker: None, statics: &unset, ..own });
     // As in a backup, what only the nodes' settings supply is saved with each topic. As in a head,
     // a topic with saved records always has its retention.
-    let in_force = image.in_force(None, node, statics, retention);
+    let mut in_force = image.in_force(None, node, statics, retention);
+    in_force.retain(|key, value| {
+        key.starts_with("retention.")
+            || key == "cleanup.policy"
+            || restorable.get(key) != Some(value)
+    });
     let (mut untiered, mut tiered) = (in_force.clone(), in_force.clone());
     untiered.retain(|key, value| restorable.get(key) != Some(value));
     tiered.remove("cleanup.policy");

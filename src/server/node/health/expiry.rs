@@ -31,7 +31,7 @@ pub(in crate::node) fn findings<F: Fetchers>(
     let defaults = listing(
         "defaults_differ",
         Notice,
-        "the nodes' settings differ, and the value that keeps more applies",
+        "the nodes' settings differ, and the safer value applies",
         differences.iter().map(describe).collect(),
         &next,
     );

@@ -9,8 +9,8 @@ use crate::limits::storage::{
     DURABLE_OFFSETS_SYNC_MS, PRUNE_PARTITIONS_PER_ROUND, REPAIR_INTERVAL_MS,
     REPAIR_PARTITIONS_PER_INTERVAL, SCRUB_PAUSE_FACTOR, SCRUB_PAUSE_MS_MIN, UNUSED_COUNT_ROUNDS,
 };
-use crate::metadata::{self, Image};
-use crate::partition::{Partition, Sweep};
+use crate::metadata;
+use crate::partition::{Partition, Sweep, fetcher};
 use crate::rpc::replica::RangeRequest;
 use crate::types::{PartitionIndex, TopicId};
 use std::sync::Arc;
@@ -18,6 +18,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 const REPAIR_INTERVAL: Duration = Duration::from_millis(REPAIR_INTERVAL_MS);
+const THROTTLE_POLL: Duration = Duration::from_millis(20);
 
 /// The intervals from a check of so many partitions to the next.
 fn intervals_after(partitions: usize) -> u32 {
@@ -71,7 +72,7 @@ async fn repair(reconciler: &Arc<Reconciler>, metadata: &metadata::Handle, mut s
         spawn::blocking("repair", move || {
             for partition in partitions {
                 if partition.needs_repair() && !stopping.has_begun() {
-                    repair_one(&reconciler, &metadata.image(), &partition, &stopping);
+                    repair_one(&reconciler, &metadata, &partition, &stopping);
                 }
             }
         })
@@ -79,8 +80,13 @@ async fn repair(reconciler: &Arc<Reconciler>, metadata: &metadata::Handle, mut s
     }
 }
 
-fn repair_one(reconciler: &Reconciler, image: &Image, partition: &Partition, stopping: &Shutdown) {
-    let name = partition.topic_partition();
+fn repair_one(
+    reconciler: &Reconciler,
+    metadata: &metadata::Handle,
+    partition: &Partition,
+    stopping: &Shutdown,
+) {
+    let (name, image) = (partition.topic_partition(), metadata.image());
     let topic = image.topic_by_id(partition.topic_id());
     let Some(decided) = topic.and_then(|topic| topic.partition(name.partition)) else { return };
     let others = decided.replicas.iter().filter(|id| **id != reconciler.node);
@@ -89,7 +95,9 @@ fn repair_one(reconciler: &Reconciler, image: &Image, partition: &Partition, sto
     // The leader is the busiest, and the only peer that would pass a loss on.
     peers.sort_by_key(|peer| decided.leader == Some(peer.id));
     let runtime = tokio::runtime::Handle::current();
-    let mut throttle = Throttle::new(reconciler.config.follower_throttled_rate() as f64);
+    let (rate, began) = (|| reconciler.throttled_rate(&metadata.image()), Instant::now());
+    let now_ms = || began.elapsed().as_millis() as i64;
+    let mut throttle = fetcher::Throttle::new(rate(), now_ms());
     let mut fetch = |request: &RangeRequest| {
         let ask = async {
             for (rank, peer) in peers.iter().enumerate() {
@@ -111,7 +119,16 @@ fn repair_one(reconciler: &Reconciler, image: &Image, partition: &Partition, sto
         })?;
         // A peer that timed out is not waited for with every request.
         peers.rotate_left(rank);
-        throttle.pass(batches.len() as u64, stopping).then_some(batches)
+        throttle.spend(batches.len(), now_ms());
+        // An operator may raise the rate meanwhile.
+        while !stopping.has_begun() {
+            throttle.set_rate(rate(), now_ms());
+            if throttle.is_open(now_ms()) {
+                return Some(batches);
+            }
+            std::thread::sleep(THROTTLE_POLL);
+        }
+        None
     };
     if let Err(error) = partition.repair(&mut fetch) {
         purlin_base::warn!(partition = %name, %error, "repair failed; it will be retried");

@@ -47,13 +47,11 @@ impl<F: Fetchers> Reconciler<F> {
 
     /// Bytes a second for replicas that are far behind: a running rebalance's own rate, else what is
     /// set while the node runs, else what it was started with.
-    fn throttled_rate(&self, image: &Image) -> u64 {
-        let statics = self.statics();
-        let layers = image.config_layers(None, self.node, &statics);
-        let set = [layers.broker, layers.broker_default].into_iter().flatten();
-        let rate = set.filter_map(|map| map.get(THROTTLED_RATE)?.trim().parse::<u64>().ok()).next();
-        let rate = image.state().rebalance_throttle().or(rate);
-        rate.unwrap_or_else(|| self.config.follower_throttled_rate()).max(1)
+    pub(in crate::node) fn throttled_rate(&self, image: &Image) -> u64 {
+        let set =
+            image.config_layers(None, self.node, &self.statics()).broker_number(THROTTLED_RATE);
+        let rate = image.state().rebalance_throttle().or(set.map(i64::unsigned_abs));
+        rate.unwrap_or(u64::MAX).max(1)
     }
 
     pub(super) fn assign_changed(&self, image: &Image, delta: &Delta) {

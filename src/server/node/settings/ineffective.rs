@@ -9,34 +9,9 @@ use crate::security::login::{Location, Protocol};
 use crate::security::tls::ClientAuth;
 use crate::types::audit;
 
-/// Accepted for the sake of Kafka's tools and templates.
-const UNUSED: [&str; 25] = [
-    "compression.lz4.level",
-    "controlled.shutdown.enable",
-    "group.share.assignors",
-    "leader.imbalance.per.broker.percentage",
-    "leader.replication.throttled.rate",
-    "log.cleaner.threads",
-    "log.flush.interval.messages",
-    "log.flush.interval.ms",
-    "log.flush.scheduler.interval.ms",
-    "log.preallocate",
-    "log.roll.jitter.hours",
-    "log.roll.jitter.ms",
-    "log.segment.delete.delay.ms",
-    "max.incremental.fetch.session.cache.slots",
-    "num.io.threads",
-    "num.network.threads",
-    "num.recovery.threads.per.data.dir",
-    "num.replica.fetchers",
-    "queued.max.requests",
-    "replica.fetch.max.bytes",
-    "socket.receive.buffer.bytes",
-    "socket.send.buffer.bytes",
-    "transaction.abort.timed.out.transaction.cleanup.interval.ms",
-    "transaction.remove.expired.transaction.cleanup.interval.ms",
-    "transaction.two.phase.commit.enable",
-];
+fn is_unused(key: &str) -> bool {
+    crate::settings::broker(key).is_some_and(|it| it.is_unused)
+}
 
 /// The first setting must not exceed the second; the third text says what happens if it does.
 const ORDERED: [(&str, &str, &str); 13] = [
@@ -173,7 +148,7 @@ impl<'a> Check<'a> {
     }
 
     fn unused(&mut self) {
-        let keys: Vec<&str> = self.keys().filter(|key| UNUSED.contains(key)).collect();
+        let keys: Vec<&str> = self.keys().filter(|key| is_unused(key)).collect();
         if !keys.is_empty() {
             let keys = keys.join(", ");
             self.warnings
@@ -242,7 +217,7 @@ impl<'a> Check<'a> {
                 definition.synonyms.iter().filter_map(|one| settings.get_key_value(one.name));
             let Some((winner, used)) = given.next() else { continue };
             let cause = format!("{winner}={} in {} takes precedence", used.value, used.source_name);
-            for (key, _) in given.filter(|(key, _)| !UNUSED.contains(&key.as_str())) {
+            for (key, _) in given.filter(|(key, _)| !is_unused(key)) {
                 self.no_effect(key, &cause);
             }
         }

@@ -1,7 +1,7 @@
 //! The group and client metrics configs of Kafka 4.4.
 
-use super::super::definition::{ConfigDef, ConfigKind, Dynamic, Synonym, Valid};
 use super::super::share;
+use crate::settings::{ConfigDef, ConfigKind, Dynamic, Synonym, Valid};
 use ConfigKind::{Boolean, Int, List, Long, String as Text};
 
 pub const HEARTBEAT_INTERVAL: &str = "consumer.heartbeat.interval.ms";

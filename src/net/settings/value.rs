@@ -105,13 +105,13 @@ pub fn canonical(kind: ConfigKind, value: &str) -> String {
 }
 
 /// The entries of a list, as Kafka splits it.
-pub(super) fn entries(value: &str) -> impl Iterator<Item = &str> {
+pub fn entries(value: &str) -> impl Iterator<Item = &str> {
     value.split(',').map(str::trim).filter(|entry| !entry.is_empty())
 }
 
 #[cfg(test)]
 mod tests {
-    use super::super::topic::TOPIC_CONFIGS;
+    use super::super::TOPIC_CONFIGS;
     use super::*;
 
     fn check_topic(name: &str, value: &str) -> Result<(), String> {

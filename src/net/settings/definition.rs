@@ -1,5 +1,7 @@
 //! What a config is: type, default, valid values.
 
+use super::setting::Owner;
+
 /// The definition of one config.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct ConfigDef {
@@ -35,21 +37,23 @@ impl ConfigDef {
     /// The reason, for people.
     pub fn check_setting(&self, value: &str) -> Result<(), String> {
         let name = self.name;
-        if super::shared::CLUSTER_ONLY.contains(&name) {
-            return Err(format!("{name} belongs to the cluster: use `purlin cluster config set`"));
-        }
-        if super::shared::SHARED.contains(&name) {
-            return Err(format!(
-                "{name} has to be the same on every node, so it is not a setting of one: give it \
-                 to topics (`purlin topic alter TOPIC --config {name}={value}`), or to all brokers \
-                 at once (`kafka-configs --entity-type brokers --entity-default`)"
-            ));
-        }
-        if name == super::DRAIN {
-            return Err(format!("{name} is not a setting: use `purlin node drain`"));
-        }
-        if name == crate::types::rebalance::MAINTENANCE_CONFIG {
-            return Err(format!("{name} is not a setting: use `purlin node maintenance`"));
+        match super::owner(name) {
+            Owner::Node | Owner::Derived => {}
+            Owner::Cluster => {
+                return Err(format!(
+                    "{name} belongs to the cluster: use `purlin cluster config set`"
+                ));
+            }
+            Owner::TopicOrCluster => {
+                return Err(format!(
+                    "{name} has to be the same on every node, so it is not a setting of one: give it \
+                     to topics (`purlin topic alter TOPIC --config {name}={value}`), or to all brokers \
+                     at once (`kafka-configs --entity-type brokers --entity-default`)"
+                ));
+            }
+            Owner::Command(command) => {
+                return Err(format!("{name} is not a setting: use `{command}`"));
+            }
         }
         if name == super::REBALANCE_PROTOCOLS
             && super::value::entries(value).all(|it| it != "classic")
