@@ -3,17 +3,20 @@
 //! Encoding takes most of the time, and the cluster is idle meanwhile, so several threads share it.
 
 use super::input::{self, Chunk, Input, Shape};
-use crate::cli::failure::Failure;
+use crate::cli::failure::{Failure, warn};
 use crate::client::admin::Resource;
 use crate::client::{Admin, Error, ProducerOptions, ProducerRecord};
-use crate::limits::{CLI_CHECK_THREADS_MAX, CLI_HANDOVERS_MAX, CLIENT_RECORD_BYTES_MAX};
+use crate::limits::{
+    CLI_CHECK_THREADS_MAX, CLI_HANDOVERS_MAX, CLI_LARGE_RECORD_BYTES, CLIENT_RECORD_BYTES_MAX,
+};
 use crate::protocol::records::{BatchBuilder, Compression};
 use crate::types::TimestampMs;
+use std::sync::atomic::{AtomicBool, AtomicI32, Ordering::Relaxed};
 use std::sync::mpsc::sync_channel;
 use std::sync::{Mutex, PoisonError};
 
 /// What the producer and the topic are known to refuse.
-#[derive(Debug, Clone)]
+#[derive(Debug)]
 pub(super) struct Acceptance {
     buffer_bytes: usize,
     compression: Compression,
@@ -21,9 +24,45 @@ pub(super) struct Acceptance {
     message_bytes_max: Option<usize>,
     partitions: Option<usize>,
     needs_key: bool,
+    /// Whether a large record was met while the topic's limit was unknown.
+    met_large: AtomicBool,
+    /// The highest partition that a record has named.
+    met_partition: AtomicI32,
 }
 
 impl Acceptance {
+    /// For a topic that does not exist yet.
+    pub(super) fn of_new_topic(options: &ProducerOptions) -> Self {
+        Self {
+            buffer_bytes: options.buffer_bytes.min(CLIENT_RECORD_BYTES_MAX),
+            compression: options.compression,
+            message_bytes_max: None,
+            partitions: None,
+            needs_key: false,
+            met_large: AtomicBool::new(false),
+            met_partition: AtomicI32::new(0),
+        }
+    }
+
+    /// Whether the records that passed this check are sure to pass that of the topic.
+    pub(super) fn implies(&self, topic: &Self) -> bool {
+        let named = usize::try_from(self.met_partition.load(Relaxed)).unwrap_or(0);
+        !self.met_large.load(Relaxed)
+            && !topic.needs_key
+            && topic.fitting_bytes() >= self.fitting_bytes()
+            && topic.partitions.is_none_or(|count| named < count)
+    }
+
+    /// Warns if a record was large enough for the unknown limit to matter.
+    pub(super) fn warn_of_unchecked(&self, topic: &str) {
+        if self.met_large.load(Relaxed) {
+            warn(&format!(
+                "large records were not checked against the limit of '{topic}', because that needs \
+                 DescribeConfigs on it; if one is refused, the load stops part-way"
+            ));
+        }
+    }
+
     /// Goes without the topic's configs if the cluster refuses to tell them.
     pub(super) async fn of(
         admin: &Admin,
@@ -38,11 +77,10 @@ impl Acceptance {
         };
         let value = |name| configs.iter().find(|it| it.name == name)?.value.as_deref();
         Ok(Self {
-            buffer_bytes: options.buffer_bytes.min(CLIENT_RECORD_BYTES_MAX),
             message_bytes_max: value("max.message.bytes").and_then(|bytes| bytes.parse().ok()),
-            compression: options.compression,
             partitions,
             needs_key: value("cleanup.policy").is_some_and(|it| it.contains("compact")),
+            ..Self::of_new_topic(options)
         })
     }
 
@@ -50,9 +88,9 @@ impl Acceptance {
         self.needs_key
     }
 
-    /// A record of fewer bytes certainly fits.
+    /// A record of fewer bytes needs no closer look.
     pub(super) fn fitting_bytes(&self) -> usize {
-        self.message_bytes_max.unwrap_or(usize::MAX).min(self.buffer_bytes) / 2
+        self.message_bytes_max.unwrap_or(2 * CLI_LARGE_RECORD_BYTES).min(self.buffer_bytes) / 2
     }
 
     /// The size of a batch that holds only this record.
@@ -71,6 +109,12 @@ impl Acceptance {
         let (topic, bytes) = (&record.topic, record.bytes_max());
         if bytes > self.buffer_bytes {
             return Err(Error::RecordTooLarge { bytes, bytes_max: self.buffer_bytes }.into());
+        }
+        if self.message_bytes_max.is_none() && bytes > self.fitting_bytes() {
+            self.met_large.store(true, Relaxed);
+        }
+        if let Some(partition) = record.partition {
+            self.met_partition.fetch_max(partition, Relaxed);
         }
         if let Some(most) = self
             .message_bytes_max

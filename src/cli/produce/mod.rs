@@ -283,10 +283,6 @@ async fn produce(
     let cluster = args.connect.cluster().await?;
     let admin = Admin::new(cluster.clone());
     let (mut partitions, has_files) = (None, inputs.iter().any(Input::is_regular));
-    // The checks need the topic's configs.
-    if args.create && (has_files || args.schedule.is_given()) {
-        partitions = Some(cluster.require_or_create_topic(&args.topic).await?.partitions.len());
-    }
     if !args.create {
         let topic = cluster.require_topic(&args.topic).await?;
         let count = *partitions.insert(topic.partitions.len());
@@ -297,16 +293,26 @@ async fn produce(
             return Err(crate::client::Error::UnknownPartition { topic, partition, count }.into());
         }
     }
-    args.schedule.check(&admin, &args.topic).await?;
     shape.encoders = args.schemas.encoders(&args.connect, &cluster).await?;
+    let mut passed = None;
+    // The checks need the topic's configs, but a bad file must not leave a new topic behind.
+    if args.create && (has_files || args.schedule.is_given()) {
+        cluster.refresh(Some(&[&args.topic])).await?;
+        if has_files && cluster.topic(&args.topic).is_none_or(|it| it.partitions.is_empty()) {
+            let mut acceptance = Acceptance::of_new_topic(&args.options());
+            (inputs, shape, acceptance) = check_files(inputs, shape, acceptance).await?;
+            passed = Some(acceptance);
+        }
+        partitions = Some(cluster.require_or_create_topic(&args.topic).await?.partitions.len());
+    }
+    args.schedule.check(&admin, &args.topic).await?;
     if has_files {
-        let acceptance = Acceptance::of(&admin, &args.topic, partitions, &args.options()).await?;
-        let check = move || (check::files(&mut inputs, &shape, &acceptance), inputs, shape);
-        let checked;
-        (checked, inputs, shape) = spawn::blocking("check input", check)
-            .await
-            .ok_or_else(|| Failure::plain("the check of the input failed"))?;
-        checked.map_err(|failure| plain::with_count(failure, 0, args.skip))?;
+        let mut acceptance =
+            Acceptance::of(&admin, &args.topic, partitions, &args.options()).await?;
+        if !passed.is_some_and(|it| it.implies(&acceptance)) {
+            (inputs, shape, acceptance) = check_files(inputs, shape, acceptance).await?;
+            acceptance.warn_of_unchecked(&args.topic);
+        }
     }
     let ((plain_json, has_plain_json), (ended, has_ended)) =
         (oneshot::channel(), oneshot::channel::<()>());
@@ -322,6 +328,20 @@ async fn produce(
         }
     };
     tokio::join!(sending, warning).0
+}
+
+/// Checks the regular files on another thread, and gives the arguments back.
+async fn check_files(
+    mut inputs: Vec<Input>,
+    shape: Shape,
+    acceptance: Acceptance,
+) -> Result<(Vec<Input>, Shape, Acceptance), Failure> {
+    let check = move || match check::files(&mut inputs, &shape, &acceptance) {
+        Ok(()) => Ok((inputs, shape, acceptance)),
+        Err(failure) => Err(plain::with_count(failure, 0, shape.skipped)),
+    };
+    let checked = spawn::blocking("check input", check).await;
+    checked.ok_or_else(|| Failure::plain("the check of the input failed"))?
 }
 
 async fn send(

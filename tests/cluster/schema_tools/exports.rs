@@ -291,6 +291,7 @@ fn files_are_checked_first_and_a_pipe_can_be_continued() {
             "--ignore-partition",
         ),
         (format!("a\n{}\n", large.repeat(20)), "new --create in", "max.message.bytes"),
+        ("a,b\n1,2\n3,\"x\n".to_owned(), "unborn --create -i csv in", "line 3"),
         (format!("a\n{noise}\n"), "t -z zstd in", "max.message.bytes"),
         ("k:a\nb\n".to_owned(), "table -K : in", "no key"),
         ("k,v\n1,a\n,b\n".to_owned(), "table -i csv --key-column k in", "no key"),
@@ -299,6 +300,7 @@ fn files_are_checked_first_and_a_pipe_can_be_continued() {
         shell.ends(&format!("purlin produce {command}"), 1, &[words, "nothing was sent"]);
     }
     assert_eq!(read(&shell, "t") + &read(&shell, "table"), "");
+    assert!(!shell.run("purlin topic list").contains("unborn"));
 
     shell.write("in", b"id\n1\n2\n\xfc3\n4\n\"5\n");
     shell.ends("cat in | purlin produce t -i csv", 1, &["2 records were sent", "--skip 2"]);
@@ -406,6 +408,22 @@ fn a_last_row_waits_while_its_writer_has_the_file_open() {
     shell.ends(&paused, 1, &["open for writing", "in after byte 13"]);
     shell.ends("exec 3>>in; purlin connect check t.toml", 0, &["open for writing"]);
     shell.run(&format!("printf .30 >>in; exec 3<in; {run}"));
+    assert_eq!(read(&shell, "t"), r#"{"id":"1","total":"5"} {"id":"2","total":"12.30"}"#);
+}
+
+#[test]
+fn a_last_row_waits_for_its_writer_also_after_the_file_has_moved_away() {
+    let site = Site::start(&[]);
+    let shell = site.shell();
+    shell.pipeline("t", &format!("{CSV}\nrotate_wait = '100ms'"));
+    let rows = |count| format!("timeout 60 purlin consume t --offset 0 -q -n {count}");
+    shell.run(&format!(
+        "exec 3>in; printf 'id,total\n1,5\n2,12' >&3; purlin connect run t.toml 3>&- >log 2>&1 & \
+         trap 'kill $!' EXIT; for _ in $(seq 100); do {} && break; sleep .2; done; \
+         mv in gone; sleep 2; printf .30 >&3; exec 3>&-; {}",
+        rows(1),
+        rows(2)
+    ));
     assert_eq!(read(&shell, "t"), r#"{"id":"1","total":"5"} {"id":"2","total":"12.30"}"#);
 }
 

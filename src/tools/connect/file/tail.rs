@@ -200,15 +200,17 @@ impl Tail {
     }
 
     /// Whether the file's end is that of a row. A buffered writer can pause anywhere, for any time.
-    fn has_settled(&mut self, framing: &Framing, rest: &[u8]) -> bool {
+    fn has_settled(&mut self, framing: &Framing, rest: &[u8]) -> io::Result<bool> {
         if !self.settles_in(framing).is_zero() {
-            return false;
+            return Ok(false);
         }
-        self.is_held = !rest.ends_with(b"\n") && has_writer(&self.file);
+        let is_open_row = !rest.ends_with(b"\n");
+        self.is_held = is_open_row && has_writer(&self.file);
         if self.is_held {
             self.written_at = Instant::now();
         }
-        !self.is_held
+        // The writer may have finished the row and left, since `rest` was read.
+        Ok(!self.is_held && (!is_open_row || Stamp::of(&self.file.metadata()?) == self.stamp))
     }
 
     /// Whether a change has not been compared with what was read.
@@ -251,9 +253,10 @@ impl Tail {
                 Some(options) => {
                     let ending = match has_all {
                         false => Ending::Unknown,
+                        true if self.is_unpacked => Ending::Final,
+                        true if !self.has_settled(framing, &new)? => Ending::Fresh,
                         true if is_complete => Ending::Final,
-                        true if self.has_settled(framing, &new) => Ending::Settled,
-                        true => Ending::Fresh,
+                        true => Ending::Settled,
                     };
                     let resumed = self.rows.resume(&self.file, &before, options)?;
                     match resumed.and_then(|()| self.rows.split(&buffer, &before, options, ending))

@@ -32,12 +32,11 @@ impl FieldNames {
         Some(if path.starts_with('.') { path } else { format!(".{path}") })
     }
 
-    /// Whether `text` is that of a field which the program reads. A string of the program may equal
-    /// it by chance, and then only an operand counts.
+    /// Whether `text` is that of a field. The program's own empty string often equals one by chance, and
+    /// then only an operand counts.
     pub(super) fn is_field(&self, text: &Val, record: &Val) -> bool {
-        let is_own = matches!(text, Val::TStr(text) if self.has_string(text));
-        let rank = self.likeliest(text, record).map(|(rank, _)| rank);
-        rank.is_some_and(|(is_operand, is_named)| is_operand || (is_named && !is_own))
+        let is_own = matches!(text, Val::TStr(text) if text.is_empty() && self.has_string(text));
+        self.likeliest(text, record).is_some_and(|((is_operand, _), _)| is_operand || !is_own)
     }
 
     /// Whether that field is an operand, whether the program names it, and its path.

@@ -228,9 +228,13 @@ fn path<'s>(start: Term<&'s str>, mut parts: Vec<(Part<Term<&'s str>>, Opt)>) ->
         };
         Term::Path(Term::Id.into(), Path(vec![(part, optional)]))
     });
-    let body = bound.into_iter().rfold(steps.fold(Term::Id, pipe), |body, (term, name)| {
-        bind(pipe(Term::Var("$!in"), term), name, body)
-    });
+    let (bound, steps) = (bound.into_iter(), steps.fold(Term::Id, pipe));
+    // A second reference to the input would make every update copy it.
+    if matches!(start, Term::Id) {
+        return bound.rfold(steps, |body, (term, name)| bind(term, name, body));
+    }
+    let body =
+        bound.rfold(steps, |body, (term, name)| bind(pipe(Term::Var("$!in"), term), name, body));
     bind(Term::Id, "$!in", pipe(start, body))
 }
 

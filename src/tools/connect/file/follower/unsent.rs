@@ -54,6 +54,7 @@ impl Unsent {
             };
             match tail.remainder() {
                 _ if tail.refusal.is_some() => stuck.push(name()),
+                Remainder::Nothing if tail.may_be_rewritten() => fresh.push(name()),
                 Remainder::Nothing => {}
                 _ if tail.is_held => withhold(HELD),
                 Remainder::Broken(cause) if settles_in.is_zero() => withhold(cause),
