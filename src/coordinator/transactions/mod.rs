@@ -384,19 +384,19 @@ impl Writer {
     }
 }
 
-/// Whether a commit has every offset of a stored batch.
+/// Whether a commit replaces every offset of a stored batch, so that a late one does no harm.
 fn repeats(request: &OffsetCommitRequest, stored: &Bytes) -> bool {
-    let rows = request.topics.iter().flat_map(|topic| {
-        topic.partitions.iter().map(|row| (&topic.name, row.partition_index, row.committed_offset))
-    });
+    let rows = request
+        .topics
+        .iter()
+        .flat_map(|topic| topic.partitions.iter().map(|row| (&topic.name, row.partition_index)));
     let rows: HashSet<_> = rows.collect();
     // Coordinators do not compress.
     decode_records(stored, 0).is_ok_and(|mut records| {
         records.all(|record| {
             match record.map(|it| Record::decode(it.key.unwrap_or_default(), it.value)) {
-                Ok(Ok(Some(Record::Offset { key, value: Some(value) }))) => {
-                    key.group == request.group_id
-                        && rows.contains(&(&key.topic, key.partition, value.offset))
+                Ok(Ok(Some(Record::Offset { key, .. }))) => {
+                    key.group == request.group_id && rows.contains(&(&key.topic, key.partition))
                 }
                 _ => false,
             }

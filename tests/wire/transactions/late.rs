@@ -123,9 +123,14 @@ fn a_retry_is_known_by_its_records() {
         assert_eq!(leader.write(&topic, version, 0, "aborted"), OK);
         coordinator.finish(END_V1, false);
         coordinator.open(&topic);
-        assert_eq!(leader.write(&topic, version, 1, "first"), OK);
-        let later = TimestampMs(now().0 + 5);
-        assert_eq!(leader.write_at(&topic, version, 1, (later, "first")), OK);
+        let (time, later) = (now(), TimestampMs(now().0 + 5));
+        for _retry in 0..2 {
+            assert_eq!(leader.write_at(&topic, version, 1, (time, "first")), OK);
+        }
+        // The application may send the same record again, while its old batches arrive late.
+        let is_new = version == PRODUCE_V1 && configs.is_empty();
+        let expected = if is_new { E::InvalidTxnState } else { OK };
+        assert_eq!(leader.write_at(&topic, version, 1, (later, "first")), expected);
         assert_eq!(leader.write(&topic, version, 1, "other"), E::InvalidTxnState);
         coordinator.finish(END_V1, false);
     }

@@ -134,12 +134,14 @@ fn late_offsets_of_an_aborted_transaction_are_not_committed_by_the_next() {
 }
 
 #[test]
-fn late_offsets_are_noticed_after_a_change_of_coordinator_and_a_retry_is_not() {
-    for (own, expected) in [(5, OK), (6, E::IllegalGeneration)] {
+fn late_offsets_are_noticed_after_a_change_of_coordinator_unless_replaced() {
+    for (is_same_topic, expected) in [(true, OK), (false, E::IllegalGeneration)] {
         let mut cluster = TestCluster::start();
         let topic = cluster.known_topic(1, "late");
+        let other = cluster.known_topic(1, "other");
         let place = |kind, id: &Str| coordinator(&mut cluster.client(1), kind, id).node_id.0;
-        let group = Group { id: fresh_name("group").into(), topic, member: (Str::EMPTY, -1, None) };
+        let mut group =
+            Group { id: fresh_name("group").into(), topic, member: (Str::EMPTY, -1, None) };
         let first = place(0, &group.id);
         let id =
             eventually(|| Some(Str::from(fresh_name("id"))).filter(|id| place(1, id) == first));
@@ -151,7 +153,10 @@ fn late_offsets_are_noticed_after_a_change_of_coordinator_and_a_retry_is_not() {
         cluster.stop(first);
         let next = || coordinator(&mut cluster.client(first % 3 + 1), 0, &group.id).node_id.0;
         session.client = cluster.client(eventually(|| Some(next()).filter(|id| *id != first)));
-        assert_eq!(group.send(&mut session, 3, own), expected);
+        if !is_same_topic {
+            group.topic = other;
+        }
+        assert_eq!(group.send(&mut session, 3, 6), expected);
     }
 }
 

@@ -1,20 +1,25 @@
 //! Tells the retry of a batch from another batch with its sequence.
 
-use crate::protocol::records::{BatchHeader, Record, decode_records};
+use crate::protocol::records::{BatchHeader, Record, TimestampKind, decode_records};
 use bytes::Bytes;
 
 /// Bytes that a comparison reads, copies or unpacks of each batch. It runs under a partition's lock.
 pub(in crate::partition) const COMPARED_BYTES_MAX: usize = 8 * 1024 * 1024;
 
-/// Whether two batches hold the same keys, values and headers. The broker may have changed the
-/// timestamps and the codec of the stored one, and KafkaJS gives a retry new timestamps.
-pub fn have_same_records(sent: &[u8], stored: &Bytes) -> bool {
+/// Whether two batches hold the same records. The broker may have changed the codec and the timestamps
+/// of the stored one. Without `keeps_times`, as in KafkaJS, a retry has new timestamps.
+pub fn have_same_records(sent: &[u8], stored: &Bytes, keeps_times: bool) -> bool {
+    let header = |batch: &[u8]| BatchHeader::parse(batch).ok();
+    let Some((own, other)) = header(sent).zip(header(stored)) else { return false };
+    let compares_times = keeps_times && other.timestamp_kind() == TimestampKind::CreateTime;
     if sent.get(BatchHeader::SIZE..) == stored.get(BatchHeader::SIZE..) {
-        return true;
+        return !compares_times || own.base_timestamp == other.base_timestamp;
     }
     let contents = |batch: &Bytes| {
-        let records = decode_records(batch, COMPARED_BYTES_MAX).ok()?;
-        Some(records.map(|record| record.map(|it| Record { timestamp_delta: 0, ..it }).ok()))
+        let base = header(batch)?.base_timestamp.0;
+        let time = move |delta| if compares_times { base.wrapping_add(delta) } else { 0 };
+        let absolute = move |it: Record| Record { timestamp_delta: time(it.timestamp_delta), ..it };
+        Some(decode_records(batch, COMPARED_BYTES_MAX).ok()?.map(move |it| it.map(absolute).ok()))
     };
     sent.len() <= COMPARED_BYTES_MAX
         && contents(&Bytes::copy_from_slice(sent))

@@ -200,7 +200,8 @@ impl Services {
                 return Err(Refusal::Coordinator(ErrorCode::TransactionAbortable));
             }
         }
-        let repeats = |stored: &Bytes| crate::partition::late::have_same_records(&batch, stored);
+        let repeats =
+            |stored: &Bytes| crate::partition::late::have_same_records(&batch, stored, false);
         writer.screen(partition, &mut guard, &repeats).map_err(|why| match why {
             Late::Contradicted => Refusal::Coordinator(ErrorCode::InvalidTxnState),
             Late::Superseded | Late::Unproven => Refusal::Coordinator(ErrorCode::NotEnoughReplicas),

@@ -85,6 +85,7 @@ impl Producer {
         if self.epoch != epoch {
             self.epoch = epoch;
             self.batches.clear();
+            self.aborted_upto = Offset::ZERO;
         }
     }
 

@@ -42,7 +42,7 @@ pub(in crate::log) fn encode(producers: &Producers) -> Vec<u8> {
 /// A snapshot of the latest remembered batches below `start`, one to a row. `None` without any.
 pub(in crate::log) fn encode_below(producers: &Producers, start: Offset) -> Option<Vec<u8>> {
     let rows = producers.iter().flat_map(|(id, producer)| {
-        let wanted = producer.aborted_upto..start;
+        let wanted = producer.void_upto(true)..start;
         let batches =
             producer.batches.clone().into_iter().filter(move |it| wanted.contains(&it.last_offset));
         batches.map(move |seen| Row {

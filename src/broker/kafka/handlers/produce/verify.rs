@@ -26,6 +26,8 @@ const ADDS_PARTITIONS_SINCE: i16 = 12;
 pub(super) struct Verified {
     verdicts: BTreeMap<TopicPartition, Result<TxnGuard, ProduceFailure>>,
     writer: Option<Writer>,
+    /// Whether the client's retries repeat their timestamps.
+    keeps_times: bool,
 }
 
 fn failure(code: ErrorCode, message: impl Into<String>) -> ProduceFailure {
@@ -75,7 +77,7 @@ impl Verified {
             verdicts.insert(name, guard);
         }
         let Some(asking) = writer.as_ref().filter(|_| !unopened.is_empty()) else {
-            return Self { verdicts, writer };
+            return Self { verdicts, writer, keeps_times: call.can_repeat };
         };
         let coordinator = broker.context.coordinators.transactions();
         let (rejected, why) = match coordinator.check_enabled() {
@@ -86,7 +88,7 @@ impl Verified {
             },
         };
         verdicts.extend(rejected.into_iter().map(|name| (name, Err(why.clone()))));
-        Self { verdicts, writer }
+        Self { verdicts, writer, keeps_times: call.can_repeat }
     }
 
     /// Fails if the partition's transactional batch was rejected.
@@ -117,7 +119,7 @@ impl Verified {
         let guard = self.verdicts.get(partition.topic_partition()).cloned().transpose()?;
         match guard.filter(is_own).zip(self.writer.as_ref()) {
             Some((mut guard, writer)) => {
-                let repeats = |stored: &Bytes| have_same_records(batch, stored);
+                let repeats = |stored: &Bytes| have_same_records(batch, stored, self.keeps_times);
                 writer.screen(partition, &mut guard, &repeats).map_err(explain_late)?;
                 Ok(Some(guard))
             }
