@@ -21,6 +21,7 @@ pub fn assert_reported(cluster: &mut Cluster, witness: i32) {
     assert!(!ended.success && ended.all().contains("changes were lost"), "{}", ended.all());
     let copy = format!("the only copy of their records is on node {witness};");
     cluster.wait_for_output(&HEALTH, &copy);
+    cluster.wait_for_code("history_forked");
     let health = cluster.command(&HEALTH).expect_err("not healthy");
     assert!(health.contains("impaired:") && health.matches(&copy).count() == 1, "{health}");
     assert!(!health.contains("replaced if it stays down"), "{health}");

@@ -1,7 +1,9 @@
 //! Health reports agree with what clients see.
 
 use crate::common::cluster::Cluster;
+use crate::common::wait::eventually;
 use crate::common::{Node, Place, scratch};
+use purlin::protocol::messages::metadata::MetadataRequest;
 use serde_json::{Value, json};
 
 /// Three nodes, the third with a planted bug, after a topic with a config was created.
@@ -28,6 +30,7 @@ fn a_node_that_cannot_decode_the_log_is_fenced_and_reported() {
     with_bug_in_node_3("ExtensionsUndecodable", |cluster| {
         cluster.wait_for_output(&["cluster", "health"], "node 3 is fenced");
         cluster.expect_finding(3, "metadata_stalled", false);
+        cluster.node(3).wait_for_code("fenced");
         let log = cluster.node(3).log();
         assert!(
             log.contains("stopped applying metadata") && log.contains("cannot decode"),
@@ -82,4 +85,17 @@ fn commands_reach_the_cluster_when_the_first_bootstrap_node_is_frozen() {
     cluster.node(1).signal(rustix::process::Signal::STOP);
     cluster.wait_for_output(&["cluster", "health"], "node 1 is down");
     cluster.expect_finding(2, "under_replicated", true);
+}
+
+#[test]
+fn a_node_at_its_connection_limit_says_so_until_a_client_leaves() {
+    let node = Node::init(&["--set", "max.connections=1"]);
+    // The node's own check of its advertised address may have the only connection at first.
+    let client = eventually("a connection", || {
+        let mut client = node.direct();
+        client.call(&MetadataRequest::default(), 12).is_ok().then_some(client)
+    });
+    node.wait_for_code("connections_exhausted");
+    drop(client);
+    node.wait_for_no_code("connections_exhausted");
 }

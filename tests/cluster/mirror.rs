@@ -1,5 +1,6 @@
 //! Mirrors between Purlin clusters. The numbers are those of docs/contributing/TESTING.md.
 
+use crate::audit::expiry::{self, ShiftedClock};
 use crate::common::broker::Broker;
 use crate::common::cluster::Cluster;
 use crate::common::mirror::{self, Pair, QUICK_CLEANER};
@@ -314,6 +315,7 @@ fn s20_failback_saves_the_tail_and_copies_the_difference() {
         b cluster restore tail -t t --as saved; T=saved is '2=a1 3=a2 4=a3 5=a4' values b -f '%o=%s\n'
         m delete; put b reopened"#);
     first.wait_for_output(&["cluster", "health"], "written after the promotion");
+    first.wait_for_code("mirror_source_written");
     assert!(!first.logs().contains("cutting records that were committed"));
 }
 
@@ -498,4 +500,17 @@ fn a_queue_keeps_its_configs_through_a_promotion_and_a_failback() {
         is now b consume t --share q -n 1 -q; is 8 config b backoff.ms
         b group alter q -d purlin.share.delay.enable -c purlin.share.ordering=key
         m failback --yes; soon is key config a ordering; is '' config a delay; is 7 config a backoff.ms"#);
+}
+
+#[test]
+fn a_copy_that_is_a_minute_behind_is_reported_until_it_catches_up() {
+    let (dir, source) = (scratch("mirror-"), node(&[]));
+    let clock = ShiftedClock::new(dir.path());
+    let mut target = expiry::start(dir.path(), &[&[]], Some((&clock, &[1][..])));
+    let pair = Pair::new(source.bootstrap(), &target.bootstrap(), "t");
+    pair.run("a topic create t -p 1; put a 0; mirror; m verify; m pause; put a 1");
+    clock.shift(120_000);
+    target.node(1).wait_for_code("mirror_lagging");
+    pair.run("m resume; soon m verify");
+    target.node(1).wait_for_no_code("mirror_lagging");
 }

@@ -227,6 +227,7 @@ fn operators_move_partitions_change_settings_and_watch_a_failure() {
         status == 503 && body.contains("impaired") && body.contains("min.insync.replicas: t-0"),
         "{body}"
     );
+    cluster.node(2).wait_for_code("below_min_isr");
     assert_fails(&cluster, "partition elect t", "1 of 1 elections failed");
 
     // A move to a dead node stays in progress.

@@ -42,10 +42,12 @@ fn health_reports_writes_that_wait_for_a_replica_in_sync() {
         "{report:#}"
     );
     assert_eq!(report["works"][1], "writes with acks=all: 1 of 3 partitions");
+    cluster.node(controller).wait_for_code("writes_stalled");
 
     cluster.node(paused).signal(Signal::CONT);
     assert_eq!(writer.receive_produced().unwrap(), Ok(0));
     assert_eq!(health()["stalled"], serde_json::json!([]));
+    cluster.node(controller).wait_for_no_code("writes_stalled");
 }
 
 #[test]

@@ -2,6 +2,7 @@
 
 use crate::common::cluster::Cluster;
 use crate::common::direct::{self, Direct};
+use crate::common::findings::wait_for_code;
 use crate::common::shell::run;
 use crate::common::wait::Wait;
 use crate::common::{Node, Place, purlin, scratch};
@@ -81,15 +82,18 @@ fn a_restored_voter_and_a_lagging_one_wait_for_the_third() {
     cluster.node(2).kill_nine();
     cluster.node(3).kill_nine();
     restore(cluster.node(3).data(), &copy);
+    let admin = cluster.node(1).ready().admin.clone();
     std::thread::scope(|scope| {
         let [one, two, three] = cluster.nodes_mut() else { panic!("three nodes") };
         let early = [scope.spawn(|| one.restart()), scope.spawn(|| three.restart())];
         std::thread::sleep(Duration::from_secs(5));
         assert!(!early.iter().any(|start| start.is_finished()), "they formed a quorum");
+        wait_for_code(&[&admin], "peer_rolled_back");
         two.restart();
     });
     cluster.wait_in_sync(PATIENCE);
     assert_eq!(cluster.view().expect("metadata").len(), 2);
+    cluster.node(1).wait_for_no_code("peer_rolled_back");
     let logs = cluster.logs();
     assert!(cluster.node(1).log().contains("rolled back") && !logs.contains("panic"), "{logs}");
 }
@@ -108,8 +112,16 @@ fn a_voter_recovers_a_corrupt_or_deleted_raft_log_from_its_peers() {
         node.restart();
         WAIT.until("recovery", || node.log().contains("voting again"));
         cluster.wait_in_sync(PATIENCE);
+        cluster.node(id).wait_for_no_code("metadata_recovering");
     }
     assert!(!cluster.logs().contains("panic"), "{}", cluster.logs());
+
+    // Without its peers, the recovery lasts.
+    cluster.kill_together(&[1, 2, 3]);
+    let node = cluster.node(2);
+    flip(&node.data().join(RAFT_LOG), 300);
+    let _alone = node.spawn_again(&[]);
+    node.wait_for_code("metadata_recovering");
 }
 
 #[test]

@@ -210,6 +210,7 @@ fn a_node_that_restarts_alone_serves_reads_and_waits_for_its_quorum() {
     let first = eventually("the admin port", || try_http_get(&admin, "/readyz").ok());
     assert!(first.0 == 503 && first.1.starts_with("starting: "), "{first:?}");
     node.wait_for_metric("purlin_health_finding{code=\"no_controller\"}", 1);
+    node.wait_for_code("not_serving");
     assert_eq!(node.admin_get("/livez").0, 200);
     assert!(node.admin_get("/readyz").1.contains("waiting for the quorum"));
     let mut client = Direct::connect(node.bootstrap(), Duration::from_millis(500)).expect("bound");
@@ -219,6 +220,7 @@ fn a_node_that_restarts_alone_serves_reads_and_waits_for_its_quorum() {
     // Stopping in read-only mode loses nothing that the next start needs.
     process = node.spawn_again(&[]);
     node.wait_for_metric("purlin_read_only", 1);
+    node.wait_for_code("read_only");
     assert!(consume(node, "led", RECORDS));
     terminate(&mut process);
     process = node.spawn_again(&[]);

@@ -200,10 +200,12 @@ fn the_intact_replica_leads_when_the_last_leader_lost_its_directory() {
 #[test]
 fn an_operator_ends_the_wait_with_an_unclean_election() {
     let mut cluster = cluster(2);
-    let (_, wiped) = wipe_last_leader(&mut cluster);
+    let (intact, wiped) = wipe_last_leader(&mut cluster);
     cluster.restart(wiped);
     let first = ("t".to_owned(), 0);
     assert_eq!(cluster.view().expect("a view")[&first].leader, None);
+    let codes = ["offline", "election_waiting"];
+    codes.iter().for_each(|code| cluster.node(wiped).wait_for_code(code));
     let request =
         ElectLeadersRequest { election_type: 1, timeout_ms: 30_000, ..Default::default() };
     let mut node = Direct::connect(cluster.node(wiped).bootstrap(), LIMIT).expect("connects");
@@ -211,6 +213,12 @@ fn an_operator_ends_the_wait_with_an_unclean_election() {
     let results = &response.replica_election_results[0].partition_result;
     assert!(results.iter().all(|one| one.error_code == ErrorCode::None), "{results:?}");
     cluster.wait_until("a leader", LIMIT, |view| view[&first].leader == Some(wiped));
+    codes.iter().for_each(|code| cluster.node(wiped).wait_for_no_code(code));
+
+    cluster.restart(intact);
+    cluster.node(intact).wait_for_code("committed_truncated");
+    cluster.output("partition acknowledge-loss t:0");
+    cluster.node(intact).wait_for_no_code("committed_truncated");
 }
 
 #[test]

@@ -93,6 +93,7 @@ fn a_single_replica_keeps_intact_batches_and_is_repaired_offline() {
     produce(&cluster, 6..7);
     assert_eq!(consume(&cluster, "3"), Ok(vec![3, 4, 6]));
     assert!(consume(&cluster, "0").is_err(), "a corrupt range is not skipped unasked");
+    cluster.node(1).wait_for_code("records_unreadable");
     assert!(log_command(&dir, &["repair", "--apply"], 1).all().contains("in use"));
 
     cluster.node(1).terminate();
@@ -108,6 +109,7 @@ fn a_single_replica_keeps_intact_batches_and_is_repaired_offline() {
     log_command(&dir, &["verify"], 0);
     cluster.restart(1);
     assert_eq!(consume(&cluster, "0"), Ok(vec![0, 1, 3, 4, 6]));
+    cluster.node(1).wait_for_no_code("records_unreadable");
 }
 
 #[test]
@@ -143,8 +145,10 @@ fn a_repair_follows_a_throttle_that_is_set_for_the_cluster() {
     // The batch has over 70 bytes.
     std::thread::sleep(Duration::from_secs(4));
     assert_eq!(end_of(&segment, 1), None);
+    cluster.node(2).wait_for_code("replica_corrupt");
     cluster.output("cluster config unset follower.replication.throttled.rate");
     wait_until_stored(&segment, 1);
+    cluster.node(2).wait_for_no_code("replica_corrupt");
 }
 
 #[test]
@@ -170,6 +174,7 @@ fn a_deleted_directory_is_found_offline_and_its_loss_is_recorded() {
     produce(&cluster, 2..3);
     assert_eq!(consume(&cluster, "0"), Ok(vec![2]));
     cluster.wait_for_output(&["cluster", "health"], "lost records");
+    cluster.node(1).wait_for_code("records_lost");
     fs::rename(dir.join("quarantine"), dir.join("acknowledged")).unwrap();
     cluster.wait_healthy();
 }

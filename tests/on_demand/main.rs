@@ -4,6 +4,7 @@
 mod flink;
 mod handover;
 mod isolation;
+mod registry_scale;
 mod rolling_upgrade;
 mod scale_large;
 mod share_scale;

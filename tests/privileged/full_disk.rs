@@ -173,5 +173,6 @@ fn a_mirror_waits_for_space_and_leaves_no_gap() {
     );
     crate::common::mirror::Pair::new(source.bootstrap(), target.bootstrap(), "t").run(&format!(r#"
         a topic create t -p 2; mirror; cat /dev/zero >{0} || true; seq -f %0500g 60000 | a produce t -q
-        soon says 'cannot append' m describe; soon says 'copying fails' b cluster health; rm {0}; soon m verify; same"#, ballast(&target)));
+        soon says 'cannot append' m describe; soon says 'copying fails' b cluster health
+        soon says mirror_failing b cluster health -o json; rm {0}; soon m verify; same"#, ballast(&target)));
 }

@@ -105,6 +105,7 @@ fn writes_go_around_a_broken_link_and_health_names_it() {
         let link = format!("node {one} to node {other}");
         site.await_health(&["degraded", &link, &format!("through node {controller}")]);
         site.cluster.wait_in_sync(RESUMES_WITHIN);
+        site.cluster.nodes()[one - 1].wait_for_code("link_broken");
         site.heal();
 
         site.survive("refused between a node and the controller", |_| {
@@ -156,6 +157,7 @@ fn clients_leave_a_node_that_is_isolated_or_accepts_no_peers() {
                 site.firewall(node, "!= 10.77.0.254", "drop");
             });
             site.await_health(&[&format!("node {node}: nodes that respond to this one cannot")]);
+            site.cluster.nodes()[node - 1].wait_for_code("rpc_unreachable");
             let others = site.cluster.bootstrap_without(&[node as i32]);
             site.cluster.wait_until_at(&others, "the others in sync", RESUMES_WITHIN, |view| {
                 view.values().all(|one| one.leader.is_some() && one.isr.len() == 2)

@@ -1,11 +1,65 @@
 //! Checks that every health view shows the same finding.
 
 use super::cluster::{Cluster, metric};
+use super::{Node, try_http_get};
 use crate::wait::{LIMIT, Wait};
 
 const WAIT: Wait = Wait::up_to(LIMIT).every_ms(200);
 
+/// Some findings appear only after a minute.
+const FINDING_WAIT: Wait = Wait::up_to(LIMIT.saturating_mul(2)).every_ms(50);
+
+/// The codes in `/healthz`, or `None` if the node does not respond.
+fn codes(admin: &str) -> Option<Vec<String>> {
+    let (_, body) = try_http_get(admin, "/healthz").ok()?;
+    let health: serde_json::Value = serde_json::from_str(&body).ok()?;
+    let findings = health["findings"].as_array()?.iter();
+    findings.map(|finding| finding["code"].as_str().map(str::to_owned)).collect()
+}
+
+/// Waits until one of these admin ports reports a finding.
+#[track_caller]
+pub fn wait_for_code(admins: &[&str], code: &str) {
+    let deadline = FINDING_WAIT.start();
+    loop {
+        let found = Vec::from_iter(admins.iter().map(|admin| codes(admin)));
+        if found.iter().flatten().flatten().any(|one| one == code) {
+            return;
+        }
+        deadline.pause(|| format!("no {code} in {found:?}"));
+    }
+}
+
+impl Node {
+    /// Waits until `/healthz` has a finding.
+    #[track_caller]
+    pub fn wait_for_code(&self, code: &str) {
+        wait_for_code(&[&self.ready().admin], code);
+    }
+
+    /// Waits for a complete `/healthz` without a finding.
+    #[track_caller]
+    pub fn wait_for_no_code(&self, code: &str) {
+        let deadline = WAIT.start();
+        let is_other =
+            |one: &String| ![code, "not_serving", "partitions_blocked"].contains(&&**one);
+        loop {
+            let found = codes(&self.ready().admin);
+            if found.as_ref().is_some_and(|all| all.iter().all(is_other)) {
+                return;
+            }
+            deadline.pause(|| format!("{code} stays: {found:?}"));
+        }
+    }
+}
+
 impl Cluster {
+    /// Waits until any node has a finding, such as one that only the controller reports.
+    #[track_caller]
+    pub fn wait_for_code(&self, code: &str) {
+        wait_for_code(&Vec::from_iter(self.nodes().iter().map(|it| &*it.ready().admin)), code);
+    }
+
     /// Repeats a command until its output contains `text`, whatever its exit code.
     pub fn wait_for_output(&self, words: &[&str], text: &str) {
         let deadline = WAIT.start();

@@ -7,7 +7,7 @@ pub mod commands;
 pub mod connect;
 pub mod data;
 pub mod direct;
-mod findings;
+pub mod findings;
 pub mod fuzz;
 pub mod history;
 pub mod link;

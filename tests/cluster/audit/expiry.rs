@@ -289,6 +289,20 @@ fn a_node_that_boots_a_day_ahead_aborts_no_transaction_and_stops_no_retention() 
 }
 
 #[test]
+#[ignore = "tests/tier long"]
+fn a_clock_jump_that_no_node_can_confirm_is_reported() {
+    let dir = scratch("clock-");
+    let clock = ShiftedClock::new(dir.path());
+    let mut cluster = start(dir.path(), &[&[], &[]], Some((&clock, &[2][..])));
+    // It is the only voter, so nobody fences it.
+    cluster.node(1).kill_nine();
+    clock.shift(MONTH_MS);
+    cluster.node(2).wait_for_code("clock_unverified");
+    cluster.restart(1);
+    cluster.node(2).wait_for_no_code("clock_unverified");
+}
+
+#[test]
 fn retention_goes_on_under_a_leader_whose_clock_is_off() {
     for nodes in [3, 2] {
         let dir = scratch("clock-");

@@ -174,6 +174,7 @@ fn retention_is_announced_and_its_victims_are_counted() {
     jobs.queue.produce(old.build());
     Jobs::work(&mut jobs.member(1), 3, ACCEPT);
     jobs.expect_finding("offset 3 is near retention.ms");
+    jobs.expect_finding("share_retention_near");
     jobs.cluster.output("topic alter jobs -c retention.ms=-1 -c retention.bytes=100");
     jobs.expect_finding("offset 3 is near retention.bytes");
     jobs.cluster.output("topic alter jobs -c retention.ms=1000");

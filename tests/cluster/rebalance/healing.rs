@@ -7,6 +7,10 @@ use crate::common::commands::finish;
 const HEALTH: [&str; 2] = ["cluster", "health"];
 const TIMEOUT: &str = "purlin.rebalance.node.timeout.ms";
 
+/// Makes a copy last until [`UNTHROTTLE`].
+const THROTTLE: &str = "cluster config set follower.replication.throttled.rate=1000";
+const UNTHROTTLE: &str = "cluster config unset follower.replication.throttled.rate";
+
 impl Growing {
     /// The `node list` column of one node, or null if nobody responds.
     fn listed(&self, id: i32, column: &str) -> Value {
@@ -94,11 +98,15 @@ fn health_says_why_a_node_cannot_be_replaced_until_another_joins() {
     three.cluster.output(&format!("cluster config set {TIMEOUT}=1000"));
     let no_spare = "node 3 cannot be replaced in t-0, t-1: no suitable node lacks a replica";
     three.cluster.wait_for_output(&HEALTH, no_spare);
+    three.cluster.wait_for_code("replacement_blocked");
     three.cluster.wait_for_output(&["cluster", "rebalance", "--status"], "no leader to copy from");
     assert_eq!(three.metric("purlin_replacement_replicas{state=\"blocked\"}"), Some(3));
     assert_eq!(three.listed(3, "role"), "voter");
 
+    three.cluster.output(THROTTLE);
     three.join();
+    three.cluster.wait_for_code("node_replacing");
+    three.cluster.output(UNTHROTTLE);
     three.cluster.wait_until("t is rebuilt", LIMIT, |view| {
         view.iter().all(|((topic, _), one)| topic != "t" || one.isr == [1, 2, 4])
     });
@@ -107,6 +115,28 @@ fn health_says_why_a_node_cannot_be_replaced_until_another_joins() {
     three.wait_healthy();
     assert_eq!((three.count("t"), three.count("single")), (20, 6));
     three.wait_tidy();
+}
+
+#[test]
+fn two_dead_nodes_of_three_pause_the_replacement_until_one_returns() {
+    // With a single voter, the controller outlasts the others.
+    let (folder, extra) = (scratch("outage-"), ["--set=purlin.metadata.voters=1".to_owned()]);
+    let start = |name, how: &[&str]| {
+        Node::start_at(Place::loopback(&folder.path().join(name)), how, extra.to_vec())
+    };
+    let first = start("1", &["init"]);
+    let seed = format!("--seed={}", first.ready().rpc);
+    let mut cluster =
+        Cluster::of(vec![first, start("2", &["join", &seed]), start("3", &["join", &seed])]);
+    cluster.create_topic("t", 3, 2, &[]);
+    cluster.kill_together(&[2, 3]);
+    // A node that was fenced first must not be replaced before the other is down.
+    cluster.wait_for_output(&HEALTH, "node 2 is down");
+    cluster.wait_for_output(&HEALTH, "node 3 is down");
+    cluster.output(&format!("cluster config set {TIMEOUT}=2000"));
+    cluster.node(1).wait_for_code("replacement_paused");
+    cluster.restart(2);
+    cluster.node(1).wait_for_no_code("replacement_paused");
 }
 
 #[test]
@@ -122,8 +152,11 @@ fn a_small_disk_gets_fewer_replicas_and_sheds_them_before_it_is_full() {
     let view = two.cluster.view().expect("a response");
     assert_eq!(replicas(&view, "t", 2), [9, 3]);
 
+    two.cluster.output(THROTTLE);
     let small = view.iter().filter(|(_, one)| one.replicas == [2]);
     small.for_each(|((_, partition), _)| two.fill("t", *partition, 300));
+    two.cluster.wait_for_code("disk_shedding");
+    two.cluster.output(UNTHROTTLE);
     two.cluster.wait_until("one replica has left", LIMIT, |view| replicas(view, "t", 2) == [10, 2]);
     two.wait("no disk is crowded", || two.metric("purlin_disks_crowded") == Some(0));
     assert_eq!(two.count("t"), 900);
@@ -132,6 +165,7 @@ fn a_small_disk_gets_fewer_replicas_and_sheds_them_before_it_is_full() {
     two.cluster.output("topic alter t --pin");
     two.cluster.output("cluster config set purlin.rebalance.disk.threshold.percent=50 --node 2");
     two.cluster.wait_for_output(&HEALTH, "the disk of node 2 has passed 50% and cannot shed t-");
+    two.cluster.wait_for_code("disk_crowded");
 }
 
 #[test]
@@ -174,6 +208,7 @@ fn nodes_that_advertise_one_address_are_reported_unless_a_proxy_is_declared() {
     grown.cluster.wait_for_output(&HEALTH, &finding);
     let report = grown.cluster.command(&HEALTH).expect_err("it is not healthy");
     assert!(report.contains("impaired") && report.matches(&finding).count() == 1, "{report}");
+    grown.cluster.wait_for_code("address_shared");
     grown.wait("both nodes report it", || {
         grown.joined[0].admin_get("/healthz").1.contains(&finding)
     });

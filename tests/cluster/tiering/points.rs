@@ -361,6 +361,7 @@ fn a_snapshot_repairs_its_sole_replica_and_outlasts_the_loss_of_that() {
     let advice =
         warnings.split_once("to load it: purlin ").unwrap().1.split_once("NAME").unwrap().0;
     site.wait_for_finding(advice);
+    site.cluster.wait_for_code("snapshot_last_copy");
     site.with_keys(&format!("{advice}back"));
     assert_eq!(site.numbers("back"), Vec::from_iter(0..12));
 }
@@ -400,6 +401,24 @@ fn a_restore_says_why_its_point_is_old() {
     }
     let warnings = site.restored("--dry-run").1["warnings"].to_string();
     assert!(warnings.contains("later restore points failed: t-0 has no leader"), "{warnings}");
+}
+
+#[test]
+#[ignore = "tests/tier long"]
+fn a_catalog_and_a_point_that_fail_for_a_minute_are_reported() {
+    let mut site = Site::with_topic(1, &[1]);
+    site.write(0..3);
+    wait_for_point(&site, "t", 3);
+    site.when(|it| is_put(it, ""), Action::Status(403));
+    site.write(3..6);
+    site.alter("retention.ms=-1");
+    site.cluster.node(1).wait_for_code("remote_catalog_stale");
+    site.when(|it| is_put(it, ".data"), Action::Status(403));
+    site.cluster.node(1).wait_for_code("restore_point_stale");
+    site.heal();
+    for code in ["remote_catalog_stale", "restore_point_stale"] {
+        site.cluster.node(1).wait_for_no_code(code);
+    }
 }
 
 #[test]

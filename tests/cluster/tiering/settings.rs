@@ -113,6 +113,7 @@ fn one_nodes_url_serves_the_cluster_despite_restarts_a_wrong_node_and_its_remova
     cluster.node(1).terminate();
     cluster.restart(1);
     cluster.wait_for_output(&["cluster", "health"], "wrong on node 3");
+    cluster.wait_for_code("remote_url_differs");
     cluster.output("cluster config set purlin.remote.upload.interval.ms=100");
     let assert_uploads = |cluster: &mut Cluster, topic: &str| {
         crate::audit::create(cluster, topic, &[3], "remote.storage.enable=true");

@@ -149,6 +149,7 @@ fn a_bucket_that_refuses_listings_takes_uploads_and_is_not_called_unusable() {
     site.wait_tiered(9);
     site.cluster.output("topic delete t");
     site.wait_for_finding("deleted topics");
+    site.cluster.wait_for_code("remote_cleanup_failing");
     let health = site.cluster.command(&["cluster", "health"]).unwrap_or_else(|output| output);
     assert!(!health.contains("uploads nothing"), "{health}");
 }

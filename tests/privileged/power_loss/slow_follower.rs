@@ -20,6 +20,7 @@ fn a_slow_follower_leaves_the_isr_where_the_minimum_allows_and_is_named() {
         isr("loose") == [1, 2]
     });
     cluster.wait_for_output(&["cluster", "health"], "its syncs take");
+    cluster.nodes()[2].wait_for_code("disk_slow");
     leader.write("strict", "x").expect("acknowledged");
     assert_eq!((isr("loose"), isr("strict")), (vec![1, 2], vec![1, 2, 3]));
     bench.disk_of(3).slow_syncs(Duration::ZERO);

@@ -55,6 +55,7 @@ fn a_failed_background_sync_takes_the_replica_offline_and_loses_nothing() {
     bench
         .cluster
         .wait_until("offline", PATIENCE, |view| view.values().all(|one| one.leader.is_none()));
+    bench.cluster.node(1).wait_for_code("replica_failed");
     bench.power_cycle(|_| Cut::Everything);
     bench.cluster.wait_in_sync(PATIENCE);
     assert_eq!(bench.cluster.output("consume t --offset 0 -e"), "record\n");

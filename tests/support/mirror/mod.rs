@@ -157,7 +157,7 @@ pub fn s14_retention_passes_an_open_transaction(pair: &Pair) {
     pair.run(r#"
         a topic create $T -p 1; mirror; open_transaction a x open; m verify; m pause
         abort a x; put a 2 3 4 5; soon is '2 3 4 5' values a; a topic delete-records $T --before 5; m resume
-        soon is 5 values b; says 'deleted offsets 1 to 4' m describe; same"#);
+        soon is 5 values b; says 'deleted offsets 1 to 4' m describe; soon says mirror_incomplete b cluster health -o json; same"#);
 }
 
 pub fn s16_a_recreated_topic_is_not_mixed_in(pair: &Pair) {
@@ -166,6 +166,7 @@ pub fn s16_a_recreated_topic_is_not_mixed_in(pair: &Pair) {
         a topic delete $T; soon says 'deleted, or hidden' m describe; fails deleted m verify
         soon a topic create $T -p 1; put a new1 new2; soon says 'state +stopped' m describe
         fails recreated m verify; fails recreated m promote; is old values b; says 'copying is stopped' b cluster health
+        soon says mirror_stopped b cluster health -o json
         b topic delete $T; same; is 'new1 new2' values b
         m failover; put b rehearsal; m delete; b topic delete $T; mirror; same; is 'new1 new2' values b"#);
     let [theirs, own] = pair.clients().map(|mut client| pair.topic(&mut client).id);

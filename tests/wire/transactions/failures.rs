@@ -166,6 +166,7 @@ fn scenario_03_without_its_coordinator_a_transaction_hangs_and_health_names_it()
 
     let named = format!("{}-0 from offset 1 (producer {})", topic.name, session.producer.0);
     eventually(|| health(&mut session.client).contains(&named).then_some(()));
+    eventually(|| health(&mut session.client).contains("transaction_hanging").then_some(()));
     assert_eq!(session.mark(&topic, i32::MAX, 0), OK);
     assert!(!health(&mut session.client).contains("transaction_hanging"));
     assert_eq!(session.fetch(&topic).last_stable_offset, Offset(3));
@@ -194,6 +195,7 @@ fn a_malformed_record_fails_the_load_and_an_unknown_type_does_not() {
     plant(&mut session, &[0, 0, 0, 1, b'x']);
     let named = "__transaction_state-0 (malformed record at offset 2";
     eventually(|| health(&mut session.client).contains(named).then_some(()));
+    eventually(|| health(&mut session.client).contains("coordinator_load_failed").then_some(()));
     assert_eq!(session.end(END_V1, true), E::CoordinatorLoadInProgress);
 }
 
