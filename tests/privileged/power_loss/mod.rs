@@ -6,6 +6,7 @@ mod bench;
 mod disk_tests;
 #[cfg(feature = "librdkafka")]
 mod faults;
+mod findings;
 mod mirror;
 #[cfg(feature = "librdkafka")]
 mod rounds;
