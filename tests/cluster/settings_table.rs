@@ -37,8 +37,8 @@ fn a_restore_keeps_each_default_that_protects_records() {
     source.create_topic("t", 1, 1, &[]);
     send(&source, "t", record(now_ms(), "key", Some("value")).build(), None);
     let (target, dir) = (Cluster::start(1), scratch("settings-"));
-    source.output(&format!("backup {}", dir.path().display()));
-    target.output(&format!("restore {}", dir.path().display()));
+    source.output(&format!("cluster backup {}", dir.path().display()));
+    target.output(&format!("cluster restore {}", dir.path().display()));
     let restored = configs(&target, "t");
     for default in settings::BROKER.iter().filter(|it| it.safer.is_some()) {
         if let Some(config) = default.topic_config().filter(|it| !it.is_local) {

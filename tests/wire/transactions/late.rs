@@ -103,8 +103,9 @@ fn a_restart_does_not_make_a_new_batch_the_duplicate_of_an_aborted_one() {
     node.restart();
     session.client = node.client();
     session.open(&topic);
+    let record = (now(), "own");
     for _retry in 0..2 {
-        let mut attempt = || Some(session.write(&topic, PRODUCE_V1, 0, "own"));
+        let mut attempt = || Some(session.write_at(&topic, PRODUCE_V1, 0, record));
         assert_eq!(eventually(|| attempt().filter(|code| !code.is_retriable())), OK);
     }
     session.finish(END_V1, true);
