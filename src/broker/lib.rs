@@ -13,7 +13,7 @@ use purlin_base::testing::seed;
 use purlin_base::{env, metrics, protocol, types};
 use purlin_coordinator::coordinator;
 use purlin_metadata::metadata;
-use purlin_net::{config, rpc};
+use purlin_net::{config, http, rpc};
 use purlin_replication::partition;
 use purlin_schema::schema;
 use purlin_security::security;

@@ -1,8 +1,9 @@
-//! Node settings and calls between nodes.
+//! Node settings, calls between nodes and the HTTP server.
 //!
 //! A part of Purlin that promises no API: use `purlin` or `purlin-client`.
 
 pub mod config;
+pub mod http;
 pub mod limits;
 pub mod rpc;
 pub mod settings;

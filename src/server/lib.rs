@@ -15,7 +15,7 @@ use purlin_broker::{delivery, kafka, registry, tiering};
 use purlin_client::internal as client;
 use purlin_coordinator::coordinator;
 use purlin_metadata::metadata;
-use purlin_net::{config, rpc, settings};
+use purlin_net::{config, http, rpc, settings};
 use purlin_replication::{partition, replica};
 use purlin_schema::schema;
 use purlin_security::security;

@@ -14,7 +14,7 @@ pub mod typed;
 use purlin_base::testing::seed;
 use purlin_base::{env, metrics, plot, protocol, types};
 use purlin_client::internal as client;
-use purlin_net::{config, settings};
+use purlin_net::{config, http, settings};
 use purlin_schema::schema;
 use purlin_security::security;
 use purlin_storage::{bucket, remote};

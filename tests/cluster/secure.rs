@@ -158,7 +158,7 @@ fn three_commands_make_a_cluster_that_refuses_strangers_and_outlives_its_first_n
     assert_eq!(https(&first, "/readyz", None).0, 200);
     assert_eq!(https(&first, "/metrics", None).0, 401);
     assert_eq!(https(&first, "/metrics", Some(("admin", "wrong"))).0, 401);
-    assert_eq!(https(&first, "/livez", Some(("large", &"x".repeat(60_000)))).0, 0);
+    assert_eq!(https(&first, "/livez", Some(("large", &"x".repeat(60_000)))).0, 431);
     assert_eq!(first.admin_get("/metrics"), (400, "this port requires TLS; use https://\n".into()));
     for labels in [
         ["\"token\"", "\"expired\""],

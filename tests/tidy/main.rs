@@ -21,6 +21,7 @@ const ARROWS: &[(&str, &str)] = &[
     ("settings", "types security"),
     ("config", "types env security settings"),
     ("rpc", "types env protocol metrics security"),
+    ("http", "env metrics security"),
     ("bucket", "types env"),
     ("remote", "types env protocol bucket"),
     ("log", "types env protocol metrics"),
@@ -40,13 +41,13 @@ const ARROWS: &[(&str, &str)] = &[
     ),
     (
         "registry",
-        "types env protocol metrics security config log schema rpc metadata coordinator kafka",
+        "types env protocol metrics security config log schema http rpc metadata coordinator kafka",
     ),
     ("typed", "env protocol client schema schema_client"),
     ("jq", "types env protocol client schema typed"),
     (
         "connect",
-        "types env protocol metrics security config client jq schema schema_client typed bucket",
+        "types env protocol metrics security config http client jq schema schema_client typed bucket",
     ),
     ("backup", "types env protocol security settings client schema bucket remote schema_client"),
     (
@@ -57,7 +58,7 @@ const ARROWS: &[(&str, &str)] = &[
     ("schema_client", "types env protocol security schema client"),
     (
         "node",
-        "types env protocol metrics security settings config log rpc replica partition metadata \
+        "types env protocol metrics security settings config http log rpc replica partition metadata \
          coordinator kafka client console backup bucket remote tiering schema delivery registry mirror",
     ),
     (

@@ -22,8 +22,7 @@ pub(crate) const WARNING_INTERVAL_MS: u64 = 600_000;
 /// How long a TLS handshake on the admin port may take.
 pub(crate) const ADMIN_HANDSHAKE_MS_MAX: u64 = 5_000;
 
-/// Bytes that a secure admin port reads from a connection between two responses, besides the body
-/// of a POST.
+/// Bytes of a request's line and headers on a secure admin port.
 pub(crate) const ADMIN_REQUEST_BYTES_MAX: usize = 32 * 1024;
 
 /// How long such a connection may last without a response: idle, or with an incomplete request.

@@ -2,7 +2,6 @@
 
 mod auth;
 mod guard;
-mod listener;
 
 pub(super) use guard::Guard;
 
@@ -16,9 +15,12 @@ use super::outage;
 use super::reconcile::Reconciler;
 use crate::coordinator::Coordinators;
 use crate::delivery::Delivery;
+use crate::env::descriptors::Shares;
 use crate::env::shutdown::Shutdown;
 use crate::env::spawn;
+use crate::http::{self, Limits};
 use crate::kafka;
+use crate::limits::trust::{ADMIN_HANDSHAKE_MS_MAX, ADMIN_REQUEST_BYTES_MAX, ADMIN_SILENCE_MS_MAX};
 use crate::metadata;
 use crate::tiering::{self, Tiering};
 use crate::types::NodeId;
@@ -163,12 +165,16 @@ pub(super) async fn serve(
 ) {
     let needs_login = guard.as_ref().is_some_and(|guard| !guard.allows_plaintext);
     let logins = auth::Logins::new(Arc::clone(&probes), needs_login);
-    let routes =
-        routes(probes, logins, &shutdown).into_make_service_with_connect_info::<listener::Peer>();
-    let stop = async move { shutdown.wait().await };
-    let listener = listener::Bounded::new(listener, guard);
-    if let Err(error) = axum::serve(listener, routes).with_graceful_shutdown(stop).await {
-        purlin_base::error!(%error, "the admin port stopped");
+    let routes = routes(probes, logins, &shutdown);
+    let mut limits = Limits { connections: || Shares::current().admin, ..Limits::DEFAULT };
+    if guard.is_some() {
+        limits.head_bytes = ADMIN_REQUEST_BYTES_MAX;
+        limits.handshake = Duration::from_millis(ADMIN_HANDSHAKE_MS_MAX);
+        limits.idle = Duration::from_millis(ADMIN_SILENCE_MS_MAX);
+    }
+    tokio::select! {
+        () = shutdown.wait() => {}
+        () = http::serve(listener, routes, guard.map(Guard::into_tls), limits) => {}
     }
 }
 

@@ -89,9 +89,10 @@ pub(super) fn launch(
     let task = spawn::spawn("schema registry", async move {
         let serving = async {
             let Some((port, guard)) = port else { return };
-            let acceptor = guard.tls.clone();
+            let (acceptor, mut shutdown) = (guard.tls.clone(), shutdown.clone());
             tokio::select! {
-                () = http::serve(Arc::clone(&own), port.socket, guard, shutdown.clone()) => {}
+                () = http::serve(Arc::clone(&own), port.socket, guard) => {}
+                () = shutdown.wait() => {}
                 () = refresh(acceptor) => {}
             }
         };

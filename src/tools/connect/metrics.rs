@@ -1,6 +1,7 @@
 //! An instance's metrics, served over HTTP in the Prometheus format.
 
 use super::report::{Report, State};
+use crate::http::{self, Limits};
 use crate::metrics::{CONTENT_TYPE, Page};
 use axum::Router;
 use axum::http::header;
@@ -13,9 +14,8 @@ pub async fn serve(listener: TcpListener, pipeline: String, report: Arc<Report>)
     let scrape = move || {
         std::future::ready(([(header::CONTENT_TYPE, CONTENT_TYPE)], page(&pipeline, &report)))
     };
-    if let Err(error) = axum::serve(listener, Router::new().route("/metrics", get(scrape))).await {
-        purlin_base::warn!("metrics are no longer served: {error}");
-    }
+    let routes = Router::new().route("/metrics", get(scrape));
+    http::serve(listener, routes, None, Limits::DEFAULT).await;
 }
 
 fn page(pipeline: &str, report: &Report) -> String {

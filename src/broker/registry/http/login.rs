@@ -1,17 +1,15 @@
 //! TLS and logins on the registry's port.
 
-use super::listener::Peer;
 use crate::coordinator::schemas::{Error, code};
 use crate::env::clock::{Clock as _, SystemClock};
+use crate::http::{Peer, Tls};
 use crate::limits::registry::TOKEN_BYTES_MAX;
 use crate::security::access::{Principal, Session, audit};
 use crate::security::login::{BasicLogins, BasicRefusal, TokenValidator};
-use crate::security::tls::{self, Acceptor, Failure, MappingRules, Secret, Stream};
+use crate::security::tls::{Acceptor, MappingRules, Secret};
 use crate::{metadata, metrics};
 use std::net::IpAddr;
 use std::sync::Arc;
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use tokio::net::TcpStream;
 
 /// The port's name in sessions, logs and metrics.
 const LISTENER: &str = "registry";
@@ -40,34 +38,14 @@ fn unauthenticated(cause: &str) -> Error {
 impl Guard {
     pub const NAME: &str = LISTENER;
 
-    /// Runs the TLS handshake, if there is one. Returns the user that the certificate names.
-    pub(super) async fn shake(
-        &self,
-        mut socket: TcpStream,
-        address: IpAddr,
-    ) -> Option<(Stream, Option<Principal>)> {
-        let Some(acceptor) = &self.tls else { return Some((Stream::Plain(socket), None)) };
-        let mut first = [0];
-        socket.peek(&mut first).await.ok().filter(|count| *count > 0)?;
-        if !tls::is_tls(first[0]) {
-            if self.allows_plaintext {
-                return Some((Stream::Plain(socket), None));
-            }
-            metrics::tls_failed(LISTENER, "plaintext");
-            socket.write_all(USE_HTTPS).await.ok()?;
-            socket.shutdown().await.ok()?;
-            // Closing with unread bytes would reset the connection, and lose the response.
-            let _ = tokio::io::copy(&mut socket.take(64 * 1024), &mut tokio::io::sink()).await;
-            return None;
-        }
-        let failed = |failure: &Failure| {
-            metrics::tls_failed(LISTENER, failure.reason);
-            audit::login_failed(address, LISTENER, "TLS", None, &failure.message);
-        };
-        let stream = Stream::accept(socket, acceptor.config()).await.inspect_err(failed).ok()?;
-        let certificate = self.mapping.as_ref().zip(stream.peer_certificates().first());
-        let user = certificate.and_then(|(mapping, leaf)| mapping.apply(&tls::subject(leaf)?));
-        Some((stream, user.map(|user| Principal::user(&user))))
+    pub(super) fn to_tls(&self) -> Option<Tls> {
+        let acceptor = self.tls.clone()?;
+        Some(Tls {
+            name: LISTENER,
+            config: Box::new(move || acceptor.config()),
+            refusal: (!self.allows_plaintext).then_some(USE_HTTPS),
+            is_audited: true,
+        })
     }
 
     /// The sender of a request. `header` is its `Authorization`, which overrides a certificate.
@@ -78,15 +56,16 @@ impl Guard {
         header: Option<&[u8]>,
     ) -> Result<Session, Error> {
         let offered = match header {
-            Some(header) => self.log_in(metadata, peer.address, header).await?,
+            Some(header) => self.log_in(metadata, peer.ip(), header).await?,
             None => None,
         };
-        let principal = match offered.or_else(|| peer.certified.clone()) {
+        let certified = || self.mapping.as_ref()?.apply(peer.subject.as_ref()?);
+        let principal = match offered.or_else(|| Some(Principal::user(&certified()?))) {
             Some(principal) => principal,
             None if self.needs_login => return Err(unauthenticated(&self.advice())),
             None => Principal::anonymous(),
         };
-        Ok(Session { principal, address: peer.address, listener: LISTENER.into() })
+        Ok(Session { principal, address: peer.ip(), listener: LISTENER.into() })
     }
 
     fn advice(&self) -> String {

@@ -1,23 +1,22 @@
 //! The registry's HTTP port.
 
-mod listener;
 mod login;
 
 pub use login::Guard;
 
 use super::{Registry, body_too_large, reply};
 use crate::coordinator::schemas::{Error, code};
-use crate::env::shutdown::Shutdown;
-use crate::limits::registry::{BODIES_MAX, BODY_BYTES_MAX, TRANSFER_MS_MAX};
+use crate::env::descriptors::Shares;
+use crate::http::{self, Limits, Peer};
+use crate::limits::registry::{BODIES_MAX, BODY_BYTES_MAX, CONNECTIONS_MAX, IDLE_MS_MAX, TRANSFER_MS_MAX};
 use crate::security::access::Session;
 use crate::types::registry::{Reply, Request};
 use axum::Router;
 use axum::body::to_bytes;
-use axum::extract::{ConnectInfo, State};
+use axum::extract::{Extension, State};
 use axum::http::{HeaderMap, HeaderValue, Method, StatusCode, header};
 use axum::response::{IntoResponse as _, Response};
 use futures::future::BoxFuture;
-use listener::{Accepted, Peer};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::net::TcpListener;
@@ -30,44 +29,27 @@ const MEDIA_TYPES: [&str; 3] =
 
 struct Port {
     registry: Arc<Registry>,
-    guard: Arc<Guard>,
+    guard: Guard,
     bodies: Semaphore,
 }
 
-/// Serves the port until the shutdown.
-pub fn serve(
-    registry: Arc<Registry>,
-    socket: TcpListener,
-    guard: Guard,
-    shutdown: Shutdown,
-) -> BoxFuture<'static, ()> {
-    Box::pin(serve_unboxed(registry, socket, guard, shutdown))
-}
+const LIMITS: Limits = Limits {
+    connections: || (Shares::current().clients() / 16).clamp(4, CONNECTIONS_MAX),
+    handshake: Duration::from_millis(TRANSFER_MS_MAX),
+    idle: Duration::from_millis(IDLE_MS_MAX),
+    ..Limits::DEFAULT
+};
 
-async fn serve_unboxed(
-    registry: Arc<Registry>,
-    socket: TcpListener,
-    guard: Guard,
-    mut shutdown: Shutdown,
-) {
-    let guard = Arc::new(guard);
-    let (accepted, accepting) = listener::start(socket, Arc::clone(&guard));
+/// Serves the port until it is dropped.
+pub fn serve(registry: Arc<Registry>, socket: TcpListener, guard: Guard) -> BoxFuture<'static, ()> {
+    let tls = guard.to_tls();
     let port = Arc::new(Port { registry, guard, bodies: Semaphore::new(BODIES_MAX) });
-    let routes = Router::new().fallback(handle).with_state(port);
-    let serving = axum::serve::<Accepted, _, _>(
-        accepted,
-        routes.into_make_service_with_connect_info::<Peer>(),
-    );
-    tokio::select! {
-        () = shutdown.wait() => {}
-        () = accepting => {}
-        _ = serving.into_future() => {}
-    }
+    http::serve(socket, Router::new().fallback(handle).with_state(port), tls, LIMITS)
 }
 
 async fn handle(
     State(port): State<Arc<Port>>,
-    ConnectInfo(peer): ConnectInfo<Peer>,
+    Extension(peer): Extension<Peer>,
     request: axum::extract::Request,
 ) -> Response {
     let accept = request.headers().get(header::ACCEPT).and_then(|value| value.to_str().ok());

@@ -1,11 +1,11 @@
 //! Logins on the admin port: HTTP Basic against the SCRAM users.
 
 use super::Probes;
-use super::listener::Peer;
+use crate::http::Peer;
 use crate::security::access::{Operation, Principal, Resource, Session};
 use crate::security::login::{BasicLogins, BasicRefusal};
 use crate::security::trust::{AdminCaller, AdminLogin};
-use axum::extract::{ConnectInfo, Request, State};
+use axum::extract::{Extension, Request, State};
 use axum::http::{StatusCode, header};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
@@ -58,20 +58,20 @@ impl IntoResponse for Rejection {
 /// Requires a login on a secure node, and gives the routes an [`AdminCaller`].
 pub(super) async fn authenticate(
     State(logins): State<Arc<Logins>>,
-    ConnectInfo(Peer(address)): ConnectInfo<Peer>,
+    Extension(peer): Extension<Peer>,
     mut request: Request,
     next: Next,
 ) -> Response {
     let mut login = None;
     if logins.is_required {
         let value = request.headers_mut().remove(header::AUTHORIZATION);
-        let (ip, path) = (address.ip().to_canonical(), request.uri().path().to_owned());
+        let (ip, path) = (peer.ip(), request.uri().path().to_owned());
         match logins.check(ip, value.as_ref().map(|value| value.as_bytes()), &path).await {
             Ok(verified) => login = Some(verified),
             Err(rejection) => return rejection.into_response(),
         }
     }
-    request.extensions_mut().insert(AdminCaller { address, login });
+    request.extensions_mut().insert(AdminCaller { address: peer.address, login });
     next.run(request).await
 }
 

@@ -1,0 +1,47 @@
+use super::*;
+use axum::routing::get;
+use tokio::io::AsyncReadExt as _;
+
+const PATIENCE: Duration = Duration::from_secs(30);
+
+async fn start(limits: Limits) -> SocketAddr {
+    let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+    let address = listener.local_addr().expect("bound");
+    let routes = Router::new().route("/", get(async || "."));
+    spawn::spawn("http", serve(listener, routes, None, limits));
+    address
+}
+
+/// The status of the response, or `None` if the connection has closed.
+async fn status(socket: &mut TcpStream, rest: &str) -> Option<u16> {
+    socket.write_all(format!("GET / HTTP/1.1\r\n{rest}").as_bytes()).await.ok()?;
+    let mut response = [0; 1024];
+    let count = timeout(PATIENCE, socket.read(&mut response)).await.expect("in time").ok()?;
+    std::str::from_utf8(response[..count].get(9..12)?).ok()?.parse().ok()
+}
+
+async fn connect(address: SocketAddr) -> TcpStream {
+    TcpStream::connect(address).await.expect("accepted")
+}
+
+#[tokio::test]
+async fn a_new_connection_replaces_the_idlest_and_not_the_oldest() {
+    let address = start(Limits { connections: || 2, ..Limits::DEFAULT }).await;
+    let (mut busy, mut idle) = (connect(address).await, connect(address).await);
+    assert_eq!(status(&mut idle, "\r\n").await, Some(200));
+    assert_eq!(status(&mut busy, "\r\n").await, Some(200));
+    assert_eq!(status(&mut connect(address).await, "\r\n").await, Some(200));
+    assert_eq!(status(&mut idle, "\r\n").await, None);
+    assert_eq!(status(&mut busy, "\r\n").await, Some(200));
+}
+
+#[tokio::test]
+async fn a_head_is_bounded_in_size_and_in_time() {
+    let address = start(Limits { head_bytes: 1000, ..Limits::DEFAULT }).await;
+    for (bytes, expected) in [(900, 200), (1000, 431), (1_000_000, 431)] {
+        let header = format!("x: {}\r\n\r\n", "x".repeat(bytes));
+        assert_eq!(status(&mut connect(address).await, &header).await, Some(expected));
+    }
+    let address = start(Limits { idle: Duration::from_millis(50), ..Limits::DEFAULT }).await;
+    assert_eq!(status(&mut connect(address).await, "x: unfinished").await, None);
+}
