@@ -3,6 +3,7 @@
 //! A part of Purlin that promises no API: use `purlin` or `purlin-client`.
 
 pub mod delivery;
+pub mod handles;
 pub mod kafka;
 pub mod limits;
 pub mod registry;

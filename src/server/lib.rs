@@ -11,7 +11,7 @@ pub mod version;
 #[cfg(test)]
 use purlin_base::testing::seed;
 use purlin_base::{env, metrics, protocol, types};
-use purlin_broker::{delivery, kafka, registry, tiering};
+use purlin_broker::{delivery, handles, kafka, registry, tiering};
 use purlin_client::internal as client;
 use purlin_coordinator::coordinator;
 use purlin_metadata::metadata;

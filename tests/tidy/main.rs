@@ -28,9 +28,10 @@ const ARROWS: &[(&str, &str)] = &[
     ("replica", "types"),
     ("partition", "types env protocol metrics config log rpc replica remote"),
     ("metadata::state", "types protocol security settings"),
+    ("handles", "types env config rpc partition metadata coordinator"),
     (
         "delivery",
-        "types env protocol metrics config security log rpc partition metadata coordinator",
+        "types env protocol metrics config security log rpc partition metadata coordinator handles",
     ),
     ("tiering", "types env metrics config bucket remote log partition metadata delivery"),
     ("delivery::state", "types"),
@@ -41,7 +42,7 @@ const ARROWS: &[(&str, &str)] = &[
     ),
     (
         "registry",
-        "types env protocol metrics security config log schema http rpc metadata coordinator kafka",
+        "types env protocol metrics security config log schema http rpc metadata coordinator kafka handles",
     ),
     ("typed", "env protocol client schema schema_client"),
     ("jq", "types env protocol client schema typed"),
@@ -52,14 +53,14 @@ const ARROWS: &[(&str, &str)] = &[
     ("backup", "types env protocol security settings client schema bucket remote schema_client"),
     (
         "mirror",
-        "types env protocol security settings config rpc partition metadata coordinator client backup delivery registry schema_client",
+        "types env protocol security settings config rpc partition metadata coordinator client backup delivery registry schema_client handles",
     ),
     ("bench", "types env protocol plot client"),
     ("schema_client", "types env protocol security schema client"),
     (
         "node",
         "types env protocol metrics security settings config http log rpc replica partition metadata \
-         coordinator kafka client console backup bucket remote tiering schema delivery registry mirror",
+         coordinator kafka client console backup bucket remote tiering schema delivery registry mirror handles",
     ),
     (
         "console",

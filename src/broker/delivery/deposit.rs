@@ -109,7 +109,12 @@ impl Delivery {
         let (Some(&first), Some(&last)) = (letters.first(), letters.last()) else {
             return Ok(result);
         };
-        let due = self.host.shares.due_letters(owner.0, owner.1, topic, [first, last]).await;
+        let due = self
+            .host
+            .coordinators
+            .shares()
+            .due_letters(owner.0, owner.1, topic, [first, last])
+            .await;
         let due = due.map_err(Error::from)?;
         letters.retain(|offset| is_missing(&result.written, *offset));
         (letters, result.finished) = letters.into_iter().partition(|offset| is_due(&due, *offset));

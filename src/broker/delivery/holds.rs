@@ -99,7 +99,7 @@ impl Delivery {
             // It may exist by now.
             self.current_image().await.ok()?;
         }
-        let shards = self.host.shares.holds().await?;
+        let shards = self.host.coordinators.shares().holds().await?;
         for (partition, end) in ends {
             let place = (partition.topic_id(), partition.topic_partition().partition);
             let marks = shards.iter().filter_map(|holds| holds.get(&place).copied());

@@ -39,44 +39,29 @@ mod waiters;
 pub use batches::Read;
 pub(crate) use error::Error;
 pub use holds::DeadLetterTopics;
-pub use peers::Peers;
 pub(crate) use queue::Queue;
 pub(crate) use read::{Limits, Taken};
 pub(crate) use sessions::{Connection, Member, PartitionId, SessionError, SessionRequest};
 pub(crate) use waiters::Waiting;
 
-use crate::config::BrokerConfig;
-use crate::coordinator::share::{Key, Shares};
-use crate::env::clock::Clock;
+use crate::coordinator::share::Key;
 use crate::env::shutdown::Shutdown;
 use crate::env::spawn;
 use crate::env::turns::Turns;
-use crate::limits::delivery::{DEAD_LETTER_LOCKS, DECODERS_MAX, SHARE_PARTITIONS_MAX};
-use crate::metadata;
+use crate::handles::Handles;
+use crate::limits::delivery::{
+    DEAD_LETTER_LOCKS, DECODERS_MAX, PEER_CALLS_MAX, SHARE_PARTITIONS_MAX,
+};
 use crate::metadata::state::configs::StaticConfigs;
-use crate::partition::{Partition, Table};
+use crate::partition::Partition;
 use crate::types::memory::Pool;
-use crate::types::{NodeId, PartitionIndex, TopicId};
+use crate::types::{PartitionIndex, TopicId};
 use futures::FutureExt as _;
 use state::{Owner, Totals};
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use tokio::sync::{Semaphore, watch};
-
-/// The parts of the node that delivery uses.
-#[derive(Debug)]
-pub struct Host {
-    pub node_id: NodeId,
-    pub metadata: metadata::Handle,
-    pub partitions: Arc<Table>,
-    pub shares: Arc<Shares>,
-    pub clock: Arc<dyn Clock>,
-    pub config: BrokerConfig,
-    pub statics: StaticConfigs,
-    pub peers: Peers,
-    pub stop: Shutdown,
-}
 
 /// A queue, or `None` while it loads. Nobody waits for a load that is [`Error::Downloading`].
 type Slot = watch::Receiver<Option<Result<Arc<Queue>, Error>>>;
@@ -87,7 +72,9 @@ type Retired = BTreeMap<[String; 2], Totals>;
 /// The share-partitions that this node leads, and its share sessions.
 #[derive(Debug)]
 pub struct Delivery {
-    host: Host,
+    host: Arc<Handles>,
+    /// Heartbeats share the connections, so deposits must leave room for them.
+    peer_slots: Semaphore,
     queues: Mutex<BTreeMap<Key, Slot>>,
     /// With ACLs, the last quarter of the places, of which each user gets a fifth.
     last_places: Option<Turns>,
@@ -121,13 +108,14 @@ fn is_over(slot: &Slot) -> bool {
 
 impl Delivery {
     /// [`Self::oversee`] has to run beside it.
-    pub fn new(host: Host) -> Arc<Self> {
+    pub fn new(host: Arc<Handles>) -> Arc<Self> {
         let budget = host.config.memory_budget();
         let bytes = budget.share(Pool::DECODING);
         let decoders = (bytes / crate::limits::DECOMPRESSED_BYTES_MAX).clamp(1, DECODERS_MAX);
         let has_tenants = host.config.access_policy().is_enabled();
         Arc::new(Self {
             host,
+            peer_slots: Semaphore::new(PEER_CALLS_MAX),
             last_places: has_tenants
                 .then(|| Turns::new(SHARE_PARTITIONS_MAX / 4, SHARE_PARTITIONS_MAX / 20)),
             queues: Mutex::default(),
@@ -250,7 +238,7 @@ impl Delivery {
         // A queue has the settings resolved already.
         let queue = self.of_group(group, 1).pop();
         let known = queue.and_then(|it| Some(it.current().ok()?.settings.lock_duration_ms));
-        known.unwrap_or_else(|| self.host.shares.settings(group).lock_duration_ms)
+        known.unwrap_or_else(|| self.host.coordinators.shares().settings(group).lock_duration_ms)
     }
 
     fn statics(&self) -> Cow<'_, StaticConfigs> {

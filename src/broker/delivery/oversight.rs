@@ -64,7 +64,10 @@ impl Delivery {
                 let interval = Duration::from_millis(REFRESH_MS);
                 let _ = tokio::join!(
                     sleep(interval),
-                    tokio::time::timeout(interval, self.host.shares.report_backlogs(keys))
+                    tokio::time::timeout(
+                        interval,
+                        self.host.coordinators.shares().report_backlogs(keys)
+                    )
                 );
             }
         };
@@ -78,10 +81,10 @@ impl Delivery {
     }
 
     async fn discover(self: &Arc<Self>, round: usize) {
-        if self.host.shares.check_enabled().is_err() {
+        if self.host.coordinators.shares().check_enabled().is_err() {
             return;
         }
-        let mut listed = self.host.shares.led_here().await;
+        let mut listed = self.host.coordinators.shares().led_here().await;
         {
             let queues = lock(&self.queues);
             listed.retain(|one| queues.get(&one.key).is_none_or(is_over));

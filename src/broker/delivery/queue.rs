@@ -162,9 +162,9 @@ impl Queue {
         let began = Instant::now();
         let epoch = partition.led_offsets(LeaderEpoch::NONE)?.leader_epoch;
         let not_leader = |error| if error == Error::Fenced { Error::NotLeader } else { error };
-        let claimed = host.shares.claim(key.clone(), epoch).await;
+        let claimed = host.coordinators.shares().claim(key.clone(), epoch).await;
         let (claimed, expired) = claimed.map_err(Error::from).map_err(not_leader)?;
-        let settings = host.shares.settings(&key.group);
+        let settings = host.coordinators.shares().settings(&key.group);
         let start = match claimed.start {
             Some(start) => start,
             None => {
@@ -175,12 +175,15 @@ impl Queue {
         let token = claimed.token;
         if claimed.start.is_none() {
             let stored = Stored { start, ranges: Vec::new(), mark: None };
-            host.shares.write(stored::to_write(&stored, key.clone(), token, 1), expired).await?;
+            host.coordinators
+                .shares()
+                .write(stored::to_write(&stored, key.clone(), token, 1), expired)
+                .await?;
         }
         let offsets = partition.led_offsets(epoch)?;
         let now_ms = host.clock.monotonic_ms();
         let mut memory = delivery.waiting_memory.account();
-        let policy = policy(&settings, &memory, host.shares.has_waiting_jobs());
+        let policy = policy(&settings, &memory, host.coordinators.shares().has_waiting_jobs());
         let load = move || {
             SharePartition::load(stored::of_claim(&claimed, start), policy, offsets.log_end, now_ms)
         };
@@ -205,7 +208,7 @@ impl Queue {
             token,
             partition,
             leader_epoch: AtomicI32::new(epoch.0),
-            shares: Arc::clone(&host.shares),
+            shares: Arc::clone(&host.coordinators.shares()),
             clock: Arc::clone(&host.clock),
             decoders: Arc::clone(&delivery.decoders),
             metadata: host.metadata.clone(),

@@ -144,7 +144,7 @@ impl Delivery {
         request: &SessionRequest<'_>,
     ) -> Result<Member, SessionError> {
         let name: Name = (request.group.into(), request.member.into());
-        let limit = (request.epoch == OPEN).then(|| self.host.shares.sessions_max());
+        let limit = (request.epoch == OPEN).then(|| self.host.coordinators.shares().sessions_max());
         let mut sessions = lock(&self.sessions);
         if let Some(limit) = limit {
             request.fetch.as_ref().ok_or(SessionError::Epoch)?;

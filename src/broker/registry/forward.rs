@@ -9,7 +9,7 @@ use crate::coordinator::schemas::{Error, View, code};
 use crate::env::spawn;
 use crate::env::turns::Turns;
 use crate::limits::registry::{CALLS_MAX, CATCH_UP_MS_MAX, REQUEST_MS_MAX, RETRY_MS};
-use crate::rpc::{Declined, Payload, Pool};
+use crate::rpc::{self, Declined, Message, Payload, Reply, Service};
 use crate::types::registry::Request;
 use crate::types::version::Feature;
 use crate::types::{NodeId, PartitionIndex};
@@ -17,15 +17,24 @@ use futures::future::BoxFuture;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::runtime::Handle;
-
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
-/// A call to the leader, whose response is `Result<Answer, Error>`. Variants are only ever appended.
+/// A call to the leader. Variants are only ever appended.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) enum Call {
     Api { caller: Caller, request: Request },
     Lookup(Lookup),
+}
+
+#[derive(Serialize, Deserialize)]
+struct Forwarded<C>(C, Reply<Result<Answer, Error>>);
+
+impl Message for Forwarded<&Call> {
+    const SERVICE: Service = Service::Registry;
+
+    fn limit(&self) -> Duration {
+        Duration::from_millis(REQUEST_MS_MAX)
+    }
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -59,35 +68,13 @@ fn no_leader(cause: impl std::fmt::Display) -> Error {
     Error::new(code::NO_LEADER, message)
 }
 
-/// The route to other nodes, and this node's runtimes.
+/// The calls that are in flight: for reads, lookups and writes.
 #[derive(Debug)]
-pub struct Peers {
-    pool: Pool,
-    control: Handle,
-    data: Handle,
-    /// For reads, lookups and writes.
-    slots: [Turns; 3],
-}
+pub(super) struct Slots([Turns; 3]);
 
-async fn run_on<T: Send + 'static>(
-    runtime: &Handle,
-    work: impl Future<Output = T> + Send + 'static,
-) -> Option<T> {
-    let task = {
-        let _inside = runtime.enter();
-        spawn::spawn("registry call", work)
-    };
-    task.await.ok().flatten()
-}
-
-impl Peers {
-    pub fn new(pool: Pool, control: Handle, data: Handle) -> Self {
-        let slots = std::array::from_fn(|_| Turns::new(CALLS_MAX, CALLS_MAX / 4 * 3));
-        Self { pool, control, data, slots }
-    }
-
-    pub(super) fn node(&self) -> NodeId {
-        self.pool.own().node_id
+impl Default for Slots {
+    fn default() -> Self {
+        Self(std::array::from_fn(|_| Turns::new(CALLS_MAX, CALLS_MAX / 4 * 3)))
     }
 }
 
@@ -120,9 +107,9 @@ impl Registry {
 
     async fn attempt(&self, call: &Call, needs: Needs, deadline: Instant) -> Result<Answer, Error> {
         let slots = match needs {
-            Needs::Read => &self.peers.slots[0],
-            Needs::Lookup => &self.peers.slots[1],
-            Needs::Write | Needs::Deletion => &self.peers.slots[2],
+            Needs::Read => &self.slots.0[0],
+            Needs::Lookup => &self.slots.0[1],
+            Needs::Write | Needs::Deletion => &self.slots.0[2],
         };
         let slot =
             slots.take(if let Call::Api { caller, .. } = call { caller.user() } else { "" }).await;
@@ -133,27 +120,18 @@ impl Registry {
             if matches!(needs, Needs::Read | Needs::Lookup) {
                 return self.execute(&View::EMPTY, call, deadline).await;
             }
-            let version = self.metadata.image().state().metadata_version();
+            let version = self.host.metadata.image().state().metadata_version();
             let enabled = version.require(Feature::Schemas, "the schema registry");
             enabled.map_err(|message| Error::new(code::NOT_PERMITTED, message))?;
             self.schemas.ensure_topic().await.map_err(no_leader)?;
         }
         let leader = self.leader().ok_or_else(|| no_leader("its topic has no leader"))?;
-        if leader == self.node {
+        if leader == self.host.node_id {
             return self.execute(&self.schemas.view().await?, call, deadline).await;
         }
-        let peer = {
-            let image = self.metadata.image();
-            let broker = image.broker(leader).ok_or_else(|| no_leader("its leader is unknown"))?;
-            self.peers.pool.control(leader, &broker.rpc)
-        };
-        let payload = Payload::encode(call);
+        let request = rpc::Request::new(|reply| Forwarded(call, reply)).holding(slot);
         let wait = deadline.saturating_duration_since(Instant::now());
-        // The call may open the connection, which heartbeats share and a hung disk must not block.
-        let sending = run_on(&self.peers.control, async move {
-            let _slot = slot;
-            peer.registry(payload, wait).await
-        });
+        let sending = self.host.call(leader, request.within(wait));
         // A leader that hangs is replaced long before the call's deadline.
         let replaced = async {
             while self.leader() == Some(leader) {
@@ -164,28 +142,33 @@ impl Registry {
             Error::new(code::FORWARDING, format!("The call to node {leader} failed: {cause}."))
         };
         let response = tokio::select! {
-            response = sending => response.ok_or_else(|| unknown(&"this node is stopping"))?,
+            response = sending => response,
             () = replaced => return Err(unknown(&"it lost the registry's leadership")),
         };
         match response {
-            Ok(payload) => payload.decode().map_err(|error| unknown(&error))?,
+            Ok(result) => result,
             Err(error) if error.is_certainly_not_done() => Err(no_leader(error)),
             Err(error) => Err(unknown(&error)),
         }
     }
 
     pub(super) fn leader(&self) -> Option<NodeId> {
-        self.metadata.image().topic_by_name(SCHEMAS_TOPIC)?.partition(PartitionIndex(0))?.leader
+        self.host
+            .metadata
+            .image()
+            .topic_by_name(SCHEMAS_TOPIC)?
+            .partition(PartitionIndex(0))?
+            .leader
     }
 
     /// Another node may just have created the topic, and returned an id.
     pub(super) async fn catch_up(&self) -> Result<(), Error> {
         let wait = Duration::from_millis(CATCH_UP_MS_MAX);
-        let committed = match timeout(wait, self.metadata.quorum()).await {
+        let committed = match timeout(wait, self.host.metadata.quorum()).await {
             Ok(quorum) => quorum.map_err(no_leader)?.high_watermark,
             Err(_) => return Err(no_leader("the controller does not respond")),
         };
-        match self.metadata.wait_beyond(committed.saturating_sub(1), wait).await {
+        match self.host.metadata.wait_beyond(committed.saturating_sub(1), wait).await {
             true => Ok(()),
             false => Err(no_leader("this node's metadata lags")),
         }
@@ -197,16 +180,14 @@ impl Registry {
     }
 
     async fn serve_peer_unboxed(self: &Arc<Self>, call: Payload) -> Result<Payload, Declined> {
-        let this = Arc::clone(self);
-        let serving = run_on(&self.peers.data, async move {
-            let call: Call = call.decode()?;
+        let (this, Forwarded::<Call>(call, reply)) = (Arc::clone(self), call.decode()?);
+        let serving = spawn::run_on(self.host.peers.data(), "registry call", async move {
             let deadline = Instant::now() + Duration::from_millis(REQUEST_MS_MAX);
             let work = async { this.execute(&this.schemas.view().await?, &call, deadline).await };
-            let result = timeout_at(deadline, work).await.unwrap_or_else(|_| Err(timed_out()));
-            Ok::<_, Declined>(Payload::encode(&result))
+            timeout_at(deadline, work).await.unwrap_or_else(|_| Err(timed_out()))
         });
         // Declining would claim that nothing was done.
         let stopped = Error::new(code::FORWARDING, "The registry's leader is stopping.");
-        serving.await.unwrap_or_else(|| Ok(Payload::encode(&Err::<Answer, _>(stopped))))
+        Ok(reply.with(&serving.await.unwrap_or(Err(stopped))))
     }
 }

@@ -143,8 +143,8 @@ impl Registry {
             }
         };
         let route = Route::parse(&request.method, &request.path)?;
-        let rights = caller.rights(&self.metadata);
-        let version = self.metadata.image().state().metadata_version();
+        let rights = caller.rights(&self.host.metadata);
+        let version = self.host.metadata.image().state().metadata_version();
         let task = Task {
             view,
             work: &self.work,
@@ -152,7 +152,7 @@ impl Registry {
             version,
             rights,
             user: caller.user(),
-            coordinators: &self.coordinators,
+            coordinators: &self.host.coordinators,
             body: &request.body,
             deadline,
         };

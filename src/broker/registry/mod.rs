@@ -22,19 +22,17 @@ mod status;
 mod transfer;
 mod validation;
 
-pub use forward::Peers;
-
+use crate::coordinator::SCHEMAS_TOPIC;
 use crate::coordinator::schemas::{Error, Schemas, code};
-use crate::coordinator::{Coordinators, SCHEMAS_TOPIC};
 use crate::env::shutdown::Shutdown;
+use crate::handles::Handles;
 use crate::kafka::{self, Rejection};
 use crate::limits::registry::{BODY_BYTES_MAX, REQUEST_MS_MAX};
-use crate::metadata;
 use crate::metadata::state::configs::{advertised, validation::Validation};
 use crate::schema::Format;
 use crate::security::access::{Policy, Session};
+use crate::types::TopicPartition;
 use crate::types::registry::{NOT_ENABLED, Reply, Request};
-use crate::types::{NodeId, TopicPartition};
 use access::{Audit, Caller};
 use forward::Call;
 use futures::future::BoxFuture;
@@ -48,14 +46,12 @@ use tokio::time::Instant;
 /// One node's part of the registry. Every node has one, with or without an HTTP port.
 #[derive(Debug)]
 pub struct Registry {
-    node: NodeId,
-    metadata: metadata::Handle,
+    host: Arc<Handles>,
     policy: Policy,
     /// `None` without `--schema-registry`.
     url: Option<Url>,
     schemas: Schemas,
-    coordinators: Arc<Coordinators>,
-    peers: Peers,
+    slots: forward::Slots,
     work: leader::Work,
     validator: validation::Validator,
     status: status::Status,
@@ -84,21 +80,13 @@ fn reply(result: Result<String, Error>) -> Reply {
 }
 
 impl Registry {
-    pub fn new(
-        metadata: metadata::Handle,
-        coordinators: &Arc<Coordinators>,
-        peers: Peers,
-        policy: Policy,
-        url: Option<Url>,
-    ) -> Self {
+    pub fn new(host: Arc<Handles>, url: Option<Url>) -> Self {
         Self {
-            node: peers.node(),
-            metadata,
-            policy,
+            policy: host.config.access_policy(),
             url,
-            schemas: Schemas::new(coordinators),
-            coordinators: Arc::clone(coordinators),
-            peers,
+            schemas: Schemas::new(&host.coordinators),
+            host,
+            slots: forward::Slots::default(),
             work: leader::Work::default(),
             validator: validation::Validator::default(),
             status: status::Status::default(),
@@ -111,7 +99,7 @@ impl Registry {
     }
 
     fn has_topic(&self) -> bool {
-        self.metadata.image().topic_by_name(SCHEMAS_TOPIC).is_some()
+        self.host.metadata.image().topic_by_name(SCHEMAS_TOPIC).is_some()
     }
 
     /// Answers a client's request.
@@ -137,7 +125,7 @@ impl Registry {
             _ => {}
         }
         let caller = Caller::new(&self.policy, session);
-        caller.authorize(&self.metadata, &route.op)?;
+        caller.authorize(&self.host.metadata, &route.op)?;
         let audit = Audit::begin(session, &route);
         let deadline = Instant::now() + Duration::from_millis(REQUEST_MS_MAX);
         let call = Call::Api { caller, request };
@@ -162,7 +150,7 @@ impl Registry {
     }
 
     fn probe(&self, probe: Probe, session: &Session) -> String {
-        let image = self.metadata.image();
+        let image = self.host.metadata.image();
         to_json(&match probe {
             Probe::Root => json!({}),
             Probe::Types => json!(Format::ALL),
@@ -176,7 +164,7 @@ impl Registry {
                 let url = self.url.as_ref().and_then(|url| match url {
                     Url::Fixed(url) => Some(url.clone()),
                     Url::AnyHost { scheme, port } => {
-                        let own = image.broker(self.node)?;
+                        let own = image.broker(self.host.node_id)?;
                         let listener =
                             &own.endpoint(&session.listener).or(own.endpoints.first())?.listener;
                         let host =

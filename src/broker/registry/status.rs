@@ -53,7 +53,7 @@ impl Registry {
         let mut add = |code: &str, impact, message: String| {
             all.push(Finding { code: code.to_owned(), impact, message });
         };
-        let image = self.metadata.image();
+        let image = self.host.metadata.image();
         let shown = Duration::from_millis(FAILURE_SHOWN_MS);
         let failure = self.status.failure().clone().filter(|(at, _)| at.elapsed() < shown);
         let cause = match self.schemas.load_failure() {
@@ -77,7 +77,7 @@ impl Registry {
             add("schema_registry_full", Impact::Degraded, message.to_owned());
         }
         if !self.has_topic()
-            && image.controller() == Some(self.node)
+            && image.controller() == Some(self.host.node_id)
             && let Some(topic) =
                 image.topics().find(|it| Validation::of(image.state(), &it.name).is_some())
         {

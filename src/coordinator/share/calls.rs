@@ -6,13 +6,14 @@
 use super::Shares;
 use super::api::{Key, Listed, Operation, Outcome, ROW_BYTES, StateError};
 use super::machine::Outcomes;
+use crate::coordinator::transactions::PeerRequest;
 use crate::coordinator::{OFFSETS_TOPIC, SHARE_STATE_TOPIC};
 use crate::env::spawn;
 use crate::limits::share::{
     BACKLOGS_PER_REPORT_MAX, LEADER_CHECK_MS, LISTED_BYTES_MAX, OPERATION_MS_MAX,
     QUEUED_OPERATIONS_MAX, RETRY_MS, STEP_BYTES, SURVEY_MS_MAX, TOPIC_WAIT_MS,
 };
-use crate::rpc::Payload;
+use crate::rpc::{self, Payload};
 use crate::types::{NodeId, Offset, PartitionIndex, TopicId};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -26,14 +27,19 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 /// A call to another node. Variants are only ever appended. Needs `Feature::ShareGroups`.
 #[derive(Debug, Serialize, Deserialize)]
 pub(in crate::coordinator) enum ShareCall {
-    /// The response is `Option<Outcomes>`.
-    Apply { shard: PartitionIndex, operations: Vec<Operation> },
-    /// The response is `Vec<Listed>`: the share-partitions that `leader` serves.
-    List { leader: NodeId },
-    /// The response is `Vec<Option<Bounds>>`, one per partition.
-    Bounds(Vec<(TopicId, PartitionIndex)>),
-    /// The response is `()`. Needs `Feature::WaitingJobs`.
-    Backlogs(Vec<Key>),
+    Apply {
+        shard: PartitionIndex,
+        operations: Vec<Operation>,
+        reply: rpc::Reply<Option<Outcomes>>,
+    },
+    /// The share-partitions that `leader` serves.
+    List {
+        leader: NodeId,
+        reply: rpc::Reply<Vec<Listed>>,
+    },
+    Bounds(Vec<(TopicId, PartitionIndex)>, rpc::Reply<Vec<Option<Bounds>>>),
+    /// Needs `Feature::WaitingJobs`.
+    Backlogs(Vec<Key>, rpc::Reply<()>),
 }
 
 /// A partition's log start and high watermark.
@@ -164,7 +170,7 @@ impl Shares {
                 }
             }
         };
-        let call = self.call::<Option<Outcomes>>(node, ShareCall::Apply { shard, operations });
+        let call = self.call(node, |reply| ShareCall::Apply { shard, operations, reply });
         tokio::select! {
             biased;
             outcomes = call => outcomes.flatten(),
@@ -172,9 +178,13 @@ impl Shares {
         }
     }
 
-    async fn call<T: DeserializeOwned>(&self, node: NodeId, call: ShareCall) -> Option<T> {
+    async fn call<T: DeserializeOwned>(
+        &self,
+        node: NodeId,
+        call: impl FnOnce(rpc::Reply<T>) -> ShareCall,
+    ) -> Option<T> {
         let image = self.runtime.local.metadata.image();
-        self.network.as_ref()?.call_shares(&image, node, call).await
+        self.network.as_ref()?.call(&image, node, |reply| PeerRequest::Share(call(reply))).await
     }
 
     async fn apply_here(&self, shard: PartitionIndex, batch: Vec<Operation>) -> Option<Outcomes> {
@@ -187,7 +197,7 @@ impl Shares {
         if node == leader {
             return self.list_here(leader);
         }
-        let call = self.call::<Vec<Listed>>(node, ShareCall::List { leader });
+        let call = self.call(node, |reply| ShareCall::List { leader, reply });
         timeout(Duration::from_millis(SURVEY_MS_MAX), call).await.ok().flatten().unwrap_or_default()
     }
 
@@ -219,7 +229,7 @@ impl Shares {
         if node == self.runtime.local.node_id {
             return self.bounds_here(&partitions);
         }
-        let call = self.call::<Vec<Option<Bounds>>>(node, ShareCall::Bounds(partitions));
+        let call = self.call(node, |reply| ShareCall::Bounds(partitions, reply));
         timeout(Duration::from_millis(SURVEY_MS_MAX), call).await.ok().flatten().unwrap_or_default()
     }
 
@@ -251,7 +261,7 @@ impl Shares {
         if self.has_waiting_jobs() {
             let calls = by_node
                 .into_iter()
-                .map(|(node, keys)| self.call::<()>(node, ShareCall::Backlogs(keys)));
+                .map(|(node, keys)| self.call(node, |reply| ShareCall::Backlogs(keys, reply)));
             futures::future::join_all(calls).await;
         }
     }
@@ -259,15 +269,15 @@ impl Shares {
     /// Serves another node's call.
     pub(in crate::coordinator) async fn serve_peer(&self, call: ShareCall) -> Payload {
         match call {
-            ShareCall::Apply { shard, operations } => {
-                Payload::encode(&self.apply_here(shard, operations).await)
+            ShareCall::Apply { shard, operations, reply } => {
+                reply.with(&self.apply_here(shard, operations).await)
             }
-            ShareCall::List { leader } => Payload::encode(&self.list_here(leader)),
-            ShareCall::Backlogs(keys) => {
+            ShareCall::List { leader, reply } => reply.with(&self.list_here(leader)),
+            ShareCall::Backlogs(keys, reply) => {
                 self.backlogs.note(keys);
-                Payload::encode(&())
+                reply.with(&())
             }
-            ShareCall::Bounds(partitions) => Payload::encode(&self.bounds_here(&partitions)),
+            ShareCall::Bounds(partitions, reply) => reply.with(&self.bounds_here(&partitions)),
         }
     }
 }

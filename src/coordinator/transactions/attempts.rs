@@ -14,7 +14,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 /// Orders the marker calls of one node. Rejecting one is always safe, because its sender retries.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(super) struct Attempt {
+pub(in crate::coordinator) struct Attempt {
     sender: NodeId,
     broker_epoch: BrokerEpoch,
     /// How many calls this process had given up on before.

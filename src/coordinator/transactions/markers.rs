@@ -12,6 +12,7 @@ use crate::metadata::Image;
 use crate::partition::late::Moment;
 use crate::partition::{self, Marker, Partition};
 use crate::protocol::ErrorCode;
+use crate::rpc::Reply;
 use crate::types::mutant::Planted;
 use crate::types::version::Feature;
 use crate::types::{LeaderEpoch, NodeId, TopicPartition};
@@ -94,10 +95,10 @@ impl Markers {
             join_all(names.iter().map(|name| self.write_here(marker, name, None))).await
         } else {
             let Some(network) = &self.network else { return names };
-            let request = self.request(image, *marker, names.clone());
+            let request = |reply| self.request(image, *marker, names.clone(), reply);
             let codes = tokio::select! {
                 biased;
-                codes = network.call::<Vec<i16>>(image, leader, &request) => codes,
+                codes = network.call(image, leader, request) => codes,
                 () = self.fenced(leader) => None,
             };
             if codes.is_none() {
@@ -111,10 +112,16 @@ impl Markers {
         names.into_iter().filter(|_| !codes.next().is_some_and(is_done)).collect()
     }
 
-    fn request(&self, image: &Image, marker: Marker, names: Vec<TopicPartition>) -> PeerRequest {
+    fn request(
+        &self,
+        image: &Image,
+        marker: Marker,
+        names: Vec<TopicPartition>,
+        reply: Reply<Vec<i16>>,
+    ) -> PeerRequest {
         let is_fenced = image.state().metadata_version().supports(Feature::ReplicaAudit);
         let Some(own) = image.broker(self.groups.local.node_id).filter(|_| is_fenced) else {
-            return PeerRequest::WriteMarkers { marker, partitions: names };
+            return PeerRequest::WriteMarkers { marker, partitions: names, reply };
         };
         let with_epoch = |name: TopicPartition| {
             let epoch = image.partition(&name).map_or(LeaderEpoch::NONE, |one| one.leader_epoch);
@@ -122,7 +129,7 @@ impl Markers {
         };
         let attempt = self.attempts.current(own.id, own.epoch);
         let partitions = names.into_iter().map(with_epoch).collect();
-        PeerRequest::WriteFencedMarkers { marker, attempt, partitions }
+        PeerRequest::WriteFencedMarkers { marker, attempt, partitions, reply }
     }
 
     /// Resolves once a node has lost its leaderships, so that a call need not run to its deadline.

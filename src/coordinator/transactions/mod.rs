@@ -7,6 +7,7 @@ mod network;
 mod pause;
 
 pub use network::Network;
+pub(in crate::coordinator) use network::PeerRequest;
 
 use super::group::Groups;
 use super::group::record::Record;
@@ -18,7 +19,7 @@ use super::topic::{Replicas, TopicSpec};
 use super::txn::{self, Config, Filter, Operation, Producer, TRANSACTIONS_TOPIC, TxnShard};
 use super::{Error, OFFSETS_TOPIC};
 use crate::config::BrokerConfig;
-use crate::limits::txn::{BUSY_WAIT_MS, HANGING_GRACE_MS_MAX, ID_BYTES_MAX, PEER_CALL_MS};
+use crate::limits::txn::{BUSY_WAIT_MS, HANGING_GRACE_MS_MAX, ID_BYTES_MAX};
 use crate::limits::{GROUP_NAME_BYTES_MAX, INTERNAL_REPLICAS_MAX};
 use crate::log::AppendError;
 use crate::metadata;
@@ -35,11 +36,11 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::future::join_all;
 use markers::Markers;
-use network::{Enlistment, PeerRequest};
+use network::Enlistment;
 use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::time::{Instant, timeout, timeout_at};
+use tokio::time::{Instant, timeout_at};
 
 /// The transaction coordinator of this node.
 #[derive(Debug)]
@@ -234,8 +235,7 @@ impl Transactions {
             return self.enlist_here(enlistment).await;
         }
         let network = self.markers.network.as_ref().ok_or(ErrorCode::CoordinatorNotAvailable)?;
-        let response: Option<Result<Vec<TopicPartition>, i16>> =
-            network.call(&image, leader, &PeerRequest::Enlist(enlistment)).await;
+        let response = network.call(&image, leader, |it| PeerRequest::Enlist(enlistment, it)).await;
         response.ok_or(ErrorCode::CoordinatorNotAvailable)?.map_err(ErrorCode::from_i16)
     }
 
@@ -326,32 +326,29 @@ impl Transactions {
         let request: PeerRequest = call.decode()?;
         let this = Arc::clone(self);
         let serving = async move {
-            match request {
-                PeerRequest::Enlist(asked) => {
-                    Payload::encode(&this.enlist_here(asked).await.map_err(ErrorCode::to_i16))
+            Some(match request {
+                PeerRequest::Enlist(asked, reply) => {
+                    reply.with(&this.enlist_here(asked).await.map_err(ErrorCode::to_i16))
                 }
-                PeerRequest::Offsets { shard, from } => {
-                    Payload::encode(&this.markers.groups.export_page(shard, &from).await)
+                PeerRequest::Offsets { shard, from, reply } => {
+                    reply.with(&this.markers.groups.export_page(shard, &from).await)
                 }
                 PeerRequest::Share(call) => this.shares.serve_peer(call).await,
-                PeerRequest::WriteMarkers { marker, partitions } => {
+                PeerRequest::WriteMarkers { marker, partitions, reply } => {
                     let writes = partitions.iter().map(|name| this.write_marker(&marker, name));
                     let codes = join_all(writes).await.into_iter().map(ErrorCode::to_i16);
-                    Payload::encode(&codes.collect::<Vec<_>>())
+                    reply.with(&codes.collect())
                 }
-                PeerRequest::WriteFencedMarkers { marker, attempt, partitions } => {
+                PeerRequest::WriteFencedMarkers { marker, attempt, partitions, reply } => {
                     let writes = partitions.iter().map(|(name, epoch)| {
                         this.markers.write_here(&marker, name, Some((attempt, *epoch)))
                     });
                     let codes = join_all(writes).await.into_iter().map(ErrorCode::to_i16);
-                    Payload::encode(&codes.collect::<Vec<_>>())
+                    reply.with(&codes.collect())
                 }
-            }
+            })
         };
-        let serving = timeout(Duration::from_millis(PEER_CALL_MS), serving);
-        let unserved = || Declined("the transaction call was not completed".to_owned());
-        let network = self.markers.network.as_ref().ok_or_else(unserved)?;
-        network.on_data_runtime(serving).await.and_then(Result::ok).ok_or_else(unserved)
+        self.markers.network.as_ref().ok_or_else(network::unserved)?.serve(serving).await
     }
 }
 

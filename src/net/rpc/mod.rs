@@ -20,6 +20,7 @@
 //! Must never: decide anything, or know what metadata or a partition is; it carries calls.
 
 mod bulk;
+mod calls;
 mod dial;
 mod envelope;
 mod error;
@@ -43,6 +44,7 @@ mod tls;
 mod transport;
 mod turnstile;
 
+pub use calls::{Message, Peers, Reply, Request, Service};
 pub use dial::identify_with;
 pub use dial::{Alive, identify};
 pub use envelope::Payload;

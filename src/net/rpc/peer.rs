@@ -12,7 +12,7 @@ use super::service::{
 };
 use super::tls::Socket;
 use super::transport::{End, Transport};
-use super::{Alive, Error, Own, Payload, frame_bytes_max, replica};
+use super::{Alive, Error, Own, Payload, Service, frame_bytes_max, replica};
 use crate::env::{rng, spawn};
 use crate::limits::{
     RPC_BACKOFF_MS_MAX, RPC_BACKOFF_MS_MIN, RPC_CALLS_PER_CONNECTION_MAX, RPC_DEADLINE_MS_MAX,
@@ -477,16 +477,6 @@ impl ControlPeer {
         call!(self.0, request, deadline, ClusterRequest, ClusterResponse, Control)
     }
 
-    /// Makes a call between a transaction coordinator and a partition leader.
-    #[doc(hidden)]
-    pub async fn transaction(
-        &self,
-        request: Payload,
-        deadline: Duration,
-    ) -> Result<Payload, Error> {
-        call!(self.0, request, deadline, ClusterRequest, ClusterResponse, Transaction)
-    }
-
     /// Reads the node's wall clock.
     #[doc(hidden)]
     pub async fn clock(&self, deadline: Duration) -> Result<TimestampMs, Error> {
@@ -510,34 +500,22 @@ impl ControlPeer {
         call!(self.0, order, deadline, ClusterRequest, ClusterResponse, Ticket)?.decode()
     }
 
-    /// Sends dead letters, or asks for the figures of share groups.
-    #[doc(hidden)]
-    pub async fn delivery(&self, request: Payload, deadline: Duration) -> Result<Payload, Error> {
-        call!(self.0, request, deadline, ClusterRequest, ClusterResponse, Delivery)
-    }
-
-    /// Makes a call of a replica audit.
-    #[doc(hidden)]
-    pub async fn audit(&self, request: Payload, deadline: Duration) -> Result<Payload, Error> {
-        call!(self.0, request, deadline, ClusterRequest, ClusterResponse, Audit)
-    }
-
-    /// A call about mirrors.
-    #[doc(hidden)]
-    pub async fn mirror(&self, request: Payload, deadline: Duration) -> Result<Payload, Error> {
-        call!(self.0, request, deadline, ClusterRequest, ClusterResponse, Mirror)
-    }
-
-    /// A call about the bucket or a restore point.
-    #[doc(hidden)]
-    pub async fn bucket(&self, request: Payload, deadline: Duration) -> Result<Payload, Error> {
-        call!(self.0, request, deadline, ClusterRequest, ClusterResponse, Bucket)
-    }
-
-    /// Calls the schema registry's leader.
-    #[doc(hidden)]
-    pub async fn registry(&self, request: Payload, deadline: Duration) -> Result<Payload, Error> {
-        call!(self.0, request, deadline, ClusterRequest, ClusterResponse, Registry)
+    pub(super) async fn service(
+        &self,
+        service: Service,
+        request: Payload,
+        deadline: Duration,
+    ) -> Result<Payload, Error> {
+        macro_rules! by_service {
+            ($($call:ident)*) => {
+                match service {
+                    $(Service::$call => {
+                        call!(self.0, request, deadline, ClusterRequest, ClusterResponse, $call)
+                    })*
+                }
+            };
+        }
+        by_service!(Audit Bucket Delivery Mirror Registry Transaction)
     }
 
     /// Asks the node who it is: a round trip through all of it, unlike a probe.

@@ -128,9 +128,10 @@ async fn run(task: &Task, command: Command, changes: bool) -> Result<Value> {
         }
         Command::Sync => {
             return Ok(json!(
-                peers::call::<Vec<String>>(
+                peers::call(
                     task,
-                    task.mirror(&image).map(|_| image.controller().unwrap_or(task.node.host.id))?,
+                    task.mirror(&image)
+                        .map(|_| image.controller().unwrap_or(task.node.host.node_id))?,
                     Call::Sync
                 )
                 .await?

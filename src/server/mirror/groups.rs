@@ -261,9 +261,7 @@ async fn send(task: &Task, positions: Positions, mode: CopyMode) -> Result<Vec<S
             task.node.image().topic_by_name(OFFSETS_TOPIC)?.partition(index)?.leader
         });
         let outcome = match leader {
-            Some(node) => {
-                peers::call::<Option<String>>(task, node, Call::Group(copy.clone())).await
-            }
+            Some(node) => peers::call(task, node, |reply| Call::Group(copy.clone(), reply)).await,
             None => fail("its coordinator is unavailable"),
         };
         if outcome.is_ok() || Instant::now() >= deadline {

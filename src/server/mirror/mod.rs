@@ -38,26 +38,21 @@ pub(crate) use commands::serve;
 pub(crate) use peers::serve_peer;
 pub(crate) use status::{Overview, describe_all};
 
-use crate::config::BrokerConfig;
-use crate::coordinator::Coordinators;
-use crate::env::clock::Clock;
 use crate::env::shutdown::Shutdown;
 use crate::env::spawn;
+use crate::handles::Handles;
 use crate::limits::mirror::JOBS_MAX;
 use crate::metadata::Image;
-use crate::metadata::state::configs::StaticConfigs;
 use crate::metadata::state::mirror::Change;
 use crate::metadata::state::mirror::{Intake, Mirror, Phase, Settings, Step};
-use crate::partition::Table;
-use crate::types::{NodeId, TimestampMs};
-use crate::{metadata, registry, rpc};
+use crate::types::TimestampMs;
+use crate::{metadata, registry};
 use futures::FutureExt;
 use futures::future::LocalBoxFuture;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
-use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, oneshot};
 use tokio::time::sleep;
 
@@ -77,26 +72,11 @@ fn fail<T>(cause: impl Into<String>) -> Result<T> {
     Err(Error(cause.into()))
 }
 
-/// What mirrors use of their node.
-#[derive(Debug)]
-pub(crate) struct Host {
-    pub(crate) id: NodeId,
-    pub(crate) metadata: metadata::Handle,
-    pub(crate) partitions: Arc<Table>,
-    pub(crate) coordinators: Arc<Coordinators>,
-    pub(crate) registry: Arc<registry::Registry>,
-    pub(crate) clock: Arc<dyn Clock>,
-    pub(crate) config: BrokerConfig,
-    pub(crate) statics: StaticConfigs,
-    pub(crate) pool: rpc::Pool,
-    pub(crate) control: Handle,
-    pub(crate) data: Handle,
-}
-
 /// This node's part in all mirrors.
 #[derive(Debug)]
 pub(crate) struct Node {
-    host: Host,
+    host: Arc<Handles>,
+    registry: Arc<registry::Registry>,
     boards: Mutex<BTreeMap<String, status::Board>>,
     verifications: verify::Jobs,
     jobs: Semaphore,
@@ -109,9 +89,10 @@ enum Role {
 }
 
 impl Node {
-    pub(crate) fn new(host: Host) -> Arc<Self> {
+    pub(crate) fn new(host: Arc<Handles>, registry: Arc<registry::Registry>) -> Arc<Self> {
         Arc::new(Self {
             host,
+            registry,
             boards: Mutex::default(),
             verifications: Default::default(),
             jobs: Semaphore::new(JOBS_MAX),
@@ -177,7 +158,7 @@ impl Node {
     }
 
     fn directs(&self, image: &Image) -> bool {
-        image.controller() == Some(self.host.id) && !self.host.metadata.may_be_fenced()
+        image.controller() == Some(self.host.node_id) && !self.host.metadata.may_be_fenced()
     }
 
     /// Waits for a later image than `seen`, and lets a burst of changes pass.
@@ -194,7 +175,7 @@ impl Node {
     where
         F: Future<Output = Result<T, metadata::Error>> + Send + 'static,
     {
-        Ok(spawn::run_on(&self.host.control, "mirror", call(self.host.metadata.clone()))
+        Ok(spawn::run_on(self.host.peers.control(), "mirror", call(self.host.metadata.clone()))
             .await
             .ok_or(metadata::Error::Stopped)??)
     }
@@ -203,7 +184,9 @@ impl Node {
         &self,
         work: impl Future<Output = Result<T>> + Send + 'static,
     ) -> Result<T> {
-        spawn::run_on(&self.host.data, "mirror", work).await.ok_or(metadata::Error::Stopped)?
+        spawn::run_on(self.host.peers.data(), "mirror", work)
+            .await
+            .ok_or(metadata::Error::Stopped)?
     }
 }
 

@@ -1,12 +1,13 @@
 //! Calls between nodes about mirrors. They need `Feature::Mirrors`.
 
+use super::api::Verification;
 use super::logs::{self, End};
 use super::{Node, Result, Task, director, fail, groups, status, verify};
 use crate::env::spawn;
 use crate::limits::mirror::{COMMAND_TIMEOUT, RETRY_TIMEOUT, STALL_TIMEOUT};
 use crate::metadata::state::Topic;
 use crate::metadata::state::mirror::Place;
-use crate::rpc::{Declined, Payload};
+use crate::rpc::{self, Declined, Message, Payload, Request, Service};
 use crate::types::{LeaderEpoch, NodeId};
 use futures::future::join_all;
 use serde::de::DeserializeOwned;
@@ -14,79 +15,69 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::time::timeout;
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) enum Call {
-    Status,
-    Sync,
-    Ends { led: Vec<(Place, LeaderEpoch)>, aborts: bool },
-    Group(groups::Copy),
-    Verify(i32, Vec<Place>),
+    Status(Reply<status::Board>),
+    Sync(Reply<Vec<String>>),
+    Ends { led: Vec<(Place, LeaderEpoch)>, aborts: bool, reply: Reply<Vec<(Place, End)>> },
+    Group(groups::Copy, Reply<Option<String>>),
+    Verify(i32, Vec<Place>, Reply<Verification>),
 }
 
-impl Call {
+type Reply<T> = rpc::Reply<Result<T>>;
+
+/// A call, after the name of its mirror.
+#[derive(Serialize, Deserialize)]
+struct Named(String, Call);
+
+impl Message for Named {
+    const SERVICE: Service = Service::Mirror;
+
     fn limit(&self) -> Duration {
-        match self {
-            Self::Sync => COMMAND_TIMEOUT,
-            Self::Group(_) => STALL_TIMEOUT,
-            Self::Status => Duration::from_secs(2),
+        match self.1 {
+            Call::Sync(_) => COMMAND_TIMEOUT,
+            Call::Group(..) => STALL_TIMEOUT,
+            Call::Status(_) => Duration::from_secs(2),
             _ => RETRY_TIMEOUT,
         }
     }
 }
 
-pub(super) async fn call<T: DeserializeOwned>(task: &Task, node: NodeId, call: Call) -> Result<T> {
-    exchange(task, node, call)
-        .await
-        .and_then(|it| it.decode().ok())
-        .unwrap_or_else(|| fail(format!("node {node} does not respond")))
-}
-
-async fn exchange(task: &Task, node: NodeId, call: Call) -> Option<Payload> {
-    let host = &task.node.host;
-    if node == host.id {
-        return serve(task.clone(), call).await;
-    }
-    let peer = host.pool.control(node, &task.node.image().broker(node)?.rpc);
-    let (request, limit) = (Payload::encode(&(&task.name, &call)), call.limit());
-    spawn::run_on(
-        &host.control,
-        "mirror call",
-        async move { peer.mirror(request, limit).await.ok() },
-    )
-    .await?
+/// Calls any node, also this one.
+pub(super) async fn call<T: DeserializeOwned>(
+    task: &Task,
+    node: NodeId,
+    call: impl FnOnce(Reply<T>) -> Call,
+) -> Result<T> {
+    let request = Request::new(|reply| Named(task.name.clone(), call(reply)));
+    let response = match node == task.node.host.node_id {
+        true => request.serve_by(async |it| serve_peer(&task.node, &it).await.ok()).await,
+        false => task.node.host.call(node, request).await.ok(),
+    };
+    response.unwrap_or_else(|| fail(format!("node {node} does not respond")))
 }
 
 pub(crate) async fn serve_peer(node: &Arc<Node>, request: &Payload) -> Result<Payload, Declined> {
-    let (name, call): (String, Call) = request.decode()?;
-    serve(Task::new(node, &name), call)
-        .await
-        .ok_or_else(|| Declined("the call was not completed".to_owned()))
-}
-
-async fn serve(task: Task, call: Call) -> Option<Payload> {
-    let data = task.node.host.data.clone();
-    spawn::run_on(&data, "mirror call", async { timeout(call.limit(), respond(task, call)).await })
-        .await?
-        .ok()?
+    let named: Named = request.decode()?;
+    node.host.peers.serve(named.limit(), respond(Task::new(node, &named.0), named.1)).await
 }
 
 fn respond(task: Task, call: Call) -> futures::future::BoxFuture<'static, Option<Payload>> {
     Box::pin(async move {
         Some(match call {
-            Call::Status => Payload::encode(&Result::<_>::Ok(status::local(&task))),
-            Call::Sync => Payload::encode(&director::sync_now(&task).await),
-            Call::Ends { led, aborts } => {
+            Call::Status(reply) => reply.with(&Ok(status::local(&task))),
+            Call::Sync(reply) => reply.with(&director::sync_now(&task).await),
+            Call::Ends { led, aborts, reply } => {
                 let read = move || {
                     Vec::from_iter(led.into_iter().filter_map(|(place, epoch)| {
                         Some((place, logs::end(&task.node, place, epoch, aborts)?))
                     }))
                 };
-                Payload::encode(&Result::<_>::Ok(spawn::blocking("mirror", read).await?))
+                reply.with(&Ok(spawn::blocking("mirror", read).await?))
             }
-            Call::Group(copy) => Payload::encode(&groups::store(&task, copy).await),
-            Call::Verify(id, places) => Payload::encode(&verify::poll(&task, id, places)),
+            Call::Group(copy, reply) => reply.with(&groups::store(&task, copy).await),
+            Call::Verify(id, places, reply) => reply.with(&verify::poll(&task, id, places)),
         })
     })
 }
@@ -107,6 +98,6 @@ pub(super) async fn ends(task: &Task, topics: &[Topic], aborts: bool) -> BTreeMa
     }
     let asked = by_leader
         .into_iter()
-        .map(|(node, led)| call::<Vec<(Place, End)>>(task, node, Call::Ends { led, aborts }));
+        .map(|(node, led)| call(task, node, move |reply| Call::Ends { led, aborts, reply }));
     join_all(asked).await.into_iter().flatten().flatten().collect()
 }

@@ -11,7 +11,7 @@ use std::sync::Arc;
 fn local(task: &Task) -> Registry {
     let node = Arc::clone(&task.node);
     Registry::local(Box::new(move |request| {
-        let (node, registry) = (Arc::clone(&node), Arc::clone(&node.host.registry));
+        let (node, registry) = (Arc::clone(&node), Arc::clone(&node.registry));
         Box::pin(async move {
             node.on_data(async move { Ok(registry.serve_own(request).await) })
                 .await

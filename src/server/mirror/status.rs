@@ -75,11 +75,10 @@ pub(super) fn local(task: &Task) -> Board {
 pub(super) async fn gather(task: &Task) -> Board {
     let (nodes, mut all) =
         (Vec::from_iter(task.node.image().brokers_alive().map(|it| it.id)), Board::default());
-    for board in
-        join_all(nodes.into_iter().map(|node| peers::call::<Board>(task, node, Call::Status)))
-            .await
-            .into_iter()
-            .flatten()
+    for board in join_all(nodes.into_iter().map(|node| peers::call(task, node, Call::Status)))
+        .await
+        .into_iter()
+        .flatten()
     {
         all.partitions.extend(board.partitions);
         all.problems.extend(board.problems);
@@ -265,7 +264,8 @@ impl Overview {
             }
             for (topic, link) in image.state().mirrored(name).filter(|it| it.1.phase != Phase::Open)
             {
-                for (index, _) in topic.partitions().filter(|it| it.1.leader == Some(node.host.id))
+                for (index, _) in
+                    topic.partitions().filter(|it| it.1.leader == Some(node.host.node_id))
                 {
                     all.add(name, topic.name.as_str(), &view.partition(topic, link, index));
                 }

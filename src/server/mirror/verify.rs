@@ -49,11 +49,10 @@ pub(super) async fn poll_all(task: &Task, id: i32) -> Result<Verification> {
         }
     }
     let mut all = Verification { is_done: true, ..Default::default() };
-    for part in
-        join_all(led.into_iter().map(|(node, places)| {
-            peers::call::<Verification>(task, node, Call::Verify(id, places))
-        }))
-        .await
+    for part in join_all(led.into_iter().map(|(node, places)| {
+        peers::call(task, node, move |reply| Call::Verify(id, places, reply))
+    }))
+    .await
     {
         let part = part?;
         (all.is_done, all.partitions, all.records) = (

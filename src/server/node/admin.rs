@@ -55,6 +55,7 @@ pub(super) enum Phase {
 pub(super) struct Vitals {
     phase: AtomicU8,
     pub(super) started: Instant,
+    pub(super) handles: Arc<crate::handles::Handles>,
     pub(super) kafka: Arc<kafka::Metrics>,
     pub(super) pools: Arc<kafka::Pools>,
     pub(super) reconciler: Arc<Reconciler>,
@@ -96,7 +97,6 @@ impl Vitals {
         broker: Arc<Broker>,
         auditor: Arc<Auditor>,
         control: &super::services::ControlService,
-        catalog: super::catalog::Shared,
     ) -> Self {
         let metadata = broker.metadata.clone();
         let phase = AtomicU8::new(Phase::Starting as u8);
@@ -104,7 +104,8 @@ impl Vitals {
         let tiering = tiering(&reconciler, Arc::new(metadata.clone()));
         Self {
             tiering,
-            catalog,
+            catalog: Default::default(),
+            handles: Arc::clone(&control.handles),
             phase,
             started,
             kafka: Arc::default(),
@@ -113,7 +114,7 @@ impl Vitals {
             reconciler,
             metadata,
             broker,
-            coordinators: Arc::clone(&control.coordinators),
+            coordinators: Arc::clone(&control.handles.coordinators),
             delivery: Arc::clone(&control.delivery),
             mirrors: Arc::clone(&control.mirrors),
             auditor,

@@ -7,13 +7,11 @@ use super::lifecycle::Task;
 use super::listeners::Listeners;
 use super::{Error, start};
 use crate::config::{self, HostPort, ListenerConfig, NodeConfig};
-use crate::coordinator::Coordinators;
-use crate::env::shutdown::Shutdown;
 use crate::env::spawn;
+use crate::handles::Handles;
 use crate::limits::login::CERTIFICATE_CHECK_MS;
-use crate::metadata;
 use crate::registry::http::{self, Guard};
-use crate::registry::{Peers, Registry, Url};
+use crate::registry::{Registry, Url};
 use crate::security::login::{BasicLogins, Mechanism};
 use crate::security::tls::{Acceptor, ClientAuth, ServerFiles};
 use crate::security::trust::{Trust, store};
@@ -60,31 +58,21 @@ pub(super) async fn bind(
     start::listen(&address, FLAG, ports).await.map(Some)
 }
 
-/// What the registry is built from.
-pub(super) struct Inputs<'a> {
-    pub(super) config: &'a NodeConfig,
-    /// `None` on a plaintext node.
-    pub(super) trust: Option<Arc<Trust>>,
-    pub(super) metadata: metadata::Handle,
-    pub(super) coordinators: &'a Arc<Coordinators>,
-    pub(super) peers: Peers,
-}
-
 /// Starts the registry on the current runtime. Its task ends with the shutdown.
 pub(super) fn launch(
-    inputs: Inputs<'_>,
+    handles: &Arc<Handles>,
+    config: &NodeConfig,
+    trust: Option<Arc<Trust>>,
     listeners: &mut Listeners,
-    shutdown: Shutdown,
 ) -> Result<(Running, Task), Error> {
-    let Inputs { config, trust, metadata, coordinators, peers } = inputs;
+    let shutdown = handles.stop.clone();
     let port = match listeners.registry.take() {
         Some(port) => Some((port, guard(config, listeners, trust.as_deref())?)),
         None => None,
     };
     let address = port.as_ref().map(|(port, _)| port.address);
     let url = port.as_ref().map(|(port, guard)| announce(config, port.address, guard));
-    let policy = config.broker.access_policy();
-    let registry = Arc::new(Registry::new(metadata, coordinators, peers, policy, url));
+    let registry = Arc::new(Registry::new(Arc::clone(handles), url));
     let own = Arc::clone(&registry);
     let task = spawn::spawn("schema registry", async move {
         let serving = async {

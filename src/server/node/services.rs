@@ -4,8 +4,8 @@ use super::admin::Vitals;
 use super::audit::Auditor;
 use super::clock::CheckedClock;
 use super::links;
-use crate::coordinator::Coordinators;
 use crate::delivery::Delivery;
+use crate::handles::Handles;
 use crate::metadata::{self, RaftCall};
 use crate::partition::serve::ReplicaServer;
 use crate::registry::Registry;
@@ -43,7 +43,7 @@ impl RaftHandler for RaftService {
 /// want to join.
 #[derive(Debug)]
 pub(super) struct ControlService {
-    pub(super) coordinators: Arc<Coordinators>,
+    pub(super) handles: Arc<Handles>,
     pub(super) delivery: Arc<Delivery>,
     pub(super) mirrors: Arc<crate::mirror::Node>,
     pub(super) clock: Arc<CheckedClock>,
@@ -52,20 +52,19 @@ pub(super) struct ControlService {
     pub(super) auditor: OnceLock<Arc<Auditor>>,
     pub(super) registry: Arc<Registry>,
     pub(super) vitals: OnceLock<Weak<Vitals>>,
-    pub(super) metadata: metadata::Handle,
 }
 
 impl ControlHandler for ControlService {
     async fn control(&self, _: Caller, request: Payload) -> Result<Payload, Declined> {
-        self.metadata.serve_control_boxed(&request).await
+        self.handles.metadata.serve_control_boxed(&request).await
     }
 
     async fn admit(&self, _: Caller, request: Payload) -> Result<Payload, Declined> {
-        self.metadata.serve_admission(&request).await
+        self.handles.metadata.serve_admission(&request).await
     }
 
     async fn transaction(&self, _: Caller, request: Payload) -> Result<Payload, Declined> {
-        self.coordinators.transactions().serve_peer(&request).await
+        self.handles.coordinators.transactions().serve_peer(&request).await
     }
 
     async fn audit(&self, _: Caller, request: Payload) -> Result<Payload, Declined> {
@@ -76,7 +75,7 @@ impl ControlHandler for ControlService {
     async fn bucket(&self, _: Caller, request: Payload) -> Result<Payload, Declined> {
         let starting = || Declined("this node is starting".to_owned());
         super::catalog::serve_peer(
-            self.vitals.get().and_then(Weak::upgrade).ok_or_else(starting)?,
+            &self.vitals.get().and_then(Weak::upgrade).ok_or_else(starting)?,
             &request,
         )
         .await
@@ -103,7 +102,7 @@ impl ControlHandler for ControlService {
     }
 
     fn refuses(&self, node: NodeId) -> Option<String> {
-        let image = self.metadata.image();
+        let image = self.handles.metadata.image();
         let removed = image.state().node(node).is_some_and(|node| node.removed);
         removed.then(|| format!("node {node} was removed from the cluster"))
     }

@@ -26,7 +26,7 @@ use super::{Error, defaults, discovery, registry, replenish, version};
 use crate::config::{HostPort, NodeConfig, StartMode};
 use crate::coordinator::Coordinators;
 use crate::coordinator::transactions::Network;
-use crate::delivery::{self, Delivery};
+use crate::delivery::Delivery;
 use crate::env::clock::{Clock, SystemClock};
 use crate::env::descriptors::{self, Shares};
 use crate::env::disk::{Disk, RealDisk};
@@ -36,6 +36,7 @@ use crate::env::memory;
 use crate::env::rng;
 use crate::env::shutdown::{self, Shutdown, Trigger};
 use crate::env::spawn;
+use crate::handles::Handles;
 use crate::kafka;
 use crate::limits::{
     CONTROL_BLOCKING_THREADS_MAX, CONTROL_THREADS, DATA_BLOCKING_THREADS_MAX, DATA_THREADS_MAX,
@@ -53,7 +54,7 @@ use crate::mirror;
 use crate::partition::Table;
 use crate::partition::fetcher::{Manager, ManagerOptions};
 use crate::partition::serve::ReplicaServer;
-use crate::rpc::{self, Own, Pool};
+use crate::rpc::{self, Own, Peers, Pool};
 use crate::security::trust::Trust;
 use crate::types::IncarnationId;
 use crate::types::memory::Pool as MemoryPool;
@@ -280,44 +281,32 @@ impl Startup {
         {
             membership.metadata.configure_cold_start(setting);
         }
-        let table = Arc::new(Table::new());
-        let coordinators = self.coordinators(&membership, &table);
-        let (registry, task) = self.registry(&membership, &coordinators, &stop_background)?;
+        let handles = Arc::new(self.handles(&membership, &stop_background));
+        let (registry, task) = {
+            let _inside = self.data.enter();
+            registry::launch(&handles, &self.config, self.trust(), &mut self.listeners)?
+        };
         tasks.push(task);
         let control = Arc::new(ControlService {
-            mirrors: self.mirrors(&membership, &table, &coordinators, &registry),
-            delivery: self.delivery(&membership, &table, &coordinators, &stop_background),
-            metadata: membership.metadata.clone(),
-            coordinators: Arc::clone(&coordinators),
+            mirrors: mirror::Node::new(Arc::clone(&handles), Arc::clone(&registry.registry)),
+            delivery: Delivery::new(Arc::clone(&handles)),
+            handles: Arc::clone(&handles),
             clock: Arc::clone(&self.checked_clock),
             links: Arc::new(super::links::Monitor::new(membership.broker.node_id())),
             auditor: OnceLock::new(),
             vitals: OnceLock::new(),
             registry: Arc::clone(&registry.registry),
         });
-        tasks.extend(self.serve_nodes(
-            sockets.rpc,
-            &membership,
-            &table,
-            &control,
-            &stop_background,
-        ));
+        tasks.extend(self.serve_nodes(sockets.rpc, &membership, &control));
         let Membership { metadata, broker, pool } = membership;
         let upkeep = self.trust().map(|trust| Upkeep::new(trust, metadata.clone(), pool.clone()));
         if let Some(upkeep) = upkeep.clone() {
             tasks.push(self.spawn_control("certificates", upkeep.run(stop_background.clone())));
         }
+        let table = Arc::clone(&handles.partitions);
         let (reconciler, notices) = self.reconciler(table, &broker, pool.clone())?;
-        let auditor = Arc::clone(control.auditor.get_or_init(|| {
-            let (control, data) = (self.control.handle().clone(), self.data.handle().clone());
-            let reconciler = Arc::clone(&reconciler);
-            Arc::new(Auditor::new(reconciler, metadata.clone(), pool.clone(), control, data))
-        }));
-        let catalog = super::catalog::Shared::new(
-            pool.clone(),
-            self.control.handle().clone(),
-            self.data.handle().clone(),
-        );
+        let auditor = || Arc::new(Auditor::new(Arc::clone(&reconciler), handles));
+        let auditor = Arc::clone(control.auditor.get_or_init(auditor));
         let comparing = clock::compare(
             Arc::clone(&self.checked_clock),
             Arc::clone(&broker),
@@ -334,7 +323,6 @@ impl Startup {
             Arc::clone(&broker),
             auditor,
             &control,
-            catalog,
         );
         let vitals = Arc::clone(probes.vitals.get_or_init(|| Arc::new(vitals)));
         vitals.registry.get_or_init(|| registry);
@@ -517,60 +505,28 @@ impl Startup {
         Ok((reconciler, notices))
     }
 
-    /// The group and transaction coordinators. They serve once this node leads their partitions.
-    fn coordinators(&self, membership: &Membership, table: &Arc<Table>) -> Arc<Coordinators> {
+    /// The coordinators among them serve once this node leads their partitions.
+    fn handles(&self, membership: &Membership, stop: &Shutdown) -> Handles {
         let (control, data) = (self.control.handle().clone(), self.data.handle().clone());
-        Coordinators::of_node(
-            membership.metadata.clone(),
-            Arc::clone(table),
-            Arc::clone(&self.clock),
-            &self.config.broker,
-            Network::new(membership.pool.clone(), control, data),
-        )
-    }
-
-    /// Delivers the records of this node's partitions to share groups.
-    fn delivery(
-        &self,
-        membership: &Membership,
-        table: &Arc<Table>,
-        coordinators: &Coordinators,
-        stop: &Shutdown,
-    ) -> Arc<Delivery> {
-        let (control, data) = (self.control.handle().clone(), self.data.handle().clone());
-        Delivery::new(delivery::Host {
+        let (peers, partitions) =
+            (Peers::new(membership.pool.clone(), control, data), Arc::new(Table::new()));
+        Handles {
             node_id: self.dir.identity().node_id,
             metadata: membership.metadata.clone(),
-            partitions: Arc::clone(table),
-            shares: Arc::clone(coordinators.shares()),
+            coordinators: Coordinators::of_node(
+                membership.metadata.clone(),
+                Arc::clone(&partitions),
+                Arc::clone(&self.clock),
+                &self.config.broker,
+                Network::new(peers.clone()),
+            ),
+            partitions,
             clock: Arc::clone(&self.clock),
             config: self.config.broker.clone(),
             statics: self.static_configs(),
-            peers: delivery::Peers::new(membership.pool.clone(), control, data),
+            peers,
             stop: stop.clone(),
-        })
-    }
-
-    fn mirrors(
-        &self,
-        membership: &Membership,
-        table: &Arc<Table>,
-        coordinators: &Arc<Coordinators>,
-        registry: &registry::Running,
-    ) -> Arc<mirror::Node> {
-        mirror::Node::new(mirror::Host {
-            id: self.dir.identity().node_id,
-            metadata: membership.metadata.clone(),
-            partitions: Arc::clone(table),
-            coordinators: Arc::clone(coordinators),
-            registry: Arc::clone(&registry.registry),
-            clock: Arc::clone(&self.clock),
-            config: self.config.broker.clone(),
-            statics: self.static_configs(),
-            pool: membership.pool.clone(),
-            control: self.control.handle().clone(),
-            data: self.data.handle().clone(),
-        })
+        }
     }
 
     /// Answers other nodes from now on: the metadata group needs that before it can take this node
@@ -579,11 +535,9 @@ impl Startup {
         &self,
         listener: TcpListener,
         membership: &Membership,
-        table: &Arc<Table>,
         control: &Arc<ControlService>,
-        stop: &Shutdown,
     ) -> Vec<Task> {
-        let metadata = &membership.metadata;
+        let Handles { metadata, partitions: table, stop, .. } = &*control.handles;
         let budget = self.config.broker.memory_budget();
         let server = ReplicaServer::within(Arc::clone(table), Arc::clone(&self.clock), budget);
         let handlers = rpc::Handlers {
@@ -605,25 +559,6 @@ impl Startup {
             spawn::spawn("discovery", discovery::run(broker, seeds, stop.clone())),
             spawn::spawn("replenish", replenishing),
         ]
-    }
-
-    /// Starts the schema registry, and its port if it has one.
-    fn registry(
-        &mut self,
-        membership: &Membership,
-        coordinators: &Arc<Coordinators>,
-        stop: &Shutdown,
-    ) -> Result<(registry::Running, Task), Error> {
-        let (control, data) = (self.control.handle().clone(), self.data.handle().clone());
-        let inputs = registry::Inputs {
-            config: &self.config,
-            trust: self.trust(),
-            metadata: membership.metadata.clone(),
-            coordinators,
-            peers: crate::registry::Peers::new(membership.pool.clone(), control, data),
-        };
-        let _inside = self.data.enter();
-        registry::launch(inputs, &mut self.listeners, stop.clone())
     }
 
     /// Makes this start of the node known to the cluster, as the node that the directory says.

@@ -8,7 +8,9 @@ use super::{Registry, body_too_large, reply};
 use crate::coordinator::schemas::{Error, code};
 use crate::env::descriptors::Shares;
 use crate::http::{self, Limits, Peer};
-use crate::limits::registry::{BODIES_MAX, BODY_BYTES_MAX, CONNECTIONS_MAX, IDLE_MS_MAX, TRANSFER_MS_MAX};
+use crate::limits::registry::{
+    BODIES_MAX, BODY_BYTES_MAX, CONNECTIONS_MAX, IDLE_MS_MAX, TRANSFER_MS_MAX,
+};
 use crate::security::access::Session;
 use crate::types::registry::{Reply, Request};
 use axum::Router;
@@ -85,7 +87,7 @@ impl Port {
             check_sender(&head.headers)?;
         }
         let login = head.headers.get(header::AUTHORIZATION).map(HeaderValue::as_bytes);
-        let session = self.guard.authenticate(&self.registry.metadata, peer, login).await?;
+        let session = self.guard.authenticate(&self.registry.host.metadata, peer, login).await?;
         let path = head.uri.path_and_query().map_or("/", |it| it.as_str()).to_owned();
         if is_read {
             return Ok((

@@ -63,7 +63,7 @@ impl Registry {
         // The log rejects a malformed or corrupt batch, with the same error on every topic.
         let Ok(header) = BatchHeader::parse(batch) else { return Ok(()) };
         let writer = || -> Writer {
-            let epoch = self.metadata.image().partition(partition).map(|it| it.leader_epoch);
+            let epoch = self.host.metadata.image().partition(partition).map(|it| it.leader_epoch);
             (header.producer_id, header.producer_epoch, partition.clone(), epoch)
         };
         let sequence = header.base_sequence.0;

@@ -51,7 +51,7 @@ impl Auditor {
 
     /// The replicated partitions that this node leads.
     fn led(&self) -> Vec<Place> {
-        let (image, mut led) = (self.metadata.image(), Vec::new());
+        let (image, mut led) = (self.host.metadata.image(), Vec::new());
         for topic in image.topics() {
             let ours = topic.partitions().filter(|(_, one)| {
                 one.leader == Some(self.reconciler.node) && one.replicas.len() > 1
@@ -63,13 +63,13 @@ impl Auditor {
 
     /// Bytes per second, unless the background audit is off.
     fn rate(&self) -> Option<u64> {
-        let version = self.metadata.image().state().metadata_version();
+        let version = self.host.metadata.image().state().metadata_version();
         Some(self.setting(RATE_CONFIG))
             .filter(|rate| *rate > 0 && version.supports(Feature::ReplicaAudit))
     }
 
     fn setting(&self, name: &str) -> u64 {
-        let (image, statics) = (self.metadata.image(), self.reconciler.statics());
+        let (image, statics) = (self.host.metadata.image(), self.reconciler.statics());
         let value = image.config_layers(None, self.reconciler.node, &statics).broker_number(name);
         value.and_then(|value| u64::try_from(value).ok()).unwrap_or(0)
     }

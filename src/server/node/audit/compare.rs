@@ -105,7 +105,7 @@ pub(super) async fn run(
     let followers = decided.isr.iter().copied().filter(|node| *node != own);
     let is_finished = audit.compare(followers.collect()).await.is_ok();
     let verdict = audit.tally.verdict(&audit.nodes);
-    let image = auditor.metadata.image();
+    let image = auditor.host.metadata.image();
     let is_unconfirmed = image
         .topic_by_id(id.topic)
         .is_some_and(|topic| topic.had_unacknowledged_risk(id.partition));

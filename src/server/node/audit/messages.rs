@@ -1,9 +1,24 @@
 //! The calls of an audit, from a partition's leader to each replica. Variants are only appended.
 
 use super::digest::Digest;
+use crate::limits::audit::CALL_MS;
 use crate::partition::inspect::{Obstacle, Position};
+use crate::rpc::{Message, Reply, Service};
 use crate::types::{LeaderEpoch, Offset, PartitionIndex, TopicId};
 use serde::{Deserialize, Serialize};
+use std::time::Duration;
+
+/// A call as it travels.
+#[derive(Serialize, Deserialize)]
+pub(super) struct Addressed(pub(super) AuditId, pub(super) Call, pub(super) Reply<Answer>);
+
+impl Message for Addressed {
+    const SERVICE: Service = Service::Audit;
+
+    fn limit(&self) -> Duration {
+        Duration::from_millis(CALL_MS)
+    }
+}
 
 /// Identifies one audit of one partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]

@@ -7,7 +7,7 @@
 //! Invariants:
 //! - A log is discarded only if a majority of all replicas agrees on every compared range, and the
 //!   difference showed twice within one leader epoch.
-//! - Calls leave from the control runtime. Partitions are read on the data runtime's blocking pool.
+//! - Partitions are read on the data runtime's blocking pool.
 
 mod background;
 mod compare;
@@ -23,19 +23,18 @@ pub(super) use sessions::Sessions;
 use super::counts::Count;
 use super::reconcile::Reconciler;
 use crate::env::spawn;
+use crate::handles::Handles;
 use crate::limits::audit::{CALL_MS, OUTVOTED_NOTICE_MS};
-use crate::metadata;
 use crate::partition::inspect::Obstacle;
-use crate::rpc::{Declined, Payload, Pool};
+use crate::rpc::{Declined, Payload, Request};
 use crate::types::audit::{Outcome, Status};
 use crate::types::{NodeId, PartitionIndex, TopicId, TopicPartition};
 use compare::Pacer;
-use messages::{Answer, AuditId, Call};
+use messages::{Addressed, Answer, AuditId, Call};
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
-use tokio::runtime::Handle;
 use tracing::Instrument as _;
 
 type Place = (TopicId, PartitionIndex);
@@ -44,10 +43,7 @@ type Place = (TopicId, PartitionIndex);
 #[derive(Debug)]
 pub(super) struct Auditor {
     reconciler: Arc<Reconciler>,
-    metadata: metadata::Handle,
-    pool: Pool,
-    control: Handle,
-    data: Handle,
+    host: Arc<Handles>,
     pub(super) sessions: Arc<Sessions>,
     pub(super) counts: Counts,
     requests: requests::Requests,
@@ -76,23 +72,14 @@ pub(super) enum Mark {
 }
 
 impl Auditor {
-    pub(super) fn new(
-        reconciler: Arc<Reconciler>,
-        metadata: metadata::Handle,
-        pool: Pool,
-        control: Handle,
-        data: Handle,
-    ) -> Self {
+    pub(super) fn new(reconciler: Arc<Reconciler>, host: Arc<Handles>) -> Self {
         Self {
             sessions: Arc::new(Sessions::new(
                 Arc::clone(&reconciler.clock),
                 reconciler.config.memory_budget().share(crate::types::memory::Pool::AUDIT),
             )),
             reconciler,
-            metadata,
-            pool,
-            control,
-            data,
+            host,
             counts: Counts::default(),
             requests: requests::Requests::default(),
             marks: Mutex::default(),
@@ -102,13 +89,13 @@ impl Auditor {
 
     /// Serves a leader's call.
     pub(super) async fn serve_peer(self: &Arc<Self>, call: &Payload) -> Result<Payload, Declined> {
-        let (id, call) = call.decode()?;
-        Ok(Payload::encode(&self.call_here(id, call).await))
+        let Addressed(id, call, reply) = call.decode()?;
+        Ok(reply.with(&self.call_here(id, call).await))
     }
 
     /// The marks that still apply. Takes no partition's lock.
     pub(super) fn marks(&self) -> Vec<(TopicPartition, Mark)> {
-        let (image, now_ms) = (self.metadata.image(), self.reconciler.clock.monotonic_ms());
+        let (image, now_ms) = (self.host.metadata.image(), self.reconciler.clock.monotonic_ms());
         let mut current = Vec::new();
         self.lock_marks().retain(|(topic, index), mark| {
             let Some(topic) = image.topic_by_id(*topic) else { return false };
@@ -138,7 +125,7 @@ impl Auditor {
         pacer: Pacer<'_>,
     ) -> Option<Outcome> {
         let led = || {
-            let image = self.metadata.image();
+            let image = self.host.metadata.image();
             let topic = image.topic_by_id(topic)?;
             let decided = topic.partition(partition)?.clone();
             let name = TopicPartition::new(topic.name.clone(), partition);
@@ -175,19 +162,14 @@ impl Auditor {
             let answer = tokio::time::timeout(deadline, self.call_here(id, call)).await;
             return answer.map_err(|error| silent(error.to_string()))?;
         }
-        let address = self.metadata.image().broker(node).map(|broker| broker.rpc.clone());
-        let peer = self.pool.control(node, &address.ok_or_else(|| silent("removed".to_owned()))?);
-        let response = peer.audit(Payload::encode(&(id, call)), deadline).await;
-        response.and_then(|payload| payload.decode()).map_err(|error| silent(error.to_string()))?
+        let response = self.host.call(node, Request::new(|it| Addressed(id, call, it))).await;
+        response.map_err(|error| silent(error.to_string()))?
     }
 
     async fn call_here(self: &Arc<Self>, id: AuditId, call: Call) -> Answer {
         let this = Arc::clone(self);
-        let task = {
-            let _inside = self.data.enter();
-            spawn::spawn("audit step", spawn::blocking("audit step", move || this.answer(id, call)))
-        };
-        let answer = task.await.ok().flatten().flatten();
+        let step = spawn::blocking("audit step", move || this.answer(id, call));
+        let answer = spawn::run_on(self.host.peers.data(), "audit step", step).await.flatten();
         answer.unwrap_or_else(|| Err(Obstacle::Unavailable("is stopping".to_owned())))
     }
 }

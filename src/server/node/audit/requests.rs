@@ -37,7 +37,7 @@ impl Auditor {
         tiering: Arc<Tiering>,
         request: Request,
     ) -> Reply {
-        let image = self.metadata.image();
+        let image = self.host.metadata.image();
         let version = image.state().metadata_version();
         if let Err(message) = version.require(Feature::ReplicaAudit, "verifying replicas") {
             return Reply::Refused(message);
@@ -46,7 +46,7 @@ impl Auditor {
             Request::List { topic } => Reply::Partitions(targets(&image, topic.as_deref())),
             Request::AcknowledgeLoss { partitions } => {
                 let cleared =
-                    losses::acknowledge(&self.metadata, &self.reconciler.shared, partitions);
+                    losses::acknowledge(&self.host.metadata, &self.reconciler.shared, partitions);
                 cleared.await.map_or_else(Reply::Refused, Reply::Acknowledged)
             }
             Request::Verify { topic, partition, token, bytes_per_second, tier } => {
@@ -99,7 +99,7 @@ impl Auditor {
         let (sender, reply) = watch::channel(Reply::Running { bytes: 0 });
         jobs.insert(key, Job { reply: reply.clone(), polled_at_ms });
         let this = Arc::clone(self);
-        let _inside = self.control.enter();
+        let _inside = self.host.peers.control().enter();
         spawn::spawn("requested audit", async move {
             let (auditor, progress) = (Arc::clone(&this), sender.clone());
             let pacer = move |bytes| {
@@ -110,8 +110,12 @@ impl Auditor {
                 return drop(sender.send(Reply::NotLeader));
             };
             // Checksums of downloads would delay Raft.
-            let runtime =
-                this.reconciler.table.remote().link().map_or_else(|_| this.data.clone(), |it| it.1);
+            let runtime = this
+                .reconciler
+                .table
+                .remote()
+                .link()
+                .map_or_else(|_| this.host.peers.data().clone(), |it| it.1);
             let _inside = runtime.enter();
             spawn::spawn("requested audit", async move {
                 sender.send_replace(Reply::Done(with_tier(outcome, key.0, tier, &pacer).await));

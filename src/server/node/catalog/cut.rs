@@ -4,7 +4,7 @@
 //! ends that are read later include that output.
 
 use super::super::admin::Vitals;
-use super::peers::{Call, call};
+use super::peers::{Call, Reply, call};
 use crate::coordinator::OFFSETS_TOPIC;
 use crate::coordinator::txn::TRANSACTIONS_TOPIC;
 use crate::metadata::Image;
@@ -67,7 +67,7 @@ impl Leaders {
         point: Option<u64>,
     ) -> Result<Survey, String> {
         let asked = self.partitions.iter().map(async |(node, led)| {
-            let rows: Vec<Surveyed> = call(vitals, *node, Call::Survey(point, led.clone())).await?;
+            let rows = call(vitals, *node, |it| Call::Survey(point, led.clone(), it)).await?;
             Ok::<_, String>(Vec::from_iter(
                 led.iter().zip(rows).map(|(led, row)| (*led, (*node, row))),
             ))
@@ -86,7 +86,8 @@ impl Leaders {
         }
         let read = async {
             let shards = |led: &[Led]| led.iter().map(|it| (it.index, it.epoch)).collect();
-            tell(vitals, &self.transactions, |led| Call::PauseCommits(point, shards(led))).await?;
+            tell(vitals, &self.transactions, |led, it| Call::PauseCommits(point, shards(led), it))
+                .await?;
             let groups = vitals
                 .coordinators
                 .export_offsets()
@@ -95,7 +96,8 @@ impl Leaders {
             Ok((groups, self.survey(vitals, Some(point)).await?))
         };
         let read: Result<_, String> = read.await;
-        let resumed = tell(vitals, &self.transactions, |_| Call::ResumeCommits(point)).await;
+        let resumed =
+            tell(vitals, &self.transactions, |_, it| Call::ResumeCommits(point, it)).await;
         read.and_then(|read| resumed.map(|()| read))
     }
 
@@ -109,7 +111,7 @@ impl Leaders {
 
     /// Lets the leaders compact again. Those that do not hear it give up by themselves.
     pub(super) async fn abandon(&self, vitals: &Arc<Vitals>, point: u64) {
-        let _ = tell(vitals, &self.partitions, |_| Call::Abandon(point)).await;
+        let _ = tell(vitals, &self.partitions, |_, it| Call::Abandon(point, it)).await;
     }
 }
 
@@ -117,9 +119,9 @@ impl Leaders {
 async fn tell(
     vitals: &Arc<Vitals>,
     nodes: &ByLeader,
-    message: impl Fn(&[Led]) -> Call,
+    message: impl Fn(&[Led], Reply) -> Call,
 ) -> Result<(), String> {
-    join_all(nodes.iter().map(|(node, led)| call::<()>(vitals, *node, message(led))))
+    join_all(nodes.iter().map(|(node, led)| call(vitals, *node, |reply| message(led, reply))))
         .await
         .into_iter()
         .collect()

@@ -24,9 +24,8 @@ use crate::limits::backup::{
 };
 use crate::limits::remote::LOOK_MS;
 use crate::metadata::Image;
-use crate::rpc::Pool;
 use crate::types::tier::TierSettings;
-use peers::{Call, Peers};
+use peers::Call;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -36,9 +35,8 @@ use tokio::time::{Instant, sleep};
 use writer::Writer;
 
 /// What the catalog's task shares with the rest of the node.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Shared {
-    peers: Peers,
     /// The next update reads the stored catalog first.
     is_doubted: AtomicBool,
     pub(super) updates: Backlog,
@@ -58,21 +56,6 @@ impl Shared {
     /// Has the keeper check the stored catalog, and replace a damaged one.
     pub(super) fn doubt(&self) {
         self.is_doubted.store(true, Ordering::Relaxed);
-    }
-
-    pub(super) fn new(pool: Pool, control: Handle, data: Handle) -> Self {
-        let (updates, points, removals, last_copies, reach, asked, done) = Default::default();
-        Self {
-            peers: Peers::new(pool, control, data),
-            is_doubted: false.into(),
-            updates,
-            points,
-            removals,
-            last_copies,
-            reach,
-            asked,
-            done,
-        }
     }
 }
 
@@ -134,7 +117,7 @@ async fn pass_doubt_on(vitals: &Arc<Vitals>) {
         .filter(|_| image.state().claims_bucket() && vitals.tiering.bucket().is_some())
     {
         // Otherwise its next sweep does.
-        let _ = peers::call::<()>(vitals, keeper, Call::Doubt).await;
+        let _ = peers::call(vitals, keeper, Call::Doubt).await;
     }
 }
 
@@ -144,7 +127,7 @@ async fn ask_for_point(vitals: &Arc<Vitals>) {
     while begun.elapsed() < Duration::from_millis(FLUSH_RETRY_MS) {
         let keeper = vitals.metadata.image().bucket_keeper();
         if let Some(keeper) = keeper
-            && peers::call::<()>(vitals, keeper, Call::Flush).await.is_ok()
+            && peers::call(vitals, keeper, Call::Flush).await.is_ok()
         {
             return;
         }

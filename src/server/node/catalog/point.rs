@@ -13,7 +13,6 @@ use crate::metadata::Image;
 use crate::metadata::state::bucket::Change;
 use crate::tiering::Order;
 use crate::types::NodeId;
-use crate::types::point::Saved;
 use futures::future::try_join_all;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -176,7 +175,7 @@ impl Taker {
     ) -> Result<Option<Point>, String> {
         let mut point = pending.point.clone();
         let calls = pending.orders.iter().map(|(node, orders)| {
-            call::<Option<Vec<Saved>>>(vitals, *node, Call::Save(point.id, orders.clone()))
+            call(vitals, *node, |reply| Call::Save(point.id, orders.clone(), reply))
         });
         let Some(saved) = try_join_all(calls).await?.into_iter().collect::<Option<Vec<_>>>() else {
             return Ok(None);

@@ -58,6 +58,6 @@ async fn another_reaches(vitals: &Arc<Vitals>) -> bool {
         .brokers()
         .map(|it| it.id)
         .filter(|id| *id != vitals.broker.node_id() && image.is_alive(*id));
-    let probes = Vec::from_iter(others.map(|id| call::<()>(vitals, id, Call::Probe)));
+    let probes = Vec::from_iter(others.map(|id| call(vitals, id, Call::Probe)));
     futures::future::join_all(probes).await.iter().any(Result::is_ok)
 }

@@ -1,0 +1,189 @@
+//! Typed calls between the parts that one feature has on different nodes.
+//!
+//! A feature declares its calls as an enum. Each variant has a [`Reply`] field, which takes no bytes on
+//! the wire, and ties the caller and the handler to one type of response.
+
+use super::{Declined, Error, Payload, Pool};
+use crate::env::spawn;
+use crate::types::NodeId;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use std::fmt;
+use std::marker::PhantomData;
+use std::time::Duration;
+use tokio::runtime::Handle;
+use tokio::time::timeout;
+
+/// The handler that gets a call.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Service {
+    Audit,
+    Bucket,
+    Delivery,
+    Mirror,
+    Registry,
+    Transaction,
+}
+
+/// The calls of one service. Variants are only ever appended.
+pub trait Message: Serialize {
+    const SERVICE: Service;
+
+    /// How long the caller waits for the response.
+    fn limit(&self) -> Duration;
+}
+
+/// The right to respond with a `T`.
+#[derive(Serialize, Deserialize)]
+#[serde(bound = "")]
+pub struct Reply<T>(PhantomData<fn(T) -> T>);
+
+impl<T: Serialize> Reply<T> {
+    pub fn with(self, response: &T) -> Payload {
+        Payload::encode(response)
+    }
+}
+
+impl<T> fmt::Debug for Reply<T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Reply")
+    }
+}
+
+/// An encoded call whose response is a `T`.
+pub struct Request<T> {
+    service: Service,
+    payload: Payload,
+    limit: Duration,
+    slot: Option<Box<dyn Send + Sync>>,
+    response: PhantomData<fn() -> T>,
+}
+
+impl<T: DeserializeOwned> Request<T> {
+    pub fn new<M: Message>(message: impl FnOnce(Reply<T>) -> M) -> Self {
+        let message = message(Reply(PhantomData));
+        let (payload, limit) = (Payload::encode(&message), message.limit());
+        Self { service: M::SERVICE, payload, limit, slot: None, response: PhantomData }
+    }
+
+    /// Waits at most this long, which may be less than its kind allows.
+    #[must_use]
+    pub fn within(self, limit: Duration) -> Self {
+        Self { limit: limit.min(self.limit), ..self }
+    }
+
+    /// Keeps `slot` while the call is in flight, even if its caller has stopped waiting.
+    #[must_use]
+    pub fn holding(self, slot: impl Send + Sync + 'static) -> Self {
+        Self { slot: Some(Box::new(slot)), ..self }
+    }
+
+    /// Hands the call to a handler in this process.
+    pub async fn serve_by<F>(self, handler: impl FnOnce(Payload) -> F) -> Option<T>
+    where
+        F: Future<Output = Option<Payload>>,
+    {
+        handler(self.payload).await?.decode().ok()
+    }
+}
+
+/// The connections to other nodes, and the node's two runtimes.
+#[derive(Debug, Clone)]
+pub struct Peers {
+    pool: Pool,
+    control: Handle,
+    data: Handle,
+}
+
+impl Peers {
+    pub fn new(pool: Pool, control: Handle, data: Handle) -> Self {
+        Self { pool, control, data }
+    }
+
+    pub fn node_id(&self) -> NodeId {
+        self.pool.own().node_id
+    }
+
+    /// The runtime of Raft, heartbeats and connections, which a hung disk must not block.
+    pub fn control(&self) -> &Handle {
+        &self.control
+    }
+
+    /// The runtime for work that takes partition locks.
+    pub fn data(&self) -> &Handle {
+        &self.data
+    }
+
+    /// Calls another node at the address that it has registered, if it has.
+    pub async fn call<T: DeserializeOwned>(
+        &self,
+        node: NodeId,
+        address: Option<&str>,
+        request: Request<T>,
+    ) -> Result<T, Error> {
+        let Some(address) = address else {
+            let reason = "it is not registered".to_owned();
+            return Err(Error::Unreachable { address: format!("node {node}"), reason });
+        };
+        let Request { service, payload, limit, slot, .. } = request;
+        self.exchange(node, address, (service, payload, limit), slot).await?.decode()
+    }
+
+    async fn exchange(
+        &self,
+        node: NodeId,
+        address: &str,
+        (service, payload, limit): (Service, Payload, Duration),
+        slot: Option<Box<dyn Send + Sync>>,
+    ) -> Result<Payload, Error> {
+        let peer = self.pool.control(node, address);
+        // The call may open the connection, which heartbeats share.
+        let response = spawn::run_on(&self.control, "peer call", async move {
+            let _slot = slot;
+            peer.service(service, payload, limit).await
+        });
+        response.await.unwrap_or_else(|| {
+            let reason = "this node is stopping".to_owned();
+            Err(Error::Unknown { address: address.to_owned(), reason })
+        })
+    }
+
+    /// Runs a handler away from the threads that serve Raft, for at most `limit`.
+    pub async fn serve(
+        &self,
+        limit: Duration,
+        handler: impl Future<Output = Option<Payload>> + Send + 'static,
+    ) -> Result<Payload, Declined> {
+        let handler: futures::future::BoxFuture<'static, _> = Box::pin(handler);
+        let work = async move { timeout(limit, handler).await.ok().flatten() };
+        let response = spawn::run_on(&self.data, "peer call", work).await.flatten();
+        response.ok_or_else(|| Declined("the call was not completed".to_owned()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[derive(Serialize, Deserialize)]
+    enum Typed {
+        Bare(Reply<u8>),
+        Named { number: u16, reply: Reply<String> },
+    }
+
+    #[derive(Serialize)]
+    enum Released {
+        Bare,
+        Named { number: u16 },
+    }
+
+    #[test]
+    fn a_reply_takes_no_bytes() {
+        let named = Typed::Named { number: 7, reply: Reply(PhantomData) };
+        let released = [Released::Bare, Released::Named { number: 7 }];
+        for (typed, released) in [Typed::Bare(Reply(PhantomData)), named].iter().zip(released) {
+            assert_eq!(Payload::encode(typed), Payload::encode(&released));
+            assert!(Payload::encode(&released).decode::<Typed>().is_ok());
+        }
+    }
+}
