@@ -4,6 +4,7 @@
 //! is `file:line: what is wrong and what to do`. The sizes of the largest files and functions are
 //! printed (`cargo test --test tidy -- --nocapture`), to be looked at, never to be failed.
 
+mod findings;
 mod manifests;
 mod scan;
 

@@ -5,10 +5,6 @@ use super::{NodeId, Offset};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// Carries a [`Request`] in DescribeCluster, and a [`Reply`] in its response. Kafka and older
-/// releases ignore it.
-pub const VERIFY_TAG: u32 = 10_300;
-
 /// The broker config that limits what a node reads for the background audit.
 pub const RATE_CONFIG: &str = "purlin.audit.bytes.per.second";
 

@@ -4,9 +4,6 @@ use super::tier::{Pointer, Tier};
 use super::{LeaderEpoch, Offset};
 use serde::{Deserialize, Serialize};
 
-/// The tagged field of ListOffsets that requests a [`Horizon`], and carries one per partition.
-pub const HORIZON_TAG: u32 = 10_002;
-
 /// Decided once for all replicas, and stored in the metadata. Only a [`Rewind`] lowers the horizon,
 /// and nothing the log start.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]

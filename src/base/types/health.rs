@@ -4,27 +4,6 @@ use super::NodeId;
 use super::version::MetadataVersion;
 use serde::{Deserialize, Serialize};
 
-/// The DescribeCluster tagged field that requests a [`Report`], and carries it as JSON. Kafka and
-/// older releases ignore it.
-pub const REPORT_TAG: u32 = 10_000;
-
-/// An empty Metadata tagged field. A node without a quorum returns it if the request has it.
-pub const NO_QUORUM_TAG: u32 = 10_004;
-
-/// Codes that `cluster health` states once for the cluster instead of once per node.
-pub const CLUSTER_WIDE: [&str; 3] = [OFFLINE, BELOW_MIN_ISR, UNDER_REPLICATED];
-pub const OFFLINE: &str = "offline";
-pub const BELOW_MIN_ISR: &str = "below_min_isr";
-pub const UNDER_REPLICATED: &str = "under_replicated";
-
-/// The node has not heard from a controller for two sessions.
-pub const NO_CONTROLLER: &str = "no_controller";
-/// The node serves reads without a quorum.
-pub const READ_ONLY: &str = "read_only";
-
-/// The cluster has lost a part of its history, which a node still holds.
-pub const HISTORY_FORKED: &str = "history_forked";
-
 /// What a finding means for clients, least severe first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]

@@ -48,9 +48,6 @@ pub struct Waits {
 /// The header with the time before which a record is not delivered.
 pub const DELIVER_AT: &str = "purlin-deliver-at";
 
-/// In a partition of AlterShareGroupOffsets: what the group has finished stays finished.
-pub const KEEPS_FINISHED_TAG: u32 = 10_401;
-
 /// With a group's name, the share group that has finished the redriven dead letters.
 pub const REDRIVE_PREFIX: &str = "purlin-redrive-";
 

@@ -3,13 +3,6 @@
 use super::NodeId;
 use serde::{Deserialize, Serialize};
 
-/// Carries a [`Query`] in ListPartitionReassignments, an [`Order`] in AlterPartitionReassignments,
-/// and a [`Reply`] in their responses. Kafka and older releases ignore it.
-pub const REBALANCE_TAG: u32 = 10_100;
-
-/// Marks an AlterPartitionReassignments request whose replicas Purlin chose. It pins nothing.
-pub const PLANNED_TAG: u32 = 10_101;
-
 /// The broker config that turns automatic rebalancing on or off.
 pub const AUTO_CONFIG: &str = "purlin.rebalance.auto.enable";
 
@@ -24,25 +17,6 @@ pub const DISK_CAPACITY_CONFIG: &str = "purlin.rebalance.disk.capacity.bytes";
 
 /// The broker config that drains a node, and keeps it from being replaced while it is down.
 pub const MAINTENANCE_CONFIG: &str = "purlin.maintenance";
-
-/// The codes of findings that are about the cluster, whichever node reports them.
-pub mod code {
-    pub const ADDRESS_SHARED: &str = "address_shared";
-    pub const DISK_CROWDED: &str = "disk_crowded";
-    pub const DISK_SHEDDING: &str = "disk_shedding";
-    pub const NODE_REPLACING: &str = "node_replacing";
-    pub const REPLACEMENT_BLOCKED: &str = "replacement_blocked";
-    pub const REPLACEMENT_PAUSED: &str = "replacement_paused";
-
-    pub const ALL: [&str; 6] = [
-        ADDRESS_SHARED,
-        DISK_CROWDED,
-        DISK_SHEDDING,
-        NODE_REPLACING,
-        REPLACEMENT_BLOCKED,
-        REPLACEMENT_PAUSED,
-    ];
-}
 
 /// A request that changes nothing.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -4,13 +4,6 @@
 
 use serde::{Deserialize, Serialize};
 
-/// Tagged field of DescribeCluster: a [`Request`] in the request, a [`Reply`] in the response, as JSON.
-pub const REGISTRY_TAG: u32 = 10_400;
-
-/// Tagged field of DescribeAcls: a filter for any resource type includes subjects.
-/// Kafka's tools do not know that type, so they never see it.
-pub const SUBJECT_ACLS_TAG: u32 = 10_401;
-
 /// The `error_code` of a node that serves no registry. Another node may.
 pub const NOT_ENABLED: u32 = 50101;
 

@@ -6,15 +6,6 @@ use super::{Offset, ProducerId, TopicId};
 /// The topic config that marks a topic as being restored. Its value names the snapshot.
 pub const RESTORE_CONFIG: &str = "purlin.restore";
 
-/// The tagged field that makes a Produce request a restore. It repeats the config's value.
-pub const RESTORE_TAG: u32 = 10_001;
-
-/// Beside [`RESTORE_TAG`], in a request without records: an `Attachment` as JSON.
-pub const ATTACH_TAG: u32 = 10_003;
-
-/// In DescribeCluster: a request of `purlin mirror`, and its reply, as JSON.
-pub const MIRROR_TAG: u32 = 10_600;
-
 /// Restored transactions have producer ids from here up, which no cluster allocates.
 pub const RESTORED_PRODUCER_MIN: ProducerId = ProducerId(1 << 62);
 

@@ -140,10 +140,6 @@ pub struct Attachment {
     pub retired: Option<(Pointer, Offset)>,
 }
 
-/// The UpdateFeatures tagged field that carries a [`Resolution`] as JSON. The response has its
-/// [`Effects`].
-pub const RESOLUTION_TAG: u32 = 10_501;
-
 /// What a cluster does about a bucket that is ahead of it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]

@@ -2,10 +2,6 @@
 
 use serde::{Deserialize, Serialize};
 
-/// The tagged field of DescribeLogDirs that requests a [`TierUsage`], and carries one as JSON for
-/// each tiered partition.
-pub const TIER_USAGE_TAG: u32 = 10_500;
-
 /// The tiers overlap: a record stays on the disks for a while after its upload.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TierUsage {

@@ -9,6 +9,7 @@ use futures::FutureExt as _;
 use futures::future::BoxFuture;
 
 use super::audit::{self, Audited};
+use super::commands::{self, Command};
 use super::connection::Outcome;
 use super::dispatch::{Broker, Call};
 use super::handlers;
@@ -18,6 +19,28 @@ use super::rules::{
 };
 use crate::protocol::header::decode_request;
 use crate::protocol::{ApiKey, Reader, Request, messages};
+use crate::types::tags;
+
+macro_rules! commands {
+    ($($carrier:ident, $tag:path, $rule:ident => $serve:path;)*) => {
+        &[$(Command {
+            carrier: ApiKey::$carrier,
+            tag: $tag,
+            rule: commands::Rule::$rule,
+            serve: |input| $serve(input).boxed(),
+        }),*]
+    };
+}
+
+/// Purlin's own commands. Their carriers have the flag `carrier` in the table of APIs.
+pub(super) static COMMANDS: &[Command] = commands! {
+    DescribeCluster, tags::VERIFY_TAG, Administrator => commands::verify;
+    DescribeCluster, tags::REGISTRY_TAG, InHandler => commands::registry;
+    DescribeCluster, tags::MIRROR_TAG, InHandler => commands::mirror;
+    UpdateFeatures, tags::CONTROL_TAG, Administrator => super::trust::serve;
+    UpdateFeatures, tags::RESOLUTION_TAG, Administrator => commands::bucket;
+    AlterPartitionReassignments, tags::REBALANCE_TAG, Administrator => commands::rebalance;
+};
 
 /// Decodes the body and returns its handler, or the reason to close the connection. Handlers are
 /// boxed, so that an idle connection is not as large as the largest of them.
@@ -50,7 +73,10 @@ pub(super) fn route<'a>(
                             verdict => {
                                 let entry = subjects!(request $(, $flag)*);
                                 let entry = audit::Entry::new(call, R::KEY, entry);
-                                let response = handlers::$module::handle(broker, call, request).await;
+                                let response = match command!(request $(, $flag)*) {
+                                    Some(response) => response,
+                                    None => handlers::$module::handle(broker, call, request).await,
+                                };
                                 entry.finish_with(&response);
                                 verdict.amend(response)
                             }
@@ -73,8 +99,16 @@ pub(super) fn route<'a>(
             Vec::new()
         };
     }
+    macro_rules! command {
+        ($request:ident $(, audited)?, carrier) => {
+            commands::serve(broker, call, &$request).await
+        };
+        ($request:ident $(, $flag:ident)*) => {
+            None
+        };
+    }
     macro_rules! throttle {
-        ($response:ident $(, audited)?) => {
+        ($response:ident $(, audited)? $(, carrier)?) => {
             $response.throttle_time_ms = call.quotas.throttle_time_ms()
         };
         ($response:ident $(, $flag:ident)*) => {
@@ -132,14 +166,14 @@ pub(super) fn route<'a>(
         describe_transactions::DescribeTransactionsRequest: transactions::describe;
         list_transactions::ListTransactionsRequest: transactions::list;
         write_txn_markers::WriteTxnMarkersRequest: transactions::write_markers, audited, no_throttle_field;
-        describe_cluster::DescribeClusterRequest: cluster::describe_cluster;
+        describe_cluster::DescribeClusterRequest: cluster::describe_cluster, carrier;
         describe_quorum::DescribeQuorumRequest: on_cluster!(Describe), no_throttle_field;
         describe_log_dirs::DescribeLogDirsRequest: on_cluster!(Describe);
         list_partition_reassignments::ListPartitionReassignmentsRequest: cluster::list_reassignments;
-        alter_partition_reassignments::AlterPartitionReassignmentsRequest: cluster::alter_reassignments, audited;
+        alter_partition_reassignments::AlterPartitionReassignmentsRequest: cluster::alter_reassignments, audited, carrier;
         alter_replica_log_dirs::AlterReplicaLogDirsRequest: cluster::alter_replica_log_dirs;
         elect_leaders::ElectLeadersRequest: cluster::elect_leaders, audited;
-        update_features::UpdateFeaturesRequest: on_cluster!(Alter), audited;
+        update_features::UpdateFeaturesRequest: on_cluster!(Alter), audited, carrier;
         unregister_broker::UnregisterBrokerRequest: on_cluster!(Alter), audited;
         describe_acls::DescribeAclsRequest: on_cluster!(Describe);
         create_acls::CreateAclsRequest: cluster::create_acls;

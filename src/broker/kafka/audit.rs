@@ -21,8 +21,9 @@ use crate::protocol::messages::update_features::UpdateFeaturesRequest;
 use crate::protocol::messages::write_txn_markers::WriteTxnMarkersRequest;
 use crate::protocol::{ApiKey, ErrorCode, Message, Str, Writer};
 use crate::security::access::audit;
-use crate::types::rebalance::REBALANCE_TAG;
-use crate::types::tier::{RESOLUTION_TAG, Resolution};
+use crate::types::tags::REBALANCE_TAG;
+use crate::types::tags::RESOLUTION_TAG;
+use crate::types::tier::Resolution;
 
 /// The lines of one request. They are written on drop, so that a client cannot avoid them by
 /// disconnecting while its change is being committed.

@@ -16,6 +16,7 @@ mod access;
 mod apis;
 mod audit;
 mod batch_size;
+mod commands;
 mod connection;
 mod context;
 mod decoders;

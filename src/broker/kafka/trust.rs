@@ -1,37 +1,11 @@
-//! Passes the requests of `node token` and `node ca` to the node. They arrive in UpdateFeatures,
-//! which the API table has authorised.
+//! Passes the requests of `node token` and `node ca` to the node.
 
-use super::dispatch::{Broker, Call};
-use crate::protocol::messages::update_features::{UpdateFeaturesRequest, UpdateFeaturesResponse};
-use crate::protocol::{ErrorCode, Str};
+use super::commands::{Input, Outcome, reply};
+use crate::protocol::ErrorCode;
 use crate::security::access::{Principal, audit};
-use crate::security::trust::control::{CONTROL_TAG, Request, Response};
+use crate::security::trust::control::{Request, Response};
 
-/// `None` for an ordinary UpdateFeatures request.
-pub(super) async fn handle(
-    broker: &Broker,
-    call: &Call,
-    request: &UpdateFeaturesRequest,
-) -> Option<UpdateFeaturesResponse> {
-    let json = request.unknown_tagged_fields.get(CONTROL_TAG)?;
-    let mut response = UpdateFeaturesResponse::default();
-    match carry_out(broker, call, json).await {
-        Ok(outcome) => {
-            let json = serde_json::to_vec(&outcome).expect("invariant: plain data encodes");
-            response.unknown_tagged_fields.push(CONTROL_TAG, json.into());
-        }
-        Err((code, message)) => {
-            (response.error_code, response.error_message) = (code, Some(Str::from(message)));
-        }
-    }
-    Some(response)
-}
-
-async fn carry_out(
-    broker: &Broker,
-    call: &Call,
-    json: &[u8],
-) -> Result<Response, (ErrorCode, String)> {
+pub(super) async fn serve(Input { broker, call, json, .. }: Input<'_>) -> Outcome {
     let refuse = |code, message: &str| Err((code, message.to_owned()));
     let Some(handler) = broker.hooks.trust.clone() else {
         let text = "this node is not secure, so it has no CA, and nodes join without a token; see \
@@ -60,5 +34,5 @@ async fn carry_out(
         (_, Request::FinishRotation) => audit::changed(&call.session, "RotateCa", "finished"),
         _ => {}
     }
-    Ok(outcome)
+    reply(&outcome)
 }

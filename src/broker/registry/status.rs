@@ -5,6 +5,7 @@ use crate::coordinator::schemas::{Error, code};
 use crate::limits::registry::{FAILURE_SHOWN_MS, STORE_BYTES_MAX};
 use crate::metadata::state::configs::validation::Validation;
 use crate::metrics::Page;
+use crate::types::findings as codes;
 use crate::types::health::{Finding, Impact};
 use crate::types::version::Feature;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -50,9 +51,7 @@ impl Registry {
     /// May wait for the disk.
     pub fn findings(&self) -> Vec<Finding> {
         let mut all = Vec::new();
-        let mut add = |code: &str, impact, message: String| {
-            all.push(Finding { code: code.to_owned(), impact, message });
-        };
+        let mut add = |code: codes::Code, message: String| all.push(code.finding(message));
         let image = self.host.metadata.image();
         let shown = Duration::from_millis(FAILURE_SHOWN_MS);
         let failure = self.status.failure().clone().filter(|(at, _)| at.elapsed() < shown);
@@ -65,16 +64,16 @@ impl Registry {
         };
         if let Some(cause) = cause {
             let message = format!("the schema registry does not work: {cause}");
-            add("schema_registry_unavailable", Impact::Impaired, message);
+            add(codes::SCHEMA_REGISTRY_UNAVAILABLE, message);
         }
         let enabled =
             image.state().metadata_version().require(Feature::Schemas, "--schema-registry");
         if let (Some(_), Err(message)) = (&self.url, enabled) {
-            add("schema_registry_unavailable", Impact::Degraded, message);
+            add(codes::SCHEMA_REGISTRY_UNAVAILABLE.with_impact(Impact::Degraded), message);
         }
         if self.schemas.figures().is_some_and(|it| it.bytes > STORE_BYTES_MAX / 10 * 9) {
             let message = "the schema registry is over 90% full; hard-delete unused versions";
-            add("schema_registry_full", Impact::Degraded, message.to_owned());
+            add(codes::SCHEMA_REGISTRY_FULL, message.to_owned());
         }
         if !self.has_topic()
             && image.controller() == Some(self.host.node_id)
@@ -86,7 +85,7 @@ impl Registry {
                  a node with --schema-registry, and register one",
                 topic.name
             );
-            add("schemas_missing", Impact::Notice, message);
+            add(codes::SCHEMAS_MISSING, message);
         }
         all
     }

@@ -8,7 +8,7 @@ use crate::cli::text::counted;
 use crate::client::admin::health::{Cause, Health, Reason, sentence};
 use crate::client::{Admin, Cluster};
 use crate::types::NodeId;
-use crate::types::health::{Finding, Impact};
+use crate::types::findings::SEVERAL_CLUSTERS;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -62,8 +62,7 @@ pub(super) async fn assess(cluster: &Arc<Cluster>) -> Result<(Health, &'static s
     let Some(found) = found else {
         return Ok((health, "purlin node list; purlin topic describe TOPIC"));
     };
-    let (code, message) = ("several_clusters".to_owned(), found.cause.clone());
-    let cause = Cause::Finding(NodeId::NONE, Finding { code, impact: Impact::Degraded, message });
+    let cause = Cause::Finding(NodeId::NONE, SEVERAL_CLUSTERS.finding(&found.cause));
     health.reasons.insert(0, Reason { text: found.cause, cause });
     if health.healthy {
         (health.healthy, health.status) = (false, "degraded");

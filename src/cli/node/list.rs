@@ -7,7 +7,8 @@ use crate::client::admin::health::is_superseded;
 use crate::client::admin::{ClusterBroker, ConfigEntry, QuorumInfo, Resource};
 use crate::client::{Admin, cluster::Snapshot};
 use crate::metadata::state::configs::{DRAIN, VERSION};
-use crate::types::health::{NO_CONTROLLER, READ_ONLY, is_ready};
+use crate::types::findings::{NO_CONTROLLER, READ_ONLY};
+use crate::types::health::is_ready;
 use crate::types::rebalance::{DownState, HealingStatus};
 use serde::Serialize;
 use std::time::Duration;
@@ -86,7 +87,7 @@ pub(in crate::cli) async fn rows(admin: &Admin) -> Result<Vec<NodeRow>, Failure>
         row.state = healing_state(&healing, broker, row.state);
     }
     if leader.is_none()
-        && rows.iter().any(|row| row.findings.iter().any(|code| code == NO_CONTROLLER))
+        && rows.iter().any(|row| row.findings.iter().any(|code| code == NO_CONTROLLER.name))
     {
         // Brokers always name some controller, because Java's admin client needs one.
         rows.iter_mut().for_each(|row| row.controller = false);
@@ -145,7 +146,7 @@ async fn row(
         address: broker.address.to_string(),
         rack: broker.rack.clone(),
         state: match config(DRAIN).as_deref() {
-            _ if findings.iter().any(|finding| finding.code == READ_ONLY) => "read-only",
+            _ if findings.iter().any(|finding| finding.code == READ_ONLY.name) => "read-only",
             _ if broker.fenced => "fenced",
             _ if !reachable => "unreachable",
             _ if !is_ready(&findings) => "unready",

@@ -13,7 +13,8 @@ use crate::client::admin::QuorumInfo;
 use crate::metadata::state::Reassignment;
 use crate::metadata::state::plan::removal;
 use crate::types::NodeId;
-use crate::types::health::{NO_CONTROLLER, Report};
+use crate::types::findings::NO_CONTROLLER;
+use crate::types::health::Report;
 use serde_json::json;
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -125,7 +126,7 @@ async fn require_controller(
     node: NodeId,
 ) -> Result<(), Failure> {
     let mut findings = reports.iter().flat_map(|report| &report.findings);
-    if !findings.any(|one| one.code == NO_CONTROLLER) || quorum(admin, None).await.is_some() {
+    if !findings.any(|one| one.code == NO_CONTROLLER.name) || quorum(admin, None).await.is_some() {
         return Ok(());
     }
     Err(Failure::new(

@@ -4,8 +4,7 @@ use super::{Admin, check, left_out, moved};
 use crate::client::Error;
 use crate::limits::access::CHANGES_PER_REQUEST_MAX;
 use crate::security::access::{
-    Acl, AclFilter, CREDENTIAL_TAG, Entity, NameMatch, Quota, QuotaKind, ScramCredential,
-    ScramMechanism,
+    Acl, AclFilter, Entity, NameMatch, Quota, QuotaKind, ScramCredential, ScramMechanism,
 };
 use bytes::Bytes;
 use purlin_base::protocol::messages::alter_client_quotas::{
@@ -25,7 +24,8 @@ use purlin_base::protocol::messages::describe_acls::DescribeAclsRequest;
 use purlin_base::protocol::messages::describe_client_quotas::DescribeClientQuotasRequest;
 use purlin_base::protocol::messages::describe_user_scram_credentials::DescribeUserScramCredentialsRequest;
 use purlin_base::protocol::{ErrorCode, Str};
-use purlin_base::types::registry::SUBJECT_ACLS_TAG;
+use purlin_base::types::tags::CREDENTIAL_TAG;
+use purlin_base::types::tags::SUBJECT_ACLS_TAG;
 
 /// Items per request: few enough for one quick Raft entry.
 const BATCH: usize = CHANGES_PER_REQUEST_MAX / 5;

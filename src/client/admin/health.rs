@@ -10,8 +10,9 @@ use purlin_base::protocol::messages::describe_configs::{
 };
 use purlin_base::protocol::{ErrorCode, Str};
 use purlin_base::types::NodeId;
-use purlin_base::types::health::{CLUSTER_WIDE, Finding, HISTORY_FORKED, Impact, Report};
-use purlin_base::types::rebalance::{DownState, HealingStatus, code};
+use purlin_base::types::findings::{Code, FENCED};
+use purlin_base::types::health::{Finding, Impact, Report};
+use purlin_base::types::rebalance::{DownState, HealingStatus};
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -121,7 +122,7 @@ pub struct NodeFinding {
 
 /// A finding as a sentence about the cluster.
 pub fn sentence(node: NodeId, finding: &Finding) -> String {
-    if code::ALL.contains(&&*finding.code) || finding.code == HISTORY_FORKED {
+    if Code::named(&finding.code).is_some_and(|it| it.is_of_cluster) {
         return finding.message.clone();
     }
     format!("node {node}: {}", finding.message)
@@ -455,8 +456,9 @@ fn reasons(health: &Health, cluster: &ClusterInfo, diverged: &BTreeSet<NodeId>) 
     let mut stated = BTreeSet::new();
     for NodeFinding { node, finding } in &health.findings {
         let text = sentence(*node, finding);
-        let fenced = finding.code == "fenced" && health.fenced.contains(&node.0);
-        let counted = CLUSTER_WIDE.contains(&&*finding.code) && !health.under_replicated.is_empty();
+        let fenced = finding.code == FENCED.name && health.fenced.contains(&node.0);
+        let counted = Code::named(&finding.code).is_some_and(|it| it.is_counted)
+            && !health.under_replicated.is_empty();
         if !fenced && !counted && finding.impact != Impact::Notice && stated.insert(text.clone()) {
             add(Cause::Finding(*node, finding.clone()), text);
         }

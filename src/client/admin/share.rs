@@ -21,7 +21,7 @@ use purlin_base::protocol::messages::share_group_describe::{
     DescribedShareMember, ShareGroupDescribeRequest,
 };
 use purlin_base::protocol::{ErrorCode, Str};
-use purlin_base::types::queues::KEEPS_FINISHED_TAG;
+use purlin_base::types::tags::KEEPS_FINISHED_TAG;
 use purlin_base::types::{Offset, PartitionIndex};
 use std::collections::BTreeMap;
 

@@ -2,8 +2,9 @@
 
 use super::{Admin, check};
 use crate::client::Error;
-use crate::security::trust::control::{CONTROL_TAG, Request, Response};
+use crate::security::trust::control::{Request, Response};
 use purlin_base::protocol::messages::update_features::UpdateFeaturesRequest;
+use purlin_base::types::tags::CONTROL_TAG;
 
 impl Admin {
     /// Any broker responds. `None` if it is Kafka, or an older release.

@@ -39,7 +39,6 @@ pub use quota::QuotaKind;
 pub use quota::Rate;
 pub use rules::Change;
 pub use rules::Rules;
-pub use scram::CREDENTIAL_TAG;
 pub use scram::DecoyKey;
 pub use scram::ScramCredential;
 pub use scram::ScramMechanism;

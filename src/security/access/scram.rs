@@ -10,10 +10,6 @@ use std::fmt;
 use std::num::NonZeroU32;
 use zeroize::Zeroizing;
 
-/// The tagged field with which backups read and write stored credentials
-/// (docs/contributing/FORMAT.md).
-pub const CREDENTIAL_TAG: u32 = 10_200;
-
 const SALT_BYTES: usize = 24;
 
 /// Checks the name of a user that is to be stored.
@@ -162,7 +158,7 @@ impl ScramCredential {
         Ok(())
     }
 
-    /// The salt and both keys, as [`CREDENTIAL_TAG`] carries them.
+    /// The salt and both keys, as `CREDENTIAL_TAG` carries them.
     pub fn export(&self) -> Vec<u8> {
         [&self.stored_key[..], &self.server_key, &self.salt].concat()
     }

@@ -9,7 +9,8 @@ use crate::protocol::messages::list_offsets::{
     ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic,
 };
 use crate::protocol::{Request, Str};
-use crate::types::tier_usage::{TIER_USAGE_TAG, TierUsage};
+use crate::types::tags::TIER_USAGE_TAG;
+use crate::types::tier_usage::TierUsage;
 use crate::types::{NodeId, PartitionIndex};
 use futures::future::join_all;
 use std::collections::{BTreeMap, BTreeSet};

@@ -10,7 +10,7 @@ use crate::limits::mirror::COMMAND_TIMEOUT;
 use crate::partition::Isolation;
 use crate::protocol::ErrorCode;
 use crate::protocol::messages::describe_cluster::DescribeClusterRequest;
-use crate::types::restore::MIRROR_TAG;
+use crate::types::tags::MIRROR_TAG;
 use crate::types::{Offset, TopicId};
 use bytes::Bytes;
 use serde::de::DeserializeOwned;

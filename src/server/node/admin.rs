@@ -5,24 +5,14 @@ mod guard;
 
 pub(super) use guard::Guard;
 
-use super::audit::Auditor;
-use super::broker::Broker;
-use super::clock::CheckedClock;
 use super::health::{self, Conditions};
-use super::lag::Lags;
 use super::metrics;
-use super::outage;
-use super::reconcile::Reconciler;
-use crate::coordinator::Coordinators;
-use crate::delivery::Delivery;
+use super::running::Services;
 use crate::env::descriptors::Shares;
 use crate::env::shutdown::Shutdown;
 use crate::env::spawn;
 use crate::http::{self, Limits};
-use crate::kafka;
 use crate::limits::trust::{ADMIN_HANDSHAKE_MS_MAX, ADMIN_REQUEST_BYTES_MAX, ADMIN_SILENCE_MS_MAX};
-use crate::metadata;
-use crate::tiering::{self, Tiering};
 use crate::types::NodeId;
 use crate::types::health::{Finding, Impact, is_ready};
 use axum::Router;
@@ -50,82 +40,18 @@ pub(super) enum Phase {
     Stopping = 2,
 }
 
-/// What probes and metrics look at.
+/// What probes look at, besides the services' own findings.
 #[derive(Debug)]
 pub(super) struct Vitals {
     phase: AtomicU8,
     pub(super) started: Instant,
-    pub(super) handles: Arc<crate::handles::Handles>,
-    pub(super) kafka: Arc<kafka::Metrics>,
-    pub(super) pools: Arc<kafka::Pools>,
-    pub(super) reconciler: Arc<Reconciler>,
-    pub(super) metadata: metadata::Handle,
-    pub(super) broker: Arc<Broker>,
-    pub(super) coordinators: Arc<Coordinators>,
-    pub(super) delivery: Arc<Delivery>,
-    pub(super) mirrors: Arc<crate::mirror::Node>,
-    pub(super) tiering: Arc<Tiering>,
-    pub(super) catalog: super::catalog::Shared,
-    pub(super) auditor: Arc<Auditor>,
-    pub(super) clock: Arc<CheckedClock>,
-    pub(super) links: Arc<super::links::Monitor>,
-    /// How far groups are behind.
-    pub(super) lags: Arc<Lags>,
     pub(super) conditions: Conditions,
-    pub(super) memory: super::memory::State,
-    pub(super) outage: outage::State,
-    pub(super) registry: OnceLock<super::registry::Running>,
-    /// Where its Kafka listeners are bound, in the order of its endpoints.
-    pub(super) listeners: OnceLock<Vec<std::net::SocketAddr>>,
-}
-
-pub(super) fn tiering<F>(node: &Reconciler<F>, metadata: Arc<dyn tiering::Quorum>) -> Arc<Tiering> {
-    Tiering::new(tiering::Host {
-        node_id: node.node,
-        metadata,
-        partitions: Arc::clone(&node.table),
-        clock: Arc::clone(&node.clock),
-        statics: Arc::clone(&node.statics),
-        config: Arc::clone(&node.config),
-    })
 }
 
 impl Vitals {
-    pub(super) fn new(
-        started: Instant,
-        reconciler: Arc<Reconciler>,
-        broker: Arc<Broker>,
-        auditor: Arc<Auditor>,
-        control: &super::services::ControlService,
-    ) -> Self {
-        let metadata = broker.metadata.clone();
+    pub(super) fn new(started: Instant) -> Self {
         let phase = AtomicU8::new(Phase::Starting as u8);
-        let lags = Arc::default();
-        let tiering = tiering(&reconciler, Arc::new(metadata.clone()));
-        Self {
-            tiering,
-            catalog: Default::default(),
-            handles: Arc::clone(&control.handles),
-            phase,
-            started,
-            kafka: Arc::default(),
-            pools: Arc::new(kafka::Pools::new(reconciler.config.memory_budget())),
-            memory: super::memory::State::default(),
-            reconciler,
-            metadata,
-            broker,
-            coordinators: Arc::clone(&control.handles.coordinators),
-            delivery: Arc::clone(&control.delivery),
-            mirrors: Arc::clone(&control.mirrors),
-            auditor,
-            clock: Arc::clone(&control.clock),
-            links: Arc::clone(&control.links),
-            lags,
-            conditions: Conditions::default(),
-            outage: outage::State::default(),
-            registry: OnceLock::new(),
-            listeners: OnceLock::new(),
-        }
+        Self { phase, started, conditions: Conditions::default() }
     }
 
     pub(super) fn enter(&self, phase: Phase) {
@@ -146,9 +72,9 @@ impl Vitals {
 pub(super) struct Probes {
     pub(super) started: Instant,
     pub(super) data: Handle,
-    /// Why the node is not ready until it has `vitals`.
+    /// Why the node is not ready until it has `services`.
     pub(super) stage: &'static str,
-    pub(super) vitals: OnceLock<Arc<Vitals>>,
+    pub(super) services: OnceLock<Arc<Services>>,
 }
 
 impl Probes {
@@ -204,9 +130,9 @@ async fn live(State(probes): State<Arc<Probes>>) -> Response {
 
 async fn ready(State(probes): State<Arc<Probes>>) -> Response {
     let findings = probes
-        .vitals
+        .services
         .get()
-        .map_or_else(|| probes.starting(), |vitals| health::node_findings(vitals));
+        .map_or_else(|| probes.starting(), |services| health::node_findings(services));
     if is_ready(&findings) {
         return "ready\n".into_response();
     }
@@ -227,8 +153,8 @@ struct Assessment {
 }
 
 async fn assess(State(probes): State<Arc<Probes>>) -> Response {
-    let (node, mut findings) = match probes.vitals.get() {
-        Some(vitals) => (Some(vitals.broker.node_id()), health::findings(vitals).await),
+    let (node, mut findings) = match probes.services.get() {
+        Some(services) => (Some(services.broker.node_id()), health::findings(services).await),
         None => (None, probes.starting()),
     };
     findings.sort_by_key(|finding| Reverse(finding.impact));
@@ -247,12 +173,12 @@ async fn assess(State(probes): State<Arc<Probes>>) -> Response {
 
 async fn show_metrics(State(probes): State<Arc<Probes>>) -> Response {
     let content_type = [(header::CONTENT_TYPE, crate::metrics::CONTENT_TYPE)];
-    let Some(vitals) = probes.vitals.get().cloned() else {
+    let Some(services) = probes.services.get().cloned() else {
         let text = metrics::render_starting(probes.started, &probes.starting());
         return (content_type, text).into_response();
     };
-    let findings = health::findings(&vitals).await;
-    match spawn::blocking("metrics", move || metrics::render(&vitals, &findings)).await {
+    let findings = health::findings(&services).await;
+    match spawn::blocking("metrics", move || metrics::render(&services, &findings)).await {
         Some(text) => (content_type, text).into_response(),
         None => StatusCode::INTERNAL_SERVER_ERROR.into_response(),
     }

@@ -1,7 +1,7 @@
 //! What clients are told to connect to, and whether that works from here.
 
 use super::Error;
-use super::admin::Vitals;
+use super::running::Services;
 use crate::config::{HostPort, NodeConfig};
 use crate::env::disk::{Disk as _, OpenMode, RealDisk};
 use crate::limits::ADVERTISED_CHECK_MS_MAX;
@@ -9,8 +9,8 @@ use crate::limits::rebalance::TAKEN_ADDRESS_CHECK_MS_MAX;
 use crate::metadata::state::Endpoint;
 use crate::metadata::state::configs::{ROUTING_PROXY, advertised::endpoints};
 use crate::types::NodeId;
-use crate::types::health::{Finding, Impact};
-use crate::types::rebalance::code::ADDRESS_SHARED;
+use crate::types::findings::ADDRESS_SHARED;
+use crate::types::health::Finding;
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::path::Path;
@@ -138,9 +138,9 @@ fn is_same_address(one: &Endpoint, other: &Endpoint) -> bool {
 
 /// Reports this node's addresses that another live node advertises too. A node that is down does
 /// not count, because its replacement may take over its address.
-pub(super) fn findings(vitals: &Vitals) -> Vec<Finding> {
-    let (image, node) = (vitals.metadata.image(), vitals.broker.node_id());
-    let statics = vitals.reconciler.statics();
+pub(super) fn findings(services: &Services) -> Vec<Finding> {
+    let (image, node) = (services.metadata.image(), services.broker.node_id());
+    let statics = services.reconciler.statics();
     let has_proxy = image.config_layers(None, node, &statics).broker_flag(ROUTING_PROXY);
     let Some(own) = image.broker(node).filter(|own| !own.fenced && has_proxy != Some(true)) else {
         return Vec::new();
@@ -151,18 +151,14 @@ pub(super) fn findings(vitals: &Vitals) -> Vec<Finding> {
         });
         let ids: BTreeSet<NodeId> = sharing.map(|other| other.id).collect();
         let ids: Vec<String> = ids.iter().map(ToString::to_string).collect();
-        (ids.len() > 1).then(|| Finding {
-            code: ADDRESS_SHARED.to_owned(),
-            impact: Impact::Impaired,
-            message: format!(
+        (ids.len() > 1).then(|| ADDRESS_SHARED.finding(format!(
                 "nodes {} advertise the same address {}:{}, so clients reach only one of them; give \
                  each its own --advertise, or set {ROUTING_PROXY}=true if a proxy there routes \
                  each request to the right node",
                 ids.join(", "),
                 endpoint.host,
                 endpoint.port
-            ),
-        })
+            )))
     };
     endpoints(image.state(), own).iter().filter_map(finding).collect()
 }

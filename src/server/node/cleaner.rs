@@ -4,7 +4,7 @@
 //! writes no faster than it may, and rests when nothing is due. All settings are looked up anew for
 //! each turn.
 
-use super::admin::Vitals;
+use super::running::Services;
 use crate::limits::audit::{COMPACTION_PAUSE_MS_MAX, OVERDUE_PAUSE_MS_MAX};
 use crate::types::memory::Pool;
 
@@ -64,13 +64,14 @@ impl Settings {
     }
 }
 
-pub(super) fn keys_bytes_max(vitals: &Vitals) -> usize {
-    Settings::look_up(&vitals.reconciler, &vitals.metadata).keys_bytes_max
+pub(super) fn keys_bytes_max(services: &Services) -> usize {
+    Settings::look_up(&services.reconciler, &services.metadata).keys_bytes_max
 }
 
 /// Compacts whatever is due, until the shutdown.
-pub(super) async fn clean(vitals: Arc<Vitals>, mut shutdown: Shutdown) {
-    let Vitals { reconciler, metadata, conditions, .. } = &*vitals;
+pub(super) async fn clean(services: Arc<Services>, mut shutdown: Shutdown) {
+    let (Services { reconciler, metadata, .. }, conditions) =
+        (&*services, &services.vitals.conditions);
     let (mut unfinished, mut surveyed) = (Vec::new(), Instant::now());
     let mut usable_before = 0;
     loop {
@@ -87,8 +88,8 @@ pub(super) async fn clean(vitals: Arc<Vitals>, mut shutdown: Shutdown) {
         }
         usable_before = usable_before.max(usable);
         if !unfinished.is_empty() {
-            let (vitals, stopping) = (Arc::clone(&vitals), shutdown.clone());
-            let turn = move || take_turn(&vitals, unfinished, &stopping);
+            let (services, stopping) = (Arc::clone(&services), shutdown.clone());
+            let turn = move || take_turn(&services, unfinished, &stopping);
             unfinished = spawn::blocking("cleaner", turn).await.unwrap_or_default();
         }
     }
@@ -97,11 +98,11 @@ pub(super) async fn clean(vitals: Arc<Vitals>, mut shutdown: Shutdown) {
 /// Gives each of these logs one round if it is due, so that a busy one starves no other. Returns
 /// those to look at again soon.
 fn take_turn(
-    vitals: &Vitals,
+    services: &Services,
     partitions: Vec<Arc<Partition>>,
     stopping: &Shutdown,
 ) -> Vec<Arc<Partition>> {
-    let Vitals { reconciler, metadata, auditor, .. } = vitals;
+    let Services { reconciler, metadata, auditor, .. } = services;
     let may_go = || !stopping.has_begun() && Settings::look_up(reconciler, metadata).enabled;
     let (mut due, mut unfinished) = (Vec::new(), Vec::new());
     if !may_go() {
@@ -136,7 +137,7 @@ fn take_turn(
         let compacted = auditor
             .sessions
             .begin_compaction(place, wait_ms)
-            .map(|_turn| compact(vitals, &partition, stopping));
+            .map(|_turn| compact(services, &partition, stopping));
         compacted_any |= compacted == Some(true);
         unfinished.extend((compacted != Some(false) || need.has_sealed).then_some(partition));
     }
@@ -148,8 +149,8 @@ fn take_turn(
 }
 
 /// One round. Returns whether it was done.
-fn compact(vitals: &Vitals, partition: &Partition, stopping: &Shutdown) -> bool {
-    let Vitals { reconciler, metadata, .. } = vitals;
+fn compact(services: &Services, partition: &Partition, stopping: &Shutdown) -> bool {
+    let Services { reconciler, metadata, .. } = services;
     let (counts, settings) =
         (&reconciler.petitions.counts, Settings::look_up(reconciler, metadata));
     let began = Instant::now();

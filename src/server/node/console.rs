@@ -24,7 +24,8 @@ pub(super) fn start(probes: &Arc<Probes>, shutdown: &Shutdown) -> Router {
 
 async fn sample(probes: Arc<Probes>, mut shutdown: Shutdown) {
     loop {
-        let pause_ms = probes.vitals.get().map_or(SAMPLE_MS, |vitals| activity::sample(vitals));
+        let pause_ms =
+            probes.services.get().map_or(SAMPLE_MS, |services| activity::sample(services));
         if tokio::time::timeout(Duration::from_millis(pause_ms), shutdown.wait()).await.is_ok() {
             return;
         }
@@ -33,11 +34,11 @@ async fn sample(probes: Arc<Probes>, mut shutdown: Shutdown) {
 
 impl Host for Arc<Probes> {
     fn local(&self) -> Result<Local, &'static str> {
-        let vitals = self.vitals.get().ok_or(self.stage)?;
+        let services = self.services.get().ok_or(self.stage)?;
         let (node, image, registered) = (
-            vitals.broker.node_id(),
-            vitals.metadata.image(),
-            &vitals.broker.registration.endpoints,
+            services.broker.node_id(),
+            services.metadata.image(),
+            &services.broker.registration.endpoints,
         );
         let own = image.broker(node).filter(|it| it.endpoints == *registered);
         let current = |it: &Endpoint| {
@@ -46,20 +47,20 @@ impl Host for Arc<Probes> {
         Ok(Local {
             node,
             image: Arc::clone(&image),
-            config: Arc::clone(&vitals.reconciler.config),
+            config: Arc::clone(&services.reconciler.config),
             endpoints: registered
                 .iter()
                 .map(|it| current(it).unwrap_or_else(|| it.clone()))
                 .collect(),
-            bound: vitals.listeners.get().cloned().unwrap_or_default(),
-            data_dir: vitals.reconciler.logs_dir.parent().unwrap_or(Path::new(".")).to_owned(),
+            bound: services.listeners.get().cloned().unwrap_or_default(),
+            data_dir: services.reconciler.logs_dir.parent().unwrap_or(Path::new(".")).to_owned(),
         })
     }
 
     fn queues(&self) -> BoxFuture<'_, ClusterQueues> {
         Box::pin(async move {
-            match self.vitals.get() {
-                Some(vitals) => vitals.delivery.cluster_figures().await,
+            match self.services.get() {
+                Some(services) => services.delivery.cluster_figures().await,
                 None => ClusterQueues { partitions: Vec::new(), unreachable: Vec::new() },
             }
         })
@@ -67,8 +68,8 @@ impl Host for Arc<Probes> {
 
     fn mirrors(&self) -> BoxFuture<'_, Vec<mirror::api::Description>> {
         Box::pin(async move {
-            match self.vitals.get() {
-                Some(vitals) => mirror::describe_all(&vitals.mirrors).await,
+            match self.services.get() {
+                Some(services) => mirror::describe_all(&services.mirrors).await,
                 None => Vec::new(),
             }
         })
@@ -76,8 +77,8 @@ impl Host for Arc<Probes> {
 
     fn findings(&self) -> BoxFuture<'_, Vec<Finding>> {
         Box::pin(async move {
-            match self.vitals.get() {
-                Some(vitals) => health::findings(vitals).await,
+            match self.services.get() {
+                Some(services) => health::findings(services).await,
                 None => vec![health::not_serving(self.stage)],
             }
         })

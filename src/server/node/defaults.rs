@@ -1,7 +1,7 @@
 //! Publishes this node's defaults for retention, cleanup and expiry, and the condition of its storage.
 
-use super::admin::Vitals;
 use super::reconcile::{Fetchers, Reconciler};
+use super::running::Services;
 use crate::env::shutdown::Shutdown;
 use crate::limits::CONTROL_RETRY_MS;
 use crate::limits::audit::DEFAULTS_CHECK_MS;
@@ -31,12 +31,13 @@ pub(super) async fn publish(reconciler: &Reconciler, metadata: &metadata::Handle
 }
 
 /// Publishes again after a reload or an upgrade of the metadata version, until the shutdown.
-pub(super) async fn maintain(vitals: Arc<Vitals>, mut shutdown: Shutdown) {
-    let Vitals { reconciler, metadata, .. } = &*vitals;
+pub(super) async fn maintain(services: Arc<Services>, mut shutdown: Shutdown) {
+    let Services { reconciler, metadata, .. } = &*services;
     let publishing = async {
         loop {
             let failed = reconciler.shared.wal_stats().is_unread.then_some(Condition::Failed);
-            let condition = failed.or(vitals.conditions.slow_sync_ms().map(|_| Condition::Slow));
+            let condition =
+                failed.or(services.vitals.conditions.slow_sync_ms().map(|_| Condition::Slow));
             if let Some(command) =
                 Condition::publication(metadata.image().state(), reconciler.node, condition)
                 && let Err(error) = metadata.propose(command).await

@@ -1,6 +1,6 @@
 //! A stopping node's part in planned changes of leader.
 
-use super::admin::Vitals;
+use super::running::Services;
 use crate::kafka::ClientSockets;
 use crate::partition::Table;
 use std::time::Duration;
@@ -14,34 +14,34 @@ const REDIRECT_MAX: Duration = Duration::from_secs(2);
 const POLL: Duration = Duration::from_millis(1);
 
 /// Leaves every acknowledged record with the replicas that may lead next, and lets them take over.
-pub(super) async fn leave(vitals: &Vitals) {
+pub(super) async fn leave(services: &Services) {
     let given_up = async {
-        vitals.quorum_lost().await;
+        services.quorum_lost().await;
         sleep(DRAIN_WITHOUT_QUORUM).await;
     };
     // The controller drains leaders too, but when all nodes stop at once it may be gone first.
     tokio::select! {
-        _ = timeout(DRAIN_MAX, drain(&vitals.reconciler.table)) => {}
+        _ = timeout(DRAIN_MAX, drain(&services.reconciler.table)) => {}
         () = given_up => {}
     }
     tokio::select! {
-        () = vitals.broker.leave() => {}
+        () = services.broker.leave() => {}
         // Nobody is left to take over.
-        () = vitals.quorum_lost() => {}
+        () = services.quorum_lost() => {}
     }
-    let is_confirmed = vitals.broker.standing().borrow().may_stop;
-    vitals.metadata.collect_last_records(is_confirmed).await;
+    let is_confirmed = services.broker.standing().borrow().may_stop;
+    services.metadata.collect_last_records(is_confirmed).await;
 }
 
 /// Stays a moment for connected producers, whose next write is then told the new leader. One that
 /// finds the connection closed must ask for metadata, which franz-go does only once in 5 s.
-pub(super) async fn redirect_producers(vitals: &Vitals, sockets: &ClientSockets) {
+pub(super) async fn redirect_producers(services: &Services, sockets: &ClientSockets) {
     let is_useful = || {
-        let (image, own) = (vitals.metadata.image(), vitals.broker.node_id());
+        let (image, own) = (services.metadata.image(), services.broker.node_id());
         let is_successor = |id| id != own && image.state().is_active(id);
         sockets.has_producers() && image.brokers().any(|broker| is_successor(broker.id))
     };
-    if !vitals.broker.standing().borrow().may_stop || !is_useful() {
+    if !services.broker.standing().borrow().may_stop || !is_useful() {
         return;
     }
     purlin_base::info!("directing producers to the new leaders");
@@ -52,7 +52,7 @@ pub(super) async fn redirect_producers(vitals: &Vitals, sockets: &ClientSockets)
     };
     tokio::select! {
         _ = timeout(REDIRECT_MAX, useless) => {}
-        () = vitals.quorum_lost() => {}
+        () = services.quorum_lost() => {}
     }
 }
 

@@ -1,11 +1,12 @@
 //! A node that runs, and how it ends.
 
 use super::Error;
-use super::admin::{Phase, Vitals};
+use super::admin::Phase;
 use super::broker::Broker;
 use super::data_dir::DataDir;
 use super::maintenance::NodeNotices;
 use super::reconcile::Reconciler;
+use super::running::Services;
 use crate::env::shutdown::{Shutdown, Trigger};
 use crate::env::spawn;
 use crate::kafka::ClientSockets;
@@ -39,7 +40,7 @@ pub(super) struct Parts {
     pub(super) notices: Arc<NodeNotices>,
     pub(super) metadata: metadata::Handle,
     pub(super) broker: Arc<Broker>,
-    pub(super) vitals: Arc<Vitals>,
+    pub(super) services: Arc<Services>,
     pub(super) sockets: Arc<ClientSockets>,
     pub(super) background: Trigger,
     pub(super) stop_background: Shutdown,
@@ -115,7 +116,7 @@ impl RunningNode {
     /// The bound address of the schema registry.
     #[doc(hidden)]
     pub fn registry_address(&self) -> Option<SocketAddr> {
-        self.parts.vitals.registry.get()?.address
+        self.parts.services.registry.get()?.address
     }
 
     /// [`Self::ready_line`] without the registry.
@@ -227,22 +228,22 @@ impl RunningNode {
     /// When something could not be flushed or closed; the next start then recovers.
     pub fn stop(self) -> Result<(), Error> {
         let Self { dir, control, data, parts, clients, serving, .. } = self;
-        let has_served = parts.vitals.is_serving();
-        let can_hand_over = has_served && !parts.vitals.is_without_quorum();
-        parts.vitals.enter(Phase::Stopping);
+        let has_served = parts.services.vitals.is_serving();
+        let can_hand_over = has_served && !parts.services.is_without_quorum();
+        parts.services.vitals.enter(Phase::Stopping);
         let flush_deadline = Instant::now() + Duration::from_millis(FLUSH_MS_MAX);
         // A removed node leads nothing, and would go on serving stale metadata.
         let is_member = parts.broker.standing().borrow().gone.is_none();
         let has_bucket = can_hand_over
             && is_member
-            && control.block_on(await_bucket(&parts.vitals, flush_deadline));
+            && control.block_on(await_bucket(&parts.services, flush_deadline));
         if has_bucket {
-            control.block_on(flush_to_bucket(&parts.vitals, flush_deadline));
+            control.block_on(flush_to_bucket(&parts.services, flush_deadline));
         }
         // Others lead before the clients are sent away, so that they have somewhere to go.
         if has_served && is_member {
-            control.block_on(super::handover::leave(&parts.vitals));
-            control.block_on(super::handover::redirect_producers(&parts.vitals, &parts.sockets));
+            control.block_on(super::handover::leave(&parts.services));
+            control.block_on(super::handover::redirect_producers(&parts.services, &parts.sockets));
         }
         clients.begin();
         let patience = Duration::from_millis(STOP_MS_MAX);
@@ -253,7 +254,7 @@ impl RunningNode {
             if has_bucket && parts.metadata.image().state().broker_count() == 1 {
                 // No other leader uploads what has arrived since.
                 let _ =
-                    tokio::time::timeout_at(flush_deadline, super::catalog::flush(&parts.vitals))
+                    tokio::time::timeout_at(flush_deadline, super::catalog::flush(&parts.services))
                         .await;
             }
             parts.background.begin();
@@ -308,36 +309,37 @@ async fn await_open_logs(reconciler: &Reconciler) -> bool {
 }
 
 /// Whether this node can write to a bucket. Soon after its start, it may still be finding out.
-async fn await_bucket(vitals: &Vitals, deadline: Instant) -> bool {
-    let image = vitals.metadata.image();
+async fn await_bucket(services: &Services, deadline: Instant) -> bool {
+    let image = services.metadata.image();
     let is_needed = image.topics().any(|it| image.uses_bucket(it));
-    while is_needed && vitals.tiering.bucket().is_none() {
-        let status = vitals.tiering.status();
-        let url = image.tier_settings(vitals.broker.node_id(), &vitals.reconciler.statics()).url;
+    while is_needed && services.tiering.bucket().is_none() {
+        let status = services.tiering.status();
+        let url =
+            image.tier_settings(services.broker.node_id(), &services.reconciler.statics()).url;
         let is_unusable = url.is_none() || status.problem.is_some() || status.fenced.is_some();
-        if is_unusable || vitals.is_without_quorum() || Instant::now() >= deadline {
+        if is_unusable || services.is_without_quorum() || Instant::now() >= deadline {
             purlin_base::warn!("stopping without a last upload: the bucket cannot be used");
             break;
         }
         tokio::time::sleep(Duration::from_millis(LOOK_MS / 10)).await;
     }
-    vitals.tiering.bucket().is_some()
+    services.tiering.bucket().is_some()
 }
 
 /// Uploads what a restore would lack, while this node still leads and votes.
-async fn flush_to_bucket(vitals: &Arc<Vitals>, deadline: Instant) {
-    let image = vitals.metadata.image();
+async fn flush_to_bucket(services: &Arc<Services>, deadline: Instant) {
+    let image = services.metadata.image();
     let is_needed =
         image.state().broker_count() > 1 && image.topics().any(|it| image.uses_bucket(it));
     let linger =
         tokio::time::sleep(Duration::from_millis(if is_needed { FLUSH_LINGER_MS } else { 0 }));
     let flushed = async {
-        super::catalog::flush(vitals).await;
+        super::catalog::flush(services).await;
         linger.await;
     };
     tokio::select! {
         () = flushed => return,
-        () = vitals.quorum_lost() => {}
+        () = services.quorum_lost() => {}
         () = tokio::time::sleep_until(deadline) => {}
     }
     purlin_base::warn!("stopping before all records are in the bucket");

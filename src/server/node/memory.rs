@@ -3,16 +3,17 @@
 //! Buffers and caches never exceed their shares. Stored state may, until there is a [`shortage`].
 //! From then on its largest holders cannot add to it.
 
-use super::admin::Vitals;
 use super::health::partitions::listing;
 use super::maintenance::sleep;
+use super::running::Services;
 use crate::coordinator::admission::Shortage;
 use crate::env::disk::{Disk as _, OpenMode, RealDisk};
 use crate::env::shutdown::Shutdown;
 use crate::env::{memory, spawn, usage};
 use crate::limits::MEMORY_GROWTH_BYTES_MAX;
 use crate::metrics::Page;
-use crate::types::health::{Finding, Impact};
+use crate::types::findings as codes;
+use crate::types::health::Finding;
 use crate::types::memory::Pool;
 use crate::types::text::printable;
 use std::path::Path;
@@ -64,8 +65,8 @@ fn anonymous_bytes() -> Option<u64> {
 }
 
 /// Runs until the shutdown.
-pub(super) async fn watch(vitals: Arc<Vitals>, mut shutdown: Shutdown) {
-    let half = vitals.reconciler.config.memory_budget().bytes() / 2;
+pub(super) async fn watch(services: Arc<Services>, mut shutdown: Shutdown) {
+    let half = services.reconciler.config.memory_budget().bytes() / 2;
     let (mut settled, mut trimmed, mut was_high) = (0, Instant::now(), false);
     let (mut swept, mut swept_cpu_ms) = (Instant::now(), 0);
     // A burst may go on after its trim, by too little to start another.
@@ -75,8 +76,8 @@ pub(super) async fn watch(vitals: Arc<Vitals>, mut shutdown: Shutdown) {
         let has_grown = resident > settled + MEMORY_GROWTH_BYTES_MAX;
         let mut trims = resident > half && has_grown;
         if swept.elapsed() >= SWEEP_INTERVAL {
-            super::metrics::forget_deleted_topics(&vitals);
-            let logs = Arc::clone(&vitals.reconciler.shared);
+            super::metrics::forget_deleted_topics(&services);
+            let logs = Arc::clone(&services.reconciler.shared);
             spawn::blocking("memory", move || logs.age_caches()).await;
             let is_due =
                 cpu_ms < swept_cpu_ms + QUIET_CPU_MS_MAX || trimmed.elapsed() >= TRIM_INTERVAL_MAX;
@@ -91,8 +92,8 @@ pub(super) async fn watch(vitals: Arc<Vitals>, mut shutdown: Shutdown) {
         settled = settled.min(resident);
         let is_high = resident > half;
         if std::mem::replace(&mut was_high, is_high) || is_high {
-            let vitals = Arc::clone(&vitals);
-            spawn::blocking("memory", move || limit_state(&vitals, resident)).await;
+            let services = Arc::clone(&services);
+            spawn::blocking("memory", move || limit_state(&services, resident)).await;
         }
     }
 }
@@ -108,29 +109,29 @@ fn shortage(budget: u64, resident: u64, anonymous: u64, stored: u64) -> Shortage
     }
 }
 
-fn producer_bytes(vitals: &Vitals) -> usize {
-    vitals.reconciler.table.all().iter().map(|it| it.producer_memory().1).sum()
+fn producer_bytes(services: &Services) -> usize {
+    services.reconciler.table.all().iter().map(|it| it.producer_memory().1).sum()
 }
 
-fn coordinator_bytes(vitals: &Vitals) -> usize {
-    vitals.coordinators.memory_bytes()
-        + vitals.registry.get().map_or(0, |it| it.registry.memory_bytes())
+fn coordinator_bytes(services: &Services) -> usize {
+    services.coordinators.memory_bytes()
+        + services.registry.get().map_or(0, |it| it.registry.memory_bytes())
 }
 
-fn limit_state(vitals: &Vitals, resident: u64) {
-    let budget = vitals.reconciler.config.memory_budget();
-    let partitions = vitals.reconciler.table.all();
-    if producer_bytes(vitals) > budget.share(Pool::PRODUCERS) {
+fn limit_state(services: &Services, resident: u64) {
+    let budget = services.reconciler.config.memory_budget();
+    let partitions = services.reconciler.table.all();
+    if producer_bytes(services) > budget.share(Pool::PRODUCERS) {
         partitions.iter().for_each(|it| it.pack_producers());
     }
     let (counts, bytes): (Vec<_>, Vec<_>) =
         partitions.iter().map(|it| it.producer_memory()).unzip();
-    let (coordinators, producers) = (coordinator_bytes(vitals), bytes.iter().sum::<usize>());
+    let (coordinators, producers) = (coordinator_bytes(services), bytes.iter().sum::<usize>());
     let anonymous = anonymous_bytes().map_or(resident, |it| it.min(resident));
     let shortage = shortage(budget.bytes(), resident, anonymous, (coordinators + producers) as u64);
     let shortage_of =
         |pool, held| if held > budget.share(pool) { shortage } else { Shortage::None };
-    vitals.coordinators.admission().set_shortage(shortage_of(Pool::COORDINATORS, coordinators));
+    services.coordinators.admission().set_shortage(shortage_of(Pool::COORDINATORS, coordinators));
 
     let limit = if shortage_of(Pool::PRODUCERS, producers) == Shortage::None {
         usize::MAX
@@ -138,13 +139,13 @@ fn limit_state(vitals: &Vitals, resident: u64) {
         let each = producers.div_ceil(counts.iter().sum::<usize>().max(1));
         fair_limit(counts.clone(), budget.share(Pool::PRODUCERS) / each).max(PRODUCERS_MIN)
     };
-    vitals.reconciler.shared.limit_producers(limit);
+    services.reconciler.shared.limit_producers(limit);
     let mut crowded = Vec::new();
     for (partition, count) in partitions.iter().zip(counts).filter(|it| it.1 >= limit) {
         partition.forget_producers(PRODUCER_IDLE_MS);
         crowded.push(format!("{} ({count})", partition.topic_partition()));
     }
-    *vitals.memory.crowded() = crowded;
+    *services.memory.crowded() = crowded;
 }
 
 /// The highest limit on each count that keeps their sum within `total`.
@@ -160,42 +161,42 @@ fn fair_limit(mut counts: Vec<usize>, mut total: usize) -> usize {
     usize::MAX
 }
 
-fn heavy_owners(vitals: &Vitals) -> Vec<(String, usize, bool)> {
-    vitals.coordinators.admission().heavy_owners(vitals.reconciler.clock.monotonic_ms())
+fn heavy_owners(services: &Services) -> Vec<(String, usize, bool)> {
+    services.coordinators.admission().heavy_owners(services.reconciler.clock.monotonic_ms())
 }
 
-pub(super) fn findings(vitals: &Vitals) -> impl Iterator<Item = Finding> + use<> {
-    let owners = heavy_owners(vitals).into_iter().filter(|it| it.2).map(|it| printable(&it.0));
+pub(super) fn findings(services: &Services) -> impl Iterator<Item = Finding> + use<> {
+    let owners = heavy_owners(services).into_iter().filter(|it| it.2).map(|it| printable(&it.0));
     let refused = [
         (
             "clients that may add no more groups, members, offsets, transactional ids or schemas",
             owners.collect(),
         ),
-        ("partitions that take no more producers", vitals.memory.crowded().clone()),
+        ("partitions that take no more producers", services.memory.crowded().clone()),
     ];
     let next = "have the applications reuse them, delete unused ones, or raise purlin.memory.bytes";
     refused
         .into_iter()
-        .filter_map(move |(what, items)| listing("memory_short", Impact::Notice, what, items, next))
+        .filter_map(move |(what, items)| listing(codes::MEMORY_SHORT, what, items, next))
 }
 
 /// Takes every partition's lock.
-pub(super) fn metrics(out: &mut Page, vitals: &Vitals) {
-    let (logs, budget) = (&vitals.reconciler, vitals.reconciler.config.memory_budget());
-    let (audit_bytes, is_compacting) = vitals.auditor.sessions.memory();
+pub(super) fn metrics(out: &mut Page, services: &Services) {
+    let (logs, budget) = (&services.reconciler, services.reconciler.config.memory_budget());
+    let (audit_bytes, is_compacting) = services.auditor.sessions.memory();
     let state = [
-        (Pool::COORDINATORS, coordinator_bytes(vitals)),
-        (Pool::PRODUCERS, producer_bytes(vitals)),
+        (Pool::COORDINATORS, coordinator_bytes(services)),
+        (Pool::PRODUCERS, producer_bytes(services)),
         (Pool::AUDIT, audit_bytes),
     ];
-    let derived = [vitals.pools.memory(), logs.shared.memory(), state]
+    let derived = [services.pools.memory(), logs.shared.memory(), state]
         .concat()
         .into_iter()
-        .chain(vitals.delivery.memory());
+        .chain(services.delivery.memory());
     let mut pools = Vec::from_iter(derived.map(|(pool, held)| (pool, held, budget.share(pool))));
-    let keys = super::cleaner::keys_bytes_max(vitals);
+    let keys = super::cleaner::keys_bytes_max(services);
     pools.push((Pool::COMPACTION, if is_compacting { keys } else { 0 }, keys));
-    pools.extend(vitals.tiering.memory());
+    pools.extend(services.tiering.memory());
 
     out.gauge(
         "purlin_memory_budget_bytes",
@@ -211,11 +212,11 @@ pub(super) fn metrics(out: &mut Page, vitals: &Vitals) {
     );
     let rows = pools.iter().map(|it| ([it.0.name.to_owned()], it.2));
     out.gauges("purlin_memory_share_bytes", "A pool's part of the budget.", ["pool"], rows);
-    let rows = heavy_owners(vitals).into_iter().map(|it| ([it.0], it.1));
+    let rows = heavy_owners(services).into_iter().map(|it| ([it.0], it.1));
     let help = "Groups, transactional ids and schemas that a user or address created lately, from 1 MiB on.";
     out.gauges("purlin_memory_created_bytes", help, ["owner"], rows);
     let help = "Stalled connections that were closed because others needed their memory.";
-    out.counter("purlin_memory_evictions", help, vitals.pools.evictions());
+    out.counter("purlin_memory_evictions", help, services.pools.evictions());
 }
 
 #[cfg(test)]

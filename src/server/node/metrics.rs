@@ -2,7 +2,7 @@
 //!
 //! Base units, low cardinality: what exists per partition is summed per topic.
 
-use super::admin::Vitals;
+use super::running::Services;
 use crate::delivery::state::Totals;
 use crate::env::{spawn, usage};
 use crate::kafka;
@@ -25,31 +25,31 @@ fn largest<L: Ord, V: Ord>(rows: impl IntoIterator<Item = (L, V)>) -> BTreeMap<L
 }
 
 /// Drops the counters of deleted topics, which are otherwise kept for the node's whole run.
-pub(super) fn forget_deleted_topics(vitals: &Vitals) {
+pub(super) fn forget_deleted_topics(services: &Services) {
     if let Some(recorder) = metrics::current() {
-        let image = vitals.metadata.image();
+        let image = services.metadata.image();
         recorder.retain_topics(|topic| image.topic_by_name(topic).is_some());
     }
 }
 
 /// Everything, as text.
-pub(super) fn render(vitals: &Vitals, findings: &[Finding]) -> String {
+pub(super) fn render(services: &Services, findings: &[Finding]) -> String {
     let mut out = Page::default();
-    process(&mut out, vitals.started);
-    clients(&mut out, &vitals.kafka);
-    mirrors(&mut out, vitals);
+    process(&mut out, services.vitals.started);
+    clients(&mut out, &services.kafka);
+    mirrors(&mut out, services);
     health(&mut out, findings);
     // A hung disk can hold partition locks, and the scrape must still report it.
-    if !vitals.conditions.is_disk_hung() {
-        partitions(&mut out, vitals);
-        follower_lag(&mut out, vitals);
-        integrity(&mut out, vitals);
-        storage(&mut out, vitals);
-        super::memory::metrics(&mut out, vitals);
-        if let Some(running) = vitals.registry.get() {
+    if !services.vitals.conditions.is_disk_hung() {
+        partitions(&mut out, services);
+        follower_lag(&mut out, services);
+        integrity(&mut out, services);
+        storage(&mut out, services);
+        super::memory::metrics(&mut out, services);
+        if let Some(running) = services.registry.get() {
             running.registry.export_metrics(&mut out);
         }
-        let open = vitals.coordinators.open_transactions();
+        let open = services.coordinators.open_transactions();
         out.gauge(
             "purlin_transactions_open",
             "Open transactions that this node coordinates.",
@@ -57,17 +57,17 @@ pub(super) fn render(vitals: &Vitals, findings: &[Finding]) -> String {
         );
     }
     if let Some(recorder) = metrics::current() {
-        forget_deleted_topics(vitals);
+        forget_deleted_topics(services);
         recorder.export(&mut out);
     }
-    compaction(&mut out, vitals);
-    audit(&mut out, vitals);
-    groups(&mut out, vitals);
-    share_groups(&mut out, vitals);
-    tiering(&mut out, &vitals.tiering.status());
-    replication(&mut out, vitals);
-    metadata(&mut out, vitals);
-    super::rebalance::metrics(&mut out, vitals);
+    compaction(&mut out, services);
+    audit(&mut out, services);
+    groups(&mut out, services);
+    share_groups(&mut out, services);
+    tiering(&mut out, &services.tiering.status());
+    replication(&mut out, services);
+    metadata(&mut out, services);
+    super::rebalance::metrics(&mut out, services);
     out.finish()
 }
 
@@ -105,12 +105,12 @@ fn process(out: &mut Page, started: Instant) {
     out.counter("purlin_log_file_reopens", help, files.reopens());
 }
 
-fn storage(out: &mut Page, vitals: &Vitals) {
-    if let Ok(space) = vitals.reconciler.disk.space(&vitals.reconciler.logs_dir) {
+fn storage(out: &mut Page, services: &Services) {
+    if let Ok(space) = services.reconciler.disk.space(&services.reconciler.logs_dir) {
         out.gauge("purlin_disk_size_bytes", "Size of the data disk.", space.total_bytes);
         out.gauge("purlin_disk_free_bytes", "Free space of the data disk.", space.available_bytes);
     }
-    let WalStats { bytes, rejections, .. } = vitals.reconciler.shared.wal_stats();
+    let WalStats { bytes, rejections, .. } = services.reconciler.shared.wal_stats();
     out.gauge("purlin_wal_bytes", "Size of the write-ahead log's files.", bytes);
     let help = "Writes that the write-ahead log could not take, because it was full or failed.";
     out.counter("purlin_wal_rejections", help, rejections);
@@ -125,8 +125,8 @@ fn health(out: &mut Page, findings: &[Finding]) {
     out.gauges("purlin_health_finding", "Current problems of this node, by code.", ["code"], rows);
 }
 
-fn integrity(out: &mut Page, vitals: &Vitals) {
-    let counts = vitals.reconciler.shared.integrity();
+fn integrity(out: &mut Page, services: &Services) {
+    let counts = services.reconciler.shared.integrity();
     out.counter("purlin_scrub_bytes", "Bytes verified by the scrub.", counts.scrubbed_bytes);
     out.counter("purlin_scrub_passes", "Completed scrubs of all logs.", counts.scrub_passes);
     out.counter("purlin_corrupt_ranges", "Corrupt ranges found.", counts.corrupt_ranges);
@@ -170,8 +170,8 @@ fn clients(out: &mut Page, kafka: &kafka::Metrics) {
     );
 }
 
-fn partitions(out: &mut Page, vitals: &Vitals) {
-    let all = vitals.reconciler.table.all();
+fn partitions(out: &mut Page, services: &Services) {
+    let all = services.reconciler.table.all();
     let count = |what: &dyn Fn(&crate::partition::Partition) -> bool| {
         all.iter().filter(|partition| what(partition)).count()
     };
@@ -186,7 +186,7 @@ fn partitions(out: &mut Page, vitals: &Vitals) {
         "Led partitions with fewer in-sync replicas than replicas.",
         count(&|partition| partition.is_under_replicated()),
     );
-    let failed = vitals.reconciler.open_failures() + count(&|p| p.failure().is_some());
+    let failed = services.reconciler.open_failures() + count(&|p| p.failure().is_some());
     out.gauge(
         "purlin_partitions_failed",
         "Partition replicas that are stopped because their storage failed.",
@@ -203,19 +203,19 @@ fn partitions(out: &mut Page, vitals: &Vitals) {
 }
 
 /// How far the groups are behind that this node coordinates.
-fn groups(out: &mut Page, vitals: &Vitals) {
+fn groups(out: &mut Page, services: &Services) {
     out.gauges(
         "purlin_group_lag_records",
         "Records between what a group has committed and the end, by group and topic; on its coordinator.",
         ["group", "topic"],
-        largest(vitals.lags.get()).into_iter().map(|((group, topic), lag)| ([group, topic], lag)),
+        largest(services.lags.get()).into_iter().map(|((group, topic), lag)| ([group, topic], lag)),
     );
 }
 
 /// The share-partitions that this node leads, by group and topic.
-fn share_groups(out: &mut Page, vitals: &Vitals) {
-    let all = vitals.delivery.figures();
-    out.gauge("purlin_share_sessions", "Open share sessions.", vitals.delivery.session_count());
+fn share_groups(out: &mut Page, services: &Services) {
+    let all = services.delivery.figures();
+    out.gauge("purlin_share_sessions", "Open share sessions.", services.delivery.session_count());
     out.gauge("purlin_share_partitions", "Share-partitions that this node leads.", all.len());
     let rows = |value: fn(&QueueFigures) -> u64, join: fn(u64, u64) -> u64| {
         let mut rows: BTreeMap<[String; 2], u64> = BTreeMap::new();
@@ -248,7 +248,7 @@ fn share_groups(out: &mut Page, vitals: &Vitals) {
     let ages = ages.into_iter().map(|(row, ms)| (row, ms as f64 / 1000.0));
     let help = "Age of the oldest unfinished record, by its timestamp.";
     out.gauges("purlin_share_oldest_record_age_seconds", help, labels, ages);
-    let totals = vitals.delivery.totals();
+    let totals = services.delivery.totals();
     let counts = |value: fn(&Totals) -> u64| {
         largest(totals.iter().map(|(row, totals)| (row.clone(), value(totals))))
     };
@@ -263,8 +263,9 @@ fn share_groups(out: &mut Page, vitals: &Vitals) {
 }
 
 /// The mirrored partitions that this node leads.
-fn mirrors(out: &mut Page, vitals: &Vitals) {
-    let crate::mirror::Overview { lags, bytes, .. } = crate::mirror::Overview::of(&vitals.mirrors);
+fn mirrors(out: &mut Page, services: &Services) {
+    let crate::mirror::Overview { lags, bytes, .. } =
+        crate::mirror::Overview::of(&services.mirrors);
     let labels = ["mirror", "topic"];
     let records = largest(lags.iter().map(|(row, it)| (row.clone(), it.lag_records)));
     out.gauges(
@@ -335,8 +336,8 @@ fn tiering(out: &mut Page, Status { url, problem, fenced, partitions, counts, ..
 }
 
 /// What the background cleaner has done.
-fn compaction(out: &mut Page, vitals: &Vitals) {
-    let counts = &vitals.reconciler.petitions.counts;
+fn compaction(out: &mut Page, services: &Services) {
+    let counts = &services.reconciler.petitions.counts;
     out.counter(
         "purlin_compaction_rounds",
         "Logs that were compacted, each round counted.",
@@ -359,8 +360,8 @@ fn compaction(out: &mut Page, vitals: &Vitals) {
     );
 }
 
-fn audit(out: &mut Page, vitals: &Vitals) {
-    let counts = &vitals.auditor.counts;
+fn audit(out: &mut Page, services: &Services) {
+    let counts = &services.auditor.counts;
     out.counter("purlin_audit_bytes", "Bytes read to compare replicas.", counts.bytes.get());
     let help = "Completed background audits of all partitions that this node leads.";
     out.counter("purlin_audit_passes", help, counts.passes.get());
@@ -373,15 +374,15 @@ fn audit(out: &mut Page, vitals: &Vitals) {
 }
 
 /// What this node is to its cluster, and how far its copies are.
-fn replication(out: &mut Page, vitals: &Vitals) {
-    let standing = vitals.broker.standing().borrow().clone();
+fn replication(out: &mut Page, services: &Services) {
+    let standing = services.broker.standing().borrow().clone();
     out.flag(
         "purlin_broker_fenced",
         "Whether the controller keeps this node from leading.",
         !standing.unfenced,
     );
-    out.gauge("purlin_broker_epoch", "The registration of this node.", vitals.broker.epoch().0);
-    let counts = &vitals.reconciler.petitions.counts;
+    out.gauge("purlin_broker_epoch", "The registration of this node.", services.broker.epoch().0);
+    let counts = &services.reconciler.petitions.counts;
     out.counter(
         "purlin_isr_shrinks",
         "ISRs that this node, as leader, made smaller.",
@@ -402,12 +403,12 @@ fn replication(out: &mut Page, vitals: &Vitals) {
         "Leaderships of partitions that began on this node.",
         counts.leaderships.get(),
     );
-    let image = vitals.metadata.image();
+    let image = services.metadata.image();
     let offline = image.topics().flat_map(|topic| topic.partitions());
-    let is_lost = |leader| vitals.is_without_quorum() && !vitals.is_alive(leader);
+    let is_lost = |leader| services.is_without_quorum() && !services.is_alive(leader);
     let offline = offline.filter(|(_, partition)| partition.leader.is_none_or(is_lost)).count();
     out.gauge("purlin_partitions_offline", "Partitions of the cluster without a leader.", offline);
-    let led = |partition: &Partition| partition.leader == Some(vitals.reconciler.node);
+    let led = |partition: &Partition| partition.leader == Some(services.reconciler.node);
     let below =
         image.topics().flat_map(|topic| topic.partitions().map(move |(_, one)| (topic, one)));
     let below = below
@@ -419,9 +420,9 @@ fn replication(out: &mut Page, vitals: &Vitals) {
     );
 }
 
-fn follower_lag(out: &mut Page, vitals: &Vitals) {
+fn follower_lag(out: &mut Page, services: &Services) {
     let mut lags: BTreeMap<NodeId, i64> = BTreeMap::new();
-    for partition in vitals.reconciler.table.all() {
+    for partition in services.reconciler.table.all() {
         for (follower, lag) in partition.follower_lags() {
             *lags.entry(follower).or_default() += lag;
         }
@@ -435,12 +436,12 @@ fn follower_lag(out: &mut Page, vitals: &Vitals) {
     out.gauge(
         "purlin_partitions_catching_up",
         "Partitions that this node copies, and is far behind in.",
-        vitals.reconciler.fetchers.behind_count(),
+        services.reconciler.fetchers.behind_count(),
     );
 }
 
-fn metadata(out: &mut Page, vitals: &Vitals) {
-    let status = vitals.metadata.status();
+fn metadata(out: &mut Page, services: &Services) {
+    let status = services.metadata.status();
     out.flag(
         "purlin_metadata_is_controller",
         "Whether this node leads the metadata quorum.",
@@ -449,7 +450,7 @@ fn metadata(out: &mut Page, vitals: &Vitals) {
     out.flag(
         "purlin_metadata_has_quorum",
         "Whether a controller responds.",
-        !vitals.is_without_quorum(),
+        !services.is_without_quorum(),
     );
     out.gauge("purlin_metadata_term", "Term of the metadata quorum.", status.term);
     out.gauge(
@@ -460,7 +461,7 @@ fn metadata(out: &mut Page, vitals: &Vitals) {
     if let Some(index) = status.last_applied_index {
         out.gauge("purlin_metadata_applied_index", "Last metadata entry applied here.", index);
     }
-    let image = vitals.metadata.image();
+    let image = services.metadata.image();
     let version = i64::from(image.state().metadata_version().0);
     out.gauge("purlin_metadata_version", "The finalised metadata version.", version);
     out.gauge("purlin_topics", "Topics of the cluster.", image.state().topic_count());
@@ -468,11 +469,11 @@ fn metadata(out: &mut Page, vitals: &Vitals) {
     out.gauge(
         "purlin_brokers_alive",
         "Brokers that are not fenced; without a quorum, those that this node reaches.",
-        image.brokers().filter(|broker| vitals.is_alive(broker.id)).count(),
+        image.brokers().filter(|broker| services.is_alive(broker.id)).count(),
     );
     out.flag(
         "purlin_read_only",
         "Whether this node serves reads without a quorum.",
-        vitals.is_read_only(),
+        services.is_read_only(),
     );
 }

@@ -47,6 +47,7 @@ mod reconcile;
 pub mod recover;
 pub mod registry;
 mod replenish;
+mod running;
 pub mod secure;
 mod seeds;
 mod services;

@@ -1,8 +1,8 @@
 //! Detects that no controller responds, switches read-only mode, and records the high watermarks
 //! that the mode relies on after a restart.
 
-use super::admin::Vitals;
 use super::reconcile::WatermarkFile;
+use super::running::Services;
 use crate::env::shutdown::Shutdown;
 use crate::env::spawn;
 use crate::kafka::{Outage, ReadOnly};
@@ -35,7 +35,7 @@ pub(super) struct State {
     pub(super) accepts_clients: watch::Sender<bool>,
 }
 
-impl Vitals {
+impl Services {
     /// Whether the controller has been silent for one and a half sessions. A node counts as
     /// isolated after two, and by then read-only mode must be prepared.
     fn is_controller_silent(&self) -> bool {
@@ -90,84 +90,88 @@ impl Vitals {
 }
 
 /// Runs until the shutdown.
-pub(super) async fn monitor(vitals: Arc<Vitals>, mut shutdown: Shutdown) {
+pub(super) async fn monitor(services: Arc<Services>, mut shutdown: Shutdown) {
     tokio::select! {
         () = shutdown.wait() => {}
-        () = measure_silence(&vitals) => {}
-        () = probe(&vitals) => {}
-        () = switch(&vitals) => {}
-        () = release_waiting(&vitals) => {}
+        () = measure_silence(&services) => {}
+        () = probe(&services) => {}
+        () = switch(&services) => {}
+        () = release_waiting(&services) => {}
     }
 }
 
-async fn measure_silence(vitals: &Vitals) {
-    let mut responses = vitals.broker.responses();
+async fn measure_silence(services: &Services) {
+    let mut responses = services.broker.responses();
     loop {
         sleep(Duration::from_millis(CHECK_MS)).await;
-        let is_silent = std::mem::replace(&mut responses, vitals.broker.responses()) == responses;
-        if is_silent || vitals.is_locked_out() {
-            vitals.outage.silent_ms.fetch_add(CHECK_MS, Ordering::Relaxed);
+        let is_silent = std::mem::replace(&mut responses, services.broker.responses()) == responses;
+        if is_silent || services.is_locked_out() {
+            services.outage.silent_ms.fetch_add(CHECK_MS, Ordering::Relaxed);
         } else {
-            vitals.outage.silent_ms.store(0, Ordering::Relaxed);
+            services.outage.silent_ms.store(0, Ordering::Relaxed);
         }
     }
 }
 
 /// Starts before read-only mode does, so that its first responses are already informed.
-async fn probe(vitals: &Vitals) {
-    let session_ms = vitals.reconciler.config.session_timeout_ms();
+async fn probe(services: &Services) {
+    let session_ms = services.reconciler.config.session_timeout_ms();
     loop {
-        if vitals.outage.silent_ms.load(Ordering::Relaxed) < session_ms {
+        if services.outage.silent_ms.load(Ordering::Relaxed) < session_ms {
             sleep(Duration::from_millis(CHECK_MS)).await;
             continue;
         }
-        let image = vitals.metadata.image();
-        let others = image.brokers().filter(|broker| broker.id != vitals.broker.node_id());
+        let image = services.metadata.image();
+        let others = image.brokers().filter(|broker| broker.id != services.broker.node_id());
         let probes = others.map(|broker| async {
             let is_up = matches!(
-                vitals.broker.peers.probe(&broker.rpc).await,
+                services.broker.peers.probe(&broker.rpc).await,
                 Alive::Answers(found)
                     if found.cluster_id == image.cluster_id() && found.node_id == broker.id
             );
             is_up.then_some(broker.id)
         });
         let reachable = join_all(probes).await.into_iter().flatten().collect();
-        vitals.outage.reachable.send_replace(reachable);
+        services.outage.reachable.send_replace(reachable);
         sleep(Duration::from_millis(PROBE_INTERVAL_MS)).await;
     }
 }
 
-async fn switch(vitals: &Vitals) {
-    let (state, mut was_lost) = (&vitals.outage, false);
+async fn switch(services: &Services) {
+    let (state, mut was_lost) = (&services.outage, false);
     let mut seen_alive = BTreeSet::new();
     loop {
         sleep(Duration::from_millis(CHECK_MS)).await;
-        let is_lost = vitals.is_without_quorum();
+        let is_lost = services.is_without_quorum();
         match (std::mem::replace(&mut was_lost, is_lost), is_lost) {
             (false, true) => purlin_base::warn!("no controller responds; waiting for the quorum"),
             (true, false) => purlin_base::info!("a controller responds again"),
             _ => {}
         }
-        let image = vitals.metadata.image();
+        let image = services.metadata.image();
         // A node that is joining is fenced too, but has no clients yet.
         seen_alive.extend(image.brokers_alive().map(|broker| broker.id));
         if is_lost || image.brokers().any(|broker| broker.fenced && seen_alive.contains(&broker.id))
         {
-            vitals.reconciler.table.rejected().note_outage(vitals.reconciler.clock.monotonic_ms());
+            services
+                .reconciler
+                .table
+                .rejected()
+                .note_outage(services.reconciler.clock.monotonic_ms());
         }
-        if !vitals.reconciler.config.reads_without_quorum() {
+        if !services.reconciler.config.reads_without_quorum() {
             continue;
         }
         // A node that never registered holds nothing.
-        let has_served = image.broker(vitals.broker.node_id()).is_some();
+        let has_served = image.broker(services.broker.node_id()).is_some();
         let is_due = is_lost && has_served && !*state.accepts_clients.borrow();
         // One whose start is failing may hold another history than the cluster.
-        let opens = is_due && vitals.metadata.status().failure.is_none();
+        let opens = is_due && services.metadata.status().failure.is_none();
         if opens {
-            let reconciler = Arc::clone(&vitals.reconciler);
+            let reconciler = Arc::clone(&services.reconciler);
             spawn::blocking("open partition", move || reconciler.open_for_reading(&image)).await;
         }
-        state.read_only.set(outage(vitals), !is_lost && vitals.is_controller_late());
+        state.read_only.set(outage(services), !is_lost && services.is_controller_late());
         if opens {
             state.accepts_clients.send_replace(true);
         }
@@ -176,11 +180,11 @@ async fn switch(vitals: &Vitals) {
 
 /// Without a lease this node may have been replaced, and would not hear of it. Requests that wait
 /// for its followers would then last until their own timeout.
-async fn release_waiting(vitals: &Vitals) {
+async fn release_waiting(services: &Services) {
     loop {
         sleep(Duration::from_millis(CHECK_MS)).await;
-        if vitals.metadata.may_be_fenced() && vitals.metadata.has_caught_up() {
-            let (table, began) = (Arc::clone(&vitals.reconciler.table), Instant::now());
+        if services.metadata.may_be_fenced() && services.metadata.has_caught_up() {
+            let (table, began) = (Arc::clone(&services.reconciler.table), Instant::now());
             let release = move || {
                 table.active().iter().for_each(|one| one.release_stalled(LEASELESS_WAIT_MS_MAX));
             };
@@ -191,21 +195,21 @@ async fn release_waiting(vitals: &Vitals) {
     }
 }
 
-fn outage(vitals: &Vitals) -> Option<Outage> {
-    if vitals.is_controller_silent() {
+fn outage(services: &Services) -> Option<Outage> {
+    if services.is_controller_silent() {
         return Some(Outage::NoQuorum {
-            reachable: vitals.outage.reachable.borrow().clone(),
-            endpoints: vitals.broker.registration.endpoints.clone(),
+            reachable: services.outage.reachable.borrow().clone(),
+            endpoints: services.broker.registration.endpoints.clone(),
         });
     }
-    let image = vitals.metadata.image();
-    let is_alone = image.brokers_alive().map(|broker| broker.id).eq([vitals.broker.node_id()]);
+    let image = services.metadata.image();
+    let is_alone = image.brokers_alive().map(|broker| broker.id).eq([services.broker.node_id()]);
     (image.state().broker_count() == 2 && is_alone).then_some(Outage::PeerDown)
 }
 
 /// Records the high watermarks whenever they change, until the shutdown. Losing the quorum also
 /// writes the checkpoints, which are durable and exist at every metadata version.
-pub(super) async fn record_watermarks(vitals: Arc<Vitals>, mut shutdown: Shutdown) {
+pub(super) async fn record_watermarks(services: Arc<Services>, mut shutdown: Shutdown) {
     let pause_min = Duration::from_millis(WATERMARKS_MS_MIN);
     let (mut file, mut pause, mut was_lost) = (WatermarkFile::default(), pause_min, false);
     loop {
@@ -213,9 +217,9 @@ pub(super) async fn record_watermarks(vitals: Arc<Vitals>, mut shutdown: Shutdow
             () = shutdown.wait() => return,
             () = sleep(pause) => {}
         }
-        let is_lost = vitals.is_without_quorum();
+        let is_lost = services.is_without_quorum();
         let checkpoint = !std::mem::replace(&mut was_lost, is_lost) && is_lost;
-        let reconciler = Arc::clone(&vitals.reconciler);
+        let reconciler = Arc::clone(&services.reconciler);
         let record = move || {
             let began = Instant::now();
             let content = file.refresh(&reconciler);
@@ -231,7 +235,7 @@ pub(super) async fn record_watermarks(vitals: Arc<Vitals>, mut shutdown: Shutdow
         let took;
         (file, took) = spawn::blocking("high watermarks", record).await.unwrap_or_default();
         // A contended lock must not postpone the next record for long.
-        let count = vitals.reconciler.table.len() as u64;
+        let count = services.reconciler.table.len() as u64;
         let pause_max = Duration::from_secs((count / WATERMARKS_PER_SECOND_MAX).max(1));
         pause = took.saturating_mul(WATERMARKS_PAUSE_FACTOR).clamp(pause_min, pause_max);
     }

@@ -9,7 +9,8 @@ use crate::config::HostPort;
 use crate::limits::FOUNDING_ANSWER_MS_MAX;
 use crate::rpc;
 use crate::types::ClusterId;
-use crate::types::health::{Finding, Impact};
+use crate::types::findings::SEED_CONFLICT;
+use crate::types::health::Finding;
 use futures::future::join_all;
 use std::sync::{Mutex, OnceLock, PoisonError};
 use std::time::Duration;
@@ -90,11 +91,7 @@ impl SeedCheck {
 
     pub(super) fn finding(&self, broker: &Broker) -> Option<Finding> {
         let conflict = self.conflict.lock().unwrap_or_else(PoisonError::into_inner).clone();
-        conflict.filter(|_| was_always_alone(broker)).map(|conflict| Finding {
-            code: "seed_conflict".to_owned(),
-            impact: Impact::Degraded,
-            message: conflict.message(),
-        })
+        conflict.filter(|_| was_always_alone(broker)).map(|it| SEED_CONFLICT.finding(it.message()))
     }
 }
 

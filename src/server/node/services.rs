@@ -1,9 +1,9 @@
 //! What this node answers to other nodes.
 
-use super::admin::Vitals;
 use super::audit::Auditor;
 use super::clock::CheckedClock;
 use super::links;
+use super::running::Services;
 use crate::delivery::Delivery;
 use crate::handles::Handles;
 use crate::metadata::{self, RaftCall};
@@ -51,7 +51,7 @@ pub(super) struct ControlService {
     /// Set once the node has partitions.
     pub(super) auditor: OnceLock<Arc<Auditor>>,
     pub(super) registry: Arc<Registry>,
-    pub(super) vitals: OnceLock<Weak<Vitals>>,
+    pub(super) services: OnceLock<Weak<Services>>,
 }
 
 impl ControlHandler for ControlService {
@@ -75,7 +75,7 @@ impl ControlHandler for ControlService {
     async fn bucket(&self, _: Caller, request: Payload) -> Result<Payload, Declined> {
         let starting = || Declined("this node is starting".to_owned());
         super::catalog::serve_peer(
-            &self.vitals.get().and_then(Weak::upgrade).ok_or_else(starting)?,
+            &self.services.get().and_then(Weak::upgrade).ok_or_else(starting)?,
             &request,
         )
         .await

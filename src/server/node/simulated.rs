@@ -110,7 +110,7 @@ impl Host {
     /// This process's part in tiering. The caller runs it.
     #[doc(hidden)]
     pub fn tiering(&self, metadata: Arc<dyn tiering::Quorum>) -> Arc<Tiering> {
-        super::admin::tiering(&self.reconciler, metadata)
+        super::running::tiering(&self.reconciler, metadata)
     }
 
     /// Follows another registration of the same process.

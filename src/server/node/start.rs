@@ -1,6 +1,6 @@
 //! The start: directory, listeners, metadata, registration, partitions, clients.
 
-use super::admin::{self, Phase, Probes, Vitals};
+use super::admin::{self, Phase, Probes};
 use super::advertise;
 use super::audit::Auditor;
 use super::broker::{Broker, Gone};
@@ -19,6 +19,7 @@ use super::outage;
 use super::peers::PoolPeers;
 use super::petitions;
 use super::reconcile::{Reconciler, removal};
+use super::running::Services;
 use super::secure::{self, Security, Upkeep};
 use super::services::{ControlService, RaftService, ReplicaService};
 use super::throwaway::{self, Ports};
@@ -257,7 +258,7 @@ impl Startup {
             } else {
                 "starting: loading the metadata"
             },
-            vitals: OnceLock::new(),
+            services: OnceLock::new(),
         });
         let guard = self.security.as_ref().map(Security::admin_guard).transpose()?;
         let probed =
@@ -294,7 +295,7 @@ impl Startup {
             clock: Arc::clone(&self.checked_clock),
             links: Arc::new(super::links::Monitor::new(membership.broker.node_id())),
             auditor: OnceLock::new(),
-            vitals: OnceLock::new(),
+            services: OnceLock::new(),
             registry: Arc::clone(&registry.registry),
         });
         tasks.extend(self.serve_nodes(sockets.rpc, &membership, &control));
@@ -317,23 +318,23 @@ impl Startup {
         // Deferred until the metadata contains this process's registration.
         reconciler.open_all(&metadata.image(), broker.registration.clean_shutdown);
 
-        let vitals = Vitals::new(
+        let services = Services::new(
             self.started,
             Arc::clone(&reconciler),
             Arc::clone(&broker),
             auditor,
             &control,
         );
-        let vitals = Arc::clone(probes.vitals.get_or_init(|| Arc::new(vitals)));
-        vitals.registry.get_or_init(|| registry);
-        vitals.listeners.get_or_init(|| self.listeners.addresses());
-        control.vitals.get_or_init(|| Arc::downgrade(&vitals));
-        let monitoring = outage::monitor(Arc::clone(&vitals), stop_background.clone());
+        let services = Arc::clone(probes.services.get_or_init(|| Arc::new(services)));
+        services.registry.get_or_init(|| registry);
+        services.listeners.get_or_init(|| self.listeners.addresses());
+        control.services.get_or_init(|| Arc::downgrade(&services));
+        let monitoring = outage::monitor(Arc::clone(&services), stop_background.clone());
         tasks.push(self.spawn_control("quorum monitor", monitoring));
         tasks.push({
             // Before the node is ready, because read-only mode reads from the bucket too.
             let _inside = self.data.enter();
-            spawn::spawn("tiering", Arc::clone(&vitals.tiering).run(stop_background.clone()))
+            spawn::spawn("tiering", Arc::clone(&services.tiering).run(stop_background.clone()))
         });
         let node = (broker.node_id(), metadata.clone());
         let maintaining = self.listeners.maintain(node, stop_background.clone());
@@ -344,7 +345,7 @@ impl Startup {
             notices,
             metadata,
             broker,
-            vitals,
+            services,
             background,
             stop_background,
             tasks,
@@ -621,7 +622,7 @@ impl Startup {
         let listeners = self.listeners.take();
         let node_id = self.dir.identity().node_id;
         let (clients, mut stop_clients) = shutdown::channel();
-        let coordinators = Arc::clone(&parts.vitals.coordinators);
+        let coordinators = Arc::clone(&parts.services.coordinators);
         let context = kafka::Context {
             node_id,
             listener_name: Arc::clone(&listeners[0].1.name),
@@ -634,20 +635,20 @@ impl Startup {
             data_dir: std::path::absolute(&parts.reconciler.logs_dir)
                 .unwrap_or_else(|_| parts.reconciler.logs_dir.clone()),
             disk: Arc::clone(&self.disk),
-            metrics: Arc::clone(&parts.vitals.kafka),
+            metrics: Arc::clone(&parts.services.kafka),
         };
         let hooks = kafka::Hooks {
-            registry: parts.vitals.registry.get().map(|it| Arc::clone(&it.registry) as _),
+            registry: parts.services.registry.get().map(|it| Arc::clone(&it.registry) as _),
             sockets: Arc::clone(&parts.sockets),
-            pools: Arc::clone(&parts.vitals.pools),
-            read_only: Arc::clone(&parts.vitals.outage.read_only),
-            reporter: Some(Arc::<Vitals>::clone(&parts.vitals)),
+            pools: Arc::clone(&parts.services.pools),
+            read_only: Arc::clone(&parts.services.outage.read_only),
+            reporter: Some(Arc::<Services>::clone(&parts.services)),
             trust: upkeep.map(|upkeep| upkeep as _),
-            delivery: Some(Arc::clone(&parts.vitals.delivery)),
-            tiering: Some(Arc::clone(&parts.vitals.tiering)),
+            delivery: Some(Arc::clone(&parts.services.delivery)),
+            tiering: Some(Arc::clone(&parts.services.tiering)),
             tap: self.tap.take(),
         };
-        let mut accepts = parts.vitals.outage.accepts_clients.subscribe();
+        let mut accepts = parts.services.outage.accepts_clients.subscribe();
         let serving = {
             let _inside = self.data.enter();
             spawn::spawn("client port", async move {
@@ -663,21 +664,21 @@ impl Startup {
 
     /// Starts the background health checks.
     fn monitor_health(&self, parts: &mut Parts) -> Result<(), Error> {
-        let (vitals, stop) = (Arc::clone(&parts.vitals), parts.stop_background.clone());
+        let (services, stop) = (Arc::clone(&parts.services), parts.stop_background.clone());
         let (root, activity) = (self.dir.root().to_owned(), Arc::clone(&self.disk_activity));
         health::disk_monitor::start(
-            &vitals,
+            &services,
             root,
             activity,
             Arc::clone(&parts.sockets),
             stop.clone(),
         )
         .map_err(|error| Error::System { what: "the disk monitor's threads", error })?;
-        let auditing = Arc::clone(&vitals.auditor).run(stop.clone());
+        let auditing = Arc::clone(&services.auditor).run(stop.clone());
         parts.tasks.push(self.spawn_control("replica audit", auditing));
-        let publishing = defaults::maintain(Arc::clone(&vitals), stop.clone());
+        let publishing = defaults::maintain(Arc::clone(&services), stop.clone());
         parts.tasks.push(self.spawn_control("defaults", publishing));
-        let checking = health::metadata_check::run(vitals, stop);
+        let checking = health::metadata_check::run(services, stop);
         parts.tasks.push(self.spawn_control("metadata check", checking));
         Ok(())
     }
@@ -699,17 +700,17 @@ impl Startup {
         );
         let keep_up =
             maintenance::keep_up(Arc::clone(&parts.reconciler), parts.metadata.clone(), stop());
-        let clean = cleaner::clean(Arc::clone(&parts.vitals), stop());
+        let clean = cleaner::clean(Arc::clone(&parts.services), stop());
         [
             spawn::spawn("compaction", clean),
             spawn::spawn("retention", retain),
             spawn::spawn("checkpoints", checkpoint),
             spawn::spawn(
                 "high watermarks",
-                outage::record_watermarks(Arc::clone(&parts.vitals), stop()),
+                outage::record_watermarks(Arc::clone(&parts.services), stop()),
             ),
             spawn::spawn("upkeep", keep_up),
-            spawn::spawn("memory", super::memory::watch(Arc::clone(&parts.vitals), stop())),
+            spawn::spawn("memory", super::memory::watch(Arc::clone(&parts.services), stop())),
         ]
     }
 
@@ -789,7 +790,7 @@ impl Launched {
             let maintaining = startup.maintenance(parts);
             parts.tasks.extend(maintaining);
             let watching = lag::watch(
-                Arc::clone(&parts.vitals.lags),
+                Arc::clone(&parts.services.lags),
                 Arc::clone(coordinators),
                 Arc::clone(&parts.reconciler.table),
                 parts.metadata.clone(),
@@ -798,19 +799,19 @@ impl Launched {
             parts.tasks.push(spawn::spawn("group lags", watching));
             let overseeing = Arc::clone(coordinators).oversee_boxed(parts.stop_background.clone());
             parts.tasks.push(spawn::spawn("groups", overseeing));
-            let delivering = Arc::clone(&parts.vitals.delivery).oversee();
+            let delivering = Arc::clone(&parts.services.delivery).oversee();
             parts.tasks.push(spawn::spawn("share-partitions", delivering));
-            let (vitals, stop) = (Arc::clone(&parts.vitals), parts.stop_background.clone());
+            let (services, stop) = (Arc::clone(&parts.services), parts.stop_background.clone());
             parts
                 .tasks
-                .push(spawn::spawn("mirrors", Arc::clone(&vitals.mirrors).run(stop.clone())));
-            parts.tasks.push(spawn::spawn("catalog", super::catalog::maintain(vitals, stop)));
+                .push(spawn::spawn("mirrors", Arc::clone(&services.mirrors).run(stop.clone())));
+            parts.tasks.push(spawn::spawn("catalog", super::catalog::maintain(services, stop)));
         }
         // Another listener may advertise a port that only a host or a load balancer forwards.
         let first = startup.listeners.first_advertised().clone();
         drop(startup.spawn_control("advertised address", advertise::check(first)));
-        parts.vitals.outage.accepts_clients.send_replace(true);
-        parts.vitals.enter(Phase::Ready);
+        parts.services.outage.accepts_clients.send_replace(true);
+        parts.services.vitals.enter(Phase::Ready);
         let identity = startup.dir.identity();
         purlin_base::info!(
             node = %identity.node_id, cluster = %identity.cluster_id,
@@ -840,7 +841,7 @@ async fn take_up(parts: &Parts, mut taken: watch::Receiver<Option<Taken>>) -> Re
     // Before it gets any records that the other nodes' defaults might delete.
     defaults::publish(&parts.reconciler, &parts.metadata).await;
     // Before it stamps anything.
-    parts.vitals.clock.compared().await;
+    parts.services.clock.compared().await;
     parts.broker.set_ready();
     parts.broker.unfenced().await;
     // The word of the controller runs ahead of what is applied here.

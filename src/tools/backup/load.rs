@@ -12,7 +12,7 @@ use crate::protocol::messages::delete_records::{
 use crate::protocol::messages::produce::{PartitionProduceData, ProduceRequest, TopicProduceData};
 use crate::protocol::records::BatchIter;
 use crate::protocol::{ErrorCode, Str};
-use crate::types::restore::{ATTACH_TAG, RESTORE_TAG};
+use crate::types::tags::{ATTACH_TAG, RESTORE_TAG};
 use crate::types::tier::Attachment;
 use crate::types::{Offset, PartitionIndex, TopicId};
 use bytes::Bytes;

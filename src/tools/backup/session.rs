@@ -8,7 +8,7 @@ use crate::protocol::messages::list_offsets::{
     ListOffsetsPartition, ListOffsetsPartitionResponse, ListOffsetsRequest, ListOffsetsTopic,
 };
 use crate::protocol::{ErrorCode, Request, Str};
-use crate::types::bounds::HORIZON_TAG;
+use crate::types::tags::HORIZON_TAG;
 use crate::types::{LeaderEpoch, NodeId, Offset, PartitionIndex};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use std::cell::Cell;

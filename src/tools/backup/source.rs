@@ -10,7 +10,8 @@ use crate::protocol::messages::offset_for_leader_epoch::{
     OffsetForLeaderEpochRequest, OffsetForLeaderPartition, OffsetForLeaderTopic,
 };
 use crate::protocol::{ErrorCode, Str};
-use crate::types::bounds::{HORIZON_TAG, Horizon};
+use crate::types::bounds::Horizon;
+use crate::types::tags::HORIZON_TAG;
 use crate::types::{LeaderEpoch, NodeId, Offset, PartitionIndex};
 use bytes::Bytes;
 

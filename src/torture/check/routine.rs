@@ -2,6 +2,7 @@
 
 use super::{Anomaly, FINDINGS_KEPT, Finding, Verdict, injection};
 use crate::torture::history::{Action, Key, Kind, Op, Step};
+use crate::types::findings::Code;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -12,36 +13,7 @@ pub(in crate::torture) const ROUTINE: &str = "routine";
 /// What a group may take beyond the bound of writers: three heartbeats of a rebalance.
 pub(in crate::torture) const REBALANCE_MAX: Duration = Duration::from_secs(15);
 
-/// The findings of health that speak of loss, corruption, a bad disk or a wrong clock, and
-/// those of a mess that the chores left behind.
-const ALARM_CODES: [&str; 24] = [
-    "clock_wrong",
-    "committed_truncated",
-    "coordinator_load_failed",
-    "disk_full",
-    "disk_hung",
-    "disk_slow",
-    "history_forked",
-    "memory_short",
-    "metadata_mismatch",
-    "metadata_recovering",
-    "peer_rolled_back",
-    "possible_loss",
-    "read_errors",
-    "records_lost",
-    "records_unreadable",
-    "replica_corrupt",
-    "replica_diverged",
-    "replica_failed",
-    "replicas_disagree",
-    "seed_conflict",
-    "stray_replicas",
-    "transaction_hanging",
-    "wal_corrupt",
-    "wal_unreadable",
-];
-
-/// The words by which a warning in a log does.
+/// The words by which a warning in a log speaks of loss, corruption, a bad disk or a wrong clock.
 const ALARM_WORDS: [&str; 10] = [
     "clock",
     "corrupt",
@@ -189,7 +161,9 @@ impl<'a> Judge<'a> {
             Event::PassedOn { role, text } if self.is_serving() => {
                 self.report("error", &role, ops, &format!("the {role} did not retry: {text}"));
             }
-            Event::Finding { node, code, .. } if ALARM_CODES.contains(&code.as_str()) => {
+            Event::Finding { node, code, .. }
+                if Code::named(&code).is_some_and(|it| it.is_alarm) =>
+            {
                 self.report("alarm", &code, ops, &format!("health reported {code} on node {node}"));
             }
             Event::Logged { file, message } => {

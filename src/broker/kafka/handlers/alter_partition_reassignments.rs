@@ -9,7 +9,7 @@ use crate::protocol::messages::alter_partition_reassignments::{
     ReassignablePartitionResponse, ReassignableTopic, ReassignableTopicResponse,
 };
 use crate::protocol::{ErrorCode, Str};
-use crate::types::rebalance::{PLANNED_TAG, REBALANCE_TAG, Reply};
+use crate::types::tags::PLANNED_TAG;
 
 /// Answers the request.
 pub(in crate::kafka) async fn handle(
@@ -17,17 +17,13 @@ pub(in crate::kafka) async fn handle(
     _: &Call,
     request: AlterPartitionReassignmentsRequest,
 ) -> AlterPartitionReassignmentsResponse {
-    let field = |wanted| request.unknown_tagged_fields.get(wanted);
-    if let Some(json) = field(REBALANCE_TAG) {
-        return rebalance(broker, json).await;
-    }
     let allow_replication_factor_change = request.allow_replication_factor_change;
     let command = AlterReassignments {
         partitions: request.topics.iter().flat_map(reassignments).collect(),
         allow_replication_factor_change,
     };
     let metadata = &broker.context.metadata;
-    let proposed = match field(PLANNED_TAG) {
+    let proposed = match request.unknown_tagged_fields.get(PLANNED_TAG) {
         Some(_) => metadata.propose(Command::AlterReassignments(command)).await,
         None => metadata.assign(command).await,
     };
@@ -54,22 +50,6 @@ fn failed(error: &crate::metadata::Error) -> AlterPartitionReassignmentsResponse
         error_message: Some(Str::from(error.to_string())),
         ..Default::default()
     }
-}
-
-/// Carries out an order of `purlin cluster rebalance`.
-async fn rebalance(broker: &Broker, json: &[u8]) -> AlterPartitionReassignmentsResponse {
-    let reply = match serde_json::from_slice(json) {
-        Ok(order) => broker.context.metadata.rebalance_order(order).await,
-        Err(_) => Ok(Reply::not_understood()),
-    };
-    let mut response = AlterPartitionReassignmentsResponse::default();
-    match reply {
-        Ok(reply) => response
-            .unknown_tagged_fields
-            .push(REBALANCE_TAG, serde_json::to_vec(&reply).unwrap_or_default().into()),
-        Err(error) => return failed(&error),
-    }
-    response
 }
 
 fn reassignments(topic: &ReassignableTopic) -> impl Iterator<Item = Reassignment> {

@@ -10,7 +10,7 @@ use crate::protocol::messages::alter_share_group_offsets::{
     AlteredShareTopic,
 };
 use crate::types::TopicId;
-use crate::types::queues::KEEPS_FINISHED_TAG;
+use crate::types::tags::KEEPS_FINISHED_TAG;
 
 pub(in crate::kafka) async fn handle(
     broker: &Broker,

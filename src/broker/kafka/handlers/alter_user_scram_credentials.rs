@@ -13,9 +13,8 @@ use crate::protocol::messages::alter_user_scram_credentials::{
     AlterUserScramCredentialsResult, ScramCredentialDeletion, ScramCredentialUpsertion,
 };
 use crate::protocol::{ApiKey, ErrorCode, Str};
-use crate::security::access::{
-    CREDENTIAL_TAG, Change, Rules, ScramCredential, ScramMechanism, check_user_name,
-};
+use crate::security::access::{Change, Rules, ScramCredential, ScramMechanism, check_user_name};
+use crate::types::tags::CREDENTIAL_TAG;
 
 /// Answers the request.
 pub(in crate::kafka) async fn handle(

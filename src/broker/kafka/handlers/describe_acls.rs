@@ -8,7 +8,7 @@ use crate::protocol::messages::describe_acls::{
     AclDescription, DescribeAclsRequest, DescribeAclsResource, DescribeAclsResponse,
 };
 use crate::security::access::{Acl, AclFilter, Acls};
-use crate::types::registry::SUBJECT_ACLS_TAG;
+use crate::types::tags::SUBJECT_ACLS_TAG;
 
 /// Answers the request.
 pub(in crate::kafka) async fn handle(

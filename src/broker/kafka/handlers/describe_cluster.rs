@@ -5,19 +5,14 @@
 
 use crate::kafka::dispatch::{Broker, Call};
 use crate::kafka::read_only::Mode;
-use crate::kafka::registry;
 use crate::kafka::view::{NodeAddress, View};
 use crate::metadata::state;
 use crate::protocol::messages::describe_cluster::{
     DescribeClusterBroker, DescribeClusterRequest, DescribeClusterResponse,
 };
 use crate::protocol::{ErrorCode, Str};
-use crate::security::access::{Operation, Resource};
 use crate::types::NodeId;
-use crate::types::audit::{Reply, VERIFY_TAG};
-use crate::types::health::REPORT_TAG;
-use crate::types::registry::REGISTRY_TAG;
-use crate::types::restore::MIRROR_TAG;
+use crate::types::tags::REPORT_TAG;
 
 use super::common;
 
@@ -32,21 +27,6 @@ pub(in crate::kafka) async fn handle(
     call: &Call,
     request: DescribeClusterRequest,
 ) -> DescribeClusterResponse {
-    if let Some(json) = request.unknown_tagged_fields.get(VERIFY_TAG) {
-        return verify(broker, call, json).await;
-    }
-    if let Some(json) = request.unknown_tagged_fields.get(REGISTRY_TAG) {
-        return registry::serve(broker, call, json).await;
-    }
-    if let (Some(json), Some(node)) =
-        (request.unknown_tagged_fields.get(MIRROR_TAG), &broker.hooks.reporter)
-    {
-        let mut response = DescribeClusterResponse::default();
-        response
-            .unknown_tagged_fields
-            .push(MIRROR_TAG, node.mirror(call.session.clone(), json).await.into());
-        return response;
-    }
     let image = broker.context.metadata.image();
     let view = View::of(&broker.context, call, &image);
     let mut response = match request.endpoint_type {
@@ -71,23 +51,6 @@ pub(in crate::kafka) async fn handle(
     {
         response.unknown_tagged_fields.push(REPORT_TAG, json.into());
     }
-    response
-}
-
-/// Serves `purlin cluster verify`. An audit can replace a replica, so it needs Alter on the cluster.
-async fn verify(broker: &Broker, call: &Call, json: &[u8]) -> DescribeClusterResponse {
-    let mut response = DescribeClusterResponse::default();
-    if !call.access.may(Operation::Alter, Resource::CLUSTER) {
-        response.error_code = ErrorCode::ClusterAuthorizationFailed;
-        response.error_message = Some(Str::from_static("it needs Alter on the cluster"));
-        return response;
-    }
-    let reply = match (&broker.hooks.reporter, serde_json::from_slice(json)) {
-        (Some(reporter), Ok(request)) => reporter.verify(request).await,
-        _ => Reply::Refused("this broker does not understand the request; upgrade it".to_owned()),
-    };
-    let json = serde_json::to_vec(&reply).expect("invariant: plain data encodes");
-    response.unknown_tagged_fields.push(VERIFY_TAG, json.into());
     response
 }
 

@@ -12,7 +12,8 @@ use crate::protocol::messages::describe_log_dirs::{
 };
 use crate::protocol::{ErrorCode, Str};
 use crate::types::TopicPartition;
-use crate::types::tier_usage::{TIER_USAGE_TAG, TierUsage};
+use crate::types::tags::TIER_USAGE_TAG;
+use crate::types::tier_usage::TierUsage;
 
 /// Answers the request.
 pub(in crate::kafka) async fn handle(

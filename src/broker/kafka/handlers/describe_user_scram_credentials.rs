@@ -10,7 +10,8 @@ use crate::protocol::messages::describe_user_scram_credentials::{
     DescribeUserScramCredentialsResult,
 };
 use crate::protocol::{ApiKey, ErrorCode, Str};
-use crate::security::access::{CREDENTIAL_TAG, Rules, ScramMechanism, audit};
+use crate::security::access::{Rules, ScramMechanism, audit};
+use crate::types::tags::CREDENTIAL_TAG;
 
 /// Answers the request.
 pub(in crate::kafka) async fn handle(

@@ -18,7 +18,7 @@ use crate::protocol::messages::list_offsets::{
     ListOffsetsPartition, ListOffsetsPartitionResponse, ListOffsetsRequest, ListOffsetsResponse,
     ListOffsetsTopicResponse,
 };
-use crate::types::bounds::HORIZON_TAG;
+use crate::types::tags::HORIZON_TAG;
 use crate::types::{NodeId, PartitionIndex};
 
 /// The replica id of tools that compare replicas. Any replica responds, from its whole log.

@@ -12,7 +12,8 @@ use crate::protocol::messages::list_partition_reassignments::{
     OngoingPartitionReassignment, OngoingTopicReassignment,
 };
 use crate::types::PartitionIndex;
-use crate::types::rebalance::{REBALANCE_TAG, Reply};
+use crate::types::rebalance::Reply;
+use crate::types::tags::REBALANCE_TAG;
 
 /// Answers the request. A partition that does not move, or does not exist, is left out.
 pub(in crate::kafka) async fn handle(

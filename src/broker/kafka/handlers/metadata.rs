@@ -20,7 +20,7 @@ use crate::protocol::messages::metadata::{
 };
 use crate::protocol::{ErrorCode, Str};
 use crate::security::access::{Operation, Resource, Session, audit};
-use crate::types::health::NO_QUORUM_TAG;
+use crate::types::tags::NO_QUORUM_TAG;
 use crate::types::{NodeId, PartitionIndex, TopicId, TopicName};
 
 /// First version in which an empty list means "no topics" rather than "all".

@@ -23,7 +23,7 @@ use crate::protocol::messages::produce::{
 };
 use crate::protocol::{ApiKey, ErrorCode, Str};
 use crate::security::access::{Operation, Resource, audit};
-use crate::types::restore::{ATTACH_TAG, RESTORE_TAG};
+use crate::types::tags::{ATTACH_TAG, RESTORE_TAG};
 use crate::types::tier::{ATTACH_MARKER, Attachment};
 use crate::types::version::Feature;
 use crate::types::{Offset, TopicName, TopicPartition};

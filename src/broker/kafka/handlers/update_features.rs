@@ -11,7 +11,6 @@ use crate::protocol::messages::update_features::{
     FeatureUpdateKey, UpdatableFeatureResult, UpdateFeaturesRequest, UpdateFeaturesResponse,
 };
 use crate::protocol::{ErrorCode, Str};
-use crate::types::tier::RESOLUTION_TAG;
 use crate::types::version::{FEATURE_NAME, Feature};
 
 /// First version with kinds of changes in place of a flag.
@@ -31,12 +30,6 @@ pub(in crate::kafka) async fn handle(
     call: &Call,
     request: UpdateFeaturesRequest,
 ) -> UpdateFeaturesResponse {
-    if let Some(response) = crate::kafka::trust::handle(broker, call, &request).await {
-        return response;
-    }
-    if let Some(json) = request.unknown_tagged_fields.get(RESOLUTION_TAG) {
-        return resolve_bucket(broker, json, request.validate_only).await;
-    }
     let mut named = BTreeSet::new();
     if let Some(twice) = request.feature_updates.iter().find(|row| !named.insert(&*row.feature)) {
         let message = format!("feature '{}' is named more than once", &*twice.feature);
@@ -57,26 +50,6 @@ pub(in crate::kafka) async fn handle(
         ..Default::default()
     });
     UpdateFeaturesResponse { results: rows.collect(), ..Default::default() }
-}
-
-/// `purlin cluster bucket` uses this API for its ACL rule.
-async fn resolve_bucket(broker: &Broker, json: &[u8], is_dry_run: bool) -> UpdateFeaturesResponse {
-    let (Some(tiering), Ok(choice)) = (&broker.hooks.tiering, serde_json::from_slice(json)) else {
-        return failed(ErrorCode::InvalidRequest, "this node does not know that choice".to_owned());
-    };
-    match Box::pin(crate::tiering::resolve(tiering, choice, is_dry_run)).await {
-        Ok(effects) => {
-            let mut response = UpdateFeaturesResponse::default();
-            response
-                .unknown_tagged_fields
-                .push(RESOLUTION_TAG, serde_json::json!(effects).to_string().into());
-            response
-        }
-        Err(error) if error.is_retriable() => {
-            failed(ErrorCode::KafkaStorageError, error.to_string())
-        }
-        Err(error) => failed(ErrorCode::PolicyViolation, error.to_string()),
-    }
 }
 
 fn failed(error_code: ErrorCode, message: String) -> UpdateFeaturesResponse {

@@ -38,8 +38,9 @@ use crate::protocol::messages::list_partition_reassignments::{
     OngoingPartitionReassignment, OngoingTopicReassignment,
 };
 use crate::protocol::{ErrorCode, Str, TaggedFields};
-use crate::security::access::{CREDENTIAL_TAG, Operation, Resource};
-use crate::types::health::REPORT_TAG;
+use crate::security::access::{Operation, Resource};
+use crate::types::tags::CREDENTIAL_TAG;
+use crate::types::tags::REPORT_TAG;
 use std::collections::BTreeSet;
 
 const DENIED: ErrorCode = ErrorCode::ClusterAuthorizationFailed;

@@ -6,7 +6,8 @@ use bytes::Bytes;
 use purlin_base::protocol::messages::alter_partition_reassignments::AlterPartitionReassignmentsRequest;
 use purlin_base::protocol::messages::list_partition_reassignments::ListPartitionReassignmentsRequest;
 use purlin_base::protocol::{ErrorCode, TaggedFields};
-use purlin_base::types::rebalance::{Order, Preview, Query, REBALANCE_TAG, Reply, Status};
+use purlin_base::types::rebalance::{Order, Preview, Query, Reply, Status};
+use purlin_base::types::tags::REBALANCE_TAG;
 
 const SUBJECT: &str = "the request";
 

@@ -8,7 +8,7 @@ use crate::limits::{GROUP_OFFSETS_BYTES_MAX, GROUPS_PER_SHARD_MAX};
 use crate::protocol::messages::offset_commit::OffsetCommitPartition;
 use crate::protocol::{ErrorCode, Str};
 use crate::types::positions::CommittedOffset;
-use crate::types::restore::MIRROR_TAG;
+use crate::types::tags::MIRROR_TAG;
 use crate::types::{Offset, PartitionIndex, TopicId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;

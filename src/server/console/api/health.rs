@@ -4,6 +4,7 @@ use super::{Call, Error, to_json};
 use crate::client::admin::health::{self, Cause, Health};
 use crate::security::access::{Operation, Resource};
 use crate::types::NodeId;
+use crate::types::findings::TRANSACTION_HANGING;
 use crate::types::health::{Finding, Impact};
 use serde::Serialize;
 use serde_json::json;
@@ -82,7 +83,7 @@ fn of_finding(node: NodeId, finding: &Finding) -> Reason {
         node: Some(node),
         message: health::sentence(node, finding),
         next: None,
-        command: (finding.code == "transaction_hanging").then_some("purlin txn list --hanging"),
+        command: (finding.code == TRANSACTION_HANGING.name).then_some("purlin txn list --hanging"),
     }
 }
 

@@ -9,7 +9,8 @@ use crate::console::survey::{self, Disks};
 use crate::metadata::state::configs::{DRAIN, VERSION};
 use crate::security::access::{Operation, Resource};
 use crate::types::NodeId;
-use crate::types::health::{READ_ONLY, is_ready};
+use crate::types::findings::READ_ONLY;
+use crate::types::health::is_ready;
 use futures::future::join_all;
 use serde_json::{Value, json};
 
@@ -64,7 +65,7 @@ fn node(facts: &Facts, disks: &Disks, broker: &ClusterBroker, configs: &[ConfigE
     let state = match () {
         () if facts.unreachable.contains(&id) && broker.fenced => "down",
         () if facts.unreachable.contains(&id) => "unreachable",
-        () if findings.iter().any(|finding| finding.code == READ_ONLY) => "read-only",
+        () if findings.iter().any(|finding| finding.code == READ_ONLY.name) => "read-only",
         () if broker.fenced => "fenced",
         () if !is_ready(findings) => "unready",
         () if facts.healing.maintenance.contains(&id) => "maintenance",

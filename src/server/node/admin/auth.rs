@@ -89,9 +89,9 @@ impl Logins {
         // Browsers always try without credentials first, so that is not a failed login.
         let value = value.ok_or(Rejection::Unauthenticated)?;
         // Until a restarted node has replayed its log, it may know a deleted user.
-        let vitals = self.probes.vitals.get().filter(|it| !it.metadata.has_outdated_access());
-        let vitals = vitals.ok_or(Rejection::Unavailable("the node is starting\n"))?;
-        let rules = vitals.metadata.image().state().access().clone();
+        let services = self.probes.services.get().filter(|it| !it.metadata.has_outdated_access());
+        let services = services.ok_or(Rejection::Unavailable("the node is starting\n"))?;
+        let rules = services.metadata.image().state().access().clone();
         let login = self.passwords.check(ip, &rules, value).await.map_err(|why| match why {
             BasicRefusal::Wrong => Rejection::Unauthenticated,
             BasicRefusal::Throttled => Rejection::Throttled,
@@ -105,7 +105,7 @@ impl Logins {
                 address: ip,
                 listener: LISTENER.into(),
             };
-            let policy = vitals.reconciler.config.access_policy();
+            let policy = services.reconciler.config.access_policy();
             if !policy.authorize(&rules, &session, Operation::Describe, Resource::CLUSTER, path) {
                 return Err(Rejection::Forbidden);
             }

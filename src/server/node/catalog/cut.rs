@@ -3,7 +3,7 @@
 //! The order is the guarantee: a group commits an offset after it has written the output for it, so
 //! ends that are read later include that output.
 
-use super::super::admin::Vitals;
+use super::super::running::Services;
 use super::peers::{Call, Reply, call};
 use crate::coordinator::OFFSETS_TOPIC;
 use crate::coordinator::txn::TRANSACTIONS_TOPIC;
@@ -63,11 +63,11 @@ impl Leaders {
 
     pub(super) async fn survey(
         &self,
-        vitals: &Arc<Vitals>,
+        services: &Arc<Services>,
         point: Option<u64>,
     ) -> Result<Survey, String> {
         let asked = self.partitions.iter().map(async |(node, led)| {
-            let rows = call(vitals, *node, |it| Call::Survey(point, led.clone(), it)).await?;
+            let rows = call(services, *node, |it| Call::Survey(point, led.clone(), it)).await?;
             Ok::<_, String>(Vec::from_iter(
                 led.iter().zip(rows).map(|(led, row)| (*led, (*node, row))),
             ))
@@ -78,7 +78,7 @@ impl Leaders {
     /// The offsets of consumer groups, and those of the partitions.
     pub(super) async fn cut(
         &self,
-        vitals: &Arc<Vitals>,
+        services: &Arc<Services>,
         point: u64,
     ) -> Result<(Positions, Survey), String> {
         if self.is_empty() {
@@ -86,42 +86,44 @@ impl Leaders {
         }
         let read = async {
             let shards = |led: &[Led]| led.iter().map(|it| (it.index, it.epoch)).collect();
-            tell(vitals, &self.transactions, |led, it| Call::PauseCommits(point, shards(led), it))
-                .await?;
-            let groups = vitals
+            tell(services, &self.transactions, |led, it| {
+                Call::PauseCommits(point, shards(led), it)
+            })
+            .await?;
+            let groups = services
                 .coordinators
                 .export_offsets()
                 .await
                 .ok_or("a group coordinator is unavailable")?;
-            Ok((groups, self.survey(vitals, Some(point)).await?))
+            Ok((groups, self.survey(services, Some(point)).await?))
         };
         let read: Result<_, String> = read.await;
         let resumed =
-            tell(vitals, &self.transactions, |_, it| Call::ResumeCommits(point, it)).await;
+            tell(services, &self.transactions, |_, it| Call::ResumeCommits(point, it)).await;
         read.and_then(|read| resumed.map(|()| read))
     }
 
     /// Fails unless those who responded were the leaders throughout.
-    pub(super) async fn confirm(&self, vitals: &Vitals) -> Result<(), String> {
-        let image = super::current_image(vitals).await?;
+    pub(super) async fn confirm(&self, services: &Services) -> Result<(), String> {
+        let image = super::current_image(services).await?;
         (Self::of(&image)? == *self)
             .then_some(())
             .ok_or_else(|| "leaders or topics keep changing".to_owned())
     }
 
     /// Lets the leaders compact again. Those that do not hear it give up by themselves.
-    pub(super) async fn abandon(&self, vitals: &Arc<Vitals>, point: u64) {
-        let _ = tell(vitals, &self.partitions, |_, it| Call::Abandon(point, it)).await;
+    pub(super) async fn abandon(&self, services: &Arc<Services>, point: u64) {
+        let _ = tell(services, &self.partitions, |_, it| Call::Abandon(point, it)).await;
     }
 }
 
 /// Waits for all responses, so that a later call cannot overtake this one.
 async fn tell(
-    vitals: &Arc<Vitals>,
+    services: &Arc<Services>,
     nodes: &ByLeader,
     message: impl Fn(&[Led], Reply) -> Call,
 ) -> Result<(), String> {
-    join_all(nodes.iter().map(|(node, led)| call(vitals, *node, |reply| message(led, reply))))
+    join_all(nodes.iter().map(|(node, led)| call(services, *node, |reply| message(led, reply))))
         .await
         .into_iter()
         .collect()

@@ -15,7 +15,7 @@ mod writer;
 
 pub(super) use peers::serve_peer;
 
-use super::admin::Vitals;
+use super::running::Services;
 use crate::env::shutdown::Shutdown;
 use crate::env::spawn;
 use crate::limits::METADATA_PROPOSAL_TIMEOUT_MS;
@@ -86,48 +86,48 @@ impl Backlog {
 }
 
 /// The settings, while this node has to write the catalog.
-fn duty(vitals: &Vitals) -> Option<TierSettings> {
-    let (image, node) = (vitals.metadata.image(), vitals.broker.node_id());
-    (image.bucket_keeper() == Some(node) && vitals.tiering.bucket().is_some())
-        .then(|| image.tier_settings(node, &vitals.reconciler.statics()))
+fn duty(services: &Services) -> Option<TierSettings> {
+    let (image, node) = (services.metadata.image(), services.broker.node_id());
+    (image.bucket_keeper() == Some(node) && services.tiering.bucket().is_some())
+        .then(|| image.tier_settings(node, &services.reconciler.statics()))
 }
 
 /// The metadata with all that was committed before the call.
-async fn current_image(vitals: &Vitals) -> Result<Arc<Image>, String> {
+async fn current_image(services: &Services) -> Result<Arc<Image>, String> {
     let deadline = Instant::now() + Duration::from_millis(METADATA_PROPOSAL_TIMEOUT_MS);
-    let barrier = vitals.metadata.advance_bounds(vec![std::iter::empty().collect()], deadline);
-    barrier.await.map(|()| vitals.metadata.image()).map_err(|error| error.to_string())
+    let barrier = services.metadata.advance_bounds(vec![std::iter::empty().collect()], deadline);
+    barrier.await.map(|()| services.metadata.image()).map_err(|error| error.to_string())
 }
 
 /// Has a restore point taken, and uploads this node's records. The caller bounds the wait.
-pub(super) async fn flush(vitals: &Arc<Vitals>) {
-    if vitals.metadata.image().state().claims_bucket() {
-        tokio::join!(ask_for_point(vitals), vitals.tiering.flush());
+pub(super) async fn flush(services: &Arc<Services>) {
+    if services.metadata.image().state().claims_bucket() {
+        tokio::join!(ask_for_point(services), services.tiering.flush());
     } else {
         // First, so that no offset is ahead of the records.
-        flush_here(vitals).await;
+        flush_here(services).await;
     }
-    vitals.tiering.flush().await;
+    services.tiering.flush().await;
 }
 
-async fn pass_doubt_on(vitals: &Arc<Vitals>) {
-    let image = vitals.metadata.image();
+async fn pass_doubt_on(services: &Arc<Services>) {
+    let image = services.metadata.image();
     if let Some(keeper) = image
         .bucket_keeper()
-        .filter(|_| image.state().claims_bucket() && vitals.tiering.bucket().is_some())
+        .filter(|_| image.state().claims_bucket() && services.tiering.bucket().is_some())
     {
         // Otherwise its next sweep does.
-        let _ = peers::call(vitals, keeper, Call::Doubt).await;
+        let _ = peers::call(services, keeper, Call::Doubt).await;
     }
 }
 
 /// The keeper may be changing, because another node has just stopped.
-async fn ask_for_point(vitals: &Arc<Vitals>) {
+async fn ask_for_point(services: &Arc<Services>) {
     let begun = Instant::now();
     while begun.elapsed() < Duration::from_millis(FLUSH_RETRY_MS) {
-        let keeper = vitals.metadata.image().bucket_keeper();
+        let keeper = services.metadata.image().bucket_keeper();
         if let Some(keeper) = keeper
-            && peers::call(vitals, keeper, Call::Flush).await.is_ok()
+            && peers::call(services, keeper, Call::Flush).await.is_ok()
         {
             return;
         }
@@ -137,38 +137,38 @@ async fn ask_for_point(vitals: &Arc<Vitals>) {
 }
 
 /// Updates the catalog now. Returns false if that failed, or is not this node's duty.
-async fn flush_here(vitals: &Vitals) -> bool {
-    let Some(settings) = duty(vitals) else { return false };
-    let Shared { asked, done, .. } = &vitals.catalog;
+async fn flush_here(services: &Services) -> bool {
+    let Some(settings) = duty(services) else { return false };
+    let Shared { asked, done, .. } = &services.catalog;
     asked.send_modify(|count| *count += 1);
     let (ticket, mut done) = (*asked.borrow(), done.subscribe());
     tokio::select! {
         ended = done.wait_for(|it| it.0 >= ticket) => ended.is_ok_and(|it| it.1),
-        () = relieved(vitals, &settings) => false,
+        () = relieved(services, &settings) => false,
     }
 }
 
 /// Runs until the shutdown, on the data runtime.
-pub(super) async fn maintain(vitals: Arc<Vitals>, stop: Shutdown) {
+pub(super) async fn maintain(services: Arc<Services>, stop: Shutdown) {
     tokio::select! {
-        () = keep(Arc::clone(&vitals), stop) => {}
-        () = reach::watch(&vitals) => {}
+        () = keep(Arc::clone(&services), stop) => {}
+        () = reach::watch(&services) => {}
     }
 }
 
-async fn keep(vitals: Arc<Vitals>, mut stop: Shutdown) {
+async fn keep(services: Arc<Services>, mut stop: Shutdown) {
     loop {
         tokio::select! {
             () = stop.wait() => return,
             () = sleep(Duration::from_millis(LOOK_MS)) => {}
         }
-        let Some(settings) = duty(&vitals) else {
-            if vitals.catalog.is_doubted.swap(false, Ordering::Relaxed) {
-                pass_doubt_on(&vitals).await;
+        let Some(settings) = duty(&services) else {
+            if services.catalog.is_doubted.swap(false, Ordering::Relaxed) {
+                pass_doubt_on(&services).await;
             }
             continue;
         };
-        let (own, mut stop, runtime) = (Arc::clone(&vitals), stop.clone(), Handle::current());
+        let (own, mut stop, runtime) = (Arc::clone(&services), stop.clone(), Handle::current());
         // A runtime that is abandoned drops this task before its timers, which would panic.
         let (_held, cancelled) = tokio::sync::oneshot::channel::<()>();
         // Comparing, encoding and signing a large catalog would stall a worker.
@@ -184,27 +184,27 @@ async fn keep(vitals: Arc<Vitals>, mut stop: Shutdown) {
             });
         };
         spawn::blocking("catalog", serving).await;
-        vitals.catalog.updates.end(None);
-        vitals.catalog.points.end(None);
-        vitals.catalog.removals.end(None);
-        vitals.catalog.last_copies.end(None);
+        services.catalog.updates.end(None);
+        services.catalog.points.end(None);
+        services.catalog.removals.end(None);
+        services.catalog.last_copies.end(None);
     }
 }
 
-async fn relieved(vitals: &Vitals, settings: &TierSettings) {
-    let prefix = || vitals.metadata.image().bucket_prefix();
+async fn relieved(services: &Services, settings: &TierSettings) {
+    let prefix = || services.metadata.image().bucket_prefix();
     let before = prefix();
-    while duty(vitals).is_some_and(|now| now.url == settings.url) && prefix() == before {
+    while duty(services).is_some_and(|now| now.url == settings.url) && prefix() == before {
         sleep(Duration::from_millis(LOOK_MS)).await;
     }
 }
 
-async fn serve(vitals: &Arc<Vitals>) {
-    let Shared { updates, points, asked, done, .. } = &vitals.catalog;
+async fn serve(services: &Arc<Services>) {
+    let Shared { updates, points, asked, done, .. } = &services.catalog;
     let (mut writer, mut ticket, mut asked) = (None, 0, asked.subscribe());
     let is_taking_point =
         |writer: &Option<Writer>| writer.as_ref().is_some_and(Writer::is_taking_point);
-    while let Some(settings) = duty(vitals) {
+    while let Some(settings) = duty(services) {
         // A request needs a cut that is made after it.
         if !is_taking_point(&writer) {
             ticket = *asked.borrow();
@@ -215,9 +215,9 @@ async fn serve(vitals: &Arc<Vitals>) {
         let update = async {
             let writer = match &mut writer {
                 Some(writer) => writer,
-                none => none.insert(Writer::take_over(vitals, &settings).await?),
+                none => none.insert(Writer::take_over(services, &settings).await?),
             };
-            writer.update(vitals, is_asked, &mut busy).await
+            writer.update(services, is_asked, &mut busy).await
         };
         updates.end(update.await.err());
         if !is_taking_point(&writer) {

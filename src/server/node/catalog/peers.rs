@@ -1,6 +1,6 @@
 //! Calls between nodes about restore points and the bucket. They need `Feature::BucketClaims`.
 
-use super::super::admin::Vitals;
+use super::super::running::Services;
 use crate::env::spawn;
 use crate::limits::backup::BUCKET_CALL_MS;
 use crate::limits::remote::FLUSH_MS_MAX;
@@ -40,28 +40,29 @@ impl Message for Call {
 
 /// Calls any node, also this one.
 pub(super) async fn call<T: DeserializeOwned>(
-    vitals: &Arc<Vitals>,
+    services: &Arc<Services>,
     node: NodeId,
     call: impl FnOnce(Reply<T>) -> Call,
 ) -> Result<T, String> {
     let request = Request::new(call);
-    let response = match node == vitals.handles.node_id {
-        true => request.serve_by(async |it| serve_peer(vitals, &it).await.ok()).await,
-        false => vitals.handles.call(node, request).await.ok(),
+    let response = match node == services.handles.node_id {
+        true => request.serve_by(async |it| serve_peer(services, &it).await.ok()).await,
+        false => services.handles.call(node, request).await.ok(),
     };
     response.unwrap_or_else(|| Err(format!("node {node} does not respond")))
 }
 
 pub(in crate::node) async fn serve_peer(
-    vitals: &Arc<Vitals>,
+    services: &Arc<Services>,
     request: &Payload,
 ) -> Result<Payload, Declined> {
     let call: Call = request.decode()?;
-    vitals.handles.peers.serve(call.limit(), respond(Arc::clone(vitals), call)).await
+    services.handles.peers.serve(call.limit(), respond(Arc::clone(services), call)).await
 }
 
-async fn respond(vitals: Arc<Vitals>, call: Call) -> Option<Payload> {
-    let (transactions, tiering) = (vitals.coordinators.transactions(), Arc::clone(&vitals.tiering));
+async fn respond(services: Arc<Services>, call: Call) -> Option<Payload> {
+    let (transactions, tiering) =
+        (services.coordinators.transactions(), Arc::clone(&services.tiering));
     let unless = |is_done: bool, cause: &str| is_done.then_some(()).ok_or_else(|| cause.to_owned());
     Some(match call {
         Call::PauseCommits(point, shards, reply) => reply.with(&unless(
@@ -84,11 +85,11 @@ async fn respond(vitals: Arc<Vitals>, call: Call) -> Option<Payload> {
             reply.with(&Ok(()))
         }
         Call::Doubt(reply) => {
-            vitals.catalog.doubt();
+            services.catalog.doubt();
             reply.with(&Ok(()))
         }
         Call::Flush(reply) => {
-            reply.with(&unless(super::flush_here(&vitals).await, "no restore point was taken"))
+            reply.with(&unless(super::flush_here(&services).await, "no restore point was taken"))
         }
         Call::Probe(reply) => reply.with(&tiering.probe().await.map_err(|it| it.to_string())),
     })

@@ -1,6 +1,6 @@
 //! Takes restore points: decides when, cuts, and waits until the leaders have uploaded the cut.
 
-use super::super::admin::Vitals;
+use super::super::running::Services;
 use super::cut::{Leaders, Survey};
 use super::peers::{Call, call};
 use crate::backup::tier::catalog::Catalog;
@@ -74,7 +74,7 @@ impl Taker {
     /// Begins or continues a point, and puts a complete one into the catalog.
     pub(super) async fn step(
         &mut self,
-        vitals: &Arc<Vitals>,
+        services: &Arc<Services>,
         look: Look<'_>,
         catalog: &mut Catalog,
         busy: &mut Duration,
@@ -83,7 +83,7 @@ impl Taker {
             && (look.is_asked || self.rests_until.is_none_or(|it| it <= Instant::now()))
         {
             let begun = Instant::now();
-            self.failure = self.begin(vitals, look, catalog).await.err();
+            self.failure = self.begin(services, look, catalog).await.err();
             *busy += if self.failure.is_none() && self.pending.is_none() {
                 begun.elapsed()
             } else {
@@ -91,11 +91,11 @@ impl Taker {
             };
         }
         let Some(pending) = self.pending.take() else { return };
-        match self.complete(vitals, &pending).await {
+        match self.complete(services, &pending).await {
             Ok(None) => self.pending = Some(pending),
             Ok(Some(point)) => catalog.set_point(point, pending.continues),
             Err(cause) => {
-                pending.leaders.abandon(vitals, pending.point.id).await;
+                pending.leaders.abandon(services, pending.point.id).await;
                 self.rest(pending.begun.elapsed());
                 self.failure = Some(cause);
             }
@@ -109,7 +109,7 @@ impl Taker {
 
     async fn begin(
         &mut self,
-        vitals: &Arc<Vitals>,
+        services: &Arc<Services>,
         look: Look<'_>,
         catalog: &mut Catalog,
     ) -> Result<(), String> {
@@ -117,13 +117,13 @@ impl Taker {
         let leaders = Leaders::of(image)?;
         // The snapshots of another history's point may have other records at the same offsets.
         let last = catalog.point.clone().filter(|it| it.id == image.state().bucket().point());
-        let survey = leaders.survey(vitals, None).await?;
+        let survey = leaders.survey(services, None).await?;
         if let Some(last) =
             last.as_ref().filter(|_| !self.is_owed && !survey.values().any(|it| it.1.wants_check))
         {
             let now = draft(0, image, catalog, &survey);
             let interval_ms = image
-                .tier_settings(vitals.broker.node_id(), &vitals.reconciler.statics())
+                .tier_settings(services.broker.node_id(), &services.reconciler.statics())
                 .upload_interval_ms;
             let is_late = catalog.taken_ms.0.abs_diff(last.taken_ms.0) >= interval_ms;
             let is_free = survey.values().all(|it| it.1.is_saved);
@@ -138,15 +138,15 @@ impl Taker {
         }
         let (id, begun) = (u128::from_be_bytes(rng::id_bytes()) as u64, Instant::now());
         self.is_owed = true;
-        let cut = leaders.cut(vitals, id).await;
+        let cut = leaders.cut(services, id).await;
         self.rest(
             begun.elapsed().saturating_sub(Duration::from_millis(COMMIT_PAUSE_FREE_MS))
                 * COMMIT_PAUSE_FACTOR,
         );
-        let (groups, survey) = match leaders.confirm(vitals).await.and(cut) {
+        let (groups, survey) = match leaders.confirm(services).await.and(cut) {
             Ok(cut) => cut,
             Err(cause) => {
-                leaders.abandon(vitals, id).await;
+                leaders.abandon(services, id).await;
                 return Err(cause);
             }
         };
@@ -170,12 +170,12 @@ impl Taker {
 
     async fn complete(
         &mut self,
-        vitals: &Arc<Vitals>,
+        services: &Arc<Services>,
         pending: &Pending,
     ) -> Result<Option<Point>, String> {
         let mut point = pending.point.clone();
         let calls = pending.orders.iter().map(|(node, orders)| {
-            call(vitals, *node, |reply| Call::Save(point.id, orders.clone(), reply))
+            call(services, *node, |reply| Call::Save(point.id, orders.clone(), reply))
         });
         let Some(saved) = try_join_all(calls).await?.into_iter().collect::<Option<Vec<_>>>() else {
             return Ok(None);
@@ -191,7 +191,7 @@ impl Taker {
             return Err("records that a group needs are deleted before their upload".to_owned());
         }
         self.overtaken = 0;
-        vitals
+        services
             .metadata
             .change_bucket(Change::Point(point.id))
             .await

@@ -1,7 +1,7 @@
 //! Records that this node alone cannot use the bucket. The controller then moves its leaders of
 //! tiered partitions away. An outage of the whole bucket moves nothing.
 
-use super::super::admin::Vitals;
+use super::super::running::Services;
 use super::peers::{Call, call};
 use crate::limits::backup::{PROBE_MS, PROBE_REST_MS, PROBES_NEEDED};
 use crate::metadata::state::bucket::Change;
@@ -9,32 +9,32 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::sleep;
 
-pub(super) async fn watch(vitals: &Arc<Vitals>) {
-    let (node, mut streak, mut errors) = (vitals.broker.node_id(), 0, 0);
+pub(super) async fn watch(services: &Arc<Services>) {
+    let (node, mut streak, mut errors) = (services.broker.node_id(), 0, 0);
     loop {
         sleep(Duration::from_millis(PROBE_MS)).await;
         let (is_recorded, can_yield) = {
-            let image = vitals.metadata.image();
+            let image = services.metadata.image();
             let state = image.state();
             (state.bucket().is_cut_off(node), state.claims_bucket() && state.broker_count() > 1)
         };
-        if !(is_recorded || (can_yield && has_trouble(vitals, &mut errors))) {
+        if !(is_recorded || (can_yield && has_trouble(services, &mut errors))) {
             streak = 0;
             continue;
         }
-        let cause = vitals
+        let cause = services
             .tiering
             .probe()
             .await
             .err()
             .filter(|it| it.is_unavailable())
             .map(|it| it.to_string());
-        let is_cut_off = cause.is_some() && (is_recorded || another_reaches(vitals).await);
+        let is_cut_off = cause.is_some() && (is_recorded || another_reaches(services).await);
 
-        vitals.catalog.reach.end(cause.clone().filter(|_| is_cut_off));
+        services.catalog.reach.end(cause.clone().filter(|_| is_cut_off));
         streak = if is_cut_off == is_recorded { 0 } else { streak + 1 };
         if streak >= PROBES_NEEDED
-            && vitals.metadata.change_bucket(Change::CutOff(node, is_cut_off)).await.is_ok()
+            && services.metadata.change_bucket(Change::CutOff(node, is_cut_off)).await.is_ok()
         {
             purlin_base::warn!(is_cut_off, cause, "this node's access to the bucket has changed");
             streak = 0;
@@ -45,19 +45,19 @@ pub(super) async fn watch(vitals: &Arc<Vitals>) {
 }
 
 /// Whether a request has failed since the last look, which saw so many `errors`.
-fn has_trouble(vitals: &Vitals, errors: &mut u64) -> bool {
-    let status = vitals.tiering.status();
+fn has_trouble(services: &Services, errors: &mut u64) -> bool {
+    let status = services.tiering.status();
     status.counts.errors > std::mem::replace(errors, status.counts.errors)
         || status.problem.is_some()
-        || vitals.catalog.updates.get().is_some_and(|it| it.0 > Duration::from_millis(PROBE_MS))
+        || services.catalog.updates.get().is_some_and(|it| it.0 > Duration::from_millis(PROBE_MS))
 }
 
-async fn another_reaches(vitals: &Arc<Vitals>) -> bool {
-    let image = vitals.metadata.image();
+async fn another_reaches(services: &Arc<Services>) -> bool {
+    let image = services.metadata.image();
     let others = image
         .brokers()
         .map(|it| it.id)
-        .filter(|id| *id != vitals.broker.node_id() && image.is_alive(*id));
-    let probes = Vec::from_iter(others.map(|id| call(vitals, id, Call::Probe)));
+        .filter(|id| *id != services.broker.node_id() && image.is_alive(*id));
+    let probes = Vec::from_iter(others.map(|id| call(services, id, Call::Probe)));
     futures::future::join_all(probes).await.iter().any(Result::is_ok)
 }

@@ -1,6 +1,6 @@
 //! Deletes the snapshots that the catalog no longer names.
 
-use super::super::admin::Vitals;
+use super::super::running::Services;
 use crate::backup::tier::catalog::Catalog;
 use crate::limits::backup::{CATALOG_STALE_MS, SNAPSHOT_REMOVALS_MAX, SUPERSEDED_SNAPSHOT_MS_MAX};
 use crate::remote::Store;
@@ -38,15 +38,15 @@ impl Sweeper {
     }
 
     /// `stored` is in the bucket, and no point is being taken. Sends no request unless something is due.
-    pub(super) async fn sweep(&mut self, vitals: &Vitals, stored: &Catalog, grace_ms: u64) {
+    pub(super) async fn sweep(&mut self, services: &Services, stored: &Catalog, grace_ms: u64) {
         let Some(point) = &stored.point else { return };
         let before = std::mem::replace(&mut self.named, stored.snapshots());
         self.note(before, SUPERSEDED_SNAPSHOT_MS_MAX);
         if self.failed.is_none_or(|at| at.elapsed() > Duration::from_millis(CATALOG_STALE_MS)) {
-            let removed = self.remove(vitals, point.id, grace_ms).await;
+            let removed = self.remove(services, point.id, grace_ms).await;
             self.failed = removed.is_err().then(Instant::now);
 
-            vitals.catalog.removals.end(removed.err());
+            services.catalog.removals.end(removed.err());
         }
     }
 
@@ -56,7 +56,12 @@ impl Sweeper {
         }
     }
 
-    async fn remove(&mut self, vitals: &Vitals, point: u64, grace_ms: u64) -> Result<(), String> {
+    async fn remove(
+        &mut self,
+        services: &Services,
+        point: u64,
+        grace_ms: u64,
+    ) -> Result<(), String> {
         if self.may_have_orphans {
             let listed =
                 self.snapshots.bucket().directories("").await.map_err(|it| it.to_string())?;
@@ -71,13 +76,13 @@ impl Sweeper {
             return Ok(());
         }
         // After the listing, so that it has nothing that a successor's point needs.
-        let image = super::current_image(vitals).await?;
+        let image = super::current_image(services).await?;
         if point != image.state().bucket().point()
-            || image.bucket_keeper() != Some(vitals.broker.node_id())
+            || image.bucket_keeper() != Some(services.broker.node_id())
         {
             return Ok(());
         }
-        vitals.tiering.permit_write(self.cluster).await?;
+        services.tiering.permit_write(self.cluster).await?;
         let removals = due.iter().map(async |snapshot| {
             let objects =
                 self.snapshots.clear(&snapshot.to_string()).await.map_err(|it| it.to_string())?;

@@ -1,6 +1,6 @@
 //! One keeper's versions of the catalog.
 
-use super::super::admin::Vitals;
+use super::super::running::Services;
 use super::describe::describe;
 use super::point::{Look, Taker};
 use super::sweep::Sweeper;
@@ -46,7 +46,7 @@ pub(super) struct Writer {
 
 impl Writer {
     pub(super) async fn take_over(
-        vitals: &Vitals,
+        services: &Services,
         settings: &TierSettings,
     ) -> Result<Self, String> {
         // With connections of its own, because they run on the runtime that opens them.
@@ -55,19 +55,19 @@ impl Writer {
             retry_timeout: Duration::from_millis(RETRY_MS),
         };
         let bucket = Bucket::open(settings.url.as_deref().unwrap_or_default(), options)?;
-        let cluster = vitals.metadata.image().bucket_prefix();
+        let cluster = services.metadata.image().bucket_prefix();
         let corrupt = std::cell::OnceCell::new();
         let skipped = |name: &str| drop(corrupt.set(name.to_owned()));
         let known = Catalog::newest(&bucket, cluster, skipped).await;
         let known = known.map_err(|error| error.to_string())?.unwrap_or_default();
         if let Some(name) = corrupt.get() {
             // The download may be at fault, and an older state would give up the restore point.
-            let is_lasting = vitals
+            let is_lasting = services
                 .catalog
                 .updates
                 .get()
                 .is_some_and(|it| it.0 > Duration::from_millis(CATALOG_STALE_MS));
-            if !is_lasting || vitals.tiering.probe().await.is_err() {
+            if !is_lasting || services.tiering.probe().await.is_err() {
                 return Err(format!("{name} is corrupt"));
             }
             purlin_base::warn!(name, "a version of the catalog is corrupt");
@@ -76,7 +76,7 @@ impl Writer {
             catalog::versions(&bucket, cluster).await.map_err(|error| error.to_string())?;
         let position_min = versions.last().map_or(0, |it| catalog::position(it).saturating_add(1));
         // This puts its names beyond every predecessor's.
-        super::current_image(vitals).await?;
+        super::current_image(services).await?;
         let snapshots = Store::standalone(bucket.clone(), options).snapshots(cluster);
         Ok(Self {
             bucket,
@@ -100,32 +100,32 @@ impl Writer {
     /// Stores what has changed, and fails if that is not all. Adds its working time to `busy`.
     pub(super) async fn update(
         &mut self,
-        vitals: &Arc<Vitals>,
+        services: &Arc<Services>,
         is_asked: bool,
         busy: &mut Duration,
     ) -> Result<(), String> {
         let schemas = async {
             let begun = Instant::now();
-            let entries = vitals.registry.get()?.registry.entries().await.ok()?;
+            let entries = services.registry.get()?.registry.entries().await.ok()?;
             Some((entries, begun.elapsed()))
         };
-        let now = vitals.reconciler.clock.now();
-        let (groups, schemas) = tokio::join!(vitals.coordinators.export(), schemas);
+        let now = services.reconciler.clock.now();
+        let (groups, schemas) = tokio::join!(services.coordinators.export(), schemas);
         let unread = match (groups.is_complete(), &schemas) {
             (false, _) => Some("a group coordinator is unavailable"),
             (true, None) => Some("the schema registry is unavailable"),
             (true, Some(_)) => None,
         };
         let begun = Instant::now();
-        let (image, node) = (vitals.metadata.image(), vitals.broker.node_id());
+        let (image, node) = (services.metadata.image(), services.broker.node_id());
         if image.bucket_keeper() != Some(node) {
             return Ok(());
         }
         let TierSettings { url, grace_ms, sweep_interval_ms, .. } =
-            image.tier_settings(node, &vitals.reconciler.statics());
+            image.tier_settings(node, &services.reconciler.statics());
         let known = &self.known;
-        let mut next = describe(&image, node, &vitals.reconciler.statics());
-        next.set_groups(&groups.positions, known, |it| groups.lacks(&vitals.coordinators, it));
+        let mut next = describe(&image, node, &services.reconciler.statics());
+        next.set_groups(&groups.positions, known, |it| groups.lacks(&services.coordinators, it));
         let (schemas, reading) = schemas.unwrap_or_else(|| (known.schemas.clone(), Duration::ZERO));
         (next.schemas, next.taken_ms) = (schemas, now);
         next.partial_since_ms = unread.map(|_| known.partial_since_ms.unwrap_or(now));
@@ -135,24 +135,24 @@ impl Writer {
         *busy += groups.busy.max(reading) + begun.elapsed();
 
         if image.state().claims_bucket() {
-            next.keep_points(known, grace_ms, vitals.reconciler.clock.expiry_time(now));
+            next.keep_points(known, grace_ms, services.reconciler.clock.expiry_time(now));
             let look = Look { image: &image, has_all_groups: groups.is_complete(), is_asked };
-            vitals.catalog.points.begin();
-            self.taker.step(vitals, look, &mut next, busy).await;
+            services.catalog.points.begin();
+            self.taker.step(services, look, &mut next, busy).await;
             if self.taker.has_failed() {
                 self.sweeper.expect_orphans();
             }
-            vitals.catalog.points.end(self.taker.delay());
+            services.catalog.points.end(self.taker.delay());
             let is_reported = |age| {
                 known.point_failure.is_some()
                     || (self.taker.has_failed()
                         && (is_asked || age > Duration::from_millis(CATALOG_STALE_MS)))
             };
-            let failure = vitals.catalog.points.get().filter(|it| is_reported(it.0));
+            let failure = services.catalog.points.get().filter(|it| is_reported(it.0));
             next.point_failure = failure.map(|it| known.point_failure.clone().unwrap_or(it.1));
         }
         next.taken_ms = known.taken_ms;
-        let is_doubted = vitals.catalog.is_doubted.swap(false, Ordering::Relaxed);
+        let is_doubted = services.catalog.is_doubted.swap(false, Ordering::Relaxed);
         let checks = is_asked
             || is_doubted
             || self.checked.elapsed() >= Duration::from_millis(sweep_interval_ms);
@@ -164,7 +164,7 @@ impl Writer {
             self.note_deleted(&mut next).await;
             next.deleted.extend(in_grace());
             (self.known, self.is_stored) = (next, false);
-            vitals.tiering.permit_write(self.cluster).await?;
+            services.tiering.permit_write(self.cluster).await?;
             self.sequence += 1;
             let name = catalog::version(
                 self.cluster,
@@ -175,9 +175,9 @@ impl Writer {
             self.store(name, grace_ms, busy).await.map_err(|error| error.to_string())?;
         }
         let url = format!("{}/{}", url.unwrap_or_default(), self.cluster);
-        vitals.catalog.last_copies.end(self.known.last_copies(&url));
+        services.catalog.last_copies.end(self.known.last_copies(&url));
         if self.taker.delay().is_none() {
-            self.sweeper.sweep(vitals, &self.known, grace_ms).await;
+            self.sweeper.sweep(services, &self.known, grace_ms).await;
         }
         unread.map_or(Ok(()), |cause| Err(cause.to_owned()))
     }

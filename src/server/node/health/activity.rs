@@ -1,6 +1,6 @@
 //! The last few minutes of this node's traffic, so that the console's charts start filled.
 
-use super::super::admin::Vitals;
+use super::super::running::Services;
 use crate::kafka::Metrics;
 use crate::limits::console::{SAMPLE_MS, SAMPLES_MAX};
 use crate::types::health::{Activity, Sample};
@@ -40,20 +40,20 @@ impl Samples {
 
 /// Takes a sample, and returns the milliseconds until the next is due. Samples fall on multiples
 /// of the interval, so that those of different nodes line up.
-pub(in crate::node) fn sample(vitals: &Vitals) -> u64 {
-    let (kafka, clock) = (&vitals.kafka, &vitals.broker.clock);
+pub(in crate::node) fn sample(services: &Services) -> u64 {
+    let (kafka, clock) = (&services.kafka, &services.broker.clock);
     let counters = [&kafka.produce_bytes, &kafka.fetch_bytes, &kafka.requests].map(Metrics::get);
     let (now, interval) = (clock.now().0, SAMPLE_MS.cast_signed());
     let nearest = (now + interval / 2).div_euclid(interval) * interval;
-    vitals.conditions.history.lock().push(nearest, clock.monotonic_ms(), counters);
+    services.vitals.conditions.history.lock().push(nearest, clock.monotonic_ms(), counters);
     (nearest + interval).abs_diff(now)
 }
 
-pub(super) fn current(vitals: &Vitals) -> Activity {
+pub(super) fn current(services: &Services) -> Activity {
     Activity {
-        uptime_ms: u64::try_from(vitals.started.elapsed().as_millis()).unwrap_or(u64::MAX),
-        connections: Metrics::get(&vitals.kafka.connections_open),
-        samples: vitals.conditions.history.lock().rates.iter().copied().collect(),
+        uptime_ms: u64::try_from(services.vitals.started.elapsed().as_millis()).unwrap_or(u64::MAX),
+        connections: Metrics::get(&services.kafka.connections_open),
+        samples: services.vitals.conditions.history.lock().rates.iter().copied().collect(),
     }
 }
 

@@ -1,14 +1,14 @@
 //! Findings of the replica audit.
 
-use super::super::admin::Vitals;
 use super::super::audit::Mark;
+use super::super::running::Services;
 use super::partitions::listing;
+use crate::types::findings as codes;
 use crate::types::health::Finding;
-use crate::types::health::Impact::{Impaired, Notice};
 
-pub(super) fn findings(vitals: &Vitals) -> Vec<Finding> {
+pub(super) fn findings(services: &Services) -> Vec<Finding> {
     let (mut disputed, mut outvoted) = (Vec::new(), Vec::new());
-    for (name, mark) in vitals.auditor.marks() {
+    for (name, mark) in services.auditor.marks() {
         match mark {
             Mark::Disputed => disputed.push(name.to_string()),
             Mark::Outvoted { .. } => outvoted.push(name.to_string()),
@@ -16,16 +16,14 @@ pub(super) fn findings(vitals: &Vitals) -> Vec<Finding> {
     }
     let all = [
         listing(
-            "replicas_disagree",
-            Impaired,
+            codes::REPLICAS_DISAGREE,
             "replicas hold different records, and no majority decides",
             disputed,
             "start missing replicas, or keep one with `purlin partition reassign TOPIC:N --to \
              NODE`; then run `purlin cluster verify`",
         ),
         listing(
-            "replica_diverged",
-            Notice,
+            codes::REPLICA_DIVERGED,
             "replicas differed from the majority, and are quarantined and copied again",
             outvoted,
             "check this node's disk and memory",

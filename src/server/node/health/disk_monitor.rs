@@ -2,7 +2,7 @@
 //!
 //! It has a thread of its own and takes no partition lock: a hung disk can block every async worker.
 
-use super::super::admin::Vitals;
+use super::super::running::Services;
 use super::disk_state::{DiskFault, DiskState, Observation};
 use super::sync_speed::SyncSpeed;
 use crate::env::disk::{Disk, OpenMode};
@@ -21,7 +21,7 @@ const PROBE_FILE: &str = "disk-probe";
 
 /// Starts monitoring the data directory `root`, until the shutdown.
 pub(in crate::node) fn start(
-    vitals: &Arc<Vitals>,
+    services: &Arc<Services>,
     root: PathBuf,
     activity: Arc<Activity>,
     clients: Arc<ClientSockets>,
@@ -29,7 +29,7 @@ pub(in crate::node) fn start(
 ) -> io::Result<()> {
     let (requests, requested) = mpsc::sync_channel(0);
     let (finished, results) = mpsc::sync_channel(1);
-    let disk = Arc::clone(&vitals.reconciler.disk);
+    let disk = Arc::clone(&services.reconciler.disk);
     spawn::thread("disk-probe", move || {
         for write in requested {
             let _ = finished.try_send(probe(&*disk, &root, write));
@@ -45,8 +45,8 @@ pub(in crate::node) fn start(
         speed: SyncSpeed::default(),
         available_bytes: u64::MAX,
     };
-    let vitals = Arc::downgrade(vitals);
-    spawn::thread("disk-monitor", move || monitor.run(&vitals, &shutdown)).map(drop)
+    let services = Arc::downgrade(services);
+    spawn::thread("disk-monitor", move || monitor.run(&services, &shutdown)).map(drop)
 }
 
 /// Returns the free bytes. With `write`, first makes one block durable.
@@ -73,47 +73,49 @@ struct Monitor {
 }
 
 impl Monitor {
-    fn run(mut self, vitals: &Weak<Vitals>, shutdown: &Shutdown) {
-        while let Some(vitals) = vitals.upgrade().filter(|_| !shutdown.has_begun()) {
-            self.check(&vitals);
-            drop(vitals);
+    fn run(mut self, services: &Weak<Services>, shutdown: &Shutdown) {
+        while let Some(services) = services.upgrade().filter(|_| !shutdown.has_begun()) {
+            self.check(&services);
+            drop(services);
             std::thread::sleep(Duration::from_millis(DISK_CHECK_MS));
         }
     }
 
-    fn check(&mut self, vitals: &Vitals) {
+    fn check(&mut self, services: &Services) {
         let ms = |span: Duration| u64::try_from(span.as_millis()).unwrap_or(u64::MAX);
-        let (image, node) = (vitals.metadata.image(), vitals.broker.node_id());
-        let statics = vitals.reconciler.statics();
+        let (image, node) = (services.metadata.image(), services.broker.node_id());
+        let statics = services.reconciler.statics();
         let configs = image.config_layers(None, node, &statics);
         let probed = self.results.try_recv().ok().and_then(Result::ok);
         if let Some(bytes) = probed {
             self.available_bytes = bytes;
-            vitals.conditions.lock().usable_bytes =
+            services.vitals.conditions.lock().usable_bytes =
                 bytes.saturating_sub(crate::limits::DISK_RESERVE_BYTES);
         }
         let sample = self.activity.take_sample();
         let seen = Observation {
             // Syncs that each stay below the timeout can still queue up for much longer.
-            slowest_ms: ms(sample.slowest.max(vitals.reconciler.flusher.longest_wait())),
+            slowest_ms: ms(sample.slowest.max(services.reconciler.flusher.longest_wait())),
             timeout_ms: configs.broker_number(DISK_TIMEOUT).map_or(u64::MAX, i64::unsigned_abs),
             available_bytes: self.available_bytes,
-            out_of_space: vitals.reconciler.shared.take_space_rejection() || sample.out_of_space,
+            out_of_space: services.reconciler.shared.take_space_rejection() || sample.out_of_space,
             probed: probed.is_some(),
         };
-        let now_ms = vitals.reconciler.clock.monotonic_ms().unsigned_abs();
+        let now_ms = services.reconciler.clock.monotonic_ms().unsigned_abs();
         let fault = self.state.step(now_ms, seen);
         let sync_ms =
             self.speed.step(now_ms, sample.syncs.into(), ms(sample.sync_time), seen.timeout_ms);
         let _ = self.requests.try_send(fault.is_some() || self.speed.is_in_doubt());
-        if std::mem::replace(&mut vitals.conditions.lock().slow_sync_ms, sync_ms) != sync_ms {
+        if std::mem::replace(&mut services.vitals.conditions.lock().slow_sync_ms, sync_ms)
+            != sync_ms
+        {
             match sync_ms {
                 Some(sync_ms) => purlin_base::warn!(sync_ms, "the disk is slow"),
                 None => purlin_base::info!("the disk is fast again"),
             }
         }
-        if std::mem::replace(&mut vitals.conditions.lock().disk, fault) != fault {
-            vitals.broker.set_disk_healthy(fault.is_none());
+        if std::mem::replace(&mut services.vitals.conditions.lock().disk, fault) != fault {
+            services.broker.set_disk_healthy(fault.is_none());
             match fault {
                 Some(fault) => purlin_base::error!(?fault, "the disk cannot take writes"),
                 None => purlin_base::info!("the disk recovered"),
@@ -121,12 +123,12 @@ impl Monitor {
         }
 
         // Requests that wait here for partitions that others now lead would only time out.
-        let standing = vitals.broker.standing().borrow().clone();
+        let standing = services.broker.standing().borrow().clone();
         let replaced = standing.may_stop || !standing.unfenced;
-        let unaware = replaced && image.state().is_active(node) && !vitals.is_read_only();
+        let unaware = replaced && image.state().is_active(node) && !services.is_read_only();
         let blocked = fault == Some(DiskFault::Hung)
             && image.state().broker_count() > 1
-            && (replaced || vitals.metadata.is_isolated());
-        self.clients.sweep(vitals.is_serving() && (unaware || blocked));
+            && (replaced || services.metadata.is_isolated());
+        self.clients.sweep(services.vitals.is_serving() && (unaware || blocked));
     }
 }

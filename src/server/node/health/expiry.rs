@@ -2,14 +2,13 @@
 
 use super::super::clock::{CheckedClock, Verdict};
 use super::super::reconcile::{Fetchers, Reconciler};
-use super::finding;
 use super::partitions::listing;
 use crate::env::clock::Clock as _;
 use crate::metadata::Image;
 use crate::metadata::state::configs::defaults::{self, Difference};
 use crate::types::NodeId;
+use crate::types::findings as codes;
 use crate::types::health::Finding;
-use crate::types::health::Impact::{Degraded, Notice};
 
 const SUSPENDED: &str = "time-based retention, compaction and the expiry of offsets, producers and transactional ids \
      are suspended here";
@@ -29,19 +28,16 @@ pub(in crate::node) fn findings<F: Fetchers>(
     };
     // A warning, because a rolling change of a setting passes through this state.
     let defaults = listing(
-        "defaults_differ",
-        Notice,
+        codes::DEFAULTS_DIFFER,
         "the nodes' settings differ, and the safer value applies",
         differences.iter().map(describe).collect(),
         &next,
     );
     let clock = match clock.verdict() {
         Verdict::Trusted | Verdict::Pending => None,
-        Verdict::Unverified => Some(finding(
-            "clock_unverified",
-            Degraded,
-            format!("no other node's clock can be read, so {SUSPENDED}; check the rpc ports"),
-        )),
+        Verdict::Unverified => Some(codes::CLOCK_UNVERIFIED.finding(format!(
+            "no other node's clock can be read, so {SUSPENDED}; check the rpc ports"
+        ))),
         Verdict::Wrong { ahead_ms } => {
             let seconds = (ahead_ms.unsigned_abs() + 500) / 1000;
             let side = if ahead_ms > 0 { "ahead of" } else { "behind" };
@@ -55,7 +51,7 @@ pub(in crate::node) fn findings<F: Fetchers>(
                 "its clock is {seconds} s {side} most other nodes, so {effect}; synchronise \
                  the clocks, for example with NTP"
             );
-            Some(finding("clock_wrong", Degraded, message))
+            Some(codes::CLOCK_WRONG.finding(message))
         }
     };
     defaults.into_iter().chain(clock).collect()

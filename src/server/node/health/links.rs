@@ -1,34 +1,33 @@
 //! Findings about the links to other nodes.
 
-use super::super::admin::Vitals;
+use super::super::running::Services;
 use super::partitions::listing;
 use crate::types::NodeId;
+use crate::types::findings as codes;
 use crate::types::health::Finding;
-use crate::types::health::Impact::Degraded;
 
-pub(super) fn findings(vitals: &Vitals) -> impl Iterator<Item = Finding> + use<> {
+pub(super) fn findings(services: &Services) -> impl Iterator<Item = Finding> + use<> {
     let (image, links, own) =
-        (vitals.metadata.image(), vitals.metadata.links(), vitals.broker.node_id());
+        (services.metadata.image(), services.metadata.links(), services.broker.node_id());
     let name = |node: NodeId| {
         let address = image.state().node(node).map_or("", |node| &node.rpc);
         format!("node {own} to node {node} at {address}")
     };
     let mut broken = Vec::new();
-    for (node, via) in vitals.links.detours() {
+    for (node, via) in services.links.detours() {
         broken.push(format!("{} (relayed through node {via})", name(node)));
     }
     // A node that the controller has lost too is reported as down.
-    let is_current = !vitals.metadata.may_be_fenced();
+    let is_current = !services.metadata.may_be_fenced();
     for node in links.unreachable.iter().filter(|node| is_current && image.is_alive(**node)) {
         broken.push(format!("{} (no relay)", name(*node)));
     }
     let locked_out = links.locked_out.iter().map(|node| format!("node {node}")).collect();
-    let advertised = &vitals.broker.registration.rpc;
+    let advertised = &services.broker.registration.rpc;
     let all = [
-        listing("link_broken", Degraded, "broken links", broken, "check the network and firewalls"),
+        listing(codes::LINK_BROKEN, "broken links", broken, "check the network and firewalls"),
         listing(
-            "rpc_unreachable",
-            Degraded,
+            codes::RPC_UNREACHABLE,
             "nodes that respond to this one cannot connect to it",
             locked_out,
             &format!("check that {advertised} is its address, and that no firewall blocks it"),

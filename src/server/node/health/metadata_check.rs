@@ -1,6 +1,6 @@
 //! Compares this node's applied metadata with the controller's.
 
-use super::super::admin::Vitals;
+use super::super::running::Services;
 use crate::env::running;
 use crate::env::shutdown::Shutdown;
 use crate::limits::health::METADATA_CHECK_MS;
@@ -8,29 +8,29 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// Checks for a stall and for a different digest, until the shutdown.
-pub(in crate::node) async fn run(vitals: Arc<Vitals>, mut shutdown: Shutdown) {
+pub(in crate::node) async fn run(services: Arc<Services>, mut shutdown: Shutdown) {
     loop {
         tokio::select! {
             () = shutdown.wait() => return,
-            () = check(&vitals) => {}
+            () = check(&services) => {}
         }
     }
 }
 
-async fn check(vitals: &Vitals) {
-    let metadata = &vitals.metadata;
+async fn check(services: &Services) {
+    let metadata = &services.metadata;
     let committed = metadata.quorum().await.map_or(0, |quorum| quorum.high_watermark);
     let applied = metadata.image().applied_count();
     running::sleep(Duration::from_millis(METADATA_CHECK_MS)).await;
     let stalled = applied < committed && metadata.image().applied_count() == applied;
     let stalled_at = stalled.then_some(applied);
-    let before = std::mem::replace(&mut vitals.conditions.lock().stalled_at, stalled_at);
+    let before = std::mem::replace(&mut services.vitals.conditions.lock().stalled_at, stalled_at);
     if stalled {
         if before != stalled_at {
             purlin_base::error!(applied, committed, "this node has stopped applying metadata");
         }
     } else if let Some(matches) = metadata.matches_controller().await {
-        let reported = std::mem::replace(&mut vitals.conditions.lock().diverged, !matches);
+        let reported = std::mem::replace(&mut services.vitals.conditions.lock().diverged, !matches);
         if !matches && !reported {
             purlin_base::error!("this node's metadata differs from the controller's");
         }

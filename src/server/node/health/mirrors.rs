@@ -2,44 +2,39 @@
 
 use super::partitions::listing;
 use crate::mirror::Overview;
-use crate::node::admin::Vitals;
+use crate::node::running::Services;
+use crate::types::findings as codes;
 use crate::types::health::Finding;
-use crate::types::health::Impact::{Degraded, Notice};
 
-pub(super) fn findings(vitals: &Vitals) -> impl Iterator<Item = Finding> {
-    let all = Overview::of(&vitals.mirrors);
+pub(super) fn findings(services: &Services) -> impl Iterator<Item = Finding> {
+    let all = Overview::of(&services.mirrors);
     [
         listing(
-            "mirror_stopped",
-            Degraded,
+            codes::MIRROR_STOPPED,
             "copying is stopped",
             all.stopped,
             "the copy is kept; see docs/operating/MIRRORS.md",
         ),
         listing(
-            "mirror_failing",
-            Degraded,
+            codes::MIRROR_FAILING,
             "copying fails",
             all.failing,
             "it continues once the cause is fixed",
         ),
         listing(
-            "mirror_source_written",
-            Degraded,
+            codes::MIRROR_SOURCE_WRITTEN,
             "records were not copied",
             all.written,
             "move that producer, and send its records again",
         ),
         listing(
-            "mirror_lagging",
-            Notice,
+            codes::MIRROR_LAGGING,
             "copies are behind",
             all.lagging,
             "check the network, --max-rate, and whether the mirror is paused",
         ),
         listing(
-            "mirror_incomplete",
-            Notice,
+            codes::MIRROR_INCOMPLETE,
             "not everything is copied",
             all.incomplete,
             "see purlin mirror describe",

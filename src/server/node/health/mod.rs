@@ -15,7 +15,7 @@ mod remote;
 mod sync_speed;
 mod transactions;
 
-use super::admin::Vitals;
+use super::running::Services;
 use crate::env::descriptors::Shares;
 use crate::env::{running, spawn};
 use crate::kafka::{Metrics, Reporter};
@@ -24,9 +24,8 @@ use crate::metadata::state::configs::COLD_START;
 use crate::metadata::state::{State, features};
 use crate::types::BrokerEpoch;
 use crate::types::audit::{Reply, Request};
-use crate::types::health::{
-    Finding, HISTORY_FORKED, Impact, NO_CONTROLLER, NodeVersions, READ_ONLY, Report,
-};
+use crate::types::findings as codes;
+use crate::types::health::{Finding, NodeVersions, Report};
 use disk_state::DiskFault;
 use futures::future::BoxFuture;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -72,18 +71,15 @@ impl Conditions {
     }
 }
 
-fn finding(code: &str, impact: Impact, message: impl Into<String>) -> Finding {
-    Finding { code: code.to_owned(), impact, message: message.into() }
-}
-
 /// The finding of a node that is starting or stopping.
 pub(super) fn not_serving(message: &str) -> Finding {
-    finding("not_serving", Impact::Unready, message)
+    codes::NOT_SERVING.finding(message)
 }
 
 /// Why no controller responds, as far as this node can tell.
-fn no_quorum(vitals: &Vitals) -> String {
-    let awaited: Vec<_> = vitals.metadata.awaited().iter().map(|id| format!("node {id}")).collect();
+fn no_quorum(services: &Services) -> String {
+    let awaited: Vec<_> =
+        services.metadata.awaited().iter().map(|id| format!("node {id}")).collect();
     if !awaited.is_empty() {
         return format!(
             "no controller responds; the quorum waits for {}, which may have newer metadata; start them, \
@@ -91,11 +87,11 @@ fn no_quorum(vitals: &Vitals) -> String {
             awaited.join(" and ")
         );
     }
-    let tried = match vitals.broker.peers.tried() {
+    let tried = match services.broker.peers.tried() {
         tried if tried.is_empty() => tried,
         tried => format!(" ({tried})"),
     };
-    if vitals.reaches_most_voters() {
+    if services.reaches_most_voters() {
         return format!(
             "no controller responds{tried}; waiting for the quorum: most voters are running; if \
              this lasts, check their disks and the network, and start any that are down"
@@ -108,103 +104,98 @@ fn no_quorum(vitals: &Vitals) -> String {
 }
 
 /// The findings about the node as a whole, which alone decide readiness. Never blocks.
-pub(super) fn node_findings(vitals: &Vitals) -> Vec<Finding> {
+pub(super) fn node_findings(services: &Services) -> Vec<Finding> {
     let mut all = Vec::new();
-    let is_registered = vitals.broker.epoch() != BrokerEpoch::NONE;
-    if !vitals.is_serving() {
-        all.push(not_serving(match (vitals.is_starting(), is_registered) {
+    let is_registered = services.broker.epoch() != BrokerEpoch::NONE;
+    if !services.vitals.is_serving() {
+        all.push(not_serving(match (services.vitals.is_starting(), is_registered) {
             (true, false) => "starting: waiting for a controller to register this node",
             (true, true) => "starting: opening partitions and catching up with the metadata",
             (false, _) => "stopping",
         }));
     }
-    let mut add = |code, impact, message: &str| all.push(finding(code, impact, message));
-    let found = *vitals.conditions.lock();
+    let mut add = |code: codes::Code, message: &str| all.push(code.finding(message));
+    let found = *services.vitals.conditions.lock();
     match found.disk {
         Some(DiskFault::Hung) => add(
-            "disk_hung",
-            Impact::Unwritable,
+            codes::DISK_HUNG,
             "a disk operation exceeded purlin.disk.timeout.ms; check the device",
         ),
         Some(DiskFault::Full) => add(
-            "disk_full",
-            Impact::Unwritable,
+            codes::DISK_FULL,
             "the disk is full; delete topics, shorten retention, or enlarge it",
         ),
         None => {}
     }
     if let (None, Some(ms)) = (found.disk, found.slow_sync_ms) {
         add(
-            "disk_slow",
-            Impact::Degraded,
+            codes::DISK_SLOW,
             &format!(
                 "its syncs take {ms} ms, so it is avoided where faster nodes suffice; check the device"
             ),
         );
     }
-    if vitals.reconciler.shared.wal_stats().is_unread {
+    if services.reconciler.shared.wal_stats().is_unread {
         add(
-            "wal_unreadable",
-            Impact::Degraded,
+            codes::WAL_UNREADABLE,
             "it cannot read its write-ahead log, so no replica opens; the node's log names the file",
         );
     }
-    let standing = vitals.broker.standing().borrow().clone();
-    if let Some(reason) = vitals.metadata.status().failure {
+    let standing = services.broker.standing().borrow().clone();
+    if let Some(reason) = services.metadata.status().failure {
         let message = format!("the metadata quorum member failed: {reason}; restart the node");
-        add("metadata_failed", Impact::Unready, &message);
-    } else if vitals.is_without_quorum() && !vitals.is_locked_out() {
-        add(NO_CONTROLLER, Impact::Unready, &no_quorum(vitals));
+        add(codes::METADATA_FAILED, &message);
+    } else if services.is_without_quorum() && !services.is_locked_out() {
+        add(codes::NO_CONTROLLER, &no_quorum(services));
     } else if !is_registered {
         // `not_serving` has the reason.
     } else if !standing.unfenced {
-        add("fenced", Impact::Unready, "fenced by the controller");
-    } else if vitals.metadata.is_isolated() {
-        add(NO_CONTROLLER, Impact::Unready, "no controller has confirmed this node's session");
+        add(codes::FENCED, "fenced by the controller");
+    } else if services.metadata.is_isolated() {
+        add(codes::NO_CONTROLLER, "no controller has confirmed this node's session");
     }
-    if vitals.is_read_only() {
+    if services.is_read_only() {
         let message = "read-only: serving the records known to be committed; newer ones may exist";
-        add(READ_ONLY, Impact::Unready, message);
+        add(codes::READ_ONLY, message);
     }
-    let faults = vitals.metadata.faults();
+    let faults = services.metadata.faults();
     if found.disk.is_none() && (faults.sync_overdue.is_some() || faults.disk_full) {
         let message =
             "a metadata write is blocked; check disk latency, free space and the open file limit";
-        add("metadata_write_blocked", Impact::Degraded, message);
+        add(codes::METADATA_WRITE_BLOCKED, message);
     }
     if faults.recovering {
         let message = "it lost metadata and does not vote until it has caught up; start all voters";
-        add("metadata_recovering", Impact::Degraded, message);
+        add(codes::METADATA_RECOVERING, message);
     }
     if !faults.rolled_back.is_empty() {
         let nodes: Vec<String> = faults.rolled_back.iter().map(|id| format!("node {id}")).collect();
         let message =
             format!("{} returned with older metadata and must catch up", nodes.join(", "));
-        add("peer_rolled_back", Impact::Degraded, &message);
+        add(codes::PEER_ROLLED_BACK, &message);
     }
     let descriptors = Shares::current().clients();
-    let image = vitals.metadata.image();
-    let statics = vitals.reconciler.statics();
-    let configs = image.config_layers(None, vitals.reconciler.node, &statics);
+    let image = services.metadata.image();
+    let statics = services.reconciler.statics();
+    let configs = image.config_layers(None, services.reconciler.node, &statics);
     let limit = descriptors.min(configs.connection_limits().0);
-    if Metrics::get(&vitals.kafka.connections_open) >= limit as u64 {
+    if Metrics::get(&services.kafka.connections_open) >= limit as u64 {
         let message = format!(
             "new clients are refused at {limit} connections; raise max.connections or the open file limit"
         );
-        add("connections_exhausted", Impact::Degraded, &message);
+        add(codes::CONNECTIONS_EXHAUSTED, &message);
     }
-    let applied = vitals.metadata.image().applied_count();
+    let applied = services.metadata.image().applied_count();
     if found.stalled_at == Some(applied) {
         let message = format!(
             "metadata is stalled after {applied} entries; check the node's disk, network, release and log"
         );
-        add("metadata_stalled", Impact::Unready, &message);
+        add(codes::METADATA_STALLED, &message);
     }
     // The controller may be the one that is wrong, so this must not make its peers unready.
     if found.diverged {
         add(
-            "metadata_mismatch",
-            Impact::Degraded,
+            codes::METADATA_MISMATCH,
             "its metadata digest differs from the controller's; see docs/operating/UPGRADING.md",
         );
     }
@@ -212,40 +203,45 @@ pub(super) fn node_findings(vitals: &Vitals) -> Vec<Finding> {
 }
 
 /// All findings, including those about single partitions.
-pub(super) async fn findings(vitals: &Arc<Vitals>) -> Vec<Finding> {
-    assess(vitals).await.0
+pub(super) async fn findings(services: &Arc<Services>) -> Vec<Finding> {
+    assess(services).await.0
 }
 
 /// All findings, and the partitions whose writes wait.
-async fn assess(vitals: &Arc<Vitals>) -> (Vec<Finding>, Vec<String>) {
-    let (mut all, mut stalled) = (node_findings(vitals), Vec::new());
-    all.extend(links::findings(vitals));
-    let diverged = vitals.metadata.image().state().diverged_nodes();
+async fn assess(services: &Arc<Services>) -> (Vec<Finding>, Vec<String>) {
+    let (mut all, mut stalled) = (node_findings(services), Vec::new());
+    all.extend(links::findings(services));
+    let diverged = services.metadata.image().state().diverged_nodes();
     if !diverged.is_empty() {
-        all.push(finding(HISTORY_FORKED, Impact::Impaired, State::divergence_advice(&diverged)));
+        all.push(codes::HISTORY_FORKED.finding(State::divergence_advice(&diverged)));
     }
-    if vitals.is_serving() {
-        all.extend(expiry::findings(&*vitals.reconciler, &vitals.metadata.image(), &vitals.clock));
-        all.extend(audit::findings(vitals));
-        all.extend(queues::findings(vitals));
-        all.extend(mirrors::findings(vitals));
-        all.extend(super::memory::findings(vitals));
-        all.extend(catalog::findings(vitals));
-        all.extend(remote::findings(vitals));
-        all.extend(super::advertise::findings(vitals));
-        all.extend(vitals.broker.seeds.finding(&vitals.broker));
-        all.extend(super::rebalance::findings(vitals));
+    if services.vitals.is_serving() {
+        all.extend(expiry::findings(
+            &*services.reconciler,
+            &services.metadata.image(),
+            &services.clock,
+        ));
+        all.extend(audit::findings(services));
+        all.extend(queues::findings(services));
+        all.extend(mirrors::findings(services));
+        all.extend(super::memory::findings(services));
+        all.extend(catalog::findings(services));
+        all.extend(remote::findings(services));
+        all.extend(super::advertise::findings(services));
+        all.extend(services.broker.seeds.finding(&services.broker));
+        all.extend(super::rebalance::findings(services));
     }
-    if vitals.conditions.is_disk_hung() {
+    if services.vitals.conditions.is_disk_hung() {
         return (all, stalled);
     }
     let scan = async {
-        let turn = Arc::clone(&vitals.conditions.scan).lock_owned().await;
-        let vitals = Arc::clone(vitals);
+        let turn = Arc::clone(&services.vitals.conditions.scan).lock_owned().await;
+        let services = Arc::clone(services);
         let scan = move || {
             let _turn = turn;
-            let (waiting, names) = partitions::stalls(&vitals);
-            let found = [partitions::findings(&vitals), transactions::findings(&vitals), waiting];
+            let (waiting, names) = partitions::stalls(&services);
+            let found =
+                [partitions::findings(&services), transactions::findings(&services), waiting];
             (found.concat(), names)
         };
         spawn::blocking("health", scan).await
@@ -255,16 +251,15 @@ async fn assess(vitals: &Arc<Vitals>) -> (Vec<Finding>, Vec<String>) {
             all.extend(found);
             stalled = names;
         }
-        _ => all.push(finding(
-            "partitions_blocked",
-            Impact::Degraded,
-            "its partitions could not be inspected in time; check disk latency",
-        )),
+        _ => all.push(
+            codes::PARTITIONS_BLOCKED
+                .finding("its partitions could not be inspected in time; check disk latency"),
+        ),
     }
     (all, stalled)
 }
 
-impl Reporter for Vitals {
+impl Reporter for Services {
     fn report(self: Arc<Self>) -> BoxFuture<'static, Report> {
         Box::pin(report(self))
     }
@@ -286,22 +281,22 @@ impl Reporter for Vitals {
 }
 
 /// The report for `cluster health`, `node list` and `cluster upgrade`.
-async fn report(vitals: Arc<Vitals>) -> Report {
-    let (findings, stalled) = assess(&vitals).await;
-    let image = vitals.metadata.image();
+async fn report(services: Arc<Services>) -> Report {
+    let (findings, stalled) = assess(&services).await;
+    let image = services.metadata.image();
     let state = image.state();
     let versions = state.nodes().filter(|node| !node.removed).map(|node| {
         let (min, max) = features::supported_by(state, node.id).map(|r| r.into_inner()).unzip();
         NodeVersions { node: node.id, min, max }
     });
     let unreadable =
-        vitals.tiering.status().partitions.into_iter().filter(|it| it.unreadable.is_some());
+        services.tiering.status().partitions.into_iter().filter(|it| it.unreadable.is_some());
     Report {
         findings,
         applied_count: image.applied_count(),
         finalized: state.metadata_version(),
         versions: versions.collect(),
-        activity: Some(activity::current(&vitals)),
+        activity: Some(activity::current(&services)),
         stalled,
         bucket_prefix: Some(image.bucket_prefix().to_string()),
         diverged: state.diverged_nodes(),

@@ -1,35 +1,34 @@
 //! Findings about the replicas on this node. Takes every partition's lock.
 
-use super::super::admin::Vitals;
 use super::super::reconcile::{Fetchers, Reconciler};
-use super::finding;
+use super::super::running::Services;
 use crate::limits::health::FINDING_ITEMS_MAX;
 use crate::limits::links::WRITE_WAIT_MS_MAX;
 use crate::log::{DamageKind, Reason, WAL_DIR};
 use crate::metadata::Image;
-use crate::types::health::Impact::{self, Degraded, Impaired, Notice};
-use crate::types::health::{BELOW_MIN_ISR, Finding, OFFLINE, UNDER_REPLICATED};
+use crate::types::findings as codes;
+use crate::types::health::Finding;
 use crate::types::{NodeId, Offset, TimestampMs};
 use std::fmt::Display;
 
-pub(super) fn findings(vitals: &Vitals) -> Vec<Finding> {
-    let mut all = storage(&vitals.reconciler);
+pub(super) fn findings(services: &Services) -> Vec<Finding> {
+    let mut all = storage(&services.reconciler);
     // An isolated node's metadata may be out of date.
-    if !vitals.metadata.is_isolated() {
-        let (image, node) = (vitals.metadata.image(), vitals.broker.node_id());
+    if !services.metadata.is_isolated() {
+        let (image, node) = (services.metadata.image(), services.broker.node_id());
         all.extend(replication(&image, node));
         all.extend(restores(&image, node));
-        all.extend(elections(&image, node, vitals.reconciler.clock.now()).into_iter().flatten());
+        all.extend(elections(&image, node, services.reconciler.clock.now()).into_iter().flatten());
     }
     all
 }
 
 /// The partitions led here whose writes do not commit: as a finding, and by name.
-pub(super) fn stalls(vitals: &Vitals) -> (Vec<Finding>, Vec<String>) {
+pub(super) fn stalls(services: &Services) -> (Vec<Finding>, Vec<String>) {
     let (mut items, mut names) = (Vec::new(), Vec::new());
     // An isolated node may have been replaced as their leader.
-    let all = vitals.reconciler.table.active().into_iter();
-    for partition in all.take_while(|_| !vitals.metadata.is_isolated()) {
+    let all = services.reconciler.table.active().into_iter();
+    for partition in all.take_while(|_| !services.metadata.is_isolated()) {
         let Some(stall) = partition.stall(WRITE_WAIT_MS_MAX) else { continue };
         let name = partition.topic_partition();
         let nodes: Vec<String> = stall.awaited.iter().map(|id| format!("node {id}")).collect();
@@ -37,7 +36,7 @@ pub(super) fn stalls(vitals: &Vitals) -> (Vec<Finding>, Vec<String>) {
         names.push(name.to_string());
     }
     let next = "check the disk, load and network of the nodes that they wait for";
-    let finding = listing("writes_stalled", Impaired, "writes are waiting", items, next);
+    let finding = listing(codes::WRITES_STALLED, "writes are waiting", items, next);
     (finding.into_iter().collect(), names)
 }
 
@@ -70,48 +69,42 @@ pub(in crate::node) fn storage<F: Fetchers>(reconciler: &Reconciler<F>) -> Vec<F
                  `purlin partition acknowledge-loss TOPIC:N` clears this";
     let all = [
         listing(
-            "replica_failed",
-            Degraded,
+            codes::REPLICA_FAILED,
             "failed replicas",
             failed,
             "check the disk and the node's log, then restart the node; if a replica still cannot \
              be opened, stop the node and run `purlin log verify --data-dir DIR`",
         ),
         listing(
-            "read_errors",
-            Notice,
+            codes::READ_ERRORS,
             "reads have failed since the node started",
             reconciler.shared.logs_with_read_errors(),
             "peers repair the records; check the disk, and restart the node to acknowledge this",
         ),
-        listing("replica_corrupt", Degraded, "corrupt ranges await repair", corrupt, repair),
-        listing("records_unreadable", Impaired, "corrupt ranges on the leader", unreadable, repair),
-        listing("records_lost", Impaired, "lost records", with(Reason::Lost), clear),
+        listing(codes::REPLICA_CORRUPT, "corrupt ranges await repair", corrupt, repair),
+        listing(codes::RECORDS_UNREADABLE, "corrupt ranges on the leader", unreadable, repair),
+        listing(codes::RECORDS_LOST, "lost records", with(Reason::Lost), clear),
         listing(
-            "committed_truncated",
-            Impaired,
+            codes::COMMITTED_TRUNCATED,
             "truncated committed records",
             with(Reason::Committed),
             clear,
         ),
         listing(
-            "possible_loss",
-            Notice,
+            codes::POSSIBLE_LOSS,
             "truncated records that may have been acknowledged",
             with(Reason::Unconfirmed),
             clear,
         ),
         listing(
-            "stray_replicas",
-            Notice,
+            codes::STRAY_REPLICAS,
             "directories that belong to no replica and may hold the only copy of records",
             reconciler.removal.strays().iter().map(|dir| dir.display().to_string()).collect(),
             "`purlin log export --data-dir DIR --all` prints their records; delete them, or move them \
              out of the data directory, which needs no restart",
         ),
         listing(
-            "wal_corrupt",
-            Notice,
+            codes::WAL_CORRUPT,
             "corrupt ranges in the write-ahead log",
             in_wal.map(|file| file.path.display().to_string()).collect(),
             "check the disk; to acknowledge this, move the files out of the node's quarantine directory",
@@ -136,9 +129,9 @@ fn replication(image: &Image, node: NodeId) -> impl Iterator<Item = Finding> + u
     }
     let next = "run `purlin cluster health`";
     let all = [
-        listing(OFFLINE, Impaired, "partitions without a leader", offline, next),
-        listing(BELOW_MIN_ISR, Impaired, "partitions below min.insync.replicas", below_min, next),
-        listing(UNDER_REPLICATED, Degraded, "under-replicated partitions", under, next),
+        listing(codes::OFFLINE, "partitions without a leader", offline, next),
+        listing(codes::BELOW_MIN_ISR, "partitions below min.insync.replicas", below_min, next),
+        listing(codes::UNDER_REPLICATED, "under-replicated partitions", under, next),
     ];
     all.into_iter().flatten()
 }
@@ -151,7 +144,7 @@ fn restores(image: &Image, node: NodeId) -> Option<Finding> {
     });
     let names = topics.map(|topic| topic.name.to_string()).collect();
     let next = "if `purlin cluster restore` is not running, repeat it";
-    listing("restore_unfinished", Notice, "read-only until restored", names, next)
+    listing(codes::RESTORE_UNFINISHED, "read-only until restored", names, next)
 }
 
 /// Elections of this node's partitions that wait for a replica, or that may have lost records.
@@ -175,15 +168,14 @@ fn elections(image: &Image, node: NodeId, now: TimestampMs) -> [Option<Finding>;
                  replicas (`purlin log export --all` reads one that has been moved), or accept \
                  that with `purlin partition acknowledge-loss TOPIC:N`";
     [
-        listing("election_waiting", Impaired, "elections are waiting", waiting.collect(), start),
-        listing("possible_loss", Notice, "elected after an outage", risky.collect(), check),
+        listing(codes::ELECTION_WAITING, "elections are waiting", waiting.collect(), start),
+        listing(codes::POSSIBLE_LOSS, "elected after an outage", risky.collect(), check),
     ]
 }
 
 /// One finding for all `items` of a kind, if there are any.
 pub(in crate::node) fn listing(
-    code: &str,
-    impact: Impact,
+    code: codes::Code,
     what: &str,
     mut items: Vec<String>,
     next: &str,
@@ -192,6 +184,5 @@ pub(in crate::node) fn listing(
     let omitted = items.len().saturating_sub(FINDING_ITEMS_MAX);
     items.truncate(FINDING_ITEMS_MAX);
     items.extend((omitted > 0).then(|| format!("and {omitted} more")));
-    (!items.is_empty())
-        .then(|| finding(code, impact, format!("{what}: {}; {next}", items.join(", "))))
+    (!items.is_empty()).then(|| code.finding(format!("{what}: {}; {next}", items.join(", "))))
 }

@@ -1,18 +1,16 @@
 //! Findings about the share-partitions that this node leads.
 
-use super::super::admin::Vitals;
-use super::finding;
+use super::super::running::Services;
 use super::partitions::listing;
 use crate::limits::delivery::SHARE_PARTITIONS_MAX;
 use crate::metadata::state::configs::share::{DEAD_LETTER_AUTHOR, DEAD_LETTER_TOPIC};
-use crate::types::health::Finding;
-use crate::types::health::Impact::Impaired;
-use crate::types::health::Impact::Notice;
+use crate::types::findings as codes;
+use crate::types::health::{Finding, Impact};
 use crate::types::queues::{QueueFigures, REDRIVE_PREFIX};
 use crate::types::version::Feature;
 
-pub(super) fn findings(vitals: &Vitals) -> Vec<Finding> {
-    let mut queues = vitals.delivery.figures();
+pub(super) fn findings(services: &Services) -> Vec<Finding> {
+    let mut queues = services.delivery.figures();
     // These have no jobs, only a position.
     queues.retain(|queue| !queue.group.starts_with(REDRIVE_PREFIX));
     let of_queues = |code, what, why: fn(&QueueFigures) -> Option<String>, next| {
@@ -20,29 +18,29 @@ pub(super) fn findings(vitals: &Vitals) -> Vec<Finding> {
             let (group, why) = (queue.group.escape_debug(), why(queue)?);
             Some(format!("group {group} on {}-{} ({why})", queue.topic, queue.partition))
         };
-        listing(code, Notice, what, queues.iter().filter_map(item).collect(), next)
+        listing(code, what, queues.iter().filter_map(item).collect(), next)
     };
     let of_jobs = [
         of_queues(
-            "dead_letters_blocked",
+            codes::DEAD_LETTERS_BLOCKED,
             "dead letters cannot be written",
             |queue| queue.problem.clone(),
             "their records wait; see docs/using/QUEUES.md",
         ),
         of_queues(
-            "share_waiting_full",
+            codes::SHARE_WAITING_FULL,
             "so many jobs wait that later ones are not delivered",
             |queue| queue.waits.is_full.then(|| format!("{} unfinished", queue.backlog)),
             "fix the failing jobs, add partitions, or raise purlin.memory.bytes",
         ),
         of_queues(
-            "share_retention_near",
+            codes::SHARE_RETENTION_NEAR,
             "retention may delete unfinished jobs",
             |queue| queue.waits.retention_risk.clone(),
             "raise the topic's retention, add workers, or delete a group that is not used",
         ),
         of_queues(
-            "share_records_expired",
+            codes::SHARE_RECORDS_EXPIRED,
             "retention or DeleteRecords removed unfinished jobs",
             |QueueFigures { waits, .. }| {
                 waits.has_expired_recently.then(|| waits.expired.to_string())
@@ -50,35 +48,35 @@ pub(super) fn findings(vitals: &Vitals) -> Vec<Finding> {
             "raise the topic's retention, and produce them again",
         ),
         of_queues(
-            "share_delay_malformed",
+            codes::SHARE_DELAY_MALFORMED,
             "jobs were not delayed, because their purlin-deliver-at header is no time",
             |queue| queue.waits.malformed_at.map(|offset| format!("offset {offset}")),
             "have the producer write epoch milliseconds, or RFC 3339 with a zone",
         ),
     ];
-    let full = vitals.delivery.is_full().then(|| {
+    let full = services.delivery.is_full().then(|| {
         let message = format!(
             "it leads {SHARE_PARTITIONS_MAX} share-partitions, and refuses more; delete unused \
              share groups, or add nodes"
         );
-        finding("share_partitions_exhausted", Impaired, message)
+        codes::SHARE_PARTITIONS_EXHAUSTED.finding(message)
     });
-    let full = full.or_else(|| vitals.delivery.is_crowded().then(|| {
+    let full = full.or_else(|| services.delivery.is_crowded().then(|| {
 let message = "it leads so many share-partitions that each user may open only 1,000 more; delete unused share groups";
-finding("share_partitions_exhausted", Notice, message) }));
-    let unstored = vitals.delivery.is_store_full().then(|| {
+codes::SHARE_PARTITIONS_EXHAUSTED.with_impact(Impact::Notice).finding(message) }));
+    let unstored = services.delivery.is_store_full().then(|| {
         let message = "a coordinator cannot store more delivery state; delete unused share groups";
-        finding("share_state_full", Impaired, message)
+        codes::SHARE_STATE_FULL.finding(message)
     });
-    of_jobs.into_iter().chain([full, unstored, unchecked(vitals)]).flatten().collect()
+    of_jobs.into_iter().chain([full, unstored, unchecked(services)]).flatten().collect()
 }
 
 /// On the controller: the groups whose dead letters were set up before ACLs applied to that.
-fn unchecked(vitals: &Vitals) -> Option<Finding> {
-    let image = vitals.metadata.image();
-    let applies = image.controller() == Some(vitals.reconciler.node)
+fn unchecked(services: &Services) -> Option<Finding> {
+    let image = services.metadata.image();
+    let applies = image.controller() == Some(services.reconciler.node)
         && image.state().metadata_version().supports(Feature::Isolation)
-        && vitals.reconciler.config.access_policy().is_enabled();
+        && services.reconciler.config.access_policy().is_enabled();
     let groups = image.state().named_resources().take_while(|_| applies).filter_map(|group| {
         let configs = image.state().named_configs(group)?;
         let topic = configs.get(DEAD_LETTER_TOPIC).filter(|it| !it.trim().is_empty())?;
@@ -88,8 +86,7 @@ fn unchecked(vitals: &Vitals) -> Option<Finding> {
     });
     let next = format!("set {DEAD_LETTER_TOPIC} again as a user who may write there, or unset it");
     listing(
-        "dead_letters_unchecked",
-        Notice,
+        codes::DEAD_LETTERS_UNCHECKED,
         "dead letters are written without ACLs",
         groups.collect(),
         &next,

@@ -1,30 +1,30 @@
 //! Findings about tiered storage. None makes a node unready: local writes and reads go on.
 
-use super::super::admin::Vitals;
+use super::super::running::Services;
 use super::super::settings::remote::with_setting;
+use super::expiry;
 use super::partitions::listing;
-use super::{expiry, finding};
 use crate::limits::health::UPLOAD_LAG_MS_MAX;
 use crate::metadata::state::State;
 use crate::metadata::state::configs::defaults::Difference;
 use crate::metadata::state::configs::remote_url;
 use crate::metadata::state::configs::tier::URL;
 use crate::tiering::{PartitionStatus, Status};
+use crate::types::findings as codes;
 use crate::types::health::Finding;
-use crate::types::health::Impact::{Degraded, Impaired, Notice};
 
-pub(super) fn findings(vitals: &Vitals) -> Vec<Finding> {
-    let mut status = vitals.tiering.status();
-    if vitals.metadata.image().state().bucket().is_cut_off(vitals.broker.node_id()) {
+pub(super) fn findings(services: &Services) -> Vec<Finding> {
+    let mut status = services.tiering.status();
+    if services.metadata.image().state().bucket().is_cut_off(services.broker.node_id()) {
         // It may have no partitions left that would report it.
-        status.problem = status.problem.or(vitals.catalog.reach.get().map(|it| it.1));
+        status.problem = status.problem.or(services.catalog.reach.get().map(|it| it.1));
     }
-    status.uncollected = status.uncollected.or(vitals.catalog.removals.get().map(|it| it.1));
+    status.uncollected = status.uncollected.or(services.catalog.removals.get().map(|it| it.1));
     let mut all = of_status(&status);
-    all.extend(vitals.catalog.last_copies.get().map(|(_, advice)| {
-        finding("snapshot_last_copy", Notice, format!("until its grace period ends, {advice}"))
+    all.extend(services.catalog.last_copies.get().map(|(_, advice)| {
+        codes::SNAPSHOT_LAST_COPY.finding(format!("until its grace period ends, {advice}"))
     }));
-    all.extend(differing_urls(vitals.metadata.image().state()));
+    all.extend(differing_urls(services.metadata.image().state()));
     all
 }
 
@@ -36,7 +36,7 @@ fn of_status(status: &Status) -> Vec<Finding> {
             status.url.as_deref().unwrap_or("an object store"),
             with_setting(cause)
         );
-        finding("remote_unusable", Degraded, message)
+        codes::REMOTE_UNUSABLE.finding(message)
     });
     let fenced = status.fenced.as_deref().map(|cause| {
         let message = format!(
@@ -45,26 +45,24 @@ fn of_status(status: &Status) -> Vec<Finding> {
              `purlin cluster bucket adopt` takes the bucket's",
             status.url.as_deref().unwrap_or("the bucket")
         );
-        finding("remote_ahead", Degraded, message)
+        codes::REMOTE_AHEAD.finding(message)
     });
     let unusable = fenced.or(unusable);
     // Causes are long and mostly the same, so only the first is shown.
-    let caused = |code, impact, what, cause: fn(&PartitionStatus) -> Option<&String>, next| {
+    let caused = |code, what, cause: fn(&PartitionStatus) -> Option<&String>, next| {
         let all = || status.partitions.iter().filter_map(|it| Some((&it.name, cause(it)?)));
         let (name, first) = all().next()?;
         let names = all().map(|(name, _)| name.to_string()).collect();
-        listing(code, impact, what, names, &format!("{name} reports: {first}; {next}"))
+        listing(code, what, names, &format!("{name} reports: {first}; {next}"))
     };
     let failing = caused(
-        "remote_upload_failing",
-        Degraded,
+        codes::REMOTE_UPLOAD_FAILING,
         "uploads or remote expiry fail, so records stay on the local disks",
         |it| it.problem.as_ref(),
         "check the object store and this node's permissions, and watch the free disk space",
     );
     let unreadable = caused(
-        "remote_unreadable",
-        Impaired,
+        codes::REMOTE_UNREADABLE,
         "remote records cannot be read",
         |it| it.unreadable.as_ref(),
         "check the object store. Only if it has lost an object: restore that, or give up its \
@@ -73,8 +71,7 @@ fn of_status(status: &Status) -> Vec<Finding> {
     let is_late = |it: &&PartitionStatus| it.lag_ms > UPLOAD_LAG_MS_MAX && it.problem.is_none();
     let late = status.partitions.iter().filter(is_late);
     let lagging = listing(
-        "remote_upload_lagging",
-        Degraded,
+        codes::REMOTE_UPLOAD_LAGGING,
         "uploads do not keep up, so records stay on the local disks",
         late.map(|it| format!("{} ({} bytes, {} s)", it.name, it.lag_bytes, it.lag_ms / 1000))
             .collect(),
@@ -85,7 +82,7 @@ fn of_status(status: &Status) -> Vec<Finding> {
             "it cannot remove the objects of deleted topics or old snapshots: {cause}; check that \
              it may list and delete in the object store"
         );
-        finding("remote_cleanup_failing", Notice, message)
+        codes::REMOTE_CLEANUP_FAILING.finding(message)
     });
     let uploads = if unusable.is_some() { [unusable, None] } else { [failing, lagging] };
     uploads.into_iter().chain([unreadable, uncollected]).flatten().collect()
@@ -100,7 +97,7 @@ fn differing_urls(state: &State) -> Option<Finding> {
          wrong nodes with the right URL",
         expiry::describe(&Difference { name: URL, nodes, kept })
     );
-    Some(finding("remote_url_differs", Notice, message))
+    Some(codes::REMOTE_URL_DIFFERS.finding(message))
 }
 
 #[cfg(test)]

@@ -1,16 +1,15 @@
 //! The controller's findings and metrics about dead nodes and crowded disks.
 
-use super::super::admin::Vitals;
+use super::super::running::Services;
 use crate::metrics::Page;
-use crate::types::health::{Finding, Impact};
-use crate::types::rebalance::{DownNode, DownState, FullDisk, HealingStatus, Progress, code};
+use crate::types::findings as codes;
+use crate::types::health::Finding;
+use crate::types::rebalance::{DownNode, DownState, FullDisk, HealingStatus, Progress};
 
-pub(in crate::node) fn findings(vitals: &Vitals) -> Vec<Finding> {
-    let HealingStatus { down, disks, .. } = vitals.metadata.healing_status();
+pub(in crate::node) fn findings(services: &Services) -> Vec<Finding> {
+    let HealingStatus { down, disks, .. } = services.metadata.healing_status();
     let mut all = Vec::new();
-    let mut add = |code: &str, impact, message| {
-        all.push(Finding { code: code.to_owned(), impact, message });
-    };
+    let mut add = |code: codes::Code, message: String| all.push(code.finding(message));
     let paused = down.iter().filter(|one| one.state == DownState::Paused);
     let paused: Vec<String> = paused.map(|one| one.node.to_string()).collect();
     if !paused.is_empty() {
@@ -19,7 +18,7 @@ pub(in crate::node) fn findings(vitals: &Vitals) -> Vec<Finding> {
              remove` for those that are lost",
             paused.join(", ")
         );
-        add(code::REPLACEMENT_PAUSED, Impact::Degraded, message);
+        add(codes::REPLACEMENT_PAUSED, message);
     }
     for DownNode { node, progress, .. } in &down {
         let Progress { moving, queued, blocked } = progress;
@@ -27,11 +26,11 @@ pub(in crate::node) fn findings(vitals: &Vitals) -> Vec<Finding> {
             let message = format!(
                 "node {node} is being replaced: {moving} replicas are being copied, {queued} wait"
             );
-            add(code::NODE_REPLACING, Impact::Degraded, message);
+            add(codes::NODE_REPLACING, message);
         }
         for blocked in blocked {
             let message = format!("node {node} cannot be replaced in {blocked}");
-            add(code::REPLACEMENT_BLOCKED, Impact::Degraded, message);
+            add(codes::REPLACEMENT_BLOCKED, message);
         }
     }
     for FullDisk { node, threshold_percent, sheds, progress, .. } in &disks {
@@ -41,27 +40,23 @@ pub(in crate::node) fn findings(vitals: &Vitals) -> Vec<Finding> {
                 "{disk}; free space, or set purlin.rebalance.disk.threshold.percent to move \
                  replicas away"
             );
-            add(code::DISK_CROWDED, Impact::Notice, message);
+            add(codes::DISK_CROWDED, message);
         } else if progress.moving > 0 {
             let message = format!("{disk}; replicas moving away: {}", progress.moving);
-            add(code::DISK_SHEDDING, Impact::Notice, message);
+            add(codes::DISK_SHEDDING, message);
         } else if progress.blocked.is_empty() {
-            add(code::DISK_CROWDED, Impact::Notice, format!("{disk}; new replicas avoid it"));
+            add(codes::DISK_CROWDED, format!("{disk}; new replicas avoid it"));
         } else {
             for blocked in &progress.blocked {
-                add(
-                    code::DISK_CROWDED,
-                    Impact::Notice,
-                    format!("{disk} and cannot shed {blocked}"),
-                );
+                add(codes::DISK_CROWDED, format!("{disk} and cannot shed {blocked}"));
             }
         }
     }
     all
 }
 
-pub(in crate::node) fn metrics(out: &mut Page, vitals: &Vitals) {
-    let HealingStatus { maintenance, down, disks, .. } = vitals.metadata.healing_status();
+pub(in crate::node) fn metrics(out: &mut Page, services: &Services) {
+    let HealingStatus { maintenance, down, disks, .. } = services.metadata.healing_status();
     let help = "Brokers of the cluster that are marked for maintenance.";
     out.gauge("purlin_brokers_maintenance", help, maintenance.len());
     let states = [

@@ -1,0 +1,36 @@
+//! The tagged fields that Purlin adds to Kafka's messages. Kafka and older releases ignore them.
+//!
+//! A number must be unique only within one message.
+
+/// DescribeCluster: requests a health report, and carries it.
+pub const REPORT_TAG: u32 = 10_000;
+/// Produce: makes it a restore, and repeats the value of the topic config `purlin.restore`.
+pub const RESTORE_TAG: u32 = 10_001;
+/// ListOffsets: requests the compaction horizon, and carries one per partition.
+pub const HORIZON_TAG: u32 = 10_002;
+/// Produce, beside [`RESTORE_TAG`] and without records: an `Attachment`.
+pub const ATTACH_TAG: u32 = 10_003;
+/// Metadata: a node without a quorum returns it, empty, if the request has it.
+pub const NO_QUORUM_TAG: u32 = 10_004;
+/// ListPartitionReassignments: a query about a rebalance. AlterPartitionReassignments: an order.
+pub const REBALANCE_TAG: u32 = 10_100;
+/// AlterPartitionReassignments: Purlin chose these replicas, so they are not pinned.
+pub const PLANNED_TAG: u32 = 10_101;
+/// UpdateFeatures: `node token` and `node ca`.
+pub const CONTROL_TAG: u32 = 10_200;
+/// The SCRAM APIs: a stored credential, for backups (docs/contributing/FORMAT.md).
+pub const CREDENTIAL_TAG: u32 = 10_200;
+/// DescribeCluster: `cluster verify`.
+pub const VERIFY_TAG: u32 = 10_300;
+/// DescribeCluster: a request to the schema registry.
+pub const REGISTRY_TAG: u32 = 10_400;
+/// DescribeAcls: a filter for any resource type includes subjects, which Kafka's tools do not know.
+pub const SUBJECT_ACLS_TAG: u32 = 10_401;
+/// A partition of AlterShareGroupOffsets: what the group has finished stays finished.
+pub const KEEPS_FINISHED_TAG: u32 = 10_401;
+/// DescribeLogDirs: requests the remote size, and carries one for each tiered partition.
+pub const TIER_USAGE_TAG: u32 = 10_500;
+/// UpdateFeatures: `cluster bucket`.
+pub const RESOLUTION_TAG: u32 = 10_501;
+/// DescribeCluster: `purlin mirror`. A stored offset: that a mirror has copied it.
+pub const MIRROR_TAG: u32 = 10_600;

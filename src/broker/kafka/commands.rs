@@ -1,0 +1,141 @@
+//! Purlin's own commands. Each travels as JSON in a tagged field of a Kafka request, its *carrier*, and
+//! its reply in the same field of the response. Kafka and older releases ignore the field.
+
+use super::dispatch::{Broker, Call};
+use super::errors;
+use crate::protocol::messages::alter_partition_reassignments::AlterPartitionReassignmentsRequest;
+use crate::protocol::messages::describe_cluster::DescribeClusterRequest;
+use crate::protocol::messages::update_features::UpdateFeaturesRequest;
+use crate::protocol::{ApiKey, ErrorCode, Request, Str, TaggedFields};
+use crate::security::access::{Operation, Resource};
+use crate::types::{audit, rebalance};
+use futures::future::BoxFuture;
+use serde::Serialize;
+
+/// A row of the table in `apis`.
+pub(super) struct Command {
+    pub(super) carrier: ApiKey,
+    pub(super) tag: u32,
+    pub(super) rule: Rule,
+    pub(super) serve: for<'a> fn(Input<'a>) -> BoxFuture<'a, Outcome>,
+}
+
+/// Who may send a command, besides passing its carrier's rule.
+#[derive(Clone, Copy)]
+pub(super) enum Rule {
+    /// A principal with Alter on the cluster.
+    Administrator,
+    /// It depends on what is asked, so the handler decides.
+    InHandler,
+}
+
+#[derive(Clone, Copy)]
+pub(super) struct Input<'a> {
+    pub(super) broker: &'a Broker,
+    pub(super) call: &'a Call,
+    pub(super) json: &'a [u8],
+    is_dry_run: bool,
+}
+
+/// The reply as JSON. With `None`, this broker responds as one that does not know the command.
+pub(super) type Outcome = Result<Option<Vec<u8>>, (ErrorCode, String)>;
+
+pub(super) fn reply(value: &impl Serialize) -> Outcome {
+    Ok(Some(serde_json::to_vec(value).expect("invariant: plain data encodes")))
+}
+
+/// A request that can carry a command.
+pub(super) trait Carrier: Request {
+    /// Its tagged fields, and whether it asks for a dry run.
+    fn contents(&self) -> (&TaggedFields, bool);
+
+    fn response(tag: u32, outcome: Outcome) -> Self::Response;
+}
+
+macro_rules! carriers {
+    ($($request:ty $(, $dry_run:ident)?;)*) => {$(
+        impl Carrier for $request {
+            fn contents(&self) -> (&TaggedFields, bool) {
+                (&self.unknown_tagged_fields, false $(|| self.$dry_run)?)
+            }
+
+            fn response(tag: u32, outcome: Outcome) -> Self::Response {
+                let mut response = Self::Response::default();
+                match outcome {
+                    Ok(Some(json)) => response.unknown_tagged_fields.push(tag, json.into()),
+                    Ok(None) => {}
+                    Err((code, message)) => {
+                        (response.error_code, response.error_message) = (code, Some(Str::from(message)));
+                    }
+                }
+                response
+            }
+        }
+    )*};
+}
+
+carriers! {
+    AlterPartitionReassignmentsRequest;
+    DescribeClusterRequest;
+    UpdateFeaturesRequest, validate_only;
+}
+
+/// Authorises and serves the command in `request`; `None` if it has none.
+pub(super) async fn serve<R: Carrier>(
+    broker: &Broker,
+    call: &Call,
+    request: &R,
+) -> Option<R::Response> {
+    let (fields, is_dry_run) = request.contents();
+    let mut rows = super::apis::COMMANDS.iter().filter(|it| it.carrier == R::KEY);
+    let (command, json) = rows.find_map(|it| Some((it, fields.get(it.tag)?)))?;
+    let outcome = match command.rule {
+        Rule::Administrator if !call.access.may(Operation::Alter, Resource::CLUSTER) => {
+            Err((ErrorCode::ClusterAuthorizationFailed, "it needs Alter on the cluster".to_owned()))
+        }
+        _ => (command.serve)(Input { broker, call, json, is_dry_run }).await,
+    };
+    Some(R::response(command.tag, outcome))
+}
+
+pub(super) async fn verify(Input { broker, json, .. }: Input<'_>) -> Outcome {
+    reply(&match (&broker.hooks.reporter, serde_json::from_slice(json)) {
+        (Some(reporter), Ok(request)) => reporter.verify(request).await,
+        _ => audit::Reply::Refused(
+            "this broker does not understand the request; upgrade it".to_owned(),
+        ),
+    })
+}
+
+pub(super) async fn registry(Input { broker, call, json, .. }: Input<'_>) -> Outcome {
+    let Some(registry) = &broker.hooks.registry else { return Ok(None) };
+    let request = serde_json::from_slice(json)
+        .map_err(|error| (ErrorCode::InvalidRequest, format!("not a registry request: {error}")))?;
+    reply(&registry.call(&call.session, request).await)
+}
+
+pub(super) async fn mirror(Input { broker, call, json, .. }: Input<'_>) -> Outcome {
+    let Some(node) = &broker.hooks.reporter else { return Ok(None) };
+    Ok(Some(node.mirror(call.session.clone(), json).await))
+}
+
+pub(super) async fn rebalance(Input { broker, json, .. }: Input<'_>) -> Outcome {
+    let Ok(order) = serde_json::from_slice(json) else {
+        return reply(&rebalance::Reply::not_understood());
+    };
+    let done = broker.context.metadata.rebalance_order(order).await;
+    reply(&done.map_err(|error| (errors::metadata_code(&error), error.to_string()))?)
+}
+
+pub(super) async fn bucket(Input { broker, json, is_dry_run, .. }: Input<'_>) -> Outcome {
+    let (Some(tiering), Ok(choice)) = (&broker.hooks.tiering, serde_json::from_slice(json)) else {
+        return Err((ErrorCode::InvalidRequest, "this node does not know that choice".to_owned()));
+    };
+    match crate::tiering::resolve(tiering, choice, is_dry_run).await {
+        Ok(effects) => reply(&serde_json::json!(effects)),
+        Err(error) if error.is_retriable() => {
+            Err((ErrorCode::KafkaStorageError, error.to_string()))
+        }
+        Err(error) => Err((ErrorCode::PolicyViolation, error.to_string())),
+    }
+}

@@ -1,0 +1,90 @@
+//! The services of a running node.
+
+use super::admin::Vitals;
+use super::audit::Auditor;
+use super::broker::Broker;
+use super::clock::CheckedClock;
+use super::lag::Lags;
+use super::outage;
+use super::reconcile::Reconciler;
+use crate::coordinator::Coordinators;
+use crate::delivery::Delivery;
+use crate::handles::Handles;
+use crate::tiering::{self, Tiering};
+use crate::{kafka, metadata};
+use std::sync::{Arc, OnceLock};
+use std::time::Instant;
+
+/// Everything that runs in a node. Background tasks, health and metrics share it.
+#[derive(Debug)]
+pub(super) struct Services {
+    pub(super) vitals: Vitals,
+    pub(super) handles: Arc<Handles>,
+    pub(super) kafka: Arc<kafka::Metrics>,
+    pub(super) pools: Arc<kafka::Pools>,
+    pub(super) reconciler: Arc<Reconciler>,
+    pub(super) metadata: metadata::Handle,
+    pub(super) broker: Arc<Broker>,
+    pub(super) coordinators: Arc<Coordinators>,
+    pub(super) delivery: Arc<Delivery>,
+    pub(super) mirrors: Arc<crate::mirror::Node>,
+    pub(super) tiering: Arc<Tiering>,
+    pub(super) catalog: super::catalog::Shared,
+    pub(super) auditor: Arc<Auditor>,
+    pub(super) clock: Arc<CheckedClock>,
+    pub(super) links: Arc<super::links::Monitor>,
+    /// How far groups are behind.
+    pub(super) lags: Arc<Lags>,
+    pub(super) memory: super::memory::State,
+    pub(super) outage: outage::State,
+    pub(super) registry: OnceLock<super::registry::Running>,
+    /// Where its Kafka listeners are bound, in the order of its endpoints.
+    pub(super) listeners: OnceLock<Vec<std::net::SocketAddr>>,
+}
+
+pub(super) fn tiering<F>(node: &Reconciler<F>, metadata: Arc<dyn tiering::Quorum>) -> Arc<Tiering> {
+    Tiering::new(tiering::Host {
+        node_id: node.node,
+        metadata,
+        partitions: Arc::clone(&node.table),
+        clock: Arc::clone(&node.clock),
+        statics: Arc::clone(&node.statics),
+        config: Arc::clone(&node.config),
+    })
+}
+
+impl Services {
+    pub(super) fn new(
+        started: Instant,
+        reconciler: Arc<Reconciler>,
+        broker: Arc<Broker>,
+        auditor: Arc<Auditor>,
+        control: &super::services::ControlService,
+    ) -> Self {
+        let metadata = broker.metadata.clone();
+        let lags = Arc::default();
+        let tiering = tiering(&reconciler, Arc::new(metadata.clone()));
+        Self {
+            tiering,
+            catalog: Default::default(),
+            handles: Arc::clone(&control.handles),
+            vitals: Vitals::new(started),
+            kafka: Arc::default(),
+            pools: Arc::new(kafka::Pools::new(reconciler.config.memory_budget())),
+            memory: super::memory::State::default(),
+            reconciler,
+            metadata,
+            broker,
+            coordinators: Arc::clone(&control.handles.coordinators),
+            delivery: Arc::clone(&control.delivery),
+            mirrors: Arc::clone(&control.mirrors),
+            auditor,
+            clock: Arc::clone(&control.clock),
+            links: Arc::clone(&control.links),
+            lags,
+            outage: outage::State::default(),
+            registry: OnceLock::new(),
+            listeners: OnceLock::new(),
+        }
+    }
+}
