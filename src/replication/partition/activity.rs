@@ -8,9 +8,10 @@
 
 use super::serve::Key;
 use super::{Inner, Partition};
+use crate::env::clock::Clock;
 use crate::limits::PARTITION_QUIET_MS;
 use crate::log::Log;
-use crate::replica::{self, Input};
+use crate::replica::{self, Input, State};
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -35,17 +36,6 @@ pub(super) enum Activity {
 }
 
 impl Inner {
-    /// Precedes every input other than a tick.
-    pub(super) fn wake(&mut self) {
-        if let Activity::Resting(active, key) = std::mem::take(&mut self.activity) {
-            active.keys().insert(key);
-            // The followers were caught up until now. Without this, the first record would make them late.
-            let tick = Input::Tick { now_ms: self.clock.monotonic_ms() };
-            let effects = replica::step(&mut self.replica, tick);
-            purlin_base::dev_assert!(effects.is_empty(), "a settled replica has {effects:?}");
-        }
-    }
-
     fn is_settled(&self) -> bool {
         self.condition.is_usable()
             && !self.condition.must_refetch()
@@ -80,6 +70,19 @@ impl Partition {
                 inner.activity = Activity::Resting(Arc::clone(active), key);
             }
             _ => {}
+        }
+    }
+}
+
+impl Activity {
+    /// Precedes every input other than a tick.
+    pub(super) fn wake(&mut self, state: &mut State, clock: &dyn Clock) {
+        if let Self::Resting(active, key) = std::mem::take(self) {
+            active.keys().insert(key);
+            // The followers were caught up until now. Without this, the first record would make them late.
+            let tick = Input::Tick { now_ms: clock.monotonic_ms() };
+            let effects = replica::step(state, tick);
+            purlin_base::dev_assert!(effects.is_empty(), "a settled replica has {effects:?}");
         }
     }
 }

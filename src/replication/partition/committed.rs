@@ -47,7 +47,7 @@ impl Partition {
             let log = inner.readable_log()?;
             match spec {
                 OffsetSpec::Latest | OffsetSpec::MaxTimestamp => Err(Error::OffsetNotAvailable),
-                _ => Ok((inner.find_offset(log, spec, isolation)?, inner.evicted(log))),
+                _ => Ok((inner.find_offset(log, spec, isolation)?, inner.history.evicted(log))),
             }
         };
         let local = spawn::blocking("offset without a quorum", look_up).await;

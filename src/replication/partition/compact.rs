@@ -121,7 +121,7 @@ impl Partition {
     ) -> Result<Option<Compacted>, Error> {
         let Some(stable) = self.stable_offset() else { return Ok(None) };
         // Only a round that is under way goes on beside a hold.
-        if self.is_held() && !Planted::PointOvertaken.is_active() {
+        if self.tiers.point.is_held() && !Planted::PointOvertaken.is_active() {
             return Ok(None);
         }
         let stable = held_from.map_or(stable, |from| from.min(stable));

@@ -169,7 +169,7 @@ impl Inner {
 
     /// Flushes new placeholders, and begins the fallback where it applies.
     pub(super) fn damage_changed(&mut self) -> Aftermath {
-        self.wake();
+        self.activity.wake(&mut self.replica, &*self.clock);
         let mut aftermath = Aftermath { flush: true, ..Aftermath::default() };
         let from = self.log.as_ref().and_then(Log::damaged_from);
         if let Some(from) = from.filter(|_| !self.repairs_ranges()) {

@@ -111,7 +111,7 @@ impl Partition {
         let mut inner = self.lock();
         inner.history.writers = writers;
         if let Some((log, fork)) = inner.log.as_mut().zip(fork) {
-            log.forget_producers_below(fork);
+            log.producer_state_mut().forget_below(fork);
         }
         let log = inner.log.as_ref().filter(|_| inner.condition.failure().is_none());
         let Some(end) = log.and_then(|log| inner.history.withdrawn_from(log)) else { return };

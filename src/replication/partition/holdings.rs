@@ -21,14 +21,14 @@ impl Partition {
     /// The number of known producers, and about their bytes.
     #[doc(hidden)]
     pub fn producer_memory(&self) -> (usize, usize) {
-        self.lock().log.as_ref().map_or((0, 0), Log::producer_memory)
+        self.lock().log.as_ref().map_or((0, 0), |log| log.producer_state().memory())
     }
 
     /// Shrinks the state of producers, and forgets nothing.
     #[doc(hidden)]
     pub fn pack_producers(&self) {
         if let Some(log) = &mut self.lock().log {
-            log.pack_producers();
+            log.producer_state_mut().pack();
         }
     }
 

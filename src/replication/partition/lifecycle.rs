@@ -131,7 +131,7 @@ impl Partition {
             follower_starts: Default::default(),
             promise: Promise::new(view.flushed),
             effects: Vec::new(),
-            mark: None,
+            progress: Default::default(),
             rerouted_ms: None,
             clock: Arc::clone(&options.clock),
         };

@@ -151,7 +151,7 @@ struct Inner {
     replicas: replicas::Replicas,
     promise: promise::Promise,
     follower_starts: supply::FollowerStarts,
-    mark: Option<progress::Mark>,
+    progress: progress::Progress,
     /// When the leader last changed, on the monotonic clock.
     rerouted_ms: Option<i64>,
     clock: Arc<dyn Clock>,
@@ -362,16 +362,17 @@ impl Partition {
 impl Inner {
     fn step(&mut self, input: Input) -> Aftermath {
         if !matches!(input, Input::Tick { .. }) {
-            self.wake();
+            self.activity.wake(&mut self.replica, &*self.clock);
         }
         if let (Input::Appended { .. }, Some(log)) = (&input, &self.log)
-            && let Some(end) = log.marker_end().filter(|end| *end > self.replica.log().end)
+            && let Some(end) =
+                log.producer_state().marker_end().filter(|end| *end > self.replica.log().end)
         {
             self.replica.note_markers(end, log.shared().supports(Feature::SyncedMarkers));
         }
         let mut effects = std::mem::take(&mut self.effects);
         replica::step_into(&mut self.replica, input, &mut effects);
-        self.mark_progress();
+        self.progress.mark(&self.replica, &*self.clock);
         match self.check_step(&effects) {
             Ok(()) => self.apply(effects),
             Err(what) => self.halt(&format!("assertion failed: {what}")),

@@ -235,7 +235,7 @@ impl Inner {
         {
             return Err(Error::OffsetNotAvailable);
         }
-        Ok((self.find_offset(log, spec, isolation)?, self.evicted(log)))
+        Ok((self.find_offset(log, spec, isolation)?, self.history.evicted(log)))
     }
 
     /// Looks up a position below the local high watermark.

@@ -7,7 +7,7 @@ use crate::types::point::{Cut, Snapshot};
 use crate::types::{ClusterId, LeaderEpoch, Offset};
 use bytes::Bytes;
 use std::ops::Range;
-use std::sync::{Arc, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
 /// While it exists, no round of compaction begins, so no record after the cut replaces one before
 /// it. A partition has one at a time.
@@ -17,26 +17,26 @@ pub struct Hold {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct PointState {
+pub(super) struct Point(Mutex<PointState>);
+
+#[derive(Debug, Default)]
+struct PointState {
     hold: Weak<()>,
     /// With the leader epoch in which it matched the log, and its cluster's prefix.
     snapshot: Option<Box<(LeaderEpoch, ClusterId, Snapshot)>>,
 }
 
 impl Partition {
-    fn point(&self) -> MutexGuard<'_, PointState> {
-        self.tiers.point.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Offers a snapshot for repairs.
     #[doc(hidden)]
     pub fn set_snapshot(&self, epoch: LeaderEpoch, prefix: ClusterId, snapshot: Option<Snapshot>) {
-        self.point().snapshot = snapshot.map(|it| Box::new((epoch, prefix, it)));
+        self.tiers.point.lock().snapshot = snapshot.map(|it| Box::new((epoch, prefix, it)));
     }
 
     /// The first batches of a range. Below the horizon, they could bring back a deleted value.
     pub(super) async fn read_snapshot(&self, offsets: Range<Offset>) -> Option<Bytes> {
-        let (epoch, prefix, Snapshot { pointer, .. }) = *self.point().snapshot.as_deref()?;
+        let (epoch, prefix, Snapshot { pointer, .. }) =
+            *self.tiers.point.lock().snapshot.as_deref()?;
         let first = self.horizon()?.offset.max(pointer.first.0);
         (epoch == self.leader_epoch() && first <= offsets.start && offsets.end <= pointer.end)
             .then_some(())?;
@@ -68,13 +68,19 @@ impl Partition {
         // Under the log's lock, so a round that misses it has read an earlier stable offset.
         let hold = holds.then(|| {
             let alive = Arc::new(());
-            self.point().hold = Arc::downgrade(&alive);
+            self.tiers.point.lock().hold = Arc::downgrade(&alive);
             Hold { _alive: alive }
         });
         Ok((cut, hold))
     }
+}
+
+impl Point {
+    fn lock(&self) -> MutexGuard<'_, PointState> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
 
     pub(super) fn is_held(&self) -> bool {
-        self.point().hold.strong_count() > 0
+        self.lock().hold.strong_count() > 0
     }
 }

@@ -1,12 +1,17 @@
 //! How long a leader's writes have waited to commit, whatever the cause.
 
+use super::Partition;
 use super::waiters::Outcome;
-use super::{Inner, Partition};
+use crate::env::clock::Clock;
+use crate::replica::State;
 use crate::types::{LeaderEpoch, NodeId, Offset};
+
+#[derive(Debug, Default)]
+pub(super) struct Progress(Option<Mark>);
 
 /// One write that is not committed. The next is marked once it is.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Mark {
+struct Mark {
     epoch: LeaderEpoch,
     end: Offset,
     since_ms: i64,
@@ -20,23 +25,29 @@ pub struct Stall {
     pub awaited: Vec<NodeId>,
 }
 
-impl Inner {
+impl Progress {
     /// Called after each step of the replica.
-    pub(super) fn mark_progress(&mut self) {
-        let (epoch, committed) = (self.replica.leader_epoch(), self.replica.high_watermark());
-        let end = self.replica.log().end;
-        if committed >= end || self.replica.leader().is_none() {
-            self.mark = None;
-        } else if self.mark.is_none_or(|mark| mark.epoch != epoch || mark.end <= committed) {
-            self.mark = Some(Mark { epoch, end, since_ms: self.clock.monotonic_ms() });
+    pub(super) fn mark(&mut self, replica: &State, clock: &dyn Clock) {
+        let (epoch, committed) = (replica.leader_epoch(), replica.high_watermark());
+        let end = replica.log().end;
+        if committed >= end || replica.leader().is_none() {
+            self.0 = None;
+        } else if self.0.is_none_or(|mark| mark.epoch != epoch || mark.end <= committed) {
+            self.0 = Some(Mark { epoch, end, since_ms: clock.monotonic_ms() });
         }
     }
 
-    fn stall(&self, node: NodeId, waited_ms_min: i64) -> Option<Stall> {
-        let (mark, leader) = (self.mark?, self.replica.leader()?);
-        let waited_ms = self.clock.monotonic_ms() - mark.since_ms;
+    fn stall(
+        &self,
+        replica: &State,
+        now_ms: i64,
+        node: NodeId,
+        waited_ms_min: i64,
+    ) -> Option<Stall> {
+        let (mark, leader) = (self.0?, replica.leader()?);
+        let waited_ms = now_ms - mark.since_ms;
         (waited_ms >= waited_ms_min).then_some(())?;
-        let (counting, log) = (self.replica.counting(), self.replica.log());
+        let (counting, log) = (replica.counting(), replica.log());
         let lacks = |id: &NodeId| {
             let reached = match leader.progress(*id) {
                 Some(progress) => counting.counted(progress.end, progress.flushed),
@@ -54,7 +65,10 @@ impl Partition {
     #[doc(hidden)]
     pub fn stall(&self, waited_ms_min: i64) -> Option<Stall> {
         let inner = self.lock();
-        inner.stall(self.node, waited_ms_min).filter(|_| inner.replica.has_enough_replicas())
+        inner
+            .progress
+            .stall(&inner.replica, self.monotonic_ms(), self.node, waited_ms_min)
+            .filter(|_| inner.replica.has_enough_replicas())
     }
 
     /// Fails the requests that have waited this long for followers, so that their clients look
@@ -62,7 +76,8 @@ impl Partition {
     #[doc(hidden)]
     pub fn release_stalled(&self, waited_ms_min: i64) {
         let mut inner = self.lock();
-        let stall = inner.stall(self.node, waited_ms_min);
+        let stall =
+            inner.progress.stall(&inner.replica, self.monotonic_ms(), self.node, waited_ms_min);
         if stall.is_some_and(|stall| !stall.awaited.contains(&self.node)) {
             inner.waiters.fail_all(Outcome::NotLeader);
         }

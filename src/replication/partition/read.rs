@@ -286,7 +286,9 @@ impl Inner {
         let aborted = match request.isolation {
             Isolation::ReadUncommitted => None,
             Isolation::ReadCommitted if records.is_empty() => Some(Vec::new()),
-            Isolation::ReadCommitted if !log.has_txn_index_from(request.offset) => Some(Vec::new()),
+            Isolation::ReadCommitted if !log.segments().has_txn_index_from(request.offset) => {
+                Some(Vec::new())
+            }
             Isolation::ReadCommitted => Some(
                 spawn::in_place(|| log.aborted_transactions(request.offset, upto))?
                     .into_iter()

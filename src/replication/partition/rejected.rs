@@ -118,7 +118,7 @@ impl Rejected {
     /// knows the producer decides by itself: another leader may have appended the rejected batch.
     pub fn admits(&self, sent: &Sent, partition: &Partition) -> bool {
         let inner = partition.lock();
-        let is_known = inner.log.as_ref().is_some_and(|log| log.knows_producer(sent.key.0));
+        let is_known = inner.log.as_ref().is_some_and(|log| log.producer_state().knows(sent.key.0));
         let inherited = self.rejected_elsewhere(sent, &inner);
         drop(inner);
         let mut shard = self.shard(sent);
@@ -136,7 +136,8 @@ impl Rejected {
     /// The start of a gap before the batch, if another node may have rejected it. librdkafka can send
     /// later batches to a new leader before it retries those.
     fn rejected_elsewhere(&self, sent: &Sent, inner: &Inner) -> Option<Sequence> {
-        let (next, oldest) = inner.log.as_ref()?.next_sequence(sent.key.0, sent.key.1).unzip();
+        let (next, oldest) =
+            inner.log.as_ref()?.producer_state().next_sequence(sent.key.0, sent.key.1).unzip();
         let first = Some(next.unwrap_or(Sequence(0))).filter(|it| is_after(sent.first, *it))?;
         let leader = inner.replica.leader().filter(|leader| leader.replica_count() > 1)?;
         let now_ms = inner.clock.monotonic_ms();

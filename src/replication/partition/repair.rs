@@ -120,7 +120,7 @@ impl Partition {
         &self,
         fetch: &mut dyn FnMut(&RangeRequest) -> Option<Bytes>,
     ) -> Result<usize, Error> {
-        let suspects = |log: &Log| (log.reported_damage(), log.take_suspect_segments());
+        let suspects = |log: &Log| (log.reported_damage(), log.segments().take_suspect_segments());
         let (reported, others) = self.lock().log.as_ref().map(suspects).unwrap_or_default();
         for offset in reported.into_iter().chain(others) {
             self.scrub_segment(offset, &mut |_| true)?;

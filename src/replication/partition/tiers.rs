@@ -7,6 +7,7 @@
 //! - No request to the bucket is awaited under the lock, or by a fetch.
 //! - A remote offset that cannot be read is an error. It is never skipped or out of range.
 
+use super::history::History;
 use super::{
     Aftermath, Error, Inner, Isolation, ListedOffset, OffsetSpec, Partition, ReadAnswer,
     ReadRequest, Records,
@@ -28,7 +29,7 @@ use tokio::time::{Instant, timeout_at};
 pub(super) struct Tiers {
     pub(super) remote: OnceLock<Arc<Remote>>,
     fault: Mutex<Option<Box<Fault>>>,
-    pub(super) point: Mutex<super::point::PointState>,
+    pub(super) point: super::point::Point,
 }
 
 /// The last failed read.
@@ -68,17 +69,6 @@ impl Inner {
     pub(super) fn log_start(&self, log: &Log) -> Offset {
         self.history.start_below(log.log_start_offset())
     }
-
-    pub(super) fn evicted(&self, log: &Log) -> Option<Evicted> {
-        let bounds = self.history.bounds();
-        let (tier, offsets) = (bounds.tier?, self.log_start(log)..log.log_start_offset());
-        let pointer = tier.pointer.filter(|_| !offsets.is_empty())?;
-        // An unclean election moves the local start before the metadata does.
-        let is_decided = offsets.end <= bounds.log_start;
-        let max_timestamp =
-            if is_decided { tier.evicted_max_timestamp } else { pointer.max_timestamp };
-        Some(Evicted { pointer, offsets, max_timestamp })
-    }
 }
 
 impl Partition {
@@ -96,7 +86,7 @@ impl Partition {
 
     fn evicted(&self) -> Option<Evicted> {
         let inner = self.lock();
-        inner.evicted(inner.log.as_ref()?)
+        inner.history.evicted(inner.log.as_ref()?)
     }
 
     /// Whether only the bucket has this offset.
@@ -144,7 +134,8 @@ impl Partition {
         loop {
             let inner = self.lock();
             let log = admit(&inner, &request)?;
-            let Some(evicted) = inner.evicted(log).filter(|it| request.offset < it.offsets.end)
+            let Some(evicted) =
+                inner.history.evicted(log).filter(|it| request.offset < it.offsets.end)
             else {
                 let mut answer = inner.read(log, request)?;
                 if let Some(batch) = without_records.filter(|_| answer.records.is_empty()) {
@@ -165,7 +156,7 @@ impl Partition {
                 Err(Miss::Failed(error)) => return Err(self.note_fault(request.offset, error)),
                 Err(loading) => return Ok((answer, Some(loading))),
             };
-            self.clear_fault(request.offset..batches.next);
+            self.tiers.clear_fault(request.offset..batches.next);
             match occupied(&batches.bytes) {
                 Occupied::Some { batches: records, .. } => {
                     answer.records = Records::Ready(records);
@@ -235,15 +226,11 @@ impl Partition {
         }
     }
 
-    fn fault(&self) -> MutexGuard<'_, Option<Box<Fault>>> {
-        self.tiers.fault.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Makes health report a remote offset until it can be read.
     #[doc(hidden)]
     pub fn note_fault(&self, offset: Offset, error: remote::Error) -> Error {
         let fault = Fault { offset, error: error.clone() };
-        if self.fault().replace(Box::new(fault)).is_none() {
+        if self.tiers.fault().replace(Box::new(fault)).is_none() {
             // For the leader's task, which repeats the read.
             self.watchers.wake_all();
             purlin_base::error!(partition = %self.name, %offset, %error, "cannot read from the bucket");
@@ -251,14 +238,10 @@ impl Partition {
         error.into()
     }
 
-    fn clear_fault(&self, read: Range<Offset>) {
-        self.fault().take_if(|fault| read.contains(&fault.offset));
-    }
-
     /// Fails if the last download of `offset` did, even while it is being repeated.
     #[doc(hidden)]
     pub fn check_download(&self, offset: Offset) -> Result<(), Error> {
-        let fault = self.fault();
+        let fault = self.tiers.fault();
         let known = fault.as_ref().filter(|fault| fault.offset == offset);
         known.map_or(Ok(()), |fault| Err(fault.error.clone().into()))
     }
@@ -266,14 +249,14 @@ impl Partition {
     /// Why remote records could not be read, unless they were read or deleted since.
     #[doc(hidden)]
     pub fn unreadable(&self) -> Option<String> {
-        self.fault().as_ref().map(|fault| format!("offset {}: {}", fault.offset, fault.error))
+        self.tiers.fault().as_ref().map(|fault| format!("offset {}: {}", fault.offset, fault.error))
     }
 
     /// Tries the bucket once, so that health knows before a reader does that it cannot be read.
     #[doc(hidden)]
     pub async fn probe_reads(&self) {
         if let Some(Evicted { pointer, offsets, .. }) =
-            self.evicted().filter(|_| self.fault().is_none())
+            self.evicted().filter(|_| self.tiers.fault().is_none())
             && let Ok((store, _)) = self.source(pointer).remote.link()
             && let Err(error @ remote::Error::Unavailable(_)) = store
                 .page(
@@ -290,13 +273,37 @@ impl Partition {
     /// Repeats the last failed read, so that health recovers without a client.
     #[doc(hidden)]
     pub fn retry_unreadable(&self) {
-        let Some(offset) = self.fault().as_ref().map(|fault| fault.offset) else { return };
+        let Some(offset) = self.tiers.fault().as_ref().map(|fault| fault.offset) else { return };
         if let Some(evicted) = self.evicted().filter(|it| it.offsets.contains(&offset)) {
             let source = self.source(evicted.pointer);
             if source.read(offset..offset.next(), 0, false).is_err() {
                 return;
             }
         }
-        self.clear_fault(offset..offset.next());
+        self.tiers.clear_fault(offset..offset.next());
+    }
+}
+
+impl History {
+    pub(super) fn evicted(&self, log: &Log) -> Option<Evicted> {
+        let bounds = self.bounds();
+        let (tier, offsets) =
+            (bounds.tier?, self.start_below(log.log_start_offset())..log.log_start_offset());
+        let pointer = tier.pointer.filter(|_| !offsets.is_empty())?;
+        // An unclean election moves the local start before the metadata does.
+        let is_decided = offsets.end <= bounds.log_start;
+        let max_timestamp =
+            if is_decided { tier.evicted_max_timestamp } else { pointer.max_timestamp };
+        Some(Evicted { pointer, offsets, max_timestamp })
+    }
+}
+
+impl Tiers {
+    fn fault(&self) -> MutexGuard<'_, Option<Box<Fault>>> {
+        self.fault.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn clear_fault(&self, read: Range<Offset>) {
+        self.fault().take_if(|fault| read.contains(&fault.offset));
     }
 }

@@ -76,9 +76,10 @@ impl Partition {
         let leader_epoch = inner.replica.leader_epoch();
         let log = inner.log.as_mut().ok_or(Error::NotLeader)?;
         if let Some(sequence) = sequence {
-            log.await_batch(id, epoch, sequence);
+            log.producer_state_mut().await_batch(id, epoch, sequence);
         }
-        let (log_end, is_open) = (log.log_end_offset(), log.is_in_transaction(id, epoch));
+        let (log_end, is_open) =
+            (log.log_end_offset(), log.producer_state().is_in_transaction(id, epoch));
         let sender = None;
         Ok(TxnGuard { id, epoch, sequence, starts_at_zero, leader_epoch, log_end, is_open, sender })
     }
@@ -97,14 +98,16 @@ impl Partition {
         let is_unended = inner.check_unended(guard).is_ok();
         let Some(log) = inner.log.as_ref().filter(|_| is_unended) else { return Ok(()) };
         let (id, epoch) = guard.producer();
-        let opening = log.opening_after_abort(id, epoch);
-        let past = match log.has_aborted(id, epoch) {
+        let opening = log.producer_state().opening_after_abort(id, epoch);
+        let past = match log.producer_state().has_aborted(id, epoch) {
             None => Past::Nothing,
-            Some(_) if log.is_in_transaction(id, epoch) => {
+            Some(_) if log.producer_state().is_in_transaction(id, epoch) => {
                 Past::Open { opening: opening.map(|(sequence, _)| sequence) }
             }
             Some(false) => Past::Committed,
-            Some(true) => Past::Aborted { has_batches: log.next_sequence(id, epoch).is_some() },
+            Some(true) => Past::Aborted {
+                has_batches: log.producer_state().next_sequence(id, epoch).is_some(),
+            },
         };
         // The log has it whichever replica appended it. If it cannot be compared, an abort is safe.
         let differs = || {
@@ -155,13 +158,15 @@ impl Partition {
                 return Err(Error::FencedEpoch);
             }
             if marker.bumps_epoch {
-                log.check_bumped(marker.producer_id, marker.producer_epoch)?;
+                log.producer_state().check_bumped(marker.producer_id, marker.producer_epoch)?;
             }
-            let was_open = log.is_in_transaction(marker.producer_id, marker.producer_epoch);
+            let was_open =
+                log.producer_state().is_in_transaction(marker.producer_id, marker.producer_epoch);
             let (result, aftermath) = inner.append(batch, Acks::All, Origin::Coordinator);
             if let (Ok(appended), Some(log), false) = (&result, &mut inner.log, marker.bumps_epoch)
             {
-                log.note_unbumped_marker(marker.producer_id, appended.base_offset);
+                log.producer_state_mut()
+                    .note_unbumped_marker(marker.producer_id, appended.base_offset);
                 if !marker.commit && !was_open {
                     let producer = (marker.producer_id, marker.producer_epoch);
                     inner.writers.note_missing_write(producer, Moment::now(), self.monotonic_ms());
@@ -189,7 +194,12 @@ impl Inner {
             return Err(Error::NotLeader);
         }
         if let Some(sequence) = guard.sequence {
-            log.check_first_sequence(guard.id, guard.epoch, sequence, guard.starts_at_zero)?;
+            log.producer_state().check_first_sequence(
+                guard.id,
+                guard.epoch,
+                sequence,
+                guard.starts_at_zero,
+            )?;
         }
         Ok(())
     }
@@ -201,7 +211,7 @@ impl Inner {
         if self.replica.leader_epoch() != guard.leader_epoch {
             return Err(Error::NotLeader);
         }
-        log.check_transaction(guard.id, guard.epoch, guard.log_end)?;
+        log.producer_state().check_transaction(guard.id, guard.epoch, guard.log_end)?;
         Ok(log)
     }
 }

@@ -39,7 +39,7 @@ impl Partition {
         let (start, high_watermark) = (log.log_start_offset(), inner.replica.high_watermark());
         let pending = match position.filter(|known| known.offset == uploaded.max(start)) {
             Some(known) => known,
-            None => *position.insert(log.position_of(uploaded.max(start))?),
+            None => *position.insert(log.segments().position_of(uploaded.max(start))?),
         };
         let within = |limit: Retention| log.local_start_within(limit, now, high_watermark);
         let (stable, evict_upto) = (log.last_stable_offset(high_watermark), within(config.local)?);
@@ -49,7 +49,7 @@ impl Partition {
             copy_upto: past_lag.map_or(stable, |upto| upto.max(evict_upto).min(stable)),
             evict_upto,
             expire_upto: log.start_within(config.total, now, high_watermark)?,
-            pending_bytes: log.bytes_from(pending),
+            pending_bytes: log.segments().bytes_from(pending),
             segment_bytes: log.config().segment_bytes.into(),
         })
     }
@@ -60,7 +60,7 @@ impl Partition {
         let inner = self.lock();
         let log = inner.led_log(epoch)?;
         let from = from.max(log.log_start_offset());
-        Ok((from, log.bytes_from(log.position_of(from)?)))
+        Ok((from, log.segments().bytes_from(log.segments().position_of(from)?)))
     }
 
     /// Verified batches, including those without records. `None` if other jobs hold the memory.
@@ -104,6 +104,6 @@ impl Partition {
         let is_whole = |log: &&Log| {
             log.damaged_from().is_none() && log.log_start_offset() <= inner.history.log_start()
         };
-        inner.log.as_ref().filter(is_whole)?.max_timestamp_below(offset).ok()
+        inner.log.as_ref().filter(is_whole)?.segments().max_timestamp_below(offset).ok()
     }
 }

@@ -12,6 +12,7 @@ use super::files::FileKind;
 use super::page_window::{Access, whole_steps};
 use super::producers;
 use super::segment::Segment;
+use super::segments::Segments;
 use super::staged::Route;
 use super::validate::{self, Checked, Incoming};
 use super::{gap_index, records, txn_index};
@@ -85,12 +86,12 @@ impl Log {
                 earliest.map_or(Err(error), check)
             })?;
         let Incoming { batch, may_queue, .. } = incoming;
-        let mut marker = self.marker_of(&header, &batch)?;
+        let mut marker = marker_of(&header, &batch)?;
         if let Some(seen) = self.producers.check(&header, marker.map(|found| found.0), origin)?
             && !Mutant::DuplicateAppended.is_active()
         {
             if !may_queue {
-                self.write_staged().map_err(|error| self.refused("appending", error))?;
+                self.segments.write_staged().map_err(|error| self.refused("appending", error))?;
             }
             return Ok(self.duplicate(seen));
         }
@@ -108,8 +109,8 @@ impl Log {
         self.shared.space.admit(batch.len(), origin).map_err(AppendError::DiskFull)?;
 
         let mut bytes = batch.into_mut();
-        BatchHeader::stamp(&mut bytes, self.end, epoch);
-        header.base_offset = self.end;
+        BatchHeader::stamp(&mut bytes, self.segments.end(), epoch);
+        header.base_offset = self.segments.end();
         header.leader_epoch = epoch;
         let stamps_time = self.config.timestamp_kind == TimestampKind::LogAppendTime;
         if stamps_time {
@@ -131,7 +132,7 @@ impl Log {
             base_offset,
             last_offset,
             append_time: stamps_time.then_some(now),
-            log_start_offset: self.start,
+            log_start_offset: self.segments.start(),
             duplicate: false,
             bytes,
         })
@@ -171,7 +172,7 @@ impl Log {
             base_offset,
             last_offset,
             append_time: None,
-            log_start_offset: self.start,
+            log_start_offset: self.segments.start(),
             duplicate: false,
             bytes: batches,
         })
@@ -201,29 +202,15 @@ impl Log {
             base_offset: seen.first_offset,
             last_offset: seen.last_offset,
             append_time: stamped.then_some(seen.timestamp),
-            log_start_offset: self.start,
+            log_start_offset: self.segments.start(),
             duplicate: true,
             bytes: Bytes::new(),
         }
     }
 
-    fn marker_of(
-        &self,
-        header: &BatchHeader,
-        batch: &[u8],
-    ) -> Result<Option<(ControlRecord, TimestampMs)>, AppendError> {
-        if !header.is_control() || !header.has_producer() {
-            return Ok(None);
-        }
-        records::marker(header, batch).map_err(|error| AppendError::InvalidRecord {
-            message: error.to_string(),
-            records: Vec::new(),
-        })
-    }
-
     fn plan_replicated(&self, batches: &Bytes) -> Result<SmallVec<[Planned; 2]>, AppendError> {
         let mut planned = SmallVec::new();
-        let mut next = self.end;
+        let mut next = self.segments.end();
         let mut at = 0;
         for batch in BatchIter::new(batches) {
             let corrupt = |error: &dyn std::fmt::Display| AppendError::Corrupt(error.to_string());
@@ -236,7 +223,7 @@ impl Log {
                 return Err(AppendError::UnexpectedOffset { end: next, got: header.base_offset });
             }
             next = header.next_offset();
-            let marker = self.marker_of(&header, bytes).unwrap_or_else(|error| {
+            let marker = marker_of(&header, bytes).unwrap_or_else(|error| {
                 // Its leader took it, so the replica has to.
                 purlin_base::warn!(%error, "a control batch without a readable marker");
                 None
@@ -260,7 +247,7 @@ impl Log {
             Some(active) if !self.must_roll(active, first, first.at.len()) => {
                 (active.size, active.base())
             }
-            _ => (0, self.end),
+            _ => (0, self.segments.end()),
         };
         let mut bytes = size;
         let mut count = 0;
@@ -303,15 +290,22 @@ impl Log {
         let roll =
             self.segments.back().is_none_or(|active| self.must_roll(active, first, bytes.len()));
         if roll {
-            let span = first.header.last_offset().since(self.end);
-            let base = if span > SEGMENT_SPAN_MAX { first.header.base_offset } else { self.end };
+            let span = first.header.last_offset().since(self.segments.end());
+            let base = if span > SEGMENT_SPAN_MAX {
+                first.header.base_offset
+            } else {
+                self.segments.end()
+            };
             match spawn::in_place(|| self.roll(base)) {
                 // The next append rolls instead.
-                Err(error) if is_descriptor_shortage(&error) && self.can_overfill(bytes, run) => {}
+                Err(error)
+                    if is_descriptor_shortage(&error) && self.segments.can_overfill(bytes, run) => {
+                }
                 rolled => rolled.map_err(|error| self.refused("rolling a segment", error))?,
             }
         }
-        self.require_continuation(run, bytes.len() as u64)
+        let offsets = run.iter().map(|it| (it.header.base_offset, it.header.last_offset()));
+        self.require_order(|segments| segments.admit(offsets, bytes.len() as u64))
             .map_err(|error| AppendError::Failed(error.to_string()))?;
         self.store(bytes, route).map_err(|error| self.refused("appending", error))?;
         self.unsynced.note_append(bytes.len());
@@ -320,14 +314,14 @@ impl Log {
         let (mut gap_rows, mut begun) = (Vec::new(), Vec::new());
         for batch in run {
             let header = &batch.header;
-            if self.epochs.epoch_for(self.end.plus(-1)) != Some(header.leader_epoch) {
+            if self.epochs.epoch_for(self.segments.end().plus(-1)) != Some(header.leader_epoch) {
                 begun.push((header.leader_epoch, header.base_offset));
             }
-            let (next, active) = (self.end, self.active());
+            let (next, active) = (self.segments.end(), self.segments.active());
             gap_rows.extend(active.gaps.pass(active.size, header, next));
             active.note(header, interval);
             self.epochs.assign(header.leader_epoch, header.base_offset);
-            self.end = header.next_offset();
+            self.segments.set_end(header.next_offset());
             let completed = self.producers.apply(header, batch.marker, now);
             if let Some(completed) = completed.filter(|completed| completed.aborted) {
                 spawn::in_place(|| self.note_aborted(&completed))?;
@@ -365,10 +359,10 @@ impl Log {
             }
         }
         if !gap_rows.is_empty() {
-            if !self.active().files.has_gap_index() {
+            if !self.segments.active().files.has_gap_index() {
                 self.unsynced.note_names();
             }
-            match gap_index::append(&self.active().files, gap_rows) {
+            match gap_index::append(&self.segments.active().files, gap_rows) {
                 Ok(file) => self.unsynced.note_files([file]),
                 Err(error) => {
                     purlin_base::warn!(%error, dir = %self.dir.display(), "the scrub will complete a gap index")
@@ -376,36 +370,6 @@ impl Log {
             }
         }
         Ok(())
-    }
-
-    /// Asserts that the run continues the log, and that the indexes can address it.
-    fn require_continuation(&mut self, run: &[Planned], bytes: u64) -> Result<(), Error> {
-        let (start, flushed, mut next) = (self.start, self.flushed, self.end);
-        let active = self.active();
-        let (base, size) = (active.base(), active.size);
-        self.require(
-            start <= next && flushed <= next && size + bytes <= u64::from(u32::MAX),
-            format_args!(
-                "{bytes} bytes at position {size} of a log from {start} to {next}, flushed to {flushed}"
-            ),
-        )?;
-        for Planned { header, .. } in run {
-            let (first, last) = (header.base_offset, header.last_offset());
-            self.require(
-                next.max(base) <= first && first <= last && last.since(base) <= i64::from(u32::MAX),
-                format_args!("offsets {first} to {last} after {next} in segment {base}"),
-            )?;
-            next = last.next();
-        }
-        Ok(())
-    }
-
-    /// Whether the active segment's format can hold the run, whatever `segment.bytes` says.
-    fn can_overfill(&self, bytes: &Bytes, run: &[Planned]) -> bool {
-        self.segments.back().zip(run.last()).is_some_and(|(active, last)| {
-            active.size + bytes.len() as u64 <= SEGMENT_SPAN_MAX.unsigned_abs()
-                && last.header.last_offset().since(active.base()) <= SEGMENT_SPAN_MAX
-        })
     }
 
     fn refused(&mut self, doing: &str, error: io::Error) -> AppendError {
@@ -418,12 +382,12 @@ impl Log {
     }
 
     fn note_aborted(&mut self, completed: &producers::Completed) -> Result<(), AppendError> {
-        let active = self.active();
+        let active = self.segments.active();
         if !active.has_txn_index {
             active.has_txn_index = true;
             self.unsynced.note_names();
         }
-        match txn_index::append(self.active(), &aborted(completed)) {
+        match txn_index::append(self.segments.active(), &aborted(completed)) {
             Ok(file) => {
                 self.unsynced.note_files([file]);
                 Ok(())
@@ -439,6 +403,7 @@ impl Log {
 
     /// Seals the segment that is written to, and begins the next at `base`.
     pub(super) fn roll(&mut self, base: Offset) -> io::Result<()> {
+        self.require_order(|it| it.check_place(it.len(), base)).map_err(io::Error::other)?;
         // Opened first: once the next segment exists, sealing must not fail for lack of a descriptor.
         if let Some(old) = self.segments.back() {
             old.files.log_for_writing()?;
@@ -446,12 +411,11 @@ impl Log {
         }
         let next = Segment::create(&self.disk, &self.shared, &self.dir, base, self.clock.now())?;
         self.unsynced.note_names();
-        let old = self.segments.back_mut();
-        if let Some(old) = old {
+        if let Some(old) = self.segments.iter_mut().next_back() {
             let files = old.finish()?;
             self.unsynced.note_files(files);
         }
-        self.segments.push_back(next);
+        self.require_order(|it| it.insert(it.len(), next)).map_err(io::Error::other)?;
         // A hint, guarded by a checksum: without it the next open reads more.
         if let Err(error) = self.write_snapshot() {
             purlin_base::warn!(%error, dir = %self.dir.display(), "no producer snapshot was written");
@@ -466,7 +430,7 @@ impl Log {
             // The next start has to meet the corrupt range again.
             return Ok(());
         }
-        let path = super::files::path_of(&self.dir, self.end, FileKind::Snapshot);
+        let path = super::files::path_of(&self.dir, self.segments.end(), FileKind::Snapshot);
         self.note_txn_indexes();
         let bytes = producers::encode(&self.producers);
         let written = self
@@ -487,4 +451,27 @@ pub(super) fn aborted(completed: &producers::Completed) -> super::config::Aborte
         last_offset: completed.last_offset,
         last_stable_offset: completed.last_stable_offset,
     }
+}
+
+impl Segments {
+    /// Whether the active segment's format can hold the run, whatever `segment.bytes` says.
+    fn can_overfill(&self, bytes: &Bytes, run: &[Planned]) -> bool {
+        self.back().zip(run.last()).is_some_and(|(active, last)| {
+            active.size + bytes.len() as u64 <= SEGMENT_SPAN_MAX.unsigned_abs()
+                && last.header.last_offset().since(active.base()) <= SEGMENT_SPAN_MAX
+        })
+    }
+}
+
+fn marker_of(
+    header: &BatchHeader,
+    batch: &[u8],
+) -> Result<Option<(ControlRecord, TimestampMs)>, AppendError> {
+    if !header.is_control() || !header.has_producer() {
+        return Ok(None);
+    }
+    records::marker(header, batch).map_err(|error| AppendError::InvalidRecord {
+        message: error.to_string(),
+        records: Vec::new(),
+    })
 }

@@ -13,17 +13,16 @@ use super::ledger::Ledger;
 use super::moves::Moves;
 use super::page_window::Readers;
 use super::producers::Producers;
-use super::segment::Segment;
+use super::segments::Segments;
 use super::shared::Shared;
 use super::tail::Tail;
 use super::txn_index::TxnBasis;
 use super::unsynced::Unsynced;
 use super::wal::Member;
-use super::walk::{End, Extent, Item, Walker};
+use super::walk::{Item, Walker};
 use crate::env::clock::Clock;
 use crate::env::disk::Disk;
 use crate::types::{LeaderEpoch, Offset, TopicId};
-use std::collections::VecDeque;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -91,12 +90,8 @@ pub struct Log {
     /// Whether another replica can supply a batch that is in doubt.
     pub(super) has_peers: bool,
 
-    // What appends and flushes change. Neither `start` nor `flushed` is above `end`.
-    /// By base offset; never empty but while a truncation is under way.
-    pub(super) segments: VecDeque<Segment>,
-    pub(super) start: Offset,
-    pub(super) end: Offset,
-    pub(super) flushed: Offset,
+    // What appends and flushes change.
+    pub(super) segments: Segments,
     pub(super) epochs: Epochs,
     pub(super) producers: Producers,
     pub(super) tail: Arc<Tail>,
@@ -146,7 +141,7 @@ impl Log {
     pub fn set_config(&mut self, config: LogConfig) {
         if config.write_caching {
             // What is queued is acknowledged without a flush now. An error fails the log.
-            let written = self.write_staged().map_err(Error::io(&self.dir));
+            let written = self.segments.write_staged().map_err(Error::io(&self.dir));
             let _ = self.or_fail(written);
         }
         self.config = config;
@@ -161,25 +156,25 @@ impl Log {
     /// The first offset that may be read.
     #[must_use]
     pub fn log_start_offset(&self) -> Offset {
-        self.start
+        self.segments.start()
     }
 
     /// The offset that the next record gets.
     #[must_use]
     pub fn log_end_offset(&self) -> Offset {
-        self.end
+        self.segments.end()
     }
 
     /// Everything below is durable: bytes, names, epochs.
     #[must_use]
     pub fn flushed_offset(&self) -> Offset {
-        self.flushed
+        self.segments.flushed()
     }
 
     /// Up to where a reader of committed transactions may go, at a high watermark.
     #[must_use]
     pub fn last_stable_offset(&self, high_watermark: Offset) -> Offset {
-        self.producers.last_stable_offset(high_watermark).max(self.start)
+        self.producers.last_stable_offset(high_watermark).max(self.segments.start())
     }
 
     /// The newest leader epoch that was assigned or appended.
@@ -191,7 +186,7 @@ impl Log {
     /// Bytes of all batches.
     #[must_use]
     pub fn size_bytes(&self) -> u64 {
-        self.segments.iter().map(|segment| segment.size).sum()
+        self.segments.size_bytes()
     }
 
     /// How many segments there are.
@@ -211,7 +206,7 @@ impl Log {
     /// [`LeaderEpoch::NONE`] and [`Offset::NONE`] when the epoch is unknown or newer than all.
     #[must_use]
     pub fn epoch_end_offset(&self, epoch: LeaderEpoch) -> (LeaderEpoch, Offset) {
-        self.epochs.end_offset(epoch, self.end)
+        self.epochs.end_offset(epoch, self.segments.end())
     }
 
     /// Where the first leader epoch that is newer than `newest` begins.
@@ -238,25 +233,6 @@ impl Log {
         self.producers.active()
     }
 
-    pub(super) fn active(&mut self) -> &mut Segment {
-        self.segments.back_mut().expect("invariant: a log has a segment to write to")
-    }
-
-    /// The place of the segment that would hold `offset`.
-    pub(super) fn segment_at(&self, offset: Offset) -> usize {
-        self.segments.partition_point(|segment| segment.base() <= offset).saturating_sub(1)
-    }
-
-    /// Where the segment at a place ends: where the next begins, or the log end.
-    pub(super) fn segment_end(&self, place: usize) -> Offset {
-        self.segments.get(place + 1).map_or(self.end, Segment::base)
-    }
-
-    pub(super) fn extent(&self, place: usize) -> Extent {
-        let next = self.segments.get(place + 1).map(Segment::base);
-        self.segments[place].extent(next.map_or(End::Active(self.end), End::Sealed))
-    }
-
     /// The first batch or hole of the segment at `place` that ends after `offset`.
     pub(super) fn item_at(&self, place: usize, offset: Offset) -> Result<Option<Item>, Error> {
         let segment = &self.segments[place];
@@ -265,7 +241,7 @@ impl Log {
             let hole =
                 self.damage.holes().range(..=offset).next_back().filter(|hole| offset < *hole.1);
             let start = segment.scan_start(hole.map_or(offset, |hole| hole.0.plus(-1)))?;
-            Walker::at(&*segment.files.log()?, self.extent(place), start)?
+            Walker::at(&*segment.files.log()?, self.segments.extent(place), start)?
                 .checked(GapIndex::of(&segment.files))
                 .seek(offset)
         };
@@ -292,24 +268,12 @@ impl Log {
     /// The leader epochs that have records, each with its first offset.
     #[doc(hidden)]
     pub fn epochs_with_records(&self) -> Vec<(LeaderEpoch, Offset)> {
-        self.epochs.between(self.start, self.end)
+        self.epochs.between(self.segments.start(), self.segments.end())
     }
 
     #[doc(hidden)]
     pub fn shared(&self) -> &Shared {
         &self.shared
-    }
-
-    /// The number of known producers, and about their bytes.
-    #[doc(hidden)]
-    pub fn producer_memory(&self) -> (usize, usize) {
-        self.producers.memory()
-    }
-
-    /// Shrinks the state of producers, and forgets nothing.
-    #[doc(hidden)]
-    pub fn pack_producers(&mut self) {
-        self.producers.pack();
     }
 
     /// Expires the producers that have been idle for `idle_ms`, ahead of their usual time.
@@ -318,5 +282,20 @@ impl Log {
         if let Some(now) = self.clock.expiry_time(self.clock.now()) {
             self.producers.expire(now, idle_ms, high_watermark);
         }
+    }
+
+    #[doc(hidden)]
+    pub fn segments(&self) -> &Segments {
+        &self.segments
+    }
+
+    #[doc(hidden)]
+    pub fn producer_state(&self) -> &Producers {
+        &self.producers
+    }
+
+    #[doc(hidden)]
+    pub fn producer_state_mut(&mut self) -> &mut Producers {
+        &mut self.producers
     }
 }

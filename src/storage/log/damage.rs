@@ -54,9 +54,9 @@ impl Log {
     /// The ranges that have a placeholder and wait for repair.
     #[doc(hidden)]
     pub fn holes(&self) -> impl Iterator<Item = Damage> {
-        let live = self.damage.holes().iter().filter(|(_, upto)| **upto > self.start);
+        let live = self.damage.holes().iter().filter(|(_, upto)| **upto > self.segments.start());
         live.map(|(from, upto)| Damage {
-            from: self.start.max(*from),
+            from: self.segments.start().max(*from),
             upto: *upto,
             kind: DamageKind::Corrupt,
         })
@@ -69,8 +69,8 @@ impl Log {
     }
 
     pub(crate) fn missing_tail(&self) -> Option<Damage> {
-        let missing = self.damage.missing().filter(|missing| missing.upto > self.end)?;
-        Some(Damage { from: self.end, ..missing })
+        let missing = self.damage.missing().filter(|missing| missing.upto > self.segments.end())?;
+        Some(Damage { from: self.segments.end(), ..missing })
     }
 
     /// Whether a report of corruption at `offset` would add nothing.
@@ -91,7 +91,7 @@ impl Log {
     /// Those of the disk; it is remembered in memory all the same.
     pub fn mark_damaged(&mut self, offset: Offset) -> Result<(), Error> {
         if !self.knows_damage_at(offset) {
-            self.damage.report(offset.max(self.start));
+            self.damage.report(offset.max(self.segments.start()));
         }
         self.save_damage()
     }
@@ -112,8 +112,8 @@ impl Log {
         }
         self.quarantine(from..upto, Reason::Lost, &[])?;
         purlin_base::error!(dir = %self.dir.display(), %from, %upto, "records are lost; their offsets are skipped");
-        while self.end < upto {
-            let batch = Bytes::copy_from_slice(&filler(self.end..upto, epoch));
+        while self.segments.end() < upto {
+            let batch = Bytes::copy_from_slice(&filler(self.segments.end()..upto, epoch));
             // Like metadata, this may use the disk's reserve.
             self.append_as_follower(batch, Origin::Raft).map_err(|error| match error {
                 AppendError::Failed(why) => Error::Failed(why),
@@ -131,7 +131,7 @@ impl Log {
 
     /// Forgets damage outside the log, and a missing tail that is durable again.
     pub(super) fn settle_damage(&mut self) -> Result<(), Error> {
-        self.damage.settle(self.start..self.end, self.flushed);
+        self.damage.settle(self.segments.start()..self.segments.end(), self.segments.flushed());
         self.save_damage()
     }
 

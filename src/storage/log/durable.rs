@@ -119,13 +119,17 @@ impl Log {
             return None;
         }
         let synced = self.unsynced.in_flight().filter(|_| is_synced);
-        let flushed = synced.map_or(self.flushed, |synced| synced.max(self.flushed));
+        let flushed =
+            synced.map_or(self.segments.flushed(), |synced| synced.max(self.segments.flushed()));
         Some(DurableUpdate {
             shared: Arc::clone(&self.shared),
             key: self.key?,
             entry: Durable {
-                start: self.start,
-                first_base: self.segments.get(self.segment_at(self.start))?.base(),
+                start: self.segments.start(),
+                first_base: self
+                    .segments
+                    .get(self.segments.place_of(self.segments.start()))?
+                    .base(),
                 flushed,
                 last_epoch: self.epochs.epoch_for(flushed.plus(-1)).unwrap_or(LeaderEpoch::NONE),
                 recovery_point: self.recovery_point(),
@@ -154,7 +158,7 @@ impl Log {
 
     /// Withdraws the promise for offsets below `start`, before they are deleted.
     pub(super) fn raise_durable_start(&self, start: Offset) -> Result<(), Error> {
-        let first_base = self.segments[self.segment_at(start)].base();
+        let first_base = self.segments[self.segments.place_of(start)].base();
         self.change_durable(|old| Some(Durable { start, first_base, ..old }))
     }
 

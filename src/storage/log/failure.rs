@@ -5,6 +5,7 @@
 use super::append::is_full;
 use super::core::Log;
 use super::error::{Error, is_descriptor_shortage};
+use super::segments::{Disorder, Segments};
 use std::{fmt, io};
 
 #[derive(Debug, Default)]
@@ -48,12 +49,22 @@ impl Log {
     /// An assertion that stays on in release builds. A violation fails the log, which takes its
     /// replica offline. Call it before the write that it guards.
     pub(crate) fn require(&mut self, holds: bool, what: fmt::Arguments<'_>) -> Result<(), Error> {
-        if holds {
-            return Ok(());
-        }
+        if holds { Ok(()) } else { Err(self.violated(&what)) }
+    }
+
+    /// As [`Self::require`], for what the segments assert.
+    pub(super) fn require_order<T>(
+        &mut self,
+        step: impl FnOnce(&mut Segments) -> Result<T, Disorder>,
+    ) -> Result<T, Error> {
+        step(&mut self.segments).map_err(|Disorder(what)| self.violated(&what))
+    }
+
+    #[cold]
+    fn violated(&mut self, what: &dyn fmt::Display) -> Error {
         let why = format!("assertion failed: {what}");
         self.fail(&why);
-        Err(Error::Failed(why))
+        Error::Failed(why)
     }
 
     /// Marks the log as failed if this is an error.

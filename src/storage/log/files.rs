@@ -218,6 +218,14 @@ pub fn replace_small(disk: &dyn Disk, path: &Path, bytes: &[u8]) -> io::Result<(
     disk.sync_dir(path.parent().unwrap_or(Path::new(".")))
 }
 
+/// Removes a file that may be gone already.
+pub(super) fn remove(disk: &dyn Disk, path: &Path) -> Result<(), Error> {
+    match disk.remove_file(path) {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(Error::io(path)(error)),
+        _ => Ok(()),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

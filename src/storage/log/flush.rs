@@ -93,7 +93,7 @@ impl Log {
     #[doc(hidden)]
     pub fn start_small_flush(&mut self) -> Option<FlushJob> {
         let entry = self.can_flush().then(|| self.wal_entry())??;
-        self.active().dirty = false;
+        self.segments.active().dirty = false;
         let job = self.job(Vec::new());
         Some(FlushJob { entry: Some(entry), durable: self.durable_update(true), ..job })
     }
@@ -137,11 +137,11 @@ impl Log {
     }
 
     fn job(&mut self, files: Vec<Arc<dyn DiskFile>>) -> FlushJob {
-        let taken = self.unsynced.begin_flush(self.end);
+        let taken = self.unsynced.begin_flush(self.segments.end());
         FlushJob {
             files,
             dir: taken.names.then(|| (Arc::clone(&self.disk), self.dir.clone())),
-            upto: self.end,
+            upto: self.segments.end(),
             bytes: taken.bytes,
             member: self.wal().and(self.member.clone()),
             entry: None,
@@ -152,7 +152,7 @@ impl Log {
     }
 
     fn needs_flush(&self) -> bool {
-        self.flushed < self.end
+        self.segments.flushed() < self.segments.end()
             || self.unsynced.has_files_or_names()
             || self.segments.iter().any(|segment| segment.dirty)
     }
@@ -167,7 +167,7 @@ impl Log {
         if result.as_ref().is_err_and(is_postponed) {
             self.unsynced.note_files(job.files);
             self.unsynced.note_names();
-            return result.map(|()| self.flushed).map_err(Error::io(&self.dir));
+            return result.map(|()| self.segments.flushed()).map_err(Error::io(&self.dir));
         }
         if let Err(error) = result
             && !Mutant::SyncErrorIgnored.is_active()
@@ -175,11 +175,9 @@ impl Log {
             self.fail(&format!("a sync failed: {error}"));
         }
         self.check_failure()?;
-        let (flushed, end) = (self.flushed.max(job.upto.min(limit)), self.end);
-        self.require(flushed <= end, format_args!("flushed to {flushed}, but the end is {end}"))?;
-        self.flushed = flushed;
+        self.require_order(|segments| segments.raise_flushed(job.upto.min(limit)))?;
         self.shared.note_flushed(job.bytes);
-        Ok(self.flushed)
+        Ok(self.segments.flushed())
     }
 
     /// Makes everything durable in the log's own files, here and now.

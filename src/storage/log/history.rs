@@ -15,24 +15,28 @@ impl Log {
     /// Whether nothing is left of any earlier contents, other than producers' sequences.
     #[doc(hidden)]
     pub fn is_pristine(&self) -> bool {
-        self.start == self.end
+        self.segments.start() == self.segments.end()
             && self.size_bytes() == 0
-            && self.producers.last_stable_offset(self.end) == self.end
+            && self.producers.last_stable_offset(self.segments.end()) == self.segments.end()
             && !self.producers.shows_markers()
     }
 
     /// Records that the offsets up to `upto` were committed, and that this log lacks them.
     #[doc(hidden)]
     pub fn note_missing(&mut self, upto: Offset) {
-        if self.end < upto {
-            self.damage.add_missing(Damage { from: self.end, upto, kind: DamageKind::Corrupt });
+        if self.segments.end() < upto {
+            self.damage.add_missing(Damage {
+                from: self.segments.end(),
+                upto,
+                kind: DamageKind::Corrupt,
+            });
         }
     }
 
     /// Marks the whole log as damaged, so that no scrub or restart takes it for intact again.
     #[doc(hidden)]
     pub fn owe_fresh_copy(&mut self) -> Result<(), Error> {
-        let marked = self.mark_damaged(self.start);
+        let marked = self.mark_damaged(self.segments.start());
         if self.shared.supports(Feature::SharedHistory) {
             let path = self.dir.join(COPY_AFRESH);
             files::replace_small(&*self.disk, &path, &[]).map_err(Error::io(&path))?;

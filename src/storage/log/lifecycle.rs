@@ -45,8 +45,9 @@ impl Log {
     pub fn recovery_point(&self) -> Offset {
         let unsaved = self.epochs.unsaved_from();
         let unsynced = self.member.as_ref().and_then(|member| member.unsynced_from());
-        let points = unsaved.map(|from| from.max(self.start)).into_iter().chain(unsynced);
-        points.fold(self.flushed, Offset::min)
+        let points =
+            unsaved.map(|from| from.max(self.segments.start())).into_iter().chain(unsynced);
+        points.fold(self.segments.flushed(), Offset::min)
     }
 
     /// Whether all of it is intact and durable in its own files.
@@ -54,7 +55,7 @@ impl Log {
     pub fn is_settled(&self) -> bool {
         self.is_flushed()
             && !self.is_flushing()
-            && self.recovery_point() == self.end
+            && self.recovery_point() == self.segments.end()
             && self.damage.is_empty()
             && !self.needs_repair()
     }
@@ -67,7 +68,7 @@ impl Log {
     /// Those of the disk.
     pub fn start_checkpoint(&mut self) -> Result<Option<CheckpointJob>, Error> {
         self.check_failure()?;
-        let active = self.active();
+        let active = self.segments.active();
         // An idle log opens no file.
         if active.positions.has_waiting() || active.times.has_waiting() {
             active.write_waiting();
@@ -79,7 +80,7 @@ impl Log {
             return Ok(None);
         }
         // A log without records has nothing to recover, and its first file would cost two syncs.
-        let is_unused = self.end == Offset::ZERO && self.checkpoints.epochs_crc() == 0;
+        let is_unused = self.segments.end() == Offset::ZERO && self.checkpoints.epochs_crc() == 0;
         let is_due = self.epochs.dirty && !is_unused;
         let epochs = is_due.then(|| (self.epochs.encode(), self.epochs.version()));
         let resume = self.next_resume();
@@ -142,7 +143,7 @@ impl Log {
             return Err(Error::Failed(why.to_owned()));
         }
         self.settle_replaced()?;
-        let active = self.active();
+        let active = self.segments.active();
         let indexes = active.finish().map_err(active.io())?;
         self.unsynced.note_files(indexes);
         self.write_snapshot()?;
@@ -152,9 +153,9 @@ impl Log {
         self.flush_now()?;
         self.settle_damage()?;
         self.record_flushed();
-        for segment in &self.segments {
+        for segment in self.segments.iter() {
             segment.files.close();
         }
-        Ok(self.end)
+        Ok(self.segments.end())
     }
 }

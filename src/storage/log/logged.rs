@@ -25,16 +25,17 @@ impl Log {
         if !is_small_append || wal.is_full() {
             return None;
         }
-        let batches = self.tail.read(self.flushed, self.end, usize::MAX, true)?;
+        let batches =
+            self.tail.read(self.segments.flushed(), self.segments.end(), usize::MAX, true)?;
         if batches.iter().map(|batch| batch.len() as u64).sum::<u64>() != bytes {
             return None;
         }
         let place = Place {
-            from: self.flushed,
-            upto: self.end,
+            from: self.segments.flushed(),
+            upto: self.segments.end(),
             segment: active.base(),
             position: active.size.checked_sub(bytes)?,
-            epoch: self.epochs.epoch_for(self.end.plus(-1))?,
+            epoch: self.epochs.epoch_for(self.segments.end().plus(-1))?,
         };
         self.member.as_ref()?.entry(active.files.pinned()?, place, batches)
     }
@@ -42,7 +43,7 @@ impl Log {
     /// Precedes every change to the segments other than an append or a removal at the front. Replay
     /// must not undo the change, and reads in flight must notice it.
     pub(super) fn begin_move(&mut self) -> Result<(), Error> {
-        let written = self.write_staged().map_err(Error::io(&self.dir));
+        let written = self.segments.write_staged().map_err(Error::io(&self.dir));
         self.or_retry(written)?;
         if let Some(member) = &self.member {
             let withdrawn = member.withdraw();

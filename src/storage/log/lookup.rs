@@ -23,7 +23,7 @@ impl Log {
         target: TimestampMs,
         upto: Offset,
     ) -> Result<Option<TimestampedOffset>, Error> {
-        for segment in self.segments.iter().skip(self.segment_at(self.start)) {
+        for segment in self.segments.iter().skip(self.segments.place_of(self.segments.start())) {
             if segment.base() >= upto {
                 break;
             }
@@ -50,12 +50,14 @@ impl Log {
     /// [`Error::Corrupt`], and those of the disk.
     pub fn max_timestamp(&self, upto: Offset) -> Result<Option<TimestampedOffset>, Error> {
         let mut bounds = BinaryHeap::new();
-        for (at, segment) in self.segments.iter().enumerate().skip(self.segment_at(self.start)) {
+        for (at, segment) in
+            self.segments.iter().enumerate().skip(self.segments.place_of(self.segments.start()))
+        {
             if segment.base() >= upto || segment.size == 0 {
                 continue;
             }
             let mut max = segment.max()?.timestamp;
-            if segment.base() < self.start {
+            if segment.base() < self.segments.start() {
                 // The largest may lie below the log start: look at what is left.
                 max = self.max_from_start(segment, upto)?;
             } else if segment.max()?.offset >= upto {
@@ -80,8 +82,10 @@ impl Log {
     fn max_from_start(&self, segment: &Segment, upto: Offset) -> Result<TimestampMs, Error> {
         let mut max = TimestampMs::NONE;
         self.each_batch(segment, 0, upto, |header, batch| {
-            records::each(header, batch, self.start..upto, |_, time| max = max.max(time))
-                .map_err(|error| segment.corrupt(header.base_offset, error.to_string()))?;
+            records::each(header, batch, self.segments.start()..upto, |_, time| {
+                max = max.max(time)
+            })
+            .map_err(|error| segment.corrupt(header.base_offset, error.to_string()))?;
             Ok(None::<()>)
         })?;
         Ok(max)
@@ -95,8 +99,10 @@ impl Log {
         fits: impl Fn(&BatchHeader, TimestampMs) -> bool,
     ) -> Result<Option<TimestampedOffset>, Error> {
         self.each_batch(segment, start, upto, |header, batch| {
-            let found = records::find(header, batch, self.start, upto, |time| fits(header, time))
-                .map_err(|error| segment.corrupt(header.base_offset, error.to_string()))?;
+            let found = records::find(header, batch, self.segments.start(), upto, |time| {
+                fits(header, time)
+            })
+            .map_err(|error| segment.corrupt(header.base_offset, error.to_string()))?;
             Ok(found.map(|(offset, timestamp)| TimestampedOffset {
                 offset,
                 timestamp,
@@ -115,12 +121,12 @@ impl Log {
         mut look: impl FnMut(&BatchHeader, &[u8]) -> Result<Option<T>, Error>,
     ) -> Result<Option<T>, Error> {
         let file = segment.files.log().map_err(segment.io())?;
-        let extent = self.extent(self.segment_at(segment.base()));
+        let extent = self.segments.extent(self.segments.place_of(segment.base()));
         let mut walker = Walker::at(&*file, extent, start)
             .map_err(segment.io())?
             .checked(GapIndex::of(&segment.files));
         loop {
-            match walker.seek(self.start).map_err(segment.io())? {
+            match walker.seek(self.segments.start()).map_err(segment.io())? {
                 Some(Item::Batch { position, header }) if header.base_offset < upto => {
                     let batch =
                         walker.bytes(position, header.total_bytes()).map_err(segment.io())?;
@@ -129,7 +135,8 @@ impl Log {
                     }
                 }
                 Some(Item::Hole(hole)) if hole.offsets.start < upto.min(hole.offsets.end) => {
-                    let is_new = !self.knows_damage_at(hole.offsets.start.max(self.start));
+                    let is_new =
+                        !self.knows_damage_at(hole.offsets.start.max(self.segments.start()));
                     segment.files.needs_scrub.fetch_or(is_new, Ordering::Relaxed);
                     return Err(segment.corrupt(hole.offsets.start, hole.describe()));
                 }

@@ -72,6 +72,7 @@ mod scan;
 mod scrub;
 mod segment;
 mod segment_files;
+mod segments;
 mod shared;
 mod slots;
 mod space;

@@ -297,7 +297,7 @@ impl Inspection {
 
 impl Log {
     pub(super) fn scrub_all(&mut self) -> Result<(), Error> {
-        let mut next = Some(self.start);
+        let mut next = Some(self.segments.start());
         while let Some(offset) = next {
             let mut job = self.start_scrub(offset);
             job.run(&mut |_| true)?;

@@ -3,6 +3,7 @@
 //! A damaged index, snapshot or checkpoint never keeps a log from opening.
 
 use super::checkpoint;
+use super::compact::end_replacements;
 use super::config::LogConfig;
 use super::core::{Log, OpenHints, RecoveryReport};
 use super::damage::DamageKind;
@@ -15,6 +16,7 @@ use super::producers::Producers;
 use super::quarantine::Reason;
 use super::recover::unless_full;
 use super::segment::Segment;
+use super::segments::Segments;
 use super::shared::Shared;
 use super::survey::{Evidence, Redundancy};
 use super::tail::Tail;
@@ -24,7 +26,7 @@ use crate::env::clock::Clock;
 use crate::env::disk::Disk;
 use crate::types::version::Feature;
 use crate::types::{Offset, TopicId, TopicPartition};
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -140,17 +142,14 @@ impl Log {
         let durable = shared.durable.get(key)?;
         let evidence = Evidence::new(&hints, durable, redundancy, config.compact);
         let damage = Ledger::read(&shared, &*disk, dir)?;
-        let mut log = Self {
+        let log = Self {
             key,
             disk,
             dir: dir.to_owned(),
             config,
             clock,
             shared,
-            segments: VecDeque::new(),
-            start: recorded_start(&hints, durable),
-            end: Offset::ZERO,
-            flushed: Offset::ZERO,
+            segments: Segments::new(recorded_start(&hints, durable)),
             epochs: Epochs::default(),
             producers: Producers::default(),
             tail: Arc::new(Tail::default()),
@@ -168,24 +167,50 @@ impl Log {
             member,
             ages: Default::default(),
         };
-        let mut report = RecoveryReport::default();
-        let unwritten_id = log.check_identity(&hints)?;
-        let marks = log.end_replacements()?;
-        log.load_segments(&hints, durable, redundancy, &mut report)?;
-        let has_txn_checksums = log.has_txn_checksums()?;
-        let starts = log.shared.epoch_starts.of(key)?;
-        log.recover(&hints, durable, &evidence, &mut report)?;
-        log.departs_at = durable.and_then(|durable| log.departure(durable, &starts));
-        log.shared.epoch_starts.withdraw(key, log.end)?;
-        if key.is_some() && log.shared.supports(Feature::CheckedHeaders) {
-            unless_full(log.shared.epoch_starts.prepare())?;
+        Recovery { log, hints, durable, evidence, report: RecoveryReport::default() }
+            .run(is_new, parent)
+    }
+}
+
+fn log_name(base: Offset) -> String {
+    index_name(base, FileKind::Log)
+}
+
+fn index_name(base: Offset, kind: FileKind) -> String {
+    format!("{:020}{}", base.0, kind.suffix())
+}
+
+/// A log that is being opened, with what only its recovery needs.
+pub(super) struct Recovery {
+    pub(super) log: Log,
+    pub(super) hints: OpenHints,
+    /// The log's entry in `durable-offsets` before the recovery.
+    pub(super) durable: Option<Durable>,
+    pub(super) evidence: Evidence,
+    pub(super) report: RecoveryReport,
+}
+
+impl Recovery {
+    fn run(mut self, is_new: bool, parent: &Path) -> Result<(Log, RecoveryReport), Error> {
+        let unwritten_id = self.check_identity()?;
+        let marks = end_replacements(&*self.log.disk, &self.log.dir)?;
+        self.load_segments()?;
+        let has_txn_checksums = self.has_txn_checksums()?;
+        let key = self.log.key;
+        let starts = self.log.shared.epoch_starts.of(key)?;
+        self.recover()?;
+        self.log.departs_at = self.durable.and_then(|durable| self.departure(durable, &starts));
+        self.log.shared.epoch_starts.withdraw(key, self.log.segments.end())?;
+        if key.is_some() && self.log.shared.supports(Feature::CheckedHeaders) {
+            unless_full(self.log.shared.epoch_starts.prepare())?;
         }
         if !has_txn_checksums {
-            log.rebuild_unvouched()?;
+            self.rebuild_unvouched()?;
         }
-        log.settle_start()?;
-        log.active().load_for_writing()?;
-        log.remove_stray_snapshots()?;
+        self.settle_start()?;
+        self.log.segments.active().load_for_writing()?;
+        self.remove_stray_snapshots()?;
+        let Self { mut log, hints, mut report, .. } = self;
         // All that a new log needs is made first and synced last: file systems make what was changed
         // before a sync durable with it, and the next one then has nothing to wait for.
         if let Some(id) = unwritten_id {
@@ -193,10 +218,10 @@ impl Log {
         }
         log.flush_now()?;
         // Its name may be new although it is there: an earlier attempt may have ended half-way.
-        if is_new || (log.end == Offset::ZERO && !hints.clean_shutdown) {
+        if is_new || (log.segments.end() == Offset::ZERO && !hints.clean_shutdown) {
             log.disk.sync_dir(parent).map_err(Error::io(parent))?;
         }
-        log.flushed = log.end;
+        log.require_order(Segments::finish_recovery)?;
         for mark in marks {
             log.disk.remove_file(&mark).map_err(Error::io(&mark))?;
         }
@@ -221,14 +246,14 @@ impl Log {
 
     /// Whether the directory is of the topic that is wanted. Gives the topic's id if it has to be
     /// written.
-    fn check_identity(&self, hints: &OpenHints) -> Result<Option<TopicId>, Error> {
-        let Some(wanted) = hints.topic_id else {
+    fn check_identity(&self) -> Result<Option<TopicId>, Error> {
+        let Some(wanted) = self.hints.topic_id else {
             return Ok(None);
         };
-        match checkpoint::read_topic_id(&self.disk, &self.dir) {
+        match checkpoint::read_topic_id(&self.log.disk, &self.log.dir) {
             Ok(Some(found)) if found == wanted => Ok(None),
             Ok(Some(found)) => Err(Error::Malformed {
-                path: self.dir.join(checkpoint::PARTITION_METADATA),
+                path: self.log.dir.join(checkpoint::PARTITION_METADATA),
                 what: format!("topic id {found} is there, {wanted} was expected"),
             }),
             // Missing, or torn by a crash while it was new: the metadata knows.
@@ -237,17 +262,11 @@ impl Log {
         }
     }
 
-    fn load_segments(
-        &mut self,
-        hints: &OpenHints,
-        durable: Option<Durable>,
-        redundancy: Redundancy,
-        report: &mut RecoveryReport,
-    ) -> Result<(), Error> {
-        let listing = Listing::read(&*self.disk, &self.dir)?;
-        let has_peers =
-            redundancy == Redundancy::Replicated && self.shared.supports(Feature::CheckedFiles);
-        let missing_first = listing.missing_first(hints, durable, has_peers);
+    fn load_segments(&mut self) -> Result<(), Error> {
+        let listing = Listing::read(&*self.log.disk, &self.log.dir)?;
+        let has_peers = self.evidence.redundancy == Redundancy::Replicated
+            && self.log.shared.supports(Feature::CheckedFiles);
+        let missing_first = listing.missing_first(&self.hints, self.durable, has_peers);
         let Listing { names, bases } = listing;
         for name in &names {
             match parse_name(name) {
@@ -261,66 +280,59 @@ impl Log {
                 None => {}
             }
         }
-        let now = self.clock.now();
-        let interval = u64::from(self.config.index_interval_bytes);
+        let now = self.log.clock.now();
+        let interval = u64::from(self.log.config.index_interval_bytes);
         for base in bases {
-            let segment = Segment::existing(&self.disk, &self.shared, &self.dir, base, now)?;
-            self.segments.push_back(segment);
+            let segment =
+                Segment::existing(&self.log.disk, &self.log.shared, &self.log.dir, base, now)?;
+            self.log.require_order(|segments| segments.insert(segments.len(), segment))?;
         }
-        for segment in &mut self.segments {
+        for segment in self.log.segments.iter_mut() {
             let has = |kind| names.contains(&index_name(segment.base(), kind));
             segment.files.set_has_gap_index(has(FileKind::GapIndex));
             if !has(FileKind::Index) || !has(FileKind::TimeIndex) {
-                report.rebuilt_files += 2;
-                self.unsynced.note_names();
+                self.report.rebuilt_files += 2;
+                self.log.unsynced.note_names();
                 if let Err(error) = segment.rebuild_indexes(interval) {
                     segment.files.distrust(&error.to_string());
                 }
             }
         }
-        if self.segments.is_empty() {
-            self.insert_segment(0, self.start)?;
+        if self.log.segments.is_empty() {
+            self.log.insert_segment(0, self.log.segments.start())?;
         }
         if let Some(base) = missing_first {
-            let offsets = base..self.segments[0].base();
-            self.insert_segment(0, base)?;
+            let offsets = base..self.log.segments[0].base();
+            self.log.insert_segment(0, base)?;
             let hole = Hole { bytes: 0..0, offsets, has_placeholder: false };
-            unless_full(self.isolate(base, &hole, Reason::Corrupt))?;
+            unless_full(self.log.isolate(base, &hole, Reason::Corrupt))?;
         }
-        self.start = self.start.max(self.segments[0].base());
-        if let Some(from) = self.damage.reported() {
-            self.damage.report(from.max(self.start));
+        self.log.segments.clamp_start();
+        if let Some(from) = self.log.damage.reported() {
+            self.log.damage.report(from.max(self.log.segments.start()));
         }
         Ok(())
     }
 
     fn remove_name(&mut self, name: &str) -> Result<(), Error> {
-        let path = self.dir.join(name);
-        self.unsynced.note_names();
-        self.disk.remove_file(&path).map_err(Error::io(&path))
+        let path = self.log.dir.join(name);
+        self.log.unsynced.note_names();
+        self.log.disk.remove_file(&path).map_err(Error::io(&path))
     }
 
     /// Earlier stops left snapshots in the middle of segments; only the newest of them is of use.
     fn remove_stray_snapshots(&self) -> Result<(), Error> {
-        let newest = self.snapshot_offsets()?.last().copied();
-        let bases: BTreeSet<Offset> = self.segments.iter().map(Segment::base).collect();
-        self.remove_snapshots(|offset| Some(offset) != newest && !bases.contains(&offset))
+        let newest = self.log.snapshot_offsets()?.last().copied();
+        let bases: BTreeSet<Offset> = self.log.segments.iter().map(Segment::base).collect();
+        self.log.remove_snapshots(|offset| Some(offset) != newest && !bases.contains(&offset))
     }
 
     fn settle_start(&mut self) -> Result<(), Error> {
-        if self.start > self.end {
-            let start = self.start;
-            self.reset_to(start)?;
+        if self.log.segments.start() > self.log.segments.end() {
+            let start = self.log.segments.start();
+            self.log.reset_to(start)?;
         }
-        self.epochs.truncate_from_start(self.start);
-        self.raise_durable_start(self.start)
+        self.log.epochs.truncate_from_start(self.log.segments.start());
+        self.log.raise_durable_start(self.log.segments.start())
     }
-}
-
-fn log_name(base: Offset) -> String {
-    index_name(base, FileKind::Log)
-}
-
-fn index_name(base: Offset, kind: FileKind) -> String {
-    format!("{:020}{}", base.0, kind.suffix())
 }

@@ -10,6 +10,7 @@ use super::error::Error;
 use super::files::{FileKind, copy_range, parse_name};
 use super::room::is_room;
 use super::segment_files::SegmentFiles;
+use super::segments::Segments;
 use super::walk::{End, Extent, Item, Walker};
 use crate::env::disk::{Disk, DiskFile, OpenMode};
 use crate::limits::storage::{
@@ -382,23 +383,29 @@ impl Log {
         self.shared.quarantine.keep(&log, offsets, (self.clock.now(), reason), pieces)
     }
 
-    /// The log's bytes from a position of the segment at `place` on.
-    pub(super) fn pieces_from(&self, place: usize, mut position: u64) -> Vec<Piece<'_>> {
-        let segments = self.segments.range(place..);
-        segments
-            .map(|segment| (&*segment.files, std::mem::take(&mut position)..segment.size))
-            .collect()
-    }
-
     /// Quarantines the batches that truncating to `offset` would remove.
     #[doc(hidden)]
     pub fn quarantine_from(&self, offset: Offset, reason: Reason) -> Result<(), Error> {
-        let offset = offset.max(self.start);
-        if offset >= self.end {
+        let offset = offset.max(self.segments.start());
+        if offset >= self.segments.end() {
             return Ok(());
         }
-        let place = self.segment_at(offset);
+        let place = self.segments.place_of(offset);
         let (position, _) = self.truncation_point(place, offset)?;
-        self.quarantine(offset..self.end, reason, &self.pieces_from(place, position))
+        self.quarantine(
+            offset..self.segments.end(),
+            reason,
+            &self.segments.pieces_from(place, position),
+        )
+    }
+}
+
+impl Segments {
+    /// The log's bytes from a position of the segment at `place` on.
+    pub(super) fn pieces_from(&self, place: usize, mut position: u64) -> Vec<Piece<'_>> {
+        let segments = self.range(place..);
+        segments
+            .map(|segment| (&*segment.files, std::mem::take(&mut position)..segment.size))
+            .collect()
     }
 }

@@ -14,6 +14,7 @@ use super::moves::MoveWatch;
 use super::page_window::{Access, Readers};
 use super::placeholder::is_placeholder;
 use super::segment_files::SegmentFiles;
+use super::segments::Segments;
 use super::tail::Batches;
 use super::txn_index;
 use super::walk::{Extent, Item, Walker};
@@ -109,10 +110,14 @@ impl Log {
         bytes_max: usize,
         at_least_one_batch: bool,
     ) -> Result<ReadPlan, Error> {
-        if from < self.start || from > self.end {
-            return Err(Error::OutOfRange { asked: from, start: self.start, end: self.end });
+        if from < self.segments.start() || from > self.segments.end() {
+            return Err(Error::OutOfRange {
+                asked: from,
+                start: self.segments.start(),
+                end: self.segments.end(),
+            });
         }
-        let upto = upto.min(self.end);
+        let upto = upto.min(self.segments.end());
         let cached = if from >= upto {
             Some(Batches::new())
         } else {
@@ -121,8 +126,8 @@ impl Log {
         let source = match cached {
             Some(chunks) => Source::Cached(chunks),
             None => Source::Disk {
-                views: self.views(from),
-                epochs: self.epochs.between(from, self.end),
+                views: self.segments.views(from),
+                epochs: self.epochs.between(from, self.segments.end()),
             },
         };
         Ok(ReadPlan {
@@ -145,23 +150,6 @@ impl Log {
         self.shared.job_memory.clone()
     }
 
-    fn views(&self, from: Offset) -> Vec<View> {
-        let view = |place: usize| View {
-            files: Arc::clone(&self.segments[place].files),
-            extent: self.extent(place),
-            hint: self.segments[place].positions.last_waiting(|entry| entry.offset <= from),
-        };
-        let has_offsets = |place: &usize| self.segment_end(*place) > self.segments[*place].base();
-        (self.segment_at(from)..self.segments.len()).filter(has_offsets).take(2).map(view).collect()
-    }
-
-    /// Whether [`Self::aborted_transactions`] may have to read a file.
-    #[doc(hidden)]
-    pub fn has_txn_index_from(&self, from: Offset) -> bool {
-        let mut later = self.segments.range(self.segment_at(from)..);
-        later.any(|segment| segment.has_txn_index || segment.files.is_txn_index_suspect())
-    }
-
     /// The aborted transactions that overlap `from` (inclusive) to `upto` (exclusive), by first
     /// offset.
     ///
@@ -174,7 +162,7 @@ impl Log {
         upto: Offset,
     ) -> Result<Vec<AbortedTransaction>, Error> {
         let mut found = Vec::new();
-        for segment in self.segments.iter().skip(self.segment_at(from)) {
+        for segment in self.segments.iter().skip(self.segments.place_of(from)) {
             let entries = txn_index::verified(segment).map_err(segment.io())?;
             let damaged = "the transaction index is corrupt".to_owned();
             let entries = entries.ok_or_else(|| segment.corrupt(segment.base(), damaged))?;
@@ -504,5 +492,23 @@ impl<'a> Window<'a> {
             (at, next) = (at + header.total_bytes() as u64, header.next_offset());
         }
         Ok(None)
+    }
+}
+
+impl Segments {
+    fn views(&self, from: Offset) -> Vec<View> {
+        let view = |place: usize| View {
+            files: Arc::clone(&self[place].files),
+            extent: self.extent(place),
+            hint: self[place].positions.last_waiting(|entry| entry.offset <= from),
+        };
+        let has_offsets = |place: &usize| self.end_of(*place) > self[*place].base();
+        (self.place_of(from)..self.len()).filter(has_offsets).take(2).map(view).collect()
+    }
+
+    /// Whether [`Log::aborted_transactions`] may have to read a file.
+    pub fn has_txn_index_from(&self, from: Offset) -> bool {
+        let mut later = self.range(self.place_of(from)..);
+        later.any(|segment| segment.has_txn_index || segment.files.is_txn_index_suspect())
     }
 }

@@ -9,6 +9,7 @@ use super::producers::{self, Producers};
 use super::records;
 use super::resume::Resume;
 use super::segment::Segment;
+use super::segments::Segments;
 use super::walk::{Item, Walker};
 use crate::limits;
 use crate::protocol::records::BatchHeader;
@@ -70,7 +71,7 @@ impl Log {
 
     fn replay(&mut self, index_from: Option<usize>) -> Result<(), Error> {
         let now = self.clock.now();
-        let first = self.segments.front().map_or(self.start, Segment::base);
+        let first = self.segments.front().map_or(self.segments.start(), Segment::base);
         self.producers = Producers::default();
         let mut from = first;
         // What lies between an older one and the first segment is gone: the state would be wrong.
@@ -93,7 +94,7 @@ impl Log {
         if !self.producers.is_empty() {
             self.fill_windows(from)?;
         }
-        for place in self.segment_at(from)..self.segments.len() {
+        for place in self.segments.place_of(from)..self.segments.len() {
             let index = index_from.is_some_and(|index_from| place >= index_from);
             self.replay_segment(place, from, index, now)?;
         }
@@ -106,36 +107,10 @@ impl Log {
         // One that began before the first segment can cost a scan of the whole log.
         let lowest = if self.config.compact { Offset::ZERO } else { skipped.start };
         for (start, id) in self.producers.open_within(lowest..skipped.end) {
-            let surviving = self.surviving_start(id, start)?;
+            let surviving = self.segments.surviving_start(id, start)?;
             self.producers.move_transaction(id, surviving);
         }
         Ok(())
-    }
-
-    /// Where the open transaction of `id` begins if compacted batches do not count. `None` if no batch is left.
-    fn surviving_start(&self, id: ProducerId, start: Offset) -> Result<Option<Offset>, Error> {
-        let first = self.segment_at(start);
-        let (mut next, mut is_compacted) =
-            (self.segments.get(first).map_or(start, Segment::base).max(start), false);
-        for (place, segment) in self.segments.iter().enumerate().skip(first) {
-            let file = segment.files.log().map_err(segment.io())?;
-            let from = if next > segment.base() {
-                segment.scan_start(next).map_err(segment.io())?
-            } else {
-                0
-            };
-            let mut walker = Walker::at(&*file, self.extent(place), from).map_err(segment.io())?;
-            while let Some(item) = walker.seek(next).map_err(segment.io())? {
-                // A corrupt range may hold its batches.
-                let Item::Batch { header, .. } = item else { return Ok(Some(start)) };
-                is_compacted |= header.base_offset > next || header.record_count == 0;
-                next = header.next_offset();
-                if header.producer_id == id && header.is_transactional() && !header.is_control() {
-                    return Ok(Some(if is_compacted { header.base_offset } else { start }));
-                }
-            }
-        }
-        Ok((!is_compacted).then_some(start))
     }
 
     fn replay_segment(
@@ -169,7 +144,7 @@ impl Log {
     ) -> Result<(), Error> {
         let segment = &self.segments[place];
         let file = segment.files.log().map_err(segment.io())?;
-        let mut walker = Walker::resume(&*file, self.extent(place), cursor);
+        let mut walker = Walker::resume(&*file, self.segments.extent(place), cursor);
         let (index, mut found) = (earlier.is_some(), earlier.unwrap_or_default());
         while let Some(item) = walker.step().map_err(segment.io())? {
             let (position, header) = match item {
@@ -177,7 +152,7 @@ impl Log {
                 Item::Hole(hole) => {
                     if !hole.offsets.is_empty() {
                         self.producers.note_hole(hole.offsets.end);
-                        self.producers.note_start(self.start);
+                        self.producers.note_start(self.segments.start());
                         // Their transactions are unknown now, so they would pass for committed.
                         self.tail.drop_before(hole.offsets.end);
                         if !hole.has_placeholder {
@@ -252,4 +227,32 @@ fn idempotent_before(
 /// Where the first batch at or behind an offset begins; `None` when there is none.
 fn position(segment: &Segment, offset: Offset) -> Result<Option<u64>, Error> {
     Ok(segment.locate(offset)?.map(|(position, _)| position))
+}
+
+impl Segments {
+    /// Where the open transaction of `id` begins if compacted batches do not count. `None` if no batch is left.
+    fn surviving_start(&self, id: ProducerId, start: Offset) -> Result<Option<Offset>, Error> {
+        let first = self.place_of(start);
+        let (mut next, mut is_compacted) =
+            (self.get(first).map_or(start, Segment::base).max(start), false);
+        for (place, segment) in self.iter().enumerate().skip(first) {
+            let file = segment.files.log().map_err(segment.io())?;
+            let from = if next > segment.base() {
+                segment.scan_start(next).map_err(segment.io())?
+            } else {
+                0
+            };
+            let mut walker = Walker::at(&*file, self.extent(place), from).map_err(segment.io())?;
+            while let Some(item) = walker.seek(next).map_err(segment.io())? {
+                // A corrupt range may hold its batches.
+                let Item::Batch { header, .. } = item else { return Ok(Some(start)) };
+                is_compacted |= header.base_offset > next || header.record_count == 0;
+                next = header.next_offset();
+                if header.producer_id == id && header.is_transactional() && !header.is_control() {
+                    return Ok(Some(if is_compacted { header.base_offset } else { start }));
+                }
+            }
+        }
+        Ok((!is_compacted).then_some(start))
+    }
 }

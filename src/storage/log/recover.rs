@@ -7,102 +7,99 @@
 
 use super::append::is_full;
 use super::checkpoint::read_topic_id;
-use super::core::{Log, OpenHints, RecoveryReport};
 use super::damage::DamageKind;
-use super::durable::Durable;
 use super::epoch_reader::EpochReader;
 use super::error::Error;
 use super::files::copy_range;
 use super::gap_index::GapIndex;
+use super::open::Recovery;
 use super::page_window::{Access, whole_steps};
 use super::quarantine::Reason;
 use super::resume::Resume;
-use super::retain::remove_segment;
 use super::room::is_room;
 use super::segment::{Indexed, Segment};
+use super::segments::Segments;
 use super::survey::{Action, Evidence, Finding, Plan, Redundancy, Survey};
 use super::walk::{Item, Walker};
 use crate::limits::storage::RESYNC_BYTES_MAX;
 use crate::types::Offset;
 use crate::types::mutant::Planted;
 
-impl Log {
-    pub(super) fn recover(
-        &mut self,
-        hints: &OpenHints,
-        durable: Option<Durable>,
-        evidence: &Evidence,
-        report: &mut RecoveryReport,
-    ) -> Result<(), Error> {
-        let clean_end = if hints.clean_shutdown { self.clean_end(evidence)? } else { None };
-        let checkpoint = hints.flushed_checkpoint.unwrap_or(Offset::ZERO);
-        let point = durable.map_or(checkpoint, |durable| durable.recovery_point.min(checkpoint));
-        let damaged_txn_index = self.load_txn_checksums()?;
-        let unclean = clean_end.is_none().then(|| self.segment_at(point));
-        let Some(first) = unclean.into_iter().chain(damaged_txn_index).min() else {
-            self.end = clean_end.unwrap_or(self.end);
-            self.load_epochs(self.end, durable, report)?;
-            self.epochs.truncate_from_end(self.end);
-            return self.rebuild_producers(self.end);
+impl Recovery {
+    pub(super) fn recover(&mut self) -> Result<(), Error> {
+        let clean_end = if self.hints.clean_shutdown {
+            self.log.segments.clean_end(&self.evidence)?
+        } else {
+            None
         };
-        let base = self.segments[first].base();
-        if let Some(before) = first.checked_sub(1).and_then(|place| self.segments.get_mut(place)) {
+        let checkpoint = self.hints.flushed_checkpoint.unwrap_or(Offset::ZERO);
+        let point =
+            self.durable.map_or(checkpoint, |durable| durable.recovery_point.min(checkpoint));
+        let damaged_txn_index = self.load_txn_checksums()?;
+        let unclean = clean_end.is_none().then(|| self.log.segments.place_of(point));
+        let Some(first) = unclean.into_iter().chain(damaged_txn_index).min() else {
+            self.log.segments.set_end(clean_end.unwrap_or(self.log.segments.end()));
+            self.load_epochs(self.log.segments.end())?;
+            self.log.epochs.truncate_from_end(self.log.segments.end());
+            return self.log.rebuild_producers(self.log.segments.end());
+        };
+        let base = self.log.segments[first].base();
+        if let Some(before) = first.checked_sub(1) {
             // All of it was durable, but that its room was given back when the next one began.
-            if let Err(error) = before.trim_sealed(base) {
+            if let Err(error) = self.log.segments[before].trim_sealed(base) {
                 purlin_base::warn!(%error, "the end of a segment cannot be read");
             }
         }
         // The checkpoint has a checksum of its own for the aborted transactions before it.
-        let may_resume = hints.flushed_checkpoint.is_some() && unclean == Some(first);
-        let resume = if may_resume { self.read_resume(first, durable)? } else { None };
+        let may_resume = self.hints.flushed_checkpoint.is_some() && unclean == Some(first);
+        let resume = if may_resume { self.read_resume(first)? } else { None };
         let from = resume.as_ref().map_or(base, |resume| resume.cursor.1);
-        let verified_upto = self.load_epochs(from, durable, report)?;
-        let mut epochs = self.epoch_reader(self.epochs.clone(), verified_upto, durable)?;
-        let (survey, leftovers) =
-            self.survey(first, resume.as_ref(), evidence, &mut epochs, report)?;
-        let plan = survey.decide(evidence);
-        self.check_readable(&plan, evidence)?;
-        self.end = plan.end;
-        self.epochs = epochs.finish(plan.end);
-        self.unsynced.note_names();
+        let verified_upto = self.load_epochs(from)?;
+        let mut epochs = self.epoch_reader(self.log.epochs.clone(), verified_upto)?;
+        let (survey, leftovers) = self.survey(first, resume.as_ref(), &mut epochs)?;
+        let plan = survey.decide(&self.evidence);
+        self.check_readable(&plan)?;
+        self.log.segments.set_end(plan.end);
+        self.log.epochs = epochs.finish(plan.end);
+        self.log.unsynced.note_names();
         if let Some(missing) = plan.missing {
-            self.damage.add_missing(missing);
-            self.save_damage()?;
+            self.log.damage.add_missing(missing);
+            self.log.save_damage()?;
         }
         for place in leftovers.into_iter().rev() {
-            let segment = &self.segments[place];
+            let segment = &self.log.segments[place];
             let offsets = segment.base()..segment.base();
-            self.quarantine(offsets, Reason::Suspect, &[(&segment.files, 0..segment.size)])?;
-            remove_segment(segment)?;
-            self.segments.remove(place);
+            self.log.quarantine(offsets, Reason::Suspect, &[(&segment.files, 0..segment.size)])?;
+            self.log.segments.delete(place)?;
         }
-        self.carry_out(&plan, report)?;
-        self.lower_durable(self.end)?;
-        report.lost_flushed = evidence.flushed.is_none() && report.removed_segments > 0;
-        self.rewrite_unproven(evidence.flushed.map_or(base, |flushed| flushed.max(base)))?;
+        self.carry_out(&plan)?;
+        self.log.lower_durable(self.log.segments.end())?;
+        self.report.lost_flushed =
+            self.evidence.flushed.is_none() && self.report.removed_segments > 0;
+        self.rewrite_unproven(self.evidence.flushed.map_or(base, |flushed| flushed.max(base)))?;
         match resume {
-            Some(resume) => self.resume_producers_and_aborted(first, resume),
-            None => self.rebuild_producers_and_aborted(base, first),
+            Some(resume) => self.log.resume_producers_and_aborted(first, resume),
+            None => self.log.rebuild_producers_and_aborted(base, first),
         }
     }
 
     /// A read error may be temporary, so only a replica with peers removes what it cannot read,
     /// and only if another file shows that the disk reads at all.
-    fn check_readable(&self, plan: &Plan, evidence: &Evidence) -> Result<(), Error> {
-        let can_read = || matches!(read_topic_id(&self.disk, &self.dir), Ok(Some(_)));
-        let has_bad_blocks = self.segments.iter().any(|one| !one.files.bad_blocks.is_empty());
-        if !has_bad_blocks || (evidence.redundancy == Redundancy::Replicated && can_read()) {
+    fn check_readable(&self, plan: &Plan) -> Result<(), Error> {
+        let can_read = || matches!(read_topic_id(&self.log.disk, &self.log.dir), Ok(Some(_)));
+        let has_bad_blocks = self.log.segments.iter().any(|one| !one.files.bad_blocks.is_empty());
+        if !has_bad_blocks || (self.evidence.redundancy == Redundancy::Replicated && can_read()) {
             return Ok(());
         }
-        if self.key.is_none() {
+        if self.log.key.is_none() {
             // The metadata log has no scrub that would notice when the error has gone.
             let check = |segment: &Segment| segment.files.bad_blocks.check().map_err(segment.io());
-            return self.segments.iter().try_for_each(check);
+            return self.log.segments.iter().try_for_each(check);
         }
         let removals = plan.actions.iter().filter(|(_, action)| *action != Action::Isolate);
         for (finding, action) in removals {
-            let place = self.segment_at(finding.base);
-            let segment = &self.segments[place];
+            let place = self.log.segments.place_of(finding.base);
+            let segment = &self.log.segments[place];
             let bytes = finding.hole.bytes.start..segment.size;
             // Skipping a hole rewrites its whole segment.
             if matches!(action, Action::Skip(_)) || segment.files.bad_blocks.overlaps(&bytes) {
@@ -112,39 +109,20 @@ impl Log {
         Ok(())
     }
 
-    /// The log end offset, if the end of the last segment is as a clean stop leaves it.
-    fn clean_end(&self, evidence: &Evidence) -> Result<Option<Offset>, Error> {
-        let Some(last) = self.segments.back() else { return Ok(None) };
-        let file = last.files.log().map_err(last.io())?;
-        let start = last.scan_start(Offset(i64::MAX)).map_err(last.io())?;
-        let mut walker = Walker::at(&*file, last.extent(evidence.end(None)), start)
-            .map_err(last.io())?
-            .checked(GapIndex::of(&last.files));
-        while let Some(item) = walker.step().map_err(last.io())? {
-            if matches!(item, Item::Hole(_)) {
-                return Ok(None);
-            }
-        }
-        let (_, end) = walker.cursor();
-        Ok(evidence.flushed.is_none_or(|flushed| flushed <= end).then_some(end))
-    }
-
     /// Reads the segments from `first` on, and rebuilds their indexes, which are only hints. Also
     /// returns the places of segments that earlier ones overlap.
     fn survey(
         &mut self,
         first: usize,
         resume: Option<&Resume>,
-        evidence: &Evidence,
         epochs: &mut EpochReader,
-        report: &mut RecoveryReport,
     ) -> Result<(Survey, Vec<usize>), Error> {
-        let interval = u64::from(self.config.index_interval_bytes);
-        let mut survey = Survey::starting_at(self.segments[first].base());
+        let interval = u64::from(self.log.config.index_interval_bytes);
+        let mut survey = Survey::starting_at(self.log.segments[first].base());
         let mut leftovers = Vec::new();
-        for place in first..self.segments.len() {
-            let end = evidence.end(self.segments.get(place + 1).map(Segment::base));
-            let segment = &mut self.segments[place];
+        for place in first..self.log.segments.len() {
+            let end = self.evidence.end(self.log.segments.get(place + 1).map(Segment::base));
+            let segment = &mut self.log.segments[place];
             if survey.covers(segment.base()) {
                 leftovers.push(place);
                 continue;
@@ -156,7 +134,7 @@ impl Log {
                 if let Item::Batch { position, header } = item {
                     indexed.add(*position, header, header.max_timestamp, interval);
                     let read = whole_steps(*position, position + header.total_bytes() as u64);
-                    segment.files.passed(read, Access::Read, &self.readers);
+                    segment.files.passed(read, Access::Read, &self.log.readers);
                 }
             };
             let resume = resume.filter(|_| place == first);
@@ -165,7 +143,7 @@ impl Log {
                 .read(&*file, GapIndex::of(&segment.files), segment.extent(end), cursor, observe)
                 .map_err(segment.io())?;
             segment.dirty = true;
-            report.rebuilt_files += 2;
+            self.report.rebuilt_files += 2;
             let rebuilt = match resume {
                 Some(resume) => segment.extend_indexes(resume, indexed),
                 None => segment.replace_indexes(indexed),
@@ -175,28 +153,29 @@ impl Log {
             }
         }
         survey.add_doubts(epochs.take_doubts());
-        report.scanned_bytes = survey.intact_bytes;
-        let surveyed = self.segments[first].base();
-        self.damage.retain_holes(|from| from < surveyed);
+        self.report.scanned_bytes = survey.intact_bytes;
+        let surveyed = self.log.segments[first].base();
+        self.log.damage.retain_holes(|from| from < surveyed);
         Ok((survey, leftovers))
     }
 
     /// Works from the end, because skipping a hole moves the bytes after it.
-    fn carry_out(&mut self, plan: &Plan, report: &mut RecoveryReport) -> Result<(), Error> {
+    fn carry_out(&mut self, plan: &Plan) -> Result<(), Error> {
         for (finding, action) in plan.actions.iter().rev() {
             let Finding { base, hole, .. } = finding;
             match *action {
-                Action::Trim => self.trim_hole(*base, hole)?,
-                Action::Truncate => self.truncate_at(finding, plan, report)?,
+                Action::Trim => self.log.trim_hole(*base, hole)?,
+                Action::Truncate => self.truncate_at(finding, plan)?,
                 Action::Isolate => {
-                    report.damaged_batches += usize::from(hole.offsets.end > self.start);
-                    unless_full(self.isolate(*base, hole, Reason::Corrupt))?;
+                    self.report.damaged_batches +=
+                        usize::from(hole.offsets.end > self.log.segments.start());
+                    unless_full(self.log.isolate(*base, hole, Reason::Corrupt))?;
                 }
                 Action::Skip(kind) => {
                     let is_loss = kind == DamageKind::Corrupt;
-                    let isolated = self.isolate(*base, hole, reason_of(kind));
+                    let isolated = self.log.isolate(*base, hole, reason_of(kind));
                     unless_full(
-                        isolated.and_then(|()| self.skip_hole(hole.offsets.start, is_loss)),
+                        isolated.and_then(|()| self.log.skip_hole(hole.offsets.start, is_loss)),
                     )?;
                 }
             }
@@ -204,31 +183,28 @@ impl Log {
         Ok(())
     }
 
-    fn truncate_at(
-        &mut self,
-        finding: &Finding,
-        plan: &Plan,
-        report: &mut RecoveryReport,
-    ) -> Result<(), Error> {
-        let (place, position) = (self.segment_at(finding.base), finding.hole.bytes.start);
-        let segment = &self.segments[place];
+    fn truncate_at(&mut self, finding: &Finding, plan: &Plan) -> Result<(), Error> {
+        let (place, position) =
+            (self.log.segments.place_of(finding.base), finding.hole.bytes.start);
+        let segment = &self.log.segments[place];
         let file = segment.files.log().map_err(segment.io())?;
-        let mut pieces = self.pieces_from(place, position);
+        let mut pieces = self.log.segments.pieces_from(place, position);
         if is_room(&*file, position, segment.size).map_err(segment.io())? {
             pieces.remove(0);
         }
-        report.cut_bytes = pieces.iter().map(|(_, bytes)| bytes.end - bytes.start).sum();
-        if report.cut_bytes > 0 {
-            if let Some(discards) = self.shared.discards() {
-                discards.record(self.dir.file_name().and_then(|name| name.to_str()))?;
+        self.report.cut_bytes = pieces.iter().map(|(_, bytes)| bytes.end - bytes.start).sum();
+        if self.report.cut_bytes > 0 {
+            if let Some(discards) = self.log.shared.discards() {
+                discards.record(self.log.dir.file_name().and_then(|name| name.to_str()))?;
             }
             let reason = plan.missing.map_or(Reason::Torn, |missing| reason_of(missing.kind));
             let upto = plan.missing.map_or(plan.end, |missing| missing.upto);
-            self.quarantine(plan.end..upto, reason, &pieces)?;
+            self.log.quarantine(plan.end..upto, reason, &pieces)?;
         }
-        report.removed_segments = self.remove_back_to(place + 1)?;
-        let segment = self.active();
-        if report.cut_bytes > 0 {
+        self.report.removed_segments =
+            self.log.segments.delete_back_to(place + 1, &mut self.log.unsynced)?;
+        let segment = self.log.segments.active();
+        if self.report.cut_bytes > 0 {
             return segment.cut(position, plan.end);
         }
         segment.size = position;
@@ -239,8 +215,8 @@ impl Log {
     /// and marks them clean: recovery has read them as intact, but no sync would ever store them.
     fn rewrite_unproven(&mut self, flushed: Offset) -> Result<(), Error> {
         let mut budget = RESYNC_BYTES_MAX;
-        let first = self.segment_at(flushed);
-        for segment in self.segments.range_mut(first..).rev() {
+        let first = self.log.segments.place_of(flushed);
+        for segment in self.log.segments.iter_mut().skip(first).rev() {
             if budget == 0 || Planted::FailedSyncForgotten.is_active() {
                 break;
             }
@@ -276,5 +252,24 @@ pub(super) fn unless_full(result: Result<(), Error>) -> Result<(), Error> {
             Ok(())
         }
         other => other,
+    }
+}
+
+impl Segments {
+    /// The log end offset, if the end of the last segment is as a clean stop leaves it.
+    fn clean_end(&self, evidence: &Evidence) -> Result<Option<Offset>, Error> {
+        let Some(last) = self.back() else { return Ok(None) };
+        let file = last.files.log().map_err(last.io())?;
+        let start = last.scan_start(Offset(i64::MAX)).map_err(last.io())?;
+        let mut walker = Walker::at(&*file, last.extent(evidence.end(None)), start)
+            .map_err(last.io())?
+            .checked(GapIndex::of(&last.files));
+        while let Some(item) = walker.step().map_err(last.io())? {
+            if matches!(item, Item::Hole(_)) {
+                return Ok(None);
+            }
+        }
+        let (_, end) = walker.cursor();
+        Ok(evidence.flushed.is_none_or(|flushed| flushed <= end).then_some(end))
     }
 }

@@ -1,57 +1,55 @@
 //! Leader epochs at a start. Neither their checkpoint file nor a batch's epoch field has a checksum,
 //! so both are checked against `durable-offsets` and `epoch-starts`, and against each other.
 
-use super::core::{Log, RecoveryReport};
 use super::durable::Durable;
 use super::epoch_reader::EpochReader;
 use super::epoch_starts::Starts;
 use super::epochs::{self, Epochs};
 use super::error::Error;
+use super::open::Recovery;
 use super::quarantine::Reason;
 use super::recover::unless_full;
+use super::segments::Segments;
 use super::walk::{End, Item, Walker};
 use crate::limits::storage::EPOCH_ROWS_CHECKED_MAX;
 use crate::protocol::records::BatchHeader;
 use crate::types::Offset;
 
-impl Log {
+impl Recovery {
     /// Loads the epochs, and returns the offset below which they are right: `upto` or more.
-    pub(super) fn load_epochs(
-        &mut self,
-        upto: Offset,
-        durable: Option<Durable>,
-        report: &mut RecoveryReport,
-    ) -> Result<Offset, Error> {
-        let path = self.dir.join(epochs::FILE);
-        let bytes = self.shared.read_derived(&*self.disk, &path)?.unwrap_or_default();
-        self.checkpoints.note_epochs(&bytes);
+    pub(super) fn load_epochs(&mut self, upto: Offset) -> Result<Offset, Error> {
+        let path = self.log.dir.join(epochs::FILE);
+        let bytes = self.log.shared.read_derived(&*self.log.disk, &path)?.unwrap_or_default();
+        self.log.checkpoints.note_epochs(&bytes);
         let parsed = std::str::from_utf8(&bytes).ok().and_then(Epochs::parse);
         let mut parsed = parsed.unwrap_or_default();
-        let vouched = durable.filter(|durable| durable.epochs_crc == self.checkpoints.epochs_crc());
+        let vouched =
+            self.durable.filter(|durable| durable.epochs_crc == self.log.checkpoints.epochs_crc());
         let mut verified_upto =
             vouched.map(|durable| durable.recovery_point).filter(|point| *point >= upto);
-        let is_altered = durable.is_some() && vouched.is_none();
+        let is_altered = self.durable.is_some() && vouched.is_none();
         let rows_max = if is_altered { usize::MAX } else { EPOCH_ROWS_CHECKED_MAX };
         let agrees = match verified_upto {
             Some(point) => {
-                !self.has_peers || point <= self.start || self.ends_as(&parsed, point)?
+                !self.log.has_peers
+                    || point <= self.log.segments.start()
+                    || self.log.segments.ends_as(&parsed, point)?
             }
-            None => self.batches_agree(&parsed, upto, rows_max)?,
+            None => self.log.segments.batches_agree(&parsed, upto, rows_max)?,
         };
         if !agrees {
             verified_upto = None;
-            purlin_base::warn!(dir = %self.dir.display(), "the leader epoch checkpoint contradicts the log; rebuilding it");
+            purlin_base::warn!(dir = %self.log.dir.display(), "the leader epoch checkpoint contradicts the log; rebuilding it");
             parsed = Epochs::default();
         }
         let upto = verified_upto.unwrap_or(upto);
         // Missing, damaged, of a log without batches, or written when the log started later than
         // it does after the crash: look at the batches in front of what it says.
         let known_from = parsed.first_start().map_or(upto, |first| first.min(upto));
-        let mut reader = self.epoch_reader(Epochs::default(), Offset::ZERO, durable)?;
-        let is_complete = verified_upto.is_some() && known_from <= self.start;
-        for segment in
-            self.segments.iter().take_while(|segment| !is_complete && segment.base() < known_from)
-        {
+        let mut reader = self.epoch_reader(Epochs::default(), Offset::ZERO)?;
+        let is_complete = verified_upto.is_some() && known_from <= self.log.segments.start();
+        let segments = self.log.segments.iter();
+        for segment in segments.take_while(|segment| !is_complete && segment.base() < known_from) {
             let file = segment.files.log().map_err(segment.io())?;
             let mut walker = Walker::new(&*file, segment.extent(End::UNKNOWN));
             while let Some(item) = walker.step().map_err(segment.io())? {
@@ -66,24 +64,24 @@ impl Log {
                     Item::Batch { .. } => {}
                     // It may hide the start of an epoch, so an election has to know of it.
                     Item::Hole(hole) => {
-                        let from = hole.offsets.start.max(self.start);
-                        if self.key.is_some()
+                        let from = hole.offsets.start.max(self.log.segments.start());
+                        if self.log.key.is_some()
                             && from < hole.offsets.end.min(known_from)
-                            && !self.knows_damage_at(from)
+                            && !self.log.knows_damage_at(from)
                         {
-                            self.damage.report(from);
+                            self.log.damage.report(from);
                         }
                     }
                 }
             }
         }
         for doubt in reader.take_doubts() {
-            unless_full(self.isolate(doubt.segment, &doubt.hole, Reason::Corrupt))?;
-            self.damage.report_once(doubt.hole.offsets.start.max(self.start));
+            unless_full(self.log.isolate(doubt.segment, &doubt.hole, Reason::Corrupt))?;
+            self.log.damage.report_once(doubt.hole.offsets.start.max(self.log.segments.start()));
         }
-        self.epochs = reader.finish(Offset(i64::MAX));
-        report.rebuilt_files += usize::from(!self.epochs.is_empty());
-        self.epochs.continue_with(&parsed);
+        self.log.epochs = reader.finish(Offset(i64::MAX));
+        self.report.rebuilt_files += usize::from(!self.log.epochs.is_empty());
+        self.log.epochs.continue_with(&parsed);
         Ok(upto)
     }
 
@@ -91,33 +89,36 @@ impl Log {
         &self,
         in_file: Epochs,
         verified_upto: Offset,
-        durable: Option<Durable>,
     ) -> Result<EpochReader, Error> {
-        let starts = self.shared.epoch_starts.of(self.key)?;
-        Ok(EpochReader::new(in_file, verified_upto, durable, starts, self.start, self.has_peers))
+        let starts = self.log.shared.epoch_starts.of(self.log.key)?;
+        let (start, has_peers) = (self.log.segments.start(), self.log.has_peers);
+        Ok(EpochReader::new(in_file, verified_upto, self.durable, starts, start, has_peers))
     }
 
     /// The offset from which the log may hold other records than were flushed, as an older copy does.
     pub(super) fn departure(&self, durable: Durable, starts: &Starts) -> Option<Offset> {
-        let last = durable.flushed.min(self.end).plus(-1);
-        let own = self.epochs.epoch_for(last).filter(|_| last >= self.start)?;
+        let (log_start, log_end) = (self.log.segments.start(), self.log.segments.end());
+        let last = durable.flushed.min(log_end).plus(-1);
+        let own = self.log.epochs.epoch_for(last).filter(|_| last >= log_start)?;
         let covering = starts.range(..=last).next_back().map(|(_, epoch)| *epoch);
         let flushed = Some(durable.last_epoch).filter(|epoch| epoch.is_known());
-        let recorded = if self.end < durable.flushed { covering.or(flushed) } else { flushed };
+        let recorded = if log_end < durable.flushed { covering.or(flushed) } else { flushed };
         let agrees =
             (flushed == Some(own) || recorded.is_none_or(|it| it == own)) && covering <= Some(own);
         let ended = starts.iter().skip_while(|(_, epoch)| **epoch != own).nth(1);
-        (!agrees).then(|| ended.map_or(self.start, |(start, _)| self.start.max(*start)))
+        (!agrees).then(|| ended.map_or(log_start, |(start, _)| log_start.max(*start)))
     }
+}
 
+impl Segments {
     /// Whether the last batch before `upto` has the epoch that the file says. If not, its segment
     /// may be an older copy, with records that were truncated since.
     fn ends_as(&self, file: &Epochs, upto: Offset) -> Result<bool, Error> {
-        let segment = &self.segments[self.segment_at(upto.plus(-1))];
+        let segment = &self[self.place_of(upto.plus(-1))];
         let log = segment.files.log().map_err(segment.io())?;
         let start = segment.scan_start(upto.plus(-1)).map_err(segment.io())?;
         let (mut walker, epochs, mut agrees) =
-            (segment.walk(&*log, start)?, file.between(self.start, upto), true);
+            (segment.walk(&*log, start)?, file.between(self.start(), upto), true);
         while walker.cursor().1 < upto
             && let Some((_, header)) = walker.next_batch().map_err(segment.io())?
             && header.base_offset < upto
@@ -140,8 +141,8 @@ impl Log {
                     .epoch_for(header.last_offset())
                     .is_none_or(|epoch| epoch == header.leader_epoch)
         };
-        for probe in probes.filter(|probe| (self.start..upto).contains(probe)) {
-            let segment = &self.segments[self.segment_at(probe)];
+        for probe in probes.filter(|probe| (self.start()..upto).contains(probe)) {
+            let segment = &self[self.place_of(probe)];
             let Some((_, header)) = segment.locate(probe)? else { continue };
             if agrees(&header) {
                 continue;

@@ -143,9 +143,9 @@ impl Log {
     #[doc(hidden)]
     pub fn start_repair(&mut self, offset: Offset) -> Result<RepairJob, Error> {
         self.check_failure()?;
-        let place = self.segment_at(offset);
+        let place = self.segments.place_of(offset);
         match self.item_at(place, offset)? {
-            Some(Item::Hole(hole)) if self.is_isolated(place, &hole) => {
+            Some(Item::Hole(hole)) if self.segments.is_isolated(place, &hole) => {
                 self.repair_job(place, hole)
             }
             _ => {
@@ -156,12 +156,13 @@ impl Log {
     }
 
     fn repair_job(&self, place: usize, hole: Hole) -> Result<RepairJob, Error> {
-        let (source, extent) = (Arc::clone(&self.segments[place].files), self.extent(place));
+        let (source, extent) =
+            (Arc::clone(&self.segments[place].files), self.segments.extent(place));
         if self.disk.space(&self.dir).map_err(Error::io(&self.dir))?.available_bytes < extent.size {
             return Err(Error::io(&self.dir)(io::ErrorKind::StorageFull.into()));
         }
         let path = self.dir.join(format!("repair-{}.tmp", self.shared.next_segment_id()));
-        let from = self.start.clamp(hole.offsets.start, hole.offsets.end);
+        let from = self.segments.start().clamp(hole.offsets.start, hole.offsets.end);
         // Before the first known epoch, that epoch stands in, as it does at the log start.
         let known = self.epochs.first_start().map_or(from, |first| first.max(from));
         Ok(RepairJob {
@@ -198,16 +199,17 @@ impl Log {
         self.swap_in(&mut job)?;
         let (base, from) = (job.extent.base, job.hole.offsets.start);
         self.damage.retain_holes(|start| start != from);
-        let has_empty_epoch = self.epochs.latest() != self.epochs.epoch_for(self.end.plus(-1));
+        let has_empty_epoch =
+            self.epochs.latest() != self.epochs.epoch_for(self.segments.end().plus(-1));
         let ends = job.epochs.iter().skip(1).map(|next| next.1).chain([job.written_upto]);
         for ((epoch, start), end) in
-            job.epochs.iter().zip(ends).filter(|(_, end)| *end > self.start)
+            job.epochs.iter().zip(ends).filter(|(_, end)| *end > self.segments.start())
         {
-            self.epochs.learn(*epoch, self.start.max(*start)..end);
+            self.epochs.learn(*epoch, self.segments.start().max(*start)..end);
         }
         if !has_empty_epoch {
             // An epoch that was only assumed for the hole may have been pushed to the log end.
-            self.epochs.truncate_from_end(self.end);
+            self.epochs.truncate_from_end(self.segments.end());
         }
         if !job.wanted.is_empty() {
             let rest = Hole { bytes: 0..0, offsets: job.wanted.clone(), has_placeholder: false };
@@ -234,7 +236,7 @@ impl Log {
         self.swap_in(&mut job)?;
         self.damage.retain_holes(|start| start != job.hole.offsets.start);
         if self.producers.is_undecided() {
-            self.rebuild_producers(self.end)?;
+            self.rebuild_producers(self.segments.end())?;
         }
         self.save_damage()
     }
@@ -289,7 +291,7 @@ impl Log {
         if let Err(error) = segment.replace_indexes(std::mem::take(&mut job.indexed)) {
             segment.files.distrust(&error.to_string());
         }
-        self.segments[place] = segment;
+        self.require_order(|segments| segments.replace(place..place + 1, segment))?;
         // The peer may have compacted aborted records away, and the rebuilt index then forgets them.
         self.tail.drop_before(upto);
         self.unsynced.note_names();

@@ -99,16 +99,19 @@ impl Log {
             )));
         }
         let RestoredBatches { mut bytes, starts, end, is_mirrored } = batches;
-        if end <= self.end {
+        if end <= self.segments.end() {
             return Ok(());
         }
-        let Ok(first) = starts.binary_search_by_key(&self.end, |(base, _)| *base) else {
-            return Err(invalid(format!("the log ends at {}, where no batch begins", self.end)));
+        let Ok(first) = starts.binary_search_by_key(&self.segments.end(), |(base, _)| *base) else {
+            return Err(invalid(format!(
+                "the log ends at {}, where no batch begins",
+                self.segments.end()
+            )));
         };
         // A batch of 61 bytes can span a whole segment's offsets, and each segment has four files.
         let (size, bytes_max) = (bytes.len() - starts[first].1, self.config.segment_bytes as usize);
-        let segments =
-            size / bytes_max.max(1) + (end.since(self.end) / i64::from(i32::MAX)) as usize;
+        let segments = size / bytes_max.max(1)
+            + (end.since(self.segments.end()) / i64::from(i32::MAX)) as usize;
         if !is_mirrored && segments.min(starts.len() - first) > limits::backup::SEGMENTS_PER_REQUEST
         {
             return Err(AppendError::LargerThanSegment { bytes: size, bytes_max });

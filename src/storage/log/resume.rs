@@ -6,9 +6,9 @@
 
 use super::config::AbortedTransaction;
 use super::core::Log;
-use super::durable::Durable;
 use super::error::Error;
 use super::index::TimeEntry;
+use super::open::Recovery;
 use super::producers::{Producers, Stored};
 use super::scan::{Scanner, Step};
 use super::txn_index;
@@ -96,37 +96,35 @@ impl Log {
         if !is_due || !self.damage.is_empty() || self.producers.is_undecided() {
             return None;
         }
-        let (at, last) = active.locate(self.end.plus(-1)).ok()??;
+        let (at, last) = active.locate(self.segments.end().plus(-1)).ok()??;
         let max = active.max().ok()?;
         let content = Content {
             version: VERSION,
             segment: active.base(),
             position: active.size,
-            offset: self.end,
+            offset: self.segments.end(),
             last_batch: (at, last.crc, last.leader_epoch),
             max: (max.timestamp, max.offset),
             indexes: [
                 (active.positions.count(), active.positions.last().map(|entry| entry.offset)),
                 (active.times.count(), active.times.last().map(|entry| entry.offset)),
             ],
-            aborted_crc: aborted_before(txn_index::verified(active), self.end)?.1,
+            aborted_crc: aborted_before(txn_index::verified(active), self.segments.end())?.1,
             producers: self.producers.to_stored(),
         };
         self.checkpoints.note_resume(content.segment, content.position);
         encode(&content)
     }
+}
 
+impl Recovery {
     /// The checkpoint in the segment at `place`, if it can be trusted.
-    pub(super) fn read_resume(
-        &self,
-        place: usize,
-        durable: Option<Durable>,
-    ) -> Result<Option<Resume>, Error> {
-        let Some(durable) = durable.filter(|_| self.damage.is_empty()) else {
+    pub(super) fn read_resume(&self, place: usize) -> Result<Option<Resume>, Error> {
+        let Some(durable) = self.durable.filter(|_| self.log.damage.is_empty()) else {
             return Ok(None);
         };
-        let bytes = self.shared.read_derived(&*self.disk, &self.dir.join(FILE))?;
-        let segment = &self.segments[place];
+        let bytes = self.log.shared.read_derived(&*self.log.disk, &self.log.dir.join(FILE))?;
+        let segment = &self.log.segments[place];
         let Some(content) = bytes.and_then(|bytes| decode(&bytes)).filter(|content| {
             content.segment == segment.base()
                 && content.position <= segment.size
@@ -154,7 +152,7 @@ impl Log {
             max: TimeEntry { timestamp: content.max.0, offset: content.max.1 },
             index_entries: [positions, times],
             aborted,
-            producers: Producers::from_stored(content.producers, self.clock.now()),
+            producers: Producers::from_stored(content.producers, self.log.clock.now()),
         }))
     }
 }

@@ -6,6 +6,7 @@ use super::core::{Log, Removed};
 use super::error::Error;
 use super::files::FileKind;
 use super::segment::Segment;
+use super::segments::Segments;
 use crate::protocol::records::TimestampKind;
 use crate::types::tier::Retention;
 use crate::types::{Offset, TimestampMs};
@@ -20,12 +21,12 @@ impl Log {
     /// Those of the disk, which fail the log.
     pub fn raise_log_start(&mut self, offset: Offset) -> Result<Vec<Removed>, Error> {
         self.check_failure()?;
-        let offset = offset.min(self.end);
-        if offset <= self.start {
+        let offset = offset.min(self.segments.end());
+        if offset <= self.segments.start() {
             return Ok(Vec::new());
         }
         self.set_start(offset)?;
-        let count = self.segments_below(offset);
+        let count = self.segments.segments_below(offset);
         self.remove_front(count)
     }
 
@@ -53,7 +54,7 @@ impl Log {
         high_watermark: Offset,
     ) -> Result<Vec<Removed>, Error> {
         self.check_failure()?;
-        self.remove_below(self.start, now, high_watermark)
+        self.remove_below(self.segments.start(), now, high_watermark)
     }
 
     /// The log start that `retention.ms` and `retention.bytes` ask for, at least the present one.
@@ -64,7 +65,7 @@ impl Log {
         high_watermark: Offset,
     ) -> Result<Offset, Error> {
         if !self.config.delete {
-            return Ok(self.start);
+            return Ok(self.segments.start());
         }
         let limit = Retention { ms: self.config.retention_ms, bytes: self.config.retention_bytes };
         self.start_within(limit, now, high_watermark)
@@ -79,7 +80,7 @@ impl Log {
         high_watermark: Offset,
     ) -> Result<Offset, Error> {
         let too_old = self.segments_too_old(limit.ms, now, false, high_watermark)?;
-        Ok(self.start_after(too_old, limit, high_watermark))
+        Ok(self.segments.start_after(too_old, limit, high_watermark))
     }
 
     /// As [`Self::start_within`], for a limit that only moves records to another tier. Timestamps in
@@ -92,12 +93,7 @@ impl Log {
         high_watermark: Offset,
     ) -> Result<Offset, Error> {
         let too_old = self.segments_too_old(limit.ms, now, true, high_watermark)?;
-        Ok(self.start_after(too_old, limit, high_watermark))
-    }
-
-    fn start_after(&self, too_old: usize, limit: Retention, high_watermark: Offset) -> Offset {
-        let count = too_old.max(self.segments_too_many(limit.bytes, high_watermark));
-        self.segments.get(count).map_or(self.end, Segment::base).max(self.start)
+        Ok(self.segments.start_after(too_old, limit, high_watermark))
     }
 
     fn remove_below(
@@ -112,14 +108,14 @@ impl Log {
             self.producers.expire(now, expiration_ms.unwrap_or(i64::MAX), high_watermark);
         }
         self.repair_indexes()?;
-        if start == self.end && self.active().size > 0 {
+        if start == self.segments.end() && self.segments.active().size > 0 {
             // All of it goes: what is appended next needs a segment.
-            let rolled = self.roll(self.end);
+            let rolled = self.roll(self.segments.end());
             let path = self.dir.clone();
             let rolled = rolled.map_err(Error::io(&path));
             self.or_retry(rolled)?;
         }
-        let count = self.segments_below(start);
+        let count = self.segments.segments_below(start);
         if count == 0 {
             return Ok(Vec::new());
         }
@@ -130,21 +126,11 @@ impl Log {
     fn set_start(&mut self, start: Offset) -> Result<(), Error> {
         let recorded = self.raise_durable_start(start);
         self.or_retry(recorded)?;
-        self.start = start;
+        self.require_order(|segments| segments.raise_start(start))?;
         self.producers.note_start(start);
         self.epochs.truncate_from_start(start);
         self.tail.drop_before(start);
         Ok(())
-    }
-
-    /// Segments at the front that end at or before `start`; the last is kept.
-    fn segments_below(&self, start: Offset) -> usize {
-        let last = self.segments.len().saturating_sub(1);
-        (0..last).take_while(|place| self.segment_end(*place) <= start).count()
-    }
-
-    fn may_go(&self, place: usize, high_watermark: Offset) -> bool {
-        self.segment_end(place) <= high_watermark
     }
 
     fn segments_too_old(
@@ -161,7 +147,7 @@ impl Log {
                 break;
             }
             let mut newest = segment.max()?.timestamp;
-            if self.damage.holes().values().any(|upto| *upto == self.segment_end(place)) {
+            if self.damage.holes().values().any(|upto| *upto == self.segments.end_of(place)) {
                 // Its newest records are unreadable, and are about as old as the next ones.
                 let next = self.segments.get(place + 1).map(Segment::first_timestamp);
                 newest =
@@ -172,7 +158,7 @@ impl Log {
                     &*self.clock,
                     now,
                     newest,
-                    self.segment_end(place)..high_watermark,
+                    self.segments.end_of(place)..high_watermark,
                 );
             }
             // Without timestamps, the time since the segment was made or the log was opened.
@@ -183,29 +169,12 @@ impl Log {
                 segment.created.max(self.ages.process_start(&*self.clock))
             };
             let old = now.since(newest).0 > ms;
-            if !old || !self.may_go(place, high_watermark) {
+            if !old || !self.segments.may_go(place, high_watermark) {
                 break;
             }
             count += 1;
         }
         Ok(count)
-    }
-
-    fn segments_too_many(&self, bytes: i64, high_watermark: Offset) -> usize {
-        let Ok(bytes_max) = u64::try_from(bytes) else {
-            return 0;
-        };
-        let mut beyond = self.size_bytes().saturating_sub(bytes_max);
-        let mut count = 0;
-        for (place, segment) in self.segments.iter().enumerate() {
-            let goes = segment.size > 0 && beyond >= segment.size;
-            if !goes || !self.may_go(place, high_watermark) {
-                break;
-            }
-            beyond -= segment.size;
-            count += 1;
-        }
-        count
     }
 
     /// Removes segments at the front, and their producer snapshots. Without file descriptors, the rest
@@ -228,9 +197,7 @@ impl Log {
             self.or_retry(synced)?;
         }
         for _ in 0..count {
-            let Some(segment) = self.segments.pop_front() else {
-                break;
-            };
+            let segment = self.require_order(Segments::take_first)?;
             let gone = remove_segment(&segment);
             self.unsynced.note_names();
             removed.push(self.or_retry(gone)?);
@@ -246,7 +213,7 @@ impl Log {
     /// Builds anew the indexes that were found damaged.
     pub(super) fn repair_indexes(&mut self) -> Result<(), Error> {
         let interval = u64::from(self.config.index_interval_bytes);
-        for segment in &mut self.segments {
+        for segment in self.segments.iter_mut() {
             if segment.files.suspect.load(Ordering::Relaxed) {
                 segment.rebuild_indexes(interval)?;
             }
@@ -260,4 +227,38 @@ pub(super) fn remove_segment(segment: &Segment) -> Result<Removed, Error> {
     let path = segment.files.path(FileKind::Log);
     segment.files.remove().map_err(Error::io(&path))?;
     Ok(Removed { base_offset: segment.base(), bytes: segment.size, path })
+}
+
+impl Segments {
+    fn start_after(&self, too_old: usize, limit: Retention, high_watermark: Offset) -> Offset {
+        let count = too_old.max(self.segments_too_many(limit.bytes, high_watermark));
+        self.get(count).map_or(self.end(), Segment::base).max(self.start())
+    }
+
+    /// Segments at the front that end at or before `start`; the last is kept.
+    fn segments_below(&self, start: Offset) -> usize {
+        let last = self.len().saturating_sub(1);
+        (0..last).take_while(|place| self.end_of(*place) <= start).count()
+    }
+
+    fn may_go(&self, place: usize, high_watermark: Offset) -> bool {
+        self.end_of(place) <= high_watermark
+    }
+
+    fn segments_too_many(&self, bytes: i64, high_watermark: Offset) -> usize {
+        let Ok(bytes_max) = u64::try_from(bytes) else {
+            return 0;
+        };
+        let mut beyond = self.size_bytes().saturating_sub(bytes_max);
+        let mut count = 0;
+        for (place, segment) in self.iter().enumerate() {
+            let goes = segment.size > 0 && beyond >= segment.size;
+            if !goes || !self.may_go(place, high_watermark) {
+                break;
+            }
+            beyond -= segment.size;
+            count += 1;
+        }
+        count
+    }
 }

@@ -139,7 +139,7 @@ impl super::Log {
         if self.failure().is_some() || self.unused_bytes() == 0 {
             return Ok(());
         }
-        let active = self.active();
+        let active = self.segments.active();
         // No batch changes, so nothing new needs a sync.
         let was_dirty = active.dirty;
         active.trim().map(|()| active.dirty = was_dirty)

@@ -11,6 +11,7 @@ use super::quarantine::Reason;
 use super::room::is_room;
 use super::segment::Segment;
 use super::segment_files::SegmentFiles;
+use super::segments::Segments;
 use super::txn_index;
 use super::walk::{End, Extent, HEADER_BYTES, Hole, Item, Walker};
 use crate::env::disk::{Disk, DiskFile, OpenMode};
@@ -159,31 +160,16 @@ impl Log {
         self.damaged_from().is_some() || self.segments.iter().any(is_suspect)
     }
 
-    /// The base offsets of the segments in which a read met a fault that it could not report.
-    #[doc(hidden)]
-    pub fn take_suspect_segments(&self) -> Vec<Offset> {
-        let suspect = self.segments.iter().filter(|segment| {
-            let files = &segment.files;
-            files.bad_blocks.take_news() | files.needs_scrub.swap(false, Ordering::Relaxed)
-        });
-        suspect.map(Segment::base).collect()
-    }
-
-    /// Whether a hole in the segment at `place` is ready for its repair.
-    pub(super) fn is_isolated(&self, place: usize, hole: &Hole) -> bool {
-        hole.has_placeholder || self.segments[place].files.bad_blocks.overlaps(&hole.bytes)
-    }
-
     /// Prepares to verify the segment that holds `offset`.
     #[doc(hidden)]
     pub fn start_scrub(&self, offset: Offset) -> ScrubJob {
-        let place = self.segment_at(offset.max(self.start));
+        let place = self.segments.place_of(offset.max(self.segments.start()));
         ScrubJob {
             files: Arc::clone(&self.segments[place].files),
-            extent: self.extent(place),
+            extent: self.segments.extent(place),
             epochs: self.required_epochs(),
             moves: self.moves.watch(),
-            reported: self.damage.reported().filter(|from| self.segment_at(*from) == place),
+            reported: self.damage.reported().filter(|from| self.segments.place_of(*from) == place),
             evicts: place + 1 < self.segments.len()
                 && self.segments[place].files.is_cold(self.clock.now()),
             holes: Vec::new(),
@@ -271,7 +257,7 @@ impl Log {
         txn_index::verified(segment).map_err(segment.io())?;
         if has_healed {
             segment.files.bad_blocks.clear();
-            if self.txn_basis.was_replayed_below(self.segment_end(place))
+            if self.txn_basis.was_replayed_below(self.segments.end_of(place))
                 || self.txn_basis.has_checksums()
             {
                 self.owe_rebuild(place)?;
@@ -289,7 +275,7 @@ impl Log {
         moves: &MoveWatch,
     ) -> Result<usize, Error> {
         self.check_failure()?;
-        let place = self.segment_at(files.base);
+        let place = self.segments.place_of(files.base);
         let is_unchanged = !moves.has_moved() && Arc::ptr_eq(&self.segments[place].files, files);
         if is_unchanged { Ok(place) } else { Err(Error::Moved) }
     }
@@ -307,13 +293,13 @@ impl Log {
             return Ok(());
         }
         self.shared.counts.corrupt_ranges.fetch_add(u64::from(is_new), Ordering::Relaxed);
-        if self.segments[self.segment_at(base)].files.bad_blocks.overlaps(&hole.bytes) {
+        if self.segments[self.segments.place_of(base)].files.bad_blocks.overlaps(&hole.bytes) {
             purlin_base::error!(dir = %self.dir.display(), %from, %upto, "the disk cannot read a range");
             return self.save_damage();
         }
         purlin_base::error!(dir = %self.dir.display(), %from, %upto, ?reason, "found an unreadable range");
         self.save_damage()?;
-        let (mut place, mut bytes) = (self.segment_at(base), hole.bytes.clone());
+        let (mut place, mut bytes) = (self.segments.place_of(base), hole.bytes.clone());
         self.quarantine(from..upto, reason, &[(&self.segments[place].files, bytes.clone())])?;
         self.begin_move()?;
         if bytes.is_empty() && from > base {
@@ -340,7 +326,7 @@ impl Log {
 
     /// Removes bytes that follow the last batch of a complete segment.
     pub(super) fn trim_hole(&mut self, base: Offset, hole: &Hole) -> Result<(), Error> {
-        let place = self.segment_at(base);
+        let place = self.segments.place_of(base);
         let segment = &self.segments[place];
         let file = segment.files.log().map_err(segment.io())?;
         if !is_room(&*file, hole.bytes.start, hole.bytes.end).map_err(segment.io())? {
@@ -356,9 +342,26 @@ impl Log {
     }
 
     pub(super) fn insert_segment(&mut self, place: usize, base: Offset) -> Result<(), Error> {
+        self.require_order(|segments| segments.check_place(place, base))?;
         let segment = Segment::create(&self.disk, &self.shared, &self.dir, base, self.clock.now());
-        self.segments.insert(place, segment.map_err(Error::io(&self.dir))?);
+        let segment = segment.map_err(Error::io(&self.dir))?;
         self.unsynced.note_names();
-        Ok(())
+        self.require_order(|segments| segments.insert(place, segment))
+    }
+}
+
+impl Segments {
+    /// The base offsets of the segments in which a read met a fault that it could not report.
+    pub fn take_suspect_segments(&self) -> Vec<Offset> {
+        let suspect = self.iter().filter(|segment| {
+            let files = &segment.files;
+            files.bad_blocks.take_news() | files.needs_scrub.swap(false, Ordering::Relaxed)
+        });
+        suspect.map(Segment::base).collect()
+    }
+
+    /// Whether a hole in the segment at `place` is ready for its repair.
+    pub(super) fn is_isolated(&self, place: usize, hole: &Hole) -> bool {
+        hole.has_placeholder || self[place].files.bad_blocks.overlaps(&hole.bytes)
     }
 }

@@ -23,7 +23,7 @@ use std::sync::{Arc, OnceLock};
 
 /// One segment of a log. The last one of a log is written to; the others are sealed.
 #[derive(Debug)]
-pub(super) struct Segment {
+pub struct Segment {
     pub(super) files: Arc<SegmentFiles>,
     /// Bytes of whole batches.
     pub(super) size: u64,

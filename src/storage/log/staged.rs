@@ -2,6 +2,7 @@
 
 use super::core::Log;
 use super::segment::Segment;
+use super::segments::Segments;
 use super::stage::Push;
 use crate::env::disk::DiskFile as _;
 use crate::env::spawn;
@@ -27,7 +28,7 @@ impl Log {
         let is_cached = has_readers
             || !self.wal().is_some_and(|wal| wal.stage.allows_direct(route.is_follower));
         let segment_bytes = u64::from(self.config.segment_bytes);
-        let active = self.active();
+        let active = self.segments.active();
         if may_queue && active.queue(bytes, segment_bytes, is_cached) {
             return Ok(());
         }
@@ -40,11 +41,6 @@ impl Log {
             self.unsynced.note_rewrite();
         }
         written
-    }
-
-    /// Hands all appended batches to the kernel, so that they survive a crash of the process.
-    pub(super) fn write_staged(&self) -> io::Result<()> {
-        self.segments.back().map_or(Ok(()), |active| active.files.write_staged())
     }
 
     /// Leaves nothing queued that could overwrite the records of the directory's next log. What the
@@ -79,5 +75,12 @@ impl Segment {
             self.length = self.length.max(end);
         }
         is_queued
+    }
+}
+
+impl Segments {
+    /// Hands all appended batches to the kernel, so that they survive a crash of the process.
+    pub(super) fn write_staged(&self) -> io::Result<()> {
+        self.back().map_or(Ok(()), |active| active.files.write_staged())
     }
 }

@@ -3,6 +3,7 @@
 use super::core::Log;
 use super::error::Error;
 use super::producers;
+use super::segments::Segments;
 use crate::types::{Offset, TimestampMs};
 
 /// Where an offset lies in the files.
@@ -14,11 +15,19 @@ pub struct Position {
 }
 
 impl Log {
-    /// May read the disk.
+    /// What a replica that copies from `start` on cannot learn about producers, as a snapshot for
+    /// [`Self::restart_at`]. It has no transactions: their later batches open them again.
     #[doc(hidden)]
+    pub fn producers_below(&self, start: Offset) -> Option<Vec<u8>> {
+        producers::encode_below(&self.producers, start)
+    }
+}
+
+impl Segments {
+    /// May read the disk.
     pub fn position_of(&self, offset: Offset) -> Result<Position, Error> {
-        let segment = &self.segments[self.segment_at(offset)];
-        let found = if offset < self.end { segment.locate(offset)? } else { None };
+        let segment = &self[self.place_of(offset)];
+        let found = if offset < self.end() { segment.locate(offset)? } else { None };
         Ok(Position {
             offset,
             segment: segment.base(),
@@ -27,24 +36,15 @@ impl Log {
     }
 
     /// The bytes from a position to the log end.
-    #[doc(hidden)]
     pub fn bytes_from(&self, position: Position) -> u64 {
-        let later = self.segments.iter().rev().take_while(|it| it.base() >= position.segment);
+        let later = self.iter().rev().take_while(|it| it.base() >= position.segment);
         let skipped = |base| if base == position.segment { position.bytes } else { 0 };
         later.map(|segment| segment.size.saturating_sub(skipped(segment.base()))).sum()
     }
 
     /// The largest timestamp of the segments that begin below `offset`.
-    #[doc(hidden)]
     pub fn max_timestamp_below(&self, offset: Offset) -> Result<TimestampMs, Error> {
-        let mut earlier = self.segments.iter().take_while(|segment| segment.base() < offset);
+        let mut earlier = self.iter().take_while(|segment| segment.base() < offset);
         earlier.try_fold(TimestampMs::NONE, |max, segment| Ok(max.max(segment.max()?.timestamp)))
-    }
-
-    /// What a replica that copies from `start` on cannot learn about producers, as a snapshot for
-    /// [`Self::restart_at`]. It has no transactions: their later batches open them again.
-    #[doc(hidden)]
-    pub fn producers_below(&self, start: Offset) -> Option<Vec<u8>> {
-        producers::encode_below(&self.producers, start)
     }
 }

@@ -6,8 +6,7 @@
 
 use super::core::Log;
 use super::error::Error;
-use super::files::{FileKind, path_of, replace_small};
-use super::retain::remove_segment;
+use super::files::{FileKind, path_of, remove, replace_small};
 use super::segment::Segment;
 use super::txn_index;
 use super::walk::Item;
@@ -27,10 +26,10 @@ impl Log {
     /// Those of the disk, which fail the log.
     pub fn truncate_to(&mut self, offset: Offset) -> Result<(), Error> {
         self.check_failure()?;
-        if offset < self.start {
+        if offset < self.segments.start() {
             return self.reset_to(offset);
         }
-        if offset >= self.end {
+        if offset >= self.segments.end() {
             self.epochs.truncate_from_end(offset);
             return Ok(());
         }
@@ -39,9 +38,9 @@ impl Log {
         self.epochs.truncate_from_end(offset);
         let cut = self.cut_from(offset);
         self.or_fail(cut)?;
-        if self.end < self.start {
+        if self.segments.end() < self.segments.start() {
             // The cut batch reached across the log start.
-            return self.reset_to(self.start);
+            return self.reset_to(self.segments.start());
         }
         let settled = self.settle_damage();
         self.or_fail(settled)
@@ -63,12 +62,12 @@ impl Log {
             Some(Item::Batch { position, header }) => (position, header.base_offset),
             Some(Item::Hole(hole)) => (hole.bytes.start, hole.offsets.start),
             // The end lies in a gap that compaction left, or at a segment's end.
-            None => (segment.size, self.segment_end(place).min(offset)),
+            None => (segment.size, self.segments.end_of(place).min(offset)),
         })
     }
 
     fn cut_from(&mut self, offset: Offset) -> Result<(), Error> {
-        let place = self.segment_at(offset.plus(-1));
+        let place = self.segments.place_of(offset.plus(-1));
         let (position, end) = self.truncation_point(place, offset)?;
         let (base, size) = (self.segments[place].base(), self.segments[place].size);
         self.require(
@@ -76,16 +75,15 @@ impl Log {
             format_args!("truncating to {offset} at {end}, position {position} of segment {base}"),
         )?;
         self.lower_durable(end)?;
-        self.remove_back_to(place + 1)?;
-        if position < self.active().size {
-            self.active().cut(position, end)?;
+        self.segments.delete_back_to(place + 1, &mut self.unsynced)?;
+        if position < self.segments.active().size {
+            self.segments.active().cut(position, end)?;
         } else {
-            self.active().load_for_writing()?;
+            self.segments.active().load_for_writing()?;
         }
-        self.end = end;
+        self.segments.truncate(end);
         self.tail.truncate(end);
         self.compacted.truncate(end);
-        self.flushed = self.flushed.min(end);
         self.unsynced.truncate(end);
         self.epochs.truncate_from_end(end);
         self.cut_txn_index(end)?;
@@ -96,7 +94,7 @@ impl Log {
     }
 
     fn cut_txn_index(&mut self, end: Offset) -> Result<(), Error> {
-        let active = self.active();
+        let active = self.segments.active();
         if !active.has_txn_index {
             return Ok(());
         }
@@ -142,7 +140,7 @@ impl Log {
         self.remove_snapshots(|_| true)?;
         self.disk.sync_dir(&self.dir).map_err(Error::io(&self.dir))?;
         let first = self.segments.front().map(Segment::base);
-        if offset < self.end && first.is_some_and(|first| offset > first) {
+        if offset < self.segments.end() && first.is_some_and(|first| offset > first) {
             self.cut_from(offset)?;
         }
         let rows = super::producers::decode(snapshot).unwrap_or_default();
@@ -156,8 +154,8 @@ impl Log {
         // others go.
         if first == Some(offset) {
             save_snapshot(self)?;
-            self.remove_back_to(1)?;
-            self.active().cut(0, offset)?;
+            self.segments.delete_back_to(1, &mut self.unsynced)?;
+            self.segments.active().cut(0, offset)?;
             self.cut_txn_index(offset)?;
         } else {
             let now = self.clock.now();
@@ -166,20 +164,17 @@ impl Log {
                 .map_err(Error::io(&self.dir))?;
             save_snapshot(self)?;
             if first.is_some_and(|first| first > offset) {
-                self.remove_back_to(0)?;
+                self.segments.delete_back_to(0, &mut self.unsynced)?;
             }
-            while let Some(oldest) = self.segments.front() {
-                remove_segment(oldest)?;
-                self.segments.pop_front();
+            while !self.segments.is_empty() {
+                self.segments.delete(0)?;
             }
-            self.segments.push_back(fresh);
+            self.require_order(|segments| segments.insert(0, fresh))?;
         }
         self.damage.retain_holes(|_| false);
         self.unsynced.forget_files();
         self.unsynced.note_names();
-        self.start = offset;
-        self.end = offset;
-        self.flushed = offset;
+        self.require_order(|segments| segments.restart(offset))?;
         self.compacted.restart(offset);
         self.unsynced.truncate(Offset(i64::MIN));
         self.epochs.clear(offset);
@@ -189,31 +184,11 @@ impl Log {
         Ok(())
     }
 
-    /// Removes whole segments, newest first, until so many are left.
-    pub(super) fn remove_back_to(&mut self, count: usize) -> Result<usize, Error> {
-        let mut removed = 0;
-        while self.segments.len() > count
-            && let Some(last) = self.segments.back()
-        {
-            remove_segment(last)?;
-            self.segments.pop_back();
-            self.unsynced.note_names();
-            removed += 1;
-        }
-        Ok(removed)
-    }
-
     /// Removes the producer snapshots at the offsets that are chosen.
     pub(super) fn remove_snapshots(&self, chosen: impl Fn(Offset) -> bool) -> Result<(), Error> {
         for offset in self.snapshot_offsets()? {
             if chosen(offset) {
-                let path = path_of(&self.dir, offset, FileKind::Snapshot);
-                match self.disk.remove_file(&path) {
-                    Err(error) if error.kind() != io::ErrorKind::NotFound => {
-                        return Err(Error::io(&path)(error));
-                    }
-                    _ => {}
-                }
+                remove(&*self.disk, &path_of(&self.dir, offset, FileKind::Snapshot))?;
             }
         }
         Ok(())

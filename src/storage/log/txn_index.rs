@@ -14,9 +14,11 @@ use super::config::AbortedTransaction;
 use super::core::Log;
 use super::error::{Error, is_shortage};
 use super::files::{FileKind, replace_small};
+use super::open::Recovery;
 use super::recover::unless_full;
 use super::segment::Segment;
 use super::segment_files::SegmentFiles;
+use super::segments::Segments;
 use crate::env::disk::{DiskFile, OpenMode};
 use crate::types::mutant::Planted;
 use crate::types::version::Feature;
@@ -175,60 +177,11 @@ impl TxnBasis {
 }
 
 impl Log {
-    /// Checks the transaction indexes at a start. Returns the place of the first that is malformed,
-    /// altered, missing or not vouched for.
-    pub(super) fn load_txn_checksums(&mut self) -> Result<Option<usize>, Error> {
-        let bytes = self.shared.read_derived(&*self.disk, &self.dir.join(CHECKSUMS_FILE))?;
-        self.txn_basis.checksums_crc = bytes.as_deref().map(crc32c::crc32c);
-        let Some(rows) = bytes.as_deref().map_or(Some(BTreeMap::new()), parse_checksums) else {
-            // A bad block may not be writable either.
-            let path = self.dir.join(CHECKSUMS_FILE);
-            let owed = encode_rows([format!("{} {OWED} 0", self.segments[0].base())].into_iter());
-            unless_full(
-                replace_small(&*self.disk, &path, owed.as_bytes()).map_err(Error::io(&path)),
-            )?;
-            return Ok(Some(0));
-        };
-        let needs_rows = self.shared.supports(Feature::Transactions);
-        for (place, segment) in self.segments.iter_mut().enumerate() {
-            let Some(entries) = stored(segment).map_err(segment.io())? else {
-                return Ok(Some(place));
-            };
-            segment.txn_crc = checksum_of(&entries);
-            let is_vouched = match rows.get(&segment.base()) {
-                Some(row) => *row == (segment.size, segment.txn_crc),
-                None => !(segment.has_txn_index && needs_rows),
-            };
-            if !is_vouched {
-                return Ok(Some(place));
-            }
-        }
-        Ok(None)
-    }
-
-    pub(super) fn has_txn_checksums(&self) -> Result<bool, Error> {
-        self.disk.exists(&self.dir.join(CHECKSUMS_FILE)).map_err(Error::io(&self.dir))
-    }
-
-    /// For a log that was opened without checksums. If it has markers, its indexes may have been
-    /// deleted too. Earlier releases wrote no checksums for a log without aborts.
-    pub(super) fn rebuild_unvouched(&mut self) -> Result<(), Error> {
-        if !self.has_markers() || !self.shared.supports(Feature::SharedHistory) {
-            return Ok(());
-        }
-        unless_full(self.owe_rebuild(0))?;
-        self.rebuild_producers_and_aborted(self.segments[0].base(), 0)
-    }
-
     /// Precedes a snapshot, which must tell of the indexes even after their producers have expired.
     pub(super) fn note_txn_indexes(&mut self) {
         let is_needed = self.shared.supports(Feature::CheckedHeaders)
             && self.segments.iter().any(|segment| segment.has_txn_index);
         self.producers.had_markers = is_needed && !self.producers.shows_markers();
-    }
-
-    fn has_markers(&self) -> bool {
-        self.producers.had_markers || self.producers.shows_markers()
     }
 
     /// Replaces the index of the segment at `place`. The next flush syncs it.
@@ -257,25 +210,15 @@ impl Log {
             return Ok(());
         }
         self.segments[place].files.set_txn_index_suspect(true);
-        let (path, text) = (self.dir.join(CHECKSUMS_FILE), self.txn_checksums_text());
+        let (path, text) = (self.dir.join(CHECKSUMS_FILE), self.segments.txn_checksums_text());
         self.txn_basis.checksums_crc = Some(crc32c::crc32c(text.as_bytes()));
         replace_small(&*self.disk, &path, text.as_bytes()).map_err(Error::io(&path))
-    }
-
-    fn txn_checksums_text(&self) -> String {
-        let row = |segment: &Segment| {
-            let is_owed = segment.files.is_txn_index_suspect();
-            let size = if is_owed { OWED } else { segment.size };
-            (segment.has_txn_index || is_owed)
-                .then(|| format!("{} {size} {}", segment.base(), segment.txn_crc))
-        };
-        encode_rows(self.segments.iter().filter_map(row))
     }
 
     /// Records the checksums if they have changed, as a compaction does.
     pub(super) fn update_txn_checksums(&mut self) {
         if self.txn_basis.checksums_crc
-            != Some(crc32c::crc32c(self.txn_checksums_text().as_bytes()))
+            != Some(crc32c::crc32c(self.segments.txn_checksums_text().as_bytes()))
         {
             self.record_txn_checksums();
         }
@@ -289,11 +232,11 @@ impl Log {
         let path = self.dir.join(CHECKSUMS_FILE);
         let is_needed = self.txn_basis.checksums_crc.is_some()
             || self.segments.iter().any(|segment| segment.has_txn_index)
-            || self.has_markers();
+            || self.producers.has_markers();
         if !is_needed {
             return;
         }
-        let text = self.txn_checksums_text();
+        let text = self.segments.txn_checksums_text();
         let crc = Some(crc32c::crc32c(text.as_bytes()));
         // Not truncated first: a start that finds it malformed reads the whole log.
         let written = self.disk.open(&path, OpenMode::CreateOrWrite).and_then(|file| {
@@ -312,6 +255,67 @@ impl Log {
             }
         }
         self.unsynced.note_names();
+    }
+}
+
+impl Segments {
+    fn txn_checksums_text(&self) -> String {
+        let row = |segment: &Segment| {
+            let is_owed = segment.files.is_txn_index_suspect();
+            let size = if is_owed { OWED } else { segment.size };
+            (segment.has_txn_index || is_owed)
+                .then(|| format!("{} {size} {}", segment.base(), segment.txn_crc))
+        };
+        encode_rows(self.iter().filter_map(row))
+    }
+}
+
+impl Recovery {
+    /// Checks the transaction indexes at a start. Returns the place of the first that is malformed,
+    /// altered, missing or not vouched for.
+    pub(super) fn load_txn_checksums(&mut self) -> Result<Option<usize>, Error> {
+        let bytes =
+            self.log.shared.read_derived(&*self.log.disk, &self.log.dir.join(CHECKSUMS_FILE))?;
+        self.log.txn_basis.checksums_crc = bytes.as_deref().map(crc32c::crc32c);
+        let Some(rows) = bytes.as_deref().map_or(Some(BTreeMap::new()), parse_checksums) else {
+            // A bad block may not be writable either.
+            let path = self.log.dir.join(CHECKSUMS_FILE);
+            let owed =
+                encode_rows([format!("{} {OWED} 0", self.log.segments[0].base())].into_iter());
+            unless_full(
+                replace_small(&*self.log.disk, &path, owed.as_bytes()).map_err(Error::io(&path)),
+            )?;
+            return Ok(Some(0));
+        };
+        let needs_rows = self.log.shared.supports(Feature::Transactions);
+        for (place, segment) in self.log.segments.iter_mut().enumerate() {
+            let Some(entries) = stored(segment).map_err(segment.io())? else {
+                return Ok(Some(place));
+            };
+            segment.txn_crc = checksum_of(&entries);
+            let is_vouched = match rows.get(&segment.base()) {
+                Some(row) => *row == (segment.size, segment.txn_crc),
+                None => !(segment.has_txn_index && needs_rows),
+            };
+            if !is_vouched {
+                return Ok(Some(place));
+            }
+        }
+        Ok(None)
+    }
+
+    pub(super) fn has_txn_checksums(&self) -> Result<bool, Error> {
+        self.log.disk.exists(&self.log.dir.join(CHECKSUMS_FILE)).map_err(Error::io(&self.log.dir))
+    }
+
+    /// For a log that was opened without checksums. If it has markers, its indexes may have been
+    /// deleted too. Earlier releases wrote no checksums for a log without aborts.
+    pub(super) fn rebuild_unvouched(&mut self) -> Result<(), Error> {
+        if !self.log.producers.has_markers() || !self.log.shared.supports(Feature::SharedHistory) {
+            return Ok(());
+        }
+        unless_full(self.log.owe_rebuild(0))?;
+        self.log.rebuild_producers_and_aborted(self.log.segments[0].base(), 0)
     }
 }
 

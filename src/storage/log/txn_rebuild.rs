@@ -101,16 +101,17 @@ impl Log {
                 break;
             }
         }
-        let (from, upto) = (self.segments[first].base(), self.segment_end(place));
+        let (from, upto) = (self.segments[first].base(), self.segments.end_of(place));
         if self.holes().any(|hole| hole.from < upto && from < hole.upto) {
             return Ok(None);
         }
-        let view = |place: usize| (Arc::clone(&self.segments[place].files), self.extent(place));
+        let view =
+            |place: usize| (Arc::clone(&self.segments[place].files), self.segments.extent(place));
         Ok(Some(TxnIndexJob {
             earlier: (first..place).map(view).collect(),
             target: view(place),
             moves: self.moves.watch(),
-            start: self.start,
+            start: self.segments.start(),
             now,
             producers,
             cursor: (0, self.segments[place].base()),
@@ -122,7 +123,7 @@ impl Log {
     #[doc(hidden)]
     pub fn finish_txn_rebuild(&mut self, mut job: TxnIndexJob) -> Result<(), Error> {
         let place = self.unchanged_place(&job.target.0, &job.moves)?;
-        job.replay_target(self.extent(place))?;
+        job.replay_target(self.segments.extent(place))?;
         self.write_txn_index(place, &job.found)?;
         self.record_txn_checksums();
         let segment = &self.segments[place];

@@ -29,7 +29,7 @@ mod round;
 
 pub(super) use output::Finished;
 pub(super) use progress::Progress;
-pub(super) use replace::Replaced;
+pub(super) use replace::{Replaced, end_replacements};
 pub use round::compact;
 pub use round::compact_with;
 

@@ -93,7 +93,7 @@ impl Log {
     /// Takes up what a checkpoint remembers of an earlier run. A hint: an offset that cannot be
     /// right makes the next round begin at the log start.
     pub fn restore_compacted_offset(&mut self, offset: Offset) {
-        self.compacted.restore(offset, self.end);
+        self.compacted.restore(offset, self.segments.end());
     }
 
     /// How much there is to do; `None` where the topic is not compacted, and for a log that failed
@@ -111,7 +111,7 @@ impl Log {
         let now = self.clock.now();
         let overdue = now.0.saturating_sub(self.config.compaction_lag_ms_max);
         for (place, segment) in self.segments.iter().enumerate().take(count) {
-            if self.segment_end(place) <= first_dirty {
+            if self.segments.end_of(place) <= first_dirty {
                 found.clean_bytes += segment.size;
                 continue;
             }
@@ -137,8 +137,8 @@ impl Log {
     #[doc(hidden)]
     pub fn seal_for_compaction(&mut self, bytes_max: u64) -> Result<bool, Error> {
         self.check_failure()?;
-        let (now, roll_ms, end) = (self.clock.now(), self.config.roll_ms(), self.end);
-        let active = self.active();
+        let (now, roll_ms, end) = (self.clock.now(), self.config.roll_ms(), self.segments.end());
+        let active = self.segments.active();
         let is_due = active.size > 0
             && (active.size >= bytes_max || now.since(begun(active, now)?).0 > roll_ms);
         if is_due {
@@ -148,23 +148,23 @@ impl Log {
     }
 
     fn first_dirty(&self) -> Offset {
-        self.compacted.upto().max(self.start)
+        self.compacted.upto().max(self.segments.start())
     }
 
     /// How many segments, from the first on, may be compacted.
     fn compactable(&self, stable: Offset) -> Result<usize, Error> {
         // A slow clock would stamp early delete horizons, and a fast one cut the minimum lag.
         let Some(now) = self.clock.expiry_time(self.clock.now()) else { return Ok(0) };
-        let limit = stable.min(self.flushed);
+        let limit = stable.min(self.segments.flushed());
         let lag_ms = self.config.compaction_lag_ms_min;
         let too_young = now.0.saturating_sub(lag_ms);
         let mut count = 0;
         for (place, segment) in self.segments.iter().enumerate() {
             let is_active = place + 1 == self.segments.len();
-            if is_active || segment.dirty || self.segment_end(place) > limit {
+            if is_active || segment.dirty || self.segments.end_of(place) > limit {
                 break;
             }
-            let was_compacted = self.segment_end(place) <= self.compacted.upto();
+            let was_compacted = self.segments.end_of(place) <= self.compacted.upto();
             if lag_ms > 0 && !was_compacted && segment.max()?.timestamp.0 > too_young {
                 break;
             }
@@ -180,7 +180,7 @@ impl Log {
         let source = |(place, segment): (usize, &Segment)| Source {
             files: Arc::clone(&segment.files),
             size: segment.size,
-            end: self.segment_end(place),
+            end: self.segments.end_of(place),
             created: segment.created,
         };
         let sources: Vec<Source> =
@@ -213,7 +213,7 @@ impl Log {
                 .saturating_add(latest.since(now).0),
             now,
             producers: self.producers.clone(),
-            settled: allowance.stable.min(self.flushed),
+            settled: allowance.stable.min(self.segments.flushed()),
             aborted: Aborted::new(aborted),
             moves: self.moves.watch(),
         }))

@@ -13,7 +13,7 @@ use super::output::{Finished, cleaned_path};
 use crate::env::disk::{Disk, OpenMode};
 use crate::log::core::Log;
 use crate::log::error::Error;
-use crate::log::files::{FileKind, parse_name, path_of};
+use crate::log::files::{FileKind, parse_name, path_of, remove};
 use crate::log::moves::MoveWatch;
 use crate::log::segment::Segment;
 use crate::log::walk::{End, Extent, Walker};
@@ -35,14 +35,6 @@ pub(in crate::log) struct Replaced {
     /// The segment in whose place they were.
     by: Offset,
     covered: Vec<Offset>,
-}
-
-/// Removes a file that may be gone already.
-fn remove(disk: &dyn Disk, path: &Path) -> Result<(), Error> {
-    match disk.remove_file(path) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(Error::io(path)(error)),
-        _ => Ok(()),
-    }
 }
 
 impl Log {
@@ -95,10 +87,8 @@ impl Log {
         if let Err(error) = indexes {
             segment.files.distrust(&error.to_string());
         }
-        for old in self.segments.drain(place..place + count) {
-            old.files.close();
-        }
-        self.segments.insert(place, segment);
+        self.segments.range(place..place + count).for_each(|old| old.files.close());
+        self.require_order(|segments| segments.replace(place..place + count, segment))?;
         // What is cached may be of transactions whose abort is forgotten with their records.
         self.tail.drop_before(end);
         self.replaced = Some(Replaced { by: base, covered });
@@ -159,66 +149,75 @@ impl Log {
         self.or_retry(settled)?;
         self.forget_replaced()
     }
+}
 
-    /// At a start: ends the replacements that a crash interrupted. Gives the marks, which may go once
-    /// all that follows from this is durable.
-    pub(in crate::log) fn end_replacements(&self) -> Result<Vec<PathBuf>, Error> {
-        let names = self.disk.list(&self.dir).map_err(Error::io(&self.dir))?;
-        let is_log = |name: &str| match parse_name(name) {
-            Some((base, FileKind::Log)) => Some(base),
-            _ => None,
-        };
-        let bases: Vec<Offset> = names.iter().filter_map(|entry| is_log(&entry.name)).collect();
-        let marked = |name: &str| is_log(&format!("{}.log", name.strip_suffix(MARK)?));
-        let mut marks = Vec::new();
-        for base in names.iter().filter_map(|entry| marked(&entry.name)) {
-            if marks.is_empty() {
-                // What a process saw before it was killed may not be durable yet.
-                self.disk.sync_dir(&self.dir).map_err(Error::io(&self.dir))?;
-            }
-            marks.push(mark_path(&self.dir, base));
-            if !bases.contains(&base) {
-                continue;
-            }
-            let (end, has_markers) = self.end_of(base, &bases)?;
-            for covered in bases.iter().filter(|other| **other > base && **other < end) {
-                remove(&*self.disk, &path_of(&self.dir, *covered, FileKind::Log))?;
-            }
-            // Which of the indexes belong to these batches is not known.
-            for kind in [FileKind::Index, FileKind::TimeIndex, FileKind::GapIndex] {
-                remove(&*self.disk, &path_of(&self.dir, base, kind))?;
-            }
-            self.spoil_txn_index(base, has_markers)?;
+/// At a start: ends the replacements that a crash interrupted. Gives the marks, which may go once
+/// all that follows from this is durable.
+pub(in crate::log) fn end_replacements(disk: &dyn Disk, dir: &Path) -> Result<Vec<PathBuf>, Error> {
+    let names = disk.list(dir).map_err(Error::io(dir))?;
+    let is_log = |name: &str| match parse_name(name) {
+        Some((base, FileKind::Log)) => Some(base),
+        _ => None,
+    };
+    let bases: Vec<Offset> = names.iter().filter_map(|entry| is_log(&entry.name)).collect();
+    let marked = |name: &str| is_log(&format!("{}.log", name.strip_suffix(MARK)?));
+    let mut marks = Vec::new();
+    for base in names.iter().filter_map(|entry| marked(&entry.name)) {
+        if marks.is_empty() {
+            // What a process saw before it was killed may not be durable yet.
+            disk.sync_dir(dir).map_err(Error::io(dir))?;
         }
-        Ok(marks)
+        marks.push(mark_path(dir, base));
+        if !bases.contains(&base) {
+            continue;
+        }
+        let (end, has_markers) = end_of(disk, dir, base, &bases)?;
+        for covered in bases.iter().filter(|other| **other > base && **other < end) {
+            remove(disk, &path_of(dir, *covered, FileKind::Log))?;
+        }
+        // Which of the indexes belong to these batches is not known.
+        for kind in [FileKind::Index, FileKind::TimeIndex, FileKind::GapIndex] {
+            remove(disk, &path_of(dir, base, kind))?;
+        }
+        spoil_txn_index(disk, dir, base, has_markers)?;
     }
+    Ok(marks)
+}
 
-    /// Where the last batch of a segment's file ends, and whether there are control batches.
-    fn end_of(&self, base: Offset, bases: &[Offset]) -> Result<(Offset, bool), Error> {
-        let path = path_of(&self.dir, base, FileKind::Log);
-        let file = self.disk.open(&path, OpenMode::Read).map_err(Error::io(&path))?;
-        let length = file.len().map_err(Error::io(&path))?;
-        let mut walker = Walker::new(&*file, Extent { base, size: length, end: End::UNKNOWN });
-        let (mut confirmed, mut end, mut has_markers) = (base, base, false);
-        while let Some((_, header)) = walker.next_batch().map_err(Error::io(&path))? {
-            confirmed = std::mem::replace(&mut end, header.next_offset());
-            has_markers |= header.is_control();
-        }
-        // Segments are deleted by this offset, and only the next segment confirms the last batch's.
-        Ok((if bases.contains(&end) { end } else { confirmed }, has_markers))
+/// Where the last batch of a segment's file ends, and whether there are control batches.
+fn end_of(
+    disk: &dyn Disk,
+    dir: &Path,
+    base: Offset,
+    bases: &[Offset],
+) -> Result<(Offset, bool), Error> {
+    let path = path_of(dir, base, FileKind::Log);
+    let file = disk.open(&path, OpenMode::Read).map_err(Error::io(&path))?;
+    let length = file.len().map_err(Error::io(&path))?;
+    let mut walker = Walker::new(&*file, Extent { base, size: length, end: End::UNKNOWN });
+    let (mut confirmed, mut end, mut has_markers) = (base, base, false);
+    while let Some((_, header)) = walker.next_batch().map_err(Error::io(&path))? {
+        confirmed = std::mem::replace(&mut end, header.next_offset());
+        has_markers |= header.is_control();
     }
+    // Segments are deleted by this offset, and only the next segment confirms the last batch's.
+    Ok((if bases.contains(&end) { end } else { confirmed }, has_markers))
+}
 
-    /// Damages a transaction index on purpose, if there is one or may have to be one: it is then
-    /// built anew from the markers.
-    fn spoil_txn_index(&self, base: Offset, has_markers: bool) -> Result<(), Error> {
-        let path = path_of(&self.dir, base, FileKind::TxnIndex);
-        if has_markers || self.disk.exists(&path).map_err(Error::io(&path))? {
-            let spoil = self
-                .disk
-                .open(&path, OpenMode::CreateOrTruncate)
-                .and_then(|file| file.write_all_at(&[0], 0));
-            spoil.map_err(Error::io(&path))?;
-        }
-        Ok(())
+/// Damages a transaction index on purpose, if there is one or may have to be one: it is then
+/// built anew from the markers.
+fn spoil_txn_index(
+    disk: &dyn Disk,
+    dir: &Path,
+    base: Offset,
+    has_markers: bool,
+) -> Result<(), Error> {
+    let path = path_of(dir, base, FileKind::TxnIndex);
+    if has_markers || disk.exists(&path).map_err(Error::io(&path))? {
+        let spoil = disk
+            .open(&path, OpenMode::CreateOrTruncate)
+            .and_then(|file| file.write_all_at(&[0], 0));
+        spoil.map_err(Error::io(&path))?;
     }
+    Ok(())
 }

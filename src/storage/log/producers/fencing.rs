@@ -1,17 +1,17 @@
 //! A leader's checks on transactional writes (KIP-890). They make sure that every appended batch
 //! is followed by a marker.
 
+use super::Producers;
 use crate::limits::txn::AWAITED_PRODUCERS_MAX;
 use crate::log::core::Log;
 use crate::log::error::AppendError;
 use crate::types::{Offset, ProducerEpoch, ProducerId, Sequence};
 
-impl Log {
+impl Producers {
     /// Forgets the idempotent producers that last wrote below `fork`. Their sequences went on in
     /// another cluster.
-    #[doc(hidden)]
-    pub fn forget_producers_below(&mut self, fork: Offset) {
-        self.producers.by_id.retain(|it| {
+    pub fn forget_below(&mut self, fork: Offset) {
+        self.by_id.retain(|it| {
             it.transaction_start.is_some()
                 || it.coordinator_epoch >= 0
                 || it.batches.back().is_none_or(|seen| seen.last_offset >= fork)
@@ -19,48 +19,43 @@ impl Log {
     }
 
     /// Whether the producer's sequences are checked here. A new one may begin with any.
-    #[doc(hidden)]
-    pub fn knows_producer(&self, id: ProducerId) -> bool {
-        self.producers.by_id.contains_key(&id)
+    pub fn knows(&self, id: ProducerId) -> bool {
+        self.by_id.contains_key(&id)
     }
 
     /// The sequence that continues the producer's batches of this epoch, and the offset of the oldest
     /// that is remembered.
-    #[doc(hidden)]
     pub fn next_sequence(
         &self,
         id: ProducerId,
         epoch: ProducerEpoch,
     ) -> Option<(Sequence, Offset)> {
-        let producer = self.producers.by_id.get(&id).filter(|producer| producer.epoch == epoch)?;
+        let producer = self.by_id.get(&id).filter(|producer| producer.epoch == epoch)?;
         Some((producer.last_sequence().plus(1), producer.batches.front()?.last_offset))
     }
 
     /// Whether the producer has an open transaction here, at this epoch.
-    #[doc(hidden)]
     pub fn is_in_transaction(&self, id: ProducerId, epoch: ProducerEpoch) -> bool {
-        let producer = self.producers.by_id.get(&id);
+        let producer = self.by_id.get(&id);
         producer.is_some_and(|known| known.epoch == epoch && known.transaction_start.is_some())
     }
 
     /// Whether the producer's last marker or batch here may be an abort; `None` if it has neither at
     /// this epoch.
-    #[doc(hidden)]
     pub fn has_aborted(&self, id: ProducerId, epoch: ProducerEpoch) -> Option<bool> {
-        let producer = self.producers.by_id.get(&id).filter(|known| known.epoch == epoch)?;
+        let producer = self.by_id.get(&id).filter(|known| known.epoch == epoch)?;
         let last = producer.batches.back().map_or(Offset::ZERO, |seen| seen.last_offset);
         Some(last < producer.void_upto(true))
     }
 
     /// The first sequence and offset of the batch that opened the producer's transaction, if that
     /// may have followed an abort and is still remembered.
-    #[doc(hidden)]
     pub fn opening_after_abort(
         &self,
         id: ProducerId,
         epoch: ProducerEpoch,
     ) -> Option<(Sequence, Offset)> {
-        let producer = self.producers.by_id.get(&id).filter(|known| known.epoch == epoch)?;
+        let producer = self.by_id.get(&id).filter(|known| known.epoch == epoch)?;
         let start = producer.transaction_start.filter(|_| producer.aborted_upto != Offset::ZERO)?;
         let first =
             producer.batches.iter().find(|it| it.last_offset >= producer.void_upto(true))?;
@@ -68,38 +63,33 @@ impl Log {
     }
 
     /// The offset after the newest transaction marker, if this log has appended one since it opened.
-    #[doc(hidden)]
     pub fn marker_end(&self) -> Option<Offset> {
-        self.producers.marker_end
+        self.marker_end
     }
 
     /// Remembers a batch that awaits verification, so that a later one cannot overtake it. A known
     /// producer's sequence does that by itself.
-    #[doc(hidden)]
     pub fn await_batch(&mut self, id: ProducerId, epoch: ProducerEpoch, first: Sequence) {
-        let producers = &mut self.producers;
-        if producers.by_id.contains_key(&id) {
+        if self.by_id.contains_key(&id) {
             return;
         }
-        if producers.awaited.len() >= AWAITED_PRODUCERS_MAX && !producers.awaited.contains_key(&id)
-        {
-            producers.awaited.pop_first();
+        if self.awaited.len() >= AWAITED_PRODUCERS_MAX && !self.awaited.contains_key(&id) {
+            self.awaited.pop_first();
         }
-        let awaited = producers.awaited.entry(id).or_insert((epoch, first));
+        let awaited = self.awaited.entry(id).or_insert((epoch, first));
         if epoch > awaited.0 || (epoch == awaited.0 && first.0 < awaited.1.0) {
             *awaited = (epoch, first);
         }
     }
 
     /// Fails if the producer was fenced, or its transaction ended at or after offset `since`.
-    #[doc(hidden)]
     pub fn check_transaction(
         &self,
         id: ProducerId,
         epoch: ProducerEpoch,
         since: Offset,
     ) -> Result<(), AppendError> {
-        let Some(producer) = self.producers.by_id.get(&id) else { return Ok(()) };
+        let Some(producer) = self.by_id.get(&id) else { return Ok(()) };
         producer.check_epoch(id, epoch)?;
         if producer.ended_at >= since {
             return Err(AppendError::InvalidTransactionState(format!(
@@ -110,7 +100,6 @@ impl Log {
     }
 
     /// Fails if the first batch of a producer that is new here is not its first one.
-    #[doc(hidden)]
     pub fn check_first_sequence(
         &self,
         id: ProducerId,
@@ -118,10 +107,10 @@ impl Log {
         sequence: Sequence,
         starts_at_zero: bool,
     ) -> Result<(), AppendError> {
-        if self.producers.by_id.contains_key(&id) {
+        if self.by_id.contains_key(&id) {
             return Ok(());
         }
-        let awaited = self.producers.awaited.get(&id).filter(|awaited| awaited.0 == epoch);
+        let awaited = self.awaited.get(&id).filter(|awaited| awaited.0 == epoch);
         match if starts_at_zero { Some(Sequence(0)) } else { awaited.map(|awaited| awaited.1) } {
             Some(first) if first.0 < sequence.0 => Err(AppendError::OutOfOrderSequence(format!(
                 "producer {id} sent sequence {sequence}, but {first} has to come first"
@@ -132,7 +121,6 @@ impl Log {
 
     /// Fails for a marker that should have bumped the epoch but carries that of the open
     /// transaction: it belongs to the one before (KIP-1228).
-    #[doc(hidden)]
     pub fn check_bumped(&self, id: ProducerId, epoch: ProducerEpoch) -> Result<(), AppendError> {
         if self.is_in_transaction(id, epoch) && epoch.0 < i16::MAX {
             return Err(AppendError::InvalidProducerEpoch(format!(
@@ -143,13 +131,14 @@ impl Log {
     }
 
     /// Records a marker that left the epoch alone, and so fences no write by itself.
-    #[doc(hidden)]
     pub fn note_unbumped_marker(&mut self, id: ProducerId, offset: Offset) {
-        if let Some(producer) = self.producers.by_id.get_mut(&id) {
+        if let Some(producer) = self.by_id.get_mut(&id) {
             producer.ended_at = offset;
         }
     }
+}
 
+impl Log {
     /// The producer and first offset of each transaction that this replica has seen open for longer
     /// than `age_ms`.
     #[doc(hidden)]

@@ -125,7 +125,7 @@ pub(super) struct Completed {
 
 /// All producers of one log.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Producers {
+pub struct Producers {
     by_id: table::Table,
     /// Open transactions by first offset.
     open: BTreeMap<Offset, ProducerId>,
@@ -363,11 +363,13 @@ impl Producers {
         self.by_id.len()
     }
 
-    pub(super) fn memory(&self) -> (usize, usize) {
+    /// The number of known producers, and about their bytes.
+    pub fn memory(&self) -> (usize, usize) {
         (self.len(), self.by_id.bytes())
     }
 
-    pub(super) fn pack(&mut self) {
+    /// Shrinks the state, and forgets nothing.
+    pub fn pack(&mut self) {
         self.by_id.pack();
     }
 
@@ -431,6 +433,10 @@ impl Producers {
             self.open.insert(first, row.id);
         }
         self.by_id.get_or_insert(row.id, producer);
+    }
+
+    pub(super) fn has_markers(&self) -> bool {
+        self.had_markers || self.shows_markers()
     }
 }
 

@@ -71,7 +71,7 @@ fn rebuild(log: &mut Log) {
 fn every_flipped_bit_of_a_transaction_index_is_caught_and_rebuilt() {
     let mut room = room(1000);
     let (mut log, expected) = with_aborts(&mut room);
-    for base in [log.segments[1].base(), log.active().base()] {
+    for base in [log.segments[1].base(), log.segments.active().base()] {
         for bit in 0..34 * 8 {
             room.disk.flip_bit(&file(base.0, "txnindex"), bit / 8, (bit % 8) as u8);
             assert!(matches!(aborted(&log), Err(Error::Corrupt { .. })), "bit {bit}");
@@ -95,7 +95,7 @@ fn a_corrupt_transaction_index_is_rebuilt_whatever_happens_to_the_log_next() {
         for next in ["scrub", "roll and crash", "close", "truncate and close"] {
             let mut room = room(1000);
             let (mut log, mut expected) = with_aborts(&mut room);
-            fault(&room.disk, &file(log.active().base().0, "txnindex"));
+            fault(&room.disk, &file(log.segments.active().base().0, "txnindex"));
             match next {
                 "scrub" => {
                     log.scrub_all().expect("scrub");
@@ -291,10 +291,33 @@ fn a_violated_assertion_fails_the_log_before_it_writes() {
     let mut log = open(&room(1000));
     append(&mut log, plain(2));
     let size = log.size_bytes();
-    log.flushed = Offset(3);
+    log.flush_now().expect("flush");
+    log.segments.set_end(Offset(1));
     let refused = log.append_as_leader(plain(1), LeaderEpoch(0), Origin::Client);
     assert!(matches!(refused, Err(AppendError::Failed(why)) if why.contains("assertion failed")));
     assert_eq!((log.size_bytes(), log.failure().is_some()), (size, true));
+}
+
+#[test]
+fn a_change_against_the_order_of_segments_fails_the_log_and_spares_its_records() {
+    let changes: [fn(&mut Log) -> bool; 5] = [
+        |log| log.roll(Offset(0)).is_err(),
+        |log| log.insert_segment(0, Offset(1)).is_err(),
+        |log| log.require_order(|it| it.take_first()).is_err(),
+        |log| log.require_order(|it| it.raise_start(Offset(3))).is_err(),
+        |log| log.require_order(|it| it.raise_flushed(Offset(3))).is_err(),
+    ];
+    for (case, is_refused) in changes.into_iter().enumerate() {
+        let room = room(1000);
+        let mut log = open(&room);
+        append(&mut log, plain(2));
+        log.flush_now().expect("flush");
+        assert!(is_refused(&mut log), "{case}");
+        assert!(log.failure().is_some_and(|why| why.starts_with("assertion failed")), "{case}");
+        drop(log);
+        let log = open(&room);
+        assert_eq!((log.segment_count(), log.log_end_offset()), (1, Offset(2)), "{case}");
+    }
 }
 
 #[test]

@@ -48,10 +48,10 @@ fn a_flipped_leader_epoch_is_corrected_or_fetched_again() {
                 job.copy_rest().expect("copy");
                 log.finish_repair(job).expect("repair");
             }
-            if log.end < peer.end {
-                assert_eq!(log.end.0, batch as i64, "{case}");
+            if log.log_end_offset() < peer.log_end_offset() {
+                assert_eq!(log.log_end_offset().0, batch as i64, "{case}");
                 assert!(log.shared.discards().is_some_and(|it| it.includes("t-0")), "{case}");
-                let rest = read(&peer, log.end, ALL).expect("read");
+                let rest = read(&peer, log.log_end_offset(), ALL).expect("read");
                 log.append_as_follower(rest, Origin::Replica).expect("append");
             }
             assert_eq!(log.epochs_with_records(), peer.epochs_with_records(), "{case}");
@@ -81,7 +81,7 @@ fn an_epoch_that_was_truncated_casts_no_doubt_on_its_replacement() {
         drop(log);
         room.disk.crash(seed);
         let log = try_open(&room, Redundancy::Replicated).expect("open");
-        assert_eq!((log.latest_epoch(), log.end), (Some(LeaderEpoch(1)), Offset(2)));
+        assert_eq!((log.latest_epoch(), log.log_end_offset()), (Some(LeaderEpoch(1)), Offset(2)));
     }
 }
 
@@ -99,10 +99,18 @@ fn an_older_copy_of_a_segment_inherits_neither_the_epoch_nor_the_high_watermark(
         replace_small(&room.disk, &file(0, "log"), &copy).expect("restore");
         let log = reopen();
         assert_eq!(log.epochs_with_records(), [(LeaderEpoch(1), Offset::ZERO)], "{newer}");
-        assert_eq!(log.confirmed_high_watermark(Offset(newer)).min(log.end), Offset(1), "{newer}");
+        assert_eq!(
+            log.confirmed_high_watermark(Offset(newer)).min(log.log_end_offset()),
+            Offset(1),
+            "{newer}"
+        );
         drop(log);
         let log = reopen();
-        assert_eq!(log.confirmed_high_watermark(Offset(newer)).min(log.end), Offset(1), "{newer}");
+        assert_eq!(
+            log.confirmed_high_watermark(Offset(newer)).min(log.log_end_offset()),
+            Offset(1),
+            "{newer}"
+        );
     }
 }
 
@@ -113,7 +121,7 @@ fn truncated_records_in_an_older_copy_of_a_sealed_segment_are_not_served() {
     let copy = read(&log, Offset::ZERO, ALL).expect("read");
     log.truncate_to(Offset(1)).expect("truncate");
     append_in(&mut log, plain(2), 2);
-    log.roll(log.end).expect("roll");
+    log.roll(log.log_end_offset()).expect("roll");
     append_in(&mut log, plain(1), 2);
     log.close().expect("close");
     room.hints.clean_shutdown = true;
@@ -131,7 +139,10 @@ fn a_lost_tail_leaves_the_rest_committed() {
     with_epochs(&room, &[1, 1, 2]).close().expect("close");
     room.disk.flip_bit(&file(0, "log"), 220, 0);
     let log = try_open(&room, Redundancy::Replicated).expect("open");
-    assert_eq!((log.end, log.confirmed_high_watermark(Offset(3))), (Offset(2), Offset(3)));
+    assert_eq!(
+        (log.log_end_offset(), log.confirmed_high_watermark(Offset(3))),
+        (Offset(2), Offset(3))
+    );
 }
 
 #[test]

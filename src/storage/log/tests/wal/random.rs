@@ -110,7 +110,7 @@ impl World {
                 )?;
                 if rng.chance(self.write_percent) {
                     // As the background writer does.
-                    replica.log.as_ref().ok_or("closed")?.write_staged().map_err(text)?;
+                    replica.log.as_ref().ok_or("closed")?.segments.write_staged().map_err(text)?;
                 }
                 if rng.chance(70) { replica.flush() } else { Ok(()) }
             }
@@ -161,7 +161,7 @@ impl World {
                     replica.append(batch, Origin::Client)?;
                 }
                 let log = replica.log.as_mut().ok_or("closed")?;
-                log.write_staged().map_err(text)?;
+                log.segments.write_staged().map_err(text)?;
                 log.checkpoint().map_err(text)?;
                 Err("crash".to_owned())
             }

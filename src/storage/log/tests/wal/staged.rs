@@ -49,7 +49,7 @@ fn appends_touch_no_file_and_one_write_stores_them() {
         appended.extend_from_slice(&append(&mut log, plain(1)).bytes);
     }
     assert_eq!((disk.changes() - before, queued_bytes(&node)), (0, appended.len() as u64));
-    log.write_staged().expect("write");
+    log.segments.write_staged().expect("write");
     assert_eq!((disk.changes() - before, queued_bytes(&node)), (1, 0));
     assert_eq!(stored(&node), appended);
 }
@@ -59,7 +59,7 @@ fn a_killed_process_loses_no_flushed_batch_that_was_never_written() {
     let mut node = Node::new();
     let mut log = node.open(0);
     produce(&mut log, 1);
-    log.write_staged().expect("write");
+    log.segments.write_staged().expect("write");
     let written = stored(&node);
     produce(&mut log, 4);
     assert_eq!(stored(&node), written);
@@ -77,7 +77,7 @@ fn reads_join_the_file_and_the_queue_even_if_writes_fail() {
         for number in 0..8 {
             batches.push(append(&mut log, plain(1)).bytes);
             if number == 3 {
-                log.write_staged().expect("write");
+                log.segments.write_staged().expect("write");
             }
         }
         node.room.disk.fail(OpKind::Write, ".log", 0, io::ErrorKind::Other);
@@ -151,7 +151,7 @@ fn a_log_that_cannot_write_at_its_end_leaves_its_successor_alone() {
     let mut log = node.open(0);
     produce(&mut log, 3);
     append(&mut log, plain(7));
-    let file = log.active().files.pinned().expect("it is written to");
+    let file = log.segments.active().files.pinned().expect("it is written to");
     node.room.disk.fail(OpKind::Write, ".log", 0, io::ErrorKind::Other);
     drop(log);
     let mut log = node.open(0);

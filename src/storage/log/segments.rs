@@ -1,0 +1,222 @@
+//! A log's segments and its offsets.
+//!
+//! Invariants, which each change asserts unless it cannot break them:
+//! - Base offsets ascend strictly. Compaction and repair leave gaps between the batches.
+//! - The first base offset is at most `start`, and neither `start` nor `flushed` is above `end`.
+//!
+//! The second does not hold during recovery, or between a truncation below `start` and the restart
+//! that follows it. The last base offset may be above `end`: a roll precedes a jump in offsets.
+
+use super::error::Error;
+use super::retain::remove_segment;
+use super::segment::Segment;
+use super::unsynced::Unsynced;
+use super::walk::{End, Extent};
+use crate::types::Offset;
+use std::collections::{VecDeque, vec_deque};
+use std::ops::{Deref, Index, IndexMut, Range};
+
+/// The segments by base offset. Empty only while a recovery or a restart is in progress.
+#[derive(Debug)]
+pub struct Segments {
+    list: VecDeque<Segment>,
+    start: Offset,
+    end: Offset,
+    flushed: Offset,
+}
+
+/// A violated invariant, for `Log::require_order`.
+#[derive(Debug)]
+pub(super) struct Disorder(pub(super) String);
+
+macro_rules! require {
+    ($holds:expr, $($what:tt)+) => {
+        if $holds { Ok(()) } else { Err(Disorder(format!($($what)+))) }
+    };
+}
+
+impl Segments {
+    pub(super) fn new(start: Offset) -> Self {
+        Self { list: VecDeque::new(), start, end: Offset::ZERO, flushed: Offset::ZERO }
+    }
+
+    pub(super) fn start(&self) -> Offset {
+        self.start
+    }
+
+    pub(super) fn end(&self) -> Offset {
+        self.end
+    }
+
+    pub(super) fn flushed(&self) -> Offset {
+        self.flushed
+    }
+
+    pub(super) fn size_bytes(&self) -> u64 {
+        self.iter().map(|segment| segment.size).sum()
+    }
+
+    pub(super) fn iter_mut(&mut self) -> vec_deque::IterMut<'_, Segment> {
+        self.list.iter_mut()
+    }
+
+    pub(super) fn active(&mut self) -> &mut Segment {
+        self.list.back_mut().expect("invariant: a log has a segment to write to")
+    }
+
+    /// The place of the segment that would hold `offset`.
+    pub(super) fn place_of(&self, offset: Offset) -> usize {
+        self.partition_point(|segment| segment.base() <= offset).saturating_sub(1)
+    }
+
+    /// Where the segment at a place ends: where the next begins, or the log end.
+    pub(super) fn end_of(&self, place: usize) -> Offset {
+        self.get(place + 1).map_or(self.end, Segment::base)
+    }
+
+    pub(super) fn extent(&self, place: usize) -> Extent {
+        let next = self.get(place + 1).map(Segment::base);
+        self[place].extent(next.map_or(End::Active(self.end), End::Sealed))
+    }
+
+    /// Precedes the creation of a segment, which would empty the files of one with the same base.
+    pub(super) fn check_place(&self, place: usize, base: Offset) -> Result<(), Disorder> {
+        let before = place.checked_sub(1).map(|place| self[place].base());
+        let after = self.get(place).map(Segment::base);
+        let fits = before.is_none_or(|it| it < base) && after.is_none_or(|it| base < it);
+        require!(fits, "segment {base} between {before:?} and {after:?}")
+    }
+
+    pub(super) fn insert(&mut self, place: usize, segment: Segment) -> Result<(), Disorder> {
+        self.check_place(place, segment.base())?;
+        self.list.insert(place, segment);
+        Ok(())
+    }
+
+    /// Puts a rewritten segment in the `places` of its sources.
+    pub(super) fn replace(&mut self, places: Range<usize>, new: Segment) -> Result<(), Disorder> {
+        let (old, base) = (self[places.start].base(), new.base());
+        require!(old == base, "segment {base} in the place of {old}")?;
+        self.list.drain(places.start + 1..places.end);
+        self.list[places.start] = new;
+        Ok(())
+    }
+
+    /// Takes out the first segment, which must lie below the start. The caller deletes its files.
+    pub(super) fn take_first(&mut self) -> Result<Segment, Disorder> {
+        let (start, next) = (self.start, self.get(1).map(Segment::base));
+        require!(next.is_some_and(|it| it <= start), "removing up to {next:?} from start {start}")?;
+        Ok(self.list.pop_front().expect("invariant: there are two segments"))
+    }
+
+    /// Deletes the files of the segment at `place`, and then forgets it.
+    pub(super) fn delete(&mut self, place: usize) -> Result<(), Error> {
+        remove_segment(&self[place])?;
+        self.list.remove(place);
+        Ok(())
+    }
+
+    /// Deletes whole segments, newest first, until `count` are left. Returns how many it deleted.
+    pub(super) fn delete_back_to(
+        &mut self,
+        count: usize,
+        unsynced: &mut Unsynced,
+    ) -> Result<usize, Error> {
+        let places = count..self.len();
+        for place in places.clone().rev() {
+            self.delete(place)?;
+            unsynced.note_names();
+        }
+        Ok(places.len())
+    }
+
+    /// Asserts that batches, given by first and last offset, continue the log, and that the indexes
+    /// can address them.
+    pub(super) fn admit(
+        &mut self,
+        batches: impl Iterator<Item = (Offset, Offset)>,
+        bytes: u64,
+    ) -> Result<(), Disorder> {
+        let (start, flushed, mut next) = (self.start, self.flushed, self.end);
+        let active = self.active();
+        let (base, size) = (active.base(), active.size);
+        require!(
+            start <= next && flushed <= next && size + bytes <= u64::from(u32::MAX),
+            "{bytes} bytes at position {size} of a log from {start} to {next}, flushed to {flushed}"
+        )?;
+        for (first, last) in batches {
+            require!(
+                next.max(base) <= first && first <= last && last.since(base) <= i64::from(u32::MAX),
+                "offsets {first} to {last} after {next} in segment {base}"
+            )?;
+            next = last.next();
+        }
+        Ok(())
+    }
+
+    /// Asserts nothing: it follows [`Self::admit`], or precedes [`Self::finish_recovery`].
+    pub(super) fn set_end(&mut self, end: Offset) {
+        self.end = end;
+    }
+
+    pub(super) fn raise_flushed(&mut self, upto: Offset) -> Result<(), Disorder> {
+        let (flushed, end) = (self.flushed.max(upto), self.end);
+        require!(flushed <= end, "flushed to {flushed}, but the end is {end}")?;
+        self.flushed = flushed;
+        Ok(())
+    }
+
+    pub(super) fn raise_start(&mut self, start: Offset) -> Result<(), Disorder> {
+        let (old, end) = (self.start, self.end);
+        require!(old <= start && start <= end, "start {start} for a log from {old} to {end}")?;
+        self.start = start;
+        Ok(())
+    }
+
+    /// Raises a recorded start to the first segment that recovery found.
+    pub(super) fn clamp_start(&mut self) {
+        self.start = self.start.max(self[0].base());
+    }
+
+    /// If `end` is below the start, [`Self::restart`] has to follow.
+    pub(super) fn truncate(&mut self, end: Offset) {
+        (self.end, self.flushed) = (end, self.flushed.min(end));
+    }
+
+    /// The log starts and ends at `offset`, where its only segment must begin.
+    pub(super) fn restart(&mut self, offset: Offset) -> Result<(), Disorder> {
+        (self.start, self.end, self.flushed) = (offset, offset, offset);
+        let bases = || self.iter().map(Segment::base);
+        require!(bases().eq([offset]), "restarting at {offset} with {:?}", Vec::from_iter(bases()))
+    }
+
+    /// All that recovery found is durable now.
+    pub(super) fn finish_recovery(&mut self) -> Result<(), Disorder> {
+        self.flushed = self.end;
+        let (first, start, end) = (self[0].base(), self.start, self.end);
+        require!(first <= start && start <= end, "a log from {start} to {end} in segment {first}")
+    }
+}
+
+/// There is no `DerefMut`, so that only the methods above add and remove segments.
+impl Deref for Segments {
+    type Target = VecDeque<Segment>;
+
+    fn deref(&self) -> &Self::Target {
+        &self.list
+    }
+}
+
+impl Index<usize> for Segments {
+    type Output = Segment;
+
+    fn index(&self, place: usize) -> &Segment {
+        &self.list[place]
+    }
+}
+
+impl IndexMut<usize> for Segments {
+    fn index_mut(&mut self, place: usize) -> &mut Segment {
+        &mut self.list[place]
+    }
+}
