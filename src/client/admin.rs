@@ -25,7 +25,7 @@ use super::cluster::{Cluster, Purpose, Snapshot, TopicInfo};
 use super::connection::Connection;
 use super::consumer::offsets::resolve;
 use super::consumer::{Isolation, OffsetQuery, StartAt, list_offsets};
-use super::{Address, Error};
+use super::{Address, Error, requests};
 use purlin_base::protocol::messages::create_partitions::{
     CreatePartitionsRequest, CreatePartitionsTopic,
 };
@@ -34,9 +34,6 @@ use purlin_base::protocol::messages::create_topics::{
 };
 use purlin_base::protocol::messages::delete_topics::{DeleteTopicState, DeleteTopicsRequest};
 use purlin_base::protocol::messages::describe_cluster::DescribeClusterRequest;
-use purlin_base::protocol::messages::describe_configs::{
-    DescribeConfigsRequest, DescribeConfigsResource,
-};
 use purlin_base::protocol::messages::incremental_alter_configs::{
     AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,
     IncrementalAlterConfigsResponse,
@@ -296,16 +293,8 @@ impl Admin {
         documentation: bool,
     ) -> Result<Vec<ConfigEntry>, Error> {
         let Configured { resource_type, name, broker, shown } = resource;
-        let request = DescribeConfigsRequest {
-            resources: vec![DescribeConfigsResource {
-                resource_type,
-                resource_name: Str::from(name.as_str()),
-                configuration_keys: None,
-                ..DescribeConfigsResource::default()
-            }],
-            include_documentation: documentation,
-            ..DescribeConfigsRequest::default()
-        };
+        let mut request = requests::describe_configs(resource_type, &[&name], None);
+        request.include_documentation = documentation;
         let answer = match broker {
             // A broker answers for itself alone.
             Some(node) => {

@@ -16,6 +16,7 @@
 
 pub mod address;
 pub mod admin;
+pub mod bulk;
 pub mod cluster;
 pub mod connection;
 pub mod consumer;
@@ -25,6 +26,7 @@ pub mod partitioner;
 pub mod producer;
 #[doc(hidden)]
 pub mod redrive;
+pub mod requests;
 pub mod security;
 pub mod share;
 

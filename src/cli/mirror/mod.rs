@@ -10,13 +10,14 @@ use super::connect::{Connect, block_on};
 use super::failure::{Failure, warn};
 use super::output::{Output, printable};
 use super::progress::StatusLine;
+use crate::client::cluster::{Backoff, Retry};
 use crate::client::{Address, Cluster, Error};
 use crate::mirror::api::{self, Command, Description, Report, Settings, Update};
 use serde::de::DeserializeOwned;
 use serde_json::json;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 const POLL: Duration = Duration::from_millis(200);
 /// How long a command waits for a cluster that does not respond, or does not advance.
@@ -155,15 +156,8 @@ impl Mirror<'_> {
         &self,
         command: impl Fn() -> Command,
     ) -> Result<T, Failure> {
-        let began = Instant::now();
-        loop {
-            match api::ask(&self.cluster, self.name, command()).await {
-                Err(error) if error.is_retriable() && began.elapsed() < WAIT_MAX => {
-                    tokio::time::sleep(POLL).await
-                }
-                reply => return reply.map_err(explain),
-            }
-        }
+        let ask = || api::ask(&self.cluster, self.name, command());
+        Retry::new(Backoff::every(POLL), WAIT_MAX).run(ask).await.map_err(explain)
     }
 
     async fn change<T: DeserializeOwned>(&self, command: Command) -> Result<T, Failure> {

@@ -20,7 +20,6 @@ use purlin_base::types::{LeaderEpoch, NodeId, Offset, PartitionIndex, TopicId};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::time::Instant;
 
 /// A partition by topic name and number.
 pub type TopicPartition = (String, i32);
@@ -81,9 +80,7 @@ impl Admin {
     /// [`Error::Refused`] with a broker's reason, and those of reaching them: a list with holes would
     /// be taken for all there is.
     pub async fn list_groups(&self) -> Result<Vec<GroupListing>, Error> {
-        let patience = Duration::from_millis(self.cluster.options().request_timeout_ms);
-        let begun = Instant::now();
-        let mut backoff = self.cluster.backoff();
+        let mut retry = self.cluster.retry();
         loop {
             self.cluster.refresh(Some(&[])).await?;
             let nodes: Vec<NodeId> = self.cluster.snapshot().brokers.keys().copied().collect();
@@ -97,10 +94,7 @@ impl Admin {
                     return Ok(by_name.into_values().collect());
                 }
                 // Shards that are being loaded; or a broker that is gone, which metadata will tell.
-                Err(error) if error.is_retriable() && begun.elapsed() < patience => {
-                    backoff.wait().await
-                }
-                Err(error) => return Err(error),
+                Err(error) => retry.after(error).await?,
             }
         }
     }
@@ -225,27 +219,13 @@ impl Admin {
         };
         let wanted: Vec<_> = offsets.iter().map(place).collect();
         let patience = Duration::from_millis(self.cluster.options().request_timeout_ms);
-        let begun = Instant::now();
-        let mut backoff = self.cluster.backoff();
-        loop {
-            let error = match offsets::commit(&coordinator, None, &wanted, patience).await {
-                Ok(answers) => {
-                    let Some((place, code)) = answers.iter().find(|(_, code)| code.is_err()) else {
-                        return Ok(());
-                    };
-                    let what = format!(
-                        "committing {}-{} for group '{group}'",
-                        place.topic, place.partition
-                    );
-                    Error::refused(what, *code, None)
-                }
-                Err(error) => error,
-            };
-            if !error.is_retriable() || begun.elapsed() >= patience {
-                return Err(error);
-            }
-            backoff.wait().await;
-        }
+        let attempt = || async {
+            let answers = offsets::commit(&coordinator, None, &wanted, patience).await?;
+            answers.iter().try_for_each(|(Place { topic, partition, .. }, code)| {
+                check(format!("committing {topic}-{partition} for group '{group}'"), *code, None)
+            })
+        };
+        self.cluster.retry().run(attempt).await
     }
 
     /// Forgets a group without members, with its offsets.

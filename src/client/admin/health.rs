@@ -4,11 +4,9 @@
 use super::{Admin, ClusterBroker, ClusterInfo, QuorumInfo};
 use crate::client::Error;
 use crate::client::cluster::{PartitionInfo, Snapshot};
+use crate::client::requests::{TOPIC_RESOURCE, describe_configs};
 use futures::future::BoxFuture;
-use purlin_base::protocol::messages::describe_configs::{
-    DescribeConfigsRequest, DescribeConfigsResource,
-};
-use purlin_base::protocol::{ErrorCode, Str};
+use purlin_base::protocol::ErrorCode;
 use purlin_base::types::NodeId;
 use purlin_base::types::findings::{Code, FENCED};
 use purlin_base::types::health::{Finding, Impact, Report};
@@ -22,7 +20,6 @@ pub mod samples;
 #[cfg(test)]
 mod tests;
 
-const TOPIC_RESOURCE: i8 = 2;
 const TOPICS_PER_REQUEST: usize = 500;
 /// How many partitions a reason names.
 const NAMED_MAX: usize = 5;
@@ -207,18 +204,10 @@ impl Admin {
             one.isr.len() < one.replicas.len() || one.isr.iter().any(|id| unreachable.contains(id))
         };
         let affected = topics.topics.values().filter(|topic| topic.partitions.iter().any(lacking));
-        let resources: Vec<_> = affected
-            .map(|topic| DescribeConfigsResource {
-                resource_type: TOPIC_RESOURCE,
-                resource_name: Str::from(topic.name.as_str()),
-                configuration_keys: Some(vec![Str::from_static("min.insync.replicas")]),
-                ..Default::default()
-            })
-            .collect();
+        let names: Vec<&str> = affected.map(|topic| topic.name.as_str()).collect();
         let mut found = BTreeMap::new();
-        for resources in resources.chunks(TOPICS_PER_REQUEST) {
-            let request =
-                DescribeConfigsRequest { resources: resources.to_vec(), ..Default::default() };
+        for names in names.chunks(TOPICS_PER_REQUEST) {
+            let request = describe_configs(TOPIC_RESOURCE, names, Some(&["min.insync.replicas"]));
             let Ok(response) = self.cluster.ask_any(&request).await else { break };
             found.extend(response.results.iter().filter_map(|result| {
                 let minimum: usize = result.configs.first()?.value.as_ref()?.parse().ok()?;

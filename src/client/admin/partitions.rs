@@ -10,7 +10,6 @@ use purlin_base::protocol::messages::elect_leaders::{ElectLeadersRequest, TopicP
 use purlin_base::protocol::{ErrorCode, Str};
 use purlin_base::types::{NodeId, Offset, PartitionIndex};
 use std::collections::BTreeMap;
-use std::time::{Duration, Instant};
 
 impl Admin {
     /// Elects the preferred replicas, or with `unclean` any live replica of a leaderless partition.
@@ -53,8 +52,7 @@ impl Admin {
         topic: &str,
         before: &BTreeMap<i32, Offset>,
     ) -> BTreeMap<i32, Result<Offset, Error>> {
-        let timeout = Duration::from_millis(self.cluster.options().request_timeout_ms);
-        let (begun, mut backoff) = (Instant::now(), self.cluster.backoff());
+        let mut retry = self.cluster.retry();
         let mut outcomes = BTreeMap::new();
         let mut pending = before.clone();
         loop {
@@ -80,10 +78,9 @@ impl Admin {
             pending.retain(|partition, _| {
                 matches!(outcomes.get(partition), Some(Err(error)) if error.is_retriable())
             });
-            if pending.is_empty() || begun.elapsed() >= timeout {
+            if pending.is_empty() || !retry.wait().await {
                 return outcomes;
             }
-            backoff.wait().await;
             // If this fails, the next round reports the partitions' own errors.
             let _ = self.cluster.refresh(Some(&[topic])).await;
         }

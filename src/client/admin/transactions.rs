@@ -19,8 +19,6 @@ use purlin_base::types::{
 };
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::time::Duration;
-use tokio::time::Instant;
 
 /// Which transactional ids to list. The default selects all.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -105,7 +103,9 @@ impl Admin {
             ..ListTransactionsRequest::default()
         };
         let lists = self
-            .retry(|| async {
+            .cluster
+            .retry()
+            .run(|| async {
                 self.cluster.refresh(Some(&[])).await?;
                 let nodes = self.cluster.snapshot().brokers.into_keys();
                 let lists = nodes.map(|node| self.transactions_of(node, &request));
@@ -203,7 +203,9 @@ impl Admin {
         topic: Option<&str>,
     ) -> Result<Vec<OpenTransaction>, Error> {
         let lists = self
-            .retry(|| async {
+            .cluster
+            .retry()
+            .run(|| async {
                 let topics = match topic {
                     Some(name) => vec![self.cluster.require_topic(name).await?],
                     None => self.all_topics().await?.topics.into_values().collect(),
@@ -341,24 +343,6 @@ impl Admin {
             Some((_, Ok(committed))) => Ok(committed.map(|one| one.offset)),
             Some((_, Err(code))) => Err(Error::refused(what(), code, None)),
             None => Err(left_out(what())),
-        }
-    }
-
-    /// Repeats a read while its errors are transient, for one request timeout.
-    async fn retry<T, F: Future<Output = Result<T, Error>>>(
-        &self,
-        attempt: impl Fn() -> F,
-    ) -> Result<T, Error> {
-        let timeout = Duration::from_millis(self.cluster.options().request_timeout_ms);
-        let begun = Instant::now();
-        let mut backoff = self.cluster.backoff();
-        loop {
-            match attempt().await {
-                Err(error) if error.is_retriable() && begun.elapsed() < timeout => {
-                    backoff.wait().await
-                }
-                result => return result,
-            }
         }
     }
 }

@@ -7,12 +7,13 @@ pub mod detour;
 mod majority;
 mod metadata;
 mod reach;
+mod retry;
 
 pub use metadata::{BrokerInfo, PartitionInfo, Snapshot, TopicInfo};
+pub use retry::{Backoff, Retry};
 
 use super::connection::{Connection, ConnectionOptions};
 use super::{Address, Error, Security};
-use crate::limits;
 use futures::future::BoxFuture;
 use purlin_base::protocol::messages::metadata::{
     MetadataRequest, MetadataRequestTopic, MetadataResponse,
@@ -363,6 +364,11 @@ impl Cluster {
         Backoff::new(self.options.retry_backoff_ms)
     }
 
+    /// Attempts for one request timeout.
+    pub(crate) fn retry(&self) -> Retry {
+        Retry::new(self.backoff(), Duration::from_millis(self.options.request_timeout_ms))
+    }
+
     /// Lets the next metadata count even if its epochs are older, as after a rollback of the cluster.
     #[doc(hidden)]
     pub fn forget_topics(&self) {
@@ -379,31 +385,5 @@ impl Cluster {
 
     fn lock(&self) -> MutexGuard<'_, State> {
         self.state.lock().expect("invariant: nothing panics under this lock")
-    }
-}
-
-/// Waits that double, up to ten times the first.
-#[derive(Debug)]
-pub struct Backoff {
-    next_ms: u64,
-    ms_max: u64,
-    pub(crate) attempts: u32,
-}
-
-impl Backoff {
-    pub fn new(first_ms: u64) -> Self {
-        Self { next_ms: first_ms, ms_max: first_ms.saturating_mul(10), attempts: 0 }
-    }
-
-    /// The next wait.
-    pub(crate) fn step(&mut self) -> Duration {
-        let wait = Duration::from_millis(self.next_ms);
-        self.next_ms = self.next_ms.saturating_mul(2).min(self.ms_max);
-        self.attempts = self.attempts.saturating_add(1).min(limits::CLIENT_RETRIES_MAX);
-        wait
-    }
-
-    pub async fn wait(&mut self) {
-        tokio::time::sleep(self.step()).await;
     }
 }

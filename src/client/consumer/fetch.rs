@@ -4,23 +4,21 @@ use super::partition::Position;
 use super::{Asked, Batch, ConsumerOptions, Isolation};
 use crate::client::Error;
 use crate::client::cluster::{Cluster, Purpose};
+use crate::client::requests::{self, FETCH_BY_NAME};
 use crate::limits;
 use bytes::Bytes;
+use purlin_base::protocol::ErrorCode;
 use purlin_base::protocol::messages::fetch::{
-    AbortedTransaction, FetchPartition, FetchRequest, FetchResponse, FetchTopic, PartitionData,
+    AbortedTransaction, FetchRequest, FetchResponse, PartitionData,
 };
 use purlin_base::protocol::records::{
     BatchError, BatchHeader, BatchIter, ControlKind, ControlRecord, decode_records,
 };
-use purlin_base::protocol::{ErrorCode, Str};
 use purlin_base::types::bounds::EPOCH_GAP;
-use purlin_base::types::{LeaderEpoch, NodeId, Offset, PartitionIndex, ProducerId, TopicId};
+use purlin_base::types::{LeaderEpoch, NodeId, Offset, ProducerId, TopicId};
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
-
-/// The last version that names topics.
-const VERSION_BY_NAME_MAX: i16 = 12;
 
 pub(super) struct Answer {
     pub(super) throttle_ms: u64,
@@ -81,7 +79,7 @@ pub(super) async fn fetch(
 ) -> Result<Answer, Error> {
     let connection = cluster.connection(node, Purpose::Fetch).await?;
     let by_name = asked.iter().any(|one| one.topic_id.is_zero());
-    let version_max = if by_name { VERSION_BY_NAME_MAX } else { i16::MAX };
+    let version_max = if by_name { FETCH_BY_NAME } else { i16::MAX };
     let request = request(cluster, asked, options);
     let slack = cluster.options().request_timeout_ms;
     let timeout = Duration::from_millis(options.fetch_wait_ms_max.saturating_add(slack));
@@ -99,39 +97,22 @@ pub(super) async fn fetch(
 }
 
 fn request(cluster: &Cluster, asked: &[Asked], options: &ConsumerOptions) -> FetchRequest {
-    let int = |number: usize| i32::try_from(number).unwrap_or(i32::MAX);
-    let mut topics: Vec<FetchTopic> = Vec::new();
-    for one in asked {
+    let rows = asked.iter().map(|one| {
         let epoch = cluster.leader(&one.topic, one.partition).map(|(_, epoch)| epoch);
         // Such a jump is a cut-over or a forced recovery, which may have replaced records (KIP-320).
         let has_jumped =
             epoch.is_some_and(|it| it.0.saturating_sub(one.last_epoch.0) > EPOCH_GAP / 2);
-        let partition = FetchPartition {
-            last_fetched_epoch: if has_jumped { one.last_epoch } else { LeaderEpoch::NONE },
-            partition: PartitionIndex(one.partition),
-            current_leader_epoch: epoch.unwrap_or(LeaderEpoch::NONE),
-            fetch_offset: one.offset,
-            partition_max_bytes: int(options.partition_bytes_max),
-            ..FetchPartition::default()
-        };
-        match topics.last_mut() {
-            Some(last) if *last.topic == *one.topic => last.partitions.push(partition),
-            _ => topics.push(FetchTopic {
-                topic: Str::from(&*one.topic),
-                topic_id: one.topic_id,
-                partitions: vec![partition],
-                ..FetchTopic::default()
-            }),
-        }
-    }
-    FetchRequest {
-        max_wait_ms: i32::try_from(options.fetch_wait_ms_max).unwrap_or(i32::MAX),
-        min_bytes: int(options.fetch_bytes_min),
-        max_bytes: int(options.fetch_bytes_max),
-        isolation_level: options.isolation.to_i8(),
-        topics,
-        ..FetchRequest::default()
-    }
+        let epoch = epoch.unwrap_or(LeaderEpoch::NONE);
+        let mut row =
+            requests::fetch_row(one.partition, epoch, one.offset, options.partition_bytes_max);
+        row.last_fetched_epoch = if has_jumped { one.last_epoch } else { LeaderEpoch::NONE };
+        (&*one.topic, one.topic_id, row)
+    });
+    let wait_ms = i32::try_from(options.fetch_wait_ms_max).unwrap_or(i32::MAX);
+    let mut request =
+        requests::fetch(rows, wait_ms, options.fetch_bytes_min, options.fetch_bytes_max);
+    request.isolation_level = options.isolation.to_i8();
+    request
 }
 
 fn parts(asked: &[Asked], answer: FetchResponse, options: &ConsumerOptions) -> Answer {

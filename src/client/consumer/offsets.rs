@@ -3,16 +3,12 @@
 use super::{Asked, ConsumerOptions, Isolation, StartAt, fetch};
 use crate::client::Error;
 use crate::client::cluster::{Cluster, Purpose};
+use crate::client::requests::{self, Led};
 use futures::future::join_all;
-use purlin_base::protocol::messages::list_offsets::{
-    ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic,
-};
-use purlin_base::protocol::{ErrorCode, Str};
-use purlin_base::types::{LeaderEpoch, NodeId, Offset, PartitionIndex, TimestampMs};
+use purlin_base::protocol::ErrorCode;
+use purlin_base::types::{LeaderEpoch, NodeId, Offset, TimestampMs};
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
-use tokio::time::Instant;
 
 /// What to look for in a partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -82,16 +78,14 @@ impl Lookup<'_> {
                 && cluster.is_read_only(topic, partition)
         };
         let mut found = BTreeMap::new();
-        let mut backoff = cluster.backoff();
-        let patience = Duration::from_millis(cluster.options().request_timeout_ms);
-        let begun = Instant::now();
+        let mut retry = cluster.retry();
         loop {
             let mut last = None;
-            let mut by_leader: BTreeMap<NodeId, Vec<(i32, LeaderEpoch)>> = BTreeMap::new();
+            let mut by_leader: BTreeMap<NodeId, Vec<Led<'_>>> = BTreeMap::new();
             for partition in partitions.iter().filter(|one| !found.contains_key(*one)) {
                 match cluster.leader(topic, *partition) {
                     Some((node, epoch)) => {
-                        by_leader.entry(node).or_default().push((*partition, epoch))
+                        by_leader.entry(node).or_default().push((topic, *partition, epoch))
                     }
                     None => {
                         let what = format!("partition {topic}-{partition}");
@@ -125,10 +119,9 @@ impl Lookup<'_> {
             let error =
                 last.unwrap_or_else(|| Error::refused(what, ErrorCode::UnknownServerError, None));
             let may_pass = error.is_retriable() || error.code().is_some_and(fetch::may_pass);
-            if !may_pass || begun.elapsed() >= patience {
+            if !may_pass || !retry.wait().await {
                 return Err(error);
             }
-            backoff.wait().await;
             cluster.refresh(Some(&[topic])).await?;
         }
     }
@@ -249,27 +242,13 @@ async fn ask(
     cluster: &Cluster,
     node: NodeId,
     topic: &str,
-    wanted: &[(i32, LeaderEpoch)],
+    wanted: &[Led<'_>],
     query: OffsetQuery,
     isolation: Isolation,
 ) -> Result<Vec<(i32, Result<Offset, Error>)>, Error> {
-    let partition = |(partition, epoch): &(i32, LeaderEpoch)| ListOffsetsPartition {
-        partition_index: PartitionIndex(*partition),
-        current_leader_epoch: *epoch,
-        timestamp: query.timestamp(),
-        ..ListOffsetsPartition::default()
-    };
-    let request = ListOffsetsRequest {
-        replica_id: NodeId::NONE,
-        isolation_level: isolation.to_i8(),
-        topics: vec![ListOffsetsTopic {
-            name: Str::from(topic),
-            partitions: wanted.iter().map(partition).collect(),
-            ..ListOffsetsTopic::default()
-        }],
-        timeout_ms: i32::try_from(cluster.options().request_timeout_ms).unwrap_or(i32::MAX),
-        ..ListOffsetsRequest::default()
-    };
+    let timeout_ms = i32::try_from(cluster.options().request_timeout_ms).unwrap_or(i32::MAX);
+    let mut request = requests::list_offsets(wanted, query.timestamp(), timeout_ms);
+    request.isolation_level = isolation.to_i8();
     let connection = cluster.connection(node, Purpose::Control).await?;
     let answer =
         cluster.unless_gone(&connection, || vec![topic], connection.call(&request)).await?;

@@ -9,7 +9,6 @@ use purlin_base::types::NodeId;
 use std::ops::RangeInclusive;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
-use tokio::time::Instant;
 
 /// Key type of FindCoordinator: a group.
 const GROUP: i8 = 0;
@@ -154,8 +153,7 @@ impl Coordinator {
     ) -> Result<R::Response, Error> {
         let mut busy = Backoff::new(BUSY_BACKOFF_MS);
         let patience = Duration::from_millis(self.cluster.options().request_timeout_ms);
-        let begun = Instant::now();
-        let mut backoff = self.cluster.backoff();
+        let mut retry = self.cluster.retry();
         loop {
             let error = match self.ask(request, versions.clone(), patience, &code).await {
                 Ok(answer) => match code(&answer) {
@@ -167,10 +165,10 @@ impl Coordinator {
             };
             let is_busy = error.code() == Some(ErrorCode::ConcurrentTransactions);
             *is_in_doubt |= !is_busy;
-            if begun.elapsed() >= patience {
+            if !retry.has_time() {
                 return Err(error);
             }
-            if is_busy { &mut busy } else { &mut backoff }.wait().await;
+            if is_busy { busy.wait().await } else { retry.pause().await }
         }
     }
 }

@@ -1,13 +1,11 @@
 //! Committed offsets on the wire: what a group has, and what it is to have.
 
 use super::coordinator::Coordinator;
-use crate::client::Error;
+use crate::client::{Error, requests};
 use purlin_base::protocol::messages::offset_commit::{
     OffsetCommitPartition, OffsetCommitRequest, OffsetCommitTopic,
 };
-use purlin_base::protocol::messages::offset_fetch::{
-    OffsetFetchGroup, OffsetFetchGroupTopic, OffsetFetchRequest, OffsetFetchResponse,
-};
+use purlin_base::protocol::messages::offset_fetch::{OffsetFetchGroupTopic, OffsetFetchResponse};
 use purlin_base::protocol::{ErrorCode, Str};
 use purlin_base::types::{LeaderEpoch, Offset, PartitionIndex, TopicId};
 use std::ops::RangeInclusive;
@@ -65,22 +63,14 @@ pub(crate) async fn fetch_as(
     places: Option<&[Place]>,
     require_stable: bool,
 ) -> Result<Vec<Found>, Error> {
-    let (member_id, member_epoch) = match member {
-        Some((id, epoch)) => (Some(id), epoch),
-        None => (None, -1),
-    };
     let by_id = places.is_some_and(|places| places.iter().all(|one| !one.topic_id.is_zero()));
-    let request = OffsetFetchRequest {
-        groups: vec![OffsetFetchGroup {
-            group_id: coordinator.group.clone(),
-            member_id,
-            member_epoch,
-            topics: places.map(topics_to_fetch),
-            ..OffsetFetchGroup::default()
-        }],
-        require_stable,
-        ..OffsetFetchRequest::default()
-    };
+    let mut request = requests::offset_fetch(&[&coordinator.group]);
+    request.require_stable = require_stable;
+    let group = &mut request.groups[0];
+    group.topics = places.map(topics_to_fetch);
+    if let Some((id, epoch)) = member {
+        (group.member_id, group.member_epoch) = (Some(id), epoch);
+    }
     let versions = if by_id { FETCH } else { FETCH_BY_NAME };
     let what = "reading the offsets";
     let answer = coordinator.call(what, &request, versions, code_of_fetch).await?;

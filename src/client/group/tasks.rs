@@ -156,9 +156,7 @@ async fn commit(shared: &Shared, coordinator: &Coordinator) -> Result<(), Error>
         let message = Some("the group has given the partitions to others meanwhile");
         Err(Error::refused(what(), ErrorCode::UnknownMemberId, message))
     };
-    let patience = Duration::from_millis(coordinator.cluster.options().request_timeout_ms);
-    let begun = Instant::now();
-    let mut backoff = coordinator.cluster.backoff();
+    let mut retry = coordinator.cluster.retry();
     loop {
         let (member, offsets, was_cut) = {
             let state = shared.lock();
@@ -186,10 +184,9 @@ async fn commit(shared: &Shared, coordinator: &Coordinator) -> Result<(), Error>
             Err(error) if error.is_retriable() => error,
             Err(error) => return Err(error),
         };
-        if begun.elapsed() >= patience {
+        if !retry.wait().await {
             return Err(error);
         }
-        backoff.wait().await;
     }
 }
 

@@ -5,9 +5,9 @@ use super::Acks;
 use super::accumulator::{Accumulator, Identity, PartitionQueue, State};
 use super::batch::Batch;
 use super::transaction::{Partitions, TransactionVersion};
+use crate::client::Error;
 use crate::client::cluster::{Cluster, Purpose, TopicInfo};
 use crate::client::connection::Connection;
-use crate::client::{Error, cluster::Backoff};
 use crate::limits;
 use futures::StreamExt as _;
 use futures::future::BoxFuture;
@@ -527,8 +527,7 @@ async fn identify(cluster: Arc<Cluster>) -> Result<Identity, Error> {
         transaction_timeout_ms: i32::MAX,
         ..InitProducerIdRequest::default()
     };
-    let mut backoff = Backoff::new(cluster.options().retry_backoff_ms);
-    let begun = Instant::now();
+    let mut retry = cluster.retry();
     loop {
         let error = match cluster.ask_any(&request).await {
             Ok(answer) if answer.error_code == ErrorCode::None => {
@@ -543,10 +542,6 @@ async fn identify(cluster: Arc<Cluster>) -> Result<Identity, Error> {
             ),
             Err(error) => return Err(error),
         };
-        let limit = Duration::from_millis(cluster.options().request_timeout_ms);
-        if !error.is_retriable() || begun.elapsed() > limit {
-            return Err(error);
-        }
-        backoff.wait().await;
+        retry.after(error).await?;
     }
 }

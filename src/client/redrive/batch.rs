@@ -13,8 +13,6 @@ use crate::types::{Offset, PartitionIndex, Sequence};
 use bytes::Bytes;
 use purlin_base::types::redrive::{Intent, Producer};
 use std::sync::Arc;
-use std::time::Duration;
-use tokio::time::Instant;
 
 /// The topic does not take a batch.
 pub(super) struct Refusal {
@@ -84,11 +82,10 @@ pub(super) async fn write(
     for (record, _) in records {
         batch.append(now, record.key.as_deref(), record.value.as_deref(), &record.headers);
     }
-    let (batch, mut backoff) = (batch.build(), cluster.backoff());
-    let deadline = Instant::now() + Duration::from_millis(cluster.options().request_timeout_ms);
+    let (batch, mut retry) = (batch.build(), cluster.retry());
     loop {
         match produce(cluster, intent, batch.clone()).await {
-            Err(error) if error.is_retriable() && Instant::now() < deadline => backoff.wait().await,
+            Err(error) => retry.after(error).await?,
             outcome => return outcome,
         }
         // The next attempt reports a cluster that stays unreachable.

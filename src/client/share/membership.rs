@@ -3,7 +3,7 @@
 //! Partitions are shared, so nothing is revoked: an assignment applies as soon as it arrives.
 
 use super::ShareOptions;
-use crate::client::cluster::Backoff;
+use crate::client::cluster::Retry;
 use crate::client::group::coordinator::Coordinator;
 use crate::client::{Cluster, Error};
 use crate::env::shutdown::{self, Shutdown, Trigger};
@@ -14,7 +14,6 @@ use purlin_base::types::TopicId;
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
-use tokio::time::Instant;
 
 /// A frozen coordinator has to be left well before the member's session ends.
 const HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(6);
@@ -132,8 +131,7 @@ impl Heartbeats {
     /// One heartbeat, retried through failovers and fencing.
     async fn beat(&mut self) -> Result<(), Error> {
         use ErrorCode::{FencedMemberEpoch, GroupIdNotFound, UnknownMemberId};
-        let begun = Instant::now();
-        let mut backoff: Backoff = self.shared.coordinator.cluster.backoff();
+        let mut retry = Retry::new(self.shared.coordinator.cluster.backoff(), self.patience);
         loop {
             let Err(error) = self.send().await else { return Ok(()) };
             self.is_in_sync = false;
@@ -144,11 +142,11 @@ impl Heartbeats {
                 self.shared.standing().assignment = Assignment::default();
             } else if !error.is_retriable() {
                 return Err(error);
-            } else if begun.elapsed() >= self.patience {
-                let waited_ms = begun.elapsed().as_millis() as u64;
+            } else if !retry.has_time() {
+                let waited_ms = retry.elapsed().as_millis() as u64;
                 return Err(Error::Stalled { waited_ms, last: error.to_string() });
             }
-            backoff.wait().await;
+            retry.pause().await;
         }
     }
 

@@ -1,24 +1,19 @@
 //! Questions to many brokers at once. Unlike the admin client's, these neither retry nor fail as a
 //! whole: a broker that does not respond is left out.
 
+use crate::client::bulk::Bound;
 use crate::client::cluster::Snapshot;
+use crate::client::requests::{Led, list_offsets};
 use crate::client::{Cluster, Error};
 use crate::limits::console::NODE_WAIT_MS;
+use crate::protocol::Request;
 use crate::protocol::messages::describe_log_dirs::DescribeLogDirsRequest;
-use crate::protocol::messages::list_offsets::{
-    ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic,
-};
-use crate::protocol::{Request, Str};
-use crate::types::tags::TIER_USAGE_TAG;
-use crate::types::tier_usage::TierUsage;
-use crate::types::{NodeId, PartitionIndex};
+use crate::types::tags::{TIER_USAGE_TAG};
+use crate::types::tier_usage::{TierUsage};
+use crate::types::{LeaderEpoch, NodeId};
 use futures::future::join_all;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
-
-/// The timestamps by which ListOffsets asks for the two ends of a log.
-const LATEST: i64 = -1;
-const EARLIEST: i64 = -2;
 
 pub(super) const NODE_WAIT: Duration = Duration::from_millis(NODE_WAIT_MS);
 
@@ -128,49 +123,30 @@ pub(super) async fn bounds(
     snapshot: &Snapshot,
     wanted: Vec<(&str, i32)>,
 ) -> ByPartition<Bounds> {
-    let mut by_leader: BTreeMap<NodeId, BTreeMap<&str, BTreeSet<i32>>> = BTreeMap::new();
-    for (topic, number) in wanted {
+    let mut by_leader: BTreeMap<NodeId, Vec<Led<'_>>> = BTreeMap::new();
+    for (topic, number) in BTreeSet::from_iter(wanted) {
         let partition = snapshot.topics.get(topic).and_then(|info| info.partition(number));
         if let Some(leader) = partition.and_then(|partition| partition.leader) {
-            by_leader.entry(leader).or_default().entry(topic).or_default().insert(number);
+            by_leader.entry(leader).or_default().push((topic, number, LeaderEpoch::NONE));
         }
     }
     let mut calls = Vec::new();
-    for (node, topics) in &by_leader {
-        for timestamp in [EARLIEST, LATEST] {
-            let (node, request) = (*node, list_offsets(topics, timestamp));
-            calls.push(async move { (timestamp, ask(cluster, node, &request).await) });
+    for (&node, partitions) in &by_leader {
+        for bound in [Bound::Start, Bound::HighWatermark] {
+            let request = list_offsets(partitions, bound as i64, NODE_WAIT_MS as i32);
+            calls.push(async move { (bound, ask(cluster, node, &request).await) });
         }
     }
     let mut found = ByPartition::<Bounds>::default();
-    for (timestamp, response) in join_all(calls).await {
+    for (bound, response) in join_all(calls).await {
         for topic in response.iter().flat_map(|response| &response.topics) {
             let partitions = found.topic_mut(&topic.name);
             for one in topic.partitions.iter().filter(|one| one.error_code.is_ok()) {
                 let bounds = partitions.entry(one.partition_index.0).or_default();
-                let bound = if timestamp == LATEST { &mut bounds.end } else { &mut bounds.start };
-                *bound = Some(one.offset.0);
+                let side = if bound == Bound::Start { &mut bounds.start } else { &mut bounds.end };
+                *side = Some(one.offset.0);
             }
         }
     }
     found
-}
-
-fn list_offsets(topics: &BTreeMap<&str, BTreeSet<i32>>, timestamp: i64) -> ListOffsetsRequest {
-    let partition = |number: &i32| ListOffsetsPartition {
-        partition_index: PartitionIndex(*number),
-        timestamp,
-        ..Default::default()
-    };
-    let topics = topics.iter().map(|(name, numbers)| ListOffsetsTopic {
-        name: Str::from(*name),
-        partitions: numbers.iter().map(partition).collect(),
-        ..Default::default()
-    });
-    ListOffsetsRequest {
-        replica_id: NodeId::NONE,
-        topics: topics.collect(),
-        timeout_ms: NODE_WAIT_MS as i32,
-        ..Default::default()
-    }
 }

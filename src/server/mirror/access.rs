@@ -2,7 +2,7 @@
 
 use super::source::{Source, Topics, is_denied};
 use super::{Result, Task};
-use crate::backup::copying::or_empty;
+use crate::client::bulk::or_empty;
 use crate::limits::mirror::ROWS_MAX;
 use crate::metadata::state::mirror::{Phase, Step};
 use crate::security::access::{

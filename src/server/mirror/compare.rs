@@ -6,7 +6,7 @@
 use super::batches::{self, Digest};
 use super::source::{Source, same_topic};
 use super::{Error, Result, Task, fail, logs};
-use crate::backup::copying::Bound;
+use crate::client::bulk::Bound;
 use crate::client::cluster::TopicInfo;
 use crate::delivery::Read;
 use crate::env::running::RunningInstant;
@@ -64,12 +64,8 @@ impl Log<'_> {
                 end: it.high_watermark,
             })?),
             Self::Source(source, topic, index) => {
-                let session = source.session();
-                let ends = session
-                    .retrying(Some(&[&topic.name]), async || {
-                        session.offsets([(&*topic.name, index)], Bound::HighWatermark).await
-                    })
-                    .await?;
+                let place = [(&*topic.name, index)];
+                let ends = source.session().retry_offsets(&place, Bound::HighWatermark).await?;
                 let row = source
                     .read(
                         topic,

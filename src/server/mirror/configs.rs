@@ -2,8 +2,7 @@
 
 use super::Result;
 use super::source::{Source, Topics};
-use crate::backup::Resource;
-use crate::backup::copying::{Described, describe_request, described};
+use crate::client::bulk::{Described, Resource, described};
 use crate::limits::mirror::ROWS_MAX;
 use crate::metadata::state::{ConfigMap, State};
 use crate::protocol::ErrorCode;
@@ -32,8 +31,7 @@ pub(super) async fn read(
 ) -> Result<BTreeMap<String, Configs>> {
     let mut all = BTreeMap::new();
     for names in Vec::from_iter(topics.keys().map(String::as_str)).chunks(ROWS_MAX) {
-        let mut response =
-            source.cluster.ask_any(&describe_request(Resource::Topic, names)).await?;
+        let mut response = source.cluster.ask_any(&Resource::Topic.request(names, None)).await?;
         response.results.retain(|it| it.error_code != ErrorCode::TopicAuthorizationFailed);
         all.extend(
             described(Resource::Topic, response)?

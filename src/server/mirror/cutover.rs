@@ -3,7 +3,7 @@
 use super::api::{Command, Lineage};
 use super::source::{Source, same_topic};
 use super::{Result, Task, fail, groups, peers, schemas};
-use crate::backup::copying::Bound;
+use crate::client::bulk::Bound;
 use crate::metadata::state::Topic;
 use crate::metadata::state::mirror::{Fork, Phase, Step};
 use crate::types::{PartitionIndex, TopicId};

@@ -3,6 +3,7 @@
 use super::source::Source;
 use super::status::Duty;
 use super::{Result, Task, access, cutover, fail, groups, schemas, topics};
+use crate::backup::inventory::{INVENTORY, Kind};
 use crate::limits::mirror::{RETRY_TIMEOUT, ROUND_INTERVAL, ROWS_MAX};
 use crate::metadata::state::mirror::{Intake, Mirror, Phase};
 use std::time::Duration;
@@ -107,23 +108,36 @@ impl Director {
     async fn round(&self, source: &Source, is_open: bool) -> Result<()> {
         let task = &self.task;
         source.cluster.forget_topics();
-        if is_open {
-            let survey = topics::Survey::take(task, source).await?;
-            // First, so that no topic is readable without its ACLs.
-            self.note(Duty::Access, access::copy(task, source, &survey.selected).await);
-            self.note(Duty::Configs, Ok(survey.unreadable()));
-            self.note(
-                Duty::Topics,
-                survey.apply(task).await.map(|failed| [failed, survey.conflicts.clone()].concat()),
-            );
-            cutover::release(task, source, &survey.lineages, Phase::Copying).await?;
-        }
-        if let Ok(written) = cutover::watch(task, source).await {
-            self.note(Duty::Watch, Ok(written));
-        }
-        let groups = groups::copy(task, source, &[]).await;
-        if is_open {
-            self.note(Duty::Groups, groups);
+        // After a cut-over, only positions follow the source.
+        let survey = if is_open { Some(topics::Survey::take(task, source).await?) } else { None };
+        for kind in INVENTORY {
+            match (kind, &survey) {
+                (Kind::Rights, Some(survey)) => {
+                    self.note(Duty::Access, access::copy(task, source, &survey.selected).await);
+                }
+                (Kind::Topics, Some(survey)) => {
+                    self.note(Duty::Configs, Ok(survey.unreadable()));
+                    let failed = survey.apply(task).await;
+                    self.note(
+                        Duty::Topics,
+                        failed.map(|it| [it, survey.conflicts.clone()].concat()),
+                    );
+                    cutover::release(task, source, &survey.lineages, Phase::Copying).await?;
+                }
+                (Kind::Rights | Kind::Topics, None) => {}
+                (Kind::Groups, _) => {
+                    if let Ok(written) = cutover::watch(task, source).await {
+                        self.note(Duty::Watch, Ok(written));
+                    }
+                    let groups = groups::copy(task, source, &[]).await;
+                    if is_open {
+                        self.note(Duty::Groups, groups);
+                    }
+                }
+                // Queues and groups' configs go with the groups, and schemas have their own rounds.
+                // The report lists the other settings, and the quotas, as not copied.
+                (Kind::Queues | Kind::Schemas | Kind::Settings | Kind::Quotas, _) => {}
+            }
         }
         source.confirm().await
     }

@@ -1,8 +1,9 @@
 //! The client's side of an incremental fetch session (KIP-227). Pure.
 
+use crate::client::requests;
 use crate::metadata::state::mirror::Place;
 use crate::protocol::Str;
-use crate::protocol::messages::fetch::{FetchPartition, FetchRequest, FetchTopic, ForgottenTopic};
+use crate::protocol::messages::fetch::{FetchPartition, FetchRequest, ForgottenTopic};
 use crate::types::TopicId;
 use std::collections::BTreeMap;
 
@@ -24,7 +25,12 @@ pub(super) struct FetchSession {
 }
 
 impl FetchSession {
-    pub(super) fn request(&mut self, wanted: BTreeMap<Place, Wanted>) -> FetchRequest {
+    pub(super) fn request(
+        &mut self,
+        wanted: BTreeMap<Place, Wanted>,
+        wait_ms: i32,
+        bytes_max: usize,
+    ) -> FetchRequest {
         if self.id == 0 {
             self.sent.clear();
         }
@@ -39,12 +45,7 @@ impl FetchSession {
         {
             changed.rotate_left(first);
         }
-        let topics = changed.chunk_by(|a, b| a.topic == b.topic).map(|same| FetchTopic {
-            topic: same[0].topic.clone(),
-            topic_id: same[0].topic_id,
-            partitions: same.iter().map(|it| it.row.clone()).collect(),
-            ..Default::default()
-        });
+        let rows = changed.iter().map(|it| (&*it.topic, it.topic_id, it.row.clone()));
         let forgotten = self.sent.iter().filter(|it| !wanted.contains_key(it.0)).map(|(_, it)| {
             ForgottenTopic {
                 topic: it.topic.clone(),
@@ -53,14 +54,9 @@ impl FetchSession {
                 ..Default::default()
             }
         });
-        let request = FetchRequest {
-            session_id: self.id,
-            session_epoch: self.epoch,
-            min_bytes: 1,
-            topics: topics.collect(),
-            forgotten_topics_data: forgotten.collect(),
-            ..Default::default()
-        };
+        let mut request = requests::fetch(rows, wait_ms, 1, bytes_max);
+        (request.session_id, request.session_epoch) = (self.id, self.epoch);
+        request.forgotten_topics_data = forgotten.collect();
         self.sent = wanted;
         request
     }

@@ -3,10 +3,11 @@
 use super::fetch_session::{FetchSession, Wanted};
 use super::follower::{Effect, Fetched, Follower};
 use super::slot::Slots;
-use super::source::{FETCH_BY_NAME, Source, check};
+use super::source::{Source, check};
 use super::{Result, Task, fail, logs};
-use crate::backup::copying::{Bound, Offsets};
+use crate::client::bulk::{Bound, Offsets};
 use crate::client::connection::Connection;
+use crate::client::requests::FETCH_BY_NAME;
 use crate::limits::mirror::{FETCH_WAIT_MS, PARTITION_BYTES_MAX, STALL_TIMEOUT};
 use crate::metadata::state::mirror::Place;
 use crate::partition::Partition;
@@ -18,7 +19,7 @@ use crate::protocol::messages::metadata::{MetadataRequest, MetadataRequestTopic}
 use crate::types::{NodeId, Offset, TimestampMs, TopicId};
 use bytes::Bytes;
 use std::cell::{Cell, RefCell};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
@@ -168,11 +169,7 @@ impl Fetcher<'_> {
             if wanted.values().any(|it| it.topic_id.is_zero()) { FETCH_BY_NAME } else { i16::MAX };
         let is_by_name =
             self.connection.version_of::<FetchRequest>(version_max) <= Some(FETCH_BY_NAME);
-        let request = FetchRequest {
-            max_wait_ms,
-            max_bytes: self.shared.fetch_bytes.get() as i32,
-            ..self.session.request(wanted)
-        };
+        let request = self.session.request(wanted, max_wait_ms, self.shared.fetch_bytes.get());
         let call = self.connection.call_within(
             &request,
             Duration::from_millis(self.source.cluster.options().request_timeout_ms),
@@ -230,17 +227,8 @@ impl Fetcher<'_> {
         if asked.is_empty() {
             return Ok(Offsets::new());
         }
-        let (session, names) = (
-            self.source.session(),
-            Vec::from_iter(BTreeSet::from_iter(asked.iter().map(|it| &*it.topic))),
-        );
-        let starts = session
-            .retrying(Some(&names), async || {
-                session
-                    .offsets(asked.iter().map(|it| (&*it.topic, it.row.partition.0)), Bound::Start)
-                    .await
-            })
-            .await?;
+        let partitions = Vec::from_iter(asked.iter().map(|it| (&*it.topic, it.row.partition.0)));
+        let starts = self.source.session().retry_offsets(&partitions, Bound::Start).await?;
         self.confirm(asked.into_iter()).await.map(|()| starts)
     }
 

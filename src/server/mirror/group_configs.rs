@@ -4,8 +4,7 @@
 
 use super::source::{Source, is_denied};
 use super::{Result, Task};
-use crate::backup::Resource;
-use crate::backup::copying::{describe_request, described};
+use crate::client::bulk::{Resource, described};
 use crate::limits::mirror::ROWS_MAX;
 use crate::metadata::state::configs::named::{self, Named, NamedUpdate};
 use crate::metadata::state::configs::share::{
@@ -48,8 +47,7 @@ pub(super) async fn copy(
     });
     let mut problems = Vec::new();
     for names in Vec::from_iter(names.iter().map(String::as_str)).chunks(ROWS_MAX) {
-        let mut response =
-            source.cluster.ask_any(&describe_request(Resource::Group, names)).await?;
+        let mut response = source.cluster.ask_any(&Resource::Group.request(names, None)).await?;
         source.confirm().await?;
         let denied = response
             .results

@@ -5,7 +5,7 @@ use super::director::Director;
 use super::source::{Source, Topics, same_topic};
 use super::topics::Survey;
 use super::{Result, Task, access, cutover, fail, groups, peers, schemas, status};
-use crate::backup::copying::{Bound, Offsets};
+use crate::client::bulk::{Bound, Offsets};
 use crate::env::running::RunningInstant;
 use crate::limits::mirror::{STALL_TIMEOUT, STILLNESS};
 use crate::metadata::state::Topic;

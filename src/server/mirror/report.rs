@@ -4,8 +4,8 @@ use super::api::{Report, TopicSize};
 use super::source::Source;
 use super::topics::Survey;
 use super::{Result, Task, access, batches, schemas};
-use crate::backup::copying::{Bound, Offsets, or_empty};
 use crate::client::admin::{Resource, TransactionFilter};
+use crate::client::bulk::{self, Bound, Offsets, or_empty};
 use crate::limits::mirror::STALL_TIMEOUT;
 use crate::protocol::records::BatchError;
 use crate::security::access::AclFilter;
@@ -208,7 +208,7 @@ async fn rights(task: &Task, source: &Source, survey: &Survey, report: &mut Repo
 
 async fn features(source: &Source, report: &mut Report) -> Result<()> {
     let all = source.session().resource_configs().await?;
-    for it in all.into_iter().filter(|it| it.resource != crate::backup::Resource::Group) {
+    for it in all.into_iter().filter(|it| it.resource != bulk::Resource::Group) {
         report.not_copied.push(format!(
             "the configs of {}: {}",
             it.resource.label(&it.name),

@@ -5,13 +5,13 @@ use super::follower::{Effect, Follower};
 use super::source::{Topics, same_topic};
 use super::status::Progress;
 use super::{Error, Result, logs};
+use crate::client::requests::fetch_row;
 use crate::limits::mirror::PARTITION_BYTES_MAX;
 use crate::metadata::state::bounds::Advance;
 use crate::metadata::state::mirror::{Checkpoint, Link, Place};
 use crate::partition::Appended;
 use crate::partition::Partition;
 use crate::protocol::Str;
-use crate::protocol::messages::fetch::FetchPartition;
 use crate::types::{LeaderEpoch, NodeId, Offset, TimestampMs, TopicId};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -125,17 +125,12 @@ impl Slot {
             .take_if(|end| self.partition.offsets().is_ok_and(|it| it.high_watermark >= *end));
         let ((fetch_offset, last_epoch), (_, current_leader_epoch)) =
             (self.follower.wanted()?, self.route.filter(|_| self.awaited.is_none())?);
+        let index = self.partition.topic_partition().partition.0;
+        let mut row = fetch_row(index, current_leader_epoch, fetch_offset, PARTITION_BYTES_MAX);
         // A source that was rolled back does not know the epoch. The overlap decides then.
-        let last_fetched_epoch =
-            if last_epoch <= current_leader_epoch { last_epoch } else { LeaderEpoch::NONE };
-        let row = FetchPartition {
-            partition: self.partition.topic_partition().partition,
-            current_leader_epoch,
-            fetch_offset,
-            last_fetched_epoch,
-            partition_max_bytes: PARTITION_BYTES_MAX as i32,
-            ..Default::default()
-        };
+        if last_epoch <= current_leader_epoch {
+            row.last_fetched_epoch = last_epoch;
+        }
         Some(Wanted { topic: self.name.clone(), topic_id: self.source_id, row })
     }
 

@@ -2,25 +2,22 @@
 
 use super::api::{self, Command, Lineage};
 use super::{Error, Result, Task, fail};
-use crate::backup::copying::{Bound, Offsets};
-use crate::backup::{Meter, Session};
+use crate::client::bulk::{Bound, Bulk, Offsets};
 use crate::client::cluster::Purpose;
 use crate::client::cluster::TopicInfo;
+use crate::client::requests::{self, FETCH_BY_NAME};
 use crate::client::{self, Address, ClusterOptions, Security};
 use crate::client::{Admin, Cluster};
 use crate::limits::mirror::{FETCH_WAIT_MS, RETRY_TIMEOUT, STALL_TIMEOUT};
 use crate::metadata::state::INTERNAL_TOPICS;
 use crate::metadata::state::mirror::{Login, Settings};
 use crate::partition::Isolation;
-use crate::protocol::messages::fetch::{FetchPartition, FetchRequest, FetchTopic, PartitionData};
-use crate::protocol::{ErrorCode, Str};
+use crate::protocol::ErrorCode;
+use crate::protocol::messages::fetch::PartitionData;
 use crate::schema_client::{self, Outside, Registry};
-use crate::types::{Offset, PartitionIndex, TopicId};
+use crate::types::{Offset, TopicId};
 use std::collections::BTreeMap;
 use std::sync::Arc;
-
-/// The last version of Fetch that names topics.
-pub(super) const FETCH_BY_NAME: i16 = 12;
 
 pub(super) type Topics = BTreeMap<String, Arc<TopicInfo>>;
 
@@ -29,7 +26,6 @@ pub(super) struct Source {
     pub(super) admin: Admin,
     pub(super) id: String,
     pub(super) settings: Settings,
-    meter: Meter<'static>,
 }
 
 /// Refuses settings that would send a node's own files or variables to the source.
@@ -83,7 +79,6 @@ impl Source {
             cluster,
             id,
             settings: settings.clone(),
-            meter: Meter::new(&|_| ()),
         })
     }
 
@@ -110,8 +105,8 @@ impl Source {
         ))
     }
 
-    pub(super) fn session(&self) -> Session<'_> {
-        Session::new(Arc::clone(&self.cluster), &self.meter, RETRY_TIMEOUT, None)
+    pub(super) fn session(&self) -> Bulk {
+        Bulk::new(Arc::clone(&self.cluster), RETRY_TIMEOUT)
     }
 
     /// The topics that can be mirrored, as they are now.
@@ -134,14 +129,11 @@ impl Source {
     }
 
     pub(super) async fn offsets(&self, topics: &Topics, bound: Bound) -> Result<Offsets> {
-        let (session, names) = (self.session(), Vec::from_iter(topics.keys().map(String::as_str)));
-        let all = || {
-            topics.values().flat_map(|it| {
+        let all =
+            Vec::from_iter(topics.values().flat_map(|it| {
                 (0..).take(it.partitions.len()).map(|index| (it.name.as_str(), index))
-            })
-        };
-        Ok(Box::pin(session.retrying(Some(&names), async || session.offsets(all(), bound).await))
-            .await?)
+            }));
+        Ok(Box::pin(self.session().retry_offsets(&all, bound)).await?)
     }
 
     /// Batches of one partition; it waits for them if `bytes` exceeds 1.
@@ -157,28 +149,11 @@ impl Source {
         let read = async || {
             let leaderless =
                 || client::Error::refused("the source", ErrorCode::LeaderNotAvailable, None);
-            let (node, current_leader_epoch) =
-                self.cluster.leader(&topic.name, index).ok_or_else(leaderless)?;
-            let row = FetchPartition {
-                partition: PartitionIndex(index),
-                current_leader_epoch,
-                fetch_offset,
-                partition_max_bytes: bytes as i32,
-                ..Default::default()
-            };
-            let topics = vec![FetchTopic {
-                topic: Str::from(&topic.name),
-                topic_id: topic.id,
-                partitions: vec![row],
-                ..Default::default()
-            }];
-            let request = FetchRequest {
-                isolation_level: i8::from(isolation == Isolation::ReadCommitted),
-                max_wait_ms: FETCH_WAIT_MS,
-                min_bytes: i32::from(bytes > 1),
-                topics,
-                ..Default::default()
-            };
+            let (node, epoch) = self.cluster.leader(&topic.name, index).ok_or_else(leaderless)?;
+            let row = requests::fetch_row(index, epoch, fetch_offset, bytes);
+            let rows = [(&*topic.name, topic.id, row)];
+            let mut request = requests::fetch(rows, FETCH_WAIT_MS, (bytes > 1).into(), usize::MAX);
+            request.isolation_level = i8::from(isolation == Isolation::ReadCommitted);
             let version_max = if topic.id.is_zero() { FETCH_BY_NAME } else { i16::MAX };
             let response = self
                 .cluster

@@ -7,13 +7,11 @@ use super::plan::listed;
 use super::{Error, Session};
 use crate::client;
 use crate::client::admin::QuotaChange;
-use crate::env::rng;
+use crate::client::bulk::{is_missing, or_empty};
 use crate::protocol::ErrorCode;
-use crate::protocol::messages::describe_transactions::DescribeTransactionsRequest;
 use crate::security::access::{
     Acl, AclFilter, Entity, QuotaKind, Rules, ScramCredential, ScramMechanism, check_user_name,
 };
-use crate::types::TopicId;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use serde::{Deserialize, Serialize};
@@ -142,19 +140,6 @@ impl Quotas {
     }
 }
 
-/// A cluster without an authoriser, or of an older release, has nothing to list.
-pub fn or_empty<T>(listed: Result<Vec<T>, client::Error>) -> Result<Vec<T>, client::Error> {
-    match listed {
-        Err(error) if is_missing(&error) => Ok(Vec::new()),
-        listed => listed,
-    }
-}
-
-fn is_missing(error: &client::Error) -> bool {
-    matches!(error, client::Error::Unsupported { .. })
-        || error.code() == Some(ErrorCode::SecurityDisabled)
-}
-
 fn explain(error: client::Error) -> Error {
     let next = match error.code() {
         Some(ErrorCode::ClusterAuthorizationFailed) => {
@@ -183,19 +168,6 @@ impl Session<'_> {
             .filter_map(|it| Some(Credential::new(&it.user, it.mechanism, it.stored.as_ref()?)));
         let quotas = Quotas::group(quotas.iter().map(|it| (&it.entity, it.kind, it.rate.get())));
         Ok(Access { credentials: credentials.collect(), acls, quotas })
-    }
-
-    /// Listings silently omit what a principal may not describe. An unused name tells whether it may
-    /// describe every topic and transactional id; if not, the snapshot cannot be called atomic.
-    pub async fn is_restricted(&self) -> bool {
-        let name = format!("purlin-backup-{}", TopicId(rng::id_bytes()));
-        let transactional_ids = vec![name.as_str().into()];
-        let request = DescribeTransactionsRequest { transactional_ids, ..Default::default() };
-        let states = self.cluster.ask_any(&request).await.map(|it| it.transaction_states);
-        let topic = self.admin.describe_configs(&client::admin::Resource::Topic(name), false).await;
-        let mut codes = states.iter().flatten().map(|state| state.error_code);
-        codes.any(|code| code == ErrorCode::TransactionalIdAuthorizationFailed)
-            || topic.is_err_and(|error| error.code() == Some(ErrorCode::TopicAuthorizationFailed))
     }
 
     /// Checks that the target can take `saved`, and leaves out what it has already.
@@ -248,7 +220,6 @@ impl Session<'_> {
         Ok(additions)
     }
 
-    /// Runs before any record is loaded, so that no topic is readable without its ACLs.
     pub(super) async fn restore_rights(&self, additions: &Additions<'_>) -> Result<(), Error> {
         let add = async || {
             self.admin.import_users(&additions.credentials).await?;
@@ -257,7 +228,6 @@ impl Session<'_> {
         self.retrying(Some(&[]), add).await.map_err(explain)
     }
 
-    /// Runs after the records are loaded, so that the quotas do not throttle the restore.
     pub(super) async fn restore_quotas(&self, additions: &Additions<'_>) -> Result<(), Error> {
         let add = async || self.admin.alter_quotas(&additions.quotas).await;
         self.retrying(Some(&[]), add).await.map_err(explain)

@@ -3,11 +3,11 @@
 //! The order is the guarantee: a group commits only offsets that it has read, so every saved group
 //! offset lies within the saved records.
 
-use super::configs::Described;
-use super::format::{Configs, Partition, Resource, Snapshot, Topic};
-use super::session::{Bound, Offsets, offset_of};
+use super::format::{Partition, Snapshot, Topic};
+use super::inventory::{INVENTORY, Kind};
 use super::transactions::TRANSACTIONS_TOPIC;
 use super::{Error, Session, TopicFilter};
+use crate::client::bulk::{Bound, Configs, Described, Offsets, Resource, offset_of};
 use crate::client::{self, cluster::TopicInfo};
 use crate::env::clock::{Clock as _, SystemClock};
 use crate::limits::backup::{CUT_ATTEMPTS, REDRIVE_PAUSE, REDRIVE_WAIT};
@@ -103,7 +103,8 @@ async fn try_cut(session: &Session<'_>, filter: &TopicFilter) -> Result<(Snapsho
     let listed = session.retrying(Some(&[]), async || session.all_topics().await).await?;
     let infos: Vec<_> = listed.topics.into_values().filter(|it| is_wanted(it, filter)).collect();
     let names: Vec<&str> = infos.iter().map(|topic| topic.name.as_str()).collect();
-    let mut topic_configs = session.describe(Resource::Topic, &names, TopicConfigs::from).await?;
+    let mut topic_configs =
+        session.describe(Resource::Topic, &names, None, TopicConfigs::from).await?;
     let restoring = topic_configs
         .iter_mut()
         .filter_map(|(name, it)| it.own.remove(RESTORE_CONFIG).map(|_| name.clone()));
@@ -118,14 +119,24 @@ async fn try_cut(session: &Session<'_>, filter: &TopicFilter) -> Result<(Snapsho
     for name in restoring {
         session.meter.warn(format!("topic '{name}' is being restored, so it may be incomplete"));
     }
-    let configs = session.resource_configs().await?;
-    let listed = session.list_groups().await?;
-    let groups = session.read_groups(&listed).await?;
-    let share_groups = session.read_share_groups(&listed).await?;
+    let (mut snapshot, mut listed) = (Snapshot { taken_ms, ..Default::default() }, Vec::new());
+    for kind in INVENTORY {
+        match kind {
+            Kind::Settings => snapshot.configs = session.resource_configs().await?,
+            Kind::Groups => {
+                listed = session.list_groups().await?;
+                snapshot.groups = session.read_groups(&listed).await?;
+            }
+            Kind::Queues => snapshot.share_groups = session.read_share_groups(&listed).await?,
+            // Their ends are read below, after all positions.
+            Kind::Topics => {}
+            // No offset depends on them, so `take` reads them after the cut.
+            Kind::Rights | Kind::Quotas | Kind::Schemas => {}
+        }
+    }
     let read = async || read_bounds(session, filter, &infos, &topic_configs, taken_ms).await;
     let Bounds { topics, atomic, has_all_partitions } = session.retrying(None, read).await?;
-    let mut snapshot =
-        Snapshot { taken_ms, atomic, configs, topics, groups, share_groups, ..Default::default() };
+    (snapshot.topics, snapshot.atomic) = (topics, atomic);
     snapshot.fit_groups();
     session.save_lineage(&mut snapshot.topics).await?;
     Ok((snapshot, has_all_partitions))

@@ -5,7 +5,9 @@
 use super::Error;
 use super::access::{self, Access};
 use super::schemas;
-use super::shares::{self, ShareGroup, SharePartition};
+use crate::client::bulk::{
+    Configs, Group, GroupOffset, ResourceConfigs, ShareGroup, SharePartition,
+};
 use crate::limits::backup::OFFSET_MAX;
 use crate::types::{LeaderEpoch, Offset, TimestampMs, TopicId, TopicName};
 use serde::de::DeserializeOwned;
@@ -15,7 +17,8 @@ use std::path::Path;
 
 const MAGIC: &str = "purlin-backup";
 const VERSION: u32 = 1;
-const EXTENSIONS: [&str; 3] = [access::EXTENSION, shares::EXTENSION, schemas::EXTENSION];
+const SHARE_GROUPS: &str = "share_groups";
+const EXTENSIONS: [&str; 3] = [access::EXTENSION, SHARE_GROUPS, schemas::EXTENSION];
 
 /// The names of a backup's files.
 pub(super) mod layout {
@@ -34,9 +37,6 @@ pub(super) mod layout {
         name.ends_with(".log")
     }
 }
-
-/// Config values by key.
-pub(super) type Configs = BTreeMap<String, String>;
 
 /// The complete snapshots of a directory. Replacing it commits a snapshot.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -84,25 +84,6 @@ pub(super) struct Snapshot {
     pub(super) schemas: Vec<serde_json::Value>,
 }
 
-/// A kind of resource with configs.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum Resource {
-    Topic,
-    /// The defaults of all brokers.
-    Cluster,
-    Group,
-    ClientMetrics,
-}
-
-/// The dynamic configs of a resource other than a topic.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct ResourceConfigs {
-    pub resource: Resource,
-    pub name: String,
-    pub values: Configs,
-}
-
 /// One topic.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(super) struct Topic {
@@ -148,22 +129,6 @@ pub(super) struct Chunk {
     pub(super) records: u64,
     pub(super) last_epoch: LeaderEpoch,
     pub(super) max_timestamp: TimestampMs,
-}
-
-/// The committed offsets of one group.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct Group {
-    pub name: String,
-    pub offsets: Vec<GroupOffset>,
-}
-
-/// One committed offset.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct GroupOffset {
-    pub topic: String,
-    pub partition: i32,
-    pub offset: Offset,
-    pub metadata: String,
 }
 
 /// The size of a snapshot.

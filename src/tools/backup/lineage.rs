@@ -1,29 +1,22 @@
 //! Records which topic a restored one continues. Topic ids change with a restore, and connectors
 //! store their offsets by id.
 
-use super::configs::{Change, describe_request, described};
-use super::format::{Resource, Topic};
+use super::format::Topic;
 use super::{Error, Session};
 use crate::client;
+use crate::client::bulk::{Change, Resource};
 use crate::limits::CONFIG_VALUE_BYTES_MAX;
-use crate::limits::backup::RESOURCES_PER_REQUEST;
-use crate::protocol::{ErrorCode, Str};
+use crate::protocol::ErrorCode;
 use crate::types::restore::{Ancestor, LINEAGE_CONFIG};
 
 impl Session<'_> {
     /// Adds the lineage of topics that were themselves restored to their saved configs.
     pub(super) async fn save_lineage(&self, topics: &mut [Topic]) -> Result<(), client::Error> {
-        for topics in topics.chunks_mut(RESOURCES_PER_REQUEST) {
-            let names: Vec<&str> = topics.iter().map(|topic| topic.name.as_str()).collect();
-            let mut request = describe_request(Resource::Topic, &names);
-            for resource in &mut request.resources {
-                resource.configuration_keys = Some(vec![Str::from_static(LINEAGE_CONFIG)]);
-            }
-            let ask = async || described(Resource::Topic, self.cluster.ask_any(&request).await?);
-            let mut found = self.retrying(Some(&[]), ask).await?;
-            for topic in topics {
-                topic.configs.extend(found.remove(&topic.name).unwrap_or_default().own);
-            }
+        let names: Vec<&str> = topics.iter().map(|topic| topic.name.as_str()).collect();
+        let keys = Some(&[LINEAGE_CONFIG][..]);
+        let mut found = self.describe(Resource::Topic, &names, keys, |it| it.own).await?;
+        for topic in topics {
+            topic.configs.extend(found.remove(&topic.name).unwrap_or_default());
         }
         Ok(())
     }

@@ -3,9 +3,9 @@
 use super::chunk::ChunkReader;
 use super::format::{Partition, Topic};
 use super::rewrite::Rewriter;
-use super::session::{BROKER_TIMEOUT_MS, check, omitted};
 use super::{Error, Session, Store};
 use crate::client;
+use crate::client::bulk::{BROKER_TIMEOUT_MS, check, omitted};
 use crate::protocol::messages::delete_records::{
     DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic,
 };

@@ -10,14 +10,13 @@
 
 mod access;
 mod chunk;
-mod configs;
 mod copy;
 mod cut;
 mod directory;
 mod error;
 mod format;
 mod gaps;
-mod groups;
+pub mod inventory;
 mod lineage;
 mod load;
 mod meter;
@@ -28,7 +27,6 @@ mod rewrite;
 mod schemas;
 mod selection;
 mod session;
-mod shares;
 mod source;
 mod store;
 mod subjects;
@@ -38,7 +36,6 @@ mod transactions;
 mod verify;
 
 pub use error::Error;
-pub use format::Resource;
 pub use format::Summary;
 pub use meter::Meter;
 pub use meter::Progress;
@@ -55,11 +52,8 @@ pub use verify::verify;
 
 /// The rules that mirrors share with backups.
 pub mod copying {
-    pub use super::access::or_empty;
-    pub use super::configs::{Described, describe_request, described};
     pub use super::copy::select;
     pub use super::rewrite::Rewriter;
-    pub use super::session::{Bound, Offsets};
 }
 
 #[cfg(test)]

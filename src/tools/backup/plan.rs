@@ -1,10 +1,10 @@
 //! Comparing a snapshot with the target cluster, without changing it.
 
-use super::configs::Change;
-use super::format::{Configs, Resource, Snapshot, Topic};
-use super::session::{Bound, Offsets, concurrently, offset_of};
-use super::shares::is_share_group;
+use super::format::{Snapshot, Topic};
 use super::{Error, RestoreOptions, Session};
+use crate::client::bulk::{
+    Bound, Change, Configs, Offsets, Resource, concurrently, is_share_group, offset_of,
+};
 use crate::client::{self, admin::NewTopic};
 use crate::env::rng;
 use crate::protocol::ErrorCode;
@@ -169,7 +169,9 @@ impl<'a> Job<'a> {
         let names = self.snapshot.topics.iter().map(|topic| topic.name.as_str());
         let existing: Vec<&str> = names.filter(|name| target.topics.contains_key(*name)).collect();
         let markers = session
-            .describe(Resource::Topic, &existing, |mut configs| configs.own.remove(RESTORE_CONFIG))
+            .describe(Resource::Topic, &existing, None, |mut configs| {
+                configs.own.remove(RESTORE_CONFIG)
+            })
             .await?;
         let mut survey = Survey::default();
         let (mut unmarked, mut resized) = (Vec::new(), false);
@@ -275,7 +277,7 @@ impl<'a> Job<'a> {
         for saved in &self.snapshot.configs {
             let (resource, name) = (saved.resource, saved.name.clone());
             let current: BTreeMap<String, Configs> =
-                self.session.describe(resource, &[&name], |configs| configs.own).await?;
+                self.session.describe(resource, &[&name], None, |configs| configs.own).await?;
             let mut values = Vec::new();
             for (key, value) in &saved.values {
                 match current.get(&name).and_then(|current| current.get(key)) {

@@ -3,15 +3,15 @@
 //! The target holds all state of a run: the markers say which topics belong to it, and the log ends
 //! say how far it is. Every step can be repeated.
 
-use super::configs::{describe_request, described};
-use super::format::{Resource, Snapshot, Summary, Topic};
+use super::format::{Snapshot, Summary, Topic};
+use super::inventory::{INVENTORY, Kind};
 use super::load::{Loaded, Loader};
 use super::plan::{Job, Plan, listed, topic_marker};
-use super::session::{concurrently, offset_of};
 use super::tier::{Attachments, TierReport};
 use super::transactions::warn_unless_atomic;
 use super::verify::{verify_snapshot, warn_of_pending, warn_unless_caught_up};
 use super::{Error, Session, Store, TopicFilter};
+use crate::client::bulk::{Resource, concurrently, described, offset_of};
 use crate::client::{self};
 use crate::env::clock::{Clock as _, SystemClock};
 use crate::protocol::ErrorCode;
@@ -202,9 +202,33 @@ impl<'a> Job<'a> {
 
     async fn run(&self, origin: Origin<'_>, plan: &Plan<'a>) -> Result<Vec<Loaded>, Error> {
         let session = self.session;
-        session.restore_rights(&plan.access).await?;
-        session.import_schemas(&self.snapshot.schemas, false).await?;
-        session.alter(&plan.configs, false).await?;
+        let (mut topics, mut loaded) = Default::default();
+        for kind in INVENTORY {
+            match kind {
+                Kind::Rights => session.restore_rights(&plan.access).await?,
+                Kind::Schemas => session.import_schemas(&self.snapshot.schemas, false).await?,
+                Kind::Settings => session.alter(&plan.configs, false).await?,
+                Kind::Topics => (topics, loaded) = self.load_topics(origin, plan).await?,
+                Kind::Groups => self.commit_groups(&topics).await?,
+                Kind::Queues => self.restore_queues(&topics).await?,
+                Kind::Quotas => session.restore_quotas(&plan.access).await?,
+            }
+        }
+        session.meter.begin("opening the topics", 0);
+        let releases: Vec<_> = topics.iter().map(|topic| self.release(topic)).collect();
+        session.alter(&releases, false).await?;
+        if let Some(last) = topics.last() {
+            self.wait_released(&last.name).await;
+        }
+        Ok(loaded)
+    }
+
+    async fn load_topics(
+        &self,
+        origin: Origin<'_>,
+        plan: &Plan<'a>,
+    ) -> Result<(Vec<&'a Topic>, Vec<Loaded>), Error> {
+        let session = self.session;
         let loading = self.create_topics(plan).await?;
         let topics: Vec<&Topic> = loading.iter().map(|(topic, _)| *topic).collect();
         let ends = self.ends(&topics).await?;
@@ -233,15 +257,7 @@ impl<'a> Job<'a> {
         if self.options.rename.is_none() {
             session.restore_lineage(&topics).await?;
         }
-        self.commit_groups(&topics).await?;
-        session.restore_quotas(&plan.access).await?;
-        session.meter.begin("opening the topics", 0);
-        let releases: Vec<_> = topics.iter().map(|topic| self.release(topic)).collect();
-        session.alter(&releases, false).await?;
-        if let Some(last) = topics.last() {
-            self.wait_released(&last.name).await;
-        }
-        Ok(loaded)
+        Ok((topics, loaded))
     }
 
     /// Returns all marked topics, once the metadata has them.
@@ -286,7 +302,13 @@ impl<'a> Job<'a> {
             session.meter.advance(1, 0);
             Ok::<(), Error>(())
         }))
-        .await?;
+        .await
+        .map(drop)
+    }
+
+    async fn restore_queues(&self, topics: &[&Topic]) -> Result<(), Error> {
+        let session = self.session;
+        let names: BTreeSet<&String> = topics.iter().map(|topic| &topic.name).collect();
         for group in &self.snapshot.share_groups {
             let saved = group.partitions.iter().filter(|entry| names.contains(&entry.topic));
             let jobs = saved.map(|entry| session.restore_share(&group.name, entry));
@@ -299,7 +321,7 @@ impl<'a> Job<'a> {
     /// Waits until the live brokers have applied the last release, and so accept producers.
     async fn wait_released(&self, topic: &str) {
         let session = self.session;
-        let request = describe_request(Resource::Topic, &[topic]);
+        let request = Resource::Topic.request(&[topic], None);
         let applied = async || {
             for node in session.cluster.snapshot().brokers.into_keys() {
                 let configs = described(Resource::Topic, session.call(node, &request).await?)?;

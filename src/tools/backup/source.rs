@@ -2,10 +2,9 @@
 
 use super::Session;
 use super::format::Topic;
-use super::session::{Bound, check, offset_of, omitted};
-use crate::client::Error;
+use crate::client::bulk::{Bound, check, offset_of, omitted};
+use crate::client::{Error, requests};
 use crate::limits::backup::{COLD_FETCH_WAIT_MS, TOPIC_MISSES};
-use crate::protocol::messages::fetch::{FetchPartition, FetchRequest, FetchTopic};
 use crate::protocol::messages::offset_for_leader_epoch::{
     OffsetForLeaderEpochRequest, OffsetForLeaderPartition, OffsetForLeaderTopic,
 };
@@ -166,27 +165,9 @@ impl<'a> Source<'a> {
         offset: Offset,
         max_bytes: usize,
     ) -> Result<Fetched, Error> {
-        let max_bytes = i32::try_from(max_bytes).unwrap_or(i32::MAX);
-        let partition = FetchPartition {
-            partition: PartitionIndex(self.index),
-            current_leader_epoch: epoch,
-            fetch_offset: offset,
-            partition_max_bytes: max_bytes,
-            ..Default::default()
-        };
-        let topic = FetchTopic {
-            topic: Str::from(&self.topic.name),
-            topic_id: self.topic.id,
-            partitions: vec![partition],
-            ..Default::default()
-        };
-        let request = FetchRequest {
-            max_wait_ms: COLD_FETCH_WAIT_MS,
-            min_bytes: 1,
-            max_bytes,
-            topics: vec![topic],
-            ..Default::default()
-        };
+        let row = requests::fetch_row(self.index, epoch, offset, max_bytes);
+        let rows = [(&*self.topic.name, self.topic.id, row)];
+        let request = requests::fetch(rows, COLD_FETCH_WAIT_MS, 1, max_bytes);
         let response = self.session.call(node, &request).await?;
         check(response.error_code, None, || self.what())?;
         let row = response.responses.into_iter().flat_map(|topic| topic.partitions).next();

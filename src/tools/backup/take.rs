@@ -2,9 +2,9 @@
 
 use super::copy::{Copied, Copier, diverged};
 use super::format::{Chunk, Index, Partition, Snapshot, Summary, Topic};
-use super::session::concurrently;
 use super::transactions::warn_unless_atomic;
 use super::{Error, Meter, Session, Store, TopicFilter, cut};
+use crate::client::bulk::concurrently;
 use crate::env::rng;
 use crate::limits::backup::{CHECKPOINT_MS, PASSES};
 use crate::types::{TimestampMs, TopicId};

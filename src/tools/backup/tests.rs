@@ -2,12 +2,13 @@
 
 use super::chunk::{ChunkReader, ChunkWriter};
 use super::copy::select;
-use super::format::{self, Group, GroupOffset, Index, Partition, Snapshot, Topic};
+use super::format::{self, Index, Partition, Snapshot, Topic};
 use super::gaps::{Gaps, Origin};
 use super::rewrite::Rewriter;
 use super::take::inherit;
 use super::{Error, Meter, Store, verify};
 use crate::bucket::faulty::{Fault, Server};
+use crate::client::bulk::{Group, GroupOffset};
 use crate::env::disk::{Disk as _, OpenMode};
 use crate::env::disk_memory::MemoryDisk;
 use crate::env::rng::Seeded;

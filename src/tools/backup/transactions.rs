@@ -4,10 +4,10 @@
 //! some of the markers, and a restore aborts the transaction where its marker is missing.
 
 use super::format::Snapshot;
-use super::session::check;
 use super::{Meter, Session};
 use crate::client::Error;
-use crate::limits::backup::{ATOMIC_CUT_MS, COMMIT_WAIT_MS, PARTITIONS_PER_REQUEST};
+use crate::client::bulk::{PARTITIONS_PER_REQUEST, check};
+use crate::limits::backup::{ATOMIC_CUT_MS, COMMIT_WAIT_MS};
 use crate::protocol::messages::describe_transactions::DescribeTransactionsRequest;
 use crate::protocol::messages::list_transactions::ListTransactionsRequest;
 use crate::protocol::{ErrorCode, Str};

@@ -3,8 +3,8 @@
 use super::chunk::ChunkReader;
 use super::format::{Partition, Snapshot, Summary, Topic};
 use super::plan::listed;
-use super::session::concurrently;
 use super::{Error, Meter, Store};
+use crate::client::bulk::concurrently;
 use std::collections::HashSet;
 use std::path::PathBuf;
 

@@ -1,8 +1,5 @@
 //! Bounds of backup and restore.
 
-/// Partitions that are copied at a time, each with one request in flight.
-pub(crate) const CONCURRENCY: usize = 8;
-
 /// Record bytes in one request or response, unless a single batch is larger.
 pub(crate) const REQUEST_BYTES: usize = 4 * 1024 * 1024;
 
@@ -29,12 +26,6 @@ pub(crate) const MANIFEST_BYTES_MAX: u64 = 1024 * 1024 * 1024;
 
 /// Largest offset in a backup. It bounds the empty batches that fill a gap to 32 MB.
 pub(crate) const OFFSET_MAX: i64 = 1 << 50;
-
-/// Config resources in one request.
-pub(crate) const RESOURCES_PER_REQUEST: usize = 200;
-
-/// Partitions, or transactional ids, in one request.
-pub(crate) const PARTITIONS_PER_REQUEST: usize = 1_000;
 
 /// Consecutive metadata responses without a topic after which it counts as deleted.
 pub(crate) const TOPIC_MISSES: u32 = 3;

@@ -3,11 +3,10 @@
 use super::{Call, Error, to_json, topics};
 use crate::client::admin::{GroupListing, GroupMember, TopicPartition};
 use crate::client::cluster::Snapshot;
+use crate::client::requests::{OFFSET_FETCH_BY_NAME, offset_fetch};
 use crate::console::session::Session;
 use crate::console::survey::{self, Bounds, ByPartition};
 use crate::limits::console::{GROUPS_PER_REQUEST, LAG_SORT_GROUPS_MAX};
-use crate::protocol::Str;
-use crate::protocol::messages::offset_fetch::{OffsetFetchGroup, OffsetFetchRequest};
 use crate::security::access::{Operation, Resource};
 use crate::types::NodeId;
 use futures::StreamExt as _;
@@ -15,9 +14,6 @@ use futures::future::join_all;
 use serde_json::{Value, json};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
-
-/// The last version of OffsetFetch that names topics.
-const OFFSET_FETCH_BY_NAME: i16 = 9;
 
 type Offsets = BTreeMap<TopicPartition, i64>;
 
@@ -73,16 +69,14 @@ async fn committed(
     session: &Session,
     groups: &[GroupListing],
 ) -> BTreeMap<String, Offsets> {
-    let mut by_node: BTreeMap<NodeId, Vec<OffsetFetchGroup>> = BTreeMap::new();
+    let mut by_node: BTreeMap<NodeId, Vec<&str>> = BTreeMap::new();
     for one in groups {
-        let group_id = Str::from(one.group.as_str());
-        let all_topics = OffsetFetchGroup { group_id, topics: None, ..Default::default() };
-        by_node.entry(one.coordinator).or_default().push(all_topics);
+        by_node.entry(one.coordinator).or_default().push(&one.group);
     }
     let mut calls = Vec::new();
     for (node, groups) in by_node {
         for groups in groups.chunks(GROUPS_PER_REQUEST) {
-            let request = OffsetFetchRequest { groups: groups.to_vec(), ..Default::default() };
+            let request = offset_fetch(groups);
             calls.push(survey::promptly(async move {
                 let connection = session.cluster.broker(node).await?;
                 connection.call_within(&request, survey::NODE_WAIT, OFFSET_FETCH_BY_NAME).await

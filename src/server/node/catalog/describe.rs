@@ -1,7 +1,8 @@
 //! The part of the catalog that the metadata has.
 
-use crate::backup::Resource;
+use crate::backup::inventory::{INVENTORY, Kind};
 use crate::backup::tier::catalog::{Catalog, CatalogTopic};
+use crate::client::bulk::Resource;
 use crate::metadata::Image;
 use crate::metadata::state::configs::named::Named;
 use crate::metadata::state::configs::share::DEAD_LETTER_AUTHOR;
@@ -10,9 +11,26 @@ use crate::metadata::state::{ConfigMap, INTERNAL_TOPICS, Topic};
 use crate::settings;
 use crate::types::NodeId;
 use crate::types::tier::TopicFacts;
+use std::collections::BTreeMap;
 
 /// Topics, configs, users, ACLs and quotas.
 pub(super) fn describe(image: &Image, node: NodeId, statics: &StaticConfigs) -> Catalog {
+    let mut catalog = Catalog::default();
+    for kind in INVENTORY {
+        match kind {
+            Kind::Rights => catalog.set_access(image.state().access()),
+            Kind::Settings => add_settings(&mut catalog, image, node, statics),
+            Kind::Topics => catalog.topics = topics(image, node, statics),
+            // With the rights.
+            Kind::Quotas => {}
+            // The writer asks their coordinators.
+            Kind::Schemas | Kind::Groups | Kind::Queues => {}
+        }
+    }
+    catalog
+}
+
+fn topics(image: &Image, node: NodeId, statics: &StaticConfigs) -> BTreeMap<String, CatalogTopic> {
     let state = image.state();
     let retention = |layers: &ConfigLayers<'_>| {
         let keys = settings::TOPIC.iter().filter(|it| it.protects_records()).map(|it| it.name());
@@ -46,11 +64,14 @@ pub(super) fn describe(image: &Image, node: NodeId, statics: &StaticConfigs) -> 
         configs.extend(set.cloned().unwrap_or_default());
         (it.id.to_string(), topic(it, configs))
     });
-    let mut catalog = Catalog::new(topics.collect(), state.access());
+    topics.collect()
+}
 
+fn add_settings(catalog: &mut Catalog, image: &Image, node: NodeId, statics: &StaticConfigs) {
+    let state = image.state();
     let mut values = state.configs(&ConfigResource::BrokerDefault).cloned().unwrap_or_default();
     if !values.is_empty() {
-        let shown = own.describe_broker();
+        let shown = image.config_layers(None, node, statics).describe_broker();
         values.retain(|key, _| shown.iter().any(|it| it.name == key && !it.sensitive));
     }
     catalog.add_configs(Resource::Cluster, "", values);
@@ -63,7 +84,6 @@ pub(super) fn describe(image: &Image, node: NodeId, statics: &StaticConfigs) -> 
         values.remove(DEAD_LETTER_AUTHOR);
         catalog.add_configs(resource, named.name(), values);
     }
-    catalog
 }
 
 fn topic(topic: &Topic, configs: ConfigMap) -> CatalogTopic {

@@ -6,9 +6,11 @@
 use super::point::{Point, PointTopic};
 use crate::backup::Error;
 use crate::backup::access::Access;
-use crate::backup::format::{self, Configs, Group, GroupOffset, Resource, ResourceConfigs};
-use crate::backup::shares::{ShareGroup, SharePartition};
+use crate::backup::format::{self};
 use crate::bucket::Bucket;
+use crate::client::bulk::{
+    Configs, Group, GroupOffset, Resource, ResourceConfigs, ShareGroup, SharePartition,
+};
 use crate::limits::backup::{LIVE_READ_ATTEMPTS, MANIFEST_BYTES_MAX};
 use crate::security::access::Rules;
 use crate::types::positions::Positions;
@@ -81,8 +83,9 @@ pub struct CatalogTopic {
 }
 
 impl Catalog {
-    pub fn new(topics: BTreeMap<String, CatalogTopic>, rules: &Rules) -> Self {
-        Self { topics, access: Access::of_rules(rules), ..Self::default() }
+    /// Takes the users, ACLs and quotas.
+    pub fn set_access(&mut self, rules: &Rules) {
+        self.access = Access::of_rules(rules);
     }
 
     pub fn add_configs(&mut self, resource: Resource, name: &str, values: Configs) {

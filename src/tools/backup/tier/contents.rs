@@ -8,8 +8,8 @@ use super::point::Point;
 use crate::backup::cut::THROTTLE_KEYS;
 use crate::backup::format::{Partition, Snapshot, Topic};
 use crate::backup::plan::{TIERED_CONFIG, has_flag, listed};
-use crate::backup::session::concurrently;
 use crate::backup::{Error, Meter, RestoreOptions};
+use crate::client::bulk::concurrently;
 use crate::limits::backup::LIVE_READ_ATTEMPTS;
 use crate::remote::heads::{self, Retired};
 use crate::remote::{self, Entry, Home, Manifest, Objects, Store};
@@ -336,8 +336,21 @@ impl<'a> Contents<'a> {
                 listed(&marked)
             ));
         }
-        let Catalog { configs, groups, share_groups, access, schemas, .. } =
-            self.catalog.clone().unwrap_or_default();
+        // Every field is named, so that a restore cannot overlook a new one.
+        let Catalog {
+            configs,
+            groups,
+            share_groups,
+            access,
+            schemas,
+            taken_ms: _,
+            partial_since_ms: _,
+            topics: _,
+            deleted: _,
+            point: _,
+            point_failure: _,
+            former: _,
+        } = self.catalog.clone().unwrap_or_default();
         let mut snapshot = Snapshot {
             cluster: self.cluster.to_string(),
             taken_ms: self.last_write,

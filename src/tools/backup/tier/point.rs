@@ -2,8 +2,8 @@
 //! (docs/contributing/FORMAT.md#restore-points).
 
 use super::catalog::Catalog;
-use crate::backup::format::{Group, Snapshot};
-use crate::backup::shares::ShareGroup;
+use crate::backup::format::Snapshot;
+use crate::client::bulk::{Group, ShareGroup};
 use crate::types::point::{Cut, Saved};
 use crate::types::restore::LINEAGE_CONFIG;
 use crate::types::tier::TopicFacts;

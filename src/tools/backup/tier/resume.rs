@@ -1,10 +1,10 @@
 //! Continuing an interrupted restore, although a live source may have moved on since.
 
 use super::contents::{Contents, Key};
-use crate::backup::format::{Configs, Resource, Snapshot, Topic};
+use crate::backup::format::{Snapshot, Topic};
 use crate::backup::plan::{listed, topic_marker};
-use crate::backup::session::{Bound, offset_of};
 use crate::backup::{Error, Session};
+use crate::client::bulk::{Bound, Configs, Resource, offset_of};
 use crate::types::restore::{Ancestor, LINEAGE_CONFIG, RESTORE_CONFIG};
 use crate::types::{Offset, PartitionIndex, TopicId};
 use std::collections::BTreeSet;
@@ -19,7 +19,7 @@ pub(super) async fn fit_to_target(
     let names = snapshot.topics.iter().map(|topic| topic.name.as_str());
     let existing: Vec<&str> = names.filter(|name| target.topics.contains_key(*name)).collect();
     let markers = session
-        .describe(Resource::Topic, &existing, |mut it| it.own.remove(RESTORE_CONFIG))
+        .describe(Resource::Topic, &existing, None, |mut it| it.own.remove(RESTORE_CONFIG))
         .await?;
     let (mut attached, mut unmarked, mut is_resumed) = (BTreeSet::new(), Vec::new(), false);
     for topic in &mut snapshot.topics {
@@ -75,9 +75,8 @@ pub(super) fn check_kept_ends(
 /// In a marked topic the local start moves last: to the attached end, or to the start of a copy.
 async fn keep_attached_ends(session: &Session<'_>, topic: &mut Topic) -> Result<Vec<Key>, Error> {
     let (name, count) = (topic.name.as_str(), topic.partitions.len());
-    let partitions = || (0..).take(count).map(|index| (name, index));
-    let read = async || session.offsets(partitions(), Bound::LocalStart).await;
-    let local_starts = session.retrying(Some(&[name]), read).await?;
+    let partitions = Vec::from_iter((0..).take(count).map(|index| (name, index)));
+    let local_starts = session.retry_offsets(&partitions, Bound::LocalStart).await?;
     let mut attached = Vec::new();
     for (index, partition) in (0..).zip(&mut topic.partitions) {
         let end = offset_of(&local_starts, name, index)?;

@@ -3,19 +3,14 @@
 //! A restored topic has a new id, and the same records as its ancestor up to the end of the backup.
 //! Beyond that end, equal offsets mean different records.
 
+use crate::client::requests::{TOPIC_RESOURCE, describe_configs};
 use crate::client::{self, Cluster};
 use crate::connect::connector::{Advance, Partition, Sink};
 use crate::connect::error::Error;
-use crate::protocol::messages::describe_configs::{
-    DescribeConfigsRequest, DescribeConfigsResource,
-};
-use crate::protocol::{ErrorCode, Str};
+use crate::protocol::ErrorCode;
 use crate::types::restore::{Ancestor, LINEAGE_CONFIG, RESTORE_CONFIG};
 use crate::types::{Offset, TopicId};
 use std::collections::BTreeMap;
-
-/// Kafka's resource type of a topic.
-const TOPIC_RESOURCE: i8 = 2;
 
 /// The ancestors of the source topics, nearest first.
 pub(super) struct Lineage(BTreeMap<String, Vec<Ancestor>>);
@@ -122,13 +117,8 @@ impl Lineage {
 
 /// `None` without permission to read the topic's configs.
 async fn ancestors(cluster: &Cluster, topic: &str) -> Result<Option<Vec<Ancestor>>, Error> {
-    let resource = DescribeConfigsResource {
-        resource_type: TOPIC_RESOURCE,
-        resource_name: Str::from(topic),
-        configuration_keys: Some([LINEAGE_CONFIG, RESTORE_CONFIG].map(Str::from_static).into()),
-        ..Default::default()
-    };
-    let request = DescribeConfigsRequest { resources: vec![resource], ..Default::default() };
+    let request =
+        describe_configs(TOPIC_RESOURCE, &[topic], Some(&[LINEAGE_CONFIG, RESTORE_CONFIG]));
     let response = cluster.ask_any(&request).await?;
     let what = format!("the settings of topic {topic}");
     let result = response.results.first();

@@ -1,22 +1,47 @@
 //! Reading and changing configs, many resources to a request.
+//!
+//! The serialised types are part of the formats of backups and catalogs.
 
-use super::Session;
-use super::format::{Configs, Resource, ResourceConfigs};
-use super::session::{check, omitted};
-use crate::client::Error;
-use crate::limits::backup::RESOURCES_PER_REQUEST;
-use crate::protocol::messages::describe_configs::{
-    DescribeConfigsRequest, DescribeConfigsResource, DescribeConfigsResponse,
+use super::{Bulk, check, omitted};
+use crate::client::{Error, requests};
+use purlin_base::protocol::messages::describe_configs::{
+    DescribeConfigsRequest, DescribeConfigsResponse,
 };
-use crate::protocol::messages::incremental_alter_configs::{
+use purlin_base::protocol::messages::incremental_alter_configs::{
     AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,
 };
-use crate::protocol::messages::list_config_resources::ListConfigResourcesRequest;
-use crate::protocol::{ErrorCode, Str};
+use purlin_base::protocol::messages::list_config_resources::ListConfigResourcesRequest;
+use purlin_base::protocol::{ErrorCode, Str};
+use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
 /// Kafka's config sources for a broker's own dynamic and static settings.
 const BROKER_SOURCES: [i8; 2] = [2, 4];
+
+/// Config resources in one request.
+const RESOURCES_PER_REQUEST: usize = 200;
+
+/// Config values by key.
+pub type Configs = BTreeMap<String, String>;
+
+/// A kind of resource with configs.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Resource {
+    Topic,
+    /// The defaults of all brokers.
+    Cluster,
+    Group,
+    ClientMetrics,
+}
+
+/// The dynamic configs of a resource other than a topic.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct ResourceConfigs {
+    pub resource: Resource,
+    pub name: String,
+    pub values: Configs,
+}
 
 /// The configs of one resource, by where their values come from.
 #[derive(Debug, Default)]
@@ -30,10 +55,10 @@ pub struct Described {
 
 /// Keys to set, or to delete, on one resource.
 #[derive(Debug)]
-pub(super) struct Change {
-    pub(super) resource: Resource,
-    pub(super) name: String,
-    pub(super) values: Vec<(String, Option<String>)>,
+pub struct Change {
+    pub resource: Resource,
+    pub name: String,
+    pub values: Vec<(String, Option<String>)>,
 }
 
 impl Resource {
@@ -47,6 +72,11 @@ impl Resource {
         }
     }
 
+    /// The request for the `keys` of these resources, or for all of them.
+    pub fn request(self, names: &[&str], keys: Option<&[&'static str]>) -> DescribeConfigsRequest {
+        requests::describe_configs(self.on_wire().0, names, keys)
+    }
+
     pub fn label(self, name: &str) -> String {
         match self {
             Self::Topic => format!("topic '{name}'"),
@@ -55,17 +85,6 @@ impl Resource {
             Self::Group => format!("group '{name}'"),
         }
     }
-}
-
-/// Describes all keys of the resources.
-pub fn describe_request(resource: Resource, names: &[&str]) -> DescribeConfigsRequest {
-    let resources = names.iter().map(|name| DescribeConfigsResource {
-        resource_type: resource.on_wire().0,
-        resource_name: Str::from(*name),
-        configuration_keys: None,
-        ..Default::default()
-    });
-    DescribeConfigsRequest { resources: resources.collect(), ..Default::default() }
 }
 
 /// The configs by resource name. Topics that do not exist are left out.
@@ -96,17 +115,18 @@ pub fn described(
     Ok(all)
 }
 
-impl Session<'_> {
+impl Bulk {
     /// Describes the resources, and keeps what `reduce` makes of each.
-    pub(super) async fn describe<T>(
+    pub async fn describe<T>(
         &self,
         resource: Resource,
         names: &[&str],
+        keys: Option<&[&'static str]>,
         reduce: impl Fn(Described) -> T,
     ) -> Result<BTreeMap<String, T>, Error> {
         let mut all = BTreeMap::new();
         for names in names.chunks(RESOURCES_PER_REQUEST) {
-            let request = describe_request(resource, names);
+            let request = resource.request(names, keys);
             let ask = async || described(resource, self.cluster.ask_any(&request).await?);
             let found = self.retrying(Some(&[]), ask).await?;
             all.extend(found.into_iter().map(|(name, configs)| (name, reduce(configs))));
@@ -123,7 +143,7 @@ impl Session<'_> {
                 _ => self.retrying(Some(&[]), async || self.resource_names(resource).await).await?,
             };
             let names: Vec<&str> = names.iter().map(String::as_str).collect();
-            let found = self.describe(resource, &names, |configs| configs.own).await?;
+            let found = self.describe(resource, &names, None, |configs| configs.own).await?;
             let set = found.into_iter().filter(|(_, values)| !values.is_empty());
             all.extend(set.map(|(name, values)| ResourceConfigs { resource, name, values }));
         }
@@ -145,7 +165,7 @@ impl Session<'_> {
     }
 
     /// Applies the changes, or only validates them.
-    pub(super) async fn alter(&self, changes: &[Change], validate_only: bool) -> Result<(), Error> {
+    pub async fn alter(&self, changes: &[Change], validate_only: bool) -> Result<(), Error> {
         for changes in changes.chunks(RESOURCES_PER_REQUEST) {
             let resources = changes.iter().map(Change::on_wire).collect();
             let request =

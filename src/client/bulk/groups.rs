@@ -1,26 +1,40 @@
 //! Reading and committing the offsets of groups.
+//!
+//! The serialised types are part of the formats of backups and catalogs.
 
-use super::Session;
-use super::format::{Group, GroupOffset};
-use super::session::{check, concurrently};
 use super::shares::is_share_group;
-use crate::client::Error;
+use super::{Bulk, PARTITIONS_PER_REQUEST, check, concurrently};
 use crate::client::admin::GroupListing;
 use crate::client::group::coordinator::Coordinator;
-use crate::limits::backup::PARTITIONS_PER_REQUEST;
-use crate::protocol::messages::offset_commit::{
+use crate::client::{Error, requests};
+use purlin_base::protocol::messages::offset_commit::{
     OffsetCommitPartition, OffsetCommitRequest, OffsetCommitResponse, OffsetCommitTopic,
 };
-use crate::protocol::messages::offset_fetch::{
-    OffsetFetchGroup, OffsetFetchRequest, OffsetFetchResponse,
-};
-use crate::protocol::{ErrorCode, Str};
-use crate::types::{Offset, PartitionIndex};
+use purlin_base::protocol::messages::offset_fetch::OffsetFetchResponse;
+use purlin_base::protocol::{ErrorCode, Str};
+use purlin_base::types::{Offset, PartitionIndex};
+use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
 const OFFSETS_TOPIC: &str = "__consumer_offsets";
 
-impl Session<'_> {
+/// The committed offsets of one group.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct Group {
+    pub name: String,
+    pub offsets: Vec<GroupOffset>,
+}
+
+/// One committed offset.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct GroupOffset {
+    pub topic: String,
+    pub partition: i32,
+    pub offset: Offset,
+    pub metadata: String,
+}
+
+impl Bulk {
     /// Every group.
     pub async fn list_groups(&self) -> Result<Vec<GroupListing>, Error> {
         let list = async |_| self.admin.list_groups().await;
@@ -39,14 +53,8 @@ impl Session<'_> {
 
     async fn read_group(&self, name: &str) -> Result<Group, Error> {
         let coordinator = Coordinator::new(Arc::clone(&self.cluster), name);
-        let group = OffsetFetchGroup { group_id: name.into(), topics: None, ..Default::default() };
         // Without `require_stable`, an open transaction leaves the previous offset in place.
-        let request = OffsetFetchRequest {
-            groups: vec![group],
-            group_id: name.into(),
-            topics: None,
-            ..Default::default()
-        };
+        let request = requests::offset_fetch(&[name]);
         let code = |response: &OffsetFetchResponse| {
             response.groups.first().map_or(response.error_code, |group| group.error_code)
         };
@@ -79,7 +87,7 @@ impl Session<'_> {
 
     /// Commits offsets without leader epochs: those of the source mean nothing here, and would
     /// make a consumer suspect a truncated log.
-    pub(super) async fn commit(&self, group: &str, offsets: &[&GroupOffset]) -> Result<(), Error> {
+    pub async fn commit(&self, group: &str, offsets: &[&GroupOffset]) -> Result<(), Error> {
         let coordinator = Coordinator::new(Arc::clone(&self.cluster), group);
         let row = |entry: &&GroupOffset| OffsetCommitPartition {
             partition_index: PartitionIndex(entry.partition),

@@ -1,16 +1,13 @@
 //! Saving and restoring what share groups have finished.
+//!
+//! The serialised types are part of the formats of backups and catalogs.
 
-use super::Session;
-use super::session::concurrently;
+use super::{Bulk, concurrently};
+use crate::client::Error;
 use crate::client::admin::GroupListing;
-use crate::client::{Admin, Error};
-use crate::protocol::ErrorCode;
-use crate::types::Offset;
+use purlin_base::protocol::ErrorCode;
+use purlin_base::types::Offset;
 use serde::{Deserialize, Serialize};
-use std::sync::Arc;
-
-/// The entry in a manifest's `requires`.
-pub(super) const EXTENSION: &str = "share_groups";
 
 /// One share group.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -31,24 +28,24 @@ pub struct SharePartition {
 
 impl SharePartition {
     /// Drops what lies at or beyond `end`, which would skip the first records after a restore.
-    pub(super) fn fit(&mut self, end: Offset) {
+    pub fn fit(&mut self, end: Offset) {
         self.start = self.start.min(end);
         self.finished.retain(|[first, _]| *first < end);
         self.finished.iter_mut().for_each(|[_, last]| *last = end.plus(-1).min(*last));
     }
 
-    pub(super) fn fits(&self, end: Offset) -> bool {
+    pub fn fits(&self, end: Offset) -> bool {
         let finished = self.finished.iter().flatten().copied();
         [Offset::ZERO, self.start].into_iter().chain(finished).chain([end]).is_sorted()
             && self.finished.last().is_none_or(|[_, last]| *last < end)
     }
 }
 
-pub(super) fn is_share_group(listing: &GroupListing) -> bool {
+pub fn is_share_group(listing: &GroupListing) -> bool {
     listing.kind.as_deref() == Some("share")
 }
 
-impl Session<'_> {
+impl Bulk {
     /// The progress of the share groups among `listed`, by name.
     pub async fn read_share_groups(
         &self,
@@ -61,12 +58,12 @@ impl Session<'_> {
     }
 
     /// Fails on a cluster without share groups.
-    pub(super) async fn read_share_group(&self, name: &str) -> Result<ShareGroup, Error> {
+    pub async fn read_share_group(&self, name: &str) -> Result<ShareGroup, Error> {
         self.retrying(Some(&[]), async || self.try_read_share_group(name).await).await
     }
 
     async fn try_read_share_group(&self, name: &str) -> Result<ShareGroup, Error> {
-        let rows = match Admin::new(Arc::clone(&self.cluster)).share_partitions(name, true).await {
+        let rows = match self.admin.share_partitions(name, true).await {
             Err(error) if error.code() == Some(ErrorCode::GroupIdNotFound) => Default::default(),
             rows => rows?,
         };
@@ -82,16 +79,10 @@ impl Session<'_> {
     }
 
     /// Replaces the group's progress in one partition, whose ranges alone can fill a request.
-    pub(super) async fn restore_share(
-        &self,
-
-        group: &str,
-        saved: &SharePartition,
-    ) -> Result<(), Error> {
-        let (admin, place) =
-            (Admin::new(Arc::clone(&self.cluster)), (saved.topic.as_str(), saved.partition));
+    pub async fn restore_share(&self, group: &str, saved: &SharePartition) -> Result<(), Error> {
+        let place = (saved.topic.as_str(), saved.partition);
         let alter = async || {
-            admin.set_share_progress(group, place, saved.start, &saved.finished, false).await
+            self.admin.set_share_progress(group, place, saved.start, &saved.finished, false).await
         };
         self.retrying(Some(&[]), alter).await
     }

@@ -1,0 +1,239 @@
+//! Requests about a whole cluster, for backups and mirrors: batched, and retried for as long as the
+//! caller allows.
+
+mod configs;
+mod groups;
+mod shares;
+
+pub use configs::{Change, Configs, Described, Resource, ResourceConfigs, described};
+pub use groups::{Group, GroupOffset};
+pub use shares::{ShareGroup, SharePartition, is_share_group};
+
+use super::cluster::{Purpose, Retry, Snapshot};
+use super::requests::{self, Led};
+use super::{Admin, Cluster, Error, admin};
+use crate::env::rng;
+use futures::{StreamExt as _, TryStreamExt as _, stream};
+use purlin_base::logging::tracing;
+use purlin_base::protocol::messages::describe_transactions::DescribeTransactionsRequest;
+use purlin_base::protocol::messages::list_offsets::ListOffsetsPartitionResponse;
+use purlin_base::protocol::{ErrorCode, Request};
+use purlin_base::types::tags::{HORIZON_TAG};
+use purlin_base::types::{LeaderEpoch, NodeId, Offset, TopicId};
+use std::cell::Cell;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Jobs that run at a time, each with one request in flight.
+pub const CONCURRENCY: usize = 8;
+
+/// Partitions, or transactional ids, in one request.
+pub const PARTITIONS_PER_REQUEST: usize = 1_000;
+
+/// Users' log filters name this released target.
+const LOG_TARGET: &str = "purlin::backup::session";
+
+/// How long a broker may wait for replicas before it responds.
+pub const BROKER_TIMEOUT_MS: i32 = 10_000;
+
+/// A bound of a partition's committed records.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Bound {
+    LocalStart = -4,
+    Start = -2,
+    HighWatermark = -1,
+}
+
+/// Offsets by topic name and partition.
+pub type Offsets = BTreeMap<(String, i32), Offset>;
+
+type OffsetRows = BTreeMap<(String, i32), ListOffsetsPartitionResponse>;
+
+/// One task's requests to a cluster.
+pub struct Bulk {
+    pub cluster: Arc<Cluster>,
+    pub admin: Admin,
+    retry_timeout: Duration,
+    has_waited: Cell<bool>,
+}
+
+/// Turns an error code into an error.
+pub fn check(
+    code: ErrorCode,
+    message: Option<&str>,
+    what: impl FnOnce() -> String,
+) -> Result<(), Error> {
+    if code.is_ok() { Ok(()) } else { Err(Error::refused(what(), code, message)) }
+}
+
+/// The error for a response that lacks what was asked for.
+pub fn omitted(what: String) -> Error {
+    Error::refused(what, ErrorCode::UnknownServerError, Some("the response omits it"))
+}
+
+/// Runs a bounded number of jobs at a time, until the first error. Results are unordered.
+pub async fn concurrently<T, E>(
+    jobs: impl IntoIterator<Item = impl Future<Output = Result<T, E>>>,
+) -> Result<Vec<T>, E> {
+    stream::iter(jobs).buffer_unordered(CONCURRENCY).try_collect().await
+}
+
+/// A cluster without an authoriser, or of an older release, has nothing to list.
+pub fn or_empty<T>(listed: Result<Vec<T>, Error>) -> Result<Vec<T>, Error> {
+    match listed {
+        Err(error) if is_missing(&error) => Ok(Vec::new()),
+        listed => listed,
+    }
+}
+
+/// Whether the cluster lacks the feature that was asked about.
+pub fn is_missing(error: &Error) -> bool {
+    matches!(error, Error::Unsupported { .. }) || error.code() == Some(ErrorCode::SecurityDisabled)
+}
+
+impl Bulk {
+    /// A failing request is retried for `retry_timeout`.
+    pub fn new(cluster: Arc<Cluster>, retry_timeout: Duration) -> Self {
+        let admin = Admin::new(Arc::clone(&cluster));
+        Self { cluster, admin, retry_timeout, has_waited: false.into() }
+    }
+
+    /// Repeats an idempotent step after transient errors, with fresh metadata of `topics`. `None`
+    /// refreshes all topics.
+    pub async fn retrying<T>(
+        &self,
+        topics: Option<&[&str]>,
+        mut step: impl AsyncFnMut() -> Result<T, Error>,
+    ) -> Result<T, Error> {
+        let mut retry = Retry::new(self.cluster.backoff(), self.retry_timeout);
+        loop {
+            let error = match step().await {
+                Err(error) if error.is_retriable() && retry.has_time() => error,
+                result => return result,
+            };
+            if error.code() == Some(ErrorCode::KafkaStorageError) && !self.has_waited.replace(true)
+            {
+                tracing::warn!(target: LOG_TARGET, "waiting for the bucket, or for a broker's disk: {error}");
+            }
+            tracing::debug!(target: LOG_TARGET, %error, "retrying");
+            retry.pause().await;
+            // The next attempt reports a cluster that stays unreachable.
+            let _ = self.cluster.refresh(topics).await;
+        }
+    }
+
+    /// All topics, from a broker with a quorum. Tries once.
+    pub async fn all_topics(&self) -> Result<Snapshot, Error> {
+        self.cluster.refresh_from_quorum().await?;
+        Ok(self.cluster.snapshot())
+    }
+
+    /// Listings silently omit what a principal may not describe. An unused name tells whether it may
+    /// describe every topic and transactional id; if not, the snapshot cannot be called atomic.
+    pub async fn is_restricted(&self) -> bool {
+        let name = format!("purlin-backup-{}", TopicId(rng::id_bytes()));
+        let transactional_ids = vec![name.as_str().into()];
+        let request = DescribeTransactionsRequest { transactional_ids, ..Default::default() };
+        let states = self.cluster.ask_any(&request).await.map(|it| it.transaction_states);
+        let topic = self.admin.describe_configs(&admin::Resource::Topic(name), false).await;
+        let mut codes = states.iter().flatten().map(|state| state.error_code);
+        codes.any(|code| code == ErrorCode::TransactionalIdAuthorizationFailed)
+            || topic.is_err_and(|error| error.code() == Some(ErrorCode::TopicAuthorizationFailed))
+    }
+
+    pub fn leader(&self, topic: &str, partition: i32) -> Result<(NodeId, LeaderEpoch), Error> {
+        self.cluster.leader(topic, partition).ok_or_else(|| {
+            let what = format!("partition {topic}-{partition}");
+            Error::refused(what, ErrorCode::LeaderNotAvailable, None)
+        })
+    }
+
+    /// Sends a request once, and gives up early if the cluster fences the broker.
+    pub async fn call<R: Request>(&self, node: NodeId, request: &R) -> Result<R::Response, Error> {
+        let connection = self.cluster.connection(node, Purpose::Fetch).await?;
+        self.cluster.unless_gone(&connection, Vec::new, connection.call(request)).await
+    }
+
+    /// Runs `ask` with the leaders of a coordinators' topic. Each lists only what it coordinates,
+    /// so this fails unless every partition kept its leader throughout.
+    pub async fn ask_coordinators<T>(
+        &self,
+        topic: &str,
+        ask: impl AsyncFnOnce(Vec<NodeId>) -> Result<T, Error>,
+    ) -> Result<T, Error> {
+        self.cluster.refresh(Some(&[topic])).await?;
+        let count = self.cluster.topic(topic).map_or(0, |topic| topic.partitions.len());
+        let partitions = || (0..).take(count).map(|index| (topic, index));
+        let leaders = partitions().map(|(_, index)| self.leader(topic, index).map(|it| it.0));
+        let leaders: BTreeSet<NodeId> = leaders.collect::<Result<_, _>>()?;
+        self.offsets(partitions(), Bound::Start).await?;
+        let result = ask(leaders.into_iter().collect()).await?;
+        self.offsets(partitions(), Bound::Start).await?;
+        Ok(result)
+    }
+
+    /// A bound of each partition, asked of all leaders at once. Tries once.
+    pub async fn offsets<'t>(
+        &self,
+        partitions: impl IntoIterator<Item = (&'t str, i32)>,
+        bound: Bound,
+    ) -> Result<Offsets, Error> {
+        let rows = self.offset_rows(partitions, bound).await?;
+        Ok(rows.into_iter().map(|(place, row)| (place, row.offset)).collect())
+    }
+
+    /// As [`Self::offsets`], with retries.
+    pub async fn retry_offsets(
+        &self,
+        partitions: &[(&str, i32)],
+        bound: Bound,
+    ) -> Result<Offsets, Error> {
+        let topics = Vec::from_iter(BTreeSet::from_iter(partitions.iter().map(|(name, _)| *name)));
+        let read = async || self.offsets(partitions.iter().copied(), bound).await;
+        self.retrying(Some(&topics), read).await
+    }
+
+    /// As [`Self::offsets`], with each partition's whole response.
+    pub async fn offset_rows<'t>(
+        &self,
+        partitions: impl IntoIterator<Item = (&'t str, i32)>,
+        bound: Bound,
+    ) -> Result<OffsetRows, Error> {
+        let mut by_leader: BTreeMap<NodeId, Vec<Led<'_>>> = BTreeMap::new();
+        for (topic, partition) in partitions {
+            let (node, epoch) = self.leader(topic, partition)?;
+            by_leader.entry(node).or_default().push((topic, partition, epoch));
+        }
+        let requests = by_leader.iter().map(|(node, rows)| self.offsets_at(*node, rows, bound));
+        Ok(futures::future::try_join_all(requests).await?.into_iter().flatten().collect())
+    }
+
+    async fn offsets_at(
+        &self,
+        node: NodeId,
+        rows: &[Led<'_>],
+        bound: Bound,
+    ) -> Result<OffsetRows, Error> {
+        let mut offsets = OffsetRows::new();
+        for rows in rows.chunks(PARTITIONS_PER_REQUEST) {
+            let mut request = requests::list_offsets(rows, bound as i64, BROKER_TIMEOUT_MS);
+            request.unknown_tagged_fields.push(HORIZON_TAG, bytes::Bytes::new());
+            for topic in self.call(node, &request).await?.topics {
+                for row in topic.partitions {
+                    let partition = row.partition_index.0;
+                    let what = || format!("the offsets of {}-{partition}", topic.name);
+                    check(row.error_code, None, what)?;
+                    offsets.insert((topic.name.to_string(), partition), row);
+                }
+            }
+        }
+        Ok(offsets)
+    }
+}
+
+/// One entry of [`Bulk::offsets`].
+pub fn offset_of(offsets: &Offsets, topic: &str, partition: i32) -> Result<Offset, Error> {
+    let offset = offsets.get(&(topic.to_owned(), partition)).copied();
+    offset.ok_or_else(|| omitted(format!("the offsets of {topic}-{partition}")))
+}

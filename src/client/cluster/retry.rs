@@ -1,0 +1,109 @@
+//! Repeating an attempt after transient errors, for a limited time.
+
+use crate::client::Error;
+use crate::limits;
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// The attempts of one call. The time limit only prevents further attempts, and interrupts none.
+#[derive(Debug)]
+pub struct Retry {
+    backoff: Backoff,
+    begun: Instant,
+    limit: Duration,
+}
+
+impl Retry {
+    pub fn new(backoff: Backoff, limit: Duration) -> Self {
+        Self { backoff, begun: Instant::now(), limit }
+    }
+
+    /// Repeats an idempotent `attempt` while its errors are transient.
+    pub async fn run<T, F: Future<Output = Result<T, Error>>>(
+        mut self,
+        attempt: impl Fn() -> F,
+    ) -> Result<T, Error> {
+        loop {
+            match attempt().await {
+                Err(error) => self.after(error).await?,
+                done => return done,
+            }
+        }
+    }
+
+    /// Waits for the next attempt. Returns `error` if it is permanent, or the time is up.
+    pub(crate) async fn after(&mut self, error: Error) -> Result<(), Error> {
+        if error.is_retriable() && self.wait().await { Ok(()) } else { Err(error) }
+    }
+
+    /// Waits for the next attempt. Returns false at once if the time is up.
+    pub(crate) async fn wait(&mut self) -> bool {
+        let has_time = self.has_time();
+        if has_time {
+            self.pause().await;
+        }
+        has_time
+    }
+
+    /// Waits for the next attempt, even if the time is up.
+    pub(crate) async fn pause(&mut self) {
+        self.backoff.wait().await;
+    }
+
+    pub(crate) fn has_time(&self) -> bool {
+        self.elapsed() < self.limit
+    }
+
+    pub(crate) fn elapsed(&self) -> Duration {
+        self.begun.elapsed()
+    }
+}
+
+/// Waits that double, up to ten times the first.
+#[derive(Debug)]
+pub struct Backoff {
+    next_ms: u64,
+    ms_max: u64,
+    pub(crate) attempts: u32,
+}
+
+impl Backoff {
+    pub fn new(first_ms: u64) -> Self {
+        Self { next_ms: first_ms, ms_max: first_ms.saturating_mul(10), attempts: 0 }
+    }
+
+    /// Waits that do not grow.
+    pub fn every(wait: Duration) -> Self {
+        let ms = wait.as_millis() as u64;
+        Self { next_ms: ms, ms_max: ms, attempts: 0 }
+    }
+
+    /// The next wait.
+    pub(crate) fn step(&mut self) -> Duration {
+        let wait = Duration::from_millis(self.next_ms);
+        self.next_ms = self.next_ms.saturating_mul(2).min(self.ms_max);
+        self.attempts = self.attempts.saturating_add(1).min(limits::CLIENT_RETRIES_MAX);
+        wait
+    }
+
+    pub async fn wait(&mut self) {
+        tokio::time::sleep(self.step()).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use purlin_base::protocol::ErrorCode::{InvalidRequest, LeaderNotAvailable};
+
+    #[tokio::test(start_paused = true)]
+    async fn only_transient_errors_are_retried_and_only_until_the_limit() {
+        for (code, expected_ms) in [(InvalidRequest, 0), (LeaderNotAvailable, 100 + 200 + 400)] {
+            let begun = Instant::now();
+            let retry = Retry::new(Backoff::new(100), Duration::from_millis(500));
+            let outcome = retry.run(|| async { Err::<(), _>(Error::refused("x", code, None)) });
+            assert_eq!(outcome.await.unwrap_err().code(), Some(code));
+            assert_eq!(begun.elapsed().as_millis(), expected_ms);
+        }
+    }
+}

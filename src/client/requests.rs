@@ -1,0 +1,101 @@
+//! Builds the read requests that several callers send. Each caller chooses its broker and retries.
+
+use purlin_base::protocol::Str;
+use purlin_base::protocol::messages::describe_configs::{
+    DescribeConfigsRequest, DescribeConfigsResource,
+};
+use purlin_base::protocol::messages::fetch::{FetchPartition, FetchRequest, FetchTopic};
+use purlin_base::protocol::messages::list_offsets::{
+    ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic,
+};
+use purlin_base::protocol::messages::offset_fetch::{OffsetFetchGroup, OffsetFetchRequest};
+use purlin_base::types::{LeaderEpoch, NodeId, Offset, PartitionIndex, TopicId};
+
+/// The last version of Fetch that names topics.
+pub const FETCH_BY_NAME: i16 = 12;
+
+/// The last version of OffsetFetch that names topics.
+pub const OFFSET_FETCH_BY_NAME: i16 = 9;
+
+/// Kafka's resource type of a topic.
+pub const TOPIC_RESOURCE: i8 = 2;
+
+/// A topic, a partition, and the leader epoch that the broker must have, if any.
+pub type Led<'a> = (&'a str, i32, LeaderEpoch);
+
+/// The offsets at `timestamp`. The partitions of a topic must be adjacent.
+pub fn list_offsets(partitions: &[Led<'_>], timestamp: i64, timeout_ms: i32) -> ListOffsetsRequest {
+    let row = |&(_, partition, current_leader_epoch): &Led<'_>| ListOffsetsPartition {
+        partition_index: PartitionIndex(partition),
+        current_leader_epoch,
+        timestamp,
+        ..Default::default()
+    };
+    let topics = partitions.chunk_by(|a, b| a.0 == b.0).map(|same| ListOffsetsTopic {
+        name: Str::from(same[0].0),
+        partitions: same.iter().map(row).collect(),
+        ..Default::default()
+    });
+    let topics = topics.collect();
+    ListOffsetsRequest { replica_id: NodeId::NONE, topics, timeout_ms, ..Default::default() }
+}
+
+/// All offsets that the groups have committed. Before version 8, only those of the first group.
+pub fn offset_fetch(groups: &[&str]) -> OffsetFetchRequest {
+    let group =
+        |id: &&str| OffsetFetchGroup { group_id: (*id).into(), topics: None, ..Default::default() };
+    let groups: Vec<_> = groups.iter().map(group).collect();
+    let group_id = groups.first().map(|first| first.group_id.clone()).unwrap_or_default();
+    OffsetFetchRequest { groups, group_id, topics: None, ..Default::default() }
+}
+
+/// One partition of a [`fetch`].
+pub fn fetch_row(index: i32, epoch: LeaderEpoch, from: Offset, bytes_max: usize) -> FetchPartition {
+    FetchPartition {
+        partition: PartitionIndex(index),
+        current_leader_epoch: epoch,
+        fetch_offset: from,
+        partition_max_bytes: int(bytes_max),
+        ..Default::default()
+    }
+}
+
+/// Uncommitted records too, outside of a fetch session. The rows of a topic must be adjacent.
+pub fn fetch<'a>(
+    rows: impl IntoIterator<Item = (&'a str, TopicId, FetchPartition)>,
+    max_wait_ms: i32,
+    bytes_min: usize,
+    bytes_max: usize,
+) -> FetchRequest {
+    let mut topics: Vec<FetchTopic> = Vec::new();
+    for (name, topic_id, row) in rows {
+        match topics.last_mut() {
+            Some(last) if *last.topic == *name => last.partitions.push(row),
+            _ => {
+                let (topic, partitions) = (Str::from(name), vec![row]);
+                topics.push(FetchTopic { topic, topic_id, partitions, ..Default::default() });
+            }
+        }
+    }
+    let (min_bytes, max_bytes) = (int(bytes_min), int(bytes_max));
+    FetchRequest { max_wait_ms, min_bytes, max_bytes, topics, ..Default::default() }
+}
+
+/// The `keys` of each resource, or all of them.
+pub fn describe_configs(
+    resource_type: i8,
+    names: &[&str],
+    keys: Option<&[&'static str]>,
+) -> DescribeConfigsRequest {
+    let resources = names.iter().map(|name| DescribeConfigsResource {
+        resource_type,
+        resource_name: Str::from(*name),
+        configuration_keys: keys.map(|keys| keys.iter().copied().map(Str::from_static).collect()),
+        ..Default::default()
+    });
+    DescribeConfigsRequest { resources: resources.collect(), ..Default::default() }
+}
+
+fn int(number: usize) -> i32 {
+    i32::try_from(number).unwrap_or(i32::MAX)
+}

@@ -1,0 +1,33 @@
+//! What a cluster holds, for all that copy it: backups, catalogs, restores and mirrors.
+//!
+//! Each of them matches every [`Kind`] without a wildcard, so a new kind does not compile until all
+//! have decided about it. Which topic configs they keep is a property in `settings`.
+
+/// Declares the enum and its list from the same rows, so that the list cannot lack a kind.
+macro_rules! kinds {
+    ($($(#[$doc:meta])* $kind:ident,)*) => {
+        /// A kind of state.
+        #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+        pub enum Kind { $($(#[$doc])* $kind,)* }
+
+        /// Every kind, in the order in which a target gets them.
+        pub const INVENTORY: &[Kind] = &[$(Kind::$kind,)*];
+    };
+}
+
+kinds! {
+    /// Users and ACLs. First, so that no topic is readable without its ACLs.
+    Rights,
+    /// The registry's entries. Before the records that name them.
+    Schemas,
+    /// The dynamic configs of the cluster, of groups and of client metrics subscriptions.
+    Settings,
+    /// With their effective configs, and their records.
+    Topics,
+    /// Committed offsets. After the records, which they must not pass.
+    Groups,
+    /// What share groups have finished.
+    Queues,
+    /// Last, so that they do not throttle the copy.
+    Quotas,
+}
