@@ -1,6 +1,10 @@
-//! Builds the read requests that several callers send. Each caller chooses its broker and retries.
+//! Builds the requests that several callers send. Each caller chooses its broker and retries.
 
+use bytes::Bytes;
 use purlin_base::protocol::Str;
+use purlin_base::protocol::messages::delete_records::{
+    DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic,
+};
 use purlin_base::protocol::messages::describe_configs::{
     DescribeConfigsRequest, DescribeConfigsResource,
 };
@@ -9,6 +13,9 @@ use purlin_base::protocol::messages::list_offsets::{
     ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic,
 };
 use purlin_base::protocol::messages::offset_fetch::{OffsetFetchGroup, OffsetFetchRequest};
+use purlin_base::protocol::messages::produce::{
+    PartitionProduceData, ProduceRequest, TopicProduceData,
+};
 use purlin_base::types::{LeaderEpoch, NodeId, Offset, PartitionIndex, TopicId};
 
 /// The last version of Fetch that names topics.
@@ -94,6 +101,37 @@ pub fn describe_configs(
         ..Default::default()
     });
     DescribeConfigsRequest { resources: resources.collect(), ..Default::default() }
+}
+
+/// Deletes the records before each offset.
+pub fn delete_records(
+    topic: &str,
+    before: &[(i32, Offset)],
+    timeout_ms: i32,
+) -> DeleteRecordsRequest {
+    let row = |&(index, offset): &(i32, Offset)| DeleteRecordsPartition {
+        partition_index: PartitionIndex(index),
+        offset,
+        ..Default::default()
+    };
+    let (name, partitions) = (Str::from(topic), before.iter().map(row).collect());
+    let topics = vec![DeleteRecordsTopic { name, partitions, ..Default::default() }];
+    DeleteRecordsRequest { topics, timeout_ms, ..Default::default() }
+}
+
+/// Appends `batches` to one partition, with `acks=all`.
+pub fn produce(
+    name: &str,
+    id: TopicId,
+    index: i32,
+    batches: Bytes,
+    wait_ms: i32,
+) -> ProduceRequest {
+    let (index, records) = (PartitionIndex(index), Some(batches));
+    let partition_data = vec![PartitionProduceData { index, records, ..Default::default() }];
+    let topic =
+        TopicProduceData { name: name.into(), topic_id: id, partition_data, ..Default::default() };
+    ProduceRequest { acks: -1, timeout_ms: wait_ms, topic_data: vec![topic], ..Default::default() }
 }
 
 fn int(number: usize) -> i32 {

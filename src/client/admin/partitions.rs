@@ -1,11 +1,8 @@
 //! Leader elections and record deletion, with an outcome for each partition.
 
 use super::{Admin, TopicPartition, check, left_out, moved};
-use crate::client::Error;
 use crate::client::cluster::Purpose;
-use purlin_base::protocol::messages::delete_records::{
-    DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic,
-};
+use crate::client::{Error, requests};
 use purlin_base::protocol::messages::elect_leaders::{ElectLeadersRequest, TopicPartitions};
 use purlin_base::protocol::{ErrorCode, Str};
 use purlin_base::types::{NodeId, Offset, PartitionIndex};
@@ -92,20 +89,7 @@ impl Admin {
         topic: &str,
         wanted: &[(i32, Offset)],
     ) -> Vec<(i32, Result<Offset, Error>)> {
-        let partitions = wanted.iter().map(|&(partition, offset)| DeleteRecordsPartition {
-            partition_index: PartitionIndex(partition),
-            offset,
-            ..DeleteRecordsPartition::default()
-        });
-        let request = DeleteRecordsRequest {
-            topics: vec![DeleteRecordsTopic {
-                name: Str::from(topic),
-                partitions: partitions.collect(),
-                ..DeleteRecordsTopic::default()
-            }],
-            timeout_ms: self.timeout_ms(),
-            ..DeleteRecordsRequest::default()
-        };
+        let request = requests::delete_records(topic, wanted, self.timeout_ms());
         let call =
             async { self.cluster.connection(leader, Purpose::Control).await?.call(&request).await };
         let rows = call.await.map(|response| {

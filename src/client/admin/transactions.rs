@@ -102,16 +102,13 @@ impl Admin {
             duration_filter: filter.older_than_ms.map_or(-1, |ms| ms.min(i64::MAX as u64) as i64),
             ..ListTransactionsRequest::default()
         };
-        let lists = self
-            .cluster
-            .retry()
-            .run(|| async {
-                self.cluster.refresh(Some(&[])).await?;
-                let nodes = self.cluster.snapshot().brokers.into_keys();
-                let lists = nodes.map(|node| self.transactions_of(node, &request));
-                futures::future::try_join_all(lists).await
-            })
-            .await?;
+        let list = || async {
+            self.cluster.refresh(Some(&[])).await?;
+            let nodes = self.cluster.snapshot().brokers.into_keys();
+            let lists = nodes.map(|node| self.transactions_of(node, &request));
+            futures::future::try_join_all(lists).await
+        };
+        let lists = self.cluster.retry().run(list).await?;
         // An id whose coordinator moves meanwhile may be listed twice.
         let by_id: BTreeMap<String, TransactionListing> =
             lists.into_iter().flatten().map(|one| (one.transactional_id.clone(), one)).collect();
@@ -202,27 +199,24 @@ impl Admin {
         &self,
         topic: Option<&str>,
     ) -> Result<Vec<OpenTransaction>, Error> {
-        let lists = self
-            .cluster
-            .retry()
-            .run(|| async {
-                let topics = match topic {
-                    Some(name) => vec![self.cluster.require_topic(name).await?],
-                    None => self.all_topics().await?.topics.into_values().collect(),
-                };
-                let mut by_leader: BTreeMap<NodeId, BTreeMap<&str, Vec<PartitionIndex>>> =
-                    BTreeMap::new();
-                for topic in &topics {
-                    for (number, partition) in (0..).zip(&topic.partitions) {
-                        let Some(leader) = partition.leader else { continue };
-                        let led = by_leader.entry(leader).or_default();
-                        led.entry(&topic.name).or_default().push(PartitionIndex(number));
-                    }
+        let list = || async {
+            let topics = match topic {
+                Some(name) => vec![self.cluster.require_topic(name).await?],
+                None => self.all_topics().await?.topics.into_values().collect(),
+            };
+            let mut by_leader: BTreeMap<NodeId, BTreeMap<&str, Vec<PartitionIndex>>> =
+                BTreeMap::new();
+            for topic in &topics {
+                for (number, partition) in (0..).zip(&topic.partitions) {
+                    let Some(leader) = partition.leader else { continue };
+                    let led = by_leader.entry(leader).or_default();
+                    led.entry(&topic.name).or_default().push(PartitionIndex(number));
                 }
-                let lists = by_leader.into_iter().map(|(node, led)| self.open_on(node, led));
-                futures::future::try_join_all(lists).await
-            })
-            .await?;
+            }
+            let lists = by_leader.into_iter().map(|(node, led)| self.open_on(node, led));
+            futures::future::try_join_all(lists).await
+        };
+        let lists = self.cluster.retry().run(list).await?;
         let mut all: Vec<OpenTransaction> = lists.into_iter().flatten().collect();
         all.sort_by_cached_key(|one| (one.topic.clone(), one.partition, one.start_offset));
         Ok(all)

@@ -1,6 +1,4 @@
 //! Reading and changing configs, many resources to a request.
-//!
-//! The serialised types are part of the formats of backups and catalogs.
 
 use super::{Bulk, check, omitted};
 use crate::client::{Error, requests};

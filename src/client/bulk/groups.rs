@@ -1,18 +1,14 @@
 //! Reading and committing the offsets of groups.
-//!
-//! The serialised types are part of the formats of backups and catalogs.
 
 use super::shares::is_share_group;
 use super::{Bulk, PARTITIONS_PER_REQUEST, check, concurrently};
 use crate::client::admin::GroupListing;
 use crate::client::group::coordinator::Coordinator;
+use crate::client::group::offsets::{commit_request, first_error};
 use crate::client::{Error, requests};
-use purlin_base::protocol::messages::offset_commit::{
-    OffsetCommitPartition, OffsetCommitRequest, OffsetCommitResponse, OffsetCommitTopic,
-};
+use purlin_base::protocol::ErrorCode;
 use purlin_base::protocol::messages::offset_fetch::OffsetFetchResponse;
-use purlin_base::protocol::{ErrorCode, Str};
-use purlin_base::types::{Offset, PartitionIndex};
+use purlin_base::types::{LeaderEpoch, Offset, TopicId};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
@@ -89,32 +85,16 @@ impl Bulk {
     /// make a consumer suspect a truncated log.
     pub async fn commit(&self, group: &str, offsets: &[&GroupOffset]) -> Result<(), Error> {
         let coordinator = Coordinator::new(Arc::clone(&self.cluster), group);
-        let row = |entry: &&GroupOffset| OffsetCommitPartition {
-            partition_index: PartitionIndex(entry.partition),
-            committed_offset: entry.offset,
-            committed_metadata: Some(Str::from(&entry.metadata)),
-            ..Default::default()
-        };
-        let code = |response: &OffsetCommitResponse| {
-            let rows = response.topics.iter().flat_map(|topic| &topic.partitions);
-            rows.map(|row| row.error_code).find(|code| code.is_err()).unwrap_or(ErrorCode::None)
-        };
         for offsets in offsets.chunks(PARTITIONS_PER_REQUEST) {
-            let topics =
-                offsets.chunk_by(|a, b| a.topic == b.topic).map(|same| OffsetCommitTopic {
-                    name: Str::from(&same[0].topic),
-                    partitions: same.iter().map(row).collect(),
-                    ..Default::default()
-                });
-            let request = OffsetCommitRequest {
-                group_id: group.into(),
-                topics: topics.collect(),
-                ..Default::default()
-            };
+            let (id, epoch) = (TopicId::ZERO, LeaderEpoch::NONE);
+            let rows = offsets
+                .iter()
+                .map(|it| (&*it.topic, id, it.partition, it.offset, epoch, &*it.metadata));
+            let request = commit_request(&coordinator, rows);
             let commit = async || {
-                let response =
-                    coordinator.call("committing offsets", &request, 2..=9, code).await?;
-                check(code(&response), None, || format!("committing offsets of group '{group}'"))
+                let call = coordinator.call("committing offsets", &request, 2..=9, first_error);
+                let what = || format!("committing offsets of group '{group}'");
+                check(first_error(&call.await?), None, what)
             };
             self.retrying(Some(&[]), commit).await?;
         }

@@ -1,5 +1,5 @@
 //! Requests about a whole cluster, for backups and mirrors: batched, and retried for as long as the
-//! caller allows.
+//! caller allows. The types that derive `Serialize` are part of the formats of backups and catalogs.
 
 mod configs;
 mod groups;

@@ -1,6 +1,4 @@
 //! Saving and restoring what share groups have finished.
-//!
-//! The serialised types are part of the formats of backups and catalogs.
 
 use super::{Bulk, concurrently};
 use crate::client::Error;

@@ -3,7 +3,7 @@
 use super::coordinator::Coordinator;
 use crate::client::{Error, requests};
 use purlin_base::protocol::messages::offset_commit::{
-    OffsetCommitPartition, OffsetCommitRequest, OffsetCommitTopic,
+    OffsetCommitPartition, OffsetCommitRequest, OffsetCommitResponse, OffsetCommitTopic,
 };
 use purlin_base::protocol::messages::offset_fetch::{OffsetFetchGroupTopic, OffsetFetchResponse};
 use purlin_base::protocol::{ErrorCode, Str};
@@ -143,6 +143,36 @@ fn topics_to_fetch(places: &[Place]) -> Vec<OffsetFetchGroupTopic> {
     topics
 }
 
+/// A commit from outside the group. Each row ends with the metadata to store.
+pub(crate) fn commit_request<'a>(
+    coordinator: &Coordinator,
+    rows: impl Iterator<Item = (&'a str, TopicId, i32, Offset, LeaderEpoch, &'a str)>,
+) -> OffsetCommitRequest {
+    let mut topics: Vec<OffsetCommitTopic> = Vec::new();
+    for (topic, topic_id, index, committed_offset, committed_leader_epoch, metadata) in rows {
+        let partition = OffsetCommitPartition {
+            partition_index: PartitionIndex(index),
+            committed_offset,
+            committed_leader_epoch,
+            committed_metadata: Some(Str::from(metadata)),
+            ..OffsetCommitPartition::default()
+        };
+        match topics.last_mut() {
+            Some(last) if *last.name == *topic => last.partitions.push(partition),
+            _ => {
+                let (name, partitions) = (Str::from(topic), vec![partition]);
+                topics.push(OffsetCommitTopic { name, topic_id, partitions, ..Default::default() });
+            }
+        }
+    }
+    OffsetCommitRequest { group_id: coordinator.group.clone(), topics, ..Default::default() }
+}
+
+pub(crate) fn first_error(response: &OffsetCommitResponse) -> ErrorCode {
+    let rows = response.topics.iter().flat_map(|topic| &topic.partitions);
+    rows.map(|row| row.error_code).find(|code| code.is_err()).unwrap_or(ErrorCode::None)
+}
+
 /// Commits offsets, once. Gives what the coordinator says of each partition.
 pub(crate) async fn commit(
     coordinator: &Coordinator,
@@ -150,40 +180,13 @@ pub(crate) async fn commit(
     offsets: &[(Place, Offset, LeaderEpoch)],
     timeout: Duration,
 ) -> Result<Vec<(Place, ErrorCode)>, Error> {
-    let (member_id, epoch) = member.unwrap_or((Str::EMPTY, -1));
-    let mut topics: Vec<OffsetCommitTopic> = Vec::new();
-    for (place, offset, leader_epoch) in offsets {
-        let partition = OffsetCommitPartition {
-            partition_index: PartitionIndex(place.partition),
-            committed_offset: *offset,
-            committed_leader_epoch: *leader_epoch,
-            committed_metadata: Some(Str::EMPTY),
-            ..OffsetCommitPartition::default()
-        };
-        match topics.last_mut() {
-            Some(last) if *last.name == *place.topic => last.partitions.push(partition),
-            _ => topics.push(OffsetCommitTopic {
-                name: Str::from(&*place.topic),
-                topic_id: place.topic_id,
-                partitions: vec![partition],
-                ..OffsetCommitTopic::default()
-            }),
-        }
-    }
-    let request = OffsetCommitRequest {
-        group_id: coordinator.group.clone(),
-        generation_id_or_member_epoch: epoch,
-        member_id,
-        topics,
-        ..OffsetCommitRequest::default()
-    };
+    let rows = offsets.iter().map(|(place, offset, epoch)| {
+        (&*place.topic, place.topic_id, place.partition, *offset, *epoch, "")
+    });
+    let mut request = commit_request(coordinator, rows);
+    (request.member_id, request.generation_id_or_member_epoch) = member.unwrap_or((Str::EMPTY, -1));
     let by_id = offsets.iter().all(|(place, _, _)| !place.topic_id.is_zero());
     let version_max = if by_id { i16::MAX } else { COMMIT_BY_NAME_MAX };
-    let first_error =
-        |answer: &purlin_base::protocol::messages::offset_commit::OffsetCommitResponse| {
-            let mut codes = answer.topics.iter().flat_map(|topic| &topic.partitions);
-            codes.find(|one| one.error_code.is_err()).map_or(ErrorCode::None, |one| one.error_code)
-        };
     let answer = coordinator.ask(&request, 2..=version_max, timeout, first_error).await?;
     let mut codes = Vec::new();
     for topic in &answer.topics {

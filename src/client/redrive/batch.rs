@@ -4,12 +4,11 @@
 use super::log::{Log, Stored};
 use crate::client::admin::TopicPartition;
 use crate::client::consumer::Isolation;
-use crate::client::{Cluster, Error};
+use crate::client::{Cluster, Error, requests};
 use crate::env::clock::{Clock as _, SystemClock};
 use crate::protocol::ErrorCode;
-use crate::protocol::messages::produce::{PartitionProduceData, ProduceRequest, TopicProduceData};
 use crate::protocol::records::{BatchBuilder, Compression};
-use crate::types::{Offset, PartitionIndex, Sequence};
+use crate::types::{Offset, Sequence};
 use bytes::Bytes;
 use purlin_base::types::redrive::{Intent, Producer};
 use std::sync::Arc;
@@ -102,19 +101,8 @@ async fn produce(
     let error = |code, message| Error::refused(format!("writing to {name}-{index}"), code, message);
     let known = cluster.topic(name).zip(cluster.leader(name, *index));
     let (topic, (node, _)) = known.ok_or_else(|| error(ErrorCode::LeaderNotAvailable, None))?;
-    let partition_data = vec![PartitionProduceData {
-        index: PartitionIndex(*index),
-        records: Some(batch),
-        ..Default::default()
-    }];
-    let topic_data = vec![TopicProduceData {
-        name: name.into(),
-        topic_id: topic.id,
-        partition_data,
-        ..Default::default()
-    }];
     let timeout_ms = i32::try_from(cluster.options().request_timeout_ms / 2).unwrap_or(i32::MAX);
-    let request = ProduceRequest { acks: -1, timeout_ms, topic_data, ..Default::default() };
+    let request = requests::produce(name, topic.id, *index, batch, timeout_ms);
     let response = cluster.broker(node).await?.call(&request).await?;
     let row = response.responses.first().and_then(|it| it.partition_responses.first());
     let row = row.ok_or_else(|| error(ErrorCode::UnknownServerError, None))?;

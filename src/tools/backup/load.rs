@@ -4,17 +4,13 @@ use super::chunk::ChunkReader;
 use super::format::{Partition, Topic};
 use super::rewrite::Rewriter;
 use super::{Error, Session, Store};
-use crate::client;
 use crate::client::bulk::{BROKER_TIMEOUT_MS, check, omitted};
-use crate::protocol::messages::delete_records::{
-    DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic,
-};
-use crate::protocol::messages::produce::{PartitionProduceData, ProduceRequest, TopicProduceData};
+use crate::client::{self, requests};
+use crate::protocol::ErrorCode;
 use crate::protocol::records::BatchIter;
-use crate::protocol::{ErrorCode, Str};
 use crate::types::tags::{ATTACH_TAG, RESTORE_TAG};
 use crate::types::tier::Attachment;
-use crate::types::{Offset, PartitionIndex, TopicId};
+use crate::types::{Offset, TopicId};
 use bytes::Bytes;
 
 /// What a run did for one partition.
@@ -105,22 +101,8 @@ impl Loader<'_> {
         batches: Bytes,
         attachment: Option<&Attachment>,
     ) -> Result<(), client::Error> {
-        let data = PartitionProduceData {
-            index: PartitionIndex(self.index),
-            records: Some(batches),
-            ..Default::default()
-        };
-        let topic = TopicProduceData {
-            topic_id: self.target_id,
-            partition_data: vec![data],
-            ..Default::default()
-        };
-        let mut request = ProduceRequest {
-            acks: -1,
-            timeout_ms: BROKER_TIMEOUT_MS,
-            topic_data: vec![topic],
-            ..Default::default()
-        };
+        let (id, index) = (self.target_id, self.index);
+        let mut request = requests::produce("", id, index, batches, BROKER_TIMEOUT_MS);
         request.unknown_tagged_fields.push(RESTORE_TAG, Bytes::from(self.marker.to_owned()));
         if let Some(attachment) = attachment {
             let json = serde_json::to_vec(attachment).expect("invariant: plain data encodes");
@@ -137,21 +119,8 @@ impl Loader<'_> {
     }
 
     async fn raise_start(&self, offset: Offset) -> Result<(), client::Error> {
-        let partition_index = PartitionIndex(self.index);
-        let topic = DeleteRecordsTopic {
-            name: Str::from(&self.topic.name),
-            partitions: vec![DeleteRecordsPartition {
-                partition_index,
-                offset,
-                ..Default::default()
-            }],
-            ..Default::default()
-        };
-        let request = DeleteRecordsRequest {
-            topics: vec![topic],
-            timeout_ms: BROKER_TIMEOUT_MS,
-            ..Default::default()
-        };
+        let before = [(self.index, offset)];
+        let request = requests::delete_records(&self.topic.name, &before, BROKER_TIMEOUT_MS);
         let (node, _) = self.session.leader(&self.topic.name, self.index)?;
         let response = self.session.call(node, &request).await?;
         let row = response.topics.first().and_then(|topic| topic.partitions.first());
