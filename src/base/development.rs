@@ -19,6 +19,9 @@ pub const BUG_VARIABLE: &str = "PURLIN_MUTANT";
 /// so a single stray variable must not cost them data.
 pub const CONFIRMATION: (&str, &str) = ("PURLIN_MUTANT_CONFIRM", "lose-data");
 
+/// The variable that, set to 1, makes a development build use the fallbacks for systems other than Linux.
+pub const PORTABLE_VARIABLE: &str = "PURLIN_PORTABLE";
+
 /// As `assert!`, but only in a development build.
 #[macro_export]
 macro_rules! dev_assert {

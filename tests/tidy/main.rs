@@ -102,7 +102,28 @@ const DOORS: &[(&[&str], &[&str])] = &[
     (&["tokio", "task", "spawn"], &["env"]),
     (&["std", "thread", "spawn"], &["env"]),
     (&["rand"], &["env"]),
+    (&["std", "os", "linux"], &["env"]),
+    (&["rustix"], &["env"]),
+    (&["libc"], &["env"]),
+    (&["OFlags"], &["env"]),
 ];
+
+/// What anyone may name behind those doors, because it does the same on Linux and macOS.
+const PORTABLE: &[(&str, &str)] = &[
+    ("rustix::io", "Errno"),
+    ("rustix::event", "poll PollFd PollFlags Timespec"),
+    ("rustix::fs", "access Access flock FlockOperation open Mode OFlags"),
+    (
+        "rustix::process",
+        "Pid Signal geteuid getpgid getpgrp getppid kill_process kill_process_group",
+    ),
+    ("libc", "EMFILE ENFILE"),
+    ("OFlags", "CLOEXEC CREATE EXCL NONBLOCK RDWR WRONLY"),
+];
+
+/// Text that only `env` may have outside comments: Linux's own files and socket option, and a choice by system.
+const LINUX_ONLY: &[&str] =
+    &["/proc/", "/proc\"", "/sys/", "/sys\"", "target_os", "target_vendor", "set_tcp_user_timeout"];
 
 /// Paths that a pure room may not name.
 const IMPURE: &[&[&str]] = &[
@@ -263,13 +284,21 @@ fn pure_rooms_are_pure() {
     report(&complaints, "Pure rooms know no runtime, clock, chance, file, or order of a hash map.");
 }
 
+fn is_portable(path: &[String]) -> bool {
+    PORTABLE.iter().any(|(module, names)| {
+        let module: Vec<&str> = module.split("::").collect();
+        let name = path.get(module.len());
+        starts_with(path, &module) && name.is_some_and(|name| names.split(' ').any(|it| it == name))
+    })
+}
+
 fn doors(source: &Source) -> Vec<String> {
     let mut complaints = Vec::new();
     let here = source.module.first().map_or("lib", String::as_str);
     for path in source.paths.iter().filter(|path| !path.in_test && !source.test_only) {
         for (forbidden, keepers) in DOORS {
             let hit = starts_with(&path.segments, forbidden) && !keepers.contains(&here);
-            if hit {
+            if hit && !is_portable(&path.segments) {
                 complaints.push(format!(
                     "{}:{}: `{}` is named outside {}; go through `env`",
                     source.name,
@@ -278,6 +307,18 @@ fn doors(source: &Source) -> Vec<String> {
                     keepers.join(", ")
                 ));
             }
+        }
+    }
+    for (line, text) in (1..).zip(source.text.lines()) {
+        let is_free = here == "env" || source.test_only || source.is_test_line(line);
+        if !is_free
+            && !text.trim_start().starts_with("//")
+            && let Some(found) = LINUX_ONLY.iter().find(|it| text.contains(**it))
+        {
+            complaints.push(format!(
+                "{}:{line}: `{found}` belongs in `env`, with a fallback",
+                source.name
+            ));
         }
     }
     complaints
@@ -289,7 +330,10 @@ fn the_world_is_reached_through_env_only() {
     for source in scanned("src") {
         complaints.extend(doors(source));
     }
-    report(&complaints, "Files, wall time, tasks and chance are reached through `env` only.");
+    report(
+        &complaints,
+        "Files, wall time, tasks, chance and Linux are reached through `env` only.",
+    );
 }
 
 #[test]
@@ -584,6 +628,12 @@ mod faults {
             "fn f() { tokio::spawn(async {}); }",
             "use std::{fs, io};",
             "use std::time::SystemTime;",
+            "use std::os::linux::net::SocketAddrExt;",
+            "use rustix::fs::{flock, syncfs};",
+            "fn f() { OFlags::RDWR | OFlags::DIRECT }",
+            "fn f() { libc::malloc_trim(0) }",
+            r#"fn f() { disk.open("/proc/self/status") }"#,
+            r#"fn f() { cfg!(target_os = "linux") }"#,
         ] {
             assert_eq!(doors(&source("src/storage/log/segment.rs", text)).len(), 1, "{text}");
             assert_eq!(doors(&source("src/base/env/disk.rs", text)).len(), 0, "{text}");

@@ -63,10 +63,12 @@ fn running_now() -> Instant {
 
 /// Unlike `Instant`, this goes on while the machine is suspended.
 fn since_boot() -> Duration {
-    #[cfg(target_os = "linux")]
-    let clock = rustix::time::ClockId::Boottime;
-    #[cfg(not(target_os = "linux"))]
-    let clock = rustix::time::ClockId::Monotonic;
+    let clock = match super::platform::is_linux() {
+        #[cfg(target_os = "linux")]
+        true => rustix::time::ClockId::Boottime,
+        // On macOS, this one does.
+        _ => rustix::time::ClockId::Monotonic,
+    };
     rustix::time::clock_gettime(clock).try_into().unwrap_or_default()
 }
 

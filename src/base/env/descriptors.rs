@@ -1,11 +1,16 @@
 //! How many files and connections the process may have open, and who else has a file open.
 
+use super::platform::{is_linux, output};
 use crate::limits::quorum::{ADMIN_CONNECTIONS_MAX, WORKING_DESCRIPTORS_MAX};
 use crate::limits::{OPEN_SEGMENT_FILES_MAX, RPC_CONNECTIONS_MAX};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use std::fs::{self, File};
 use std::os::fd::AsRawFd as _;
 use std::path::Path;
+use std::process::Command;
+
+/// macOS reports no hard limit, but may refuse a soft one above this.
+const OPEN_MAX: u64 = 10_240;
 
 /// Raises the process's limit of open files and connections to what the system allows it, and
 /// gives that; `None` for no limit.
@@ -14,9 +19,9 @@ use std::path::Path;
 /// programs. A node that meets it can neither take connections nor begin a segment.
 pub fn raise_limit() -> Option<u64> {
     let limit = getrlimit(Resource::Nofile);
-    let wanted = Rlimit { current: limit.maximum, maximum: limit.maximum };
-    match setrlimit(Resource::Nofile, wanted) {
-        Ok(()) => limit.maximum,
+    let current = limit.maximum.or(limit.current.map(|it| it.max(OPEN_MAX)));
+    match setrlimit(Resource::Nofile, Rlimit { current, ..limit }) {
+        Ok(()) => current,
         Err(error) => {
             crate::warn!(%error, limit = ?limit.current, "the limit of open files stays as it is");
             limit.current
@@ -24,8 +29,12 @@ pub fn raise_limit() -> Option<u64> {
     }
 }
 
-/// Whether a process has this file open for writing. Only those that `/proc` shows to this user count.
+/// Whether a process has this file open for writing. Only those that `/proc` or `lsof` shows to this user count.
 pub fn has_writer(file: &File) -> bool {
+    if !is_linux() {
+        return open_modes(file)
+            .is_some_and(|text| text.lines().any(|it| it == "aw" || it == "au"));
+    }
     let Ok(path) = fs::read_link(format!("/proc/self/fd/{}", file.as_raw_fd())) else {
         return false;
     };
@@ -36,6 +45,15 @@ pub fn has_writer(file: &File) -> bool {
         fs::read_link(link.path()).is_ok_and(|target| target == path)
             && link.metadata().is_ok_and(|own| !own.permissions().readonly())
     })
+}
+
+/// What `lsof` prints: for each descriptor of the file, a line of `a` and its mode.
+fn open_modes(file: &File) -> Option<String> {
+    #[cfg(target_vendor = "apple")]
+    let path = rustix::fs::getpath(file).ok()?.into_string().ok()?;
+    #[cfg(not(target_vendor = "apple"))]
+    let path = fs::canonicalize(format!("/dev/fd/{}", file.as_raw_fd())).ok()?;
+    output(Command::new("lsof").args(["-w", "-F", "a", "--"]).arg(path))
 }
 
 /// How the descriptor limit is divided, so that no kind of connection can starve the storage.

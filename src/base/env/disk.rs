@@ -13,16 +13,15 @@
 //! - After a sync failed, what of the file is durable is unknown, for good: a later sync that
 //!   succeeds proves nothing. Callers must give the file up.
 
-use rustix::fs::{Advice, FallocateFlags, Mode, OFlags, fadvise, fallocate};
+use super::platform::is_linux;
 use std::fmt;
 use std::fs;
 use std::io;
 use std::num::NonZeroU64;
 use std::ops::Range;
-use std::os::fd::AsRawFd as _;
 use std::os::unix::fs::{FileExt as _, MetadataExt as _};
-use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::path::Path;
+use std::sync::Arc;
 use std::time::SystemTime;
 
 /// How [`Disk::open`] treats what is there.
@@ -239,50 +238,6 @@ pub trait DiskFile: Send + Sync + fmt::Debug {
 #[derive(Debug, Clone, Copy, Default)]
 pub struct RealDisk;
 
-/// `f_type` of the local file systems that pass `syncfs` on to the device.
-const FILE_SYSTEMS_WITH_SYNCFS: [u32; 2] = [0xef53 /* ext4 */, 0x5846_5342 /* xfs */];
-
-/// `f_type` of the file systems on which a write to allocated blocks may need new ones.
-/// An overlay does not tell what lies below it.
-const COPY_ON_WRITE_FILE_SYSTEMS: [u32; 4] = [
-    0x9123_683e, // btrfs
-    0x2fc1_2fc1, // zfs
-    0xca45_1a4e, // bcachefs
-    0x794c_7630, // overlayfs
-];
-
-/// The first Linux whose `syncfs` tells of errors that happened while writing back.
-const SYNCFS_TELLS_ERRORS_SINCE: (u32, u32) = (5, 8);
-
-/// Directories that are kept open, so that their `syncfs` is told every error since: one for each
-/// data directory of the process.
-static WATCHED: Mutex<Vec<(PathBuf, Arc<fs::File>)>> = Mutex::new(Vec::new());
-
-fn watched(path: &Path) -> io::Result<Arc<fs::File>> {
-    let mut watched = WATCHED.lock().unwrap_or_else(PoisonError::into_inner);
-    if let Some((_, directory)) = watched.iter().find(|(known, _)| known == path) {
-        return Ok(Arc::clone(directory));
-    }
-    let directory = Arc::new(fs::File::open(path)?);
-    watched.push((path.to_owned(), Arc::clone(&directory)));
-    Ok(directory)
-}
-
-/// Whether this Linux is new enough for `syncfs` to be believed.
-fn syncfs_tells_errors() -> bool {
-    static KNOWN: OnceLock<bool> = OnceLock::new();
-    *KNOWN.get_or_init(|| {
-        let release = fs::read_to_string("/proc/sys/kernel/osrelease").unwrap_or_default();
-        kernel_version(&release).is_some_and(|version| version >= SYNCFS_TELLS_ERRORS_SINCE)
-    })
-}
-
-/// The first two numbers of a kernel's release, such as `6.1.0-18-amd64`.
-fn kernel_version(release: &str) -> Option<(u32, u32)> {
-    let mut numbers = release.split(|c: char| !c.is_ascii_digit()).map(|part| part.parse().ok());
-    Some((numbers.next()??, numbers.next()??))
-}
-
 impl Disk for RealDisk {
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn DiskFile>> {
         let mut options = fs::OpenOptions::new();
@@ -342,19 +297,18 @@ impl Disk for RealDisk {
         fs::File::open(path)?.sync_all()
     }
 
+    #[cfg_attr(not(target_os = "linux"), expect(unused_variables, reason = "only Linux can"))]
     fn sync_file_system(&self, path: &Path) -> io::Result<bool> {
-        let directory = watched(path)?;
-        let kind = rustix::fs::fstatfs(&directory)?.f_type;
-        let known = FILE_SYSTEMS_WITH_SYNCFS.iter().any(|known| i64::from(*known) == kind);
-        if !known || !syncfs_tells_errors() {
-            return Ok(false);
+        match is_linux() {
+            #[cfg(target_os = "linux")]
+            true => super::disk_linux::sync_file_system(path),
+            _ => Ok(false),
         }
-        rustix::fs::syncfs(&directory)?;
-        Ok(true)
     }
 
+    #[cfg(target_os = "linux")]
     fn watch_file_system(&self, path: &Path) -> io::Result<()> {
-        watched(path).map(drop)
+        super::disk_linux::watched(path).map(drop)
     }
 
     fn space(&self, path: &Path) -> io::Result<DiskSpace> {
@@ -369,13 +323,7 @@ impl Disk for RealDisk {
 #[derive(Debug)]
 struct RealFile(fs::File);
 
-impl RealFile {
-    fn allocate(&self, bytes: Range<u64>) -> io::Result<()> {
-        let length = bytes.end.saturating_sub(bytes.start);
-        Ok(fallocate(&self.0, FallocateFlags::KEEP_SIZE, bytes.start, length)?)
-    }
-}
-
+// Other systems get the trait's defaults in place of the methods that need Linux.
 impl DiskFile for RealFile {
     fn read_at(&self, buffer: &mut [u8], position: u64) -> io::Result<usize> {
         let mut filled = 0;
@@ -415,28 +363,23 @@ impl DiskFile for RealFile {
         self.0.set_len(length)
     }
 
+    #[cfg(target_os = "linux")]
     fn set_aside(&self, bytes: Range<u64>) {
         // A write that finds no blocks says so itself.
-        let _ = self.allocate(bytes);
+        let _ = super::disk_linux::allocate(&self.0, bytes);
     }
 
+    #[cfg(target_os = "linux")]
     fn reserve(&self, bytes: Range<u64>) -> io::Result<()> {
-        let kind = rustix::fs::fstatfs(&self.0)?.f_type;
-        if COPY_ON_WRITE_FILE_SYSTEMS.iter().any(|known| i64::from(*known) == kind) {
-            return Err(io::ErrorKind::Unsupported.into());
-        }
-        self.allocate(bytes)
+        super::disk_linux::reserve(&self.0, bytes)
     }
 
+    #[cfg(target_os = "linux")]
     fn write_direct_at(&self, bytes: &[u8], position: u64) -> io::Result<()> {
-        // A descriptor of its own: `O_DIRECT` on the shared one would break unaligned reads.
-        let path = format!("/proc/self/fd/{}", self.0.as_raw_fd());
-        let flags = OFlags::WRONLY | OFlags::DIRECT | OFlags::CLOEXEC;
-        let direct = rustix::fs::open(path, flags, Mode::empty()).map(fs::File::from);
-        match direct.map(|file| file.write_all_at(bytes, position)) {
-            Ok(Err(error)) if error.kind() == io::ErrorKind::InvalidInput => {}
-            Ok(written) => return written,
-            Err(_) => {}
+        match super::disk_linux::open_direct(&self.0).map(|it| it.write_all_at(bytes, position)) {
+            Some(Err(error)) if error.kind() == io::ErrorKind::InvalidInput => {}
+            Some(written) => return written,
+            None => {}
         }
         self.write_all_at(bytes, position)
     }
@@ -444,25 +387,12 @@ impl DiskFile for RealFile {
     fn release_pages(&self, bytes: Range<u64>) {
         if let Some(length) = NonZeroU64::new(bytes.end.saturating_sub(bytes.start)) {
             // Where the file system can't, the pages stay until the memory is needed.
-            let _ = fadvise(&self.0, bytes.start, Some(length), Advice::DontNeed);
+            let _ = super::page_cache::release(&self.0, bytes.start, Some(length));
         }
     }
 
     fn sync_data(&self) -> io::Result<()> {
+        // On macOS, where `fsync` leaves the bytes in the drive's cache, std uses `F_FULLFSYNC`.
         self.0.sync_data()
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn kernel_versions_are_compared_by_number() {
-        assert_eq!(kernel_version("6.1.0-18-amd64\n"), Some((6, 1)));
-        assert_eq!(kernel_version("5.10"), Some((5, 10)));
-        assert!(kernel_version("5.10") >= Some(SYNCFS_TELLS_ERRORS_SINCE));
-        assert!(kernel_version("5.7.19") < Some(SYNCFS_TELLS_ERRORS_SINCE));
-        assert_eq!(kernel_version("new"), None);
     }
 }

@@ -1,7 +1,9 @@
 //! A file that at most one process holds.
 
+use rustix::fs::{Mode, OFlags};
 use std::fs;
 use std::io::{self, Read as _, Seek as _, Write as _};
+use std::os::fd::OwnedFd;
 use std::path::Path;
 use std::thread;
 use std::time::{Duration, Instant};
@@ -69,9 +71,51 @@ pub fn hold_within(path: &Path, patience: Duration) -> io::Result<LockOutcome> {
     }
 }
 
+/// Holds a name on this machine until the descriptor is closed. `None` if another has it.
+///
+/// # Errors
+/// Those of the system.
+pub fn hold_name(name: &str) -> io::Result<Option<OwnedFd>> {
+    let held = match super::platform::is_linux() {
+        // An abstract socket needs no writable directory.
+        #[cfg(target_os = "linux")]
+        true => {
+            use std::os::linux::net::SocketAddrExt as _;
+            use std::os::unix::net::{SocketAddr, UnixDatagram};
+            UnixDatagram::bind_addr(&SocketAddr::from_abstract_name(name)?).map(OwnedFd::from)
+        }
+        // Not `TMPDIR`, which differs between users.
+        _ => lock_shared_file(&Path::new("/tmp").join(name)),
+    };
+    match held.as_ref().map_err(io::Error::kind) {
+        Err(io::ErrorKind::AddrInUse | io::ErrorKind::WouldBlock) => Ok(None),
+        _ => held.map(Some),
+    }
+}
+
+/// Another user may have put anything there, so this follows no link, and neither writes nor waits.
+fn lock_shared_file(path: &Path) -> io::Result<OwnedFd> {
+    let flags = OFlags::CREATE | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
+    let file = rustix::fs::open(path, flags, Mode::RUSR | Mode::RGRP | Mode::ROTH)?;
+    rustix::fs::flock(&file, rustix::fs::FlockOperation::NonBlockingLockExclusive)?;
+    Ok(file)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_shared_file_is_locked_once_and_never_through_a_link() {
+        let dir = tempfile::tempdir().expect("temporary directory");
+        let (path, link) = (dir.path().join("lock"), dir.path().join("link"));
+        let first = lock_shared_file(&path).expect("free");
+        assert_eq!(lock_shared_file(&path).expect_err("held").kind(), io::ErrorKind::WouldBlock);
+        drop(first);
+        std::os::unix::fs::symlink(&path, &link).expect("linked");
+        lock_shared_file(&link).expect_err("a link");
+        lock_shared_file(&path).expect("free again");
+    }
 
     #[test]
     fn a_lock_is_held_once_and_released_with_its_value() {

@@ -13,8 +13,10 @@ static REUSED_BYTES_MAX: AtomicI32 = AtomicI32::new(16 * 1024 * 1024);
 #[cfg(all(target_os = "linux", target_env = "gnu"))]
 #[expect(unsafe_code, reason = "glibc has no other way to say so, and it is foreign code")]
 pub fn give_back() {
-    // SAFETY: it may be called at any time, from any thread, with any number, and touches no memory in use.
-    unsafe { libc::malloc_trim(0) };
+    if super::platform::is_linux() {
+        // SAFETY: it may be called at any time, from any thread, with any number, and touches no memory in use.
+        unsafe { libc::malloc_trim(0) };
+    }
 }
 
 /// Does nothing: this is about glibc's allocator.
@@ -26,7 +28,9 @@ pub fn give_back() {}
 pub fn reuse_large_blocks(budget_bytes: u64) {
     REUSED_BYTES_MAX.fetch_min(i32::try_from(budget_bytes / 64).unwrap_or(i32::MAX), Relaxed);
     #[cfg(all(target_os = "linux", target_env = "gnu"))]
-    arenas::keep_free_ends(true);
+    if super::platform::is_linux() {
+        arenas::keep_free_ends(true);
+    }
 }
 
 /// Makes the calling thread's heap known to [`give_back_all`].
@@ -38,7 +42,9 @@ pub(crate) fn note_thread() {
 /// As [`give_back`], and also what [`reuse_large_blocks`] has kept so far.
 pub fn give_back_all() {
     #[cfg(all(target_os = "linux", target_env = "gnu"))]
-    arenas::trim();
+    if super::platform::is_linux() {
+        arenas::trim();
+    }
     give_back();
 }
 

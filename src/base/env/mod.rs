@@ -5,7 +5,7 @@
 //!
 //! Invariant: no other module calls `SystemTime::now`, `std::fs`, `tokio::fs`, `tokio::spawn` or
 //! a random number generator; `DOORS` in `tests/tidy` has the exceptions, such as `cli` for the
-//! files of users.
+//! files of users. Nor does any use what only Linux has; here, each such use has a fallback ([`platform`]).
 //!
 //! Must never: know what a record, a topic or a node is.
 
@@ -16,6 +16,8 @@ pub mod chores;
 pub mod clock;
 pub mod descriptors;
 pub mod disk;
+#[cfg(target_os = "linux")]
+mod disk_linux;
 pub mod disk_memory;
 pub mod disk_watch;
 pub mod file_cache;
@@ -23,6 +25,8 @@ pub mod lock;
 pub mod loggers;
 pub mod memory;
 pub mod page_cache;
+pub mod platform;
+pub mod process;
 pub mod repoll;
 pub mod rng;
 pub mod running;

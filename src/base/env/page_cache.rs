@@ -2,9 +2,9 @@
 //!
 //! Must never: change what a file holds, or follow a link out of the directory that was named.
 
-use rustix::fs::{Advice, fadvise};
 use std::fs::{self, File};
 use std::io;
+use std::num::NonZeroU64;
 use std::path::Path;
 
 /// Waits until all that any program has written is on the disk. It stays in the page cache.
@@ -15,7 +15,7 @@ pub fn write_back() {
 /// Evicts every regular file below a directory. It takes no more rights than reading them does.
 ///
 /// # Errors
-/// When a file or directory cannot be read. One that its owner removes meanwhile is no error.
+/// When a file or directory cannot be read, or the system is not Linux. One that its owner removes meanwhile is no error.
 pub fn evict(folder: &Path) -> io::Result<()> {
     for entry in fs::read_dir(folder)? {
         match entry.and_then(|entry| evict_entry(&entry)) {
@@ -34,7 +34,17 @@ fn evict_entry(entry: &fs::DirEntry) -> io::Result<()> {
         let file = File::open(entry.path())?;
         // The kernel keeps pages that are not written yet.
         file.sync_data()?;
-        fadvise(&file, 0, None, Advice::DontNeed)?;
+        release(&file, 0, None)?;
     }
     Ok(())
+}
+
+/// Drops the written pages of a part of a file; without a length, up to its end.
+#[cfg_attr(not(target_os = "linux"), expect(unused_variables, reason = "only Linux can"))]
+pub(super) fn release(file: &File, start: u64, length: Option<NonZeroU64>) -> io::Result<()> {
+    match super::platform::is_linux() {
+        #[cfg(target_os = "linux")]
+        true => Ok(rustix::fs::fadvise(file, start, length, rustix::fs::Advice::DontNeed)?),
+        _ => Err(io::Error::new(io::ErrorKind::Unsupported, "only Linux can evict pages")),
+    }
 }

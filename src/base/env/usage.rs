@@ -1,6 +1,9 @@
-//! What processes and the machine have taken so far, as the kernel counts it in `/proc`.
+//! What processes and the machine have taken so far, as the kernel counts it in `/proc`, or else `ps`.
 
+use super::platform::{is_linux, kernel_text, ps};
+use rustix::time::{ClockId, clock_gettime};
 use std::fs;
+use std::time::Duration;
 
 /// How the kernel counts CPU time for programs, per second.
 const TICKS_PER_SECOND: u64 = 100;
@@ -17,18 +20,38 @@ pub struct Usage {
 /// What a process has taken, by its id; this one without. Nothing if there is no such process.
 #[must_use]
 pub fn of(process: Option<u32>) -> Option<Usage> {
+    if !is_linux() {
+        return from_ps(process.unwrap_or_else(std::process::id));
+    }
     let folder = process.map_or_else(|| "/proc/self".to_owned(), |id| format!("/proc/{id}"));
     let stat = fs::read_to_string(format!("{folder}/stat")).ok()?;
     let status = fs::read_to_string(format!("{folder}/status")).ok()?;
     Some(Usage { cpu_ms: cpu_ms(&stat)?, resident_bytes: resident_bytes(&status)? })
 }
 
+fn from_ps(process: u32) -> Option<Usage> {
+    let (time, kib) = ps(process, ["time", "rss"])?;
+    Some(Usage { cpu_ms: ms_of(&time)?, resident_bytes: kib.parse::<u64>().ok()? * 1024 })
+}
+
+/// Reads `[[DAYS-]HOURS:]MINUTES:SECONDS[.FRACTION]`.
+fn ms_of(time: &str) -> Option<u64> {
+    let parts = time.rsplit([':', '-']).zip([1e3, 60e3, 3_600e3, 86_400e3]);
+    parts.map(|(part, ms)| Some((part.parse::<f64>().ok()? * ms).round() as u64)).sum()
+}
+
+/// Resident memory without the program's code, which the kernel can take back. Only Linux tells.
+pub fn anonymous_bytes() -> Option<u64> {
+    bytes_of(&kernel_text("/proc/self/status")?, "RssAnon:")
+}
+
 /// How many descriptors this process has open, and how many it may have.
 pub fn descriptors() -> Option<(u64, u64)> {
     let limit = rustix::process::getrlimit(rustix::process::Resource::Nofile).current?;
     // Since Linux 6.2 the directory's size is the count, which needs no free descriptor.
-    let open = match fs::metadata("/proc/self/fd").ok()?.len() {
-        0 => fs::read_dir("/proc/self/fd").map_or(limit, |entries| entries.count() as u64),
+    let folder = if is_linux() { "/proc/self/fd" } else { "/dev/fd" };
+    let open = match if is_linux() { fs::metadata(folder).ok()?.len() } else { 0 } {
+        0 => fs::read_dir(folder).map_or(limit, |entries| entries.count() as u64),
         count => count,
     };
     Some((open, limit))
@@ -62,16 +85,23 @@ fn bytes_of(text: &str, name: &str) -> Option<u64> {
 /// Memory of this machine that programs could still have; nothing where the kernel does not tell.
 #[must_use]
 pub fn free_memory_bytes() -> Option<u64> {
-    bytes_of(&fs::read_to_string("/proc/meminfo").ok()?, "MemAvailable:")
+    bytes_of(&kernel_text("/proc/meminfo")?, "MemAvailable:")
 }
 
 /// The least of the machine's memory, and the limits of this process and of its control groups.
 pub fn memory_limit_bytes() -> Option<u64> {
     use rustix::process::{Resource, getrlimit};
-    let read = |path: &str| fs::read_to_string(path).ok();
-    let machine = read("/proc/meminfo").and_then(|text| bytes_of(&text, "MemTotal:"));
+    let machine = kernel_text("/proc/meminfo")
+        .map_or_else(physical_bytes, |text| bytes_of(&text, "MemTotal:"));
     let process = [Resource::As, Resource::Data].map(|it| getrlimit(it).current);
-    [machine, control_group_limit(&read)].into_iter().chain(process).flatten().min()
+    [machine, control_group_limit(&kernel_text)].into_iter().chain(process).flatten().min()
+}
+
+#[expect(unsafe_code, reason = "neither std nor rustix has `sysconf`")]
+fn physical_bytes() -> Option<u64> {
+    // SAFETY: it takes any number, and touches no memory.
+    let value = |name| u64::try_from(unsafe { libc::sysconf(name) }).ok();
+    value(libc::_SC_PHYS_PAGES)?.checked_mul(value(libc::_SC_PAGESIZE)?)
 }
 
 /// A container may see its own group as the root, so a file may be missing at any level.
@@ -91,8 +121,13 @@ fn control_group_limit(read: &dyn Fn(&str) -> Option<String>) -> Option<u64> {
 }
 
 /// CPU time of the calling thread.
-pub fn thread_time() -> std::time::Duration {
-    rustix::time::clock_gettime(rustix::time::ClockId::ThreadCPUTime).try_into().unwrap_or_default()
+pub fn thread_time() -> Duration {
+    clock_gettime(ClockId::ThreadCPUTime).try_into().unwrap_or_default()
+}
+
+/// CPU time of this process.
+pub fn process_time() -> Duration {
+    clock_gettime(ClockId::ProcessCPUTime).try_into().unwrap_or_default()
 }
 
 /// CPU time of the whole machine since it started.
@@ -107,7 +142,7 @@ pub struct Machine {
 /// What the machine has done so far; nothing where the kernel does not tell.
 #[must_use]
 pub fn of_machine() -> Option<Machine> {
-    let text = fs::read_to_string("/proc/stat").ok()?;
+    let text = kernel_text("/proc/stat")?;
     let fields = text.lines().next()?.strip_prefix("cpu ")?.split_whitespace();
     // user, nice, system, idle, iowait, irq, softirq, steal; the others are in these.
     let ticks: Vec<u64> = fields.take(8).filter_map(|field| field.parse().ok()).collect();
@@ -143,6 +178,13 @@ mod tests {
         let stat = "7 (a ) (b) S 1 7 7 0 -1 4194560 1 0 0 0 150 25 0 0 20 0 1 0 5 1 1";
         assert_eq!(cpu_ms(stat), Some(1750));
         assert_eq!(resident_bytes("Name:\tx\nVmRSS:\t    12 kB\n"), Some(12 * 1024));
+    }
+
+    #[test]
+    fn the_times_of_ps_are_read_as_macos_and_linux_print_them() {
+        let times = ["0:01.57", "125:00.00", "01:02:03", "2-00:00:01", "-"];
+        let ms = [Some(1_570), Some(7_500_000), Some(3_723_000), Some(172_801_000), None];
+        assert_eq!(times.map(ms_of), ms);
     }
 
     #[test]

@@ -2,6 +2,7 @@
 
 use super::Summary;
 use crate::cli::failure::Failure;
+use crate::env::process::{ignores_hangup, is_in_foreground, is_typed, watchdog};
 use crate::env::rng;
 use rustix::process::{Pid, Signal, getpgid, getpgrp, kill_process, kill_process_group};
 use signal_hook::iterator::{SignalsInfo, exfiltrator::WithRawSiginfo};
@@ -22,19 +23,8 @@ const REMOVED: [&str; 5] = [
     "SCHEMA_REGISTRY_URL",
 ];
 
-/// Linux's `si_code` of a signal that a terminal sends.
-const SI_KERNEL: i32 = 0x80;
-
 /// Marks the command's descendants, which may leave its process group, as `timeout` does.
 const RUN_VARIABLE: &str = "PURLIN_DEV_RUN";
-
-/// Kills the marked processes and its own group at the end of its input, so also if this process is killed.
-const WATCHDOG: &str = r#"trap '' HUP INT QUIT TERM USR1 USR2 TTIN TTOU; read line
-for round in 1 2 3 4 5; do
-    found=$(grep -lsF "$0" /proc/[0-9]*/environ); [ "$found" ] || break
-    for path in $found; do path=${path#/proc/}; kill -9 "${path%/*}"; done
-done 2>/dev/null
-kill -9 0"#;
 
 const WATCHDOG_WAIT: Duration = Duration::from_secs(5);
 const WATCHDOG_POLL: Duration = Duration::from_millis(2);
@@ -42,36 +32,17 @@ const WATCHDOG_POLL: Duration = Duration::from_millis(2);
 /// Each with whether a key on the terminal has caused it.
 pub(super) struct Signals(mpsc::Receiver<(Signal, bool)>);
 
-/// Whether this process group has the controlling terminal.
-fn is_in_foreground() -> bool {
-    let stat = std::fs::read_to_string("/proc/self/stat").unwrap_or_default();
-    let fields: Vec<&str> =
-        stat.rsplit(')').next().unwrap_or_default().split_whitespace().collect();
-    matches!(fields[..], [_, _, group, _, _, foreground, ..] if group == foreground)
-}
-
-/// Whether a process was started to ignore a hangup, as by `nohup`.
-pub(super) fn ignores_hangup(process: Pid) -> bool {
-    let path = format!("/proc/{}/status", process.as_raw_nonzero());
-    let status = std::fs::read_to_string(path).unwrap_or_default();
-    let mask = status
-        .lines()
-        .find_map(|it| u64::from_str_radix(it.strip_prefix("SigIgn:")?.trim(), 16).ok());
-    mask.is_some_and(|it| it & 1 == 1)
-}
-
 impl Signals {
     pub(super) fn listen() -> io::Result<Self> {
         let all = [Signal::INT, Signal::TERM, Signal::QUIT, Signal::USR1, Signal::USR2]
             .into_iter()
-            .chain((!ignores_hangup(rustix::process::getpid())).then_some(Signal::HUP));
+            .chain((!ignores_hangup()).then_some(Signal::HUP));
         let mut signals = SignalsInfo::<WithRawSiginfo>::new(all.map(Signal::as_raw))?;
         let (sender, receiver) = mpsc::channel(1);
         std::thread::Builder::new().spawn(move || {
             for info in signals.forever() {
                 let Some(signal) = Signal::from_named_raw(info.si_signo) else { continue };
-                let _ = sender
-                    .blocking_send((signal, info.si_code == SI_KERNEL && signal != Signal::HUP));
+                let _ = sender.blocking_send((signal, is_typed(signal, info.si_code)));
             }
         })?;
         Ok(Self(receiver))
@@ -117,10 +88,10 @@ impl Command {
         }
         // The empty name turns the user's current context off, so nothing warns that the variables override it.
         command.args(arguments).env("PURLIN_CONTEXT", "").envs(&cluster.environment);
-        let mut shell = std::process::Command::new("/bin/sh");
         let run = format!("{}-{:08x}", std::process::id(), rng::positive_i32());
-        shell.args(["-c", WATCHDOG, &format!("{RUN_VARIABLE}={run}")]);
-        shell.env_remove(RUN_VARIABLE).process_group(0).stdin(Stdio::piped());
+        // Its input ends also if this process is killed.
+        let mut shell = watchdog(RUN_VARIABLE, &run);
+        shell.process_group(0).stdin(Stdio::piped());
         let watchdog = if is_in_foreground() { None } else { shell.spawn().ok() };
         if let Some(leader) = &watchdog {
             command.process_group(leader.id().cast_signed()).env(RUN_VARIABLE, run);

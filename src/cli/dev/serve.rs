@@ -94,7 +94,7 @@ pub(super) fn data_dir(cluster: &str, index: usize) -> PathBuf {
 
 /// Only Linux lets a listener share its port with a socket that gets no connections.
 pub(super) fn has_reserved_ports(seed: Option<u64>) -> bool {
-    seed.is_some() && cfg!(target_os = "linux")
+    seed.is_some() && crate::env::platform::is_linux()
 }
 
 pub(super) fn run(args: &DevArgs) -> Result<u8, Failure> {

@@ -51,8 +51,7 @@ impl Searches {
 }
 
 async fn serve(mut jobs: mpsc::Receiver<spawn::LocalWork>, mut shutdown: Shutdown) {
-    // On Linux this concerns only this thread, and the jq processes that it starts.
-    let _ = rustix::process::nice(SEARCH_NICENESS);
+    crate::env::process::lower_thread_priority(SEARCH_NICENESS);
     let run = |search: spawn::LocalWork| async move {
         if let Err(panic) = AssertUnwindSafe(search()).catch_unwind().await {
             spawn::count_panic("console search", panic.as_ref());

@@ -3,7 +3,7 @@
 use super::Error;
 use super::running::Services;
 use crate::config::{HostPort, NodeConfig};
-use crate::env::disk::{Disk as _, OpenMode, RealDisk};
+use crate::env::platform;
 use crate::limits::ADVERTISED_CHECK_MS_MAX;
 use crate::limits::rebalance::TAKEN_ADDRESS_CHECK_MS_MAX;
 use crate::metadata::state::Endpoint;
@@ -13,7 +13,6 @@ use crate::types::findings::ADDRESS_SHARED;
 use crate::types::health::Finding;
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
-use std::path::Path;
 use std::time::Duration;
 
 /// An address as it was set. A port 0 stands for the bound one, and an empty host for the machine's name.
@@ -55,15 +54,9 @@ pub(super) fn advertised_rpc(config: &NodeConfig, bound: SocketAddr) -> HostPort
 }
 
 pub(super) fn machine_name() -> String {
-    const NAME_BYTES_MAX: usize = 256;
-    let read = || -> std::io::Result<String> {
-        let file = RealDisk.open(Path::new("/proc/sys/kernel/hostname"), OpenMode::Read)?;
-        let mut bytes = vec![0; NAME_BYTES_MAX];
-        let filled = file.read_at(&mut bytes, 0)?;
-        bytes.truncate(filled);
-        Ok(String::from_utf8_lossy(&bytes).trim().to_owned())
-    };
-    read().ok().filter(|name| !name.is_empty()).unwrap_or_else(|| "localhost".to_owned())
+    Some(platform::host_name())
+        .filter(|name| !name.is_empty())
+        .unwrap_or_else(|| "localhost".to_owned())
 }
 
 /// Tries to connect to the advertised address, and warns when that fails: clients get this address

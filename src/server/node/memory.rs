@@ -7,7 +7,6 @@ use super::health::partitions::listing;
 use super::maintenance::sleep;
 use super::running::Services;
 use crate::coordinator::admission::Shortage;
-use crate::env::disk::{Disk as _, OpenMode, RealDisk};
 use crate::env::shutdown::Shutdown;
 use crate::env::{memory, spawn, usage};
 use crate::limits::MEMORY_GROWTH_BYTES_MAX;
@@ -16,7 +15,6 @@ use crate::types::findings as codes;
 use crate::types::health::Finding;
 use crate::types::memory::Pool;
 use crate::types::text::printable;
-use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -52,16 +50,6 @@ impl State {
 
 fn own_usage() -> usage::Usage {
     usage::of(None).unwrap_or_default()
-}
-
-/// Resident memory without the program's code, which the kernel can take back.
-fn anonymous_bytes() -> Option<u64> {
-    let mut status = [0; 4096];
-    let file = RealDisk.open(Path::new("/proc/self/status"), OpenMode::Read).ok()?;
-    let count = file.read_at(&mut status, 0).ok()?;
-    let status = String::from_utf8_lossy(&status[..count]);
-    let kib = status.split_once("RssAnon:")?.1.split_whitespace().next()?;
-    Some(kib.parse::<u64>().ok()? * 1024)
 }
 
 /// Runs until the shutdown.
@@ -127,7 +115,7 @@ fn limit_state(services: &Services, resident: u64) {
     let (counts, bytes): (Vec<_>, Vec<_>) =
         partitions.iter().map(|it| it.producer_memory()).unzip();
     let (coordinators, producers) = (coordinator_bytes(services), bytes.iter().sum::<usize>());
-    let anonymous = anonymous_bytes().map_or(resident, |it| it.min(resident));
+    let anonymous = usage::anonymous_bytes().map_or(resident, |it| it.min(resident));
     let shortage = shortage(budget.bytes(), resident, anonymous, (coordinators + producers) as u64);
     let shortage_of =
         |pool, held| if held > budget.share(pool) { shortage } else { Shortage::None };

@@ -2,7 +2,7 @@
 
 use super::frame;
 use super::sandbox::EXIT_TIMEOUT;
-use crate::env::spawn;
+use crate::env::{process, spawn};
 use crate::limits::jq::STDERR_BYTES_MAX;
 use bytes::Bytes;
 use std::io::{self, Read as _};
@@ -48,13 +48,13 @@ impl Process {
                 "only the purlin binary runs jq, and this program embeds it",
             ));
         }
-        let child = Command::new("/proc/self/exe")
+        let child = Command::new(process::executable()?)
             .arg0("purlin")
             .args(["connect", command])
             // jq's `env` must not reveal the parent's secrets.
             .env_clear()
             .envs(
-                ["TZ", "LD_LIBRARY_PATH"]
+                ["TZ", "LD_LIBRARY_PATH", purlin_base::development::PORTABLE_VARIABLE]
                     .iter()
                     .filter_map(|key| Some((key, std::env::var_os(key)?))),
             )

@@ -1,10 +1,9 @@
 //! The inside of a jq process: its pipes, and its limits of time and memory.
 
 use super::frame;
-use crate::env::spawn;
+use crate::env::{process, spawn, usage};
 use bytes::Bytes;
-use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
-use rustix::time::{ClockId, clock_gettime};
+use std::alloc::{Layout, handle_alloc_error};
 use std::fs::File;
 use std::io;
 use std::os::fd::AsFd as _;
@@ -40,11 +39,8 @@ impl Sandbox {
 
     /// From now on, the process ends when it exceeds these limits.
     pub(crate) fn limit(&self, memory_bytes: u64, record_ms: u64) -> io::Result<()> {
-        lower_limit(Resource::Data, memory_bytes)?;
-        lower_limit(Resource::Core, 0)?;
-        // In a container that runs out of memory, the kernel should pick this process, not its parent.
-        let _ = std::fs::write("/proc/self/oom_score_adj", "1000");
-        spawn::thread("jq-watchdog", move || watch(record_ms)).map(drop)
+        let watched_bytes = (!process::limit_memory(memory_bytes)?).then_some(memory_bytes);
+        spawn::thread("jq-watchdog", move || watch(record_ms, watched_bytes)).map(drop)
     }
 
     /// The next request, or `None` once the parent has closed stdin.
@@ -67,18 +63,17 @@ impl Sandbox {
     }
 }
 
-fn lower_limit(resource: Resource, value: u64) -> io::Result<()> {
-    let limit = getrlimit(resource);
-    let current = Some(limit.current.map_or(value, |current| current.min(value)));
-    Ok(setrlimit(resource, Rlimit { current, ..limit })?)
-}
-
 /// Counts ticks rather than elapsed time, so that a suspended machine does not blame a record.
-fn watch(record_ms: u64) {
+fn watch(record_ms: u64, memory_bytes: Option<u64>) {
     let (mut last, mut ticks, mut cpu_before_ms) = (0, 0, 0);
     loop {
         std::thread::sleep(Duration::from_millis(TICK_MS));
         let current = CURRENT.load(Ordering::Relaxed);
+        let is_over = |limit| usage::of(None).is_some_and(|it| it.resident_bytes > limit);
+        if current != 0 && memory_bytes.is_some_and(is_over) {
+            // The parent then sees what it sees where the system enforces the limit.
+            handle_alloc_error(Layout::new::<u8>());
+        }
         if current == 0 || current != last {
             (last, ticks, cpu_before_ms) = (current, 0, cpu_ms());
             continue;
@@ -91,8 +86,7 @@ fn watch(record_ms: u64) {
 }
 
 fn cpu_ms() -> u64 {
-    let time = clock_gettime(ClockId::ProcessCPUTime);
-    time.tv_sec as u64 * 1_000 + time.tv_nsec as u64 / 1_000_000
+    usage::process_time().as_millis() as u64
 }
 
 /// On a busy machine, the process may hardly have run. That is no fault of the record, so it gets

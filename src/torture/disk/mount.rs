@@ -289,7 +289,8 @@ impl Filesystem for Served {
         mode: i32,
         reply: ReplyEmpty,
     ) {
-        if mode != libc::FALLOC_FL_KEEP_SIZE {
+        const FALLOC_FL_KEEP_SIZE: i32 = 1;
+        if mode != FALLOC_FL_KEEP_SIZE {
             return reply.error(Errno::EOPNOTSUPP);
         }
         answer_empty(lock(&self.volume).reserve(ino.0, offset.saturating_add(length)), reply);

@@ -127,7 +127,7 @@ async fn dial(endpoint: &Endpoint, config: &Config) -> io::Result<TcpStream> {
     let keepalive =
         TcpKeepalive::new().with_time(limits::TCP_KEEPALIVE).with_interval(limits::TCP_KEEPALIVE);
     SockRef::from(&socket).set_tcp_keepalive(&keepalive)?;
-    SockRef::from(&socket).set_tcp_user_timeout(Some(limits::TCP_TIMEOUT))?;
+    crate::env::platform::limit_unacknowledged(&socket, limits::TCP_TIMEOUT)?;
     Ok(socket)
 }
 

@@ -5,15 +5,14 @@
 
 use crate::connect::error::Error;
 use crate::connect::pipeline::is_name_char;
+use crate::env::{lock, platform};
 use crate::limits::connect as limits;
 use std::io;
-use std::os::linux::net::SocketAddrExt as _;
-use std::os::unix::net::{SocketAddr, UnixDatagram};
+use std::os::fd::OwnedFd;
 
 pub(super) struct Instance {
     pub(super) name: String,
-    /// An abstract socket is a lock that needs no writable directory, and ends with the process.
-    _lock: Option<UnixDatagram>,
+    _lock: Option<OwnedFd>,
 }
 
 impl Instance {
@@ -28,18 +27,12 @@ impl Instance {
     }
 
     fn claim_number(pipeline: &str) -> io::Result<Self> {
-        let host = std::fs::read_to_string("/proc/sys/kernel/hostname")?;
+        let host = platform::host_name();
         let host: String = host.chars().filter(|character| is_name_char(*character)).collect();
         let hash = crc32c::crc32c(pipeline.as_bytes());
         for number in 1..=limits::INSTANCES_PER_HOST_MAX {
-            let address =
-                SocketAddr::from_abstract_name(format!("purlin-connect-{hash}-{number}"))?;
-            match UnixDatagram::bind_addr(&address) {
-                Ok(lock) => {
-                    return Ok(Self { name: format!("{host}-{number}"), _lock: Some(lock) });
-                }
-                Err(error) if error.kind() == io::ErrorKind::AddrInUse => {}
-                Err(error) => return Err(error),
+            if let Some(lock) = lock::hold_name(&format!("purlin-connect-{hash}-{number}"))? {
+                return Ok(Self { name: format!("{host}-{number}"), _lock: Some(lock) });
             }
         }
         Err(io::Error::other("too many instances run on this host"))

@@ -1,0 +1,51 @@
+//! Chooses between Linux's own interfaces and the fallbacks for other Unix systems.
+//!
+//! Invariant: a fallback may be slower or know less, but keeps every promise about durability and exclusion.
+
+use crate::development::{IS_ON, PORTABLE_VARIABLE};
+use std::io;
+use std::os::fd::AsFd;
+use std::process::{Command, Stdio};
+use std::sync::LazyLock;
+use std::time::Duration;
+
+/// Whether Linux's own interfaces are used. In a development build, [`PORTABLE_VARIABLE`] turns them off.
+pub fn is_linux() -> bool {
+    static IS_FORCED: LazyLock<bool> =
+        LazyLock::new(|| std::env::var(PORTABLE_VARIABLE).is_ok_and(|it| it == "1"));
+    cfg!(target_os = "linux") && !(IS_ON && *IS_FORCED)
+}
+
+/// A file in `/proc` or `/sys`.
+pub(super) fn kernel_text(path: &str) -> Option<String> {
+    is_linux().then(|| std::fs::read_to_string(path).ok())?
+}
+
+/// What a program prints, whatever its exit code.
+pub(super) fn output(command: &mut Command) -> Option<String> {
+    let output = super::spawn::in_place(|| command.stdin(Stdio::null()).output());
+    String::from_utf8(output.ok()?.stdout).ok()
+}
+
+/// Two columns of `ps` for a process.
+pub(super) fn ps(process: u32, [first, second]: [&str; 2]) -> Option<(String, String)> {
+    let arguments = format!("-o {first}= -o {second}= -p {process}");
+    let text = output(Command::new("ps").args(arguments.split(' ')))?;
+    let mut words = text.split_whitespace().map(str::to_owned);
+    words.next().zip(words.next())
+}
+
+/// The machine's name, which may be empty.
+pub fn host_name() -> String {
+    rustix::system::uname().nodename().to_string_lossy().trim().to_owned()
+}
+
+/// Ends a TCP connection whose sent bytes stay unacknowledged for `time`. Other systems keep their own limit.
+#[cfg_attr(not(target_os = "linux"), expect(unused_variables, reason = "only Linux can"))]
+pub fn limit_unacknowledged(socket: &impl AsFd, time: Duration) -> io::Result<()> {
+    match is_linux() {
+        #[cfg(target_os = "linux")]
+        true => socket2::SockRef::from(socket).set_tcp_user_timeout(Some(time)),
+        _ => Ok(()),
+    }
+}

@@ -1,0 +1,124 @@
+//! This process among others: its terminal, parent, descendants and limits.
+
+use super::platform::{is_linux, kernel_text, ps};
+use rustix::process::{Pid, Resource, Rlimit, Signal, getpid, getppid, getrlimit, setrlimit};
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::PathBuf;
+use std::process::Command;
+use std::{fs, io};
+
+/// Linux's `si_code` of a signal that a terminal sends.
+const SI_KERNEL: i32 = 0x80;
+
+/// In the mode of a link in `/proc/PID/fd`: the descriptor is open for writing.
+const WRITABLE: u32 = 0o200;
+
+/// This program. On Linux the path holds even after an upgrade has replaced the file.
+pub fn executable() -> io::Result<PathBuf> {
+    if is_linux() { Ok("/proc/self/exe".into()) } else { std::env::current_exe() }
+}
+
+/// Whether this process group has the controlling terminal.
+pub fn is_in_foreground() -> bool {
+    let Some(stat) = kernel_text("/proc/self/stat") else {
+        return ps(std::process::id(), ["pgid", "tpgid"]).is_some_and(|it| it.0 == it.1);
+    };
+    let fields: Vec<&str> =
+        stat.rsplit(')').next().unwrap_or_default().split_whitespace().collect();
+    matches!(fields[..], [_, _, group, _, _, foreground, ..] if group == foreground)
+}
+
+/// Whether a key on the terminal has caused a signal with this `si_code`. Other systems do not tell.
+pub fn is_typed(signal: Signal, code: i32) -> bool {
+    match is_linux() {
+        true => code == SI_KERNEL && signal != Signal::HUP,
+        false => [Signal::INT, Signal::QUIT].contains(&signal) && is_in_foreground(),
+    }
+}
+
+/// Whether this process was started to ignore a hangup, as by `nohup`.
+pub fn ignores_hangup() -> bool {
+    hangup_is_ignored_by(getpid()).unwrap_or_else(|| {
+        // A child inherits that.
+        Command::new("/bin/sh").args(["-c", "kill -HUP $$"]).status().is_ok_and(|it| it.success())
+    })
+}
+
+fn hangup_is_ignored_by(process: Pid) -> Option<bool> {
+    let status = kernel_text(&format!("/proc/{}/status", process.as_raw_nonzero()))?;
+    let mask = status
+        .lines()
+        .find_map(|it| u64::from_str_radix(it.strip_prefix("SigIgn:")?.trim(), 16).ok());
+    mask.map(|it| it & 1 == 1)
+}
+
+/// The parent, if it reads this process's output and has not started it with `nohup`. Only Linux tells.
+pub fn reading_parent() -> Option<Pid> {
+    let parent = getppid().filter(|_| is_linux())?;
+    // A test runner that itself runs under `nohup`, as on many CI agents, only passes that on.
+    if ignores_hangup() && hangup_is_ignored_by(parent) != Some(true) {
+        return None;
+    }
+    let output = fs::read_link("/proc/self/fd/1").ok()?;
+    let descriptors = fs::read_dir(format!("/proc/{}/fd", parent.as_raw_nonzero())).ok()?;
+    let mut same = descriptors
+        .flatten()
+        .filter(|it| fs::read_link(it.path()).is_ok_and(|target| target == output));
+    let is_reader = match output.to_str()?.split_once(':')?.0 {
+        "pipe" => {
+            same.any(|it| it.metadata().is_ok_and(|it| it.permissions().mode() & WRITABLE == 0))
+        }
+        // Node uses a pair of sockets. A parent that has our end has only passed on its own output.
+        "socket" => same.next().is_none(),
+        _ => false,
+    };
+    is_reader.then_some(parent)
+}
+
+/// A shell that, at the end of its input, kills the processes that have this variable, and then its own group.
+pub fn watchdog(variable: &str, value: &str) -> Command {
+    // `ps` shows arguments too, so none of these has the name and the value in one piece.
+    let find = match is_linux() {
+        true => r#"grep -lsF "$0=$1" /proc/[0-9]*/environ"#,
+        false => {
+            r#"ps axeww -o pid= -o command= | awk -v n="$0" -v v="$1" 'index($0, n "=" v) { print $1 }'"#
+        }
+    };
+    let script = format!(
+        r#"trap '' HUP INT QUIT TERM USR1 USR2 TTIN TTOU; read line
+for round in 1 2 3 4 5; do
+    found=$({find}); [ "$found" ] || break
+    for path in $found; do path=${{path#/proc/}}; kill -9 "${{path%/*}}"; done
+done 2>/dev/null
+kill -9 0"#
+    );
+    let mut shell = Command::new("/bin/sh");
+    shell.args(["-c", &script, variable, value]).env_remove(variable);
+    shell
+}
+
+/// Lowers the priority of this thread, and of the processes that it starts. Does nothing on other
+/// systems, where it would slow down the whole process.
+pub fn lower_thread_priority(niceness: i32) {
+    if is_linux() {
+        let _ = rustix::process::nice(niceness);
+    }
+}
+
+/// Makes allocations beyond `bytes` fail, without a core dump. `false` means that the system does not
+/// count all of them, so the caller must watch [`super::usage`].
+pub fn limit_memory(bytes: u64) -> io::Result<bool> {
+    lower_limit(Resource::Core, 0)?;
+    if is_linux() {
+        lower_limit(Resource::Data, bytes)?;
+        // In a container that runs out of memory, the kernel should pick this process, not its parent.
+        let _ = fs::write("/proc/self/oom_score_adj", "1000");
+    }
+    Ok(is_linux())
+}
+
+fn lower_limit(resource: Resource, value: u64) -> io::Result<()> {
+    let limit = getrlimit(resource);
+    let current = Some(limit.current.map_or(value, |current| current.min(value)));
+    Ok(setrlimit(resource, Rlimit { current, ..limit })?)
+}
