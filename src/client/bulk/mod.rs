@@ -18,7 +18,7 @@ use purlin_base::logging::tracing;
 use purlin_base::protocol::messages::describe_transactions::DescribeTransactionsRequest;
 use purlin_base::protocol::messages::list_offsets::ListOffsetsPartitionResponse;
 use purlin_base::protocol::{ErrorCode, Request};
-use purlin_base::types::tags::{HORIZON_TAG};
+use purlin_base::types::tags::HORIZON_TAG;
 use purlin_base::types::{LeaderEpoch, NodeId, Offset, TopicId};
 use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
