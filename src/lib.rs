@@ -9,10 +9,10 @@
 pub mod limits;
 
 pub use purlin_base::plot;
+pub use purlin_bench::bench;
 pub use purlin_cli::cli;
 pub use purlin_client::{protocol, types};
 pub use purlin_replication::replica;
-pub use purlin_tools::bench;
 
 /// A native Kafka client: producer with or without transactions, consumer alone or in a group, share
 /// consumer, admin.

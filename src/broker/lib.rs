@@ -11,8 +11,9 @@ pub mod tiering;
 
 #[cfg(test)]
 use purlin_base::testing::seed;
-use purlin_base::{env, metrics, protocol, types};
+use purlin_base::{env, metrics, protocol};
 use purlin_coordinator::coordinator;
+use purlin_messages::types;
 use purlin_metadata::metadata;
 use purlin_net::{config, http, rpc};
 use purlin_replication::partition;

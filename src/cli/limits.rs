@@ -4,8 +4,8 @@ pub(crate) mod access;
 pub(crate) mod trust;
 
 pub(crate) use purlin_client::limits::CLIENT_RECORD_BYTES_MAX;
+pub(crate) use purlin_records::limits::schema_client;
 pub(crate) use purlin_schema::limits::schema;
-pub(crate) use purlin_tools::limits::schema_client;
 
 /// Bytes that `purlin produce` reads at once.
 pub const CLI_READ_BYTES: usize = 128 * 1024;

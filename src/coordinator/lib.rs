@@ -8,7 +8,8 @@ pub mod limits;
 
 #[cfg(test)]
 use purlin_base::testing::seed;
-use purlin_base::{env, metrics, protocol, types};
+use purlin_base::{env, metrics, protocol};
+use purlin_messages::types;
 use purlin_metadata::metadata;
 use purlin_net::{config, rpc};
 use purlin_replication::partition;

@@ -8,7 +8,8 @@ pub mod metadata;
 
 #[cfg(test)]
 use purlin_base::testing::seed;
-use purlin_base::{env, protocol, types};
+use purlin_base::{env, protocol};
+use purlin_messages::types;
 use purlin_net::{rpc, settings};
 use purlin_security::security;
 use purlin_storage::log;

@@ -1,9 +1,7 @@
 //! The limits that this crate uses.
 
-pub mod access;
 pub(crate) mod audit;
 pub(crate) mod backup;
-pub(crate) mod console;
 pub(crate) mod health;
 pub(crate) mod links;
 pub(crate) mod login;
@@ -19,6 +17,7 @@ pub mod trust;
 pub(crate) use purlin_base::limits::{CONFIG_VALUE_BYTES_MAX, REQUEST_BYTES_MAX};
 pub(crate) use purlin_broker::limits::delivery;
 pub(crate) use purlin_broker::limits::remote;
+pub(crate) use purlin_console::limits::console;
 pub(crate) use purlin_coordinator::limits::GROUP_MEMBERS_MAX;
 pub(crate) use purlin_metadata::limits::{
     CLOCK_DIFFERENCE_MS_MAX, CONTROL_RETRY_MS, METADATA_PROPOSAL_TIMEOUT_MS,
@@ -28,7 +27,6 @@ pub(crate) use purlin_net::limits::{FETCH_BYTES_MAX, JOIN_MS_MAX};
 pub(crate) use purlin_storage::limits::{
     COMPACT_BATCH_BYTES_MAX, DISK_RESERVE_BYTES, RECOVERY_POINT_BYTES,
 };
-pub(crate) use purlin_tools::limits::jq;
 
 /// Bytes of memory for the newest offset of each key while a log is compacted (Kafka's default of
 /// `log.cleaner.dedupe.buffer.size`). Taken as needed, and given back after each round.

@@ -8,7 +8,8 @@ pub mod torture;
 
 #[cfg(test)]
 use purlin_base::testing::seed;
-use purlin_base::{env, plot, protocol, types};
+use purlin_base::{env, plot, protocol};
 use purlin_client::internal as client;
+use purlin_messages::types;
 use purlin_net::rpc;
 use purlin_security::security;

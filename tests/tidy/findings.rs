@@ -2,7 +2,7 @@
 
 use crate::root;
 use crate::scan::sources;
-use purlin_base::types::findings::{ALL, Code};
+use purlin_messages::types::findings::{ALL, Code};
 use std::collections::BTreeSet;
 
 fn read(path: &str) -> String {

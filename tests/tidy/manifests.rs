@@ -39,7 +39,10 @@ fn the_client_compiles_no_broker() {
 
 #[test]
 fn tools_and_torture_see_a_broker_from_outside() {
-    assert_independent("tools", &["purlin-replication", "purlin-metadata"]);
+    for tool in ["backup", "bench", "connect", "records"] {
+        assert_independent(tool, &["purlin-replication", "purlin-metadata"]);
+    }
+    assert_independent("console", &["purlin-replication"]);
     assert_independent("torture", &["purlin-storage"]);
 }
 

@@ -7,14 +7,11 @@
 //!
 //! Must never: do I/O, read a clock, or import any other module of this crate.
 
-pub mod audit;
 pub mod bounds;
 pub mod direct_writes;
 mod epochs;
-pub mod findings;
 mod generation;
 pub mod hash;
-pub mod health;
 mod ids;
 pub mod invariant;
 pub mod memory;
@@ -22,16 +19,9 @@ pub mod mutant;
 mod names;
 mod offsets;
 pub mod point;
-pub mod positions;
-pub mod queues;
-pub mod rebalance;
-pub mod redrive;
-pub mod registry;
 pub mod restore;
-pub mod tags;
 pub mod text;
 pub mod tier;
-pub mod tier_usage;
 mod time;
 pub mod version;
 

@@ -9,6 +9,7 @@ use crate::client::admin::health::{Cause, Health, Reason, sentence};
 use crate::client::{Admin, Cluster};
 use crate::types::NodeId;
 use crate::types::findings::SEVERAL_CLUSTERS;
+use crate::types::health::Impact;
 use std::sync::Arc;
 use std::time::Duration;
 

@@ -24,8 +24,8 @@ use purlin_base::protocol::messages::describe_acls::DescribeAclsRequest;
 use purlin_base::protocol::messages::describe_client_quotas::DescribeClientQuotasRequest;
 use purlin_base::protocol::messages::describe_user_scram_credentials::DescribeUserScramCredentialsRequest;
 use purlin_base::protocol::{ErrorCode, Str};
-use purlin_base::types::tags::CREDENTIAL_TAG;
-use purlin_base::types::tags::SUBJECT_ACLS_TAG;
+use purlin_messages::types::tags::CREDENTIAL_TAG;
+use purlin_messages::types::tags::SUBJECT_ACLS_TAG;
 
 /// Items per request: few enough for one quick Raft entry.
 const BATCH: usize = CHANGES_PER_REQUEST_MAX / 5;

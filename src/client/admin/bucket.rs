@@ -3,8 +3,8 @@
 use super::{Admin, check};
 use crate::client::Error;
 use purlin_base::protocol::messages::update_features::UpdateFeaturesRequest;
-use purlin_base::types::tags::RESOLUTION_TAG;
 use purlin_base::types::tier::{Effects, Resolution};
+use purlin_messages::types::tags::RESOLUTION_TAG;
 
 impl Admin {
     /// `None` if the broker is Kafka, or an older release.

@@ -22,10 +22,10 @@ use purlin_base::protocol::messages::describe_topic_partitions::{
 use purlin_base::protocol::messages::elect_leaders::{ElectLeadersRequest, TopicPartitions};
 use purlin_base::protocol::messages::list_partition_reassignments::ListPartitionReassignmentsRequest;
 use purlin_base::protocol::messages::unregister_broker::UnregisterBrokerRequest;
-use purlin_base::types::tags::PLANNED_TAG;
-use purlin_base::types::tags::TIER_USAGE_TAG;
-use purlin_base::types::tier_usage::TierUsage;
 use purlin_base::types::{LeaderEpoch, NodeId, PartitionIndex};
+use purlin_messages::types::tags::PLANNED_TAG;
+use purlin_messages::types::tags::TIER_USAGE_TAG;
+use purlin_messages::types::tier_usage::TierUsage;
 use std::collections::BTreeMap;
 use std::time::Duration;
 

@@ -9,9 +9,9 @@ use purlin_base::protocol::messages::describe_cluster::DescribeClusterRequest;
 use purlin_base::protocol::messages::update_features::{FeatureUpdateKey, UpdateFeaturesRequest};
 use purlin_base::protocol::{ErrorCode, Str};
 use purlin_base::types::NodeId;
-use purlin_base::types::health::Report;
-use purlin_base::types::tags::REPORT_TAG;
 use purlin_base::types::version::{FEATURE_NAME, MetadataVersion};
+use purlin_messages::types::health::Report;
+use purlin_messages::types::tags::REPORT_TAG;
 use std::collections::BTreeMap;
 use std::time::Duration;
 

@@ -21,8 +21,8 @@ use purlin_base::protocol::messages::share_group_describe::{
     DescribedShareMember, ShareGroupDescribeRequest,
 };
 use purlin_base::protocol::{ErrorCode, Str};
-use purlin_base::types::tags::KEEPS_FINISHED_TAG;
 use purlin_base::types::{Offset, PartitionIndex};
+use purlin_messages::types::tags::KEEPS_FINISHED_TAG;
 use std::collections::BTreeMap;
 
 /// The type of a share group, in listings and descriptions.

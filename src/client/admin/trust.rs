@@ -4,7 +4,7 @@ use super::{Admin, check};
 use crate::client::Error;
 use crate::security::trust::control::{Request, Response};
 use purlin_base::protocol::messages::update_features::UpdateFeaturesRequest;
-use purlin_base::types::tags::CONTROL_TAG;
+use purlin_messages::types::tags::CONTROL_TAG;
 
 impl Admin {
     /// Any broker responds. `None` if it is Kafka, or an older release.

@@ -9,8 +9,8 @@ use purlin_base::protocol::messages::describe_cluster::{
     DescribeClusterRequest, DescribeClusterResponse,
 };
 use purlin_base::types::NodeId;
-use purlin_base::types::audit::{Outcome, Reply, Request, Status, Target, TierCheck};
-use purlin_base::types::tags::VERIFY_TAG;
+use purlin_messages::types::audit::{Outcome, Reply, Request, Status, Target, TierCheck};
+use purlin_messages::types::tags::VERIFY_TAG;
 use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::Instant;

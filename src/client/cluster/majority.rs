@@ -7,7 +7,7 @@ use crate::limits::read_only::{CLIENT_SEARCH_MS, CLIENT_SEARCH_PAUSE_MS};
 use futures::future::select_ok;
 use purlin_base::protocol::ErrorCode;
 use purlin_base::protocol::messages::metadata::{MetadataRequest, MetadataResponse};
-use purlin_base::types::tags::NO_QUORUM_TAG;
+use purlin_messages::types::tags::NO_QUORUM_TAG;
 use std::time::Duration;
 use tokio::time::{Instant, timeout};
 

@@ -19,8 +19,8 @@ use purlin_base::protocol::messages::metadata::{
     MetadataRequest, MetadataRequestTopic, MetadataResponse,
 };
 use purlin_base::protocol::{ErrorCode, Request, Str};
-use purlin_base::types::tags::NO_QUORUM_TAG;
 use purlin_base::types::{LeaderEpoch, NodeId};
+use purlin_messages::types::tags::NO_QUORUM_TAG;
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;

@@ -10,7 +10,7 @@ use crate::protocol::ErrorCode;
 use crate::protocol::records::{BatchBuilder, Compression};
 use crate::types::{Offset, Sequence};
 use bytes::Bytes;
-use purlin_base::types::redrive::{Intent, Producer};
+use purlin_messages::types::redrive::{Intent, Producer};
 use std::sync::Arc;
 
 /// The topic does not take a batch.

@@ -14,8 +14,8 @@ use crate::client::{
 };
 use crate::protocol::ErrorCode;
 use crate::types::Offset;
-use purlin_base::types::queues::REDRIVE_PREFIX;
-use purlin_base::types::redrive::{Done, Intent, Producer};
+use purlin_messages::types::queues::REDRIVE_PREFIX;
+use purlin_messages::types::redrive::{Done, Intent, Producer};
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::sync::Arc;

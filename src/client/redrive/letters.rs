@@ -6,7 +6,7 @@ use crate::client::consumer::ConsumerRecord;
 use crate::client::{Consumer, Error};
 use crate::protocol::records::Compression;
 use crate::types::Offset;
-use purlin_base::types::redrive::Done;
+use purlin_messages::types::redrive::Done;
 use std::collections::VecDeque;
 use std::ops::Range;
 

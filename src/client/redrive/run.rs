@@ -13,7 +13,7 @@ use crate::client::partitioner::Partitioner;
 use crate::protocol::ErrorCode;
 use crate::protocol::records::{BatchBuilder, BatchHeader, record_bytes};
 use crate::types::Offset;
-use purlin_base::types::redrive::{Attempt, Done, Intent, Step};
+use purlin_messages::types::redrive::{Attempt, Done, Intent, Step};
 use std::mem::take;
 use std::sync::Arc;
 use std::time::Instant;

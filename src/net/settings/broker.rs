@@ -366,10 +366,10 @@ pub(super) const ROWS: &[Setting] = &[
     define("purlin.advertised.proxy.enable", Boolean, Some("false"), Valid::Any, ClusterWide,
         "Whether the advertised addresses belong to a proxy that routes each request to the right node, so that nodes may share one.")
         .reloadable().since(Feature::SelfHealing),
-    define(crate::types::audit::RATE_CONFIG, Long, Some("4194304"), FROM_0, ClusterWide,
+    define("purlin.audit.bytes.per.second", Long, Some("4194304"), FROM_0, ClusterWide,
         "Read rate of each node for the background audit, which compares replicas; 0 turns it off.")
         .reloadable().since(Feature::ReplicaAudit),
-    define(crate::types::audit::INTERVAL_CONFIG, Long, Some("300000"), FROM_0, ClusterWide,
+    define("purlin.audit.interval.ms", Long, Some("300000"), FROM_0, ClusterWide,
         "Milliseconds between the end of one pass of the background audit and the next.")
         .reloadable().since(Feature::ReplicaAudit),
     define("purlin.console.actions.enable", Boolean, None, Valid::Any, ReadOnly,
@@ -387,7 +387,7 @@ pub(super) const ROWS: &[Setting] = &[
     define("purlin.election.wait.ms", Long, Some("300000"), Valid::AtLeast(-1), ClusterWide,
         "Milliseconds that a partition waits after an outage for a second replica that was in sync; -1 waits for ever.")
         .owner(Owner::Cluster).since(Feature::Witnesses),
-    define(crate::types::rebalance::MAINTENANCE_CONFIG, Boolean, Some("false"), Valid::Any, PerBroker,
+    define("purlin.maintenance", Boolean, Some("false"), Valid::Any, PerBroker,
         "Whether this broker is in maintenance: it is drained, and is not replaced while it is down.")
         .owner(Owner::Command("purlin node maintenance")).since(Feature::SelfHealing),
     define(crate::types::memory::CONFIG, Long, None, Valid::AtLeast(crate::types::memory::BYTES_MIN.cast_signed()), ReadOnly,
@@ -418,16 +418,16 @@ pub(super) const ROWS: &[Setting] = &[
         .listed(Listed::Never).since(Feature::Tiering),
     define("purlin.reads.without.quorum.enable", Boolean, Some("true"), Valid::Any, ReadOnly,
         "Whether a node that reaches no controller serves the records that it knows to be committed."),
-    define(crate::types::rebalance::AUTO_CONFIG, Boolean, None, Valid::Any, ClusterWide,
+    define("purlin.rebalance.auto.enable", Boolean, None, Valid::Any, ClusterWide,
         "Whether a join starts a rebalance. If not set: true in new clusters, false in those upgraded from before metadata version 4.")
         .since(Feature::Rebalance),
-    define(crate::types::rebalance::DISK_CAPACITY_CONFIG, Long, None, FROM_1, ClusterWide,
+    define("purlin.rebalance.disk.capacity.bytes", Long, None, FROM_1, ClusterWide,
         "Bytes of logs that placement and rebalancing allow a node, for a shared disk or a quota. If not set, the file system decides.")
         .reloadable().since(Feature::SelfHealing),
-    define(crate::types::rebalance::DISK_THRESHOLD_CONFIG, Int, None, Valid::DefaultOrBetween(-1, 10, 99), ClusterWide,
+    define("purlin.rebalance.disk.threshold.percent", Int, None, Valid::DefaultOrBetween(-1, 10, 99), ClusterWide,
         "Disk usage at which a node sheds replicas; -1 turns that off. If not set: 85 in new clusters, -1 in those upgraded from before metadata version 8.")
         .reloadable().since(Feature::SelfHealing),
-    define(crate::types::rebalance::NODE_TIMEOUT_CONFIG, Long, None, Valid::AtLeast(-1), ClusterWide,
+    define("purlin.rebalance.node.timeout.ms", Long, None, Valid::AtLeast(-1), ClusterWide,
         "Milliseconds that a node is down before its replicas and its vote go to other nodes; -1 turns that off. If not set: 900000 in new clusters, -1 in those upgraded from before metadata version 8.")
         .reloadable().since(Feature::SelfHealing),
     define("purlin.remote.cache.bytes", Long, Some("268435456"), Valid::AtLeast(1_048_576), ReadOnly,

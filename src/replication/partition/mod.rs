@@ -545,7 +545,8 @@ impl FlushTarget for Partition {
                 }
                 Err(error) if error.is_postponed() => {
                     inner.condition.postpone_flush();
-                    inner.wake();
+                    let Inner { activity, replica, clock, .. } = &mut *inner;
+                    activity.wake(replica, &**clock);
                     return;
                 }
                 Err(error) => inner.fail(&error.to_string()),

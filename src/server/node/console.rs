@@ -19,7 +19,7 @@ use std::time::Duration;
 /// Starts sampling traffic for the charts, and returns the console's routes.
 pub(super) fn start(probes: &Arc<Probes>, shutdown: &Shutdown) -> Router {
     spawn::spawn("traffic samples", sample(Arc::clone(probes), shutdown.clone()));
-    console::routes(Arc::clone(probes), shutdown.clone())
+    console::routes(Arc::<Probes>::clone(probes), shutdown.clone())
 }
 
 async fn sample(probes: Arc<Probes>, mut shutdown: Shutdown) {
@@ -32,7 +32,7 @@ async fn sample(probes: Arc<Probes>, mut shutdown: Shutdown) {
     }
 }
 
-impl Host for Arc<Probes> {
+impl Host for Probes {
     fn local(&self) -> Result<Local, &'static str> {
         let services = self.services.get().ok_or(self.stage)?;
         let (node, image, registered) = (
@@ -46,6 +46,8 @@ impl Host for Arc<Probes> {
         };
         Ok(Local {
             node,
+            has_schemas: image.topic_by_name(crate::coordinator::SCHEMAS_TOPIC).is_some(),
+            commit: crate::version::commit(),
             image: Arc::clone(&image),
             config: Arc::clone(&services.reconciler.config),
             endpoints: registered
@@ -66,10 +68,13 @@ impl Host for Arc<Probes> {
         })
     }
 
-    fn mirrors(&self) -> BoxFuture<'_, Vec<mirror::api::Description>> {
+    fn mirrors(&self) -> BoxFuture<'_, Vec<serde_json::Value>> {
         Box::pin(async move {
             match self.services.get() {
-                Some(services) => mirror::describe_all(&services.mirrors).await,
+                Some(services) => {
+                    let all = mirror::describe_all(&services.mirrors).await;
+                    all.iter().map(|it| serde_json::json!(it)).collect()
+                }
                 None => Vec::new(),
             }
         })

@@ -6,8 +6,8 @@ use bytes::Bytes;
 use purlin_base::protocol::messages::alter_partition_reassignments::AlterPartitionReassignmentsRequest;
 use purlin_base::protocol::messages::list_partition_reassignments::ListPartitionReassignmentsRequest;
 use purlin_base::protocol::{ErrorCode, TaggedFields};
-use purlin_base::types::rebalance::{Order, Preview, Query, Reply, Status};
-use purlin_base::types::tags::REBALANCE_TAG;
+use purlin_messages::types::rebalance::{Order, Preview, Query, Reply, Status};
+use purlin_messages::types::tags::REBALANCE_TAG;
 
 const SUBJECT: &str = "the request";
 

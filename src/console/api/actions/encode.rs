@@ -1,0 +1,125 @@
+//! Encodes a produced key or value: by default with the topic's subject, if that exists.
+
+use super::{Call, Error};
+use crate::console::fields::Fields;
+use crate::console::survey::NODE_WAIT;
+use crate::env::spawn;
+use crate::limits::console::DECODING_BYTES_MAX;
+use crate::schema::{Allowance, Input};
+use crate::schema_client::{self as schemas, Registry, Selector};
+use crate::security::access::{Operation, Resource};
+use crate::typed::{Encoder, NumberFormat, Part};
+use bytes::Bytes;
+use std::time::Instant;
+
+pub(super) const FIELDS: [&str; 8] = [
+    "key_format",
+    "key_subject",
+    "key_version",
+    "key_message",
+    "value_format",
+    "value_subject",
+    "value_version",
+    "value_message",
+];
+
+pub(super) struct Encoding<'a> {
+    call: &'a Call<'a>,
+    registry: &'a Registry,
+    fields: Fields<'a>,
+    warnings: Vec<String>,
+}
+
+impl<'a> Encoding<'a> {
+    pub(super) fn new(call: &'a Call<'a>, registry: &'a Registry, fields: Fields<'a>) -> Self {
+        Self { call, registry, fields, warnings: Vec::new() }
+    }
+
+    pub(super) fn into_warnings(self) -> Vec<String> {
+        self.warnings
+    }
+
+    /// `None` if the text is sent as it is.
+    pub(super) async fn encode(&mut self, part: Part, text: Bytes) -> Result<Option<Bytes>, Error> {
+        let Some(encoder) = self.encoder(part).await? else { return Ok(None) };
+        self.warnings.extend(encoder.warnings());
+        let turn = self.call.console.record_reads.take(self.call.user()).await;
+        let encode = move || {
+            let (_turn, begun) = (turn, Instant::now());
+            encoder.encode(
+                part,
+                Input::Json(&text),
+                &Allowance::new(DECODING_BYTES_MAX, &|| begun.elapsed() > NODE_WAIT),
+            )
+        };
+        let encoded = spawn::blocking("encode record", encode).await.ok_or(Error::Internal)?;
+        let encoded = encoded.map_err(|cause| {
+            Error::BadRequest(format!(
+                "the {} does not fit its schema or format: {cause}",
+                part.name()
+            ))
+        })?;
+        self.warnings.extend(encoded.warning);
+        Ok(Some(encoded.bytes.into()))
+    }
+
+    async fn encoder(&mut self, part: Part) -> Result<Option<Encoder>, Error> {
+        let (fields, name) = (self.fields, part.name());
+        let text = |suffix| fields.text(&format!("{name}_{suffix}"));
+        let (subject, message, version) =
+            (text("subject")?, text("message")?, fields.int(&format!("{name}_version"), 1)?);
+        let needs_schema = subject.is_some() || message.is_some() || version.is_some();
+        match (text("encoding")?, text("format")?, needs_schema) {
+            (None, None, _) if needs_schema || self.call.local.has_schemas => {}
+            (_, None, false) => return Ok(None),
+            (None, Some(format), false) => {
+                let format = format
+                    .parse::<NumberFormat>()
+                    .map_err(|cause| Error::BadRequest(format!("{name}_format {cause}")))?;
+                return Ok(Some(format.into()));
+            }
+            _ => {
+                return Err(Error::BadRequest(format!(
+                    "give the {name} only one of an encoding, a format and a subject"
+                )));
+            }
+        }
+        let usual = format!("{}-{name}", fields.required("topic")?);
+        let subject = subject.unwrap_or(&usual);
+        if !needs_schema && !self.call.may.allows(Operation::Describe, Resource::subject(subject)) {
+            self.warnings.push(format!(
+                "the {name} was sent as text: you may not see whether the subject {subject} exists"
+            ));
+            return Ok(None);
+        }
+        let versions = match self.registry.versions(subject, false).await {
+            Err(error)
+                if !needs_schema && (error.is_not_found() || error == schemas::Error::Absent) =>
+            {
+                return Ok(None);
+            }
+            result => result?,
+        };
+        self.call.may.require(
+            Operation::Read,
+            Resource::subject(subject),
+            "encode with this subject",
+        )?;
+        if part == Part::Key && version.is_none() && versions.len() > 1 {
+            self.warnings.push(format!("the key has the latest version of {subject}, so it neither replaces nor deletes keys of other versions"));
+        }
+        match Encoder::new(
+            self.registry,
+            subject,
+            version.map_or(Selector::Latest, Selector::Number),
+            message,
+        )
+        .await
+        {
+            Err(schemas::Error::Invalid(cause)) => {
+                Err(Error::BadRequest(format!("subject {subject}: {cause}")))
+            }
+            result => Ok(Some(result?)),
+        }
+    }
+}

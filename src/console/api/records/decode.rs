@@ -1,0 +1,207 @@
+//! Decodes the keys and values that have a number format, or a schema that the caller may read.
+
+use crate::client::consumer::ConsumerRecord;
+use crate::console::Local;
+use crate::console::error::Error;
+use crate::console::login::Permissions;
+use crate::console::survey::NODE_WAIT;
+use crate::limits::console::DECODED_SCHEMAS_MAX;
+use crate::schema::{Format, SchemaId};
+use crate::schema_client::{self as schemas, Registry};
+use crate::security::access::{Operation, Resource, ResourceType};
+use crate::typed::{Decoded, Decoder, NumberFormats, Numbers, Part, Written};
+
+use serde::Serialize;
+use std::collections::BTreeMap;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+/// The schema of a decoded key or value.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub(super) struct Origin {
+    /// Records name one of the two.
+    id: Option<i32>,
+    guid: Option<String>,
+    format: Format,
+    subject: Option<String>,
+    version: Option<i32>,
+}
+
+/// Nothing for a part that names no schema; else its JSON, or why there is none.
+pub(super) type Outcome = Option<Result<(Decoded, Option<Origin>), String>>;
+
+/// The outcomes for a record's key and value.
+#[derive(Default)]
+pub(super) struct Parts {
+    pub(super) key: Outcome,
+    pub(super) value: Outcome,
+}
+
+impl Parts {
+    /// The record as criteria and filters see it.
+    pub(super) fn apply(self, record: &ConsumerRecord) -> (ConsumerRecord, Numbers) {
+        let (mut record, mut numbers) = (record.clone(), Numbers::default());
+        for (part, outcome) in [(Part::Key, self.key), (Part::Value, self.value)] {
+            if let Some(Ok((decoded, _))) = outcome {
+                decoded.apply(part, &mut record, &mut numbers);
+            }
+        }
+        (record, numbers)
+    }
+
+    /// The first part that could not be decoded, and the cause.
+    pub(super) fn failure(&self) -> Option<(Part, &String)> {
+        [(Part::Key, &self.key), (Part::Value, &self.value)]
+            .into_iter()
+            .find_map(|(part, outcome)| Some((part, outcome.as_ref()?.as_ref().err()?)))
+    }
+}
+
+/// Reads `key_format` and `value_format`.
+pub(super) fn formats(key: Option<&str>, value: Option<&str>) -> Result<NumberFormats, Error> {
+    let parse = |name, text: Option<&str>| {
+        text.map(str::parse)
+            .transpose()
+            .map_err(|cause| Error::BadRequest(format!("{name} {cause}")))
+    };
+    Ok(NumberFormats { key: parse("key_format", key)?, value: parse("value_format", value)? })
+}
+
+/// The decoder of one request.
+pub(super) struct Decoding<'a> {
+    registry: Registry,
+    decoder: Decoder,
+    may: &'a Permissions,
+    state: Mutex<State>,
+}
+
+#[derive(Default)]
+struct State {
+    /// `None` for a schema that the caller may not read.
+    origins: BTreeMap<(SchemaId, &'static str), Option<Origin>>,
+    /// Time spent on records that could not be decoded.
+    wasted: Duration,
+}
+
+impl<'a> Decoding<'a> {
+    pub(super) fn new(
+        local: &Local,
+        registry: &Registry,
+        may: &'a Permissions,
+        formats: NumberFormats,
+    ) -> Self {
+        let decoder = Decoder::new(local.has_schemas.then(|| registry.clone()), formats)
+            .within(crate::limits::console::DECODING_BYTES_MAX);
+        Self { registry: registry.clone(), decoder, may, state: Mutex::default() }
+    }
+
+    /// Whether the record's key or value may need decoding.
+    pub(super) fn has_work(&self, record: &ConsumerRecord) -> bool {
+        self.decoder.applies(record, Part::Key) || self.decoder.applies(record, Part::Value)
+    }
+
+    /// Fails if the registry is unavailable, since a search would then miss records.
+    pub(super) async fn fully(&self, record: &ConsumerRecord) -> Result<Parts, Error> {
+        if !self.has_work(record) {
+            return Ok(Parts::default());
+        }
+        let key = self.part(record, Part::Key).await?;
+        Ok(Parts { key, value: self.part(record, Part::Value).await? })
+    }
+
+    /// Gives up on a slow registry, so that a page still shows its records.
+    pub(super) async fn promptly(&self, record: &ConsumerRecord) -> Parts {
+        let key = self.part_promptly(record, Part::Key).await;
+        Parts { key, value: self.part_promptly(record, Part::Value).await }
+    }
+
+    async fn part_promptly(&self, record: &ConsumerRecord, part: Part) -> Outcome {
+        if !self.decoder.applies(record, part) {
+            return None;
+        }
+        let late = || Some(Err("the schema registry did not respond in time".to_owned()));
+        let (begun, left) = (Instant::now(), NODE_WAIT.saturating_sub(self.lock().wasted));
+        if left.is_zero() {
+            return late();
+        }
+        let outcome = match tokio::time::timeout(left, self.part(record, part)).await {
+            Ok(outcome) => outcome.unwrap_or_else(|error| Some(Err(error.to_string()))),
+            Err(_) => late(),
+        };
+        if !matches!(outcome, Some(Ok(_))) {
+            self.lock().wasted += begun.elapsed();
+        }
+        outcome
+    }
+
+    async fn part(&self, record: &ConsumerRecord, part: Part) -> Result<Outcome, schemas::Error> {
+        if !self.decoder.applies(record, part) {
+            return Ok(None);
+        }
+        let decoded = async {
+            let Some(decoded) = self.decoder.decode(record, part).await? else { return Ok(None) };
+            let Written::Schema(id, format) = decoded.written else {
+                return Ok(Some(Ok((decoded, None))));
+            };
+            Ok(Some(match self.origin(&record.topic, part, id, format).await? {
+                None => Err(format!("you may not read the schema with {id}")),
+                origin => Ok((decoded, origin)),
+            }))
+        };
+        match decoded.await {
+            Err(schemas::Error::Absent) => Ok(Some(Err(
+                "it starts like a schema id, but this cluster has no schemas".to_owned(),
+            ))),
+            Err(error) if !error.is_retriable() => Ok(Some(Err(error.to_string()))),
+            result => result,
+        }
+    }
+
+    /// Asked once per request: the session's cache outlives changes of ACLs, and the registry
+    /// does not see the browser's address.
+    async fn origin(
+        &self,
+        topic: &str,
+        part: Part,
+        id: SchemaId,
+        format: Format,
+    ) -> Result<Option<Origin>, schemas::Error> {
+        if let Some(known) = self.lock().origins.get(&(id, part.name())) {
+            return Ok(known.clone());
+        }
+        let (places, is_allowed) = match self.registry.places(id).await {
+            Err(error) if error.is_retriable() => return Err(error),
+            Err(error) if error.is_forbidden() => (Vec::new(), false),
+            Ok(mut places) if !places.is_empty() => {
+                places
+                    .retain(|(name, _)| self.may.allows(Operation::Read, Resource::subject(name)));
+                let is_allowed = !places.is_empty();
+                (places, is_allowed)
+            }
+            _ => (Vec::new(), self.may.allows_any(Operation::Read, ResourceType::Subject)),
+        };
+        let usual = format!("{topic}-{}", part.name());
+        let place = places.iter().rfind(|(name, _)| *name == usual).or(places.first());
+        let (number, guid) = match id {
+            SchemaId::Id(number) => (Some(number), None),
+            SchemaId::Guid(guid) => (None, Some(guid.to_string())),
+        };
+        let origin = is_allowed.then(|| Origin {
+            id: number,
+            guid,
+            format,
+            subject: place.map(|(name, _)| name.clone()),
+            version: place.map(|(_, version)| *version),
+        });
+        let mut state = self.lock();
+        if state.origins.len() >= DECODED_SCHEMAS_MAX {
+            state.origins.clear();
+        }
+        state.origins.insert((id, part.name()), origin.clone());
+        Ok(origin)
+    }
+
+    fn lock(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}

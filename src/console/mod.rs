@@ -1,0 +1,87 @@
+//! The web console and its JSON API, served on the admin port.
+//!
+//! Cluster data comes through the Kafka port, as a client with the caller's own login. The brokers
+//! therefore apply their ACLs, quotas and audit log. They see this node's address, so each result
+//! is checked again for the browser's address.
+//!
+//! Invariants:
+//! - Only `api::actions` changes the cluster. Looking up a coordinator can create its internal
+//!   topic, so other requests look up only ids from a listing.
+//! - A node that does not respond leaves a marked gap; it does not fail the response.
+//! - API work runs on threads of its own, and never delays Raft or clients.
+
+mod api;
+mod assets;
+mod cached;
+mod error;
+mod exposure;
+mod fields;
+mod login;
+mod origin;
+mod params;
+mod searches;
+mod session;
+mod survey;
+mod worker;
+
+use crate::config::BrokerConfig;
+use crate::env::shutdown::Shutdown;
+use crate::metadata::Image;
+use crate::metadata::state::Endpoint;
+use crate::types::NodeId;
+use crate::types::health::Finding;
+use crate::types::queues::ClusterQueues;
+use axum::Router;
+use axum::extract::{Request, State};
+use axum::response::{IntoResponse, Response};
+use axum::routing::get;
+use futures::future::BoxFuture;
+use std::path::PathBuf;
+use std::sync::Arc;
+use worker::Worker;
+
+/// The node that serves the console.
+pub trait Host: Send + Sync {
+    /// The node's current state, or the stage of its start while it has none.
+    fn local(&self) -> Result<Local, &'static str>;
+
+    /// The node's own findings, for when the cluster cannot be asked.
+    fn findings(&self) -> BoxFuture<'_, Vec<Finding>>;
+
+    /// The figures of all share groups, from their partitions' leaders. No ACLs are applied.
+    fn queues(&self) -> BoxFuture<'_, ClusterQueues>;
+    /// All mirrors, as the nodes that respond see them, in the JSON of `purlin mirror describe`.
+    fn mirrors(&self) -> BoxFuture<'_, Vec<serde_json::Value>>;
+}
+
+/// What the console uses of its node.
+#[derive(Clone)]
+pub struct Local {
+    pub node: NodeId,
+    pub image: Arc<Image>,
+    pub config: Arc<BrokerConfig>,
+    /// Its Kafka listeners, as advertised.
+    pub endpoints: Vec<Endpoint>,
+    /// Where each of them is bound.
+    pub bound: Vec<std::net::SocketAddr>,
+    pub data_dir: PathBuf,
+    /// Whether a schema was ever stored in this cluster.
+    pub has_schemas: bool,
+    /// The commit that its binary was built from.
+    pub commit: Option<&'static str>,
+}
+
+/// The page, its assets and the API.
+pub fn routes(host: Arc<dyn Host>, shutdown: Shutdown) -> Router {
+    Router::new()
+        .route("/", get(assets::serve))
+        .route("/assets/{*name}", get(assets::serve))
+        .route("/api/{*path}", get(serve_api).post(serve_api))
+        .with_state(Arc::new(Worker::new(host, shutdown)))
+}
+
+async fn serve_api(State(worker): State<Arc<Worker>>, request: Request) -> Response {
+    let mut response = worker.call(request).await.into_response();
+    assets::protect(response.headers_mut(), "no-store");
+    response
+}

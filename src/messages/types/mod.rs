@@ -1,0 +1,14 @@
+//! The vocabulary of `base`, and the messages of features, which change more often.
+
+pub mod audit;
+pub mod findings;
+pub mod health;
+pub mod positions;
+pub mod queues;
+pub mod rebalance;
+pub mod redrive;
+pub mod registry;
+pub mod tags;
+pub mod tier_usage;
+
+pub use purlin_base::types::*;

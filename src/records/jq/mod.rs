@@ -1,0 +1,17 @@
+//! Runs users' jq programs, for connectors, `purlin consume --filter` and the console's search.
+//!
+//! jaq limits neither time, memory nor stack, and a stack overflow or a failed allocation aborts a
+//! Rust process. Programs therefore run in a child process, which a record may end.
+
+mod filter;
+pub mod frame;
+mod json;
+pub mod numbers;
+pub mod process;
+pub mod program;
+pub mod sandbox;
+
+pub use filter::Error;
+pub use filter::Filter;
+pub use filter::record_bytes;
+pub use filter::serve as serve_filter;

@@ -1,0 +1,60 @@
+//! The rule for numbers in jq.
+//!
+//! - A field that its schema declares numeric is an exact number, although JSON shows it as a string.
+//! - Other text becomes a number where it meets one in an ordering or in arithmetic. If it spells
+//!   none, the record fails.
+//!
+//! A declared number is held as one of jaq's byte strings, which JSON never yields, and which equals
+//! the text that it shows. Programs are rewritten, so that their operators are those of [`rules`].
+
+mod fields;
+mod functions;
+mod number;
+mod rewrite;
+mod rules;
+#[cfg(test)]
+mod tests;
+
+pub(super) use fields::FieldNames;
+pub(super) use functions::functions;
+pub(super) use number::{is_spelled, may_order_wrongly};
+pub(super) use rewrite::definitions;
+pub(super) use rules::Rules;
+pub use rules::{Reading, Subject};
+
+use super::json;
+use bytes::Bytes;
+use jaq_json::read::parse_single;
+use jaq_json::{Map, Val};
+
+/// Parses decoded JSON, in which declared numbers begin at `offsets`. `None` without any.
+pub fn parse_declared(json: &Bytes, offsets: &[u32]) -> Option<Val> {
+    if offsets.is_empty() { None } else { parse_part(json, json, offsets) }
+}
+
+fn parse_part(all: &Bytes, part: &[u8], offsets: &[u32]) -> Option<Val> {
+    let offset = |slice: &[u8]| slice.as_ptr().addr() - all.as_ptr().addr();
+    let offsets = &offsets[offsets.partition_point(|at| (*at as usize) < offset(part))..];
+    match part {
+        _ if offsets.first().is_none_or(|at| *at as usize >= offset(part) + part.len()) => {
+            parse_single(part).ok()
+        }
+        [b'"', digits @ .., b'"'] => Some(Val::byte_str(all.slice_ref(digits))),
+        [b'[', ..] => {
+            let mut items = Vec::new();
+            json::elements(part, |item| {
+                parse_part(all, item, offsets).map(|item| items.push(item))
+            })?;
+            Some(Val::Arr(items.into()))
+        }
+        _ => {
+            let mut members = Vec::new();
+            json::object(part, 0, 0, |name, value| members.push((name, value)))?;
+            let member = |(name, value): (&[u8], _)| {
+                let quoted = &all[offset(name) - 1..=offset(name) + name.len()];
+                Some((parse_single(quoted).ok()?, parse_part(all, value, offsets)?))
+            };
+            members.into_iter().map(member).collect::<Option<Map>>().map(Val::obj)
+        }
+    }
+}

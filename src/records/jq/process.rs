@@ -1,0 +1,138 @@
+//! The parent's side of a jq process.
+
+use super::frame;
+use super::sandbox::EXIT_TIMEOUT;
+use crate::env::{process, spawn};
+use crate::limits::jq::STDERR_BYTES_MAX;
+use bytes::Bytes;
+use std::io::{self, Read as _};
+use std::os::unix::process::CommandExt as _;
+use std::process::{Child, Command, Stdio};
+use std::sync::atomic::{AtomicBool, Ordering};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::unix::pipe;
+
+static IS_ALLOWED: AtomicBool = AtomicBool::new(false);
+
+/// Declares that this executable is `purlin`. A program that embeds a node must not be started
+/// again in the place of a jq process.
+pub fn allow() {
+    IS_ALLOWED.store(true, Ordering::Relaxed);
+}
+
+/// Why the process is gone.
+pub enum Ended {
+    /// The filter exceeded a limit.
+    ByFilter(String),
+    /// A signal from outside, for example.
+    Otherwise(String),
+}
+
+/// A running jq process. Dropping it, also during an exchange, kills it.
+pub struct Process {
+    child: Killed,
+    stdin: pipe::Sender,
+    stdout: pipe::Receiver,
+    /// The first request, until it is sent.
+    setup: Option<Vec<u8>>,
+    record_ms_max: u64,
+}
+
+struct Killed(Child);
+
+impl Process {
+    /// Starts `purlin connect COMMAND`, which allows itself `record_ms_max` for a record.
+    pub fn start(command: &str, setup: Vec<u8>, record_ms_max: u64) -> io::Result<Self> {
+        if !IS_ALLOWED.load(Ordering::Relaxed) {
+            return Err(io::Error::other(
+                "only the purlin binary runs jq, and this program embeds it",
+            ));
+        }
+        let child = Command::new(process::executable()?)
+            .arg0("purlin")
+            .args(["connect", command])
+            // jq's `env` must not reveal the parent's secrets.
+            .env_clear()
+            .envs(
+                ["TZ", "LD_LIBRARY_PATH", purlin_base::development::PORTABLE_VARIABLE]
+                    .iter()
+                    .filter_map(|key| Some((key, std::env::var_os(key)?))),
+            )
+            // Ctrl-C is for the parent, which may still need this process for its last commit.
+            .process_group(0)
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .stderr(Stdio::piped())
+            .spawn()?;
+        let mut child = Killed(child);
+        let (Some(stdin), Some(stdout)) = (child.0.stdin.take(), child.0.stdout.take()) else {
+            return Err(io::ErrorKind::BrokenPipe.into());
+        };
+        let stdin = pipe::Sender::from_owned_fd(stdin.into())?;
+        let stdout = pipe::Receiver::from_owned_fd(stdout.into())?;
+        Ok(Self { child, stdin, stdout, setup: Some(setup), record_ms_max })
+    }
+
+    /// Sends a request, and waits for its response. The process limits its own time.
+    pub async fn exchange(mut self, request: &[u8]) -> Result<(Self, Bytes), Ended> {
+        let error = match self.try_exchange(request).await {
+            Ok(response) => return Ok((self, response)),
+            Err(error) => error,
+        };
+        let Self { mut child, stdin, stdout, record_ms_max, .. } = self;
+        purlin_base::debug!(%error, "the jq process ended");
+        // Closed pipes end a process that is still there.
+        drop((stdin, stdout));
+        let ended = spawn::blocking("jq exit", move || child.explain(record_ms_max)).await;
+        Err(ended.flatten().unwrap_or_else(|| Ended::Otherwise(error.to_string())))
+    }
+
+    async fn try_exchange(&mut self, request: &[u8]) -> io::Result<Bytes> {
+        let setup = self.setup.take();
+        for message in setup.as_deref().into_iter().chain([request]) {
+            self.stdin.write_all(&(message.len() as u32).to_le_bytes()).await?;
+            self.stdin.write_all(message).await?;
+        }
+        let mut prefix = [0; 4];
+        self.stdout.read_exact(&mut prefix).await?;
+        let mut response = frame::buffer(prefix)?;
+        self.stdout.read_exact(&mut response).await?;
+        Ok(Bytes::from(response))
+    }
+}
+
+impl Killed {
+    fn explain(&mut self, record_ms_max: u64) -> Option<Ended> {
+        let mut said = Vec::new();
+        if let Some(stderr) = self.0.stderr.take() {
+            // Without its last words, the exit status has to do.
+            let _ = stderr.take(STDERR_BYTES_MAX).read_to_end(&mut said);
+        }
+        let said = String::from_utf8_lossy(&said);
+        let status = self.0.wait().ok()?;
+        let cause = if status.code() == Some(EXIT_TIMEOUT) {
+            format!("ran for more than {} s on it", record_ms_max / 1000)
+        } else if said.contains("overflowed its stack") {
+            "overflowed the stack: its recursion, or the record's nesting, is too deep".to_owned()
+        } else if said.contains("memory allocation of") || said.contains("capacity overflow") {
+            "ran out of memory on it".to_owned()
+        } else if said.contains("panicked") {
+            format!("crashed on it: {}", said.trim())
+        } else {
+            // A connector's error is stored in the cluster, and this may quote a record.
+            if !said.trim().is_empty() {
+                purlin_base::warn!("the jq process said: {:?}", said.trim());
+            }
+            return Some(Ended::Otherwise(status.to_string()));
+        };
+        Some(Ended::ByFilter(format!("the jq filter {cause}")))
+    }
+}
+
+impl Drop for Killed {
+    fn drop(&mut self) {
+        // Both fail only if the process has ended already.
+        let _ = self.0.kill();
+        let _ = self.0.wait();
+    }
+}

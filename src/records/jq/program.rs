@@ -1,0 +1,105 @@
+//! Compiles and evaluates jq programs with jaq, without any limits.
+
+use super::numbers::{self, FieldNames, Rules, Subject};
+use jaq_core::data::{DataT, HasLut};
+use jaq_core::load::parse::Def;
+use jaq_core::load::{self, Arena, File, Loader};
+use jaq_core::{Compiler, Ctx, Filter, Lut, Vars};
+use jaq_json::Val;
+
+pub struct Compiled {
+    filter: Filter<Data>,
+    names: FieldNames,
+}
+
+/// Tells jaq the types of values, and of the data that functions get.
+pub(super) struct Data;
+
+#[derive(Clone)]
+pub(super) struct Context<'a> {
+    lut: &'a Lut<Data>,
+    pub(super) rules: Rules<'a>,
+}
+
+impl DataT for Data {
+    type V<'a> = Val;
+    type Data<'a> = Context<'a>;
+}
+
+impl<'a> HasLut<'a, Data> for Context<'a> {
+    fn lut(&self) -> &'a Lut<Data> {
+        self.lut
+    }
+}
+
+/// Compiles a program, or says what is wrong with it.
+pub fn compile(code: &str, variables: &[&'static str]) -> Result<Compiled, String> {
+    // The program as it was written gives the errors that its author can understand.
+    compile_after(Vec::new(), code, variables)?;
+    let call = if variables.is_empty() {
+        "_main".to_owned()
+    } else {
+        format!("_main({})", variables.join(";"))
+    };
+    // A module header changes nothing, and ends at a semicolon.
+    let mut bodies =
+        [code].into_iter().chain(code.match_indices(';').map(|(at, _)| &code[at + 1..]));
+    let (definitions, names) =
+        bodies.find_map(|body| numbers::definitions(body, variables)).ok_or("expected a term")?;
+    Ok(Compiled { filter: compile_after(definitions, &call, variables)?, names })
+}
+
+fn compile_after(
+    own: Vec<Def<&str>>,
+    code: &str,
+    variables: &[&'static str],
+) -> Result<Filter<Data>, String> {
+    let mut definitions: Vec<Def<&str>> =
+        jaq_core::defs().chain(jaq_std::defs()).chain(jaq_json::defs()).collect();
+    definitions.extend(own);
+    let functions =
+        jaq_core::funs().chain(jaq_std::funs()).chain(jaq_json::funs()).chain(numbers::functions());
+    let arena = Arena::default();
+    let modules =
+        Loader::new(definitions).load(&arena, File { code, path: () }).map_err(|errors| {
+            let causes = errors.iter().filter_map(|(_, error)| explain_syntax(error));
+            causes.collect::<Vec<_>>().join("; ")
+        })?;
+    let compiler =
+        Compiler::default().with_funs(functions).with_global_vars(variables.iter().copied());
+    compiler.compile(modules).map_err(|errors| {
+        let undefined = errors.iter().flat_map(|(_, errors)| errors);
+        let causes = undefined.map(|(name, kind)| format!("undefined {} `{name}`", kind.as_str()));
+        causes.collect::<Vec<_>>().join("; ")
+    })
+}
+
+fn explain_syntax(error: &load::Error<&str>) -> Option<String> {
+    let (expected, found) = match error {
+        load::Error::Io(_) => return Some("modules cannot be imported".to_owned()),
+        load::Error::Lex(errors) => errors.first().map(|(what, at)| (what.as_str(), *at))?,
+        load::Error::Parse(errors) => errors.first().map(|(what, at)| (what.as_str(), *at))?,
+    };
+    Some(match found.chars().take(30).collect::<String>().as_str() {
+        "" => format!("expected {expected} at the end"),
+        found => format!("expected {expected} at `{found}`"),
+    })
+}
+
+/// The results of a program. `variables` are in the order in which it was compiled.
+pub fn evaluate<'a>(
+    filter: &'a Compiled,
+    value: Val,
+    variables: &[Val],
+    subject: &'a Subject,
+) -> impl Iterator<Item = Result<Val, String>> + use<'a> {
+    let (rules, filter) = (Rules::new(subject, &filter.names), &filter.filter);
+    let context =
+        Ctx::<Data>::new(Context { lut: &filter.lut, rules }, Vars::new(variables.to_vec()));
+    filter.id.run((context, value)).map(|result| {
+        result.map_err(|exception| match exception.get_err() {
+            Ok(error) => format!("jq: {error}"),
+            Err(_) => "jq: the filter halted".to_owned(),
+        })
+    })
+}

@@ -1,0 +1,16 @@
+//! Typed records, jq filters and the registry client.
+//!
+//! A part of Purlin that promises no API: use `purlin` or `purlin-client`.
+
+pub mod jq;
+pub mod limits;
+pub mod schema_client;
+pub mod typed;
+
+#[cfg(test)]
+use purlin_base::testing::seed;
+use purlin_base::{env, protocol};
+use purlin_client::internal as client;
+use purlin_messages::types;
+use purlin_schema::schema;
+use purlin_security::security;

@@ -1,0 +1,83 @@
+//! The settings of a registry outside the cluster, under the keys of Confluent's clients.
+
+use super::Error;
+use crate::client::security::expanded;
+use crate::security::tls::Secret;
+use std::fmt;
+use std::path::PathBuf;
+
+/// Where another registry is, and how to log in to it.
+#[derive(Clone, Default)]
+pub struct Outside {
+    /// Its nodes, separated by commas: `http[s]://[USER:PASSWORD@]HOST[:PORT][/PATH]`.
+    pub urls: String,
+    /// `USER:PASSWORD`.
+    pub user_info: Option<Secret>,
+    /// A bearer token.
+    pub token: Option<Secret>,
+    /// Replaces the system's trusted CAs.
+    pub ca: Option<PathBuf>,
+    pub certificate: Option<PathBuf>,
+    pub key: Option<PathBuf>,
+}
+
+/// A URL may hold a password.
+impl fmt::Debug for Outside {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Outside").finish_non_exhaustive()
+    }
+}
+
+enum Key {
+    Url,
+    UserInfo,
+    Token,
+    Ca,
+    Certificate,
+    Private,
+    /// Tells Java where the login is; the other keys imply it.
+    LoginSource,
+}
+
+impl Key {
+    fn parse(key: &str) -> Option<Self> {
+        let prefixed = key.strip_prefix("schema.registry.");
+        Some(match (prefixed.unwrap_or(key), prefixed.is_some()) {
+            ("basic.auth.user.info", _) => Self::UserInfo,
+            ("bearer.auth.token", _) => Self::Token,
+            ("basic.auth.credentials.source" | "bearer.auth.credentials.source", _) => {
+                Self::LoginSource
+            }
+            ("url", true) => Self::Url,
+            ("ssl.ca.location", true) => Self::Ca,
+            ("ssl.certificate.location", true) => Self::Certificate,
+            ("ssl.key.location", true) => Self::Private,
+            _ => return None,
+        })
+    }
+}
+
+impl Outside {
+    pub fn is_key(key: &str) -> bool {
+        Key::parse(key).is_some()
+    }
+
+    /// Returns whether the key is known. The value may be `${env:NAME}` or `${file:PATH}`.
+    pub fn set(&mut self, key: &str, value: &str) -> Result<bool, Error> {
+        let Some(known) = Key::parse(key) else { return Ok(false) };
+        let value = expanded(value).map_err(|why| Error::Settings(format!("{key}: {why}")))?;
+        let value = Some(value).filter(|value| !value.expose().is_empty());
+        let path = || value.as_ref().map(|path| PathBuf::from(path.expose()));
+        match known {
+            // `Properties.store` escapes colons.
+            Key::Url => self.urls = value.unwrap_or_default().expose().replace("\\:", ":"),
+            Key::UserInfo => self.user_info = value,
+            Key::Token => self.token = value,
+            Key::Ca => self.ca = path(),
+            Key::Certificate => self.certificate = path(),
+            Key::Private => self.key = path(),
+            Key::LoginSource => {}
+        }
+        Ok(true)
+    }
+}

@@ -1,0 +1,170 @@
+//! Keys and values as JSON.
+
+use super::{NumberFormat, NumberFormats};
+use crate::client::consumer::ConsumerRecord;
+use crate::protocol::records::Header;
+use crate::schema::{Format, Framed, Json, KEY_HEADER, SchemaId, VALUE_HEADER};
+use crate::schema_client::{Error, Registry};
+use bytes::Bytes;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Part {
+    Key,
+    Value,
+}
+
+impl Part {
+    pub fn name(self) -> &'static str {
+        self.pick("key", "value")
+    }
+
+    pub fn pick<T>(self, key: T, value: T) -> T {
+        if self == Self::Key { key } else { value }
+    }
+
+    /// Whether the header names this part's schema.
+    pub fn is_named_by(self, header: &Header) -> bool {
+        let name = if self == Self::Key { KEY_HEADER } else { VALUE_HEADER };
+        header.key == name.as_bytes()
+    }
+
+    fn of(self, record: &ConsumerRecord) -> Option<&[u8]> {
+        if self == Self::Key { record.key.as_deref() } else { record.value.as_deref() }
+    }
+
+    /// `None` if neither a header nor a prefix names a schema.
+    fn framed<'a>(
+        self,
+        bytes: &'a [u8],
+        headers: &'a [Header],
+    ) -> Option<Result<Framed<'a>, Error>> {
+        let header = headers.iter().rfind(|header| self.is_named_by(header));
+        match header.and_then(|header| header.value.as_deref()) {
+            None if !matches!(bytes, [0 | 1, _, _, _, _, ..]) => None,
+            None => Framed::parse(None, bytes).ok().map(Ok),
+            header => {
+                Some(Framed::parse(header, bytes).map_err(|it| Error::Invalid(it.to_string())))
+            }
+        }
+    }
+}
+
+/// How a key or value was written.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Written {
+    Schema(SchemaId, Format),
+    Number(NumberFormat),
+}
+
+#[derive(Debug, Clone)]
+pub struct Decoded {
+    /// One line.
+    pub json: Bytes,
+    /// See [`Json::numbers`].
+    pub numbers: Vec<u32>,
+    pub written: Written,
+}
+
+impl Decoded {
+    fn new(Json { text, numbers }: Json, written: Written) -> Self {
+        Self { json: text.into(), numbers, written }
+    }
+
+    /// Replaces the part of the record that it was decoded from.
+    pub fn apply(self, part: Part, record: &mut ConsumerRecord, numbers: &mut Numbers) {
+        *part.pick(&mut record.key, &mut record.value) = Some(self.json);
+        *part.pick(&mut numbers.key, &mut numbers.value) = self.numbers;
+    }
+}
+
+/// [`Json::numbers`] of a record's key and value.
+#[derive(Debug, Clone, Default)]
+pub struct Numbers {
+    pub key: Vec<u32>,
+    pub value: Vec<u32>,
+}
+
+/// Decodes with the given formats, or else with the schema that each record names.
+#[derive(Debug, Clone)]
+pub struct Decoder {
+    registry: Option<Registry>,
+    formats: NumberFormats,
+    bytes_max: usize,
+}
+
+impl Decoder {
+    pub fn new(registry: Option<Registry>, formats: NumberFormats) -> Self {
+        Self { registry, formats, bytes_max: usize::MAX }
+    }
+
+    /// Refuses a part that takes more memory than `bytes_max` to decode.
+    pub fn within(self, bytes_max: usize) -> Self {
+        Self { bytes_max, ..self }
+    }
+
+    /// Whether the part has a format, or seems to name a schema.
+    pub fn applies(&self, record: &ConsumerRecord, part: Part) -> bool {
+        part.of(record).is_some_and(|bytes| {
+            self.formats.of(part).is_some()
+                || match part.framed(bytes, &record.headers) {
+                    Some(Ok(framed)) => self.registry.is_some() || !is_like_a_number(framed.id),
+                    framed => framed.is_some(),
+                }
+        })
+    }
+
+    /// `None` for a part that is null or names no schema. [`Error::Invalid`] for an unknown id, or
+    /// a payload that does not fit. [`Error::Absent`] for an id without a registry.
+    pub async fn decode(
+        &self,
+        record: &ConsumerRecord,
+        part: Part,
+    ) -> Result<Option<Decoded>, Error> {
+        match part.of(record) {
+            Some(bytes) => self.decode_bytes(part, bytes, &record.headers).await,
+            None => Ok(None),
+        }
+    }
+
+    pub async fn decode_bytes(
+        &self,
+        part: Part,
+        bytes: &[u8],
+        headers: &[Header],
+    ) -> Result<Option<Decoded>, Error> {
+        if let Some(format) = self.formats.of(part) {
+            return Ok(Some(Decoded::new(
+                format.decode(bytes).map_err(Error::Invalid)?,
+                Written::Number(format),
+            )));
+        }
+        let Some(framed) = part.framed(bytes, headers).transpose()? else { return Ok(None) };
+        let id = framed.id;
+        let schema = match self.registry.as_ref().ok_or(Error::Absent)?.schema(id).await {
+            Ok(schema) => schema,
+            Err(Error::Refused { .. }) if is_like_a_number(id) => return Ok(None),
+            Err(error) if error.is_not_found() => {
+                return Err(Error::Invalid(format!("the registry has no schema with {id}")));
+            }
+            Err(Error::Invalid(cause)) => {
+                return Err(Error::Invalid(format!("the schema with {id} is unusable: {cause}")));
+            }
+            Err(error) => return Err(error),
+        };
+        let json = framed
+            .body(schema.format())
+            .and_then(|body| schema.decode_within(&body, self.bytes_max));
+        let json = json.map_err(|error| {
+            if let crate::schema::Error::TooLarge(cause) = error {
+                return Error::Invalid(cause);
+            }
+            Error::Invalid(format!("it does not fit the schema with {id}: {error}"))
+        })?;
+        Ok(Some(Decoded::new(json, Written::Schema(id, schema.format()))))
+    }
+}
+
+/// Small big-endian numbers, which are common keys, start like such an id.
+fn is_like_a_number(id: SchemaId) -> bool {
+    matches!(id, SchemaId::Id(..=0))
+}
