@@ -158,6 +158,11 @@ impl Log {
             self.segments.active().cut(0, offset)?;
             self.cut_txn_index(offset)?;
         } else {
+            // An empty last segment may have the name of the fresh one.
+            let below = self.segments.iter().take_while(|it| it.base() < offset).count();
+            if below > 0 {
+                self.segments.delete_back_to(below, &mut self.unsynced)?;
+            }
             let now = self.clock.now();
             let fresh = Segment::create(&self.disk, &self.shared, &self.dir, offset, now)
                 .and_then(|fresh| self.disk.sync_dir(&self.dir).map(|()| fresh))

@@ -333,3 +333,17 @@ fn a_producer_continues_after_its_corrupt_batch_was_deleted() {
     log.raise_log_start(Offset(2)).expect("delete");
     assert_eq!(append(&mut log, idempotent(1, 2, 1)).base_offset, Offset(3));
 }
+
+#[test]
+fn a_reset_to_the_base_of_an_empty_last_segment_keeps_later_records() {
+    let room = room(1000);
+    let mut log = open(&room);
+    append(&mut log, plain(2));
+    log.roll(Offset(2)).expect("roll");
+    log.flush_now().expect("flush");
+    log.reset_to(Offset(2)).expect("reset");
+    append(&mut log, plain(2));
+    log.flush_now().expect("flush");
+    drop(log);
+    assert_eq!(open(&room).log_end_offset(), Offset(4));
+}
