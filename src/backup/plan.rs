@@ -309,6 +309,7 @@ impl<'a> Job<'a> {
     fn final_configs(&self, topic: &Topic) -> Configs {
         let mut configs = topic.configs.clone();
         configs.remove(LINEAGE_CONFIG);
+        crate::settings::reconcile(&mut configs);
         configs.extend(self.options.topic_configs.iter().cloned());
         configs
     }

@@ -35,6 +35,8 @@ fn a_restore_keeps_each_default_that_protects_records() {
     let flags: Vec<String> = deleting().iter().map(|it| format!("--set={it}")).collect();
     let source = Cluster::start_with(1, &Vec::from_iter(flags.iter().map(String::as_str)));
     source.create_topic("t", 1, 1, &[]);
+    // Its own maximum is below the node's minimum.
+    source.output("topic create short -c max.compaction.lag.ms=3600000");
     send(&source, "t", record(now_ms(), "key", Some("value")).build(), None);
     let (target, dir) = (Cluster::start(1), scratch("settings-"));
     source.output(&format!("cluster backup {}", dir.path().display()));

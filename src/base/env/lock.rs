@@ -96,7 +96,11 @@ pub fn hold_name(name: &str) -> io::Result<Option<OwnedFd>> {
 /// Another user may have put anything there, so this follows no link, and neither writes nor waits.
 fn lock_shared_file(path: &Path) -> io::Result<OwnedFd> {
     let flags = OFlags::CREATE | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
-    let file = rustix::fs::open(path, flags, Mode::RUSR | Mode::RGRP | Mode::ROTH)?;
+    let file = match rustix::fs::open(path, flags, Mode::RUSR | Mode::RGRP | Mode::ROTH) {
+        // It belongs to another user, who may hold it.
+        Err(rustix::io::Errno::ACCESS) => return Err(io::ErrorKind::WouldBlock.into()),
+        opened => opened?,
+    };
     rustix::fs::flock(&file, rustix::fs::FlockOperation::NonBlockingLockExclusive)?;
     Ok(file)
 }

@@ -13,6 +13,7 @@ pub use topic::{RECORD_BYTES_UNLIMITED, SUBJECT_STRATEGIES};
 pub use value::{canonical, entries};
 
 use crate::limits;
+use std::collections::BTreeMap;
 
 /// The broker config that lists the group protocols which are served.
 pub const REBALANCE_PROTOCOLS: &str = "group.coordinator.rebalance.protocols";
@@ -65,6 +66,16 @@ pub fn topic(name: &str) -> Option<&'static Setting> {
 /// Who sets a broker setting, or the topic config of the same name.
 pub fn owner(name: &str) -> Owner {
     broker(name).map_or(Owner::Node, |it| it.owner)
+}
+
+/// Lets configs from several layers stand together on one topic. The cleaner obeys a minimum lag that
+/// exceeds the maximum, but a topic cannot be given both.
+pub fn reconcile(configs: &mut BTreeMap<String, String>) {
+    const MAXIMUM: &str = "max.compaction.lag.ms";
+    let number = |name| configs.get(name)?.trim().parse::<i64>().ok();
+    if let Some((least, most)) = number("min.compaction.lag.ms").zip(number(MAXIMUM)) {
+        configs.insert(MAXIMUM.to_owned(), most.max(least).to_string());
+    }
 }
 
 /// The default of a broker config, apart from the cluster's size. Some are lower than Kafka's in the table.

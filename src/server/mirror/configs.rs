@@ -60,5 +60,6 @@ fn sort(Described { own, of_broker, effective }: Described, state: &State) -> Co
         };
         configs.left.push(format!("{key}={value}: {reason}"));
     }
+    settings::reconcile(&mut configs.copied);
     configs
 }

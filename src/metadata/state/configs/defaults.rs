@@ -52,8 +52,8 @@ static COMPARED: LazyLock<Vec<Compared>> = LazyLock::new(|| {
 });
 
 impl Compared {
-    /// Whether most nodes decide. A removed node then has no say, and neither has one whose release
-    /// does not publish the setting.
+    /// Whether most nodes decide. A removed node then has no say, and each node keeps its own value
+    /// while one runs a release that does not publish the setting.
     fn is_vote(&self) -> bool {
         matches!(self.safer, Safer::Majority { .. })
     }
@@ -264,11 +264,12 @@ pub fn differences(state: &State, node: NodeId, statics: &StaticConfigs) -> Vec<
     let mut all: BTreeMap<_, _> = others().map(|(id, text)| (id, decode(text))).collect();
     all.insert(node, decode(&own));
     let compare = |it: &Compared| {
+        if it.is_vote() && all.values().any(|statics| !statics.0.contains_key(it.name)) {
+            return None;
+        }
         let mut nodes: BTreeMap<String, Vec<NodeId>> = BTreeMap::new();
         for (id, statics) in &all {
-            if !it.is_vote() || statics.0.contains_key(it.name) {
-                nodes.entry(it.value_in(&layers(state, *id, statics))).or_default().push(*id);
-            }
+            nodes.entry(it.value_in(&layers(state, *id, statics))).or_default().push(*id);
         }
         let keeps_more = |old: &String| {
             nodes.keys().any(|new| it.kept([(old, 0), (new, 0)].into_iter()).as_ref() != Some(new))
@@ -393,19 +394,19 @@ mod tests {
     }
 
     #[test]
-    fn most_nodes_choose_the_timestamp_type_and_an_older_release_abstains() {
+    fn most_nodes_choose_the_timestamp_type_once_all_have_published_theirs() {
         const STAMPS: &str = "log.message.timestamp.type=LogAppendTime";
         for (settings, third, expected) in [
-            ([STAMPS, ""], STAMPS, true),
-            ([STAMPS, ""], "log.message.timestamp.type=CreateTime", false),
-            ([STAMPS, ""], "", true),
-            (["", ""], "", false),
+            ([STAMPS, ""], STAMPS, [true; 2]),
+            ([STAMPS, ""], "log.message.timestamp.type=CreateTime", [false; 2]),
+            ([STAMPS, ""], "", [true, false]),
+            (["", ""], "", [false; 2]),
         ] {
             let mut script = cluster(settings);
             let as_published = publish(&script.state, NodeId(3), vec![(PUBLISHED, Some(third))]);
             script.apply(as_published.expect("a third node"));
             let found = NODES.map(|node| defaults_on(&script.state, node).log_append_time);
-            assert_eq!(found, [expected; 2], "{settings:?} {third}");
+            assert_eq!(found, expected, "{settings:?} {third}");
         }
     }
 

@@ -29,7 +29,7 @@ pub(in crate::node) fn findings<F: Fetchers>(
     // A warning, because a rolling change of a setting passes through this state.
     let defaults = listing(
         codes::DEFAULTS_DIFFER,
-        "the nodes' settings differ, and the safer value applies",
+        "the nodes' settings differ, and one value applies to all",
         differences.iter().map(describe).collect(),
         &next,
     );
