@@ -46,8 +46,11 @@ fn a_test_names_each_finding() {
         let counts = !source.name.starts_with("src/torture");
         for (index, line) in source.text.lines().enumerate().filter(|_| counts) {
             if source.name.starts_with("tests/") || source.is_test_line(index + 1) {
-                let quoted = line.split_once('"').map_or("", |(_, rest)| rest);
-                words(quoted).for_each(|word| _ = missing.remove(word));
+                let line = line.split("// ").next().unwrap_or_default();
+                // A code of one word could be there by chance.
+                let is_code =
+                    |word: &&str| word.contains('_') || line.contains(&format!("\"{word}\""));
+                words(line).filter(is_code).for_each(|word| _ = missing.remove(word));
             }
         }
     }

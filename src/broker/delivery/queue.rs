@@ -208,7 +208,7 @@ impl Queue {
             token,
             partition,
             leader_epoch: AtomicI32::new(epoch.0),
-            shares: Arc::clone(&host.coordinators.shares()),
+            shares: Arc::clone(host.coordinators.shares()),
             clock: Arc::clone(&host.clock),
             decoders: Arc::clone(&delivery.decoders),
             metadata: host.metadata.clone(),

@@ -8,7 +8,7 @@ use crate::cli::text::counted;
 use crate::client::admin::health::{Cause, Health, Reason, sentence};
 use crate::client::{Admin, Cluster};
 use crate::types::NodeId;
-use crate::types::findings::SEVERAL_CLUSTERS;
+use crate::types::findings::SEED_CONFLICT;
 use crate::types::health::Impact;
 use std::sync::Arc;
 use std::time::Duration;
@@ -63,7 +63,7 @@ pub(super) async fn assess(cluster: &Arc<Cluster>) -> Result<(Health, &'static s
     let Some(found) = found else {
         return Ok((health, "purlin node list; purlin topic describe TOPIC"));
     };
-    let cause = Cause::Finding(NodeId::NONE, SEVERAL_CLUSTERS.finding(&found.cause));
+    let cause = Cause::Finding(NodeId::NONE, SEED_CONFLICT.finding(&found.cause));
     health.reasons.insert(0, Reason { text: found.cause, cause });
     if health.healthy {
         (health.healthy, health.status) = (false, "degraded");

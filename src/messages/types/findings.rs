@@ -120,7 +120,6 @@ table! {
     SCHEMA_REGISTRY_UNAVAILABLE = "schema_registry_unavailable", Impaired;
     SCHEMAS_MISSING = "schemas_missing", Notice;
     SEED_CONFLICT = "seed_conflict", Degraded, alarm;
-    SEVERAL_CLUSTERS = "several_clusters", Degraded;
     SHARE_DELAY_MALFORMED = "share_delay_malformed", Notice;
     SHARE_PARTITIONS_EXHAUSTED = "share_partitions_exhausted", Impaired;
     SHARE_RECORDS_EXPIRED = "share_records_expired", Notice;

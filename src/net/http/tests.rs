@@ -1,3 +1,5 @@
+//! The limits of the HTTP server, on loopback.
+
 use super::*;
 use axum::routing::get;
 use tokio::io::AsyncReadExt as _;

@@ -5,7 +5,7 @@
 //!   none, the record fails.
 //!
 //! A declared number is held as one of jaq's byte strings, which JSON never yields, and which equals
-//! the text that it shows. Programs are rewritten, so that their operators are those of [`rules`].
+//! the text that it shows. Programs are rewritten, so that their operators are those of `rules`.
 
 mod fields;
 mod functions;
