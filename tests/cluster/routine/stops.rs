@@ -272,7 +272,13 @@ fn a_lone_leader_refuses_acks_1_after_unconfirmed_stops_but_not_after_crashes() 
     // A leader that stopped first has heard nothing.
     cluster.restart_together(&[4, 5]);
     cluster.wait_in_sync(LIMIT);
-    stop(&mut cluster, &[&[3], &[2], &[1], &[4, 5]]);
+    stop(&mut cluster, &[&[3], &[2]]);
+    // As controller, it could log its own departure, which the next quorum would commit.
+    eventually("its resignation", || {
+        let log = cluster.node(1).log();
+        (log.rfind("this node is the controller") <= log.rfind("not the controller")).then_some(())
+    });
+    stop(&mut cluster, &[&[1], &[4, 5]]);
     cluster.restart_together(&[1, 2, 3]);
     assert_eq!(write_alone(&mut cluster), Err(ErrorCode::NotEnoughReplicas));
 
