@@ -1,10 +1,10 @@
 //! Counts and times what clients do, second by second.
 
 use super::outcome::Latency;
+use crate::env::sync::Mutex;
 use hdrhistogram::Histogram;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 
 /// The longest time that is told apart from longer ones, in µs: an hour.
@@ -126,11 +126,6 @@ impl Meter {
         self.run + 1
     }
 
-    fn lock(&self) -> MutexGuard<'_, State> {
-        // Nothing is ever half done under this lock.
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Nanoseconds since the run began.
     pub(super) fn now_ns(&self) -> u64 {
         u64::try_from(self.begun.elapsed().as_nanos()).unwrap_or(u64::MAX)
@@ -145,7 +140,7 @@ impl Meter {
     /// A record that was due at `due_ns` is acknowledged now.
     pub(super) fn acknowledged(&self, partition: i32, due_ns: u64) {
         let now_ns = self.now_ns();
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         state.acks.now.saturating_record(now_ns.saturating_sub(due_ns) / 1000);
         let begun = Silence { last_ns: now_ns, most_ns: 0 };
         let silence = state.silences.entry(partition).or_insert(begun);
@@ -156,13 +151,13 @@ impl Meter {
     /// A record that was due at `due_ns` is given up now: it has waited at least so long.
     pub(super) fn gave_up(&self, due_ns: u64) {
         let took_us = self.now_ns().saturating_sub(due_ns) / 1000;
-        self.lock().acks.now.saturating_record(took_us);
+        self.state.lock().acks.now.saturating_record(took_us);
     }
 
     /// A record that was due at `due_ns` was read now.
     pub(super) fn arrived(&self, due_ns: u64) {
         let took_us = self.now_ns().saturating_sub(due_ns) / 1000;
-        self.lock().reads.now.saturating_record(took_us);
+        self.state.lock().reads.now.saturating_record(took_us);
     }
 
     pub(super) fn count_read(&self, records: u64, bytes: u64) {
@@ -192,7 +187,7 @@ impl Meter {
     /// The warm-up is over: from now on it counts.
     pub(super) fn begin_to_count(&self) {
         let now_ns = self.now_ns();
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         state.acks.now.reset();
         state.reads.now.reset();
         state.warm_up = Some(state.moments.len());
@@ -203,7 +198,7 @@ impl Meter {
 
     /// Ends a second in which records were written and read at these rates.
     pub(super) fn turn(&self, written: u64, read: u64) -> Moment {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         let counts = state.warm_up.is_some();
         let acks = state.acks.turn(counts);
         let reads = state.reads.turn(counts);
@@ -215,7 +210,7 @@ impl Meter {
     /// What was under way when the last second ended, at `end_ns`, has waited, too. A partition that was
     /// silent then and has not spoken since was silent until then at least.
     pub(super) fn count_the_rest(&self, end_ns: u64) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         let counts = state.warm_up.is_some();
         state.acks.turn(counts);
         state.reads.turn(counts);
@@ -226,7 +221,7 @@ impl Meter {
 
     /// What came of it.
     pub(super) fn sums(&self) -> Sums {
-        let state = self.lock();
+        let state = self.state.lock();
         let silence_ns = state.silences.values().map(|silence| silence.most_ns).max();
         Sums {
             acknowledged: Latency::of(&state.acks.all),

@@ -6,7 +6,8 @@ use super::{Error, Options, payload};
 use crate::client::{Consumer, Error as ClientError, StartAt};
 use crate::env::shutdown::{Shutdown, Trigger, channel};
 use crate::env::spawn;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use crate::env::sync::Mutex;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::task::JoinHandle;
 
@@ -19,13 +20,6 @@ const LOOK_EVERY: Duration = Duration::from_millis(20);
 /// What all members of a group have read of the run.
 #[derive(Debug, Default)]
 struct Group(Mutex<Seen>);
-
-impl Group {
-    fn seen(&self) -> MutexGuard<'_, Seen> {
-        // Nothing that can panic runs under this lock.
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
 
 /// What the readers of a run found in the end, all groups together.
 #[derive(Debug, Default)]
@@ -85,17 +79,17 @@ impl Readers {
 
     /// Whether every group has read a backlog of so many records, whatever came behind it.
     pub(super) fn have_caught_up(&self, meter: &Meter, records: u64) -> bool {
-        self.groups.iter().all(|group| group.seen().records_of(meter.run_of_backlog()) >= records)
+        self.groups.iter().all(|group| group.0.lock().records_of(meter.run_of_backlog()) >= records)
     }
 
     /// Whether every group has read so many records, of the backlog and after it.
     fn have_read(&self, records: u64) -> bool {
-        self.groups.iter().all(|group| group.seen().records >= records)
+        self.groups.iter().all(|group| group.0.lock().records >= records)
     }
 
     /// Waits until every group has read so many records or comes no further, and ends them.
     pub(super) async fn finish(self, records: u64) -> Found {
-        let sum = || self.groups.iter().map(|group| group.seen().records).sum::<u64>();
+        let sum = || self.groups.iter().map(|group| group.0.lock().records).sum::<u64>();
         let (mut before, mut since) = (sum(), Instant::now());
         while !self.have_read(records) && since.elapsed() < STALL_MAX {
             tokio::time::sleep(LOOK_EVERY).await;
@@ -112,7 +106,7 @@ impl Readers {
             }
         }
         for group in &self.groups {
-            let seen = group.seen();
+            let seen = group.0.lock();
             found.missing += records.saturating_sub(seen.records);
             found.repeated += seen.repeated;
         }
@@ -152,7 +146,7 @@ async fn read_on(
             }
         }
         meter.count_read(heads.len() as u64, bytes);
-        let mut seen = group.seen();
+        let mut seen = group.0.lock();
         heads.iter().for_each(|head| seen.add(head));
     }
 }

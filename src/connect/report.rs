@@ -1,10 +1,10 @@
 //! What a running instance tells about itself: to the terminal, the metrics and the state topic.
 
 use crate::env::clock::{Clock as _, SystemClock};
+use crate::env::sync::Mutex;
 use crate::limits::connect::CAUSE_CHARS_MAX;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 /// The state of an instance or a pipeline, best first.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -116,7 +116,7 @@ impl Report {
 
     /// A number for `describe`, and the metric `purlin_connect_<name>`.
     pub(crate) fn set_gauge(&self, name: &'static str, help: &'static str, value: u64) {
-        lock(&self.help).insert(name, help);
+        self.help.lock().insert(name, help);
         self.update(|status| {
             status.gauges.insert(name.to_owned(), value);
         });
@@ -124,30 +124,30 @@ impl Report {
 
     /// Adds to a gauge, which starts at 0.
     pub(crate) fn raise_gauge(&self, name: &'static str, help: &'static str, by: u64) {
-        lock(&self.help).insert(name, help);
+        self.help.lock().insert(name, help);
         self.update(|status| *status.gauges.entry(name.to_owned()).or_default() += by);
     }
 
     /// Warnings about input that a source holds back, for when the instance ends.
     pub(crate) fn set_unfinished(&self, warnings: Vec<String>) {
-        *lock(&self.unfinished) = warnings;
+        *self.unfinished.lock() = warnings;
     }
 
     pub(super) fn unfinished(&self) -> Vec<String> {
-        lock(&self.unfinished).clone()
+        self.unfinished.lock().clone()
     }
 
     /// The status now.
     pub fn status(&self) -> Status {
-        Status { updated_ms: SystemClock.now().0, ..lock(&self.status).clone() }
+        Status { updated_ms: SystemClock.now().0, ..self.status.lock().clone() }
     }
 
     pub(super) fn help(&self, gauge: &str) -> &'static str {
-        lock(&self.help).get(gauge).copied().unwrap_or_default()
+        self.help.lock().get(gauge).copied().unwrap_or_default()
     }
 
     pub(super) fn update(&self, change: impl FnOnce(&mut Status)) {
-        change(&mut lock(&self.status));
+        change(&mut self.status.lock());
     }
 
     pub(super) fn committed(&self, counts: Counts) {
@@ -183,9 +183,4 @@ pub(super) fn shorten(cause: &str) -> String {
         Some((end, _)) => format!("{}…", &cause[..end]),
         None => cause.to_owned(),
     }
-}
-
-/// Locks data that stays valid after a panic.
-pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -6,11 +6,11 @@
 use super::error::Error;
 use crate::env::shutdown::Shutdown;
 use crate::env::spawn;
+use crate::env::sync::Mutex;
 use crate::env::turns::{Turn, Turns};
 use crate::limits::console::{NODE_WAIT_MS, SEARCH_NICENESS, SEARCHES_MAX};
 use futures::{FutureExt as _, StreamExt as _};
 use std::panic::AssertUnwindSafe;
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 use tokio::sync::mpsc;
 
@@ -34,7 +34,7 @@ impl Searches {
 
     /// Starts a search that holds a turn.
     pub(super) fn start(&self, search: spawn::LocalWork) -> Result<(), Error> {
-        let mut jobs = self.jobs.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut jobs = self.jobs.lock();
         // A thread that could not start is tried again.
         jobs.take_if(|sender| sender.is_closed());
         let jobs = jobs.get_or_insert_with(|| {

@@ -8,11 +8,12 @@ use super::survey::{self, Disks};
 use crate::client::admin::health::Facts;
 use crate::client::cluster::Snapshot;
 use crate::client::{Admin, Cluster};
+use crate::env::sync::Mutex;
 use crate::limits::console::{METADATA_AGE_MS, SESSION_IDLE_MS, SESSIONS_MAX, SIZES_AGE_MS};
 use crate::schema_client::Registry;
 use crate::security::trust::{AdminCaller, AdminLogin};
 use std::convert::Infallible;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::OnceCell;
 
@@ -84,7 +85,7 @@ impl Sessions {
             (Some(one), Some(other)) => one.user == other.user && one.password == other.password,
             (one, other) => one.is_none() && other.is_none(),
         };
-        let mut entries = self.lock();
+        let mut entries = self.0.lock();
         let known = entries.iter().position(is_same).map(|index| entries.remove(index).session);
         if entries.len() == SESSIONS_MAX {
             entries.remove(0);
@@ -96,10 +97,6 @@ impl Sessions {
     }
 
     pub(super) fn close_idle(&self) {
-        self.lock().retain(|entry| entry.used.elapsed() < Duration::from_millis(SESSION_IDLE_MS));
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Vec<Entry>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock().retain(|entry| entry.used.elapsed() < Duration::from_millis(SESSION_IDLE_MS));
     }
 }

@@ -7,6 +7,7 @@ use super::session::Sessions;
 use super::{Host, api};
 use crate::env::shutdown::Shutdown;
 use crate::env::spawn;
+use crate::env::sync::Mutex;
 use crate::env::turns::Turns;
 use crate::limits::console::{
     METADATA_AGE_MS, RECORD_READS_MAX, REQUEST_MS_MAX, REQUESTS_MAX, SESSION_IDLE_MS,
@@ -17,7 +18,7 @@ use axum::response::Response;
 use futures::{FutureExt as _, StreamExt as _};
 use std::convert::Infallible;
 use std::panic::AssertUnwindSafe;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
 
@@ -73,7 +74,7 @@ impl Worker {
     }
 
     fn jobs(&self) -> mpsc::Sender<Job> {
-        let mut jobs = self.jobs.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut jobs = self.jobs.lock();
         // A thread that could not start is tried again.
         jobs.take_if(|sender| sender.is_closed());
         jobs.get_or_insert_with(|| self.start()).clone()

@@ -1,9 +1,9 @@
 //! Decides who may create more stored state once its memory is short: all but those who have
 //! created much of it lately.
 
+use crate::env::sync::Mutex;
 use crate::protocol::messages::offset_commit::OffsetCommitTopic;
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 /// What anyone may create: about 1,000 groups or transactional ids.
 const FREE_BYTES: usize = 1024 * 1024;
@@ -67,21 +67,17 @@ impl Tally {
 }
 
 impl Admission {
-    fn tallies(&self) -> MutexGuard<'_, BTreeMap<String, Tally>> {
-        self.tallies.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     pub fn set_shortage(&self, shortage: Shortage) {
-        *self.shortage.lock().unwrap_or_else(PoisonError::into_inner) = shortage;
+        *self.shortage.lock() = shortage;
     }
 
     pub(super) fn shortage(&self) -> Shortage {
-        *self.shortage.lock().unwrap_or_else(PoisonError::into_inner)
+        *self.shortage.lock()
     }
 
     /// Counts one new item, unless it is refused. `is_crowded` says that its own store is nearly full.
     pub fn admit(&self, owner: &str, bytes: usize, is_crowded: bool, now_ms: i64) -> bool {
-        let mut tallies = self.tallies();
+        let mut tallies = self.tallies.lock();
         if tallies.len() >= OWNERS_MAX && !tallies.contains_key(owner) {
             let least = tallies.values().map(|it| it.bytes).min();
             tallies.retain(|_, it| Some(it.bytes) > least);
@@ -108,7 +104,7 @@ impl Admission {
 
     /// The owners beyond their free part, with their bytes, and whether they were refused lately.
     pub fn heavy_owners(&self, now_ms: i64) -> Vec<(String, usize, bool)> {
-        let tallies = self.tallies();
+        let tallies = self.tallies.lock();
         let heavy = tallies.iter().filter(|(_, it)| it.bytes >= FREE_BYTES);
         heavy.map(|(owner, it)| (owner.clone(), it.bytes, it.was_refused_lately(now_ms))).collect()
     }

@@ -7,13 +7,14 @@ use super::shard::Shard;
 use super::source::Source;
 use super::topic::{self, TopicSpec};
 use crate::env::clock::Clock;
+use crate::env::sync::Mutex;
 use crate::limits::GROUP_LOAD_WAIT_MS;
 use crate::partition::{Partition, Table};
 use crate::types::{LeaderEpoch, NodeId, PartitionIndex, TopicName, TopicPartition};
 use futures::future::BoxFuture;
 use std::collections::BTreeMap;
 use std::fmt::Debug;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// The parts of the node that coordinators use.
@@ -101,7 +102,7 @@ impl<M: Machine> Runtime<M> {
 
     /// The current shards, in any state.
     pub(super) fn all(&self) -> Vec<Arc<Shard<M>>> {
-        self.shards().values().cloned().collect()
+        self.shards.lock().values().cloned().collect()
     }
 
     /// Starts a shard for each new leadership, and ends those whose leadership is over.
@@ -115,18 +116,13 @@ impl<M: Machine> Runtime<M> {
 
     /// Ends all shards except those of `kept`.
     pub(super) fn retain(&self, kept: &[PartitionIndex]) {
-        self.shards().retain(|index, shard| {
+        self.shards.lock().retain(|index, shard| {
             let stays = kept.contains(index);
             if !stays {
                 shard.end();
             }
             stays
         });
-    }
-
-    fn shards(&self) -> MutexGuard<'_, BTreeMap<PartitionIndex, Arc<Shard<M>>>> {
-        // The map is only ever changed by whole inserts and removes.
-        self.shards.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// The partitions that this node leads.
@@ -147,7 +143,7 @@ impl<M: Machine> Runtime<M> {
     fn shard(&self, index: PartitionIndex) -> Option<Arc<Shard<M>>> {
         let partition = self.partition(index)?;
         let (epoch, _) = partition.leadership()?;
-        let mut shards = self.shards();
+        let mut shards = self.shards.lock();
         let old = shards.get(&index).filter(|shard| shard.is_of(&partition, epoch));
         if let Some(shard) = old.filter(|shard| !shard.is_due_again()) {
             return Some(Arc::clone(shard));

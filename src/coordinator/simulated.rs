@@ -7,11 +7,12 @@ use super::transactions::Network;
 use super::{Coordinators, Settings};
 use crate::config::BrokerConfig;
 use crate::env::clock::Clock;
+use crate::env::sync::Mutex;
 use crate::metadata::{Delta, Image};
 use crate::partition::Table;
 use crate::rpc::Payload;
 use crate::types::NodeId;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use tokio::sync::oneshot;
 
 /// A transaction call to another node. Dropping `reply` makes its outcome indeterminate.
@@ -47,33 +48,29 @@ impl Surroundings {
         Arc::new(Self { node_id, state })
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     pub fn image(&self) -> Arc<Image> {
-        Arc::clone(&self.state().image)
+        Arc::clone(&self.state.lock().image)
     }
 
     pub fn set_image(&self, image: Arc<Image>) {
-        self.state().image = image;
+        self.state.lock().image = image;
     }
 
     pub fn has_lease(&self) -> bool {
-        self.state().has_lease
+        self.state.lock().has_lease
     }
 
     pub fn set_lease(&self, has_lease: bool) {
-        self.state().has_lease = has_lease;
+        self.state.lock().has_lease = has_lease;
     }
 
     pub fn take_calls(&self) -> Vec<PeerCall> {
-        std::mem::take(&mut self.state().calls)
+        std::mem::take(&mut self.state.lock().calls)
     }
 
     pub(super) async fn call(&self, to: NodeId, request: Payload) -> Option<Payload> {
         let (reply, response) = oneshot::channel();
-        self.state().calls.push(PeerCall { to, request, reply });
+        self.state.lock().calls.push(PeerCall { to, request, reply });
         response.await.ok()
     }
 }

@@ -7,30 +7,26 @@
 //! Invariant: a doubt is a hint about clients' patience, and passes by itself: nothing that must
 //! be right depends on it.
 
+use crate::env::sync::Mutex;
 use crate::limits::METADATA_DOUBT_MS;
 use crate::types::NodeId;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 /// Who is in doubt since when, in monotonic milliseconds; one entry for each node at most.
 #[derive(Debug, Default)]
 pub(super) struct Doubts(Mutex<BTreeMap<NodeId, i64>>);
 
 impl Doubts {
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<NodeId, i64>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// A connection with this node broke.
     pub(super) fn raise(&self, node: NodeId, now_ms: i64) {
-        let mut doubts = self.lock();
+        let mut doubts = self.0.lock();
         doubts.retain(|_, since_ms| is_fresh(*since_ms, now_ms));
         doubts.insert(node, now_ms);
     }
 
     /// The nodes that are in doubt now.
     pub(super) fn of(&self, now_ms: i64) -> BTreeSet<NodeId> {
-        let doubts = self.lock();
+        let doubts = self.0.lock();
         let fresh = doubts.iter().filter(|(_, since_ms)| is_fresh(**since_ms, now_ms));
         fresh.map(|(node, _)| *node).collect()
     }

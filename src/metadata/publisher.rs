@@ -5,9 +5,10 @@
 
 use super::image::Image;
 use super::state::{Delta, State};
+use crate::env::sync::{Mutex, RwLock};
 use crate::types::{ClusterId, NodeId};
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, Weak};
+use std::sync::{Arc, Weak};
 use tokio::sync::{Notify, watch};
 
 /// The current image, and who wants to hear of the next.
@@ -52,7 +53,7 @@ impl Publisher {
     }
 
     pub(super) fn image(&self) -> Arc<Image> {
-        Arc::clone(&self.image.read().unwrap_or_else(PoisonError::into_inner))
+        Arc::clone(&self.image.read())
     }
 
     pub(super) fn set_access_logged(&self, count: u64) {
@@ -62,10 +63,6 @@ impl Publisher {
     /// Whether the image has every change of ACLs and users that an earlier process can have applied.
     pub(super) fn has_applied_access(&self) -> bool {
         self.image().applied_count() >= self.access_logged.load(Ordering::Acquire)
-    }
-
-    fn readers(&self) -> MutexGuard<'_, Readers> {
-        self.readers.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// A new state was applied.
@@ -118,16 +115,16 @@ impl Publisher {
     /// The one place that changes the image, so that images and deltas stay in step: readers are
     /// locked throughout.
     fn change(&self, delta: Delta, change: impl FnOnce(&mut Image)) {
-        let mut readers = self.readers();
+        let mut readers = self.readers.lock();
         let mut next = Image::clone(&self.image());
         change(&mut next);
-        *self.image.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(next);
+        *self.image.write() = Arc::new(next);
         if delta.is_empty() {
             return;
         }
         readers.mailboxes.retain(|mailbox| {
             let Some(mailbox) = mailbox.upgrade() else { return false };
-            mailbox.pending().get_or_insert_default().merge(delta.clone());
+            mailbox.pending.lock().get_or_insert_default().merge(delta.clone());
             mailbox.notify.notify_one();
             true
         });
@@ -135,7 +132,7 @@ impl Publisher {
 
     /// Tells every subscriber that nothing more will come.
     pub(super) fn close(&self) {
-        let mut readers = self.readers();
+        let mut readers = self.readers.lock();
         readers.closed = true;
         for mailbox in readers.mailboxes.drain(..).filter_map(|mailbox| mailbox.upgrade()) {
             mailbox.notify.notify_one();
@@ -143,7 +140,7 @@ impl Publisher {
     }
 
     pub(super) fn subscribe(self: &Arc<Self>) -> Subscription {
-        let mut readers = self.readers();
+        let mut readers = self.readers.lock();
         let everything = Delta::everything(self.image().state());
         let mailbox =
             Arc::new(Mailbox { pending: Mutex::new(Some(everything)), notify: Notify::new() });
@@ -152,12 +149,6 @@ impl Publisher {
         }
         drop(readers);
         Subscription { publisher: Arc::clone(self), mailbox }
-    }
-}
-
-impl Mailbox {
-    fn pending(&self) -> MutexGuard<'_, Option<Delta>> {
-        self.pending.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -177,7 +168,7 @@ impl Subscription {
             if let Some(change) = self.take() {
                 return Some(change);
             }
-            if self.publisher.readers().closed {
+            if self.publisher.readers.lock().closed {
                 return self.take();
             }
             // A notification that came before is kept by `notify_one`.
@@ -187,8 +178,8 @@ impl Subscription {
 
     /// The image and the delta that belong together.
     fn take(&self) -> Option<(Arc<Image>, Delta)> {
-        let _in_step = self.publisher.readers();
-        let delta = self.mailbox.pending().take()?;
+        let _in_step = self.publisher.readers.lock();
+        let delta = self.mailbox.pending.lock().take()?;
         Some((self.publisher.image(), delta))
     }
 }

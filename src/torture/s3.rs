@@ -3,11 +3,12 @@
 //! It serves the requests of tiered storage. All bucket names mean the same bucket, and signatures
 //! are not checked.
 
+use crate::env::sync::Mutex;
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, BufRead, BufReader, Read as _, Write as _};
 use std::net::{Ipv4Addr, Shutdown, SocketAddr, TcpListener, TcpStream};
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Condvar};
 use std::thread::Builder;
 use std::time::Duration;
 
@@ -110,32 +111,32 @@ impl Server {
 
     /// Also releases the requests that hang.
     pub fn set_rule(&self, rule: impl Fn(&Request) -> Action + Send + Sync + 'static) {
-        let mut state = self.shared.lock();
+        let mut state = self.shared.state.lock();
         state.rule = Some(Arc::new(rule));
         state.rule_version += 1;
         self.shared.rule_changed.notify_all();
     }
 
     pub fn objects(&self) -> BTreeMap<String, Bytes> {
-        self.shared.lock().objects.clone()
+        self.shared.state.lock().objects.clone()
     }
 
     pub fn put(&self, key: &str, bytes: Bytes) {
-        self.shared.lock().objects.insert(key.to_owned(), bytes);
+        self.shared.state.lock().objects.insert(key.to_owned(), bytes);
     }
 
     pub fn remove(&self, key: &str) {
-        self.shared.lock().objects.remove(key);
+        self.shared.state.lock().objects.remove(key);
     }
 
     pub fn counts(&self) -> Counts {
-        self.shared.lock().counts.clone()
+        self.shared.state.lock().counts.clone()
     }
 }
 
 impl Drop for Server {
     fn drop(&mut self) {
-        let mut state = self.shared.lock();
+        let mut state = self.shared.state.lock();
         state.is_stopped = true;
         for stream in state.connections.values() {
             let _ = stream.shutdown(Shutdown::Both);
@@ -148,13 +149,9 @@ impl Drop for Server {
 }
 
 impl Shared {
-    fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn accept(self: Arc<Self>, listener: &TcpListener) {
         for (id, stream) in listener.incoming().enumerate() {
-            let mut state = self.lock();
+            let mut state = self.state.lock();
             if state.is_stopped {
                 return;
             }
@@ -164,7 +161,7 @@ impl Shared {
             let thread = Builder::new().name("s3".to_owned()).spawn(move || {
                 // Clients are killed in the middle of requests.
                 let _ = shared.serve(&served);
-                shared.lock().connections.remove(&id);
+                shared.state.lock().connections.remove(&id);
             });
             if thread.is_ok() {
                 state.connections.insert(id, stream);
@@ -174,7 +171,7 @@ impl Shared {
 
     /// Asks the rule, and waits for as long as it says.
     fn decide(&self, request: &Request) -> Action {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         *state.counts.requests.entry(request.method).or_default() += 1;
         let (rule, version) = (state.rule.clone(), state.rule_version);
         drop(state);
@@ -182,7 +179,10 @@ impl Shared {
         match action {
             Action::Delay(time) => std::thread::sleep(time),
             Action::Hang => {
-                drop(self.rule_changed.wait_while(self.lock(), |it| it.rule_version == version));
+                drop(
+                    self.rule_changed
+                        .wait_while(self.state.lock(), |it| it.rule_version == version),
+                );
             }
             _ => {}
         }
@@ -197,7 +197,7 @@ impl Shared {
             let Response { status, headers, body } = match action {
                 Action::Status(status) => Response::error(status),
                 Action::DemandChecksum => Response::xml(400, "Error", NO_CHECKSUM),
-                _ => self.lock().apply(&call),
+                _ => self.state.lock().apply(&call),
             };
             if action == Action::LoseResponse {
                 break;

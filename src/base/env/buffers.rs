@@ -3,8 +3,9 @@
 //!
 //! Invariant: what is kept never exceeds its bound.
 
+use super::sync::Mutex;
 use bytes::Bytes;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 
 /// Smaller ones cost little, and would make the list long.
 const BUFFER_BYTES_LEAST: usize = 16 * 1024;
@@ -23,16 +24,11 @@ impl Buffers {
         Arc::new(Self { kept: Mutex::default(), bytes_max })
     }
 
-    fn lock(&self) -> MutexGuard<'_, Vec<Vec<u8>>> {
-        // The list is only ever changed by whole inserts and removes.
-        self.kept.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// A buffer with room for `wanted` bytes and not much more, so that what is kept of them holds on to no
     /// more than twice its size. Its old contents are still in it.
     #[must_use]
     pub fn take(&self, wanted: usize) -> Option<Vec<u8>> {
-        let mut kept = self.lock();
+        let mut kept = self.kept.lock();
         let fits = |buffer: &Vec<u8>| (wanted..=2 * wanted).contains(&buffer.capacity());
         let at = kept.iter().rposition(fits)?;
         Some(kept.swap_remove(at))
@@ -47,18 +43,18 @@ impl Buffers {
     /// Bytes of memory that are kept.
     #[must_use]
     pub fn bytes(&self) -> usize {
-        self.lock().iter().map(Vec::capacity).sum()
+        self.kept.lock().iter().map(Vec::capacity).sum()
     }
 
     /// Lets go of all.
     pub fn clear(&self) {
-        *self.lock() = Vec::new();
+        *self.kept.lock() = Vec::new();
     }
 
     /// Returns a buffer that was not lent.
     #[doc(hidden)]
     pub fn give_back(&self, buffer: Vec<u8>) {
-        let mut kept = self.lock();
+        let mut kept = self.kept.lock();
         let bytes: usize = kept.iter().map(Vec::capacity).sum();
         let is_large = buffer.capacity() >= BUFFER_BYTES_LEAST;
         if is_large && bytes + buffer.capacity() <= self.bytes_max {

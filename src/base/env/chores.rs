@@ -3,9 +3,10 @@
 //! Invariant: one item at a time. A panic ends the work on its item alone, counted.
 
 use super::spawn;
+use super::sync::Mutex;
 use std::collections::VecDeque;
 use std::fmt;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 /// Items that wait for what is to be done with each. What a process leaves undone is lost: whoever
 /// adds an item must find it again at the next start, or do without.
@@ -28,15 +29,10 @@ impl<T> fmt::Debug for Chores<T> {
 }
 
 impl<T> Chores<T> {
-    fn waiting(&self) -> MutexGuard<'_, Waiting<T>> {
-        // Nothing is ever half done under this lock.
-        self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// How many items wait.
     #[must_use]
     pub fn count(&self) -> usize {
-        self.waiting().items.len()
+        self.waiting.lock().items.len()
     }
 }
 
@@ -50,7 +46,7 @@ impl<T: Send + 'static> Chores<T> {
 
     /// Adds items, as many as the caller has a bound for.
     pub fn add(self: &Arc<Self>, items: impl IntoIterator<Item = T>) {
-        let mut waiting = self.waiting();
+        let mut waiting = self.waiting.lock();
         waiting.items.extend(items);
         if waiting.items.is_empty() || waiting.is_served {
             return;
@@ -69,7 +65,7 @@ impl<T: Send + 'static> Chores<T> {
     }
 
     fn next(&self) -> Option<T> {
-        let mut waiting = self.waiting();
+        let mut waiting = self.waiting.lock();
         let item = waiting.items.pop_front();
         waiting.is_served = item.is_some();
         item

@@ -1,11 +1,12 @@
 //! What [`super::disk::RealDisk`] uses only on Linux. With the fallbacks forced, each call declines.
 
 use super::platform::{is_linux, kernel_text};
+use super::sync::Mutex;
 use rustix::fs::{FallocateFlags, Mode, OFlags, fallocate};
 use std::ops::Range;
 use std::os::fd::AsRawFd as _;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::{fs, io};
 
 /// `f_type` of the local file systems that pass `syncfs` on to the device.
@@ -28,7 +29,7 @@ const SYNCFS_TELLS_ERRORS_SINCE: (u32, u32) = (5, 8);
 static WATCHED: Mutex<Vec<(PathBuf, Arc<fs::File>)>> = Mutex::new(Vec::new());
 
 pub(super) fn watched(path: &Path) -> io::Result<Arc<fs::File>> {
-    let mut watched = WATCHED.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut watched = WATCHED.lock();
     if let Some((_, directory)) = watched.iter().find(|(known, _)| known == path) {
         return Ok(Arc::clone(directory));
     }

@@ -2,10 +2,11 @@
 
 use super::disk::{DirEntry, Disk, DiskFile, DiskSpace, FileIdentity, OpenMode};
 use super::running::RunningInstant;
+use super::sync::Mutex;
 use std::io;
 use std::ops::Range;
 use std::path::Path;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// The operations on one disk.
@@ -48,15 +49,11 @@ impl Activity {
     }
 
     pub fn take_sample(&self) -> Sample {
-        let mut operations = self.lock();
+        let mut operations = self.0.lock();
         let oldest =
             operations.in_flight.iter().map(RunningInstant::elapsed).max().unwrap_or_default();
         let finished = std::mem::take(&mut operations.finished);
         Sample { slowest: finished.slowest.max(oldest), ..finished }
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Operations> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn sync<T>(&self, scope: &'static str, sync: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
@@ -65,7 +62,7 @@ impl Activity {
         if let Some(observer) = &self.1 {
             observer.observe(scope, start.elapsed());
         }
-        let finished = &mut self.lock().finished;
+        let finished = &mut self.0.lock().finished;
         finished.syncs = finished.syncs.saturating_add(1);
         finished.sync_time += start.elapsed();
         result
@@ -74,9 +71,9 @@ impl Activity {
     fn track<T>(&self, operation: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
         use io::ErrorKind::{QuotaExceeded, StorageFull};
         let start = RunningInstant::now();
-        self.lock().in_flight.push(start);
+        self.0.lock().in_flight.push(start);
         let result = operation();
-        let Operations { in_flight, finished } = &mut *self.lock();
+        let Operations { in_flight, finished } = &mut *self.0.lock();
         if let Some(index) = in_flight.iter().position(|other| *other == start) {
             in_flight.swap_remove(index);
         }

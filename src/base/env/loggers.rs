@@ -3,8 +3,8 @@
 //! A logger is a `tracing` target, such as `purlin::partition`. It inherits the level of its
 //! nearest configured ancestor. Level names are Kafka's.
 
+use super::sync::{Mutex, MutexGuard};
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use tracing::level_filters::LevelFilter;
 
 /// The logger that all others inherit from.
@@ -43,7 +43,7 @@ struct Loggers {
 }
 
 fn lock() -> MutexGuard<'static, Loggers> {
-    LOGGERS.lock().unwrap_or_else(PoisonError::into_inner)
+    LOGGERS.lock()
 }
 
 /// Registers the directives in force, and the function that replaces them.

@@ -32,6 +32,7 @@ pub mod rng;
 pub mod running;
 pub mod shutdown;
 pub mod spawn;
+pub mod sync;
 pub mod turns;
 pub mod usage;
 pub mod wakeups;

@@ -1,8 +1,9 @@
 //! A semaphore that is fair among owners: a free turn goes to the owner who holds the fewest, and
 //! then to the one who has gone longest without a new one.
 
+use super::sync::Mutex;
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use tokio::sync::oneshot;
 
 /// Clones share the turns. The caller bounds the number of waiters.
@@ -61,10 +62,6 @@ impl Turns {
         })))
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     pub async fn take(&self, owner: &str) -> Turn {
         let (waiter, granted) = oneshot::channel();
         let turn = self.enqueue(owner.into(), waiter);
@@ -73,7 +70,7 @@ impl Turns {
     }
 
     fn enqueue(&self, owner: Arc<str>, waiter: oneshot::Sender<()>) -> Turn {
-        let mut state = self.state();
+        let mut state = self.0.lock();
         state.tickets += 1;
         let ticket = state.tickets;
         let arrived = Owner { since: ticket, ..Owner::default() };
@@ -84,14 +81,14 @@ impl Turns {
 
     /// The turns that are held.
     pub fn held(&self) -> usize {
-        self.state().owners.values().map(|it| it.held).sum()
+        self.0.lock().owners.values().map(|it| it.held).sum()
     }
 }
 
 impl Turn {
     /// Whether an owner without a turn waits, and nobody holds more than this one's owner.
     pub fn is_wanted(&self) -> bool {
-        let state = self.turns.state();
+        let state = self.turns.0.lock();
         let held = || state.owners.values().map(|it| it.held);
         held().min() == Some(0) && held().max() == state.owners.get(&self.owner).map(|it| it.held)
     }
@@ -99,7 +96,7 @@ impl Turn {
 
 impl Drop for Turn {
     fn drop(&mut self) {
-        let state = &mut *self.turns.state();
+        let state = &mut *self.turns.0.lock();
         let Some(owner) = state.owners.get_mut(&self.owner) else { return };
         if owner.waiting.remove(&self.ticket).is_none() {
             (owner.held, state.free) = (owner.held - 1, state.free + 1);
@@ -128,7 +125,7 @@ mod tests {
         drop(first);
         assert!((&mut backlog).now_or_never().is_none() && newcomer.now_or_never().is_some());
         drop((backlog, second, other));
-        assert!(turns.state().owners.is_empty());
-        assert_eq!(turns.state().free, 3);
+        assert!(turns.0.lock().owners.is_empty());
+        assert_eq!(turns.0.lock().free, 3);
     }
 }

@@ -17,7 +17,7 @@ pub(crate) use traffic::Traffic;
 use crate::limits::metrics::CERTIFICATES_MAX;
 use crate::protocol::{ApiKey, ErrorCode};
 use std::cell::RefCell;
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 thread_local! {
@@ -103,7 +103,7 @@ pub fn tls_failed(port: &'static str, reason: &'static str) {
 /// A certificate was loaded that expires at `unix_seconds`.
 pub fn certificate_expiry(name: &str, unix_seconds: i64) {
     record(|to| {
-        let mut all = to.certificates.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = to.certificates.lock();
         if all.len() < CERTIFICATES_MAX || all.contains_key(name) {
             all.insert(name.to_owned(), unix_seconds);
         }

@@ -3,12 +3,12 @@
 use super::page::Page;
 use super::traffic::{Topics, Traffic};
 use crate::env::disk_watch::SyncObserver;
+use crate::env::sync::Mutex;
 use crate::limits::metrics::DURATION_BUCKETS;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::histogram::Histogram;
 use std::collections::BTreeMap;
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 type Labels<const N: usize> = [(&'static str, &'static str); N];
@@ -117,7 +117,7 @@ impl Recorder {
             self.unclean_elections.clone(),
         );
 
-        let certificates = self.certificates.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let certificates = self.certificates.lock().clone();
         page.gauges(
             "purlin_certificate_expiry_timestamp_seconds",
             "When a certificate in use expires.",

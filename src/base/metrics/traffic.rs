@@ -1,9 +1,9 @@
 //! Traffic per topic, for a bounded number of topics.
 
+use crate::env::sync::RwLock;
 use crate::limits::metrics::TRAFFIC_TOPICS_MAX;
 use prometheus_client::metrics::counter::Counter;
 use std::collections::HashMap;
-use std::sync::{PoisonError, RwLock};
 
 /// The label of the topics beyond the cap. No topic can have this name.
 const OTHER: &str = "(other)";
@@ -49,14 +49,14 @@ pub(super) struct Topics {
 impl Topics {
     pub(super) fn add(&self, topic: &str, traffic: Traffic) {
         {
-            let named = self.named.read().unwrap_or_else(PoisonError::into_inner);
+            let named = self.named.read();
             match named.get(topic) {
                 Some(counters) => return counters.add(traffic),
                 None if named.len() >= TRAFFIC_TOPICS_MAX => return self.other.add(traffic),
                 None => {}
             }
         }
-        let mut named = self.named.write().unwrap_or_else(PoisonError::into_inner);
+        let mut named = self.named.write();
         if named.len() < TRAFFIC_TOPICS_MAX || named.contains_key(topic) {
             named.entry(topic.to_owned()).or_default().add(traffic);
         } else {
@@ -65,12 +65,12 @@ impl Topics {
     }
 
     pub(super) fn retain(&self, keep: impl Fn(&str) -> bool) {
-        self.named.write().unwrap_or_else(PoisonError::into_inner).retain(|topic, _| keep(topic));
+        self.named.write().retain(|topic, _| keep(topic));
     }
 
     /// Sorted by topic.
     pub(super) fn all(&self) -> Vec<(String, Traffic)> {
-        let named = self.named.read().unwrap_or_else(PoisonError::into_inner);
+        let named = self.named.read();
         let mut all: Vec<_> = named.iter().map(|(topic, one)| (topic.clone(), one.get())).collect();
         drop(named);
         if self.other.get() != Traffic::default() {

@@ -2,7 +2,7 @@
 //! so the next fetch loads them as it would after a change of leader.
 
 use super::queue::Queue;
-use super::{Delivery, Error, lock};
+use super::{Delivery, Error};
 use crate::limits::delivery::{BUDGET_BYTES_PER_IDLE_QUEUE, SHARE_PARTITIONS_MAX};
 
 impl Delivery {
@@ -20,7 +20,7 @@ impl Delivery {
             return;
         }
         let importance = |queue: &Queue| {
-            let is_read = lock(&self.sessions).has_group(&queue.key.group);
+            let is_read = self.sessions.lock().has_group(&queue.key.group);
             if is_read { None } else { queue.importance_if_idle() }
         };
         let mut idle = Vec::from_iter(queues.iter().filter_map(|it| Some((importance(it)?, it))));

@@ -47,6 +47,7 @@ pub(crate) use waiters::Waiting;
 use crate::coordinator::share::Key;
 use crate::env::shutdown::Shutdown;
 use crate::env::spawn;
+use crate::env::sync::Mutex;
 use crate::env::turns::Turns;
 use crate::handles::Handles;
 use crate::limits::delivery::{
@@ -60,7 +61,7 @@ use futures::FutureExt as _;
 use state::{Owner, Totals};
 use std::borrow::Cow;
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use tokio::sync::{Semaphore, watch};
 
 /// A queue, or `None` while it loads. Nobody waits for a load that is [`Error::Downloading`].
@@ -90,10 +91,6 @@ pub struct Delivery {
     /// The bytes of [`Pool::JOB_BATCHES`].
     batch_memory: Arc<Semaphore>,
     deposits: Vec<tokio::sync::Mutex<()>>,
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 fn loaded(slot: &Slot) -> Option<Arc<Queue>> {
@@ -136,7 +133,7 @@ impl Delivery {
         key: &Key,
         user: &str,
     ) -> Result<Arc<Queue>, Error> {
-        let known = lock(&self.queues).get(key).and_then(loaded);
+        let known = self.queues.lock().get(key).and_then(loaded);
         // A queue of an earlier epoch closes itself here.
         if let Some(queue) = known.filter(|queue| queue.check_leader().is_ok()) {
             return Ok(queue);
@@ -157,7 +154,7 @@ impl Delivery {
         partition: Arc<Partition>,
         user: &str,
     ) -> Result<Slot, Error> {
-        let mut queues = lock(&self.queues);
+        let mut queues = self.queues.lock();
         match queues.get(key) {
             Some(slot) if !is_over(slot) => return Ok(slot.clone()),
             None if queues.len() >= SHARE_PARTITIONS_MAX => return Err(Error::TooManyQueues),
@@ -195,7 +192,7 @@ impl Delivery {
 
     /// Whether users with many queues may open no more.
     pub fn is_crowded(&self) -> bool {
-        self.contested_places(lock(&self.queues).len()).is_some()
+        self.contested_places(self.queues.lock().len()).is_some()
     }
 
     /// The bytes in use.
@@ -208,14 +205,14 @@ impl Delivery {
     }
 
     fn all(&self) -> Vec<Arc<Queue>> {
-        lock(&self.queues).values().filter_map(loaded).collect()
+        self.queues.lock().values().filter_map(loaded).collect()
     }
 
     /// At most `count` of a group's queues.
     fn of_group(&self, group: &Arc<str>, count: usize) -> Vec<Arc<Queue>> {
         let topic = TopicId([0; 16]);
         let first = Key { group: Arc::clone(group), topic, partition: PartitionIndex(0) };
-        let queues = lock(&self.queues);
+        let queues = self.queues.lock();
         let slots = queues.range(first..).take_while(|(key, _)| key.group == *group);
         slots.filter_map(|(_, slot)| loaded(slot)).take(count).collect()
     }

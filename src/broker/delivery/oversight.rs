@@ -4,7 +4,7 @@
 use super::hazards::Backlog;
 use super::queue::Queue;
 use super::state::Totals;
-use super::{Delivery, Error, is_over, lock};
+use super::{Delivery, Error, is_over};
 use crate::limits::delivery::{
     AGE_DOWNLOAD_MS, DISCOVERY_LOADS_MAX, DISCOVERY_MS, DISCOVERY_ROUNDS_PER_TURN, REFRESH_MS,
     SHARE_PARTITIONS_MAX, STORE_FULL_REPORT_MS,
@@ -38,7 +38,7 @@ impl Delivery {
         let refreshing = async {
             loop {
                 sleep(Duration::from_millis(REFRESH_MS)).await;
-                lock(&self.queues).retain(|_, slot| !is_over(slot));
+                self.queues.lock().retain(|_, slot| !is_over(slot));
                 self.forget_retired();
                 for queue in self.all() {
                     // A queue that is no longer led closes itself here.
@@ -55,7 +55,7 @@ impl Delivery {
         let reporting = async {
             loop {
                 let mut queues = self.all();
-                queues.retain(|queue| lock(&self.sessions).has_group(&queue.key.group));
+                queues.retain(|queue| self.sessions.lock().has_group(&queue.key.group));
                 let keys = queues
                     .into_iter()
                     .filter(|queue| queue.has_backlog())
@@ -86,11 +86,11 @@ impl Delivery {
         }
         let mut listed = self.host.coordinators.shares().led_here().await;
         {
-            let queues = lock(&self.queues);
+            let queues = self.queues.lock();
             listed.retain(|one| queues.get(&one.key).is_none_or(is_over));
         }
         listed.sort_by_key(|one| !one.has_archiving);
-        let room = self.kept_queues_max().saturating_sub(lock(&self.queues).len());
+        let room = self.kept_queues_max().saturating_sub(self.queues.lock().len());
         // The others take turns beyond the room, so that one with a backlog displaces one without.
         let sure = room.max(listed.partition_point(|one| one.has_archiving)).min(listed.len());
         let seen = round / DISCOVERY_ROUNDS_PER_TURN * DISCOVERY_LOADS_MAX;
@@ -136,15 +136,15 @@ impl Delivery {
     }
 
     fn forget_retired(&self) {
-        if !lock(&self.retired).is_empty() {
+        if !self.retired.lock().is_empty() {
             let open: BTreeSet<_> = self.all().iter().map(|queue| queue.labels()).collect();
-            lock(&self.retired).retain(|labels, _| open.contains(labels));
+            self.retired.lock().retain(|labels, _| open.contains(labels));
         }
     }
 
     /// The totals by group and topic, including those of partitions that have moved away.
     pub fn totals(&self) -> BTreeMap<[String; 2], Totals> {
-        let retired = lock(&self.retired).clone();
+        let retired = self.retired.lock().clone();
         let mut all = BTreeMap::new();
         for queue in self.all() {
             let before = |labels: &[String; 2]| retired.get(labels).copied().unwrap_or_default();
@@ -162,19 +162,19 @@ impl Delivery {
     /// Remembers the errors of the store that no other finding explains.
     pub(super) fn note(&self, error: Option<&Error>) {
         if error == Some(&Error::StoreFull) {
-            *lock(&self.store_full_at_ms) = Some(self.host.clock.monotonic_ms());
+            *self.store_full_at_ms.lock() = Some(self.host.clock.monotonic_ms());
         }
     }
 
     /// Whether the store has recently refused something for lack of space.
     pub fn is_store_full(&self) -> bool {
         let now_ms = self.host.clock.monotonic_ms();
-        lock(&self.store_full_at_ms).is_some_and(|at_ms| now_ms - at_ms < STORE_FULL_REPORT_MS)
+        self.store_full_at_ms.lock().is_some_and(|at_ms| now_ms - at_ms < STORE_FULL_REPORT_MS)
     }
 
     /// Whether further share-partitions are refused.
     pub fn is_full(&self) -> bool {
-        lock(&self.queues).len() >= SHARE_PARTITIONS_MAX
+        self.queues.lock().len() >= SHARE_PARTITIONS_MAX
     }
 }
 

@@ -5,18 +5,19 @@ use super::memory::Account;
 use super::state::{Ack, Owner, Policy, SharePartition, Stored};
 use super::unpacked::Recent;
 use super::waiters::{Waiters, Waiting};
-use super::{Delivery, Error, Retired, lock, read, stored};
+use super::{Delivery, Error, Retired, read, stored};
 use crate::coordinator::share::{Key, Shares, Token};
 use crate::env::clock::Clock;
 use crate::env::spawn;
+use crate::env::sync::{Mutex, MutexGuard};
 use crate::limits::delivery::{SEARCH_RETRY_MS, TRACKED_RECORDS_MIN};
 use crate::metadata;
 use crate::metadata::state::configs::share::{OffsetReset, ShareSettings};
 use crate::partition::{Isolation, OffsetSpec, Offsets, Partition};
 use crate::types::version::Feature;
 use crate::types::{LeaderEpoch, Offset, TimestampMs};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI32, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 use tokio::sync::{Notify, Semaphore, oneshot};
 
@@ -252,7 +253,7 @@ impl Queue {
         let mut inner = self.lock();
         let error = inner.closed.get_or_insert(error).clone();
         if !self.is_closed.swap(true, Ordering::AcqRel) {
-            lock(&self.retired).entry(self.labels()).or_default().add(inner.state.totals());
+            self.retired.lock().entry(self.labels()).or_default().add(inner.state.totals());
         }
         for receipt in inner.receipts.drain(..) {
             drop(receipt.send(Err(error.clone())));
@@ -262,7 +263,7 @@ impl Queue {
     }
 
     pub(super) fn lock(&self) -> MutexGuard<'_, Inner> {
-        lock(&self.inner)
+        self.inner.lock()
     }
 
     pub(super) fn check_leader(&self) -> Result<Offsets, Error> {

@@ -1,7 +1,7 @@
 //! Share sessions: one per group and member on a node, tied to the connection that opened it.
 
+use super::Delivery;
 use super::state::Owner;
-use super::{Delivery, lock};
 use crate::limits::delivery::SESSION_PARTITIONS_MAX;
 use crate::types::hash::fnv1a;
 use crate::types::{PartitionIndex, TopicId};
@@ -76,7 +76,7 @@ impl Drop for Connection {
     fn drop(&mut self) {
         let Some((delivery, id)) = self.0.take() else { return };
         let mut ended = Vec::new();
-        lock(&delivery.sessions).by_name.retain(|(group, _), session| {
+        delivery.sessions.lock().by_name.retain(|(group, _), session| {
             if session.connection == id {
                 ended.push((Arc::clone(group), session.owner));
             }
@@ -145,7 +145,7 @@ impl Delivery {
     ) -> Result<Member, SessionError> {
         let name: Name = (request.group.into(), request.member.into());
         let limit = (request.epoch == OPEN).then(|| self.host.coordinators.shares().sessions_max());
-        let mut sessions = lock(&self.sessions);
+        let mut sessions = self.sessions.lock();
         if let Some(limit) = limit {
             request.fetch.as_ref().ok_or(SessionError::Epoch)?;
             let (_, id) = connection.0.get_or_init(|| (Arc::clone(self), sessions.next_id()));
@@ -175,7 +175,7 @@ impl Delivery {
     /// Whether the member's session was neither closed nor replaced.
     pub(crate) fn is_current(&self, member: &Member) -> bool {
         let name = (Arc::clone(&member.group), Arc::clone(&member.name));
-        lock(&self.sessions).by_name.get(&name).is_some_and(|it| it.id == member.session_id)
+        self.sessions.lock().by_name.get(&name).is_some_and(|it| it.id == member.session_id)
     }
 
     /// Ends a request. If that closes the session, releases the records that the member still has.
@@ -184,7 +184,7 @@ impl Delivery {
             return;
         }
         let name = (Arc::clone(&member.group), Arc::clone(&member.name));
-        let mut sessions = lock(&self.sessions);
+        let mut sessions = self.sessions.lock();
         if sessions.by_name.get(&name).is_some_and(|it| it.id == member.session_id) {
             sessions.by_name.remove(&name);
             drop(sessions);
@@ -193,6 +193,6 @@ impl Delivery {
     }
 
     pub fn session_count(&self) -> usize {
-        lock(&self.sessions).by_name.len()
+        self.sessions.lock().by_name.len()
     }
 }

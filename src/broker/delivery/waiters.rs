@@ -4,10 +4,10 @@
 //! wakes the next one when it leaves, so members take turns, and none sleeps beside deliverable
 //! records.
 
-use super::lock;
+use crate::env::sync::Mutex;
 use crate::partition::{ChangeCount, ChangeGuard, Partition, Watcher};
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::{Arc, Weak};
 use tokio::sync::Notify;
 
 /// Holds at most one entry per client connection.
@@ -30,14 +30,14 @@ impl Watcher for WakeOne {
 
 impl Waiters {
     pub(super) fn wake_one(&self) {
-        let first = lock(&self.line).pop_front();
+        let first = self.line.lock().pop_front();
         if let Some(first) = first {
             first.notify_one();
         }
     }
 
     pub(super) fn wake_all(&self) {
-        std::mem::take(&mut *lock(&self.line)).iter().for_each(|wake| wake.notify_one());
+        std::mem::take(&mut *self.line.lock()).iter().for_each(|wake| wake.notify_one());
     }
 }
 
@@ -54,14 +54,14 @@ pub(crate) struct Waiting {
 impl Waiting {
     /// Joins the line. Look for records only afterwards.
     pub(super) fn new(waiters: Arc<Waiters>, partition: Arc<Partition>, wake: Arc<Notify>) -> Self {
-        lock(&waiters.line).push_back(Arc::clone(&wake));
+        waiters.line.lock().push_back(Arc::clone(&wake));
         Self { seen: partition.change_count(), waiters, partition, wake, wakes_next: false }
     }
 
     /// Joins again if it was woken. Call this before each further look.
     pub(crate) fn renew(&mut self) {
         self.seen = self.partition.change_count();
-        let mut line = lock(&self.waiters.line);
+        let mut line = self.waiters.line.lock();
         if !line.iter().any(|wake| Arc::ptr_eq(wake, &self.wake)) {
             line.push_back(Arc::clone(&self.wake));
             self.wakes_next = true;
@@ -71,7 +71,7 @@ impl Waiting {
     /// Makes a change of the log since the last look wake the line. False if the partition has too
     /// many watchers, so that the caller must poll.
     pub(crate) fn watch_log(&self) -> bool {
-        let mut watch = lock(&self.waiters.watch);
+        let mut watch = self.waiters.watch.lock();
         let guard =
             self.partition.watch_once(self.seen, Box::new(WakeOne(Arc::downgrade(&self.waiters))));
         guard.map(|guard| *watch = Some(guard)).is_some()
@@ -86,7 +86,7 @@ impl Waiting {
 impl Drop for Waiting {
     fn drop(&mut self) {
         let was_in_line = {
-            let mut line = lock(&self.waiters.line);
+            let mut line = self.waiters.line.lock();
             let place = line.iter().position(|wake| Arc::ptr_eq(wake, &self.wake));
             place.and_then(|place| line.remove(place)).is_some()
         };

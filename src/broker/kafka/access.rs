@@ -2,7 +2,8 @@
 //!
 //! Every check reads the current ACLs, so a revocation also reaches requests that are waiting.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use crate::env::sync::Mutex;
+use std::sync::Arc;
 
 use crate::coordinator::group::Viewer;
 use crate::metadata::{self, Image};
@@ -111,7 +112,7 @@ impl Access {
     ) -> bool {
         self.check(|this, image, _| {
             let revision = image.state().access().acls().revision();
-            let mut last = cache(this).lock().unwrap_or_else(PoisonError::into_inner);
+            let mut last = cache(this).lock();
             if last.as_ref().is_some_and(|(at, name)| *at == revision && name == topic) {
                 return true;
             }

@@ -11,7 +11,8 @@
 //!
 //! Must never: read a partition or build a response; see `handlers::fetch`.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use crate::env::sync::Mutex;
+use std::sync::Arc;
 use std::time::Duration;
 
 use ahash::{HashMap, HashMapExt as _};
@@ -258,12 +259,12 @@ impl SessionCache {
 
     /// Sessions that are open.
     pub(super) fn len(&self) -> usize {
-        self.lock().sessions.len()
+        self.inner.lock().sessions.len()
     }
 
     /// Begins a fetch: finds out what is to be fetched.
     pub(super) fn begin(&self, request: SessionRequest) -> Result<Plan, SessionError> {
-        let mut inner = self.lock();
+        let mut inner = self.inner.lock();
         if matches!(request.session_epoch, INITIAL_EPOCH | FINAL_EPOCH) {
             let held = inner.sessions.get(&request.session_id);
             if held.is_some_and(|held| held.principal == request.principal) {
@@ -285,7 +286,12 @@ impl SessionCache {
     /// The due partitions of an incremental fetch. Empty for any other: its plan lists them all.
     pub(super) fn select(&self, plan: &Plan, due: &Due) -> Vec<(PartitionKey, Wanted)> {
         let PlanKind::Incremental { id, .. } = plan.kind else { return Vec::new() };
-        self.lock().sessions.get(&id).map(|held| held.partitions.wanted(due)).unwrap_or_default()
+        self.inner
+            .lock()
+            .sessions
+            .get(&id)
+            .map(|held| held.partitions.wanted(due))
+            .unwrap_or_default()
     }
 
     /// Ends a fetch: remembers what is answered, and leaves out what the client knows already.
@@ -316,7 +322,7 @@ impl SessionCache {
                 Answered { session_id, error: None, partitions: answers }
             }
             PlanKind::Incremental { id, epoch } => {
-                let mut inner = self.lock();
+                let mut inner = self.inner.lock();
                 let session = inner.sessions.get_mut(&id).filter(|held| held.epoch == epoch);
                 let Some(session) = session else {
                     // The session was closed, or used by another request, in the meantime.
@@ -336,7 +342,7 @@ impl SessionCache {
         partitions: Ordered,
         watch: Arc<Watch>,
     ) -> i32 {
-        let mut inner = self.lock();
+        let mut inner = self.inner.lock();
         let now = Instant::now();
         while inner.sessions.len() >= self.sessions_max
             || inner.partitions + partitions.len() > self.partitions_max
@@ -364,10 +370,6 @@ impl SessionCache {
         };
         inner.sessions.insert(id, session);
         id
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Inner> {
-        self.inner.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -3,7 +3,8 @@
 //! Invariant: between reads, each partition of a session is either watched or marked as changed.
 //! Whatever else can alter a response is part of the [`Basis`], and a new basis reads everything.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use crate::env::sync::Mutex;
+use std::sync::Arc;
 use std::time::Duration;
 
 use ahash::{HashMap, HashSet};
@@ -52,7 +53,7 @@ struct Changes {
 
 impl Changes {
     fn take(&self) -> Vec<PartitionKey> {
-        let mut keys = lock(&self.keys);
+        let mut keys = self.keys.lock();
         let taken = keys.drain().collect();
         // Draining takes time by capacity.
         keys.shrink_to(limits::CONNECTION_ROWS_KEPT);
@@ -68,7 +69,7 @@ struct Entry {
 
 impl Watcher for Entry {
     fn changed(&self) {
-        lock(&self.changes.keys).insert(self.key.clone());
+        self.changes.keys.lock().insert(self.key.clone());
         wakeups::wake(Arc::clone(&self.changes).into());
     }
 }
@@ -84,7 +85,7 @@ impl Watch {
     pub(super) fn take_due(&self, basis: Option<Basis>) -> Due {
         let changed = self.changes.take();
         let age_max = Duration::from_millis(limits::FETCH_SCAN_MS_MAX);
-        let mut scan = lock(&self.scan);
+        let mut scan = self.scan.lock();
         match (&*scan, &basis) {
             (Some((known, at)), Some(basis)) if known == basis && at.elapsed() < age_max => {
                 Due::Only(changed)
@@ -98,7 +99,7 @@ impl Watch {
 
     /// Marks a partition for the next read.
     pub(super) fn mark(&self, key: &PartitionKey) {
-        lock(&self.changes.keys).insert(key.clone());
+        self.changes.keys.lock().insert(key.clone());
     }
 
     /// Marks the partition at its first change after `seen`. If it has too many watchers, this marks
@@ -114,33 +115,29 @@ impl Watch {
             self.mark(key);
             return false;
         };
-        lock(&self.guards).insert(key.clone(), guard);
+        self.guards.lock().insert(key.clone(), guard);
         true
     }
 
     pub(super) fn note_name(&self, key: PartitionKey, name: &TopicName) {
-        lock(&self.names).entry(key).or_insert_with(|| name.clone());
+        self.names.lock().entry(key).or_insert_with(|| name.clone());
     }
 
     pub(super) fn name_of(&self, key: &PartitionKey) -> Option<TopicName> {
-        lock(&self.names).get(key).cloned()
+        self.names.lock().get(key).cloned()
     }
 
     /// Stops watching a partition that left the session.
     pub(super) fn forget(&self, key: &PartitionKey) {
-        lock(&self.guards).remove(key);
-        lock(&self.names).remove(key);
-        lock(&self.changes.keys).remove(key);
+        self.guards.lock().remove(key);
+        self.names.lock().remove(key);
+        self.changes.keys.lock().remove(key);
     }
 
     /// Waits for a watched partition to change. May return early.
     pub(super) async fn changed(&self) {
         self.changes.wake.notified().await;
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[cfg(test)]

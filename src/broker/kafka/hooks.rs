@@ -1,12 +1,13 @@
 //! What the client port shares with the node's health checks.
 
+use crate::env::sync::Mutex;
 use crate::security::access::Session;
 use crate::types::audit;
 use crate::types::health::Report;
 use futures::future::BoxFuture;
 use std::fmt;
 use std::net::Shutdown;
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use tokio::net::TcpStream;
 use tokio::net::tcp::OwnedWriteHalf;
 
@@ -51,7 +52,7 @@ struct Client {
 
 impl ClientSockets {
     pub(super) fn add(&self, socket: &Arc<OwnedWriteHalf>) {
-        let mut clients = self.clients.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut clients = self.clients.lock();
         if clients.len() == clients.capacity() {
             clients.retain(|client| client.socket.strong_count() > 0);
         }
@@ -70,7 +71,7 @@ impl ClientSockets {
     /// Closes the connections that two consecutive sweeps with `evict` have seen. A passing
     /// condition closes nothing, and short requests such as health checks still finish.
     pub fn sweep(&self, evict: bool) {
-        for client in self.clients.lock().unwrap_or_else(PoisonError::into_inner).iter_mut() {
+        for client in self.clients.lock().iter_mut() {
             if std::mem::replace(&mut client.marked, evict)
                 && evict
                 && let Some(socket) = client.socket.upgrade()

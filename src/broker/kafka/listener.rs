@@ -3,12 +3,13 @@
 //! Invariant: the number of connections never exceeds the two caps (all, and per address), nor the
 //! clients' share of the descriptors; one that would is closed at once and counted.
 
+use crate::env::sync::Mutex;
 use std::collections::HashMap;
 use std::future::poll_fn;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -62,7 +63,7 @@ impl Census {
         descriptors: usize,
     ) -> Option<Counted> {
         let address = peer.ip().to_canonical();
-        let mut counts = self.counts.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut counts = self.counts.lock();
         let of_address = counts.by_address.get(&address).copied().unwrap_or(0);
         if counts.total >= caps.total.min(descriptors) || of_address >= caps.per_address {
             Metrics::add(&self.metrics.connections_refused, 1);
@@ -77,7 +78,7 @@ impl Census {
 
 impl Drop for Counted {
     fn drop(&mut self) {
-        let mut counts = self.census.counts.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut counts = self.census.counts.lock();
         counts.total -= 1;
         match counts.by_address.get_mut(&self.address) {
             Some(count) if *count > 1 => *count -= 1,

@@ -3,9 +3,9 @@
 //! Invariant: an id is handed out once, by one node. A block that was taken and not used up when
 //! the process ends is lost, which costs nothing but numbers.
 
+use crate::env::sync::Mutex;
 use std::collections::VecDeque;
 use std::ops::Range;
-use std::sync::{Mutex, PoisonError};
 
 use tokio::sync::Semaphore;
 
@@ -42,23 +42,19 @@ impl ProducerIds {
             return Ok(id);
         }
         let block = allocate(context).await?;
-        self.lock().push_back(block);
+        self.blocks.lock().push_back(block);
         // A block that holds nothing at all is refused below rather than asked for in a loop.
         self.take().ok_or(ErrorCode::CoordinatorLoadInProgress)
     }
 
     fn take(&self) -> Option<ProducerId> {
-        let mut blocks = self.lock();
+        let mut blocks = self.blocks.lock();
         loop {
             match blocks.front_mut()?.next() {
                 Some(id) => return Some(ProducerId(id)),
                 None => blocks.pop_front(),
             };
         }
-    }
-
-    fn lock(&self) -> std::sync::MutexGuard<'_, VecDeque<Range<i64>>> {
-        self.blocks.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -94,7 +90,7 @@ mod tests {
     fn ids_come_from_the_blocks_in_turn_and_never_twice() {
         let ids = ProducerIds::default();
         assert_eq!(ids.take(), None);
-        ids.lock().extend([5..7, 7..7, 100..101]);
+        ids.blocks.lock().extend([5..7, 7..7, 100..101]);
         let taken: Vec<_> = std::iter::from_fn(|| ids.take()).map(|id| id.0).collect();
         assert_eq!(taken, [5, 6, 100]);
         assert_eq!(ids.take(), None);

@@ -12,6 +12,7 @@
 use super::context::Context;
 use super::dispatch::{Broker, Call};
 use super::view::{NodeAddress, View};
+use crate::env::sync::{Mutex, RwLock};
 use crate::limits::read_only::{CHECK_MS, END_LINGER_MS, REFERRAL_MS, SETTLE_MS_MAX};
 use crate::metadata::Image;
 use crate::metadata::state::{self, Endpoint};
@@ -19,8 +20,8 @@ use crate::partition::Partition;
 use crate::protocol::ErrorCode;
 use crate::types::{LeaderEpoch, NodeId, Offset, TopicPartition};
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
@@ -54,13 +55,13 @@ impl ReadOnly {
     pub fn set(&self, outage: Option<Outage>, is_impending: bool) {
         let is_silent = matches!(outage, Some(Outage::NoQuorum { .. }));
         self.is_silent.send_if_modified(|was| std::mem::replace(was, is_silent) != is_silent);
-        *self.outage.write().unwrap_or_else(PoisonError::into_inner) = outage.map(Arc::new);
+        *self.outage.write() = outage.map(Arc::new);
         self.is_impending
             .send_if_modified(|was| std::mem::replace(was, is_impending) != is_impending);
     }
 
     fn get(&self) -> Option<Arc<Outage>> {
-        self.outage.read().unwrap_or_else(PoisonError::into_inner).clone()
+        self.outage.read().clone()
     }
 }
 
@@ -235,7 +236,7 @@ impl<'a> Mode<'a> {
     /// Sends this client to another replica with its next Metadata response.
     pub(super) fn refer(&self, name: &TopicPartition) {
         if self.is_without_quorum() {
-            let mut partitions = self.connection.partitions();
+            let mut partitions = self.connection.partitions.lock();
             let entry = partitions.entry(name.clone()).or_default();
             if entry.state == Referral::None {
                 entry.state = Referral::Pending;
@@ -250,7 +251,7 @@ impl<'a> Mode<'a> {
         if !self.is_without_quorum() {
             return false;
         }
-        let mut partitions = self.connection.partitions();
+        let mut partitions = self.connection.partitions.lock();
         let at_end = &mut partitions.entry(name.clone()).or_default().at_end;
         match *at_end {
             Some((known, since)) if known == offset => {
@@ -310,13 +311,9 @@ impl Referrals {
         }
     }
 
-    fn partitions(&self) -> MutexGuard<'_, BTreeMap<TopicPartition, Entry>> {
-        self.partitions.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// The turn of the referral in force for a partition, if there is one.
     fn referral(&self, name: &TopicPartition) -> Option<usize> {
-        let mut partitions = self.partitions();
+        let mut partitions = self.partitions.lock();
         let entry = partitions.get_mut(name)?;
         let now = Instant::now();
         match entry.state {

@@ -10,6 +10,7 @@ use super::login::{Listener, Port, Sasl};
 use super::metrics::Metrics;
 use crate::env::clock::{Clock as _, SystemClock};
 use crate::env::spawn;
+use crate::env::sync::Mutex;
 use crate::limits::login::{LOGIN_FAILURE_INTERVAL_MS, LOGIN_REQUESTS_MAX, LOGIN_THROTTLE_MS_MAX};
 use crate::metrics;
 use crate::protocol::header::{decode_request, encode_response};
@@ -24,7 +25,7 @@ use crate::security::login::{
 };
 use bytes::Bytes;
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::net::tcp::OwnedWriteHalf;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
@@ -100,7 +101,7 @@ impl Service for Gate<'_> {
 
     fn next(&self) -> Next {
         let Some(sasl) = &self.listener.sasl else { return Next::Request };
-        let mut state = self.state();
+        let mut state = self.state.lock();
         match state.closing.take() {
             Some(why) => Next::Close(why),
             None if state.session.is_some() => Next::Request,
@@ -142,25 +143,22 @@ impl<'a> Gate<'a> {
         Self { requests, port, context, listener, peer, state }
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// The time for which a refusal is being delayed, if one is.
     pub(super) fn penalty(&self) -> Duration {
-        self.state().penalty
+        self.state.lock().penalty
     }
 
     /// Whether this is an ordinary request of a connection that may send one.
     fn passes(&self, frame: &[u8]) -> bool {
         let is_valid = |session: &Session| session.expires.is_none_or(|at| Instant::now() < at);
         !is_sasl(frame)
-            && (self.listener.sasl.is_none() || self.state().session.as_ref().is_some_and(is_valid))
+            && (self.listener.sasl.is_none()
+                || self.state.lock().session.as_ref().is_some_and(is_valid))
     }
 
     async fn intercept(&self, frame: Bytes) -> Outcome {
         let (has_session, is_raw, early_requests) = {
-            let mut state = self.state();
+            let mut state = self.state.lock();
             let is_early = state.pending.is_some();
             state.early_requests += u32::from(is_early);
             let is_raw = state.attempt.as_ref().is_some_and(|attempt| attempt.is_raw);
@@ -232,7 +230,7 @@ impl<'a> Gate<'a> {
             return ErrorCode::UnsupportedSaslMechanism;
         };
         let (is_repeated, earlier) = {
-            let state = self.state();
+            let state = self.state.lock();
             let earlier = state.session.as_ref().map(|one| (one.mechanism, one.renewable));
             (state.attempt.is_some(), earlier)
         };
@@ -246,7 +244,7 @@ impl<'a> Gate<'a> {
         }
         let attempt =
             Attempt { mechanism, exchange: Exchange::Begun(mechanism), is_raw: version == 0 };
-        self.state().attempt = Some(Box::new(attempt));
+        self.state.lock().attempt = Some(Box::new(attempt));
         ErrorCode::None
     }
 
@@ -255,7 +253,7 @@ impl<'a> Gate<'a> {
         let Some(sasl) = &self.listener.sasl else {
             return Reply::Refusal(ErrorCode::IllegalSaslState, "this listener has no SASL".into());
         };
-        let attempt = self.state().attempt.take();
+        let attempt = self.state.lock().attempt.take();
         let Some(attempt) = attempt.filter(|_| message.len() <= sasl.settings.frame_bytes_max)
         else {
             let rejection =
@@ -281,7 +279,7 @@ impl<'a> Gate<'a> {
                 if let Exchange::Doomed(rejection) = &exchange {
                     self.report(Some(mechanism), rejection);
                 }
-                self.state().attempt = Some(Box::new(Attempt { mechanism, exchange, is_raw }));
+                self.state.lock().attempt = Some(Box::new(Attempt { mechanism, exchange, is_raw }));
                 return Reply::Message { bytes, lifetime_ms: 0 };
             }
             Step::Accept(bytes, login) => match self.accept(sasl, mechanism, login) {
@@ -359,13 +357,13 @@ impl<'a> Gate<'a> {
         };
         let (step, penalty) =
             if is_proof { check() } else { spawn::blocking("login", check).await? };
-        self.state().penalty = penalty;
+        self.state.lock().penalty = penalty;
         Some(step)
     }
 
     /// Begins a session, and returns its lifetime; 0 if it does not end.
     fn accept(&self, sasl: &Sasl, mechanism: Mechanism, login: Login) -> Result<u64, Rejection> {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         let now = Instant::now();
         let renewable = match &state.session {
             Some(session) if session.user != login.user => {
@@ -398,15 +396,15 @@ impl<'a> Gate<'a> {
     }
 
     async fn end(&self) {
-        self.state().closing = Some("login failed".to_owned());
+        self.state.lock().closing = Some("login failed".to_owned());
         let delay_ms = self.listener.sasl.as_ref().map_or(0, |sasl| sasl.settings.failure_delay_ms);
-        let penalty = self.state().penalty;
+        let penalty = self.state.lock().penalty;
         sleep(Duration::from_millis(delay_ms).max(penalty)).await;
     }
 
     /// Reports a failure that gets no response.
     fn close(&self, reason: &'static str, message: &str) -> Outcome {
-        let mechanism = self.state().session.as_ref().map(|session| session.mechanism);
+        let mechanism = self.state.lock().session.as_ref().map(|session| session.mechanism);
         self.report(mechanism, &Rejection::new(reason, message));
         Outcome::Close(message.to_owned())
     }

@@ -3,9 +3,10 @@
 //! The response goes out at once and names the delay. No request is read until that has passed, so
 //! a client that ignores `throttle_time_ms` is slowed down too (KIP-219).
 
+use crate::env::sync::Mutex;
 use std::net::IpAddr;
 use std::pin::pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use crate::limits::access::{CONNECTION_DELAY_MS_MAX, FETCH_DEBT_MS_MAX, FETCH_SHARE_MS};
@@ -21,20 +22,16 @@ const PERCENT_PER_SECOND: f64 = 100.0;
 pub(super) struct Mute(Mutex<Option<Instant>>);
 
 impl Mute {
-    fn lock(&self) -> MutexGuard<'_, Option<Instant>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// The time that is left.
     pub(super) fn remaining(&self) -> Option<Duration> {
-        self.lock().and_then(|until| until.checked_duration_since(Instant::now()))
+        self.0.lock().and_then(|until| until.checked_duration_since(Instant::now()))
     }
 
     fn extend(&self, kind: QuotaKind, delay: Duration) {
         // A response cannot name a shorter delay; the debt stays on the meter.
         if delay >= Duration::from_millis(1) {
             metrics::throttled(kind.key(), delay);
-            let mut until = self.lock();
+            let mut until = self.0.lock();
             *until = (*until).max(Some(Instant::now() + delay));
         }
     }

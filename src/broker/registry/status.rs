@@ -2,6 +2,7 @@
 
 use super::Registry;
 use crate::coordinator::schemas::{Error, code};
+use crate::env::sync::Mutex;
 use crate::limits::registry::{FAILURE_SHOWN_MS, STORE_BYTES_MAX};
 use crate::metadata::state::configs::validation::Validation;
 use crate::metrics::Page;
@@ -9,7 +10,6 @@ use crate::types::findings as codes;
 use crate::types::health::{Finding, Impact};
 use crate::types::version::Feature;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 const REQUEST_OUTCOMES: [&str; 3] = ["ok", "client_error", "server_error"];
@@ -34,11 +34,7 @@ impl Status {
     /// Records the end of a call to the leader.
     pub(super) fn note(&self, error: Option<&Error>) {
         let failure = error.filter(|error| (code::STORE..=code::NO_LEADER).contains(&error.code));
-        *self.failure() = failure.map(|error| (Instant::now(), error.message.clone()));
-    }
-
-    fn failure(&self) -> MutexGuard<'_, Option<(Instant, String)>> {
-        self.failure.lock().unwrap_or_else(PoisonError::into_inner)
+        *self.failure.lock() = failure.map(|error| (Instant::now(), error.message.clone()));
     }
 }
 
@@ -54,7 +50,7 @@ impl Registry {
         let mut add = |code: codes::Code, message: String| all.push(code.finding(message));
         let image = self.host.metadata.image();
         let shown = Duration::from_millis(FAILURE_SHOWN_MS);
-        let failure = self.status.failure().clone().filter(|(at, _)| at.elapsed() < shown);
+        let failure = self.status.failure.lock().clone().filter(|(at, _)| at.elapsed() < shown);
         let cause = match self.schemas.load_failure() {
             Some(record) => Some(format!("it cannot load {record}")),
             None if self.has_topic() && self.leader().is_none() => {

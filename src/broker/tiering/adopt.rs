@@ -2,7 +2,7 @@
 //! has gone back in a forced recovery. The objects stay where they are.
 
 use super::change::Target;
-use super::{Error, Tiering, lock};
+use super::{Error, Tiering};
 use crate::metadata::Image;
 use crate::partition::{LocalLog, Partition};
 use crate::remote::{self, Entry, Home, Manifest, Objects, Store, heads, rebuild};
@@ -36,7 +36,7 @@ impl Tiering {
             return Err(Error::Superseded);
         }
         let target = Target::new(self, partition, offsets.leader_epoch, bounds)?;
-        let own = lock(&self.access).url.clone().unwrap_or_default();
+        let own = self.access.lock().url.clone().unwrap_or_default();
         let is_own = own.trim_end_matches('/') == attachment.url.trim_end_matches('/');
         let url = (!is_own).then(|| attachment.url.clone());
         let home = Home { url, cluster: attachment.cluster, topic: attachment.topic };

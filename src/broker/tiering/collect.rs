@@ -3,7 +3,7 @@
 use super::fence::Intent;
 use super::policy::Grace;
 use super::sweep::inventory_of;
-use super::{Error, Tiering, lock};
+use super::{Error, Tiering};
 use crate::limits::remote::{BACKOFF_MS_MAX, LOOK_MS, SWEEP_SOON_MS};
 use crate::metadata::Image;
 use crate::metadata::state::bucket::Change;
@@ -34,7 +34,7 @@ impl Tiering {
         let mut collector = Collector::default();
         loop {
             let problem = collector.step(self, store, &self.host.metadata.image()).await.err();
-            lock(&self.access).uncollected = problem.as_ref().map(Error::to_string);
+            self.access.lock().uncollected = problem.as_ref().map(Error::to_string);
             sleep(Duration::from_millis(problem.map_or(LOOK_MS, |_| BACKOFF_MS_MAX))).await;
         }
     }

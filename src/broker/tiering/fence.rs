@@ -4,7 +4,7 @@
 //! that the current metadata lacks is therefore the work of another history.
 
 use super::adopt::check_replacement;
-use super::{Error, Tiering, lock};
+use super::{Error, Tiering};
 use crate::limits::remote::{ADOPTIONS_MAX, CLAIM_CHECK_MS, CLAIM_RENEW_MS, LOOK_MS, LOOKUPS_MAX};
 use crate::metadata::Image;
 use crate::metadata::state::bucket::{Change, Comparison};
@@ -177,7 +177,7 @@ pub async fn resolve(
     let image = tiering.host.metadata.image();
     let version = image.state().metadata_version();
     version.require(Feature::BucketClaims, "this command").map_err(Error::Refused)?;
-    let (access, prefix) = (lock(&tiering.access).clone(), image.bucket_prefix());
+    let (access, prefix) = (tiering.access.lock().clone(), image.bucket_prefix());
     let Some((url, store)) = access.url.zip(access.link) else {
         return Err(Error::Refused(
             "this node has no bucket; see `purlin cluster health`".to_owned(),

@@ -1,10 +1,10 @@
 //! What a partition's task shares with the rest of the node.
 
-use super::lock;
+use crate::env::sync::Mutex;
 use crate::remote::Entry;
 use crate::types::tier::TierConfig;
 use crate::types::{LeaderEpoch, Offset};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use tokio::sync::Notify;
 use tokio::task::AbortHandle;
 
@@ -59,8 +59,8 @@ impl Handle {
     }
 
     pub(super) fn flush(&self) {
-        if lock(&self.shared.orders).config.is_some_and(|it| !it.copy_disabled) {
-            *lock(&self.shared.flush) = Some(Flush::Asked);
+        if self.shared.orders.lock().config.is_some_and(|it| !it.copy_disabled) {
+            *self.shared.flush.lock() = Some(Flush::Asked);
             self.shared.wake.notify_one();
         }
     }
@@ -71,24 +71,24 @@ impl Handle {
         if uploaded >= end {
             return Ok(true);
         }
-        lock(&self.shared.flush).get_or_insert(Flush::Upto(end));
+        self.shared.flush.lock().get_or_insert(Flush::Upto(end));
         self.shared.wake.notify_one();
         problem.map_or(Ok(false), Err)
     }
 
     /// Has the task sweep now, and treat these blocks as lost.
     pub(super) fn repair(&self, lost: Vec<Entry>) {
-        *lock(&self.shared.lost) = Some(lost);
+        *self.shared.lost.lock() = Some(lost);
         self.shared.wake.notify_one();
     }
 
     pub(super) fn is_flushing(&self) -> bool {
-        self.report().problem.is_none() && lock(&self.shared.flush).is_some()
+        self.report().problem.is_none() && self.shared.flush.lock().is_some()
     }
 
     /// Returns false if the orders need a new task.
     pub(super) fn update(&self, orders: Orders) -> bool {
-        let mut known = lock(&self.shared.orders);
+        let mut known = self.shared.orders.lock();
         let fits = known.epoch == orders.epoch && !self.task.is_finished();
         if fits && std::mem::replace(&mut *known, orders) != orders {
             self.shared.wake.notify_one();
@@ -97,7 +97,7 @@ impl Handle {
     }
 
     pub(super) fn report(&self) -> Report {
-        lock(&self.shared.report).clone()
+        self.shared.report.lock().clone()
     }
 }
 

@@ -5,9 +5,10 @@ use super::fence::Intent;
 use super::handle::{Flush, Handle, Orders, Shared};
 use super::policy::{Expiry, Grace, Schedule, Upload};
 use super::sweep::sweep;
-use super::{Error, Tiering, lock};
+use super::{Error, Tiering};
 use crate::delivery::DeadLetterTopics;
 use crate::env::spawn;
+use crate::env::sync::Mutex;
 use crate::limits::remote::{
     BACKOFF_MS_MAX, CLAIM_RENEW_MS, LOOK_MS, REBUILD_RETRY_MS, SWEEP_SOON_MS, SWEEPS_PER_GRACE,
 };
@@ -23,7 +24,7 @@ use crate::types::tier::{Head, Pointer, TierConfig, TopicFacts};
 use crate::types::{Offset, PartitionIndex, TopicId};
 use std::collections::BTreeMap;
 use std::ops::Range;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 use tracing::Instrument as _;
@@ -93,7 +94,7 @@ impl Leader {
                 continue;
             };
             let watch = partition.watch(Arc::clone(&self.shared.wake));
-            self.orders = *lock(&self.shared.orders);
+            self.orders = *self.shared.orders.lock();
             // Boxed, so that an idle partition's task is small.
             let stepped = Box::pin(self.step(tiering, &partition)).await;
             self.report_problem(&partition, stepped.as_ref().err());
@@ -121,7 +122,7 @@ impl Leader {
 
     fn report_problem(&self, partition: &Partition, error: Option<&Error>) {
         let problem = error.filter(|error| !error.is_race()).map(Error::to_string);
-        let mut report = lock(&self.shared.report);
+        let mut report = self.shared.report.lock();
         if let (None, Some(problem)) = (&report.problem, &problem) {
             purlin_base::warn!(partition = %partition.topic_partition(), problem, "tiering is held up");
         }
@@ -174,8 +175,8 @@ impl Leader {
             return self.rebase(&target, pointer, &local).await.map(|()| true);
         }
         let uploaded = bounds.pointer().map_or(local.start, |it| it.end.max(local.start));
-        lock(&self.shared.report).uploaded = uploaded;
-        lock(&self.shared.flush).take_if(|it| matches!(*it, Flush::Upto(end) if end <= uploaded));
+        self.shared.report.lock().uploaded = uploaded;
+        self.shared.flush.lock().take_if(|it| matches!(*it, Flush::Upto(end) if end <= uploaded));
         // A bucket that refuses to list or delete must not stop uploads.
         let swept = match self.tend(&target, &local).await {
             Ok(true) => return Ok(true),
@@ -214,7 +215,7 @@ impl Leader {
         let uploaded = bounds.pointer().map_or(Offset::ZERO, |it| it.end.max(bounds.start()));
         let (partition, epoch, mut position) =
             (Arc::clone(partition), self.orders.epoch, self.position);
-        let is_asked = *lock(&self.shared.flush) == Some(Flush::Asked);
+        let is_asked = *self.shared.flush.lock() == Some(Flush::Asked);
         let survey = move || {
             partition.retry_unreadable();
             partition.local_log(epoch, &config, uploaded, &mut position).map(|it| (it, position))
@@ -224,12 +225,12 @@ impl Leader {
         self.position = position;
         let now_ms = tiering.host.clock.monotonic_ms();
         if is_asked {
-            *lock(&self.shared.flush) = Some(Flush::Upto(local.copy_upto));
+            *self.shared.flush.lock() = Some(Flush::Upto(local.copy_upto));
         }
-        let interval_ms = lock(&self.shared.flush).map_or(self.orders.upload_interval_ms, |_| 0);
+        let interval_ms = self.shared.flush.lock().map_or(self.orders.upload_interval_ms, |_| 0);
         let upload = self.schedule.due(&local, uploaded, interval_ms, now_ms);
         let upload = upload.filter(|_| !config.copy_disabled);
-        let mut report = lock(&self.shared.report);
+        let mut report = self.shared.report.lock();
         report.pending_bytes = if config.copy_disabled { 0 } else { local.pending_bytes };
         report.due_since_ms = upload.as_ref().map(|_| report.due_since_ms.unwrap_or(now_ms));
         Ok((local, upload))
@@ -245,7 +246,7 @@ impl Leader {
         self.garbage.clear();
         partition.retry_unreadable();
         {
-            let mut report = lock(&self.shared.report);
+            let mut report = self.shared.report.lock();
             (report.pending_bytes, report.due_since_ms) = (0, None);
         }
         let _round = tiering.rounds.acquire().await;
@@ -447,14 +448,14 @@ impl Leader {
             self.schedule.caught_up();
         }
         if is_done {
-            lock(&self.shared.report).due_since_ms = None;
+            self.shared.report.lock().due_since_ms = None;
         }
         outcome.map(|()| true)
     }
 
     /// Sweeps if that is due, and returns the lost blocks.
     async fn sweep(&mut self, target: &Target<'_>) -> Result<Vec<Entry>, Error> {
-        let corrupt = lock(&self.shared.lost).take();
+        let corrupt = self.shared.lost.lock().take();
         if !self.until_sweep().is_zero() && corrupt.is_none() {
             return Ok(Vec::new());
         }

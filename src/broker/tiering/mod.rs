@@ -37,13 +37,14 @@ use crate::env::clock::Clock;
 use crate::limits::remote::{LOOK_MS, OBJECT_BYTES, ROUNDS_MAX};
 use crate::types::memory::Pool;
 
+use crate::env::sync::Mutex;
 use crate::metadata::state::bucket;
 use crate::metadata::state::configs::StaticConfigs;
 use crate::partition::{self, Table};
 use crate::remote::{self, Store};
 use crate::types::{ClusterId, NodeId, PartitionIndex, TopicId, TopicPartition};
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use tokio::sync::Semaphore;
 
 /// Why a partition's tier did not change.
@@ -169,10 +170,6 @@ pub struct Tiering {
     upload_bytes_max: usize,
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 impl Tiering {
     pub fn new(host: Host) -> Arc<Self> {
         let upload_bytes_max =
@@ -213,7 +210,7 @@ impl Tiering {
     }
 
     fn store(&self) -> Result<Store, Error> {
-        let access = lock(&self.access);
+        let access = self.access.lock();
         let store = access.link.clone().filter(|_| access.is_proven);
         store.ok_or_else(|| match (&access.fenced, &access.problem) {
             (Some(cause), _) => Error::Fenced(cause.clone()),
@@ -252,8 +249,8 @@ impl Tiering {
     /// Uploads the stable records of the led partitions, except where that fails. The caller bounds
     /// the wait.
     pub async fn flush(&self) {
-        lock(&self.leaders).values().for_each(handle::Handle::flush);
-        while self.store().is_ok() && lock(&self.leaders).values().any(handle::Handle::is_flushing)
+        self.leaders.lock().values().for_each(handle::Handle::flush);
+        while self.store().is_ok() && self.leaders.lock().values().any(handle::Handle::is_flushing)
         {
             tokio::time::sleep(std::time::Duration::from_millis(LOOK_MS / 10)).await;
         }
@@ -262,7 +259,7 @@ impl Tiering {
     /// Takes no partition's lock, so it responds while a disk hangs.
     pub fn status(&self) -> Status {
         let (image, now_ms) = (self.host.metadata.image(), self.host.clock.monotonic_ms());
-        let leaders = lock(&self.leaders);
+        let leaders = self.leaders.lock();
         let partitions = leaders.iter().filter_map(|(&(topic, index), leader)| {
             let pointer = image.topic_by_id(topic)?.bounds(index).pointer();
             let (partition, report) = (self.host.partitions.by_id(topic, index)?, leader.report());
@@ -276,7 +273,7 @@ impl Tiering {
             })
         });
         let (partitions, counts) = (partitions.collect(), self.host.partitions.remote().counts());
-        let Access { url, problem, fenced, uncollected, .. } = lock(&self.access).clone();
+        let Access { url, problem, fenced, uncollected, .. } = self.access.lock().clone();
         Status { url, problem, fenced, uncollected, partitions, counts }
     }
 }

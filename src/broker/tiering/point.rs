@@ -2,8 +2,9 @@
 //! (decision 082). The messages travel between nodes, so the order of their fields is a format.
 
 use super::change::Target;
-use super::{Error, Tiering, lock, snapshot};
+use super::{Error, Tiering, snapshot};
 use crate::env::spawn;
+use crate::env::sync::Mutex;
 use crate::limits::remote::{
     LOOK_MS, OPEN_TRANSACTION_WAIT_MS, POINT_ABANDONED_MS, POINT_POLL_MS, SNAPSHOTS_MAX,
 };
@@ -15,7 +16,7 @@ use crate::types::{LeaderEpoch, NodeId, Offset, PartitionIndex, TopicId};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
@@ -101,9 +102,10 @@ fn explain(tiering: &Tiering, led: Led, error: &Error) -> String {
 impl Points {
     /// Forgets an abandoned point, and former leaderships.
     pub(super) fn maintain(&self, image: &Image, node: NodeId) {
-        lock(&self.current)
+        self.current
+            .lock()
             .take_if(|it| it.asked.elapsed() > Duration::from_millis(POINT_ABANDONED_MS));
-        lock(&self.snapshots).retain(|led, _| {
+        self.snapshots.lock().retain(|led, _| {
             let topic = image.topic_by_id(led.topic).filter(|it| image.has_snapshots(it));
             topic
                 .and_then(|it| it.partition(led.index))
@@ -112,17 +114,17 @@ impl Points {
     }
 
     pub(super) fn snapshot(&self, led: Led) -> Option<Snapshot> {
-        lock(&self.snapshots).get(&led)?.saved.snapshot
+        self.snapshots.lock().get(&led)?.saved.snapshot
     }
 
     /// Makes the next point take a new snapshot.
     pub(super) fn note_damage(&self, led: Led) {
-        lock(&self.snapshots).entry(led).and_modify(|it| it.is_damaged = true);
+        self.snapshots.lock().entry(led).and_modify(|it| it.is_damaged = true);
     }
 
     /// What is known of a snapshot, unless it is due for a check.
     fn checked(&self, led: Led, interval_ms: u64) -> Option<Known> {
-        let known = lock(&self.snapshots).get(&led).copied();
+        let known = self.snapshots.lock().get(&led).copied();
         known.filter(|it| {
             !it.is_damaged && it.checked.elapsed() < Duration::from_millis(interval_ms)
         })
@@ -159,14 +161,14 @@ impl Points {
             .map(|led| one(*led).map_err(|it| explain(tiering, *led, &it)))
             .collect::<Result<_, _>>()?;
         if let Some(id) = point {
-            *lock(&self.current) =
+            *self.current.lock() =
                 Some(Current { id, asked: Instant::now(), holds, progress: None });
         }
         Ok(found)
     }
 
     pub fn abandon(&self, point: u64) {
-        lock(&self.current).take_if(|it| it.id == point);
+        self.current.lock().take_if(|it| it.id == point);
     }
 
     /// Starts the uploads unless they run, and waits a little. `None` while they go on.
@@ -179,7 +181,7 @@ impl Points {
         let mut progress = {
             let (_, runtime) =
                 tiering.host.partitions.remote().link().map_err(|it| it.to_string())?;
-            let mut current = lock(&self.current);
+            let mut current = self.current.lock();
             let current =
                 current.as_mut().filter(|it| it.id == point).ok_or("a leader has given it up")?;
             current.asked = Instant::now();
@@ -268,7 +270,7 @@ async fn copy(
                 target.home.cluster,
                 previous.filter(|_| !follows_loss),
             );
-            let is_damaged = lock(&points.snapshots).get(&led).is_some_and(|it| it.is_damaged);
+            let is_damaged = points.snapshots.lock().get(&led).is_some_and(|it| it.is_damaged);
             let known = points.checked(led, sweep_ms).filter(|it| it.saved.snapshot == previous);
             let snapshot = snapshot::take(
                 &target,
@@ -283,7 +285,7 @@ async fn copy(
                 Saved { cut, snapshot, follows_loss },
                 known.map_or_else(Instant::now, |it| it.checked),
             );
-            lock(&points.snapshots).insert(led, Known { saved, checked, is_damaged: false });
+            points.snapshots.lock().insert(led, Known { saved, checked, is_damaged: false });
             Ok((saved, None))
         }
         Way::Tier => {
@@ -303,7 +305,7 @@ async fn copy(
 }
 
 fn flush(tiering: &Tiering, led: Led, end: Offset) -> Result<bool, Error> {
-    let flushed = lock(&tiering.leaders).get(&(led.topic, led.index)).map(|it| it.flush_upto(end));
+    let flushed = tiering.leaders.lock().get(&(led.topic, led.index)).map(|it| it.flush_upto(end));
     Ok(flushed.unwrap_or(Ok(false)).map_err(remote::Error::Unavailable)?)
 }
 

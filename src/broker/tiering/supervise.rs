@@ -2,7 +2,7 @@
 
 use super::handle::Orders;
 use super::leader;
-use super::{Access, Error, Tiering, lock};
+use super::{Access, Error, Tiering};
 use crate::bucket::{Bucket, ConnectOptions};
 use crate::env::shutdown::Shutdown;
 use crate::env::spawn;
@@ -73,7 +73,7 @@ impl Tiering {
             () = self.commits.run(&*self.host.metadata) => {}
             () = self.supervise() => {}
         }
-        lock(&self.leaders).clear();
+        self.leaders.lock().clear();
     }
 
     pub(super) fn settings(&self, image: &Image) -> TierSettings {
@@ -86,7 +86,7 @@ impl Tiering {
     }
 
     fn set_problem(&self, problem: Option<String>) {
-        let mut access = lock(&self.access);
+        let mut access = self.access.lock();
         if let (None, Some(problem)) = (&access.problem, &problem) {
             purlin_base::warn!(problem, "the bucket cannot be used");
         }
@@ -94,7 +94,7 @@ impl Tiering {
     }
 
     pub(super) fn set_fenced(&self, cause: &str) {
-        let mut access = lock(&self.access);
+        let mut access = self.access.lock();
         if access.fenced.replace(cause.to_owned()).is_none() {
             purlin_base::error!(
                 cause,
@@ -137,9 +137,9 @@ impl Tiering {
         self.points.maintain(image, self.host.node_id);
         let _inside = runtime.enter();
         self.host.partitions.remote().maintain(&settings);
-        if settings.url != lock(&self.access).url {
+        if settings.url != self.access.lock().url {
             connection.take().inspect(AbortHandle::abort);
-            *lock(&self.access) = Access { url: settings.url.clone(), ..Access::default() };
+            *self.access.lock() = Access { url: settings.url.clone(), ..Access::default() };
             *connection = settings.url.clone().map(|url| {
                 let connecting = Arc::clone(self).connect(url, settings.instance_credentials);
                 spawn::spawn("bucket", connecting).abort_handle()
@@ -149,7 +149,7 @@ impl Tiering {
             let is_needed = wanted.values().any(|orders| orders.config.is_some());
             self.set_problem(is_needed.then(|| "no node sets purlin.remote.url".to_owned()));
         }
-        let mut leaders = lock(&self.leaders);
+        let mut leaders = self.leaders.lock();
         leaders.retain(|key, leader| wanted.get(key).is_some_and(|orders| leader.update(*orders)));
         for (key, orders) in wanted {
             leaders.entry(key).or_insert_with(|| leader::start(Arc::clone(self), key, orders));
@@ -199,10 +199,10 @@ impl Tiering {
         };
         // Reads verify what they get, so they need not wait for the marker.
         let store = self.host.partitions.remote().connect(bucket, options, Handle::current());
-        lock(&self.access).link = Some(store.clone());
+        self.access.lock().link = Some(store.clone());
         loop {
             let proven = self.prove(&store).await;
-            *lock(&self.access) = Access {
+            *self.access.lock() = Access {
                 url: Some(url.clone()),
                 link: Some(store.clone()),
                 is_proven: true,
@@ -212,7 +212,7 @@ impl Tiering {
             tokio::select! {
                 biased;
                 () = self.collect_topics(&store) => {}
-                () = until(is_void) => lock(&self.access).is_proven = false,
+                () = until(is_void) => self.access.lock().is_proven = false,
             }
         }
     }

@@ -1,7 +1,7 @@
 //! Checks a partition's objects for `purlin cluster verify`, and has the lost ones uploaded again.
 
 use super::change::Target;
-use super::{Error, Led, Tiering, lock};
+use super::{Error, Led, Tiering};
 use crate::limits::remote::VERIFIED_BLOCKS_MAX;
 use crate::remote::{self, Entry, Home, Objects};
 use crate::types::audit::{TierCheck, TierStatus};
@@ -32,7 +32,9 @@ pub async fn verify(
         let target = if is_tiered { target } else { target.in_snapshot(first.cluster)? };
         let objects = Objects { home: &Home::new(first.cluster, topic), ..target.objects() };
         let directory = objects.home.heads(index);
-        let is_published = lock(&tiering.leaders)
+        let is_published = tiering
+            .leaders
+            .lock()
             .get(&(topic, index))
             .is_some_and(|it| it.report().uploaded >= first.end);
         if is_tiered
@@ -65,7 +67,7 @@ pub async fn verify(
         Err(error) => return Some((TierStatus::Incomplete, Some(error.to_string()))),
     };
     tiering.points.note_damage(led);
-    lock(&tiering.leaders).get(&(topic, index)).filter(|_| is_tiered).inspect(|it| it.repair(lost));
+    tiering.leaders.lock().get(&(topic, index)).filter(|_| is_tiered).inspect(|it| it.repair(lost));
     Some((TierStatus::Damaged, Some(cause)))
 }
 

@@ -6,6 +6,7 @@ use super::input::{self, Chunk, Input, Shape};
 use crate::cli::failure::{Failure, warn};
 use crate::client::admin::Resource;
 use crate::client::{Admin, Error, ProducerOptions, ProducerRecord};
+use crate::env::sync::Mutex;
 use crate::limits::{
     CLI_CHECK_THREADS_MAX, CLI_HANDOVERS_MAX, CLI_LARGE_RECORD_BYTES, CLIENT_RECORD_BYTES_MAX,
 };
@@ -13,7 +14,6 @@ use crate::protocol::records::{BatchBuilder, Compression};
 use crate::types::TimestampMs;
 use std::sync::atomic::{AtomicBool, AtomicI32, Ordering::Relaxed};
 use std::sync::mpsc::sync_channel;
-use std::sync::{Mutex, PoisonError};
 
 /// What the producer and the topic are known to refuse.
 #[derive(Debug)]
@@ -153,9 +153,9 @@ pub(super) fn files(
 ) -> Result<(), Failure> {
     let (sender, receiver) = sync_channel::<(usize, Chunk)>(CLI_HANDOVERS_MAX);
     let (receiver, first) = (Mutex::new(receiver), Mutex::new(None::<(usize, Failure)>));
-    let first_failure = || first.lock().unwrap_or_else(PoisonError::into_inner);
+    let first_failure = || first.lock();
     let work = || {
-        let next = || receiver.lock().unwrap_or_else(PoisonError::into_inner).recv();
+        let next = || receiver.lock().recv();
         while let Ok((index, chunk)) = next() {
             if let Err(failure) = check_chunk(chunk, shape, acceptance) {
                 let mut first = first_failure();

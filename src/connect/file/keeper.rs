@@ -7,10 +7,10 @@ use super::found::Handle;
 use super::names::{self, Glob};
 use super::position::FileId;
 use crate::connect::error::Error;
-use crate::connect::report::lock;
+use crate::env::sync::Mutex;
 use crate::limits::connect as limits;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 /// The open files. They outlive a follower, which ends with every outage.
@@ -38,7 +38,7 @@ pub(super) async fn keep(globs: Arc<[Glob]>, open_files: Arc<Mutex<OpenFiles>>) 
     let grace = Duration::from_millis(limits::POLL_MS);
     loop {
         let started = Instant::now();
-        let late_at = lock(&open_files).scan_due.map(|due| due + grace);
+        let late_at = open_files.lock().scan_due.map(|due| due + grace);
         if let Some(late_at) = late_at.filter(|late_at| *late_at > started) {
             tokio::time::sleep_until(late_at.into()).await;
             continue;
@@ -54,7 +54,7 @@ fn open_new(globs: &[Glob], open_files: &Mutex<OpenFiles>) -> Result<(), Error> 
     let listing = names::list(globs)?;
     for entry in listing.files {
         let is_wanted = |id: FileId| {
-            let open = lock(open_files);
+            let open = open_files.lock();
             !open.followed.contains_key(&id)
                 && !open.waiting.contains_key(&id)
                 && open.waiting.len() < limits::FILES_MAX
@@ -62,23 +62,23 @@ fn open_new(globs: &[Glob], open_files: &Mutex<OpenFiles>) -> Result<(), Error> 
         if entry.location().metadata().is_ok_and(|at| at.is_file() && is_wanted(FileId::of(&at)))
             && let Ok(Some((id, handle))) = Handle::open(&entry)
         {
-            lock(open_files).waiting.entry(id).or_insert(handle);
+            open_files.lock().waiting.entry(id).or_insert(handle);
         }
     }
     let mut seen = BTreeSet::new();
     for entry in listing.archives {
         let Ok(metadata) = entry.location().metadata() else { continue };
         let mut key = archive::key(&metadata);
-        if !lock(open_files).seen_archives.contains(&key) {
+        if !open_files.lock().seen_archives.contains(&key) {
             let Ok(Some(archive)) = Archive::open(&entry) else { continue };
             key = archive.key();
-            let mut open = lock(open_files);
+            let mut open = open_files.lock();
             if open.archives.len() < limits::FILES_MAX {
                 open.archives.entry(key.clone()).or_insert(archive);
             }
         }
         seen.insert(key);
     }
-    lock(open_files).seen_archives = seen;
+    open_files.lock().seen_archives = seen;
     Ok(())
 }

@@ -10,8 +10,8 @@ use crate::connect::connector::{
 };
 use crate::connect::error::Error;
 use crate::connect::record::Record;
-use crate::connect::report::lock;
 use crate::connect::settings::Settings;
+use crate::env::sync::Mutex;
 use crate::types::{Offset, TopicId};
 use futures::future::BoxFuture;
 use rustix::fs::{Access, FlockOperation};
@@ -21,7 +21,7 @@ use std::fs::{self, File};
 use std::io::{self, Write as _};
 use std::os::unix::fs::{DirEntryExt as _, FileExt as _};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 const STATE_VERSION: u32 = 1;
 
@@ -299,12 +299,12 @@ struct Appender(Arc<Mutex<Output>>);
 impl Sink for Appender {
     fn topics(&mut self) -> Reply<'_, StoredTopics> {
         let topic = |key: &String| Some((TopicId::parse(key.split_once('/')?.0)?, None));
-        let topics = lock(&self.0).state.offsets.keys().filter_map(topic).collect();
+        let topics = self.0.lock().state.offsets.keys().filter_map(topic).collect();
         Box::pin(std::future::ready(Ok(topics)))
     }
 
     fn offset<'a>(&'a mut self, partition: &'a Partition) -> Reply<'a, Option<Offset>> {
-        let stored = lock(&self.0).state.offsets.get(&key_of(partition)).copied();
+        let stored = self.0.lock().state.offsets.get(&key_of(partition)).copied();
         Box::pin(std::future::ready(Ok(stored.map(Offset))))
     }
 
@@ -321,7 +321,7 @@ impl Sink for Appender {
         }
         let (output, advances) = (self.0.clone(), advances.to_vec());
         Box::pin(
-            async move { Ok(blocking(move || lock(&output).append(&lines, &advances)).await?) },
+            async move { Ok(blocking(move || output.lock().append(&lines, &advances)).await?) },
         )
     }
 }

@@ -10,13 +10,13 @@ use super::tail::Framing;
 use super::{blocking, failure};
 use crate::connect::connector::{Batch, Context, Positions, Reply, Source, SourceConnector};
 use crate::connect::error::Error;
-use crate::connect::report::lock;
 use crate::connect::settings::Settings;
+use crate::env::sync::Mutex;
 use crate::limits::connect as limits;
 use crate::typed::csv;
 use futures::future::BoxFuture;
 use std::path::Path;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::watch;
 
@@ -164,7 +164,7 @@ impl Source for Lines {
             }
             let follower = self.follower.clone();
             let (batch, idle_until) = blocking(move || {
-                let mut follower = lock(&follower);
+                let mut follower = follower.lock();
                 let batch = follower.next()?;
                 Ok((batch, follower.idle_until()))
             })

@@ -5,7 +5,7 @@
 
 use super::tls::{self, Mode};
 use crate::connect::error::Error;
-use crate::connect::report::lock;
+use crate::env::sync::Mutex;
 use crate::limits::postgres as limits;
 use bytes::{Buf as _, Bytes};
 use socket2::{SockRef, TcpKeepalive};
@@ -13,7 +13,6 @@ use std::convert::Infallible;
 use std::future::{Ready, ready};
 use std::io;
 use std::pin::Pin;
-use std::sync::Mutex;
 use std::task::{Context, Poll, ready};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, ReadBuf};
 use tokio::net::TcpStream;
@@ -176,7 +175,7 @@ impl AsyncWrite for Transport {
 
 impl TlsStream for Transport {
     fn channel_binding(&self) -> ChannelBinding {
-        lock(&self.binding).take().unwrap_or_else(ChannelBinding::none)
+        self.binding.lock().take().unwrap_or_else(ChannelBinding::none)
     }
 }
 

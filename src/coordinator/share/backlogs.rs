@@ -1,10 +1,10 @@
 //! The share-partitions whose members do not keep up, as their leaders have lately reported.
 
 use super::api::Key;
+use crate::env::sync::Mutex;
 use crate::limits::share::{BACKLOG_REPORT_MS, SHARED_PARTITIONS_MAX};
 use crate::types::{PartitionIndex, TopicId};
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -14,8 +14,7 @@ pub(super) struct Backlogs(Mutex<BTreeMap<Key, Instant>>);
 
 impl Backlogs {
     pub(super) fn note(&self, keys: Vec<Key>) {
-        let (mut all, now) =
-            (self.0.lock().unwrap_or_else(PoisonError::into_inner), Instant::now());
+        let (mut all, now) = (self.0.lock(), Instant::now());
         all.retain(|_, until| now < *until);
         all.extend(
             keys.into_iter().map(|key| (key, now + Duration::from_millis(BACKLOG_REPORT_MS))),
@@ -23,7 +22,7 @@ impl Backlogs {
     }
 
     pub(super) fn of(&self, group: &str) -> BTreeSet<(TopicId, PartitionIndex)> {
-        let (all, now) = (self.0.lock().unwrap_or_else(PoisonError::into_inner), Instant::now());
+        let (all, now) = (self.0.lock(), Instant::now());
         let first = Key { group: group.into(), topic: TopicId::ZERO, partition: PartitionIndex(0) };
         let own = all.range(first..).take_while(|(key, _)| *key.group == *group);
         own.filter(|(_, until)| now < **until)

@@ -9,6 +9,7 @@ use super::machine::Outcomes;
 use crate::coordinator::transactions::PeerRequest;
 use crate::coordinator::{OFFSETS_TOPIC, SHARE_STATE_TOPIC};
 use crate::env::spawn;
+use crate::env::sync::Mutex;
 use crate::limits::share::{
     BACKLOGS_PER_REPORT_MAX, LEADER_CHECK_MS, LISTED_BYTES_MAX, OPERATION_MS_MAX,
     QUEUED_OPERATIONS_MAX, RETRY_MS, STEP_BYTES, SURVEY_MS_MAX, TOPIC_WAIT_MS,
@@ -19,7 +20,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
@@ -52,13 +53,9 @@ type Reply = oneshot::Sender<Result<Outcome, StateError>>;
 pub(super) struct Queues(Mutex<BTreeMap<PartitionIndex, VecDeque<(Operation, Reply)>>>);
 
 impl Queues {
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<PartitionIndex, VecDeque<(Operation, Reply)>>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// The next call. Once nothing waits, the entry is removed and the task must end.
     fn take(&self, shard: PartitionIndex) -> Option<(Vec<Operation>, Vec<Reply>)> {
-        let mut queues = self.lock();
+        let mut queues = self.0.lock();
         let queue = queues.get_mut(&shard)?;
         let (mut operations, mut replies, mut bytes) = (Vec::new(), Vec::new(), 0);
         while bytes < STEP_BYTES
@@ -84,7 +81,7 @@ struct Sending<'a>(&'a Queues, Option<PartitionIndex>);
 impl Drop for Sending<'_> {
     fn drop(&mut self) {
         if let Some(shard) = self.1 {
-            self.0.lock().remove(&shard);
+            self.0.0.lock().remove(&shard);
         }
     }
 }
@@ -118,7 +115,7 @@ impl Shares {
         operation: Operation,
     ) -> Result<Outcome, StateError> {
         let (reply, outcome) = oneshot::channel();
-        let is_first = match self.queues.lock().entry(shard) {
+        let is_first = match self.queues.0.lock().entry(shard) {
             Entry::Occupied(queue) if queue.get().len() >= QUEUED_OPERATIONS_MAX => {
                 return Err(StateError::Unavailable);
             }

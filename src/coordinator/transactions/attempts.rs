@@ -6,11 +6,11 @@
 //! rejects markers below the highest that it has seen from their sender. A retry to another leader
 //! is covered by the leader epoch, which the call names too.
 
+use crate::env::sync::Mutex;
 use crate::types::{BrokerEpoch, NodeId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 /// Orders the marker calls of one node. Rejecting one is always safe, because its sender retries.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -43,13 +43,9 @@ impl Attempts {
     /// Whether a marker may be appended. Must be called under the partition's lock, so that the
     /// retry's marker cannot land between this check and the append.
     pub(super) fn admit(&self, attempt: Attempt) -> bool {
-        let mut highest = self.highest();
+        let mut highest = self.highest.lock();
         let highest = highest.entry(attempt.sender).or_insert(attempt);
         *highest = attempt.max(*highest);
         *highest == attempt
-    }
-
-    fn highest(&self) -> MutexGuard<'_, BTreeMap<NodeId, Attempt>> {
-        self.highest.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

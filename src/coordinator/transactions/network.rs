@@ -5,6 +5,7 @@ use super::attempts::Attempt;
 use crate::coordinator::share::ShareCall;
 use crate::coordinator::simulated::Surroundings;
 use crate::coordinator::txn::Producer;
+use crate::env::sync::Mutex;
 use crate::limits::txn::{PEER_CALL_MS, PEER_CALLS_MAX};
 use crate::metadata::Image;
 use crate::partition::Marker;
@@ -14,7 +15,7 @@ use crate::types::{LeaderEpoch, NodeId, PartitionIndex, TopicPartition};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
@@ -143,7 +144,7 @@ impl Transactions {
 
 impl Connections {
     fn slots(&self, node: NodeId, is_enlistment: bool) -> Arc<Semaphore> {
-        let mut slots = self.slots.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut slots = self.slots.lock();
         let new = || Arc::new(Semaphore::new(PEER_CALLS_MAX));
         Arc::clone(slots.entry((node, is_enlistment)).or_insert_with(new))
     }

@@ -7,9 +7,10 @@ use crate::coordinator::runtime::Runtime;
 use crate::coordinator::txn::record::State;
 use crate::coordinator::txn::{Filter, Request, Response, TxnShard};
 use crate::env::spawn;
+use crate::env::sync::Mutex;
 use crate::limits::backup::{DRAIN_MS_MAX, PAUSE_MS_MAX};
 use crate::types::{LeaderEpoch, PartitionIndex};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{OwnedRwLockWriteGuard, RwLock, RwLockReadGuard};
 use tokio::time::{sleep, timeout};
@@ -44,7 +45,7 @@ impl CommitGate {
         let Ok(Some(guard)) = timeout(Duration::from_millis(DRAIN_MS_MAX), closing).await else {
             return false;
         };
-        *self.closed.lock().unwrap_or_else(PoisonError::into_inner) = Some((id, guard));
+        *self.closed.lock() = Some((id, guard));
         let gate = Arc::clone(self);
         spawn::spawn("commit pause", async move {
             sleep(Duration::from_millis(PAUSE_MS_MAX)).await;
@@ -55,11 +56,7 @@ impl CommitGate {
 
     /// Returns whether the gate was still closed for this id.
     pub(super) fn resume(&self, id: u64) -> bool {
-        self.closed
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .take_if(|it| it.0 == id)
-            .is_some()
+        self.closed.lock().take_if(|it| it.0 == id).is_some()
     }
 }
 

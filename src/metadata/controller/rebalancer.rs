@@ -14,13 +14,14 @@ use super::super::{Error, Handle, Image, wire};
 use super::messages::{ControlAnswer, ControlCall, ReplicaSizes};
 use crate::env::running::RunningInstant;
 use crate::env::spawn;
+use crate::env::sync::Mutex;
 use crate::limits::rebalance::STEP_MS;
 use crate::limits::{CONTROL_CALL_MS_MAX, METADATA_PROPOSAL_TIMEOUT_MS};
 use crate::types::rebalance::{AUTO_CONFIG, HealingStatus, Order, Query, Reply};
 use crate::types::version::Feature;
 use crate::types::{BrokerEpoch, NodeId, Offset, TopicPartition};
 use std::fmt;
-use std::sync::{Arc, Mutex, OnceLock};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 

@@ -13,11 +13,12 @@ use super::messages::ControlCall;
 use crate::env::clock::Clock;
 use crate::env::running::RunningInstant;
 use crate::env::spawn;
+use crate::env::sync::Mutex;
 use crate::limits::recovery::REPEAT_MS;
 use crate::limits::{CONTROL_CALL_MS_MAX, CONTROL_RETRY_MS, METADATA_PROPOSAL_TIMEOUT_MS};
 use crate::rpc::Alive;
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::time::sleep;
@@ -65,11 +66,6 @@ impl Elector {
         elector
     }
 
-    fn recovery(&self) -> MutexGuard<'_, Recovery> {
-        // Nodes repeat any report that a panic dropped.
-        self.recovery.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn now_ms(&self) -> u64 {
         u64::try_from(self.began.elapsed().as_millis()).unwrap_or(u64::MAX)
     }
@@ -78,7 +74,11 @@ impl Elector {
         if !self.proposer.leads() {
             return Err(self.proposer.not_controller());
         }
-        self.recovery().report(self.now_ms(), self.proposer.publisher.image().state(), reports);
+        self.recovery.lock().report(
+            self.now_ms(),
+            self.proposer.publisher.image().state(),
+            reports,
+        );
         self.reported.notify_one();
         Ok(())
     }
@@ -88,9 +88,10 @@ impl Elector {
         let named: Option<BTreeSet<_>> = (command.partitions.as_ref())
             .map(|all| all.iter().map(|(topic, index)| (topic.as_str(), *index)).collect());
         let image = self.proposer.publisher.image();
-        let forced = self.recovery().forced(image.state(), self.clock.now(), |topic, index| {
-            named.as_ref().is_none_or(|named| named.contains(&(topic, index)))
-        });
+        let forced =
+            self.recovery.lock().forced(image.state(), self.clock.now(), |topic, index| {
+                named.as_ref().is_none_or(|named| named.contains(&(topic, index)))
+            });
         let elected = match forced {
             Some(forced) => self.propose(forced).await?,
             None => Vec::new(),
@@ -142,7 +143,7 @@ impl Elector {
         while metrics.changed().await.is_ok() {
             let before = std::mem::replace(&mut vote, metrics.borrow().vote);
             if before != vote {
-                *self.recovery() = Recovery::default();
+                *self.recovery.lock() = Recovery::default();
             }
         }
     }
@@ -151,10 +152,10 @@ impl Elector {
         loop {
             if !self.proposer.leads() {
                 // Without a quorum no replica can report, so that time is not part of a wait.
-                *self.recovery() = Recovery::default();
+                *self.recovery.lock() = Recovery::default();
             }
             let image = self.proposer.publisher.image();
-            let due = self.recovery().due(self.now_ms(), image.state(), self.clock.now());
+            let due = self.recovery.lock().due(self.now_ms(), image.state(), self.clock.now());
             let Some(due) = due else {
                 let _ = tokio::time::timeout(REPEAT, self.reported.notified()).await;
                 continue;
@@ -170,7 +171,7 @@ impl Elector {
     async fn probe_fenced(&self, peers: &dyn Peers) {
         loop {
             sleep(REPEAT).await;
-            if self.recovery().is_idle() {
+            if self.recovery.lock().is_idle() {
                 continue;
             }
             let image = self.proposer.publisher.image();
@@ -179,7 +180,12 @@ impl Elector {
                 probes.push(async {
                     if let Alive::Answers(found) = peers.probe(&broker.rpc).await {
                         let now_ms = self.now_ms();
-                        self.recovery().probed(now_ms, image.state(), broker.id, found.incarnation);
+                        self.recovery.lock().probed(
+                            now_ms,
+                            image.state(),
+                            broker.id,
+                            found.incarnation,
+                        );
                     }
                 });
             }

@@ -1,8 +1,9 @@
 //! Times the writes that openraft waits for, to tell a slow disk from a hung one.
 
 use crate::env::running::RunningInstant;
+use crate::env::sync::Mutex;
 use crate::limits::quorum::{OVERDUE_WRITES, WRITE_TIME_MS_MAX};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// The current and the previous write; openraft makes one at a time. Clones share them.
@@ -21,29 +22,25 @@ struct Times {
 pub(super) struct Write(Activity);
 
 impl Activity {
-    fn times(&self) -> MutexGuard<'_, Times> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     pub(super) fn begin(&self) -> Write {
-        self.times().began = Some(RunningInstant::now());
+        self.0.lock().began = Some(RunningInstant::now());
         Write(self.clone())
     }
 
     /// How long the previous write took, capped.
     pub(super) fn write_time(&self) -> Duration {
-        self.times().took
+        self.0.lock().took
     }
 
     /// Whether a write is in flight, or ended less than `span` ago.
     pub(super) fn wrote_within(&self, span: Duration) -> bool {
-        let times = self.times();
+        let times = self.0.lock();
         times.began.is_some() || times.ended.is_some_and(|ended| ended.elapsed() < span)
     }
 
     /// The age of the write in flight, if it exceeds both `limit` and what is usual on this disk.
     pub(super) fn overdue(&self, limit: Duration) -> Option<Duration> {
-        let times = self.times();
+        let times = self.0.lock();
         let age = times.began?.elapsed();
         (age > limit.max(times.took * OVERDUE_WRITES)).then_some(age)
     }
@@ -51,7 +48,7 @@ impl Activity {
 
 impl Drop for Write {
     fn drop(&mut self) {
-        let mut times = self.0.times();
+        let mut times = self.0.0.lock();
         let took = times.began.take().map_or(Duration::ZERO, |began| began.elapsed());
         times.took = took.min(Duration::from_millis(WRITE_TIME_MS_MAX));
         times.ended = Some(RunningInstant::now());

@@ -13,6 +13,7 @@ use super::types::Vote;
 use super::voter::Voter;
 use crate::env::rng;
 use crate::env::running::RunningInstant;
+use crate::env::sync::Mutex;
 use crate::limits::quorum::RANDOM_TERMS_MAX;
 use crate::limits::recovery::{WAIT_FOR_VOTER_MS, WAIT_FOR_WITNESS_MS};
 use crate::types::TimestampMs;
@@ -20,8 +21,8 @@ use crate::types::mutant::Planted;
 use futures::future::join_all;
 use openraft::raft::{VoteRequest, VoteResponse};
 use std::collections::BTreeSet;
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 use tokio::time::timeout;
 
@@ -143,7 +144,7 @@ impl ColdStart {
 
     /// The members that an election waits for.
     pub(super) fn awaited(&self) -> Vec<u64> {
-        let awaited = self.awaited.lock().unwrap_or_else(PoisonError::into_inner);
+        let awaited = self.awaited.lock();
         if self.is_over() { Vec::new() } else { awaited.clone() }
     }
 
@@ -158,7 +159,7 @@ impl ColdStart {
             return true;
         }
         let awaited = hear(voter, survey).await.awaited(audience, waited);
-        let mut known = self.awaited.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut known = self.awaited.lock();
         if *known != awaited && !awaited.is_empty() {
             purlin_base::info!(nodes = ?awaited, "waiting for nodes that may have newer metadata");
         }

@@ -20,6 +20,7 @@ use super::vote_slots::{self, Slots};
 use super::writer::{SharedLog, Writer};
 use crate::env::clock::Clock;
 use crate::env::disk::{Disk, OpenMode};
+use crate::env::sync::Mutex;
 use crate::limits::quorum::SNAPSHOT_POLL_MS;
 use crate::limits::{METADATA_ENTRY_BYTES_MAX, METADATA_READ_BYTES_MAX};
 use crate::log::{AppendError, Log, LogConfig, OpenHints, Origin};
@@ -34,7 +35,7 @@ use std::iter::Peekable;
 use std::ops::{Bound, RangeBounds};
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 /// The log, the vote and the purge mark of one member.
@@ -109,7 +110,7 @@ impl LogView {
 
     /// The last vote that was saved.
     pub(super) fn vote(&self) -> Vote {
-        self.0.ends().vote.unwrap_or_default()
+        self.0.ends.lock().vote.unwrap_or_default()
     }
 
     /// The voters in the newest snapshot.
@@ -120,7 +121,7 @@ impl LogView {
 
     /// The index at which replication failed to read, until that is purged.
     pub(super) fn unreadable(&self) -> Option<u64> {
-        let ends = self.0.ends();
+        let ends = self.0.ends.lock();
         ends.unreadable.filter(|index| ends.purged.is_none_or(|purged| purged.index < *index))
     }
 
@@ -131,7 +132,7 @@ impl LogView {
 
     /// The last entry.
     pub(in crate::metadata) fn last(&self) -> Option<LogId> {
-        self.0.ends().last
+        self.0.ends.lock().last
     }
 
     /// How often entries were taken away from the end since the start. Whoever waits for an entry
@@ -257,7 +258,7 @@ impl LogStore {
     /// Keeps openraft from resuming a leadership: after a rollback, that would write different
     /// entries under ids that other members hold.
     pub(super) fn forget_leader(&self) {
-        if let Some(vote) = &mut self.inner.ends().vote {
+        if let Some(vote) = &mut self.inner.ends.lock().vote {
             vote.committed = false;
         }
     }
@@ -305,7 +306,7 @@ impl LogStore {
             .run(move || {
                 inner.log.flush()?;
                 inner.log.lock().checkpoint().map_err(io::Error::other)?;
-                let vote = inner.ends().vote;
+                let vote = inner.ends.lock().vote;
                 vote.iter().try_for_each(|vote| inner.save_vote(vote))?;
                 inner.save_flushed(inner.log.lock().flushed_offset())
             })
@@ -319,10 +320,6 @@ impl LogStore {
 }
 
 impl Inner {
-    fn ends(&self) -> MutexGuard<'_, Ends> {
-        self.ends.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn save_flushed(&self, flushed: Offset) -> io::Result<()> {
         vote::save_flushed(&*self.disk, &self.dir, entry::index(flushed))
     }
@@ -349,7 +346,7 @@ impl Inner {
             vote::save_vote(&*self.disk, &self.dir, vote)?;
         }
         // Here, so that a checkpoint queued behind this write cannot save an older vote.
-        let mut ends = self.ends();
+        let mut ends = self.ends.lock();
         if Some(*vote) > ends.vote {
             ends.vote = Some(*vote);
         }
@@ -376,7 +373,7 @@ impl Inner {
     fn append<I: Iterator<Item = Entry>>(&self, entries: &mut Peekable<I>) -> io::Result<()> {
         while let Some(entry) = entries.peek() {
             // What the purge mark covers is in a snapshot already.
-            if Some(entry.log_id) > self.ends().purged {
+            if Some(entry.log_id) > self.ends.lock().purged {
                 self.append_one(entry)?;
             }
             entries.next();
@@ -400,7 +397,7 @@ impl Inner {
         })?;
         drop(log);
         self.progress.note_entry(entry);
-        self.ends().last = Some(entry.log_id);
+        self.ends.lock().last = Some(entry.log_id);
         Ok(())
     }
 
@@ -417,7 +414,7 @@ impl Inner {
             Some(before) => self.read(before, first_gone.index, 1)?.pop().map(|e| e.log_id),
             None => None,
         };
-        let mut ends = self.ends();
+        let mut ends = self.ends.lock();
         ends.last = last.or(ends.purged);
         Ok(())
     }
@@ -425,7 +422,7 @@ impl Inner {
     fn purge(&self, upto: LogId) -> io::Result<()> {
         let end = self.log.lock().log_end_offset();
         {
-            let mut ends = self.ends();
+            let mut ends = self.ends.lock();
             ends.purged = ends.purged.max(Some(upto));
             ends.last = ends.last.max(Some(upto));
         }
@@ -472,7 +469,7 @@ impl RaftLogReader<TypeConfig> for LogStore {
             Bound::Excluded(index) => *index,
             Bound::Unbounded => u64::MAX >> 1,
         };
-        let purged = self.inner.ends().purged.map_or(0, |log_id| log_id.index + 1);
+        let purged = self.inner.ends.lock().purged.map_or(0, |log_id| log_id.index + 1);
         let mut next = from.max(purged);
         let mut entries = Vec::new();
         while next < upto {
@@ -493,7 +490,7 @@ impl RaftLogReader<TypeConfig> for LogStore {
         let entries = self.inner.read(start, end, METADATA_READ_BYTES_MAX);
         // Only replication reads here, and an error would stop openraft. `upkeep` recovers.
         Ok(entries.unwrap_or_else(|error| {
-            if self.inner.ends().unreadable.replace(start) != Some(start) {
+            if self.inner.ends.lock().unreadable.replace(start) != Some(start) {
                 purlin_base::error!(%error, start, "cannot read the metadata log; taking a snapshot");
             }
             Vec::new()
@@ -505,7 +502,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     type LogReader = Self;
 
     async fn get_log_state(&mut self) -> Result<LogState, StorageError> {
-        let ends = *self.inner.ends();
+        let ends = *self.inner.ends.lock();
         Ok(LogState { last_purged_log_id: ends.purged, last_log_id: ends.last })
     }
 
@@ -516,17 +513,18 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     async fn save_vote(&mut self, vote: &Vote) -> Result<(), StorageError> {
         let vote = *vote;
         // That the same candidate has won is no promise, and is not worth a sync.
-        let is_new = self.inner.ends().vote.is_none_or(|saved| saved.leader_id != vote.leader_id);
+        let is_new =
+            self.inner.ends.lock().vote.is_none_or(|saved| saved.leader_id != vote.leader_id);
         if is_new {
             let saved = self.write("the vote", move |inner| inner.save_vote(&vote)).await;
             saved.map_err(|error| StorageIoError::write_vote(AnyError::error(error)))?;
         }
-        self.inner.ends().vote = Some(vote);
+        self.inner.ends.lock().vote = Some(vote);
         Ok(())
     }
 
     async fn read_vote(&mut self) -> Result<Option<Vote>, StorageError> {
-        Ok(self.inner.ends().vote)
+        Ok(self.inner.ends.lock().vote)
     }
 
     async fn append<I>(
@@ -538,7 +536,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         I: IntoIterator<Item = Entry> + OptionalSend,
         I::IntoIter: OptionalSend,
     {
-        let vote = self.inner.ends().vote;
+        let vote = self.inner.ends.lock().vote;
         if let Some(vote) = vote.filter(|_| self.inner.vote_needs_upgrade()) {
             // Now, rather than during an election.
             let saved = self.write("the vote", move |inner| inner.save_vote(&vote)).await;

@@ -10,11 +10,12 @@ use super::store::{Applied, Step, StoreWriter};
 use super::types::{
     Entry, LogId, Membership, Snapshot, SnapshotMeta, StorageError, StorageIoError, TypeConfig,
 };
+use crate::env::sync::Mutex;
 use crate::types::ClusterId;
 use openraft::storage::RaftStateMachine;
 use openraft::{AnyError, EntryPayload, OptionalSend, RaftSnapshotBuilder, StoredMembership};
 use std::io::{self, Cursor};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 /// The state machine of one member.
 #[derive(Debug, Clone)]
@@ -47,7 +48,7 @@ impl Machine {
     }
 
     pub(super) fn applied(&self) -> Applied {
-        self.0.applied.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.0.applied.lock().clone()
     }
 
     /// Waits until the store has everything, as well as it can.
@@ -59,7 +60,7 @@ impl Machine {
     fn put(&self, after: Applied, delta: Delta) {
         let count = applied_count(after.last);
         let state = after.state.clone();
-        *self.0.applied.lock().unwrap_or_else(PoisonError::into_inner) = after;
+        *self.0.applied.lock() = after;
         self.0.publisher.publish(state, count, delta);
     }
 }

@@ -58,6 +58,7 @@ use super::publisher::Publisher;
 use super::state::proposal::{Extension, Proposal};
 use super::{MetadataOptions, StartAs};
 use crate::env::disk::Disk;
+use crate::env::sync::Mutex;
 use crate::limits::{RAFT_SNAPSHOT_PIECE_BYTES, RAFT_SNAPSHOT_PIECE_MS_MAX};
 use crate::types::mutant::Planted;
 use crate::types::version::{Feature, MetadataVersion};
@@ -74,7 +75,7 @@ use salvage::Salvage;
 use snapshots::{Loaded, Snapshots};
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::thread::JoinHandle;
 use store::{Applied, OpenStore, Owner, StoreWriter};
 
@@ -157,12 +158,12 @@ pub(super) struct Threads(Arc<Mutex<Vec<JoinHandle<()>>>>);
 
 impl Threads {
     fn add(&self, thread: JoinHandle<()>) {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).push(thread);
+        self.0.lock().push(thread);
     }
 
     /// Waits until they have ended. They do once the engine, which holds their other ends, is gone.
     pub(super) fn join(&self) {
-        let threads = std::mem::take(&mut *self.0.lock().unwrap_or_else(PoisonError::into_inner));
+        let threads = std::mem::take(&mut *self.0.lock());
         for thread in threads {
             // A panic in it was caught and counted where it happened.
             let _ = thread.join();

@@ -13,6 +13,7 @@ use super::log_store::LogView;
 use super::room::Room;
 use super::types::{Peer, TypeConfig, Vote, node_id};
 use crate::env::clock::Clock;
+use crate::env::sync::Mutex;
 use crate::limits::{RAFT_APPEND_MS_MAX, RAFT_BACKOFF_MS};
 use crate::rpc::{self, Payload};
 use crate::types::{NodeId, TimestampMs};
@@ -27,8 +28,8 @@ use openraft::raft::{
 };
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 /// The answer to a piece of a snapshot.
@@ -97,7 +98,7 @@ pub(in crate::metadata) struct Contact {
 
 impl Contacts {
     fn note(&self, member: u64, now: TimestampMs, caught_up: bool) {
-        let mut contacts = self.heard.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut contacts = self.heard.lock();
         let contact = contacts.entry(member).or_insert(Contact { answered: now, caught_up: None });
         contact.answered = now;
         if caught_up {
@@ -107,37 +108,37 @@ impl Contacts {
 
     /// When this member was last heard of.
     pub(in crate::metadata) fn of(&self, member: u64) -> Option<Contact> {
-        self.heard.lock().unwrap_or_else(PoisonError::into_inner).get(&member).copied()
+        self.heard.lock().get(&member).copied()
     }
 
     pub(super) fn follow(&self, leader: NodeId, silence: Duration) {
-        *self.followed.lock().unwrap_or_else(PoisonError::into_inner) = Some((leader, silence));
+        *self.followed.lock() = Some((leader, silence));
     }
 
     /// The controller before this one, and how long it was silent at least. Given once per term.
     pub(in crate::metadata) fn take_predecessor(&self) -> Option<(NodeId, Duration)> {
-        self.followed.lock().unwrap_or_else(PoisonError::into_inner).take()
+        self.followed.lock().take()
     }
 
     pub(in crate::metadata) fn set_missed(&self, voters: Vec<NodeId>) {
-        *self.missed.lock().unwrap_or_else(PoisonError::into_inner) = voters;
+        *self.missed.lock() = voters;
     }
 
     pub(in crate::metadata) fn is_missed(&self, voter: NodeId) -> bool {
-        self.missed.lock().unwrap_or_else(PoisonError::into_inner).contains(&voter)
+        self.missed.lock().contains(&voter)
     }
 
     pub(in crate::metadata) fn links(&self) -> Arc<Links> {
-        Arc::clone(&self.links.lock().unwrap_or_else(PoisonError::into_inner))
+        Arc::clone(&self.links.lock())
     }
 
     pub(in crate::metadata) fn set_links(&self, links: Links) {
-        *self.links.lock().unwrap_or_else(PoisonError::into_inner) = Arc::new(links);
+        *self.links.lock() = Arc::new(links);
     }
 
     /// A member called, and says that it is reached there.
     pub(in crate::metadata) fn heard_from(&self, member: u64, address: &str) {
-        let mut ways = self.ways.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut ways = self.ways.lock();
         if ways.get(&member).is_none_or(|way| way.address != address) {
             ways.insert(member, Way { address: address.to_owned(), preferred: false });
         }
@@ -145,7 +146,7 @@ impl Contacts {
 
     /// Where to try to reach a member that the membership has at `known`.
     pub(in crate::metadata) fn address(&self, member: u64, known: &str) -> String {
-        let ways = self.ways.lock().unwrap_or_else(PoisonError::into_inner);
+        let ways = self.ways.lock();
         let way = ways.get(&member).filter(|way| way.preferred);
         way.map_or_else(|| known.to_owned(), |way| way.address.clone())
     }
@@ -157,7 +158,7 @@ impl Contacts {
             error,
             Unreachable { .. } | OtherNode { .. } | OtherCluster { .. } | NotANode { .. }
         );
-        let mut ways = self.ways.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut ways = self.ways.lock();
         if let Some(way) = ways.get_mut(&member).filter(|_| absent) {
             way.preferred = way.address != tried;
         }

@@ -7,11 +7,11 @@
 use super::super::state::proposal::Proposal;
 use super::super::state::{Command, State};
 use super::types::{Entry, LogId, Vote};
+use crate::env::sync::Mutex;
 use crate::types::mutant::Planted;
 use crate::types::{BrokerEpoch, NodeId};
 use openraft::EntryPayload;
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 /// The known progress of every member.
 #[derive(Debug, Default)]
@@ -27,10 +27,6 @@ struct Member {
 }
 
 impl Progress {
-    fn members(&self) -> MutexGuard<'_, BTreeMap<u64, Member>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     pub(super) fn note_entry(&self, entry: &Entry) {
         if let EntryPayload::Normal(Proposal::Command(Command::ChangeFencing(command))) =
             &entry.payload
@@ -54,7 +50,7 @@ impl Progress {
 
     fn note_unfenced(&self, node: NodeId, epoch: BrokerEpoch) {
         let (Ok(id), Ok(index)) = (u64::try_from(node.0), u64::try_from(epoch.0)) else { return };
-        let mut members = self.members();
+        let mut members = self.0.lock();
         let member = members.entry(id).or_default();
         if Some(index) > member.held {
             member.held = Some(index);
@@ -64,7 +60,7 @@ impl Progress {
 
     /// A member acknowledged everything up to `last` to this node, which leads with `vote`.
     pub(super) fn note_ack(&self, id: u64, vote: Vote, last: LogId, committed: Option<LogId>) {
-        let mut members = self.members();
+        let mut members = self.0.lock();
         let member = members.entry(id).or_default();
         member.rolled_back &= Some(last.index) < member.held;
         member.held = member.held.max(committed.map(|committed| committed.index.min(last.index)));
@@ -75,21 +71,21 @@ impl Progress {
 
     /// The last entry that a member acknowledged in this leadership.
     pub(super) fn acknowledged(&self, id: u64, vote: Vote) -> Option<LogId> {
-        let (leadership, last) = self.members().get(&id)?.acknowledged?;
+        let (leadership, last) = self.0.lock().get(&id)?.acknowledged?;
         (leadership == vote).then_some(last)
     }
 
     /// The highest committed index that a member has held. Read it before asking the member, or
     /// progress made after its response would look like a rollback.
     pub(super) fn held(&self, id: u64) -> Option<u64> {
-        self.members().get(&id)?.held
+        self.0.lock().get(&id)?.held
     }
 
     /// Whether a member that held `held` and whose log ends at `last` was rolled back.
     pub(super) fn check(&self, id: u64, held: Option<u64>, last: Option<LogId>) -> bool {
         let last = last.map(|last| last.index);
         let rolled_back = last < held && !Planted::RolledBackVoterVotes.is_active();
-        let mut members = self.members();
+        let mut members = self.0.lock();
         let known = std::mem::replace(&mut members.entry(id).or_default().rolled_back, rolled_back);
         if rolled_back && !known {
             purlin_base::error!(
@@ -104,7 +100,7 @@ impl Progress {
 
     /// The members that were found rolled back, and have not caught up since.
     pub(super) fn rolled_back(&self) -> Vec<u64> {
-        self.members().iter().filter(|(_, member)| member.rolled_back).map(|(id, _)| *id).collect()
+        self.0.lock().iter().filter(|(_, member)| member.rolled_back).map(|(id, _)| *id).collect()
     }
 }
 

@@ -12,6 +12,7 @@ use super::types::{Snapshot, SnapshotMeta, TypeConfig};
 use super::voter::Voter;
 use super::{cold_start, snapshots, survey};
 use crate::env::spawn;
+use crate::env::sync::Mutex;
 use crate::limits::{METADATA_SNAPSHOT_BYTES_MAX, RAFT_SNAPSHOT_IDLE_MS};
 use crate::rpc::{Declined, Payload};
 use crate::types::ClusterId;
@@ -23,7 +24,7 @@ use openraft::raft::{
 };
 use std::fmt;
 use std::io::Cursor;
-use std::sync::{Arc, Mutex, MutexGuard, Once, PoisonError};
+use std::sync::{Arc, Once};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -69,7 +70,7 @@ impl Service {
     pub(in crate::metadata) async fn serve(&self, call: RaftCall) -> Result<Payload, Declined> {
         match call {
             RaftCall::Append(request) => {
-                self.gathered().drop_stale();
+                self.gathered.lock().drop_stale();
                 let request = wire::unpack(&request).inspect_err(|error| {
                     self.undecodable.call_once(|| {
                         purlin_base::error!(%error, "cannot decode metadata from the controller; upgrade this node");
@@ -161,11 +162,6 @@ impl Service {
         Ok(response)
     }
 
-    fn gathered(&self) -> MutexGuard<'_, Gathered> {
-        // Every change leaves it whole.
-        self.gathered.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     async fn take_piece(&self, piece: Piece) -> Result<SnapshotAnswer, Declined> {
         self.voter.hear(piece.vote);
         self.require_working_disk()?;
@@ -177,13 +173,13 @@ impl Service {
             return Ok(SnapshotAnswer::Taken(InstallSnapshotResponse { vote }));
         }
         let (sender, done) = (piece.vote, piece.done);
-        if let Some(mismatch) = self.gathered().add(piece)? {
+        if let Some(mismatch) = self.gathered.lock().add(piece)? {
             return Ok(SnapshotAnswer::Mismatch(mismatch));
         }
         if !done {
             return Ok(SnapshotAnswer::Taken(InstallSnapshotResponse { vote }));
         }
-        let Some(Incoming { meta, bytes, .. }) = self.gathered().0.take() else {
+        let Some(Incoming { meta, bytes, .. }) = self.gathered.lock().0.take() else {
             return Err(declined("the snapshot was taken by another call"));
         };
         let (cluster_id, voter, last) =

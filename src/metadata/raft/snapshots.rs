@@ -20,11 +20,12 @@ use super::super::state::record::{self, Loader};
 use super::checked_file::{self, FileError, Magic};
 use super::types::{LogId, SnapshotMeta};
 use crate::env::disk::Disk;
+use crate::env::sync::Mutex;
 use crate::limits::METADATA_SNAPSHOTS_KEPT;
 use crate::types::ClusterId;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 pub(super) const MAGIC: Magic = *b"PURLSNAP";
 pub(super) const SUFFIX: &str = ".snapshot";
@@ -57,7 +58,7 @@ impl Snapshots {
             }
             match this.read_file(&entry.name) {
                 Ok(Some((meta, payload))) => {
-                    this.lock().push(meta.clone());
+                    this.kept.lock().push(meta.clone());
                     newest = Some((meta, payload));
                 }
                 Ok(None) => {}
@@ -74,7 +75,7 @@ impl Snapshots {
                 }
             }
         }
-        this.spare().clone_from(&newest);
+        this.spare.lock().clone_from(&newest);
         Ok((this, newest))
     }
 
@@ -84,12 +85,12 @@ impl Snapshots {
         let length = u32::try_from(meta_bytes.len()).map_err(io::Error::other)?;
         let bytes = [&[VERSION][..], &length.to_le_bytes(), &meta_bytes, payload].concat();
         checked_file::replace(&*self.disk, &self.dir, &file_name(meta), MAGIC, &bytes)?;
-        let mut kept = self.lock();
+        let mut kept = self.kept.lock();
         kept.retain(|other| file_name(other) != file_name(meta));
         kept.push(meta.clone());
         kept.sort_by_key(file_name);
         if kept.last() == Some(meta) {
-            *self.spare() = Some((meta.clone(), payload.to_vec()));
+            *self.spare.lock() = Some((meta.clone(), payload.to_vec()));
         }
         let surplus = kept.len().saturating_sub(METADATA_SNAPSHOTS_KEPT);
         let oldest: Vec<SnapshotMeta> = kept.drain(..surplus).collect();
@@ -105,7 +106,7 @@ impl Snapshots {
 
     /// The newest snapshot. A file that went bad is written again.
     pub(super) fn newest(&self) -> Result<Option<Loaded>, FileError> {
-        let Some((meta, payload)) = self.spare().clone() else { return Ok(None) };
+        let Some((meta, payload)) = self.spare.lock().clone() else { return Ok(None) };
         match self.read_file(&file_name(&meta)) {
             Ok(Some(_)) => {}
             Err(error @ FileError::Version(_)) => return Err(error),
@@ -119,29 +120,21 @@ impl Snapshots {
 
     /// The last entry that a durable snapshot covers.
     pub(super) fn newest_log_id(&self) -> Option<LogId> {
-        self.lock().last()?.last_log_id
-    }
-
-    fn spare(&self) -> MutexGuard<'_, Option<Loaded>> {
-        self.spare.lock().unwrap_or_else(PoisonError::into_inner)
+        self.kept.lock().last()?.last_log_id
     }
 
     /// What the newest snapshot reaches.
     pub(super) fn newest_meta(&self) -> Option<SnapshotMeta> {
-        self.lock().last().cloned()
+        self.kept.lock().last().cloned()
     }
 
     /// Up to where the log may be cut: what the oldest snapshot that is kept reaches.
     pub(super) fn oldest_log_id(&self) -> Option<LogId> {
-        self.lock().first()?.last_log_id
+        self.kept.lock().first()?.last_log_id
     }
 
     fn read_file(&self, name: &str) -> Result<Option<Loaded>, FileError> {
         read_named(&*self.disk, &self.dir, name)
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Vec<SnapshotMeta>> {
-        self.kept.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -9,11 +9,12 @@ use super::network::Network;
 use super::rules::{self, Standing, Trust, Voters};
 use super::types::{LogId, Membership, Raft, Vote, node_id, raft_id};
 use crate::env::spawn;
+use crate::env::sync::{Mutex, MutexGuard};
 use crate::limits::quorum::{RESTART_LEASES, SURVEY_PAUSE_MS};
 use crate::types::{BrokerEpoch, NodeId};
 use openraft::raft::VoteRequest;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -98,11 +99,11 @@ impl Voter {
     }
 
     pub(super) fn standing(&self) -> MutexGuard<'_, Standing> {
-        self.standing.lock().unwrap_or_else(PoisonError::into_inner)
+        self.standing.lock()
     }
 
     pub(super) fn heard(&self) -> MutexGuard<'_, Heard> {
-        self.heard.lock().unwrap_or_else(PoisonError::into_inner)
+        self.heard.lock()
     }
 
     /// Restarts the election timeout, unless the sender's vote is out of date.

@@ -11,13 +11,14 @@
 use super::activity::Write;
 use super::types::TypeConfig;
 use crate::env::spawn;
+use crate::env::sync::{Mutex, MutexGuard};
 use crate::limits::quorum::FLUSH_RETRIES_MAX;
 use crate::limits::{METADATA_DISK_FULL_RETRY_MS, METADATA_LOG_QUEUE_MAX};
 use crate::log::Log;
 use crate::types::mutant::Mutant;
 use openraft::storage::LogFlushed;
 use std::io;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::mpsc;
 
@@ -33,7 +34,7 @@ impl SharedLog {
     /// Never held across an await, and only for moments: syncs run outside.
     pub(super) fn lock(&self) -> MutexGuard<'_, Log> {
         // The log guards itself against half-done changes: a failed write fails it for good.
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// Syncs what was appended so far.

@@ -2,9 +2,10 @@
 
 use super::BrokerConfig;
 use super::layer::Origin;
+use crate::env::sync::RwLock;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, PoisonError, RwLock};
 
 /// Carried by [`BrokerConfig`], because `NodeConfig` is exhaustive and cannot gain a field.
 #[derive(Debug, Clone, Default)]
@@ -27,14 +28,14 @@ impl Eq for History {}
 impl BrokerConfig {
     /// The value in force now. [`Self::get`] returns the value at startup.
     pub(super) fn current(&self, name: &str) -> Option<String> {
-        let reloaded = self.history.reloaded.read().unwrap_or_else(PoisonError::into_inner);
+        let reloaded = self.history.reloaded.read();
         reloaded.get(name).cloned().unwrap_or_else(|| self.get(name).map(str::to_owned))
     }
 
     /// Changes settings of the running node, all at once.
     #[doc(hidden)]
     pub fn reload(&self, changes: BTreeMap<String, Option<String>>) {
-        self.history.reloaded.write().unwrap_or_else(PoisonError::into_inner).extend(changes);
+        self.history.reloaded.write().extend(changes);
         self.history.reloads.fetch_add(1, Ordering::Release);
     }
 
@@ -50,7 +51,7 @@ impl BrokerConfig {
         &self,
         at_startup: &BTreeMap<String, String>,
     ) -> Option<BTreeMap<String, String>> {
-        let reloaded = self.history.reloaded.read().unwrap_or_else(PoisonError::into_inner);
+        let reloaded = self.history.reloaded.read();
         if reloaded.is_empty() {
             return None;
         }

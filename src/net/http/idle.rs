@@ -1,10 +1,10 @@
 //! How long a connection has gone without a response. What a client sends does not count, or else it
 //! could hold a connection by sending slowly.
 
+use crate::env::sync::Mutex;
 use crate::security::tls::Stream;
 use std::io;
 use std::pin::Pin;
-use std::sync::{Mutex, PoisonError};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
@@ -19,7 +19,7 @@ impl Activity {
     }
 
     pub(super) fn last(&self) -> Instant {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        *self.0.lock()
     }
 
     pub(super) async fn idle_for(&self, limit: Duration) {
@@ -59,7 +59,7 @@ impl AsyncWrite for Watched<'_> {
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
         let written = ready!(Pin::new(&mut self.0).poll_write(context, bytes));
-        *self.1.0.lock().unwrap_or_else(PoisonError::into_inner) = Instant::now();
+        *self.1.0.lock() = Instant::now();
         Poll::Ready(written)
     }
 

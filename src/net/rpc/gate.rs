@@ -3,6 +3,7 @@
 use super::handshake::{Identity, Refusal, read_hello, write_answer};
 use super::tls::{self, Socket};
 use super::{ControlHandler, exchange};
+use crate::env::sync::Mutex;
 use crate::limits::trust::HANDSHAKES_PER_ADDRESS_PER_S_MAX;
 use crate::security::login::Throttle;
 use crate::security::tls::is_tls;
@@ -10,7 +11,7 @@ use crate::security::trust::{JOIN_PROTOCOL, KEYRING_PROTOCOL, Subject, Trust};
 use std::collections::BTreeMap;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::net::TcpStream;
 use tokio::time::Instant;
@@ -34,7 +35,7 @@ impl std::fmt::Debug for Gate {
 
 impl Gate {
     fn may_shake_hands(&self, address: IpAddr) -> bool {
-        let mut window = self.handshakes.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut window = self.handshakes.lock();
         window.take_if(|(since, _)| since.elapsed() >= Duration::from_secs(1));
         let (_, counts) = window.get_or_insert_with(|| (Instant::now(), BTreeMap::new()));
         let count = counts.entry(address).or_default();

@@ -7,11 +7,12 @@ use super::handshake::Class;
 use super::transport::End;
 use super::turnstile::Turnstile;
 use crate::env::budget::Budget;
+use crate::env::sync::Mutex;
 use crate::limits::RPC_EVENTS_MAX;
 use crate::security::trust::Trust;
 use crate::types::{IncarnationId, NodeId};
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use tokio::sync::broadcast;
 
 /// A connection with another node ended, by its hand or by the network, not by ours.
@@ -76,11 +77,7 @@ impl Live {
     }
 
     pub(super) fn take_turns_above(&self, frame_bytes: usize) {
-        self.table().huge_frames = Some(Budget::new(frame_bytes));
-    }
-
-    fn table(&self) -> MutexGuard<'_, Table> {
-        self.table.lock().unwrap_or_else(PoisonError::into_inner)
+        self.table.lock().huge_frames = Some(Budget::new(frame_bytes));
     }
 
     pub(super) fn events(&self) -> broadcast::Receiver<Disconnected> {
@@ -96,7 +93,7 @@ impl Live {
         class: Class,
         end: End,
     ) -> Result<Place, Rival> {
-        let mut table = self.table();
+        let mut table = self.table.lock();
         table.next += 1;
         let number = table.next;
         let entry = table.nodes.entry(node).or_insert_with(|| Entry {
@@ -115,18 +112,18 @@ impl Live {
     /// All nodes with open connections.
     #[cfg(test)]
     pub(super) fn all(&self) -> Vec<(NodeId, IncarnationId)> {
-        self.table().nodes.iter().map(|(node, entry)| (*node, entry.incarnation)).collect()
+        self.table.lock().nodes.iter().map(|(node, entry)| (*node, entry.incarnation)).collect()
     }
 
     /// The nodes with open connections.
     pub(super) fn nodes(&self) -> Vec<NodeId> {
-        self.table().nodes.keys().copied().collect()
+        self.table.lock().nodes.keys().copied().collect()
     }
 
     /// Closes all connections of one incarnation of `node`, or of whichever there is.
     pub(super) fn evict(&self, node: NodeId, incarnation: Option<IncarnationId>) {
         let evicted = {
-            let mut table = self.table();
+            let mut table = self.table.lock();
             let held = table.nodes.get(&node).map(|entry| entry.incarnation);
             if held.is_some() && (incarnation.is_none() || incarnation == held) {
                 table.nodes.remove(&node)
@@ -142,7 +139,7 @@ impl Live {
 
 impl Place {
     pub(super) fn turnstile(&self) -> Turnstile {
-        Turnstile::new(self.live.table().huge_frames.clone())
+        Turnstile::new(self.live.table.lock().huge_frames.clone())
     }
 
     /// Tells that the connection ended, unless it was this side that ended it.
@@ -156,7 +153,7 @@ impl Place {
 
 impl Drop for Place {
     fn drop(&mut self) {
-        let mut table = self.live.table();
+        let mut table = self.live.table.lock();
         if let Some(entry) = table.nodes.get_mut(&self.news.node) {
             entry.connections.remove(&self.number);
             if entry.connections.is_empty() {

@@ -13,13 +13,14 @@ use super::service::{
 use super::tls::Socket;
 use super::transport::{End, Transport};
 use super::{Alive, Error, Own, Payload, Service, frame_bytes_max, replica};
+use crate::env::sync::Mutex;
 use crate::env::{rng, spawn};
 use crate::limits::{
     RPC_BACKOFF_MS_MAX, RPC_BACKOFF_MS_MIN, RPC_CALLS_PER_CONNECTION_MAX, RPC_DEADLINE_MS_MAX,
 };
 use crate::types::{IncarnationId, NodeId, TimestampMs};
 use futures::FutureExt as _;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tarpc::client::RpcError;
 use tokio::sync::{Notify, watch};
@@ -99,20 +100,16 @@ impl<Req: WireRequest, Resp: WireResponse> Slot<Req, Resp> {
         })
     }
 
-    fn state(&self) -> MutexGuard<'_, State<Req, Resp>> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Closes the connection, if there is one.
     pub(super) fn close(&self) {
-        if let Phase::Open(link) = &self.state().phase {
+        if let Phase::Open(link) = &self.state.lock().phase {
             link.end.set(OURS.to_owned());
         }
     }
 
     /// The node is there: what waits for the next attempt need not wait any longer.
     pub(super) fn encourage(&self) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         state.failures = 0;
         state.not_before = Instant::now();
         drop(state);
@@ -121,7 +118,7 @@ impl<Req: WireRequest, Resp: WireResponse> Slot<Req, Resp> {
 
     /// The route has changed: the next call connects again, at once.
     pub(super) fn reroute(&self) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         if let Phase::Open(link) = &state.phase {
             link.end.set(OURS.to_owned());
             state.phase = Phase::Idle;
@@ -158,7 +155,7 @@ impl<Req: WireRequest, Resp: WireResponse> Slot<Req, Resp> {
     }
 
     fn step(self: &Arc<Self>) -> Step<Req, Resp> {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         match &state.phase {
             Phase::Open(link) if link.end.reason().is_none() => {
                 return Step::Use(Arc::clone(link));
@@ -204,7 +201,7 @@ impl<Req: WireRequest, Resp: WireResponse> Slot<Req, Resp> {
     }
 
     fn settle(&self, dialled: &Dialled<Req, Resp>) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         match dialled {
             Ok(link) => state.phase = Phase::Open(Arc::clone(link)),
             Err(error) => {

@@ -11,11 +11,12 @@ use super::service::{
 };
 use super::transport::End;
 use super::{Error, Payload};
+use crate::env::sync::Mutex;
 use crate::security::trust::Trust;
 use crate::types::memory::{self, MemoryBudget};
 use crate::types::{ClusterId, IncarnationId, NodeId};
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::broadcast;
 use tokio::time::Instant;
@@ -71,7 +72,7 @@ impl<Req: WireRequest, Resp: WireResponse> SlotsOf<Req, Resp> {
         class: Class,
         origin: Origin<'_>,
     ) -> Arc<Slot<Req, Resp>> {
-        let mut slots = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut slots = self.0.lock();
         if let Some(slot) = slots.get(&node) {
             if slot.address == address {
                 return Arc::clone(slot);
@@ -84,21 +85,21 @@ impl<Req: WireRequest, Resp: WireResponse> SlotsOf<Req, Resp> {
     }
 
     fn encourage(&self, node: NodeId) {
-        let slots = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let slots = self.0.lock();
         if let Some(slot) = slots.get(&node) {
             slot.encourage();
         }
     }
 
     fn reroute(&self, node: NodeId) {
-        let slots = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let slots = self.0.lock();
         if let Some(slot) = slots.get(&node) {
             slot.reroute();
         }
     }
 
     fn forget(&self, node: NodeId) {
-        let mut slots = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut slots = self.0.lock();
         if let Some(slot) = slots.remove(&node) {
             slot.close();
         }

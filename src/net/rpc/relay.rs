@@ -25,6 +25,7 @@ use super::pool::SlotsOf;
 use super::service::{ClusterRequest, ClusterResponse};
 use super::{Declined, Own};
 use crate::env::rng;
+use crate::env::sync::Mutex;
 use crate::limits::RPC_ADDRESS_BYTES_MAX;
 use crate::limits::links::{
     RELAY_BUFFER_BYTES, RELAY_SILENCE_MS, RELAYS_MAX, TICKET_MS, TICKETS_MAX,
@@ -34,7 +35,7 @@ use futures::future::BoxFuture;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::io;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::TcpStream;
@@ -78,10 +79,6 @@ pub(super) struct Relay {
     tickets: Mutex<BTreeMap<Ticket, (Instant, Order)>>,
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 impl Relay {
     pub(super) fn new(own: Arc<Own>, live: Arc<Live>) -> Arc<Self> {
         let (routes, tickets) = (Mutex::default(), Mutex::default());
@@ -95,12 +92,12 @@ impl Relay {
 
     /// The node that connections to `target` go through, if any.
     pub(super) fn via(&self, target: NodeId) -> Option<NodeId> {
-        lock(&self.routes).get(&target).map(|hop| hop.node).filter(|node| *node != target)
+        self.routes.lock().get(&target).map(|hop| hop.node).filter(|node| *node != target)
     }
 
     /// Replaces the routes, and returns the peers whose connections must be made again.
     pub(super) fn set_routes(&self, routes: BTreeMap<NodeId, Hop>) -> Vec<NodeId> {
-        let mut known = lock(&self.routes);
+        let mut known = self.routes.lock();
         let mut changed = Vec::new();
         for (target, hop) in &routes {
             if known.get(target).map_or(*target, |before| before.node) != hop.node {
@@ -112,7 +109,7 @@ impl Relay {
     }
 
     pub(super) fn issue(&self, order: Order) -> Result<Ticket, Declined> {
-        let mut tickets = lock(&self.tickets);
+        let mut tickets = self.tickets.lock();
         let now = Instant::now();
         tickets.retain(|_, (until, _)| *until > now);
         if tickets.len() >= TICKETS_MAX {
@@ -130,7 +127,7 @@ impl Relay {
         until: Instant,
     ) -> BoxFuture<'_, io::Result<TcpStream>> {
         Box::pin(async move {
-            let hop = lock(&self.routes).get(&order.target).cloned();
+            let hop = self.routes.lock().get(&order.target).cloned();
             let Hop { node, address } = hop.ok_or_else(|| io::Error::other("no route"))?;
             let failed = |what: &dyn std::fmt::Display| {
                 io::Error::other(format!("node {node} does not relay: {what}"))
@@ -161,7 +158,7 @@ impl Relay {
         until: Instant,
     ) -> io::Result<Option<(TcpStream, Order)>> {
         let (ticket, _) = read_preface(socket).await?;
-        let issued = lock(&self.tickets).remove(&ticket);
+        let issued = self.tickets.lock().remove(&ticket);
         let issued = issued.filter(|(valid_until, _)| *valid_until > Instant::now());
         let (_, order) = issued.ok_or_else(|| io::Error::other("its relay ticket is not valid"))?;
         let mut onward = None;

@@ -21,6 +21,7 @@ use super::{
 };
 use crate::env::shutdown::Shutdown;
 use crate::env::spawn;
+use crate::env::sync::Mutex;
 use crate::limits::{
     JOIN_MS_MAX, RPC_CALLS_PER_CONNECTION_MAX, RPC_CONNECTIONS_MAX,
     RPC_CONNECTIONS_PER_ADDRESS_MAX, RPC_HANDSHAKE_MS_MAX, RPC_HANDSHAKES_MAX,
@@ -31,7 +32,7 @@ use crate::security::trust::Subject;
 use futures::{FutureExt as _, StreamExt as _};
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tarpc::server::{BaseChannel, Channel as _, Serve as _};
 use tarpc::{ClientMessage, Request, Response};
@@ -87,7 +88,7 @@ impl<R: RaftHandler, C: ControlHandler, P: ReplicaHandler> Server<R, C, P> {
     pub fn bulk_on(self, runtime: runtime::Handle) -> Self {
         let Inner { pool, identity, handlers, .. } = &*self.0;
         let (pool, identity, handlers) = (pool.clone(), Arc::clone(identity), handlers.clone());
-        let crowd = Mutex::new(Crowd { share: self.0.crowd().share, ..Crowd::default() });
+        let crowd = Mutex::new(Crowd { share: self.0.crowd.lock().share, ..Crowd::default() });
         Self(Arc::new(Inner {
             pool,
             identity,
@@ -101,7 +102,7 @@ impl<R: RaftHandler, C: ControlHandler, P: ReplicaHandler> Server<R, C, P> {
     /// Accepts half as many again as this share, and half of it before they identify themselves.
     #[doc(hidden)]
     pub fn within_descriptors(self, share: usize) -> Self {
-        self.0.crowd().share = Some(share);
+        self.0.crowd.lock().share = Some(share);
         self
     }
 
@@ -149,7 +150,7 @@ struct Seat<R, C, P> {
 
 impl<R, C, P> Seat<R, C, P> {
     fn take(inner: &Arc<Inner<R, C, P>>, address: IpAddr) -> Result<Self, &'static str> {
-        let mut crowd = inner.crowd();
+        let mut crowd = inner.crowd.lock();
         let here = crowd.by_address.get(&address).copied().unwrap_or_default();
         let share = crowd.share.unwrap_or(RPC_CONNECTIONS_MAX);
         // Pings and relays need more. Strangers cannot use that part.
@@ -175,7 +176,7 @@ impl<R, C, P> Seat<R, C, P> {
     /// The connection has said who it is.
     fn named(&mut self) {
         if std::mem::take(&mut self.nameless) {
-            self.inner.crowd().change(self.address, |count| count.nameless -= 1);
+            self.inner.crowd.lock().change(self.address, |count| count.nameless -= 1);
         }
     }
 }
@@ -183,7 +184,7 @@ impl<R, C, P> Seat<R, C, P> {
 impl<R, C, P> Drop for Seat<R, C, P> {
     fn drop(&mut self) {
         self.named();
-        self.inner.crowd().change(self.address, |count| count.open -= 1);
+        self.inner.crowd.lock().change(self.address, |count| count.open -= 1);
     }
 }
 
@@ -199,13 +200,9 @@ impl Crowd {
 }
 
 impl<R, C, P> Inner<R, C, P> {
-    fn crowd(&self) -> MutexGuard<'_, Crowd> {
-        self.crowd.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Says that somebody was turned away, at bounded cost: hostile callers must not fill the log.
     fn warn(&self, from: SocketAddr, reason: &str) {
-        let mut crowd = self.crowd();
+        let mut crowd = self.crowd.lock();
         let quiet = Duration::from_millis(RPC_STRANGER_WARNING_MS);
         if crowd.warned.is_none_or(|warned| warned.elapsed() >= quiet) {
             crowd.warned = Some(Instant::now());

@@ -1,12 +1,12 @@
 //! Parsed schemas by id, and recent failures to get one.
 
 use super::Error;
+use crate::env::sync::Mutex;
 use crate::limits::schema_client::{
     CACHED_BYTES_MAX, CACHED_MISSES_MAX, CACHED_SCHEMAS_MAX, MISS_AGE_MS,
 };
 use crate::schema::{Schema, SchemaId};
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 #[derive(Default)]
@@ -24,7 +24,7 @@ struct State {
 
 impl Cache {
     pub(super) fn get(&self, id: SchemaId) -> Option<Result<Schema, Error>> {
-        let state = self.lock();
+        let state = self.0.lock();
         if let Some(schema) = state.schemas.get(&id) {
             return Some(Ok(schema.clone()));
         }
@@ -33,7 +33,7 @@ impl Cache {
     }
 
     pub(super) fn insert(&self, id: SchemaId, schema: Schema, bytes: usize) {
-        let mut state = self.lock();
+        let mut state = self.0.lock();
         if state.schemas.insert(id, schema).is_some() {
             return;
         }
@@ -48,15 +48,11 @@ impl Cache {
     }
 
     pub(super) fn insert_miss(&self, id: SchemaId, error: Error) {
-        let mut state = self.lock();
+        let mut state = self.0.lock();
         if state.misses.len() >= CACHED_MISSES_MAX {
             state.misses.clear();
         }
         state.misses.insert(id, (Instant::now(), error));
-    }
-
-    fn lock(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -78,9 +74,9 @@ mod tests {
             cache.insert_miss(SchemaId::Id(-id), Error::Absent);
         }
         assert!(!has(0) && has(1));
-        assert!(cache.lock().misses.len() <= CACHED_MISSES_MAX);
+        assert!(cache.0.lock().misses.len() <= CACHED_MISSES_MAX);
         cache.insert(SchemaId::Id(5_000), schema, 2 * CACHED_BYTES_MAX);
         assert!(has(5_000));
-        assert_eq!(cache.lock().schemas.len(), 1);
+        assert_eq!(cache.0.lock().schemas.len(), 1);
     }
 }

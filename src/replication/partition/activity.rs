@@ -9,11 +9,12 @@
 use super::serve::Key;
 use super::{Inner, Partition};
 use crate::env::clock::Clock;
+use crate::env::sync::{Mutex, MutexGuard};
 use crate::limits::PARTITION_QUIET_MS;
 use crate::log::Log;
 use crate::replica::{self, Input, State};
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 /// The partitions of a table that do not rest.
 #[derive(Debug, Default)]
@@ -21,7 +22,7 @@ pub(super) struct Active(Mutex<BTreeSet<Key>>);
 
 impl Active {
     pub(super) fn keys(&self) -> MutexGuard<'_, BTreeSet<Key>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

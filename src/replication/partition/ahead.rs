@@ -9,11 +9,11 @@
 
 use super::Partition;
 use crate::env::spawn;
+use crate::env::sync::Mutex;
 use crate::limits;
 use crate::log::{Piece, ReadPlan};
 use crate::types::Offset;
 use bytes::Bytes;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::sync::oneshot;
 
@@ -36,25 +36,20 @@ struct Expected {
 }
 
 impl Ahead {
-    fn lock(&self) -> MutexGuard<'_, Slot> {
-        // Nothing is ever half done under this lock.
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// What was read ahead for this plan, once it is there.
     pub(super) async fn take(&self, plan: &ReadPlan) -> Option<Bytes> {
-        let expected = self.lock().expected.take_if(|one| one.from == plan.from())?;
+        let expected = self.0.lock().expected.take_if(|one| one.from == plan.from())?;
         plan.take(expected.piece.await.ok()?)
     }
 
     /// Notes where a read began and ended. Says whether it went on where the one before had ended.
     fn goes_on(&self, from: Offset, next: Offset) -> bool {
-        self.lock().ended.replace(next) == Some(from)
+        self.0.lock().ended.replace(next) == Some(from)
     }
 
     fn forget(&self, from: Offset) {
         // Dropped without the lock.
-        let forgotten = self.lock().expected.take_if(|one| one.from == from);
+        let forgotten = self.0.lock().expected.take_if(|one| one.from == from);
         drop(forgotten);
     }
 }
@@ -68,7 +63,7 @@ impl Partition {
         let plan = self.lock().log.as_ref().and_then(|log| done.ahead(log, next));
         let Some(plan) = plan else { return };
         let (sender, piece) = oneshot::channel();
-        self.ahead.lock().expected = Some(Expected { from: next, piece });
+        self.ahead.0.lock().expected = Some(Expected { from: next, piece });
         let myself = self.myself.clone();
         // It ends by itself, soon.
         drop(spawn::spawn("read ahead", async move {

@@ -2,11 +2,12 @@
 //! its client abandoned costs a partition a single call.
 
 use super::Partition;
+use crate::env::sync::Mutex;
 use crate::limits::WATCHERS_PER_PARTITION_MAX;
 use std::collections::BTreeMap;
 use std::fmt;
+use std::sync::Weak;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError, Weak};
 
 /// Is told of one change. Must not block.
 pub trait Watcher: Send + fmt::Debug {
@@ -33,7 +34,7 @@ struct Watching {
 impl Changes {
     pub(super) fn announce(&self) {
         let watchers = {
-            let mut watching = self.lock();
+            let mut watching = self.watching.lock();
             self.count.fetch_add(1, Ordering::Release);
             std::mem::take(&mut watching.by_id)
         };
@@ -45,7 +46,7 @@ impl Changes {
     }
 
     fn add(&self, seen: ChangeCount, watcher: Box<dyn Watcher>) -> Option<u64> {
-        let mut watching = self.lock();
+        let mut watching = self.watching.lock();
         watching.last_id += 1;
         let id = watching.last_id;
         if self.count() != seen {
@@ -57,10 +58,6 @@ impl Changes {
             return None;
         }
         Some(id)
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Watching> {
-        self.watching.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -74,7 +71,7 @@ pub struct ChangeGuard {
 impl Drop for ChangeGuard {
     fn drop(&mut self) {
         if let Some(partition) = self.partition.upgrade() {
-            partition.changes.lock().by_id.remove(&self.id);
+            partition.changes.watching.lock().by_id.remove(&self.id);
         }
     }
 }
@@ -118,6 +115,6 @@ mod tests {
 
         changes.add(seen, Box::new(Arc::clone(&calls)));
         assert_eq!(calls.load(Ordering::Relaxed), 2);
-        assert!(changes.lock().by_id.is_empty());
+        assert!(changes.watching.lock().by_id.is_empty());
     }
 }

@@ -1,13 +1,14 @@
 //! A leader's part in restore points: its cut, and repairs from its snapshot.
 
 use super::{Error, Partition};
+use crate::env::sync::Mutex;
 use crate::protocol::records::BatchIter;
 use crate::remote::{Entry, Home, Objects};
 use crate::types::point::{Cut, Snapshot};
 use crate::types::{ClusterId, LeaderEpoch, Offset};
 use bytes::Bytes;
 use std::ops::Range;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 
 /// While it exists, no round of compaction begins, so no record after the cut replaces one before
 /// it. A partition has one at a time.
@@ -30,13 +31,13 @@ impl Partition {
     /// Offers a snapshot for repairs.
     #[doc(hidden)]
     pub fn set_snapshot(&self, epoch: LeaderEpoch, prefix: ClusterId, snapshot: Option<Snapshot>) {
-        self.tiers.point.lock().snapshot = snapshot.map(|it| Box::new((epoch, prefix, it)));
+        self.tiers.point.0.lock().snapshot = snapshot.map(|it| Box::new((epoch, prefix, it)));
     }
 
     /// The first batches of a range. Below the horizon, they could bring back a deleted value.
     pub(super) async fn read_snapshot(&self, offsets: Range<Offset>) -> Option<Bytes> {
         let (epoch, prefix, Snapshot { pointer, .. }) =
-            *self.tiers.point.lock().snapshot.as_deref()?;
+            *self.tiers.point.0.lock().snapshot.as_deref()?;
         let first = self.horizon()?.offset.max(pointer.first.0);
         (epoch == self.leader_epoch() && first <= offsets.start && offsets.end <= pointer.end)
             .then_some(())?;
@@ -68,7 +69,7 @@ impl Partition {
         // Under the log's lock, so a round that misses it has read an earlier stable offset.
         let hold = holds.then(|| {
             let alive = Arc::new(());
-            self.tiers.point.lock().hold = Arc::downgrade(&alive);
+            self.tiers.point.0.lock().hold = Arc::downgrade(&alive);
             Hold { _alive: alive }
         });
         Ok((cut, hold))
@@ -76,11 +77,7 @@ impl Partition {
 }
 
 impl Point {
-    fn lock(&self) -> MutexGuard<'_, PointState> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     pub(super) fn is_held(&self) -> bool {
-        self.lock().hold.strong_count() > 0
+        self.0.lock().hold.strong_count() > 0
     }
 }

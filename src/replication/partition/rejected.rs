@@ -7,6 +7,7 @@
 //! The node keeps this state, because the first batch may arrive before the partition exists here.
 
 use super::{Inner, Partition};
+use crate::env::sync::{Mutex, MutexGuard};
 use crate::limits::PRODUCER_BATCHES_KEPT;
 use crate::limits::health::{
     REJECTED_BATCHES_KEPT, REJECTED_SHARDS, REROUTING_MS, UNKNOWN_PRODUCER_HOLDS,
@@ -17,7 +18,6 @@ use crate::types::mutant::Planted;
 use crate::types::{PartitionIndex, ProducerEpoch, ProducerId, Sequence, TopicId, TopicName};
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicI64, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 /// A topic as a request names it. The node may not know it yet.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -111,7 +111,7 @@ impl Shard {
 impl Rejected {
     fn shard(&self, sent: &Sent) -> MutexGuard<'_, Shard> {
         let shard = &self.shards[sent.key.0.0.unsigned_abs() as usize % REJECTED_SHARDS];
-        shard.lock().unwrap_or_else(PoisonError::into_inner)
+        shard.lock()
     }
 
     /// Whether the batch may be offered to the log. If not, it counts as out of order. A log that

@@ -4,6 +4,7 @@ use super::Partition;
 use super::activity::Active;
 use super::rejected::Rejected;
 use super::serve::Key;
+use crate::env::sync::RwLock;
 use crate::limits::SWEEP_PARTITIONS_MIN;
 use crate::remote::Remote;
 use crate::types::{PartitionIndex, TopicId, TopicPartition};
@@ -11,7 +12,7 @@ use rustc_hash::FxHashMap;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::panic::AssertUnwindSafe;
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -74,25 +75,25 @@ impl Table {
     /// The partition of that name.
     #[must_use]
     pub fn get(&self, name: &TopicPartition) -> Option<Arc<Partition>> {
-        self.read().by_name.get(name).cloned()
+        self.inner.read().by_name.get(name).cloned()
     }
 
     /// The partition of that topic id.
     #[must_use]
     pub fn by_id(&self, topic_id: TopicId, partition: PartitionIndex) -> Option<Arc<Partition>> {
-        self.read().by_id.get(&(topic_id, partition)).cloned()
+        self.inner.read().by_id.get(&(topic_id, partition)).cloned()
     }
 
     /// All partitions, by name.
     #[must_use]
     pub fn all(&self) -> Vec<Arc<Partition>> {
-        self.read().by_name.values().cloned().collect()
+        self.inner.read().by_name.values().cloned().collect()
     }
 
     /// The partitions that have changed lately, or have work left.
     #[doc(hidden)]
     pub fn active(&self) -> Vec<Arc<Partition>> {
-        let (inner, mut found) = (self.read(), Vec::new());
+        let (inner, mut found) = (self.inner.read(), Vec::new());
         // A removed partition may have woken up.
         self.active.keys().retain(|key| {
             let partition = inner.by_id.get(key);
@@ -106,7 +107,7 @@ impl Table {
     #[doc(hidden)]
     pub fn sweep(&self, sweep: &mut Sweep) -> Vec<Arc<Partition>> {
         let mut found = self.active();
-        let inner = self.read();
+        let inner = self.inner.read();
         let after = sweep.0.map_or(Bound::Unbounded, Bound::Excluded);
         let next = inner.ids.range((after, Bound::Unbounded));
         // A longer pass comes less often.
@@ -132,13 +133,13 @@ impl Table {
     #[doc(hidden)]
     pub fn indexes_of(&self, topic_id: TopicId) -> Vec<PartitionIndex> {
         let all = (topic_id, PartitionIndex(0))..=(topic_id, PartitionIndex(i32::MAX));
-        self.read().ids.range(all).map(|(_, index)| *index).collect()
+        self.inner.read().ids.range(all).map(|(_, index)| *index).collect()
     }
 
     /// How many there are.
     #[must_use]
     pub fn len(&self) -> usize {
-        self.read().by_name.len()
+        self.inner.read().by_name.len()
     }
 
     /// Whether there are none.
@@ -152,7 +153,7 @@ impl Table {
         partition.tiers.remote.get_or_init(|| Arc::clone(&self.remote.0));
         let name = partition.topic_partition().clone();
         let replaced = {
-            let mut inner = self.inner.write().unwrap_or_else(PoisonError::into_inner);
+            let mut inner = self.inner.write();
             let replaced = inner.by_name.insert(name.clone(), Arc::clone(&partition));
             if let Some(old) = &replaced {
                 inner.by_id.remove(&(old.topic_id(), name.partition));
@@ -169,7 +170,7 @@ impl Table {
 
     /// Removes the partition of that topic id; a newer one under the same name stays.
     pub fn remove(&self, topic_id: TopicId, partition: PartitionIndex) -> Option<Arc<Partition>> {
-        let mut inner = self.inner.write().unwrap_or_else(PoisonError::into_inner);
+        let mut inner = self.inner.write();
         let removed = inner.by_id.remove(&(topic_id, partition))?;
         inner.ids.remove(&(topic_id, partition));
         inner.by_name.remove(removed.topic_partition());
@@ -194,10 +195,5 @@ impl Table {
                 Ok(Err(_)) | Err(_) => return None,
             }
         }
-    }
-
-    fn read(&self) -> std::sync::RwLockReadGuard<'_, Inner> {
-        // The maps are only ever changed by whole inserts and removes.
-        self.inner.read().unwrap_or_else(PoisonError::into_inner)
     }
 }

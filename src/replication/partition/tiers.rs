@@ -12,6 +12,7 @@ use super::{
     Aftermath, Error, Inner, Isolation, ListedOffset, OffsetSpec, Partition, ReadAnswer,
     ReadRequest, Records,
 };
+use crate::env::sync::Mutex;
 use crate::limits::remote::EMPTY_BLOCKS_MAX;
 use crate::limits::storage::REPAIR_READ_BYTES_MAX;
 use crate::log::Log;
@@ -21,7 +22,7 @@ use crate::types::tier::Pointer;
 use crate::types::{LeaderEpoch, Offset, TimestampMs};
 use bytes::Bytes;
 use std::ops::Range;
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use tokio::time::{Instant, timeout_at};
 
 /// A partition's access to the remote tier.
@@ -230,7 +231,7 @@ impl Partition {
     #[doc(hidden)]
     pub fn note_fault(&self, offset: Offset, error: remote::Error) -> Error {
         let fault = Fault { offset, error: error.clone() };
-        if self.tiers.fault().replace(Box::new(fault)).is_none() {
+        if self.tiers.fault.lock().replace(Box::new(fault)).is_none() {
             // For the leader's task, which repeats the read.
             self.watchers.wake_all();
             purlin_base::error!(partition = %self.name, %offset, %error, "cannot read from the bucket");
@@ -241,7 +242,7 @@ impl Partition {
     /// Fails if the last download of `offset` did, even while it is being repeated.
     #[doc(hidden)]
     pub fn check_download(&self, offset: Offset) -> Result<(), Error> {
-        let fault = self.tiers.fault();
+        let fault = self.tiers.fault.lock();
         let known = fault.as_ref().filter(|fault| fault.offset == offset);
         known.map_or(Ok(()), |fault| Err(fault.error.clone().into()))
     }
@@ -249,14 +250,18 @@ impl Partition {
     /// Why remote records could not be read, unless they were read or deleted since.
     #[doc(hidden)]
     pub fn unreadable(&self) -> Option<String> {
-        self.tiers.fault().as_ref().map(|fault| format!("offset {}: {}", fault.offset, fault.error))
+        self.tiers
+            .fault
+            .lock()
+            .as_ref()
+            .map(|fault| format!("offset {}: {}", fault.offset, fault.error))
     }
 
     /// Tries the bucket once, so that health knows before a reader does that it cannot be read.
     #[doc(hidden)]
     pub async fn probe_reads(&self) {
         if let Some(Evicted { pointer, offsets, .. }) =
-            self.evicted().filter(|_| self.tiers.fault().is_none())
+            self.evicted().filter(|_| self.tiers.fault.lock().is_none())
             && let Ok((store, _)) = self.source(pointer).remote.link()
             && let Err(error @ remote::Error::Unavailable(_)) = store
                 .page(
@@ -273,7 +278,9 @@ impl Partition {
     /// Repeats the last failed read, so that health recovers without a client.
     #[doc(hidden)]
     pub fn retry_unreadable(&self) {
-        let Some(offset) = self.tiers.fault().as_ref().map(|fault| fault.offset) else { return };
+        let Some(offset) = self.tiers.fault.lock().as_ref().map(|fault| fault.offset) else {
+            return;
+        };
         if let Some(evicted) = self.evicted().filter(|it| it.offsets.contains(&offset)) {
             let source = self.source(evicted.pointer);
             if source.read(offset..offset.next(), 0, false).is_err() {
@@ -299,11 +306,7 @@ impl History {
 }
 
 impl Tiers {
-    fn fault(&self) -> MutexGuard<'_, Option<Box<Fault>>> {
-        self.fault.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn clear_fault(&self, read: Range<Offset>) {
-        self.fault().take_if(|fault| read.contains(&fault.offset));
+        self.fault.lock().take_if(|fault| read.contains(&fault.offset));
     }
 }

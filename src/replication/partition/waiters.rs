@@ -2,10 +2,11 @@
 
 use super::serve::{Index, Ready};
 use super::{Error, Partition};
+use crate::env::sync::Mutex;
 use crate::limits::{COMMIT_WAITERS_PER_PARTITION_MAX, WATCHERS_PER_PARTITION_MAX};
 use crate::types::Offset;
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use tokio::sync::{Notify, oneshot};
 
 /// How a wait for the high watermark ended.
@@ -90,7 +91,7 @@ pub(super) struct Watchers(Mutex<(u64, BTreeMap<u64, Arc<Notify>>)>);
 impl Watchers {
     pub(super) fn add(&self, wake: Arc<Notify>) -> Option<u64> {
         // A panic under this lock leaves the map whole: it only inserts, removes and walks.
-        let mut guard = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut guard = self.0.lock();
         let (next_id, watching) = &mut *guard;
         if watching.len() >= WATCHERS_PER_PARTITION_MAX {
             return None;
@@ -101,11 +102,11 @@ impl Watchers {
     }
 
     pub(super) fn remove(&self, id: u64) {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).1.remove(&id);
+        self.0.lock().1.remove(&id);
     }
 
     pub(super) fn wake_all(&self) {
-        for wake in self.0.lock().unwrap_or_else(PoisonError::into_inner).1.values() {
+        for wake in self.0.lock().1.values() {
             // Leaves a permit when nobody waits just now, so that no news is lost.
             wake.notify_one();
         }
@@ -144,7 +145,7 @@ type Interest = (Arc<Ready>, Index);
 impl Sessions {
     fn add(&self, interest: Interest) -> u64 {
         // Bounded by the sessions there are, with one entry each.
-        let mut guard = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut guard = self.0.lock();
         guard.0 += 1;
         let id = guard.0;
         guard.1.insert(id, interest);
@@ -152,12 +153,12 @@ impl Sessions {
     }
 
     fn remove(&self, id: u64) {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).1.remove(&id);
+        self.0.lock().1.remove(&id);
     }
 
     /// Tells all of them that there is something new: at once, or when something else is.
     pub(super) fn tell(&self, at_once: bool, now_ms: i64) {
-        for (ready, index) in self.0.lock().unwrap_or_else(PoisonError::into_inner).1.values() {
+        for (ready, index) in self.0.lock().1.values() {
             ready.push(*index, at_once, now_ms);
         }
     }

@@ -4,11 +4,11 @@
 //! will, so those lines are rate-limited. Metrics still count every denial.
 
 use super::{Decision, Operation, Resource, Session};
+use crate::env::sync::Mutex;
 use crate::limits::access::{AUDIT_LINES_PER_SECOND_MAX, AUDIT_TEXT_CHARS_MAX};
 use crate::metrics;
 use std::fmt::Display;
 use std::net::IpAddr;
-use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 const TARGET: &str = "purlin::audit";
@@ -29,7 +29,7 @@ impl Allowance {
     /// Whether a line may be written now.
     fn take(allowance: &Mutex<Self>, kind: &str) -> bool {
         let now = Instant::now();
-        let mut this = allowance.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut this = allowance.lock();
         if this.since.is_none_or(|since| now >= since + Duration::from_secs(1)) {
             if this.suppressed > 0 {
                 tracing::warn!(target: TARGET, kind, lines = this.suppressed, "audit lines suppressed");

@@ -4,13 +4,13 @@
 //! the debt is repaid, which holds its long-run rate at the quota.
 
 use super::{Limit, QuotaKind};
+use crate::env::sync::Mutex;
 use crate::limits::access::{
     METERS_MAX, MUTATION_BURST_MS, QUOTA_BURST_MS, QUOTA_SAVINGS_MS, REQUEST_THROTTLE_MS_MAX,
     THROTTLE_MS_MAX,
 };
 use std::collections::HashMap;
 use std::hash::{BuildHasher as _, RandomState};
-use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 /// The usage of all quota owners on one node.
@@ -65,7 +65,7 @@ impl Meters {
         }
         .map(|ms| Duration::from_millis(ms).as_secs_f64());
         let mut key = self.hasher.hash_one((limit.kind, &limit.owner));
-        let mut buckets = self.buckets.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut buckets = self.buckets.lock();
         if !buckets.has_room_for(key, now) {
             // Beyond the bound, new owners share a bucket rather than go unmetered.
             key = self.hasher.hash_one(limit.kind);

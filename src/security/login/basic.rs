@@ -2,6 +2,7 @@
 
 use super::{Guesses, verify_password};
 use crate::env::spawn;
+use crate::env::sync::{Mutex, MutexGuard};
 use crate::limits::trust::{
     ADMIN_AUTHORIZATION_BYTES_MAX, ADMIN_LOGIN_CACHE_MS, ADMIN_LOGIN_WAIT_MS_MAX,
     ADMIN_LOGINS_CACHED_MAX, ADMIN_LOGINS_MAX,
@@ -13,7 +14,7 @@ use crate::security::tls::Secret;
 use crate::security::trust::{AdminLogin, mac};
 use std::collections::VecDeque;
 use std::net::IpAddr;
-use std::sync::{Arc, LazyLock, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout};
@@ -93,7 +94,7 @@ impl BasicLogins {
     }
 
     fn verified(&self) -> MutexGuard<'_, VecDeque<([u8; 32], Instant)>> {
-        let mut verified = self.verified.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut verified = self.verified.lock();
         verified.retain(|(_, at)| at.elapsed() < Duration::from_millis(ADMIN_LOGIN_CACHE_MS));
         verified
     }

@@ -6,6 +6,7 @@
 //! failed recently cannot use up the last part of the address's allowance.
 
 use super::throttle::{INTERVAL, Throttle, origin};
+use crate::env::sync::Mutex;
 use crate::limits::login::{
     LOGIN_FAILURE_MEMORY_MS, LOGIN_FAILURES_BURST, LOGIN_FAILURES_RESERVED, LOGIN_NAMES_MAX,
     LOGIN_SUCCESS_MEMORY_MS,
@@ -13,7 +14,6 @@ use crate::limits::login::{
 use std::collections::HashMap;
 use std::hash::{BuildHasher as _, RandomState};
 use std::net::IpAddr;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -50,7 +50,7 @@ impl Guesses {
 
     /// Whether the password of `user` may be checked now.
     pub fn admit(&self, address: IpAddr, user: &str) -> bool {
-        let last = self.names().last.get(&self.key(address, user)).copied();
+        let last = self.names.lock().last.get(&self.key(address, user)).copied();
         let allowed = LOGIN_FAILURES_BURST + self.delayed_max;
         let allowed = match last.filter(|last| last.forgotten > Instant::now()) {
             // A guesser gains one attempt for each login of the real user.
@@ -77,7 +77,7 @@ impl Guesses {
 
     fn note(&self, address: IpAddr, user: &str, login: LastLogin) {
         let (key, now) = (self.key(address, user), Instant::now());
-        let mut names = self.names();
+        let mut names = self.names.lock();
         if names.swept.is_none_or(|at| now > at + FAILURE_MEMORY) {
             names.last.retain(|_, last| last.forgotten > now);
             names.swept = Some(now);
@@ -89,9 +89,5 @@ impl Guesses {
 
     fn key(&self, address: IpAddr, user: &str) -> u64 {
         self.hasher.hash_one((origin(address), user))
-    }
-
-    fn names(&self) -> MutexGuard<'_, Names> {
-        self.names.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -3,13 +3,14 @@
 use super::signing_key::{Key, decode_base64, is_supported};
 use super::{Location, Login, Rejection};
 use crate::env::spawn;
+use crate::env::sync::RwLock;
 use crate::limits::login::{CREDENTIAL_BYTES_MAX, JWKS_REFRESH_MS_MIN};
 use crate::security::tls::Secret;
 use serde_json::Value;
 use serde_json::value::RawValue;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -67,7 +68,7 @@ impl TokenValidator {
     }
 
     fn keys(&self) -> Arc<[Key]> {
-        Arc::clone(&self.keys.read().unwrap_or_else(PoisonError::into_inner))
+        Arc::clone(&self.keys.read())
     }
 
     async fn fetch_if_older(self: &Arc<Self>, age_ms: u64) {
@@ -88,7 +89,7 @@ impl TokenValidator {
                              login fails"
                         );
                     }
-                    *this.keys.write().unwrap_or_else(PoisonError::into_inner) = keys.into()
+                    *this.keys.write() = keys.into()
                 }
                 Err(error) => purlin_base::warn!(
                     "cannot load the OAUTHBEARER keys from {jwks}: {error}; check \

@@ -4,9 +4,10 @@
 //! connections loses its oldest.
 
 use super::throttle::origin;
+use crate::env::sync::Mutex;
 use std::collections::{BTreeMap, HashMap};
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use tokio::sync::watch;
 
 /// The unauthenticated connections of a node.
@@ -56,7 +57,7 @@ impl PendingLogins {
     }
 
     pub fn add(self: &Arc<Self>, address: IpAddr) -> PendingLogin {
-        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.state.lock();
         if state.count >= self.count_max
             && let Some(victim) = state.victim().and_then(|key| state.remove(key))
         {
@@ -81,6 +82,6 @@ impl PendingLogin {
 
 impl Drop for PendingLogin {
     fn drop(&mut self) {
-        self.all.state.lock().unwrap_or_else(PoisonError::into_inner).remove(self.key);
+        self.all.state.lock().remove(self.key);
     }
 }

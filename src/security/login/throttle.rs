@@ -1,9 +1,9 @@
 //! Limits the rate of failed logins from one address. Successful logins are not counted.
 
+use crate::env::sync::Mutex;
 use crate::limits::login::{LOGIN_ADDRESSES_MAX, LOGIN_FAILURE_INTERVAL_MS, LOGIN_FAILURES_BURST};
 use std::collections::HashMap;
 use std::net::{IpAddr, Ipv6Addr};
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -49,14 +49,14 @@ impl Throttle {
 
     /// The time until the address's bucket is empty.
     pub(super) fn backlog(&self, address: IpAddr) -> Duration {
-        let mut buckets = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut buckets = self.0.lock();
         let now = Instant::now();
         let key = buckets.key(address, now);
         buckets.empty_at.get(&key).map_or(Duration::ZERO, |at| at.saturating_duration_since(now))
     }
 
     pub fn failed(&self, address: IpAddr) {
-        let mut buckets = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut buckets = self.0.lock();
         let now = Instant::now();
         let key = buckets.key(address, now);
         let at = buckets.empty_at.entry(key).or_insert(now);

@@ -2,13 +2,14 @@
 
 use super::{Location, http};
 use crate::env::spawn;
+use crate::env::sync::Mutex;
 use crate::security::tls::Secret;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::Value;
 use std::fmt::Write as _;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 /// The lifetime assumed if the provider states none.
@@ -49,7 +50,7 @@ impl ClientCredentials {
 
     fn token(&self) -> Result<Secret, String> {
         // Held during the request, so that connections share one token.
-        let mut cached = self.cached.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut cached = self.cached.lock();
         if let Some((token, _)) = cached.as_ref().filter(|(_, until)| Instant::now() < *until) {
             return Ok(token.clone());
         }

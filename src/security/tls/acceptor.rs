@@ -5,6 +5,7 @@ use super::pem::{self, Error};
 use super::provider;
 use super::trust_store::{check_name, has_common_name};
 use crate::env::clock::{Clock as _, SystemClock};
+use crate::env::sync::Mutex;
 use crate::metrics;
 use aws_lc_rs::digest;
 use rustls::ServerConfig;
@@ -13,7 +14,7 @@ use rustls::server::danger::ClientCertVerifier;
 use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
 use rustls::sign::SingleCertAndKey;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use zeroize::Zeroizing;
 
 /// Kafka's `ssl.client.auth`.
@@ -71,23 +72,23 @@ impl Acceptor {
 
     /// The configuration for the next handshake.
     pub fn config(&self) -> Arc<ServerConfig> {
-        Arc::clone(&self.lock().config)
+        Arc::clone(&self.loaded.lock().config)
     }
 
     /// Whether a client that connects to `host` would accept the certificate's names.
     pub fn is_valid_for(&self, host: &str) -> bool {
-        let leaf = self.lock().leaf.clone();
+        let leaf = self.loaded.lock().leaf.clone();
         ServerName::try_from(host)
             .is_ok_and(|name| check_name(&leaf, &name).is_ok() || has_common_name(&leaf, &name))
     }
 
     /// Adopts changed files. Files that cannot be used leave the configuration as it is. Blocks.
     pub fn refresh(&self) {
-        let digest = self.lock().digest.clone();
+        let digest = self.loaded.lock().digest.clone();
         let changed = self.files.read().and_then(|content| {
             (content.digest() != digest).then(|| self.files.build(&content)).transpose()
         });
-        let mut loaded = self.lock();
+        let mut loaded = self.loaded.lock();
         match changed {
             Ok(None) => loaded.failure = None,
             Ok(Some(new)) => {
@@ -108,10 +109,6 @@ impl Acceptor {
                 loaded.failure = Some((error, times));
             }
         }
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Loaded> {
-        self.loaded.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

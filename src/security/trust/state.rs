@@ -3,12 +3,13 @@
 use super::join::ClusterSecret;
 use super::store::{self, CA_FILE, NODE_FILE, PRIVATE, PUBLIC};
 use super::{Credentials, Error, Keyring, PeerFiles, Revision, Subject, now_s, sha256, time_text};
+use crate::env::sync::Mutex;
 use crate::limits::trust::{BACKDATE_S, CERTIFICATE_LIFETIME_S};
 use crate::security::tls;
 use crate::types::NodeId;
 use std::fmt;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use zeroize::Zeroizing;
 
 /// Where a node's certificate comes from.
@@ -52,10 +53,6 @@ struct Current {
     pem: Option<Zeroizing<String>>,
     /// Of the operator's files.
     digest: [u8; 32],
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// The certificate, key and CA files.
@@ -192,7 +189,7 @@ impl Trust {
     }
 
     fn current(&self) -> Arc<Current> {
-        Arc::clone(&lock(&self.current))
+        Arc::clone(&self.current.lock())
     }
 
     pub fn credentials(&self) -> Arc<Credentials> {
@@ -209,11 +206,11 @@ impl Trust {
 
     /// Takes the certificate of the node id that the cluster assigned. Blocks on the disk.
     pub fn admitted_as(&self, node: NodeId) -> Result<(), Error> {
-        let _writer = lock(&self.writer);
+        let _writer = self.writer.lock();
         let current = self.current();
         if current.credentials.subject.node != Some(node) {
             let next = Current::new(current.source.clone(), Some(node), &self.issuance, now_s())?;
-            *lock(&self.current) = Arc::new(next);
+            *self.current.lock() = Arc::new(next);
         }
         Ok(())
     }
@@ -221,21 +218,21 @@ impl Trust {
     /// Renews a built-in certificate that is due, or reloads changed files, and updates `DIR/tls`.
     /// After an error the last valid certificate stays in use. Blocks on the disk.
     pub fn refresh(&self, now_s: i64) -> Result<(), Error> {
-        let mut written = lock(&self.writer);
+        let mut written = self.writer.lock();
         let current = self.current();
         if current.is_stale(&self.issuance, now_s)? {
             let node = current.credentials.subject.node;
             let next = Current::new(current.source.clone(), node, &self.issuance, now_s)?;
             let expires = time_text(next.credentials.expires_at_s());
             purlin_base::info!(expires, "node certificate renewed");
-            *lock(&self.current) = Arc::new(next);
+            *self.current.lock() = Arc::new(next);
         }
         self.publish(&mut written)
     }
 
     /// Stores and uses `keyring` if it is newer, and returns the revision in use. Blocks on the disk.
     pub fn adopt(&self, keyring: Keyring) -> Result<Revision, Error> {
-        let mut written = lock(&self.writer);
+        let mut written = self.writer.lock();
         let Some(own) = self.keyring().filter(|own| own.cluster() == keyring.cluster()) else {
             return Err(Error("this node does not use that cluster's built-in CA".to_owned()));
         };
@@ -244,7 +241,7 @@ impl Trust {
             let (source, node) = (Source::BuiltIn(keyring.into()), self.credentials().subject.node);
             let next = Current::new(source, node, &self.issuance, now_s())?;
             store::save(&self.dir, &next.source)?;
-            *lock(&self.current) = Arc::new(next);
+            *self.current.lock() = Arc::new(next);
             purlin_base::info!(?stage, "CA rotation advanced");
         }
         self.publish(&mut written)?;
@@ -253,7 +250,7 @@ impl Trust {
 
     /// Deletes the keys from the disk, as the last act of a removed node.
     pub fn erase(&self) -> Result<(), Error> {
-        let _writer = lock(&self.writer);
+        let _writer = self.writer.lock();
         store::erase(&self.dir)
     }
 

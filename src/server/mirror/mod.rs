@@ -40,6 +40,7 @@ pub(crate) use status::{Overview, describe_all};
 
 use crate::env::shutdown::Shutdown;
 use crate::env::spawn;
+use crate::env::sync::{Mutex, MutexGuard};
 use crate::handles::Handles;
 use crate::limits::mirror::JOBS_MAX;
 use crate::metadata::Image;
@@ -51,7 +52,7 @@ use futures::FutureExt;
 use futures::future::LocalBoxFuture;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Semaphore, oneshot};
 use tokio::time::sleep;
@@ -104,7 +105,7 @@ impl Node {
     }
 
     fn boards(&self) -> MutexGuard<'_, BTreeMap<String, status::Board>> {
-        self.boards.lock().unwrap_or_else(PoisonError::into_inner)
+        self.boards.lock()
     }
 
     /// Keeps the threads running that the metadata asks for. One whose settings change starts again.

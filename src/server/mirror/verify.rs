@@ -5,13 +5,14 @@ use super::peers::{self, Call};
 use super::source::Source;
 use super::{Result, Task, compare, fail, on_thread, status};
 use crate::env::spawn;
+use crate::env::sync::{Mutex, MutexGuard};
 use crate::limits::mirror::{DIFFERENCES_MAX, JOBS_MAX, STALL_TIMEOUT};
 use crate::metadata::state::mirror::Place;
 use futures::future::join_all;
 use futures::{FutureExt, StreamExt};
 use std::cell::Cell;
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
@@ -30,7 +31,7 @@ pub(super) struct Jobs(Mutex<BTreeMap<i32, Job>>);
 impl Jobs {
     /// Those that are still asked for.
     fn live(&self) -> MutexGuard<'_, BTreeMap<i32, Job>> {
-        let mut jobs = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut jobs = self.0.lock();
         jobs.retain(|_, it| it.asked.elapsed() < STALL_TIMEOUT);
         jobs
     }

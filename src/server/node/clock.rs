@@ -10,6 +10,7 @@
 use super::broker::Broker;
 use crate::env::clock::Clock;
 use crate::env::shutdown::Shutdown;
+use crate::env::sync::{Mutex, MutexGuard};
 use crate::limits::audit::{
     CLOCK_ALONE_MS, CLOCK_CALL_MS, CLOCK_CHECK_MS, CLOCK_READING_MS_MAX, CLOCK_REFRESH_MS,
 };
@@ -22,8 +23,8 @@ use crate::types::{NodeId, TimestampMs};
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::sync::{Notify, watch};
 
@@ -229,7 +230,7 @@ impl CheckedClock {
 
     /// The readings, once they know of any jump, and the own origin.
     fn followed(&self) -> (MutexGuard<'_, Readings>, i64) {
-        let (mut readings, origin_ms) = (self.readings(), self.own_origin_ms());
+        let (mut readings, origin_ms) = (self.readings.lock(), self.own_origin_ms());
         if readings.follow(origin_ms, self.own.monotonic_ms()) {
             self.jumped.notify_one();
         }
@@ -265,7 +266,7 @@ impl CheckedClock {
         let (at_ms, is_trusted) = (self.own.monotonic_ms(), self.verdict() == Verdict::Trusted);
         let age_ms = |reading: &Reading| at_ms - reading.taken_at_ms;
 
-        let mut readings = self.readings();
+        let mut readings = self.readings.lock();
         readings
             .by_node
             .retain(|id, one| others.contains(id) && age_ms(one) < CLOCK_READING_MS_MAX);
@@ -288,7 +289,7 @@ impl CheckedClock {
         let taken_at_ms = self.own.monotonic_ms();
         let read_ms = self.own.elapsed_ms() - (taken_at_ms - asked_at_ms) / 2;
         let reading = Reading { origin_ms: time.0.saturating_sub(read_ms), taken_at_ms };
-        let mut readings = self.readings();
+        let mut readings = self.readings.lock();
         readings.insert(node, reading, self.own_origin_ms());
         self.note_agreement(&readings);
     }
@@ -298,10 +299,6 @@ impl CheckedClock {
         for (slot, origin_ms) in self.extremes_ms.iter().zip(extremes) {
             slot.store(origin_ms, Ordering::Relaxed);
         }
-    }
-
-    fn readings(&self) -> MutexGuard<'_, Readings> {
-        self.readings.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -481,7 +478,7 @@ mod tests {
     #[test]
     fn a_jump_that_no_node_confirms_holds_requests_briefly_and_is_reported() {
         let (own, clock) = among(&[0, 0]);
-        clock.readings().others = Some(Others::Alive);
+        clock.readings.lock().others = Some(Others::Alive);
         own.jump(DAY_MS);
         assert!(clock.is_settling());
         own.advance(CLOCK_CALL_MS.cast_signed());

@@ -2,13 +2,14 @@
 
 use crate::env::shutdown::Shutdown;
 use crate::env::spawn;
+use crate::env::sync::Mutex;
 use crate::limits::{CONTROL_RETRY_MS, METADATA_PROPOSAL_TIMEOUT_MS};
 use crate::metadata::state::bounds::{Advance, AdvanceBounds};
 use crate::metadata::{Handle, Image};
 use crate::partition::{Partition, Table};
 use crate::types::{PartitionIndex, TopicId};
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep};
@@ -24,13 +25,13 @@ pub(super) struct Wanted {
 
 impl Wanted {
     pub(super) fn add(&self, places: impl IntoIterator<Item = Place>) {
-        self.places.lock().unwrap_or_else(PoisonError::into_inner).extend(places);
+        self.places.lock().extend(places);
         self.added.notify_one();
     }
 
     async fn take(&self) -> BTreeSet<Place> {
         self.added.notified().await;
-        std::mem::take(&mut self.places.lock().unwrap_or_else(PoisonError::into_inner))
+        std::mem::take(&mut self.places.lock())
     }
 }
 

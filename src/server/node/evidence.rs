@@ -3,6 +3,7 @@
 use super::broker::Broker;
 use crate::env::shutdown::Shutdown;
 use crate::env::spawn;
+use crate::env::sync::Mutex;
 use crate::limits::CONTROL_RETRY_MS;
 use crate::limits::recovery::{BATCH_PARTITIONS_MAX, REPEAT_MS, REPORTED_EPOCHS_MAX};
 use crate::log::{Damage, DamageKind};
@@ -11,7 +12,7 @@ use crate::partition::{Partition, Table};
 use crate::types::mutant::Planted;
 use crate::types::{BrokerEpoch, NodeId, PartitionIndex, TopicId};
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Notify;
 
@@ -44,23 +45,18 @@ impl Replicas {
 }
 
 impl Evidence {
-    fn replicas(&self) -> MutexGuard<'_, Replicas> {
-        // A panic cannot leave an insert or a removal half done.
-        self.replicas.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// A replica lacks records that were durable.
     pub(super) fn lost(&self, place: Place) {
-        self.replicas().trust.insert(place, Trust::Incomplete);
+        self.replicas.lock().trust.insert(place, Trust::Incomplete);
     }
 
     pub(super) fn suspect(&self, place: Place) {
-        self.replicas().suspect.insert(place);
+        self.replicas.lock().suspect.insert(place);
     }
 
     /// A replica is as a clean stop left it. What speaks against it still counts.
     pub(super) fn stopped(&self, place: Place) {
-        let mut replicas = self.replicas();
+        let mut replicas = self.replicas.lock();
         if replicas.trust_in(place) == Trust::Restarted {
             replicas.trust.insert(place, Trust::Stopped);
         }
@@ -69,22 +65,22 @@ impl Evidence {
     /// Whether a clean stop vouches for a replica. Were that so for all, a restart would turn any
     /// old copy into a trusted one.
     pub(super) fn can_vouch_for(&self, place: Place) -> bool {
-        matches!(self.replicas().trust_in(place), Trust::Continuous | Trust::Stopped)
+        matches!(self.replicas.lock().trust_in(place), Trust::Continuous | Trust::Stopped)
             || Planted::AnyStopTrusted.is_active()
     }
 
     pub(super) fn has_suspects(&self) -> bool {
-        !self.replicas().suspect.is_empty()
+        !self.replicas.lock().suspect.is_empty()
     }
 
     pub(super) fn is_incomplete(&self, place: Place) -> bool {
-        self.replicas().trust.get(&place) == Some(&Trust::Incomplete)
+        self.replicas.lock().trust.get(&place) == Some(&Trust::Incomplete)
     }
 
     /// Records an assignment. A registration removes a node from every ISR, so `in_sync` was
     /// earned by this process.
     pub(super) fn assigned(&self, place: Place, in_sync: bool, electing: bool) {
-        let mut replicas = self.replicas();
+        let mut replicas = self.replicas.lock();
         if in_sync && replicas.trust.insert(place, Trust::Continuous) == Some(Trust::Incomplete) {
             replicas.caught_up = true;
         }
@@ -99,7 +95,7 @@ impl Evidence {
     }
 
     pub(super) fn forget(&self, place: Place) {
-        let mut replicas = self.replicas();
+        let mut replicas = self.replicas.lock();
         replicas.trust.remove(&place);
         replicas.suspect.remove(&place);
         replicas.electing.remove(&place);
@@ -107,11 +103,11 @@ impl Evidence {
 
     /// Whether an incomplete replica has caught up since the last call.
     pub(super) fn take_caught_up(&self) -> bool {
-        std::mem::take(&mut self.replicas().caught_up)
+        std::mem::take(&mut self.replicas.lock().caught_up)
     }
 
     fn is_electing(&self) -> bool {
-        !self.replicas().electing.is_empty()
+        !self.replicas.lock().electing.is_empty()
     }
 
     pub(super) fn report_soon(&self) {
@@ -127,9 +123,9 @@ impl Evidence {
         node_id: NodeId,
         broker_epoch: BrokerEpoch,
     ) -> Vec<LogReports> {
-        let electing = self.replicas().electing.clone();
+        let electing = self.replicas.lock().electing.clone();
         let describe = |place: Place| {
-            let trust = self.replicas().trust_in(place);
+            let trust = self.replicas.lock().trust_in(place);
             Some((place, describe(&*table.by_id(place.0, place.1)?, trust)?))
         };
         let logs: Vec<_> = electing.into_iter().filter_map(describe).collect();

@@ -6,6 +6,7 @@
 use crate::client::{Address, Admin, Cluster, ClusterOptions};
 use crate::coordinator::{Committed, Coordinators};
 use crate::env::shutdown::Shutdown;
+use crate::env::sync::Mutex;
 use crate::limits::{GROUP_LAG_LOOK_MS, GROUP_LAG_OFFSETS_MAX};
 use crate::metadata;
 use crate::partition::Table;
@@ -13,7 +14,7 @@ use crate::security::login::Protocol;
 use crate::types::version::Feature;
 use crate::types::{NodeId, Offset, PartitionIndex, TopicName, TopicPartition};
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// Partitions that one call asks about.
@@ -29,11 +30,11 @@ pub(super) struct Lags(Mutex<ByGroup>);
 impl Lags {
     /// The lags as they were found last.
     pub(super) fn get(&self) -> ByGroup {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.0.lock().clone()
     }
 
     fn set(&self, lags: ByGroup) {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = lags;
+        *self.0.lock() = lags;
     }
 }
 

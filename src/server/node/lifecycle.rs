@@ -9,6 +9,7 @@ use super::reconcile::Reconciler;
 use super::running::Services;
 use crate::env::shutdown::{Shutdown, Trigger};
 use crate::env::spawn;
+use crate::env::sync::Mutex;
 use crate::kafka::ClientSockets;
 use crate::limits::remote::{FLUSH_LINGER_MS, FLUSH_MS_MAX, LOOK_MS};
 use crate::limits::{PARTITION_OPENERS_MAX, STOP_MS_MAX};
@@ -18,7 +19,7 @@ use crate::types::{ClusterId, NodeId};
 use std::collections::BTreeMap;
 use std::fmt;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::runtime::Runtime;
 use tokio::signal::unix::{Signal, SignalKind, signal};
@@ -363,7 +364,7 @@ fn close_logs(reconciler: &Reconciler) -> Vec<String> {
         let before = partition.checkpoint();
         let result = partition.close();
         // Inserts and pushes leave both whole, whoever panics elsewhere.
-        let mut guard = closed.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut guard = closed.lock();
         match result {
             Ok(Some(checkpoint)) => {
                 guard.0.insert(name, checkpoint);
@@ -378,7 +379,7 @@ fn close_logs(reconciler: &Reconciler) -> Vec<String> {
             }
         }
     });
-    let (found, mut trouble) = closed.into_inner().unwrap_or_else(PoisonError::into_inner);
+    let (found, mut trouble) = closed.into_inner();
     if let Err(error) = reconciler.shared.clear_wal() {
         trouble.push(error.to_string());
     }

@@ -8,6 +8,7 @@ use super::maintenance::sleep;
 use super::running::Services;
 use crate::coordinator::admission::Shortage;
 use crate::env::shutdown::Shutdown;
+use crate::env::sync::Mutex;
 use crate::env::{memory, spawn, usage};
 use crate::limits::MEMORY_GROWTH_BYTES_MAX;
 use crate::metrics::Page;
@@ -15,7 +16,7 @@ use crate::types::findings as codes;
 use crate::types::health::Finding;
 use crate::types::memory::Pool;
 use crate::types::text::printable;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -40,12 +41,6 @@ const PRODUCER_IDLE_MS: i64 = 15 * 60_000;
 pub(super) struct State {
     /// The partitions that refuse new producers.
     crowded: Mutex<Vec<String>>,
-}
-
-impl State {
-    fn crowded(&self) -> MutexGuard<'_, Vec<String>> {
-        self.crowded.lock().unwrap_or_else(PoisonError::into_inner)
-    }
 }
 
 fn own_usage() -> usage::Usage {
@@ -133,7 +128,7 @@ fn limit_state(services: &Services, resident: u64) {
         partition.forget_producers(PRODUCER_IDLE_MS);
         crowded.push(format!("{} ({count})", partition.topic_partition()));
     }
-    *services.memory.crowded() = crowded;
+    *services.memory.crowded.lock() = crowded;
 }
 
 /// The highest limit on each count that keeps their sum within `total`.
@@ -160,7 +155,7 @@ pub(super) fn findings(services: &Services) -> impl Iterator<Item = Finding> + u
             "clients that may add no more groups, members, offsets, transactional ids or schemas",
             owners.collect(),
         ),
-        ("partitions that take no more producers", services.memory.crowded().clone()),
+        ("partitions that take no more producers", services.memory.crowded.lock().clone()),
     ];
     let next = "have the applications reuse them, delete unused ones, or raise purlin.memory.bytes";
     refused

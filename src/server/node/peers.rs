@@ -3,12 +3,13 @@
 
 use super::broker::Gone;
 use super::discovery;
+use crate::env::sync::Mutex;
 use crate::metadata::{Answer, Peers, RaftCall};
 use crate::rpc::{self, Alive, Disconnected, Payload, Pool};
 use crate::types::NodeId;
 use futures::future::BoxFuture;
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::broadcast;
 
@@ -43,19 +44,19 @@ impl PoolPeers {
     /// What other nodes said when they refused this one: that it was removed, or that another
     /// process serves with its id.
     pub(super) fn refusal(&self) -> Option<Gone> {
-        let trouble = self.trouble.lock().unwrap_or_else(PoisonError::into_inner);
+        let trouble = self.trouble.lock();
         trouble.values().find_map(|one| one.refused.clone())
     }
 
     /// Why this node must stop, if the cluster removed it or was recovered without it.
     pub(super) fn superseded(&self) -> Option<Gone> {
-        let trouble = self.trouble.lock().unwrap_or_else(PoisonError::into_inner);
+        let trouble = self.trouble.lock();
         trouble.values().find_map(|one| one.superseded.clone())
     }
 
     /// Which nodes were tried in vain, and why it failed, for people.
     pub(super) fn tried(&self) -> String {
-        let trouble = self.trouble.lock().unwrap_or_else(PoisonError::into_inner);
+        let trouble = self.trouble.lock();
         let all: Vec<String> =
             trouble.iter().map(|(node, one)| format!("node {node}: {}", one.text)).collect();
         all.join("; ")
@@ -71,7 +72,7 @@ impl PoolPeers {
         Box::pin(async move {
             let result = call.await;
             // Whole inserts and removes leave the map whole, whoever panics elsewhere.
-            let mut trouble = trouble.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut trouble = trouble.lock();
             match &result {
                 Ok(_) => {
                     trouble.remove(&node);

@@ -11,6 +11,7 @@ use super::broker::Broker;
 use super::counts::Counts;
 use super::evidence::{self, Evidence};
 use crate::env::shutdown::Shutdown;
+use crate::env::sync::Mutex;
 use crate::limits::ISR_CHANGES_PER_COMMAND_MAX;
 use crate::metadata::state::{
     AlterPartitions, Command, IsrChange, LeaderRecoveryState, RefusalKind, ReplicasFailed, Response,
@@ -20,7 +21,7 @@ use crate::partition::Table;
 use crate::replica::IsrProposal;
 use crate::types::{BrokerEpoch, NodeId, PartitionIndex, TopicId};
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Notify, watch};
 
@@ -111,13 +112,13 @@ pub(super) enum Fate<T> {
 impl Petitions {
     /// A leader wants another ISR.
     pub(super) fn isr(&self, place: Place, proposal: IsrProposal) {
-        self.waiting().isr.insert(place, proposal);
+        self.waiting.lock().isr.insert(place, proposal);
         self.soon.notify_one();
     }
 
     /// A replica lost its storage.
     pub(super) fn failed(&self, place: Place) {
-        let mut waiting = self.waiting();
+        let mut waiting = self.waiting.lock();
         waiting.failed.insert(place);
         waiting.lost.remove(&place);
         waiting.out.insert(place);
@@ -127,29 +128,24 @@ impl Petitions {
 
     /// A replica lacks records that it once had on disk: it must not be elected for them.
     pub(super) fn lost(&self, place: Place) {
-        self.waiting().lose(place);
+        self.waiting.lock().lose(place);
         self.soon.notify_one();
     }
 
     /// A replica was opened. If it had failed before, it may be in sync again once it holds everything.
     pub(super) fn opened(&self, place: Place) {
-        if self.waiting().out.remove(&place) {
+        if self.waiting.lock().out.remove(&place) {
             self.lost(place);
         }
     }
 
     /// A topic is gone, and what was wrong with its replicas with it.
     pub(super) fn forget(&self, topic: TopicId) {
-        self.waiting().out.retain(|(of, _)| *of != topic);
-    }
-
-    fn waiting(&self) -> MutexGuard<'_, Waiting> {
-        // Only ever changed by whole inserts and removes.
-        self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
+        self.waiting.lock().out.retain(|(of, _)| *of != topic);
     }
 
     fn take(&self) -> Batch {
-        let mut waiting = self.waiting();
+        let mut waiting = self.waiting.lock();
         let mut isr = Vec::new();
         while isr.len() < ISR_CHANGES_PER_COMMAND_MAX
             && let Some(first) = waiting.isr.pop_first()
@@ -197,21 +193,21 @@ impl Petitions {
 
     /// Puts wishes back, unless their partition has a newer one by now.
     fn put_back(&self, wishes: Vec<(Place, IsrProposal)>) {
-        let mut waiting = self.waiting();
+        let mut waiting = self.waiting.lock();
         for (place, proposal) in wishes {
             waiting.isr.entry(place).or_insert(proposal);
         }
     }
 
     fn is_empty(&self) -> bool {
-        let waiting = self.waiting();
+        let waiting = self.waiting.lock();
         waiting.isr.is_empty() && waiting.failed.is_empty() && waiting.lost.is_empty()
     }
 
     /// These were told, but for those that have to be told again.
     fn told(&self, places: &[Place], usable: bool, again: Vec<Place>) {
         {
-            let mut waiting = self.waiting();
+            let mut waiting = self.waiting.lock();
             for place in places {
                 waiting.telling.remove(place);
             }
@@ -234,7 +230,7 @@ impl Petitions {
     }
 
     pub(super) fn is_all_told(&self) -> bool {
-        let waiting = self.waiting();
+        let waiting = self.waiting.lock();
         waiting.failed.is_empty() && waiting.lost.is_empty() && waiting.telling.is_empty()
     }
 }

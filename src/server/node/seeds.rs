@@ -6,13 +6,14 @@
 use super::Error;
 use super::broker::Broker;
 use crate::config::HostPort;
+use crate::env::sync::Mutex;
 use crate::limits::FOUNDING_ANSWER_MS_MAX;
 use crate::rpc;
 use crate::types::ClusterId;
 use crate::types::findings::SEED_CONFLICT;
 use crate::types::health::Finding;
 use futures::future::join_all;
-use std::sync::{Mutex, OnceLock, PoisonError};
+use std::sync::OnceLock;
 use std::time::Duration;
 
 /// How often a node that is alone asks its seeds, which may start after it.
@@ -82,7 +83,7 @@ impl SeedCheck {
     }
 
     fn record(&self, found: Option<Conflict>) {
-        let mut known = self.conflict.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut known = self.conflict.lock();
         if let Some(new) = found.as_ref().filter(|_| found != *known) {
             purlin_base::warn!("{}", new.message());
         }
@@ -90,7 +91,7 @@ impl SeedCheck {
     }
 
     pub(super) fn finding(&self, broker: &Broker) -> Option<Finding> {
-        let conflict = self.conflict.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let conflict = self.conflict.lock().clone();
         conflict.filter(|_| was_always_alone(broker)).map(|it| SEED_CONFLICT.finding(it.message()))
     }
 }

@@ -15,6 +15,7 @@ use super::reconcile::{Fetchers, Reconciler, removal};
 use crate::config::BrokerConfig;
 use crate::env::clock::Clock;
 use crate::env::disk::Disk;
+use crate::env::sync::{Mutex, MutexGuard};
 use crate::log::flush::Flusher;
 use crate::log::{self, Shared, WalBounds, checkpoint};
 use crate::metadata::state::State;
@@ -31,7 +32,7 @@ use crate::types::{
 };
 use std::collections::{BTreeMap, VecDeque};
 use std::path::Path;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 
 /// An instruction for the simulated fetchers.
 #[derive(Debug)]
@@ -218,7 +219,7 @@ struct Outbox {
 
 impl Outbox {
     fn orders(&self) -> MutexGuard<'_, Vec<FetchOrder>> {
-        self.orders.lock().unwrap_or_else(PoisonError::into_inner)
+        self.orders.lock()
     }
 
     fn petition(&self, add: impl FnOnce(&Petitions)) {

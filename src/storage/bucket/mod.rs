@@ -20,6 +20,7 @@ pub(crate) use location::BucketUrl;
 pub use location::Location;
 pub use location::url_scheme;
 
+use crate::env::sync::{Mutex, MutexGuard};
 use crate::limits::bucket::{ERROR_CHARS_MAX, HEDGE_BYTES_PER_MS, HEDGE_MS};
 use bytes::Bytes;
 use client::Client;
@@ -35,7 +36,7 @@ use std::io::{self, ErrorKind};
 use std::ops::Range;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// Changes whenever an object's content does.
@@ -80,7 +81,7 @@ impl Bucket {
     }
 
     fn client(&self) -> MutexGuard<'_, Client> {
-        self.client.lock().unwrap_or_else(PoisonError::into_inner)
+        self.client.lock()
     }
 
     /// As [`Self::connect`], also for a `file://` URL. A directory has no conditional updates.

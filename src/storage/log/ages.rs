@@ -1,9 +1,10 @@
 //! Corrects the times that a log noted while the node's clock was wrong (decision 051).
 
 use crate::env::clock::Clock;
+use crate::env::sync::Mutex;
 use crate::types::{Offset, TimestampMs};
 use std::ops::Range;
-use std::sync::{Mutex, OnceLock, PoisonError};
+use std::sync::OnceLock;
 
 /// When a log has seen things, whatever their stamps say.
 #[derive(Debug, Default)]
@@ -38,7 +39,7 @@ impl Ages {
             return stamp;
         }
         let elapsed_ms = clock.elapsed_ms();
-        let mut reached = self.reached.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut reached = self.reached.lock();
         reached.take_if(|(offset, _)| *offset < later.start);
         let (_, seen_ms) = *reached.get_or_insert((later.end, elapsed_ms));
         TimestampMs(now.0.saturating_sub(elapsed_ms - seen_ms))

@@ -8,9 +8,10 @@ use super::error::Error;
 use super::files::replace_small;
 use super::recover::unless_full;
 use crate::env::disk::Disk;
+use crate::env::sync::{Mutex, MutexGuard};
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 const FILE: &str = "discarded-tails";
 
@@ -37,7 +38,7 @@ impl Discards {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.state.lock();
         if !std::mem::replace(&mut state.is_loaded, true) {
             let exists = self.disk.exists(&self.path).ok();
             (state.has_file, state.includes_all) = (exists == Some(true), exists != Some(false));

@@ -11,11 +11,12 @@ use super::durable::{Key, get_key, put_key};
 use super::error::Error;
 use super::slots::{Row, Slots};
 use crate::env::disk::Disk;
+use crate::env::sync::Mutex;
 use crate::types::{LeaderEpoch, Offset};
 use bytes::{Buf as _, BufMut as _};
 use std::collections::BTreeMap;
 use std::path::Path;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 /// One log's epochs, by the base offset of their first batch.
 pub(super) type Starts = BTreeMap<Offset, LeaderEpoch>;
@@ -89,7 +90,7 @@ impl EpochStarts {
 
     /// Makes all changes so far durable. Callers take turns, because only one would see an error.
     pub(super) fn sync(&self) -> Result<(), Error> {
-        let mut has_failed = self.has_failed.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut has_failed = self.has_failed.lock();
         if *has_failed {
             // The kernel has marked the unwritten pages as clean.
             self.slots.rewrite()?;

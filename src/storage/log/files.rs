@@ -2,6 +2,7 @@
 
 use super::error::Error;
 use crate::env::disk::{Disk, DiskFile, OpenMode};
+use crate::env::sync::Mutex;
 use crate::limits;
 use crate::types::Offset;
 use std::collections::{BTreeMap, HashMap};
@@ -9,7 +10,7 @@ use std::fmt;
 use std::io;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 /// The kinds of files that are named by an offset.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -86,11 +87,6 @@ impl OpenFiles {
         Self { opened: Mutex::default(), count_max: count_max.max(1) }
     }
 
-    fn opened(&self) -> std::sync::MutexGuard<'_, Opened> {
-        // No code that can panic runs under this lock.
-        self.opened.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// The file, opened now or earlier.
     pub(super) fn get(
         &self,
@@ -106,7 +102,7 @@ impl OpenFiles {
     }
 
     fn touch(&self, key: Key) -> Option<Arc<dyn DiskFile>> {
-        let mut opened = self.opened();
+        let mut opened = self.opened.lock();
         opened.uses += 1;
         let now = opened.uses;
         let (file, used) = opened.files.get_mut(&key)?;
@@ -119,7 +115,7 @@ impl OpenFiles {
 
     fn insert(&self, key: Key, file: Arc<dyn DiskFile>) {
         let mut closed = Vec::new();
-        let mut opened = self.opened();
+        let mut opened = self.opened.lock();
         opened.uses += 1;
         let now = opened.uses;
         if let Some((old, used)) = opened.files.insert(key, (file, now)) {
@@ -139,12 +135,12 @@ impl OpenFiles {
 
     #[cfg(test)]
     pub(super) fn count(&self) -> usize {
-        self.opened().files.len()
+        self.opened.lock().files.len()
     }
 
     /// Closes all files of a segment.
     pub(super) fn forget(&self, segment: u64) {
-        let mut opened = self.opened();
+        let mut opened = self.opened.lock();
         let mut closed = Vec::new();
         for kind in FileKind::ALL {
             if let Some((file, used)) = opened.files.remove(&(segment, kind)) {
@@ -260,7 +256,7 @@ mod tests {
         assert_eq!(get(1), 3, "1 was used after 2");
         assert_eq!(get(2), 4, "2 was closed");
         files.forget(2);
-        let opened = files.opened();
+        let opened = files.opened.lock();
         assert_eq!(opened.files.len(), opened.by_use.len());
     }
 }

@@ -11,6 +11,7 @@ use super::flush_delay::FlushDelay;
 use super::sync_costs::SyncCosts;
 use crate::env::disk::Disk;
 use crate::env::running::RunningInstant;
+use crate::env::sync::{Mutex, MutexGuard};
 use crate::env::{spawn, wakeups};
 use rustc_hash::FxHashMap;
 use std::collections::VecDeque;
@@ -19,7 +20,7 @@ use std::io;
 use std::mem::{replace, take};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Condvar, PoisonError};
 use std::task::Poll;
 use std::time::Duration;
 
@@ -143,7 +144,7 @@ struct Handle(Arc<Work>);
 
 impl Drop for Handle {
     fn drop(&mut self) {
-        self.0.queue().stopped = true;
+        self.0.queue.lock().stopped = true;
         self.0.more.notify_all();
     }
 }
@@ -200,14 +201,14 @@ impl Flusher {
     /// How many logs wait to be flushed.
     #[must_use]
     pub fn waiting_count(&self) -> usize {
-        let queue = self.0.0.queue();
+        let queue = self.0.0.queue.lock();
         queue.requested.len() + queue.started.len() + queue.waiting.len() + queue.handed_over.len()
     }
 
     /// How long the oldest request has waited for a thread.
     #[doc(hidden)]
     pub fn longest_wait(&self) -> Duration {
-        let queue = self.0.0.queue();
+        let queue = self.0.0.queue.lock();
         let requests = queue.requested.front().into_iter().chain(queue.waiting.front());
         let times =
             requests.map(|first| first.0).chain(queue.handed_over.front().map(|first| first.0));
@@ -237,7 +238,7 @@ impl Flusher {
 
     pub(super) fn enqueue<'a>(&self, targets: impl Iterator<Item = &'a Target>, can_wait: bool) {
         let (work, now) = (&self.0.0, RunningInstant::now());
-        let mut queue = work.queue();
+        let mut queue = work.queue.lock();
         // Otherwise a thread is on its way, or will look again when it is done.
         let was_idle = !queue.is_collecting && !queue.can_collect();
         if !can_wait || queue.requested.is_empty() {
@@ -269,7 +270,7 @@ impl Flusher {
         let work = &self.0.0;
         let mut takes_requests = true;
         loop {
-            let step = work.next(&mut work.queue(), takes_requests);
+            let step = work.next(&mut work.queue.lock(), takes_requests);
             let Some(step) = step else { return };
             takes_requests = false;
             work.run(step);
@@ -287,13 +288,8 @@ impl Work {
         u64::try_from(self.started.elapsed().as_millis()).unwrap_or(u64::MAX)
     }
 
-    fn queue(&self) -> MutexGuard<'_, Queue> {
-        // Targets run without this lock, so a panic never leaves it half done.
-        self.queue.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn serve(&self) {
-        let mut queue = self.queue();
+        let mut queue = self.queue.lock();
         loop {
             queue = self.wait_until_due(queue);
             queue = match self.next(&mut queue, true) {
@@ -304,7 +300,7 @@ impl Work {
                         self.more.notify_one();
                     }
                     self.run(step);
-                    self.queue()
+                    self.queue.lock()
                 }
                 None if queue.stopped => return,
                 None => self.more.wait(queue).unwrap_or_else(PoisonError::into_inner),
@@ -373,7 +369,7 @@ impl Work {
             Step::Collect(requested, started) => return self.collect(requested, started),
             Step::Flush(target) => match guarded(|| target.start_flush()).flatten() {
                 Some(job) if job.entry.is_some() => {
-                    self.queue().started.push((target, job));
+                    self.queue.lock().started.push((target, job));
                     Vec::new()
                 }
                 Some(job) => vec![self.sync(target, job)],
@@ -389,7 +385,7 @@ impl Work {
                 vec![target]
             }
         };
-        let mut queue = self.queue();
+        let mut queue = self.queue.lock();
         queue.syncing -= 1;
         queue.syncing_all &= !is_all;
         done.iter().for_each(|target| queue.done(target));
@@ -411,7 +407,7 @@ impl Work {
             }
         }
         if !others.is_empty() {
-            let mut queue = self.queue();
+            let mut queue = self.queue.lock();
             others.iter().for_each(|(_, target)| queue.set(target, Phase::Queued));
             queue.waiting.extend(others);
             drop(queue);
@@ -435,7 +431,7 @@ impl Work {
             }
         });
         self.delay.end_group();
-        let mut queue = self.queue();
+        let mut queue = self.queue.lock();
         queue.handed_over.extend(rest.into_iter().map(|step| (RunningInstant::now(), step)));
         done.iter().for_each(|target| queue.done(target));
         queue.is_collecting = false;
@@ -447,7 +443,7 @@ impl Work {
         guarded(|| {
             let began = RunningInstant::now();
             let result = job.run();
-            let mut queue = self.queue();
+            let mut queue = self.queue.lock();
             queue.costs.synced_each(began.elapsed());
             queue.each_only |= job.member.is_some();
             drop(queue);
@@ -464,7 +460,7 @@ impl Work {
         let has_wal = jobs.iter().any(|(_, job)| job.member.is_some());
         let synced = if has_wal { Ok(false) } else { self.disk.sync_file_system(&self.data_dir) };
         {
-            let mut queue = self.queue();
+            let mut queue = self.queue.lock();
             match synced {
                 Ok(true) => queue.costs.synced_all(began.elapsed(), self.now_ms()),
                 Ok(false) | Err(_) => queue.each_only = true,

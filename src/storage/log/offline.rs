@@ -18,12 +18,13 @@ use super::wal::{self, Contents, Overlay, WalBounds};
 use super::walk::Extent;
 use crate::env::clock::Clock;
 use crate::env::disk::{Disk, DiskFile, OpenMode};
+use crate::env::sync::Mutex;
 use crate::types::{LeaderEpoch, Offset, PartitionIndex, TopicId, TopicPartition};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 /// The state of a log directory.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -90,7 +91,7 @@ impl OfflineLogs {
         let identified: Vec<_> = self.partitions.iter().filter_map(id_of).collect();
         let mut topics: BTreeMap<_, _> =
             identified.iter().map(|(id, name)| (*id, name.topic.clone())).collect();
-        for (name, stream) in &self.wal().streams {
+        for (name, stream) in &self.wal.lock().streams {
             topics.extend(TopicPartition::parse(name).map(|name| (stream.topic_id, name.topic)));
         }
         let present: BTreeSet<_> = self.partitions.iter().cloned().collect();
@@ -171,7 +172,7 @@ impl OfflineLogs {
     pub fn inspect(&self, name: &TopicPartition) -> Result<Inspection, Error> {
         let (dir, hints) = self.locate(name);
         let mut durable = self.shared.durable.get(key_of(hints.topic_id, &dir))?;
-        let overlay = match self.wal().streams.get(&name.to_string()) {
+        let overlay = match self.wal.lock().streams.get(&name.to_string()) {
             Some(stream) => wal::overlaid(&self.disk, &dir, stream, &mut durable)?,
             None => None,
         };
@@ -179,20 +180,21 @@ impl OfflineLogs {
         Ok(Inspection { is_missing: self.missing.contains_key(name), ..found })
     }
 
-    fn wal(&self) -> MutexGuard<'_, Contents> {
-        self.wal.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// The corrupt byte ranges of the write-ahead log, each with its file.
     pub fn wal_corruptions(&self) -> Vec<(PathBuf, Range<u64>)> {
-        self.wal().corruptions.iter().map(|one| (one.path.clone(), one.bytes.clone())).collect()
+        self.wal
+            .lock()
+            .corruptions
+            .iter()
+            .map(|one| (one.path.clone(), one.bytes.clone()))
+            .collect()
     }
 
     /// Replays the write-ahead log and empties it, as a start does.
     pub fn replay_wal(&self, clock: Arc<dyn Clock>) -> Result<(), Error> {
         let (env, dirs) = ((Arc::clone(&self.disk), clock), (&*self.data_dir, &*self.dir));
         Arc::clone(&self.shared).with_wal(env, dirs, WalBounds::NODE).clear_wal()?;
-        *self.wal() = Contents::default();
+        *self.wal.lock() = Contents::default();
         Ok(())
     }
 

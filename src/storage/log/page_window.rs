@@ -12,12 +12,13 @@
 //! - So does what one reader reads, while others read the same log elsewhere.
 //! - What is remembered is bounded, however small the pieces are.
 
+use crate::env::sync::Mutex;
 use crate::limits::wal::CACHED_AFTER_READ_BYTES;
 use crate::types::Offset;
 use std::collections::VecDeque;
 use std::ops::Range;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 /// The least that a piece counts for, so that there are not too many.
 const PIECE_BYTES_LEAST: u64 = 16 * 1024;
@@ -70,11 +71,6 @@ struct Reads {
 }
 
 impl Readers {
-    fn reads(&self) -> MutexGuard<'_, Reads> {
-        // No code that can panic runs under this lock.
-        self.reads.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// A reader was behind the tail cache.
     pub(super) fn note_read(&self) {
         self.cached_bytes_left.store(CACHED_AFTER_READ_BYTES, Ordering::Relaxed);
@@ -87,7 +83,7 @@ impl Readers {
     }
 
     fn note<F>(&self, piece: &Span<F>, now: u64) {
-        let mut reads = self.reads();
+        let mut reads = self.reads.lock();
         // Where a segment begins, the one before may have ended.
         let goes_on = piece.bytes.start == 0 || reads.next == (piece.base, piece.bytes.start);
         if !goes_on && reads.last.is_some() {
@@ -99,7 +95,7 @@ impl Readers {
 
     /// Whether somebody has read since, who may come to a piece that was written, or that another has read.
     fn want(&self, access: Access, since: u64) -> bool {
-        let reads = self.reads();
+        let reads = self.reads.lock();
         let last = match access {
             Access::Written => reads.last,
             Access::Read => reads.elsewhere,
@@ -150,7 +146,7 @@ impl<F: Clone> PageWindow<F> {
         readers: &Arc<Readers>,
     ) -> Vec<Span<F>> {
         // No code that can panic runs under this lock.
-        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.state.lock();
         let since = state.passed_bytes;
         if access == Access::Read {
             readers.note(&piece, since);
@@ -244,7 +240,7 @@ mod tests {
             let piece = Span { file: (), base: Offset(0), bytes: at..at + 1 };
             window.pass(piece, Read, &log);
         }
-        let state = window.state.lock().expect("lock");
+        let state = window.state.lock();
         let count = state.recent.len() as u64;
         assert!(count <= 2 * MIB / PIECE_BYTES_LEAST + 1, "{count}");
     }

@@ -13,6 +13,7 @@ use super::segment_files::SegmentFiles;
 use super::segments::Segments;
 use super::walk::{End, Extent, Item, Walker};
 use crate::env::disk::{Disk, DiskFile, OpenMode};
+use crate::env::sync::Mutex;
 use crate::limits::storage::{
     CORRUPT_BATCH_OFFSETS_MAX, QUARANTINE_BYTES_MAX, QUARANTINE_FILES_MAX,
 };
@@ -21,7 +22,7 @@ use crate::types::{Offset, TimestampMs};
 use std::io;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 /// Why bytes were quarantined, from the mildest reason to the gravest.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -201,16 +202,16 @@ impl Quarantine {
     }
 
     pub(super) fn files(&self) -> Vec<Quarantined> {
-        self.listing.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.listing.lock().clone()
     }
 
     fn publish(&self, files: Vec<Quarantined>) {
-        *self.listing.lock().unwrap_or_else(PoisonError::into_inner) = files;
+        *self.listing.lock() = files;
     }
 
     /// Lists the directory once, and afterwards forgets the files that an operator has removed.
     pub(super) fn refresh(&self) -> Result<(), Error> {
-        let mut is_listed = self.writer.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut is_listed = self.writer.lock();
         let mut files = self.known(&mut is_listed).map_err(Error::io(&self.dir))?;
         files.retain(|file| self.disk.exists(&file.path).unwrap_or(true));
         self.publish(files);
@@ -219,7 +220,7 @@ impl Quarantine {
 
     /// Gives the record of a loss a reason that health does not report.
     pub(super) fn acknowledge(&self, file: &Quarantined) -> io::Result<()> {
-        let _writer = self.writer.lock().unwrap_or_else(PoisonError::into_inner);
+        let _writer = self.writer.lock();
         let mut files = self.files();
         let Some(known) = files.iter_mut().find(|one| one.path == file.path) else { return Ok(()) };
         known.reason = Reason::Divergent;
@@ -292,7 +293,7 @@ impl Quarantine {
         (now, reason): (TimestampMs, Reason),
         pieces: &[(&impl Source, Range<u64>)],
     ) -> io::Result<()> {
-        let mut is_listed = self.writer.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut is_listed = self.writer.lock();
         let mut files = self.known(&mut is_listed)?;
         // Distinct times keep names distinct.
         let time = files.iter().map(|file| TimestampMs(file.time.0 + 1)).fold(now, Ord::max);

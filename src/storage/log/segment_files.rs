@@ -7,13 +7,14 @@ use super::stage::StagedFile;
 use super::unreadable::BadBlocks;
 use crate::env::disk::{Disk, DiskFile, OpenMode};
 use crate::env::spawn;
+use crate::env::sync::Mutex;
 use crate::limits::wal::SCRUB_KEEPS_CACHE_MS;
 use crate::types::{Offset, TimestampMs};
 use std::io;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 
 /// The pages that Linux handles as one are this large at most, on the machines that we know.
 const FOLIO_BYTES_MAX: u64 = 2 * 1024 * 1024;
@@ -87,7 +88,7 @@ impl SegmentFiles {
 
     pub(super) fn pinned(&self) -> Option<Arc<StagedFile>> {
         // No code that can panic runs under this lock.
-        self.pinned.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.pinned.lock().clone()
     }
 
     /// The log file, for reading. Its bad blocks read as corrupt bytes.
@@ -161,7 +162,7 @@ impl SegmentFiles {
     pub(super) fn pin(&self, file: Arc<dyn DiskFile>) -> Arc<StagedFile> {
         let stage = self.shared.wal.get().map(|wal| Arc::clone(&wal.stage));
         let file = StagedFile::new(file, stage);
-        *self.pinned.lock().unwrap_or_else(PoisonError::into_inner) = Some(Arc::clone(&file));
+        *self.pinned.lock() = Some(Arc::clone(&file));
         // What was opened for reading is not needed any more.
         self.shared.open_files.forget(self.id);
         file
@@ -179,7 +180,7 @@ impl SegmentFiles {
 
     /// Lets go of the log file.
     pub(super) fn unpin(&self) {
-        *self.pinned.lock().unwrap_or_else(PoisonError::into_inner) = None;
+        *self.pinned.lock() = None;
     }
 
     /// An index file, for reading.

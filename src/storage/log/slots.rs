@@ -6,12 +6,13 @@ use super::error::Error;
 use super::files;
 use super::flush::Group;
 use crate::env::disk::{Disk, DiskFile, OpenMode};
+use crate::env::sync::{Mutex, MutexGuard};
 use std::collections::BTreeMap;
 use std::fmt::Debug;
 use std::io;
 use std::ops::RangeBounds;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 /// Divides a sector, so that an entry is never torn.
 const ENTRY_BYTES: usize = 64;
@@ -86,7 +87,7 @@ impl<R: Row> Slots<R> {
     }
 
     fn table(&self) -> Result<MutexGuard<'_, Table<R>>, Error> {
-        let mut table = self.table.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut table = self.table.lock();
         if !table.is_loaded {
             let bytes = self.read()?;
             table.is_unreadable = bytes.is_none();

@@ -7,11 +7,12 @@
 //!
 //! Invariant: a queue holds a gapless run of batches up to the end of its log, or nothing.
 
+use crate::env::sync::Mutex;
 use crate::types::Offset;
 use bytes::Bytes;
 use smallvec::SmallVec;
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 
 const LINEAR_SEARCH_MAX: usize = 4;
 
@@ -30,11 +31,6 @@ struct Chunk {
 pub(super) struct Tail(Mutex<VecDeque<Chunk>>);
 
 impl Tail {
-    fn chunks(&self) -> MutexGuard<'_, VecDeque<Chunk>> {
-        // No code that can panic runs under this lock.
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// The batches from the one that holds `from`, while they end before `upto` and fit into
     /// `bytes_max`; the first is taken whatever its size if `at_least_one`. `None` when the cache
     /// does not reach back to `from`.
@@ -45,7 +41,7 @@ impl Tail {
         bytes_max: usize,
         at_least_one: bool,
     ) -> Option<Batches> {
-        let chunks = self.chunks();
+        let chunks = self.0.lock();
         if chunks.front().is_none_or(|first| first.base > from) {
             return None;
         }
@@ -71,7 +67,7 @@ impl Tail {
 
     /// Drops what begins at `end` or later.
     pub(super) fn truncate(&self, end: Offset) {
-        let mut chunks = self.chunks();
+        let mut chunks = self.0.lock();
         while chunks.back().is_some_and(|chunk| chunk.last >= end) {
             chunks.pop_back();
         }
@@ -79,18 +75,18 @@ impl Tail {
 
     /// Drops what ends before `start`.
     pub(super) fn drop_before(&self, start: Offset) {
-        let mut chunks = self.chunks();
+        let mut chunks = self.0.lock();
         while chunks.front().is_some_and(|chunk| chunk.last < start) {
             chunks.pop_front();
         }
     }
 
     fn push(&self, chunk: Chunk) {
-        self.chunks().push_back(chunk);
+        self.0.lock().push_back(chunk);
     }
 
     fn evict(&self, last: Offset) {
-        let mut chunks = self.chunks();
+        let mut chunks = self.0.lock();
         while chunks.front().is_some_and(|chunk| chunk.last <= last) {
             chunks.pop_front();
         }
@@ -153,7 +149,7 @@ impl TailBudget {
     }
 
     pub(super) fn bytes(&self) -> usize {
-        self.queue.lock().unwrap_or_else(PoisonError::into_inner).bytes
+        self.queue.lock().bytes
     }
 
     /// Adds one appended batch to its log's tail, and drops the oldest of all logs where the
@@ -181,7 +177,7 @@ impl TailBudget {
     fn enqueue(&self, pushed: Pushed) {
         let mut evicted = SmallVec::<[_; 4]>::new();
         {
-            let mut queue = self.queue.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut queue = self.queue.lock();
             queue.bytes += pushed.bytes;
             queue.pushed.push_back(pushed);
             while queue.bytes > self.bytes_max
@@ -197,7 +193,7 @@ impl TailBudget {
     pub(super) fn age(&self) {
         loop {
             // One at a time, since every append needs this lock.
-            let mut queue = self.queue.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut queue = self.queue.lock();
             let Some(oldest) = (queue.old > 0).then(|| queue.pop()).flatten() else {
                 queue.old = queue.pushed.len();
                 return shrink(&mut queue.pushed);
@@ -227,7 +223,7 @@ mod tests {
         push(1000);
         budget.age();
         assert_eq!((has(999), has(1000), budget.bytes()), (false, true, 1 + OVERHEAD_BYTES));
-        assert!(tail.chunks().capacity() <= 16);
+        assert!(tail.0.lock().capacity() <= 16);
     }
 
     #[test]

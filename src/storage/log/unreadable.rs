@@ -8,17 +8,14 @@
 use super::error::is_shortage;
 use super::read_only::{ReadOnly, View};
 use crate::env::disk::DiskFile;
+use crate::env::sync::Mutex;
 use crate::limits::storage::{BAD_BLOCK_BYTES, BAD_RANGES_MAX, READ_ERROR_LOGS_MAX};
 use std::collections::BTreeSet;
 use std::io;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
 
 /// The directories in which a read has failed since the node started.
 #[derive(Debug, Default)]
@@ -27,14 +24,14 @@ pub(super) struct ReadErrors(Mutex<BTreeSet<String>>);
 impl ReadErrors {
     pub(super) fn note(&self, file: &Path, error: &io::Error) {
         let dir = file.parent().and_then(Path::file_name).unwrap_or_default().to_string_lossy();
-        let mut dirs = lock(&self.0);
+        let mut dirs = self.0.lock();
         if dirs.len() < READ_ERROR_LOGS_MAX && dirs.insert(dir.into_owned()) {
             purlin_base::error!(path = %file.display(), %error, "a read failed; check the disk");
         }
     }
 
     pub(super) fn dirs(&self) -> Vec<String> {
-        lock(&self.0).iter().cloned().collect()
+        self.0.lock().iter().cloned().collect()
     }
 }
 
@@ -72,20 +69,20 @@ impl BadBlocks {
     }
 
     pub(super) fn ranges(&self) -> Vec<Range<u64>> {
-        lock(&self.ranges).clone()
+        self.ranges.lock().clone()
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        lock(&self.ranges).is_empty()
+        self.ranges.lock().is_empty()
     }
 
     pub(super) fn overlaps(&self, bytes: &Range<u64>) -> bool {
-        lock(&self.ranges).iter().any(|bad| bad.start < bytes.end && bytes.start < bad.end)
+        self.ranges.lock().iter().any(|bad| bad.start < bytes.end && bytes.start < bad.end)
     }
 
     /// Fails if a block was unreadable, for callers that must not act without it.
     pub(super) fn check(&self) -> io::Result<()> {
-        lock(&self.ranges).first().map_or(Ok(()), |bad| {
+        self.ranges.lock().first().map_or(Ok(()), |bad| {
             Err(io::Error::other(format!("bytes {} to {} cannot be read", bad.start, bad.end)))
         })
     }
@@ -99,11 +96,11 @@ impl BadBlocks {
     }
 
     pub(super) fn clear(&self) {
-        lock(&self.ranges).clear();
+        self.ranges.lock().clear();
     }
 
     fn add(&self, bytes: Range<u64>) {
-        let mut ranges = lock(&self.ranges);
+        let mut ranges = self.ranges.lock();
         if ranges.iter().any(|bad| bad.start <= bytes.start && bytes.end <= bad.end) {
             return;
         }

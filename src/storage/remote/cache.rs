@@ -7,6 +7,7 @@
 //!   and do not evict each other's downloads.
 
 use super::Error;
+use crate::env::sync::Mutex;
 use crate::limits::remote::{
     CACHE_HOLD_MS, CACHE_IDLE_MS, CACHED_BYTES_MIN, DOWNLOADS_MAX, FAILURE_MS, LOAD_WAIT_MS,
     LOADS_MAX, ROOM_WAIT_MS, SLICE_IDLE_MS,
@@ -14,7 +15,7 @@ use crate::limits::remote::{
 use crate::types::TopicId;
 use crate::types::tier::ObjectId;
 use std::collections::{BTreeMap, HashMap};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Notify, Semaphore, watch};
 use tokio::time::{Instant, timeout, timeout_at};
@@ -155,24 +156,20 @@ impl<T> Default for Cache<T> {
 }
 
 impl<T> Cache<T> {
-    fn lock(&self) -> MutexGuard<'_, State<T>> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     pub(super) fn bytes(&self) -> u64 {
-        self.lock().used
+        self.state.lock().used
     }
 
     /// Sets the limit, and forgets old failures.
     pub(super) fn maintain(&self, capacity: u64) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         state.capacity = capacity;
         state.make_room(0);
         state.failed.retain(|_, (_, at)| at.elapsed() < Duration::from_millis(FAILURE_MS));
     }
 
     pub(super) fn drop_idle(&self) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         let is_idle = |(rank, key): &(&Rank, &Key)| {
             let ms = if rank.is_unread && key.3.is_some() { SLICE_IDLE_MS } else { CACHE_IDLE_MS };
             rank.used.elapsed() > Duration::from_millis(ms)
@@ -189,7 +186,7 @@ impl<T> Cache<T> {
         bytes: u64,
         start: impl FnOnce(Load<T>),
     ) -> Result<Arc<T>, Miss> {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         if let Some(value) = state.touch(key, true) {
             return Ok(value);
         }
@@ -212,12 +209,12 @@ impl<T> Cache<T> {
     }
 
     pub(super) fn has(&self, key: &Key) -> bool {
-        self.lock().slots.contains_key(key)
+        self.state.lock().slots.contains_key(key)
     }
 
     /// Whether [`Self::get`] would start no download.
     pub(super) fn knows(&self, key: &Key) -> bool {
-        let state = self.lock();
+        let state = self.state.lock();
         state.slots.contains_key(key)
             || state.loading.contains_key(key)
             || state.failure(key).is_some()
@@ -225,27 +222,27 @@ impl<T> Cache<T> {
 
     /// Whether so many more unread bytes stay within `limit`. Half of the cache is kept for demand.
     pub(super) fn may_speculate(&self, bytes: u64, limit: u64) -> bool {
-        let state = self.lock();
+        let state = self.state.lock();
         state.wanted + bytes <= limit.min(state.capacity / 2)
             && state.loading.len() < DOWNLOADS_MAX / 2
     }
 
     /// Lets other items replace one whose reader has finished.
     pub(super) fn release(&self, key: Key) {
-        self.lock().touch(key, false);
+        self.state.lock().touch(key, false);
         self.freed.notify_one();
     }
 
     /// Adds an item that this node wrote, if there is space.
     pub(super) fn insert(&self, key: Key, value: T, bytes: u64) {
-        let (mut state, bytes) = (self.lock(), bytes.max(CACHED_BYTES_MIN));
+        let (mut state, bytes) = (self.state.lock(), bytes.max(CACHED_BYTES_MIN));
         if state.make_room(bytes) {
             state.put(key, Arc::new(value), bytes, Instant::now(), false);
         }
     }
 
     pub(super) fn remove(&self, key: &Key) {
-        self.lock().take(key);
+        self.state.lock().take(key);
     }
 }
 
@@ -280,7 +277,7 @@ impl<T> Load<T> {
     }
 
     fn reserve(&mut self) -> bool {
-        let mut state = self.cache.lock();
+        let mut state = self.cache.state.lock();
         self.is_reserved = state.make_room(self.bytes);
         state.used += u64::from(self.is_reserved) * self.bytes;
         self.is_reserved
@@ -289,7 +286,7 @@ impl<T> Load<T> {
 
 impl<T> Drop for Load<T> {
     fn drop(&mut self) {
-        let mut state = self.cache.lock();
+        let mut state = self.cache.state.lock();
         state.used -= u64::from(self.is_reserved) * self.bytes;
         state.wanted -= speculative(&self.key, self.bytes);
         match self.outcome.take() {

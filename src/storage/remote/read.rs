@@ -10,6 +10,7 @@ use super::store::Usage;
 use super::{Counts, Entry, Error, Home, Manifest, Miss, Objects, Store, slice};
 use crate::bucket::{Bucket, ConnectOptions};
 use crate::env::spawn;
+use crate::env::sync::Mutex;
 use crate::limits::remote::{
     INDEX_CACHE_BYTES_MIN, READ_AHEAD_BLOCKS_MAX, SLICE_BYTES_MIN, SLOW_AHEAD_BYTES_MAX,
 };
@@ -18,7 +19,7 @@ use crate::types::tier::{Pointer, TierSettings};
 use crate::types::{Offset, PartitionIndex, ProducerId, TopicId};
 use bytes::Bytes;
 use std::ops::Range;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use tokio::runtime::Handle;
 
 /// A decoded page is about this many times as large as its object.
@@ -53,7 +54,7 @@ pub struct Remote {
 impl Remote {
     pub fn connect(&self, bucket: Bucket, options: ConnectOptions, runtime: Handle) -> Store {
         let store = Store::new(bucket, options, Arc::clone(&self.usage));
-        *self.link.lock().unwrap_or_else(PoisonError::into_inner) = Some((store.clone(), runtime));
+        *self.link.lock() = Some((store.clone(), runtime));
         store
     }
 
@@ -64,11 +65,7 @@ impl Remote {
         self.pages.maintain((settings.cache_bytes / 8).max(INDEX_CACHE_BYTES_MIN));
         self.blocks.maintain(settings.cache_bytes);
         self.blocks.drop_idle();
-        self.readers().drop_idle();
-    }
-
-    fn readers(&self) -> MutexGuard<'_, Readers> {
-        self.readers.lock().unwrap_or_else(PoisonError::into_inner)
+        self.readers.lock().drop_idle();
     }
 
     pub fn counts(&self) -> Counts {
@@ -78,7 +75,7 @@ impl Remote {
 
     /// The store, and the runtime for its requests.
     pub fn link(&self) -> Result<(Store, Handle), Error> {
-        let link = self.link.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let link = self.link.lock().clone();
         link.ok_or_else(|| Error::Unavailable("this node has no access to the bucket".to_owned()))
     }
 }
@@ -194,18 +191,18 @@ impl Source {
 
     fn mark_before(&self, entry: &Entry, offset: Offset) -> Mark {
         let known =
-            self.remote.readers().of(self.topic, self.index).before(self.key(entry), offset);
+            self.remote.readers.lock().of(self.topic, self.index).before(self.key(entry), offset);
         known.unwrap_or(Mark { offset: entry.start, position: 0 })
     }
 
     fn note_mark(&self, entry: &Entry, mark: Mark) {
         if u64::from(mark.position) < entry.bytes {
-            self.remote.readers().of(self.topic, self.index).note(self.key(entry), mark);
+            self.remote.readers.lock().of(self.topic, self.index).note(self.key(entry), mark);
         }
     }
 
     fn recent_bytes(&self) -> u64 {
-        self.remote.readers().of(self.topic, self.index).recent_bytes()
+        self.remote.readers.lock().of(self.topic, self.index).recent_bytes()
     }
 
     /// The block or the slice that holds `offset`.
@@ -293,7 +290,7 @@ impl Source {
             // If the block is evicted, its reader needs only the rest.
             self.note_mark(&entry, Mark { offset: next, position: taken.end as u32 });
         }
-        self.remote.readers().of(self.topic, self.index).served(taken.len() as u64);
+        self.remote.readers.lock().of(self.topic, self.index).served(taken.len() as u64);
         // A reader of a single record should not cause more downloads.
         if cached.ahead > 1 || u64::from(key.3.unwrap_or(0)) + taken.end as u64 > entry.bytes / 2 {
             self.read_ahead(entry.end..offsets.end, cached.ahead);

@@ -3,6 +3,7 @@
 use super::pace::Pace;
 use super::{Entry, Error, Home, Manifest};
 use crate::bucket::{Bucket, ConnectOptions};
+use crate::env::sync::Mutex;
 use crate::limits::remote::{
     ATTACHED_URLS_MAX, DELETE_BATCH, HEAD_BYTES_MAX, OBJECT_BYTES_MAX, REQUEST_BYTES_PER_MS_MIN,
     REQUEST_MS, SINGLE_LOOKUPS_MAX,
@@ -13,7 +14,7 @@ use futures::TryStreamExt as _;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, ErrorKind};
 use std::ops::Range;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// A node's use of the remote tier since its start. Retries of the store's client do not count.
@@ -40,7 +41,7 @@ pub(super) struct Usage {
 
 impl Usage {
     pub(super) fn count<T>(&self, change: impl FnOnce(&mut Counts) -> T) -> T {
-        change(&mut self.counts.lock().unwrap_or_else(PoisonError::into_inner))
+        change(&mut self.counts.lock())
     }
 }
 
@@ -76,7 +77,7 @@ impl Store {
     /// The store that has the objects of `home`.
     pub fn of(&self, home: &Home) -> Result<Self, Error> {
         let Some(url) = &home.url else { return Ok(self.clone()) };
-        let mut others = self.others.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut others = self.others.lock();
         if !others.contains_key(url) {
             let bucket = Bucket::open(url, self.options).map_err(Error::Unavailable)?;
             if others.len() == ATTACHED_URLS_MAX {

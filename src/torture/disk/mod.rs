@@ -27,11 +27,12 @@ mod content;
 mod mount;
 mod volume;
 
+use crate::env::sync::{Mutex, MutexGuard};
 use mount::Served;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 use volume::Volume;
 
@@ -60,7 +61,7 @@ type Shared = Arc<Mutex<Volume>>;
 
 fn lock(volume: &Shared) -> MutexGuard<'_, Volume> {
     // A panic elsewhere has failed the test; the volume itself is never half changed.
-    volume.lock().unwrap_or_else(PoisonError::into_inner)
+    volume.lock()
 }
 
 /// What a disk below a real file system writes whole or not at all.

@@ -3,6 +3,7 @@
 use super::volume::{Attributes, ROOT};
 use super::{Shared, lock};
 use crate::env::spawn;
+use crate::env::sync::Mutex;
 use fuser::{
     BsdFileFlags, Errno, FileAttr, FileHandle, FileType, Filesystem, FopenFlags, Generation,
     INodeNo, LockOwner, OpenFlags, RenameFlags, ReplyAttr, ReplyCreate, ReplyData, ReplyDirectory,
@@ -12,7 +13,7 @@ use fuser::{
 use std::collections::HashMap;
 use std::ffi::{OsStr, OsString};
 use std::io;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 /// How long the kernel may keep what it was told: only it changes anything.
@@ -314,7 +315,7 @@ impl Filesystem for Served {
     fn opendir(&self, _: &Request, ino: INodeNo, _: OpenFlags, reply: ReplyOpen) {
         match lock(&self.volume).list(ino.0) {
             Ok(names) => {
-                let mut lists = self.lists.lock().unwrap_or_else(PoisonError::into_inner);
+                let mut lists = self.lists.lock();
                 lists.next += 1;
                 let handle = lists.next;
                 lists.open.insert(handle, names);
@@ -332,7 +333,7 @@ impl Filesystem for Served {
         offset: u64,
         mut reply: ReplyDirectory,
     ) {
-        let lists = self.lists.lock().unwrap_or_else(PoisonError::into_inner);
+        let lists = self.lists.lock();
         let Some(names) = lists.open.get(&fh.0) else { return reply.error(Errno::EBADF) };
         // Nobody asks for the parent's number.
         let dots = [(OsString::from("."), ino.0, true), (OsString::from(".."), ROOT, true)];
@@ -346,7 +347,7 @@ impl Filesystem for Served {
     }
 
     fn releasedir(&self, _: &Request, _: INodeNo, fh: FileHandle, _: OpenFlags, reply: ReplyEmpty) {
-        self.lists.lock().unwrap_or_else(PoisonError::into_inner).open.remove(&fh.0);
+        self.lists.lock().open.remove(&fh.0);
         reply.ok();
     }
 

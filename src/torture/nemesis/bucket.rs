@@ -4,11 +4,12 @@
 
 use super::{Nemesis, Scenario, take};
 use crate::env::rng::Seeded;
+use crate::env::sync::Mutex;
 use crate::torture::check::REACHED;
 use crate::torture::s3::Action;
 use crate::torture::site::access_key;
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 const ACTIONS: [(&str, Action); 7] = [
@@ -58,7 +59,7 @@ impl Nemesis {
         let state = Mutex::new((Seeded::new(chance.next_u64()), BTreeSet::new()));
         let bucket = self.site.bucket.as_ref().expect("invariant: this fault needs a bucket");
         bucket.set_rule(move |request| {
-            let (chance, methods) = &mut *state.lock().unwrap_or_else(PoisonError::into_inner);
+            let (chance, methods) = &mut *state.lock();
             let is_hit = key.as_ref().is_none_or(|key| *key == request.access_key)
                 && request.key.contains(part)
                 && (!is_download || request.method == "GET")

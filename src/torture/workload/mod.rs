@@ -59,11 +59,12 @@ use crate::client::admin::NewTopic;
 use crate::client::{Address, Admin, Cluster, ClusterOptions, Error, Security};
 use crate::env::rng::{self, Seeded};
 use crate::env::spawn;
+use crate::env::sync::Mutex;
 use crate::protocol::messages::consumer_group_heartbeat::ConsumerGroupHeartbeatRequest;
 use crate::types::NodeId;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tokio::task::JoinHandle;
 
@@ -244,11 +245,11 @@ impl World {
 
     /// How a client connects that starts now.
     fn security(&self) -> Security {
-        self.security.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.security.lock().clone()
     }
 
     pub(super) fn set_security(&self, security: Security) {
-        *self.security.lock().unwrap_or_else(PoisonError::into_inner) = security;
+        *self.security.lock() = security;
     }
 
     /// Records something for the judge of a routine run.

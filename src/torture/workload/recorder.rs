@@ -1,9 +1,9 @@
 //! Takes down what happens, in the order in which it happens.
 
+use crate::env::sync::Mutex;
 use crate::env::usage;
 use crate::torture::history::{Action, Fault, Kind, Op, Process, Register, Step};
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 
 /// What a history may take at least, with what its judge makes of it, in bytes: a few minutes of the usual load.
@@ -35,11 +35,6 @@ impl Recorder {
         }
     }
 
-    fn lock(&self) -> MutexGuard<'_, Vec<Op>> {
-        // Nothing is ever half done under this lock.
-        self.ops.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Takes an entry down.
     pub(in crate::torture) fn note(
         &self,
@@ -55,7 +50,7 @@ impl Recorder {
             _ => 0,
         };
         self.bytes.fetch_add(ENTRY_BYTES + RECORD_BYTES * records as u64, Ordering::Relaxed);
-        let mut ops = self.lock();
+        let mut ops = self.ops.lock();
         // Read under the lock, so that times and places agree.
         let time_ns = u64::try_from(self.begun.elapsed().as_nanos()).unwrap_or(u64::MAX);
         let index = ops.len() as u64;
@@ -91,12 +86,12 @@ impl Recorder {
 
     /// Looks at what there is so far.
     pub(in crate::torture) fn look<T>(&self, look: impl FnOnce(&[Op]) -> T) -> T {
-        look(&self.lock())
+        look(&self.ops.lock())
     }
 
     /// All of it, at the end.
     pub(in crate::torture) fn take(&self) -> Vec<Op> {
-        std::mem::take(&mut *self.lock())
+        std::mem::take(&mut *self.ops.lock())
     }
 }
 

@@ -12,12 +12,13 @@ mod content;
 mod state;
 
 use super::disk::{DirEntry, Disk, DiskFile, DiskSpace, OpenMode};
+use crate::env::sync::{Mutex, MutexGuard};
 use state::{Fault, State};
 use std::fmt;
 use std::io;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 /// What kind of operation a fault waits for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -69,7 +70,7 @@ impl MemoryDisk {
         #[cfg(any(test, feature = "testing"))]
         super::spawn::assert_may_wait();
         // A test that panicked elsewhere has failed already; the state itself is never half done.
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// Changing operations so far: writes, syncs, cuts, and names made, moved or removed.

@@ -1,8 +1,9 @@
 //! Metadata: brokers, topics and who leads their partitions; and topics that come to be because
 //! somebody asked for them.
 
+use crate::env::sync::Mutex;
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use super::common::{self, CLUSTER_OPERATIONS, TOPIC_OPERATIONS};
@@ -294,7 +295,7 @@ impl AutoCreations {
     fn begin(broker: &Arc<Broker>, call: &Call, wanted: Vec<TopicName>) {
         let partitions = usize::try_from(broker.context.config.partitions_default()).unwrap_or(1);
         let fresh: Vec<TopicName> = {
-            let mut running = broker.auto_creations.lock();
+            let mut running = broker.auto_creations.0.lock();
             wanted
                 .into_iter()
                 .filter(|name| {
@@ -314,10 +315,6 @@ impl AutoCreations {
             create(&ends.broker, &ends.names, &session, client_id.as_deref()).await;
         });
     }
-
-    fn lock(&self) -> std::sync::MutexGuard<'_, BTreeSet<TopicName>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
 }
 
 /// Takes the names off the list, however the creation ends.
@@ -328,7 +325,7 @@ struct Ends {
 
 impl Drop for Ends {
     fn drop(&mut self) {
-        let mut running = self.broker.auto_creations.lock();
+        let mut running = self.broker.auto_creations.0.lock();
         for name in &self.names {
             running.remove(name);
         }

@@ -1,14 +1,14 @@
 //! What validation asks the leader about an id, and the answers that a node keeps.
 
-use super::lock;
 use crate::coordinator::schemas::subject::Name;
 use crate::coordinator::schemas::{Error, SchemaEntry, Store, code};
+use crate::env::sync::Mutex;
 use crate::limits::registry::{KNOWN_BYTES_MAX, KNOWN_IDS_MAX, REVALIDATE_MS, SUBJECTS_PER_ID_MAX};
 use crate::registry::leader::Bundle;
 use crate::schema::{Guid, Schema, SchemaId};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeSet, HashMap};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -113,7 +113,7 @@ struct Entries {
 impl Cache {
     /// An entry, and whether the caller must check it again. Only one caller at a time has to.
     pub(super) fn get(&self, lookup: &Lookup) -> Option<(Arc<Known>, bool)> {
-        let mut entries = lock(&self.0);
+        let mut entries = self.0.lock();
         let (known, checked) = entries.known.get_mut(lookup)?;
         let is_due = checked.elapsed() >= Duration::from_millis(REVALIDATE_MS);
         if is_due {
@@ -123,7 +123,7 @@ impl Cache {
     }
 
     pub(super) fn insert(&self, lookup: Lookup, known: Arc<Known>) {
-        let mut entries = lock(&self.0);
+        let mut entries = self.0.lock();
         entries.remove(&lookup);
         if entries.known.len() >= KNOWN_IDS_MAX || entries.bytes + known.bytes() > KNOWN_BYTES_MAX {
             *entries = Entries::default();
@@ -133,7 +133,7 @@ impl Cache {
     }
 
     pub(super) fn forget(&self, lookup: &Lookup) {
-        lock(&self.0).remove(lookup);
+        self.0.lock().remove(lookup);
     }
 }
 

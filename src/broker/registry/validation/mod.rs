@@ -12,6 +12,7 @@ use super::Registry;
 use super::forward::{Call, timed_out};
 use super::route::Needs;
 use crate::coordinator::schemas::Error;
+use crate::env::sync::Mutex;
 use crate::env::usage;
 use crate::kafka::Decoder;
 use crate::kafka::Rejection;
@@ -27,8 +28,8 @@ use crate::types::{LeaderEpoch, ProducerEpoch, ProducerId, TopicPartition};
 use cache::{Cache, Known};
 use scan::{Missing, Scan};
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use tokio::time::Instant;
@@ -48,10 +49,6 @@ pub(super) struct Validator {
     paused: Mutex<Option<(Instant, Error)>>,
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 impl Registry {
     pub(super) async fn validate_batch(
         &self,
@@ -68,7 +65,7 @@ impl Registry {
         };
         let sequence = header.base_sequence.0;
         let awaited = {
-            let postponed = lock(&self.validator.postponed);
+            let postponed = self.validator.postponed.lock();
             if postponed.is_empty() { None } else { postponed.get(&writer()).copied() }
         };
         let result = match awaited {
@@ -85,13 +82,13 @@ impl Registry {
         };
         self.status.batches[outcome].fetch_add(1, Relaxed);
         if matches!(result, Err(Rejection::Unavailable(_))) && header.has_producer() {
-            let mut postponed = lock(&self.validator.postponed);
+            let mut postponed = self.validator.postponed.lock();
             if postponed.len() >= POSTPONED_MAX {
                 postponed.pop_first();
             }
             postponed.insert(writer(), awaited.map_or(sequence, |first| first.min(sequence)));
         } else if awaited == Some(sequence) {
-            lock(&self.validator.postponed).remove(&writer());
+            self.validator.postponed.lock().remove(&writer());
         }
         result
     }
@@ -165,7 +162,7 @@ impl Registry {
                 (Err(error), _) if error.status() >= 500 => {
                     self.status.note(Some(&error));
                     let until = Instant::now() + Duration::from_millis(VALIDATION_PAUSE_MS);
-                    lock(&self.validator.paused).get_or_insert((until, error.clone()));
+                    self.validator.paused.lock().get_or_insert((until, error.clone()));
                     return Err(error);
                 }
                 (Err(error), _) => {
@@ -189,7 +186,7 @@ impl Registry {
 
     async fn ask(&self, lookup: Lookup, deadline: Instant) -> Result<Found, Error> {
         {
-            let mut paused = lock(&self.validator.paused);
+            let mut paused = self.validator.paused.lock();
             paused.take_if(|(until, _)| *until <= Instant::now());
             if let Some((_, error)) = &*paused {
                 return Err(error.clone());

@@ -5,6 +5,7 @@ use super::met::{Event, Member};
 use crate::cli::dev::serve::Report;
 use crate::env::rng::Seeded;
 use crate::env::shutdown::Shutdown;
+use crate::env::sync::Mutex;
 use crate::node::throwaway::{Interest, Tap, TappedConnection};
 use crate::protocol::header::{decode_request, decode_response};
 use crate::protocol::messages::{
@@ -18,8 +19,8 @@ use crate::protocol::messages::{
 use crate::protocol::{ApiKey, ErrorCode, Message as _, Reader, Request, RequestHeader, Writer};
 use bytes::Bytes;
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 /// The APIs that move records or offsets. A lost join would only stall a group for a session timeout, and a
@@ -79,13 +80,9 @@ impl NodeTap {
         Self(Mutex::new(schedule))
     }
 
-    fn schedule(&self) -> MutexGuard<'_, Schedule> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// False if another connection has taken this turn meanwhile.
     fn take_turn(&self, slot: usize) -> bool {
-        let mut schedule = self.schedule();
+        let mut schedule = self.0.lock();
         let is_due = schedule.is_due(slot);
         if is_due {
             schedule.postpone(slot);
@@ -122,7 +119,7 @@ impl TappedConnection for Client {
             Report::Seen(Event::Connected).print();
         }
         let slot = LOSABLE.iter().position(|it| *it == api);
-        let slot = slot.filter(|slot| self.tap.schedule().is_due(*slot));
+        let slot = slot.filter(|slot| self.tap.0.lock().is_due(*slot));
         let (tap, client, version) = (Arc::clone(&self.tap), client.to_owned(), header.api_version);
         let inspect = move |response| {
             let mut exchange = Exchange { version, body, response, errors: Vec::new() };

@@ -7,7 +7,6 @@ use crate::connect::file::found::Found;
 use crate::connect::file::names::{self, Entry};
 use crate::connect::file::position::{Mark, Position};
 use crate::connect::file::tail::Stamp;
-use crate::connect::report::lock;
 use crate::limits::connect as limits;
 use std::collections::BTreeSet;
 use std::fs::File;
@@ -27,7 +26,7 @@ impl Follower {
             }
         }
         let mut unknown: Vec<(String, Archive)> = {
-            let (committed, mut open) = (self.committed.borrow(), lock(&self.open_files));
+            let (committed, mut open) = (self.committed.borrow(), self.open_files.lock());
             open.archives.retain(|key, _| !committed.contains_key(key));
             let attached: BTreeSet<&String> =
                 self.tails.values().filter_map(|tail| tail.archive.as_ref()).collect();
@@ -59,7 +58,7 @@ impl Follower {
     fn hold_archive(&mut self, entry: &Entry) -> Result<(), String> {
         let Ok(metadata) = entry.location().metadata() else { return Ok(()) };
         let key = archive::key(&metadata);
-        let is_open = lock(&self.open_files).archives.contains_key(&key);
+        let is_open = self.open_files.lock().archives.contains_key(&key);
         if let Some(listed_at) = self.archives.get_mut(&key) {
             *listed_at = Instant::now();
         } else if self.history != History::None {
@@ -69,7 +68,7 @@ impl Follower {
         } else if !is_open
             && let Some(archive) = Archive::open(entry).map_err(|error| error.to_string())?
         {
-            lock(&self.open_files).archives.entry(archive.key()).or_insert(archive);
+            self.open_files.lock().archives.entry(archive.key()).or_insert(archive);
         }
         Ok(())
     }

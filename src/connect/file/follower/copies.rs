@@ -7,7 +7,6 @@ use crate::connect::file::found::Found;
 use crate::connect::file::names::{self, Entry};
 use crate::connect::file::position::{self, FileId, Mark};
 use crate::connect::file::tail::Stamp;
-use crate::connect::report::lock;
 use std::collections::BTreeMap;
 use std::io;
 use std::os::unix::fs::MetadataExt as _;
@@ -94,7 +93,7 @@ impl Follower {
             kept.retain(|other| Some(other.id()) != id);
             match id.zip(position) {
                 Some((id, position)) => {
-                    lock(&self.open_files).followed.remove(&id);
+                    self.open_files.lock().followed.remove(&id);
                     self.changes.insert(id.key(), None);
                     self.follow(found, position);
                 }

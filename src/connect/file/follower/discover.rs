@@ -6,7 +6,6 @@ use crate::connect::file::found::{Found, Handle};
 use crate::connect::file::names::{self, Entry};
 use crate::connect::file::position::{FileId, Position};
 use crate::connect::file::{directory_of, failure};
-use crate::connect::report::lock;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::io;
@@ -29,7 +28,7 @@ impl Follower {
     /// Reopens the files of the last attempt, and those that were renamed while no instance ran.
     pub(super) fn resume(&mut self) -> Result<(), Error> {
         {
-            let mut open = lock(&self.open_files);
+            let mut open = self.open_files.lock();
             let mut followed = std::mem::take(&mut open.followed);
             open.waiting.append(&mut followed);
         }
@@ -67,7 +66,7 @@ impl Follower {
 
     /// The files that were opened for this follower.
     fn take_waiting(&mut self) -> Result<Vec<Found>, Error> {
-        let waiting = std::mem::take(&mut lock(&self.open_files).waiting);
+        let waiting = std::mem::take(&mut self.open_files.lock().waiting);
         let inspect = |handle: Handle| {
             let path = handle.entry.path.clone();
             Found::new(handle).map_err(|error| failure("read", &path, &error))
@@ -158,7 +157,7 @@ impl Follower {
             {
                 tail.path.clone_from(&entry.path);
                 self.changes.extend([tail.store()]);
-                if let Some(handle) = lock(&self.open_files).followed.get_mut(&tail.id) {
+                if let Some(handle) = self.open_files.lock().followed.get_mut(&tail.id) {
                     handle.entry = entry.clone();
                 }
             }

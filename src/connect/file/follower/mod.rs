@@ -22,12 +22,13 @@ use super::{archive, failure};
 use crate::connect::connector::{Batch, PositionChanges, Positions};
 use crate::connect::error::Error;
 use crate::connect::record::Record;
-use crate::connect::report::{Report, lock};
+use crate::connect::report::Report;
+use crate::env::sync::Mutex;
 use crate::limits::connect as limits;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::watch;
 
@@ -288,7 +289,7 @@ impl Follower {
         report.set_lag_bytes(self.tails.values().map(Tail::unread_bytes).sum());
         report.set_gauge("open_files", "Files that the source follows", self.tails.len() as u64);
         self.scan_due = keeper::next_scan(started);
-        lock(&self.open_files).scan_due = Some(self.scan_due);
+        self.open_files.lock().scan_due = Some(self.scan_due);
         Ok(())
     }
 
@@ -330,7 +331,7 @@ impl Follower {
     fn follow(&mut self, found: Found, position: Position) {
         // An archive is unpacked again after an outage, and then finds its position by content.
         if !found.is_unpacked {
-            lock(&self.open_files).followed.insert(found.id(), found.handle.clone());
+            self.open_files.lock().followed.insert(found.id(), found.handle.clone());
         }
         let mut tail = Tail::new(found, position);
         let (key, json) = tail.store();
@@ -355,7 +356,7 @@ impl Follower {
         drop(committed);
         for id in finished {
             let Some(mut tail) = self.tails.remove(&id) else { continue };
-            lock(&self.open_files).followed.remove(&id);
+            self.open_files.lock().followed.remove(&id);
             if let Some(key) = tail.archive.take() {
                 self.skip_archive(key, &tail.path);
             }

@@ -11,9 +11,9 @@ use crate::schema_client::{self as schemas, Registry};
 use crate::security::access::{Operation, Resource, ResourceType};
 use crate::typed::{Decoded, Decoder, NumberFormats, Numbers, Part, Written};
 
+use crate::env::sync::Mutex;
 use serde::Serialize;
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 /// The schema of a decoded key or value.
@@ -120,7 +120,7 @@ impl<'a> Decoding<'a> {
             return None;
         }
         let late = || Some(Err("the schema registry did not respond in time".to_owned()));
-        let (begun, left) = (Instant::now(), NODE_WAIT.saturating_sub(self.lock().wasted));
+        let (begun, left) = (Instant::now(), NODE_WAIT.saturating_sub(self.state.lock().wasted));
         if left.is_zero() {
             return late();
         }
@@ -129,7 +129,7 @@ impl<'a> Decoding<'a> {
             Err(_) => late(),
         };
         if !matches!(outcome, Some(Ok(_))) {
-            self.lock().wasted += begun.elapsed();
+            self.state.lock().wasted += begun.elapsed();
         }
         outcome
     }
@@ -166,7 +166,7 @@ impl<'a> Decoding<'a> {
         id: SchemaId,
         format: Format,
     ) -> Result<Option<Origin>, schemas::Error> {
-        if let Some(known) = self.lock().origins.get(&(id, part.name())) {
+        if let Some(known) = self.state.lock().origins.get(&(id, part.name())) {
             return Ok(known.clone());
         }
         let (places, is_allowed) = match self.registry.places(id).await {
@@ -193,15 +193,11 @@ impl<'a> Decoding<'a> {
             subject: place.map(|(name, _)| name.clone()),
             version: place.map(|(_, version)| *version),
         });
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         if state.origins.len() >= DECODED_SCHEMAS_MAX {
             state.origins.clear();
         }
         state.origins.insert((id, part.name()), origin.clone());
         Ok(origin)
-    }
-
-    fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -9,7 +9,7 @@ use crate::env::spawn;
 use crate::limits::rebalance::{HEAL_STEP_MS, SIZES_AGE_MS_MAX};
 use crate::types::NodeId;
 use crate::types::rebalance::{DownNode, DownState, HealingStatus, NODE_TIMEOUT_CONFIG};
-use std::sync::{Arc, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::sleep;
 
@@ -18,7 +18,7 @@ const SIZES_AGE_MAX: Duration = Duration::from_millis(SIZES_AGE_MS_MAX);
 impl Rebalancer {
     /// Runs for one term of this controller.
     pub(super) async fn heal(&self) {
-        *self.healing() = HealingStatus::default();
+        *self.healing.lock() = HealingStatus::default();
         let (began, mut healer) = (RunningInstant::now(), Healer::default());
         let now_ms = || u64::try_from(began.elapsed().as_millis()).unwrap_or(u64::MAX);
         let mut sizes: Option<(RunningInstant, Arc<Sizes>)> = None;
@@ -99,7 +99,7 @@ impl Rebalancer {
     fn publish(&self, healer: &Healer) {
         let image = self.proposer.publisher.image();
         let (down, disks) = (healer.down_nodes(image.state()), healer.full_disks(image.state()));
-        let mut status = self.healing();
+        let mut status = self.healing.lock();
         for DownNode { node, state, .. } in &down {
             let is_known = status.down.iter().any(|old| (old.node, old.state) == (*node, *state));
             match state {
@@ -118,10 +118,6 @@ impl Rebalancer {
     fn timeout_setting(&self) -> Option<i64> {
         self.node.get()?.setting(NODE_TIMEOUT_CONFIG)?.trim().parse().ok()
     }
-
-    fn healing(&self) -> MutexGuard<'_, HealingStatus> {
-        self.healing.lock().unwrap_or_else(PoisonError::into_inner)
-    }
 }
 
 impl Handle {
@@ -133,7 +129,7 @@ impl Handle {
         if !rebalancer.proposer.leads() {
             return known;
         }
-        let HealingStatus { down, disks, .. } = rebalancer.healing().clone();
+        let HealingStatus { down, disks, .. } = rebalancer.healing.lock().clone();
         HealingStatus { down, disks, ..known }
     }
 

@@ -11,13 +11,14 @@ use super::{CLUSTER, Dice};
 use crate::env::clock::{Clock, ManualClock};
 use crate::env::disk_memory::MemoryDisk;
 use crate::env::spawn;
+use crate::env::sync::Mutex;
 use crate::metadata::state::{Command, features};
 use crate::rpc::{self, Alive, Disconnected, Identity, Payload};
 use crate::types::version::MetadataVersion;
 use crate::types::{DirectoryId, IncarnationId, NodeId, TimestampMs};
 use futures::future::BoxFuture;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::broadcast;
 
@@ -59,34 +60,30 @@ impl Mesh {
         })))
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Calls get lost, are made twice, are late, or are carried out without an answer.
     pub(super) fn make_noise(&self, seed: u64, percent: u64) {
-        self.state().noise = Some((Dice(seed), percent));
+        self.0.lock().noise = Some((Dice(seed), percent));
     }
 
     pub(super) fn quiet(&self) {
-        self.state().noise = None;
+        self.0.lock().noise = None;
     }
 
     pub(super) fn slow(&self, ms: u64) {
-        self.state().slow_ms = ms;
+        self.0.lock().slow_ms = ms;
     }
 
     pub(super) fn pieces(&self) -> u64 {
-        self.state().pieces
+        self.0.lock().pieces
     }
 
     pub(super) fn lose_piece_after(&self, count: u64) {
-        self.state().lose_piece_after = Some(count);
+        self.0.lock().lose_piece_after = Some(count);
     }
 
     /// Cuts a node off from all others, both ways, or heals it.
     pub(super) fn isolate(&self, node: NodeId, others: &[NodeId], isolated: bool) {
-        let mut state = self.state();
+        let mut state = self.0.lock();
         for other in others.iter().filter(|other| **other != node) {
             for way in [(node, *other), (*other, node)] {
                 if isolated {
@@ -100,7 +97,7 @@ impl Mesh {
 
     /// Takes a process off the network; all others hear that its connections were reset.
     fn remove(&self, address: &str) {
-        let mut state = self.state();
+        let mut state = self.0.lock();
         let Some((node, incarnation, _)) = state.running.remove(address) else { return };
         let lost =
             Disconnected { node, incarnation, rpc: address.to_owned(), class: rpc::Class::Raft };
@@ -131,7 +128,7 @@ struct Fate {
 impl Side {
     fn fate(&self, address: &str, call: Option<&RaftCall>) -> Result<Fate, rpc::Error> {
         let address = address.to_owned();
-        let mut state = self.mesh.state();
+        let mut state = self.mesh.0.lock();
         let Some((node, _, handle)) = state.running.get(&address).cloned() else {
             return Err(rpc::Error::Unreachable { address, reason: "refused".to_owned() });
         };
@@ -223,7 +220,7 @@ impl Peers for Side {
         address: &str,
         _: Duration,
     ) -> BoxFuture<'static, Result<(), rpc::Error>> {
-        let there = self.mesh.state().running.contains_key(address);
+        let there = self.mesh.0.lock().running.contains_key(address);
         let (address, reason) = (address.to_owned(), "refused".to_owned());
         let outcome = there.then_some(()).ok_or(rpc::Error::Unreachable { address, reason });
         Box::pin(async { outcome })
@@ -246,7 +243,7 @@ impl Peers for Side {
     fn probe(&self, address: &str) -> BoxFuture<'static, Alive> {
         let (this, address) = (self.clone(), address.to_owned());
         Box::pin(async move {
-            let state = this.mesh.state();
+            let state = this.mesh.0.lock();
             match state.running.get(&address) {
                 None => Alive::Refused,
                 Some((node, ..)) if state.cut.contains(&(this.own, *node)) => Alive::Unknown,
@@ -261,7 +258,7 @@ impl Peers for Side {
     }
 
     fn disconnections(&self) -> Option<broadcast::Receiver<Disconnected>> {
-        let mut state = self.mesh.state();
+        let mut state = self.mesh.0.lock();
         let news = state.news.entry(self.own).or_insert_with(|| broadcast::Sender::new(64));
         Some(news.subscribe())
     }
@@ -356,7 +353,7 @@ impl Node {
         options.peers = Arc::new(Side { mesh: mesh.clone(), own: self.id, caller });
         let handle = start(options).await?;
         let running = (self.id, self.incarnation(), handle.clone());
-        mesh.state().running.insert(self.address.clone(), running);
+        mesh.0.lock().running.insert(self.address.clone(), running);
         self.handle = Some(handle);
         Ok(())
     }

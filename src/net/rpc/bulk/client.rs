@@ -1,6 +1,7 @@
 //! The calling side: a caller writes its own request, and the connection's task reads the responses.
 
 use crate::env::alarm::Alarm;
+use crate::env::sync::Mutex;
 use crate::limits::RPC_BULK_CALLS_PER_CONNECTION_MAX as CALLS_MAX;
 use crate::rpc::live::OURS;
 use crate::rpc::service::{WireRequest, WireResponse};
@@ -9,7 +10,7 @@ use crate::rpc::transport::{End, Transport};
 use futures::{SinkExt as _, StreamExt as _};
 use std::fmt;
 use std::future::poll_fn;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::task::{Context, Poll, Waker};
 use tarpc::client::RpcError;
 use tarpc::{ClientMessage, Request, Response, context};
@@ -33,10 +34,6 @@ struct State<Req, Resp> {
     next_id: u64,
     alarm: Alarm,
     end: End,
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// Dropping it ends the connection.
@@ -74,7 +71,7 @@ impl<Req: WireRequest, Resp: WireResponse> Client<Req, Resp> {
             end: end.clone(),
         }));
         let client = Self { state: Arc::downgrade(&state), places: Semaphore::new(CALLS_MAX), end };
-        (client, poll_fn(move |cx| lock(&state).poll(cx)))
+        (client, poll_fn(move |cx| state.lock().poll(cx)))
     }
 
     pub(in crate::rpc) async fn call(
@@ -98,7 +95,7 @@ impl<Req: WireRequest, Resp: WireResponse> Client<Req, Resp> {
     }
 
     fn with<T>(&self, work: impl FnOnce(&mut State<Req, Resp>) -> T) -> Option<T> {
-        self.state.upgrade().map(|state| work(&mut lock(&state)))
+        self.state.upgrade().map(|state| work(&mut state.lock()))
     }
 }
 

@@ -1,9 +1,10 @@
 //! Which partitions of a fetch session have news.
 
+use crate::env::sync::Mutex;
 use crate::env::wakeups;
 use crate::limits::REPLICA_WATERMARK_DELAY_MS;
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::task::Wake;
 use tokio::sync::Notify;
 
@@ -55,15 +56,10 @@ impl Wake for Ready {
 }
 
 impl Ready {
-    fn queue(&self) -> MutexGuard<'_, Queue> {
-        // No code that can panic runs under this lock.
-        self.queue.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// A partition has news.
     pub(crate) fn push(self: &Arc<Self>, index: Index, at_once: bool, now_ms: i64) {
         let first = {
-            let mut queue = self.queue();
+            let mut queue = self.queue.lock();
             if !queue.raise(index, if at_once { News::Urgent } else { News::Quiet }) {
                 false
             } else if at_once {
@@ -82,7 +78,7 @@ impl Ready {
 
     /// Puts partitions back that had to wait, before all others.
     pub(super) fn put_back(&self, indexes: Vec<Index>) {
-        let mut queue = self.queue();
+        let mut queue = self.queue.lock();
         for index in indexes.into_iter().rev() {
             if queue.raise(index, News::Urgent) {
                 queue.urgent.push_front(index);
@@ -93,7 +89,7 @@ impl Ready {
     /// Takes what has news at `now_ms`, in the order of its turn. Moved watermarks come along with
     /// other news, and alone once they have waited long enough, or if they must not wait.
     pub(super) fn take(&self, now_ms: i64, quiet_too: bool, taken: &mut Vec<Index>) {
-        let mut queue = self.queue();
+        let mut queue = self.queue.lock();
         let due = queue
             .quiet_since_ms
             .is_some_and(|since| now_ms.saturating_sub(since) >= REPLICA_WATERMARK_DELAY_MS);
@@ -107,13 +103,13 @@ impl Ready {
     }
 
     pub(super) fn has_news(&self) -> bool {
-        let queue = self.queue();
+        let queue = self.queue.lock();
         !queue.urgent.is_empty() || queue.quiet_since_ms.is_some()
     }
 
     /// When waiting watermarks are due.
     pub(super) fn due_at_ms(&self) -> Option<i64> {
-        Some(self.queue().quiet_since_ms?.saturating_add(REPLICA_WATERMARK_DELAY_MS))
+        Some(self.queue.lock().quiet_since_ms?.saturating_add(REPLICA_WATERMARK_DELAY_MS))
     }
 }
 

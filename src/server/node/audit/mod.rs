@@ -23,6 +23,7 @@ pub(super) use sessions::Sessions;
 use super::counts::Count;
 use super::reconcile::Reconciler;
 use crate::env::spawn;
+use crate::env::sync::{Mutex, MutexGuard};
 use crate::handles::Handles;
 use crate::limits::audit::{CALL_MS, OUTVOTED_NOTICE_MS};
 use crate::partition::inspect::Obstacle;
@@ -32,8 +33,8 @@ use crate::types::{NodeId, PartitionIndex, TopicId, TopicPartition};
 use compare::Pacer;
 use messages::{Addressed, Answer, AuditId, Call};
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tracing::Instrument as _;
 
@@ -113,7 +114,7 @@ impl Auditor {
     }
 
     fn lock_marks(&self) -> MutexGuard<'_, BTreeMap<Place, Mark>> {
-        self.marks.lock().unwrap_or_else(PoisonError::into_inner)
+        self.marks.lock()
     }
 
     /// Audits a partition. `None` if this node does not lead it, or lost the leadership before

@@ -4,6 +4,7 @@ use super::super::losses;
 use super::compare::{Pace, Pacer};
 use super::{Auditor, Place};
 use crate::env::spawn;
+use crate::env::sync::{Mutex, MutexGuard};
 use crate::limits::audit::{ABANDONED_MS, POLL_MS, REQUESTS_MAX};
 use crate::metadata::Image;
 use crate::tiering::{self, Tiering};
@@ -11,8 +12,8 @@ use crate::types::PartitionIndex;
 use crate::types::audit::{Outcome, Reply, Request, Target, TierCheck};
 use crate::types::version::Feature;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
@@ -127,7 +128,7 @@ impl Auditor {
     /// The jobs, without those that nobody polls any more.
     fn jobs(&self) -> MutexGuard<'_, BTreeMap<Key, Job>> {
         let now_ms = self.reconciler.clock.monotonic_ms();
-        let mut jobs = self.requests.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut jobs = self.requests.0.lock();
         jobs.retain(|_, job| now_ms - job.polled_at_ms < ABANDONED_MS);
         jobs
     }

@@ -7,6 +7,7 @@ use super::Place;
 use super::digest::KeyScan;
 use super::messages::AuditId;
 use crate::env::clock::Clock;
+use crate::env::sync::{Mutex, MutexGuard};
 use crate::limits::audit::{
     CLEANER_CLAIM_MS, KEY_BYTES, KEYS_MIN, PAUSE_MS_MAX, SESSION_MS, SESSIONS_MAX,
 };
@@ -14,7 +15,7 @@ use crate::partition::inspect::Obstacle;
 use crate::types::Offset;
 use std::collections::BTreeMap;
 use std::ops::Range;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 /// At most one audit per partition.
 #[derive(Debug)]
@@ -77,7 +78,7 @@ impl Sessions {
 
     /// The state, without expired sessions.
     fn state(&self) -> MutexGuard<'_, State> {
-        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.state.lock();
         let now_ms = self.clock.monotonic_ms();
         state.open.retain(|_, session| session.expires_at_ms > now_ms);
         state.claims.retain(|_, at_ms| now_ms - *at_ms < CLEANER_CLAIM_MS);

@@ -18,6 +18,7 @@ pub(super) use peers::serve_peer;
 use super::running::Services;
 use crate::env::shutdown::Shutdown;
 use crate::env::spawn;
+use crate::env::sync::{Mutex, MutexGuard};
 use crate::limits::METADATA_PROPOSAL_TIMEOUT_MS;
 use crate::limits::backup::{
     CATALOG_LOOK_MS, CATALOG_PAUSE_FACTOR, CATALOG_PAUSE_MS_MAX, FLUSH_RETRY_MS,
@@ -26,8 +27,8 @@ use crate::limits::remote::LOOK_MS;
 use crate::metadata::Image;
 use crate::types::tier::TierSettings;
 use peers::Call;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
@@ -67,7 +68,7 @@ pub(super) struct Backlog {
 
 impl Backlog {
     fn lock(&self) -> MutexGuard<'_, Option<(Instant, String)>> {
-        self.since.lock().unwrap_or_else(PoisonError::into_inner)
+        self.since.lock()
     }
 
     pub(super) fn get(&self) -> Option<(Duration, String)> {

@@ -1,11 +1,11 @@
 //! The last few minutes of this node's traffic, so that the console's charts start filled.
 
 use super::super::running::Services;
+use crate::env::sync::Mutex;
 use crate::kafka::Metrics;
 use crate::limits::console::{SAMPLE_MS, SAMPLES_MAX};
 use crate::types::health::{Activity, Sample};
 use std::collections::VecDeque;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 /// Recent samples.
 #[derive(Debug, Default)]
@@ -16,12 +16,6 @@ struct Samples {
     /// The monotonic time of the last reading, and the counters then.
     last: Option<(i64, [u64; 3])>,
     rates: VecDeque<Sample>,
-}
-
-impl History {
-    fn lock(&self) -> MutexGuard<'_, Samples> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
 }
 
 impl Samples {
@@ -45,7 +39,7 @@ pub(in crate::node) fn sample(services: &Services) -> u64 {
     let counters = [&kafka.produce_bytes, &kafka.fetch_bytes, &kafka.requests].map(Metrics::get);
     let (now, interval) = (clock.now().0, SAMPLE_MS.cast_signed());
     let nearest = (now + interval / 2).div_euclid(interval) * interval;
-    services.vitals.conditions.history.lock().push(nearest, clock.monotonic_ms(), counters);
+    services.vitals.conditions.history.0.lock().push(nearest, clock.monotonic_ms(), counters);
     (nearest + interval).abs_diff(now)
 }
 
@@ -53,7 +47,7 @@ pub(super) fn current(services: &Services) -> Activity {
     Activity {
         uptime_ms: u64::try_from(services.vitals.started.elapsed().as_millis()).unwrap_or(u64::MAX),
         connections: Metrics::get(&services.kafka.connections_open),
-        samples: services.vitals.conditions.history.lock().rates.iter().copied().collect(),
+        samples: services.vitals.conditions.history.0.lock().rates.iter().copied().collect(),
     }
 }
 

@@ -17,6 +17,7 @@ mod transactions;
 
 use super::running::Services;
 use crate::env::descriptors::Shares;
+use crate::env::sync::{Mutex, MutexGuard};
 use crate::env::{running, spawn};
 use crate::kafka::{Metrics, Reporter};
 use crate::limits::health::PARTITION_SCAN_MS_MAX;
@@ -28,7 +29,7 @@ use crate::types::findings as codes;
 use crate::types::health::{Finding, NodeVersions, Report};
 use disk_state::DiskFault;
 use futures::future::BoxFuture;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// What the background checks last found.
@@ -52,7 +53,7 @@ struct Found {
 
 impl Conditions {
     fn lock(&self) -> MutexGuard<'_, Found> {
-        self.found.lock().unwrap_or_else(PoisonError::into_inner)
+        self.found.lock()
     }
 
     /// The mean time of a sync, if the disk counts as slow.

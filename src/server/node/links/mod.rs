@@ -3,6 +3,7 @@
 mod routes;
 
 use crate::env::shutdown::Shutdown;
+use crate::env::sync::{Mutex, MutexGuard};
 use crate::limits::links::{PING_MS_MAX, PING_MS_MIN, PINGS_PER_S_MAX};
 use crate::metadata::{self, Image};
 use crate::rpc::{Declined, Hop, Payload, Pool};
@@ -13,7 +14,7 @@ use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use routes::{Ping, Pong, Routes};
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep_until};
 
@@ -30,7 +31,7 @@ impl Monitor {
     }
 
     fn routes(&self) -> MutexGuard<'_, Routes> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     pub(super) fn respond(&self, sender: NodeId, ping: &Payload) -> Result<Payload, Declined> {

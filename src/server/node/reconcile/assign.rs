@@ -11,7 +11,7 @@ use crate::replica::Settings;
 use crate::types::version::Feature;
 use crate::types::{BrokerEpoch, NodeId, PartitionIndex};
 use std::collections::BTreeSet;
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 
 /// The config for the speed of replicas that are far behind.
 const THROTTLED_RATE: &str = "follower.replication.throttled.rate";
@@ -151,7 +151,7 @@ impl<F: Fetchers> Reconciler<F> {
         image: &dyn Fn() -> Arc<Image>,
     ) {
         self.departures.note_stop(node, epoch);
-        let _turn = self.turn.lock().unwrap_or_else(PoisonError::into_inner);
+        let _turn = self.turn.lock();
         let image = image();
         for partition in self.table.all() {
             let Some(topic) = image.topic_by_id(partition.topic_id()) else { continue };

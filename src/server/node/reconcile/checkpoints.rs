@@ -2,6 +2,7 @@
 
 use super::checked::{Checked, Known};
 use super::{Fetchers, Reconciler};
+use crate::env::sync::Mutex;
 use crate::log::checkpoint::{self, COMPACTED, HIGH_WATERMARK, LOG_START, RECOVERY_POINT};
 use crate::metadata::Image;
 use crate::partition::{Checkpoint, Partition};
@@ -9,7 +10,7 @@ use crate::types::version::Feature;
 use crate::types::{BrokerEpoch, ClusterId, Offset, TopicPartition};
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 
 /// The state of the checkpoint writer.
 #[derive(Debug, Default)]
@@ -80,7 +81,7 @@ impl<F: Fetchers> Reconciler<F> {
     }
 
     fn write_capped(&self, committed_only: bool) {
-        let _alone = self.checkpoints.writing.lock().unwrap_or_else(PoisonError::into_inner);
+        let _alone = self.checkpoints.writing.lock();
         let (mut found, mut capped) = (BTreeMap::new(), Vec::new());
         for partition in self.table.all() {
             // One that was deleted meanwhile has nothing to be remembered.

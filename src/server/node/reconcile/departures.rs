@@ -7,10 +7,10 @@
 //! Invariant: a peer counts as failed only if this node knew it to be running, and was running itself
 //! when that peer was fenced without a word.
 
+use crate::env::sync::Mutex;
 use crate::metadata::state::{Broker, State, Topic};
 use crate::types::{BrokerEpoch, NodeId, PartitionIndex};
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Peer {
@@ -41,21 +41,17 @@ impl Peer {
 pub(in crate::node) struct Departures(Mutex<BTreeMap<NodeId, Peer>>);
 
 impl Departures {
-    fn peers(&self) -> MutexGuard<'_, BTreeMap<NodeId, Peer>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     pub(super) fn note_stop(&self, node: NodeId, epoch: BrokerEpoch) {
-        self.peers().insert(node, Peer::Stopping(epoch));
+        self.0.lock().insert(node, Peer::Stopping(epoch));
     }
 
     /// What a clean stop passes on to [`Self::resume`].
     pub(super) fn not_failed(&self) -> Vec<NodeId> {
-        self.peers().iter().filter(|(_, peer)| **peer != Peer::Failed).map(|(id, _)| *id).collect()
+        self.0.lock().iter().filter(|(_, peer)| **peer != Peer::Failed).map(|(id, _)| *id).collect()
     }
 
     pub(super) fn resume(&self, not_failed: Vec<NodeId>) {
-        self.peers().extend(not_failed.into_iter().map(|id| (id, Peer::Away)));
+        self.0.lock().extend(not_failed.into_iter().map(|id| (id, Peer::Away)));
     }
 
     /// Takes note of a partition's other replicas. Returns whether `own`, if it leads, may
@@ -68,7 +64,7 @@ impl Departures {
         index: PartitionIndex,
     ) -> bool {
         let Some(partition) = topic.partition(index) else { return false };
-        let (mut peers, isr) = (self.peers(), &partition.isr);
+        let (mut peers, isr) = (self.0.lock(), &partition.isr);
         let others = partition.replicas.iter().filter(|id| **id != own);
         for broker in others.filter_map(|id| state.broker(*id)) {
             let peer = peers.entry(broker.id).or_insert(Peer::Running);

@@ -4,6 +4,7 @@ use super::super::data_dir::rename_aside;
 use super::{Fetchers, Reconciler};
 use crate::env::chores::Chores;
 use crate::env::disk::{Disk, OpenMode};
+use crate::env::sync::Mutex;
 use crate::log::checkpoint::{self, PARTITION_METADATA, resembles};
 use crate::log::{self, remove_dir};
 use crate::metadata::Image;
@@ -15,8 +16,8 @@ use crate::types::{TopicId, TopicPartition};
 use std::collections::BTreeSet;
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 
 /// Suffix of directories whose partition was deleted, until they are gone.
 const DELETED: &str = "deleted";
@@ -48,7 +49,7 @@ impl Removal {
 
     /// The directories that only an operator can decide to remove.
     pub(in crate::node) fn strays(&self) -> Vec<PathBuf> {
-        self.strays.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.strays.lock().clone()
     }
 }
 
@@ -249,7 +250,7 @@ impl<F: Fetchers> Reconciler<F> {
         if !self.removal.is_due.load(Ordering::Relaxed) {
             return;
         }
-        let turn = self.turn.lock().unwrap_or_else(PoisonError::into_inner);
+        let turn = self.turn.lock();
         let image = &*image();
         if !self.is_current(image) || turn.start.is_some() {
             return;
@@ -281,7 +282,7 @@ impl<F: Fetchers> Reconciler<F> {
             is_due = true;
         }
         self.removal.is_due.store(is_due, Ordering::Relaxed);
-        *self.removal.strays.lock().unwrap_or_else(PoisonError::into_inner) = strays;
+        *self.removal.strays.lock() = strays;
         if !doomed.is_empty() {
             purlin_base::info!(
                 replicas = doomed.len(),

@@ -32,6 +32,7 @@ use super::petitions::Petitions;
 use crate::config::BrokerConfig;
 use crate::env::clock::Clock;
 use crate::env::disk::Disk;
+use crate::env::sync::Mutex;
 use crate::log::Shared;
 use crate::log::flush::Flusher;
 use crate::metadata::state::configs::StaticConfigs;
@@ -45,7 +46,7 @@ use checkpoints::Checkpoints;
 use open::{Moment, Unopened};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, PoisonError, TryLockError};
+use std::sync::Arc;
 
 /// What the reconciler works with.
 #[derive(Debug)]
@@ -91,7 +92,7 @@ impl<F: Fetchers> Reconciler<F> {
     /// Opens everything that the metadata says is here, in parallel, and sets aside what it does
     /// not know. The replicas stay idle: leadership comes with the first [`Self::apply`].
     pub(super) fn open_all(&self, image: &Image, clean_shutdown: bool) {
-        let mut deferred = self.turn.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut deferred = self.turn.lock();
         if self.is_current(image) {
             self.open_stored(image, clean_shutdown);
         } else {
@@ -103,7 +104,7 @@ impl<F: Fetchers> Reconciler<F> {
     /// Opens the stored partitions that outdated metadata knows, unless current metadata has opened
     /// them already. They stay idle, and are kept if current metadata confirms them.
     pub(super) fn open_for_reading(&self, image: &Image) {
-        let deferred = self.turn.lock().unwrap_or_else(PoisonError::into_inner);
+        let deferred = self.turn.lock();
         if let Some(clean_shutdown) = deferred.start.filter(|_| !deferred.is_stopping) {
             self.open_unconfirmed(image, clean_shutdown);
         }
@@ -117,11 +118,10 @@ impl<F: Fetchers> Reconciler<F> {
         if !self.checkpoints.is_suspended() && !was_opening {
             return Some(true);
         }
-        let mut deferred = match self.turn.try_lock() {
-            Ok(deferred) => deferred,
-            Err(TryLockError::WouldBlock) => return None,
-            Err(TryLockError::Poisoned(_)) => return Some(false),
-        };
+        let mut deferred = self.turn.try_lock()?;
+        if self.turn.is_poisoned() {
+            return Some(false);
+        }
         deferred.is_stopping = true;
         Some(deferred.start == Some(true) || !self.checkpoints.is_suspended())
     }
@@ -134,7 +134,7 @@ impl<F: Fetchers> Reconciler<F> {
 
     /// Takes one image with what changed in it.
     pub(super) fn apply(&self, image: &Image, delta: &Delta) {
-        let mut deferred = self.turn.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut deferred = self.turn.lock();
         if !self.is_current(image) || deferred.is_stopping {
             deferred.changes = true;
             return;
@@ -229,7 +229,7 @@ impl<F: Fetchers> Reconciler<F> {
 
     fn failed(&self) -> std::sync::MutexGuard<'_, BTreeMap<(TopicId, PartitionIndex), Unopened>> {
         // The map is only ever changed by whole inserts and removes.
-        self.failed.lock().unwrap_or_else(PoisonError::into_inner)
+        self.failed.lock()
     }
 
     /// The partitions of a topic that have a replica here.

@@ -4,7 +4,6 @@ use super::{Fetchers, Reconciler};
 use crate::metadata::state::configs::{ConfigResource, StaticConfigs};
 use crate::metadata::{self, Delta};
 use std::borrow::Cow;
-use std::sync::PoisonError;
 
 impl<F: Fetchers> Reconciler<F> {
     /// The settings of the process, including reloaded ones.
@@ -15,7 +14,7 @@ impl<F: Fetchers> Reconciler<F> {
 
     /// Configures every partition again, as after a change of this broker's dynamic configs.
     pub(in crate::node) fn reconfigure(&self, metadata: &metadata::Handle) {
-        let _turn = self.turn.lock().unwrap_or_else(PoisonError::into_inner);
+        let _turn = self.turn.lock();
         let configs = [ConfigResource::Broker(self.node)].into();
         // The image is read under the lock, so it is no older than the last one applied.
         self.configure_changed(&metadata.image(), &Delta { configs, ..Delta::default() });

@@ -3,6 +3,7 @@
 
 use crate::env::shutdown::Shutdown;
 use crate::env::spawn;
+use crate::env::sync::Mutex;
 use crate::limits::trust::{
     CA_WARNING_S, RETIRE_DELAY_MS, TOKEN_LIFETIME_S_MAX, UPKEEP_MS, WARNING_INTERVAL_MS,
 };
@@ -16,7 +17,7 @@ use crate::security::trust::{Keyring, Revision, Stage, Token, Trust, now_s, time
 use crate::types::{BrokerEpoch, NodeId};
 use futures::future::{BoxFuture, join_all};
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
@@ -101,10 +102,6 @@ impl Upkeep {
         }
     }
 
-    fn confirmed(&self) -> MutexGuard<'_, BTreeMap<NodeId, Confirmation>> {
-        self.confirmed.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Sends `keyring` to the members that may lack it, and names those that still do.
     async fn spread(&self, keyring: &Keyring) -> Vec<String> {
         let revision = keyring.revision();
@@ -120,12 +117,12 @@ impl Upkeep {
             image.state().nodes().filter(|it| !it.removed && it.id != self.pool.own().node_id);
         let offers = others.map(|node| async {
             let wanted = (image.broker(node.id).map(|broker| broker.epoch), revision);
-            if self.confirmed().get(&node.id) == Some(&wanted) {
+            if self.confirmed.lock().get(&node.id) == Some(&wanted) {
                 return None;
             }
             match rpc::offer(&self.trust, keyring, node.id, &node.rpc).await {
                 Ok(theirs) if theirs == revision => {
-                    self.confirmed().insert(node.id, wanted);
+                    self.confirmed.lock().insert(node.id, wanted);
                     None
                 }
                 Ok(_) => Some(format!("node {}: it is further in a rotation", node.id)),

@@ -1,8 +1,9 @@
 //! A segment file whose last bytes may still be in memory.
 
-use super::{Stage, lock};
+use super::Stage;
 use crate::env::disk::{DiskFile, FileIdentity};
 use crate::env::spawn;
+use crate::env::sync::Mutex;
 use crate::limits::wal::{
     CACHED_WRITE_BYTES_MAX, DIRECT_ALIGNMENT_BYTES, DIRECT_WRITE_BYTES_MIN, RESERVED_BYTES_MIN,
     STAGE_WRITE_BYTES_MAX, UNCOPIED_BATCH_BYTES_MIN,
@@ -14,7 +15,7 @@ use crate::types::mutant::Planted;
 use bytes::Bytes;
 use std::io;
 use std::ops::Range;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 /// Behaves like a file that holds the queued bytes already.
 #[derive(Debug)]
@@ -59,12 +60,12 @@ impl StagedFile {
 
     /// Whether a reservation is needed, and possible, before bytes up to `end` can be queued.
     pub(in crate::log) fn lacks_space_for(&self, end: u64) -> bool {
-        let queue = lock(&self.queue);
+        let queue = self.queue.lock();
         end > queue.reserved_end && !queue.cannot_reserve
     }
 
     pub(in crate::log) fn queued_bytes(&self) -> u64 {
-        let queue = lock(&self.queue);
+        let queue = self.queue.lock();
         queue.bytes.end - queue.bytes.start
     }
 
@@ -82,7 +83,7 @@ impl StagedFile {
         Push { is_cached, is_deferred }: Push,
     ) -> bool {
         let Some(stage) = &self.stage else { return false };
-        let (length, mut queue) = (bytes.len() as u64, lock(&self.queue));
+        let (length, mut queue) = (bytes.len() as u64, self.queue.lock());
         let has_space = is_deferred
             || position + length <= queue.reserved_end
             || Planted::StagedWithoutSpace.is_active();
@@ -112,7 +113,7 @@ impl StagedFile {
         if self.queued_bytes() > 0 && self.can_defer(0) && !stage.is_filling(stage.bytes()) {
             return stage.enlist(Arc::downgrade(self));
         }
-        lock(&self.queue).is_enlisted = false;
+        self.queue.lock().is_enlisted = false;
         if let Err(error) = self.write_queue(true) {
             purlin_base::debug!(%error, "a segment write failed; the next append or sync repeats it");
         }
@@ -120,8 +121,8 @@ impl StagedFile {
 
     /// Forgets the queued batches that end after `position`.
     pub(in crate::log) fn discard_from(&self, position: u64) {
-        let _alone = spawn::lock_in_place(&self.writing).unwrap_or_else(PoisonError::into_inner);
-        let mut queue = lock(&self.queue);
+        let _alone = self.writing.lock_in_place();
+        let mut queue = self.queue.lock();
         while queue.bytes.end > position
             && let Some(batch) = queue.batches.pop()
         {
@@ -136,14 +137,14 @@ impl StagedFile {
 
     /// A direct write waits for the device, so it is only for callers that can.
     fn write_queue(&self, can_wait: bool) -> io::Result<()> {
-        let Some(stage) = self.stage.as_ref().filter(|_| !lock(&self.queue).batches.is_empty())
+        let Some(stage) = self.stage.as_ref().filter(|_| !self.queue.lock().batches.is_empty())
         else {
             return Ok(());
         };
         spawn::in_place(|| {
-            let _alone = lock(&self.writing);
+            let _alone = self.writing.lock();
             let (bytes, batches, is_cached) = {
-                let queue = lock(&self.queue);
+                let queue = self.queue.lock();
                 (queue.bytes.clone(), queue.batches.clone(), queue.is_cached)
             };
             if batches.is_empty() {
@@ -152,7 +153,7 @@ impl StagedFile {
             let is_direct =
                 can_wait && !is_cached && bytes.end - bytes.start >= DIRECT_WRITE_BYTES_MIN;
             let result = self.write_batches(stage, &bytes, &batches, is_direct);
-            let mut queue = lock(&self.queue);
+            let mut queue = self.queue.lock();
             queue.is_failing = result.is_err();
             if result.is_ok() {
                 queue.batches = queue.batches.split_off(batches.len());
@@ -231,7 +232,7 @@ impl DiskFile for StagedFile {
     /// Never writes, so a failing disk does not make queued bytes look corrupt.
     fn read_at(&self, buffer: &mut [u8], position: u64) -> io::Result<usize> {
         let end = position.saturating_add(buffer.len() as u64);
-        let queue = lock(&self.queue);
+        let queue = self.queue.lock();
         let queued = queue.bytes.start.max(position)..queue.bytes.end.min(end);
         if queued.is_empty() || Planted::StagedUnreadable.is_active() {
             drop(queue);
@@ -265,7 +266,7 @@ impl DiskFile for StagedFile {
 
     fn len(&self) -> io::Result<u64> {
         // The queue first: its bytes are in the file before they leave it.
-        let queued = Some(lock(&self.queue).bytes.clone()).filter(|bytes| !bytes.is_empty());
+        let queued = Some(self.queue.lock().bytes.clone()).filter(|bytes| !bytes.is_empty());
         Ok(self.file.len()?.max(queued.map_or(0, |bytes| bytes.end)))
     }
 
@@ -287,7 +288,7 @@ impl DiskFile for StagedFile {
 
     fn set_len(&self, length: u64) -> io::Result<()> {
         self.write_queued()?;
-        lock(&self.queue).reserved_end = 0;
+        self.queue.lock().reserved_end = 0;
         self.file.set_len(length)
     }
 
@@ -297,7 +298,7 @@ impl DiskFile for StagedFile {
 
     fn reserve(&self, bytes: Range<u64>) -> io::Result<()> {
         let result = self.file.reserve(bytes.clone());
-        let mut queue = lock(&self.queue);
+        let mut queue = self.queue.lock();
         match &result {
             Ok(()) => queue.reserved_end = bytes.end,
             Err(error) => queue.cannot_reserve = !is_full(error) && !is_descriptor_shortage(error),

@@ -19,10 +19,11 @@ pub(super) use file::{Push, StagedFile};
 
 use crate::env::buffers::Buffers;
 use crate::env::spawn;
+use crate::env::sync::Mutex;
 use crate::limits::wal::{STAGE_BUFFERS_BYTES_MAX, STAGE_FILES_PER_WAIT, STAGE_MS_MAX};
 use crate::types::direct_writes::DirectWrites;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Condvar, PoisonError, Weak};
 use std::time::Duration;
 
 /// What the staged files of one data directory share: a memory budget, and a background writer.
@@ -43,10 +44,6 @@ struct Backlog {
     /// Each file at most once.
     files: Vec<Weak<StagedFile>>,
     has_writer: bool,
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl Stage {
@@ -87,7 +84,7 @@ impl Stage {
         };
         if !self.is_filling(before) && self.is_filling(before + bytes) {
             // Under the lock, so that the writer is either waiting or yet to look.
-            let _backlog = lock(&self.backlog);
+            let _backlog = self.backlog.lock();
             self.filling.notify_one();
         }
         true
@@ -106,7 +103,7 @@ impl Stage {
         if !self.is_threaded {
             return;
         }
-        let mut backlog = lock(&self.backlog);
+        let mut backlog = self.backlog.lock();
         backlog.files.push(file);
         if !backlog.has_writer {
             let stage = Arc::clone(self);
@@ -128,7 +125,7 @@ impl Stage {
     fn next_round(&self) -> Option<Vec<Weak<StagedFile>>> {
         let can_wait =
             |backlog: &mut Backlog| backlog.files.is_empty() || !self.is_filling(self.bytes());
-        let backlog = lock(&self.backlog);
+        let backlog = self.backlog.lock();
         let waits = (backlog.files.len() as u64 / STAGE_FILES_PER_WAIT).max(1);
         let wait = Duration::from_millis(STAGE_MS_MAX * waits);
         let waited = self.filling.wait_timeout_while(backlog, wait, can_wait);

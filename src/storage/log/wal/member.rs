@@ -1,15 +1,16 @@
 //! One open log's part in the write-ahead log: which of its bytes are durable only there.
 
+use super::Wal;
 use super::entry::{Entry, Place};
-use super::{Wal, lock};
 use crate::env::disk::DiskFile;
+use crate::env::sync::Mutex;
 use crate::log::error::{Error, is_postponed};
 use crate::log::tail::Batches;
 use crate::types::mutant::{Mutant, Planted};
 use crate::types::{Offset, TopicId};
 use std::io;
 use std::ops::Range;
-use std::sync::{Arc, Mutex, OnceLock, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 
 /// Shared by a log, its flush jobs and the background sync, which never takes the log's lock.
 #[derive(Debug)]
@@ -72,12 +73,12 @@ impl Member {
 
     /// The first offset that is not durable in a segment, although it may count as flushed.
     pub(in crate::log) fn unsynced_from(&self) -> Option<Offset> {
-        lock(&self.state).unsynced.as_ref().map(|unsynced| unsynced.from)
+        self.state.lock().unsynced.as_ref().map(|unsynced| unsynced.from)
     }
 
     /// The position in that segment at which the entries end.
     pub(in crate::log) fn logged_end(&self) -> u64 {
-        lock(&self.state).unsynced.as_ref().map_or(0, |unsynced| unsynced.bytes.end)
+        self.state.lock().unsynced.as_ref().map_or(0, |unsynced| unsynced.bytes.end)
     }
 
     /// Makes an entry of `batches`, which were appended to `file` at `place`.
@@ -87,7 +88,7 @@ impl Member {
         place: Place,
         batches: Batches,
     ) -> Option<Entry> {
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         let generation = state.generation?;
         let earlier = state.unsynced.as_ref().map(|unsynced| (unsynced.from, unsynced.bytes.start));
         let (from, start) = earlier.unwrap_or((place.from, place.position));
@@ -106,23 +107,23 @@ impl Member {
 
     /// The generation whose entries may still be written.
     pub(super) fn generation(&self) -> Option<u64> {
-        lock(&self.state).generation
+        self.state.lock().generation
     }
 
     /// The log is gone. Its entries stay, and its segment is still synced in the background.
     pub(in crate::log) fn leave(&self) {
-        lock(&self.state).generation = None;
+        self.state.lock().generation = None;
     }
 
     /// Syncs the segment and cancels the entries, including that of a flush in flight.
     pub(in crate::log) fn withdraw(&self) -> Result<(), Error> {
-        let Some(wal) = self.wal().filter(|_| lock(&self.state).has_entries) else { return Ok(()) };
+        let Some(wal) = self.wal().filter(|_| self.state.lock().has_entries) else { return Ok(()) };
         self.sync_segment().map_err(Error::io(&wal.logs_dir.join(&self.name)))?;
         if !Planted::WalOutlivesTruncation.is_active() {
-            lock(&self.state).generation = Some(wal.new_generation());
+            self.state.lock().generation = Some(wal.new_generation());
             wal.cancel(&self.name)?;
         }
-        lock(&self.state).has_entries = false;
+        self.state.lock().has_entries = false;
         Ok(())
     }
 
@@ -132,8 +133,8 @@ impl Member {
 
     /// Syncs `files` of the log, and the segment that has entries.
     pub(in crate::log) fn sync_with(&self, files: &[Arc<dyn DiskFile>]) -> io::Result<()> {
-        let _alone = lock(&self.syncs);
-        let unsynced = lock(&self.state).unsynced.clone();
+        let _alone = self.syncs.lock();
+        let unsynced = self.state.lock().unsynced.clone();
         let segment = unsynced.as_ref().map(|unsynced| &unsynced.file);
         let segment = segment.filter(|one| !files.iter().any(|file| Arc::ptr_eq(file, one)));
         self.check()?;
@@ -158,7 +159,7 @@ impl Member {
             }
             return Err(error);
         }
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         if let (Some(synced), Some(now)) = (synced, &mut state.unsynced)
             && synced.generation == now.generation
         {

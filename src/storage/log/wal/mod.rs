@@ -35,13 +35,14 @@ use super::shared::Shared;
 use super::stage::Stage;
 use crate::env::clock::Clock;
 use crate::env::disk::Disk;
+use crate::env::sync::Mutex;
 use crate::limits::wal as limits;
 use crate::types::memory::{MemoryBudget, Pool};
 use crate::types::mutant::Planted;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 
 /// The write-ahead log's directory in the data directory.
 pub const DIR: &str = "wal";
@@ -129,10 +130,6 @@ pub(super) struct Wal {
     rejections: AtomicU64,
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 impl Wal {
     /// Touches no file.
     pub(super) fn new(
@@ -184,7 +181,7 @@ impl Wal {
     /// entries, and none of them is replayed later.
     pub(super) fn prepare_open(&self, name: &str) -> Result<(), Error> {
         self.replay_log(name)?;
-        let previous = lock(&self.writer).member(name);
+        let previous = self.writer.lock().member(name);
         let dir = self.logs_dir.join(name);
         if let Some(previous) = previous {
             previous.leave();

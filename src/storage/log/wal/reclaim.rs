@@ -1,15 +1,16 @@
 //! Syncs the segments that have entries, and then reuses or removes the files that held them.
 
+use super::Wal;
 use super::member::Member;
 use super::writer::File;
-use super::{Wal, lock};
 use crate::env::spawn;
+use crate::env::sync::Mutex;
 use crate::limits::wal::{WAL_BUSY_INTERVAL_MS, WAL_THREADS};
 use crate::log::error::{Error, is_descriptor_shortage};
 use crate::types::mutant::Planted;
 use std::io;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex};
 
 /// What earlier reclaims have found.
 #[derive(Debug, Default)]
@@ -30,7 +31,7 @@ impl Wal {
         }
         let wal = Arc::clone(self);
         let work = move || {
-            let mut history = lock(&wal.reclaim);
+            let mut history = wal.reclaim.lock();
             let since = history.ended_ms.map(|ended| wal.clock.monotonic_ms() - ended);
             let is_busy = since.is_some_and(|since| since.unsigned_abs() < WAL_BUSY_INTERVAL_MS);
             // After a failure, only checkpoints try again.
@@ -49,7 +50,7 @@ impl Wal {
 
     /// Releases all entries. The files are kept for reuse, unless the log was idle since the last call.
     pub(in crate::log) fn checkpoint(&self) -> Result<(), Error> {
-        let was_used = std::mem::take(&mut lock(&self.writer).was_used);
+        let was_used = std::mem::take(&mut self.writer.lock().was_used);
         self.release_all(was_used)
     }
 
@@ -59,8 +60,8 @@ impl Wal {
     }
 
     fn release_all(&self, reuses: bool) -> Result<(), Error> {
-        let mut history = lock(&self.reclaim);
-        lock(&self.writer).seal();
+        let mut history = self.reclaim.lock();
+        self.writer.lock().seal();
         let was_failing = history.is_failing;
         self.reclaim(&mut history, false, reuses)?;
         if was_failing {
@@ -80,7 +81,7 @@ impl Wal {
             );
         }
         history.is_failing = result.is_err();
-        self.bytes.store(lock(&self.writer).bytes(), Ordering::Relaxed);
+        self.bytes.store(self.writer.lock().bytes(), Ordering::Relaxed);
         result
     }
 
@@ -95,7 +96,7 @@ impl Wal {
         }
         self.replay_all()?;
         let (count, bytes, members) = {
-            let writer = lock(&self.writer);
+            let writer = self.writer.lock();
             let members = writer.live.values().filter_map(|live| live.member.clone());
             (writer.sealed.len(), writer.bytes(), members.collect::<Vec<_>>())
         };
@@ -113,7 +114,7 @@ impl Wal {
     }
 
     fn take_spare(&self) -> Option<File> {
-        let mut writer = lock(&self.writer);
+        let mut writer = self.writer.lock();
         writer.buffer = Vec::new();
         writer.spare.pop_back()
     }
@@ -125,7 +126,7 @@ impl Wal {
         let sync = |member: &Arc<Member>| match member.sync_segment() {
             Ok(()) => _ = synced.fetch_add(1, Ordering::Relaxed),
             Err(error) => {
-                *lock(&failure) = Some(Error::io(&self.logs_dir.join(&member.name))(error))
+                *failure.lock() = Some(Error::io(&self.logs_dir.join(&member.name))(error))
             }
         };
         let sealed_before = self.sealed_count();
@@ -140,7 +141,7 @@ impl Wal {
         if synced.into_inner() == members.len() {
             return Ok(());
         }
-        let failure = lock(&failure).take();
+        let failure = failure.lock().take();
         Err(failure.unwrap_or_else(|| Error::Failed("a background sync panicked".to_owned())))
     }
 
@@ -151,7 +152,7 @@ impl Wal {
     /// Each file is durably gone before the next one: a cancellation must outlast what it cancels.
     fn release_oldest(&self, history: &mut History, reuses: bool) -> io::Result<()> {
         let (old, id) = {
-            let mut writer = lock(&self.writer);
+            let mut writer = self.writer.lock();
             let Some(old) = writer.sealed.front().copied() else { return Ok(()) };
             (old, writer.next_id())
         };
@@ -168,7 +169,7 @@ impl Wal {
             }
             return self.remove(spare).and(Err(error));
         }
-        let mut writer = lock(&self.writer);
+        let mut writer = self.writer.lock();
         writer.sealed.pop_front();
         self.sealed_files.store(writer.sealed.len(), Ordering::Relaxed);
         writer.live.retain(|_, live| live.last_file > old.id.sequence);

@@ -4,9 +4,10 @@ use super::entry::Place;
 use super::fit::Target;
 use super::scan::{Contents, Stored, Stream};
 use super::writer::{File, Live};
-use super::{DIR, Wal, lock};
+use super::{DIR, Wal};
 use crate::env::disk::{Disk, OpenMode};
 use crate::env::spawn;
+use crate::env::sync::{Mutex, MutexGuard};
 use crate::limits::wal::WAL_THREADS;
 use crate::log::checkpoint::{read_topic_id, resembles, write_topic_id};
 use crate::log::durable::{Durable, key_of};
@@ -21,8 +22,8 @@ use crate::types::{LeaderEpoch, Offset};
 use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Mutex, MutexGuard};
 
 /// What replay does to one log.
 #[derive(Debug)]
@@ -161,12 +162,12 @@ impl Wal {
             threads,
             streams.iter().collect(),
             |(name, stream)| match self.replay(name, stream) {
-                Ok(()) => lock(&done).push(name.clone()),
-                Err(error) => *lock(&failure) = Some(error),
+                Ok(()) => done.lock().push(name.clone()),
+                Err(error) => *failure.lock() = Some(error),
             },
         );
         self.shared()?.durable.sync_if_dirty()?;
-        let done = std::mem::take(&mut *lock(&done));
+        let done = std::mem::take(&mut *done.lock());
         purlin_base::info!(partitions = done.len(), "replayed the write-ahead log");
         for name in done {
             streams.remove(&name);
@@ -174,7 +175,7 @@ impl Wal {
         if streams.is_empty() {
             return Ok(());
         }
-        let failure = lock(&failure).take();
+        let failure = failure.lock().take();
         Err(failure.unwrap_or_else(|| Error::Failed("its replay panicked".to_owned())))
     }
 
@@ -184,7 +185,7 @@ impl Wal {
 
     /// Reads the files at the first call.
     fn unreplayed(&self) -> Result<MutexGuard<'_, Option<Streams>>, Error> {
-        let mut unreplayed = lock(&self.unreplayed);
+        let mut unreplayed = self.unreplayed.lock();
         if unreplayed.is_some() {
             return Ok(unreplayed);
         }
@@ -208,7 +209,7 @@ impl Wal {
         let generation = streams.values().map(|stream| stream.generation).max().unwrap_or(0);
         self.next_generation.fetch_max(generation + 1, Ordering::Relaxed);
         streams.retain(|_, stream| !stream.entries.is_empty());
-        let mut writer = lock(&self.writer);
+        let mut writer = self.writer.lock();
         let last_file = files.last().map_or(0, |(id, _)| id.sequence);
         (writer.last_named, writer.last_used) = (last_file, last_file);
         let files = files.into_iter().map(|(id, length)| File { id, length, is_reusable: false });

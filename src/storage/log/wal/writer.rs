@@ -1,8 +1,8 @@
 //! Appends groups of entries, each with one sync, and moves from file to file.
 
+use super::Wal;
 use super::entry::{Entry, FileId, Header, Place};
 use super::member::Member;
-use super::{Wal, lock};
 use crate::env::disk::{DiskFile, OpenMode};
 use crate::limits::wal::{WAL_BUFFER_BYTES, WAL_FREE_SPACE_FACTOR, WAL_PREALLOCATED_BYTES_MAX};
 use crate::log::append::is_full;
@@ -104,7 +104,7 @@ impl Writer {
 impl Wal {
     /// Makes the entries durable with one sync. After `false`, their logs have to sync their segments.
     pub(in crate::log) fn append(self: &Arc<Self>, entries: &[&Entry]) -> bool {
-        let mut writer = lock(&self.writer);
+        let mut writer = self.writer.lock();
         let result = self.append_entries(&mut writer, entries);
         let is_full = result.as_ref().is_err_and(is_full);
         match &result {
@@ -171,7 +171,7 @@ impl Wal {
 
     /// Begins a generation of `name` that is newer than its entries, if it has any.
     pub(super) fn write_cancellation(&self, name: &str) -> io::Result<()> {
-        let mut writer = lock(&self.writer);
+        let mut writer = self.writer.lock();
         let Some(live) = writer.live.get(name) else { return Ok(()) };
         // An open log has taken its next generation already, and goes on in it.
         let generation = live.member.as_ref().and_then(|member| member.generation());

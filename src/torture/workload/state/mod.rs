@@ -22,11 +22,12 @@ use crate::client::admin::NewTopic;
 use crate::client::{Admin, Error};
 use crate::env::rng::Seeded;
 use crate::env::spawn;
+use crate::env::sync::{Mutex, MutexGuard};
 use crate::torture::check::{Event, Place, REACHED, STATE, UNREADABLE};
 use crate::types::{NodeId, TopicId};
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 use swarm::Feature;
 use tokio::task::JoinHandle;
@@ -249,7 +250,7 @@ impl Run {
 
     fn known(&self) -> MutexGuard<'_, Known> {
         // Nothing is ever half done under this lock.
-        self.state.known.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.known.lock()
     }
 
     fn name(&self, role: Role) -> String {

@@ -5,6 +5,7 @@
 
 use super::TOPIC_IDS_SINCE;
 use crate::coordinator::{SCHEMAS_TOPIC, SHARE_STATE_TOPIC};
+use crate::env::sync::Mutex;
 use crate::kafka::dispatch::{Broker, Call};
 use crate::kafka::errors::ProduceFailure;
 use crate::kafka::handlers::recompress::Storing;
@@ -18,7 +19,7 @@ use crate::protocol::ErrorCode;
 use crate::protocol::messages::produce::TopicProduceData;
 use crate::security::access::{Operation, Resource};
 use crate::types::{PartitionIndex, TopicId, TopicName};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 /// A topic that the sender may write to, if it exists.
 #[derive(Debug)]
@@ -54,7 +55,7 @@ impl Targets {
         topic: &TopicProduceData,
     ) -> Result<Arc<Target>, ErrorCode> {
         let basis = (image.applied_count(), broker.context.config.reload_count());
-        let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut known = self.0.lock();
         if std::mem::replace(&mut known.basis, basis) != basis {
             known.targets.clear();
         }
