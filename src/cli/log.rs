@@ -70,7 +70,7 @@ pub(super) fn run(command: LogCommand) -> Result<(), Failure> {
                 "{}: no file of a data directory has such a name; there are \
                  00000000000000000000.log, .index, .timeindex, .txnindex and .snapshot, \
                  leader-epoch-checkpoint, the …-offset-checkpoint files, partition.metadata, \
-                 meta.properties, and below metadata/raft vote, flushed, purged and snapshots",
+                 meta.properties, and below metadata/raft vote, flushed, purged, committed and snapshots",
                 file.display()
             )));
         }

@@ -266,6 +266,12 @@ impl Handle {
         self.0.voter.awaited()
     }
 
+    /// The voters that this one last found with another history.
+    #[doc(hidden)]
+    pub fn conflicting(&self) -> Vec<NodeId> {
+        self.0.voter.conflicting()
+    }
+
     /// The group as the controller sees it; asked of it when this node isn't.
     ///
     /// # Errors

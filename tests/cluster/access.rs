@@ -172,9 +172,10 @@ fn acls_hold_without_a_quorum_and_after_a_restart_without_one() {
     assert!(node.direct().fetch("open", 0).records.is_some_and(|records| !records.is_empty()));
     assert_eq!(node.direct().fetch("private", 0).error_code, denied);
 
-    // Without its state store, the node has the ACL only in its Raft log, where it is not applied.
+    // Without its state store and commit mark, the node has the ACL only in its Raft log, where it is not applied.
     node.kill_nine();
     std::fs::remove_dir_all(node.data().join("metadata/state")).expect("the state store");
+    std::fs::remove_file(node.data().join("metadata/raft/committed")).expect("the commit mark");
     let _process = node.spawn_again(&[]);
     let request = purlin::protocol::messages::metadata::MetadataRequest::default();
     node.wait_for_metric("purlin_read_only", 1);

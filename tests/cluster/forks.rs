@@ -47,8 +47,7 @@ fn health_names_the_intact_voter_and_its_advice_recovers_the_records() {
     cluster.produce("t", "common-1\n");
     cluster.produce("t", "common-2\n");
     // The nodes store their applied state in the background.
-    let stored = || std::thread::sleep(Duration::from_secs(1));
-    stored();
+    std::thread::sleep(Duration::from_secs(1));
     cluster.node(1).signal(Signal::STOP);
     let copy = snapshot(cluster.node(1));
     cluster.node(1).signal(Signal::CONT);
@@ -56,10 +55,11 @@ fn health_names_the_intact_voter_and_its_advice_recovers_the_records() {
     cluster.node(3).kill_nine();
     cluster.wait_until("the ISR", LIMIT, |view| view[&("t".to_owned(), 0)].isr == [1, 2]);
     cluster.fill_with("later", &[2, 1], "whole\n");
-    stored();
     cluster.produce("t", "lost-1\n");
     cluster.produce("t", "lost-2\n");
     cluster.kill_together(&[1, 2]);
+    // The witness must not depend on that state.
+    std::fs::remove_dir_all(cluster.node(2).data().join("metadata/state")).expect("the store");
     restore(&copy, cluster.node(1).data());
     cluster.restart_together(&[1, 3]);
     cluster.produce("t", "since\n");

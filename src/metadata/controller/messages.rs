@@ -4,6 +4,7 @@
 //! variants and fields is the format (docs/contributing/FORMAT.md).
 
 use super::super::Error;
+use super::super::raft::{History, LogId};
 use super::super::state::bounds::AdvanceBounds;
 use super::super::state::bucket;
 use super::super::state::configs::named::NamedUpdate;
@@ -141,6 +142,8 @@ pub(crate) enum ControlCall {
     Diverged(NodeId),
     /// Needs `Feature::CleanStops`. To any node, from one whose stop no controller has confirmed.
     Stopping(NodeId, BrokerEpoch),
+    /// Needs `Feature::DivergedNodes`. Any node responds for itself. Has the caller's applied entry.
+    History(Option<LogId>),
 }
 
 /// The answer to a [`ControlCall`], in kind.
@@ -173,6 +176,7 @@ pub(crate) enum ControlAnswer {
     /// The transfers that are not drained yet.
     HandingOver(Vec<Transfer>),
     StopNoted,
+    History(History),
 }
 
 impl ControlAnswer {

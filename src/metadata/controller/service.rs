@@ -4,7 +4,7 @@
 use super::super::contact::confirmation_age_ms_max;
 use super::super::peers::Peers;
 use super::super::proposer::Proposer;
-use super::super::raft::Contacts;
+use super::super::raft::{Contacts, History, Voter};
 use super::super::state::proposal::Extension;
 use super::super::state::{AdmitNode, Command, ElectionKind, RegisterBroker, Response};
 use super::super::{ControllerOptions, Error};
@@ -29,6 +29,7 @@ use tokio::sync::{mpsc, oneshot};
 #[derive(Debug)]
 pub(in crate::metadata) struct Service {
     proposer: Arc<Proposer>,
+    voter: Arc<Voter>,
     contacts: Arc<Contacts>,
     clock: Arc<dyn Clock>,
     shell: mpsc::Sender<Message>,
@@ -43,6 +44,7 @@ impl Service {
     /// engine.
     pub(in crate::metadata) fn start(
         proposer: Arc<Proposer>,
+        voter: Arc<Voter>,
         contacts: Arc<Contacts>,
         clock: Arc<dyn Clock>,
         peers: Arc<dyn Peers>,
@@ -66,6 +68,7 @@ impl Service {
             Duration::from_millis(confirmation_age_ms_max(options.session_timeout_ms));
         Self {
             proposer,
+            voter,
             contacts,
             clock,
             shell,
@@ -161,6 +164,9 @@ impl Service {
             ControlCall::Stopping(node, epoch) => {
                 self.handovers().note_stop(node, epoch).await;
                 Ok(ControlAnswer::StopNoted)
+            }
+            ControlCall::History(applied) => {
+                Ok(ControlAnswer::History(History::of(&self.voter, applied).await))
             }
             ControlCall::Quorum => {
                 let quorum = quorum::describe(&self.proposer, &self.contacts, self.clock.now());

@@ -66,6 +66,7 @@ impl Handle {
         let proposer = Arc::new(proposer);
         let control_service = Arc::new(controller::Service::start(
             Arc::clone(&proposer),
+            Arc::clone(&running.voter),
             Arc::clone(&running.contacts),
             Arc::clone(&options.clock),
             Arc::clone(&options.peers),

@@ -30,6 +30,8 @@ pub fn describe_file(
         vote::VOTE_MAGIC => vote::read_vote_named(disk, dir, name).map(|vote| vote.map(of_vote)),
         vote::PURGED_MAGIC => vote::read_as(disk, dir, name, magic)
             .map(|id| id.map(|id: super::types::LogId| vec![("purged_up_to", id.to_string())])),
+        vote::COMMITTED_MAGIC => vote::read_as(disk, dir, name, magic)
+            .map(|id| id.map(|id: super::types::LogId| vec![("committed_up_to", id.to_string())])),
         vote::FLUSHED_MAGIC => vote::read_as(disk, dir, name, magic)
             .map(|end| end.map(|end: u64| vec![("flushed_below", end.to_string())])),
         clean_stop::MAGIC => {

@@ -38,6 +38,8 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+const COMMIT_MARK_WAIT: Duration = Duration::from_millis(10);
+
 /// The log, the vote and the purge mark of one member.
 #[derive(Debug, Clone)]
 pub(super) struct LogStore {
@@ -93,6 +95,10 @@ impl LogView {
     /// The applied metadata, once the engine runs.
     pub(super) fn image(&self) -> Option<Arc<super::super::Image>> {
         Some(self.0.attached.get()?.publisher.image())
+    }
+
+    pub(super) fn supports(&self, feature: Feature) -> bool {
+        self.0.supports(feature)
     }
 
     /// The id of an entry, unless it is purged or unreadable. Waits for the disk.
@@ -331,11 +337,12 @@ impl Inner {
 
     /// Whether the metadata version allows `vote_slots`, and the file is not converted yet.
     fn vote_needs_upgrade(&self) -> bool {
-        !self.slotted.load(Ordering::Relaxed)
-            && self.attached.get().is_some_and(|attached| {
-                let version = attached.publisher.image().state().metadata_version();
-                version.supports(Feature::VoterProgress)
-            })
+        !self.slotted.load(Ordering::Relaxed) && self.supports(Feature::VoterProgress)
+    }
+
+    fn supports(&self, feature: Feature) -> bool {
+        let image = self.attached.get().map(|attached| attached.publisher.image());
+        image.is_some_and(|image| image.state().metadata_version().supports(feature))
     }
 
     fn save_vote(&self, vote: &Vote) -> io::Result<()> {
@@ -525,6 +532,22 @@ impl RaftLogStorage<TypeConfig> for LogStore {
 
     async fn read_vote(&mut self) -> Result<Option<Vote>, StorageError> {
         Ok(self.inner.ends.lock().vote)
+    }
+
+    /// Precedes applying, so that a member still recognises a forked history after a kill.
+    async fn save_committed(&mut self, committed: Option<LogId>) -> Result<(), StorageError> {
+        let inner = Arc::clone(&self.inner);
+        if let Some(id) = committed.filter(|_| inner.supports(Feature::DivergedNodes)) {
+            let saved = self.writer.run(move || vote::save_committed(&*inner.disk, &inner.dir, id));
+            // Only a hint: the next append reports a full or hung disk.
+            let _ = tokio::time::timeout(COMMIT_MARK_WAIT, saved).await;
+        }
+        Ok(())
+    }
+
+    async fn read_committed(&mut self) -> Result<Option<LogId>, StorageError> {
+        let marked = vote::committed_hint(&*self.inner.disk, &self.inner.dir);
+        Ok(marked.filter(|id| self.view().id_at(id.index) == Some(*id)))
     }
 
     async fn append<I>(

@@ -23,6 +23,7 @@ mod clean_stop;
 mod cold_start;
 pub(super) mod dump;
 mod entry;
+mod history;
 mod inspect;
 mod log_store;
 mod machine;
@@ -46,12 +47,13 @@ mod vote_slots;
 mod voter;
 mod writer;
 
+pub(super) use history::History;
 pub(super) use log_store::LogView;
 pub(super) use network::Contacts;
 #[cfg(test)]
 pub(super) use network::samples;
 pub(super) use serve::Service;
-pub(super) use types::{Peer, Raft, node_id, raft_id};
+pub(super) use types::{LogId, Peer, Raft, node_id, raft_id};
 pub(super) use voter::Voter;
 
 use super::publisher::Publisher;

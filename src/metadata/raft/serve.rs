@@ -29,6 +29,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// Answers the calls of other members.
+#[derive(Debug)]
 pub(in crate::metadata) struct Service {
     voter: Arc<Voter>,
     cluster_id: ClusterId,
@@ -36,12 +37,6 @@ pub(in crate::metadata) struct Service {
     gathered: Mutex<Gathered>,
     /// The controller resends an entry many times a second; one log line is enough.
     undecodable: Once,
-}
-
-impl fmt::Debug for Service {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Service").finish_non_exhaustive()
-    }
 }
 
 /// The pieces of a snapshot so far.
@@ -98,6 +93,9 @@ impl Service {
         mut request: AppendEntriesRequest<TypeConfig>,
     ) -> Result<AppendEntriesResponse<u64>, Declined> {
         let (voter, sender, committed) = (&self.voter, request.vote, request.leader_commit);
+        if !voter.log().is_stalled() && voter.is_stranger(sender).await {
+            return Err(declined("the sender holds another history"));
+        }
         voter.hear(sender);
         self.require_working_disk()?;
         let standing = voter.standing().clone();

@@ -55,6 +55,8 @@ impl Voter {
                 deadline = deadline.min(Instant::now() + linger);
             }
         }
+        drop(calls);
+        self.conflicts.sift(self, &mut survey).await;
         survey
     }
 

@@ -1,4 +1,5 @@
-//! The vote, and two marks on the log: what a member of the group must never forget.
+//! The vote, and two marks on the log: what a member of the group must never forget. The commit
+//! mark is only a hint.
 //!
 //! Invariants: [`save_vote`] returns only once the vote survives a power cut; the engine answers a
 //! candidate only after that. The purge mark is written before anything is cut from the log's
@@ -18,6 +19,8 @@ const PURGED: &str = "purged";
 pub(super) const PURGED_MAGIC: Magic = *b"PURLPURG";
 const FLUSHED: &str = "flushed";
 pub(super) const FLUSHED_MAGIC: Magic = *b"PURLFLSH";
+const COMMITTED: &str = "committed";
+pub(super) const COMMITTED_MAGIC: Magic = *b"PURLCOMM";
 pub(super) const VERSION: u8 = 1;
 
 /// Writes the vote durably, in the format that every release reads.
@@ -84,6 +87,22 @@ pub(super) fn flushed_hint(disk: &dyn Disk, dir: &Path) -> Result<Option<u64>, s
     }
 }
 
+/// Notes the last committed entry in place, without a sync. It is exact after a kill, while the
+/// state store may lag or be lost.
+pub(super) fn save_committed(disk: &dyn Disk, dir: &Path, committed: LogId) -> io::Result<()> {
+    let bytes = checked_file::frame(COMMITTED_MAGIC, &codec::encode(VERSION, &committed));
+    let file = disk.open(&dir.join(COMMITTED), OpenMode::CreateOrWrite)?;
+    if file.len()? > bytes.len() as u64 {
+        file.set_len(0)?;
+    }
+    file.write_all_at(&bytes, 0)
+}
+
+/// The commit mark, unless it is missing or torn.
+pub(super) fn committed_hint(disk: &dyn Disk, dir: &Path) -> Option<LogId> {
+    read_as(disk, dir, COMMITTED, COMMITTED_MAGIC).ok().flatten()
+}
+
 /// Sets the marks for an empty log that starts behind `purged`.
 pub(super) fn reset_marks(disk: &dyn Disk, dir: &Path, purged: Option<LogId>) -> io::Result<()> {
     match purged {
@@ -136,6 +155,9 @@ mod tests {
         assert_eq!(read_flushed(&RealDisk, path).expect("whole"), Some(301));
         let flushed_bytes = shown("flushed");
         assert!(flushed_bytes.ends_with(r"\x01\xfb-\x01"), "{flushed_bytes}");
+        save_committed(&RealDisk, path, purged).expect("written");
+        assert_eq!(committed_hint(&RealDisk, path), Some(purged));
+        assert!(shown("committed").ends_with(r"\x01\x04\x01\xfb,\x01"));
         let purged_bytes = shown("purged");
         assert!(purged_bytes.ends_with(r"\x01\x04\x01\xfb,\x01"), "{purged_bytes}");
     }

@@ -4,6 +4,7 @@ use super::super::state::State;
 use super::super::{Image, RaftTiming};
 use super::clean_stop::CleanStop;
 use super::cold_start::ColdStart;
+use super::history::{self, Conflicts};
 use super::log_store::LogView;
 use super::network::Network;
 use super::rules::{self, Standing, Trust, Voters};
@@ -11,8 +12,10 @@ use super::types::{LogId, Membership, Raft, Vote, node_id, raft_id};
 use crate::env::spawn;
 use crate::env::sync::{Mutex, MutexGuard};
 use crate::limits::quorum::{RESTART_LEASES, SURVEY_PAUSE_MS};
+use crate::types::version::Feature;
 use crate::types::{BrokerEpoch, NodeId};
 use openraft::raft::VoteRequest;
+use std::fmt;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -27,6 +30,7 @@ pub(in crate::metadata) struct Voter {
     heard: Mutex<Heard>,
     divergence: OnceLock<String>,
     pub(super) cold_start: ColdStart,
+    pub(super) conflicts: Conflicts,
     /// The last change of members that the log showed to be committed at the start.
     committed: OnceLock<Option<LogId>>,
     /// The registration with which this node last served before the start.
@@ -39,6 +43,12 @@ pub(super) struct Heard {
     pub(super) at: Instant,
     /// The leader's connections have closed since.
     pub(super) disconnected: bool,
+}
+
+impl fmt::Debug for Voter {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Voter").finish_non_exhaustive()
+    }
 }
 
 impl Voter {
@@ -57,6 +67,7 @@ impl Voter {
             heard: Mutex::new(Heard { at: Instant::now(), disconnected: false }),
             divergence: OnceLock::new(),
             cold_start: ColdStart::after(stop),
+            conflicts: Conflicts::default(),
             committed: OnceLock::new(),
             served: OnceLock::new(),
         })
@@ -177,6 +188,24 @@ impl Voter {
         self.cold_start.awaited().into_iter().map(node_id).collect()
     }
 
+    pub(in crate::metadata) fn conflicting(&self) -> Vec<NodeId> {
+        self.conflicts.nodes()
+    }
+
+    /// Whether this member belongs to a quorum that works.
+    fn has_quorum(&self) -> bool {
+        self.cold_start.is_over() && self.knows_working_leader()
+    }
+
+    /// Whether `sender` leads another history than this member's working quorum. It was cut off
+    /// during the fork, and stops when it hears that quorum's leader.
+    pub(super) async fn is_stranger(&self, sender: Vote) -> bool {
+        sender.leader_id > self.log().vote().leader_id
+            && self.has_quorum()
+            && self.log().supports(Feature::DivergedNodes)
+            && history::conflicts(self, sender.leader_id.node_id).await == Some(true)
+    }
+
     /// Why this member has stopped for good, if it has.
     pub(in crate::metadata) fn failure(&self) -> Option<String> {
         let state = self.raft.metrics().borrow().running_state.clone();
@@ -214,8 +243,7 @@ impl Voter {
         sender: Vote,
         committed: Option<LogId>,
     ) -> Result<(), String> {
-        // A member that has met a leader in this run belongs to a quorum of its own.
-        if sender >= self.log().vote() || self.cold_start.is_over() {
+        if sender >= self.log().vote() || self.has_quorum() {
             return Ok(());
         }
         let applied = self.raft.data_metrics().borrow().last_applied;

@@ -329,10 +329,11 @@ fn a_node_that_has_not_replayed_a_password_change_checks_no_password() {
     cluster.fill("t", &[3, 1, 2]);
     cluster.kill_together(&[1, 2, 3]);
 
-    // Without its state store, the node has both changes only in its Raft log.
+    // Without its state store and commit mark, the node has both changes only in its Raft log.
     let (node, ports) = (cluster.node(3), Ports::reserve());
     let [login, ..] = ports.addresses("127.0.0.1");
     std::fs::remove_dir_all(node.data().join("metadata/state")).expect("the state store");
+    std::fs::remove_file(node.data().join("metadata/raft/committed")).expect("the commit mark");
     let listeners = format!("listeners=PLAINTEXT://{},SASL_PLAINTEXT://{login}", node.bootstrap());
     let _process = node.spawn_again(&["--set", &listeners]);
     node.wait_for_metric("purlin_read_only", 1);

@@ -214,6 +214,32 @@ fn a_voter_reports_the_run_that_a_stopped_copy_undid() {
 
 #[test]
 #[ignore = "tests/tier long"]
+fn an_undone_run_with_a_later_term_does_not_win_when_all_start_together() {
+    let mut cluster = cluster(3, 3, &[]);
+    stop(&mut cluster, &[&[3], &[2], &[1]]);
+    let copy = snapshot(cluster.node(1));
+    resume(&mut cluster, &[1, 2]);
+    // An election after a crash skips far more terms than one after a short stop.
+    cluster.kill_together(&[1, 2]);
+    cluster.restart_together(&[1, 2]);
+    cluster.kill_together(&[1, 2]);
+    restore(&copy, cluster.node(1).data());
+    resume(&mut cluster, &[1, 3]);
+    cluster.produce("t", "since\n");
+    stop(&mut cluster, &[&[3, 1]]);
+    let _witness = launch(cluster.node(2), &[]);
+    let (_first, admin) = (launch(cluster.node(1), &[]), cluster.node(1).ready().admin.clone());
+    eventually("the standstill", || {
+        let (_, health) = try_http_get(&admin, "/healthz").ok()?;
+        health.contains("this node and node 2 hold different histories").then_some(())
+    });
+    cluster.restart(3);
+    cluster.wait_for_output(&["cluster", "health"], "the only copy of their records is on node 2;");
+    assert!(cluster.output("consume t --offset earliest -e -q").contains("since"));
+}
+
+#[test]
+#[ignore = "tests/tier long"]
 fn a_clean_restart_does_not_vouch_for_what_a_crash_left() {
     let mut cluster = cluster(3, 3, &[]);
     stop(&mut cluster, &[&[3]]);

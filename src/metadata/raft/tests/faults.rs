@@ -128,6 +128,10 @@ async fn raise_term(group: &Group, id: i32, term: u64) {
 /// Nodes 1 and 3 have gone on without entries that the stopped node 2 has applied. With
 /// `outranks`, those are of a later term than their own.
 async fn forked(outranks: bool) -> Group {
+    fork_with(outranks, async |group| group.kill(NodeId(2), None).await).await
+}
+
+async fn fork_with(outranks: bool, silence_witness: impl AsyncFnOnce(&mut Group)) -> Group {
     let mut group = Group::with_entries_kept(3, 3, 0).await;
     group.finalize().await;
     group.agree().await;
@@ -147,7 +151,7 @@ async fn forked(outranks: bool) -> Group {
     for _ in 0..10 {
         group.commit(NodeId(2)).await;
     }
-    group.kill(NodeId(2), None).await;
+    silence_witness(&mut group).await;
     group.kill(NodeId(3), None).await;
     group.restore(NodeId(3), copy);
     group.restart(NodeId(1)).await;
@@ -193,6 +197,54 @@ fn a_diverged_voter_is_recorded_although_it_has_a_later_term_or_gets_a_snapshot(
         };
         Planted::RolledBackVoterVotes.with(|| block_on(test));
     }
+}
+
+#[test]
+fn the_majority_keeps_its_history_if_all_start_together_and_the_lost_one_has_the_later_term() {
+    // The lost history is first the longer one, and then the shorter.
+    for commits in [0, 20] {
+        let test = async {
+            tokio::time::pause();
+            let mut group = forked(true).await;
+            for _ in 0..commits {
+                group.commit(NodeId(1)).await;
+            }
+            group.agree().await;
+            group.kill(NodeId(1), None).await;
+            group.kill(NodeId(3), None).await;
+            std::fs::remove_dir_all(group.node(2).state_dir()).expect("removed");
+            for id in [2, 1, 3] {
+                group.restart(NodeId(id)).await;
+            }
+            let failed = async || group.alive().find(|it| it.handle().status().failure.is_some());
+            assert_eq!(wait("the divergence", failed).await.id, NodeId(2));
+            assert!(group.node(2).handle().report_divergence().await);
+            group.kill(NodeId(2), None).await;
+            group.commit(NodeId(1)).await;
+            assert_eq!(group.node(1).handle().image().state().diverged_nodes(), [NodeId(2)]);
+            group.stop().await;
+        };
+        Planted::RolledBackVoterVotes.with(|| block_on(test));
+    }
+}
+
+#[test]
+fn a_witness_that_was_only_cut_off_yields_although_it_has_the_later_term() {
+    let test = async {
+        tokio::time::pause();
+        let cut_off = async |group: &mut Group| group.mesh.isolate(NodeId(2), &group.ids(), true);
+        let mut group = fork_with(true, cut_off).await;
+        sleep(Duration::from_secs(10)).await;
+        group.mesh.isolate(NodeId(2), &group.ids(), false);
+        let failed = async || group.alive().find(|it| it.handle().status().failure.is_some());
+        assert_eq!(wait("the divergence", failed).await.id, NodeId(2));
+        assert!(group.node(2).handle().report_divergence().await);
+        group.kill(NodeId(2), None).await;
+        group.commit(NodeId(1)).await;
+        assert_eq!(group.node(1).handle().image().state().diverged_nodes(), [NodeId(2)]);
+        group.stop().await;
+    };
+    Planted::RolledBackVoterVotes.with(|| block_on(test));
 }
 
 #[test]

@@ -10,11 +10,12 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 /// Parts of paths. Of the files that match, the last one is damaged.
-const KINDS: [&str; 11] = [
+const KINDS: [&str; 12] = [
     ".log",
     "/vote",
     "/purged",
     "/flushed",
+    "/committed",
     "/snapshots/",
     ".index",
     ".timeindex",

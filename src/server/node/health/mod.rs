@@ -79,6 +79,12 @@ pub(super) fn not_serving(message: &str) -> Finding {
 
 /// Why no controller responds, as far as this node can tell.
 fn no_quorum(services: &Services) -> String {
+    if let Some(other) = services.metadata.conflicting().first() {
+        return format!(
+            "no controller responds; this node and node {other} hold different histories; start the \
+             other voters, or see \"A forked history\" in docs/operating/RECOVERY.md"
+        );
+    }
     let awaited: Vec<_> =
         services.metadata.awaited().iter().map(|id| format!("node {id}")).collect();
     if !awaited.is_empty() {
