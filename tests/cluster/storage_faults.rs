@@ -133,7 +133,8 @@ fn the_scrub_finds_corruption_on_every_replica_and_peers_repair_it_online() {
 #[test]
 fn a_repair_follows_a_throttle_that_is_set_for_the_cluster() {
     let mut cluster = Cluster::start(2);
-    cluster.create_topic("t", 1, 2, &[]);
+    // Node 2 follows; a leader reports its corrupt ranges with another code.
+    crate::audit::create(&mut cluster, "t", &[1, 2], "");
     produce(&cluster, 0..3);
     cluster.output("cluster config set follower.replication.throttled.rate=1");
     let segment = segment(&mut cluster, 2);
