@@ -7,9 +7,8 @@ use crate::env::shutdown::Shutdown;
 use crate::metadata;
 use crate::metadata::state::configs::StaticConfigs;
 use crate::partition::Table;
-use crate::rpc::{self, Peers, Request};
+use crate::rpc::Peers;
 use crate::types::NodeId;
-use serde::de::DeserializeOwned;
 use std::sync::Arc;
 
 /// Built once for each node.
@@ -25,16 +24,4 @@ pub struct Handles {
     pub peers: Peers,
     /// Ends the background work.
     pub stop: Shutdown,
-}
-
-impl Handles {
-    /// Calls another node.
-    pub async fn call<T: DeserializeOwned>(
-        &self,
-        node: NodeId,
-        request: Request<T>,
-    ) -> Result<T, rpc::Error> {
-        let address = self.metadata.image().broker(node).map(|it| it.rpc.clone());
-        self.peers.call(node, address.as_deref(), request).await
-    }
 }

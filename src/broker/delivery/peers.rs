@@ -80,15 +80,16 @@ impl Delivery {
         let failed = |why: &str| Failure::Transient(format!("node {node} did not respond: {why}"));
         let slot = timeout(DEPOSIT_LIMIT, self.peer_slots.acquire()).await;
         let _slot = slot.map_err(|_| failed("too many calls are in flight"))?;
-        let response = self.host.call(node, Request::new(|it| Call::Deposit(deposit, it))).await;
+        let response =
+            self.host.peers.call(node, Request::new(|it| Call::Deposit(deposit, it))).await;
         response.map_err(|error| failed(&error.to_string()))?
     }
 
     async fn figures_of(&self, node: NodeId) -> Result<Vec<QueueFigures>, rpc::Error> {
         if !self.host.coordinators.shares().has_waiting_jobs() {
-            return self.host.call(node, Request::new(Call::Figures)).await;
+            return self.host.peers.call(node, Request::new(Call::Figures)).await;
         }
-        let all = self.host.call(node, Request::new(Call::FiguresWithWaits)).await?;
+        let all = self.host.peers.call(node, Request::new(Call::FiguresWithWaits)).await?;
         Ok(all.into_iter().map(|(waits, figures)| QueueFigures { waits, ..figures }).collect())
     }
 

@@ -22,11 +22,12 @@ use crate::protocol::{ApiKey, Reader, Request, messages};
 use crate::types::tags;
 
 macro_rules! commands {
-    ($($carrier:ident, $tag:path, $rule:ident => $serve:path;)*) => {
+    ($($carrier:ident, $tag:path, $rule:ident, $reply:ident => $serve:path;)*) => {
         &[$(Command {
             carrier: ApiKey::$carrier,
             tag: $tag,
             rule: commands::Rule::$rule,
+            reply: commands::Reply::$reply,
             serve: |input| $serve(input).boxed(),
         }),*]
     };
@@ -34,12 +35,14 @@ macro_rules! commands {
 
 /// Purlin's own commands. Their carriers have the flag `carrier` in the table of APIs.
 pub(super) static COMMANDS: &[Command] = commands! {
-    DescribeCluster, tags::VERIFY_TAG, Administrator => commands::verify;
-    DescribeCluster, tags::REGISTRY_TAG, InHandler => commands::registry;
-    DescribeCluster, tags::MIRROR_TAG, InHandler => commands::mirror;
-    UpdateFeatures, tags::CONTROL_TAG, Administrator => super::trust::serve;
-    UpdateFeatures, tags::RESOLUTION_TAG, Administrator => commands::bucket;
-    AlterPartitionReassignments, tags::REBALANCE_TAG, Administrator => commands::rebalance;
+    DescribeCluster, tags::VERIFY_TAG, Administrator, Alone => commands::verify;
+    DescribeCluster, tags::REGISTRY_TAG, InHandler, Alone => commands::registry;
+    DescribeCluster, tags::MIRROR_TAG, InHandler, Alone => commands::mirror;
+    DescribeCluster, tags::REPORT_TAG, Observer, Added => commands::report;
+    UpdateFeatures, tags::CONTROL_TAG, Administrator, Alone => super::trust::serve;
+    UpdateFeatures, tags::RESOLUTION_TAG, Administrator, Alone => commands::bucket;
+    AlterPartitionReassignments, tags::REBALANCE_TAG, Administrator, Alone => commands::rebalance;
+    ListPartitionReassignments, tags::REBALANCE_TAG, Observer, Added => commands::rebalance_query;
 };
 
 /// Decodes the body and returns its handler, or the reason to close the connection. Handlers are
@@ -73,10 +76,7 @@ pub(super) fn route<'a>(
                             verdict => {
                                 let entry = subjects!(request $(, $flag)*);
                                 let entry = audit::Entry::new(call, R::KEY, entry);
-                                let response = match command!(request $(, $flag)*) {
-                                    Some(response) => response,
-                                    None => handlers::$module::handle(broker, call, request).await,
-                                };
+                                let response = handle!($module, request $(, $flag)*).await;
                                 entry.finish_with(&response);
                                 verdict.amend(response)
                             }
@@ -99,12 +99,14 @@ pub(super) fn route<'a>(
             Vec::new()
         };
     }
-    macro_rules! command {
-        ($request:ident $(, audited)?, carrier) => {
-            commands::serve(broker, call, &$request).await
+    macro_rules! handle {
+        ($module:ident, $request:ident $(, audited)?, carrier) => {
+            commands::serve(broker, call, $request, |it| {
+                handlers::$module::handle(broker, call, it)
+            })
         };
-        ($request:ident $(, $flag:ident)*) => {
-            None
+        ($module:ident, $request:ident $(, $flag:ident)*) => {
+            handlers::$module::handle(broker, call, $request)
         };
     }
     macro_rules! throttle {
@@ -169,7 +171,7 @@ pub(super) fn route<'a>(
         describe_cluster::DescribeClusterRequest: cluster::describe_cluster, carrier;
         describe_quorum::DescribeQuorumRequest: on_cluster!(Describe), no_throttle_field;
         describe_log_dirs::DescribeLogDirsRequest: on_cluster!(Describe);
-        list_partition_reassignments::ListPartitionReassignmentsRequest: cluster::list_reassignments;
+        list_partition_reassignments::ListPartitionReassignmentsRequest: cluster::list_reassignments, carrier;
         alter_partition_reassignments::AlterPartitionReassignmentsRequest: cluster::alter_reassignments, audited, carrier;
         alter_replica_log_dirs::AlterReplicaLogDirsRequest: cluster::alter_replica_log_dirs;
         elect_leaders::ElectLeadersRequest: cluster::elect_leaders, audited;

@@ -5,6 +5,7 @@ use super::dispatch::{Broker, Call};
 use super::errors;
 use crate::protocol::messages::alter_partition_reassignments::AlterPartitionReassignmentsRequest;
 use crate::protocol::messages::describe_cluster::DescribeClusterRequest;
+use crate::protocol::messages::list_partition_reassignments::ListPartitionReassignmentsRequest;
 use crate::protocol::messages::update_features::UpdateFeaturesRequest;
 use crate::protocol::{ApiKey, ErrorCode, Request, Str, TaggedFields};
 use crate::security::access::{Operation, Resource};
@@ -17,6 +18,7 @@ pub(super) struct Command {
     pub(super) carrier: ApiKey,
     pub(super) tag: u32,
     pub(super) rule: Rule,
+    pub(super) reply: Reply,
     pub(super) serve: for<'a> fn(Input<'a>) -> BoxFuture<'a, Outcome>,
 }
 
@@ -27,6 +29,15 @@ pub(super) enum Rule {
     Administrator,
     /// It depends on what is asked, so the handler decides.
     InHandler,
+    /// A principal with Describe on the cluster.
+    Observer,
+}
+
+/// Whether the carrier's own handler runs too.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Reply {
+    Alone,
+    Added,
 }
 
 #[derive(Clone, Copy)]
@@ -49,7 +60,7 @@ pub(super) trait Carrier: Request {
     /// Its tagged fields, and whether it asks for a dry run.
     fn contents(&self) -> (&TaggedFields, bool);
 
-    fn response(tag: u32, outcome: Outcome) -> Self::Response;
+    fn respond(response: &mut Self::Response, tag: u32, outcome: Outcome);
 }
 
 macro_rules! carriers {
@@ -59,8 +70,7 @@ macro_rules! carriers {
                 (&self.unknown_tagged_fields, false $(|| self.$dry_run)?)
             }
 
-            fn response(tag: u32, outcome: Outcome) -> Self::Response {
-                let mut response = Self::Response::default();
+            fn respond(response: &mut Self::Response, tag: u32, outcome: Outcome) {
                 match outcome {
                     Ok(Some(json)) => response.unknown_tagged_fields.push(tag, json.into()),
                     Ok(None) => {}
@@ -68,7 +78,6 @@ macro_rules! carriers {
                         (response.error_code, response.error_message) = (code, Some(Str::from(message)));
                     }
                 }
-                response
             }
         }
     )*};
@@ -77,25 +86,49 @@ macro_rules! carriers {
 carriers! {
     AlterPartitionReassignmentsRequest;
     DescribeClusterRequest;
+    ListPartitionReassignmentsRequest;
     UpdateFeaturesRequest, validate_only;
 }
 
-/// Authorises and serves the command in `request`; `None` if it has none.
-pub(super) async fn serve<R: Carrier>(
+/// Authorises and serves the command in `request`. Without one, it goes to the carrier's `handler`.
+pub(super) async fn serve<R: Carrier<Response: Default>, F: Future<Output = R::Response>>(
     broker: &Broker,
     call: &Call,
-    request: &R,
-) -> Option<R::Response> {
+    request: R,
+    handler: impl FnOnce(R) -> F,
+) -> R::Response {
+    const DENIED: ErrorCode = ErrorCode::ClusterAuthorizationFailed;
     let (fields, is_dry_run) = request.contents();
     let mut rows = super::apis::COMMANDS.iter().filter(|it| it.carrier == R::KEY);
-    let (command, json) = rows.find_map(|it| Some((it, fields.get(it.tag)?)))?;
+    let Some((command, json)) = rows.find_map(|it| Some((it, fields.get(it.tag)?))) else {
+        return handler(request).await;
+    };
+    let lacks = |operation| !call.access.may(operation, Resource::CLUSTER);
     let outcome = match command.rule {
-        Rule::Administrator if !call.access.may(Operation::Alter, Resource::CLUSTER) => {
-            Err((ErrorCode::ClusterAuthorizationFailed, "it needs Alter on the cluster".to_owned()))
+        Rule::Administrator if lacks(Operation::Alter) => {
+            Err((DENIED, "it needs Alter on the cluster".to_owned()))
         }
+        Rule::Observer if lacks(Operation::Describe) => Err((DENIED, DENIED.message().to_owned())),
         _ => (command.serve)(Input { broker, call, json, is_dry_run }).await,
     };
-    Some(R::response(command.tag, outcome))
+    let mut response = match command.reply == Reply::Added && outcome.is_ok() {
+        true => handler(request).await,
+        false => R::Response::default(),
+    };
+    R::respond(&mut response, command.tag, outcome);
+    response
+}
+
+pub(super) async fn report(Input { broker, .. }: Input<'_>) -> Outcome {
+    let Some(reporter) = broker.hooks.reporter.clone() else { return Ok(None) };
+    reply(&reporter.report().await)
+}
+
+pub(super) async fn rebalance_query(Input { broker, json, .. }: Input<'_>) -> Outcome {
+    reply(&match serde_json::from_slice(json) {
+        Ok(query) => broker.context.metadata.rebalance_query(query).await,
+        Err(_) => rebalance::Reply::not_understood(),
+    })
 }
 
 pub(super) async fn verify(Input { broker, json, .. }: Input<'_>) -> Outcome {

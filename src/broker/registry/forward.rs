@@ -131,7 +131,7 @@ impl Registry {
         }
         let request = rpc::Request::new(|reply| Forwarded(call, reply)).holding(slot);
         let wait = deadline.saturating_duration_since(Instant::now());
-        let sending = self.host.call(leader, request.within(wait));
+        let sending = self.host.peers.call(leader, request.within(wait));
         // A leader that hangs is replaced long before the call's deadline.
         let replaced = async {
             while self.leader() == Some(leader) {

@@ -180,8 +180,7 @@ impl Shares {
         node: NodeId,
         call: impl FnOnce(rpc::Reply<T>) -> ShareCall,
     ) -> Option<T> {
-        let image = self.runtime.local.metadata.image();
-        self.network.as_ref()?.call(&image, node, |reply| PeerRequest::Share(call(reply))).await
+        self.network.as_ref()?.call(node, |reply| PeerRequest::Share(call(reply))).await
     }
 
     async fn apply_here(&self, shard: PartitionIndex, batch: Vec<Operation>) -> Option<Outcomes> {

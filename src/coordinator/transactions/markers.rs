@@ -98,7 +98,7 @@ impl Markers {
             let request = |reply| self.request(image, *marker, names.clone(), reply);
             let codes = tokio::select! {
                 biased;
-                codes = network.call(image, leader, request) => codes,
+                codes = network.call(leader, request) => codes,
                 () = self.fenced(leader) => None,
             };
             if codes.is_none() {

@@ -235,7 +235,7 @@ impl Transactions {
             return self.enlist_here(enlistment).await;
         }
         let network = self.markers.network.as_ref().ok_or(ErrorCode::CoordinatorNotAvailable)?;
-        let response = network.call(&image, leader, |it| PeerRequest::Enlist(enlistment, it)).await;
+        let response = network.call(leader, |it| PeerRequest::Enlist(enlistment, it)).await;
         response.ok_or(ErrorCode::CoordinatorNotAvailable)?.map_err(ErrorCode::from_i16)
     }
 

@@ -7,7 +7,6 @@ use crate::coordinator::simulated::Surroundings;
 use crate::coordinator::txn::Producer;
 use crate::env::sync::Mutex;
 use crate::limits::txn::{PEER_CALL_MS, PEER_CALLS_MAX};
-use crate::metadata::Image;
 use crate::partition::Marker;
 use crate::rpc::{Declined, Message, Payload, Peers, Reply, Request, Service};
 use crate::types::positions::{OffsetsCursor, OffsetsPage};
@@ -89,7 +88,6 @@ impl Network {
     /// Calls a node. After `None`, whether it acted is unknown.
     pub(in crate::coordinator) async fn call<T: DeserializeOwned>(
         &self,
-        image: &Image,
         node: NodeId,
         message: impl FnOnce(Reply<T>) -> PeerRequest,
     ) -> Option<T> {
@@ -102,8 +100,7 @@ impl Network {
         match self {
             Self::Rpc(rpc) => {
                 let slot = timeout(LIMIT, rpc.slots(node, is_enlistment).acquire_owned()).await;
-                let address = image.broker(node).map(|it| it.rpc.as_str());
-                let response = rpc.peers.call(node, address, request.holding(slot.ok()?.ok()?));
+                let response = rpc.peers.call(node, request.holding(slot.ok()?.ok()?));
                 let log = |error: &crate::rpc::Error| purlin_base::debug!(%node, %error, "transaction call failed");
                 response.await.inspect_err(log).ok()
             }
@@ -136,9 +133,8 @@ impl Transactions {
         shard: PartitionIndex,
         from: OffsetsCursor,
     ) -> Option<OffsetsPage> {
-        let image = self.runtime.local.metadata.image();
         let request = |reply| PeerRequest::Offsets { shard, from, reply };
-        self.markers.network.as_ref()?.call(&image, node, request).await?
+        self.markers.network.as_ref()?.call(node, request).await?
     }
 }
 

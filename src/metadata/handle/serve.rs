@@ -117,3 +117,9 @@ impl ControlHandler for Handle {
         })
     }
 }
+
+impl crate::rpc::Addresses for Handle {
+    fn rpc_address(&self, node: crate::types::NodeId) -> Option<String> {
+        self.image().broker(node).map(|it| it.rpc.clone())
+    }
+}

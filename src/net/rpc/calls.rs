@@ -10,6 +10,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::marker::PhantomData;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::runtime::Handle;
 use tokio::time::timeout;
@@ -87,17 +88,23 @@ impl<T: DeserializeOwned> Request<T> {
     }
 }
 
+/// Where nodes have registered their rpc ports.
+pub trait Addresses: fmt::Debug + Send + Sync {
+    fn rpc_address(&self, node: NodeId) -> Option<String>;
+}
+
 /// The connections to other nodes, and the node's two runtimes.
 #[derive(Debug, Clone)]
 pub struct Peers {
     pool: Pool,
+    addresses: Arc<dyn Addresses>,
     control: Handle,
     data: Handle,
 }
 
 impl Peers {
-    pub fn new(pool: Pool, control: Handle, data: Handle) -> Self {
-        Self { pool, control, data }
+    pub fn new(pool: Pool, addresses: Arc<dyn Addresses>, control: Handle, data: Handle) -> Self {
+        Self { pool, addresses, control, data }
     }
 
     pub fn node_id(&self) -> NodeId {
@@ -118,25 +125,23 @@ impl Peers {
     pub async fn call<T: DeserializeOwned>(
         &self,
         node: NodeId,
-        address: Option<&str>,
         request: Request<T>,
     ) -> Result<T, Error> {
-        let Some(address) = address else {
-            let reason = "it is not registered".to_owned();
-            return Err(Error::Unreachable { address: format!("node {node}"), reason });
-        };
         let Request { service, payload, limit, slot, .. } = request;
-        self.exchange(node, address, (service, payload, limit), slot).await?.decode()
+        self.exchange(node, (service, payload, limit), slot).await?.decode()
     }
 
     async fn exchange(
         &self,
         node: NodeId,
-        address: &str,
         (service, payload, limit): (Service, Payload, Duration),
         slot: Option<Box<dyn Send + Sync>>,
     ) -> Result<Payload, Error> {
-        let peer = self.pool.control(node, address);
+        let Some(address) = self.addresses.rpc_address(node) else {
+            let reason = "it is not registered".to_owned();
+            return Err(Error::Unreachable { address: format!("node {node}"), reason });
+        };
+        let peer = self.pool.control(node, &address);
         // The call may open the connection, which heartbeats share.
         let response = spawn::run_on(&self.control, "peer call", async move {
             let _slot = slot;
@@ -144,7 +149,7 @@ impl Peers {
         });
         response.await.unwrap_or_else(|| {
             let reason = "this node is stopping".to_owned();
-            Err(Error::Unknown { address: address.to_owned(), reason })
+            Err(Error::Unknown { address, reason })
         })
     }
 

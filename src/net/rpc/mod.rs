@@ -44,7 +44,7 @@ mod tls;
 mod transport;
 mod turnstile;
 
-pub use calls::{Message, Peers, Reply, Request, Service};
+pub use calls::{Addresses, Message, Peers, Reply, Request, Service};
 pub use dial::identify_with;
 pub use dial::{Alive, identify};
 pub use envelope::Payload;

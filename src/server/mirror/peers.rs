@@ -53,7 +53,7 @@ pub(super) async fn call<T: DeserializeOwned>(
     let request = Request::new(|reply| Named(task.name.clone(), call(reply)));
     let response = match node == task.node.host.node_id {
         true => request.serve_by(async |it| serve_peer(&task.node, &it).await.ok()).await,
-        false => task.node.host.call(node, request).await.ok(),
+        false => task.node.host.peers.call(node, request).await.ok(),
     };
     response.unwrap_or_else(|| fail(format!("node {node} does not respond")))
 }

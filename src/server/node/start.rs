@@ -509,8 +509,9 @@ impl Startup {
     /// The coordinators among them serve once this node leads their partitions.
     fn handles(&self, membership: &Membership, stop: &Shutdown) -> Handles {
         let (control, data) = (self.control.handle().clone(), self.data.handle().clone());
-        let (peers, partitions) =
-            (Peers::new(membership.pool.clone(), control, data), Arc::new(Table::new()));
+        let addresses = Arc::new(membership.metadata.clone());
+        let peers = Peers::new(membership.pool.clone(), addresses, control, data);
+        let partitions = Arc::new(Table::new());
         Handles {
             node_id: self.dir.identity().node_id,
             metadata: membership.metadata.clone(),

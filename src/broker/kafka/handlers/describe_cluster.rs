@@ -12,7 +12,6 @@ use crate::protocol::messages::describe_cluster::{
 };
 use crate::protocol::{ErrorCode, Str};
 use crate::types::NodeId;
-use crate::types::tags::REPORT_TAG;
 
 use super::common;
 
@@ -44,12 +43,6 @@ pub(in crate::kafka) async fn handle(
             row(address, is_fenced && request.include_fenced_brokers)
         });
         response.brokers = rows.collect();
-    }
-    if request.unknown_tagged_fields.get(REPORT_TAG).is_some()
-        && let Some(reporter) = broker.hooks.reporter.clone()
-        && let Ok(json) = serde_json::to_vec(&reporter.report().await)
-    {
-        response.unknown_tagged_fields.push(REPORT_TAG, json.into());
     }
     response
 }

@@ -12,8 +12,6 @@ use crate::protocol::messages::list_partition_reassignments::{
     OngoingPartitionReassignment, OngoingTopicReassignment,
 };
 use crate::types::PartitionIndex;
-use crate::types::rebalance::Reply;
-use crate::types::tags::REBALANCE_TAG;
 
 /// Answers the request. A partition that does not move, or does not exist, is left out.
 pub(in crate::kafka) async fn handle(
@@ -22,19 +20,7 @@ pub(in crate::kafka) async fn handle(
     request: ListPartitionReassignmentsRequest,
 ) -> ListPartitionReassignmentsResponse {
     let image = broker.context.metadata.image();
-    let mut response = ListPartitionReassignmentsResponse {
-        topics: moving(&image, &request),
-        ..Default::default()
-    };
-    if let Some(json) = request.unknown_tagged_fields.get(REBALANCE_TAG) {
-        let reply = match serde_json::from_slice(json) {
-            Ok(query) => broker.context.metadata.rebalance_query(query).await,
-            Err(_) => Reply::not_understood(),
-        };
-        let json = serde_json::to_vec(&reply).unwrap_or_default();
-        response.unknown_tagged_fields.push(REBALANCE_TAG, json.into());
-    }
-    response
+    ListPartitionReassignmentsResponse { topics: moving(&image, &request), ..Default::default() }
 }
 
 fn moving(

@@ -37,10 +37,9 @@ use crate::protocol::messages::list_partition_reassignments::{
     ListPartitionReassignmentsRequest, ListPartitionReassignmentsResponse,
     OngoingPartitionReassignment, OngoingTopicReassignment,
 };
-use crate::protocol::{ErrorCode, Str, TaggedFields};
+use crate::protocol::{ErrorCode, Str};
 use crate::security::access::{Operation, Resource};
 use crate::types::tags::CREDENTIAL_TAG;
-use crate::types::tags::REPORT_TAG;
 use std::collections::BTreeSet;
 
 const DENIED: ErrorCode = ErrorCode::ClusterAuthorizationFailed;
@@ -52,24 +51,11 @@ fn unless<T>(call: &Call, operation: Operation, refusal: impl FnOnce() -> T) -> 
     }
 }
 
-fn has(fields: &TaggedFields, wanted: u32) -> bool {
-    fields.get(wanted).is_some()
-}
-
 /// Everyone may list the brokers. The health report names topics, so it needs Describe.
 pub(in crate::kafka) fn describe_cluster(
     call: &Call,
-    request: &mut DescribeClusterRequest,
+    _: &mut DescribeClusterRequest,
 ) -> Verdict<DescribeClusterResponse> {
-    if has(&request.unknown_tagged_fields, REPORT_TAG)
-        && !call.access.may(Operation::Describe, Resource::CLUSTER)
-    {
-        return Verdict::Refuse(DescribeClusterResponse {
-            error_code: DENIED,
-            error_message: message(DENIED),
-            ..Default::default()
-        });
-    }
     let access = call.access.clone();
     Verdict::then(move |response: &mut DescribeClusterResponse| {
         response.cluster_authorized_operations =
@@ -207,7 +193,7 @@ pub(in crate::kafka) fn describe_credentials(
     call: &Call,
     request: &mut DescribeUserScramCredentialsRequest,
 ) -> Verdict<DescribeUserScramCredentialsResponse> {
-    let exports = has(&request.unknown_tagged_fields, CREDENTIAL_TAG);
+    let exports = request.unknown_tagged_fields.get(CREDENTIAL_TAG).is_some();
     let operation = if exports { Operation::Alter } else { Operation::Describe };
     let row = DescribeUserScramCredentialsResult { error_code: DENIED, ..Default::default() };
     unless(call, operation, || DescribeUserScramCredentialsResponse {

@@ -163,7 +163,7 @@ impl Auditor {
             let answer = tokio::time::timeout(deadline, self.call_here(id, call)).await;
             return answer.map_err(|error| silent(error.to_string()))?;
         }
-        let response = self.host.call(node, Request::new(|it| Addressed(id, call, it))).await;
+        let response = self.host.peers.call(node, Request::new(|it| Addressed(id, call, it))).await;
         response.map_err(|error| silent(error.to_string()))?
     }
 

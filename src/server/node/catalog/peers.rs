@@ -47,7 +47,7 @@ pub(super) async fn call<T: DeserializeOwned>(
     let request = Request::new(call);
     let response = match node == services.handles.node_id {
         true => request.serve_by(async |it| serve_peer(services, &it).await.ok()).await,
-        false => services.handles.call(node, request).await.ok(),
+        false => services.handles.peers.call(node, request).await.ok(),
     };
     response.unwrap_or_else(|| Err(format!("node {node} does not respond")))
 }
