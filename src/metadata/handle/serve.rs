@@ -9,8 +9,7 @@ use futures::future::BoxFuture;
 
 impl Handle {
     /// A node called; its handshake said who it is and where it is reached.
-    #[doc(hidden)]
-    pub fn heard_from(&self, caller: &Caller) {
+    pub(in crate::metadata) fn heard_from(&self, caller: &Caller) {
         if let Some(node) = caller.node {
             self.found_at(node, &caller.rpc);
         }
@@ -33,8 +32,7 @@ impl Handle {
     }
 
     /// As [`Self::serve_raft`], compiled in this crate instead of the caller's.
-    #[doc(hidden)]
-    pub fn serve_raft_boxed(&self, call: RaftCall) -> BoxFuture<'_, Result<Payload, Declined>> {
+    fn serve_raft_boxed(&self, call: RaftCall) -> BoxFuture<'_, Result<Payload, Declined>> {
         Box::pin(self.serve_raft(call))
     }
 
@@ -83,16 +81,16 @@ impl Handle {
 impl RaftHandler for Handle {
     async fn append_entries(&self, caller: Caller, request: Payload) -> Result<Payload, Declined> {
         self.heard_from(&caller);
-        self.serve_raft(RaftCall::Append(request)).await
+        self.serve_raft_boxed(RaftCall::Append(request)).await
     }
 
     async fn vote(&self, caller: Caller, request: Payload) -> Result<Payload, Declined> {
         self.heard_from(&caller);
-        self.serve_raft(RaftCall::Vote(request)).await
+        self.serve_raft_boxed(RaftCall::Vote(request)).await
     }
 
     async fn install_snapshot(&self, _: Caller, request: Payload) -> Result<Payload, Declined> {
-        self.serve_raft(RaftCall::Snapshot(request)).await
+        self.serve_raft_boxed(RaftCall::Snapshot(request)).await
     }
 }
 

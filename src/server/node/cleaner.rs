@@ -70,8 +70,8 @@ pub(super) fn keys_bytes_max(services: &Services) -> usize {
 
 /// Compacts whatever is due, until the shutdown.
 pub(super) async fn clean(services: Arc<Services>, mut shutdown: Shutdown) {
-    let (Services { reconciler, metadata, .. }, conditions) =
-        (&*services, &services.vitals.conditions);
+    let (reconciler, metadata, conditions) =
+        (&services.reconciler, &services.metadata, &services.vitals.conditions);
     let (mut unfinished, mut surveyed) = (Vec::new(), Instant::now());
     let mut usable_before = 0;
     loop {
@@ -102,7 +102,7 @@ fn take_turn(
     partitions: Vec<Arc<Partition>>,
     stopping: &Shutdown,
 ) -> Vec<Arc<Partition>> {
-    let Services { reconciler, metadata, auditor, .. } = services;
+    let (Services { reconciler, auditor, .. }, metadata) = (services, &services.metadata);
     let may_go = || !stopping.has_begun() && Settings::look_up(reconciler, metadata).enabled;
     let (mut due, mut unfinished) = (Vec::new(), Vec::new());
     if !may_go() {
@@ -150,7 +150,7 @@ fn take_turn(
 
 /// One round. Returns whether it was done.
 fn compact(services: &Services, partition: &Partition, stopping: &Shutdown) -> bool {
-    let Services { reconciler, metadata, .. } = services;
+    let (reconciler, metadata) = (&services.reconciler, &services.metadata);
     let (counts, settings) =
         (&reconciler.petitions.counts, Settings::look_up(reconciler, metadata));
     let began = Instant::now();

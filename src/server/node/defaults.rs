@@ -32,7 +32,7 @@ pub(super) async fn publish(reconciler: &Reconciler, metadata: &metadata::Handle
 
 /// Publishes again after a reload or an upgrade of the metadata version, until the shutdown.
 pub(super) async fn maintain(services: Arc<Services>, mut shutdown: Shutdown) {
-    let Services { reconciler, metadata, .. } = &*services;
+    let (reconciler, metadata) = (&services.reconciler, &services.metadata);
     let publishing = async {
         loop {
             let failed = reconciler.shared.wal_stats().is_unread.then_some(Condition::Failed);

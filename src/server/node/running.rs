@@ -7,11 +7,11 @@ use super::clock::CheckedClock;
 use super::lag::Lags;
 use super::outage;
 use super::reconcile::Reconciler;
-use crate::coordinator::Coordinators;
 use crate::delivery::Delivery;
 use crate::handles::Handles;
 use crate::tiering::{self, Tiering};
-use crate::{kafka, metadata};
+use crate::kafka;
+use std::ops::Deref;
 use std::sync::{Arc, OnceLock};
 use std::time::Instant;
 
@@ -23,9 +23,7 @@ pub(super) struct Services {
     pub(super) kafka: Arc<kafka::Metrics>,
     pub(super) pools: Arc<kafka::Pools>,
     pub(super) reconciler: Arc<Reconciler>,
-    pub(super) metadata: metadata::Handle,
     pub(super) broker: Arc<Broker>,
-    pub(super) coordinators: Arc<Coordinators>,
     pub(super) delivery: Arc<Delivery>,
     pub(super) mirrors: Arc<crate::mirror::Node>,
     pub(super) tiering: Arc<Tiering>,
@@ -53,6 +51,14 @@ pub(super) fn tiering<F>(node: &Reconciler<F>, metadata: Arc<dyn tiering::Quorum
     })
 }
 
+impl Deref for Services {
+    type Target = Handles;
+
+    fn deref(&self) -> &Handles {
+        &self.handles
+    }
+}
+
 impl Services {
     pub(super) fn new(
         started: Instant,
@@ -61,9 +67,7 @@ impl Services {
         auditor: Arc<Auditor>,
         control: &super::services::ControlService,
     ) -> Self {
-        let metadata = broker.metadata.clone();
-        let lags = Arc::default();
-        let tiering = tiering(&reconciler, Arc::new(metadata.clone()));
+        let tiering = tiering(&reconciler, Arc::new(broker.metadata.clone()));
         Self {
             tiering,
             catalog: Default::default(),
@@ -73,15 +77,13 @@ impl Services {
             pools: Arc::new(kafka::Pools::new(reconciler.config.memory_budget())),
             memory: super::memory::State::default(),
             reconciler,
-            metadata,
             broker,
-            coordinators: Arc::clone(&control.handles.coordinators),
             delivery: Arc::clone(&control.delivery),
             mirrors: Arc::clone(&control.mirrors),
             auditor,
             clock: Arc::clone(&control.clock),
             links: Arc::clone(&control.links),
-            lags,
+            lags: Arc::default(),
             outage: outage::State::default(),
             registry: OnceLock::new(),
             listeners: OnceLock::new(),

@@ -6,38 +6,15 @@ use super::links;
 use super::running::Services;
 use crate::delivery::Delivery;
 use crate::handles::Handles;
-use crate::metadata::{self, RaftCall};
 use crate::partition::serve::ReplicaServer;
 use crate::registry::Registry;
 use crate::rpc::replica::{
     FetchRequest, FetchResponse, RangeRequest, ReplicaError, Report, ReportResponse,
 };
-use crate::rpc::{Caller, ControlHandler, Declined, Payload, RaftHandler, ReplicaHandler};
+use crate::rpc::{Caller, ControlHandler, Declined, Payload, ReplicaHandler};
 use crate::types::{NodeId, TimestampMs};
 use bytes::Bytes;
 use std::sync::{Arc, OnceLock, Weak};
-
-/// Answers the members of the Raft group.
-#[derive(Debug)]
-pub(super) struct RaftService {
-    pub(super) metadata: metadata::Handle,
-}
-
-impl RaftHandler for RaftService {
-    async fn append_entries(&self, caller: Caller, request: Payload) -> Result<Payload, Declined> {
-        self.metadata.heard_from(&caller);
-        self.metadata.serve_raft_boxed(RaftCall::Append(request)).await
-    }
-
-    async fn vote(&self, caller: Caller, request: Payload) -> Result<Payload, Declined> {
-        self.metadata.heard_from(&caller);
-        self.metadata.serve_raft_boxed(RaftCall::Vote(request)).await
-    }
-
-    async fn install_snapshot(&self, _: Caller, request: Payload) -> Result<Payload, Declined> {
-        self.metadata.serve_raft_boxed(RaftCall::Snapshot(request)).await
-    }
-}
 
 /// Answers registrations, heartbeats, forwarded proposals, transaction calls, audits, and those who
 /// want to join.

@@ -21,7 +21,7 @@ use super::petitions;
 use super::reconcile::{Reconciler, removal};
 use super::running::Services;
 use super::secure::{self, Security, Upkeep};
-use super::services::{ControlService, RaftService, ReplicaService};
+use super::services::{ControlService, ReplicaService};
 use super::throwaway::{self, Ports};
 use super::{Error, defaults, discovery, registry, replenish, version};
 use crate::config::{HostPort, NodeConfig, StartMode};
@@ -543,7 +543,7 @@ impl Startup {
         let budget = self.config.broker.memory_budget();
         let server = ReplicaServer::within(Arc::clone(table), Arc::clone(&self.clock), budget);
         let handlers = rpc::Handlers {
-            raft: Arc::new(RaftService { metadata: metadata.clone() }),
+            raft: Arc::new(metadata.clone()),
             control: Arc::clone(control),
             replica: Arc::new(ReplicaService { server }),
         };
