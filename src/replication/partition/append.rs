@@ -1,7 +1,7 @@
 //! Writing: append in request order, then wait for the high watermark.
 
 use super::waiters::{Outcome, WaiterKey};
-use super::{Aftermath, Error, Inner, Partition, TxnGuard};
+use super::{Error, Inner, Partition, TxnGuard};
 use crate::env::spawn;
 use crate::log::{self, AppendError, Incoming, Origin};
 use crate::replica::Input;
@@ -70,7 +70,7 @@ impl Partition {
     /// # Errors
     /// As [`Self::append`].
     pub fn append_from(&self, batch: Bytes, acks: Acks, origin: Origin) -> Result<Appended, Error> {
-        self.append_with(batch, origin, |inner, batch| Ok(inner.append(batch, acks, origin)))
+        self.append_with(batch, origin, |inner, batch| inner.append(batch, acks, origin))
     }
 
     /// As [`Self::append`], for a parsed batch. One of a transaction needs its `guard`. During a
@@ -85,7 +85,7 @@ impl Partition {
         self.append_with(batch, Origin::Client, |inner, batch| {
             guard.map_or(Ok(()), |guard| inner.check_guard(guard))?;
             *acks = inner.acks_granted(*acks).unwrap_or(*acks);
-            Ok(inner.append(batch, *acks, Origin::Client))
+            inner.append(batch, *acks, Origin::Client)
         })
     }
 
@@ -100,7 +100,7 @@ impl Partition {
         &self,
         batch: impl Into<Incoming>,
         origin: Origin,
-        append: impl FnOnce(&mut Inner, Incoming) -> Result<(Result<Appended, Error>, Aftermath), Error>,
+        append: impl FnOnce(&mut Inner, Incoming) -> Result<Appended, Error>,
     ) -> Result<Appended, Error> {
         let batch = batch.into();
         spawn::in_place_if(batch.is_slow(), || {
@@ -109,9 +109,7 @@ impl Partition {
                 Some(config) => batch.checked(&config, origin, self.clock.now()),
                 None => batch,
             };
-            let (result, aftermath) = append(&mut self.lock(), batch)?;
-            self.finish(aftermath);
-            result
+            self.change(|inner| append(inner, batch))
         })
     }
 
@@ -198,62 +196,51 @@ impl Inner {
         batch: Incoming,
         acks: Acks,
         origin: Origin,
-    ) -> (Result<Appended, Error>, Aftermath) {
-        if let Err(error) = self.check_leader(LeaderEpoch::NONE) {
-            return (Err(error), Aftermath::default());
-        }
+    ) -> Result<Appended, Error> {
+        self.check_leader(LeaderEpoch::NONE)?;
         // The request was checked against other metadata. Its retry gets the reason.
         if !matches!(
             (self.history.writers(), origin),
             (Writers::All, _) | (Writers::Coordinators, Origin::Coordinator)
         ) {
-            return (Err(Error::NotLeader), Aftermath::default());
+            return Err(Error::NotLeader);
         }
         if acks == Acks::All && !self.replica.has_enough_replicas() {
-            return (Err(Error::NotEnoughReplicas), Aftermath::default());
+            return Err(Error::NotEnoughReplicas);
         }
         // Coordinators always wait for the commit, and would take a refusal for the epoch's end.
         if matches!(origin, Origin::Client) && self.acks_granted(acks) != Some(acks) {
-            return (Err(Error::NotLeader), Aftermath::default());
+            return Err(Error::NotLeader);
         }
         let leader_epoch = self.replica.leader_epoch();
-        let Some(log) = self.log.as_mut() else {
-            return (Err(Error::NotLeader), Aftermath::default());
-        };
+        let log = self.log.as_mut().ok_or(Error::NotLeader)?;
         // This node has started a moment ago, and its metadata is older than its log.
         if log.first_epoch_after(leader_epoch).is_some() {
-            return (Err(Error::NotLeader), Aftermath::default());
+            return Err(Error::NotLeader);
         }
         let batch = if acks == Acks::All { batch } else { batch.written_at_once() };
         match log.append_incoming(batch, leader_epoch, origin) {
             Ok(done) => {
                 let end = log.log_end_offset();
-                let aftermath = if done.duplicate {
-                    Aftermath::default()
-                } else {
-                    let aftermath = self.step(Input::Appended { end });
-                    let flush_can_wait = self.replica.awaits_followers();
-                    Aftermath { followers: true, flush_can_wait, ..aftermath }
-                };
-                let log_start_offset = self.history.start_below(done.log_start_offset);
-                (Ok(Appended { log_start_offset, ..answer(&done, leader_epoch) }), aftermath)
+                if !done.duplicate {
+                    self.step(Input::Appended { end });
+                    self.aftermath.flush_can_wait = self.replica.awaits_followers();
+                    self.aftermath.followers = true;
+                }
+                Ok(Appended {
+                    base_offset: done.base_offset,
+                    last_offset: done.last_offset,
+                    append_time: done.append_time,
+                    log_start_offset: self.history.start_below(done.log_start_offset),
+                    duplicate: done.duplicate,
+                    leader_epoch,
+                })
             }
             Err(AppendError::Failed(reason)) => {
-                let aftermath = self.fail(&reason);
-                (Err(Error::Storage(reason)), aftermath)
+                self.fail(&reason);
+                Err(Error::Storage(reason))
             }
-            Err(error) => (Err(error.into()), Aftermath::default()),
+            Err(error) => Err(error.into()),
         }
-    }
-}
-
-fn answer(done: &log::Appended, leader_epoch: LeaderEpoch) -> Appended {
-    Appended {
-        base_offset: done.base_offset,
-        last_offset: done.last_offset,
-        append_time: done.append_time,
-        log_start_offset: done.log_start_offset,
-        duplicate: done.duplicate,
-        leader_epoch,
     }
 }

@@ -1,7 +1,7 @@
 //! Assertions on the replica's offsets and epochs. They stay on in release builds, and run before
 //! the effects of a step, so a violation acknowledges nothing and takes the replica offline.
 
-use super::{Aftermath, Inner};
+use super::Inner;
 use crate::replica::Effect;
 
 impl Inner {
@@ -39,7 +39,7 @@ impl Inner {
 
     /// Stops the replica and its log, because their state cannot be trusted. Only a restart, which
     /// recovers from the files, brings it back.
-    pub(super) fn halt(&mut self, reason: &str) -> Aftermath {
+    pub(super) fn halt(&mut self, reason: &str) {
         if let Some(log) = &mut self.log {
             log.fail(reason);
         }

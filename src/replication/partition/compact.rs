@@ -145,7 +145,7 @@ impl Partition {
         }
         let failed = self.lock().log.as_ref().and_then(|log| log.failure().map(str::to_owned));
         if let Some(reason) = failed {
-            self.fail(&reason);
+            self.change(|inner| inner.fail(&reason));
         }
         error.into()
     }

@@ -42,7 +42,7 @@ impl Partition {
     ) -> Result<Appended, Error> {
         self.append_with(batch, Origin::Coordinator, |inner, batch| {
             inner.check_leader(epoch)?;
-            Ok(inner.append(batch, Acks::All, Origin::Coordinator))
+            inner.append(batch, Acks::All, Origin::Coordinator)
         })
     }
 }

@@ -9,7 +9,7 @@
 //! It must not cut while it may still be elected.
 
 use super::follow::view_of;
-use super::{Aftermath, Inner, Partition};
+use super::{Inner, Partition};
 use crate::env::spawn;
 use crate::limits::storage::{ELECTION_VERIFY_BYTES_MAX, REPAIR_READ_BYTES_MAX};
 use crate::log::{self, Damage, Log, ReadPlan, Reason};
@@ -88,29 +88,31 @@ impl Partition {
     /// checksum covers the epoch of a batch.) To be called only with metadata that is newer than all
     /// that this node has written before it started.
     pub fn distrust_epochs_after(&self, newest: LeaderEpoch) {
-        let aftermath = {
-            let mut inner = self.lock();
-            let alone = inner.replica.leader().is_some_and(|leader| leader.isr().len() == 1);
-            let Some(log) = inner.log.as_mut() else { return };
-            let Some(offset) = log.first_epoch_after(newest) else { return };
-            let name = &self.name;
-            purlin_base::error!(partition = %name, %offset, %newest, "the log has a leader epoch that never was");
-            if alone {
-                // Nobody has better records.
-                log.forget_epochs_after(newest);
-                log.assign_epoch(newest, log.log_end_offset());
-                return;
-            }
-            inner.condition.begin_refetch();
-            inner.damaged_at(name, offset)
-        };
-        self.finish(aftermath);
+        let mut inner = self.lock();
+        let alone = inner.replica.leader().is_some_and(|leader| leader.isr().len() == 1);
+        let Some(log) = inner.log.as_mut() else { return };
+        let Some(offset) = log.first_epoch_after(newest) else { return };
+        let name = &self.name;
+        purlin_base::error!(partition = %name, %offset, %newest, "the log has a leader epoch that never was");
+        if alone {
+            // Nobody has better records.
+            log.forget_epochs_after(newest);
+            log.assign_epoch(newest, log.log_end_offset());
+            return;
+        }
+        inner.condition.begin_refetch();
+        inner.damaged_at(name, offset);
+        self.release(inner);
     }
 
     /// The leader of `epoch` counts with nothing of this replica's log above an offset: see
     /// [`Fetched::spared_above`](crate::rpc::replica::Fetched::spared_above).
     pub(super) fn spared_above(&self, epoch: LeaderEpoch, offset: Offset) {
-        let aftermath = spawn::in_place(|| self.lock().repair(self.node, epoch, offset));
+        let aftermath = spawn::in_place(|| {
+            let mut inner = self.lock();
+            inner.repair(self.node, epoch, offset);
+            std::mem::take(&mut inner.aftermath)
+        });
         self.finish(aftermath);
     }
 
@@ -121,37 +123,39 @@ impl Partition {
             Ok(bytes) if bytes.is_empty() => Err(ReplicaError::NameAgain),
             Ok(bytes) => Ok(bytes),
             Err(log::Error::Moved) => Err(ReplicaError::NameAgain),
-            Err(error @ log::Error::Corrupt { .. }) => {
-                self.found_damage(&error);
-                Err(ReplicaError::Storage)
-            }
-            // Nothing is wrong with the disk.
-            Err(error) if error.is_shortage() => Err(ReplicaError::Busy),
             Err(error) => {
-                self.fail_with(&error);
-                Err(ReplicaError::Storage)
+                self.read_failed(&error);
+                Err(if error.is_shortage() { ReplicaError::Busy } else { ReplicaError::Storage })
             }
+        }
+    }
+
+    /// Draws the consequences of a failed read from the disk.
+    pub(super) fn read_failed(&self, error: &log::Error) {
+        match error {
+            log::Error::Corrupt { .. } => self.found_damage(error),
+            // Nothing is wrong with the disk.
+            _ if error.is_shortage() => {}
+            _ => self.change(|inner| inner.fail_with(error)),
         }
     }
 
     /// Remembers damage that a read has found.
     pub(super) fn found_damage(&self, error: &log::Error) {
         let log::Error::Corrupt { offset, .. } = error else { return };
-        let aftermath = {
-            let mut inner = self.lock();
-            if !inner.log.as_ref().is_some_and(|log| log.knows_damage_at(*offset)) {
-                purlin_base::error!(partition = %self.name, %error, "corrupt records are not served");
-            }
-            inner.damaged_at(&self.name, *offset)
-        };
-        self.finish(aftermath);
+        let mut inner = self.lock();
+        if !inner.log.as_ref().is_some_and(|log| log.knows_damage_at(*offset)) {
+            purlin_base::error!(partition = %self.name, %error, "corrupt records are not served");
+        }
+        inner.damaged_at(&self.name, *offset);
+        self.release(inner);
     }
 }
 
 impl Inner {
     /// Remembers damage.
-    fn damaged_at(&mut self, name: &TopicPartition, offset: Offset) -> Aftermath {
-        let Some(log) = self.log.as_mut() else { return Aftermath::default() };
+    fn damaged_at(&mut self, name: &TopicPartition, offset: Offset) {
+        let Some(log) = self.log.as_mut() else { return };
         if let Err(error) = log.mark_damaged(offset) {
             purlin_base::error!(partition = %name, %error, "the corruption could not be recorded");
         }
@@ -168,34 +172,32 @@ impl Inner {
     }
 
     /// Flushes new placeholders, and begins the fallback where it applies.
-    pub(super) fn damage_changed(&mut self) -> Aftermath {
+    pub(super) fn damage_changed(&mut self) {
         self.activity.wake(&mut self.replica, &*self.clock);
-        let mut aftermath = Aftermath { flush: true, ..Aftermath::default() };
+        self.aftermath.flush = true;
         let from = self.log.as_ref().and_then(Log::damaged_from);
         if let Some(from) = from.filter(|_| !self.repairs_ranges()) {
             // An idle follower has no other reason to tell its leader a new position.
-            aftermath.report = self.replica.follower().map(|follower| FlushReport {
+            self.aftermath.report = self.replica.follower().map(|follower| FlushReport {
                 leader: follower.leader(),
                 leader_epoch: follower.epoch(),
                 end: from,
                 flushed: from,
                 agreed: false,
             });
-            aftermath.merge(self.yield_leadership(from));
+            self.yield_leadership(from);
         }
-        aftermath
     }
 
     /// Stops a leader if another in-sync replica can take over. The node reopens it as a follower.
-    pub(super) fn yield_leadership(&mut self, damaged_at: Offset) -> Aftermath {
-        if self.replica.leader().is_none_or(|leader| leader.isr().len() == 1) {
-            return Aftermath::default();
+    pub(super) fn yield_leadership(&mut self, damaged_at: Offset) {
+        if self.replica.leader().is_some_and(|leader| leader.isr().len() != 1) {
+            self.resign(damaged_at);
         }
-        self.resign(damaged_at)
     }
 
     /// Stops a leader, which also takes it out of the ISR and the ELR.
-    pub(super) fn resign(&mut self, damaged_at: Offset) -> Aftermath {
+    pub(super) fn resign(&mut self, damaged_at: Offset) {
         self.step_aside(&format!("corrupt at {damaged_at}; another replica takes over"))
     }
 
@@ -208,9 +210,9 @@ impl Inner {
 
     /// A replica that leads although its tail is missing was the best there was: it continues after
     /// the missing offsets.
-    pub(super) fn skip_missing_tail(&mut self) -> Aftermath {
+    pub(super) fn skip_missing_tail(&mut self) {
         let (Some(leader), Some(log)) = (self.replica.leader(), self.log.as_mut()) else {
-            return Aftermath::default();
+            return;
         };
         let before = log.log_end_offset();
         if let Err(error) = log.skip_missing_tail(leader.epoch()) {
@@ -218,7 +220,9 @@ impl Inner {
             return self.step_aside(&error.to_string());
         }
         let end = log.log_end_offset();
-        if end > before { self.step(Input::Appended { end }) } else { Aftermath::default() }
+        if end > before {
+            self.step(Input::Appended { end });
+        }
     }
 
     /// Where the log ends for the leader: at the damage, if the leader can do without this replica.
@@ -242,18 +246,18 @@ impl Inner {
     /// neither the ISR nor the ELR, and the leader has said that it does not count with what lies
     /// above `spared_above`, where the damage begins. The metadata alone would not do: the leader
     /// may know of a fetch at the full end, and be about to ask for this replica's return.
-    fn repair(&mut self, node: NodeId, epoch: LeaderEpoch, spared_above: Offset) -> Aftermath {
+    fn repair(&mut self, node: NodeId, epoch: LeaderEpoch, spared_above: Offset) {
         let safe = !self.replicas.is_electable(node);
         let follows = self.replica.follower().is_some_and(|follower| follower.epoch() == epoch);
         let from = self.log.as_ref().and_then(Log::damaged_from);
         let asked = self.log.as_ref().and_then(|log| self.refetch_from(log));
         let usable = self.condition.is_usable();
         let (Some(from), Some(log)) = (from, self.log.as_mut()) else {
-            return Aftermath::default();
+            return;
         };
         let end = log.log_end_offset();
         if !(safe && follows && usable && asked == Some(spared_above)) {
-            return Aftermath::default();
+            return;
         }
         let dir = log.dir().display();
         purlin_base::warn!(%dir, %from, %end, "truncating corrupt records, to fetch them from the leader");
@@ -262,7 +266,7 @@ impl Inner {
                 let view = view_of(log);
                 self.was_cut(view)
             }
-            Err(error) => self.stop_or_retry(&error).1,
+            Err(error) => drop(self.stop_or_retry(&error)),
         }
     }
 }

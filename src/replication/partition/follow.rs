@@ -1,6 +1,6 @@
 //! The follower's side of replication: what the leader's answers do to the local log.
 
-use super::{Aftermath, Inner, Order, Partition};
+use super::{Inner, Order, Partition};
 use crate::env::spawn;
 use crate::log::{self, AppendError, Appended, Log, Origin, Reason};
 use crate::protocol::records::BatchIter;
@@ -163,10 +163,9 @@ impl Partition {
     ) -> Result<Took, FollowError> {
         let mut inner = self.lock();
         let before = inner.replica.log().start;
-        let (result, aftermath) = inner.take_answer(leader_epoch, asked, answer, seed);
+        let result = inner.take_answer(leader_epoch, asked, answer, seed);
         let start_moved = inner.replica.log().start != before;
-        drop(inner);
-        self.finish(aftermath);
+        self.release(inner);
         let took = result?;
         if start_moved {
             self.notices.log_start_moved(&self.name);
@@ -182,7 +181,7 @@ impl Inner {
         asked: Offset,
         answer: LeaderAnswer,
         seed: Bytes,
-    ) -> (Result<Took, FollowError>, Aftermath) {
+    ) -> Result<Took, FollowError> {
         let log = match (self.condition.failure(), &self.log) {
             (Some(reason), _) => return stopped(reason),
             (None, Some(log)) if !self.condition.is_ending() => log,
@@ -202,35 +201,31 @@ impl Inner {
         let is_rejected =
             !matches!(answer, Answer::Records { .. }) && self.refetch_from(log) == Some(asked);
         let asked = if is_rejected { log.log_end_offset() } else { asked };
-        let mut aftermath = self.step(Input::Answered { leader_epoch, asked, answer });
+        self.step(Input::Answered { leader_epoch, asked, answer });
+        let mut orders = std::mem::take(&mut self.aftermath.orders);
         if let (Answer::Records { log_start, .. }, Some(log)) = (answer, &self.log)
-            && aftermath.orders.contains(&Order::Append)
+            && orders.contains(&Order::Append)
             && self.history.is_overtaken(log, leader_epoch)
         {
-            aftermath.orders = smallvec::smallvec![Order::CopyAfresh {
+            orders = smallvec::smallvec![Order::CopyAfresh {
                 at: log_start.max(log.log_start_offset())
             }];
         }
-        let mut result = Ok(Took::Stale);
-        for order in std::mem::take(&mut aftermath.orders) {
+        let mut took = Took::Stale;
+        for order in orders {
             let obey = || self.obey(order, leader_epoch, &records);
-            let (done, more) = spawn::in_place_if(order != Order::Append, obey);
-            aftermath.merge(more);
-            match (done, &result) {
-                (Ok(Took::Stale), _) => {}
-                (done, _) => result = done,
-            }
-            if result.is_err() {
-                break;
+            match spawn::in_place_if(order != Order::Append, obey)? {
+                Took::Stale => {}
+                done => took = done,
             }
         }
-        if let Ok(Took::Records { behind, .. }) = &mut result {
+        if let Took::Records { behind, .. } = &mut took {
             *behind = self.replica.follower().is_some_and(|f| f.told() > self.replica.log().end);
             if !*behind && records.is_empty() {
                 self.forget_missing_tail();
             }
         }
-        (result, aftermath)
+        Ok(took)
     }
 
     fn obey(
@@ -238,7 +233,7 @@ impl Inner {
         order: Order,
         leader_epoch: LeaderEpoch,
         records: &Bytes,
-    ) -> (Result<Took, FollowError>, Aftermath) {
+    ) -> Result<Took, FollowError> {
         let Some(log) = self.log.as_mut() else { return stopped("the partition is closed") };
         // What the order removes, if that may have been acknowledged.
         let at_risk = match order {
@@ -260,16 +255,11 @@ impl Inner {
         let (to, unclean, is_reset) = match order {
             Order::Append => return self.append_answered(leader_epoch, records),
             Order::RaiseStart(start) => {
-                return match log.raise_log_start(start) {
-                    Ok(_) => {
-                        let start = log.log_start_offset();
-                        let mut aftermath = self.step(Input::StartRaised { start });
-                        aftermath.wake = true;
-                        // Says nothing new about the records.
-                        (Ok(Took::Stale), aftermath)
-                    }
-                    Err(error) => self.stop_or_retry(&error),
-                };
+                let raised = log.raise_log_start(start).map(|_| log.log_start_offset());
+                let start = raised.map_err(|error| self.stop_or_retry(&error))?;
+                self.start_raised(start);
+                // Says nothing new about the records.
+                return Ok(Took::Stale);
             }
             Order::Truncate { to, .. } if to < log.compacted_offset() => {
                 // What was compacted away below may have been overtaken by what is about to go, and
@@ -283,8 +273,8 @@ impl Inner {
         if self.promise.forbids(to) {
             // The leader will say the same again.
             self.promise.announce_truncation(to);
-            let aftermath = Aftermath { recovery_point_lowered: true, ..Aftermath::default() };
-            return (Ok(Took::Cut), aftermath);
+            self.aftermath.recovery_point_lowered = true;
+            return Ok(Took::Cut);
         }
         if let Order::CopyAfresh { .. } = order {
             purlin_base::warn!(
@@ -308,15 +298,13 @@ impl Inner {
             .and_then(|()| if is_reset { log.restart_at(to, seed) } else { log.truncate_to(to) })
             // A tail that was lost after divergent records was divergent too.
             .and_then(|()| if diverges { log.forget_missing_tail() } else { Ok(()) });
-        if let Err(error) = cut {
-            return self.stop_or_retry(&error);
-        }
-        let view = view_of(log);
-        (Ok(Took::Cut), self.was_cut(view))
+        let view = cut.map(|()| view_of(log)).map_err(|error| self.stop_or_retry(&error))?;
+        self.was_cut(view);
+        Ok(Took::Cut)
     }
 
     /// The log was cut, and this is what is left.
-    pub(super) fn was_cut(&mut self, view: LogView) -> Aftermath {
+    pub(super) fn was_cut(&mut self, view: LogView) {
         self.promise.end_truncation();
         self.witness.truncate(view.end);
         self.history.was_cut();
@@ -325,11 +313,9 @@ impl Inner {
         {
             log.forget_fresh_copy();
         }
-        let lowered = self.promise.exceeds(self.recovery_point());
-        let mut aftermath = self.step(Input::Cut(view));
-        aftermath.recovery_point_lowered = lowered;
-        aftermath.wake = true;
-        aftermath
+        self.aftermath.recovery_point_lowered |= self.promise.exceeds(self.recovery_point());
+        self.step(Input::Cut(view));
+        self.aftermath.wake = true;
     }
 
     /// What a checkpoint may promise now.
@@ -341,51 +327,41 @@ impl Inner {
         &mut self,
         leader_epoch: LeaderEpoch,
         records: &Bytes,
-    ) -> (Result<Took, FollowError>, Aftermath) {
+    ) -> Result<Took, FollowError> {
         let nothing = Took::Records { bytes: 0, behind: false };
         let Some(log) = self.log.as_mut() else { return stopped("the partition is closed") };
         if records.is_empty() {
-            return (Ok(nothing), Aftermath::default());
+            return Ok(nothing);
         }
-        if let Err(error) = check_epochs(log, leader_epoch, records) {
-            return (Err(error), Aftermath::default());
-        }
+        check_epochs(log, leader_epoch, records)?;
         self.promise.end_truncation();
         let before = log.log_end_offset();
         let appended = append(log, records);
         let end = log.log_end_offset();
-        let lowered = self.promise.exceeds(log.recovery_point());
-        let mut aftermath =
-            if end > before { self.step(Input::Appended { end }) } else { Aftermath::default() };
-        aftermath.recovery_point_lowered = lowered;
+        self.aftermath.recovery_point_lowered |= self.promise.exceeds(log.recovery_point());
+        if end > before {
+            self.step(Input::Appended { end });
+        }
         match appended {
-            Ok(_) => (Ok(Took::Records { bytes: records.len(), behind: false }), aftermath),
+            Ok(_) => Ok(Took::Records { bytes: records.len(), behind: false }),
             Err(AppendError::Failed(reason)) => {
-                let (result, mut failed) = self.stop(&reason);
-                failed.merge(aftermath);
-                (result, failed)
+                self.fail(&reason);
+                Err(FollowError::Stopped(reason))
             }
-            Err(AppendError::DiskFull(reason)) => (Err(FollowError::DiskFull(reason)), aftermath),
-            Err(error) => (Err(FollowError::Refused(error.to_string())), aftermath),
+            Err(AppendError::DiskFull(reason)) => Err(FollowError::DiskFull(reason)),
+            Err(error) => Err(FollowError::Refused(error.to_string())),
         }
     }
 
     /// Stops the replica, unless the log only lacked a file descriptor and is unchanged.
-    pub(super) fn stop_or_retry(
-        &mut self,
-        error: &log::Error,
-    ) -> (Result<Took, FollowError>, Aftermath) {
+    pub(super) fn stop_or_retry(&mut self, error: &log::Error) -> FollowError {
         if error.is_descriptor_shortage()
             && self.log.as_ref().is_some_and(|log| log.failure().is_none())
         {
-            return (Err(FollowError::Refused(error.to_string())), Aftermath::default());
+            return FollowError::Refused(error.to_string());
         }
-        (Err(FollowError::Stopped(error.to_string())), self.fail_with(error))
-    }
-
-    fn stop(&mut self, reason: &str) -> (Result<Took, FollowError>, Aftermath) {
-        let aftermath = self.fail(reason);
-        (Err(FollowError::Stopped(reason.to_owned())), aftermath)
+        self.fail_with(error);
+        FollowError::Stopped(error.to_string())
     }
 }
 
@@ -423,8 +399,8 @@ pub(super) fn view_of(log: &Log) -> LogView {
     }
 }
 
-fn stopped(reason: &str) -> (Result<Took, FollowError>, Aftermath) {
-    (Err(FollowError::Stopped(reason.to_owned())), Aftermath::default())
+fn stopped(reason: &str) -> Result<Took, FollowError> {
+    Err(FollowError::Stopped(reason.to_owned()))
 }
 
 /// Batches carry the epochs of the leaders that took them: never older than the log's newest, and

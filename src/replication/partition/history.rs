@@ -118,24 +118,21 @@ impl Partition {
         // The checkpoint first, or a power loss would look like a loss of records.
         inner.promise.announce_truncation(end);
         let epoch = inner.replica.leader_epoch();
-        let aftermath =
-            Aftermath { recovery_point_lowered: true, ..inner.step(Input::Stand { epoch }) };
-        drop(inner);
-        self.finish(aftermath);
+        inner.step(Input::Stand { epoch });
+        inner.aftermath.recovery_point_lowered = true;
+        self.release(inner);
         purlin_base::info!(partition = %self.name, %end, "truncating the log for its mirror");
-        let aftermath = self.lock().rewind(end);
-        self.finish(aftermath);
+        self.change(|inner| inner.rewind(end));
     }
 
     /// Deletes the records below the decided log start. May wait for the disk.
     #[doc(hidden)]
     pub fn adopt_log_start(&self) {
-        let (aftermath, has_moved) = {
-            let mut inner = self.lock();
+        let has_moved = self.change(|inner| {
             let before = inner.replica.log().start;
-            (inner.adopt_log_start(false), inner.replica.log().start != before)
-        };
-        self.finish(aftermath);
+            inner.adopt_log_start(false);
+            inner.replica.log().start != before
+        });
         if has_moved {
             self.notices.log_start_moved(&self.name);
         }
@@ -193,24 +190,22 @@ impl Partition {
     /// yields. A follower leaves the ISR, quarantines its log, and copies the leader's.
     #[doc(hidden)]
     pub fn copy_afresh(&self, reason: &str) {
-        let aftermath = {
-            let mut inner = self.lock();
-            let has_records = |log: &&mut Log| log.log_start_offset() < log.log_end_offset();
-            let Some(log) = inner.log.as_mut().filter(has_records) else { return };
-            purlin_base::error!(partition = %self.name, reason, "the replica will be copied afresh");
-            if let Err(error) = log.owe_fresh_copy() {
-                purlin_base::error!(partition = %self.name, %error, "that could not be recorded");
-            }
-            inner.condition.begin_refetch();
-            inner.damage_changed()
-        };
-        self.finish(aftermath);
+        let mut inner = self.lock();
+        let has_records = |log: &&mut Log| log.log_start_offset() < log.log_end_offset();
+        let Some(log) = inner.log.as_mut().filter(has_records) else { return };
+        purlin_base::error!(partition = %self.name, reason, "the replica will be copied afresh");
+        if let Err(error) = log.owe_fresh_copy() {
+            purlin_base::error!(partition = %self.name, %error, "that could not be recorded");
+        }
+        inner.condition.begin_refetch();
+        inner.damage_changed();
+        self.release(inner);
     }
 }
 
 impl Inner {
-    fn rewind(&mut self, end: Offset) -> Aftermath {
-        let Some(log) = self.log.as_mut() else { return Aftermath::default() };
+    fn rewind(&mut self, end: Offset) {
+        let Some(log) = self.log.as_mut() else { return };
         let truncated =
             if end == log.log_start_offset() { log.reset_to(end) } else { log.truncate_to(end) };
         match truncated.and_then(|()| log.forget_missing_tail()).map(|()| view_of(log)) {
@@ -220,18 +215,16 @@ impl Inner {
     }
 
     /// Brings the log within the bounds, before the replica takes its role in a new leader epoch.
-    pub(super) fn enter_epoch(&mut self, leads: bool) -> Aftermath {
-        let mut aftermath = Aftermath::default();
+    pub(super) fn enter_epoch(&mut self, leads: bool) {
         if !Planted::LogStartForgotten.is_active() {
-            aftermath = self.adopt_log_start(leads);
+            self.adopt_log_start(leads);
         }
         if let Some(log) = self.log.as_mut().filter(|_| leads) {
             log.note_missing(self.history.bounds.horizon);
         }
-        aftermath
     }
 
-    fn adopt_log_start(&mut self, is_elected: bool) -> Aftermath {
+    fn adopt_log_start(&mut self, is_elected: bool) {
         // Above its high watermark, a follower or a deposed leader may hold records that were never
         // committed. A log start above them would acknowledge them.
         let limit = if is_elected { Offset(i64::MAX) } else { self.replica.high_watermark() };
@@ -241,17 +234,16 @@ impl Inner {
         let is_usable = self.condition.is_usable();
         let Some(log) = self.log.as_mut().filter(|log| is_usable && log.log_start_offset() < start)
         else {
-            return Aftermath::default();
+            return;
         };
         let adopted = if start > log.log_end_offset() {
             log.reset_to(start).map(|()| view_of(log)).map(|view| self.was_cut(view))
         } else {
-            log.raise_log_start(start).map(|_| self.step(Input::StartRaised { start }))
+            log.raise_log_start(start).map(|_| self.start_raised(start))
         };
-        match adopted {
-            Ok(aftermath) => Aftermath { wake: true, ..aftermath },
+        if let Err(error) = adopted {
             // A replica that cannot hide deleted records must not serve.
-            Err(error) => self.fail_with(&error),
+            self.fail_with(&error);
         }
     }
 

@@ -1,6 +1,7 @@
 //! Opening, roles, settings, retention, checkpoints, and the end.
 
 use super::ahead::Ahead;
+use super::follow::view_of;
 use super::promise::Promise;
 use super::replicas::Replicas;
 use super::waiters::{Outcome, Sessions, Waiters, Watchers};
@@ -10,7 +11,7 @@ use crate::env::clock::Clock;
 use crate::env::disk::Disk;
 use crate::log::flush::Flusher;
 use crate::log::{self, Log, LogConfig, OpenHints, RecoveryReport, Redundancy, Removed};
-use crate::replica::{self, Input, LogView, Settings};
+use crate::replica::{self, Input, Settings};
 use crate::types::{
     BrokerEpoch, LeaderEpoch, NodeId, Offset, PartitionEpoch, TimestampMs, TopicId, TopicPartition,
 };
@@ -108,11 +109,7 @@ impl Partition {
             options.hints,
             redundancy,
         )?;
-        let view = LogView {
-            start: log.log_start_offset(),
-            end: log.log_end_offset(),
-            flushed: log.flushed_offset(),
-        };
+        let view = view_of(&log);
         let high_watermark = log.confirmed_high_watermark(options.high_watermark);
         let replica = replica::State::new(options.node, options.settings, view, high_watermark);
         let must_refetch = log.owes_fresh_copy();
@@ -131,6 +128,7 @@ impl Partition {
             follower_starts: Default::default(),
             promise: Promise::new(view.flushed),
             effects: Vec::new(),
+            aftermath: Aftermath::default(),
             progress: Default::default(),
             rerouted_ms: None,
             clock: Arc::clone(&options.clock),
@@ -160,92 +158,83 @@ impl Partition {
             assignment;
         let is_replica = replicas.iter().any(|(replica, _)| *replica == node);
         let now_ms = self.monotonic_ms();
-        let aftermath = {
-            let mut inner = self.lock();
-            let decided = Replicas::new(isr.clone(), elr.clone(), replicas.len());
-            let leads = leader == node && is_replica;
-            let mut aftermath = Aftermath::default();
-            // Only a leader adds a replica to others, once it has every committed record.
-            let is_readmitted =
-                isr.len() > 1 && isr.contains(&node) && !inner.replicas.is_in_sync(node);
-            if is_readmitted && inner.replica.follower().is_some_and(|it| it.epoch() <= epoch) {
-                inner.forget_missing_tail();
+        let mut inner = self.lock();
+        let decided = Replicas::new(isr.clone(), elr.clone(), replicas.len());
+        let leads = leader == node && is_replica;
+        // Only a leader adds a replica to others, once it has every committed record.
+        let is_readmitted =
+            isr.len() > 1 && isr.contains(&node) && !inner.replicas.is_in_sync(node);
+        if is_readmitted && inner.replica.follower().is_some_and(|it| it.epoch() <= epoch) {
+            inner.forget_missing_tail();
+        }
+        if epoch > inner.replica.leader_epoch().max(LeaderEpoch(0)) {
+            inner.rerouted_ms = Some(now_ms);
+        }
+        if epoch > inner.replica.leader_epoch() {
+            // Another leader may have what this log has.
+            inner.promise.end_truncation();
+            inner.enter_epoch(leads);
+        }
+        let is_current = epoch >= inner.replica.leader_epoch();
+        if let Some(log) = inner.log.as_ref().filter(|_| leads && is_current) {
+            let barrier = inner.witness.barrier(log, epoch, inner.history.bounds().commit);
+            inner.replica.set_barrier(barrier);
+        }
+        inner.step(if leads {
+            Input::Lead { epoch, partition_epoch, replicas, isr, elr, now_ms }
+        } else if leader == NodeId::NONE || !is_replica {
+            Input::Stand { epoch }
+        } else {
+            Input::Follow { leader, epoch }
+        });
+        if inner.replica.leader_epoch() == epoch {
+            if let Some((log, has_peers)) = inner.log.as_mut().zip(decided.has_peers()) {
+                log.set_has_peers(has_peers);
             }
-            if epoch > inner.replica.leader_epoch().max(LeaderEpoch(0)) {
-                inner.rerouted_ms = Some(now_ms);
-            }
-            if epoch > inner.replica.leader_epoch() {
-                // Another leader may have what this log has.
-                inner.promise.end_truncation();
-                aftermath = inner.enter_epoch(leads);
-            }
-            let is_current = epoch >= inner.replica.leader_epoch();
-            if let Some(log) = inner.log.as_ref().filter(|_| leads && is_current) {
-                let barrier = inner.witness.barrier(log, epoch, inner.history.bounds().commit);
-                inner.replica.set_barrier(barrier);
-            }
-            aftermath.merge(inner.step(if leads {
-                Input::Lead { epoch, partition_epoch, replicas, isr, elr, now_ms }
-            } else if leader == NodeId::NONE || !is_replica {
-                Input::Stand { epoch }
-            } else {
-                Input::Follow { leader, epoch }
-            }));
-            if inner.replica.leader_epoch() == epoch {
-                if let Some((log, has_peers)) = inner.log.as_mut().zip(decided.has_peers()) {
-                    log.set_has_peers(has_peers);
-                }
-                inner.replicas = decided;
-            }
-            aftermath.merge(inner.skip_missing_tail());
-            // What sessions know of followers may have been reset.
-            aftermath.followers = true;
-            aftermath
-        };
-        self.finish(aftermath);
+            inner.replicas = decided;
+        }
+        inner.skip_missing_tail();
+        // What sessions know of followers may have been reset.
+        inner.aftermath.followers = true;
+        self.release(inner);
     }
 
     /// Takes new settings of the topic.
     pub fn configure(&self, config: LogConfig, settings: Settings) {
-        let aftermath = {
-            let mut inner = self.lock();
-            if let Some(log) = inner.log.as_mut() {
-                log.set_config(config);
-            }
-            // First, or write caching would acknowledge batches that could not be written.
-            let failure = inner.log.as_ref().and_then(Log::failure).map(str::to_owned);
-            let mut aftermath = failure.map(|why| inner.fail(&why)).unwrap_or_default();
-            aftermath.merge(inner.step(Input::Configured(settings)));
-            aftermath
-        };
-        self.finish(aftermath);
+        let mut inner = self.lock();
+        if let Some(log) = inner.log.as_mut() {
+            log.set_config(config);
+        }
+        // First, or write caching would acknowledge batches that could not be written.
+        inner.fail_if_log_did();
+        inner.step(Input::Configured(settings));
+        self.release(inner);
     }
 
     /// The controller refused, for certain, the ISR that was asked for at `partition_epoch`. Not to
     /// be called when the result is unknown, nor when the refusal says that the partition epoch is
     /// old: see [`Input::IsrRefused`].
     pub fn isr_refused(&self, partition_epoch: PartitionEpoch) {
-        self.step(Input::IsrRefused { partition_epoch });
+        self.change(|inner| inner.step(Input::IsrRefused { partition_epoch }));
     }
 
     /// Lets followers that fell behind leave the ISR, and those that caught up join it. Called now
     /// and then, well more often than `replica.lag.time.max.ms`.
     pub fn tick(&self) {
-        self.step(Input::Tick { now_ms: self.monotonic_ms() });
+        let now_ms = self.monotonic_ms();
+        self.change(|inner| inner.step(Input::Tick { now_ms }));
         self.retry_flush();
     }
 
     /// Repeats a flush that found no file descriptor, and reports a failed background sync or a panic.
     #[doc(hidden)]
     pub fn retry_flush(&self) {
-        let aftermath = {
-            let mut inner = self.lock();
-            let flush = inner.condition.take_postponed_flush()
-                || inner.log.as_ref().is_some_and(Log::has_failed_in_background);
-            let failed = inner.condition.take_report();
-            Aftermath { flush, wake: failed.is_some(), failed, ..Aftermath::default() }
-        };
-        self.finish(aftermath);
+        let mut inner = self.lock();
+        let flush = inner.condition.take_postponed_flush()
+            || inner.log.as_ref().is_some_and(Log::has_failed_in_background);
+        let failed = inner.condition.take_report();
+        drop(inner);
+        self.finish(Aftermath { flush, wake: failed.is_some(), failed, ..Aftermath::default() });
     }
 
     /// Whether the replica is stopped although its disk works, so that reopening brings it back.
@@ -278,34 +267,23 @@ impl Partition {
         remove: fn(&mut Log, TimestampMs, Offset) -> Result<Vec<Removed>, log::Error>,
     ) -> Result<Vec<Removed>, Error> {
         let now = self.clock.now();
-        let (result, aftermath) = {
-            let mut inner = self.lock();
-            if inner.condition.failure().is_some() {
-                return Ok(Vec::new());
-            }
-            let high_watermark = inner.replica.high_watermark();
-            let Some(log) = inner.log.as_mut() else { return Ok(Vec::new()) };
-            let before = log.log_start_offset();
-            match remove(log, now, high_watermark) {
-                Ok(removed) if log.log_start_offset() == before => {
-                    (Ok(removed), Aftermath::default())
-                }
-                Ok(removed) => {
-                    let start = log.log_start_offset();
-                    let mut aftermath = inner.step(Input::StartRaised { start });
-                    aftermath.wake = true;
-                    (Ok(removed), aftermath)
-                }
-                Err(error) => {
-                    // What cannot be read just now may be read later; what cannot be written
-                    // or removed has failed the log.
-                    let failed = log.failure().map(str::to_owned);
-                    let aftermath = failed.map(|reason| inner.fail(&reason));
-                    (Err(error.into()), aftermath.unwrap_or_default())
-                }
-            }
-        };
-        self.finish(aftermath);
+        let mut inner = self.lock();
+        if inner.condition.failure().is_some() {
+            return Ok(Vec::new());
+        }
+        let high_watermark = inner.replica.high_watermark();
+        let Some(log) = inner.log.as_mut() else { return Ok(Vec::new()) };
+        let before = log.log_start_offset();
+        let result = remove(log, now, high_watermark).map_err(Error::from);
+        let start = log.log_start_offset();
+        if result.is_err() {
+            // What cannot be read just now may be read later; what cannot be written
+            // or removed has failed the log.
+            inner.fail_if_log_did();
+        } else if start != before {
+            inner.start_raised(start);
+        }
+        self.release(inner);
         if result.as_ref().is_ok_and(|removed| !removed.is_empty()) {
             self.notices.log_start_moved(&self.name);
         }

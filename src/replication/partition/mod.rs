@@ -141,6 +141,8 @@ struct Inner {
     handover: replica::Handover,
     /// Empty between steps, which reuse its memory.
     effects: Vec<Effect>,
+    /// Empty while the lock is free: [`Partition::release`] takes it.
+    aftermath: Aftermath,
     waiters: Waiters,
     changes: Arc<changes::Changes>,
     witness: witness::Witness,
@@ -157,8 +159,8 @@ struct Inner {
     clock: Arc<dyn Clock>,
 }
 
-/// What is left to do once the lock is released.
-#[derive(Debug, Default)]
+/// What is left to do once the lock is released. Of two proposals or reports the later counts.
+#[derive(Debug, Default, PartialEq)]
 #[must_use]
 struct Aftermath {
     flush: bool,
@@ -175,21 +177,6 @@ struct Aftermath {
     commit_withheld: bool,
     /// What a follower has to do to its log; done by whoever gave the input.
     orders: smallvec::SmallVec<[Order; 1]>,
-}
-
-impl Aftermath {
-    /// Both. Of two proposals or reports the later one counts.
-    fn merge(&mut self, later: Self) {
-        self.flush |= later.flush;
-        self.wake |= later.wake;
-        self.commit_withheld |= later.commit_withheld;
-        self.followers |= later.followers;
-        self.recovery_point_lowered |= later.recovery_point_lowered;
-        self.isr = later.isr.or(self.isr.take());
-        self.failed = later.failed.or(self.failed.take());
-        self.report = later.report.or(self.report.take());
-        self.orders.extend(later.orders);
-    }
 }
 
 /// What the rules tell a follower to do to its log.
@@ -290,15 +277,33 @@ impl Partition {
     /// The lock. Its holder may be waiting for the disk. After a panic under it the state may be half changed, so the replica is stopped.
     fn lock(&self) -> MutexGuard<'_, Inner> {
         match spawn::lock_in_place(&self.inner) {
-            Ok(inner) => inner,
+            Ok(inner) => {
+                purlin_base::dev_assert!(inner.aftermath == Aftermath::default(), "not released");
+                inner
+            }
             Err(poisoned) => {
                 self.inner.clear_poison();
                 let mut inner = poisoned.into_inner();
-                let _ = inner.halt("a panic left the partition's state unknown; restart the node");
+                inner.halt("a panic left the partition's state unknown; restart the node");
+                inner.aftermath = Aftermath::default();
                 inner.condition.defer_report();
                 inner
             }
         }
+    }
+
+    /// Gives up the lock after a change, and does what the change has left to do.
+    fn release(&self, mut inner: MutexGuard<'_, Inner>) {
+        let aftermath = std::mem::take(&mut inner.aftermath);
+        drop(inner);
+        self.finish(aftermath);
+    }
+
+    fn change<T>(&self, change: impl FnOnce(&mut Inner) -> T) -> T {
+        let mut inner = self.lock();
+        let result = change(&mut inner);
+        self.release(inner);
+        result
     }
 
     /// Milliseconds on a clock that never goes back.
@@ -337,30 +342,11 @@ impl Partition {
             self.notices.storage_failed(&self.name, self.topic_id, &reason);
         }
     }
-
-    /// Feeds one input to the rules and carries out what they say.
-    fn step(&self, input: Input) {
-        let aftermath = {
-            let mut inner = self.lock();
-            inner.step(input)
-        };
-        self.finish(aftermath);
-    }
-
-    /// Stops the replica because its storage cannot be trusted any more.
-    fn fail(&self, reason: &str) {
-        let aftermath = self.lock().fail(reason);
-        self.finish(aftermath);
-    }
-
-    fn fail_with(&self, error: &log::Error) {
-        let aftermath = self.lock().fail_with(error);
-        self.finish(aftermath);
-    }
 }
 
 impl Inner {
-    fn step(&mut self, input: Input) -> Aftermath {
+    /// Feeds one input to the rules and carries out what they say.
+    fn step(&mut self, input: Input) {
         if !matches!(input, Input::Tick { .. }) {
             self.activity.wake(&mut self.replica, &*self.clock);
         }
@@ -379,9 +365,9 @@ impl Inner {
         }
     }
 
-    fn apply(&mut self, mut effects: Vec<Effect>) -> Aftermath {
-        let commit_withheld = self.replica.withheld().is_some();
-        let mut aftermath = Aftermath { commit_withheld, ..Aftermath::default() };
+    fn apply(&mut self, mut effects: Vec<Effect>) {
+        let aftermath = &mut self.aftermath;
+        aftermath.commit_withheld |= self.replica.withheld().is_some();
         for effect in effects.drain(..) {
             match effect {
                 Effect::RecordEpoch { epoch, start } => {
@@ -430,11 +416,15 @@ impl Inner {
             }
         }
         self.effects = effects;
-        aftermath
+    }
+
+    fn start_raised(&mut self, start: Offset) {
+        self.step(Input::StartRaised { start });
+        self.aftermath.wake = true;
     }
 
     /// Stops the replica. The node reopens it if `error` says nothing against the disk.
-    fn fail_with(&mut self, error: &log::Error) -> Aftermath {
+    fn fail_with(&mut self, error: &log::Error) {
         let disk_works = matches!((&self.log, error), (Some(log), log::Error::Io { source, .. }) if log.reopening_fixes(source));
         if disk_works && self.condition.failure().is_none() {
             self.step_aside(&error.to_string())
@@ -444,21 +434,26 @@ impl Inner {
     }
 
     /// Stops the replica although its disk works, so that the node reopens it.
-    fn step_aside(&mut self, reason: &str) -> Aftermath {
-        let aftermath = self.fail(reason);
+    fn step_aside(&mut self, reason: &str) {
+        self.fail(reason);
         self.condition.excuse_disk();
-        aftermath
     }
 
-    fn fail(&mut self, reason: &str) -> Aftermath {
+    fn fail_if_log_did(&mut self) {
+        if let Some(reason) = self.log.as_ref().and_then(Log::failure).map(str::to_owned) {
+            self.fail(&reason);
+        }
+    }
+
+    /// Stops the replica because its storage cannot be trusted any more.
+    fn fail(&mut self, reason: &str) {
         if !self.condition.fail(reason) {
-            return Aftermath::default();
+            return;
         }
         self.waiters.fail_all(Outcome::Failed);
-        let mut aftermath = self.step(Input::StorageFailed);
-        aftermath.wake = true;
-        aftermath.failed = Some(reason.to_owned());
-        aftermath
+        self.step(Input::StorageFailed);
+        self.aftermath.wake = true;
+        self.aftermath.failed = Some(reason.to_owned());
     }
 
     /// The log, if this node leads and agrees with the caller about the epoch. An epoch of -1
@@ -492,20 +487,17 @@ impl Inner {
 
 impl FlushTarget for Partition {
     fn start_flush(&self) -> Option<FlushJob> {
-        let aftermath = {
-            let mut inner = self.lock();
-            if inner.condition.is_ending() {
-                return None;
-            }
-            let log = inner.log.as_mut()?;
-            if let Some(job) = log.start_flush() {
-                return Some(job);
-            }
-            // Nothing to flush, or the log found that it cannot be flushed at all.
-            let reason = log.failure()?.to_owned();
-            inner.fail(&reason)
-        };
-        self.finish(aftermath);
+        let mut inner = self.lock();
+        if inner.condition.is_ending() {
+            return None;
+        }
+        let log = inner.log.as_mut()?;
+        if let Some(job) = log.start_flush() {
+            return Some(job);
+        }
+        // Nothing to flush, or the log found that it cannot be flushed at all.
+        inner.fail_if_log_did();
+        self.release(inner);
         None
     }
 
@@ -530,29 +522,26 @@ impl FlushTarget for Partition {
         if let Some(update) = (!job.is_recorded()).then(update).flatten() {
             update.write();
         }
-        let aftermath = {
-            let mut inner = self.lock();
-            // Closed or deleted meanwhile: nobody waits for this any more.
-            let Some(log) = inner.log.as_mut() else { return };
-            match log.finish_flush(job, result) {
-                Ok(upto) => {
-                    let before = inner.replica.high_watermark();
-                    let aftermath = inner.step(Input::Flushed { upto });
-                    if inner.replica.awaits_followers() {
-                        self.flusher.note_leader_flush(inner.replica.high_watermark() > before);
-                    }
-                    aftermath
+        let mut inner = self.lock();
+        // Closed or deleted meanwhile: nobody waits for this any more.
+        let Some(log) = inner.log.as_mut() else { return };
+        match log.finish_flush(job, result) {
+            Ok(upto) => {
+                let before = inner.replica.high_watermark();
+                inner.step(Input::Flushed { upto });
+                if inner.replica.awaits_followers() {
+                    self.flusher.note_leader_flush(inner.replica.high_watermark() > before);
                 }
-                Err(error) if error.is_postponed() => {
-                    inner.condition.postpone_flush();
-                    let Inner { activity, replica, clock, .. } = &mut *inner;
-                    activity.wake(replica, &**clock);
-                    return;
-                }
-                Err(error) => inner.fail(&error.to_string()),
             }
-        };
-        self.finish(aftermath);
+            Err(error) if error.is_postponed() => {
+                inner.condition.postpone_flush();
+                let Inner { activity, replica, clock, .. } = &mut *inner;
+                activity.wake(replica, &**clock);
+                return;
+            }
+            Err(error) => inner.fail(&error.to_string()),
+        }
+        self.release(inner);
     }
 }
 

@@ -4,7 +4,6 @@ use super::tiers::Evicted;
 use super::{Error, Inner, Isolation, Partition};
 use crate::env::spawn;
 use crate::log::{Log, TimestampedOffset};
-use crate::replica::Input;
 use crate::types::{LeaderEpoch, Offset, TimestampMs, TopicPartition};
 use std::sync::Arc;
 
@@ -178,33 +177,23 @@ impl Partition {
     }
 
     fn delete_records_now(&self, upto: Offset) -> Result<Offset, Error> {
-        let (result, aftermath) = {
-            let mut inner = self.lock();
-            let wanted = inner.deletable_upto(&self.name, upto)?;
-            let log = inner.log.as_mut().ok_or(Error::NotLeader)?;
-            let start = log.log_start_offset();
-            if wanted <= start {
-                return Ok(start);
-            }
-            match log.raise_log_start(wanted) {
-                Ok(_) => {
-                    let start = log.log_start_offset();
-                    let mut aftermath = inner.step(Input::StartRaised { start });
-                    aftermath.wake = true;
-                    (Ok(start), aftermath)
-                }
-                Err(error) if error.is_descriptor_shortage() => return Err(error.into()),
-                Err(error) => {
-                    let aftermath = inner.fail_with(&error);
-                    (Err(error.into()), aftermath)
-                }
-            }
-        };
-        self.finish(aftermath);
-        if result.is_ok() {
-            self.notices.log_start_moved(&self.name);
+        let mut inner = self.lock();
+        let wanted = inner.deletable_upto(&self.name, upto)?;
+        let log = inner.log.as_mut().ok_or(Error::NotLeader)?;
+        let start = log.log_start_offset();
+        if wanted <= start {
+            return Ok(start);
         }
-        result
+        let result = log.raise_log_start(wanted).map(|_| log.log_start_offset());
+        match &result {
+            Ok(start) => inner.start_raised(*start),
+            Err(error) if error.is_descriptor_shortage() => {}
+            Err(error) => inner.fail_with(error),
+        }
+        self.release(inner);
+        let start = result?;
+        self.notices.log_start_moved(&self.name);
+        Ok(start)
     }
 }
 

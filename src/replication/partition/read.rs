@@ -202,14 +202,8 @@ impl Partition {
         match result {
             Ok(bytes) => Ok((plan, bytes)),
             Err(log::Error::Moved) => Ok((plan, Bytes::new())),
-            Err(error @ log::Error::Corrupt { .. }) => {
-                self.found_damage(&error);
-                Err(error.into())
-            }
-            // Nothing is wrong with the disk.
-            Err(error) if error.is_shortage() => Err(error.into()),
             Err(error) => {
-                self.fail_with(&error);
+                self.read_failed(&error);
                 Err(error.into())
             }
         }

@@ -59,8 +59,7 @@ impl Partition {
     /// A leader that cannot mend its own files yields to an in-sync replica.
     fn cannot_serve(&self, from: Offset, error: log::Error) -> Error {
         if !error.is_shortage() {
-            let aftermath = self.lock().yield_leadership(from);
-            self.finish(aftermath);
+            self.change(|inner| inner.yield_leadership(from));
         }
         error.into()
     }
@@ -81,7 +80,7 @@ impl Partition {
                 let is_fault = error.is_disk_fault() && !Planted::ScrubReadErrorIgnored.is_active();
                 if is_fault && self.lock().replicas.are_several() {
                     // In the ISR, it would count as a good copy.
-                    self.fail_with(&error);
+                    self.change(|inner| inner.fail_with(&error));
                 }
                 Err(error.into())
             }
@@ -93,20 +92,17 @@ impl Partition {
         &self,
         step: impl FnOnce(&mut Log) -> Result<T, log::Error>,
     ) -> Result<T, log::Error> {
-        let (result, aftermath) = {
-            let mut inner = self.lock();
-            let is_usable = inner.condition.is_usable() && !inner.condition.must_refetch();
-            let log = inner.log.as_mut().filter(|_| is_usable).ok_or(log::Error::CalledOff)?;
-            let before = log.damage();
-            let result = step(log);
-            let aftermath = match log.failure().map(str::to_owned) {
-                Some(reason) => inner.fail(&reason),
-                None if log.damage() != before => inner.damage_changed(),
-                None => return result,
-            };
-            (result, aftermath)
-        };
-        self.finish(aftermath);
+        let mut inner = self.lock();
+        let is_usable = inner.condition.is_usable() && !inner.condition.must_refetch();
+        let log = inner.log.as_mut().filter(|_| is_usable).ok_or(log::Error::CalledOff)?;
+        let before = log.damage();
+        let result = step(log);
+        match log.failure().map(str::to_owned) {
+            Some(reason) => inner.fail(&reason),
+            None if log.damage() != before => inner.damage_changed(),
+            None => return result,
+        }
+        self.release(inner);
         result
     }
 
@@ -137,9 +133,8 @@ impl Partition {
             let mut inner = self.lock();
             if !inner.repairs_ranges() {
                 // The damage may be older than this role, or than the compaction horizon.
-                let aftermath = inner.damage_changed();
-                drop(inner);
-                self.finish(aftermath);
+                inner.damage_changed();
+                self.release(inner);
                 return Ok(0);
             }
             match inner.log.as_ref().zip(inner.agreed_epoch()) {
@@ -188,28 +183,26 @@ impl Partition {
 
     /// Followers cannot copy past a hole that none of them has, so nothing more would be committed.
     fn yield_if_uncommitted(&self, hole: log::Damage) {
-        let aftermath = {
-            let mut inner = self.lock();
-            let Some(leader) = inner.replica.leader() else { return };
-            // An electable replica has every committed record, so one that ends before the hole
-            // does proves that the rest is uncommitted, whatever this leader knows.
-            let high_watermark = inner.replica.high_watermark();
-            let is_alone = leader.isr().len() == 1;
-            let electable = if is_alone { inner.replicas.elr() } else { leader.isr() };
-            let ends: Vec<_> = leader
-                .followers()
-                .filter(|(node, one)| electable.contains(node) && one.broker_epoch.is_some())
-                .filter_map(|(_, progress)| progress.end)
-                .collect();
-            let is_stuck = |end: &Offset| (high_watermark..hole.upto).contains(end);
-            let is_kept = Planted::DamagedTailOutranks.is_active()
-                && (is_alone || hole.upto <= leader.epoch_start());
-            if is_kept || ends.is_empty() || !ends.iter().all(is_stuck) {
-                return;
-            }
-            inner.resign(hole.from)
-        };
-        self.finish(aftermath);
+        let mut inner = self.lock();
+        let Some(leader) = inner.replica.leader() else { return };
+        // An electable replica has every committed record, so one that ends before the hole
+        // does proves that the rest is uncommitted, whatever this leader knows.
+        let high_watermark = inner.replica.high_watermark();
+        let is_alone = leader.isr().len() == 1;
+        let electable = if is_alone { inner.replicas.elr() } else { leader.isr() };
+        let ends: Vec<_> = leader
+            .followers()
+            .filter(|(node, one)| electable.contains(node) && one.broker_epoch.is_some())
+            .filter_map(|(_, progress)| progress.end)
+            .collect();
+        let is_stuck = |end: &Offset| (high_watermark..hole.upto).contains(end);
+        let is_kept = Planted::DamagedTailOutranks.is_active()
+            && (is_alone || hole.upto <= leader.epoch_start());
+        if is_kept || ends.is_empty() || !ends.iter().all(is_stuck) {
+            return;
+        }
+        inner.resign(hole.from);
+        self.release(inner);
     }
 
     /// The first batches of a range, for a peer's repair. Empty if no records remain in the range.

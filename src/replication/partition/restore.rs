@@ -1,6 +1,6 @@
 //! The leader's side of a restore or a mirror: batches keep their offsets, and replicate like any others.
 
-use super::{Aftermath, Appended, Error, Inner, Partition};
+use super::{Appended, Error, Inner, Partition};
 use crate::env::spawn;
 use crate::log::{AppendError, RestoredBatches};
 use crate::replica::Input;
@@ -14,34 +14,22 @@ impl Partition {
     /// As [`Self::append`], except that a full disk may leave some of the batches appended.
     #[doc(hidden)]
     pub fn restore(&self, batches: &[u8]) -> Result<Appended, Error> {
-        spawn::in_place(|| self.append_copied(RestoredBatches::check(batches)?, LeaderEpoch::NONE))
+        spawn::in_place(|| {
+            let batches = RestoredBatches::check(batches)?;
+            self.change(|inner| inner.restore(batches, LeaderEpoch::NONE))
+        })
     }
 
     /// As [`Self::restore`], for a mirror that copies in `epoch`.
     #[doc(hidden)]
     pub fn append_mirrored(&self, batches: Vec<u8>, epoch: LeaderEpoch) -> Result<Appended, Error> {
-        self.append_copied(RestoredBatches::mirrored(batches)?, epoch)
-    }
-
-    fn append_copied(
-        &self,
-        batches: RestoredBatches,
-        epoch: LeaderEpoch,
-    ) -> Result<Appended, Error> {
-        let mut aftermath = Aftermath::default();
-        let result = self.lock().restore(batches, epoch, &mut aftermath);
-        self.finish(aftermath);
-        result
+        let batches = RestoredBatches::mirrored(batches)?;
+        self.change(|inner| inner.restore(batches, epoch))
     }
 }
 
 impl Inner {
-    fn restore(
-        &mut self,
-        batches: RestoredBatches,
-        epoch: LeaderEpoch,
-        aftermath: &mut Aftermath,
-    ) -> Result<Appended, Error> {
+    fn restore(&mut self, batches: RestoredBatches, epoch: LeaderEpoch) -> Result<Appended, Error> {
         self.check_leader(epoch)?;
         let expected = if epoch.is_known() { Writers::Mirror } else { Writers::All };
         if self.history.writers() != expected {
@@ -60,11 +48,12 @@ impl Inner {
         let result = log.append_restored(batches, leader_epoch);
         let (log_start_offset, end) = (log.log_start_offset(), log.log_end_offset());
         if let Err(AppendError::Failed(reason)) = result {
-            *aftermath = self.fail(&reason);
+            self.fail(&reason);
             return Err(Error::Storage(reason));
         }
         if end > before {
-            *aftermath = Aftermath { followers: true, ..self.step(Input::Appended { end }) };
+            self.step(Input::Appended { end });
+            self.aftermath.followers = true;
         }
         result?;
         Ok(Appended {

@@ -73,7 +73,7 @@ impl Partition {
     pub fn append_in(&self, batch: Bytes, epoch: LeaderEpoch) -> Result<Appended, Error> {
         self.append_with(batch, Origin::Client, |inner, batch| {
             inner.check_leader(epoch)?;
-            Ok(inner.append(batch, Acks::All, Origin::Client))
+            inner.append(batch, Acks::All, Origin::Client)
         })
     }
 }

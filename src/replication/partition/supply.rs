@@ -1,6 +1,6 @@
 //! The leader's side of replication: what followers fetch and report.
 
-use super::{Aftermath, Error, Inner, Partition};
+use super::{Error, Inner, Partition};
 use crate::log::{self, ReadPlan};
 use crate::replica::{FetchClaim, Input, Verdict};
 use crate::rpc::replica::{ReplicaError, ReportPartition};
@@ -109,16 +109,11 @@ impl Partition {
         from: Option<Offset>,
         now_ms: i64,
     ) -> Result<ReplicaAnswer, ReplicaError> {
-        let (result, aftermath) = {
-            let mut inner = self.lock();
-            let (result, mut aftermath) = inner.fetch_as_replica(fetch, from, now_ms);
-            if result.is_ok() && fetch.fresh {
-                aftermath.wake |= inner.follower_starts.note(fetch);
-            }
-            (result, aftermath)
-        };
-        self.finish(aftermath);
-        result
+        self.change(|inner| {
+            let answer = inner.fetch_as_replica(fetch, from, now_ms)?;
+            inner.aftermath.wake |= fetch.fresh && inner.follower_starts.note(fetch);
+            Ok(answer)
+        })
     }
 
     /// The least log start offset of this leader and of these followers, as far as they told it in
@@ -148,24 +143,16 @@ impl Partition {
         let now_ms = self.monotonic_ms();
         let leader_epoch = report.leader_epoch;
         let (end, flushed) = (report.end, report.flushed);
-        let (result, aftermath) = {
-            let mut inner = self.lock();
-            let known = inner.check_replica(follower, broker_epoch, leader_epoch);
-            let input =
-                Input::Reported { follower, leader_epoch, broker_epoch, end, flushed, now_ms };
-            let progress =
-                inner.replica.leader().and_then(|leader| leader.progress(follower).copied());
-            match known {
-                // The rules would not count it, and an idle follower has nothing more to report.
-                Ok(()) if progress.is_none_or(|progress| !progress.accepts_reports()) => {
-                    (Err(ReplicaError::NameAgain), Aftermath::default())
-                }
-                Ok(()) => (Ok(()), inner.step(input)),
-                Err(error) => (Err(error), Aftermath::default()),
-            }
-        };
-        self.finish(aftermath);
-        result
+        let mut inner = self.lock();
+        inner.check_replica(follower, broker_epoch, leader_epoch)?;
+        let progress = inner.replica.leader().and_then(|leader| leader.progress(follower));
+        // The rules would not count it, and an idle follower has nothing more to report.
+        if progress.is_none_or(|progress| !progress.accepts_reports()) {
+            return Err(ReplicaError::NameAgain);
+        }
+        inner.step(Input::Reported { follower, leader_epoch, broker_epoch, end, flushed, now_ms });
+        self.release(inner);
+        Ok(())
     }
 
     /// Whether the partition's high watermark waits for this follower: it is in the ISR, or about
@@ -210,34 +197,29 @@ impl Inner {
         fetch: &ReplicaFetch,
         from: Option<Offset>,
         now_ms: i64,
-    ) -> (Result<ReplicaAnswer, ReplicaError>, Aftermath) {
+    ) -> Result<ReplicaAnswer, ReplicaError> {
         let claim = &fetch.claim;
-        let verdict = match self.judge(claim) {
-            Ok(verdict) => verdict,
-            Err(error) => return (Err(error), Aftermath::default()),
-        };
+        let verdict = self.judge(claim)?;
         if matches!(verdict, Verdict::Serve | Verdict::Diverging { .. })
             && let Some(log) = &self.log
             && let Some(from) = self.witness.hidden_epoch(log, claim)
         {
             // An electable replica has every committed record, so the newer epoch has none.
             let is_electable = self.replicas.is_electable(claim.follower);
-            let yields = is_electable && claim.end >= self.replica.high_watermark();
-            return (
-                Err(ReplicaError::Storage),
-                if yields { self.resign(from) } else { Aftermath::default() },
-            );
+            if is_electable && claim.end >= self.replica.high_watermark() {
+                self.resign(from);
+            }
+            return Err(ReplicaError::Storage);
         }
         let log = self.replica.log();
-        let aftermath = match verdict {
+        match verdict {
             Verdict::Serve if !fetch.fresh => {
                 let leader = self.replica.leader();
                 let progress = leader.and_then(|leader| leader.progress(claim.follower));
                 if progress.is_none_or(|progress| progress.end.is_none()) {
                     // What was counted then was forgotten since, with reason.
-                    return (Err(ReplicaError::NameAgain), Aftermath::default());
+                    return Err(ReplicaError::NameAgain);
                 }
-                Aftermath::default()
             }
             Verdict::Serve => self.step(Input::Fetched {
                 follower: claim.follower,
@@ -251,15 +233,14 @@ impl Inner {
                 let high_watermark = self.replica.high_watermark();
                 let answer =
                     ReplicaAnswer::Diverging { high_watermark, log_start: log.start, epoch, end };
-                return (Ok(answer), Aftermath::default());
+                return Ok(answer);
             }
             Verdict::OutOfRange => {
-                let error = ReplicaError::OffsetOutOfRange { start: log.start, end: log.end };
-                return (Err(error), Aftermath::default());
+                return Err(ReplicaError::OffsetOutOfRange { start: log.start, end: log.end });
             }
-            refused => return (Err(refusal(refused)), Aftermath::default()),
-        };
-        (self.supply(fetch, from), aftermath)
+            refused => return Err(refusal(refused)),
+        }
+        self.supply(fetch, from)
     }
 
     fn supply(

@@ -712,7 +712,7 @@ fn before_a_log_is_cut_the_checkpoint_promises_less() {
 fn a_violated_assertion_acknowledges_nothing_and_takes_the_replica_offline() {
     let fixture = Fixture::led();
     fixture.append(Acks::All, &["not flushed"]).expect("appended");
-    fixture.partition.step(Input::Flushed { upto: Offset(1) });
+    fixture.partition.change(|inner| inner.step(Input::Flushed { upto: Offset(1) }));
     let failure = fixture.partition.failure().expect("stopped");
     assert!(failure.starts_with("assertion failed") && !fixture.partition.can_reopen());
     assert_eq!(*fixture.heard.0.lock().expect("not poisoned"), [failure]);

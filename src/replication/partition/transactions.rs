@@ -137,7 +137,7 @@ impl Partition {
     ) -> Result<Appended, Error> {
         self.append_with(batch, Origin::Client, |inner, batch| {
             inner.check_guard(guard)?;
-            Ok(inner.append(batch, acks, Origin::Client))
+            inner.append(batch, acks, Origin::Client)
         })
     }
 
@@ -162,7 +162,7 @@ impl Partition {
             }
             let was_open =
                 log.producer_state().is_in_transaction(marker.producer_id, marker.producer_epoch);
-            let (result, aftermath) = inner.append(batch, Acks::All, Origin::Coordinator);
+            let result = inner.append(batch, Acks::All, Origin::Coordinator);
             if let (Ok(appended), Some(log), false) = (&result, &mut inner.log, marker.bumps_epoch)
             {
                 log.producer_state_mut()
@@ -172,7 +172,7 @@ impl Partition {
                     inner.writers.note_missing_write(producer, Moment::now(), self.monotonic_ms());
                 }
             }
-            Ok((result, aftermath))
+            result
         })
     }
 

@@ -83,7 +83,8 @@ fn the_first_record_after_a_rest_makes_no_follower_late() {
 
 #[test]
 fn damage_and_failures_keep_a_partition_active() {
-    let faults: [fn(&Partition); 2] = [|it| it.copy_afresh("it differs"), |it| it.fail("no disk")];
+    let faults: [fn(&Partition); 2] =
+        [|it| it.copy_afresh("it differs"), |it| it.change(|inner| inner.fail("no disk"))];
     for fault in faults {
         let hosted = Hosted::resting();
         fault(&hosted.0.partition);
