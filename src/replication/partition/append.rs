@@ -92,7 +92,7 @@ impl Partition {
     /// See [`log::Log::charge_tail`].
     #[doc(hidden)]
     pub fn charge_tail(&self, bytes: usize) {
-        self.lock().log.iter().for_each(|log| log.charge_tail(bytes));
+        self.lock().log.iter().for_each(|log| log.home().charge_tail(bytes));
     }
 
     /// Calls `append` under the lock. An expensive validation comes first.

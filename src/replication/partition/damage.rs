@@ -144,7 +144,7 @@ impl Partition {
     pub(super) fn found_damage(&self, error: &log::Error) {
         let log::Error::Corrupt { offset, .. } = error else { return };
         let mut inner = self.lock();
-        if !inner.log.as_ref().is_some_and(|log| log.knows_damage_at(*offset)) {
+        if !inner.log.as_ref().is_some_and(|log| log.ledger().knows(*offset)) {
             purlin_base::error!(partition = %self.name, %error, "corrupt records are not served");
         }
         inner.damaged_at(&self.name, *offset);
@@ -166,7 +166,7 @@ impl Inner {
     pub(super) fn repairs_ranges(&self) -> bool {
         !self.condition.must_refetch()
             && self.log.as_ref().is_some_and(|log| {
-                log.shared().supports(Feature::RangeRepair)
+                log.home().supports(Feature::RangeRepair)
                     && log.damaged_from().is_none_or(|from| !self.history.would_mix(log, from))
             })
     }
@@ -229,8 +229,7 @@ impl Inner {
     pub(super) fn trusted_end(&self, log: &Log, node: NodeId) -> Offset {
         let end = log.log_end_offset();
         // If the minimum ISR is all replicas, no wait would ever make one of them dispensable.
-        let is_whole =
-            self.replicas.are_all_in_sync() && log.shared().supports(Feature::RangeRepair);
+        let is_whole = self.replicas.are_all_in_sync() && log.home().supports(Feature::RangeRepair);
         let spared =
             is_whole || self.replicas.can_spare(node, self.replica.settings().min_insync_replicas);
         self.refetch_from(log).filter(|_| spared).unwrap_or(end)

@@ -288,8 +288,8 @@ impl Inner {
         let saved = at_risk.map_or(Ok(()), |(from, reason)| log.quarantine_from(from, reason));
         let diverges = !matches!(order, Order::CopyAfresh { .. }) && to < log.log_end_offset();
         let is_restart = matches!(order, Order::Restart { .. });
-        let own = if is_reset && !is_restart && log.shared().supports(Feature::Witnesses) {
-            log.producers_below(to)
+        let own = if is_reset && !is_restart && log.home().supports(Feature::Witnesses) {
+            log.producer_state().snapshot_below(to)
         } else {
             None
         };
@@ -311,7 +311,7 @@ impl Inner {
         if let Some(log) = self.log.as_ref().filter(|log| log.damaged_from().is_none())
             && self.condition.end_refetch()
         {
-            log.forget_fresh_copy();
+            log.home().forget_fresh_copy();
         }
         self.aftermath.recovery_point_lowered |= self.promise.exceeds(self.recovery_point());
         self.step(Input::Cut(view));

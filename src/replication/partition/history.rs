@@ -152,7 +152,7 @@ impl Partition {
         let now = self.clock.now();
         let inner = self.lock();
         let Ok(log) = inner.led_log(LeaderEpoch::NONE) else { return Ok(None) };
-        let start = log.retention_start(now, inner.replica.high_watermark())?;
+        let start = log.retention(now, inner.replica.high_watermark()).start()?;
         // The local start says nothing about a remote tier.
         let is_new = start > inner.history.log_start() && inner.history.bounds.pointer().is_none();
         Ok(is_new.then_some((start, inner.replica.leader_epoch())))

@@ -68,7 +68,7 @@ impl Partition {
         upto: Offset,
         bytes_max: usize,
     ) -> Result<Chunk, Obstacle> {
-        let plan = |log: &Log| (log.read(from, upto, bytes_max, true), log.job_memory());
+        let plan = |log: &Log| (log.read(from, upto, bytes_max, true), log.home().job_memory());
         let (plan, memory) = self.lock().audited_log(epoch).map(plan)?;
         let read = memory.read(plan.map_err(|error| self.obstacle(error))?, Queueing::Wait);
         let read = read.map_err(|_| Obstacle::Busy("waits for memory".to_owned()))?;

@@ -189,7 +189,7 @@ impl Partition {
         });
         if inner.replica.leader_epoch() == epoch {
             if let Some((log, has_peers)) = inner.log.as_mut().zip(decided.has_peers()) {
-                log.set_has_peers(has_peers);
+                log.home_mut().has_peers = has_peers;
             }
             inner.replicas = decided;
         }
@@ -242,7 +242,8 @@ impl Partition {
     pub fn can_reopen(&self) -> bool {
         let inner = self.lock();
         let works = |log: &Log| {
-            log.is_reopenable() || (inner.condition.is_disk_excused() && log.failure().is_none())
+            log.home().is_reopenable()
+                || (inner.condition.is_disk_excused() && log.failure().is_none())
         };
         inner.condition.failure().is_some() && inner.log.as_ref().is_some_and(works)
     }

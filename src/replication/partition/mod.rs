@@ -354,7 +354,7 @@ impl Inner {
             && let Some(end) =
                 log.producer_state().marker_end().filter(|end| *end > self.replica.log().end)
         {
-            self.replica.note_markers(end, log.shared().supports(Feature::SyncedMarkers));
+            self.replica.note_markers(end, log.home().supports(Feature::SyncedMarkers));
         }
         let mut effects = std::mem::take(&mut self.effects);
         replica::step_into(&mut self.replica, input, &mut effects);
@@ -425,7 +425,7 @@ impl Inner {
 
     /// Stops the replica. The node reopens it if `error` says nothing against the disk.
     fn fail_with(&mut self, error: &log::Error) {
-        let disk_works = matches!((&self.log, error), (Some(log), log::Error::Io { source, .. }) if log.reopening_fixes(source));
+        let disk_works = matches!((&self.log, error), (Some(log), log::Error::Io { source, .. }) if log.home().reopening_fixes(source));
         if disk_works && self.condition.failure().is_none() {
             self.step_aside(&error.to_string())
         } else {

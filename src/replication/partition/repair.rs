@@ -116,7 +116,8 @@ impl Partition {
         &self,
         fetch: &mut dyn FnMut(&RangeRequest) -> Option<Bytes>,
     ) -> Result<usize, Error> {
-        let suspects = |log: &Log| (log.reported_damage(), log.segments().take_suspect_segments());
+        let suspects =
+            |log: &Log| (log.ledger().reported(), log.segments().take_suspect_segments());
         let (reported, others) = self.lock().log.as_ref().map(suspects).unwrap_or_default();
         for offset in reported.into_iter().chain(others) {
             self.scrub_segment(offset, &mut |_| true)?;
@@ -220,7 +221,7 @@ impl Partition {
             let plan = plan.filter(|_| request.from < request.upto && request.upto <= end);
             let plan = plan.filter(|_| !inner.history.may_differ_at(request.from));
             let plan = plan.ok_or(ReplicaError::OffsetOutOfRange { start, end })?;
-            (plan, log.job_memory(), inner.replica.leader().is_some(), log.config().compact)
+            (plan, log.home().job_memory(), inner.replica.leader().is_some(), log.config().compact)
         };
         let read = memory.read(plan, Queueing::Wait).map_err(|_| ReplicaError::Busy)?;
         let batches = read.map_err(|error| {

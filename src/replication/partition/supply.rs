@@ -89,8 +89,8 @@ impl Partition {
         let log = inner
             .log
             .as_ref()
-            .filter(|log| is_tiered || log.shared().supports(Feature::Witnesses))?;
-        log.producers_below(start).map(Bytes::from)
+            .filter(|log| is_tiered || log.home().supports(Feature::Witnesses))?;
+        log.producer_state().snapshot_below(start).map(Bytes::from)
     }
 
     /// Answers one follower's fetch, and counts what it says of itself if its log agrees with

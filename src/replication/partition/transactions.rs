@@ -182,7 +182,8 @@ impl Partition {
     pub fn transactions_older_than(&self, age_ms: i64) -> Vec<(ProducerId, Offset)> {
         let inner = self.lock();
         let log = inner.led_log(LeaderEpoch::NONE);
-        log.map(|log| log.transactions_older_than(age_ms)).unwrap_or_default()
+        log.map(|log| log.producer_state().transactions_older_than(self.clock.earliest(), age_ms))
+            .unwrap_or_default()
     }
 }
 

@@ -41,14 +41,15 @@ impl Partition {
             Some(known) => known,
             None => *position.insert(log.segments().position_of(uploaded.max(start))?),
         };
-        let within = |limit: Retention| log.local_start_within(limit, now, high_watermark);
+        let retention = log.retention(now, high_watermark);
+        let within = |limit: Retention| retention.local_start_within(limit);
         let (stable, evict_upto) = (log.last_stable_offset(high_watermark), within(config.local)?);
         let past_lag = config.copy_lag.map(within).transpose()?;
         Ok(LocalLog {
             start,
             copy_upto: past_lag.map_or(stable, |upto| upto.max(evict_upto).min(stable)),
             evict_upto,
-            expire_upto: log.start_within(config.total, now, high_watermark)?,
+            expire_upto: retention.start_within(config.total)?,
             pending_bytes: log.segments().bytes_from(pending),
             segment_bytes: log.config().segment_bytes.into(),
         })
@@ -72,8 +73,9 @@ impl Partition {
         bytes_max: usize,
         queueing: Queueing,
     ) -> Result<Option<Bytes>, Error> {
-        let plan =
-            |log: &Log| (log.read(offsets.start, offsets.end, bytes_max, true), log.job_memory());
+        let plan = |log: &Log| {
+            (log.read(offsets.start, offsets.end, bytes_max, true), log.home().job_memory())
+        };
         let (plan, memory) = self.lock().led_log(epoch).map(plan)?;
         let read = memory.read(plan?, queueing).ok().transpose();
         Ok(read.inspect_err(|error| self.found_damage(error))?)

@@ -85,7 +85,8 @@ impl Witness {
         let hole = log.holes().find(|hole| {
             hole.upto == newer || (hole.from == newer && newer == log.log_start_offset())
         });
-        let from = hole.map(|hole| hole.from).or(log.reported_damage().filter(|at| *at < newer))?;
+        let from =
+            hole.map(|hole| hole.from).or(log.ledger().reported().filter(|at| *at < newer))?;
         (claim.end > from).then_some(from)
     }
 }

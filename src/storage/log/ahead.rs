@@ -39,7 +39,7 @@ impl ReadPlan {
     pub fn ahead(&self, log: &Log, next: Offset) -> Option<AheadPlan> {
         let mut plan = self.read_on(log, next).filter(|plan| !plan.is_cached())?;
         let bytes = u32::try_from(plan.bytes_max).ok()?;
-        let room = Arc::clone(&log.shared.ahead_bytes).try_acquire_many_owned(bytes).ok()?;
+        let room = Arc::clone(&log.dir.shared.ahead_bytes).try_acquire_many_owned(bytes).ok()?;
         // No more than there is room for.
         plan.at_least_one = false;
         Some(AheadPlan { plan, room })

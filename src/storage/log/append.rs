@@ -8,7 +8,6 @@ use super::config::{Appended, Origin};
 use super::core::Log;
 use super::durable::Key;
 use super::error::{AppendError, Error, is_descriptor_shortage};
-use super::files::FileKind;
 use super::page_window::{Access, whole_steps};
 use super::producers;
 use super::segment::Segment;
@@ -76,13 +75,13 @@ impl Log {
             "appending in epoch {epoch} after {:?}",
             self.epochs.latest()
         );
-        let now = self.clock.now();
+        let now = self.dir.clock.now();
         let checked = incoming.checked.take();
         let check = |time| validate::check(&incoming, &self.config, origin, time);
         // While the nodes' clocks disagree, a timestamp is valid if it is so by either.
         let Checked { mut header, max_timestamp } =
             checked.unwrap_or_else(|| check(now)).or_else(|error| {
-                let earliest = self.clock.expiry_time(now).filter(|time| *time < now);
+                let earliest = self.dir.clock.expiry_time(now).filter(|time| *time < now);
                 earliest.map_or(Err(error), check)
             })?;
         let Incoming { batch, may_queue, .. } = incoming;
@@ -96,7 +95,7 @@ impl Log {
             return Ok(self.duplicate(seen));
         }
         if origin == Origin::Client
-            && self.producers.is_surplus(&header, self.shared.producers_max())
+            && self.producers.is_surplus(&header, self.dir.shared.producers_max())
         {
             return Err(AppendError::DiskFull(super::error::TOO_MANY_PRODUCERS.to_owned()));
         }
@@ -106,7 +105,7 @@ impl Log {
             let bytes = batch.len();
             return Err(AppendError::LargerThanSegment { bytes, bytes_max: segment_bytes });
         }
-        self.shared.space.admit(batch.len(), origin).map_err(AppendError::DiskFull)?;
+        self.dir.shared.space.admit(batch.len(), origin).map_err(AppendError::DiskFull)?;
 
         let mut bytes = batch.into_mut();
         BatchHeader::stamp(&mut bytes, self.segments.end(), epoch);
@@ -155,7 +154,7 @@ impl Log {
             return Err(AppendError::Corrupt("there is no record batch".to_owned()));
         };
         let (base_offset, last_offset) = (first.header.base_offset, last.header.last_offset());
-        self.shared.space.admit(batches.len(), origin).map_err(AppendError::DiskFull)?;
+        self.dir.shared.space.admit(batches.len(), origin).map_err(AppendError::DiskFull)?;
         let mut from = 0;
         while from < planned.len() {
             let run = self.run_length(&planned[from..]);
@@ -178,18 +177,16 @@ impl Log {
         })
     }
 
-    /// Charges the tail cache for the rest of a buffer of which [parts](Incoming::part) were appended.
-    #[doc(hidden)]
-    pub fn charge_tail(&self, bytes: usize) {
-        self.shared.tails.charge(bytes);
-    }
-
     /// Whether the disk has room for a small batch.
     ///
     /// # Errors
     /// [`AppendError::DiskFull`].
     pub fn check_room(&self, origin: Origin) -> Result<(), AppendError> {
-        self.shared.space.admit(limits::SMALL_BATCH_BYTES, origin).map_err(AppendError::DiskFull)
+        self.dir
+            .shared
+            .space
+            .admit(limits::SMALL_BATCH_BYTES, origin)
+            .map_err(AppendError::DiskFull)
     }
 
     fn check_open(&self) -> Result<(), AppendError> {
@@ -273,7 +270,7 @@ impl Log {
             Ok(Some(start)) if start > TimestampMs::NONE => {
                 first.header.max_timestamp.since(start).0
             }
-            _ => self.clock.now().since(active.created).0,
+            _ => self.dir.clock.now().since(active.created).0,
         };
         active.size + bytes as u64 > limit
             || first.header.last_offset().since(active.base()) > SEGMENT_SPAN_MAX
@@ -305,12 +302,13 @@ impl Log {
             }
         }
         let offsets = run.iter().map(|it| (it.header.base_offset, it.header.last_offset()));
-        self.require_order(|segments| segments.admit(offsets, bytes.len() as u64))
+        self.dir
+            .require_order(self.segments.admit(offsets, bytes.len() as u64))
             .map_err(|error| AppendError::Failed(error.to_string()))?;
         self.store(bytes, route).map_err(|error| self.refused("appending", error))?;
         self.unsynced.note_append(bytes.len());
         let interval = u64::from(self.config.index_interval_bytes);
-        let now = self.clock.now();
+        let now = self.dir.clock.now();
         let (mut gap_rows, mut begun) = (Vec::new(), Vec::new());
         for batch in run {
             let header = &batch.header;
@@ -328,20 +326,20 @@ impl Log {
             }
             let stored = bytes.slice(batch.at.clone());
             let (base, last) = (header.base_offset, header.last_offset());
-            self.shared.tails.push(&self.tail, base, last, stored);
+            self.dir.shared.tails.push(&self.tail, base, last, stored);
         }
         let active = self.segments.back().expect("invariant: it was just written to");
         let written = whole_steps(active.size - bytes.len() as u64, active.size);
         active.files.passed(written, Access::Written, &self.readers);
         let has_news = !begun.is_empty() || !gap_rows.is_empty();
         let Some(key) =
-            self.key.filter(|_| has_news && self.shared.supports(Feature::CheckedHeaders))
+            self.dir.key.filter(|_| has_news && self.dir.supports(Feature::CheckedHeaders))
         else {
             return Ok(());
         };
         let backed_up = spawn::in_place(|| self.back_up_headers(key, &begun, &gap_rows));
         // The batches are on the log already, so they cannot be refused any more.
-        self.or_fail(backed_up).map_err(|error| AppendError::Failed(error.to_string()))
+        self.dir.or_fail(backed_up).map_err(|error| AppendError::Failed(error.to_string()))
     }
 
     /// Records the epochs and base offsets that no neighbouring batch confirms.
@@ -352,9 +350,9 @@ impl Log {
         gap_rows: &[gap_index::Row],
     ) -> Result<(), Error> {
         let saved_upto =
-            self.shared.durable.get(self.key)?.map_or(Offset::ZERO, |it| it.recovery_point);
+            self.dir.shared.durable.get(self.dir.key)?.map_or(Offset::ZERO, |it| it.recovery_point);
         for epoch in begun.iter().filter(|(epoch, _)| epoch.is_known()) {
-            if self.shared.epoch_starts.record(key, *epoch, saved_upto)? {
+            if self.dir.shared.epoch_starts.record(key, *epoch, saved_upto)? {
                 self.unsynced.note_epoch();
             }
         }
@@ -377,7 +375,7 @@ impl Log {
             return AppendError::DiskFull(format!("{doing}: {error}"));
         }
         let why = format!("{doing}: {error}");
-        self.fail(&why);
+        self.dir.fail(&why);
         AppendError::Failed(why)
     }
 
@@ -395,7 +393,7 @@ impl Log {
             // The marker is on the log already, so this cannot be refused any more.
             Err(error) => {
                 let why = format!("writing the transaction index: {error}");
-                self.fail_by(&why, Some(&error));
+                self.dir.fail_by(&why, Some(&error));
                 Err(AppendError::Failed(why))
             }
         }
@@ -403,43 +401,27 @@ impl Log {
 
     /// Seals the segment that is written to, and begins the next at `base`.
     pub(super) fn roll(&mut self, base: Offset) -> io::Result<()> {
-        self.require_order(|it| it.check_place(it.len(), base)).map_err(io::Error::other)?;
+        self.dir
+            .require_order(self.segments.check_place(self.segments.len(), base))
+            .map_err(io::Error::other)?;
         // Opened first: once the next segment exists, sealing must not fail for lack of a descriptor.
         if let Some(old) = self.segments.back() {
             old.files.log_for_writing()?;
             old.files.write_staged()?;
         }
-        let next = Segment::create(&self.disk, &self.shared, &self.dir, base, self.clock.now())?;
+        let next = Segment::create(&self.dir, base)?;
         self.unsynced.note_names();
         if let Some(old) = self.segments.iter_mut().next_back() {
             let files = old.finish()?;
             self.unsynced.note_files(files);
         }
-        self.require_order(|it| it.insert(it.len(), next)).map_err(io::Error::other)?;
+        self.dir
+            .require_order(self.segments.insert(self.segments.len(), next))
+            .map_err(io::Error::other)?;
         // A hint, guarded by a checksum: without it the next open reads more.
-        if let Err(error) = self.write_snapshot() {
+        if let Err(error) = self.derived().write_snapshot() {
             purlin_base::warn!(%error, dir = %self.dir.display(), "no producer snapshot was written");
         }
-        Ok(())
-    }
-
-    /// Writes the producers as they are at the log's end, even if there are none: that spares
-    /// the next open from looking for some.
-    pub(super) fn write_snapshot(&mut self) -> Result<(), Error> {
-        if self.producers.is_undecided() {
-            // The next start has to meet the corrupt range again.
-            return Ok(());
-        }
-        let path = super::files::path_of(&self.dir, self.segments.end(), FileKind::Snapshot);
-        self.note_txn_indexes();
-        let bytes = producers::encode(&self.producers);
-        let written = self
-            .disk
-            .open(&path, crate::env::disk::OpenMode::CreateOrTruncate)
-            .and_then(|file| file.write_all_at(&bytes, 0).map(|()| file));
-        self.unsynced.note_files([written.map_err(Error::io(&path))?]);
-        self.unsynced.note_names();
-        self.record_txn_checksums();
         Ok(())
     }
 }

@@ -4,11 +4,9 @@ use super::ages::Ages;
 use super::checkpoints::Checkpoints;
 use super::compact::{Progress, Replaced};
 use super::config::{ActiveProducer, LogConfig};
-use super::durable::Key;
+use super::dir::LogDir;
 use super::epochs::Epochs;
 use super::error::Error;
-use super::failure::Failure;
-use super::gap_index::GapIndex;
 use super::ledger::Ledger;
 use super::moves::Moves;
 use super::page_window::Readers;
@@ -19,9 +17,6 @@ use super::tail::Tail;
 use super::txn_index::TxnBasis;
 use super::unsynced::Unsynced;
 use super::wal::Member;
-use super::walk::{Item, Walker};
-use crate::env::clock::Clock;
-use crate::env::disk::Disk;
 use crate::types::{LeaderEpoch, Offset, TopicId};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -78,17 +73,10 @@ pub struct Removed {
 /// One partition's log.
 #[derive(Debug)]
 pub struct Log {
-    pub(super) disk: Arc<dyn Disk>,
-    pub(super) dir: PathBuf,
+    pub(super) dir: LogDir,
     pub(super) config: LogConfig,
-    pub(super) clock: Arc<dyn Clock>,
-    pub(super) shared: Arc<Shared>,
-    /// The log's key in `durable-offsets`.
-    pub(super) key: Option<Key>,
     /// `None` without a write-ahead log.
     pub(super) member: Option<Arc<Member>>,
-    /// Whether another replica can supply a batch that is in doubt.
-    pub(super) has_peers: bool,
 
     // What appends and flushes change.
     pub(super) segments: Segments,
@@ -100,7 +88,6 @@ pub struct Log {
     pub(super) unsynced: Unsynced,
 
     // What only faults, recovery and background work change.
-    pub(super) failure: Failure,
     pub(super) moves: Moves,
     pub(super) damage: Ledger,
     pub(super) checkpoints: Checkpoints,
@@ -142,7 +129,7 @@ impl Log {
         if config.write_caching {
             // What is queued is acknowledged without a flush now. An error fails the log.
             let written = self.segments.write_staged().map_err(Error::io(&self.dir));
-            let _ = self.or_fail(written);
+            let _ = self.dir.or_fail(written);
         }
         self.config = config;
     }
@@ -233,36 +220,16 @@ impl Log {
         self.producers.active()
     }
 
-    /// The first batch or hole of the segment at `place` that ends after `offset`.
-    pub(super) fn item_at(&self, place: usize, offset: Offset) -> Result<Option<Item>, Error> {
-        let segment = &self.segments[place];
-        let seek = || {
-            // An index entry inside a hole must not hide the hole's start.
-            let hole =
-                self.damage.holes().range(..=offset).next_back().filter(|hole| offset < *hole.1);
-            let start = segment.scan_start(hole.map_or(offset, |hole| hole.0.plus(-1)))?;
-            Walker::at(&*segment.files.log()?, self.segments.extent(place), start)?
-                .checked(GapIndex::of(&segment.files))
-                .seek(offset)
-        };
-        seek().map_err(segment.io())
-    }
-
-    #[doc(hidden)]
-    pub fn set_has_peers(&mut self, has_peers: bool) {
-        self.has_peers = has_peers;
-    }
-
     /// The epochs for [`Walker::in_epochs`]. A sole replica has no other history, and keeps all.
     pub(super) fn required_epochs(&self) -> Vec<(LeaderEpoch, Offset)> {
-        if self.has_peers { self.epochs_with_records() } else { Vec::new() }
+        if self.dir.has_peers { self.epochs_with_records() } else { Vec::new() }
     }
 
     /// How far a high watermark from before the start still applies. An older copy of the log can
     /// hold records below it that were never committed.
     #[doc(hidden)]
     pub fn confirmed_high_watermark(&self, stored: Offset) -> Offset {
-        self.departs_at.filter(|_| self.has_peers).map_or(stored, |at| at.min(stored))
+        self.departs_at.filter(|_| self.dir.has_peers).map_or(stored, |at| at.min(stored))
     }
 
     /// The leader epochs that have records, each with its first offset.
@@ -271,17 +238,27 @@ impl Log {
         self.epochs.between(self.segments.start(), self.segments.end())
     }
 
-    #[doc(hidden)]
-    pub fn shared(&self) -> &Shared {
-        &self.shared
-    }
-
     /// Expires the producers that have been idle for `idle_ms`, ahead of their usual time.
     #[doc(hidden)]
     pub fn forget_producers(&mut self, idle_ms: i64, high_watermark: Offset) {
-        if let Some(now) = self.clock.expiry_time(self.clock.now()) {
+        if let Some(now) = self.dir.clock.expiry_time(self.dir.clock.now()) {
             self.producers.expire(now, idle_ms, high_watermark);
         }
+    }
+
+    #[doc(hidden)]
+    pub fn home(&self) -> &LogDir {
+        &self.dir
+    }
+
+    #[doc(hidden)]
+    pub fn home_mut(&mut self) -> &mut LogDir {
+        &mut self.dir
+    }
+
+    #[doc(hidden)]
+    pub fn ledger(&self) -> &Ledger {
+        &self.damage
     }
 
     #[doc(hidden)]

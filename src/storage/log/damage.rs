@@ -62,27 +62,9 @@ impl Log {
         })
     }
 
-    /// Where corruption was reported that [`Self::start_scrub`] has yet to locate.
-    #[doc(hidden)]
-    pub fn reported_damage(&self) -> Option<Offset> {
-        self.damage.reported()
-    }
-
     pub(crate) fn missing_tail(&self) -> Option<Damage> {
         let missing = self.damage.missing().filter(|missing| missing.upto > self.segments.end())?;
         Some(Damage { from: self.segments.end(), ..missing })
-    }
-
-    /// Whether a report of corruption at `offset` would add nothing.
-    #[doc(hidden)]
-    pub fn knows_damage_at(&self, offset: Offset) -> bool {
-        self.damage.reported().is_some_and(|from| from <= offset)
-            || self
-                .damage
-                .holes()
-                .range(..=offset)
-                .next_back()
-                .is_some_and(|(_, upto)| offset < *upto)
     }
 
     /// Remembers, durably, that the batch at `offset` is damaged.
@@ -90,16 +72,20 @@ impl Log {
     /// # Errors
     /// Those of the disk; it is remembered in memory all the same.
     pub fn mark_damaged(&mut self, offset: Offset) -> Result<(), Error> {
-        if !self.knows_damage_at(offset) {
+        if !self.damage.knows(offset) {
             self.damage.report(offset.max(self.segments.start()));
         }
-        self.save_damage()
+        self.damage.save(&self.dir)
     }
 
     /// Forgets the missing tail: the leader has committed nothing that this log lacks.
     #[doc(hidden)]
     pub fn forget_missing_tail(&mut self) -> Result<(), Error> {
-        if self.damage.forget_missing() { spawn::in_place(|| self.save_damage()) } else { Ok(()) }
+        if self.damage.forget_missing() {
+            spawn::in_place(|| self.damage.save(&self.dir))
+        } else {
+            Ok(())
+        }
     }
 
     /// Gives up the missing tail, as the leader of `epoch`. If it was durable, the loss is recorded
@@ -110,7 +96,7 @@ impl Log {
         if kind == DamageKind::Suspect {
             return self.forget_missing_tail();
         }
-        self.quarantine(from..upto, Reason::Lost, &[])?;
+        self.dir.quarantine(from..upto, Reason::Lost, &[])?;
         purlin_base::error!(dir = %self.dir.display(), %from, %upto, "records are lost; their offsets are skipped");
         while self.segments.end() < upto {
             let batch = Bytes::copy_from_slice(&filler(self.segments.end()..upto, epoch));
@@ -127,17 +113,6 @@ impl Log {
     #[doc(hidden)]
     pub fn is_whole(&self) -> bool {
         self.damaged_from().is_none() && self.missing_tail().is_none()
-    }
-
-    /// Forgets damage outside the log, and a missing tail that is durable again.
-    pub(super) fn settle_damage(&mut self) -> Result<(), Error> {
-        self.damage.settle(self.segments.start()..self.segments.end(), self.segments.flushed());
-        self.save_damage()
-    }
-
-    /// Brings the file up to date. On a full disk that is left to the next checkpoint.
-    pub(super) fn save_damage(&mut self) -> Result<(), Error> {
-        self.damage.save(&*self.disk, &self.dir)
     }
 }
 

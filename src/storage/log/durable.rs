@@ -6,6 +6,7 @@
 //! A missing or corrupt entry only costs evidence.
 
 use super::core::Log;
+use super::dir::LogDir;
 use super::error::Error;
 use super::moves::MoveWatch;
 use super::slots::Row;
@@ -115,15 +116,15 @@ impl Log {
     /// Prepares to record that the log is flushed, counting a flush in progress if `is_synced`.
     #[doc(hidden)]
     pub fn durable_update(&self, is_synced: bool) -> Option<DurableUpdate> {
-        if self.failure().is_some() || !self.shared.supports(Feature::CheckedFiles) {
+        if self.failure().is_some() || !self.dir.supports(Feature::CheckedFiles) {
             return None;
         }
         let synced = self.unsynced.in_flight().filter(|_| is_synced);
         let flushed =
             synced.map_or(self.segments.flushed(), |synced| synced.max(self.segments.flushed()));
         Some(DurableUpdate {
-            shared: Arc::clone(&self.shared),
-            key: self.key?,
+            shared: Arc::clone(&self.dir.shared),
+            key: self.dir.key?,
             entry: Durable {
                 start: self.segments.start(),
                 first_base: self
@@ -146,6 +147,14 @@ impl Log {
         }
     }
 
+    /// Withdraws the promise for offsets below `start`, before they are deleted.
+    pub(super) fn raise_durable_start(&self, start: Offset) -> Result<(), Error> {
+        let first_base = self.segments[self.segments.place_of(start)].base();
+        self.dir.change_durable(|old| Some(Durable { start, first_base, ..old }))
+    }
+}
+
+impl LogDir {
     /// Withdraws the promise for offsets from `end` on, before they are truncated.
     pub(super) fn lower_durable(&self, end: Offset) -> Result<(), Error> {
         self.change_durable(|old| {
@@ -154,12 +163,6 @@ impl Log {
             Some(Durable { flushed, last_epoch, recovery_point, ..old })
         })?;
         self.shared.epoch_starts.withdraw(self.key, end)
-    }
-
-    /// Withdraws the promise for offsets below `start`, before they are deleted.
-    pub(super) fn raise_durable_start(&self, start: Offset) -> Result<(), Error> {
-        let first_base = self.segments[self.segments.place_of(start)].base();
-        self.change_durable(|old| Some(Durable { start, first_base, ..old }))
     }
 
     /// Changes or removes the log's entry durably, if it has one.

@@ -4,8 +4,9 @@
 
 use super::append::is_full;
 use super::core::Log;
+use super::dir::LogDir;
 use super::error::{Error, is_descriptor_shortage};
-use super::segments::{Disorder, Segments};
+use super::segments::Disorder;
 use std::{fmt, io};
 
 #[derive(Debug, Default)]
@@ -18,29 +19,29 @@ impl Log {
     /// Why the log takes no more writes, if so. Reading goes on.
     #[must_use]
     pub fn failure(&self) -> Option<&str> {
-        self.failure.reason.as_deref()
+        self.dir.failure.reason.as_deref()
     }
+}
 
+impl LogDir {
     /// Whether the log failed although its disk works, so that it can be reopened.
-    #[doc(hidden)]
     pub fn is_reopenable(&self) -> bool {
         self.failure.is_reopenable
     }
 
     pub(super) fn check_failure(&self) -> Result<(), Error> {
-        self.failure().map_or(Ok(()), |why| Err(Error::Failed(why.to_owned())))
+        self.failure.reason.as_ref().map_or(Ok(()), |why| Err(Error::Failed(why.to_owned())))
     }
 
     /// Marks the log as failed for good.
-    #[doc(hidden)]
     pub fn fail(&mut self, why: &str) {
         self.fail_by(why, None);
     }
 
     /// As [`Self::fail`]. The `cause` tells whether reopening helps.
     pub(super) fn fail_by(&mut self, why: &str, cause: Option<&io::Error>) {
-        purlin_base::error!(dir = %self.dir.display(), why, "the log accepts no more writes");
-        if self.failure().is_none() {
+        purlin_base::error!(dir = %self.display(), why, "the log accepts no more writes");
+        if self.failure.reason.is_none() {
             let is_reopenable = cause.is_some_and(|cause| self.reopening_fixes(cause));
             self.failure = Failure { reason: Some(why.to_owned()), is_reopenable };
         }
@@ -53,11 +54,8 @@ impl Log {
     }
 
     /// As [`Self::require`], for what the segments assert.
-    pub(super) fn require_order<T>(
-        &mut self,
-        step: impl FnOnce(&mut Segments) -> Result<T, Disorder>,
-    ) -> Result<T, Error> {
-        step(&mut self.segments).map_err(|Disorder(what)| self.violated(&what))
+    pub(super) fn require_order<T>(&mut self, result: Result<T, Disorder>) -> Result<T, Error> {
+        result.map_err(|Disorder(what)| self.violated(&what))
     }
 
     #[cold]
@@ -88,12 +86,11 @@ impl Log {
 
     /// Whether `error` says nothing against the disk: descriptors or space ran out, or a file was
     /// deleted that peers can replace.
-    #[doc(hidden)]
     pub fn reopening_fixes(&self, error: &io::Error) -> bool {
         is_full(error)
             || is_descriptor_shortage(error)
             || (error.kind() == io::ErrorKind::NotFound
                 && self.has_peers
-                && matches!(self.disk.exists(&self.dir), Ok(true)))
+                && matches!(self.disk.exists(self), Ok(true)))
     }
 }

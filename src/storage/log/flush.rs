@@ -107,7 +107,7 @@ impl Log {
     fn can_flush(&mut self) -> bool {
         if self.has_failed_in_background() {
             let why = self.member.as_ref().and_then(|member| member.failure());
-            self.fail(&format!("a sync failed: {}", why.unwrap_or_default()));
+            self.dir.fail(&format!("a sync failed: {}", why.unwrap_or_default()));
         }
         self.failure().is_none() && self.unsynced.in_flight().is_none()
     }
@@ -130,7 +130,7 @@ impl Log {
             }
         }
         if let Some(error) = unopened {
-            self.fail_by(&format!("opening a segment to sync it: {error}"), Some(&error));
+            self.dir.fail_by(&format!("opening a segment to sync it: {error}"), Some(&error));
             return None;
         }
         Some(self.job(files))
@@ -140,14 +140,14 @@ impl Log {
         let taken = self.unsynced.begin_flush(self.segments.end());
         FlushJob {
             files,
-            dir: taken.names.then(|| (Arc::clone(&self.disk), self.dir.clone())),
+            dir: taken.names.then(|| (Arc::clone(&self.dir.disk), self.dir.to_path_buf())),
             upto: self.segments.end(),
             bytes: taken.bytes,
             member: self.wal().and(self.member.clone()),
             entry: None,
             durable: None,
             is_recorded: false,
-            epochs: taken.epochs.then(|| Arc::clone(&self.shared.epoch_starts)),
+            epochs: taken.epochs.then(|| Arc::clone(&self.dir.shared.epoch_starts)),
         }
     }
 
@@ -172,17 +172,17 @@ impl Log {
         if let Err(error) = result
             && !Mutant::SyncErrorIgnored.is_active()
         {
-            self.fail(&format!("a sync failed: {error}"));
+            self.dir.fail(&format!("a sync failed: {error}"));
         }
-        self.check_failure()?;
-        self.require_order(|segments| segments.raise_flushed(job.upto.min(limit)))?;
-        self.shared.note_flushed(job.bytes);
+        self.dir.check_failure()?;
+        self.dir.require_order(self.segments.raise_flushed(job.upto.min(limit)))?;
+        self.dir.shared.note_flushed(job.bytes);
         Ok(self.segments.flushed())
     }
 
     /// Makes everything durable in the log's own files, here and now.
     pub(super) fn flush_now(&mut self) -> Result<(), Error> {
-        self.check_failure()?;
+        self.dir.check_failure()?;
         let is_logged = self.member.as_ref().is_some_and(|one| one.unsynced_from().is_some());
         if self.can_flush()
             && (is_logged || self.needs_flush())
@@ -191,6 +191,6 @@ impl Log {
             let result = job.run();
             self.finish_flush(job, result)?;
         }
-        self.check_failure()
+        self.dir.check_failure()
     }
 }

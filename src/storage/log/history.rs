@@ -2,6 +2,7 @@
 
 use super::core::Log;
 use super::damage::{Damage, DamageKind};
+use super::dir::LogDir;
 use super::error::Error;
 use super::files;
 use crate::types::Offset;
@@ -37,9 +38,9 @@ impl Log {
     #[doc(hidden)]
     pub fn owe_fresh_copy(&mut self) -> Result<(), Error> {
         let marked = self.mark_damaged(self.segments.start());
-        if self.shared.supports(Feature::SharedHistory) {
+        if self.dir.supports(Feature::SharedHistory) {
             let path = self.dir.join(COPY_AFRESH);
-            files::replace_small(&*self.disk, &path, &[]).map_err(Error::io(&path))?;
+            files::replace_small(&*self.dir.disk, &path, &[]).map_err(Error::io(&path))?;
         }
         marked
     }
@@ -48,16 +49,17 @@ impl Log {
     #[doc(hidden)]
     pub fn owes_fresh_copy(&self) -> bool {
         self.damage.reported().is_some()
-            && self.disk.exists(&self.dir.join(COPY_AFRESH)).unwrap_or(false)
+            && self.dir.disk.exists(&self.dir.join(COPY_AFRESH)).unwrap_or(false)
     }
+}
 
+impl LogDir {
     /// Removes the mark once the contents are gone. One that stays only makes a later repair copy
     /// more than it needs to.
-    #[doc(hidden)]
     pub fn forget_fresh_copy(&self) {
-        match self.disk.remove_file(&self.dir.join(COPY_AFRESH)) {
+        match self.disk.remove_file(&self.join(COPY_AFRESH)) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => {
-                purlin_base::warn!(dir = %self.dir.display(), %error, "cannot remove {COPY_AFRESH}");
+                purlin_base::warn!(dir = %self.display(), %error, "cannot remove {COPY_AFRESH}");
             }
             _ => {}
         }

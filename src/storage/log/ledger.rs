@@ -9,6 +9,7 @@
 use super::append::is_full;
 use super::checkpoint::{encode_rows, parse_rows};
 use super::damage::{Damage, DamageKind};
+use super::dir::LogDir;
 use super::error::Error;
 use super::files;
 use super::shared::Shared;
@@ -23,7 +24,7 @@ use std::path::Path;
 pub(super) const FILE: &str = "damaged-from";
 
 #[derive(Debug)]
-pub(super) struct Ledger {
+pub struct Ledger {
     known: Content,
     saved: Content,
 }
@@ -50,11 +51,11 @@ impl Ledger {
     }
 
     /// Brings the file up to date. On a full disk that is left to the next call.
-    pub(super) fn save(&mut self, disk: &dyn Disk, dir: &Path) -> Result<(), Error> {
+    pub(super) fn save(&mut self, dir: &LogDir) -> Result<(), Error> {
         if self.known == self.saved {
             return Ok(());
         }
-        let path = dir.join(FILE);
+        let (disk, path) = (&*dir.disk, dir.join(FILE));
         let saved = match self.known.encode() {
             Some(text) => files::replace_small(disk, &path, text.as_bytes()),
             None => match disk.remove_file(&path) {
@@ -74,7 +75,19 @@ impl Ledger {
         self.known == Content::default()
     }
 
-    pub(super) fn reported(&self) -> Option<Offset> {
+    /// Whether a report of corruption at `offset` would add nothing.
+    pub fn knows(&self, offset: Offset) -> bool {
+        self.reported().is_some_and(|from| from <= offset) || self.hole_at(offset).is_some()
+    }
+
+    /// The start of the hole that holds `offset`.
+    pub(super) fn hole_at(&self, offset: Offset) -> Option<Offset> {
+        let (from, upto) = self.known.holes.range(..=offset).next_back()?;
+        (offset < *upto).then_some(*from)
+    }
+
+    /// Where corruption was reported that a scrub has yet to locate.
+    pub fn reported(&self) -> Option<Offset> {
         self.known.reported
     }
 

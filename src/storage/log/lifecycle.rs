@@ -67,15 +67,15 @@ impl Log {
     /// # Errors
     /// Those of the disk.
     pub fn start_checkpoint(&mut self) -> Result<Option<CheckpointJob>, Error> {
-        self.check_failure()?;
+        self.dir.check_failure()?;
         let active = self.segments.active();
         // An idle log opens no file.
         if active.positions.has_waiting() || active.times.has_waiting() {
             active.write_waiting();
         }
-        self.settle_damage()?;
+        self.editor().settle_damage()?;
         self.repair_indexes()?;
-        self.update_txn_checksums();
+        self.derived().update_txn_checksums();
         if self.checkpoints.is_writing() {
             return Ok(None);
         }
@@ -88,7 +88,7 @@ impl Log {
             return Ok(None);
         }
         self.checkpoints.begin_writing();
-        let (disk, dir) = (Arc::clone(&self.disk), self.dir.clone());
+        let (disk, dir) = (Arc::clone(&self.dir.disk), self.dir.to_path_buf());
         Ok(Some(CheckpointJob { disk, dir, epochs, resume }))
     }
 
@@ -123,7 +123,7 @@ impl Log {
     fn write_epochs(&mut self) -> Result<(), Error> {
         let path = self.dir.join(epochs::FILE);
         let text = self.epochs.encode();
-        files::replace_small(&*self.disk, &path, text.as_bytes()).map_err(Error::io(&path))?;
+        files::replace_small(&*self.dir.disk, &path, text.as_bytes()).map_err(Error::io(&path))?;
         self.checkpoints.note_epochs(text.as_bytes());
         self.epochs.saved(self.epochs.version());
         Ok(())
@@ -136,22 +136,22 @@ impl Log {
     /// Those of the disk, and [`Error::Failed`] for a log that failed before, or is still being
     /// flushed: it must be scanned at the next open, so leave no clean mark.
     pub fn close(mut self) -> Result<Offset, Error> {
-        self.check_failure()?;
+        self.dir.check_failure()?;
         if self.is_flushing() {
             // Its sync may be told an error that another one of the same file is not told again.
             let why = "a flush or a checkpoint of it is still in progress";
             return Err(Error::Failed(why.to_owned()));
         }
-        self.settle_replaced()?;
+        self.editor().settle_replaced()?;
         let active = self.segments.active();
         let indexes = active.finish().map_err(active.io())?;
         self.unsynced.note_files(indexes);
-        self.write_snapshot()?;
+        self.derived().write_snapshot()?;
         if self.epochs.dirty {
             self.write_epochs()?;
         }
         self.flush_now()?;
-        self.settle_damage()?;
+        self.editor().settle_damage()?;
         self.record_flushed();
         for segment in self.segments.iter() {
             segment.files.close();

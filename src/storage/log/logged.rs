@@ -1,7 +1,6 @@
 //! A log's use of the write-ahead log: which flushes go there, and when its entries must end.
 
 use super::core::Log;
-use super::error::Error;
 use super::wal::{Entry, Place, Wal};
 use crate::types::version::Feature;
 use std::sync::Arc;
@@ -9,8 +8,8 @@ use std::sync::Arc;
 impl Log {
     /// The write-ahead log, if this log may use it.
     pub(super) fn wal(&self) -> Option<&Arc<Wal>> {
-        let is_enabled = self.member.is_some() && self.shared.supports(Feature::WriteAheadLog);
-        self.shared.wal.get().filter(|_| is_enabled)
+        let is_enabled = self.member.is_some() && self.dir.supports(Feature::WriteAheadLog);
+        self.dir.shared.wal.get().filter(|_| is_enabled)
     }
 
     /// The entry for the next flush. `None` unless a few bytes at the end of the active segment are
@@ -38,21 +37,6 @@ impl Log {
             epoch: self.epochs.epoch_for(self.segments.end().plus(-1))?,
         };
         self.member.as_ref()?.entry(active.files.pinned()?, place, batches)
-    }
-
-    /// Precedes every change to the segments other than an append or a removal at the front. Replay
-    /// must not undo the change, and reads in flight must notice it.
-    pub(super) fn begin_move(&mut self) -> Result<(), Error> {
-        let written = self.segments.write_staged().map_err(Error::io(&self.dir));
-        self.or_retry(written)?;
-        if let Some(member) = &self.member {
-            let withdrawn = member.withdraw();
-            self.or_retry(withdrawn)?;
-        }
-        self.unsynced.note_rewrite();
-        self.checkpoints.forget_resume();
-        self.moves.announce();
-        Ok(())
     }
 
     /// Whether a background sync has failed, which the next flush reports.

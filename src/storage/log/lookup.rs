@@ -135,8 +135,7 @@ impl Log {
                     }
                 }
                 Some(Item::Hole(hole)) if hole.offsets.start < upto.min(hole.offsets.end) => {
-                    let is_new =
-                        !self.knows_damage_at(hole.offsets.start.max(self.segments.start()));
+                    let is_new = !self.damage.knows(hole.offsets.start.max(self.segments.start()));
                     segment.files.needs_scrub.fetch_or(is_new, Ordering::Relaxed);
                     return Err(segment.corrupt(hole.offsets.start, hole.describe()));
                 }

@@ -317,6 +317,6 @@ impl Log {
         }
         self.skip_missing_tail(self.latest_epoch().unwrap_or(LeaderEpoch::NONE))?;
         self.flush_now()?;
-        self.settle_damage()
+        self.editor().settle_damage()
     }
 }

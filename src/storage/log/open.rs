@@ -7,6 +7,7 @@ use super::compact::end_replacements;
 use super::config::LogConfig;
 use super::core::{Log, OpenHints, RecoveryReport};
 use super::damage::DamageKind;
+use super::dir::LogDir;
 use super::durable::{Durable, Key, key_of};
 use super::epochs::Epochs;
 use super::error::Error;
@@ -142,13 +143,10 @@ impl Log {
         let durable = shared.durable.get(key)?;
         let evidence = Evidence::new(&hints, durable, redundancy, config.compact);
         let damage = Ledger::read(&shared, &*disk, dir)?;
+        let (path, has_peers) = (dir.to_owned(), redundancy == Redundancy::Replicated);
         let log = Self {
-            key,
-            disk,
-            dir: dir.to_owned(),
+            dir: LogDir { disk, path, clock, shared, key, has_peers, failure: Default::default() },
             config,
-            clock,
-            shared,
             segments: Segments::new(recorded_start(&hints, durable)),
             epochs: Epochs::default(),
             producers: Producers::default(),
@@ -157,9 +155,7 @@ impl Log {
             moves: Default::default(),
             unsynced: Default::default(),
             departs_at: None,
-            has_peers: redundancy == Redundancy::Replicated,
             checkpoints: Default::default(),
-            failure: Default::default(),
             damage,
             txn_basis: Default::default(),
             compacted: Default::default(),
@@ -193,16 +189,16 @@ pub(super) struct Recovery {
 impl Recovery {
     fn run(mut self, is_new: bool, parent: &Path) -> Result<(Log, RecoveryReport), Error> {
         let unwritten_id = self.check_identity()?;
-        let marks = end_replacements(&*self.log.disk, &self.log.dir)?;
+        let marks = end_replacements(&*self.log.dir.disk, &self.log.dir)?;
         self.load_segments()?;
         let has_txn_checksums = self.has_txn_checksums()?;
-        let key = self.log.key;
-        let starts = self.log.shared.epoch_starts.of(key)?;
+        let key = self.log.dir.key;
+        let starts = self.log.dir.shared.epoch_starts.of(key)?;
         self.recover()?;
         self.log.departs_at = self.durable.and_then(|durable| self.departure(durable, &starts));
-        self.log.shared.epoch_starts.withdraw(key, self.log.segments.end())?;
-        if key.is_some() && self.log.shared.supports(Feature::CheckedHeaders) {
-            unless_full(self.log.shared.epoch_starts.prepare())?;
+        self.log.dir.shared.epoch_starts.withdraw(key, self.log.segments.end())?;
+        if key.is_some() && self.log.dir.supports(Feature::CheckedHeaders) {
+            unless_full(self.log.dir.shared.epoch_starts.prepare())?;
         }
         if !has_txn_checksums {
             self.rebuild_unvouched()?;
@@ -214,20 +210,20 @@ impl Recovery {
         // All that a new log needs is made first and synced last: file systems make what was changed
         // before a sync durable with it, and the next one then has nothing to wait for.
         if let Some(id) = unwritten_id {
-            checkpoint::write_topic_id(&*log.disk, &log.dir, id)?;
+            checkpoint::write_topic_id(&*log.dir.disk, &log.dir, id)?;
         }
         log.flush_now()?;
         // Its name may be new although it is there: an earlier attempt may have ended half-way.
         if is_new || (log.segments.end() == Offset::ZERO && !hints.clean_shutdown) {
-            log.disk.sync_dir(parent).map_err(Error::io(parent))?;
+            log.dir.disk.sync_dir(parent).map_err(Error::io(parent))?;
         }
-        log.require_order(Segments::finish_recovery)?;
+        log.dir.require_order(log.segments.finish_recovery())?;
         for mark in marks {
-            log.disk.remove_file(&mark).map_err(Error::io(&mark))?;
+            log.dir.disk.remove_file(&mark).map_err(Error::io(&mark))?;
         }
         // Or the recovery point would go back, and what lies above it could be lost unnoticed.
         unless_full(log.checkpoint())?;
-        log.settle_damage()?;
+        log.editor().settle_damage()?;
         log.record_flushed();
         report.damaged_from = log.damaged_from();
         report.lost_flushed |=
@@ -250,7 +246,7 @@ impl Recovery {
         let Some(wanted) = self.hints.topic_id else {
             return Ok(None);
         };
-        match checkpoint::read_topic_id(&self.log.disk, &self.log.dir) {
+        match checkpoint::read_topic_id(&self.log.dir.disk, &self.log.dir) {
             Ok(Some(found)) if found == wanted => Ok(None),
             Ok(Some(found)) => Err(Error::Malformed {
                 path: self.log.dir.join(checkpoint::PARTITION_METADATA),
@@ -263,9 +259,9 @@ impl Recovery {
     }
 
     fn load_segments(&mut self) -> Result<(), Error> {
-        let listing = Listing::read(&*self.log.disk, &self.log.dir)?;
+        let listing = Listing::read(&*self.log.dir.disk, &self.log.dir)?;
         let has_peers = self.evidence.redundancy == Redundancy::Replicated
-            && self.log.shared.supports(Feature::CheckedFiles);
+            && self.log.dir.supports(Feature::CheckedFiles);
         let missing_first = listing.missing_first(&self.hints, self.durable, has_peers);
         let Listing { names, bases } = listing;
         for name in &names {
@@ -280,12 +276,13 @@ impl Recovery {
                 None => {}
             }
         }
-        let now = self.log.clock.now();
+        let now = self.log.dir.clock.now();
         let interval = u64::from(self.log.config.index_interval_bytes);
         for base in bases {
-            let segment =
-                Segment::existing(&self.log.disk, &self.log.shared, &self.log.dir, base, now)?;
-            self.log.require_order(|segments| segments.insert(segments.len(), segment))?;
+            let segment = Segment::existing(&self.log.dir, base, now)?;
+            self.log
+                .dir
+                .require_order(self.log.segments.insert(self.log.segments.len(), segment))?;
         }
         for segment in self.log.segments.iter_mut() {
             let has = |kind| names.contains(&index_name(segment.base(), kind));
@@ -299,13 +296,14 @@ impl Recovery {
             }
         }
         if self.log.segments.is_empty() {
-            self.log.insert_segment(0, self.log.segments.start())?;
+            let start = self.log.segments.start();
+            self.log.editor().insert_segment(0, start)?;
         }
         if let Some(base) = missing_first {
             let offsets = base..self.log.segments[0].base();
-            self.log.insert_segment(0, base)?;
+            self.log.editor().insert_segment(0, base)?;
             let hole = Hole { bytes: 0..0, offsets, has_placeholder: false };
-            unless_full(self.log.isolate(base, &hole, Reason::Corrupt))?;
+            unless_full(self.log.editor().isolate(base, &hole, Reason::Corrupt))?;
         }
         self.log.segments.clamp_start();
         if let Some(from) = self.log.damage.reported() {
@@ -317,14 +315,14 @@ impl Recovery {
     fn remove_name(&mut self, name: &str) -> Result<(), Error> {
         let path = self.log.dir.join(name);
         self.log.unsynced.note_names();
-        self.log.disk.remove_file(&path).map_err(Error::io(&path))
+        self.log.dir.disk.remove_file(&path).map_err(Error::io(&path))
     }
 
     /// Earlier stops left snapshots in the middle of segments; only the newest of them is of use.
     fn remove_stray_snapshots(&self) -> Result<(), Error> {
-        let newest = self.log.snapshot_offsets()?.last().copied();
+        let newest = self.log.dir.snapshot_offsets()?.last().copied();
         let bases: BTreeSet<Offset> = self.log.segments.iter().map(Segment::base).collect();
-        self.log.remove_snapshots(|offset| Some(offset) != newest && !bases.contains(&offset))
+        self.log.dir.remove_snapshots(|offset| Some(offset) != newest && !bases.contains(&offset))
     }
 
     fn settle_start(&mut self) -> Result<(), Error> {

@@ -6,6 +6,7 @@
 
 use super::append::is_full;
 use super::core::Log;
+use super::dir::LogDir;
 use super::error::Error;
 use super::files::{FileKind, copy_range, parse_name};
 use super::room::is_room;
@@ -373,17 +374,6 @@ impl Quarantine {
 }
 
 impl Log {
-    /// Copies bytes to the quarantine, durably. A full disk does not stop the caller.
-    pub(super) fn quarantine(
-        &self,
-        offsets: Range<Offset>,
-        reason: Reason,
-        pieces: &[Piece<'_>],
-    ) -> Result<(), Error> {
-        let log = self.dir.file_name().unwrap_or_default().to_string_lossy();
-        self.shared.quarantine.keep(&log, offsets, (self.clock.now(), reason), pieces)
-    }
-
     /// Quarantines the batches that truncating to `offset` would remove.
     #[doc(hidden)]
     pub fn quarantine_from(&self, offset: Offset, reason: Reason) -> Result<(), Error> {
@@ -393,7 +383,7 @@ impl Log {
         }
         let place = self.segments.place_of(offset);
         let (position, _) = self.truncation_point(place, offset)?;
-        self.quarantine(
+        self.dir.quarantine(
             offset..self.segments.end(),
             reason,
             &self.segments.pieces_from(place, position),
@@ -408,5 +398,18 @@ impl Segments {
         segments
             .map(|segment| (&*segment.files, std::mem::take(&mut position)..segment.size))
             .collect()
+    }
+}
+
+impl LogDir {
+    /// Copies bytes to the quarantine, durably. A full disk does not stop the caller.
+    pub(super) fn quarantine(
+        &self,
+        offsets: Range<Offset>,
+        reason: Reason,
+        pieces: &[Piece<'_>],
+    ) -> Result<(), Error> {
+        let log = self.file_name().unwrap_or_default().to_string_lossy();
+        self.shared.quarantine.keep(&log, offsets, (self.clock.now(), reason), pieces)
     }
 }

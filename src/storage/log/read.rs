@@ -9,7 +9,6 @@ use super::error::Error;
 use super::files::FileKind;
 use super::gap_index::GapIndex;
 use super::index::PositionEntry;
-use super::job_memory::JobMemory;
 use super::moves::MoveWatch;
 use super::page_window::{Access, Readers};
 use super::placeholder::is_placeholder;
@@ -139,15 +138,9 @@ impl Log {
             limit: None,
             readers: Arc::clone(&self.readers),
             moves: self.moves.watch(),
-            buffers: Arc::clone(&self.shared.buffers),
-            has_peers: self.has_peers,
+            buffers: Arc::clone(&self.dir.shared.buffers),
+            has_peers: self.dir.has_peers,
         })
-    }
-
-    /// Executes the reads of background jobs.
-    #[doc(hidden)]
-    pub fn job_memory(&self) -> JobMemory {
-        self.shared.job_memory.clone()
     }
 
     /// The aborted transactions that overlap `from` (inclusive) to `upto` (exclusive), by first

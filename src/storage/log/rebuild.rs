@@ -3,34 +3,67 @@
 use super::append::aborted;
 use super::config::AbortedTransaction;
 use super::core::Log;
+use super::dir::LogDir;
 use super::error::Error;
-use super::files::{FileKind, parse_name, path_of};
+use super::files::{FileKind, path_of};
 use super::producers::{self, Producers};
 use super::records;
 use super::resume::Resume;
 use super::segment::Segment;
 use super::segments::Segments;
+use super::tail::Tail;
+use super::txn_index::TxnBasis;
+use super::unsynced::Unsynced;
 use super::walk::{Item, Walker};
+use crate::env::disk::OpenMode;
 use crate::limits;
 use crate::protocol::records::BatchHeader;
 use crate::types::{Offset, ProducerId, TimestampMs};
+use std::io;
 use std::ops::Range;
 use std::sync::atomic::Ordering;
 
+/// The state that a log derives from its batches: producers, and the transaction indexes.
+pub(super) struct Derived<'a> {
+    pub(super) dir: &'a LogDir,
+    pub(super) segments: &'a mut Segments,
+    pub(super) producers: &'a mut Producers,
+    pub(super) txn_basis: &'a mut TxnBasis,
+    pub(super) unsynced: &'a mut Unsynced,
+    tail: &'a Tail,
+    is_compacted: bool,
+}
+
 impl Log {
-    /// The offsets of the producer snapshots that are there, in order.
-    pub(super) fn snapshot_offsets(&self) -> Result<Vec<Offset>, Error> {
-        let names = self.disk.list(&self.dir).map_err(Error::io(&self.dir))?;
-        let snapshot = |name: &str| match parse_name(name) {
-            Some((offset, FileKind::Snapshot)) => Some(offset),
-            _ => None,
-        };
-        Ok(names.iter().filter_map(|entry| snapshot(&entry.name)).collect())
+    pub(super) fn derived(&mut self) -> Derived<'_> {
+        let Self { dir, segments, producers, txn_basis, unsynced, tail, config, .. } = self;
+        let is_compacted = config.compact;
+        Derived { dir, segments, producers, txn_basis, unsynced, tail, is_compacted }
+    }
+}
+
+impl Derived<'_> {
+    /// Writes the producers as they are at the log's end, even if there are none: that spares
+    /// the next open from looking for some.
+    pub(super) fn write_snapshot(&mut self) -> Result<(), Error> {
+        if self.producers.is_undecided() {
+            // The next start has to meet the corrupt range again.
+            return Ok(());
+        }
+        let path = path_of(self.dir, self.segments.end(), FileKind::Snapshot);
+        self.note_txn_indexes();
+        let bytes = producers::encode(self.producers);
+        let file = self.dir.disk.open(&path, OpenMode::CreateOrTruncate);
+        let written = file.and_then(|file| file.write_all_at(&bytes, 0).map(|()| file));
+        self.unsynced.note_files([written.map_err(Error::io(&path))?]);
+        self.unsynced.note_names();
+        self.record_txn_checksums();
+        Ok(())
     }
 
-    /// Makes the producers what they were when the log ended at `end`. Snapshots beyond go.
-    pub(super) fn rebuild_producers(&mut self, end: Offset) -> Result<(), Error> {
-        self.remove_snapshots(|offset| offset > end)?;
+    /// Makes the producers what they were at the log end. Snapshots beyond go.
+    pub(super) fn rebuild_producers(&mut self) -> Result<(), Error> {
+        self.dir.remove_snapshots(|offset| offset > self.segments.end())?;
         self.replay(None)
     }
 
@@ -41,10 +74,10 @@ impl Log {
         from: Offset,
         place: usize,
     ) -> Result<(), Error> {
-        self.remove_snapshots(|offset| offset > from)?;
+        self.dir.remove_snapshots(|offset| offset > from)?;
         if self.txn_basis.has_checksums() {
             // New checksums end an owed rebuild, so outdated snapshots must be gone before.
-            self.disk.sync_dir(&self.dir).map_err(Error::io(&self.dir))?;
+            self.dir.sync()?;
         }
         self.replay(Some(place))?;
         self.record_txn_checksums();
@@ -57,9 +90,9 @@ impl Log {
         place: usize,
         resume: Resume,
     ) -> Result<(), Error> {
-        let (base, now) = (self.segments[place].base(), self.clock.now());
-        self.remove_snapshots(|offset| offset > base)?;
-        self.producers = resume.producers;
+        let (base, now) = (self.segments[place].base(), self.dir.clock.now());
+        self.dir.remove_snapshots(|offset| offset > base)?;
+        *self.producers = resume.producers;
         self.txn_basis.note_replay(resume.cursor.1);
         self.replay_from(place, resume.cursor, Some(resume.aborted), now)?;
         for later in place + 1..self.segments.len() {
@@ -70,24 +103,22 @@ impl Log {
     }
 
     fn replay(&mut self, index_from: Option<usize>) -> Result<(), Error> {
-        let now = self.clock.now();
+        let now = self.dir.clock.now();
         let first = self.segments.front().map_or(self.segments.start(), Segment::base);
-        self.producers = Producers::default();
+        *self.producers = Producers::default();
         let mut from = first;
         // What lies between an older one and the first segment is gone: the state would be wrong.
-        let usable = self.snapshot_offsets()?.into_iter().filter(|offset| *offset >= first);
+        let usable = self.dir.snapshot_offsets()?.into_iter().filter(|offset| *offset >= first);
         for offset in usable.rev() {
-            let path = path_of(&self.dir, offset, FileKind::Snapshot);
-            let bytes = self.shared.read_derived(&*self.disk, &path)?.unwrap_or_default();
+            let path = path_of(self.dir, offset, FileKind::Snapshot);
+            let bytes = self.dir.read_derived(&path)?.unwrap_or_default();
             if let Some(rows) = producers::decode(&bytes) {
-                for row in rows {
-                    self.producers.restore(row, now);
-                }
+                *self.producers = Producers::restored(rows, now);
                 from = offset;
                 break;
             }
             purlin_base::warn!(path = %path.display(), "ignoring a corrupt producer snapshot");
-            self.disk.remove_file(&path).map_err(Error::io(&path))?;
+            self.dir.disk.remove_file(&path).map_err(Error::io(&path))?;
             self.unsynced.note_names();
         }
         self.txn_basis.note_replay(from);
@@ -105,7 +136,7 @@ impl Log {
     /// `skipped` is the range that the snapshot stood in for.
     fn close_compacted_transactions(&mut self, skipped: Range<Offset>) -> Result<(), Error> {
         // One that began before the first segment can cost a scan of the whole log.
-        let lowest = if self.config.compact { Offset::ZERO } else { skipped.start };
+        let lowest = if self.is_compacted { Offset::ZERO } else { skipped.start };
         for (start, id) in self.producers.open_within(lowest..skipped.end) {
             let surviving = self.segments.surviving_start(id, start)?;
             self.producers.move_transaction(id, surviving);
@@ -162,17 +193,8 @@ impl Log {
                     continue;
                 }
             };
-            if !header.has_producer() {
-                continue;
-            }
-            let mut marker = None;
-            if header.is_control() {
-                let batch = walker.bytes(position, header.total_bytes()).map_err(segment.io())?;
-                // One that cannot be read was no marker when it was appended either.
-                marker = records::marker(&header, batch).ok().flatten();
-            }
-            let completed = self.producers.apply(&header, marker, now);
-            found.extend(completed.filter(|done| done.aborted).as_ref().map(aborted));
+            let replayed = self.producers.replay(&mut walker, position, &header, now);
+            found.extend(replayed.map_err(|error| segment.io()(error))?);
         }
         if index { self.write_txn_index(place, &found) } else { Ok(()) }
     }
@@ -202,7 +224,7 @@ fn idempotent_before(
     upto: Offset,
     left: &mut u64,
 ) -> Result<Vec<BatchHeader>, Error> {
-    let end = position(segment, upto)?.unwrap_or(segment.size);
+    let end = segment.locate(upto)?.map_or(segment.size, |(position, _)| position);
     let reach = end.saturating_sub(*left);
     let mut start = 0;
     if reach > 0 {
@@ -224,9 +246,26 @@ fn idempotent_before(
     Ok(headers)
 }
 
-/// Where the first batch at or behind an offset begins; `None` when there is none.
-fn position(segment: &Segment, offset: Offset) -> Result<Option<u64>, Error> {
-    Ok(segment.locate(offset)?.map(|(position, _)| position))
+impl Producers {
+    /// Applies the stored batch at `position`. Returns the transaction that it aborts.
+    pub(super) fn replay(
+        &mut self,
+        walker: &mut Walker<'_>,
+        position: u64,
+        header: &BatchHeader,
+        now: TimestampMs,
+    ) -> io::Result<Option<AbortedTransaction>> {
+        if !header.has_producer() {
+            return Ok(None);
+        }
+        let mut marker = None;
+        if header.is_control() {
+            let batch = walker.bytes(position, header.total_bytes())?;
+            // One that cannot be read was no marker when it was appended either.
+            marker = records::marker(header, batch).ok().flatten();
+        }
+        Ok(self.apply(header, marker, now).filter(|done| done.aborted).as_ref().map(aborted))
+    }
 }
 
 impl Segments {

@@ -41,7 +41,7 @@ impl Recovery {
             self.log.segments.set_end(clean_end.unwrap_or(self.log.segments.end()));
             self.load_epochs(self.log.segments.end())?;
             self.log.epochs.truncate_from_end(self.log.segments.end());
-            return self.log.rebuild_producers(self.log.segments.end());
+            return self.log.derived().rebuild_producers();
         };
         let base = self.log.segments[first].base();
         if let Some(before) = first.checked_sub(1) {
@@ -64,34 +64,38 @@ impl Recovery {
         self.log.unsynced.note_names();
         if let Some(missing) = plan.missing {
             self.log.damage.add_missing(missing);
-            self.log.save_damage()?;
+            self.log.damage.save(&self.log.dir)?;
         }
         for place in leftovers.into_iter().rev() {
             let segment = &self.log.segments[place];
             let offsets = segment.base()..segment.base();
-            self.log.quarantine(offsets, Reason::Suspect, &[(&segment.files, 0..segment.size)])?;
+            self.log.dir.quarantine(
+                offsets,
+                Reason::Suspect,
+                &[(&segment.files, 0..segment.size)],
+            )?;
             self.log.segments.delete(place)?;
         }
         self.carry_out(&plan)?;
-        self.log.lower_durable(self.log.segments.end())?;
+        self.log.dir.lower_durable(self.log.segments.end())?;
         self.report.lost_flushed =
             self.evidence.flushed.is_none() && self.report.removed_segments > 0;
         self.rewrite_unproven(self.evidence.flushed.map_or(base, |flushed| flushed.max(base)))?;
         match resume {
-            Some(resume) => self.log.resume_producers_and_aborted(first, resume),
-            None => self.log.rebuild_producers_and_aborted(base, first),
+            Some(resume) => self.log.derived().resume_producers_and_aborted(first, resume),
+            None => self.log.derived().rebuild_producers_and_aborted(base, first),
         }
     }
 
     /// A read error may be temporary, so only a replica with peers removes what it cannot read,
     /// and only if another file shows that the disk reads at all.
     fn check_readable(&self, plan: &Plan) -> Result<(), Error> {
-        let can_read = || matches!(read_topic_id(&self.log.disk, &self.log.dir), Ok(Some(_)));
+        let can_read = || matches!(read_topic_id(&self.log.dir.disk, &self.log.dir), Ok(Some(_)));
         let has_bad_blocks = self.log.segments.iter().any(|one| !one.files.bad_blocks.is_empty());
         if !has_bad_blocks || (self.evidence.redundancy == Redundancy::Replicated && can_read()) {
             return Ok(());
         }
-        if self.log.key.is_none() {
+        if self.log.dir.key.is_none() {
             // The metadata log has no scrub that would notice when the error has gone.
             let check = |segment: &Segment| segment.files.bad_blocks.check().map_err(segment.io());
             return self.log.segments.iter().try_for_each(check);
@@ -164,16 +168,16 @@ impl Recovery {
         for (finding, action) in plan.actions.iter().rev() {
             let Finding { base, hole, .. } = finding;
             match *action {
-                Action::Trim => self.log.trim_hole(*base, hole)?,
+                Action::Trim => self.log.editor().trim_hole(*base, hole)?,
                 Action::Truncate => self.truncate_at(finding, plan)?,
                 Action::Isolate => {
                     self.report.damaged_batches +=
                         usize::from(hole.offsets.end > self.log.segments.start());
-                    unless_full(self.log.isolate(*base, hole, Reason::Corrupt))?;
+                    unless_full(self.log.editor().isolate(*base, hole, Reason::Corrupt))?;
                 }
                 Action::Skip(kind) => {
                     let is_loss = kind == DamageKind::Corrupt;
-                    let isolated = self.log.isolate(*base, hole, reason_of(kind));
+                    let isolated = self.log.editor().isolate(*base, hole, reason_of(kind));
                     unless_full(
                         isolated.and_then(|()| self.log.skip_hole(hole.offsets.start, is_loss)),
                     )?;
@@ -194,12 +198,12 @@ impl Recovery {
         }
         self.report.cut_bytes = pieces.iter().map(|(_, bytes)| bytes.end - bytes.start).sum();
         if self.report.cut_bytes > 0 {
-            if let Some(discards) = self.log.shared.discards() {
+            if let Some(discards) = self.log.dir.shared.discards() {
                 discards.record(self.log.dir.file_name().and_then(|name| name.to_str()))?;
             }
             let reason = plan.missing.map_or(Reason::Torn, |missing| reason_of(missing.kind));
             let upto = plan.missing.map_or(plan.end, |missing| missing.upto);
-            self.log.quarantine(plan.end..upto, reason, &pieces)?;
+            self.log.dir.quarantine(plan.end..upto, reason, &pieces)?;
         }
         self.report.removed_segments =
             self.log.segments.delete_back_to(place + 1, &mut self.log.unsynced)?;

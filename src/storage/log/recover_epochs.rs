@@ -19,7 +19,7 @@ impl Recovery {
     /// Loads the epochs, and returns the offset below which they are right: `upto` or more.
     pub(super) fn load_epochs(&mut self, upto: Offset) -> Result<Offset, Error> {
         let path = self.log.dir.join(epochs::FILE);
-        let bytes = self.log.shared.read_derived(&*self.log.disk, &path)?.unwrap_or_default();
+        let bytes = self.log.dir.read_derived(&path)?.unwrap_or_default();
         self.log.checkpoints.note_epochs(&bytes);
         let parsed = std::str::from_utf8(&bytes).ok().and_then(Epochs::parse);
         let mut parsed = parsed.unwrap_or_default();
@@ -31,7 +31,7 @@ impl Recovery {
         let rows_max = if is_altered { usize::MAX } else { EPOCH_ROWS_CHECKED_MAX };
         let agrees = match verified_upto {
             Some(point) => {
-                !self.log.has_peers
+                !self.log.dir.has_peers
                     || point <= self.log.segments.start()
                     || self.log.segments.ends_as(&parsed, point)?
             }
@@ -65,9 +65,9 @@ impl Recovery {
                     // It may hide the start of an epoch, so an election has to know of it.
                     Item::Hole(hole) => {
                         let from = hole.offsets.start.max(self.log.segments.start());
-                        if self.log.key.is_some()
+                        if self.log.dir.key.is_some()
                             && from < hole.offsets.end.min(known_from)
-                            && !self.log.knows_damage_at(from)
+                            && !self.log.damage.knows(from)
                         {
                             self.log.damage.report(from);
                         }
@@ -76,7 +76,7 @@ impl Recovery {
             }
         }
         for doubt in reader.take_doubts() {
-            unless_full(self.log.isolate(doubt.segment, &doubt.hole, Reason::Corrupt))?;
+            unless_full(self.log.editor().isolate(doubt.segment, &doubt.hole, Reason::Corrupt))?;
             self.log.damage.report_once(doubt.hole.offsets.start.max(self.log.segments.start()));
         }
         self.log.epochs = reader.finish(Offset(i64::MAX));
@@ -90,8 +90,8 @@ impl Recovery {
         in_file: Epochs,
         verified_upto: Offset,
     ) -> Result<EpochReader, Error> {
-        let starts = self.log.shared.epoch_starts.of(self.log.key)?;
-        let (start, has_peers) = (self.log.segments.start(), self.log.has_peers);
+        let starts = self.log.dir.shared.epoch_starts.of(self.log.dir.key)?;
+        let (start, has_peers) = (self.log.segments.start(), self.log.dir.has_peers);
         Ok(EpochReader::new(in_file, verified_upto, self.durable, starts, start, has_peers))
     }
 

@@ -6,6 +6,7 @@
 
 use super::core::Log;
 use super::durable::Durable;
+use super::editor::Editor;
 use super::error::Error;
 use super::files::{FileKind, copy_range};
 use super::gap_index;
@@ -142,9 +143,9 @@ impl Log {
     /// [`Error::Moved`] if it is not isolated: it is then reported, to be located again.
     #[doc(hidden)]
     pub fn start_repair(&mut self, offset: Offset) -> Result<RepairJob, Error> {
-        self.check_failure()?;
+        self.dir.check_failure()?;
         let place = self.segments.place_of(offset);
-        match self.item_at(place, offset)? {
+        match self.segments.item_at(place, offset, &self.damage)? {
             Some(Item::Hole(hole)) if self.segments.is_isolated(place, &hole) => {
                 self.repair_job(place, hole)
             }
@@ -158,16 +159,22 @@ impl Log {
     fn repair_job(&self, place: usize, hole: Hole) -> Result<RepairJob, Error> {
         let (source, extent) =
             (Arc::clone(&self.segments[place].files), self.segments.extent(place));
-        if self.disk.space(&self.dir).map_err(Error::io(&self.dir))?.available_bytes < extent.size {
+        if self.dir.disk.space(&self.dir).map_err(Error::io(&self.dir))?.available_bytes
+            < extent.size
+        {
             return Err(Error::io(&self.dir)(io::ErrorKind::StorageFull.into()));
         }
-        let path = self.dir.join(format!("repair-{}.tmp", self.shared.next_segment_id()));
+        let path = self.dir.join(format!("repair-{}.tmp", self.dir.shared.next_segment_id()));
         let from = self.segments.start().clamp(hole.offsets.start, hole.offsets.end);
         // Before the first known epoch, that epoch stands in, as it does at the log start.
         let known = self.epochs.first_start().map_or(from, |first| first.max(from));
         Ok(RepairJob {
-            output: self.disk.open(&path, OpenMode::CreateOrTruncate).map_err(Error::io(&path))?,
-            disk: Arc::clone(&self.disk),
+            output: self
+                .dir
+                .disk
+                .open(&path, OpenMode::CreateOrTruncate)
+                .map_err(Error::io(&path))?,
+            disk: Arc::clone(&self.dir.disk),
             source,
             extent,
             moves: self.moves.watch(),
@@ -189,14 +196,16 @@ impl Log {
     /// Puts a repaired segment in place, after [`RepairJob::copy_rest`].
     #[doc(hidden)]
     pub fn finish_repair(&mut self, mut job: RepairJob) -> Result<(), Error> {
-        let place = self.unchanged_place(&job.source, &job.moves)?;
+        let place = self.editor().unchanged_place(&job.source, &job.moves)?;
         // Producer state that was replayed across the hole lacks its batches.
         let must_rebuild =
             job.has_transactions || self.txn_basis.was_replayed_below(job.hole.offsets.end);
         if must_rebuild {
-            self.owe_rebuild(place)?;
+            self.derived().owe_rebuild(place)?;
         }
-        self.swap_in(&mut job)?;
+        let has_new_epochs =
+            job.epochs.iter().any(|(epoch, start)| self.epochs.epoch_for(*start) != Some(*epoch));
+        self.editor().swap_in(&mut job, has_new_epochs)?;
         let (base, from) = (job.extent.base, job.hole.offsets.start);
         self.damage.retain_holes(|start| start != from);
         let has_empty_epoch =
@@ -213,15 +222,15 @@ impl Log {
         }
         if !job.wanted.is_empty() {
             let rest = Hole { bytes: 0..0, offsets: job.wanted.clone(), has_placeholder: false };
-            self.isolate(base, &rest, Reason::Corrupt)?;
+            self.editor().isolate(base, &rest, Reason::Corrupt)?;
         }
         if must_rebuild {
-            let rebuilt = self.rebuild_producers_and_aborted(base, place);
-            self.or_fail(rebuilt)?;
+            let rebuilt = self.derived().rebuild_producers_and_aborted(base, place);
+            self.dir.or_fail(rebuilt)?;
         }
-        self.shared.counts.repaired_ranges.fetch_add(1, Ordering::Relaxed);
+        self.dir.shared.counts.repaired_ranges.fetch_add(1, Ordering::Relaxed);
         purlin_base::info!(dir = %self.dir.display(), %from, upto = %job.wanted.start, "repaired a corrupt range");
-        self.save_damage()
+        self.damage.save(&self.dir)
     }
 
     /// Gives up the hole that holds `offset`, so that readers skip it. Records a loss if `is_loss`.
@@ -231,14 +240,14 @@ impl Log {
         job.add(&[])?;
         job.copy_rest()?;
         if is_loss {
-            self.quarantine(lost, Reason::Lost, &[])?;
+            self.dir.quarantine(lost, Reason::Lost, &[])?;
         }
-        self.swap_in(&mut job)?;
+        self.editor().swap_in(&mut job, false)?;
         self.damage.retain_holes(|start| start != job.hole.offsets.start);
         if self.producers.is_undecided() {
-            self.rebuild_producers(self.segments.end())?;
+            self.derived().rebuild_producers()?;
         }
-        self.save_damage()
+        self.damage.save(&self.dir)
     }
 
     /// Writes a segment back from its open handle, after its file was deleted or replaced.
@@ -248,13 +257,15 @@ impl Log {
         let nothing = Hole { bytes: 0..0, offsets: base..base, has_placeholder: false };
         let mut job = self.repair_job(place, nothing)?;
         job.copy_rest()?;
-        self.swap_in(&mut job).map(drop)
+        self.editor().swap_in(&mut job, false)
     }
+}
 
-    fn swap_in(&mut self, job: &mut RepairJob) -> Result<usize, Error> {
+impl Editor<'_> {
+    fn swap_in(&mut self, job: &mut RepairJob, has_new_epochs: bool) -> Result<(), Error> {
         let place = self.unchanged_place(&job.source, &job.moves)?;
         let (base, written, upto) = (job.extent.base, job.written_upto, job.hole.offsets.end);
-        self.require(
+        self.dir.require(
             written <= upto,
             format_args!("a repair of segment {base} reaches {written}, beyond its hole at {upto}"),
         )?;
@@ -266,19 +277,18 @@ impl Log {
             job.copy_tail(appended).map_err(Error::io(&job.path))?;
         }
         self.begin_move()?;
-        if job.epochs.iter().any(|(epoch, start)| self.epochs.epoch_for(*start) != Some(*epoch)) {
+        if has_new_epochs {
             // Until the next checkpoint, only the batches have the epochs that the hole hid.
             let from = job.hole.offsets.start;
-            self.change_durable(|old| {
+            self.dir.change_durable(|old| {
                 Some(Durable { recovery_point: old.recovery_point.min(from), ..old })
             })?;
         }
         let path = job.source.path(FileKind::Log);
         // Positions change from here on. The scrub writes their rows again.
         gap_index::truncate(&job.source, job.hole.bytes.start).map_err(Error::io(&path))?;
-        self.disk.rename(&job.path, &path).map_err(Error::io(&path))?;
-        let (disk, shared) = (Arc::clone(&self.disk), Arc::clone(&self.shared));
-        let files = SegmentFiles::new(disk, shared, &self.dir, job.extent.base);
+        self.dir.disk.rename(&job.path, &path).map_err(Error::io(&path))?;
+        let files = SegmentFiles::new(self.dir, job.extent.base);
         files.pin(Arc::clone(&job.output));
         let mut segment = Segment::with_files(files, job.size, self.segments[place].created);
         segment.has_txn_index = self.segments[place].has_txn_index;
@@ -291,11 +301,11 @@ impl Log {
         if let Err(error) = segment.replace_indexes(std::mem::take(&mut job.indexed)) {
             segment.files.distrust(&error.to_string());
         }
-        self.require_order(|segments| segments.replace(place..place + 1, segment))?;
+        self.dir.require_order(self.segments.replace(place..place + 1, segment))?;
         // The peer may have compacted aborted records away, and the rebuilt index then forgets them.
         self.tail.drop_before(upto);
         self.unsynced.note_names();
-        let synced = self.disk.sync_dir(&self.dir).map_err(Error::io(&self.dir));
-        self.or_fail(synced).map(|()| place)
+        let synced = self.dir.sync();
+        self.dir.or_fail(synced)
     }
 }

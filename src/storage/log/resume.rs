@@ -90,7 +90,7 @@ impl Log {
     /// The file's next content, if enough was appended. The indexes must be written.
     pub(super) fn next_resume(&mut self) -> Option<Vec<u8>> {
         let interval = self.wal()?.bounds.resume_interval_bytes;
-        self.note_txn_indexes();
+        self.derived().note_txn_indexes();
         let active = self.segments.back()?;
         let is_due = active.size >= self.checkpoints.resume_position(active.base()) + interval;
         if !is_due || !self.damage.is_empty() || self.producers.is_undecided() {
@@ -123,7 +123,7 @@ impl Recovery {
         let Some(durable) = self.durable.filter(|_| self.log.damage.is_empty()) else {
             return Ok(None);
         };
-        let bytes = self.log.shared.read_derived(&*self.log.disk, &self.log.dir.join(FILE))?;
+        let bytes = self.log.dir.read_derived(&self.log.dir.join(FILE))?;
         let segment = &self.log.segments[place];
         let Some(content) = bytes.and_then(|bytes| decode(&bytes)).filter(|content| {
             content.segment == segment.base()
@@ -152,7 +152,7 @@ impl Recovery {
             max: TimeEntry { timestamp: content.max.0, offset: content.max.1 },
             index_entries: [positions, times],
             aborted,
-            producers: Producers::from_stored(content.producers, self.log.clock.now()),
+            producers: Producers::from_stored(content.producers, self.log.dir.clock.now()),
         }))
     }
 }

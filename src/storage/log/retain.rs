@@ -2,11 +2,16 @@
 //!
 //! Segments go oldest first, each removal durable before the next, so a crash never leaves a hole.
 
+use super::ages::Ages;
+use super::config::LogConfig;
 use super::core::{Log, Removed};
+use super::editor::Editor;
 use super::error::Error;
 use super::files::FileKind;
+use super::ledger::Ledger;
 use super::segment::Segment;
 use super::segments::Segments;
+use crate::env::clock::Clock;
 use crate::protocol::records::TimestampKind;
 use crate::types::tier::Retention;
 use crate::types::{Offset, TimestampMs};
@@ -20,14 +25,14 @@ impl Log {
     /// # Errors
     /// Those of the disk, which fail the log.
     pub fn raise_log_start(&mut self, offset: Offset) -> Result<Vec<Removed>, Error> {
-        self.check_failure()?;
+        self.dir.check_failure()?;
         let offset = offset.min(self.segments.end());
         if offset <= self.segments.start() {
             return Ok(Vec::new());
         }
         self.set_start(offset)?;
         let count = self.segments.segments_below(offset);
-        self.remove_front(count)
+        self.editor().remove_front(count)
     }
 
     /// Removes what `retention.ms` and `retention.bytes` ask for, never above the high watermark,
@@ -41,8 +46,8 @@ impl Log {
         now: TimestampMs,
         high_watermark: Offset,
     ) -> Result<Vec<Removed>, Error> {
-        self.check_failure()?;
-        let start = self.retention_start(now, high_watermark)?;
+        self.dir.check_failure()?;
+        let start = self.retention(now, high_watermark).start()?;
         self.remove_below(start, now, high_watermark)
     }
 
@@ -53,47 +58,14 @@ impl Log {
         now: TimestampMs,
         high_watermark: Offset,
     ) -> Result<Vec<Removed>, Error> {
-        self.check_failure()?;
+        self.dir.check_failure()?;
         self.remove_below(self.segments.start(), now, high_watermark)
     }
 
-    /// The log start that `retention.ms` and `retention.bytes` ask for, at least the present one.
     #[doc(hidden)]
-    pub fn retention_start(
-        &self,
-        now: TimestampMs,
-        high_watermark: Offset,
-    ) -> Result<Offset, Error> {
-        if !self.config.delete {
-            return Ok(self.segments.start());
-        }
-        let limit = Retention { ms: self.config.retention_ms, bytes: self.config.retention_bytes };
-        self.start_within(limit, now, high_watermark)
-    }
-
-    /// As [`Self::retention_start`], for another limit.
-    #[doc(hidden)]
-    pub fn start_within(
-        &self,
-        limit: Retention,
-        now: TimestampMs,
-        high_watermark: Offset,
-    ) -> Result<Offset, Error> {
-        let too_old = self.segments_too_old(limit.ms, now, false, high_watermark)?;
-        Ok(self.segments.start_after(too_old, limit, high_watermark))
-    }
-
-    /// As [`Self::start_within`], for a limit that only moves records to another tier. Timestamps in
-    /// the future do not delay that.
-    #[doc(hidden)]
-    pub fn local_start_within(
-        &self,
-        limit: Retention,
-        now: TimestampMs,
-        high_watermark: Offset,
-    ) -> Result<Offset, Error> {
-        let too_old = self.segments_too_old(limit.ms, now, true, high_watermark)?;
-        Ok(self.segments.start_after(too_old, limit, high_watermark))
+    pub fn retention(&self, now: TimestampMs, high_watermark: Offset) -> Retainer<'_> {
+        let Self { segments, damage, ages, config, dir, .. } = self;
+        Retainer { segments, damage, ages, config, clock: &*dir.clock, now, high_watermark }
     }
 
     fn remove_below(
@@ -102,46 +74,86 @@ impl Log {
         now: TimestampMs,
         high_watermark: Offset,
     ) -> Result<Vec<Removed>, Error> {
-        if let Some(now) = self.clock.expiry_time(now) {
+        if let Some(now) = self.dir.clock.expiry_time(now) {
             let expiration_ms = Some(self.config.producer_expiration_ms)
-                .filter(|ms| now.since(self.ages.process_start(&*self.clock)).0 >= *ms);
+                .filter(|ms| now.since(self.ages.process_start(&*self.dir.clock)).0 >= *ms);
             self.producers.expire(now, expiration_ms.unwrap_or(i64::MAX), high_watermark);
         }
         self.repair_indexes()?;
         if start == self.segments.end() && self.segments.active().size > 0 {
             // All of it goes: what is appended next needs a segment.
-            let rolled = self.roll(self.segments.end());
-            let path = self.dir.clone();
-            let rolled = rolled.map_err(Error::io(&path));
-            self.or_retry(rolled)?;
+            let rolled = self.roll(self.segments.end()).map_err(Error::io(&self.dir));
+            self.dir.or_retry(rolled)?;
         }
         let count = self.segments.segments_below(start);
         if count == 0 {
             return Ok(Vec::new());
         }
         self.set_start(start)?;
-        self.remove_front(count)
+        self.editor().remove_front(count)
     }
 
     fn set_start(&mut self, start: Offset) -> Result<(), Error> {
         let recorded = self.raise_durable_start(start);
-        self.or_retry(recorded)?;
-        self.require_order(|segments| segments.raise_start(start))?;
+        self.dir.or_retry(recorded)?;
+        self.dir.require_order(self.segments.raise_start(start))?;
         self.producers.note_start(start);
         self.epochs.truncate_from_start(start);
         self.tail.drop_before(start);
         Ok(())
     }
 
-    fn segments_too_old(
-        &self,
-        ms: i64,
-        now: TimestampMs,
-        ignores_future: bool,
-        high_watermark: Offset,
-    ) -> Result<usize, Error> {
+    /// Builds anew the indexes that were found damaged.
+    pub(super) fn repair_indexes(&mut self) -> Result<(), Error> {
+        let interval = u64::from(self.config.index_interval_bytes);
+        for segment in self.segments.iter_mut() {
+            if segment.files.suspect.load(Ordering::Relaxed) {
+                segment.rebuild_indexes(interval)?;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Finds the log start that a limit asks for: at least the present one, and never above the high
+/// watermark. It changes nothing.
+#[derive(Debug)]
+pub struct Retainer<'a> {
+    segments: &'a Segments,
+    damage: &'a Ledger,
+    ages: &'a Ages,
+    config: &'a LogConfig,
+    clock: &'a dyn Clock,
+    now: TimestampMs,
+    high_watermark: Offset,
+}
+
+impl Retainer<'_> {
+    /// For `retention.ms` and `retention.bytes`.
+    pub fn start(&self) -> Result<Offset, Error> {
+        let limit = Retention { ms: self.config.retention_ms, bytes: self.config.retention_bytes };
+        if self.config.delete { self.start_within(limit) } else { Ok(self.segments.start()) }
+    }
+
+    pub fn start_within(&self, limit: Retention) -> Result<Offset, Error> {
+        Ok(self.start_after(self.segments_too_old(limit.ms, false)?, limit))
+    }
+
+    /// For a limit that only moves records to another tier. Future timestamps do not delay that.
+    pub fn local_start_within(&self, limit: Retention) -> Result<Offset, Error> {
+        Ok(self.start_after(self.segments_too_old(limit.ms, true)?, limit))
+    }
+
+    fn start_after(&self, too_old: usize, limit: Retention) -> Offset {
+        let first_kept = self.segments.get(too_old.max(self.segments_too_many(limit.bytes)));
+        first_kept.map_or(self.segments.end(), Segment::base).max(self.segments.start())
+    }
+
+    fn segments_too_old(&self, ms: i64, ignores_future: bool) -> Result<usize, Error> {
         let mut count = 0;
-        let Some(now) = self.clock.expiry_time(now).filter(|_| ms >= 0) else { return Ok(count) };
+        let Some(now) = self.clock.expiry_time(self.now).filter(|_| ms >= 0) else {
+            return Ok(count);
+        };
         for (place, segment) in self.segments.iter().enumerate() {
             if segment.size == 0 && place + 1 == self.segments.len() {
                 break;
@@ -154,22 +166,18 @@ impl Log {
                     next.transpose()?.flatten().map_or(TimestampMs::NONE, |next| next.max(newest));
             }
             if self.config.timestamp_kind == TimestampKind::LogAppendTime {
-                newest = self.ages.appended(
-                    &*self.clock,
-                    now,
-                    newest,
-                    self.segments.end_of(place)..high_watermark,
-                );
+                let later = self.segments.end_of(place)..self.high_watermark;
+                newest = self.ages.appended(self.clock, now, newest, later);
             }
             // Without timestamps, the time since the segment was made or the log was opened.
             let is_usable = newest > TimestampMs::NONE && !(ignores_future && newest > now);
             let newest = if is_usable {
                 newest
             } else {
-                segment.created.max(self.ages.process_start(&*self.clock))
+                segment.created.max(self.ages.process_start(self.clock))
             };
             let old = now.since(newest).0 > ms;
-            if !old || !self.segments.may_go(place, high_watermark) {
+            if !old || self.segments.end_of(place) > self.high_watermark {
                 break;
             }
             count += 1;
@@ -177,6 +185,25 @@ impl Log {
         Ok(count)
     }
 
+    fn segments_too_many(&self, bytes: i64) -> usize {
+        let Ok(bytes_max) = u64::try_from(bytes) else {
+            return 0;
+        };
+        let mut beyond = self.segments.size_bytes().saturating_sub(bytes_max);
+        let mut count = 0;
+        for (place, segment) in self.segments.iter().enumerate() {
+            let goes = segment.size > 0 && beyond >= segment.size;
+            if !goes || self.segments.end_of(place) > self.high_watermark {
+                break;
+            }
+            beyond -= segment.size;
+            count += 1;
+        }
+        count
+    }
+}
+
+impl Editor<'_> {
     /// Removes segments at the front, and their producer snapshots. Without file descriptors, the rest
     /// is left to the next retention run.
     fn remove_front(&mut self, count: usize) -> Result<Vec<Removed>, Error> {
@@ -193,32 +220,21 @@ impl Log {
         }
         if count > 0 && self.unsynced.has_names() {
             // Or a power cut could take what is left with it: names that were never synced.
-            let synced = self.disk.sync_dir(&self.dir).map_err(Error::io(&self.dir));
-            self.or_retry(synced)?;
+            let synced = self.dir.sync();
+            self.dir.or_retry(synced)?;
         }
         for _ in 0..count {
-            let segment = self.require_order(Segments::take_first)?;
+            let segment = self.dir.require_order(self.segments.take_first())?;
             let gone = remove_segment(&segment);
             self.unsynced.note_names();
-            removed.push(self.or_retry(gone)?);
+            removed.push(self.dir.or_retry(gone)?);
         }
         if let Some(first) = self.segments.front().map(Segment::base)
             && !removed.is_empty()
         {
-            self.remove_snapshots(|offset| offset < first)?;
+            self.dir.remove_snapshots(|offset| offset < first)?;
         }
         self.settle_damage()
-    }
-
-    /// Builds anew the indexes that were found damaged.
-    pub(super) fn repair_indexes(&mut self) -> Result<(), Error> {
-        let interval = u64::from(self.config.index_interval_bytes);
-        for segment in self.segments.iter_mut() {
-            if segment.files.suspect.load(Ordering::Relaxed) {
-                segment.rebuild_indexes(interval)?;
-            }
-        }
-        Ok(())
     }
 }
 
@@ -230,35 +246,9 @@ pub(super) fn remove_segment(segment: &Segment) -> Result<Removed, Error> {
 }
 
 impl Segments {
-    fn start_after(&self, too_old: usize, limit: Retention, high_watermark: Offset) -> Offset {
-        let count = too_old.max(self.segments_too_many(limit.bytes, high_watermark));
-        self.get(count).map_or(self.end(), Segment::base).max(self.start())
-    }
-
     /// Segments at the front that end at or before `start`; the last is kept.
     fn segments_below(&self, start: Offset) -> usize {
         let last = self.len().saturating_sub(1);
         (0..last).take_while(|place| self.end_of(*place) <= start).count()
-    }
-
-    fn may_go(&self, place: usize, high_watermark: Offset) -> bool {
-        self.end_of(place) <= high_watermark
-    }
-
-    fn segments_too_many(&self, bytes: i64, high_watermark: Offset) -> usize {
-        let Ok(bytes_max) = u64::try_from(bytes) else {
-            return 0;
-        };
-        let mut beyond = self.size_bytes().saturating_sub(bytes_max);
-        let mut count = 0;
-        for (place, segment) in self.iter().enumerate() {
-            let goes = segment.size > 0 && beyond >= segment.size;
-            if !goes || !self.may_go(place, high_watermark) {
-                break;
-            }
-            beyond -= segment.size;
-            count += 1;
-        }
-        count
     }
 }

@@ -1,10 +1,12 @@
 //! Verifying a segment of an open log, and isolating the holes that are found.
 
 use super::core::Log;
+use super::editor::Editor;
 use super::error::Error;
 use super::files::FileKind;
 use super::gap_index::{self, GapIndex, Gaps};
 use super::index_check::IndexCheck;
+use super::ledger::Ledger;
 use super::moves::MoveWatch;
 use super::placeholder::placeholder;
 use super::quarantine::Reason;
@@ -171,13 +173,13 @@ impl Log {
             moves: self.moves.watch(),
             reported: self.damage.reported().filter(|from| self.segments.place_of(*from) == place),
             evicts: place + 1 < self.segments.len()
-                && self.segments[place].files.is_cold(self.clock.now()),
+                && self.segments[place].files.is_cold(self.dir.clock.now()),
             holes: Vec::new(),
             file: FileState::Present,
             has_wrong_index: false,
-            gap_index: self.shared.supports(Feature::CheckedHeaders).then(|| NewGapIndex {
-                disk: Arc::clone(&self.disk),
-                path: self.dir.join(format!("gaps-{}.tmp", self.shared.next_segment_id())),
+            gap_index: self.dir.supports(Feature::CheckedHeaders).then(|| NewGapIndex {
+                disk: Arc::clone(&self.dir.disk),
+                path: self.dir.join(format!("gaps-{}.tmp", self.dir.shared.next_segment_id())),
                 written: None,
             }),
         }
@@ -189,13 +191,13 @@ impl Log {
     /// [`Error::Moved`] if the segment changed in the meantime, and those of the disk.
     #[doc(hidden)]
     pub fn finish_scrub(&mut self, job: &ScrubJob) -> Result<(), Error> {
-        let place = self.unchanged_place(&job.files, &job.moves)?;
-        self.shared.counts.scrubbed_bytes.fetch_add(job.extent.size, Ordering::Relaxed);
+        let place = self.editor().unchanged_place(&job.files, &job.moves)?;
+        self.dir.shared.counts.scrubbed_bytes.fetch_add(job.extent.size, Ordering::Relaxed);
         if job.file != FileState::Present {
             // The whole directory may be gone.
-            self.disk.create_dir_all(&self.dir).map_err(Error::io(&self.dir))?;
+            self.dir.disk.create_dir_all(&self.dir).map_err(Error::io(&self.dir))?;
             if let Some(parent) = self.dir.parent() {
-                self.disk.sync_dir(parent).map_err(Error::io(parent))?;
+                self.dir.disk.sync_dir(parent).map_err(Error::io(parent))?;
             }
         }
         match job.file {
@@ -204,7 +206,7 @@ impl Log {
             FileState::Missing => {
                 let segment = &mut self.segments[place];
                 let path = segment.files.path(FileKind::Log);
-                self.disk.open(&path, OpenMode::CreateNew).map_err(Error::io(&path))?;
+                self.dir.disk.open(&path, OpenMode::CreateNew).map_err(Error::io(&path))?;
                 (segment.size, segment.length) = (0, 0);
                 self.unsynced.note_names();
             }
@@ -212,9 +214,9 @@ impl Log {
         let base = job.extent.base;
         for hole in &job.holes {
             if !hole.offsets.is_empty() {
-                self.isolate(base, hole, Reason::Corrupt)?;
+                self.editor().isolate(base, hole, Reason::Corrupt)?;
             } else if job.next().is_some() && !job.files.bad_blocks.overlaps(&hole.bytes) {
-                self.trim_hole(base, hole)?;
+                self.editor().trim_hole(base, hole)?;
             }
         }
         let scrubbed = base..job.extent.end.offset().unwrap_or(base);
@@ -224,7 +226,7 @@ impl Log {
         let was_damaged = had_holes || !job.files.bad_blocks.is_empty();
         self.check_derived(place, job, was_damaged && job.holes.is_empty())?;
         self.damage.locate(job.reported);
-        self.settle_damage()
+        self.editor().settle_damage()
     }
 
     /// Has what is derived from a scrubbed segment rebuilt where it is wrong. If the segment
@@ -237,12 +239,13 @@ impl Log {
     ) -> Result<(), Error> {
         let segment = &self.segments[place];
         if let Some(NewGapIndex { path, written: Some(Ok(true)), .. }) = &job.gap_index {
-            self.disk
+            self.dir
+                .disk
                 .rename(path, &segment.files.path(FileKind::GapIndex))
                 .map_err(Error::io(path))?;
             segment.files.forget_cached();
             segment.files.set_has_gap_index(true);
-            self.disk.sync_dir(&self.dir).map_err(Error::io(&self.dir))?;
+            self.dir.sync()?;
         }
         if has_healed || job.has_wrong_index {
             segment.files.distrust("it does not match the batches");
@@ -250,7 +253,7 @@ impl Log {
         }
         let segment = &self.segments[place];
         let path = segment.files.path(FileKind::TxnIndex);
-        if segment.has_txn_index && !self.disk.exists(&path).map_err(Error::io(&path))? {
+        if segment.has_txn_index && !self.dir.disk.exists(&path).map_err(Error::io(&path))? {
             // A descriptor that is still open hides the deletion from reads.
             segment.files.set_txn_index_suspect(true);
         }
@@ -260,26 +263,16 @@ impl Log {
             if self.txn_basis.was_replayed_below(self.segments.end_of(place))
                 || self.txn_basis.has_checksums()
             {
-                self.owe_rebuild(place)?;
-                let rebuilt = self.rebuild_producers_and_aborted(job.extent.base, place);
-                self.or_fail(rebuilt)?;
+                self.derived().owe_rebuild(place)?;
+                let rebuilt = self.derived().rebuild_producers_and_aborted(job.extent.base, place);
+                self.dir.or_fail(rebuilt)?;
             }
         }
         Ok(())
     }
+}
 
-    /// The place of a segment that was read without the lock, if it is still as it was.
-    pub(super) fn unchanged_place(
-        &self,
-        files: &Arc<SegmentFiles>,
-        moves: &MoveWatch,
-    ) -> Result<usize, Error> {
-        self.check_failure()?;
-        let place = self.segments.place_of(files.base);
-        let is_unchanged = !moves.has_moved() && Arc::ptr_eq(&self.segments[place].files, files);
-        if is_unchanged { Ok(place) } else { Err(Error::Moved) }
-    }
-
+impl Editor<'_> {
     /// Records a hole of the segment at `base`, quarantines its bytes, and then writes its placeholder.
     pub(super) fn isolate(
         &mut self,
@@ -292,15 +285,15 @@ impl Log {
         if hole.has_placeholder {
             return Ok(());
         }
-        self.shared.counts.corrupt_ranges.fetch_add(u64::from(is_new), Ordering::Relaxed);
+        self.dir.shared.counts.corrupt_ranges.fetch_add(u64::from(is_new), Ordering::Relaxed);
         if self.segments[self.segments.place_of(base)].files.bad_blocks.overlaps(&hole.bytes) {
             purlin_base::error!(dir = %self.dir.display(), %from, %upto, "the disk cannot read a range");
-            return self.save_damage();
+            return self.damage.save(self.dir);
         }
         purlin_base::error!(dir = %self.dir.display(), %from, %upto, ?reason, "found an unreadable range");
-        self.save_damage()?;
+        self.damage.save(self.dir)?;
         let (mut place, mut bytes) = (self.segments.place_of(base), hole.bytes.clone());
-        self.quarantine(from..upto, reason, &[(&self.segments[place].files, bytes.clone())])?;
+        self.dir.quarantine(from..upto, reason, &[(&self.segments[place].files, bytes.clone())])?;
         self.begin_move()?;
         if bytes.is_empty() && from > base {
             // Whole segments may be missing, whose batches would not fit into this one.
@@ -330,7 +323,7 @@ impl Log {
         let segment = &self.segments[place];
         let file = segment.files.log().map_err(segment.io())?;
         if !is_room(&*file, hole.bytes.start, hole.bytes.end).map_err(segment.io())? {
-            self.quarantine(
+            self.dir.quarantine(
                 hole.offsets.clone(),
                 Reason::Torn,
                 &[(&segment.files, hole.bytes.clone())],
@@ -340,17 +333,28 @@ impl Log {
         segment.size = hole.bytes.start;
         segment.trim().map_err(segment.io())
     }
-
-    pub(super) fn insert_segment(&mut self, place: usize, base: Offset) -> Result<(), Error> {
-        self.require_order(|segments| segments.check_place(place, base))?;
-        let segment = Segment::create(&self.disk, &self.shared, &self.dir, base, self.clock.now());
-        let segment = segment.map_err(Error::io(&self.dir))?;
-        self.unsynced.note_names();
-        self.require_order(|segments| segments.insert(place, segment))
-    }
 }
 
 impl Segments {
+    /// The first batch or hole of the segment at `place` that ends after `offset`.
+    pub(super) fn item_at(
+        &self,
+        place: usize,
+        offset: Offset,
+        damage: &Ledger,
+    ) -> Result<Option<Item>, Error> {
+        let segment = &self[place];
+        let seek = || {
+            // An index entry inside a hole must not hide the hole's start.
+            let from = damage.hole_at(offset).map_or(offset, |from| from.plus(-1));
+            let start = segment.scan_start(from)?;
+            Walker::at(&*segment.files.log()?, self.extent(place), start)?
+                .checked(GapIndex::of(&segment.files))
+                .seek(offset)
+        };
+        seek().map_err(segment.io())
+    }
+
     /// The base offsets of the segments in which a read met a fault that it could not report.
     pub fn take_suspect_segments(&self) -> Vec<Offset> {
         let suspect = self.iter().filter(|segment| {

@@ -2,6 +2,7 @@
 
 use super::column::{Column, find_written};
 use super::compact::Finished;
+use super::dir::LogDir;
 use super::error::Error;
 use super::files::FileKind;
 use super::gap_index::{self, Gaps};
@@ -10,14 +11,12 @@ use super::resume::Resume;
 use super::room::blocks_ahead;
 use super::scan::{Scanner, Step};
 use super::segment_files::SegmentFiles;
-use super::shared::Shared;
 use super::walk::{End, Extent, Walker};
-use crate::env::disk::{Disk, DiskFile, OpenMode};
+use crate::env::disk::{DiskFile, OpenMode};
 use crate::env::spawn;
 use crate::protocol::records::BatchHeader;
 use crate::types::{Offset, TimestampMs};
 use std::io;
-use std::path::Path;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
 
@@ -113,56 +112,39 @@ impl Segment {
     }
 
     /// Makes an empty segment. Its names have to be synced.
-    pub(super) fn create(
-        disk: &Arc<dyn Disk>,
-        shared: &Arc<Shared>,
-        dir: &Path,
-        base: Offset,
-        now: TimestampMs,
-    ) -> io::Result<Self> {
-        let files = SegmentFiles::new(Arc::clone(disk), Arc::clone(shared), dir, base);
+    pub(super) fn create(dir: &LogDir, base: Offset) -> io::Result<Self> {
+        let now = dir.clock.now();
+        let files = SegmentFiles::new(dir, base);
         // Leftovers of a log that reached further before a crash must not shine through.
         for kind in [FileKind::Index, FileKind::TimeIndex] {
-            disk.open(&files.path(kind), OpenMode::CreateOrTruncate)?;
+            dir.disk.open(&files.path(kind), OpenMode::CreateOrTruncate)?;
         }
         for kind in [FileKind::TxnIndex, FileKind::GapIndex, FileKind::Snapshot] {
-            if disk.exists(&files.path(kind))? {
-                disk.remove_file(&files.path(kind))?;
+            if dir.disk.exists(&files.path(kind))? {
+                dir.disk.remove_file(&files.path(kind))?;
             }
         }
-        let log = disk.open(&files.path(FileKind::Log), OpenMode::CreateOrTruncate)?;
+        let log = dir.disk.open(&files.path(FileKind::Log), OpenMode::CreateOrTruncate)?;
         files.pin(log);
         Ok(Self::with_files(files, 0, now))
     }
 
     /// A segment whose log file is there.
-    pub(super) fn existing(
-        disk: &Arc<dyn Disk>,
-        shared: &Arc<Shared>,
-        dir: &Path,
-        base: Offset,
-        now: TimestampMs,
-    ) -> Result<Self, Error> {
-        let files = SegmentFiles::new(Arc::clone(disk), Arc::clone(shared), dir, base);
+    pub(super) fn existing(dir: &LogDir, base: Offset, now: TimestampMs) -> Result<Self, Error> {
+        let files = SegmentFiles::new(dir, base);
         let path = files.path(FileKind::Log);
         // Not through the cache: most of these are not read again for a long time.
-        let length = disk.open(&path, OpenMode::Read).and_then(|file| file.len());
+        let length = dir.disk.open(&path, OpenMode::Read).and_then(|file| file.len());
         let size = length.map_err(Error::io(&path))?;
         let mut segment = Self::with_files(files, size, now);
         let index = segment.files.path(FileKind::TxnIndex);
-        segment.has_txn_index = disk.exists(&index).map_err(Error::io(&index))?;
+        segment.has_txn_index = dir.disk.exists(&index).map_err(Error::io(&index))?;
         Ok(segment)
     }
 
     /// A segment that compaction has written, and whose files have their names now.
-    pub(super) fn replacing(
-        disk: &Arc<dyn Disk>,
-        shared: &Arc<Shared>,
-        dir: &Path,
-        written: Finished,
-        created: TimestampMs,
-    ) -> Self {
-        let files = SegmentFiles::new(Arc::clone(disk), Arc::clone(shared), dir, written.base);
+    pub(super) fn replacing(dir: &LogDir, written: Finished, created: TimestampMs) -> Self {
+        let files = SegmentFiles::new(dir, written.base);
         let mut segment = Self::with_files(files, written.size, created);
         segment.has_txn_index = written.has_txn_index;
         segment.txn_crc = written.txn_crc;

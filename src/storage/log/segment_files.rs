@@ -1,5 +1,6 @@
 //! The files of one segment, opened on use. Shared between the log and the reads under way.
 
+use super::dir::LogDir;
 use super::files::{FileKind, path_of};
 use super::page_window::{Access, Readers, Span};
 use super::shared::Shared;
@@ -12,7 +13,7 @@ use crate::limits::wal::SCRUB_KEEPS_CACHE_MS;
 use crate::types::{Offset, TimestampMs};
 use std::io;
 use std::ops::Range;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 
@@ -59,7 +60,8 @@ impl Drop for SegmentFiles {
 }
 
 impl SegmentFiles {
-    pub(super) fn new(disk: Arc<dyn Disk>, shared: Arc<Shared>, dir: &Path, base: Offset) -> Self {
+    pub(super) fn new(dir: &LogDir, base: Offset) -> Self {
+        let (disk, shared) = (Arc::clone(&dir.disk), Arc::clone(&dir.shared));
         Self {
             id: shared.next_segment_id(),
             bad_blocks: BadBlocks::new(
@@ -70,7 +72,7 @@ impl SegmentFiles {
             has_gap_index: AtomicBool::new(false),
             needs_scrub: AtomicBool::new(false),
             base,
-            dir: dir.to_owned(),
+            dir: dir.to_path_buf(),
             disk,
             shared,
             pinned: Mutex::new(None),

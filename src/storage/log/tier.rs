@@ -1,8 +1,6 @@
 //! What tiering asks of the local files. The log itself knows nothing of the remote tier.
 
-use super::core::Log;
 use super::error::Error;
-use super::producers;
 use super::segments::Segments;
 use crate::types::{Offset, TimestampMs};
 
@@ -12,15 +10,6 @@ pub struct Position {
     pub offset: Offset,
     segment: Offset,
     bytes: u64,
-}
-
-impl Log {
-    /// What a replica that copies from `start` on cannot learn about producers, as a snapshot for
-    /// [`Self::restart_at`]. It has no transactions: their later batches open them again.
-    #[doc(hidden)]
-    pub fn producers_below(&self, start: Offset) -> Option<Vec<u8>> {
-        producers::encode_below(&self.producers, start)
-    }
 }
 
 impl Segments {

@@ -6,7 +6,8 @@
 
 use super::core::Log;
 use super::error::Error;
-use super::files::{FileKind, path_of, remove, replace_small};
+use super::files::{FileKind, path_of, replace_small};
+use super::producers::{self, Producers};
 use super::segment::Segment;
 use super::txn_index;
 use super::walk::Item;
@@ -25,7 +26,7 @@ impl Log {
     /// # Errors
     /// Those of the disk, which fail the log.
     pub fn truncate_to(&mut self, offset: Offset) -> Result<(), Error> {
-        self.check_failure()?;
+        self.dir.check_failure()?;
         if offset < self.segments.start() {
             return self.reset_to(offset);
         }
@@ -33,17 +34,17 @@ impl Log {
             self.epochs.truncate_from_end(offset);
             return Ok(());
         }
-        self.begin_move()?;
-        self.settle_replaced()?;
+        self.editor().begin_move()?;
+        self.editor().settle_replaced()?;
         self.epochs.truncate_from_end(offset);
         let cut = self.cut_from(offset);
-        self.or_fail(cut)?;
+        self.dir.or_fail(cut)?;
         if self.segments.end() < self.segments.start() {
             // The cut batch reached across the log start.
             return self.reset_to(self.segments.start());
         }
-        let settled = self.settle_damage();
-        self.or_fail(settled)
+        let settled = self.editor().settle_damage();
+        self.dir.or_fail(settled)
     }
 
     /// The size of the segment at `place`, and the log end offset, after truncating to `offset`.
@@ -53,7 +54,7 @@ impl Log {
         offset: Offset,
     ) -> Result<(u64, Offset), Error> {
         let segment = &self.segments[place];
-        Ok(match self.item_at(place, offset)? {
+        Ok(match self.segments.item_at(place, offset, &self.damage)? {
             // Compaction leaves gaps. Above what was compacted the log ends with what is there, or
             // records would be passed over.
             Some(Item::Batch { position, header }) if header.base_offset > offset => {
@@ -70,11 +71,11 @@ impl Log {
         let place = self.segments.place_of(offset.plus(-1));
         let (position, end) = self.truncation_point(place, offset)?;
         let (base, size) = (self.segments[place].base(), self.segments[place].size);
-        self.require(
+        self.dir.require(
             end <= offset && position <= size,
             format_args!("truncating to {offset} at {end}, position {position} of segment {base}"),
         )?;
-        self.lower_durable(end)?;
+        self.dir.lower_durable(end)?;
         self.segments.delete_back_to(place + 1, &mut self.unsynced)?;
         if position < self.segments.active().size {
             self.segments.active().cut(position, end)?;
@@ -88,7 +89,7 @@ impl Log {
         self.epochs.truncate_from_end(end);
         self.cut_txn_index(end)?;
         if !Mutant::ProducersNotRolledBack.is_active() {
-            self.rebuild_producers(end)?;
+            self.derived().rebuild_producers()?;
         }
         Ok(())
     }
@@ -121,34 +122,34 @@ impl Log {
     /// As [`Self::reset_to`], with the producers of a snapshot, unless that is empty.
     #[doc(hidden)]
     pub fn restart_at(&mut self, offset: Offset, snapshot: &[u8]) -> Result<(), Error> {
-        self.check_failure()?;
-        self.begin_move()?;
-        self.settle_replaced()?;
-        let reset = self.drop_all(offset, snapshot).and_then(|()| self.settle_damage());
-        self.or_fail(reset)?;
+        self.dir.check_failure()?;
+        self.editor().begin_move()?;
+        self.editor().settle_replaced()?;
+        let reset = self.drop_all(offset, snapshot).and_then(|()| self.editor().settle_damage());
+        self.dir.or_fail(reset)?;
         self.record_flushed();
         // Without its entry, a start would take the offsets below for lost.
-        let recorded = self.shared.durable.sync_if_dirty();
-        self.or_fail(recorded)?;
+        let recorded = self.dir.shared.durable.sync_if_dirty();
+        self.dir.or_fail(recorded)?;
         Ok(())
     }
 
     fn drop_all(&mut self, offset: Offset, snapshot: &[u8]) -> Result<(), Error> {
-        self.change_durable(|_| None)?;
-        self.shared.epoch_starts.withdraw(self.key, Offset::ZERO)?;
+        self.dir.change_durable(|_| None)?;
+        self.dir.shared.epoch_starts.withdraw(self.dir.key, Offset::ZERO)?;
         // First of all, or a crash in between could leave producers whose batches are gone.
-        self.remove_snapshots(|_| true)?;
-        self.disk.sync_dir(&self.dir).map_err(Error::io(&self.dir))?;
+        self.dir.remove_snapshots(|_| true)?;
+        self.dir.sync()?;
         let first = self.segments.front().map(Segment::base);
         if offset < self.segments.end() && first.is_some_and(|first| offset > first) {
             self.cut_from(offset)?;
         }
-        let rows = super::producers::decode(snapshot).unwrap_or_default();
+        let rows = producers::decode(snapshot).unwrap_or_default();
         let path = path_of(&self.dir, offset, FileKind::Snapshot);
         // Before the old segments go: nobody sends it again to a log that starts here.
         let save_snapshot = |log: &Self| match rows.is_empty() {
             true => Ok(()),
-            false => replace_small(&*log.disk, &path, snapshot).map_err(Error::io(&path)),
+            false => replace_small(&*log.dir.disk, &path, snapshot).map_err(Error::io(&path)),
         };
         // There is a segment to come back to at every moment: the fresh one is durable before the
         // others go.
@@ -163,9 +164,8 @@ impl Log {
             if below > 0 {
                 self.segments.delete_back_to(below, &mut self.unsynced)?;
             }
-            let now = self.clock.now();
-            let fresh = Segment::create(&self.disk, &self.shared, &self.dir, offset, now)
-                .and_then(|fresh| self.disk.sync_dir(&self.dir).map(|()| fresh))
+            let fresh = Segment::create(&self.dir, offset)
+                .and_then(|fresh| self.dir.disk.sync_dir(&self.dir).map(|()| fresh))
                 .map_err(Error::io(&self.dir))?;
             save_snapshot(self)?;
             if first.is_some_and(|first| first > offset) {
@@ -174,28 +174,17 @@ impl Log {
             while !self.segments.is_empty() {
                 self.segments.delete(0)?;
             }
-            self.require_order(|segments| segments.insert(0, fresh))?;
+            self.dir.require_order(self.segments.insert(0, fresh))?;
         }
         self.damage.retain_holes(|_| false);
         self.unsynced.forget_files();
         self.unsynced.note_names();
-        self.require_order(|segments| segments.restart(offset))?;
+        self.dir.require_order(self.segments.restart(offset))?;
         self.compacted.restart(offset);
         self.unsynced.truncate(Offset(i64::MIN));
         self.epochs.clear(offset);
-        self.producers = super::producers::Producers::default();
-        rows.into_iter().for_each(|row| self.producers.restore(row, self.clock.now()));
+        self.producers = Producers::restored(rows, self.dir.clock.now());
         self.tail.truncate(Offset(i64::MIN));
-        Ok(())
-    }
-
-    /// Removes the producer snapshots at the offsets that are chosen.
-    pub(super) fn remove_snapshots(&self, chosen: impl Fn(Offset) -> bool) -> Result<(), Error> {
-        for offset in self.snapshot_offsets()? {
-            if chosen(offset) {
-                remove(&*self.disk, &path_of(&self.dir, offset, FileKind::Snapshot))?;
-            }
-        }
         Ok(())
     }
 }

@@ -11,10 +11,10 @@
 
 use super::checkpoint::{encode_rows, parse_rows};
 use super::config::AbortedTransaction;
-use super::core::Log;
 use super::error::{Error, is_shortage};
 use super::files::{FileKind, replace_small};
 use super::open::Recovery;
+use super::rebuild::Derived;
 use super::recover::unless_full;
 use super::segment::Segment;
 use super::segment_files::SegmentFiles;
@@ -176,10 +176,10 @@ impl TxnBasis {
     }
 }
 
-impl Log {
+impl Derived<'_> {
     /// Precedes a snapshot, which must tell of the indexes even after their producers have expired.
     pub(super) fn note_txn_indexes(&mut self) {
-        let is_needed = self.shared.supports(Feature::CheckedHeaders)
+        let is_needed = self.dir.supports(Feature::CheckedHeaders)
             && self.segments.iter().any(|segment| segment.has_txn_index);
         self.producers.had_markers = is_needed && !self.producers.shows_markers();
     }
@@ -206,13 +206,13 @@ impl Log {
     /// Records, durably, that producer state and transaction indexes from the segment at `place` on
     /// are about to be out of date. A start rebuilds them, unless new checksums are recorded first.
     pub(super) fn owe_rebuild(&mut self, place: usize) -> Result<(), Error> {
-        if !self.shared.supports(Feature::Transactions) {
+        if !self.dir.supports(Feature::Transactions) {
             return Ok(());
         }
         self.segments[place].files.set_txn_index_suspect(true);
         let (path, text) = (self.dir.join(CHECKSUMS_FILE), self.segments.txn_checksums_text());
         self.txn_basis.checksums_crc = Some(crc32c::crc32c(text.as_bytes()));
-        replace_small(&*self.disk, &path, text.as_bytes()).map_err(Error::io(&path))
+        replace_small(&*self.dir.disk, &path, text.as_bytes()).map_err(Error::io(&path))
     }
 
     /// Records the checksums if they have changed, as a compaction does.
@@ -226,7 +226,7 @@ impl Log {
 
     /// Records the checksums. The next flush syncs them.
     pub(super) fn record_txn_checksums(&mut self) {
-        if !self.shared.supports(Feature::Transactions) {
+        if !self.dir.supports(Feature::Transactions) {
             return;
         }
         let path = self.dir.join(CHECKSUMS_FILE);
@@ -239,7 +239,7 @@ impl Log {
         let text = self.segments.txn_checksums_text();
         let crc = Some(crc32c::crc32c(text.as_bytes()));
         // Not truncated first: a start that finds it malformed reads the whole log.
-        let written = self.disk.open(&path, OpenMode::CreateOrWrite).and_then(|file| {
+        let written = self.dir.disk.open(&path, OpenMode::CreateOrWrite).and_then(|file| {
             file.write_all_at(text.as_bytes(), 0)?;
             file.set_len(text.len() as u64).map(|()| file)
         });
@@ -274,8 +274,7 @@ impl Recovery {
     /// Checks the transaction indexes at a start. Returns the place of the first that is malformed,
     /// altered, missing or not vouched for.
     pub(super) fn load_txn_checksums(&mut self) -> Result<Option<usize>, Error> {
-        let bytes =
-            self.log.shared.read_derived(&*self.log.disk, &self.log.dir.join(CHECKSUMS_FILE))?;
+        let bytes = self.log.dir.read_derived(&self.log.dir.join(CHECKSUMS_FILE))?;
         self.log.txn_basis.checksums_crc = bytes.as_deref().map(crc32c::crc32c);
         let Some(rows) = bytes.as_deref().map_or(Some(BTreeMap::new()), parse_checksums) else {
             // A bad block may not be writable either.
@@ -283,11 +282,12 @@ impl Recovery {
             let owed =
                 encode_rows([format!("{} {OWED} 0", self.log.segments[0].base())].into_iter());
             unless_full(
-                replace_small(&*self.log.disk, &path, owed.as_bytes()).map_err(Error::io(&path)),
+                replace_small(&*self.log.dir.disk, &path, owed.as_bytes())
+                    .map_err(Error::io(&path)),
             )?;
             return Ok(Some(0));
         };
-        let needs_rows = self.log.shared.supports(Feature::Transactions);
+        let needs_rows = self.log.dir.supports(Feature::Transactions);
         for (place, segment) in self.log.segments.iter_mut().enumerate() {
             let Some(entries) = stored(segment).map_err(segment.io())? else {
                 return Ok(Some(place));
@@ -305,17 +305,22 @@ impl Recovery {
     }
 
     pub(super) fn has_txn_checksums(&self) -> Result<bool, Error> {
-        self.log.disk.exists(&self.log.dir.join(CHECKSUMS_FILE)).map_err(Error::io(&self.log.dir))
+        self.log
+            .dir
+            .disk
+            .exists(&self.log.dir.join(CHECKSUMS_FILE))
+            .map_err(Error::io(&self.log.dir))
     }
 
     /// For a log that was opened without checksums. If it has markers, its indexes may have been
     /// deleted too. Earlier releases wrote no checksums for a log without aborts.
     pub(super) fn rebuild_unvouched(&mut self) -> Result<(), Error> {
-        if !self.log.producers.has_markers() || !self.log.shared.supports(Feature::SharedHistory) {
+        if !self.log.producers.has_markers() || !self.log.dir.supports(Feature::SharedHistory) {
             return Ok(());
         }
-        unless_full(self.log.owe_rebuild(0))?;
-        self.log.rebuild_producers_and_aborted(self.log.segments[0].base(), 0)
+        unless_full(self.log.derived().owe_rebuild(0))?;
+        let first = self.log.segments[0].base();
+        self.log.derived().rebuild_producers_and_aborted(first, 0)
     }
 }
 

@@ -2,15 +2,12 @@
 //!
 //! The job replays from the nearest producer snapshot with producer state of its own, so the log's
 //! stays as it is. Only the batches that were appended meanwhile are read under the log's lock.
-
-use super::append::aborted;
 use super::config::AbortedTransaction;
 use super::core::Log;
 use super::error::Error;
 use super::files::{FileKind, path_of};
 use super::moves::MoveWatch;
 use super::producers::{self, Producers};
-use super::records;
 use super::segment_files::SegmentFiles;
 use super::txn_index;
 use super::walk::{Extent, Item, Walker};
@@ -64,17 +61,11 @@ impl TxnIndexJob {
                     let offset = hole.offsets.start.max(self.start);
                     return Err(Error::Corrupt { offset, path, what: hole.describe() });
                 }
-                Item::Batch { position, header } if header.has_producer() => {
-                    let mut marker = None;
-                    if header.is_control() {
-                        let batch = walker.bytes(position, header.total_bytes());
-                        let batch = batch.map_err(Error::io(&path))?;
-                        marker = records::marker(&header, batch).ok().flatten();
-                    }
-                    let completed = self.producers.apply(&header, marker, self.now);
-                    self.found.extend(completed.filter(|done| done.aborted).as_ref().map(aborted));
+                Item::Batch { position, header } => {
+                    let replayed = self.producers.replay(&mut walker, position, &header, self.now);
+                    self.found.extend(replayed.map_err(Error::io(&path))?);
                 }
-                _ => {}
+                Item::Hole(_) => {}
             }
         }
         Ok(walker.cursor())
@@ -90,14 +81,13 @@ impl Log {
         else {
             return Ok(None);
         };
-        let now = self.clock.now();
+        let now = self.dir.clock.now();
         let (mut first, mut producers) = (0, Producers::default());
         for before in (0..=place).rev() {
             let path = path_of(&self.dir, self.segments[before].base(), FileKind::Snapshot);
-            let bytes = self.shared.read_derived(&*self.disk, &path)?;
+            let bytes = self.dir.read_derived(&path)?;
             if let Some(rows) = bytes.as_deref().and_then(producers::decode) {
-                rows.into_iter().for_each(|row| producers.restore(row, now));
-                first = before;
+                (first, producers) = (before, Producers::restored(rows, now));
                 break;
             }
         }
@@ -122,10 +112,10 @@ impl Log {
     /// Writes the index, after [`TxnIndexJob::run`].
     #[doc(hidden)]
     pub fn finish_txn_rebuild(&mut self, mut job: TxnIndexJob) -> Result<(), Error> {
-        let place = self.unchanged_place(&job.target.0, &job.moves)?;
+        let place = self.editor().unchanged_place(&job.target.0, &job.moves)?;
         job.replay_target(self.segments.extent(place))?;
-        self.write_txn_index(place, &job.found)?;
-        self.record_txn_checksums();
+        self.derived().write_txn_index(place, &job.found)?;
+        self.derived().record_txn_checksums();
         let segment = &self.segments[place];
         if txn_index::verified(segment).map_err(segment.io())?.is_none() {
             let source = io::Error::other("it is still wrong after a rebuild");

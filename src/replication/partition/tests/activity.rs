@@ -106,7 +106,7 @@ fn a_checkpoint_flushes_files_that_changed_at_rest() {
 #[test]
 fn a_checkpoint_stops_a_replica_whose_log_failed_at_rest() {
     let Hosted(fixture, table) = Hosted::resting();
-    fixture.partition.lock().log.as_mut().expect("open").fail("no disk");
+    fixture.partition.lock().log.as_mut().expect("open").home_mut().fail("no disk");
     fixture.partition.advance_recovery_point();
     fixture.flusher.flush_waiting();
     assert_eq!(fixture.partition.failure().as_deref(), Some("no disk"));

@@ -81,7 +81,7 @@ impl Log {
     /// The offset after the last tombstone or marker that a round would drop, if it were allowed.
     #[doc(hidden)]
     pub fn expired_upto(&self, now: TimestampMs) -> Option<Offset> {
-        self.compacted.expired_upto(self.clock.expiry_time(now)?)
+        self.compacted.expired_upto(self.dir.clock.expiry_time(now)?)
     }
 
     /// Changes whenever compaction drops an expired tombstone or marker.
@@ -108,7 +108,7 @@ impl Log {
         let count = self.compactable(stable)?;
         let first_dirty = self.first_dirty();
         let mut found = Dirtiness { clean_bytes: 0, dirty_bytes: 0, is_overdue: false };
-        let now = self.clock.now();
+        let now = self.dir.clock.now();
         let overdue = now.0.saturating_sub(self.config.compaction_lag_ms_max);
         for (place, segment) in self.segments.iter().enumerate().take(count) {
             if self.segments.end_of(place) <= first_dirty {
@@ -136,13 +136,14 @@ impl Log {
     /// As [`Self::roll_for_compaction`], and also from a size on. After `true`, the log needs a flush.
     #[doc(hidden)]
     pub fn seal_for_compaction(&mut self, bytes_max: u64) -> Result<bool, Error> {
-        self.check_failure()?;
-        let (now, roll_ms, end) = (self.clock.now(), self.config.roll_ms(), self.segments.end());
+        self.dir.check_failure()?;
+        let (now, roll_ms, end) =
+            (self.dir.clock.now(), self.config.roll_ms(), self.segments.end());
         let active = self.segments.active();
         let is_due = active.size > 0
             && (active.size >= bytes_max || now.since(begun(active, now)?).0 > roll_ms);
         if is_due {
-            self.roll(end).map_err(Error::io(&self.dir.clone()))?;
+            self.roll(end).map_err(Error::io(&self.dir))?;
         }
         Ok(is_due)
     }
@@ -154,7 +155,7 @@ impl Log {
     /// How many segments, from the first on, may be compacted.
     fn compactable(&self, stable: Offset) -> Result<usize, Error> {
         // A slow clock would stamp early delete horizons, and a fast one cut the minimum lag.
-        let Some(now) = self.clock.expiry_time(self.clock.now()) else { return Ok(0) };
+        let Some(now) = self.dir.clock.expiry_time(self.dir.clock.now()) else { return Ok(0) };
         let limit = stable.min(self.segments.flushed());
         let lag_ms = self.config.compaction_lag_ms_min;
         let too_young = now.0.saturating_sub(lag_ms);
@@ -175,7 +176,7 @@ impl Log {
 
     /// Plans a round; `None` when nothing is dirty.
     pub(super) fn plan_compaction(&self, allowance: &Allowance) -> Result<Option<Plan>, Error> {
-        self.check_failure()?;
+        self.dir.check_failure()?;
         let count = self.compactable(allowance.stable)?;
         let source = |(place, segment): (usize, &Segment)| Source {
             files: Arc::clone(&segment.files),
@@ -193,12 +194,12 @@ impl Log {
             return Ok(None);
         }
         let aborted = self.aborted_transactions(first.files.base, last.end)?;
-        let latest = self.clock.now();
-        let Some(now) = self.clock.expiry_time(latest) else { return Ok(None) };
+        let latest = self.dir.clock.now();
+        let Some(now) = self.dir.clock.expiry_time(latest) else { return Ok(None) };
         Ok(Some(Plan {
-            dir: self.dir.clone(),
-            disk: Arc::clone(&self.disk),
-            shared: Arc::clone(&self.shared),
+            dir: self.dir.to_path_buf(),
+            disk: Arc::clone(&self.dir.disk),
+            shared: Arc::clone(&self.dir.shared),
             sources,
             first_dirty,
             is_hint: self.compacted.is_hint(),

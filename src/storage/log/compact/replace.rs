@@ -11,7 +11,7 @@
 
 use super::output::{Finished, cleaned_path};
 use crate::env::disk::{Disk, OpenMode};
-use crate::log::core::Log;
+use crate::log::editor::Editor;
 use crate::log::error::Error;
 use crate::log::files::{FileKind, parse_name, path_of, remove};
 use crate::log::moves::MoveWatch;
@@ -37,7 +37,7 @@ pub(in crate::log) struct Replaced {
     covered: Vec<Offset>,
 }
 
-impl Log {
+impl Editor<'_> {
     /// Puts a finished segment in the place of those that it was made from, if they still are what
     /// they were. Gives the count of moves that this was.
     pub(super) fn replace_segments(
@@ -45,7 +45,7 @@ impl Log {
         finished: Finished,
         moves: &MoveWatch,
     ) -> Result<MoveWatch, Error> {
-        self.check_failure()?;
+        self.dir.check_failure()?;
         self.settle_replaced()?;
         let sources = &finished.sources;
         let first = sources.first().ok_or(Error::Moved)?;
@@ -64,14 +64,18 @@ impl Log {
         self.begin_move()?;
         let base = finished.base;
         let rename = |kind| {
-            let path = path_of(&self.dir, base, kind);
-            let renamed = self.disk.rename(&cleaned_path(&self.dir, base, kind), &path);
+            let path = path_of(self.dir, base, kind);
+            let renamed = self.dir.disk.rename(&cleaned_path(self.dir, base, kind), &path);
             renamed.map_err(Error::io(&path))
         };
         // The batches first: if that fails, all is as it was.
         rename(FileKind::Log)?;
         let rename_or_remove = |kind, exists| {
-            if exists { rename(kind) } else { remove(&*self.disk, &path_of(&self.dir, base, kind)) }
+            if exists {
+                rename(kind)
+            } else {
+                remove(&*self.dir.disk, &path_of(self.dir, base, kind))
+            }
         };
         let aborted = rename_or_remove(FileKind::TxnIndex, finished.has_txn_index);
         let gaps = match finished.has_gap_index || first.files.has_gap_index() {
@@ -80,21 +84,22 @@ impl Log {
         };
         let indexes = rename(FileKind::Index).and(rename(FileKind::TimeIndex));
         let covered = sources.iter().skip(1).map(|source| source.files.base).collect();
-        let created = sources.iter().map(|source| source.created).max().unwrap_or(self.clock.now());
+        let created =
+            sources.iter().map(|source| source.created).max().unwrap_or(self.dir.clock.now());
         let count = sources.len();
         let end = sources.last().map_or(base, |source| source.end);
-        let segment = Segment::replacing(&self.disk, &self.shared, &self.dir, finished, created);
+        let segment = Segment::replacing(self.dir, finished, created);
         if let Err(error) = indexes {
             segment.files.distrust(&error.to_string());
         }
         self.segments.range(place..place + count).for_each(|old| old.files.close());
-        self.require_order(|segments| segments.replace(place..place + count, segment))?;
+        self.dir.require_order(self.segments.replace(place..place + count, segment))?;
         // What is cached may be of transactions whose abort is forgotten with their records.
         self.tail.drop_before(end);
-        self.replaced = Some(Replaced { by: base, covered });
+        *self.replaced = Some(Replaced { by: base, covered });
         // Without it aborted records would be taken for committed ones.
-        self.or_fail(aborted)?;
-        self.or_fail(gaps)?;
+        self.dir.or_fail(aborted)?;
+        self.dir.or_fail(gaps)?;
         Ok(self.moves.watch())
     }
 
@@ -105,11 +110,11 @@ impl Log {
         let mut aside = Vec::new();
         for base in &replaced.covered {
             for kind in FileKind::ALL {
-                let path = path_of(&self.dir, *base, kind);
+                let path = path_of(self.dir, *base, kind);
                 let mut gone = path.clone().into_os_string();
                 gone.push(".deleted");
                 let gone = PathBuf::from(gone);
-                match self.disk.rename(&path, &gone) {
+                match self.dir.disk.rename(&path, &gone) {
                     Ok(()) => aside.push(gone),
                     Err(error) if error.kind() == io::ErrorKind::NotFound => {}
                     Err(error) => return Err(Error::io(&path)(error)),
@@ -125,7 +130,7 @@ impl Log {
             Some(replaced) => {
                 // The next flush makes it last; till then a start would look once more.
                 self.unsynced.note_names();
-                remove(&*self.disk, &mark_path(&self.dir, replaced.by))
+                remove(&*self.dir.disk, &mark_path(self.dir, replaced.by))
             }
             None => Ok(()),
         }
@@ -135,18 +140,17 @@ impl Log {
     /// removed or closed: files of old segments would otherwise come back, or take a new one's name.
     pub(in crate::log) fn settle_replaced(&mut self) -> Result<(), Error> {
         let Some(replaced) = &self.replaced else { return Ok(()) };
-        let sync = || self.disk.sync_dir(&self.dir).map_err(Error::io(&self.dir));
         let settle = || {
-            sync()?;
+            self.dir.sync()?;
             for base in &replaced.covered {
                 for kind in FileKind::ALL {
-                    remove(&*self.disk, &path_of(&self.dir, *base, kind))?;
+                    remove(&*self.dir.disk, &path_of(self.dir, *base, kind))?;
                 }
             }
-            if replaced.covered.is_empty() { Ok(()) } else { sync() }
+            if replaced.covered.is_empty() { Ok(()) } else { self.dir.sync() }
         };
         let settled = settle();
-        self.or_retry(settled)?;
+        self.dir.or_retry(settled)?;
         self.forget_replaced()
     }
 }

@@ -325,7 +325,7 @@ fn put_in_place(
         if expires {
             log.compacted.note_expiry();
         }
-        log.replace_segments(finished, &plan.moves)
+        log.editor().replace_segments(finished, &plan.moves)
     });
     plan.moves = match replaced.unwrap_or(Err(Error::Moved)) {
         Err(Error::Moved) => {
@@ -337,11 +337,11 @@ fn put_in_place(
     };
     // The new segment's names have to last before the old ones go.
     sync_names(target, plan)?;
-    let gone = target.with_log(|log| log.set_replaced_aside()).ok_or(Error::Moved)??;
+    let gone = target.with_log(|log| log.editor().set_replaced_aside()).ok_or(Error::Moved)??;
     if !gone.is_empty() {
         sync_names(target, plan)?;
     }
-    target.with_log(|log| log.forget_replaced()).ok_or(Error::Moved)??;
+    target.with_log(|log| log.editor().forget_replaced()).ok_or(Error::Moved)??;
     for path in gone {
         if let Err(error) = plan.disk.remove_file(&path) {
             purlin_base::warn!(path = %path.display(), %error, "cannot be removed; the next start does");
@@ -357,7 +357,7 @@ fn sync_names(target: &impl CompactTarget, plan: &Plan) -> Result<(), Error> {
         && !plan.is_stale()
     {
         // Nothing is known any more of which names would last.
-        target.with_log(|log| log.fail(&format!("syncing the names of segments: {error}")));
+        target.with_log(|log| log.dir.fail(&format!("syncing the names of segments: {error}")));
     }
     synced
 }

@@ -3,9 +3,8 @@
 
 use super::Producers;
 use crate::limits::txn::AWAITED_PRODUCERS_MAX;
-use crate::log::core::Log;
 use crate::log::error::AppendError;
-use crate::types::{Offset, ProducerEpoch, ProducerId, Sequence};
+use crate::types::{Offset, ProducerEpoch, ProducerId, Sequence, TimestampMs};
 
 impl Producers {
     /// Forgets the idempotent producers that last wrote below `fork`. Their sequences went on in
@@ -136,18 +135,18 @@ impl Producers {
             producer.ended_at = offset;
         }
     }
-}
 
-impl Log {
     /// The producer and first offset of each transaction that this replica has seen open for longer
     /// than `age_ms`.
-    #[doc(hidden)]
-    pub fn transactions_older_than(&self, age_ms: i64) -> Vec<(ProducerId, Offset)> {
-        let now = self.clock.earliest();
+    pub fn transactions_older_than(
+        &self,
+        now: TimestampMs,
+        age_ms: i64,
+    ) -> Vec<(ProducerId, Offset)> {
         let is_old = |id: &ProducerId| {
-            self.producers.by_id.get(id).is_some_and(|known| now.since(known.opened).0 > age_ms)
+            self.by_id.get(id).is_some_and(|known| now.since(known.opened).0 > age_ms)
         };
-        let open = self.producers.open.iter();
+        let open = self.open.iter();
         open.filter(|(_, id)| is_old(id)).map(|(first, id)| (*id, *first)).collect()
     }
 }

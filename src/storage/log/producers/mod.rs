@@ -13,7 +13,7 @@ mod snapshot;
 mod stored;
 mod table;
 
-pub(super) use snapshot::{decode, encode, encode_below};
+pub(super) use snapshot::{decode, encode};
 pub(super) use stored::Stored;
 
 use super::config::{ActiveProducer, Origin};
@@ -413,7 +413,7 @@ impl Producers {
     }
 
     /// Adds a producer that a snapshot remembers.
-    pub(super) fn restore(&mut self, row: snapshot::Row, now: TimestampMs) {
+    fn restore(&mut self, row: snapshot::Row, now: TimestampMs) {
         if row.id == ProducerId::NONE {
             self.had_markers = true;
             return;

@@ -39,25 +39,38 @@ pub(in crate::log) fn encode(producers: &Producers) -> Vec<u8> {
     }))
 }
 
-/// A snapshot of the latest remembered batches below `start`, one to a row. `None` without any.
-pub(in crate::log) fn encode_below(producers: &Producers, start: Offset) -> Option<Vec<u8>> {
-    let rows = producers.iter().flat_map(|(id, producer)| {
-        let wanted = producer.void_upto(true)..start;
-        let batches =
-            producer.batches.clone().into_iter().filter(move |it| wanted.contains(&it.last_offset));
-        batches.map(move |seen| Row {
-            id,
-            epoch: producer.epoch,
-            coordinator_epoch: -1,
-            timestamp: seen.timestamp,
-            transaction_start: None,
-            last: Some(seen),
-        })
-    });
-    let mut rows: Vec<Row> = rows.collect();
-    rows.sort_unstable_by_key(|row| row.last.map(|seen| seen.last_offset));
-    let oldest = rows.len().saturating_sub(SEED_BATCHES_MAX);
-    (!rows.is_empty()).then(|| encode_rows(rows.drain(oldest..)))
+impl Producers {
+    /// The producers that a snapshot remembers.
+    pub(in crate::log) fn restored(rows: Vec<Row>, now: TimestampMs) -> Self {
+        let mut producers = Self::default();
+        rows.into_iter().for_each(|row| producers.restore(row, now));
+        producers
+    }
+
+    /// What a replica that copies from `start` on cannot learn: the latest remembered batches below
+    /// it, one to a row. `None` without any. It has no transactions: their later batches open them again.
+    pub fn snapshot_below(&self, start: Offset) -> Option<Vec<u8>> {
+        let rows = self.iter().flat_map(|(id, producer)| {
+            let wanted = producer.void_upto(true)..start;
+            let batches = producer
+                .batches
+                .clone()
+                .into_iter()
+                .filter(move |it| wanted.contains(&it.last_offset));
+            batches.map(move |seen| Row {
+                id,
+                epoch: producer.epoch,
+                coordinator_epoch: -1,
+                timestamp: seen.timestamp,
+                transaction_start: None,
+                last: Some(seen),
+            })
+        });
+        let mut rows: Vec<Row> = rows.collect();
+        rows.sort_unstable_by_key(|row| row.last.map(|seen| seen.last_offset));
+        let oldest = rows.len().saturating_sub(SEED_BATCHES_MAX);
+        (!rows.is_empty()).then(|| encode_rows(rows.drain(oldest..)))
+    }
 }
 
 fn encode_rows(producers: impl Iterator<Item = Row>) -> Vec<u8> {

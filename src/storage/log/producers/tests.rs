@@ -104,11 +104,7 @@ fn trap_4_sequence_counts_records_and_wraps() {
 }
 
 fn restore(producers: &Producers) -> Producers {
-    let mut restored = Producers::default();
-    for row in decode(&encode(producers)).expect("valid") {
-        restored.restore(row, NOW);
-    }
-    restored
+    Producers::restored(decode(&encode(producers)).expect("valid"), NOW)
 }
 
 #[test]

@@ -39,7 +39,7 @@ pub(super) fn checkpoint(room: &mut Room, log: &mut Log) {
     log.checkpoint().expect("checkpoint");
     flush(log);
     log.record_flushed();
-    log.shared.sync_durable_offsets(|_, _| true).expect("sync");
+    log.dir.shared.sync_durable_offsets(|_, _| true).expect("sync");
     room.hints.flushed_checkpoint = Some(log.recovery_point());
 }
 
@@ -230,7 +230,7 @@ fn a_temporary_read_error_destroys_nothing_on_a_single_replica() {
     log.scrub_all().expect("scrub");
     let [hole] = log.damage()[..] else { panic!("{:?}", log.damage()) };
     assert!(hole.upto.since(hole.from) <= 17, "one block: {hole:?}");
-    assert_eq!(log.shared.logs_with_read_errors(), ["t-0"]);
+    assert_eq!(log.dir.shared.logs_with_read_errors(), ["t-0"]);
     drop(log);
     let mut log = open(&room);
     assert_eq!((log.damage(), log.log_end_offset()), (vec![hole], Offset(100)));
@@ -302,10 +302,10 @@ fn a_violated_assertion_fails_the_log_before_it_writes() {
 fn a_change_against_the_order_of_segments_fails_the_log_and_spares_its_records() {
     let changes: [fn(&mut Log) -> bool; 5] = [
         |log| log.roll(Offset(0)).is_err(),
-        |log| log.insert_segment(0, Offset(1)).is_err(),
-        |log| log.require_order(|it| it.take_first()).is_err(),
-        |log| log.require_order(|it| it.raise_start(Offset(3))).is_err(),
-        |log| log.require_order(|it| it.raise_flushed(Offset(3))).is_err(),
+        |log| log.editor().insert_segment(0, Offset(1)).is_err(),
+        |log| log.dir.require_order(log.segments.take_first()).is_err(),
+        |log| log.dir.require_order(log.segments.raise_start(Offset(3))).is_err(),
+        |log| log.dir.require_order(log.segments.raise_flushed(Offset(3))).is_err(),
     ];
     for (case, is_refused) in changes.into_iter().enumerate() {
         let room = room(1000);

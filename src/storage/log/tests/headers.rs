@@ -50,7 +50,7 @@ fn a_flipped_leader_epoch_is_corrected_or_fetched_again() {
             }
             if log.log_end_offset() < peer.log_end_offset() {
                 assert_eq!(log.log_end_offset().0, batch as i64, "{case}");
-                assert!(log.shared.discards().is_some_and(|it| it.includes("t-0")), "{case}");
+                assert!(log.dir.shared.discards().is_some_and(|it| it.includes("t-0")), "{case}");
                 let rest = read(&peer, log.log_end_offset(), ALL).expect("read");
                 log.append_as_follower(rest, Origin::Replica).expect("append");
             }

@@ -144,8 +144,8 @@ fn first_segment() -> PathBuf {
 }
 
 fn quarantined(log: &Log) -> Vec<Quarantined> {
-    log.shared.refresh_quarantine().expect("list");
-    log.shared.integrity().quarantined
+    log.dir.shared.refresh_quarantine().expect("list");
+    log.dir.shared.integrity().quarantined
 }
 
 /// A node that was killed before its first checkpoint.
@@ -186,7 +186,7 @@ fn sweep_case(seed: u64, file: usize, fault: Fault, moment: Moment) -> bool {
     node.room.hints.flushed_checkpoint = Some(log.recovery_point());
     node.produce(&mut log, 28);
     let (shared, epochs, producers) =
-        (Arc::clone(&log.shared), log.epochs_with_records(), log.producers());
+        (Arc::clone(&log.dir.shared), log.epochs_with_records(), log.producers());
     let running = if moment == Moment::CleanStop {
         node.room.hints.flushed_checkpoint = Some(log.close().expect("close"));
         node.room.hints.clean_shutdown = true;
@@ -299,7 +299,7 @@ fn a_power_loss_alone_needs_no_operator_and_reports_no_loss() {
         let mut node = Node::new(version);
         let mut log = node.open();
         node.produce(&mut log, 10);
-        log.shared.sync_durable_offsets(|_, _| true).expect("sync");
+        log.dir.shared.sync_durable_offsets(|_, _| true).expect("sync");
         for count in 1..20 {
             append_in(&mut log, plain(count), 1);
         }
@@ -393,7 +393,7 @@ fn descriptor_exhaustion_at_any_step_is_temporary() {
             println!("step {number} with {opens} descriptors");
             let (node, mut log) = exhausted(step, opens);
             if log.failure().is_some() {
-                assert!(may_reopen && log.is_reopenable(), "{:?}", log.failure());
+                assert!(may_reopen && log.dir.is_reopenable(), "{:?}", log.failure());
                 log = node.open();
             }
             assert!(step(&mut log) && roll(&mut log));
@@ -482,7 +482,7 @@ fn a_log_whose_transaction_index_found_no_space_can_be_reopened() {
     node.room.disk.fail(OpKind::Write, ".txnindex", 0, std::io::ErrorKind::StorageFull);
     let abort = marker(1, ControlKind::Abort);
     assert!(log.append_as_leader(abort, LeaderEpoch(0), Origin::Coordinator).is_err());
-    assert!(log.is_reopenable());
+    assert!(log.dir.is_reopenable());
     drop(log);
     assert_eq!(node.open().aborted_transactions(Offset(0), ALL).expect("read").len(), 1);
 }

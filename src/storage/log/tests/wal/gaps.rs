@@ -136,5 +136,5 @@ fn a_bad_block_costs_only_its_entries_and_is_reported() {
     let log = node.open(0);
     let [hole] = log.damage()[..] else { panic!("{:?}", log.damage()) };
     assert!(hole.upto.since(hole.from) < 25 && log.log_end_offset() == Offset(100), "{hole:?}");
-    assert!(log.shared.integrity().quarantined.iter().any(|file| file.log == WAL_DIR));
+    assert!(log.dir.shared.integrity().quarantined.iter().any(|file| file.log == WAL_DIR));
 }

@@ -326,9 +326,9 @@ fn replay_does_not_undo_a_compaction() {
         }
         let log = round(log);
         let recovered = node.recovered(1);
-        recovered.shared.refresh_quarantine().expect("list");
+        recovered.dir.shared.refresh_quarantine().expect("list");
         contents(&recovered) == contents(&log)
-            && recovered.shared.integrity().quarantined.is_empty()
+            && recovered.dir.shared.integrity().quarantined.is_empty()
     };
     assert!(survivors());
     assert!(!Planted::WalOutlivesTruncation.with(survivors));
@@ -346,7 +346,7 @@ fn an_entry_whose_cancellation_is_lost_does_not_overwrite_later_records() {
     node.start();
     let log = node.open(0);
     assert_eq!((bases(&log), log.log_end_offset()), (vec![0, 1], Offset(51)));
-    assert_eq!(log.shared.integrity().quarantined[0].reason, Reason::Suspect);
+    assert_eq!(log.dir.shared.integrity().quarantined[0].reason, Reason::Suspect);
 }
 
 /// Whatever byte of the write-ahead log is wrong, at most its entry's records are missing, and no
@@ -382,7 +382,7 @@ fn corruption_costs_only_the_entry_that_it_touches_and_is_reported() {
         node.start();
         let log = node.open(0);
         assert_eq!((log.damage(), log.log_end_offset()), (expected.to_vec(), Offset(45)));
-        assert!(log.shared.integrity().quarantined.iter().any(|file| file.log == WAL_DIR));
+        assert!(log.dir.shared.integrity().quarantined.iter().any(|file| file.log == WAL_DIR));
     }
 }
 

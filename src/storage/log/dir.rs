@@ -1,0 +1,82 @@
+//! A log's directory, and what all of the log's parts need to work in it.
+
+use super::durable::Key;
+use super::error::Error;
+use super::failure::Failure;
+use super::files::{FileKind, parse_name, path_of, remove};
+use super::job_memory::JobMemory;
+use super::shared::Shared;
+use crate::env::clock::Clock;
+use crate::env::disk::Disk;
+use crate::types::Offset;
+use crate::types::version::Feature;
+use std::ops::Deref;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+/// Where a log is stored, and whether that has failed. It knows nothing of the log's contents.
+#[derive(Debug)]
+pub struct LogDir {
+    pub(super) disk: Arc<dyn Disk>,
+    pub(super) path: PathBuf,
+    pub(super) clock: Arc<dyn Clock>,
+    pub(super) shared: Arc<Shared>,
+    /// The log's key in `durable-offsets`.
+    pub(super) key: Option<Key>,
+    /// Whether another replica can supply a batch that is in doubt.
+    pub has_peers: bool,
+    pub(super) failure: Failure,
+}
+
+impl Deref for LogDir {
+    type Target = Path;
+
+    fn deref(&self) -> &Path {
+        &self.path
+    }
+}
+
+impl LogDir {
+    pub fn supports(&self, feature: Feature) -> bool {
+        self.shared.supports(feature)
+    }
+
+    /// Executes the reads of background jobs.
+    pub fn job_memory(&self) -> JobMemory {
+        self.shared.job_memory.clone()
+    }
+
+    /// Charges the tail cache for the rest of a buffer of which [parts](super::Incoming::part) were appended.
+    pub fn charge_tail(&self, bytes: usize) {
+        self.shared.tails.charge(bytes);
+    }
+
+    /// Makes the names of its files durable.
+    pub(super) fn sync(&self) -> Result<(), Error> {
+        self.disk.sync_dir(self).map_err(Error::io(self))
+    }
+
+    pub(super) fn read_derived(&self, path: &Path) -> Result<Option<Vec<u8>>, Error> {
+        self.shared.read_derived(&*self.disk, path)
+    }
+
+    /// The offsets of the producer snapshots that are there, in order.
+    pub(super) fn snapshot_offsets(&self) -> Result<Vec<Offset>, Error> {
+        let names = self.disk.list(self).map_err(Error::io(self))?;
+        let snapshot = |name: &str| match parse_name(name) {
+            Some((offset, FileKind::Snapshot)) => Some(offset),
+            _ => None,
+        };
+        Ok(names.iter().filter_map(|entry| snapshot(&entry.name)).collect())
+    }
+
+    /// Removes the producer snapshots at the offsets that are chosen.
+    pub(super) fn remove_snapshots(&self, chosen: impl Fn(Offset) -> bool) -> Result<(), Error> {
+        for offset in self.snapshot_offsets()? {
+            if chosen(offset) {
+                remove(&*self.disk, &path_of(self, offset, FileKind::Snapshot))?;
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,82 @@
+//! What repair, compaction, retention and truncation borrow of a log to change its segment files.
+//!
+//! It has no access to epochs, producers or settings. [`Log`] brings those in line afterwards.
+
+use super::checkpoints::Checkpoints;
+use super::compact::Replaced;
+use super::core::Log;
+use super::dir::LogDir;
+use super::error::Error;
+use super::ledger::Ledger;
+use super::moves::{MoveWatch, Moves};
+use super::segment::Segment;
+use super::segment_files::SegmentFiles;
+use super::segments::Segments;
+use super::tail::Tail;
+use super::unsynced::Unsynced;
+use super::wal::Member;
+use crate::types::Offset;
+use std::sync::Arc;
+
+pub(super) struct Editor<'a> {
+    pub(super) dir: &'a mut LogDir,
+    pub(super) segments: &'a mut Segments,
+    pub(super) damage: &'a mut Ledger,
+    pub(super) replaced: &'a mut Option<Replaced>,
+    pub(super) unsynced: &'a mut Unsynced,
+    pub(super) tail: &'a Tail,
+    pub(super) moves: &'a Moves,
+    member: &'a Option<Arc<Member>>,
+    checkpoints: &'a mut Checkpoints,
+}
+
+impl Log {
+    pub(super) fn editor(&mut self) -> Editor<'_> {
+        let Self { dir, segments, damage, replaced, unsynced, tail, moves, member, .. } = self;
+        let checkpoints = &mut self.checkpoints;
+        Editor { dir, segments, damage, replaced, unsynced, tail, moves, member, checkpoints }
+    }
+}
+
+impl Editor<'_> {
+    /// Precedes every change to the segments other than an append or a removal at the front. Replay
+    /// must not undo the change, and reads in flight must notice it.
+    pub(super) fn begin_move(&mut self) -> Result<(), Error> {
+        let written = self.segments.write_staged().map_err(Error::io(self.dir));
+        self.dir.or_retry(written)?;
+        if let Some(member) = self.member {
+            let withdrawn = member.withdraw();
+            self.dir.or_retry(withdrawn)?;
+        }
+        self.unsynced.note_rewrite();
+        self.checkpoints.forget_resume();
+        self.moves.announce();
+        Ok(())
+    }
+
+    /// The place of a segment that was read without the lock, if it is still as it was.
+    pub(super) fn unchanged_place(
+        &self,
+        files: &Arc<SegmentFiles>,
+        moves: &MoveWatch,
+    ) -> Result<usize, Error> {
+        self.dir.check_failure()?;
+        let place = self.segments.place_of(files.base);
+        let is_unchanged = !moves.has_moved() && Arc::ptr_eq(&self.segments[place].files, files);
+        if is_unchanged { Ok(place) } else { Err(Error::Moved) }
+    }
+
+    pub(super) fn insert_segment(&mut self, place: usize, base: Offset) -> Result<(), Error> {
+        self.dir.require_order(self.segments.check_place(place, base))?;
+        let segment = Segment::create(self.dir, base);
+        let segment = segment.map_err(Error::io(self.dir))?;
+        self.unsynced.note_names();
+        self.dir.require_order(self.segments.insert(place, segment))
+    }
+
+    /// Forgets damage outside the log, and a missing tail that is durable again.
+    pub(super) fn settle_damage(&mut self) -> Result<(), Error> {
+        self.damage.settle(self.segments.start()..self.segments.end(), self.segments.flushed());
+        self.damage.save(self.dir)
+    }
+}
