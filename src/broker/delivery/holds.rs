@@ -41,7 +41,7 @@ impl<'a> DeadLetterTopics<'a> {
 
     /// The offset from which no record may be deleted or compacted, if there is one.
     pub fn held_from(&self, partition: &Partition) -> Option<Offset> {
-        self.contains(partition).then(|| partition.settled_offset())
+        self.contains(partition).then(|| partition.settled.offset())
     }
 }
 
@@ -103,7 +103,7 @@ impl Delivery {
         for (partition, end) in ends {
             let place = (partition.topic_id(), partition.topic_partition().partition);
             let marks = shards.iter().filter_map(|holds| holds.get(&place).copied());
-            partition.set_settled_offset(marks.fold(end, Offset::min));
+            partition.settled.set_offset(marks.fold(end, Offset::min));
         }
         Some(())
     }

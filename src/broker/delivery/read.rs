@@ -282,7 +282,7 @@ impl Queue {
             return Err(Error::Unavailable);
         }
         // The end of a download wakes the fetch. A member takes an empty response for a recovery.
-        Ok(self.partition.check_download(offset)?)
+        Ok(self.partition.tiers.check_download(offset)?)
     }
 
     /// One read. Returns whether another may bring more.

@@ -55,12 +55,12 @@ impl Waiting {
     /// Joins the line. Look for records only afterwards.
     pub(super) fn new(waiters: Arc<Waiters>, partition: Arc<Partition>, wake: Arc<Notify>) -> Self {
         waiters.line.lock().push_back(Arc::clone(&wake));
-        Self { seen: partition.change_count(), waiters, partition, wake, wakes_next: false }
+        Self { seen: partition.changes.count(), waiters, partition, wake, wakes_next: false }
     }
 
     /// Joins again if it was woken. Call this before each further look.
     pub(crate) fn renew(&mut self) {
-        self.seen = self.partition.change_count();
+        self.seen = self.partition.changes.count();
         let mut line = self.waiters.line.lock();
         if !line.iter().any(|wake| Arc::ptr_eq(wake, &self.wake)) {
             line.push_back(Arc::clone(&self.wake));
@@ -72,8 +72,10 @@ impl Waiting {
     /// many watchers, so that the caller must poll.
     pub(crate) fn watch_log(&self) -> bool {
         let mut watch = self.waiters.watch.lock();
-        let guard =
-            self.partition.watch_once(self.seen, Box::new(WakeOne(Arc::downgrade(&self.waiters))));
+        let guard = self
+            .partition
+            .changes
+            .watch_once(self.seen, Box::new(WakeOne(Arc::downgrade(&self.waiters))));
         guard.map(|guard| *watch = Some(guard)).is_some()
     }
 

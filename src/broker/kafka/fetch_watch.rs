@@ -111,7 +111,7 @@ impl Watch {
         seen: ChangeCount,
     ) -> bool {
         let entry = Entry { key: key.clone(), changes: Arc::clone(&self.changes) };
-        let Some(guard) = partition.watch_once(seen, Box::new(entry)) else {
+        let Some(guard) = partition.changes.watch_once(seen, Box::new(entry)) else {
             self.mark(key);
             return false;
         };

@@ -102,7 +102,7 @@ impl Leader {
                 Ok(true) => backoff_ms = LOOK_MS,
                 Ok(false) => {
                     sleep(Duration::from_millis(LOOK_MS)).await;
-                    let polls = watch.is_none() || partition.unreadable().is_some();
+                    let polls = watch.is_none() || partition.tiers.unreadable().is_some();
                     let _ =
                         timeout(self.idle_time(tiering, polls), self.shared.wake.notified()).await;
                 }
@@ -218,7 +218,10 @@ impl Leader {
         let is_asked = *self.shared.flush.lock() == Some(Flush::Asked);
         let survey = move || {
             partition.retry_unreadable();
-            partition.local_log(epoch, &config, uploaded, &mut position).map(|it| (it, position))
+            partition
+                .uploads(epoch)
+                .local_log(&config, uploaded, &mut position)
+                .map(|it| (it, position))
         };
         let (local, position) =
             spawn::blocking("tiering", survey).await.ok_or(Error::Superseded)??;

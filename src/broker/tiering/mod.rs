@@ -269,7 +269,7 @@ impl Tiering {
                 lag_bytes: report.pending_bytes,
                 lag_ms: report.due_since_ms.map_or(0, |since| now_ms.abs_diff(since)),
                 problem: report.problem,
-                unreadable: partition.unreadable(),
+                unreadable: partition.tiers.unreadable(),
             })
         });
         let (partitions, counts) = (partitions.collect(), self.host.partitions.remote().counts());

@@ -265,7 +265,7 @@ async fn copy(
                 purlin_base::error!(partition = %partition.topic_partition(), "the log lacks records of its snapshot");
             }
             // Before the copy, which a corrupt range may fail.
-            partition.set_snapshot(
+            partition.point.set_snapshot(
                 led.epoch,
                 target.home.cluster,
                 previous.filter(|_| !follows_loss),
@@ -279,7 +279,7 @@ async fn copy(
                 known.is_none(),
             )
             .await?;
-            partition.set_snapshot(led.epoch, target.home.cluster, snapshot);
+            partition.point.set_snapshot(led.epoch, target.home.cluster, snapshot);
             cut.start = snapshot.map_or(cut.end, |it| it.pointer.first.0.max(cut.start));
             let (saved, checked) = (
                 Saved { cut, snapshot, follows_loss },

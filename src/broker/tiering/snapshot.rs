@@ -24,7 +24,7 @@ pub(super) async fn take(
     checks: bool,
 ) -> Result<Option<Snapshot>, Error> {
     let Target { tiering, partition, epoch, .. } = *target;
-    let (start, bytes) = spawn::in_place(|| partition.local_rest(epoch, offsets.start))?;
+    let (start, bytes) = spawn::in_place(|| partition.uploads(epoch).local_rest(offsets.start))?;
     if start >= offsets.end {
         return Ok(None);
     }
@@ -82,7 +82,7 @@ fn is_wasteful(target: &Target<'_>, previous: &Snapshot, log_bytes: u64) -> bool
     let (pointer, age_ms) =
         (&previous.pointer, target.tiering.host.clock.now().since(previous.begun).0);
     // What the log still has of the snapshot's offsets. Later records must not hide a deletion.
-    let later = spawn::in_place(|| target.partition.local_rest(target.epoch, pointer.end));
+    let later = spawn::in_place(|| target.partition.uploads(target.epoch).local_rest(pointer.end));
     let kept_bytes = log_bytes.saturating_sub(later.map_or(0, |it| it.1));
     pointer.manifest.generation >= SNAPSHOT_GENERATIONS_MAX
         || pointer.bytes > 2 * log_bytes + SNAPSHOT_SLACK_BYTES
@@ -122,7 +122,8 @@ async fn add(
     change.generation = generation;
     while change.manifest.end() < end {
         let from = change.manifest.end();
-        let (_, bytes) = spawn::in_place(|| target.partition.local_rest(target.epoch, from))?;
+        let (_, bytes) =
+            spawn::in_place(|| target.partition.uploads(target.epoch).local_rest(from))?;
         change
             .upload(Upload { offsets: from..end, bytes, rest_bytes: 0, block_bytes: BLOCK_BYTES })
             .await?;

@@ -70,7 +70,7 @@ impl Packer {
             let rest = block.end()..offsets.end;
             let is_first = position == 0 && block.bytes() == 0;
             let queueing = if is_first { Queueing::Wait } else { Queueing::Never };
-            let read = self.partition.read_for_upload(self.epoch, rest, bytes_max, queueing)?;
+            let read = self.partition.uploads(self.epoch).read(rest, bytes_max, queueing)?;
             self.lacks_memory = read.is_none();
             let Some(batches) = read.filter(|batches| !batches.is_empty()) else { break };
             block.push(batches);
@@ -78,7 +78,8 @@ impl Packer {
         if block.bytes() == 0 {
             return Ok(None);
         }
-        let mut aborted = self.partition.aborted_among(self.epoch, offsets.start..block.end())?;
+        let mut aborted =
+            self.partition.uploads(self.epoch).aborted_among(offsets.start..block.end())?;
         if Planted::RemoteAbortsDropped.is_active() {
             aborted.clear();
         }
@@ -155,7 +156,7 @@ impl Change<'_> {
                 return Err(Error::Superseded);
             }
             let start = self.manifest.end();
-            let (_, bytes) = spawn::in_place(|| partition.local_rest(*epoch, start))?;
+            let (_, bytes) = spawn::in_place(|| partition.uploads(*epoch).local_rest(start))?;
             let round = self.upload(Upload::whole(start..end, bytes, local)).await;
             if self.manifest.end() == start {
                 return round;

@@ -3,7 +3,7 @@
 use super::waiters::{Outcome, WaiterKey};
 use super::{Error, Inner, Partition, TxnGuard};
 use crate::env::spawn;
-use crate::log::{self, AppendError, Incoming, Origin};
+use crate::log::{AppendError, Incoming, Origin};
 use crate::replica::Input;
 use crate::types::bounds::Writers;
 use crate::types::mutant::Mutant;
@@ -89,12 +89,6 @@ impl Partition {
         })
     }
 
-    /// See [`log::Log::charge_tail`].
-    #[doc(hidden)]
-    pub fn charge_tail(&self, bytes: usize) {
-        self.lock().log.iter().for_each(|log| log.home().charge_tail(bytes));
-    }
-
     /// Calls `append` under the lock. An expensive validation comes first.
     pub(super) fn append_with(
         &self,
@@ -150,12 +144,6 @@ impl Partition {
         // "Timed out" is what a client may retry without knowing what happened.
         let (key, outcome) = inner.waiters.add(needed).ok_or(Error::Timeout)?;
         Ok(Some(Registration { partition: self.myself.clone(), key, outcome }))
-    }
-
-    /// How many produces wait for the high watermark.
-    #[cfg(test)]
-    pub(super) fn waiter_count(&self) -> usize {
-        self.lock().waiters.len()
     }
 }
 

@@ -1,13 +1,12 @@
 //! One-shot watches for consumer fetches. A fetch session keeps them between requests, and one that
 //! its client abandoned costs a partition a single call.
 
-use super::Partition;
 use crate::env::sync::Mutex;
 use crate::limits::WATCHERS_PER_PARTITION_MAX;
 use std::collections::BTreeMap;
 use std::fmt;
-use std::sync::Weak;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Weak};
 
 /// Is told of one change. Must not block.
 pub trait Watcher: Send + fmt::Debug {
@@ -19,7 +18,7 @@ pub trait Watcher: Send + fmt::Debug {
 pub struct ChangeCount(u64);
 
 #[derive(Debug, Default)]
-pub(super) struct Changes {
+pub struct Changes {
     /// Written only under the lock of `watching`.
     count: AtomicU64,
     watching: Mutex<Watching>,
@@ -41,8 +40,19 @@ impl Changes {
         watchers.values().for_each(|watcher| watcher.changed());
     }
 
-    fn count(&self) -> ChangeCount {
+    /// Take this before a read, and pass it to [`Self::watch_once`] afterwards.
+    pub fn count(&self) -> ChangeCount {
         ChangeCount(self.count.load(Ordering::Acquire))
+    }
+
+    /// Calls the watcher at the first change after `seen`, which may be at once. `None` if the
+    /// partition has too many watchers.
+    pub fn watch_once(
+        self: &Arc<Self>,
+        seen: ChangeCount,
+        watcher: Box<dyn Watcher>,
+    ) -> Option<ChangeGuard> {
+        Some(ChangeGuard { id: self.add(seen, watcher)?, changes: Arc::downgrade(self) })
     }
 
     fn add(&self, seen: ChangeCount, watcher: Box<dyn Watcher>) -> Option<u64> {
@@ -64,38 +74,21 @@ impl Changes {
 /// Cancels its watch when dropped.
 #[derive(Debug)]
 pub struct ChangeGuard {
-    partition: Weak<Partition>,
+    changes: Weak<Changes>,
     id: u64,
 }
 
 impl Drop for ChangeGuard {
     fn drop(&mut self) {
-        if let Some(partition) = self.partition.upgrade() {
-            partition.changes.watching.lock().by_id.remove(&self.id);
+        if let Some(changes) = self.changes.upgrade() {
+            changes.watching.lock().by_id.remove(&self.id);
         }
-    }
-}
-
-impl Partition {
-    /// Take this before a read, and pass it to [`Self::watch_once`] afterwards.
-    #[doc(hidden)]
-    pub fn change_count(&self) -> ChangeCount {
-        self.changes.count()
-    }
-
-    /// Calls the watcher at the first change after `seen`, which may be at once. `None` if the
-    /// partition has too many watchers.
-    #[doc(hidden)]
-    pub fn watch_once(&self, seen: ChangeCount, watcher: Box<dyn Watcher>) -> Option<ChangeGuard> {
-        let id = self.changes.add(seen, watcher)?;
-        Some(ChangeGuard { partition: self.myself.clone(), id })
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use std::sync::Arc;
 
     impl Watcher for Arc<AtomicU64> {
         fn changed(&self) {

@@ -96,21 +96,10 @@ impl Partition {
         keys_bytes_max: usize,
         pace: &mut dyn FnMut(u64) -> bool,
     ) -> Result<Option<Compacted>, Error> {
-        self.compact_with(keys_bytes_max, Expiry::Allowed, pace)
+        self.compact_below(None, keys_bytes_max, Expiry::Allowed, pace)
     }
 
-    /// As [`Self::compact`], with a choice of expiry.
-    #[doc(hidden)]
-    pub fn compact_with(
-        &self,
-        keys_bytes_max: usize,
-        expiry: Expiry,
-        pace: &mut dyn FnMut(u64) -> bool,
-    ) -> Result<Option<Compacted>, Error> {
-        self.compact_below(None, keys_bytes_max, expiry, pace)
-    }
-
-    /// As [`Self::compact_with`], but leaves the records from `held_from` on alone.
+    /// As [`Self::compact`], with a choice of expiry. Leaves the records from `held_from` on alone.
     #[doc(hidden)]
     pub fn compact_below(
         &self,
@@ -121,7 +110,7 @@ impl Partition {
     ) -> Result<Option<Compacted>, Error> {
         let Some(stable) = self.stable_offset() else { return Ok(None) };
         // Only a round that is under way goes on beside a hold.
-        if self.tiers.point.is_held() && !Planted::PointOvertaken.is_active() {
+        if self.point.is_held() && !Planted::PointOvertaken.is_active() {
             return Ok(None);
         }
         let stable = held_from.map_or(stable, |from| from.min(stable));

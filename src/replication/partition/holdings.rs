@@ -4,24 +4,12 @@ use super::Partition;
 use crate::log::Log;
 
 impl Partition {
-    /// Disk space that is set aside for later appends.
-    #[doc(hidden)]
-    pub fn unused_bytes(&self) -> u64 {
-        self.lock().log.as_ref().map_or(0, Log::unused_bytes)
-    }
-
     /// May wait for the disk.
     #[doc(hidden)]
     pub fn release_unused(&self) {
         if let Some(Err(error)) = self.lock().log.as_mut().map(Log::release_unused) {
             purlin_base::debug!(partition = %self.name, %error, "reserved space was not given back");
         }
-    }
-
-    /// The number of known producers, and about their bytes.
-    #[doc(hidden)]
-    pub fn producer_memory(&self) -> (usize, usize) {
-        self.lock().log.as_ref().map_or((0, 0), |log| log.producer_state().memory())
     }
 
     /// Shrinks the state of producers, and forgets nothing.

@@ -38,12 +38,25 @@ pub struct Chunk {
     pub aborted: Vec<AbortedTransaction>,
 }
 
+/// A replica that can be read while it is intact and in one leader epoch.
+#[derive(Debug)]
+pub struct Audited<'a> {
+    partition: &'a Partition,
+    epoch: LeaderEpoch,
+}
+
 impl Partition {
-    /// The position of an intact replica that is in `epoch`.
     #[doc(hidden)]
-    pub fn audit_position(&self, epoch: LeaderEpoch) -> Result<Position, Obstacle> {
-        let inner = self.lock();
-        let log = inner.audited_log(epoch)?;
+    pub fn audit(&self, epoch: LeaderEpoch) -> Audited<'_> {
+        Audited { partition: self, epoch }
+    }
+}
+
+impl Audited<'_> {
+    /// Where its log stands.
+    pub fn position(&self) -> Result<Position, Obstacle> {
+        let inner = self.partition.lock();
+        let log = inner.audited_log(self.epoch)?;
         if inner.replica.leader().is_some() && !inner.replica.knows_high_watermark() {
             return Err(Obstacle::Busy("was just elected".to_owned()));
         }
@@ -60,24 +73,17 @@ impl Partition {
 
     /// Reads from the batch that holds `from`. The chunk is empty if no batch ends before `upto`.
     /// The caller must keep the log from being compacted meanwhile.
-    #[doc(hidden)]
-    pub fn audit_read(
-        &self,
-        epoch: LeaderEpoch,
-        from: Offset,
-        upto: Offset,
-        bytes_max: usize,
-    ) -> Result<Chunk, Obstacle> {
+    pub fn read(&self, from: Offset, upto: Offset, bytes_max: usize) -> Result<Chunk, Obstacle> {
         let plan = |log: &Log| (log.read(from, upto, bytes_max, true), log.home().job_memory());
-        let (plan, memory) = self.lock().audited_log(epoch).map(plan)?;
+        let (plan, memory) = self.partition.lock().audited_log(self.epoch).map(plan)?;
         let read = memory.read(plan.map_err(|error| self.obstacle(error))?, Queueing::Wait);
         let read = read.map_err(|_| Obstacle::Busy("waits for memory".to_owned()))?;
         let batches = read.map_err(|error| self.obstacle(error))?;
         let mut headers = BatchIter::new(&batches).map_while(Result::ok);
         let has_transactions = headers.any(|(header, _)| header.is_transactional());
         let aborted = {
-            let inner = self.lock();
-            let log = inner.audited_log(epoch)?;
+            let inner = self.partition.lock();
+            let log = inner.audited_log(self.epoch)?;
             // A deleted segment takes its transaction index with it.
             if from < log.log_start_offset() {
                 return Err(Obstacle::Overtaken(log.log_start_offset()));
@@ -89,7 +95,7 @@ impl Partition {
     }
 
     fn obstacle(&self, error: log::Error) -> Obstacle {
-        self.found_damage(&error);
+        self.partition.found_damage(&error);
         match error {
             log::Error::OutOfRange { asked, start, .. } if asked < start => {
                 Obstacle::Overtaken(start)

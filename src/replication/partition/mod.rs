@@ -122,11 +122,16 @@ pub struct Partition {
     node: NodeId,
     inner: Mutex<Inner>,
     watchers: Watchers,
-    changes: Arc<changes::Changes>,
+    #[doc(hidden)]
+    pub changes: Arc<changes::Changes>,
     sessions: Sessions,
     ahead: ahead::Ahead,
-    tiers: tiers::Tiers,
-    settled: share::Settled,
+    #[doc(hidden)]
+    pub tiers: tiers::Tiers,
+    #[doc(hidden)]
+    pub point: point::Point,
+    #[doc(hidden)]
+    pub settled: share::Settled,
     flusher: Flusher,
     clock: Arc<dyn Clock>,
     notices: Arc<dyn Notices>,
@@ -250,10 +255,16 @@ impl Partition {
         self.lock().condition.failure().map(str::to_owned)
     }
 
+    /// Looks at the log under the lock; the default once it is closed.
+    #[doc(hidden)]
+    pub fn ask_log<T: Default>(&self, ask: impl FnOnce(&Log) -> T) -> T {
+        self.lock().log.as_ref().map(ask).unwrap_or_default()
+    }
+
     /// Bytes of the log's segment files.
     #[must_use]
     pub fn size_bytes(&self) -> u64 {
-        self.lock().log.as_ref().map_or(0, Log::size_bytes)
+        self.ask_log(Log::size_bytes)
     }
 
     /// The producers that the log remembers; leader only, as Kafka has it.
@@ -263,15 +274,6 @@ impl Partition {
     pub fn producers(&self) -> Result<Vec<ActiveProducer>, Error> {
         let inner = self.lock();
         Ok(inner.led_log(LeaderEpoch::NONE)?.producers())
-    }
-
-    /// Calls `wake` (`notify_one`) whenever the high watermark or the log start moves, or the
-    /// leadership changes, until the guard is dropped. `None` when too many watch already: poll
-    /// instead.
-    #[must_use]
-    pub fn watch(&self, wake: Arc<tokio::sync::Notify>) -> Option<WatchGuard> {
-        let id = self.watchers.add(wake)?;
-        Some(WatchGuard::new(self.myself.clone(), id))
     }
 
     /// The lock. Its holder may be waiting for the disk. After a panic under it the state may be half changed, so the replica is stopped.

@@ -98,16 +98,7 @@ impl Partition {
     /// [`Error::NotLeader`] once the partition was closed or deleted.
     pub fn offsets(&self) -> Result<Offsets, Error> {
         let inner = self.lock();
-        let log = inner.log.as_ref().ok_or(Error::NotLeader)?;
-        let high_watermark = inner.replica.high_watermark();
-        Ok(Offsets {
-            log_start: inner.log_start(log),
-            last_stable: log.last_stable_offset(high_watermark),
-            high_watermark,
-            flushed: log.flushed_offset(),
-            log_end: log.log_end_offset(),
-            leader_epoch: inner.replica.leader_epoch(),
-        })
+        Ok(inner.offsets(inner.log.as_ref().ok_or(Error::NotLeader)?))
     }
 
     /// Looks up a position for a consumer.
@@ -198,6 +189,18 @@ impl Partition {
 }
 
 impl Inner {
+    pub(super) fn offsets(&self, log: &Log) -> Offsets {
+        let high_watermark = self.replica.high_watermark();
+        Offsets {
+            log_start: self.log_start(log),
+            last_stable: log.last_stable_offset(high_watermark),
+            high_watermark,
+            flushed: log.flushed_offset(),
+            log_end: log.log_end_offset(),
+            leader_epoch: self.replica.leader_epoch(),
+        }
+    }
+
     fn deletable_upto(&self, name: &TopicPartition, upto: Offset) -> Result<Offset, Error> {
         let log = self.led_log(LeaderEpoch::NONE)?;
         if !log.config().delete {

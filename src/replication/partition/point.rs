@@ -18,7 +18,7 @@ pub struct Hold {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Point(Mutex<PointState>);
+pub struct Point(Mutex<PointState>);
 
 #[derive(Debug, Default)]
 struct PointState {
@@ -28,16 +28,9 @@ struct PointState {
 }
 
 impl Partition {
-    /// Offers a snapshot for repairs.
-    #[doc(hidden)]
-    pub fn set_snapshot(&self, epoch: LeaderEpoch, prefix: ClusterId, snapshot: Option<Snapshot>) {
-        self.tiers.point.0.lock().snapshot = snapshot.map(|it| Box::new((epoch, prefix, it)));
-    }
-
     /// The first batches of a range. Below the horizon, they could bring back a deleted value.
     pub(super) async fn read_snapshot(&self, offsets: Range<Offset>) -> Option<Bytes> {
-        let (epoch, prefix, Snapshot { pointer, .. }) =
-            *self.tiers.point.0.lock().snapshot.as_deref()?;
+        let (epoch, prefix, Snapshot { pointer, .. }) = *self.point.0.lock().snapshot.as_deref()?;
         let first = self.horizon()?.offset.max(pointer.first.0);
         (epoch == self.leader_epoch() && first <= offsets.start && offsets.end <= pointer.end)
             .then_some(())?;
@@ -69,7 +62,7 @@ impl Partition {
         // Under the log's lock, so a round that misses it has read an earlier stable offset.
         let hold = holds.then(|| {
             let alive = Arc::new(());
-            self.tiers.point.0.lock().hold = Arc::downgrade(&alive);
+            self.point.0.lock().hold = Arc::downgrade(&alive);
             Hold { _alive: alive }
         });
         Ok((cut, hold))
@@ -77,6 +70,11 @@ impl Partition {
 }
 
 impl Point {
+    /// Offers a snapshot for repairs.
+    pub fn set_snapshot(&self, epoch: LeaderEpoch, prefix: ClusterId, snapshot: Option<Snapshot>) {
+        self.0.lock().snapshot = snapshot.map(|it| Box::new((epoch, prefix, it)));
+    }
+
     pub(super) fn is_held(&self) -> bool {
         self.0.lock().hold.strong_count() > 0
     }

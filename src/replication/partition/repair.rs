@@ -28,15 +28,9 @@ impl Partition {
         self.rebuild_txn_indexes()
     }
 
-    /// Whether [`Self::repair`] has something to do.
-    #[doc(hidden)]
-    pub fn needs_repair(&self) -> bool {
-        self.lock().log.as_ref().is_some_and(Log::needs_repair)
-    }
-
     /// Rebuilds the transaction indexes that failed their check.
     fn rebuild_txn_indexes(&self) -> Result<(), Error> {
-        let segments = self.lock().log.as_ref().map_or(0, Log::segment_count);
+        let segments = self.ask_log(Log::segment_count);
         for _ in 0..segments {
             let rebuilt = self.change_log(|log| log.start_txn_rebuild()).and_then(|job| {
                 let Some(mut job) = job else { return Ok(false) };
@@ -118,7 +112,7 @@ impl Partition {
     ) -> Result<usize, Error> {
         let suspects =
             |log: &Log| (log.ledger().reported(), log.segments().take_suspect_segments());
-        let (reported, others) = self.lock().log.as_ref().map(suspects).unwrap_or_default();
+        let (reported, others) = self.ask_log(suspects);
         for offset in reported.into_iter().chain(others) {
             self.scrub_segment(offset, &mut |_| true)?;
         }

@@ -9,20 +9,20 @@ use tokio::time::Instant;
 
 /// Not stored: a replica that has just opened holds all its dead letters.
 #[derive(Debug, Default)]
-pub(super) struct Settled(AtomicI64);
+pub struct Settled(AtomicI64);
+
+impl Settled {
+    /// No share group will search for a dead letter below this offset.
+    pub fn offset(&self) -> Offset {
+        Offset(self.0.load(Ordering::Relaxed))
+    }
+
+    pub fn set_offset(&self, offset: Offset) {
+        self.0.store(offset.0, Ordering::Relaxed);
+    }
+}
 
 impl Partition {
-    /// No share group will search for a dead letter below this offset.
-    #[doc(hidden)]
-    pub fn settled_offset(&self) -> Offset {
-        Offset(self.settled.0.load(Ordering::Relaxed))
-    }
-
-    #[doc(hidden)]
-    pub fn set_settled_offset(&self, offset: Offset) {
-        self.settled.0.store(offset.0, Ordering::Relaxed);
-    }
-
     /// Whether every replica that could be elected has fetched in `epoch`, and so has truncated the
     /// records that this leader lacks.
     #[doc(hidden)]
@@ -39,16 +39,7 @@ impl Partition {
     #[doc(hidden)]
     pub fn led_offsets(&self, epoch: LeaderEpoch) -> Result<Offsets, Error> {
         let inner = self.lock();
-        let log = inner.led_log(epoch)?;
-        let high_watermark = inner.replica.high_watermark();
-        Ok(Offsets {
-            log_start: inner.log_start(log),
-            last_stable: log.last_stable_offset(high_watermark),
-            high_watermark,
-            flushed: log.flushed_offset(),
-            log_end: log.log_end_offset(),
-            leader_epoch: inner.replica.leader_epoch(),
-        })
+        Ok(inner.offsets(inner.led_log(epoch)?))
     }
 
     /// Waits until everything that was in the log at `offsets` is committed.

@@ -193,7 +193,7 @@ async fn a_wait_that_times_out_is_forgotten() {
     let appended = fixture.append(Acks::All, &["a"]).expect("appended");
     let outcome = fixture.partition.committed(&appended, soon()).await;
     assert!(matches!(outcome, Err(Error::Timeout)), "{outcome:?}");
-    assert_eq!(fixture.partition.waiter_count(), 0);
+    assert_eq!(fixture.partition.lock().waiters.len(), 0);
 }
 
 #[tokio::test]

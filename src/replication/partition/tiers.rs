@@ -27,10 +27,9 @@ use tokio::time::{Instant, timeout_at};
 
 /// A partition's access to the remote tier.
 #[derive(Debug, Default)]
-pub(super) struct Tiers {
+pub struct Tiers {
     pub(super) remote: OnceLock<Arc<Remote>>,
     fault: Mutex<Option<Box<Fault>>>,
-    pub(super) point: super::point::Point,
 }
 
 /// The last failed read.
@@ -239,24 +238,6 @@ impl Partition {
         error.into()
     }
 
-    /// Fails if the last download of `offset` did, even while it is being repeated.
-    #[doc(hidden)]
-    pub fn check_download(&self, offset: Offset) -> Result<(), Error> {
-        let fault = self.tiers.fault.lock();
-        let known = fault.as_ref().filter(|fault| fault.offset == offset);
-        known.map_or(Ok(()), |fault| Err(fault.error.clone().into()))
-    }
-
-    /// Why remote records could not be read, unless they were read or deleted since.
-    #[doc(hidden)]
-    pub fn unreadable(&self) -> Option<String> {
-        self.tiers
-            .fault
-            .lock()
-            .as_ref()
-            .map(|fault| format!("offset {}: {}", fault.offset, fault.error))
-    }
-
     /// Tries the bucket once, so that health knows before a reader does that it cannot be read.
     #[doc(hidden)]
     pub async fn probe_reads(&self) {
@@ -306,6 +287,18 @@ impl History {
 }
 
 impl Tiers {
+    /// Fails if the last download of `offset` did, even while it is being repeated.
+    pub fn check_download(&self, offset: Offset) -> Result<(), Error> {
+        let fault = self.fault.lock();
+        let known = fault.as_ref().filter(|fault| fault.offset == offset);
+        known.map_or(Ok(()), |fault| Err(fault.error.clone().into()))
+    }
+
+    /// Why remote records could not be read, unless they were read or deleted since.
+    pub fn unreadable(&self) -> Option<String> {
+        self.fault.lock().as_ref().map(|fault| format!("offset {}: {}", fault.offset, fault.error))
+    }
+
     fn clear_fault(&self, read: Range<Offset>) {
         self.fault.lock().take_if(|fault| read.contains(&fault.offset));
     }

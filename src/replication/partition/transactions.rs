@@ -127,20 +127,6 @@ impl Partition {
         self.lock().check_guard(guard)
     }
 
-    /// As [`Self::append`], for the batch that `guard` was taken for.
-    #[doc(hidden)]
-    pub fn append_transactional(
-        &self,
-        batch: Bytes,
-        acks: Acks,
-        guard: &TxnGuard,
-    ) -> Result<Appended, Error> {
-        self.append_with(batch, Origin::Client, |inner, batch| {
-            inner.check_guard(guard)?;
-            inner.append(batch, acks, Origin::Client)
-        })
-    }
-
     /// Appends a marker as the leader of `epoch`, or of any epoch if that is unknown.
     /// `is_current` gets the leader epoch under the lock, and can reject a delayed marker.
     #[doc(hidden)]

@@ -23,19 +23,24 @@ pub struct LocalLog {
     pub segment_bytes: u64,
 }
 
-impl Partition {
+/// A leader's log within one leader epoch. Every call fails once that is over.
+#[derive(Debug)]
+pub struct Uploads<'a> {
+    partition: &'a Partition,
+    epoch: LeaderEpoch,
+}
+
+impl Uploads<'_> {
     /// `position` caches where `uploaded` lies.
-    #[doc(hidden)]
     pub fn local_log(
         &self,
-        epoch: LeaderEpoch,
         config: &TierConfig,
         uploaded: Offset,
         position: &mut Option<Position>,
     ) -> Result<LocalLog, Error> {
-        let now = self.clock.now();
-        let inner = self.lock();
-        let log = inner.led_log(epoch)?;
+        let now = self.partition.clock.now();
+        let inner = self.partition.lock();
+        let log = inner.led_log(self.epoch)?;
         let (start, high_watermark) = (log.log_start_offset(), inner.replica.high_watermark());
         let pending = match position.filter(|known| known.offset == uploaded.max(start)) {
             Some(known) => known,
@@ -56,19 +61,16 @@ impl Partition {
     }
 
     /// The first local offset from `from` on, and the bytes from there to the log end.
-    #[doc(hidden)]
-    pub fn local_rest(&self, epoch: LeaderEpoch, from: Offset) -> Result<(Offset, u64), Error> {
-        let inner = self.lock();
-        let log = inner.led_log(epoch)?;
+    pub fn local_rest(&self, from: Offset) -> Result<(Offset, u64), Error> {
+        let inner = self.partition.lock();
+        let log = inner.led_log(self.epoch)?;
         let from = from.max(log.log_start_offset());
         Ok((from, log.segments().bytes_from(log.segments().position_of(from)?)))
     }
 
     /// Verified batches, including those without records. `None` if other jobs hold the memory.
-    #[doc(hidden)]
-    pub fn read_for_upload(
+    pub fn read(
         &self,
-        epoch: LeaderEpoch,
         offsets: Range<Offset>,
         bytes_max: usize,
         queueing: Queueing,
@@ -76,20 +78,15 @@ impl Partition {
         let plan = |log: &Log| {
             (log.read(offsets.start, offsets.end, bytes_max, true), log.home().job_memory())
         };
-        let (plan, memory) = self.lock().led_log(epoch).map(plan)?;
+        let (plan, memory) = self.partition.lock().led_log(self.epoch).map(plan)?;
         let read = memory.read(plan?, queueing).ok().transpose();
-        Ok(read.inspect_err(|error| self.found_damage(error))?)
+        Ok(read.inspect_err(|error| self.partition.found_damage(error))?)
     }
 
     /// The aborted transactions that overlap stable offsets.
-    #[doc(hidden)]
-    pub fn aborted_among(
-        &self,
-        epoch: LeaderEpoch,
-        offsets: Range<Offset>,
-    ) -> Result<Vec<Aborted>, Error> {
-        let inner = self.lock();
-        let log = inner.led_log(epoch)?;
+    pub fn aborted_among(&self, offsets: Range<Offset>) -> Result<Vec<Aborted>, Error> {
+        let inner = self.partition.lock();
+        let log = inner.led_log(self.epoch)?;
         let found = log.aborted_transactions(offsets.start, offsets.end)?;
         let found = found.into_iter().map(|one| Aborted {
             producer_id: one.producer_id,
@@ -97,6 +94,13 @@ impl Partition {
             last_offset: one.last_offset,
         });
         Ok(found.collect())
+    }
+}
+
+impl Partition {
+    #[doc(hidden)]
+    pub fn uploads(&self, epoch: LeaderEpoch) -> Uploads<'_> {
+        Uploads { partition: self, epoch }
     }
 
     /// An upper bound on the timestamps of the local records below `offset`, if the log can tell.

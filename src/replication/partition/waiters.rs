@@ -84,27 +84,38 @@ impl Waiters {
     }
 }
 
-/// Fetches that watch. Under a lock of its own, so that a guard can be dropped anywhere.
-#[derive(Debug, Default)]
-pub(super) struct Watchers(Mutex<(u64, BTreeMap<u64, Arc<Notify>>)>);
+/// Under a lock of its own, so that a guard can be dropped anywhere.
+#[derive(Debug)]
+pub(super) struct Listeners<T>(Mutex<(u64, BTreeMap<u64, T>)>);
 
-impl Watchers {
-    pub(super) fn add(&self, wake: Arc<Notify>) -> Option<u64> {
+/// Fetches that watch.
+pub(super) type Watchers = Listeners<Arc<Notify>>;
+
+/// Fetch sessions of followers that have this partition, with its place in each.
+pub(super) type Sessions = Listeners<(Arc<Ready>, Index)>;
+
+impl<T> Listeners<T> {
+    pub(super) fn new() -> Self {
+        Self(Mutex::default())
+    }
+
+    fn add(&self, listener: T, count_max: usize) -> Option<u64> {
         // A panic under this lock leaves the map whole: it only inserts, removes and walks.
-        let mut guard = self.0.lock();
-        let (next_id, watching) = &mut *guard;
-        if watching.len() >= WATCHERS_PER_PARTITION_MAX {
+        let (last_id, listeners) = &mut *self.0.lock();
+        if listeners.len() >= count_max {
             return None;
         }
-        *next_id += 1;
-        watching.insert(*next_id, wake);
-        Some(*next_id)
+        *last_id += 1;
+        listeners.insert(*last_id, listener);
+        Some(*last_id)
     }
 
-    pub(super) fn remove(&self, id: u64) {
+    fn remove(&self, id: u64) {
         self.0.lock().1.remove(&id);
     }
+}
 
+impl Watchers {
     pub(super) fn wake_all(&self) {
         for wake in self.0.lock().1.values() {
             // Leaves a permit when nobody waits just now, so that no news is lost.
@@ -118,44 +129,18 @@ impl Watchers {
 pub struct WatchGuard {
     partition: Weak<Partition>,
     id: u64,
-}
-
-impl WatchGuard {
-    pub(super) fn new(partition: Weak<Partition>, id: u64) -> Self {
-        Self { partition, id }
-    }
+    remove: fn(&Partition, u64),
 }
 
 impl Drop for WatchGuard {
     fn drop(&mut self) {
         if let Some(partition) = self.partition.upgrade() {
-            partition.watchers.remove(self.id);
+            (self.remove)(&partition, self.id);
         }
     }
 }
 
-/// Fetch sessions of followers that have this partition. Under a lock of its own, as
-/// [`Watchers`].
-#[derive(Debug, Default)]
-pub(super) struct Sessions(Mutex<(u64, BTreeMap<u64, Interest>)>);
-
-/// A session, and this partition's place in it.
-type Interest = (Arc<Ready>, Index);
-
 impl Sessions {
-    fn add(&self, interest: Interest) -> u64 {
-        // Bounded by the sessions there are, with one entry each.
-        let mut guard = self.0.lock();
-        guard.0 += 1;
-        let id = guard.0;
-        guard.1.insert(id, interest);
-        id
-    }
-
-    fn remove(&self, id: u64) {
-        self.0.lock().1.remove(&id);
-    }
-
     /// Tells all of them that there is something new: at once, or when something else is.
     pub(super) fn tell(&self, at_once: bool, now_ms: i64) {
         for (ready, index) in self.0.lock().1.values() {
@@ -164,25 +149,23 @@ impl Sessions {
     }
 }
 
-/// A session's interest in a partition; ends when dropped.
-#[derive(Debug)]
-pub(super) struct SessionGuard {
-    partition: Weak<Partition>,
-    id: u64,
-}
-
 impl Partition {
+    /// Calls `wake` (`notify_one`) whenever the high watermark or the log start moves, or the
+    /// leadership changes, until the guard is dropped. `None` when too many watch already: poll
+    /// instead.
+    #[must_use]
+    pub fn watch(&self, wake: Arc<Notify>) -> Option<WatchGuard> {
+        let id = self.watchers.add(wake, WATCHERS_PER_PARTITION_MAX)?;
+        let remove = |partition: &Self, id| partition.watchers.remove(id);
+        Some(WatchGuard { partition: self.myself.clone(), id, remove })
+    }
+
     /// Puts the partition into `ready` whenever it has news for followers, until the guard is
     /// dropped.
-    pub(super) fn join_session(&self, ready: Arc<Ready>, index: Index) -> SessionGuard {
-        SessionGuard { partition: self.myself.clone(), id: self.sessions.add((ready, index)) }
-    }
-}
-
-impl Drop for SessionGuard {
-    fn drop(&mut self) {
-        if let Some(partition) = self.partition.upgrade() {
-            partition.sessions.remove(self.id);
-        }
+    pub(super) fn join_session(&self, ready: Arc<Ready>, index: Index) -> WatchGuard {
+        // Bounded by the sessions there are, with one entry each.
+        let id = self.sessions.add((ready, index), usize::MAX).expect("invariant: no limit");
+        let remove = |partition: &Self, id| partition.sessions.remove(id);
+        WatchGuard { partition: self.myself.clone(), id, remove }
     }
 }

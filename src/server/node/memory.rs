@@ -93,7 +93,13 @@ fn shortage(budget: u64, resident: u64, anonymous: u64, stored: u64) -> Shortage
 }
 
 fn producer_bytes(services: &Services) -> usize {
-    services.reconciler.table.all().iter().map(|it| it.producer_memory().1).sum()
+    services
+        .reconciler
+        .table
+        .all()
+        .iter()
+        .map(|it| it.ask_log(|log| log.producer_state().memory()).1)
+        .sum()
 }
 
 fn coordinator_bytes(services: &Services) -> usize {
@@ -108,7 +114,7 @@ fn limit_state(services: &Services, resident: u64) {
         partitions.iter().for_each(|it| it.pack_producers());
     }
     let (counts, bytes): (Vec<_>, Vec<_>) =
-        partitions.iter().map(|it| it.producer_memory()).unzip();
+        partitions.iter().map(|it| it.ask_log(|log| log.producer_state().memory())).unzip();
     let (coordinators, producers) = (coordinator_bytes(services), bytes.iter().sum::<usize>());
     let anonymous = usage::anonymous_bytes().map_or(resident, |it| it.min(resident));
     let shortage = shortage(budget.bytes(), resident, anonymous, (coordinators + producers) as u64);

@@ -5,7 +5,7 @@ use crate::limits::{
     REPLICA_CATCH_UP_BYTES_MAX, REPLICA_PARTITION_BYTES_MAX, REPLICA_PIPELINE_DEPTH,
 };
 use crate::partition::pipeline::is_pipelined;
-use crate::partition::waiters::SessionGuard;
+use crate::partition::waiters::WatchGuard;
 use crate::partition::{
     Partition, ReplicaAnswer, ReplicaFetch, ReplicaRecords, Table, next_offset,
 };
@@ -34,7 +34,7 @@ struct Held {
     /// Where the next records begin, once the follower has acknowledged it. From then on, the follower
     /// takes only records that continue its log, so they can be sent ahead.
     cursor: Option<Offset>,
-    _guard: SessionGuard,
+    _guard: WatchGuard,
 }
 
 impl Held {

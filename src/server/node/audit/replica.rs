@@ -15,7 +15,7 @@ impl Auditor {
             Call::Open => {
                 // First, so that the position covers everything that the cleaner has done.
                 self.sessions.open(id)?;
-                partition?.audit_position(id.leader_epoch).map(Response::Opened)
+                partition?.audit(id.leader_epoch).position().map(Response::Opened)
             }
             Call::Step(step) => self.step(&*partition?, id, step),
             Call::Inspect(step) => self.inspect(&*partition?, id, step),
@@ -31,11 +31,11 @@ impl Auditor {
     fn step(&self, partition: &Partition, id: AuditId, step: Step) -> Answer {
         let Step { method, from, upto, committed, bytes_per_second } = step;
         self.sessions.renew(id)?;
-        let position = partition.audit_position(id.leader_epoch)?;
+        let position = partition.audit(id.leader_epoch).position()?;
         if position.high_watermark < committed {
             return Err(Obstacle::Busy("has not committed its latest records".to_owned()));
         }
-        let read = |from, bytes_max| partition.audit_read(id.leader_epoch, from, upto, bytes_max);
+        let read = |from, bytes_max| partition.audit(id.leader_epoch).read(from, upto, bytes_max);
         let (digest, bytes, cost) = match method {
             Method::Batches => {
                 let (digest, bytes) = digest::of_batches(&read, from..upto)?;
@@ -69,7 +69,7 @@ impl Auditor {
     fn inspect(&self, partition: &Partition, id: AuditId, step: Step) -> Answer {
         self.sessions.renew(id)?;
         let read =
-            |from, bytes_max| partition.audit_read(id.leader_epoch, from, step.upto, bytes_max);
+            |from, bytes_max| partition.audit(id.leader_epoch).read(from, step.upto, bytes_max);
         let (is_compacted, bytes) = digest::shows_compaction(&read, step.from..step.upto)?;
         self.counts.bytes.add(bytes);
         if let Some(rate) = step.bytes_per_second {
@@ -97,7 +97,7 @@ impl Auditor {
             Conclusion::Disputed => drop(self.lock_marks().insert(place, Mark::Disputed)),
             Conclusion::Outvoted => {
                 // Under another leader, the majority may be gone.
-                partition.audit_position(id.leader_epoch)?;
+                partition.audit(id.leader_epoch).position()?;
                 let at_ms = self.reconciler.clock.monotonic_ms();
                 self.lock_marks().insert(place, Mark::Outvoted { at_ms });
                 self.counts.diverged.add_one();

@@ -71,7 +71,7 @@ async fn repair(reconciler: &Arc<Reconciler>, metadata: &metadata::Handle, mut s
             (Arc::clone(reconciler), metadata.clone(), shutdown.clone());
         spawn::blocking("repair", move || {
             for partition in partitions {
-                if partition.needs_repair() && !stopping.has_begun() {
+                if partition.ask_log(|log| log.needs_repair()) && !stopping.has_begun() {
                     repair_one(&reconciler, &metadata, &partition, &stopping);
                 }
             }

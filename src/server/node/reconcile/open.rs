@@ -175,7 +175,8 @@ impl<F: Fetchers> Reconciler<F> {
     /// Takes back the disk space that logs have set aside, if it is needed for records.
     pub(in crate::node) fn release_unused(&self) {
         let all = self.table.all();
-        if self.shared.count_unused(all.iter().map(|it| it.unused_bytes()).sum()) {
+        if self.shared.count_unused(all.iter().map(|it| it.ask_log(|log| log.unused_bytes())).sum())
+        {
             all.iter().for_each(|it| it.release_unused());
         }
     }

@@ -206,7 +206,9 @@ impl Services {
             Late::Contradicted => Refusal::Coordinator(ErrorCode::InvalidTxnState),
             Late::Superseded | Late::Unproven => Refusal::Coordinator(ErrorCode::NotEnoughReplicas),
         })?;
-        partition.append_transactional(batch, Acks::All, &guard).map_err(Refusal::Partition)
+        partition
+            .append_produced(batch.into(), &mut Acks::All, Some(&guard))
+            .map_err(Refusal::Partition)
     }
 
     /// The steps of DeleteRecords up to its decision. Returns the new log start, and what to

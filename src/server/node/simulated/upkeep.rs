@@ -97,7 +97,7 @@ impl Upkeep {
         if partition.compaction_due()?.is_none() {
             return Ok(None);
         }
-        partition.compact_with(keys_bytes_max, history::expiry(&self.image, partition), pace)
+        partition.compact_below(None, keys_bytes_max, history::expiry(&self.image, partition), pace)
     }
 
     /// Lists the quarantine, and syncs `durable-offsets`.

@@ -205,7 +205,7 @@ impl Reader<'_> {
                 Ok(partition) => partition,
                 Err(code) => return self.failed(image, key, &name, code),
             };
-        let seen = partition.change_count();
+        let seen = partition.changes.count();
         if room.loading >= room.left.max(limits::remote::FETCH_LOADING_BYTES_MIN)
             && partition.missing_bytes(request.offset).is_some()
         {

@@ -71,7 +71,9 @@ impl Parts {
 
 impl Drop for Parts {
     fn drop(&mut self) {
-        self.holder.iter().for_each(|partition| partition.charge_tail(self.unstored_bytes));
+        self.holder
+            .iter()
+            .for_each(|it| it.ask_log(|log| log.home().charge_tail(self.unstored_bytes)));
     }
 }
 
