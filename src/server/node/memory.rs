@@ -93,13 +93,8 @@ fn shortage(budget: u64, resident: u64, anonymous: u64, stored: u64) -> Shortage
 }
 
 fn producer_bytes(services: &Services) -> usize {
-    services
-        .reconciler
-        .table
-        .all()
-        .iter()
-        .map(|it| it.ask_log(|log| log.producer_state().memory()).1)
-        .sum()
+    let partitions = services.reconciler.table.all();
+    partitions.iter().map(|it| it.ask_log(|log| log.producer_state().memory()).1).sum()
 }
 
 fn coordinator_bytes(services: &Services) -> usize {

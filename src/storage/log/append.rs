@@ -182,11 +182,8 @@ impl Log {
     /// # Errors
     /// [`AppendError::DiskFull`].
     pub fn check_room(&self, origin: Origin) -> Result<(), AppendError> {
-        self.dir
-            .shared
-            .space
-            .admit(limits::SMALL_BATCH_BYTES, origin)
-            .map_err(AppendError::DiskFull)
+        let admitted = self.dir.shared.space.admit(limits::SMALL_BATCH_BYTES, origin);
+        admitted.map_err(AppendError::DiskFull)
     }
 
     fn check_open(&self) -> Result<(), AppendError> {
@@ -302,9 +299,8 @@ impl Log {
             }
         }
         let offsets = run.iter().map(|it| (it.header.base_offset, it.header.last_offset()));
-        self.dir
-            .require_order(self.segments.admit(offsets, bytes.len() as u64))
-            .map_err(|error| AppendError::Failed(error.to_string()))?;
+        let admitted = self.segments.admit(offsets, bytes.len() as u64);
+        self.dir.require_order(admitted).map_err(|error| AppendError::Failed(error.to_string()))?;
         self.store(bytes, route).map_err(|error| self.refused("appending", error))?;
         self.unsynced.note_append(bytes.len());
         let interval = u64::from(self.config.index_interval_bytes);
@@ -401,9 +397,8 @@ impl Log {
 
     /// Seals the segment that is written to, and begins the next at `base`.
     pub(super) fn roll(&mut self, base: Offset) -> io::Result<()> {
-        self.dir
-            .require_order(self.segments.check_place(self.segments.len(), base))
-            .map_err(io::Error::other)?;
+        let place = self.segments.len();
+        self.dir.require_order(self.segments.check_place(place, base)).map_err(io::Error::other)?;
         // Opened first: once the next segment exists, sealing must not fail for lack of a descriptor.
         if let Some(old) = self.segments.back() {
             old.files.log_for_writing()?;
@@ -415,9 +410,7 @@ impl Log {
             let files = old.finish()?;
             self.unsynced.note_files(files);
         }
-        self.dir
-            .require_order(self.segments.insert(self.segments.len(), next))
-            .map_err(io::Error::other)?;
+        self.dir.require_order(self.segments.insert(place, next)).map_err(io::Error::other)?;
         // A hint, guarded by a checksum: without it the next open reads more.
         if let Err(error) = self.derived().write_snapshot() {
             purlin_base::warn!(%error, dir = %self.dir.display(), "no producer snapshot was written");

@@ -220,7 +220,7 @@ impl Log {
         self.producers.active()
     }
 
-    /// The epochs for [`Walker::in_epochs`]. A sole replica has no other history, and keeps all.
+    /// The epochs for `Walker::in_epochs`. A sole replica has no other history, and keeps all.
     pub(super) fn required_epochs(&self) -> Vec<(LeaderEpoch, Offset)> {
         if self.dir.has_peers { self.epochs_with_records() } else { Vec::new() }
     }

@@ -60,6 +60,11 @@ impl LogDir {
         self.shared.read_derived(&*self.disk, path)
     }
 
+    /// The file may be gone already.
+    pub(super) fn remove(&self, base: Offset, kind: FileKind) -> Result<(), Error> {
+        remove(&*self.disk, &path_of(self, base, kind))
+    }
+
     /// The offsets of the producer snapshots that are there, in order.
     pub(super) fn snapshot_offsets(&self) -> Result<Vec<Offset>, Error> {
         let names = self.disk.list(self).map_err(Error::io(self))?;
@@ -74,7 +79,7 @@ impl LogDir {
     pub(super) fn remove_snapshots(&self, chosen: impl Fn(Offset) -> bool) -> Result<(), Error> {
         for offset in self.snapshot_offsets()? {
             if chosen(offset) {
-                remove(&*self.disk, &path_of(self, offset, FileKind::Snapshot))?;
+                self.remove(offset, FileKind::Snapshot)?;
             }
         }
         Ok(())

@@ -68,8 +68,7 @@ impl Editor<'_> {
 
     pub(super) fn insert_segment(&mut self, place: usize, base: Offset) -> Result<(), Error> {
         self.dir.require_order(self.segments.check_place(place, base))?;
-        let segment = Segment::create(self.dir, base);
-        let segment = segment.map_err(Error::io(self.dir))?;
+        let segment = Segment::create(self.dir, base).map_err(Error::io(self.dir))?;
         self.unsynced.note_names();
         self.dir.require_order(self.segments.insert(place, segment))
     }

@@ -158,11 +158,8 @@ impl OpenFiles {
 /// # Errors
 /// [`Error::Malformed`] when it is too large, and those of the disk.
 pub fn read_small(disk: &dyn Disk, path: &Path) -> Result<Option<Vec<u8>>, Error> {
-    let file = match disk.open(path, OpenMode::Read) {
-        Ok(file) => file,
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-        Err(error) => return Err(Error::io(path)(error)),
-    };
+    let opened = unless_missing(disk.open(path, OpenMode::Read).map(Some));
+    let Some(file) = opened.map_err(Error::io(path))? else { return Ok(None) };
     let length = file.len().map_err(Error::io(path))?;
     if length > limits::SMALL_FILE_BYTES_MAX {
         return Err(Error::Malformed {
@@ -170,10 +167,15 @@ pub fn read_small(disk: &dyn Disk, path: &Path) -> Result<Option<Vec<u8>>, Error
             what: format!("{length} bytes are too many"),
         });
     }
+    read_start(&*file, length).map(Some).map_err(Error::io(path))
+}
+
+/// The first `length` bytes, or fewer where the file ends.
+pub(super) fn read_start(file: &dyn DiskFile, length: u64) -> io::Result<Vec<u8>> {
     let mut bytes = vec![0; usize::try_from(length).unwrap_or(0)];
-    let read = file.read_at(&mut bytes, 0).map_err(Error::io(path))?;
+    let read = file.read_at(&mut bytes, 0)?;
     bytes.truncate(read);
-    Ok(Some(bytes))
+    Ok(bytes)
 }
 
 /// Copies bytes to a position of `to`, and returns their count: fewer if `from` is too short.
@@ -216,9 +218,14 @@ pub fn replace_small(disk: &dyn Disk, path: &Path, bytes: &[u8]) -> io::Result<(
 
 /// Removes a file that may be gone already.
 pub(super) fn remove(disk: &dyn Disk, path: &Path) -> Result<(), Error> {
-    match disk.remove_file(path) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(Error::io(path)(error)),
-        _ => Ok(()),
+    unless_missing(disk.remove_file(path)).map_err(Error::io(path))
+}
+
+/// The default in place of the error for a missing file or directory.
+pub(super) fn unless_missing<T: Default>(result: io::Result<T>) -> io::Result<T> {
+    match result {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(T::default()),
+        other => other,
     }
 }
 

@@ -7,7 +7,6 @@ use super::error::Error;
 use super::files;
 use crate::types::Offset;
 use crate::types::version::Feature;
-use std::io;
 
 /// An empty file: the log's contents are wrong, although their checksums may be right.
 const COPY_AFRESH: &str = "copy-afresh";
@@ -57,11 +56,8 @@ impl LogDir {
     /// Removes the mark once the contents are gone. One that stays only makes a later repair copy
     /// more than it needs to.
     pub fn forget_fresh_copy(&self) {
-        match self.disk.remove_file(&self.join(COPY_AFRESH)) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => {
-                purlin_base::warn!(dir = %self.display(), %error, "cannot remove {COPY_AFRESH}");
-            }
-            _ => {}
+        if let Err(error) = files::unless_missing(self.disk.remove_file(&self.join(COPY_AFRESH))) {
+            purlin_base::warn!(dir = %self.display(), %error, "cannot remove {COPY_AFRESH}");
         }
     }
 }

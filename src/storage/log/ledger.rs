@@ -16,7 +16,6 @@ use super::shared::Shared;
 use crate::env::disk::Disk;
 use crate::types::Offset;
 use std::collections::BTreeMap;
-use std::io;
 use std::ops::Range;
 use std::path::Path;
 
@@ -58,10 +57,9 @@ impl Ledger {
         let (disk, path) = (&*dir.disk, dir.join(FILE));
         let saved = match self.known.encode() {
             Some(text) => files::replace_small(disk, &path, text.as_bytes()),
-            None => match disk.remove_file(&path) {
-                Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
-                _ => disk.sync_dir(dir),
-            },
+            None => {
+                files::unless_missing(disk.remove_file(&path)).and_then(|()| disk.sync_dir(dir))
+            }
         };
         match saved {
             Ok(()) => self.saved = self.known.clone(),

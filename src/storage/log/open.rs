@@ -11,7 +11,7 @@ use super::dir::LogDir;
 use super::durable::{Durable, Key, key_of};
 use super::epochs::Epochs;
 use super::error::Error;
-use super::files::{FileKind, parse_name};
+use super::files::{FileKind, parse_name, unless_missing};
 use super::ledger::Ledger;
 use super::producers::Producers;
 use super::quarantine::Reason;
@@ -44,10 +44,7 @@ pub(super) struct Listing {
 impl Listing {
     /// A missing directory is empty.
     pub(super) fn read(disk: &dyn Disk, dir: &Path) -> Result<Self, Error> {
-        let entries = match disk.list(dir) {
-            Err(error) if error.kind() == std::io::ErrorKind::NotFound => Vec::new(),
-            listed => listed.map_err(Error::io(dir))?,
-        };
+        let entries = unless_missing(disk.list(dir)).map_err(Error::io(dir))?;
         let names =
             entries.into_iter().filter(|entry| !entry.is_dir).map(|entry| entry.name).collect();
         let mut listing = Self { names, bases: Vec::new() };
@@ -89,10 +86,7 @@ pub(super) fn is_set_aside(disk: &dyn Disk, logs_dir: &Path, key: Key) -> Result
     let mark = format!(".{topic_id}");
     // A long name is shortened, and loses its partition number.
     let is_its = |name: &str| TopicPartition::parse(name).is_none_or(|one| one.partition == index);
-    let names = match disk.list(logs_dir) {
-        Err(error) if error.kind() == std::io::ErrorKind::NotFound => Vec::new(),
-        listed => listed.map_err(Error::io(logs_dir))?,
-    };
+    let names = unless_missing(disk.list(logs_dir)).map_err(Error::io(logs_dir))?;
     Ok(names.iter().any(|entry| entry.name.split_once(&mark).is_some_and(|(name, _)| is_its(name))))
 }
 
@@ -278,11 +272,9 @@ impl Recovery {
         }
         let now = self.log.dir.clock.now();
         let interval = u64::from(self.log.config.index_interval_bytes);
-        for base in bases {
+        for (place, base) in bases.into_iter().enumerate() {
             let segment = Segment::existing(&self.log.dir, base, now)?;
-            self.log
-                .dir
-                .require_order(self.log.segments.insert(self.log.segments.len(), segment))?;
+            self.log.dir.require_order(self.log.segments.insert(place, segment))?;
         }
         for segment in self.log.segments.iter_mut() {
             let has = |kind| names.contains(&index_name(segment.base(), kind));

@@ -8,7 +8,7 @@ use super::append::is_full;
 use super::core::Log;
 use super::dir::LogDir;
 use super::error::Error;
-use super::files::{FileKind, copy_range, parse_name};
+use super::files::{FileKind, copy_range, parse_name, unless_missing};
 use super::room::is_room;
 use super::segment_files::SegmentFiles;
 use super::segments::Segments;
@@ -342,9 +342,7 @@ impl Quarantine {
                     .open(&files[at - 1].path, OpenMode::Write)
                     .and_then(|file| file.set_len(0))
             };
-            if evicted.as_ref().is_err_and(|error| error.kind() != io::ErrorKind::NotFound) {
-                evicted?;
-            }
+            unless_missing(evicted)?;
         }
         Ok((files.len() < QUARANTINE_FILES_MAX).then_some(self.bytes_max.saturating_sub(used)))
     }

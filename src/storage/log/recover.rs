@@ -69,11 +69,8 @@ impl Recovery {
         for place in leftovers.into_iter().rev() {
             let segment = &self.log.segments[place];
             let offsets = segment.base()..segment.base();
-            self.log.dir.quarantine(
-                offsets,
-                Reason::Suspect,
-                &[(&segment.files, 0..segment.size)],
-            )?;
+            let whole = (&*segment.files, 0..segment.size);
+            self.log.dir.quarantine(offsets, Reason::Suspect, &[whole])?;
             self.log.segments.delete(place)?;
         }
         self.carry_out(&plan)?;

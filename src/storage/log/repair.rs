@@ -159,9 +159,8 @@ impl Log {
     fn repair_job(&self, place: usize, hole: Hole) -> Result<RepairJob, Error> {
         let (source, extent) =
             (Arc::clone(&self.segments[place].files), self.segments.extent(place));
-        if self.dir.disk.space(&self.dir).map_err(Error::io(&self.dir))?.available_bytes
-            < extent.size
-        {
+        let disk = Arc::clone(&self.dir.disk);
+        if disk.space(&self.dir).map_err(Error::io(&self.dir))?.available_bytes < extent.size {
             return Err(Error::io(&self.dir)(io::ErrorKind::StorageFull.into()));
         }
         let path = self.dir.join(format!("repair-{}.tmp", self.dir.shared.next_segment_id()));
@@ -169,12 +168,8 @@ impl Log {
         // Before the first known epoch, that epoch stands in, as it does at the log start.
         let known = self.epochs.first_start().map_or(from, |first| first.max(from));
         Ok(RepairJob {
-            output: self
-                .dir
-                .disk
-                .open(&path, OpenMode::CreateOrTruncate)
-                .map_err(Error::io(&path))?,
-            disk: Arc::clone(&self.dir.disk),
+            output: disk.open(&path, OpenMode::CreateOrTruncate).map_err(Error::io(&path))?,
+            disk,
             source,
             extent,
             moves: self.moves.watch(),
@@ -305,7 +300,6 @@ impl Editor<'_> {
         // The peer may have compacted aborted records away, and the rebuilt index then forgets them.
         self.tail.drop_before(upto);
         self.unsynced.note_names();
-        let synced = self.dir.sync();
-        self.dir.or_fail(synced)
+        self.dir.or_fail(self.dir.sync())
     }
 }

@@ -116,7 +116,7 @@ impl Log {
 }
 
 /// Finds the log start that a limit asks for: at least the present one, and never above the high
-/// watermark. It changes nothing.
+/// watermark. It deletes nothing.
 #[derive(Debug)]
 pub struct Retainer<'a> {
     segments: &'a Segments,

@@ -239,10 +239,8 @@ impl Log {
     ) -> Result<(), Error> {
         let segment = &self.segments[place];
         if let Some(NewGapIndex { path, written: Some(Ok(true)), .. }) = &job.gap_index {
-            self.dir
-                .disk
-                .rename(path, &segment.files.path(FileKind::GapIndex))
-                .map_err(Error::io(path))?;
+            let index = segment.files.path(FileKind::GapIndex);
+            self.dir.disk.rename(path, &index).map_err(Error::io(path))?;
             segment.files.forget_cached();
             segment.files.set_has_gap_index(true);
             self.dir.sync()?;

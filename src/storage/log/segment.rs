@@ -149,13 +149,13 @@ impl Segment {
         segment.has_txn_index = written.has_txn_index;
         segment.txn_crc = written.txn_crc;
         segment.files.set_has_gap_index(written.has_gap_index);
-        if let Some(max) = written.indexed.max {
-            segment.max = OnceLock::from(max);
-        }
-        if let Some(first) = written.indexed.first_timestamp {
-            segment.first_timestamp = OnceLock::from(first);
-        }
+        segment.set_timestamps(&written.indexed);
         segment
+    }
+
+    fn set_timestamps(&mut self, found: &Indexed) {
+        self.max = found.max.map(OnceLock::from).unwrap_or_default();
+        self.first_timestamp = found.first_timestamp.map(OnceLock::from).unwrap_or_default();
     }
 
     pub(super) fn base(&self) -> Offset {
@@ -241,14 +241,7 @@ impl Segment {
         self.positions.replace(&self.files, &found.positions)?;
         self.times.replace(&self.files, &found.times)?;
         self.bytes_since_entry = found.since_entry;
-        self.max = OnceLock::new();
-        if let Some(max) = found.max {
-            self.max = OnceLock::from(max);
-        }
-        self.first_timestamp = OnceLock::new();
-        if let Some(first) = found.first_timestamp {
-            self.first_timestamp = OnceLock::from(first);
-        }
+        self.set_timestamps(&found);
         self.files.suspect.store(false, Ordering::Relaxed);
         Ok(())
     }

@@ -1,7 +1,7 @@
 //! The files of one segment, opened on use. Shared between the log and the reads under way.
 
 use super::dir::LogDir;
-use super::files::{FileKind, path_of};
+use super::files::{FileKind, path_of, unless_missing};
 use super::page_window::{Access, Readers, Span};
 use super::shared::Shared;
 use super::stage::StagedFile;
@@ -97,9 +97,7 @@ impl SegmentFiles {
     pub(super) fn log(&self) -> io::Result<Arc<dyn DiskFile>> {
         self.bad_blocks.around_opened(match self.pinned() {
             Some(file) => Ok(file),
-            None => self.shared.open_files.get((self.id, FileKind::Log), || {
-                self.disk.open(&self.path(FileKind::Log), OpenMode::Read)
-            }),
+            None => self.cached(FileKind::Log, OpenMode::Read),
         })
     }
 
@@ -185,26 +183,24 @@ impl SegmentFiles {
         *self.pinned.lock() = None;
     }
 
+    fn cached(&self, kind: FileKind, mode: OpenMode) -> io::Result<Arc<dyn DiskFile>> {
+        self.shared.open_files.get((self.id, kind), || self.disk.open(&self.path(kind), mode))
+    }
+
     /// An index file, for reading.
     pub(super) fn index(&self, kind: FileKind) -> io::Result<Arc<dyn DiskFile>> {
-        self.shared
-            .open_files
-            .get((self.id, kind), || self.disk.open(&self.path(kind), OpenMode::Write))
+        self.cached(kind, OpenMode::Write)
     }
 
     /// An index file, for writing; made if it is not there.
     pub(super) fn index_for_writing(&self, kind: FileKind) -> io::Result<Arc<dyn DiskFile>> {
-        self.shared
-            .open_files
-            .get((self.id, kind), || self.disk.open(&self.path(kind), OpenMode::CreateOrWrite))
+        self.cached(kind, OpenMode::CreateOrWrite)
     }
 
     /// An empty index file in place of the old one, which may have been deleted while it was open.
     pub(super) fn recreate_index(&self, kind: FileKind) -> io::Result<Arc<dyn DiskFile>> {
         self.shared.open_files.forget(self.id);
-        self.shared
-            .open_files
-            .get((self.id, kind), || self.disk.open(&self.path(kind), OpenMode::CreateOrTruncate))
+        self.cached(kind, OpenMode::CreateOrTruncate)
     }
 
     pub(super) fn has_gap_index(&self) -> bool {
@@ -265,19 +261,12 @@ impl SegmentFiles {
         // If it cannot be kept open, its room is freed at once.
         let _ = self.log_for_writing();
         self.is_leaving.store(true, Ordering::Release);
-        match self.disk.remove_file(&self.path(FileKind::Log)) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-            _ => {}
-        }
+        unless_missing(self.disk.remove_file(&self.path(FileKind::Log)))?;
         self.disk.sync_dir(&self.dir)?;
         // Not before: what a power cut can bring back must be whole.
         self.is_removed.store(true, Ordering::Relaxed);
         for kind in FileKind::ALL.into_iter().filter(|kind| *kind != FileKind::Log) {
-            match self.disk.remove_file(&self.path(kind)) {
-                Ok(()) => {}
-                Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-                Err(error) => return Err(error),
-            }
+            unless_missing(self.disk.remove_file(&self.path(kind)))?;
         }
         Ok(())
     }

@@ -25,7 +25,7 @@ pub struct Segments {
     flushed: Offset,
 }
 
-/// A violated invariant, for `Log::require_order`.
+/// A violated invariant, for `LogDir::require_order`.
 #[derive(Debug)]
 pub(super) struct Disorder(pub(super) String);
 

@@ -12,7 +12,7 @@
 use super::checkpoint::{encode_rows, parse_rows};
 use super::config::AbortedTransaction;
 use super::error::{Error, is_shortage};
-use super::files::{FileKind, replace_small};
+use super::files::{FileKind, read_start, replace_small};
 use super::open::Recovery;
 use super::rebuild::Derived;
 use super::recover::unless_full;
@@ -23,6 +23,7 @@ use crate::env::disk::{DiskFile, OpenMode};
 use crate::types::mutant::Planted;
 use crate::types::version::Feature;
 use crate::types::{Offset, ProducerId};
+use bytes::Buf as _;
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
@@ -43,25 +44,24 @@ pub(super) fn encode(entry: &AbortedTransaction) -> [u8; ENTRY_BYTES] {
     bytes
 }
 
+/// The fields of a whole entry, unchecked.
+pub(super) fn decode(row: &[u8]) -> AbortedTransaction {
+    let mut fields = &row[2..];
+    let producer_id = ProducerId(fields.get_i64());
+    let [first_offset, last_offset, last_stable_offset] =
+        [(); 3].map(|()| Offset(fields.get_i64()));
+    AbortedTransaction { producer_id, first_offset, last_offset, last_stable_offset }
+}
+
 /// Reads a file's bytes. `None` when they cannot be an index of a segment that begins at `base`.
 pub(super) fn decode_all(bytes: &[u8], base: Offset) -> Option<Vec<AbortedTransaction>> {
     let (rows, rest) = bytes.as_chunks::<ENTRY_BYTES>();
     if !rest.is_empty() {
         return None;
     }
-    let number = |row: &[u8; ENTRY_BYTES], at: usize| {
-        let mut field = [0; 8];
-        field.copy_from_slice(&row[at..at + 8]);
-        i64::from_be_bytes(field)
-    };
     let mut entries: Vec<AbortedTransaction> = Vec::with_capacity(rows.len());
     for row in rows {
-        let entry = AbortedTransaction {
-            producer_id: ProducerId(number(row, 2)),
-            first_offset: Offset(number(row, 10)),
-            last_offset: Offset(number(row, 18)),
-            last_stable_offset: Offset(number(row, 26)),
-        };
+        let entry = decode(row);
         let ordered = entry.first_offset <= entry.last_offset
             && entry.last_offset >= base
             && entry.producer_id.0 >= 0
@@ -77,9 +77,7 @@ pub(super) fn decode_all(bytes: &[u8], base: Offset) -> Option<Vec<AbortedTransa
 /// All entries of a segment; `None` when they are damaged.
 fn read(files: &SegmentFiles) -> io::Result<Option<Vec<AbortedTransaction>>> {
     let file = files.index(FileKind::TxnIndex)?;
-    let mut bytes = vec![0; usize::try_from(file.len()?).unwrap_or(0)];
-    let read = file.read_at(&mut bytes, 0)?;
-    Ok(decode_all(&bytes[..read], files.base))
+    Ok(decode_all(&read_start(&*file, file.len()?)?, files.base))
 }
 
 /// The entries in a segment's file, unchecked; `None` when they are malformed or unreadable.
@@ -281,10 +279,8 @@ impl Recovery {
             let path = self.log.dir.join(CHECKSUMS_FILE);
             let owed =
                 encode_rows([format!("{} {OWED} 0", self.log.segments[0].base())].into_iter());
-            unless_full(
-                replace_small(&*self.log.dir.disk, &path, owed.as_bytes())
-                    .map_err(Error::io(&path)),
-            )?;
+            let written = replace_small(&*self.log.dir.disk, &path, owed.as_bytes());
+            unless_full(written.map_err(Error::io(&path)))?;
             return Ok(Some(0));
         };
         let needs_rows = self.log.dir.supports(Feature::Transactions);
@@ -305,11 +301,8 @@ impl Recovery {
     }
 
     pub(super) fn has_txn_checksums(&self) -> Result<bool, Error> {
-        self.log
-            .dir
-            .disk
-            .exists(&self.log.dir.join(CHECKSUMS_FILE))
-            .map_err(Error::io(&self.log.dir))
+        let dir = &self.log.dir;
+        dir.disk.exists(&dir.join(CHECKSUMS_FILE)).map_err(Error::io(dir))
     }
 
     /// For a log that was opened without checksums. If it has markers, its indexes may have been

@@ -2,6 +2,7 @@
 //!
 //! The job replays from the nearest producer snapshot with producer state of its own, so the log's
 //! stays as it is. Only the batches that were appended meanwhile are read under the log's lock.
+
 use super::config::AbortedTransaction;
 use super::core::Log;
 use super::error::Error;

@@ -6,7 +6,7 @@ use crate::env::disk::{DiskFile, OpenMode};
 use crate::limits::{COMPACT_SEGMENTS_MERGED_MAX, COMPACT_SYNC_BYTES, COMPACT_WRITE_BYTES};
 use crate::log::config::AbortedTransaction;
 use crate::log::error::Error;
-use crate::log::files::{FileKind, path_of};
+use crate::log::files::{FileKind, path_of, unless_missing};
 use crate::log::index::Entry;
 use crate::log::segment::Indexed;
 use crate::log::{gap_index, txn_index};
@@ -223,11 +223,8 @@ impl<'a> Output<'a> {
 pub(super) fn discard(plan: &Plan, base: Offset) {
     for kind in FileKind::ALL {
         let path = cleaned_path(&plan.dir, base, kind);
-        match plan.disk.remove_file(&path) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => {
-                purlin_base::debug!(path = %path.display(), %error, "a temporary file stays for now");
-            }
-            _ => {}
+        if let Err(error) = unless_missing(plan.disk.remove_file(&path)) {
+            purlin_base::debug!(path = %path.display(), %error, "a temporary file stays for now");
         }
     }
 }

@@ -71,11 +71,7 @@ impl Editor<'_> {
         // The batches first: if that fails, all is as it was.
         rename(FileKind::Log)?;
         let rename_or_remove = |kind, exists| {
-            if exists {
-                rename(kind)
-            } else {
-                remove(&*self.dir.disk, &path_of(self.dir, base, kind))
-            }
+            if exists { rename(kind) } else { self.dir.remove(base, kind) }
         };
         let aborted = rename_or_remove(FileKind::TxnIndex, finished.has_txn_index);
         let gaps = match finished.has_gap_index || first.files.has_gap_index() {
@@ -144,7 +140,7 @@ impl Editor<'_> {
             self.dir.sync()?;
             for base in &replaced.covered {
                 for kind in FileKind::ALL {
-                    remove(&*self.dir.disk, &path_of(self.dir, *base, kind))?;
+                    self.dir.remove(*base, kind)?;
                 }
             }
             if replaced.covered.is_empty() { Ok(()) } else { self.dir.sync() }

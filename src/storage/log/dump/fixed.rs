@@ -4,9 +4,11 @@ use super::{Entry, ProducerEntry, problem};
 use crate::env::disk::DiskFile;
 use crate::limits;
 use crate::log::error::Error;
+use crate::log::files::read_start;
 use crate::log::index::{Entry as _, PositionEntry, TimeEntry};
-use crate::log::txn_index;
+use crate::log::{AbortedTransaction, txn_index};
 use crate::types::{Offset, ProducerEpoch, ProducerId, Sequence, TimestampMs};
+use bytes::Buf as _;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -109,13 +111,9 @@ pub(super) fn aborted(
     base: Offset,
 ) -> impl Iterator<Item = Result<Entry, Error>> {
     Rows::new(file, path, txn_index::ENTRY_BYTES, move |bytes, before: Option<Offset>| {
-        let last_offset = Offset(number(bytes, 18));
-        let shown = Entry::Aborted {
-            producer_id: ProducerId(number(bytes, 2)),
-            first_offset: Offset(number(bytes, 10)),
-            last_offset,
-            last_stable_offset: Offset(number(bytes, 26)),
-        };
+        let AbortedTransaction { producer_id, first_offset, last_offset, last_stable_offset } =
+            txn_index::decode(bytes);
+        let shown = Entry::Aborted { producer_id, first_offset, last_offset, last_stable_offset };
         let complaint = if bytes[..2] != [0, 0] {
             Some("the entry's version is not 0")
         } else if last_offset < base || before.is_some_and(|before| before >= last_offset) {
@@ -127,13 +125,6 @@ pub(super) fn aborted(
     })
 }
 
-/// The eight bytes at `at`, which every caller's entry has.
-fn number(bytes: &[u8], at: usize) -> i64 {
-    let mut field = [0; 8];
-    field.copy_from_slice(&bytes[at..at + 8]);
-    i64::from_be_bytes(field)
-}
-
 /// Version, checksum and count, then rows of this many bytes (see `producers::snapshot`).
 const SNAPSHOT_HEAD_BYTES: usize = 10;
 const SNAPSHOT_ROW_BYTES: usize = 46;
@@ -143,10 +134,7 @@ pub(super) fn producers(file: &dyn DiskFile, path: &Path) -> Result<Vec<Entry>, 
     if length > limits::DUMP_SMALL_FILE_BYTES_MAX {
         return Ok(vec![problem(0, format!("{length} bytes are too many for a snapshot"))]);
     }
-    // The bound was checked above.
-    let mut bytes = vec![0; length as usize];
-    let read = file.read_at(&mut bytes, 0).map_err(Error::io(path))?;
-    bytes.truncate(read);
+    let bytes = read_start(file, length).map_err(Error::io(path))?;
     let Some((head, rows)) = bytes.split_at_checked(SNAPSHOT_HEAD_BYTES) else {
         return Ok(vec![problem(0, "the file is shorter than its head")]);
     };
@@ -165,16 +153,16 @@ pub(super) fn producers(file: &dyn DiskFile, path: &Path) -> Result<Vec<Entry>, 
         entries.push(problem(6, what));
     }
     for row in rows {
-        let four = |at: usize| i32::from_be_bytes([row[at], row[at + 1], row[at + 2], row[at + 3]]);
+        let mut row = row.as_slice();
         entries.push(Entry::Producer(ProducerEntry {
-            producer_id: ProducerId(number(row, 0)),
-            producer_epoch: ProducerEpoch(i16::from_be_bytes([row[8], row[9]])),
-            last_sequence: Sequence(four(10)),
-            last_offset: Offset(number(row, 14)),
-            offset_delta: four(22),
-            timestamp: TimestampMs(number(row, 26)),
-            coordinator_epoch: four(34),
-            transaction_first_offset: Offset(number(row, 38)),
+            producer_id: ProducerId(row.get_i64()),
+            producer_epoch: ProducerEpoch(row.get_i16()),
+            last_sequence: Sequence(row.get_i32()),
+            last_offset: Offset(row.get_i64()),
+            offset_delta: row.get_i32(),
+            timestamp: TimestampMs(row.get_i64()),
+            coordinator_epoch: row.get_i32(),
+            transaction_first_offset: Offset(row.get_i64()),
         }));
     }
     Ok(entries)

@@ -4,6 +4,7 @@ use super::{Entry, problem};
 use crate::env::disk::DiskFile;
 use crate::limits;
 use crate::log::error::Error;
+use crate::log::files::read_start;
 use crate::types::{LeaderEpoch, Offset};
 use std::path::Path;
 
@@ -13,10 +14,7 @@ fn lines(file: &dyn DiskFile, path: &Path) -> Result<Result<Vec<(u64, String)>, 
     if length > limits::DUMP_SMALL_FILE_BYTES_MAX {
         return Ok(Err(problem(0, format!("{length} bytes are too many for such a file"))));
     }
-    // The bound was checked above.
-    let mut bytes = vec![0; length as usize];
-    let read = file.read_at(&mut bytes, 0).map_err(Error::io(path))?;
-    bytes.truncate(read);
+    let bytes = read_start(file, length).map_err(Error::io(path))?;
     let text = String::from_utf8_lossy(&bytes).into_owned();
     Ok(Ok((1..).zip(text.lines().map(str::to_owned)).collect()))
 }

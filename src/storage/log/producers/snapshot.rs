@@ -11,6 +11,7 @@
 use super::{Producers, Seen};
 use crate::limits::remote::SEED_BATCHES_MAX;
 use crate::types::{Offset, ProducerEpoch, ProducerId, Sequence, TimestampMs};
+use bytes::Buf as _;
 
 const VERSION: i16 = 1;
 const HEAD_BYTES: usize = 6;
@@ -52,12 +53,8 @@ impl Producers {
     pub fn snapshot_below(&self, start: Offset) -> Option<Vec<u8>> {
         let rows = self.iter().flat_map(|(id, producer)| {
             let wanted = producer.void_upto(true)..start;
-            let batches = producer
-                .batches
-                .clone()
-                .into_iter()
-                .filter(move |it| wanted.contains(&it.last_offset));
-            batches.map(move |seen| Row {
+            let batches = producer.batches.clone().into_iter();
+            batches.filter(move |it| wanted.contains(&it.last_offset)).map(move |seen| Row {
                 id,
                 epoch: producer.epoch,
                 coordinator_epoch: -1,
@@ -103,23 +100,17 @@ fn encode_rows(producers: impl Iterator<Item = Row>) -> Vec<u8> {
     bytes
 }
 
-fn take<const N: usize>(rest: &mut &[u8]) -> Option<[u8; N]> {
-    let (field, after) = rest.split_first_chunk::<N>()?;
-    *rest = after;
-    Some(*field)
-}
-
 /// Reads the file's bytes. `None` when they are damaged or of another version.
 pub(in crate::log) fn decode(bytes: &[u8]) -> Option<Vec<Row>> {
     let mut rest = bytes;
-    if i16::from_be_bytes(take(&mut rest)?) != VERSION {
+    if rest.try_get_i16().ok()? != VERSION {
         return None;
     }
-    let crc = u32::from_be_bytes(take(&mut rest)?);
+    let crc = rest.try_get_u32().ok()?;
     if crc32c::crc32c(rest) != crc {
         return None;
     }
-    let count = usize::try_from(i32::from_be_bytes(take(&mut rest)?)).ok()?;
+    let count = usize::try_from(rest.try_get_i32().ok()?).ok()?;
     if rest.len() != count.checked_mul(ROW_BYTES)? {
         return None;
     }
@@ -127,14 +118,14 @@ pub(in crate::log) fn decode(bytes: &[u8]) -> Option<Vec<Row>> {
 }
 
 fn decode_row(rest: &mut &[u8]) -> Option<Row> {
-    let id = ProducerId(i64::from_be_bytes(take(rest)?));
-    let epoch = ProducerEpoch(i16::from_be_bytes(take(rest)?));
-    let last_sequence = i32::from_be_bytes(take(rest)?);
-    let last_offset = Offset(i64::from_be_bytes(take(rest)?));
-    let delta = i32::from_be_bytes(take(rest)?);
-    let timestamp = TimestampMs(i64::from_be_bytes(take(rest)?));
-    let coordinator_epoch = i32::from_be_bytes(take(rest)?);
-    let start = Offset(i64::from_be_bytes(take(rest)?));
+    let id = ProducerId(rest.try_get_i64().ok()?);
+    let epoch = ProducerEpoch(rest.try_get_i16().ok()?);
+    let last_sequence = rest.try_get_i32().ok()?;
+    let last_offset = Offset(rest.try_get_i64().ok()?);
+    let delta = rest.try_get_i32().ok()?;
+    let timestamp = TimestampMs(rest.try_get_i64().ok()?);
+    let coordinator_epoch = rest.try_get_i32().ok()?;
+    let start = Offset(rest.try_get_i64().ok()?);
     let last = (last_offset >= Offset::ZERO).then(|| {
         // Sequences wrap from the largest to 0, and back.
         let first = i64::from(last_sequence) - i64::from(delta);

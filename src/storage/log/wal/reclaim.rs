@@ -7,6 +7,7 @@ use crate::env::spawn;
 use crate::env::sync::Mutex;
 use crate::limits::wal::{WAL_BUSY_INTERVAL_MS, WAL_THREADS};
 use crate::log::error::{Error, is_descriptor_shortage};
+use crate::log::files::unless_missing;
 use crate::types::mutant::Planted;
 use std::io;
 use std::sync::Arc;
@@ -184,9 +185,6 @@ impl Wal {
     }
 
     fn remove(&self, file: File) -> io::Result<()> {
-        match self.disk.remove_file(&self.dir.join(file.id.name())) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-            result => result,
-        }
+        unless_missing(self.disk.remove_file(&self.dir.join(file.id.name())))
     }
 }
