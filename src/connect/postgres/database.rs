@@ -6,6 +6,7 @@ use crate::connect::error::Error;
 use crate::connect::settings::Settings;
 use crate::env;
 use crate::limits::postgres as limits;
+use percent_encoding::percent_decode_str;
 use std::fmt;
 use std::ops::Deref;
 use tokio::task::AbortHandle;
@@ -169,15 +170,10 @@ async fn in_time<T>(
     tokio::time::timeout(limits::CONNECT_TIMEOUT, step).await.map_err(timed_out)?
 }
 
+/// Unlike the library, this rejects a `%` that begins no escape.
 fn percent_decode(text: &str) -> Option<String> {
-    let mut parts = text.split('%');
-    let mut bytes = parts.next()?.as_bytes().to_vec();
-    for part in parts {
-        let (digits, rest) = part.split_at_checked(2)?;
-        bytes.push(u8::from_str_radix(digits, 16).ok()?);
-        bytes.extend_from_slice(rest.as_bytes());
-    }
-    String::from_utf8(bytes).ok()
+    let decoded = percent_decode_str(text).decode_utf8().ok()?;
+    (decoded.len() + 2 * text.matches('%').count() == text.len()).then(|| decoded.into_owned())
 }
 
 /// A SQL connection. Dropping it closes the socket, even during a query.

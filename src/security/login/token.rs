@@ -6,8 +6,8 @@ use crate::env::sync::Mutex;
 use crate::security::tls::Secret;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::Value;
-use std::fmt::Write as _;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -15,6 +15,8 @@ use std::time::{Duration, Instant};
 /// The lifetime assumed if the provider states none.
 const LIFETIME_S_DEFAULT: u64 = 60;
 const LIFETIME_S_MAX: u64 = 86_400;
+
+const RESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
 
 /// A source of tokens.
 #[derive(Debug, Clone)]
@@ -43,7 +45,8 @@ impl ClientCredentials {
         (id, secret): (&str, &str),
         scope: Option<String>,
     ) -> Self {
-        let pair = Secret::new(format!("{}:{}", form_encoded(id), form_encoded(secret)));
+        let [id, secret] = [id, secret].map(|text| utf8_percent_encode(text, RESERVED));
+        let pair = Secret::new(format!("{id}:{secret}"));
         let authorization = Secret::new(format!("Basic {}", STANDARD.encode(pair.expose())));
         Self { url, ca, authorization, scope, cached: Mutex::default() }
     }
@@ -63,18 +66,6 @@ impl ClientCredentials {
         let until = Instant::now() + Duration::from_secs(lifetime_s.min(LIFETIME_S_MAX)) / 2;
         Ok(cached.insert((Secret::new(token), until)).0.clone())
     }
-}
-
-fn form_encoded(text: &str) -> String {
-    let mut encoded = String::new();
-    for byte in text.bytes() {
-        if byte.is_ascii_alphanumeric() || b"-._~".contains(&byte) {
-            encoded.push(char::from(byte));
-        } else {
-            let _ = write!(encoded, "%{byte:02X}");
-        }
-    }
-    encoded
 }
 
 impl TokenSource {
