@@ -105,8 +105,7 @@ impl Loader<'_> {
         let mut request = requests::produce("", id, index, batches, BROKER_TIMEOUT_MS);
         request.unknown_tagged_fields.push(RESTORE_TAG, Bytes::from(self.marker.to_owned()));
         if let Some(attachment) = attachment {
-            let json = serde_json::to_vec(attachment).expect("invariant: plain data encodes");
-            request.unknown_tagged_fields.push(ATTACH_TAG, json.into());
+            request.unknown_tagged_fields.push(ATTACH_TAG, requests::json(attachment));
         }
         let produce = async || {
             let (node, _) = self.session.leader(&self.topic.name, self.index)?;

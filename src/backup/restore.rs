@@ -12,6 +12,7 @@ use super::transactions::warn_unless_atomic;
 use super::verify::{verify_snapshot, warn_of_pending, warn_unless_caught_up};
 use super::{Error, Session, Store, TopicFilter};
 use crate::client::bulk::{Resource, concurrently, described, offset_of};
+use crate::client::requests::none_if;
 use crate::client::{self};
 use crate::env::clock::{Clock as _, SystemClock};
 use crate::protocol::ErrorCode;
@@ -267,14 +268,11 @@ impl<'a> Job<'a> {
         concurrently(plan.survey.missing.iter().map(|topic| {
             let topic = self.marked_topic(topic, plan.brokers);
             session.retrying(Some(&[]), async move || {
-                match session.admin.create_topic(&topic, false).await {
-                    // An earlier attempt may have succeeded. The survey checks the marker.
-                    Err(error) if error.code() != Some(ErrorCode::TopicAlreadyExists) => Err(error),
-                    _ => {
-                        session.meter.advance(1, 0);
-                        Ok(())
-                    }
-                }
+                let created = session.admin.create_topic(&topic, false).await;
+                // An earlier attempt may have succeeded. The survey checks the marker.
+                none_if(ErrorCode::TopicAlreadyExists, created)?;
+                session.meter.advance(1, 0);
+                Ok(())
             })
         }))
         .await?;

@@ -5,11 +5,11 @@ use super::context::ContextFlag;
 use super::context::{Selection, conflict};
 use super::failure::Failure;
 use super::failure::warn;
-use super::output::printable;
+use super::output::{Output, printable};
 use super::progress::note;
 use super::sourced::{Sourced, WithSource};
 use super::strangers;
-use crate::client::{Address, Cluster, ClusterOptions, Error, Security};
+use crate::client::{Address, Admin, Cluster, ClusterOptions, Error, Security};
 use crate::config::KAFKA_ADDRESS_DEFAULT;
 use crate::schema_client::Outside;
 use clap::builder::StringValueParser;
@@ -52,6 +52,25 @@ pub(super) struct Connect {
 struct Loaded {
     settings: ClientSettings,
     selection: Selection,
+}
+
+/// The last flags of a command that asks a cluster and prints the result.
+#[derive(Debug, clap::Args)]
+pub(super) struct ClusterArgs {
+    #[command(flatten)]
+    pub(super) connect: Connect,
+    #[command(flatten)]
+    pub(super) output: Output,
+}
+
+impl ClusterArgs {
+    pub(super) async fn admin(&self) -> Result<Admin, Failure> {
+        self.connect.cluster().await.map(Admin::new)
+    }
+
+    pub(super) async fn admin_to_change(&self) -> Result<Admin, Failure> {
+        self.connect.cluster_to_change().await.map(Admin::new)
+    }
 }
 
 impl Connect {

@@ -113,11 +113,8 @@ impl From<Error> for Failure {
         match error {
             Error::Settings(_) => Self::Usage(error.to_string()),
             Error::UnknownTopic { ref topic, ref known } => {
-                let mut cause = error.to_string();
-                if let Some(near) = nearest(topic, known.iter().map(String::as_str)) {
-                    cause.push_str(&format!("; did you mean '{}'?", printable(near)));
-                }
-                Self::Failed { cause, next }
+                let near = did_you_mean(topic, known.iter().map(String::as_str));
+                Self::Failed { cause: format!("{error}{near}"), next }
             }
             _ => Self::Failed { cause: error.to_string(), next },
         }

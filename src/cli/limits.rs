@@ -1,8 +1,5 @@
 //! The limits that this crate uses.
 
-pub(crate) mod access;
-pub(crate) mod trust;
-
 pub(crate) use purlin_client::limits::CLIENT_RECORD_BYTES_MAX;
 pub(crate) use purlin_records::limits::schema_client;
 pub(crate) use purlin_schema::limits::schema;

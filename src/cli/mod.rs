@@ -157,10 +157,15 @@ pub fn run() -> ExitCode {
             return ExitCode::from(if error.use_stderr() { 2 } else { 0 });
         }
     };
-    if let Err(failure) = development::plant_from_environment().map_err(failure::Failure::Usage) {
+    ExitCode::from(dispatch(parsed).unwrap_or_else(|failure| {
         failure.report();
-        return ExitCode::from(failure.code());
-    }
+        failure.code()
+    }))
+}
+
+/// Runs the command, and returns its exit code.
+fn dispatch(parsed: Purlin) -> Result<u8, failure::Failure> {
+    development::plant_from_environment().map_err(failure::Failure::Usage)?;
     crate::jq::process::allow();
     crate::env::spawn::silence_shutdown_panics();
     logging::start(
@@ -170,10 +175,7 @@ pub fn run() -> ExitCode {
     let result = match parsed.command {
         Command::Node(command) => node::run(command),
         Command::Config(command) => config::run(command),
-        Command::Dev(args) => match dev::run(&args) {
-            Ok(code) => return ExitCode::from(code),
-            Err(failure) => Err(failure),
-        },
+        Command::Dev(args) => return dev::run(&args),
         Command::Context(command) => context::run(command),
         Command::Topic(command) => topic::run(command),
         Command::Partition(command) => partition::run(command),
@@ -190,17 +192,8 @@ pub fn run() -> ExitCode {
         Command::Log(command) => log::run(command),
         Command::Cluster(command) => cluster::run(command),
         Command::Bench(args) => bench::run(&args),
-        Command::Torture(args) => match torture::run(*args) {
-            Ok(code) => return ExitCode::from(code),
-            Err(failure) => Err(failure),
-        },
+        Command::Torture(args) => return torture::run(*args),
         Command::Completion(args) => completion::run(&args),
     };
-    match result {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(failure) => {
-            failure.report();
-            ExitCode::from(failure.code())
-        }
-    }
+    result.map(|()| 0)
 }

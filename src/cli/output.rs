@@ -51,6 +51,20 @@ impl Output {
         if self.format == Format::Table { self.one(&(), |()| text()) } else { self.rows(&[], rows) }
     }
 
+    /// Prints several things: for people, the `text` of each, with an empty line between them.
+    pub(super) fn each<T: Serialize>(
+        &self,
+        things: &[T],
+        text: impl Fn(&T) -> Result<String, Failure>,
+    ) -> Result<(), Failure> {
+        match self.format {
+            Format::Table => {
+                print(&things.iter().map(text).collect::<Result<Vec<_>, _>>()?.join("\n"))
+            }
+            _ => self.rows(&[], things),
+        }
+    }
+
     /// Prints the result of a change: as JSON, or as one line of `text`.
     pub(super) fn done(&self, result: &impl Serialize, text: &str) -> Result<(), Failure> {
         self.one(result, |_| Ok(printable(text) + "\n"))

@@ -34,7 +34,7 @@ pub(super) async fn noting_bucket_waits<T>(work: impl Future<Output = T>) -> T {
 /// Counts records and bytes, and shows them if somebody looks.
 #[derive(Debug)]
 pub(super) struct Progress {
-    bar: Option<ProgressBar>,
+    pub(super) line: StatusLine,
     begun: Instant,
     drawn: Instant,
     pub(super) records: u64,
@@ -44,25 +44,16 @@ pub(super) struct Progress {
 impl Progress {
     /// Shown when `wanted` and stderr is a terminal.
     pub(super) fn new(wanted: bool) -> Self {
-        let shown = wanted && std::io::stderr().is_terminal();
-        let bar = shown.then(|| {
-            let bar = ProgressBar::with_draw_target(None, ProgressDrawTarget::stderr());
-            let plain = ProgressStyle::default_spinner();
-            bar.set_style(ProgressStyle::with_template("{spinner} {msg}").unwrap_or(plain));
-            bar
-        });
+        let line = if wanted { StatusLine::new() } else { StatusLine(None) };
         let now = Instant::now();
-        Self { bar, begun: now, drawn: now, records: 0, bytes: 0 }
+        Self { line, begun: now, drawn: now, records: 0, bytes: 0 }
     }
 
     pub(super) fn add(&mut self, records: u64, bytes: u64) {
         self.records += records;
         self.bytes += bytes;
-        if let Some(bar) = &self.bar
-            && self.drawn.elapsed() >= DRAW_EVERY
-        {
-            bar.set_message(self.text());
-            bar.tick();
+        if self.line.0.is_some() && self.drawn.elapsed() >= DRAW_EVERY {
+            self.line.show(&self.text());
             self.drawn = Instant::now();
         }
     }
@@ -79,21 +70,6 @@ impl Progress {
             bytes_for_people((self.bytes as f64 / seconds) as u64),
         )
     }
-
-    /// Hides the line while `print` writes to the terminal.
-    pub(super) fn suspend<T>(&self, print: impl FnOnce() -> T) -> T {
-        match &self.bar {
-            Some(bar) => bar.suspend(print),
-            None => print(),
-        }
-    }
-
-    /// Takes the line away.
-    pub(super) fn finish(&self) {
-        if let Some(bar) = &self.bar {
-            bar.finish_and_clear();
-        }
-    }
 }
 
 /// One line about work that goes on elsewhere: on a terminal only.
@@ -103,11 +79,16 @@ pub(super) struct StatusLine(Option<ProgressBar>);
 impl StatusLine {
     /// Shown when stderr is a terminal.
     pub(super) fn new() -> Self {
-        Self(Progress::new(true).bar)
+        Self(std::io::stderr().is_terminal().then(|| {
+            let bar = ProgressBar::with_draw_target(None, ProgressDrawTarget::stderr());
+            let plain = ProgressStyle::default_spinner();
+            bar.set_style(ProgressStyle::with_template("{spinner} {msg}").unwrap_or(plain));
+            bar
+        }))
     }
 
     /// Hides the line while `print` writes to the terminal.
-    pub(super) fn suspend(&self, print: impl FnOnce()) {
+    pub(super) fn suspend<T>(&self, print: impl FnOnce() -> T) -> T {
         match &self.0 {
             Some(bar) => bar.suspend(print),
             None => print(),

@@ -1,10 +1,9 @@
 //! `purlin quota …`.
 
-use super::connect::{Connect, block_on};
+use super::connect::{ClusterArgs, block_on};
 use super::failure::Failure;
 use super::output::Output;
 use super::user::user_name;
-use crate::client::Admin;
 use crate::security::access::{Entity, EntityType, Quota, QuotaKind, Rate};
 use serde::Serialize;
 use std::collections::BTreeMap;
@@ -65,9 +64,7 @@ pub(super) struct SetArgs {
     #[command(flatten)]
     entity: EntityFlags,
     #[command(flatten)]
-    connect: Connect,
-    #[command(flatten)]
-    output: Output,
+    cluster: ClusterArgs,
 }
 
 /// Flags of `quota remove`.
@@ -79,9 +76,7 @@ pub(super) struct RemoveArgs {
     #[command(flatten)]
     entity: EntityFlags,
     #[command(flatten)]
-    connect: Connect,
-    #[command(flatten)]
-    output: Output,
+    cluster: ClusterArgs,
 }
 
 /// Flags of `quota list`.
@@ -90,9 +85,7 @@ pub(super) struct ListArgs {
     #[command(flatten)]
     entity: EntityFlags,
     #[command(flatten)]
-    connect: Connect,
-    #[command(flatten)]
-    output: Output,
+    cluster: ClusterArgs,
 }
 
 fn key(text: &str) -> Result<QuotaKind, String> {
@@ -165,16 +158,16 @@ async fn set(args: SetArgs) -> Result<(), Failure> {
     let entity = args.entity.entity()?;
     args.quotas.iter().try_for_each(|(kind, _)| entity.check(*kind)).map_err(Failure::Usage)?;
     let values = args.quotas.iter().map(|(kind, rate)| (*kind, Some(rate.get()))).collect();
-    let admin = Admin::new(args.connect.cluster().await?);
+    let admin = args.cluster.admin().await?;
     let altered = admin.alter_quotas(&[(entity.clone(), values)]).await;
     altered.map_err(|error| Failure::of_change(error, LOOK))?;
     let quota = |&(kind, rate)| Quota { entity: entity.clone(), kind, rate };
-    print(&args.output, Some("set:"), &args.quotas.iter().map(quota).collect::<Vec<_>>())
+    print(&args.cluster.output, Some("set:"), &args.quotas.iter().map(quota).collect::<Vec<_>>())
 }
 
 async fn remove(args: RemoveArgs) -> Result<(), Failure> {
     let entity = args.entity.entity()?;
-    let admin = Admin::new(args.connect.cluster_to_change().await?);
+    let admin = args.cluster.admin_to_change().await?;
     let mut quotas = admin.quotas().await?;
     quotas
         .retain(|it| it.entity == entity && (args.keys.is_empty() || args.keys.contains(&it.kind)));
@@ -183,15 +176,15 @@ async fn remove(args: RemoveArgs) -> Result<(), Failure> {
     }
     let values = quotas.iter().map(|quota| (quota.kind, None)).collect();
     admin.alter_quotas(&[(entity, values)]).await.map_err(|it| Failure::of_change(it, LOOK))?;
-    print(&args.output, Some("removed:"), &quotas)
+    print(&args.cluster.output, Some("removed:"), &quotas)
 }
 
 async fn list(args: ListArgs) -> Result<(), Failure> {
     let wanted = args.entity.parts().next().map(|_| args.entity.entity()).transpose()?;
-    let mut quotas = Admin::new(args.connect.cluster().await?).quotas().await?;
+    let mut quotas = args.cluster.admin().await?.quotas().await?;
     quotas.retain(|quota| {
         let mut parts = wanted.iter().flat_map(Entity::parts);
         parts.all(|part| quota.entity.parts().any(|own| own == part))
     });
-    print(&args.output, None, &quotas)
+    print(&args.cluster.output, None, &quotas)
 }

@@ -3,8 +3,8 @@
 //! A client uses the first address that responds, so such a list works until that node is down.
 //! Addresses that the cluster advertises are not asked, and silence is no conflict.
 
-use crate::client::connection::{Connection, ConnectionOptions};
-use crate::client::{Address, Cluster, ClusterOptions, Error};
+use crate::client::connection::Connection;
+use crate::client::{Address, Cluster, Error};
 use crate::protocol::ErrorCode;
 use crate::protocol::messages::metadata::MetadataRequest;
 use futures::future::join_all;
@@ -66,9 +66,7 @@ pub(super) async fn find(cluster: &Cluster, within: Duration) -> Option<Stranger
 }
 
 async fn cluster_at(cluster: &Cluster, address: &Address) -> Result<Option<String>, Error> {
-    let ClusterOptions { client_id, connect_timeout_ms, request_timeout_ms, .. } =
-        cluster.options().clone();
-    let options = ConnectionOptions { client_id, connect_timeout_ms, request_timeout_ms };
+    let options = cluster.connection_options();
     let connection = Connection::open_with(address, &options, cluster.security()).await?;
     let request = MetadataRequest { topics: Some(Vec::new()), ..Default::default() };
     Ok(connection.call(&request).await?.cluster_id.as_deref().map(str::to_owned))

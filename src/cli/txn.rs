@@ -1,6 +1,6 @@
 //! `purlin txn …`.
 
-use super::connect::{Connect, block_on};
+use super::connect::{ClusterArgs, block_on};
 use super::failure::{Failure, did_you_mean};
 use super::output::{Output, printable, table};
 use crate::client::Admin;
@@ -55,9 +55,7 @@ pub(super) struct ListArgs {
     #[arg(short = 't', long, value_name = "TOPIC", requires = "hanging")]
     topic: Option<String>,
     #[command(flatten)]
-    connect: Connect,
-    #[command(flatten)]
-    output: Output,
+    cluster: ClusterArgs,
 }
 
 /// Flags of `txn describe`.
@@ -67,9 +65,7 @@ pub(super) struct DescribeArgs {
     #[arg(value_name = "ID")]
     id: String,
     #[command(flatten)]
-    connect: Connect,
-    #[command(flatten)]
-    output: Output,
+    cluster: ClusterArgs,
 }
 
 /// Flags of `txn abort`.
@@ -91,9 +87,7 @@ pub(super) struct AbortArgs {
     #[arg(long, value_name = "OFFSET", requires = "topic")]
     start_offset: Option<i64>,
     #[command(flatten)]
-    connect: Connect,
-    #[command(flatten)]
-    output: Output,
+    cluster: ClusterArgs,
 }
 
 pub(super) fn run(command: TxnCommand) -> Result<(), Failure> {
@@ -114,7 +108,7 @@ struct IdRow {
 }
 
 async fn list(args: ListArgs) -> Result<(), Failure> {
-    let admin = Admin::new(args.connect.cluster().await?);
+    let admin = args.cluster.admin().await?;
     let is_wanted = |state: &&str| args.state.iter().any(|one| one.eq_ignore_ascii_case(state));
     let mut filter = TransactionFilter::default();
     filter.states = STATES.into_iter().filter(is_wanted).map(str::to_owned).collect();
@@ -126,7 +120,7 @@ async fn list(args: ListArgs) -> Result<(), Failure> {
         coordinator: one.coordinator.0,
     });
     let columns = ["transactional_id", "state", "producer_id", "coordinator"];
-    args.output.rows(&columns, &rows.collect::<Vec<_>>())
+    args.cluster.output.rows(&columns, &rows.collect::<Vec<_>>())
 }
 
 #[derive(Serialize)]
@@ -141,7 +135,7 @@ struct HangingRow {
 }
 
 async fn list_hanging(args: ListArgs) -> Result<(), Failure> {
-    let admin = Admin::new(args.connect.cluster().await?);
+    let admin = args.cluster.admin().await?;
     let hanging = admin.hanging_transactions(args.topic.as_deref()).await?;
     let rows = hanging.into_iter().map(|one| HangingRow {
         topic: one.topic,
@@ -153,7 +147,7 @@ async fn list_hanging(args: ListArgs) -> Result<(), Failure> {
     });
     let columns =
         ["topic", "partition", "start_offset", "producer_id", "producer_epoch", "idle_ms"];
-    args.output.rows(&columns, &rows.collect::<Vec<_>>())
+    args.cluster.output.rows(&columns, &rows.collect::<Vec<_>>())
 }
 
 fn age_ms(time: TimestampMs) -> i64 {
@@ -181,7 +175,7 @@ struct PartitionRow {
 }
 
 async fn describe(args: DescribeArgs) -> Result<(), Failure> {
-    let admin = Admin::new(args.connect.cluster().await?);
+    let admin = args.cluster.admin().await?;
     let info = find(&admin, &args.id).await?;
     let is_open = !info.partitions.is_empty();
     let row = |(topic, partition)| PartitionRow { topic, partition };
@@ -196,7 +190,7 @@ async fn describe(args: DescribeArgs) -> Result<(), Failure> {
         open_ms: info.started.filter(|_| is_open).map(age_ms),
         partitions: info.partitions.into_iter().map(row).collect(),
     };
-    args.output.one(&description, |description| {
+    args.cluster.output.one(&description, |description| {
         let columns = [
             "transactional_id",
             "state",
@@ -230,11 +224,11 @@ async fn find(admin: &Admin, id: &str) -> Result<TransactionInfo, Failure> {
 }
 
 async fn abort(args: AbortArgs) -> Result<(), Failure> {
-    let admin = Admin::new(args.connect.cluster_to_change().await?);
+    let admin = args.cluster.admin_to_change().await?;
     match (args.id, args.topic, args.partition.zip(args.start_offset)) {
-        (Some(id), ..) => abort_by_id(&admin, &id, &args.output).await,
+        (Some(id), ..) => abort_by_id(&admin, &id, &args.cluster.output).await,
         (None, Some(topic), Some((partition, offset))) => {
-            abort_hanging(&admin, &topic, (partition, Offset(offset)), &args.output).await
+            abort_hanging(&admin, &topic, (partition, Offset(offset)), &args.cluster.output).await
         }
         _ => Err(Failure::Usage("name an id, or --topic, --partition and --start-offset".into())),
     }

@@ -1,15 +1,16 @@
 //! `purlin user …`.
 
 use super::client_file;
-use super::connect::{Connect, block_on};
+use super::connect::{ClusterArgs, block_on};
 use super::failure::{Failure, did_you_mean, warn};
-use super::output::{Output, printable};
+use super::output::printable;
 use crate::client::Admin;
-use crate::limits::access::{PASSWORD_BYTES_MAX, SCRAM_ITERATIONS};
 use crate::security::access::{
     AclFilter, Principal, ScramCredential, ScramMechanism, check_user_name,
 };
 use crate::security::tls::Secret;
+use purlin_console::limits::access::PASSWORD_BYTES_MAX;
+use purlin_security::limits::access::SCRAM_ITERATIONS;
 use serde::Serialize;
 use serde_json::json;
 use std::io::{self, Read as _};
@@ -32,7 +33,7 @@ pub(super) enum UserCommand {
         purlin user set-password alice --password-file - < secret.txt")]
     SetPassword(PasswordArgs),
     /// List users and their mechanisms
-    List(ListArgs),
+    List(ClusterArgs),
     /// Delete a user
     #[command(after_help = "Examples:\n  \
         purlin user delete alice")]
@@ -55,18 +56,7 @@ pub(super) struct PasswordArgs {
     #[arg(long, value_name = "N", default_value_t = *SCRAM_ITERATIONS.start(), value_parser = iterations)]
     iterations: u32,
     #[command(flatten)]
-    connect: Connect,
-    #[command(flatten)]
-    output: Output,
-}
-
-/// Flags of `user list`.
-#[derive(Debug, clap::Args)]
-pub(super) struct ListArgs {
-    #[command(flatten)]
-    connect: Connect,
-    #[command(flatten)]
-    output: Output,
+    cluster: ClusterArgs,
 }
 
 /// Flags of `user delete`.
@@ -76,9 +66,7 @@ pub(super) struct DeleteArgs {
     #[arg(value_parser = user_name)]
     name: String,
     #[command(flatten)]
-    connect: Connect,
-    #[command(flatten)]
-    output: Output,
+    cluster: ClusterArgs,
 }
 
 /// Parses a user's name, and catches a principal in its place.
@@ -142,7 +130,7 @@ async fn set_password(args: PasswordArgs, creates: bool) -> Result<(), Failure> 
         Some(path) => read_password(path)?,
         None => ScramCredential::random_password(),
     };
-    let cluster = args.connect.cluster_to_change().await?;
+    let cluster = args.cluster.connect.cluster_to_change().await?;
     let admin = Admin::new(cluster.clone());
     let (existing, known) = look_up(&admin, name).await?;
     if creates && !existing.is_empty() {
@@ -170,7 +158,7 @@ async fn set_password(args: PasswordArgs, creates: bool) -> Result<(), Failure> 
     if let Some(file) = &file {
         result["client_file"] = json!(file);
     }
-    args.output.one(&result, |_| {
+    args.cluster.output.one(&result, |_| {
         let verb = if creates { "created user" } else { "set the password of user" };
         let password = generated.map(|text| format!("password: {text}\n")).unwrap_or_default();
         let file = file.as_ref().map(|path| format!("client file: {path}\n")).unwrap_or_default();
@@ -185,8 +173,8 @@ struct Row<'a> {
     iterations: Vec<u32>,
 }
 
-async fn list(args: ListArgs) -> Result<(), Failure> {
-    let all = Admin::new(args.connect.cluster().await?).users().await?;
+async fn list(args: ClusterArgs) -> Result<(), Failure> {
+    let all = args.admin().await?.users().await?;
     let rows = all.chunk_by(|a, b| a.user == b.user).filter_map(|own| {
         Some(Row {
             user: &own.first()?.user,
@@ -199,7 +187,7 @@ async fn list(args: ListArgs) -> Result<(), Failure> {
 
 async fn delete(args: DeleteArgs) -> Result<(), Failure> {
     let name = args.name.as_str();
-    let cluster = args.connect.cluster_to_change().await?;
+    let cluster = args.cluster.connect.cluster_to_change().await?;
     // This may be the only super user.
     if cluster.security().properties().any(|setting| setting == ("sasl.username", name)) {
         let cause = format!("you are logged in as {}", printable(name));
@@ -221,7 +209,8 @@ async fn delete(args: DeleteArgs) -> Result<(), Failure> {
              purlin acl remove --user NAME revokes them",
         );
     }
-    args.output.done(&json!({ "user": name, "acls_left": acls }), &format!("deleted user {name}"))
+    let deleted = json!({ "user": name, "acls_left": acls });
+    args.cluster.output.done(&deleted, &format!("deleted user {name}"))
 }
 
 #[cfg(test)]

@@ -11,7 +11,6 @@ mod share;
 pub mod streams;
 mod transactions;
 mod trust;
-mod validate;
 mod verify;
 
 pub use access::QuotaChange;
@@ -21,7 +20,7 @@ pub use share::SHARE;
 pub use share::ShareOffset;
 pub use transactions::{OpenTransaction, TransactionFilter, TransactionInfo, TransactionListing};
 
-use super::cluster::{Cluster, Purpose, Snapshot, TopicInfo};
+use super::cluster::{Cluster, Snapshot, TopicInfo};
 use super::connection::Connection;
 use super::consumer::offsets::resolve;
 use super::consumer::{Isolation, OffsetQuery, StartAt, list_offsets};
@@ -30,7 +29,7 @@ use purlin_base::protocol::messages::create_partitions::{
     CreatePartitionsRequest, CreatePartitionsTopic,
 };
 use purlin_base::protocol::messages::create_topics::{
-    CreatableTopic, CreatableTopicConfig, CreateTopicsRequest,
+    CreatableTopic, CreatableTopicConfig, CreateTopicsRequest, CreateTopicsResponse,
 };
 use purlin_base::protocol::messages::delete_topics::{DeleteTopicState, DeleteTopicsRequest};
 use purlin_base::protocol::messages::describe_cluster::DescribeClusterRequest;
@@ -190,23 +189,8 @@ impl Admin {
             value: Some(Str::from(value.as_str())),
             ..CreatableTopicConfig::default()
         };
-        let request = CreateTopicsRequest {
-            topics: vec![CreatableTopic {
-                name: Str::from(topic.name.as_str()),
-                num_partitions: topic.partitions.unwrap_or(-1),
-                replication_factor: topic.replication_factor.unwrap_or(-1),
-                configs: topic.configs.iter().map(config).collect(),
-                ..CreatableTopic::default()
-            }],
-            timeout_ms: self.timeout_ms(),
-            validate_only,
-            ..CreateTopicsRequest::default()
-        };
-        let answer = self
-            .to_controller(&request, |answer| {
-                answer.topics.iter().any(|topic| moved(topic.error_code))
-            })
-            .await?;
+        let creatable = topic.on_wire(topic.configs.iter().map(config).collect());
+        let answer = self.create_topics(vec![creatable], validate_only).await?;
         let what = format!("creating topic '{}'", topic.name);
         let Some(result) = answer.topics.first() else { return Err(left_out(what)) };
         check(what, result.error_code, result.error_message.as_deref())?;
@@ -216,6 +200,28 @@ impl Admin {
             replication_factor: (result.replication_factor > 0)
                 .then_some(result.replication_factor),
         })
+    }
+
+    /// Fails if creating all `topics` would exceed a limit of the cluster. Creates none, and
+    /// ignores their configs and other faults.
+    #[doc(hidden)]
+    pub async fn check_capacity(&self, topics: &[NewTopic]) -> Result<(), Error> {
+        let creatable = topics.iter().map(|topic| topic.on_wire(Vec::new())).collect();
+        let rows = self.create_topics(creatable, true).await?.topics;
+        let refused = rows.iter().find(|it| it.error_code == ErrorCode::PolicyViolation);
+        let what = format!("creating {} topics", topics.len());
+        refused.map_or(Ok(()), |it| check(what, it.error_code, it.error_message.as_deref()))
+    }
+
+    async fn create_topics(
+        &self,
+        topics: Vec<CreatableTopic>,
+        validate_only: bool,
+    ) -> Result<CreateTopicsResponse, Error> {
+        let timeout_ms = self.timeout_ms();
+        let request =
+            CreateTopicsRequest { topics, timeout_ms, validate_only, ..Default::default() };
+        self.to_controller(&request, |it| it.topics.iter().any(|row| moved(row.error_code))).await
     }
 
     /// Deletes a topic.
@@ -297,9 +303,7 @@ impl Admin {
         request.include_documentation = documentation;
         let answer = match broker {
             // A broker answers for itself alone.
-            Some(node) => {
-                self.cluster.connection(node, Purpose::Control).await?.call(&request).await?
-            }
+            Some(node) => self.cluster.broker(node).await?.call(&request).await?,
             _ => self.cluster.ask_any(&request).await?,
         };
         let what = format!("the settings of {shown}");
@@ -485,21 +489,23 @@ impl Configured {
 
 impl From<&Resource> for Configured {
     fn from(resource: &Resource) -> Self {
-        let (resource_type, name) = resource.on_wire();
-        let broker = match resource {
-            Resource::Broker(node) => *node,
-            Resource::Topic(_) => None,
+        let (resource_type, name, broker) = match resource {
+            Resource::Topic(name) => (2, name.clone(), None),
+            Resource::Broker(Some(node)) => (4, node.to_string(), Some(*node)),
+            Resource::Broker(None) => (4, String::new(), None),
         };
         Self { resource_type, name, broker, shown: resource.to_string() }
     }
 }
 
-impl Resource {
-    fn on_wire(&self) -> (i8, String) {
-        match self {
-            Self::Topic(name) => (2, name.clone()),
-            Self::Broker(Some(node)) => (4, node.to_string()),
-            Self::Broker(None) => (4, String::new()),
+impl NewTopic {
+    fn on_wire(&self, configs: Vec<CreatableTopicConfig>) -> CreatableTopic {
+        CreatableTopic {
+            name: Str::from(&self.name),
+            num_partitions: self.partitions.unwrap_or(-1),
+            replication_factor: self.replication_factor.unwrap_or(-1),
+            configs,
+            ..CreatableTopic::default()
         }
     }
 }
@@ -547,10 +553,7 @@ fn moved(code: ErrorCode) -> bool {
 }
 
 fn check(what: String, code: ErrorCode, message: Option<&str>) -> Result<(), Error> {
-    match code {
-        ErrorCode::None => Ok(()),
-        code => Err(Error::refused(what, code, message)),
-    }
+    super::bulk::check(code, message, || what)
 }
 
 fn left_out(what: String) -> Error {

@@ -5,7 +5,7 @@
 
 mod login;
 
-use super::{Address, Error, Security};
+use super::{Address, Error, Security, requests};
 use crate::env::shutdown::{self, Shutdown, Trigger};
 use crate::env::spawn;
 use crate::limits;
@@ -221,11 +221,7 @@ impl Connection {
         let newest = *ApiVersionsRequest::VERSIONS.end();
         let mut version = newest;
         loop {
-            let request = ApiVersionsRequest {
-                client_software_name: Str::from_static("purlin"),
-                client_software_version: Str::from_static(env!("CARGO_PKG_VERSION")),
-                ..ApiVersionsRequest::default()
-            };
+            let request = requests::api_versions();
             let frame = self.begin_at(&request, version, None)?.queued.frame().await?;
             let error_code = frame.get(4..6).map(|mut code| code.get_i16());
             let unsupported = error_code == Some(ErrorCode::UnsupportedVersion.to_i16());

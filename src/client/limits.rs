@@ -1,8 +1,5 @@
 //! The limits that this crate uses.
 
-pub(crate) mod audit;
-pub(crate) mod read_only;
-
 pub(crate) use purlin_base::limits::access;
 pub(crate) use purlin_base::limits::login;
 pub(crate) use purlin_base::limits::{DECOMPRESSED_BYTES_MAX, REQUEST_BYTES_MAX};

@@ -1,21 +1,27 @@
-//! Builds the requests that several callers send. Each caller chooses its broker and retries.
+//! Builds the requests that several callers send, and reads error codes. Each caller chooses its
+//! broker and retries.
 
+use super::Error;
 use bytes::Bytes;
-use purlin_base::protocol::Str;
+use purlin_base::protocol::messages::api_versions::ApiVersionsRequest;
 use purlin_base::protocol::messages::delete_records::{
     DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic,
 };
+use purlin_base::protocol::messages::describe_cluster::DescribeClusterRequest;
 use purlin_base::protocol::messages::describe_configs::{
     DescribeConfigsRequest, DescribeConfigsResource,
 };
 use purlin_base::protocol::messages::fetch::{FetchPartition, FetchRequest, FetchTopic};
+use purlin_base::protocol::messages::find_coordinator::FindCoordinatorRequest;
 use purlin_base::protocol::messages::list_offsets::{
     ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic,
 };
+use purlin_base::protocol::messages::metadata::{MetadataRequest, MetadataRequestTopic};
 use purlin_base::protocol::messages::offset_fetch::{OffsetFetchGroup, OffsetFetchRequest};
 use purlin_base::protocol::messages::produce::{
     PartitionProduceData, ProduceRequest, TopicProduceData,
 };
+use purlin_base::protocol::{ErrorCode, Str};
 use purlin_base::types::{LeaderEpoch, NodeId, Offset, PartitionIndex, TopicId};
 
 /// The last version of Fetch that names topics.
@@ -26,6 +32,9 @@ pub const OFFSET_FETCH_BY_NAME: i16 = 9;
 
 /// Kafka's resource type of a topic.
 pub const TOPIC_RESOURCE: i8 = 2;
+
+/// Key type of FindCoordinator: a group.
+pub const GROUP_KEY: i8 = 0;
 
 /// A topic, a partition, and the leader epoch that the broker must have, if any.
 pub type Led<'a> = (&'a str, i32, LeaderEpoch);
@@ -132,6 +141,57 @@ pub fn produce(
     let topic =
         TopicProduceData { name: name.into(), topic_id: id, partition_data, ..Default::default() };
     ProduceRequest { acks: -1, timeout_ms: wait_ms, topic_data: vec![topic], ..Default::default() }
+}
+
+/// The metadata of these topics, or of all.
+pub fn metadata(topics: Option<&[&str]>, allow_auto_topic_creation: bool) -> MetadataRequest {
+    let entry = |it: &&str| MetadataRequestTopic { name: Some((*it).into()), ..Default::default() };
+    let topics = topics.map(|names| names.iter().map(entry).collect());
+    MetadataRequest { topics, allow_auto_topic_creation, ..Default::default() }
+}
+
+/// The coordinator of one group or transactional id, in any version.
+pub fn find_coordinator(key: &Str, key_type: i8) -> FindCoordinatorRequest {
+    let coordinator_keys = vec![key.clone()];
+    FindCoordinatorRequest { key: key.clone(), key_type, coordinator_keys, ..Default::default() }
+}
+
+pub(crate) fn api_versions() -> ApiVersionsRequest {
+    ApiVersionsRequest {
+        client_software_name: Str::from_static("purlin"),
+        client_software_version: Str::from_static(env!("CARGO_PKG_VERSION")),
+        ..Default::default()
+    }
+}
+
+/// One of Purlin's own commands that DescribeCluster carries.
+pub fn command(tag: u32, command: &impl serde::Serialize) -> DescribeClusterRequest {
+    let mut request = DescribeClusterRequest::default();
+    request.unknown_tagged_fields.push(tag, json(command));
+    request
+}
+
+/// The value of a tagged field.
+pub fn json(value: &impl serde::Serialize) -> Bytes {
+    serde_json::to_vec(value).expect("invariant: plain data encodes").into()
+}
+
+/// Turns an error code without a message into an error.
+pub fn check(code: ErrorCode, what: &str) -> Result<(), Error> {
+    if code.is_ok() { Ok(()) } else { Err(Error::refused(what, code, None)) }
+}
+
+/// `None` if the broker refused with a `code` that the caller expects.
+pub fn none_if<T>(code: ErrorCode, result: Result<T, Error>) -> Result<Option<T>, Error> {
+    match result {
+        Err(error) if error.code() == Some(code) => Ok(None),
+        result => result.map(Some),
+    }
+}
+
+/// A group that does not exist has no offsets and no members.
+pub fn or_no_group<T: Default>(result: Result<T, Error>) -> Result<T, Error> {
+    none_if(ErrorCode::GroupIdNotFound, result).map(Option::unwrap_or_default)
 }
 
 fn int(number: usize) -> i32 {

@@ -2,6 +2,7 @@
 
 use super::error::Error;
 use crate::client::admin::{NewTopic, Resource};
+use crate::client::requests::none_if;
 use crate::client::{self, Admin, Cluster};
 use crate::protocol::ErrorCode;
 use std::sync::Arc;
@@ -31,10 +32,8 @@ pub(super) async fn find(cluster: &Arc<Cluster>, name: &str) -> Result<Option<To
         result => result?,
     };
     let resource = Resource::Topic(name.to_owned());
-    let configs = match Admin::new(cluster.clone()).describe_configs(&resource, false).await {
-        Err(error) if error.code() == Some(ErrorCode::TopicAuthorizationFailed) => Vec::new(),
-        result => result?,
-    };
+    let configs = Admin::new(cluster.clone()).describe_configs(&resource, false).await;
+    let configs = none_if(ErrorCode::TopicAuthorizationFailed, configs)?.unwrap_or_default();
     let config = |key: &str| configs.iter().find(|entry| entry.name == key)?.value.as_deref();
     let policy = config("cleanup.policy");
     let batch_bytes_max = config("max.message.bytes").and_then(|bytes| bytes.parse().ok());
@@ -52,12 +51,8 @@ pub(super) async fn open(cluster: &Arc<Cluster>, topic: &NewTopic) -> Result<Top
     if let Some(found) = find(cluster, &topic.name).await? {
         return Ok(found);
     }
-    match Admin::new(cluster.clone()).create_topic(topic, false).await {
-        Err(error) if error.code() != Some(ErrorCode::TopicAlreadyExists) => {
-            return Err(error.into());
-        }
-        _ => {}
-    }
+    let created = Admin::new(cluster.clone()).create_topic(topic, false).await;
+    none_if(ErrorCode::TopicAlreadyExists, created)?;
     let pending = || Error::Outage(format!("topic {} is still being created", topic.name));
     find(cluster, &topic.name).await?.ok_or_else(pending)
 }

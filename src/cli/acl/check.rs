@@ -2,9 +2,8 @@
 
 use super::Row;
 use super::flags::{OperationFlags, ResourceFlags, principal};
-use crate::cli::connect::Connect;
+use crate::cli::connect::ClusterArgs;
 use crate::cli::failure::{Failure, warn};
-use crate::cli::output::Output;
 use crate::client::{Admin, admin};
 use crate::security::access::{
     AclFilter, Acls, Decision, Operation, Policy, Principal, Resource, ResourceType, Session,
@@ -30,9 +29,7 @@ pub(in crate::cli) struct CheckArgs {
     #[arg(long, value_name = "ADDRESS")]
     host: Option<IpAddr>,
     #[command(flatten)]
-    connect: Connect,
-    #[command(flatten)]
-    output: Output,
+    cluster: ClusterArgs,
 }
 
 #[derive(Serialize)]
@@ -55,7 +52,7 @@ pub(super) async fn run(args: CheckArgs) -> Result<(), Failure> {
         let usage = "name a --topic, --group, --transactional-id, --subject or --cluster, and specific operations";
         return Err(Failure::Usage(usage.to_owned()));
     }
-    let admin = Admin::new(args.connect.cluster().await?);
+    let admin = args.cluster.admin().await?;
     let policy = policy(&admin).await?;
     let mut acls = Acls::default();
     if policy.is_enabled() {
@@ -79,7 +76,8 @@ pub(super) async fn run(args: CheckArgs) -> Result<(), Failure> {
         }
     });
     let verdicts: Vec<Verdict<'_>> = verdicts.collect();
-    args.output.rows(&["allowed", "operation", "resource_type", "name", "reason"], &verdicts)?;
+    let columns = ["allowed", "operation", "resource_type", "name", "reason"];
+    args.cluster.output.rows(&columns, &verdicts)?;
     match verdicts.iter().find(|verdict| !verdict.allowed) {
         None => Ok(()),
         Some(denied) => Err(Failure::new(

@@ -4,7 +4,7 @@ mod check;
 mod flags;
 
 use super::confirm::Confirm;
-use super::connect::{Connect, block_on};
+use super::connect::{ClusterArgs, block_on};
 use super::failure::{Failure, warn};
 use super::output::Output;
 use super::text::counted;
@@ -41,9 +41,7 @@ pub(super) struct AddArgs {
     #[command(flatten)]
     acls: AclFlags,
     #[command(flatten)]
-    connect: Connect,
-    #[command(flatten)]
-    output: Output,
+    cluster: ClusterArgs,
 }
 
 /// Flags of `acl remove`.
@@ -60,9 +58,7 @@ pub(super) struct RemoveArgs {
     #[command(flatten)]
     confirm: Confirm,
     #[command(flatten)]
-    connect: Connect,
-    #[command(flatten)]
-    output: Output,
+    cluster: ClusterArgs,
 }
 
 pub(super) fn run(command: AclCommand) -> Result<(), Failure> {
@@ -116,14 +112,14 @@ async fn matching(admin: &Admin, filters: &[AclFilter]) -> Result<Vec<Acl>, Fail
 
 async fn add(args: AddArgs) -> Result<(), Failure> {
     let acls = args.acls.to_add().map_err(Failure::Usage)?;
-    let admin = Admin::new(args.connect.cluster().await?);
+    let admin = args.cluster.admin().await?;
     admin.create_acls(&acls).await.map_err(|error| Failure::of_change(error, LOOK))?;
-    print(&args.output, Some("added"), &acls)
+    print(&args.cluster.output, Some("added"), &acls)
 }
 
 async fn remove(args: RemoveArgs) -> Result<(), Failure> {
     let filters = args.acls.to_remove().map_err(Failure::Usage)?;
-    let admin = Admin::new(args.connect.cluster_to_change().await?);
+    let admin = args.cluster.admin_to_change().await?;
     let acls = matching(&admin, &filters).await?;
     if acls.is_empty() {
         let next = format!("{LOOK}; a prefix needs --prefix, and a Deny needs --deny");
@@ -139,15 +135,15 @@ async fn remove(args: RemoveArgs) -> Result<(), Failure> {
         warn(&format!("this keeps {count} that also match by another pattern; {LOOK}"));
     }
     if args.dry_run {
-        return print(&args.output, Some("would remove"), &acls);
+        return print(&args.cluster.output, Some("would remove"), &acls);
     }
     args.confirm.ask(&format!("Remove {}?", counted(acls.len(), "ACL")))?;
     admin.delete_acls(&acls).await.map_err(|error| Failure::of_change(error, LOOK))?;
-    print(&args.output, Some("removed"), &acls)
+    print(&args.cluster.output, Some("removed"), &acls)
 }
 
 async fn list(args: AddArgs) -> Result<(), Failure> {
     let filters = args.acls.to_list().map_err(Failure::Usage)?;
-    let admin = Admin::new(args.connect.cluster().await?);
-    print(&args.output, None, &matching(&admin, &filters).await?)
+    let admin = args.cluster.admin().await?;
+    print(&args.cluster.output, None, &matching(&admin, &filters).await?)
 }

@@ -45,7 +45,7 @@ pub(super) async fn run(command: BucketCommand) -> Result<(), Failure> {
         }
         BucketCommand::Leave(args) => (Resolution::Leave, false, args),
     };
-    let admin = Admin::new(cluster.connect.cluster_to_change().await?);
+    let admin = cluster.admin_to_change().await?;
     let planned = resolve(&admin, choice, true).await?;
     let replaced = replaced(&admin, &planned).await?;
     if let Some(first) = replaced.first().filter(|_| yes && !may_replace) {

@@ -124,7 +124,7 @@ struct Setting {
 }
 
 async fn get(args: GetArgs) -> Result<(), Failure> {
-    let admin = Admin::new(args.cluster.connect.cluster().await?);
+    let admin = args.cluster.admin().await?;
     let mut rows: Vec<Setting> = Vec::new();
     for node in nodes(&admin, args.node).await? {
         let entries = admin.describe_configs(&Resource::Broker(Some(node)), false).await?;
@@ -167,7 +167,7 @@ struct Changed<'a> {
 }
 
 async fn change(changes: Vec<ConfigChange>, args: ChangeArgs) -> Result<(), Failure> {
-    let admin = Admin::new(args.cluster.connect.cluster_to_change().await?);
+    let admin = args.cluster.admin_to_change().await?;
     nodes(&admin, args.node).await?;
     let definition = |key: &str| BROKER_CONFIGS.iter().find(|one| one.name == key);
     let resource = Resource::Broker(args.node.map(NodeId));

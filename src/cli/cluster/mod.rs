@@ -10,13 +10,12 @@ mod upgrade;
 mod verify;
 mod watch;
 
-use super::connect::{Connect, block_on};
+use super::connect::{ClusterArgs, block_on};
 use super::failure::Failure;
 use super::node::{NodeRow, node_rows};
-use super::output::{Output, table};
+use super::output::table;
 use super::text::counted;
 use crate::cli::progress::noting_bucket_waits;
-use crate::client::Admin;
 use serde::Serialize;
 
 /// Commands about the cluster.
@@ -58,15 +57,6 @@ pub(super) enum ClusterCommand {
     Upgrade(upgrade::UpgradeCommand),
 }
 
-/// Flags of every cluster command.
-#[derive(Debug, clap::Args)]
-pub(super) struct ClusterArgs {
-    #[command(flatten)]
-    connect: Connect,
-    #[command(flatten)]
-    output: Output,
-}
-
 pub(super) fn run(command: ClusterCommand) -> Result<(), Failure> {
     match command {
         ClusterCommand::Describe(args) => block_on(describe(args)),
@@ -94,7 +84,7 @@ struct Description {
 }
 
 async fn describe(args: ClusterArgs) -> Result<(), Failure> {
-    let admin = Admin::new(args.connect.cluster().await?);
+    let admin = args.admin().await?;
     let info = admin.describe_cluster().await?;
     let snapshot = admin.all_topics().await?;
     let quorum = admin.describe_quorum().await.ok();

@@ -66,7 +66,7 @@ fn rate(text: &str) -> Result<u64, String> {
 }
 
 pub(super) async fn run(args: RebalanceArgs) -> Result<(), Failure> {
-    let admin = Admin::new(args.cluster.connect.cluster_to_change().await?);
+    let admin = args.cluster.admin_to_change().await?;
     let output = &args.cluster.output;
     let undecided = |error| Failure::of_change(error, STATUS);
     if args.dry_run {

@@ -83,34 +83,23 @@ fn topic_config(text: &str) -> Result<(String, String), String> {
 }
 
 pub(super) async fn run(args: RestoreArgs) -> Result<(), Failure> {
-    let RestoreArgs {
-        dir,
-        snapshot,
-        at,
-        later,
-        replication_factor,
-        configs,
-        rename,
-        without_groups,
-        dry_run,
-        transfer,
-    } = args;
+    let RestoreArgs { dir, snapshot, at, transfer, .. } = args;
     let options = RestoreOptions {
         snapshot,
         at,
-        later: match later {
+        later: match args.later {
             Later::None => backup::Later::None,
             Later::Plain => backup::Later::Plain,
             Later::All => backup::Later::All,
         },
-        replication_factor,
-        topic_configs: configs,
+        replication_factor: args.replication_factor,
+        topic_configs: args.configs,
         topics: transfer.topics(),
-        rename,
-        without_groups,
+        rename: args.rename,
+        without_groups: args.without_groups,
         without_access: transfer.without_access,
         without_schemas: transfer.without_schemas,
-        dry_run,
+        dry_run: args.dry_run,
     };
     let mut store = transfer.store(&dir)?;
     let tier = match store.open_for_reading().await {

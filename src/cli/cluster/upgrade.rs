@@ -54,7 +54,7 @@ struct NodeRow {
 pub(super) async fn run(command: UpgradeCommand) -> Result<(), Failure> {
     match command {
         UpgradeCommand::Status(args) => {
-            let admin = Admin::new(args.connect.cluster().await?);
+            let admin = args.admin().await?;
             args.output.one(&status(&admin).await?, as_text)
         }
         UpgradeCommand::Finalize(args) => finalize(args).await,
@@ -87,7 +87,7 @@ async fn status(admin: &Admin) -> Result<Status, Failure> {
 }
 
 async fn finalize(args: FinalizeArgs) -> Result<(), Failure> {
-    let admin = Admin::new(args.cluster.connect.cluster_to_change().await?);
+    let admin = args.cluster.admin_to_change().await?;
     let mut status = status(&admin).await?;
     let (current, target) = (status.finalized, args.to.map_or(status.latest, MetadataVersion));
     if target < current {

@@ -46,7 +46,7 @@ struct Row {
 }
 
 pub(super) async fn run(args: VerifyArgs) -> Result<(), Failure> {
-    let admin = Admin::new(args.cluster.connect.cluster().await?);
+    let admin = args.cluster.admin().await?;
     let targets = admin.verify_targets(args.topic.as_deref()).await?;
     if let Some(topic) = args.topic.as_deref().filter(|_| targets.is_empty()) {
         // Its error suggests a similar name.

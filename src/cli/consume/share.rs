@@ -8,6 +8,7 @@ use crate::cli::progress::note;
 use crate::cli::text::counted;
 use crate::client::admin::{ShareOffset, TopicPartition};
 use crate::client::consumer::{Isolation, Lookup};
+use crate::client::requests::or_no_group;
 use crate::client::share::{AckKind, Commit, ShareConsumer, ShareOptions};
 use crate::client::{Admin, Cluster, Consumer, ConsumerOptions, Error, StartAt};
 use crate::env::spawn;
@@ -53,17 +54,6 @@ impl Unconfirmed {
     }
 }
 
-/// The group's positions; none if it does not exist yet.
-async fn positions(
-    admin: &Admin,
-    group: &str,
-) -> Result<BTreeMap<TopicPartition, ShareOffset>, Error> {
-    match admin.share_offsets(group).await {
-        Err(error) if error.code() == Some(ErrorCode::GroupIdNotFound) => Ok(BTreeMap::new()),
-        result => result,
-    }
-}
-
 /// Starts the group at `start` in the partitions where it has no position.
 async fn seed(
     cluster: &Arc<Cluster>,
@@ -80,7 +70,7 @@ async fn seed(
     let mut offsets: Offsets =
         places.map(|at| ((at.topic.to_string(), at.partition), at.position)).collect();
     let keep_new = async |offsets: &mut Offsets| {
-        let known = positions(&admin, group).await?;
+        let known = or_no_group(admin.share_offsets(group).await)?;
         offsets.retain(|place, _| known.get(place).is_none_or(|at| at.start.is_none()));
         Ok::<_, Error>(!offsets.is_empty())
     };
@@ -121,7 +111,9 @@ impl Queue {
         }
         match start {
             Some(start) => seed(cluster, args, group, start).await?,
-            None if !args.quiet && positions(&admin, group).await.is_ok_and(|at| at.is_empty()) => {
+            None if !args.quiet
+                && or_no_group(admin.share_offsets(group).await).is_ok_and(|at| at.is_empty()) =>
+            {
                 note(&format!(
                     "share group '{group}' is new, and starts where its share.auto.offset.reset \
                      says: by default at the end"
@@ -211,7 +203,7 @@ impl Queue {
     /// Whether the whole group has finished what the topics held at the start.
     async fn is_at_end(&self) -> Result<bool, Failure> {
         let Some(ends) = &self.ends else { return Ok(false) };
-        let known = positions(&self.admin, &self.group).await?;
+        let known = or_no_group(self.admin.share_offsets(&self.group).await)?;
         let is_done = |at: &ShareOffset, end| at.lag == Some(0) || at.start >= Some(end);
         Ok(ends.iter().all(|(place, end)| known.get(place).is_some_and(|at| is_done(at, *end))))
     }

@@ -146,10 +146,10 @@ impl Sink {
         if let Some(warning) = self.filter.as_ref().and_then(Filter::warning)
             && !std::mem::replace(&mut self.has_warned, true)
         {
-            self.progress.suspend(|| warn(warning));
+            self.progress.line.suspend(|| warn(warning));
         }
         if self.shares_terminal && !self.out.buffer().is_empty() {
-            self.progress.suspend(|| self.out.flush())?;
+            self.progress.line.suspend(|| self.out.flush())?;
         }
         Ok(())
     }
@@ -167,7 +167,7 @@ impl Sink {
 
     /// Ends the output, and reports the records that were not decoded, or made the filter fail.
     pub(super) fn finish(mut self) -> io::Result<()> {
-        self.progress.finish();
+        self.progress.line.finish();
         let written = self.printer.finish(&mut self.out).and_then(|()| self.out.flush());
         // Bytes that could not be written are not tried again when the buffer is dropped.
         let _ = self.out.into_parts();

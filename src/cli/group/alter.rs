@@ -1,11 +1,9 @@
 //! `purlin group alter`.
 
 use super::changed;
-use crate::cli::connect::Connect;
+use crate::cli::connect::ClusterArgs;
 use crate::cli::failure::{Failure, did_you_mean};
-use crate::cli::output::Output;
-use crate::cli::topic::pair;
-use crate::client::Admin;
+use crate::cli::topic::changes_of;
 use crate::client::admin::ConfigChange;
 use crate::protocol::ErrorCode;
 use serde::Serialize;
@@ -30,9 +28,7 @@ pub(in crate::cli) struct AlterArgs {
     #[arg(short = 'd', long = "delete-config", value_name = "KEY")]
     delete_configs: Vec<String>,
     #[command(flatten)]
-    connect: Connect,
-    #[command(flatten)]
-    output: Output,
+    cluster: ClusterArgs,
 }
 
 #[derive(Serialize)]
@@ -42,13 +38,9 @@ struct Altered<'a> {
 }
 
 pub(super) async fn run(args: AlterArgs) -> Result<(), Failure> {
-    let mut changes = Vec::new();
-    for text in &args.configs {
-        let (key, value) = pair("config", text)?;
-        changes.push(ConfigChange::Set(key, value));
-    }
+    let mut changes = changes_of("config", &args.configs, ConfigChange::Set)?;
     changes.extend(args.delete_configs.iter().cloned().map(ConfigChange::Delete));
-    let admin = Admin::new(args.connect.cluster_to_change().await?);
+    let admin = args.cluster.admin_to_change().await?;
     let group = args.group.as_str();
     // A broker accepts the deletion of any name, so a typing error would pass unnoticed.
     let known = admin.describe_group_configs(group).await.unwrap_or_default();
@@ -69,5 +61,5 @@ pub(super) async fn run(args: AlterArgs) -> Result<(), Failure> {
         result => result.map_err(changed(group))?,
     }
     let altered = Altered { group, configs: changes.iter().map(ConfigChange::name).collect() };
-    args.output.done(&altered, &format!("group '{group}' is altered"))
+    args.cluster.output.done(&altered, &format!("group '{group}' is altered"))
 }

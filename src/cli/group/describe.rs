@@ -2,16 +2,15 @@
 
 use super::explained;
 use super::partitions::{Lags, lag};
-use crate::cli::connect::Connect;
+use crate::cli::connect::ClusterArgs;
 use crate::cli::failure::Failure;
-use crate::cli::output::{Format, Output, printable, table};
+use crate::cli::output::{printable, table};
 use crate::cli::text::counted;
 use crate::client::Admin;
 use crate::client::admin::streams::{self, MemberTasks, STREAMS};
 use crate::client::admin::{GroupInfo, GroupMember, SHARE, TopicPartition};
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
-use std::io::Write as _;
 
 /// Flags of `group describe`.
 #[derive(Debug, clap::Args)]
@@ -23,9 +22,7 @@ pub(in crate::cli) struct DescribeArgs {
     #[arg(short = 'm', long)]
     members: bool,
     #[command(flatten)]
-    connect: Connect,
-    #[command(flatten)]
-    output: Output,
+    cluster: ClusterArgs,
 }
 
 #[derive(Serialize)]
@@ -91,7 +88,7 @@ struct MemberRow {
 }
 
 pub(super) async fn run(args: DescribeArgs) -> Result<(), Failure> {
-    let admin = Admin::new(args.connect.cluster().await?);
+    let admin = args.cluster.admin().await?;
     let mut lags = Lags::default();
     let mut descriptions = Vec::new();
     for group in &args.groups {
@@ -101,15 +98,7 @@ pub(super) async fn run(args: DescribeArgs) -> Result<(), Failure> {
         };
         descriptions.push(describe(&admin, &mut lags, info).await?);
     }
-    if args.output.format != Format::Table {
-        return args.output.rows(&[], &descriptions);
-    }
-    let mut out = std::io::stdout().lock();
-    for (place, description) in descriptions.iter().enumerate() {
-        let gap = if place == 0 { "" } else { "\n" };
-        write!(out, "{gap}{}", as_text(description, args.members)?)?;
-    }
-    Ok(out.flush()?)
+    args.cluster.output.each(&descriptions, |it| as_text(it, args.members))
 }
 
 async fn committed_rows(

@@ -6,9 +6,9 @@ mod partitions;
 mod redrive;
 mod seek;
 
-use super::connect::{Connect, block_on};
+use super::connect::{ClusterArgs, block_on};
 use super::failure::{Failure, did_you_mean};
-use super::output::{Output, printable};
+use super::output::printable;
 use super::selection::Selection;
 use crate::client::admin::{SHARE, TopicPartition};
 use crate::client::{Admin, Error};
@@ -25,7 +25,7 @@ const ASKED_AT_ONCE: usize = 16;
 #[derive(Debug, clap::Subcommand)]
 pub(super) enum GroupCommand {
     /// List groups
-    List(ListArgs),
+    List(ClusterArgs),
     /// Show the offsets, lag and members of groups
     Describe(describe::DescribeArgs),
     /// Change the configs of a group, also before it exists
@@ -39,15 +39,6 @@ pub(super) enum GroupCommand {
         purlin group delete billing\n  \
         purlin group delete billing --topic returns  # only the offsets in this topic")]
     Delete(DeleteArgs),
-}
-
-/// Flags of `group list`.
-#[derive(Debug, clap::Args)]
-pub(super) struct ListArgs {
-    #[command(flatten)]
-    connect: Connect,
-    #[command(flatten)]
-    output: Output,
 }
 
 /// Flags of `group delete`.
@@ -64,9 +55,7 @@ pub(super) struct DeleteArgs {
     #[arg(long)]
     if_exists: bool,
     #[command(flatten)]
-    connect: Connect,
-    #[command(flatten)]
-    output: Output,
+    cluster: ClusterArgs,
 }
 
 pub(super) fn run(command: GroupCommand) -> Result<(), Failure> {
@@ -96,8 +85,8 @@ struct GroupRow {
     lag: Option<i64>,
 }
 
-async fn list(args: ListArgs) -> Result<(), Failure> {
-    let admin = Admin::new(args.connect.cluster().await?);
+async fn list(args: ClusterArgs) -> Result<(), Failure> {
+    let admin = args.admin().await?;
     let groups = admin.list_groups().await?;
     let all = futures::stream::iter(groups).map(|group| async {
         // A group may vanish between the two questions.
@@ -138,7 +127,7 @@ struct DeletedRow<'a> {
 
 async fn delete(args: DeleteArgs) -> Result<(), Failure> {
     let topics = Selection::parse_all(&args.topics)?;
-    let admin = Admin::new(args.connect.cluster_to_change().await?);
+    let admin = args.cluster.admin_to_change().await?;
     let (mut rows, mut failed) = (Vec::new(), None);
     for group in &args.groups {
         let deleted = delete_one(&admin, group, &topics, &args).await;
@@ -150,7 +139,7 @@ async fn delete(args: DeleteArgs) -> Result<(), Failure> {
             earlier.report();
         }
     }
-    let printed = args.output.steps(&rows);
+    let printed = args.cluster.output.steps(&rows);
     failed.map_or(printed, Err)
 }
 
@@ -199,8 +188,12 @@ async fn delete_one(
         if existed { admin.delete_offsets(group, &chosen).await } else { Ok(()) }
     };
     match deleted {
-        Ok(()) if topics.is_empty() => args.output.step(&format!("group '{shown}' is deleted")),
-        Ok(()) => args.output.step(&format!("group '{shown}' has forgotten its offsets there")),
+        Ok(()) if topics.is_empty() => {
+            args.cluster.output.step(&format!("group '{shown}' is deleted"))
+        }
+        Ok(()) => {
+            args.cluster.output.step(&format!("group '{shown}' has forgotten its offsets there"))
+        }
         Err(error) if if_exists && error.code() == Some(ErrorCode::GroupIdNotFound) => {
             existed = false
         }

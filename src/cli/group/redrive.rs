@@ -1,9 +1,9 @@
 //! `purlin group redrive`: sends a share group's dead letters back to their source partitions.
 
 use super::explained;
-use crate::cli::connect::Connect;
+use crate::cli::connect::ClusterArgs;
 use crate::cli::failure::{Failure, warn};
-use crate::cli::output::{Output, table};
+use crate::cli::output::table;
 use crate::cli::progress::StatusLine;
 use crate::cli::text::counted;
 use crate::client::Admin;
@@ -35,13 +35,11 @@ pub(in crate::cli) struct RedriveArgs {
     #[arg(long)]
     discard_skipped: bool,
     #[command(flatten)]
-    connect: Connect,
-    #[command(flatten)]
-    output: Output,
+    cluster: ClusterArgs,
 }
 
 pub(super) async fn run(args: RedriveArgs) -> Result<(), Failure> {
-    let cluster = args.connect.cluster_to_change().await?;
+    let cluster = args.cluster.connect.cluster_to_change().await?;
     let admin = Admin::new(cluster.clone());
     let group = args.group;
     match admin.describe_group(&group).await {
@@ -77,7 +75,7 @@ pub(super) async fn run(args: RedriveArgs) -> Result<(), Failure> {
     })?;
     warn_of_skipped(&group, &report, options.discards && !options.is_dry_run);
     let rows: Vec<&Row> = report.rows.values().collect();
-    args.output.list(&rows, || match rows.as_slice() {
+    args.cluster.output.list(&rows, || match rows.as_slice() {
         [] if !report.foreign.is_empty() => Ok(String::new()),
         [] => Ok(format!("group '{group}' has no new dead letters\n")),
         rows => table(

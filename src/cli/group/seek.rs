@@ -2,13 +2,12 @@
 
 use super::partitions::{Lags, lag};
 use super::{changed, explained, has_members};
-use crate::cli::connect::Connect;
+use crate::cli::connect::ClusterArgs;
 use crate::cli::failure::Failure;
-use crate::cli::output::Output;
 use crate::cli::selection::{self, Selection};
 use crate::cli::text::start_at;
 use crate::client::admin::{SHARE, TopicPartition};
-use crate::client::{Admin, StartAt};
+use crate::client::{Admin, StartAt, requests};
 use crate::env::clock::{Clock as _, SystemClock};
 use crate::protocol::ErrorCode;
 use crate::types::Offset;
@@ -42,9 +41,7 @@ pub(in crate::cli) struct SeekArgs {
     #[arg(long)]
     dry_run: bool,
     #[command(flatten)]
-    connect: Connect,
-    #[command(flatten)]
-    output: Output,
+    cluster: ClusterArgs,
 }
 
 #[derive(Serialize)]
@@ -61,7 +58,7 @@ pub(super) async fn run(args: SeekArgs) -> Result<(), Failure> {
     let start = start_at(&args.to, SystemClock.now())
         .map_err(|why| Failure::Usage(format!("--to: {why}")))?;
     let topics = Selection::parse_all(&args.topics)?;
-    let admin = Admin::new(args.connect.cluster_to_change().await?);
+    let admin = args.cluster.admin_to_change().await?;
     let group = args.group.as_str();
     if group.is_empty() {
         return Err(Failure::Usage("a group needs a name".to_owned()));
@@ -126,7 +123,7 @@ pub(super) async fn run(args: SeekArgs) -> Result<(), Failure> {
             moved: !args.dry_run && from != Some(to),
         });
     }
-    args.output.rows(&["topic", "partition", "from", "to", "lag", "moved"], &rows)
+    args.cluster.output.rows(&["topic", "partition", "from", "to", "lag", "moved"], &rows)
 }
 
 /// Committed offsets, or a share group's start offsets, which it lacks before its first fetch.
@@ -137,10 +134,8 @@ async fn positions(admin: &Admin, group: &str, is_share: bool) -> Result<Positio
         let committed = admin.committed(group).await?;
         return Ok(committed.into_iter().map(|(place, at)| (place, Some(at.offset))).collect());
     }
-    match admin.share_offsets(group).await {
-        Err(error) if error.code() == Some(ErrorCode::GroupIdNotFound) => Ok(Positions::new()),
-        found => Ok(found?.into_iter().map(|(place, at)| (place, at.start)).collect()),
-    }
+    let found = requests::or_no_group(admin.share_offsets(group).await)?;
+    Ok(found.into_iter().map(|(place, at)| (place, at.start)).collect())
 }
 
 /// The offsets `count` past the committed ones, but within the log.

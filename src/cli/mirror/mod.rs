@@ -6,9 +6,9 @@ mod login;
 mod show;
 
 use super::confirm::Confirm;
-use super::connect::{Connect, block_on};
+use super::connect::{ClusterArgs, block_on};
 use super::failure::{Failure, warn};
-use super::output::{Output, printable};
+use super::output::printable;
 use super::progress::StatusLine;
 use crate::client::cluster::{Backoff, Retry};
 use crate::client::{Address, Cluster, Error};
@@ -28,7 +28,7 @@ pub(super) enum MirrorCommand {
     /// Start copying the topics of another cluster, at the same offsets
     Create(CreateArgs),
     /// List the mirrors, with their state and lag
-    List(Common),
+    List(ClusterArgs),
     /// Show a mirror's topics, lag and problems
     Describe(show::DescribeArgs),
     /// Stop copying for now
@@ -65,19 +65,11 @@ pub(super) enum MirrorCommand {
 }
 
 #[derive(Debug, clap::Args)]
-pub(super) struct Common {
-    #[command(flatten)]
-    connect: Connect,
-    #[command(flatten)]
-    output: Output,
-}
-
-#[derive(Debug, clap::Args)]
 pub(super) struct Named {
     /// The mirror's name
     name: String,
     #[command(flatten)]
-    common: Common,
+    common: ClusterArgs,
 }
 
 #[derive(Debug, clap::Args)]

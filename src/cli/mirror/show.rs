@@ -1,6 +1,6 @@
 //! The commands that only report: `list`, `describe`, `verify` and the migration report.
 
-use super::{Common, Mirror, Named, POLL};
+use super::{ClusterArgs, Mirror, Named, POLL};
 use crate::cli::failure::{Failure, warn};
 use crate::cli::output::{printable, table};
 use crate::cli::progress::StatusLine;
@@ -27,7 +27,7 @@ fn listed(title: &str, items: &[String]) -> String {
     items.iter().fold(format!("\n{title}:\n"), |text, it| text + "  " + &printable(it) + "\n")
 }
 
-pub(super) async fn list(args: Common) -> Result<(), Failure> {
+pub(super) async fn list(args: ClusterArgs) -> Result<(), Failure> {
     let any = Mirror { cluster: args.connect.cluster().await?, name: "" };
     let all: Vec<Description> = any.query(|| Command::List).await?;
     let moved = any

@@ -2,10 +2,9 @@
 
 use super::advice::Adviser;
 use super::name_some;
-use crate::cli::connect::Connect;
+use crate::cli::connect::ClusterArgs;
 use crate::cli::failure::Failure;
 use crate::cli::layout::{LOOK_EVERY, layout};
-use crate::cli::output::Output;
 use crate::cli::progress::StatusLine;
 use crate::cli::text::counted;
 use crate::client::admin::{ConfigChange, Resource};
@@ -33,13 +32,11 @@ pub(in crate::cli) struct DrainArgs {
     #[arg(long)]
     undo: bool,
     #[command(flatten)]
-    connect: Connect,
-    #[command(flatten)]
-    output: Output,
+    cluster: ClusterArgs,
 }
 
 pub(super) async fn run(args: DrainArgs) -> Result<(), Failure> {
-    let admin = Admin::new(args.connect.cluster_to_change().await?);
+    let admin = args.cluster.admin_to_change().await?;
     let node = NodeId(args.node);
     require(&admin, node).await?;
     if args.undo {
@@ -51,18 +48,18 @@ pub(super) async fn run(args: DrainArgs) -> Result<(), Failure> {
                  maintenance {node} --undo"
             )
         };
-        return args.output.done(&json!({ "node": node, "draining": false }), &text);
+        return args.cluster.output.done(&json!({ "node": node, "draining": false }), &text);
     }
-    begin(&admin, node).await?;
+    mark(&admin, node, DRAIN).await?;
     let kept = wait(&admin, node).await?;
     let result = json!({ "node": node, "draining": true, "still_leads": kept });
     if kept.is_empty() {
-        return args.output.done(
+        return args.cluster.output.done(
             &result,
             &format!("node {node} leads nothing; to undo: purlin node drain {node} --undo"),
         );
     }
-    args.output.one(&result, |_| Ok(String::new()))?;
+    args.cluster.output.one(&result, |_| Ok(String::new()))?;
     let (layout, healing) = (layout(&admin).await?, admin.healing().await);
     Err(Failure::new(
         format!(
@@ -83,11 +80,6 @@ pub(super) async fn require(admin: &Admin, node: NodeId) -> Result<(), Failure> 
     let ids: Vec<String> = cluster.brokers.iter().map(|broker| broker.id.to_string()).collect();
     let cause = format!("the cluster has no node {node}; it has {}", ids.join(", "));
     Err(Failure::new(cause, "purlin node list"))
-}
-
-/// Marks the node as one that is to lead nothing.
-pub(super) async fn begin(admin: &Admin, node: NodeId) -> Result<(), Failure> {
-    mark(admin, node, DRAIN).await
 }
 
 /// Sets one of the flags that keep a node from leading.

@@ -1,8 +1,7 @@
 //! `purlin node list`.
 
-use crate::cli::connect::Connect;
+use crate::cli::connect::ClusterArgs;
 use crate::cli::failure::Failure;
-use crate::cli::output::Output;
 use crate::client::admin::health::is_superseded;
 use crate::client::admin::{ClusterBroker, ConfigEntry, QuorumInfo, Resource};
 use crate::client::{Admin, cluster::Snapshot};
@@ -15,15 +14,6 @@ use std::time::Duration;
 
 /// How long one node may take to tell of itself: a list must not hang on a node that is down.
 const TELL_MAX: Duration = Duration::from_secs(2);
-
-/// Flags of `node list`.
-#[derive(Debug, clap::Args)]
-pub(in crate::cli) struct ListArgs {
-    #[command(flatten)]
-    connect: Connect,
-    #[command(flatten)]
-    output: Output,
-}
 
 #[derive(Serialize)]
 pub(in crate::cli) struct NodeRow {
@@ -45,8 +35,8 @@ pub(in crate::cli) struct NodeRow {
     pub(in crate::cli) findings: Vec<String>,
 }
 
-pub(super) async fn run(args: ListArgs) -> Result<(), Failure> {
-    let admin = Admin::new(args.connect.cluster().await?);
+pub(super) async fn run(args: ClusterArgs) -> Result<(), Failure> {
+    let admin = args.admin().await?;
     let rows = rows(&admin).await?;
     let columns = [
         "node",

@@ -1,12 +1,10 @@
 //! `purlin node maintenance`.
 
 use super::{drain, name_some};
-use crate::cli::connect::Connect;
+use crate::cli::connect::ClusterArgs;
 use crate::cli::failure::Failure;
-use crate::cli::output::Output;
 use crate::cli::progress::note;
 use crate::cli::text::counted;
-use crate::client::Admin;
 use crate::types::NodeId;
 use crate::types::rebalance::MAINTENANCE_CONFIG;
 use serde_json::json;
@@ -21,13 +19,11 @@ pub(in crate::cli) struct MaintenanceArgs {
     #[arg(long)]
     undo: bool,
     #[command(flatten)]
-    connect: Connect,
-    #[command(flatten)]
-    output: Output,
+    cluster: ClusterArgs,
 }
 
 pub(super) async fn run(args: MaintenanceArgs) -> Result<(), Failure> {
-    let admin = Admin::new(args.connect.cluster_to_change().await?);
+    let admin = args.cluster.admin_to_change().await?;
     let node = NodeId(args.node);
     drain::require(&admin, node).await?;
     if args.undo {
@@ -36,7 +32,7 @@ pub(super) async fn run(args: MaintenanceArgs) -> Result<(), Failure> {
         if !may_lead {
             text += &format!(", but still drained; to end that: purlin node drain {node} --undo");
         }
-        return args.output.done(&json!({ "node": node, "maintenance": false }), &text);
+        return args.cluster.output.done(&json!({ "node": node, "maintenance": false }), &text);
     }
     drain::mark(&admin, node, MAINTENANCE_CONFIG).await?;
     let kept = drain::wait(&admin, node).await?;
@@ -50,5 +46,5 @@ pub(super) async fn run(args: MaintenanceArgs) -> Result<(), Failure> {
     let result = json!({ "node": node, "maintenance": true, "still_leads": kept });
     let text =
         format!("node {node} is in maintenance; to end it: purlin node maintenance {node} --undo");
-    args.output.done(&result, &text)
+    args.cluster.output.done(&result, &text)
 }

@@ -13,7 +13,7 @@ mod trust;
 pub(super) use crate::client::admin::health::name_some;
 pub(super) use list::{NodeRow, rows as node_rows};
 
-use super::connect::block_on;
+use super::connect::{ClusterArgs, block_on};
 use super::failure::Failure;
 use crate::config::{HostPort, NodeFlags, StartMode};
 use crate::node::registry::LISTENER_SETTING;
@@ -49,7 +49,7 @@ pub(super) enum NodeCommand {
     #[command(subcommand)]
     Ca(trust::CaCommand),
     /// Show the nodes of a cluster
-    List(list::ListArgs),
+    List(ClusterArgs),
     /// Move leadership away from a node, and keep it away
     #[command(after_help = "Examples:\n  \
         purlin node drain 2\n  \

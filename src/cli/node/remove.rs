@@ -2,15 +2,15 @@
 
 use super::advice::Adviser;
 use super::{drain, name_some};
-use crate::cli::connect::Connect;
+use crate::cli::connect::ClusterArgs;
 use crate::cli::failure::Failure;
 use crate::cli::layout::{LOOK_EVERY, carry_out, layout};
-use crate::cli::output::Output;
 use crate::cli::progress::{StatusLine, note};
 use crate::cli::text::counted;
 use crate::client::Admin;
 use crate::client::admin::QuorumInfo;
 use crate::metadata::state::Reassignment;
+use crate::metadata::state::configs::DRAIN;
 use crate::metadata::state::plan::removal;
 use crate::types::NodeId;
 use crate::types::findings::NO_CONTROLLER;
@@ -38,9 +38,7 @@ pub(in crate::cli) struct RemoveArgs {
     #[arg(long)]
     dry_run: bool,
     #[command(flatten)]
-    connect: Connect,
-    #[command(flatten)]
-    output: Output,
+    cluster: ClusterArgs,
 }
 
 /// What has to move off the node.
@@ -52,7 +50,7 @@ struct Plan {
 }
 
 pub(super) async fn run(args: RemoveArgs) -> Result<(), Failure> {
-    let admin = Admin::new(args.connect.cluster_to_change().await?);
+    let admin = args.cluster.admin_to_change().await?;
     let node = NodeId(args.node);
     let reports = reports(&admin).await?;
     require_controller(&admin, &reports, node).await?;
@@ -85,7 +83,7 @@ pub(super) async fn run(args: RemoveArgs) -> Result<(), Failure> {
             let to = one.replicas.as_deref().map_or_else(String::new, ids);
             text += &format!("{}-{} -> {to}\n", one.topic, one.partition);
         }
-        return args.output.one(&result, |_| Ok(text));
+        return args.cluster.output.one(&result, |_| Ok(text));
     }
     if is_broker {
         vacate(&admin, &args).await?;
@@ -103,13 +101,13 @@ pub(super) async fn run(args: RemoveArgs) -> Result<(), Failure> {
         "node {node} is removed: if its process still runs, it ends by itself; its data directory \
          can be deleted, and its id is not given out again"
     );
-    if args.connect.security()?.credentials().is_some() {
+    if args.cluster.connect.security()?.credentials().is_some() {
         note(
             "a running secure node deletes its keys and its admin.properties; if others may get its \
              disk, follow \"Locking out a lost disk\" in docs/securing/SECURITY.md",
         );
     }
-    args.output.done(&result, &text)
+    args.cluster.output.done(&result, &text)
 }
 
 /// What the live nodes say about themselves and the cluster's members.
@@ -156,7 +154,7 @@ async fn quorum(admin: &Admin, former: Option<NodeId>) -> Option<QuorumInfo> {
 async fn vacate(admin: &Admin, args: &RemoveArgs) -> Result<(), Failure> {
     let node = NodeId(args.node);
     // From here on nothing new is put there, and it leads only what it alone can lead.
-    drain::begin(admin, node).await?;
+    drain::mark(admin, node, DRAIN).await?;
     let so_far = format!(
         "it is drained, and the replicas that were moved stay where they are; to let it lead again: \
          purlin node drain {node} --undo"

@@ -1,15 +1,18 @@
 //! The security flags of `node init`, `node join` and `node start`.
 
 use crate::cli::failure::Failure;
-use crate::limits::trust::{CA_LIFETIME_S, CERTIFICATE_LIFETIME_S_MIN};
 use crate::node::secure::Options;
 use crate::security::tls::Secret;
 use crate::security::trust::join::ClusterSecret;
 use crate::security::trust::{PeerFiles, Token};
+use purlin_security::limits::trust::CA_LIFETIME_S;
 use rustls::pki_types::ServerName;
 use std::convert::Infallible;
 use std::ops::RangeInclusive;
 use std::path::PathBuf;
+
+/// The last third of a lifetime must cover a check and the listeners' reload.
+const CERTIFICATE_LIFETIME_S_MIN: i64 = 12;
 
 /// A flag overrides its variables. An empty variable counts as unset, as templates leave them.
 #[derive(Debug, Clone, clap::Args)]

@@ -1,14 +1,16 @@
 //! `purlin node token` and `purlin node ca`.
 
-use crate::cli::connect::Connect;
+use crate::cli::connect::ClusterArgs;
 use crate::cli::failure::Failure;
-use crate::cli::output::{Format, Output, printable, table};
+use crate::cli::output::{Format, printable, table};
 use crate::cli::progress::note;
-use crate::client::Admin;
-use crate::limits::trust::{TOKEN_LIFETIME_S, TOKEN_LIFETIME_S_MAX};
 use crate::security::trust::Stage;
 use crate::security::trust::control::{Authorities, Request, Response};
+use purlin_server::limits::trust::TOKEN_LIFETIME_S_MAX;
 use std::io::IsTerminal as _;
+
+/// Default lifetime of a join token.
+const TOKEN_LIFETIME_S: i64 = 24 * 60 * 60;
 
 /// Flags of `node token`.
 #[derive(Debug, clap::Args)]
@@ -17,9 +19,7 @@ pub(in crate::cli) struct TokenArgs {
     #[arg(long, value_name = "DURATION", value_parser = token_lifetime)]
     ttl: Option<i64>,
     #[command(flatten)]
-    connect: Connect,
-    #[command(flatten)]
-    output: Output,
+    cluster: ClusterArgs,
 }
 
 fn token_lifetime(text: &str) -> Result<i64, String> {
@@ -35,9 +35,7 @@ pub(in crate::cli) enum CaCommand {
         #[arg(long, conflicts_with = "format")]
         pem: bool,
         #[command(flatten)]
-        connect: Connect,
-        #[command(flatten)]
-        output: Output,
+        cluster: ClusterArgs,
     },
     /// Add a new CA beside the current one, and revoke all join tokens
     #[command(after_help = "Examples:\n  \
@@ -49,14 +47,8 @@ pub(in crate::cli) enum CaCommand {
         #[arg(long)]
         finish: bool,
         #[command(flatten)]
-        connect: Connect,
-        #[command(flatten)]
-        output: Output,
+        cluster: ClusterArgs,
     },
-}
-
-async fn ask(connect: &Connect, what: &str, request: Request) -> Result<Option<Response>, Failure> {
-    Ok(Admin::new(connect.cluster().await?).trust(what, request).await?)
 }
 
 fn unsupported() -> Failure {
@@ -65,12 +57,10 @@ fn unsupported() -> Failure {
 
 pub(super) async fn token(args: TokenArgs) -> Result<(), Failure> {
     let request = Request::Token { lifetime_s: args.ttl.unwrap_or(TOKEN_LIFETIME_S) };
-    let Some(Response::Token(issued)) = ask(&args.connect, "creating a token", request).await?
-    else {
-        return Err(unsupported());
-    };
-    args.output.one(&issued, |issued| Ok(format!("{}\n", issued.token)))?;
-    if args.output.format == Format::Table && std::io::stdout().is_terminal() {
+    let response = args.cluster.admin().await?.trust("creating a token", request).await?;
+    let Some(Response::Token(issued)) = response else { return Err(unsupported()) };
+    args.cluster.output.one(&issued, |issued| Ok(format!("{}\n", issued.token)))?;
+    if args.cluster.output.format == Format::Table && std::io::stdout().is_terminal() {
         note(&printable(&format!(
             "valid until {}: purlin node join --seed {} --token TOKEN --data-dir DIR",
             issued.expires, issued.seed
@@ -80,20 +70,17 @@ pub(super) async fn token(args: TokenArgs) -> Result<(), Failure> {
 }
 
 pub(super) async fn ca(command: CaCommand) -> Result<(), Failure> {
-    let (what, request, only_pem, connect, output) = match command {
-        CaCommand::Show { pem, connect, output } => {
-            ("describing the CA", Request::Describe, pem, connect, output)
-        }
-        CaCommand::Rotate { finish, connect, output } => {
-            connect.show_context()?;
+    let (what, request, only_pem, cluster) = match command {
+        CaCommand::Show { pem, cluster } => ("describing the CA", Request::Describe, pem, cluster),
+        CaCommand::Rotate { finish, cluster } => {
+            cluster.connect.show_context()?;
             let request = if finish { Request::FinishRotation } else { Request::BeginRotation };
-            ("rotating the CA", request, false, connect, output)
+            ("rotating the CA", request, false, cluster)
         }
     };
-    let Some(Response::Authorities(found)) = ask(&connect, what, request).await? else {
-        return Err(unsupported());
-    };
-    output.one(&found, |found| if only_pem { Ok(found.pem.clone()) } else { describe(found) })
+    let response = cluster.admin().await?.trust(what, request).await?;
+    let Some(Response::Authorities(found)) = response else { return Err(unsupported()) };
+    cluster.output.one(&found, |it| if only_pem { Ok(it.pem.clone()) } else { describe(it) })
 }
 
 fn describe(found: &Authorities) -> Result<String, Failure> {

@@ -1,8 +1,8 @@
 //! `purlin partition acknowledge-loss`.
 
-use crate::cli::connect::Connect;
+use crate::cli::connect::ClusterArgs;
 use crate::cli::failure::Failure;
-use crate::cli::output::{Output, table};
+use crate::cli::output::table;
 use crate::cli::selection::{self, Selection};
 use crate::client::Admin;
 use serde::Serialize;
@@ -26,9 +26,7 @@ pub(in crate::cli) struct AcknowledgeArgs {
     #[arg(long, conflicts_with = "topics")]
     all: bool,
     #[command(flatten)]
-    connect: Connect,
-    #[command(flatten)]
-    output: Output,
+    cluster: ClusterArgs,
 }
 
 #[derive(Serialize)]
@@ -38,7 +36,7 @@ struct Row {
 }
 
 pub(super) async fn run(args: AcknowledgeArgs) -> Result<(), Failure> {
-    let cluster = args.connect.cluster_to_change().await?;
+    let cluster = args.cluster.connect.cluster_to_change().await?;
     let admin = Admin::new(Arc::clone(&cluster));
     let chosen = Some(selection::resolve(&admin, &args.topics).await?).filter(|_| !args.all);
     let mut cleared = BTreeSet::new();
@@ -47,7 +45,7 @@ pub(super) async fn run(args: AcknowledgeArgs) -> Result<(), Failure> {
     }
     let rows: Vec<_> =
         cleared.into_iter().map(|(topic, partition)| Row { topic, partition }).collect();
-    args.output.list(&rows, || match rows.as_slice() {
+    args.cluster.output.list(&rows, || match rows.as_slice() {
         [] => Ok("no loss is reported\n".to_owned()),
         rows => table(&["topic", "partition"], rows),
     })

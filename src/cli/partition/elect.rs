@@ -1,11 +1,10 @@
 //! `purlin partition elect`.
 
 use crate::cli::confirm::Confirm;
-use crate::cli::connect::Connect;
+use crate::cli::connect::ClusterArgs;
 use crate::cli::failure::Failure;
-use crate::cli::output::{Output, table};
+use crate::cli::output::table;
 use crate::cli::selection::{self, Selection};
-use crate::client::Admin;
 use crate::protocol::ErrorCode;
 use serde::Serialize;
 
@@ -27,9 +26,7 @@ pub(in crate::cli) struct ElectArgs {
     #[command(flatten)]
     confirm: Confirm,
     #[command(flatten)]
-    connect: Connect,
-    #[command(flatten)]
-    output: Output,
+    cluster: ClusterArgs,
 }
 
 #[derive(Serialize)]
@@ -42,12 +39,13 @@ struct Row {
 }
 
 pub(super) async fn run(args: ElectArgs) -> Result<(), Failure> {
-    let admin = Admin::new(args.connect.cluster_to_change().await?);
+    let admin = args.cluster.admin_to_change().await?;
     let chosen = selection::resolve(&admin, &args.topics).await?;
     if args.unclean {
         args.confirm.ask("An unclean election can lose acknowledged records. Continue?")?;
     }
-    let outcomes = admin.elect_leaders((!args.all).then_some(&chosen), args.unclean).await;
+    let chosen = (!args.all).then_some(&chosen);
+    let outcomes = admin.elect_leaders(chosen, args.unclean, "electing leaders").await;
     let outcomes =
         outcomes.map_err(|error| Failure::of_change(error, "purlin topic describe TOPIC"))?;
     let mut rows = Vec::new();
@@ -61,7 +59,7 @@ pub(super) async fn run(args: ElectArgs) -> Result<(), Failure> {
         };
         rows.push(Row { topic, partition, result, error });
     }
-    args.output.list(&rows, || match rows.as_slice() {
+    args.cluster.output.list(&rows, || match rows.as_slice() {
         [] => Ok("no partition needs an election\n".to_owned()),
         rows => table(&["topic", "partition", "result", "error"], rows),
     })?;

@@ -5,7 +5,7 @@ mod elect;
 mod plan_file;
 mod reassign;
 
-use super::connect::block_on;
+use super::connect::{ClusterArgs, block_on};
 use super::failure::Failure;
 
 /// Commands about partitions.
@@ -14,7 +14,7 @@ pub(super) enum PartitionCommand {
     /// Move partitions to the given replicas, or cancel their moves
     Reassign(reassign::ReassignArgs),
     /// List the reassignments in progress
-    Reassignments(reassign::ListArgs),
+    Reassignments(ClusterArgs),
     /// Elect preferred leaders, or force a leader on partitions that have none
     Elect(elect::ElectArgs),
     /// Accept a possible or proven loss of records, so that health stops reporting it

@@ -1,10 +1,10 @@
 //! `purlin partition reassign` and `reassignments`.
 
 use super::plan_file;
-use crate::cli::connect::Connect;
+use crate::cli::connect::ClusterArgs;
 use crate::cli::failure::Failure;
 use crate::cli::layout::{LOOK_EVERY, wait_for_moves};
-use crate::cli::output::{Output, table};
+use crate::cli::output::table;
 use crate::cli::selection::{self, Selection};
 use crate::client::admin::{Move, TopicPartition};
 use crate::client::{Admin, Error};
@@ -47,18 +47,7 @@ pub(in crate::cli) struct ReassignArgs {
     #[arg(long)]
     dry_run: bool,
     #[command(flatten)]
-    connect: Connect,
-    #[command(flatten)]
-    output: Output,
-}
-
-/// Flags of `partition reassignments`.
-#[derive(Debug, clap::Args)]
-pub(in crate::cli) struct ListArgs {
-    #[command(flatten)]
-    connect: Connect,
-    #[command(flatten)]
-    output: Output,
+    cluster: ClusterArgs,
 }
 
 fn node(text: &str) -> Result<NodeId, &'static str> {
@@ -79,7 +68,7 @@ struct Row {
 
 pub(super) async fn run(args: ReassignArgs) -> Result<(), Failure> {
     let from_file = args.file.as_deref().map(plan_file::read).transpose()?;
-    let admin = Admin::new(args.connect.cluster_to_change().await?);
+    let admin = args.cluster.admin_to_change().await?;
     let moves = match from_file {
         Some(moves) => moves,
         None => selected(&admin, &args).await?,
@@ -92,7 +81,7 @@ pub(super) async fn run(args: ReassignArgs) -> Result<(), Failure> {
             finish(&admin, &mut rows).await?;
         }
     }
-    args.output.list(&rows, || match rows.as_slice() {
+    args.cluster.output.list(&rows, || match rows.as_slice() {
         [] => Ok("none of these partitions is being reassigned\n".to_owned()),
         rows => table(&["topic", "partition", "from", "to", "state"], rows),
     })?;
@@ -205,8 +194,8 @@ struct MovingRow {
     removing: Vec<NodeId>,
 }
 
-pub(super) async fn list(args: ListArgs) -> Result<(), Failure> {
-    let admin = Admin::new(args.connect.cluster().await?);
+pub(super) async fn list(args: ClusterArgs) -> Result<(), Failure> {
+    let admin = args.admin().await?;
     let rows = admin.moving().await?.into_iter().map(|((topic, partition), one)| MovingRow {
         topic,
         partition,

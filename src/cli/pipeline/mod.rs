@@ -3,9 +3,8 @@
 mod run;
 mod show;
 
-use super::connect::{Connect, block_on};
+use super::connect::{ClusterArgs, block_on};
 use super::failure::{Failure, did_you_mean};
-use super::output::Output;
 use super::text::counted;
 use crate::client::Cluster;
 use crate::connect::{self, Pipeline};
@@ -20,7 +19,7 @@ pub(super) enum PipelineCommand {
     /// Validate a pipeline file and test its connections, without changing anything
     Check(CheckArgs),
     /// List pipelines with their state, lag and last error
-    List(ListArgs),
+    List(ClusterArgs),
     /// Show a pipeline's instances, positions and last error
     Describe(DescribeArgs),
     /// Remove a pipeline's stored state; to start it again from the beginning, give its file
@@ -45,18 +44,7 @@ pub(super) struct CheckArgs {
     #[arg(long)]
     offline: bool,
     #[command(flatten)]
-    connect: Connect,
-    #[command(flatten)]
-    output: Output,
-}
-
-/// Flags of `connect list`.
-#[derive(Debug, clap::Args)]
-pub(super) struct ListArgs {
-    #[command(flatten)]
-    connect: Connect,
-    #[command(flatten)]
-    output: Output,
+    cluster: ClusterArgs,
 }
 
 /// Flags of `connect describe`.
@@ -66,9 +54,7 @@ pub(super) struct DescribeArgs {
     #[arg(value_name = "NAME|FILE")]
     pipeline: String,
     #[command(flatten)]
-    connect: Connect,
-    #[command(flatten)]
-    output: Output,
+    cluster: ClusterArgs,
 }
 
 /// Flags of `connect delete`.
@@ -82,9 +68,7 @@ pub(super) struct DeleteArgs {
     #[arg(long)]
     force: bool,
     #[command(flatten)]
-    connect: Connect,
-    #[command(flatten)]
-    output: Output,
+    cluster: ClusterArgs,
 }
 
 pub(super) fn run(command: PipelineCommand) -> Result<(), Failure> {
@@ -112,9 +96,9 @@ async fn check(args: CheckArgs) -> Result<(), Failure> {
     let pipeline = Pipeline::load(&args.file)?;
     let mut findings = vec![connect::Finding::valid(&pipeline)];
     if !args.offline {
-        findings.extend(connect::check(&args.connect.cluster().await?, &pipeline).await);
+        findings.extend(connect::check(&args.cluster.connect.cluster().await?, &pipeline).await);
     }
-    args.output.rows(&["part", "ok", "message"], &findings)?;
+    args.cluster.output.rows(&["part", "ok", "message"], &findings)?;
     match findings.iter().filter(|finding| !finding.ok).collect::<Vec<_>>().as_slice() {
         [] => Ok(()),
         failed @ [first, ..] => Err(Failure::plain(format!(
@@ -126,7 +110,7 @@ async fn check(args: CheckArgs) -> Result<(), Failure> {
     }
 }
 
-async fn list(args: ListArgs) -> Result<(), Failure> {
+async fn list(args: ClusterArgs) -> Result<(), Failure> {
     let pipelines = connect::list(&args.connect.cluster().await?).await?;
     let columns = ["name", "state", "instances", "source", "sink", "lag", "lag_unit", "last_error"];
     args.output.rows(&columns, &pipelines)
@@ -134,18 +118,18 @@ async fn list(args: ListArgs) -> Result<(), Failure> {
 
 async fn describe(args: DescribeArgs) -> Result<(), Failure> {
     let (name, _) = resolve(&args.pipeline)?;
-    let cluster = args.connect.cluster().await?;
+    let cluster = args.cluster.connect.cluster().await?;
     match connect::describe(&cluster, &name).await? {
-        Some(description) => args.output.one(&description, show::description),
+        Some(description) => args.cluster.output.one(&description, show::description),
         None => Err(unknown(&cluster, &name).await),
     }
 }
 
 async fn delete(args: DeleteArgs) -> Result<(), Failure> {
     let (name, file) = resolve(&args.pipeline)?;
-    let cluster = args.connect.cluster_to_change().await?;
+    let cluster = args.cluster.connect.cluster_to_change().await?;
     match connect::delete(&cluster, &name, file.as_ref(), args.force).await? {
-        Some(deleted) => args.output.one(&deleted, |deleted| Ok(show::deleted(deleted))),
+        Some(deleted) => args.cluster.output.one(&deleted, |deleted| Ok(show::deleted(deleted))),
         None => Err(unknown(&cluster, &name).await),
     }
 }

@@ -8,10 +8,9 @@ mod plain;
 mod schedule;
 mod transactional;
 
-use super::connect::{Connect, block_on};
+use super::connect::{ClusterArgs, block_on};
 use super::failure::{Failure, warn};
 use super::framing::FramingArgs;
-use super::output::Output;
 use super::sending::{AcksName, Codec};
 use super::text::{timestamp, unescape};
 use super::units;
@@ -132,9 +131,7 @@ pub(super) struct ProduceArgs {
     #[arg(short = 'q', long)]
     quiet: bool,
     #[command(flatten)]
-    connect: Connect,
-    #[command(flatten)]
-    output: Output,
+    cluster: ClusterArgs,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
@@ -160,7 +157,7 @@ impl ProduceArgs {
         transactions: Option<usize>,
     ) -> Result<(), Failure> {
         let totals = serde_json::json!({ "topic": self.topic, "records": records, "bytes": bytes, "transactions": transactions });
-        self.output.one(&totals, |_| Ok(String::new()))
+        self.cluster.output.one(&totals, |_| Ok(String::new()))
     }
 
     fn options(&self) -> ProducerOptions {
@@ -280,7 +277,7 @@ async fn produce(
     mut shape: Shape,
     mut inputs: Vec<Input>,
 ) -> Result<(), Failure> {
-    let cluster = args.connect.cluster().await?;
+    let cluster = args.cluster.connect.cluster().await?;
     let admin = Admin::new(cluster.clone());
     let (mut partitions, has_files) = (None, inputs.iter().any(Input::is_regular));
     if !args.create {
@@ -293,7 +290,7 @@ async fn produce(
             return Err(crate::client::Error::UnknownPartition { topic, partition, count }.into());
         }
     }
-    shape.encoders = args.schemas.encoders(&args.connect, &cluster).await?;
+    shape.encoders = args.schemas.encoders(&args.cluster.connect, &cluster).await?;
     let mut passed = None;
     // The checks need the topic's configs, but a bad file must not leave a new topic behind.
     if args.create && (has_files || args.schedule.is_given()) {
@@ -323,7 +320,7 @@ async fn produce(
     let warning = async {
         tokio::select! {
             biased;
-            Ok(()) = has_plain_json => args.schemas.warn_of_subject(&args.connect, &cluster, &args.topic).await,
+            Ok(()) = has_plain_json => args.schemas.warn_of_subject(&args.cluster.connect, &cluster, &args.topic).await,
             _ = has_ended => {}
         }
     };

@@ -32,7 +32,7 @@ pub(super) async fn produce(
         fed = feeding => Some(fed),
         () = interrupts.wait(2) => None,
     };
-    progress.finish();
+    progress.line.finish();
     match fed {
         Some(Ok(true)) if is_finite => {
             conclude(args, producer, &progress, Err(Failure::plain("interrupted")))

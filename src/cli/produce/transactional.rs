@@ -86,7 +86,7 @@ pub(super) async fn produce(
         () = interrupts.wait(1) => Err(Failure::plain("interrupted")),
         written = writer.write(&mut chunks) => written,
     };
-    writer.progress.finish();
+    writer.progress.line.finish();
     let Err(failure) = written else {
         if !args.quiet {
             let transactions = counted(writer.transactions, "transaction");

@@ -1,10 +1,9 @@
 //! `purlin topic alter`.
 
-use super::{pair, refuse_unknown, with_key_suggestion};
-use crate::cli::connect::Connect;
+use super::{changes_of, refuse_unknown, with_key_suggestion};
+use crate::cli::connect::ClusterArgs;
 use crate::cli::failure::Failure;
 use crate::cli::layout::{carry_out, layout};
-use crate::cli::output::Output;
 use crate::client::Admin;
 use crate::client::admin::{ConfigChange, Resource};
 use crate::metadata::state::plan::plan_weighted_replication_factor;
@@ -59,9 +58,7 @@ pub(in crate::cli) struct AlterArgs {
     #[arg(long, help_heading = "Partitions and replicas")]
     unpin: bool,
     #[command(flatten)]
-    connect: Connect,
-    #[command(flatten)]
-    output: Output,
+    cluster: ClusterArgs,
 }
 
 /// What was changed; absent fields were not.
@@ -78,23 +75,11 @@ struct Altered<'a> {
 }
 
 pub(super) async fn run(args: AlterArgs) -> Result<(), Failure> {
-    let mut changes = Vec::new();
-    for text in &args.configs {
-        let (key, value) = pair("config", text)?;
-        changes.push(ConfigChange::Set(key, value));
-    }
-    for key in &args.delete_configs {
-        changes.push(ConfigChange::Delete(key.clone()));
-    }
-    for text in &args.append {
-        let (key, value) = pair("append", text)?;
-        changes.push(ConfigChange::Append(key, value));
-    }
-    for text in &args.subtract {
-        let (key, value) = pair("subtract", text)?;
-        changes.push(ConfigChange::Subtract(key, value));
-    }
-    let cluster = args.connect.cluster_to_change().await?;
+    let mut changes = changes_of("config", &args.configs, ConfigChange::Set)?;
+    changes.extend(args.delete_configs.iter().cloned().map(ConfigChange::Delete));
+    changes.extend(changes_of("append", &args.append, ConfigChange::Append)?);
+    changes.extend(changes_of("subtract", &args.subtract, ConfigChange::Subtract)?);
+    let cluster = args.cluster.connect.cluster_to_change().await?;
     let admin = Admin::new(cluster.clone());
     let mut altered = Altered {
         topic: args.topic.as_deref(),
@@ -106,7 +91,7 @@ pub(super) async fn run(args: AlterArgs) -> Result<(), Failure> {
     };
     let Some(topic) = &args.topic else {
         altered.reassigned = replicate(&admin, None, &args).await?;
-        return args.output.one(&altered, |_| Ok(String::new()));
+        return args.cluster.output.one(&altered, |_| Ok(String::new()));
     };
     cluster.require_topic(topic).await?;
     refuse_unknown(&admin, &args.delete_configs).await?;
@@ -127,7 +112,7 @@ pub(super) async fn run(args: AlterArgs) -> Result<(), Failure> {
         admin.rebalance(&order).await.map_err(|error| Failure::of_change(error, &look))?;
     }
     altered.reassigned = replicate(&admin, Some(topic), &args).await?;
-    args.output.done(&altered, &format!("topic '{topic}' is altered"))
+    args.cluster.output.done(&altered, &format!("topic '{topic}' is altered"))
 }
 
 /// Gives the partitions of a topic, or of all, the wanted number of replicas, and counts those that change.
@@ -155,8 +140,8 @@ async fn replicate(
     let name = topic.map_or_else(|| "every topic".to_owned(), |topic| format!("topic '{topic}'"));
     let done = if args.no_wait { "is on its way to" } else { "has" };
     let count = changed.len();
-    args.output
-        .step(&format!("{name} {done} {wanted} replicas of each partition ({count} changed)"));
+    let text = format!("{name} {done} {wanted} replicas of each partition ({count} changed)");
+    args.cluster.output.step(&text);
     Ok(count)
 }
 

@@ -1,8 +1,7 @@
 //! `purlin topic delete-records`.
 
-use crate::cli::connect::Connect;
+use crate::cli::connect::ClusterArgs;
 use crate::cli::failure::Failure;
-use crate::cli::output::Output;
 use crate::cli::selection::{self, Selection};
 use crate::cli::text::start_at;
 use crate::client::{Admin, Error};
@@ -29,9 +28,7 @@ pub(in crate::cli) struct DeleteRecordsArgs {
     #[arg(long)]
     dry_run: bool,
     #[command(flatten)]
-    connect: Connect,
-    #[command(flatten)]
-    output: Output,
+    cluster: ClusterArgs,
 }
 
 #[derive(Serialize)]
@@ -48,7 +45,7 @@ struct Row {
 pub(super) async fn run(args: DeleteRecordsArgs) -> Result<(), Failure> {
     let before = start_at(&args.before, SystemClock.now())
         .map_err(|why| Failure::Usage(format!("--before: {why}")))?;
-    let cluster = args.connect.cluster_to_change().await?;
+    let cluster = args.cluster.connect.cluster_to_change().await?;
     let admin = Admin::new(Arc::clone(&cluster));
     // Every position is resolved first, so that a mistake in one deletes nothing.
     let mut plan = Vec::new();
@@ -98,7 +95,7 @@ pub(super) async fn run(args: DeleteRecordsArgs) -> Result<(), Failure> {
             }
         }
     }
-    args.output.rows(&["topic", "partition", "from", "to", "deleted"], &rows)?;
+    args.cluster.output.rows(&["topic", "partition", "from", "to", "deleted"], &rows)?;
     failure.map_or(Ok(()), Err)
 }
 

@@ -1,8 +1,8 @@
 //! `purlin topic describe`.
 
-use crate::cli::connect::Connect;
+use crate::cli::connect::ClusterArgs;
 use crate::cli::failure::Failure;
-use crate::cli::output::{Output, table};
+use crate::cli::output::table;
 use crate::client::Admin;
 use crate::client::admin::{ConfigEntry, Resource};
 use crate::client::cluster::{Cluster, PartitionInfo, TopicInfo};
@@ -10,7 +10,6 @@ use crate::types::NodeId;
 use crate::types::tier_usage::TierUsage;
 use serde::Serialize;
 use std::collections::BTreeMap;
-use std::io::Write as _;
 use std::sync::Arc;
 
 /// Flags of `topic describe`.
@@ -23,9 +22,7 @@ pub(in crate::cli) struct DescribeArgs {
     #[arg(short = 'a', long)]
     all: bool,
     #[command(flatten)]
-    connect: Connect,
-    #[command(flatten)]
-    output: Output,
+    cluster: ClusterArgs,
 }
 
 #[derive(Serialize)]
@@ -71,7 +68,7 @@ struct ConfigRow {
 }
 
 pub(super) async fn run(args: DescribeArgs) -> Result<(), Failure> {
-    let cluster = args.connect.cluster().await?;
+    let cluster = args.cluster.connect.cluster().await?;
     let admin = Admin::new(cluster.clone());
     let mut descriptions = Vec::new();
     for name in &args.topics {
@@ -90,15 +87,7 @@ pub(super) async fn run(args: DescribeArgs) -> Result<(), Failure> {
             configs,
         });
     }
-    if args.output.format == crate::cli::output::Format::Table {
-        let mut out = std::io::stdout().lock();
-        for (place, description) in descriptions.iter().enumerate() {
-            let gap = if place == 0 { "" } else { "\n" };
-            write!(out, "{gap}{}", describe_as_text(description, args.all)?)?;
-        }
-        return Ok(out.flush()?);
-    }
-    args.output.rows(&[], &descriptions)
+    args.cluster.output.each(&descriptions, |it| describe_as_text(it, args.all))
 }
 
 fn config_row(entry: ConfigEntry) -> ConfigRow {

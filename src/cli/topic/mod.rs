@@ -5,10 +5,10 @@ mod delete_records;
 mod describe;
 
 use super::confirm::Confirm;
-use super::connect::{Connect, block_on};
+use super::connect::{ClusterArgs, block_on};
 use super::failure::{Failure, did_you_mean, nearest};
 use super::output::Output;
-use crate::client::admin::{ConfigEntry, CreatedTopic, NewTopic, Resource};
+use crate::client::admin::{ConfigChange, ConfigEntry, CreatedTopic, NewTopic, Resource};
 use crate::client::cluster::TopicInfo;
 use crate::client::{Admin, Error};
 use crate::protocol::ErrorCode;
@@ -67,9 +67,7 @@ pub(super) struct CreateArgs {
     #[arg(long)]
     dry_run: bool,
     #[command(flatten)]
-    connect: Connect,
-    #[command(flatten)]
-    output: Output,
+    cluster: ClusterArgs,
 }
 
 /// Flags of `topic list`.
@@ -79,9 +77,7 @@ pub(super) struct ListArgs {
     #[arg(long)]
     internal: bool,
     #[command(flatten)]
-    connect: Connect,
-    #[command(flatten)]
-    output: Output,
+    cluster: ClusterArgs,
 }
 
 /// Flags of `topic delete`.
@@ -96,9 +92,7 @@ pub(super) struct DeleteArgs {
     #[command(flatten)]
     confirm: Confirm,
     #[command(flatten)]
-    connect: Connect,
-    #[command(flatten)]
-    output: Output,
+    cluster: ClusterArgs,
 }
 
 pub(super) fn run(command: TopicCommand) -> Result<(), Failure> {
@@ -128,6 +122,15 @@ pub(super) fn pair(flag: &str, text: &str) -> Result<(String, String), Failure> 
     }
 }
 
+/// The change that each `KEY=VALUE` of a flag stands for.
+pub(super) fn changes_of(
+    flag: &str,
+    texts: &[String],
+    change: fn(String, String) -> ConfigChange,
+) -> Result<Vec<ConfigChange>, Failure> {
+    texts.iter().map(|text| pair(flag, text).map(|(key, value)| change(key, value))).collect()
+}
+
 #[derive(Serialize)]
 struct CreatedRow {
     topic: String,
@@ -140,7 +143,7 @@ struct CreatedRow {
 async fn create(args: CreateArgs) -> Result<(), Failure> {
     let configs: Vec<(String, String)> =
         args.configs.iter().map(|text| pair("config", text)).collect::<Result<_, _>>()?;
-    let admin = Admin::new(args.connect.cluster().await?);
+    let admin = args.cluster.admin().await?;
     let mut rows = Vec::new();
     for name in &args.topics {
         let topic = NewTopic {
@@ -165,7 +168,7 @@ async fn create(args: CreateArgs) -> Result<(), Failure> {
             }
             Err(error) => {
                 if !rows.is_empty() {
-                    print_created(&args.output, &rows)?;
+                    print_created(&args.cluster.output, &rows)?;
                 }
                 let keys = configs.iter().map(|(key, _)| key.as_str());
                 let look = (!args.dry_run).then(|| format!("purlin topic describe {name}"));
@@ -173,7 +176,7 @@ async fn create(args: CreateArgs) -> Result<(), Failure> {
             }
         }
     }
-    print_created(&args.output, &rows)
+    print_created(&args.cluster.output, &rows)
 }
 
 fn print_created(output: &Output, rows: &[CreatedRow]) -> Result<(), Failure> {
@@ -280,7 +283,7 @@ impl TopicRow {
 }
 
 async fn list(args: ListArgs) -> Result<(), Failure> {
-    let admin = Admin::new(args.connect.cluster().await?);
+    let admin = args.cluster.admin().await?;
     let snapshot = admin.all_topics().await?;
     let rows: Vec<TopicRow> = snapshot
         .topics
@@ -289,7 +292,7 @@ async fn list(args: ListArgs) -> Result<(), Failure> {
         .map(|topic| TopicRow::new(topic))
         .collect();
     let columns = ["topic", "partitions", "replication_factor", "under_replicated", "leaderless"];
-    args.output.rows(&columns, &rows)
+    args.cluster.output.rows(&columns, &rows)
 }
 
 #[derive(Serialize)]
@@ -299,7 +302,7 @@ struct DeletedRow<'a> {
 }
 
 async fn delete(args: DeleteArgs) -> Result<(), Failure> {
-    let admin = Admin::new(args.connect.cluster_to_change().await?);
+    let admin = args.cluster.admin_to_change().await?;
     for name in &args.topics {
         if let Some(holds) = internal_contents(name) {
             super::failure::warn(&format!("topic '{name}' is internal: it holds {holds}"));
@@ -312,14 +315,14 @@ async fn delete(args: DeleteArgs) -> Result<(), Failure> {
         let deleted = matches!(outcome, Ok(true));
         rows.push(DeletedRow { topic, deleted });
         if deleted {
-            args.output.step(&format!("topic '{topic}' is deleted"));
+            args.cluster.output.step(&format!("topic '{topic}' is deleted"));
         }
         failure = outcome.err();
         if failure.is_some() {
             break;
         }
     }
-    let printed = args.output.steps(&rows);
+    let printed = args.cluster.output.steps(&rows);
     failure.map_or(printed, Err)
 }
 

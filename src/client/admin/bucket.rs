@@ -1,7 +1,7 @@
 //! A bucket that is ahead of its cluster.
 
 use super::{Admin, check};
-use crate::client::Error;
+use crate::client::{Error, requests};
 use purlin_base::protocol::messages::update_features::UpdateFeaturesRequest;
 use purlin_base::types::tier::{Effects, Resolution};
 use purlin_messages::types::tags::RESOLUTION_TAG;
@@ -15,9 +15,7 @@ impl Admin {
         validate_only: bool,
     ) -> Result<Option<Effects>, Error> {
         let mut request = UpdateFeaturesRequest { validate_only, ..Default::default() };
-        request
-            .unknown_tagged_fields
-            .push(RESOLUTION_TAG, serde_json::json!(choice).to_string().into());
+        request.unknown_tagged_fields.push(RESOLUTION_TAG, requests::json(&choice));
         let response = self.cluster.any_connection().await?.call(&request).await?;
         check("the bucket".to_owned(), response.error_code, response.error_message.as_deref())?;
         let json = response.unknown_tagged_fields.get(RESOLUTION_TAG);

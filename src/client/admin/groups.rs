@@ -122,23 +122,21 @@ impl Admin {
     /// reason of the broker, and those of reaching it.
     pub async fn describe_group(&self, group: &str) -> Result<GroupInfo, Error> {
         let coordinator = Coordinator::new(self.cluster.clone(), group);
-        match self.describe_consumer_group(&coordinator).await {
-            // Classic groups are none of those, and older brokers have none of them.
-            Err(Error::Unsupported { .. }) => {}
-            Err(error) if error.code() == Some(ErrorCode::GroupIdNotFound) => {}
-            Err(error) if error.code() == Some(ErrorCode::UnsupportedVersion) => {}
-            result => return result,
-        }
-        let missing = match self.describe_classic_group(&coordinator).await {
-            Err(error) if error.code() == Some(ErrorCode::GroupIdNotFound) => error,
-            result => return result,
-        };
         let is_other_type = |error: &Error| {
             matches!(error, Error::Unsupported { .. })
                 || matches!(
                     error.code(),
                     Some(ErrorCode::GroupIdNotFound | ErrorCode::UnsupportedVersion)
                 )
+        };
+        match self.describe_consumer_group(&coordinator).await {
+            // Classic groups are none of those, and older brokers have none of them.
+            Err(error) if is_other_type(&error) => {}
+            result => return result,
+        }
+        let missing = match self.describe_classic_group(&coordinator).await {
+            Err(error) if error.code() == Some(ErrorCode::GroupIdNotFound) => error,
+            result => return result,
         };
         match self.describe_share_group(group).await {
             Err(error) if is_other_type(&error) => {}

@@ -30,7 +30,7 @@ const REPLICAS_ADVISED: usize = 3;
 const ANSWER_MAX: Duration = Duration::from_secs(2);
 
 /// The whole verdict.
-#[derive(Serialize)]
+#[derive(Default, Serialize)]
 pub struct Health {
     pub healthy: bool,
     /// `healthy`; `degraded` while all partitions can be read and written; `impaired` while some
@@ -284,30 +284,16 @@ pub fn judge(facts: &Facts) -> Health {
     let controller = quorum.as_ref().and_then(|quorum| quorum.leader);
     let quorum = quorum.as_ref().map(|quorum| count_votes(quorum, &gone));
     let mut health = Health {
-        healthy: false,
-        status: "healthy",
         cluster: cluster.id.clone(),
         controller: controller.map(|node| node.0),
         brokers: cluster.brokers.len(),
         topics: topics.topics.len(),
-        partitions: 0,
         fenced: fenced.iter().map(|node| node.0).collect(),
         unreachable: unreachable.iter().map(|node| node.0).collect(),
-        under_replicated: Vec::new(),
-        below_min_isr: Vec::new(),
-        stalled: Vec::new(),
-        unreadable: Vec::new(),
-        disk_blocked: Vec::new(),
-        read_only: Vec::new(),
-        offline: Vec::new(),
-        leader_unreachable: Vec::new(),
-        single_replica: Vec::new(),
         quorum,
         healing: healing.clone(),
         findings,
-        reasons: Vec::new(),
-        warnings: Vec::new(),
-        works: Vec::new(),
+        ..Health::default()
     };
     let elects = metadata_works(&health);
     let unreadable = by_reporter(reports, |report| &report.unreadable);

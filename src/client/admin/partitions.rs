@@ -1,7 +1,6 @@
 //! Leader elections and record deletion, with an outcome for each partition.
 
 use super::{Admin, TopicPartition, check, left_out, moved};
-use crate::client::cluster::Purpose;
 use crate::client::{Error, requests};
 use purlin_base::protocol::messages::elect_leaders::{ElectLeadersRequest, TopicPartitions};
 use purlin_base::protocol::{ErrorCode, Str};
@@ -10,12 +9,14 @@ use std::collections::BTreeMap;
 
 impl Admin {
     /// Elects the preferred replicas, or with `unclean` any live replica of a leaderless partition.
-    /// Without `of` it covers all partitions, and omits those that needed no election.
+    /// Without `of` it covers all partitions, and omits those that needed no election. `what` names
+    /// the request in an error.
     #[doc(hidden)]
     pub async fn elect_leaders(
         &self,
         of: Option<&BTreeMap<String, Vec<i32>>>,
         unclean: bool,
+        what: &str,
     ) -> Result<BTreeMap<TopicPartition, Result<(), Error>>, Error> {
         let topic = |(topic, partitions): (&String, &Vec<i32>)| TopicPartitions {
             topic: Str::from(topic.as_str()),
@@ -29,7 +30,7 @@ impl Admin {
             ..ElectLeadersRequest::default()
         };
         let response = self.to_controller(&request, |response| moved(response.error_code)).await?;
-        check("electing leaders".to_owned(), response.error_code, None)?;
+        check(what.to_owned(), response.error_code, None)?;
         let mut outcomes = BTreeMap::new();
         for topic in &response.replica_election_results {
             for one in &topic.partition_result {
@@ -90,8 +91,7 @@ impl Admin {
         wanted: &[(i32, Offset)],
     ) -> Vec<(i32, Result<Offset, Error>)> {
         let request = requests::delete_records(topic, wanted, self.timeout_ms());
-        let call =
-            async { self.cluster.connection(leader, Purpose::Control).await?.call(&request).await };
+        let call = async { self.cluster.broker(leader).await?.call(&request).await };
         let rows = call.await.map(|response| {
             let rows = response.topics.into_iter().flat_map(|topic| topic.partitions);
             rows.map(|row| (row.partition_index.0, row)).collect::<BTreeMap<_, _>>()

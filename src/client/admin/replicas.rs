@@ -4,7 +4,7 @@ mod rebalance;
 
 use super::{Admin, ClusterBroker, check, left_out, moved};
 use crate::client::Error;
-use crate::client::cluster::{Purpose, TopicInfo};
+use crate::client::cluster::TopicInfo;
 use crate::limits::CLIENT_PAGES_MAX;
 use purlin_base::protocol::Str;
 use purlin_base::protocol::messages::alter_partition_reassignments::{
@@ -19,7 +19,6 @@ use purlin_base::protocol::messages::describe_quorum::{
 use purlin_base::protocol::messages::describe_topic_partitions::{
     DescribeTopicPartitionsRequest, DescribeTopicPartitionsResponsePartition, TopicRequest,
 };
-use purlin_base::protocol::messages::elect_leaders::{ElectLeadersRequest, TopicPartitions};
 use purlin_base::protocol::messages::list_partition_reassignments::ListPartitionReassignmentsRequest;
 use purlin_base::protocol::messages::unregister_broker::UnregisterBrokerRequest;
 use purlin_base::types::{LeaderEpoch, NodeId, PartitionIndex};
@@ -143,7 +142,7 @@ impl Admin {
 
     /// Whether a broker answers at its address now, on a connection of its own.
     pub async fn answers(&self, broker: &ClusterBroker) -> bool {
-        self.cluster.answers(&broker.address).await
+        self.cluster.open(&broker.address).await.is_ok()
     }
 
     /// What each partition takes on one broker, by topic and number.
@@ -155,7 +154,7 @@ impl Admin {
         node: NodeId,
     ) -> Result<BTreeMap<(String, i32), ReplicaUsage>, Error> {
         let request = DescribeLogDirsRequest { topics: None, ..Default::default() };
-        let answer = self.cluster.connection(node, Purpose::Control).await?.call(&request).await?;
+        let answer = self.cluster.broker(node).await?.call(&request).await?;
         check(format!("the data directories of broker {node}"), answer.error_code, None)?;
         let mut usage: BTreeMap<(String, i32), ReplicaUsage> = BTreeMap::new();
         for topic in answer.results.iter().flat_map(|directory| &directory.topics) {
@@ -181,8 +180,7 @@ impl Admin {
         let topics = Some(vec![DescribableLogDirTopic { topic, partitions, ..Default::default() }]);
         let mut request = DescribeLogDirsRequest { topics, ..Default::default() };
         request.unknown_tagged_fields.push(TIER_USAGE_TAG, Default::default());
-        let response =
-            self.cluster.connection(node, Purpose::Control).await?.call(&request).await?;
+        let response = self.cluster.broker(node).await?.call(&request).await?;
         check(format!("the data directories of broker {node}"), response.error_code, None)?;
         let topics = response.results.iter().flat_map(|directory| &directory.topics);
         let usage = topics.flat_map(|topic| &topic.partitions).map(|one| {
@@ -311,23 +309,11 @@ impl Admin {
     /// [`Error::Refused`] with the broker's reason, and those of reaching it. That nothing had to
     /// be done, or cannot be done for some partition now, is none.
     pub async fn elect_preferred(&self, of: Option<&[(String, i32)]>) -> Result<(), Error> {
-        let mut topics: BTreeMap<&str, Vec<PartitionIndex>> = BTreeMap::new();
+        let mut topics: BTreeMap<String, Vec<i32>> = BTreeMap::new();
         for (topic, partition) in of.into_iter().flatten() {
-            topics.entry(topic).or_default().push(PartitionIndex(*partition));
+            topics.entry(topic.clone()).or_default().push(*partition);
         }
-        let topic = |(topic, partitions)| TopicPartitions {
-            topic: Str::from(topic),
-            partitions,
-            ..TopicPartitions::default()
-        };
-        let request = ElectLeadersRequest {
-            election_type: 0,
-            topic_partitions: of.map(|_| topics.into_iter().map(topic).collect()),
-            timeout_ms: self.timeout_ms(),
-            ..ElectLeadersRequest::default()
-        };
-        let answer = self.to_controller(&request, |answer| moved(answer.error_code)).await?;
-        check("electing preferred leaders".to_owned(), answer.error_code, None)
+        self.elect_leaders(of.map(|_| &topics), false, "electing preferred leaders").await.map(drop)
     }
 
     /// Takes a node out of the cluster for good.

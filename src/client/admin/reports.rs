@@ -1,10 +1,9 @@
 //! Purlin's own administration: node health reports and the metadata version.
 
 use super::{Admin, ClusterBroker, check, moved};
-use crate::client::Error;
 use crate::client::cluster::Purpose;
+use crate::client::{Error, requests};
 use bytes::Bytes;
-use purlin_base::protocol::messages::api_versions::ApiVersionsRequest;
 use purlin_base::protocol::messages::describe_cluster::DescribeClusterRequest;
 use purlin_base::protocol::messages::update_features::{FeatureUpdateKey, UpdateFeaturesRequest};
 use purlin_base::protocol::{ErrorCode, Str};
@@ -22,12 +21,7 @@ impl Admin {
     /// Whether the cluster has Purlin's metadata version, as every release but the first does.
     #[doc(hidden)]
     pub async fn is_purlin(&self) -> Result<bool, Error> {
-        let request = ApiVersionsRequest {
-            client_software_name: "purlin".into(),
-            client_software_version: env!("CARGO_PKG_VERSION").into(),
-            ..Default::default()
-        };
-        let response = self.cluster.ask_any(&request).await?;
+        let response = self.cluster.ask_any(&requests::api_versions()).await?;
         super::check("the cluster's features".to_owned(), response.error_code, None)?;
         Ok(response.supported_features.iter().any(|it| it.name.as_str() == FEATURE_NAME))
     }

@@ -1,7 +1,7 @@
 //! Join tokens and the built-in CA.
 
 use super::{Admin, check};
-use crate::client::Error;
+use crate::client::{Error, requests};
 use crate::security::trust::control::{Request, Response};
 use purlin_base::protocol::messages::update_features::UpdateFeaturesRequest;
 use purlin_messages::types::tags::CONTROL_TAG;
@@ -11,8 +11,7 @@ impl Admin {
     #[doc(hidden)]
     pub async fn trust(&self, what: &str, asked: Request) -> Result<Option<Response>, Error> {
         let mut request = UpdateFeaturesRequest { validate_only: true, ..Default::default() };
-        let json = serde_json::to_vec(&asked).expect("invariant: plain data encodes");
-        request.unknown_tagged_fields.push(CONTROL_TAG, json.into());
+        request.unknown_tagged_fields.push(CONTROL_TAG, requests::json(&asked));
         let response = self.cluster.any_connection().await?.call(&request).await?;
         check(what.to_owned(), response.error_code, response.error_message.as_deref())?;
         let json = response.unknown_tagged_fields.get(CONTROL_TAG);

@@ -1,9 +1,8 @@
 //! Replica audits on demand: Purlin's own requests, in a tagged field of DescribeCluster.
 
 use super::{Admin, check};
-use crate::client::Error;
+use crate::client::{Error, requests};
 use crate::env::rng;
-use crate::limits::audit::LEADER_WAIT_MS;
 use purlin_base::protocol::ErrorCode;
 use purlin_base::protocol::messages::describe_cluster::{
     DescribeClusterRequest, DescribeClusterResponse,
@@ -14,6 +13,9 @@ use purlin_messages::types::tags::VERIFY_TAG;
 use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::Instant;
+
+/// Milliseconds that `cluster verify` tries to reach a partition's leader.
+const LEADER_WAIT_MS: u64 = 15_000;
 
 const SUBJECT: &str = "verifying replicas";
 
@@ -96,10 +98,7 @@ impl Admin {
 }
 
 fn request_for(asked: &Request) -> DescribeClusterRequest {
-    let mut request = DescribeClusterRequest::default();
-    let json = serde_json::to_vec(asked).expect("invariant: plain data encodes");
-    request.unknown_tagged_fields.push(VERIFY_TAG, json.into());
-    request
+    requests::command(VERIFY_TAG, asked)
 }
 
 fn reply_of(subject: &str, response: &DescribeClusterResponse) -> Result<Reply, Error> {
@@ -120,9 +119,5 @@ fn reply_of(subject: &str, response: &DescribeClusterResponse) -> Result<Reply, 
 }
 
 fn unexpected(subject: &str) -> Error {
-    Error::refused(
-        subject.to_owned(),
-        ErrorCode::UnknownServerError,
-        Some("the broker sent another response"),
-    )
+    Error::refused(subject, ErrorCode::UnknownServerError, Some("the broker sent another response"))
 }

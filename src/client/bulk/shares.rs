@@ -1,9 +1,8 @@
 //! Saving and restoring what share groups have finished.
 
 use super::{Bulk, concurrently};
-use crate::client::Error;
 use crate::client::admin::GroupListing;
-use purlin_base::protocol::ErrorCode;
+use crate::client::{Error, requests};
 use purlin_base::types::Offset;
 use serde::{Deserialize, Serialize};
 
@@ -61,10 +60,7 @@ impl Bulk {
     }
 
     async fn try_read_share_group(&self, name: &str) -> Result<ShareGroup, Error> {
-        let rows = match self.admin.share_partitions(name, true).await {
-            Err(error) if error.code() == Some(ErrorCode::GroupIdNotFound) => Default::default(),
-            rows => rows?,
-        };
+        let rows = requests::or_no_group(self.admin.share_partitions(name, true).await)?;
         let mut partitions = Vec::new();
         for ((topic, partition), row) in
             rows.into_iter().filter(|(_, row)| row.start_offset >= Offset::ZERO)

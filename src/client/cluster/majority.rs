@@ -3,13 +3,18 @@
 use super::Cluster;
 use crate::client::connection::Connection;
 use crate::client::{Address, Error};
-use crate::limits::read_only::{CLIENT_SEARCH_MS, CLIENT_SEARCH_PAUSE_MS};
 use futures::future::select_ok;
 use purlin_base::protocol::ErrorCode;
 use purlin_base::protocol::messages::metadata::{MetadataRequest, MetadataResponse};
 use purlin_messages::types::tags::NO_QUORUM_TAG;
 use std::time::Duration;
 use tokio::time::{Instant, timeout};
+
+/// Milliseconds that the client waits for other brokers after metadata from a read-only node.
+const CLIENT_SEARCH_MS: u64 = 1_000;
+
+/// Milliseconds between two such searches.
+const CLIENT_SEARCH_PAUSE_MS: u64 = 2_000;
 
 /// Such a node's metadata may be of any age.
 pub(super) fn lacks_quorum(response: &MetadataResponse) -> bool {

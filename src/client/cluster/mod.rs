@@ -13,12 +13,10 @@ pub use metadata::{BrokerInfo, PartitionInfo, Snapshot, TopicInfo};
 pub use retry::{Backoff, Retry};
 
 use super::connection::{Connection, ConnectionOptions};
-use super::{Address, Error, Security};
+use super::{Address, Error, Security, requests};
 use futures::future::BoxFuture;
-use purlin_base::protocol::messages::metadata::{
-    MetadataRequest, MetadataRequestTopic, MetadataResponse,
-};
-use purlin_base::protocol::{ErrorCode, Request, Str};
+use purlin_base::protocol::messages::metadata::MetadataResponse;
+use purlin_base::protocol::{ErrorCode, Request};
 use purlin_base::types::{LeaderEpoch, NodeId};
 use purlin_messages::types::tags::NO_QUORUM_TAG;
 use std::collections::HashMap;
@@ -257,17 +255,7 @@ impl Cluster {
         topics: Option<&[&str]>,
         create: bool,
     ) -> Result<MetadataResponse, Error> {
-        let mut request = MetadataRequest {
-            topics: topics.map(|names| {
-                let entry = |name: &&str| MetadataRequestTopic {
-                    name: Some(Str::from(*name)),
-                    ..MetadataRequestTopic::default()
-                };
-                names.iter().map(entry).collect()
-            }),
-            allow_auto_topic_creation: create,
-            ..MetadataRequest::default()
-        };
+        let mut request = requests::metadata(topics, create);
         request.unknown_tagged_fields.push(NO_QUORUM_TAG, bytes::Bytes::new());
         let answer = self.ask_any(&request).await?;
         let answer = self.prefer_majority(&request, answer).await;
@@ -375,7 +363,8 @@ impl Cluster {
         self.lock().snapshot.topics.clear();
     }
 
-    fn connection_options(&self) -> ConnectionOptions {
+    #[doc(hidden)]
+    pub fn connection_options(&self) -> ConnectionOptions {
         ConnectionOptions {
             client_id: self.options.client_id.clone(),
             connect_timeout_ms: self.options.connect_timeout_ms,

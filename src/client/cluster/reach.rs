@@ -144,11 +144,6 @@ impl Cluster {
         !topics.is_empty() && !partitions.any(|partition| partition.leader == Some(node))
     }
 
-    /// Whether a broker answers at an address now, on a connection of its own.
-    pub(crate) async fn answers(&self, address: &Address) -> bool {
-        self.open(address).await.is_ok()
-    }
-
     /// A connection outside the pool, which also reaches brokers that metadata omits.
     #[doc(hidden)]
     pub async fn open(&self, address: &Address) -> Result<Connection, Error> {

@@ -1,9 +1,9 @@
 //! Offsets by place or time (ListOffsets), asked of the leaders.
 
 use super::{Asked, ConsumerOptions, Isolation, StartAt, fetch};
-use crate::client::Error;
 use crate::client::cluster::{Cluster, Purpose};
 use crate::client::requests::{self, Led};
+use crate::client::{Error, bulk};
 use futures::future::join_all;
 use purlin_base::protocol::ErrorCode;
 use purlin_base::types::{LeaderEpoch, NodeId, Offset, TimestampMs};
@@ -256,14 +256,8 @@ async fn ask(
     Ok(all
         .map(|answer| {
             let partition = answer.partition_index.0;
-            let result = match answer.error_code {
-                ErrorCode::None => Ok(answer.offset),
-                code => {
-                    let what = format!("looking up offsets of {topic}-{partition}");
-                    Err(Error::refused(what, code, None))
-                }
-            };
-            (partition, result)
+            let what = || format!("looking up offsets of {topic}-{partition}");
+            (partition, bulk::check(answer.error_code, None, what).map(|()| answer.offset))
         })
         .collect())
 }

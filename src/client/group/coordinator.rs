@@ -3,15 +3,12 @@
 use crate::client::Error;
 use crate::client::cluster::{Backoff, Cluster, Purpose};
 use crate::client::connection::Connection;
-use purlin_base::protocol::messages::find_coordinator::FindCoordinatorRequest;
+use crate::client::requests::{GROUP_KEY, find_coordinator};
 use purlin_base::protocol::{ErrorCode, Request, Str};
 use purlin_base::types::NodeId;
 use std::ops::RangeInclusive;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
-
-/// Key type of FindCoordinator: a group.
-const GROUP: i8 = 0;
 
 /// Key type of FindCoordinator: a transactional id.
 const TRANSACTION: i8 = 1;
@@ -35,7 +32,7 @@ fn has_moved(code: ErrorCode) -> bool {
 
 impl Coordinator {
     pub fn new(cluster: Arc<Cluster>, group: &str) -> Self {
-        Self { cluster, group: Str::from(group), key_type: GROUP, node: Mutex::default() }
+        Self { cluster, group: Str::from(group), key_type: GROUP_KEY, node: Mutex::default() }
     }
 
     pub(crate) fn of_transaction(cluster: Arc<Cluster>, transactional_id: &str) -> Self {
@@ -45,7 +42,7 @@ impl Coordinator {
     /// The group or transactional id, for messages.
     pub(crate) fn subject(&self) -> String {
         match self.key_type {
-            GROUP => format!("group '{}'", self.group),
+            GROUP_KEY => format!("group '{}'", self.group),
             _ => format!("transactional id '{}'", self.group.escape_debug()),
         }
     }
@@ -73,13 +70,7 @@ impl Coordinator {
     }
 
     async fn find(&self) -> Result<NodeId, Error> {
-        let request = FindCoordinatorRequest {
-            key: self.group.clone(),
-            key_type: self.key_type,
-            coordinator_keys: vec![self.group.clone()],
-            ..FindCoordinatorRequest::default()
-        };
-        let answer = self.cluster.ask_any(&request).await?;
+        let answer = self.cluster.ask_any(&find_coordinator(&self.group, self.key_type)).await?;
         // One up to version 3, a list after it.
         let (code, message, node) = match answer.coordinators.first() {
             Some(one) => (one.error_code, &one.error_message, one.node_id),

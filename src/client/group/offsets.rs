@@ -74,10 +74,7 @@ pub(crate) async fn fetch_as(
     let versions = if by_id { FETCH } else { FETCH_BY_NAME };
     let what = "reading the offsets";
     let answer = coordinator.call(what, &request, versions, code_of_fetch).await?;
-    let code = code_of_fetch(&answer);
-    if code.is_err() {
-        return Err(Error::refused(format!("{what} of group '{}'", coordinator.group), code, None));
-    }
+    coordinator.check(what, code_of_fetch(&answer))?;
     let mut found = Vec::new();
     for topic in answer.groups.into_iter().flat_map(|group| group.topics) {
         for one in topic.partitions {

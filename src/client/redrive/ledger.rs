@@ -8,11 +8,11 @@ use crate::client::admin::TopicPartition;
 use crate::client::group::coordinator::Coordinator;
 use crate::client::group::offsets::{Committed, fetch_as};
 use crate::client::producer::TransactionVersion;
+use crate::client::requests::or_no_group;
 use crate::client::{
     Admin, Cluster, Error, GroupOffsets, TransactionError, TransactionOptions,
     TransactionalProducer,
 };
-use crate::protocol::ErrorCode;
 use crate::types::Offset;
 use purlin_messages::types::queues::REDRIVE_PREFIX;
 use purlin_messages::types::redrive::{Done, Intent, Producer};
@@ -40,13 +40,6 @@ pub(super) struct Ledger {
     topic: String,
     /// Without one, nothing is written.
     producer: Option<TransactionalProducer>,
-}
-
-fn or_none<T: Default>(found: Result<T, Error>) -> Result<T, Error> {
-    match found {
-        Err(error) if error.code() == Some(ErrorCode::GroupIdNotFound) => Ok(T::default()),
-        found => found,
-    }
 }
 
 impl Ledger {
@@ -80,7 +73,7 @@ impl Ledger {
         is_stable: bool,
     ) -> Result<BTreeMap<TopicPartition, Committed>, Error> {
         let mut all = BTreeMap::new();
-        for (place, found) in or_none(fetch_as(&self.running, None, None, is_stable).await)? {
+        for (place, found) in or_no_group(fetch_as(&self.running, None, None, is_stable).await)? {
             let found = found.map_err(|code| Error::refused("the last redrive", code, None))?;
             all.extend(found.map(|it| ((place.topic.to_string(), place.partition), it)));
         }
@@ -90,7 +83,7 @@ impl Ledger {
     pub(super) async fn read(&self) -> Result<BTreeMap<i32, Entry>, Error> {
         // In this order, since a run writes the second before it clears the first.
         let running = self.committed(self.producer.is_some()).await?;
-        let kept = or_none(self.admin.share_partitions(&self.name, true).await)?;
+        let kept = or_no_group(self.admin.share_partitions(&self.name, true).await)?;
         let mut all = BTreeMap::<i32, Entry>::new();
         for ((_, partition), at) in running.into_iter().filter(|it| it.0.0 == self.topic) {
             let entry = all.entry(partition).or_default();

@@ -5,7 +5,7 @@
 use super::ShareOptions;
 use crate::client::cluster::Retry;
 use crate::client::group::coordinator::Coordinator;
-use crate::client::{Cluster, Error};
+use crate::client::{Cluster, Error, bulk};
 use crate::env::shutdown::{self, Shutdown, Trigger};
 use crate::env::{rng, spawn};
 use purlin_base::protocol::messages::share_group_heartbeat::ShareGroupHeartbeatRequest;
@@ -161,11 +161,8 @@ impl Heartbeats {
         };
         let response =
             coordinator.ask(&request, 1..=i16::MAX, HEARTBEAT_TIMEOUT, |it| it.error_code).await?;
-        if response.error_code.is_err() {
-            let what = format!("joining share {}", coordinator.subject());
-            let message = response.error_message.as_deref();
-            return Err(Error::refused(what, response.error_code, message));
-        }
+        let what = || format!("joining share {}", coordinator.subject());
+        bulk::check(response.error_code, response.error_message.as_deref(), what)?;
         (self.epoch, self.is_in_sync) = (response.member_epoch, true);
         let interval_ms = response.heartbeat_interval_ms.max(response.throttle_time_ms);
         if let Ok(interval_ms @ 1..) = u64::try_from(interval_ms) {

@@ -3,7 +3,7 @@
 use super::acquired::{Acquired, Span};
 use super::{Partition, ShareOptions};
 use crate::client::connection::Connection;
-use crate::client::{Cluster, Error};
+use crate::client::{Cluster, Error, bulk};
 use purlin_base::protocol::messages::share_acknowledge::{
     ShareAcknowledgePartition, ShareAcknowledgeRequest, ShareAcknowledgeTopic,
 };
@@ -262,11 +262,9 @@ impl Request {
     }
 
     fn check(&self, caller: &Caller, code: ErrorCode, message: Option<&str>) -> Result<(), Error> {
-        if code.is_ok() {
-            return Ok(());
-        }
-        let what = format!("the session of share group '{}' on broker {}", caller.group, self.node);
-        Err(Error::refused(what, code, message))
+        bulk::check(code, message, || {
+            format!("the session of share group '{}' on broker {}", caller.group, self.node)
+        })
     }
 }
 
@@ -286,10 +284,7 @@ fn check(
     code: ErrorCode,
     message: Option<&str>,
 ) -> Result<(), Error> {
-    if code.is_ok() {
-        return Ok(());
-    }
-    Err(Error::refused(format!("{doing} {}-{}", partition.topic, partition.index), code, message))
+    bulk::check(code, message, || format!("{doing} {}-{}", partition.topic, partition.index))
 }
 
 fn duration(ms: i32) -> Duration {

@@ -1,6 +1,7 @@
 //! Users, ACLs and quotas, and the caller's own rights.
 
 use super::{Call, Error, to_json};
+use crate::client::requests::none_if;
 use crate::protocol::ErrorCode;
 use crate::security::access::{Acl, AclFilter, Operation, Principal, Resource};
 use serde_json::{Value, json};
@@ -20,10 +21,8 @@ pub(super) fn permissions(call: &Call<'_>) -> Result<String, Error> {
 
 /// Every ACL, or `None` if the cluster has no authorizer.
 async fn all_acls(call: &Call<'_>) -> Result<Option<Vec<Acl>>, Error> {
-    match call.session().await?.admin.acls(&AclFilter::default()).await {
-        Err(error) if error.code() == Some(ErrorCode::SecurityDisabled) => Ok(None),
-        acls => Ok(Some(acls?)),
-    }
+    let acls = call.session().await?.admin.acls(&AclFilter::default()).await;
+    Ok(none_if(ErrorCode::SecurityDisabled, acls)?)
 }
 
 pub(super) async fn users(call: &Call<'_>) -> Result<String, Error> {

@@ -3,12 +3,10 @@
 use super::Error;
 use super::transport::Failed;
 use crate::client::connection::Connection;
-use crate::client::{self, Address, Cluster};
+use crate::client::{self, Address, Cluster, requests};
 use crate::limits::schema_client::ATTEMPT_MS_MAX;
-use crate::protocol::messages::describe_cluster::DescribeClusterRequest;
 use crate::types::registry::{Reply, Request};
 use crate::types::tags::REGISTRY_TAG;
-use bytes::Bytes;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Mutex;
@@ -39,9 +37,7 @@ impl Kafka {
 
     pub(super) async fn send(&self, node: &str, request: &Request) -> Result<Reply, Failed> {
         let connection = self.connection(node).await?;
-        let json = serde_json::to_vec(request).expect("invariant: strings can be serialised");
-        let mut carrier = DescribeClusterRequest::default();
-        carrier.unknown_tagged_fields.push(REGISTRY_TAG, Bytes::from(json));
+        let carrier = requests::command(REGISTRY_TAG, request);
         let limit = Duration::from_millis(ATTEMPT_MS_MAX);
         let response = match connection.call_within(&carrier, limit, i16::MAX).await {
             Ok(response) => response,

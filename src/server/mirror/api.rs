@@ -4,12 +4,11 @@ pub use crate::metadata::state::mirror::{Login, Settings};
 
 use super::batches;
 use super::source::Source;
-use crate::client::Cluster;
 use crate::client::Error;
+use crate::client::{Cluster, requests};
 use crate::limits::mirror::COMMAND_TIMEOUT;
 use crate::partition::Isolation;
 use crate::protocol::ErrorCode;
-use crate::protocol::messages::describe_cluster::DescribeClusterRequest;
 use crate::types::tags::MIRROR_TAG;
 use crate::types::{Offset, TopicId};
 use bytes::Bytes;
@@ -225,11 +224,7 @@ pub async fn ask<T: DeserializeOwned>(
 }
 
 async fn exchange(cluster: &Cluster, asked: Request) -> Result<Bytes, Error> {
-    let mut request = DescribeClusterRequest::default();
-    request.unknown_tagged_fields.push(
-        MIRROR_TAG,
-        serde_json::to_vec(&asked).expect("invariant: plain data encodes").into(),
-    );
+    let request = requests::command(MIRROR_TAG, &asked);
     let connection = cluster.any_connection().await?;
     let response = cluster
         .unless_gone(

@@ -171,13 +171,7 @@ async fn run(task: &Task, command: Command, changes: bool) -> Result<Value> {
         Command::Failover(patterns) => {
             let topics = chosen(task, &image, patterns)?;
             // The last known lag outlives the copiers.
-            let rows = status::gather(task)
-                .await
-                .partitions
-                .into_iter()
-                .map(|(place, it)| (place, it.epoch, it.known))
-                .collect();
-            task.commit(Step::Checkpoint(rows)).await?;
+            task.commit(status::gather(task).await.checkpoint()).await?;
             Step::Failover(topics)
         }
     };

@@ -8,6 +8,7 @@ use super::source::{Source, same_topic};
 use super::{Error, Result, Task, fail, logs};
 use crate::client::bulk::Bound;
 use crate::client::cluster::TopicInfo;
+use crate::client::requests::check;
 use crate::delivery::Read;
 use crate::env::running::RunningInstant;
 use crate::limits::mirror::{STALL_TIMEOUT, UNMATCHED_KEYS_MAX};
@@ -75,7 +76,7 @@ impl Log<'_> {
                         Isolation::ReadCommitted,
                     )
                     .await?;
-                super::source::check(row.error_code, "reading the source")?;
+                check(row.error_code, "reading the source")?;
                 Ok(Bounds {
                     start: row.log_start_offset,
                     stable: row.last_stable_offset,

@@ -3,11 +3,11 @@
 use super::fetch_session::{FetchSession, Wanted};
 use super::follower::{Effect, Fetched, Follower};
 use super::slot::Slots;
-use super::source::{Source, check};
+use super::source::Source;
 use super::{Result, Task, fail, logs};
 use crate::client::bulk::{Bound, Offsets};
 use crate::client::connection::Connection;
-use crate::client::requests::FETCH_BY_NAME;
+use crate::client::requests::{FETCH_BY_NAME, check, metadata};
 use crate::limits::mirror::{FETCH_WAIT_MS, PARTITION_BYTES_MAX, STALL_TIMEOUT};
 use crate::metadata::state::mirror::Place;
 use crate::partition::Partition;
@@ -15,7 +15,6 @@ use crate::partition::fetcher::Throttle;
 use crate::partition::{Appended, Isolation};
 use crate::protocol::ErrorCode;
 use crate::protocol::messages::fetch::{FetchRequest, PartitionData};
-use crate::protocol::messages::metadata::{MetadataRequest, MetadataRequestTopic};
 use crate::types::{NodeId, Offset, TimestampMs, TopicId};
 use bytes::Bytes;
 use std::cell::{Cell, RefCell};
@@ -80,18 +79,8 @@ impl Fetcher<'_> {
     /// Checks the ids of the cluster and of these topics, with the broker that serves the records.
     async fn confirm(&self, topics: impl Iterator<Item = &Wanted>) -> Result<()> {
         let ids: BTreeMap<_, _> = topics.map(|it| (Some(it.topic.clone()), it.topic_id)).collect();
-        let topics = ids
-            .keys()
-            .map(|name| MetadataRequestTopic { name: name.clone(), ..Default::default() })
-            .collect();
-        let response = self
-            .connection
-            .call(&MetadataRequest {
-                topics: Some(topics),
-                allow_auto_topic_creation: false,
-                ..Default::default()
-            })
-            .await?;
+        let names = Vec::from_iter(ids.keys().filter_map(|name| name.as_deref()));
+        let response = self.connection.call(&metadata(Some(&names), false)).await?;
         if response.topics.iter().any(|it| ids.get(&it.name) != Some(&it.topic_id)) {
             return fail("a topic of the source was deleted");
         }

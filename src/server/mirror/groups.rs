@@ -2,8 +2,9 @@
 
 use super::peers::{self, Call};
 use super::redrives::{self, Redrives};
-use super::source::{Source, check, same_topic};
+use super::source::{Source, same_topic};
 use super::{Error, Result, Task, fail, group_configs};
+use crate::client::requests::check;
 use crate::coordinator::OFFSETS_TOPIC;
 use crate::coordinator::group::CopyMode;
 use crate::coordinator::share::{Refusal, Reset};

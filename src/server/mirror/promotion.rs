@@ -172,16 +172,7 @@ impl Promotion<'_> {
                 }
             }
             let Some(cause) = behind else {
-                return self
-                    .task
-                    .commit(Step::Checkpoint(
-                        board
-                            .partitions
-                            .into_iter()
-                            .map(|(place, it)| (place, it.epoch, it.known))
-                            .collect(),
-                    ))
-                    .await;
+                return self.task.commit(board.checkpoint()).await;
             };
             let total = ends.values().map(|it| i128::from(it.committed.0)).sum();
             if total > copied {

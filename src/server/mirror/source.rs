@@ -5,7 +5,7 @@ use super::{Error, Result, Task, fail};
 use crate::client::bulk::{Bound, Bulk, Offsets};
 use crate::client::cluster::Purpose;
 use crate::client::cluster::TopicInfo;
-use crate::client::requests::{self, FETCH_BY_NAME};
+use crate::client::requests::{self, FETCH_BY_NAME, check};
 use crate::client::{self, Address, ClusterOptions, Security};
 use crate::client::{Admin, Cluster};
 use crate::limits::mirror::{FETCH_WAIT_MS, RETRY_TIMEOUT, STALL_TIMEOUT};
@@ -46,10 +46,6 @@ fn parse(login: &Login) -> Result<(Security, Outside)> {
         }
     }
     Ok((Security::from_literals(others)?, registry))
-}
-
-pub(super) fn check(code: ErrorCode, what: &str) -> Result<(), client::Error> {
-    if code.is_ok() { Ok(()) } else { Err(client::Error::refused(what, code, None)) }
 }
 
 pub(super) fn is_denied(error: &client::Error) -> bool {

@@ -6,7 +6,9 @@ use super::{Node, Result, Task};
 use crate::limits::mirror::{FAILING_MS, FETCH_WAIT_MS, LAGGING_MS, ROWS_MAX, SKIP_REPORT_MS};
 use crate::metadata::Image;
 use crate::metadata::state::Topic;
-use crate::metadata::state::mirror::{Checkpoint, Intake, Link, Mirror, Phase, Place, Settings};
+use crate::metadata::state::mirror::{
+    Checkpoint, Intake, Link, Mirror, Phase, Place, Settings, Step,
+};
 use crate::types::{LeaderEpoch, PartitionIndex, TimestampMs};
 use futures::future::join_all;
 use serde::{Deserialize, Serialize};
@@ -48,6 +50,14 @@ pub(super) struct Board {
     /// A hash of each group's positions at the source, as of the last round that copied them all.
     #[serde(skip)]
     pub(super) groups: Option<Arc<BTreeMap<String, u64>>>,
+}
+
+impl Board {
+    /// The step that stores how far each partition has come.
+    pub(super) fn checkpoint(self) -> Step {
+        let rows = self.partitions.into_iter().map(|(place, it)| (place, it.epoch, it.known));
+        Step::Checkpoint(rows.collect())
+    }
 }
 
 pub(super) fn label(image: &Image, (topic, index): Place) -> String {

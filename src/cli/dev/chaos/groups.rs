@@ -8,7 +8,7 @@ use super::{CLIENT_ID, report_for_clients};
 use crate::cli::output::printable;
 use crate::client::admin::{Admin, GroupInfo};
 use crate::client::group::coordinator::Coordinator;
-use crate::client::{Cluster, Error};
+use crate::client::{Cluster, Error, requests};
 use crate::env::rng::{self, Seeded};
 use crate::protocol::messages::{
     consumer_group_heartbeat::ConsumerGroupHeartbeatRequest,
@@ -92,10 +92,8 @@ async fn rebalance(
 ) -> Result<Turn, Error> {
     // Read first, so that a member which joins meanwhile is not forgotten.
     let known = met.members_of(name);
-    let mut info = match Admin::new(Arc::clone(cluster)).describe_group(name).await {
-        Err(error) if error.code() == Some(ErrorCode::GroupIdNotFound) => None,
-        described => Some(described?),
-    };
+    let described = Admin::new(Arc::clone(cluster)).describe_group(name).await;
+    let mut info = requests::none_if(ErrorCode::GroupIdNotFound, described)?;
     if let Some(info) = &mut info {
         // A new coordinator may not have heard that a visitor left.
         info.members.retain(|it| it.client_id != CLIENT_ID);

@@ -2,7 +2,7 @@
 
 use super::super::{Admin, check, moved};
 use crate::client::Error;
-use bytes::Bytes;
+use crate::client::requests::json;
 use purlin_base::protocol::messages::alter_partition_reassignments::AlterPartitionReassignmentsRequest;
 use purlin_base::protocol::messages::list_partition_reassignments::ListPartitionReassignmentsRequest;
 use purlin_base::protocol::{ErrorCode, TaggedFields};
@@ -62,10 +62,6 @@ impl Admin {
         check(SUBJECT.to_owned(), response.error_code, response.error_message.as_deref())?;
         reply(&response.unknown_tagged_fields)
     }
-}
-
-fn json(value: &impl serde::Serialize) -> Bytes {
-    serde_json::to_vec(value).expect("invariant: plain values serialise").into()
 }
 
 fn reply(fields: &TaggedFields) -> Result<Reply, Error> {

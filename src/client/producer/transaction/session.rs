@@ -3,12 +3,11 @@
 use super::{GroupOffsets, TransactionOptions, TransactionVersion};
 use crate::client::group::coordinator::Coordinator;
 use crate::client::producer::accumulator::Identity;
-use crate::client::{Cluster, Error};
+use crate::client::{Cluster, Error, requests};
 use purlin_base::protocol::messages::add_offsets_to_txn::AddOffsetsToTxnRequest;
 use purlin_base::protocol::messages::add_partitions_to_txn::{
     AddPartitionsToTxnRequest, AddPartitionsToTxnResponse, AddPartitionsToTxnTopic,
 };
-use purlin_base::protocol::messages::api_versions::ApiVersionsRequest;
 use purlin_base::protocol::messages::end_txn::EndTxnRequest;
 use purlin_base::protocol::messages::init_producer_id::InitProducerIdRequest;
 use purlin_base::protocol::messages::txn_offset_commit::{
@@ -66,12 +65,7 @@ impl Session {
             let what = format!("the transaction timeout must be 1 to {} ms", i32::MAX);
             return Err(Error::Settings(what));
         };
-        let request = ApiVersionsRequest {
-            client_software_name: Str::from_static("purlin"),
-            client_software_version: Str::from_static(env!("CARGO_PKG_VERSION")),
-            ..ApiVersionsRequest::default()
-        };
-        let offer = cluster.ask_any(&request).await?;
+        let offer = cluster.ask_any(&requests::api_versions()).await?;
         if !offer.api_keys.iter().any(|api| api.api_key == ApiKey::EndTxn.to_i16()) {
             let address = cluster.any_connection().await?.address().clone();
             return Err(Error::Unsupported { address, what: ApiKey::EndTxn.name() });

@@ -3,11 +3,11 @@
 use super::{Call, Error, audited, failure};
 use crate::client::StartAt;
 use crate::client::admin::TopicPartition;
+use crate::client::requests::or_no_group;
 use crate::console::api::topics;
 use crate::console::fields::Fields;
 use crate::console::session::Session;
 use crate::console::survey;
-use crate::protocol::ErrorCode;
 use crate::security::access::{Operation, Resource};
 use crate::types::{Offset, TimestampMs};
 use serde_json::{Value, json};
@@ -37,11 +37,8 @@ impl Target {
 }
 
 async fn member_count(session: &Session, group: &str) -> Result<usize, Error> {
-    match session.admin.describe_group(group).await {
-        // A group can be given its position before it first reads.
-        Err(error) if error.code() == Some(ErrorCode::GroupIdNotFound) => Ok(0),
-        info => Ok(info?.members.len()),
-    }
+    // A group can be given its position before it first reads.
+    Ok(or_no_group(session.admin.describe_group(group).await.map(|it| it.members.len()))?)
 }
 
 /// The partitions of one topic, which is all of them by default.
