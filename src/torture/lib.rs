@@ -2,13 +2,12 @@
 //!
 //! A part of Purlin that promises no API: use `purlin` or `purlin-client`.
 
-mod limits;
 #[path = "mod.rs"]
 pub mod torture;
 
 #[cfg(test)]
 use purlin_base::testing::seed;
-use purlin_base::{env, plot, protocol};
+use purlin_base::{env, limits, plot, protocol};
 use purlin_client::internal as client;
 use purlin_messages::types;
 use purlin_net::rpc;

@@ -11,6 +11,7 @@
 use std::ffi::OsString;
 use std::io;
 use std::os::unix::process::CommandExt as _;
+use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
 /// Programs that this takes, with Debian's packages.
@@ -53,6 +54,14 @@ pub fn tied() -> Vec<String> {
         Ok(status) if status.success() => words.map(str::to_owned).to_vec(),
         _ => Vec::new(),
     }
+}
+
+/// Runs `binary` under the words of [`tied`] or [`Network::within`].
+pub(super) fn wrapped(around: &[String], binary: &Path) -> Command {
+    let Some((program, words)) = around.split_first() else { return Command::new(binary) };
+    let mut command = Command::new(program);
+    command.args(words).arg(binary);
+    command
 }
 
 /// How `unshare` makes the namespaces of a run. What runs there goes with it.

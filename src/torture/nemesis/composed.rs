@@ -8,7 +8,6 @@
 
 use super::minority::Isolated;
 use super::{FaultKind, NO_ROOM, Nemesis, SYNC_MAX, Scenario, corrupt, links, rollback};
-use crate::client::Admin;
 use crate::torture::check::{SERVING, STALL_MAX, UNHEALTHY};
 use crate::torture::disk::{Cut, PowerDisk};
 use crate::torture::site::Error;
@@ -160,9 +159,9 @@ impl Nemesis {
         cut: &mut Option<links::Cut>,
     ) -> Result<Option<String>, Error> {
         let (victim, data) = self.victim();
-        if let Ok(cluster) = self.world.cluster("torture-nemesis").await {
+        if let Some(admin) = self.admin().await {
             // After earlier faults the victim leads nothing. A refusal only makes the fault milder.
-            let _ = Admin::new(cluster).elect_preferred(None).await;
+            let _ = admin.elect_preferred(None).await;
         }
         Ok(Some(match scenario {
             Scenario::OutageCorrupt => {

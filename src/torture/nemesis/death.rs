@@ -1,7 +1,6 @@
 //! A node is lost for good, and the cluster has to heal without an operator.
 
 use super::{FaultKind, Nemesis, SYNC_MAX};
-use crate::client::Admin;
 use crate::client::cluster::PartitionInfo;
 use crate::torture::check::UNHEALTHY;
 use crate::torture::site::{Error, State};
@@ -85,8 +84,8 @@ impl Nemesis {
     }
 
     async fn is_replaced(&self, id: NodeId) -> bool {
-        let Ok(cluster) = self.world.cluster("torture-nemesis").await else { return false };
-        let quorum = Admin::new(cluster).describe_quorum().await;
+        let Some(admin) = self.admin().await else { return false };
+        let quorum = admin.describe_quorum().await;
         quorum.is_ok_and(|quorum| quorum.voters.iter().all(|voter| voter.id != id))
             && self.every_partition(|one: &PartitionInfo| !one.replicas.contains(&id)).await
     }
@@ -96,8 +95,7 @@ impl Nemesis {
         if !self.plan.kinds.contains(&FaultKind::Moves) {
             return;
         }
-        let Ok(cluster) = self.world.cluster("torture-nemesis").await else { return };
-        let admin = Admin::new(cluster);
+        let Some(admin) = self.admin().await else { return };
         let Ok(topics) = admin.all_topics().await else { return };
         for topic in topics.topics.keys() {
             // A topic may have been deleted meanwhile.

@@ -4,7 +4,6 @@
 
 use super::composed::HOLD_MIN;
 use super::{FaultKind, IO_ERROR, Nemesis, SYNC_MAX, corrupt, rollback};
-use crate::client::Admin;
 use crate::client::admin::{ConfigChange, Resource};
 use crate::torture::check::{REACHED, UNHEALTHY};
 use crate::torture::disk::{Fault, On};
@@ -56,8 +55,8 @@ impl Nemesis {
         for node in self.site.nodes.iter().filter(|node| node.number != victim) {
             let broker = Resource::Broker(Some(NodeId(node.id)));
             while Instant::now() < until {
-                if let Ok(cluster) = self.world.cluster("torture-nemesis").await
-                    && Admin::new(cluster).alter_configs(&broker, &change, false).await.is_ok()
+                if let Some(admin) = self.admin().await
+                    && admin.alter_configs(&broker, &change, false).await.is_ok()
                 {
                     break;
                 }
@@ -171,9 +170,7 @@ impl Nemesis {
     /// Restarts the victim if it has ended, and does what health advises.
     pub(super) async fn follow_advice(&mut self) -> Result<(), Error> {
         let (victim, _) = self.victim();
-        if let Some(disk) = self.site.disk(victim) {
-            disk.lift_faults();
-        }
+        self.site.on_disks(&[victim], |disk| disk.lift_faults());
         let runs = self.site.node(victim).map(|node| node.runs()).transpose()?;
         if runs == Some(false) {
             self.recorder.fault(REACHED, "restarted after it exited", true);

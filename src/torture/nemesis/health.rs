@@ -3,6 +3,7 @@
 use super::{Nemesis, SYNC_MAX};
 use crate::torture::check::{HEALTH, HealthSample, REACHED};
 use crate::torture::site::{Error, State};
+use crate::torture::workload::patiently;
 use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::time::{Duration, Instant};
@@ -136,8 +137,7 @@ impl Nemesis {
                     unwritable: names.filter_map(key).collect(),
                     took_ms: u64::try_from(asked.elapsed().as_millis()).unwrap_or(u64::MAX),
                 };
-                let json = serde_json::to_string(&sample).expect("invariant: plain data");
-                self.recorder.fault(HEALTH, json, true);
+                self.recorder.event(HEALTH, &sample);
             }
             tokio::time::sleep(SAMPLE_EVERY).await;
         }
@@ -146,22 +146,19 @@ impl Nemesis {
     /// Waits for a healthy report. The error has the reasons of the last one.
     pub(super) async fn wait_healthy(&self) -> Result<(), String> {
         let until = Instant::now() + SYNC_MAX;
-        loop {
-            let reasons =
+        let ask =
+            || async {
                 match self.health().await {
                     // A new cluster is healthy a moment before the nodes that joined become voters.
                     Some(Report {
                         healthy: true, quorum: Some(Quorum { may_fail: 0 }), ..
-                    }) if self.site.nodes.len() >= 3 => "no voter may fail".to_owned(),
-                    Some(report) if report.healthy => return Ok(()),
-                    Some(report) => report.reasons.join("; "),
-                    None => "no report".to_owned(),
-                };
-            if Instant::now() >= until {
-                return Err(format!("cluster health: {reasons}"));
-            }
-            tokio::time::sleep(SAMPLE_EVERY).await;
-        }
+                    }) if self.site.nodes.len() >= 3 => Err("no voter may fail".to_owned()),
+                    Some(report) if report.healthy => Ok(()),
+                    Some(report) => Err(report.reasons.join("; ")),
+                    None => Err("no report".to_owned()),
+                }
+            };
+        patiently(until, SAMPLE_EVERY, ask).await.map_err(|why| format!("cluster health: {why}"))
     }
 }
 

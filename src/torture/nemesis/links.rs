@@ -1,7 +1,6 @@
 //! Cuts one pattern of links after another, and checks what each leaves writable.
 
 use super::{Nemesis, take};
-use crate::client::Admin;
 use crate::env::rng::Seeded;
 use crate::torture::check::{STALL_MAX, UNHEALTHY};
 use crate::torture::site::Error;
@@ -162,8 +161,8 @@ impl Nemesis {
     /// Empty if no node responds.
     async fn leader_epochs(&self) -> BTreeMap<String, i32> {
         let mut epochs = BTreeMap::new();
-        let Ok(cluster) = self.world.cluster("torture-nemesis").await else { return epochs };
-        let Ok(topics) = Admin::new(cluster).all_topics().await else { return epochs };
+        let Some(admin) = self.admin().await else { return epochs };
+        let Ok(topics) = admin.all_topics().await else { return epochs };
         for (name, topic) in
             topics.topics.iter().filter(|(name, _)| self.world.key(name, 0).is_some())
         {

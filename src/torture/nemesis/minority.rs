@@ -65,8 +65,8 @@ impl Nemesis {
 
     /// The numbers of the nodes that vote; empty if nobody says.
     pub(super) async fn voters(&self) -> Vec<usize> {
-        let Ok(cluster) = self.world.cluster("torture-nemesis").await else { return Vec::new() };
-        let quorum = crate::client::Admin::new(cluster).describe_quorum().await;
+        let Some(admin) = self.admin().await else { return Vec::new() };
+        let quorum = admin.describe_quorum().await;
         let voters = quorum.map(|quorum| quorum.voters).unwrap_or_default();
         voters.iter().filter_map(|voter| self.site.number_of(voter.id.0)).collect()
     }

@@ -34,7 +34,7 @@ pub use targets::Who;
 use super::check::{ALL, DOWN, UNSYNCED};
 use super::disk::{Cut, Fault as DiskFault, On};
 use super::routine::{Operator, Routine};
-use super::site::{Error, Site, State};
+use super::site::{Error, Node, Site, State};
 use super::workload::state::Tools;
 use super::workload::{self, Recorder, World};
 use crate::client::Admin;
@@ -318,20 +318,8 @@ impl Nemesis {
         let one = nodes.first().copied().unwrap_or(1);
         match kind {
             FaultKind::Kill => self.site.kill(nodes).await?,
-            FaultKind::Stop => {
-                for number in nodes {
-                    if let Some(node) = self.site.node(*number) {
-                        node.terminate()?;
-                    }
-                }
-            }
-            FaultKind::Pause => {
-                for number in nodes {
-                    if let Some(node) = self.site.node(*number) {
-                        node.pause()?;
-                    }
-                }
-            }
+            FaultKind::Stop => self.site.on_nodes(nodes, Node::terminate)?,
+            FaultKind::Pause => self.site.on_nodes(nodes, Node::pause)?,
             FaultKind::Clients => {
                 for number in nodes {
                     self.site.links.drop_packets_of_clients(*number)?;
@@ -344,23 +332,17 @@ impl Nemesis {
                 nodes.iter().try_for_each(|node| self.site.links.lose_packets(*node, 20))?;
             }
             FaultKind::DiskFull => {
-                for number in nodes {
-                    if let Some(disk) = self.site.disk(*number) {
-                        disk.set_capacity(Some(NO_ROOM));
-                    }
-                }
+                self.site.on_disks(nodes, |disk| disk.set_capacity(Some(NO_ROOM)))
             }
             FaultKind::DiskSlow => self.slow_disks(nodes, SLOW_SYNC),
             FaultKind::SyncError => {
                 // Partitions, not the metadata: a node without those ends, and says so.
                 let (on, skip, times, errno) = (On::Sync, 0, u64::MAX, IO_ERROR);
-                for number in nodes {
-                    if let Some(disk) = self.site.disk(*number) {
-                        for path_part in ["logs/torture-", ".wal"].map(str::to_owned) {
-                            disk.inject(DiskFault { on, path_part, skip, times, errno });
-                        }
+                self.site.on_disks(nodes, |disk| {
+                    for path_part in ["logs/torture-", ".wal"].map(str::to_owned) {
+                        disk.inject(DiskFault { on, path_part, skip, times, errno });
                     }
-                }
+                });
             }
             FaultKind::Power => {
                 // Much is under way at the moment of the cut, on some disks more than on others.
@@ -425,27 +407,15 @@ impl Nemesis {
             FaultKind::Kill | FaultKind::Stop | FaultKind::Power | FaultKind::Corrupt => {
                 self.launch(nodes).await?;
             }
-            FaultKind::Pause => {
-                for number in nodes {
-                    if let Some(node) =
-                        self.site.node(*number).filter(|node| node.state == State::Paused)
-                    {
-                        node.resume()?;
-                    }
-                }
-            }
+            FaultKind::Pause => self.site.on_nodes(nodes, |node| {
+                if node.state == State::Paused { node.resume() } else { Ok(()) }
+            })?,
             FaultKind::SyncError => {
                 // What was never synced is gone with the page cache, as after a real failure.
                 self.site.cut_power(nodes, |_| Cut::Everything).await?;
                 self.launch(nodes).await?;
             }
-            FaultKind::DiskFull => {
-                for number in nodes {
-                    if let Some(disk) = self.site.disk(*number) {
-                        disk.set_capacity(None);
-                    }
-                }
-            }
+            FaultKind::DiskFull => self.site.on_disks(nodes, |disk| disk.set_capacity(None)),
             FaultKind::DiskSlow => self.slow_disks(nodes, Duration::ZERO),
             FaultKind::Clock => {
                 for number in nodes {
@@ -478,11 +448,7 @@ impl Nemesis {
     }
 
     fn slow_disks(&mut self, nodes: &[usize], delay: Duration) {
-        for number in nodes {
-            if let Some(disk) = self.site.disk(*number) {
-                disk.slow_syncs(delay);
-            }
-        }
+        self.site.on_disks(nodes, |disk| disk.slow_syncs(delay));
     }
 
     fn id_of(&self, number: usize) -> String {
@@ -492,6 +458,10 @@ impl Nemesis {
     fn node_id(&self, number: usize) -> NodeId {
         let node = self.site.nodes.iter().find(|node| node.number == number);
         NodeId(node.map_or(0, |node| node.id))
+    }
+
+    async fn admin(&self) -> Option<Admin> {
+        self.world.admin("torture-nemesis").await.ok()
     }
 
     /// Runs a command of ours against the cluster, as an operator would. Gives whether that worked: it may
@@ -538,8 +508,7 @@ impl Nemesis {
 
     /// Moves replicas of some partitions elsewhere, and leaderships back. Refusals are fine.
     async fn move_some(&mut self) {
-        let Ok(cluster) = self.world.cluster("torture-nemesis").await else { return };
-        let admin = Admin::new(cluster);
+        let Some(admin) = self.admin().await else { return };
         let Ok(topics) = admin.all_topics().await else { return };
         let ids: Vec<NodeId> = self.site.nodes.iter().map(|node| NodeId(node.id)).collect();
         let mut moves = Vec::new();
@@ -592,8 +561,8 @@ impl Nemesis {
     /// Whether most voters of the metadata group stay when this node never comes back. Who was lost before may
     /// still be counted among them: its removal takes a while, or failed.
     async fn group_outlives(&self, number: usize) -> bool {
-        let Ok(cluster) = self.world.cluster("torture-nemesis").await else { return false };
-        let Ok(quorum) = Admin::new(cluster).describe_quorum().await else { return false };
+        let Some(admin) = self.admin().await else { return false };
+        let Ok(quorum) = admin.describe_quorum().await else { return false };
         let stays = |id: NodeId| {
             let mut nodes = self.site.nodes.iter();
             nodes.any(|node| node.id == id.0 && node.number != number && node.state == State::Up)
@@ -604,8 +573,8 @@ impl Nemesis {
 
     /// Whether this is known of every partition.
     async fn every_partition(&self, is_so: impl Fn(&PartitionInfo) -> bool) -> bool {
-        let Ok(cluster) = self.world.cluster("torture-nemesis").await else { return false };
-        let Ok(topics) = Admin::new(cluster).all_topics().await else { return false };
+        let Some(admin) = self.admin().await else { return false };
+        let Ok(topics) = admin.all_topics().await else { return false };
         topics.topics.values().flat_map(|topic| &topic.partitions).all(is_so)
     }
 

@@ -1,7 +1,6 @@
 //! Who is hit.
 
 use super::{FaultKind, Nemesis};
-use crate::client::Admin;
 use crate::env::rng::Seeded;
 use crate::torture::site::State;
 use crate::types::NodeId;
@@ -83,7 +82,7 @@ impl Nemesis {
 
     /// The controller, or a node that leads a partition, if it runs.
     pub(super) async fn find(&mut self, who: Who) -> Option<usize> {
-        let admin = Admin::new(self.world.cluster("torture-nemesis").await.ok()?);
+        let admin = self.admin().await?;
         let id = if who == Who::Controller {
             admin.describe_cluster().await.ok()?.controller?
         } else {

@@ -231,6 +231,20 @@ impl Site {
         self.disks.get_mut(number.checked_sub(1)?)
     }
 
+    /// Acts on the disk of each of these nodes that has one.
+    pub(super) fn on_disks(&self, numbers: &[usize], act: impl Fn(&PowerDisk)) {
+        numbers.iter().filter_map(|number| self.disks.get(number.checked_sub(1)?)).for_each(act);
+    }
+
+    /// Acts on these nodes, in the order of `numbers`.
+    pub(super) fn on_nodes(
+        &mut self,
+        numbers: &[usize],
+        act: fn(&mut Node) -> Result<(), Error>,
+    ) -> Result<(), Error> {
+        numbers.iter().try_for_each(|number| self.node(*number).map_or(Ok(()), act))
+    }
+
     /// Starts those of these nodes that are down. They may need others to be ready:
     /// [`Self::all_ready`]. Gives who did not stop in time before.
     pub(super) async fn launch(&mut self, numbers: &[usize]) -> Result<Vec<String>, Error> {
@@ -275,11 +289,7 @@ impl Site {
     ) -> Result<(), Error> {
         self.strike_down(numbers)?;
         // A process that was killed waits for the sync that it is in. With the power gone that keeps nothing.
-        for number in numbers {
-            if let Some(disk) = self.disk(*number) {
-                disk.power_off();
-            }
-        }
+        self.on_disks(numbers, PowerDisk::power_off);
         self.kill(numbers).await?;
         for number in numbers {
             if let Some(disk) = self.disk(*number) {

@@ -6,7 +6,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use std::fs::{self, File, OpenOptions};
 use std::os::unix::process::CommandExt as _;
 use std::path::PathBuf;
-use std::process::{Child, Command, Stdio};
+use std::process::{Child, Stdio};
 use std::time::{Duration, Instant};
 
 /// How long a node may take to be ready.
@@ -121,14 +121,7 @@ impl Node {
     /// Starts the process with `node HOW…`.
     pub(super) fn launch(&mut self, how: &[&str]) -> Result<(), Error> {
         let around = if self.is_apart { Network::within(self.number) } else { network::tied() };
-        let mut command = match around.split_first() {
-            Some((program, words)) => {
-                let mut command = Command::new(program);
-                command.args(words).arg(&self.binary);
-                command
-            }
-            None => Command::new(&self.binary),
-        };
+        let mut command = network::wrapped(&around, &self.binary);
         // What is set for this command is not meant for its nodes.
         for (name, _) in std::env::vars_os() {
             let text = name.to_string_lossy();

@@ -280,7 +280,7 @@ async fn commit(
     producer.commit().await
 }
 
-fn record(world: &World, key: Key, value: Value) -> ProducerRecord {
+pub(super) fn record(world: &World, key: Key, value: Value) -> ProducerRecord {
     let (topic, partition) = world.place(key);
     let record = ProducerRecord::new(Arc::from(topic), value.to_string());
     ProducerRecord { partition: Some(partition), ..record }

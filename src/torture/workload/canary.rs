@@ -3,7 +3,7 @@
 //! The other topics cannot show that: retention stops at their first segment that is not due.
 
 use super::idempotent::ask;
-use super::{REST, World};
+use super::{REST, World, patiently};
 use crate::client::consumer::{Isolation, OffsetQuery, list_offsets};
 use crate::client::{Admin, Error};
 use crate::env::clock::{Clock as _, SystemClock};
@@ -12,7 +12,6 @@ use crate::protocol::records::{BatchBuilder, Compression};
 use crate::torture::check::{EXPIRED, UNHEALTHY};
 use crate::types::TimestampMs;
 use std::time::{Duration, Instant};
-use tokio::time::sleep;
 
 /// Enough for every node to lead one.
 const PARTITIONS: i32 = 9;
@@ -51,12 +50,9 @@ impl Canary {
     pub(in crate::torture) async fn write(&self, world: &World) {
         let until = Instant::now() + RETRY_MAX;
         for partition in 0..PARTITIONS {
-            while let Err(error) = self.write_to(world, partition).await {
-                if Instant::now() >= until {
-                    let what = format!("{}-{partition} accepts no writes: {error}", self.topic);
-                    return world.recorder.fault(UNHEALTHY, what, true);
-                }
-                sleep(REST).await;
+            if let Err(error) = patiently(until, REST, || self.write_to(world, partition)).await {
+                let what = format!("{}-{partition} accepts no writes: {error}", self.topic);
+                return world.recorder.fault(UNHEALTHY, what, true);
             }
         }
     }
@@ -72,13 +68,10 @@ impl Canary {
     /// Reports a log start that has moved.
     pub(in crate::torture) async fn check(&self, world: &World, fault: &str) {
         let until = Instant::now() + RETRY_MAX;
-        let (mark, what) = loop {
-            match self.has_expired(world).await {
-                Ok(false) => return,
-                Ok(true) => break (EXPIRED, "its records expired".to_owned()),
-                Err(error) if Instant::now() >= until => break (UNHEALTHY, error.to_string()),
-                Err(_) => sleep(REST).await,
-            }
+        let (mark, what) = match patiently(until, REST, || self.has_expired(world)).await {
+            Ok(false) => return,
+            Ok(true) => (EXPIRED, "its records expired".to_owned()),
+            Err(error) => (UNHEALTHY, error.to_string()),
         };
         world.recorder.fault(mark, format!("{} after {fault}: {what}", self.topic), true);
     }

@@ -1,8 +1,8 @@
 //! Writes the same few record keys again and again into a compacted topic, some for a while, then others,
 //! so that last values get compacted too. Each key is a register: in the end its last value must be there.
 
-use super::{REST, Workload, World};
-use crate::client::{Producer, ProducerOptions, ProducerRecord};
+use super::{REST, Workload, World, producer_options};
+use crate::client::{Producer, ProducerRecord};
 use crate::torture::history::{Action, Kind, Process, Register};
 use bytes::Bytes;
 use std::collections::BTreeMap;
@@ -36,12 +36,9 @@ pub(super) async fn live(world: Arc<World>) {
             tokio::time::sleep(REST).await;
             continue;
         };
-        let options = ProducerOptions {
-            request_timeout_ms: super::PATIENCE_MS,
-            delivery_timeout_ms: 8_000,
-            ..ProducerOptions::default()
+        let Ok(producer) = Producer::start(cluster, producer_options(8_000)).await else {
+            continue;
         };
-        let Ok(producer) = Producer::start(cluster, options).await else { continue };
         let mut chance = world.chance(process);
         while !world.is_over() {
             let turns = begun.elapsed().as_millis() / TURN.as_millis();

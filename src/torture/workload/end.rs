@@ -2,9 +2,9 @@
 
 use super::driver::Sender;
 use super::queue::{consumer_options, send, take};
-use super::{REST, Workload, World, compact, metadata, state, topics};
+use super::{REST, Workload, World, compact, metadata, patiently, producer_options, state, topics};
 use crate::client::consumer::{Isolation, OffsetQuery, list_offsets};
-use crate::client::{Consumer, Error, Producer, ProducerOptions, StartAt};
+use crate::client::{Consumer, Error, Producer, StartAt};
 use crate::torture::history::{Action, Assign, Key, Kind, Process, Step};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -36,18 +36,11 @@ pub(super) async fn write_one(world: &World, key: Key, until: Instant) -> bool {
     for attempt in (key.0 as usize..).take_while(|_| Instant::now() < until) {
         let process = world.new_process();
         let sender = match world.cluster_via(attempt, "torture-end").await {
-            Ok(cluster) => {
-                let options = ProducerOptions {
-                    delivery_timeout_ms: super::PATIENCE_MS,
-                    request_timeout_ms: super::PATIENCE_MS,
-                    ..ProducerOptions::default()
-                };
-                Producer::start(cluster, options).await.map(Sender::Native)
-            }
+            Ok(cluster) => Producer::start(cluster, producer_options(super::PATIENCE_MS)).await,
             Err(error) => Err(error),
         };
         let value = world.next_value(key);
-        match sender {
+        match sender.map(Sender::Native) {
             Ok(sender) if send(world, process, &sender, vec![(key, value)]).await => return true,
             Ok(_) => {}
             Err(error) => {
@@ -71,20 +64,7 @@ pub(in crate::torture) async fn read_all(
     world: &Arc<World>,
     patience: Duration,
 ) -> Result<(), Error> {
-    patiently(patience, || read_all_once(world)).await
-}
-
-async fn patiently<T: Future<Output = Result<(), Error>>>(
-    patience: Duration,
-    read: impl Fn() -> T,
-) -> Result<(), Error> {
-    let until = Instant::now() + patience;
-    loop {
-        match read().await {
-            Err(_) if Instant::now() < until => tokio::time::sleep(REST).await,
-            result => return result,
-        }
-    }
+    patiently(Instant::now() + patience, REST, || read_all_once(world)).await
 }
 
 async fn read_all_once(world: &Arc<World>) -> Result<(), Error> {
@@ -92,24 +72,15 @@ async fn read_all_once(world: &Arc<World>) -> Result<(), Error> {
     let keys = world.keys();
     let assign = Action::Assign(Assign { keys, from_start: true });
     world.recorder.note(process, Kind::Invoke, assign.clone(), None);
-    let topics: Vec<(String, Vec<i32>)> = (0..world.load.topics)
-        .map(|number| {
-            let partitions = 0..i32::try_from(world.load.partitions).unwrap_or_default();
-            (world.topic(number), partitions.collect())
-        })
-        .collect();
-    let consumer = to_the_end(world, &topics).await;
-    let error = consumer.as_ref().err().map(Error::to_string);
-    let kind = if error.is_none() { Kind::Ok } else { Kind::Info };
-    world.recorder.note(process, kind, assign, error);
+    let consumer = to_the_end(world, &world.topics()).await;
+    world.recorder.end(process, assign, consumer.as_ref().err().map(Error::to_string));
     let mut consumer = consumer?;
     loop {
         world.recorder.note(process, Kind::Invoke, empty_poll(), None);
         let mut seen = BTreeMap::new();
         let result = read_some(world, &mut consumer, &mut seen).await;
-        let kind = if result.is_ok() { Kind::Ok } else { Kind::Info };
         let error = result.as_ref().err().map(Error::to_string);
-        world.recorder.note(process, kind, Action::Steps(vec![Step::Poll(seen)]), error);
+        world.recorder.end(process, Action::Steps(vec![Step::Poll(seen)]), error);
         if !result? {
             return Ok(());
         }
@@ -121,10 +92,11 @@ fn empty_poll() -> Action {
 }
 
 /// A reader of whole partitions, up to where they end now.
-async fn to_the_end(world: &World, topics: &[(String, Vec<i32>)]) -> Result<Consumer, Error> {
+async fn to_the_end(world: &World, topics: &[String]) -> Result<Consumer, Error> {
     let cluster = world.cluster("torture-end").await?;
     let mut consumer = Consumer::new(cluster.clone(), consumer_options());
-    for (topic, partitions) in topics {
+    let partitions = &Vec::from_iter(0..i32::try_from(world.load.partitions).unwrap_or_default());
+    for topic in topics {
         consumer.assign(topic, partitions, StartAt::Earliest).await?;
         let ends =
             |isolation| list_offsets(&cluster, topic, partitions, OffsetQuery::Latest, isolation);
@@ -171,19 +143,17 @@ pub(in crate::torture) async fn last_values(
 ) -> Result<(), Error> {
     let process = world.new_process();
     if world.load.workloads.contains(&Workload::Compact) {
-        patiently(patience, || read_compacted(world, process)).await?;
+        patiently(Instant::now() + patience, REST, || read_compacted(world, process)).await?;
     }
     if world.load.workloads.contains(&Workload::Metadata) {
-        patiently(patience, || metadata::read_back(world, process)).await?;
-        patiently(patience, || topics::read_back(world, process)).await?;
+        patiently(Instant::now() + patience, REST, || metadata::read_back(world, process)).await?;
+        patiently(Instant::now() + patience, REST, || topics::read_back(world, process)).await?;
     }
     Ok(())
 }
 
 async fn read_compacted(world: &World, process: Process) -> Result<(), Error> {
-    let partitions: Vec<i32> =
-        (0..i32::try_from(world.load.partitions).unwrap_or_default()).collect();
-    let mut consumer = to_the_end(world, &[(world.compact_topic(), partitions)]).await?;
+    let mut consumer = to_the_end(world, &[world.compact_topic()]).await?;
     let mut last: BTreeMap<u64, u64> = BTreeMap::new();
     let stalled = || Error::Settings("reading the compacted topic has stalled".to_owned());
     while let Some(batch) = timeout(STALL_MAX, consumer.next()).await.map_err(|_| stalled())?? {

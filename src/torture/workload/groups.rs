@@ -33,13 +33,7 @@ pub(super) async fn live(world: Arc<World>) {
         match join(&world).await {
             Ok(consumer) => {
                 world.recorder.note(process, Kind::Ok, action, None);
-                let member = Member {
-                    world: world.clone(),
-                    process,
-                    consumer,
-                    told: None,
-                    committed: BTreeMap::new(),
-                };
+                let member = Member::new(world.clone(), process, consumer);
                 if let Some(held) = member.live().await {
                     zombie::commit(&world, process, held).await;
                 }
@@ -63,9 +57,8 @@ pub(super) async fn serve(
         GroupOptions { group, topics, commit_interval_ms: None, ..GroupOptions::default() };
     let consumer = GroupConsumer::join(cluster, options).await?;
     let (process, action) = (world.new_process(), Action::Subscribe(world.keys()));
-    let mut member = Member { world, process, consumer, told: None, committed: BTreeMap::new() };
-    member.note(Kind::Invoke, action.clone(), None);
-    member.note(Kind::Ok, action, None);
+    world.recorder.done(process, action);
+    let mut member = Member::new(world, process, consumer);
     let mut committed = Instant::now();
     while !stop.has_begun() && member.read().await {
         if committed.elapsed() >= COMMIT_EVERY {
@@ -104,6 +97,10 @@ struct Member {
 }
 
 impl Member {
+    fn new(world: Arc<World>, process: Process, consumer: GroupConsumer) -> Self {
+        Self { world, process, consumer, told: None, committed: BTreeMap::new() }
+    }
+
     /// Gives what the member had when it crashed, if it does not know that.
     async fn live(mut self) -> Option<Membership> {
         let mut chance = self.world.chance(self.process);
@@ -167,10 +164,9 @@ impl Member {
                 self.note(Kind::Invoke, empty, None);
                 let mut seen = BTreeMap::new();
                 let taken = take(&self.world, batch, &mut seen);
-                let kind = if taken.is_ok() { Kind::Ok } else { Kind::Info };
                 let error = taken.err().map(|error| Role::Member.met(&self.world, &error));
                 let went_well = error.is_none();
-                self.note(kind, Action::Steps(vec![Step::Poll(seen)]), error);
+                self.world.recorder.end(self.process, Action::Steps(vec![Step::Poll(seen)]), error);
                 went_well
             }
             Next::Revoking => {
@@ -233,7 +229,7 @@ impl Member {
             self.committed = offsets;
             self.world.worked(Workload::Groups);
         }
-        self.note(if error.is_none() { Kind::Ok } else { Kind::Info }, action, error);
+        self.world.recorder.end(self.process, action, error);
     }
 
     /// Goes, with a good-bye or without.

@@ -3,17 +3,16 @@
 //! out sequence numbers: it has to be refused, and must not be there.
 
 use super::{REST, Workload, World};
-use crate::client::{Cluster, Error};
+use crate::client::requests::check;
+use crate::client::{Cluster, Error, requests};
 use crate::env::clock::{Clock as _, SystemClock};
 use crate::env::rng::Seeded;
+use crate::protocol::ErrorCode;
 use crate::protocol::messages::init_producer_id::InitProducerIdRequest;
-use crate::protocol::messages::produce::{
-    PartitionProduceData, ProduceRequest, ProduceResponse, TopicProduceData,
-};
+use crate::protocol::messages::produce::{ProduceRequest, ProduceResponse};
 use crate::protocol::records::{BatchBuilder, Compression};
-use crate::protocol::{ErrorCode, Str};
 use crate::torture::history::{Action, Key, Kind, LogOffset, Process, Register, Step};
-use crate::types::{NodeId, PartitionIndex, ProducerEpoch, ProducerId, Sequence, TopicId};
+use crate::types::{NodeId, ProducerEpoch, ProducerId, Sequence, TopicId};
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -38,9 +37,6 @@ pub(super) const DELIVERY_MAX: Duration = Duration::from_secs(20);
 
 /// Between two batches. So few are written that a partition remembers those from before a fault.
 const PAUSE: Duration = Duration::from_millis(100);
-
-/// `acks=all`.
-const ALL: i16 = -1;
 
 /// What a batch came to.
 enum Fate {
@@ -216,8 +212,7 @@ impl Client {
         if let (Some((register, base)), Some(found)) = (one.place.clone(), found) {
             if !was_repeated {
                 let write = Action::Write(register.clone(), base.unsigned_abs());
-                self.note(Kind::Invoke, write.clone(), None);
-                self.note(Kind::Ok, write, None);
+                self.world.recorder.done(self.process, write);
             }
             self.world.recorder.read(self.process, register, Some(found.unsigned_abs()));
         }
@@ -246,9 +241,7 @@ impl Client {
 pub(super) async fn new_producer(cluster: &Cluster) -> Result<(ProducerId, ProducerEpoch), Error> {
     let request = InitProducerIdRequest { transaction_timeout_ms: i32::MAX, ..Default::default() };
     let answer = cluster.ask_any(&request).await?;
-    if answer.error_code.is_err() {
-        return Err(Error::refused("a producer id", answer.error_code, None));
-    }
+    check(answer.error_code, "a producer id")?;
     Ok((answer.producer_id, answer.producer_epoch))
 }
 
@@ -271,22 +264,7 @@ pub(super) async fn ask(
 }
 
 pub(super) fn request(topic: &str, id: TopicId, partition: i32, batch: Bytes) -> ProduceRequest {
-    let data = PartitionProduceData {
-        index: PartitionIndex(partition),
-        records: Some(batch),
-        ..Default::default()
-    };
-    ProduceRequest {
-        acks: ALL,
-        timeout_ms: i32::try_from(super::PATIENCE_MS).unwrap_or(i32::MAX),
-        topic_data: vec![TopicProduceData {
-            name: Str::from(topic),
-            topic_id: id,
-            partition_data: vec![data],
-            ..Default::default()
-        }],
-        ..Default::default()
-    }
+    requests::produce(topic, id, partition, batch, super::PATIENCE_MS as i32)
 }
 
 /// The error code and the base offset in the response to a [`request`].

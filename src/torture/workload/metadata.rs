@@ -8,11 +8,9 @@
 use super::end::LEARN_MAX;
 use super::{REST, Workload, World};
 use crate::client::admin::{ConfigChange, Resource};
-use crate::client::{Admin, Cluster, Error};
-use crate::protocol::messages::describe_configs::{
-    DescribeConfigsRequest, DescribeConfigsResource,
-};
-use crate::protocol::{ErrorCode, Str};
+use crate::client::requests::{TOPIC_RESOURCE, check, describe_configs};
+use crate::client::{Cluster, Error};
+use crate::protocol::ErrorCode;
 use crate::torture::history::{Action, Kind, Process, Register};
 use crate::types::NodeId;
 use std::sync::Arc;
@@ -30,9 +28,6 @@ const TORN: u64 = 1 << 40;
 
 /// What the first value is, less one: as a time it never comes.
 const BASE: u64 = 1_000_000_000_000;
-
-/// Kafka's number for a topic, as a thing that has settings.
-const TOPIC_RESOURCE: i8 = 2;
 
 /// Lets writer and asker take turns.
 #[derive(Debug, Default)]
@@ -67,11 +62,10 @@ pub(super) async fn write(world: Arc<World>) {
     let resource = Resource::Topic(world.settings_topic());
     let mut value = 0;
     while !world.is_over() {
-        let Ok(cluster) = world.cluster("torture-settings").await else {
+        let Ok(admin) = world.admin("torture-settings").await else {
             tokio::time::sleep(REST).await;
             continue;
         };
-        let admin = Admin::new(cluster);
         let mut error = None;
         while error.is_none() && !world.is_over() {
             if !world.turns.begin() {
@@ -88,12 +82,11 @@ pub(super) async fn write(world: Arc<World>) {
             };
             let result = admin.alter_configs(&resource, &[set(SETTING), second], false).await;
             error = result.err().map(|error| error.to_string());
-            let kind = if error.is_none() { Kind::Ok } else { Kind::Info };
-            if kind == Kind::Ok {
+            if error.is_none() {
                 world.worked(Workload::Metadata);
                 world.turns.acknowledged.store(value, Ordering::SeqCst);
             }
-            world.recorder.note(process, kind, action, error.clone());
+            world.recorder.end(process, action, error.clone());
             world.turns.end();
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
@@ -108,19 +101,10 @@ pub(super) async fn read(world: Arc<World>) {
             tokio::time::sleep(REST).await;
             continue;
         };
-        let nodes: Vec<NodeId> = cluster.snapshot().brokers.keys().copied().collect();
-        for node in nodes {
-            let asked = register(Some(node.0));
-            let question = Action::Read(asked.clone(), None);
-            world.recorder.note(process, Kind::Invoke, question.clone(), None);
-            match ask(&world, &cluster, node).await {
-                Ok(value) => {
-                    world.recorder.note(process, Kind::Ok, Action::Read(asked, value), None);
-                }
-                Err(error) => {
-                    world.recorder.note(process, Kind::Fail, question, Some(error.to_string()));
-                }
-            }
+        for node in cluster.snapshot().brokers.into_keys() {
+            let read = |value: Option<_>| Action::Read(register(Some(node.0)), value.flatten());
+            // A failed read is in the history.
+            let _ = world.recorder.ask(process, read, ask(&world, &cluster, node)).await;
         }
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
@@ -166,19 +150,12 @@ pub(super) async fn read_back(world: &World, process: Process) -> Result<(), Err
 
 /// The value as one node has it; nothing if it was never written.
 async fn ask(world: &World, cluster: &Cluster, node: NodeId) -> Result<Option<u64>, Error> {
-    let resource = DescribeConfigsResource {
-        resource_type: TOPIC_RESOURCE,
-        resource_name: Str::from(world.settings_topic()),
-        configuration_keys: Some([SETTING, EVERY_OTHER].map(Str::from_static).to_vec()),
-        ..Default::default()
-    };
-    let request = DescribeConfigsRequest { resources: vec![resource], ..Default::default() };
+    let topic = world.settings_topic();
+    let request = describe_configs(TOPIC_RESOURCE, &[&topic], Some(&[SETTING, EVERY_OTHER]));
     let answer = cluster.broker(node).await?.call(&request).await?;
     let none = || Error::refused("the setting", ErrorCode::UnknownServerError, None);
     let result = answer.results.first().ok_or_else(none)?;
-    if result.error_code != ErrorCode::None {
-        return Err(Error::refused("the setting", result.error_code, None));
-    }
+    check(result.error_code, "the setting")?;
     let value_of = |name: &str| {
         let config = result.configs.iter().find(|config| &*config.name == name)?;
         let value = config.value.as_deref()?.parse::<u64>().ok()?.checked_sub(BASE)?;

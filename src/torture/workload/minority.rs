@@ -6,19 +6,19 @@
 
 use super::driver::{DELIVERY_MS_MAX, Seen, Sender};
 use super::queue::{consumer_options, send, take, value_of};
-use super::{PATIENCE_MS, REST, World};
+use super::{PATIENCE_MS, REST, World, patiently, producer_options};
 use crate::client::connection::Connection;
 use crate::client::consumer::Isolation;
 use crate::client::{
-    Address, Cluster, Consumer, ConsumerOptions, Error, Producer, ProducerOptions, StartAt,
+    Address, Cluster, Consumer, ConsumerOptions, Error, Producer, StartAt, requests,
 };
 use crate::limits;
-use crate::protocol::messages::fetch::{FetchPartition, FetchRequest, FetchTopic, PartitionData};
+use crate::protocol::ErrorCode;
+use crate::protocol::messages::fetch::PartitionData;
 use crate::protocol::records::{BatchIter, decode_records};
-use crate::protocol::{ErrorCode, Str};
 use crate::torture::check::{RESET, STRANDED};
 use crate::torture::history::{Action, Assign, Key, Kind, LogOffset, Op, Process, Step, Value};
-use crate::types::{LeaderEpoch, NodeId, Offset, PartitionIndex};
+use crate::types::{LeaderEpoch, NodeId, Offset, TopicId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -33,9 +33,6 @@ const PROBE_EVERY: Duration = Duration::from_millis(250);
 
 /// How long a read waits for records.
 const POLL_MAX: Duration = Duration::from_millis(200);
-
-/// The last Fetch version that names topics.
-const FETCH_BY_NAME_MAX: i16 = 12;
 
 /// What clients must be able to do on the majority.
 pub(in crate::torture) struct Goal {
@@ -95,11 +92,7 @@ impl Pinned {
     ) -> Result<Self, Error> {
         let Goal { keys, isolation } = goal;
         let cluster = world.connect(vec![address.clone()], "torture-minority").await?;
-        let options = ProducerOptions {
-            request_timeout_ms: PATIENCE_MS,
-            delivery_timeout_ms: DELIVERY_MS_MAX,
-            ..ProducerOptions::default()
-        };
+        let options = producer_options(DELIVERY_MS_MAX);
         let sender = Sender::Native(Producer::start(cluster.clone(), options).await?);
         // A reset shows in the history as a reader that goes back.
         let options = ConsumerOptions {
@@ -175,22 +168,17 @@ pub(in crate::torture) async fn join_late(
     goal: &Goal,
     until: Instant,
 ) {
-    loop {
-        match Pinned::connect(world, address, goal).await {
-            Ok(client) => return client.escape(world, until).await,
-            Err(error) if Instant::now() >= until => {
-                let what = format!("no client could start at the isolated node {address}: {error}");
-                return world.recorder.fault(STRANDED, what, true);
-            }
-            Err(_) => sleep(REST).await,
+    match patiently(until, REST, || Pinned::connect(world, address, goal)).await {
+        Ok(client) => client.escape(world, until).await,
+        Err(error) => {
+            let what = format!("no client could start at the isolated node {address}: {error}");
+            world.recorder.fault(STRANDED, what, true);
         }
     }
 }
 
 fn assign(world: &World, process: Process, keys: Vec<Key>) {
-    let action = Action::Assign(Assign { keys, from_start: false });
-    world.recorder.note(process, Kind::Invoke, action.clone(), None);
-    world.recorder.note(process, Kind::Ok, action, None);
+    world.recorder.done(process, Action::Assign(Assign { keys, from_start: false }));
 }
 
 fn note_poll(world: &World, process: Process, kind: Kind, seen: Seen, error: Option<String>) {
@@ -329,23 +317,10 @@ async fn fetch(
     offset: LogOffset,
 ) -> Result<PartitionData, Error> {
     let (topic, partition) = world.place(key);
-    let partition = FetchPartition {
-        partition: PartitionIndex(partition),
-        current_leader_epoch: LeaderEpoch::NONE,
-        fetch_offset: Offset(offset),
-        partition_max_bytes: 1 << 20,
-        ..FetchPartition::default()
-    };
-    let topic =
-        FetchTopic { topic: Str::from(topic), partitions: vec![partition], ..Default::default() };
-    let request = FetchRequest {
-        max_bytes: 1 << 20,
-        isolation_level: Isolation::ReadUncommitted.to_i8(),
-        topics: vec![topic],
-        ..FetchRequest::default()
-    };
+    let row = requests::fetch_row(partition, LeaderEpoch::NONE, Offset(offset), 1 << 20);
+    let request = requests::fetch([(&*topic, TopicId::ZERO, row)], 0, 0, 1 << 20);
     let limit = Duration::from_millis(PATIENCE_MS);
-    let response = connection.call_within(&request, limit, FETCH_BY_NAME_MAX).await?;
+    let response = connection.call_within(&request, limit, requests::FETCH_BY_NAME).await?;
     let data = response.responses.into_iter().flat_map(|topic| topic.partitions).next();
     data.ok_or_else(|| Error::refused("a fetch", response.error_code, None))
 }

@@ -56,7 +56,7 @@ pub(super) use recorder::Recorder;
 use super::check::routine::{Event, ROUTINE};
 use super::history::{Key, Process, Value};
 use crate::client::admin::NewTopic;
-use crate::client::{Address, Admin, Cluster, ClusterOptions, Error, Security};
+use crate::client::{Address, Admin, Cluster, ClusterOptions, Error, ProducerOptions, Security};
 use crate::env::rng::{self, Seeded};
 use crate::env::spawn;
 use crate::env::sync::Mutex;
@@ -65,7 +65,7 @@ use crate::types::NodeId;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use tokio::task::JoinHandle;
 
 /// How long a client may look for a broker, or wait for an answer: much less than a fault lasts.
@@ -254,8 +254,7 @@ impl World {
 
     /// Records something for the judge of a routine run.
     pub(super) fn observe(&self, event: &Event) {
-        let json = serde_json::to_string(event).expect("invariant: plain data");
-        self.recorder.fault(ROUTINE, json, true);
+        self.recorder.event(ROUTINE, event);
     }
 
     /// What is done to this cluster.
@@ -324,8 +323,7 @@ impl World {
 
     /// Removes what this run has made, as far as that can be done.
     pub(super) async fn delete_topics(&self) {
-        let Ok(cluster) = self.cluster("torture").await else { return };
-        let admin = Admin::new(cluster);
+        let Ok(admin) = self.admin("torture").await else { return };
         let Ok(topics) = admin.all_topics().await else { return };
         for name in topics.topics.keys().filter(|name| name.starts_with(&self.name)) {
             // They are left behind where nobody may delete topics.
@@ -340,6 +338,10 @@ impl World {
     /// A client of its own, with connections of its own.
     pub(super) async fn cluster(&self, client_id: &str) -> Result<Arc<Cluster>, Error> {
         self.cluster_via(0, client_id).await
+    }
+
+    pub(super) async fn admin(&self, client_id: &str) -> Result<Admin, Error> {
+        self.cluster(client_id).await.map(Admin::new)
     }
 
     /// For the setup before any fault, where a timeout ends the run and only means a slow machine.
@@ -496,6 +498,24 @@ fn cluster_options(bootstrap: Vec<Address>, client_id: &str) -> ClusterOptions {
         retry_backoff_ms: 20,
         // A node that was cut off may have told old news.
         metadata_age_ms_max: 2_000,
+    }
+}
+
+fn producer_options(delivery_timeout_ms: u64) -> ProducerOptions {
+    ProducerOptions { request_timeout_ms: PATIENCE_MS, delivery_timeout_ms, ..Default::default() }
+}
+
+/// Repeats `attempt` after any error. The first error after `until` is returned.
+pub(super) async fn patiently<T, E, F: Future<Output = Result<T, E>>>(
+    until: Instant,
+    pause: Duration,
+    attempt: impl Fn() -> F,
+) -> Result<T, E> {
+    loop {
+        match attempt().await {
+            Err(_) if Instant::now() < until => tokio::time::sleep(pause).await,
+            result => return result,
+        }
     }
 }
 

@@ -105,12 +105,11 @@ impl Client {
         let from_start = start == StartAt::Earliest;
         // Keys that stay are not gone on with where they stood.
         let none = Action::Assign(Assign { keys: Vec::new(), from_start: false });
-        self.note(Kind::Invoke, none.clone(), None);
-        self.note(Kind::Ok, none, None);
+        self.world.recorder.done(self.process, none);
         let action = Action::Assign(Assign { keys: keys.clone(), from_start });
         self.note(Kind::Invoke, action.clone(), None);
         let error = self.reader.assign(&self.world, &keys, start).await.err();
-        self.note(if error.is_none() { Kind::Ok } else { Kind::Info }, action, error);
+        self.world.recorder.end(self.process, action, error);
     }
 
     /// Sends some records, and gives how many.
@@ -148,9 +147,8 @@ impl Client {
                 }
             }
         }
-        let kind = if error.is_none() { Kind::Ok } else { Kind::Info };
         let has_failed = error.is_some();
-        self.note(kind, Action::Steps(vec![Step::Poll(seen)]), error);
+        self.world.recorder.end(self.process, Action::Steps(vec![Step::Poll(seen)]), error);
         if has_failed {
             // The reader may not know where it stands.
             self.assign().await;

@@ -1,5 +1,6 @@
 //! Takes down what happens, in the order in which it happens.
 
+use crate::client::Error;
 use crate::env::sync::Mutex;
 use crate::env::usage;
 use crate::torture::history::{Action, Fault, Kind, Op, Process, Register, Step};
@@ -57,6 +58,33 @@ impl Recorder {
         ops.push(Op { index, time_ns, process, kind, action, error });
     }
 
+    /// Notes the end of an operation. After an error, its outcome is unknown.
+    pub(super) fn end(&self, process: Process, action: Action, error: Option<String>) {
+        self.note(process, if error.is_none() { Kind::Ok } else { Kind::Info }, action, error);
+    }
+
+    /// Notes both ends of an operation that has succeeded already.
+    pub(super) fn done(&self, process: Process, action: Action) {
+        self.note(process, Kind::Invoke, action.clone(), None);
+        self.note(process, Kind::Ok, action, None);
+    }
+
+    /// Notes a question, and then its answer. It changes nothing, so an error is a definite failure.
+    pub(super) async fn ask<T: Clone>(
+        &self,
+        process: Process,
+        action: impl Fn(Option<T>) -> Action,
+        asking: impl Future<Output = Result<T, Error>>,
+    ) -> Result<T, Error> {
+        self.note(process, Kind::Invoke, action(None), None);
+        let result = asking.await;
+        match &result {
+            Ok(answer) => self.note(process, Kind::Ok, action(Some(answer.clone())), None),
+            Err(error) => self.note(process, Kind::Fail, action(None), Some(error.to_string())),
+        }
+        result
+    }
+
     /// Takes down what a register was found to be.
     pub(in crate::torture) fn read(
         &self,
@@ -72,6 +100,11 @@ impl Recorder {
     pub(in crate::torture) fn fault(&self, name: &str, what: impl Into<String>, begins: bool) {
         let fault = Fault { name: name.to_owned(), what: what.into(), begins };
         self.note(Process::Nemesis, Kind::Info, Action::Fault(fault), None);
+    }
+
+    /// Notes an event for the checker that reads the mark `name`.
+    pub(in crate::torture) fn event(&self, name: &str, event: &impl serde::Serialize) {
+        self.fault(name, serde_json::to_string(event).expect("invariant: plain data"), true);
     }
 
     /// The time of an entry that is taken down now.

@@ -3,14 +3,11 @@
 use super::{REST, World};
 use crate::client::connection::Connection;
 use crate::client::consumer::Isolation;
-use crate::client::{Cluster, Error};
+use crate::client::{Cluster, Error, requests};
 use crate::env::rng::Seeded;
 use crate::protocol::ErrorCode;
-use crate::protocol::messages::list_offsets::{
-    ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic,
-};
 use crate::torture::check::{REACHED, TIERED, UNHEALTHY};
-use crate::types::{LeaderEpoch, NodeId, PartitionIndex};
+use crate::types::{LeaderEpoch, NodeId};
 use std::ops::Range;
 use std::time::{Duration, Instant};
 
@@ -93,19 +90,9 @@ impl<'a> Leader<'a> {
     }
 
     async fn look_up(&self, timestamp: i64, isolation: Isolation) -> Result<i64, Error> {
-        let partitions = vec![ListOffsetsPartition {
-            partition_index: PartitionIndex(self.index),
-            current_leader_epoch: self.epoch,
-            timestamp,
-            ..Default::default()
-        }];
-        let topic = ListOffsetsTopic { name: self.topic.into(), partitions, ..Default::default() };
-        let request = ListOffsetsRequest {
-            replica_id: NodeId::NONE,
-            isolation_level: isolation.to_i8(),
-            topics: vec![topic],
-            ..Default::default()
-        };
+        let mut request =
+            requests::list_offsets(&[(self.topic, self.index, self.epoch)], timestamp, 0);
+        request.isolation_level = isolation.to_i8();
         let response = self.connection.call(&request).await?;
         match response.topics.first().and_then(|topic| topic.partitions.first()) {
             Some(row) if row.error_code.is_ok() => Ok(row.offset.0),

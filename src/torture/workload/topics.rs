@@ -4,9 +4,8 @@
 use super::end::LEARN_MAX;
 use super::{REST, World};
 use crate::client::admin::NewTopic;
-use crate::client::{Admin, Cluster, Error};
-use crate::protocol::messages::metadata::{MetadataRequest, MetadataRequestTopic};
-use crate::protocol::{ErrorCode, Str};
+use crate::client::{Admin, Cluster, Error, requests};
+use crate::protocol::ErrorCode;
 use crate::torture::history::{Action, Kind, Op, Process, Register};
 use crate::types::NodeId;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -44,11 +43,10 @@ pub(super) async fn write(world: Arc<World>) {
     let process = world.new_process();
     let mut there = VecDeque::new();
     while !world.is_over() {
-        let Ok(cluster) = world.cluster("torture-topics").await else {
+        let Ok(admin) = world.admin("torture-topics").await else {
             tokio::time::sleep(REST).await;
             continue;
         };
-        let admin = Admin::new(cluster);
         let mut went_well = true;
         while went_well && !world.is_over() {
             // One that nobody knows of may come later, and is not touched again.
@@ -80,10 +78,8 @@ async fn change(world: &World, process: Process, admin: &Admin, number: u64, val
     } else {
         admin.delete_topic(&name).await
     };
-    let error = result.err().map(|error| error.to_string());
-    let kind = if error.is_none() { Kind::Ok } else { Kind::Info };
-    world.recorder.note(process, kind, action, error);
-    kind == Kind::Ok
+    world.recorder.end(process, action, result.as_ref().err().map(Error::to_string));
+    result.is_ok()
 }
 
 /// Asks each node in turn until the run is over.
@@ -101,23 +97,16 @@ pub(super) async fn read(world: Arc<World>) {
         let numbers = newest.saturating_sub(2 * KEPT as u64) + 1..=newest;
         for (node, number) in nodes.iter().flat_map(|node| numbers.clone().map(|one| (*node, one)))
         {
-            let asked = register(number, Some(node.0));
-            let question = Action::Read(asked.clone(), None);
-            world.recorder.note(process, Kind::Invoke, question.clone(), None);
-            let (kind, answer, error) = match ask(&world, &cluster, node, number).await {
-                Ok(true) => {
+            let asking = async {
+                if ask(&world, &cluster, node, number).await? {
                     seen.insert((node, number));
-                    (Kind::Ok, Some(MADE), None)
+                    return Ok(Some(MADE));
                 }
-                Ok(false) => {
-                    let may_be_deleted = number <= world.topics_deleted.load(Ordering::SeqCst);
-                    let is_deleted = may_be_deleted && seen.contains(&(node, number));
-                    (Kind::Ok, is_deleted.then_some(DELETED), None)
-                }
-                Err(error) => (Kind::Fail, None, Some(error.to_string())),
+                let may_be_deleted = number <= world.topics_deleted.load(Ordering::SeqCst);
+                Ok((may_be_deleted && seen.contains(&(node, number))).then_some(DELETED))
             };
-            world.recorder.note(process, kind, Action::Read(asked, answer), error);
-            if kind == Kind::Fail {
+            let read = |it: Option<_>| Action::Read(register(number, Some(node.0)), it.flatten());
+            if world.recorder.ask(process, read, asking).await.is_err() {
                 break;
             }
         }
@@ -127,12 +116,7 @@ pub(super) async fn read(world: Arc<World>) {
 
 /// Whether a node has the topic.
 async fn ask(world: &World, cluster: &Cluster, node: NodeId, number: u64) -> Result<bool, Error> {
-    let name = Some(Str::from(name(world, number)));
-    let request = MetadataRequest {
-        topics: Some(vec![MetadataRequestTopic { name, ..Default::default() }]),
-        allow_auto_topic_creation: false,
-        ..Default::default()
-    };
+    let request = requests::metadata(Some(&[&name(world, number)]), false);
     let answer = cluster.broker(node).await?.call(&request).await?;
     // A node without a quorum has to list the topics of its last metadata, and marks them.
     let is_read_only = answer.topics.iter().any(|topic| {
@@ -202,9 +186,7 @@ fn fates(ops: &[Op]) -> BTreeMap<u64, u64> {
 
 /// The numbers of the topics that a node has.
 async fn all(world: &World, cluster: &Cluster, node: NodeId) -> Result<BTreeSet<u64>, Error> {
-    let request =
-        MetadataRequest { topics: None, allow_auto_topic_creation: false, ..Default::default() };
-    let answer = cluster.broker(node).await?.call(&request).await?;
+    let answer = cluster.broker(node).await?.call(&requests::metadata(None, false)).await?;
     let prefix = prefix(world);
     let names = answer.topics.iter().filter_map(|topic| topic.name.as_deref());
     Ok(names.filter_map(|name| name.strip_prefix(&prefix)?.parse().ok()).collect())

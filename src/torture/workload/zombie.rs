@@ -3,8 +3,7 @@
 
 use super::World;
 use crate::client::group::Membership;
-use crate::client::{Cluster, Error};
-use crate::protocol::messages::find_coordinator::FindCoordinatorRequest;
+use crate::client::{Cluster, Error, requests};
 use crate::protocol::messages::offset_commit::{
     OffsetCommitPartition, OffsetCommitRequest, OffsetCommitTopic,
 };
@@ -44,12 +43,7 @@ pub(super) async fn commit(world: &World, process: Process, held: Membership) {
 
 async fn ask(world: &World, cluster: &Cluster, held: &Membership) -> Result<ErrorCode, Error> {
     let group = Str::from(world.group());
-    let find = FindCoordinatorRequest {
-        key: group.clone(),
-        coordinator_keys: vec![group.clone()],
-        ..Default::default()
-    };
-    let found = cluster.ask_any(&find).await?;
+    let found = cluster.ask_any(&requests::find_coordinator(&group, requests::GROUP_KEY)).await?;
     let node = found.coordinators.first().map_or(found.node_id, |one| one.node_id);
     let mut topics: Vec<OffsetCommitTopic> = Vec::new();
     for ((topic, partition), offset) in &held.positions {

@@ -4,7 +4,7 @@ use super::{DELIVERY_MS_MAX, Seen, Trouble};
 use crate::client::StartAt;
 use crate::env::spawn;
 use crate::torture::history::{Key, LogOffset};
-use crate::torture::workload::World;
+use crate::torture::workload::{PATIENCE_MS, World};
 use rdkafka::client::ClientContext;
 use rdkafka::config::{ClientConfig, RDKafkaLogLevel};
 use rdkafka::consumer::{Consumer as _, ConsumerContext, StreamConsumer};
@@ -36,7 +36,7 @@ fn config(world: &World) -> ClientConfig {
     config.set("client.id", "torture-librdkafka");
     // It would wait for up to 10 s before it tries a node again.
     config.set("reconnect.backoff.max.ms", "500");
-    config.set("socket.timeout.ms", super::PATIENCE_MS.to_string());
+    config.set("socket.timeout.ms", PATIENCE_MS.to_string());
     for (key, value) in world.security().properties() {
         config.set(key, value);
     }

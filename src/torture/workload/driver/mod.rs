@@ -5,7 +5,7 @@
 mod librdkafka;
 
 use super::queue::{consumer_options, take};
-use super::{PATIENCE_MS, World};
+use super::{World, producer_options};
 use crate::client::producer::Delivery;
 use crate::client::{Consumer, Producer, ProducerOptions, ProducerRecord, StartAt};
 use crate::torture::history::{Key, LogOffset, Value};
@@ -51,12 +51,7 @@ impl Sender {
             return Err(ABSENT.to_owned());
         }
         let cluster = world.cluster("torture-queue").await.map_err(|error| error.to_string())?;
-        let options = ProducerOptions {
-            request_timeout_ms: PATIENCE_MS,
-            delivery_timeout_ms: DELIVERY_MS_MAX,
-            linger_ms: 0,
-            ..ProducerOptions::default()
-        };
+        let options = ProducerOptions { linger_ms: 0, ..producer_options(DELIVERY_MS_MAX) };
         let producer = Producer::start(cluster, options).await;
         producer.map(Self::Native).map_err(|error| error.to_string())
     }

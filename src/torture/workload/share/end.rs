@@ -1,13 +1,13 @@
 //! After the faults: drains each queue, and reads its records and its dead letters.
 
-use super::super::REST;
+use super::super::{REST, patiently};
 use super::{PARTITIONS, Run, number};
 use crate::client::consumer::{ConsumerRecord, Isolation, OffsetQuery, list_offsets};
 use crate::client::{Admin, Consumer, ConsumerOptions, Error, StartAt};
 use crate::torture::check::UNREADABLE;
 use crate::torture::check::share::events::{At, Event};
-use std::time::Duration;
-use tokio::time::Instant;
+use futures::future::try_join;
+use std::time::{Duration, Instant};
 
 impl Run {
     /// `patience` bounds the time without progress, so that a slow machine raises no alarm.
@@ -53,22 +53,12 @@ impl Run {
 
     async fn read_back(&self, ends: Vec<i64>, patience: Duration) -> Result<(), String> {
         let until = Instant::now() + patience;
-        while let Err(error) = self.redrive().await {
-            if Instant::now() >= until {
-                return Err(format!("the last redrive failed: {error}"));
-            }
-            tokio::time::sleep(REST).await;
-        }
+        let redriven = patiently(until, REST, || self.redrive()).await;
+        redriven.map_err(|error| format!("the last redrive failed: {error}"))?;
         let until = Instant::now() + patience;
-        let (records, letters) = loop {
-            let (name, dead) = (self.name(), self.dead_letter_topic());
-            match futures::future::try_join(self.read(&name, PARTITIONS), self.read(&dead, 1)).await
-            {
-                Ok(both) => break both,
-                Err(error) if Instant::now() >= until => return Err(error.to_string()),
-                Err(_) => tokio::time::sleep(REST).await,
-            }
-        };
+        let (name, dead) = (self.name(), self.dead_letter_topic());
+        let read = || try_join(self.read(&name, PARTITIONS), self.read(&dead, 1));
+        let (records, letters) = patiently(until, REST, read).await.map_err(|it| it.to_string())?;
         let mut dead_letters = Vec::new();
         for letter in &letters {
             let (at, count) =

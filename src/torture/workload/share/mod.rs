@@ -7,21 +7,17 @@ mod members;
 mod redrives;
 mod writers;
 
-use super::tier::{LOCAL_START, Leader};
+use super::tier::{LATEST, LOCAL_START, Leader};
 use super::{KEEPS_ALL, REST, World};
 use crate::client::admin::ConfigChange;
 use crate::client::consumer::ConsumerRecord;
-use crate::client::{Admin, Cluster, Error};
+use crate::client::{Admin, Cluster, Error, requests};
 use crate::env::rng::Seeded;
 use crate::env::spawn;
 use crate::protocol::ErrorCode;
-use crate::protocol::messages::list_offsets::{
-    ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic,
-};
 use crate::torture::check::REACHED;
 use crate::torture::check::share::SHARE;
 use crate::torture::check::share::events::{Event, Job, Queue};
-use crate::types::{NodeId, PartitionIndex};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
@@ -160,11 +156,8 @@ impl Run {
         let changes: Vec<_> = configs.into_iter().map(set).collect();
         admin.alter_group_configs(&self.name(), &changes, false).await?;
         let delays = [set(("purlin.share.delay.enable", "true".to_owned()))];
-        let has_waiting_jobs =
-            match admin.alter_group_configs(&self.name(), &delays, !self.has_delays()).await {
-                Err(error) if error.code() == Some(ErrorCode::InvalidConfig) => false,
-                result => result.map(|()| true)?,
-            };
+        let altered = admin.alter_group_configs(&self.name(), &delays, !self.has_delays()).await;
+        let has_waiting_jobs = requests::none_if(ErrorCode::InvalidConfig, altered)?.is_some();
         self.share.has_waiting_jobs.store(has_waiting_jobs, Ordering::Relaxed);
 
         self.note(&Event::Created(Queue { has_waiting_jobs, ..queue }));
@@ -234,15 +227,7 @@ impl Run {
             cluster.require_topic(&name).await.ok()?;
         }
         let (node, epoch) = cluster.leader(&name, partition)?;
-        let latest = ListOffsetsPartition {
-            partition_index: PartitionIndex(partition),
-            current_leader_epoch: epoch,
-            timestamp: -1,
-            ..Default::default()
-        };
-        let (name, partitions) = (name.as_str().into(), vec![latest]);
-        let topics = vec![ListOffsetsTopic { name, partitions, ..Default::default() }];
-        let request = ListOffsetsRequest { replica_id: NodeId::NONE, topics, ..Default::default() };
+        let request = requests::list_offsets(&[(&name, partition, epoch)], LATEST, 0);
         let asked = self.now();
         let response = cluster.broker(node).await.ok()?.call(&request).await.ok()?;
         let row = response.topics.first()?.partitions.first()?;
@@ -274,8 +259,7 @@ impl Run {
     }
 
     fn note(&self, event: &Event) {
-        let json = serde_json::to_string(event).expect("invariant: plain data");
-        self.world.recorder.fault(SHARE, json, true);
+        self.world.recorder.event(SHARE, event);
     }
 
     fn reached(&self, state: &str) {

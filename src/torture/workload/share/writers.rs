@@ -1,10 +1,10 @@
 //! Clients that add jobs to a queue, alone and in transactions.
 
 use super::super::driver::DELIVERY_MS_MAX;
-use super::super::{PATIENCE_MS, txn};
+use super::super::{producer_options, txn};
 use super::{PARTITIONS, QUEUES, Run};
 use crate::client::producer::{Delivery, TransactionVersion};
-use crate::client::{Admin, Producer, ProducerOptions, ProducerRecord, TransactionalProducer};
+use crate::client::{Admin, Producer, ProducerRecord, TransactionalProducer};
 use crate::env::clock::{Clock as _, SystemClock};
 use crate::env::rng::Seeded;
 use crate::protocol::records::Header;
@@ -90,11 +90,7 @@ impl Run {
     pub(super) async fn write(self) {
         let (mut chance, mut checked) = (self.chance(), Instant::now());
         while self.rest().await {
-            let options = ProducerOptions {
-                request_timeout_ms: PATIENCE_MS,
-                delivery_timeout_ms: DELIVERY_MS_MAX,
-                ..ProducerOptions::default()
-            };
+            let options = producer_options(DELIVERY_MS_MAX);
             let Ok(cluster) = self.cluster().await else { continue };
             let admin = Admin::new(cluster.clone());
             let Ok(producer) = Producer::start(cluster, options).await else { continue };

@@ -8,7 +8,7 @@ use purlin_base::development::bug_variables;
 use std::fs::{self, File};
 use std::io;
 use std::path::PathBuf;
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -78,14 +78,7 @@ impl Tools {
     /// `name` names the files that take its output.
     fn spawn(&self, name: &str, words: &[&str], is_source: bool) -> io::Result<Running> {
         fs::create_dir_all(self.folder.join(WORK))?;
-        let mut command = match network::tied().split_first() {
-            Some((program, around)) => {
-                let mut command = Command::new(program);
-                command.args(around).arg(&self.binary);
-                command
-            }
-            None => Command::new(&self.binary),
-        };
+        let mut command = network::wrapped(&network::tied(), &self.binary);
         for (name, _) in std::env::vars_os() {
             if name.to_string_lossy().starts_with("PURLIN_") {
                 command.env_remove(name);

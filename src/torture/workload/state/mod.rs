@@ -283,8 +283,7 @@ impl Run {
     }
 
     fn note(&self, event: &Event) {
-        let json = serde_json::to_string(event).expect("invariant: plain data");
-        self.world.recorder.fault(STATE, json, true);
+        self.world.recorder.event(STATE, event);
     }
 
     fn reached(&self, state: &str) {
@@ -292,7 +291,7 @@ impl Run {
     }
 
     async fn admin(&self) -> Result<Admin, Error> {
-        self.world.cluster("torture-state").await.map(Admin::new)
+        self.world.admin("torture-state").await
     }
 
     /// Waits for so many milliseconds. False once the run is over.

@@ -1,7 +1,7 @@
 //! Reads every replica and every group, during the run and after it.
 
-use super::super::REST;
 use super::super::tier::{LOCAL_START, Leader};
+use super::super::{REST, patiently};
 use super::scan::{Replica, Scan};
 use super::{PARTITIONS, Role, Run, Topic};
 use crate::client::consumer::{Isolation, OffsetQuery, list_offsets};
@@ -56,12 +56,8 @@ impl Run {
     pub(super) async fn read_everything(&self, patience: Duration) -> Result<(), String> {
         let until = Instant::now() + patience;
         self.read_patiently(self.topics(), true, until).await?;
-        loop {
-            match self.read_groups(&self.groups()).await {
-                Err(_) if Instant::now() < until => tokio::time::sleep(REST).await,
-                result => return result.map_err(|error| error.to_string()),
-            }
-        }
+        let read = || async { self.read_groups(&self.groups()).await };
+        patiently(until, REST, read).await.map_err(|error| error.to_string())
     }
 
     async fn read_patiently(
@@ -71,15 +67,8 @@ impl Run {
         until: Instant,
     ) -> Result<(), String> {
         let mut reads = Vec::new();
-        for topic in topics {
-            reads.push(async move {
-                loop {
-                    match self.read_topic(&topic, is_final).await {
-                        Err(_) if Instant::now() < until => tokio::time::sleep(10 * REST).await,
-                        result => return result,
-                    }
-                }
-            });
+        for topic in &topics {
+            reads.push(patiently(until, 10 * REST, move || self.read_topic(topic, is_final)));
         }
         join_all(reads).await.into_iter().collect()
     }

@@ -3,19 +3,19 @@
 use super::Topic;
 use crate::client::connection::Connection;
 use crate::client::consumer::Isolation;
-use crate::client::{Cluster, Error};
+use crate::client::{Cluster, Error, requests};
 use crate::limits::DECOMPRESSED_BYTES_MAX;
-use crate::protocol::messages::fetch::{FetchPartition, FetchRequest, FetchTopic, PartitionData};
+use crate::protocol::ErrorCode;
+use crate::protocol::messages::fetch::PartitionData;
 use crate::protocol::records::{
     BatchError, BatchHeader, BatchIter, ControlKind, ControlRecord, Record, decode_records,
 };
-use crate::protocol::{ErrorCode, Str};
 use crate::torture::check::Row;
-use crate::types::{LeaderEpoch, NodeId, Offset, PartitionIndex};
+use crate::types::{LeaderEpoch, NodeId, Offset};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
-const FETCH_BYTES: i32 = 1 << 20;
+const FETCH_BYTES: usize = 1 << 20;
 
 /// How often a compacted log is read again, for two reads that agree.
 const ATTEMPTS: usize = 4;
@@ -116,25 +116,10 @@ impl<'a> Replica<'a> {
     }
 
     async fn fetch(&self, offset: i64) -> Result<PartitionData, Error> {
-        let partition = FetchPartition {
-            partition: PartitionIndex(self.index),
-            current_leader_epoch: LeaderEpoch::NONE,
-            fetch_offset: Offset(offset),
-            partition_max_bytes: FETCH_BYTES,
-            ..FetchPartition::default()
-        };
-        let topic = FetchTopic {
-            topic: Str::from(&self.topic.name),
-            topic_id: self.topic.id,
-            partitions: vec![partition],
-            ..FetchTopic::default()
-        };
-        let request = FetchRequest {
-            max_bytes: FETCH_BYTES,
-            isolation_level: self.isolation.to_i8(),
-            topics: vec![topic],
-            ..FetchRequest::default()
-        };
+        let row = requests::fetch_row(self.index, LeaderEpoch::NONE, Offset(offset), FETCH_BYTES);
+        let rows = [(&*self.topic.name, self.topic.id, row)];
+        let mut request = requests::fetch(rows, 0, 0, FETCH_BYTES);
+        request.isolation_level = self.isolation.to_i8();
         let response = self.connection.call(&request).await?;
         match response.responses.into_iter().flat_map(|topic| topic.partitions).next() {
             Some(data) if data.error_code.is_ok() => Ok(data),

@@ -11,6 +11,7 @@ use super::{PARTITIONS, Run};
 use crate::client::{Address, Admin};
 use crate::torture::check::{BAD_MIRROR, Event, Reading, Source};
 use crate::torture::nemesis::Running;
+use crate::torture::workload::patiently;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
@@ -67,14 +68,7 @@ impl Standby {
         flags: &[&str],
         until: Instant,
     ) -> Result<(), Failure> {
-        loop {
-            match self.mirror(verb, flags).await {
-                Err(_) if Instant::now() < until => {
-                    tokio::time::sleep(Duration::from_secs(1)).await
-                }
-                result => return result,
-            }
-        }
+        patiently(until, Duration::from_secs(1), || self.mirror(verb, flags)).await
     }
 }
 
@@ -133,12 +127,8 @@ impl Run {
                 (standby.ok_or("the standby did not start")?, Instant::now() + within);
             standby.mirror_until("promote", &[], until).await?;
             standby.mirror("verify", &[]).await?;
-            while let Err(error) = self.read_standby(&standby, Source::Final).await {
-                if Instant::now() >= until {
-                    return Err(error);
-                }
-                tokio::time::sleep(Duration::from_millis(200)).await;
-            }
+            let read = || self.read_standby(&standby, Source::Final);
+            patiently(until, Duration::from_millis(200), read).await?;
             let admin = Admin::new(connect_to_target(standby.nodes[&0].1[0].clone()).await?);
             for group in self.groups() {
                 self.read_group(&admin, &group, Some(("the standby", &(self.now()..self.now()))))

@@ -1,7 +1,7 @@
 //! Clients that write keys and tombstones, alone and in transactions, and commit offsets.
 
 use super::super::driver::DELIVERY_MS_MAX;
-use super::super::{PATIENCE_MS, REST, txn};
+use super::super::{PATIENCE_MS, REST, producer_options, txn};
 use super::{Feature, PARTITIONS, Role, Run, Topic};
 use crate::client::producer::{Delivery, TransactionVersion};
 use crate::client::{
@@ -95,12 +95,7 @@ impl Run {
     }
 
     async fn producer(&self, delivery_timeout_ms: u64) -> Result<Producer, Error> {
-        let options = ProducerOptions {
-            request_timeout_ms: PATIENCE_MS,
-            delivery_timeout_ms,
-            linger_ms: 0,
-            ..ProducerOptions::default()
-        };
+        let options = ProducerOptions { linger_ms: 0, ..producer_options(delivery_timeout_ms) };
         Producer::start(self.world.cluster("torture-state").await?, options).await
     }
 

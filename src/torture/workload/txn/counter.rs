@@ -47,18 +47,16 @@ impl Counter {
     pub(super) async fn read(&mut self, world: &World, stable: bool) -> Result<Option<u64>, Error> {
         let admin = match self.admin.take() {
             Some(admin) => admin,
-            None => Admin::new(world.cluster("torture-txn").await?),
+            None => world.admin("torture-txn").await?,
         };
         let register = self.register((!stable).then_some(LAGGING));
-        world.recorder.note(self.reader, Kind::Invoke, Action::Read(register.clone(), None), None);
         let place = (self.place.0.as_str(), self.place.1);
-        let result = admin.committed_offset(&world.txn_group(), place, stable).await;
-        let result = result.map(|offset| offset.map(|offset| offset.0.unsigned_abs()));
-        let (kind, value, error) = match &result {
-            Ok(value) => (Kind::Ok, *value, None),
-            Err(error) => (Kind::Fail, None, Some(error.to_string())),
+        let asking = async {
+            let offset = admin.committed_offset(&world.txn_group(), place, stable).await?;
+            Ok(offset.map(|offset| offset.0.unsigned_abs()))
         };
-        world.recorder.note(self.reader, kind, Action::Read(register, value), error);
+        let read = |value: Option<_>| Action::Read(register.clone(), value.flatten());
+        let result = world.recorder.ask(self.reader, read, asking).await;
         self.admin = result.is_ok().then_some(admin);
         result
     }

@@ -9,7 +9,7 @@ mod counter;
 mod process;
 
 use super::driver::DELIVERY_MS_MAX;
-use super::{PATIENCE_MS, REST, World};
+use super::{REST, World, producer_options};
 use crate::client::producer::TransactionVersion;
 use crate::client::{Error, ProducerOptions, TransactionOptions, TransactionalProducer};
 use crate::torture::history::Kind;
@@ -70,12 +70,7 @@ pub(super) async fn init(
     let mut options = TransactionOptions::new(format!("{}-txn-{name}", world.name));
     options.timeout_ms = timeout.as_millis() as u64;
     options.version_max = version_max;
-    options.producer = ProducerOptions {
-        request_timeout_ms: PATIENCE_MS,
-        delivery_timeout_ms: DELIVERY_MS_MAX,
-        linger_ms: 0,
-        ..ProducerOptions::default()
-    };
+    options.producer = ProducerOptions { linger_ms: 0, ..producer_options(DELIVERY_MS_MAX) };
     TransactionalProducer::init(world.cluster("torture-txn").await?, options).await
 }
 

@@ -2,13 +2,12 @@
 
 use super::{SLOTS, Slot, TIME_OUT_EVERY, TIMEOUT};
 use crate::client::producer::TransactionVersion;
-use crate::client::{
-    Consumer, Error, ProducerRecord, StartAt, TransactionError, TransactionalProducer,
-};
+use crate::client::{Consumer, Error, StartAt, TransactionError, TransactionalProducer};
 use crate::env::rng::Seeded;
 use crate::torture::check::UNFENCED;
 use crate::torture::history::{Action, Assign, Key, Kind, Process, Step};
 use crate::torture::workload::World;
+use crate::torture::workload::applications::record;
 use crate::torture::workload::driver::Seen;
 use crate::torture::workload::queue::{consumer_options, take};
 use crate::types::Offset;
@@ -92,8 +91,7 @@ impl Client {
             consumer.assign(&topic, &[], StartAt::Tail(50)).await?;
         }
         let assign = Action::Assign(Assign { keys: world.keys(), from_start: false });
-        world.recorder.note(process, Kind::Invoke, assign.clone(), None);
-        world.recorder.note(process, Kind::Ok, assign, None);
+        world.recorder.done(process, assign);
         Ok(Self { world, process, chance, producer, consumer, is_done: false })
     }
 
@@ -195,11 +193,7 @@ impl Client {
             }
             match step {
                 Step::Send { key, value, offset } => {
-                    let (topic, partition) = self.world.place(*key);
-                    let record = ProducerRecord {
-                        partition: Some(partition),
-                        ..ProducerRecord::new(Arc::from(topic), value.to_string())
-                    };
+                    let record = record(&self.world, *key, *value);
                     // Waiting lets the next read look for the record. If it failed, so does the commit.
                     let stored = self.producer.send(record).await?.wait().await;
                     *offset = stored.ok().map(|stored| stored.offset.0).filter(|at| *at >= 0);
