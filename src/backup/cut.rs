@@ -11,6 +11,7 @@ use crate::client::bulk::{Bound, Configs, Described, Offsets, Resource, offset_o
 use crate::client::{self, cluster::TopicInfo};
 use crate::env::clock::{Clock as _, SystemClock};
 use crate::limits::backup::{CUT_ATTEMPTS, REDRIVE_PAUSE, REDRIVE_WAIT};
+use crate::settings::topic::names;
 use crate::settings::{self, Setting};
 use crate::types::TimestampMs;
 use crate::types::restore::RESTORE_CONFIG;
@@ -20,7 +21,7 @@ use std::time::Instant;
 
 /// Not saved, because they name brokers of the source.
 pub(super) const THROTTLE_KEYS: [&str; 2] =
-    ["follower.replication.throttled.replicas", "leader.replication.throttled.replicas"];
+    [names::FOLLOWER_REPLICATION_THROTTLED_REPLICAS, names::LEADER_REPLICATION_THROTTLED_REPLICAS];
 
 struct TopicConfigs {
     own: Configs,
@@ -37,11 +38,12 @@ impl From<Described> for TopicConfigs {
         let is_saved = |key: &str| settings::topic(key).is_some_and(Setting::protects_records);
         own.extend(of_broker.into_iter().filter(|(key, _)| is_saved(key)));
         let number = |key: &str| effective.get(key).and_then(|text| text.trim().parse().ok());
-        let expires = effective.get("cleanup.policy").is_some_and(|text| text.contains("delete"));
+        let expires =
+            effective.get(names::CLEANUP_POLICY).is_some_and(|text| text.contains("delete"));
         Self {
             own,
-            retention_ms: number("retention.ms").filter(|_| expires).unwrap_or(-1),
-            delete_retention_ms: number("delete.retention.ms").unwrap_or(0),
+            retention_ms: number(names::RETENTION_MS).filter(|_| expires).unwrap_or(-1),
+            delete_retention_ms: number(names::DELETE_RETENTION_MS).unwrap_or(0),
         }
     }
 }

@@ -8,27 +8,26 @@ use crate::client::bulk::{
 use crate::client::{self, admin::NewTopic};
 use crate::env::rng;
 use crate::protocol::ErrorCode;
+use crate::settings::group::DEAD_LETTER_TOPIC;
+use crate::settings::topic::{self, REMOTE_STORAGE_ENABLE};
+use crate::settings::{Key, Only};
 use crate::types::TopicId;
 use crate::types::restore::{LINEAGE_CONFIG, RESTORE_CONFIG};
 use crate::types::tier::ATTACH_MARKER;
 use std::collections::BTreeMap;
 
-const DEAD_LETTER_TOPIC: &str = "errors.deadletterqueue.topic.name";
-
 /// In force while a topic is loaded. Nothing expires or is compacted, the log start can be set,
 /// and an acknowledged batch is on disk.
 const LOADING_CONFIGS: [(&str, &str); 4] = [
-    ("cleanup.policy", "delete"),
-    ("retention.bytes", "-1"),
-    ("retention.ms", "-1"),
-    ("write.caching", "false"),
+    (topic::CLEANUP_POLICY.name, "delete"),
+    (topic::RETENTION_BYTES.name, "-1"),
+    (topic::RETENTION_MS.name, "-1"),
+    (topic::WRITE_CACHING.name, "false"),
 ];
 
 /// Without uploads, the local retention must follow the suspended total one.
 const LOADING_WITHOUT_UPLOADS: [(&str, &str); 2] =
-    [("local.retention.bytes", "-2"), ("local.retention.ms", "-2")];
-
-pub(super) const TIERED_CONFIG: &str = "remote.storage.enable";
+    [(topic::LOCAL_RETENTION_BYTES.name, "-2"), (topic::LOCAL_RETENTION_MS.name, "-2")];
 
 /// The next step for a target without an object store.
 pub(super) const NEEDS_BUCKET: &str = "start the target's nodes with --set purlin.remote.url=URL";
@@ -81,8 +80,8 @@ pub(super) fn is_true(value: &str) -> bool {
     value.trim().eq_ignore_ascii_case("true")
 }
 
-pub(super) fn has_flag(configs: &Configs, key: &str) -> bool {
-    configs.get(key).is_some_and(|value| is_true(value))
+pub(super) fn has_flag(configs: &Configs, flag: Key<bool, crate::settings::Topic>) -> bool {
+    flag.get(&Only(Some(configs)))
 }
 
 /// A topic's `purlin.restore`. In a live tier, a name may mean another topic by the next run.
@@ -95,7 +94,8 @@ pub(super) fn topic_marker(marker: &str, topic: &Topic) -> String {
 }
 
 fn loading_configs(own: &Configs) -> Configs {
-    let is_frozen = has_flag(own, TIERED_CONFIG) && has_flag(own, "remote.log.copy.disable");
+    let is_frozen =
+        has_flag(own, REMOTE_STORAGE_ENABLE) && has_flag(own, topic::REMOTE_LOG_COPY_DISABLE);
     let all = LOADING_CONFIGS.iter().chain(LOADING_WITHOUT_UPLOADS.iter().filter(|_| is_frozen));
     all.map(|&(key, value)| (key.to_owned(), value.to_owned())).collect()
 }
@@ -104,7 +104,7 @@ impl Session<'_> {
     /// Refuses a target that would reject every tiered topic.
     pub(super) async fn require_bucket(&self, user: &str, next: &str) -> Result<(), Error> {
         let mut configs = loading_configs(&Configs::new());
-        configs.insert(TIERED_CONFIG.to_owned(), true.to_string());
+        configs.insert(REMOTE_STORAGE_ENABLE.name.to_owned(), true.to_string());
         let probe = NewTopic {
             name: format!("purlin-restore-{}", TopicId(rng::id_bytes())),
             partitions: Some(1),
@@ -131,10 +131,12 @@ impl<'a> Job<'a> {
         let target = session.retrying(Some(&[]), describe).await?;
         let brokers = i16::try_from(target.brokers.len()).unwrap_or(i16::MAX);
         let survey = self.survey().await?;
-        let is_tiered = |topic: &&&Topic| has_flag(&self.final_configs(topic), TIERED_CONFIG);
+        let is_tiered =
+            |topic: &&&Topic| has_flag(&self.final_configs(topic), REMOTE_STORAGE_ENABLE);
         if let Some(topic) = survey.missing.iter().find(is_tiered) {
-            let next =
-                format!("{NEEDS_BUCKET}, or add -c {TIERED_CONFIG}=false to use only its disks");
+            let next = format!(
+                "{NEEDS_BUCKET}, or add -c {REMOTE_STORAGE_ENABLE}=false to use only its disks"
+            );
             session.require_bucket(&format!("the tiered topic '{}'", topic.name), &next).await?;
         }
         self.check_groups().await?;
@@ -290,7 +292,8 @@ impl<'a> Job<'a> {
                 }
             }
             if !self.snapshot.access.is_empty()
-                && let Some((_, Some(topic))) = values.iter().find(|it| it.0 == DEAD_LETTER_TOPIC)
+                && let Some((_, Some(topic))) =
+                    values.iter().find(|it| it.0 == DEAD_LETTER_TOPIC.name)
             {
                 let group = resource.label(&name);
                 warnings.push(format!("{group} will write dead letters to {topic:?} with your rights, until its owner sets that topic again"));

@@ -16,6 +16,7 @@ use crate::client::requests::none_if;
 use crate::client::{self};
 use crate::env::clock::{Clock as _, SystemClock};
 use crate::protocol::ErrorCode;
+use crate::settings::topic::RETENTION_MS;
 use crate::types::restore::RESTORE_CONFIG;
 use crate::types::{TimestampMs, TopicId};
 use futures::future::LocalBoxFuture;
@@ -172,7 +173,8 @@ impl<'a> Job<'a> {
             let is_old = |time: TimestampMs| time.0 >= 0 && now.since(time).0 > topic.retention_ms;
             topic.retention_ms >= 0 && chunks.any(|chunk| is_old(chunk.max_timestamp))
         });
-        let is_overridden = self.options.topic_configs.iter().any(|(key, _)| key == "retention.ms");
+        let is_overridden =
+            self.options.topic_configs.iter().any(|(key, _)| key == RETENTION_MS.name);
         if !expired.is_empty() && !is_overridden {
             meter.warn(format!(
                 "records are older than retention.ms, and will be deleted unless it is raised \

@@ -5,6 +5,7 @@ use super::format::{Partition, Snapshot, Summary, Topic};
 use super::plan::listed;
 use super::{Error, Meter, Store};
 use crate::client::bulk::concurrently;
+use crate::settings::topic::CLEANUP_POLICY;
 use std::collections::HashSet;
 use std::path::PathBuf;
 
@@ -43,7 +44,7 @@ pub(super) fn warn_unless_caught_up(snapshot: &Snapshot, meter: &Meter<'_>) {
             let records: u64 = partition.chunks.iter().map(|chunk| chunk.records).sum();
             records < partition.end.since(partition.start).unsigned_abs()
         };
-        topic.configs.get("cleanup.policy").is_some_and(|policy| policy.contains("compact"))
+        topic.configs.get(CLEANUP_POLICY.name).is_some_and(|policy| policy.contains("compact"))
             && topic.partitions.iter().any(has_gaps)
     };
     let topics = snapshot.topics.iter().filter(is_at_risk);

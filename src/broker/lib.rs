@@ -15,7 +15,7 @@ use purlin_base::{env, metrics, protocol};
 use purlin_coordinator::coordinator;
 use purlin_messages::types;
 use purlin_metadata::metadata;
-use purlin_net::{config, http, rpc};
+use purlin_net::{config, http, rpc, settings};
 use purlin_replication::partition;
 use purlin_schema::schema;
 use purlin_security::security;

@@ -10,6 +10,7 @@ use crate::config::{
 use crate::metadata::state::configs::ConfigKind;
 use crate::metadata::state::configs::fixed_default;
 use crate::node::settings;
+use crate::settings::broker;
 use serde::Serialize;
 use std::path::PathBuf;
 
@@ -163,13 +164,13 @@ fn show(args: &ShowArgs) -> Result<(), Failure> {
 
 /// Settings whose effective default is not the one in their definition.
 const FOLLOW_CLUSTER_SIZE: [&str; 7] = [
-    "default.replication.factor",
-    "group.initial.rebalance.delay.ms",
-    "min.insync.replicas",
-    "offsets.topic.num.partitions",
-    "offsets.topic.replication.factor",
-    "transaction.state.log.min.isr",
-    "transaction.state.log.replication.factor",
+    broker::DEFAULT_REPLICATION_FACTOR.name,
+    broker::GROUP_INITIAL_REBALANCE_DELAY_MS.name,
+    broker::MIN_INSYNC_REPLICAS.name,
+    broker::OFFSETS_TOPIC_NUM_PARTITIONS.name,
+    broker::OFFSETS_TOPIC_REPLICATION_FACTOR.name,
+    broker::TRANSACTION_STATE_LOG_MIN_ISR.name,
+    broker::TRANSACTION_STATE_LOG_REPLICATION_FACTOR.name,
 ];
 
 fn source(setting: &Setting) -> String {

@@ -9,7 +9,7 @@ use crate::metadata::state::Reassignment;
 use crate::metadata::state::configs::DRAIN;
 use crate::metadata::state::plan::{Layout, LayoutBroker, LayoutPartition};
 use crate::protocol::ErrorCode;
-use crate::types::rebalance::MAINTENANCE_CONFIG;
+use crate::settings::broker::MAINTENANCE;
 use crate::types::{NodeId, PartitionIndex};
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -62,8 +62,7 @@ pub(super) async fn layout(admin: &Admin) -> Result<Layout, Failure> {
 pub(super) async fn is_draining(admin: &Admin, node: NodeId) -> bool {
     let entries = admin.describe_configs(&Resource::Broker(Some(node)), false).await;
     let drains = |entry: &crate::client::admin::ConfigEntry| {
-        [DRAIN, MAINTENANCE_CONFIG].contains(&&*entry.name)
-            && entry.value.as_deref() == Some("true")
+        [DRAIN, MAINTENANCE.name].contains(&&*entry.name) && entry.value.as_deref() == Some("true")
     };
     entries.is_ok_and(|entries| entries.iter().any(drains))
 }

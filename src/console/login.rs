@@ -12,6 +12,9 @@ use crate::security::access::{
 };
 use crate::security::login::Protocol;
 use crate::security::trust::{AdminCaller, AdminLogin};
+use crate::settings::broker::{
+    SASL_ENABLED_MECHANISMS, SSL_KEYSTORE_LOCATION, SSL_TRUSTSTORE_LOCATION,
+};
 use std::net::IpAddr;
 use std::sync::Arc;
 
@@ -153,18 +156,18 @@ fn security(
     let scope = ListenerScope::new(&local.config, &endpoint.listener);
     let protocol = protocol(endpoint).unwrap_or_default();
     let built_in_ca = local.data_dir.join(crate::security::trust::store::CA_FILE);
-    let built_in_ca = built_in_ca.to_string_lossy();
+    // With a certificate of the operator's and no truststore, the system's roots apply.
+    let ca = match SSL_KEYSTORE_LOCATION.get(&scope) {
+        Some(_) => SSL_TRUSTSTORE_LOCATION.get(&scope),
+        None => Some(built_in_ca),
+    };
+    let ca = ca.as_ref().map(|path| path.to_string_lossy());
     let mut properties = vec![("security.protocol", protocol.name())];
     if protocol.has_tls() {
-        // With a certificate of the operator's and no truststore, the system's roots apply.
-        let ca = match scope.get("ssl.keystore.location") {
-            Some(_) => scope.get("ssl.truststore.location"),
-            None => Some(&*built_in_ca),
-        };
-        properties.extend(ca.map(|path| ("ssl.ca.location", path)));
+        properties.extend(ca.as_deref().map(|path| ("ssl.ca.location", path)));
     }
     if let Some(login) = login.filter(|_| protocol.has_sasl()) {
-        let enabled = scope.get("sasl.enabled.mechanisms").map(str::to_uppercase);
+        let enabled = SASL_ENABLED_MECHANISMS.get(&scope).map(|all| all.join(",").to_uppercase());
         let is_usable = |mechanism: &ScramMechanism| {
             enabled.as_ref().is_none_or(|enabled| enabled.contains(mechanism.name()))
                 && local.image.state().access().credential(&login.user, *mechanism).is_some()

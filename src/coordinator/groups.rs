@@ -14,6 +14,7 @@ use super::share::Refusal;
 use crate::metadata::state::{State, configs::defaults};
 use crate::protocol::messages::offset_commit::OffsetCommitRequest;
 use crate::protocol::{ErrorCode, Str};
+use crate::settings::broker::OFFSETS_RETENTION_MINUTES;
 use crate::types::positions::CommittedOffset;
 use crate::types::{LeaderEpoch, ProducerId};
 use futures::future::BoxFuture;
@@ -157,7 +158,7 @@ impl Machine for Groups {
     }
 
     fn limit_expiry(&mut self, cluster: &State, is_clock_trusted: bool) {
-        let minutes = defaults::largest(cluster, defaults::OFFSETS_RETENTION);
+        let minutes = defaults::largest(cluster, OFFSETS_RETENTION_MINUTES);
         self.limit_offset_expiry(minutes.saturating_mul(60_000), !is_clock_trusted);
     }
 

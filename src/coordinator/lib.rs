@@ -11,7 +11,7 @@ use purlin_base::testing::seed;
 use purlin_base::{env, metrics, protocol};
 use purlin_messages::types;
 use purlin_metadata::metadata;
-use purlin_net::{config, rpc};
+use purlin_net::{config, rpc, settings};
 use purlin_replication::partition;
 use purlin_schema::schema;
 use purlin_storage::log;

@@ -9,6 +9,7 @@ use crate::metadata;
 use crate::metadata::Image;
 use crate::metadata::state::plan::{Layout, plan_replication_factor};
 use crate::metadata::state::{AlterReassignments, Broker, Command, CreateTopics, NewTopic};
+use crate::settings::topic;
 use crate::types::{PartitionIndex, TopicId};
 use std::sync::Arc;
 
@@ -72,12 +73,14 @@ impl<M: Machine> Runtime<M> {
         let partitions = if alone { GROUP_SHARDS_ALONE } else { GROUP_SHARDS_DEFAULT };
         let config = |name: &str, value: String| (name.to_owned(), Some(value));
         let mut configs = vec![
-            config("cleanup.policy", "compact".to_owned()),
-            config("compression.type", "producer".to_owned()),
-            config("segment.bytes", wanted.segment_bytes.to_string()),
+            config(topic::CLEANUP_POLICY.name, "compact".to_owned()),
+            config(topic::COMPRESSION_TYPE.name, "producer".to_owned()),
+            config(topic::SEGMENT_BYTES.name, wanted.segment_bytes.to_string()),
         ];
         let min_isr = wanted.min_insync_replicas;
-        configs.extend(min_isr.map(|count| config("min.insync.replicas", count.to_string())));
+        configs.extend(
+            min_isr.map(|count| config(topic::MIN_INSYNC_REPLICAS.name, count.to_string())),
+        );
         let topic = NewTopic {
             name: M::TOPIC.to_owned(),
             id: TopicId(rng::id_bytes()),

@@ -11,7 +11,6 @@
 //!
 //! Must never: bind, create or look at anything but the settings files.
 
-mod access;
 mod broker;
 pub mod client_file;
 mod environment;

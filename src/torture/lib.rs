@@ -10,5 +10,5 @@ use purlin_base::testing::seed;
 use purlin_base::{env, limits, plot, protocol};
 use purlin_client::internal as client;
 use purlin_messages::types;
-use purlin_net::rpc;
+use purlin_net::{rpc, settings};
 use purlin_security::security;

@@ -32,13 +32,13 @@ const ARROWS: &[(&str, &str)] = &[
     ("handles", "types env config rpc partition metadata coordinator"),
     (
         "delivery",
-        "types env protocol metrics config security log rpc partition metadata coordinator handles",
+        "types env protocol metrics settings config security log rpc partition metadata coordinator handles",
     ),
-    ("tiering", "types env metrics config bucket remote log partition metadata delivery"),
+    ("tiering", "types env metrics settings config bucket remote log partition metadata delivery"),
     ("delivery::state", "types"),
     (
         "kafka",
-        "types env protocol metrics security config log partition metadata coordinator schema \
+        "types env protocol metrics security settings config log partition metadata coordinator schema \
          delivery tiering",
     ),
     (
@@ -65,7 +65,7 @@ const ARROWS: &[(&str, &str)] = &[
     ),
     (
         "console",
-        "types env protocol metrics security config log partition metadata coordinator kafka \
+        "types env protocol metrics security settings config log partition metadata coordinator kafka \
          client jq connect schema delivery registry schema_client typed mirror",
     ),
 ];
@@ -373,6 +373,23 @@ fn nothing_is_left_unfinished_or_skipped() {
         }
     }
     report(&complaints, "No stub, no skipped test.");
+}
+
+#[test]
+fn settings_are_read_by_their_keys() {
+    // The first four miss a value that is set for the cluster, and the others take any name.
+    const RELEASED: &str = "connections_max connections_per_address_max follower_throttled_rate \
+                            producer_expiration_ms broker_flag broker_number";
+    let calls: Vec<String> = RELEASED.split(' ').map(|name| format!(".{name}(")).collect();
+    let mut complaints = Vec::new();
+    for source in scanned("src").iter().filter(|source| !source.test_only) {
+        for (line, text) in (1..).zip(source.text.lines()) {
+            if calls.iter().any(|call| text.contains(call)) && !source.is_test_line(line) {
+                complaints.push(format!("{}:{line}: {}", source.name, text.trim()));
+            }
+        }
+    }
+    report(&complaints, "These getters are only for embedders: use `KEY.get(&layers)`.");
 }
 
 #[test]

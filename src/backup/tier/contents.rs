@@ -7,20 +7,19 @@ use super::extent::{Departure, Extent, Source};
 use super::point::Point;
 use crate::backup::cut::THROTTLE_KEYS;
 use crate::backup::format::{Partition, Snapshot, Topic};
-use crate::backup::plan::{TIERED_CONFIG, has_flag, listed};
+use crate::backup::plan::{has_flag, listed};
 use crate::backup::{Error, Meter, RestoreOptions};
 use crate::client::bulk::concurrently;
 use crate::limits::backup::LIVE_READ_ATTEMPTS;
 use crate::remote::heads::{self, Retired};
 use crate::remote::{self, Entry, Home, Manifest, Objects, Store};
-use crate::types::point::{PIPELINES_TOPIC, SNAPSHOT_CONFIG};
+use crate::settings::Only;
+use crate::settings::topic;
+use crate::types::point::PIPELINES_TOPIC;
 use crate::types::restore::RESTORE_CONFIG;
 use crate::types::tier::{Head, TopicFacts};
 use crate::types::{ClusterId, PartitionIndex, TimestampMs, TopicId};
 use std::collections::{BTreeMap, BTreeSet};
-
-/// Not restored: the source's consent to delete its ancestor's objects does not cover its own.
-const DELETE_ATTACHED: &str = "purlin.remote.delete.attached";
 
 const AFTER_LOSS: &str = "if the source still runs, try again; otherwise bring the object back, \
     or choose the other topics with --topic";
@@ -76,7 +75,7 @@ fn topics(
     for ((id, _), Head { written, topic, .. }) in heads {
         let (time, facts) = known.entry(*id).or_insert_with(|| (*written, topic.clone()));
         let partitions = facts.partitions.max(topic.partitions);
-        if *written > *time || !has_flag(&facts.configs, TIERED_CONFIG) {
+        if *written > *time || !has_flag(&facts.configs, topic::REMOTE_STORAGE_ENABLE) {
             (*time, *facts) = (*written, topic.clone());
         }
         facts.partitions = partitions;
@@ -296,10 +295,10 @@ impl<'a> Contents<'a> {
                         .snapshot(topic.partitions.get(index as usize).copied().unwrap_or_default())
                         .await
                 }
-                _ if !has_flag(&facts.configs, TIERED_CONFIG) => {
+                _ if !has_flag(&facts.configs, topic::REMOTE_STORAGE_ENABLE) => {
                     // One that was created after the point was empty then.
-                    let opts_in =
-                        has_flag(&facts.configs, SNAPSHOT_CONFIG) || facts.name == PIPELINES_TOPIC;
+                    let opts_in = has_flag(&facts.configs, topic::REMOTE_SNAPSHOT_ENABLE)
+                        || facts.name == PIPELINES_TOPIC;
                     let is_new = point.is_some_and(|it| !it.topics.contains_key(&id.to_string()));
                     return Ok((opts_in && is_new).then(|| (key, Extent::default())));
                 }
@@ -386,7 +385,9 @@ impl<'a> Contents<'a> {
 
     fn topic(&self, id: TopicId, facts: &TopicFacts) -> Topic {
         let mut configs = facts.configs.clone();
-        for key in THROTTLE_KEYS.into_iter().chain([RESTORE_CONFIG, DELETE_ATTACHED]) {
+        // The source's consent to delete its ancestor's objects does not cover its own.
+        let consent = topic::REMOTE_DELETE_ATTACHED.name;
+        for key in THROTTLE_KEYS.into_iter().chain([RESTORE_CONFIG, consent]) {
             configs.remove(key);
         }
         let extent = |index| self.extents.get(&(id, PartitionIndex(index)));
@@ -404,11 +405,13 @@ impl<'a> Contents<'a> {
         if extents().any(|it| it.departures.contains(&Departure::Undeleted)) {
             // Retention would delete them again before their group starts.
             configs.extend(
-                ["retention.ms", "retention.bytes"].map(|it| (it.to_owned(), "-1".to_owned())),
+                [topic::RETENTION_MS.name, topic::RETENTION_BYTES.name]
+                    .map(|it| (it.to_owned(), "-1".to_owned())),
             );
         }
-        let expires = configs.get("cleanup.policy").is_none_or(|it| it.contains("delete"));
-        let retention_ms = configs.get("retention.ms").and_then(|it| it.trim().parse().ok());
+        let own = &Only(Some(&configs));
+        let expires = topic::CLEANUP_POLICY.has(own, "delete");
+        let retention_ms = topic::RETENTION_MS.given(own);
         Topic {
             name: facts.name.clone(),
             id,

@@ -19,11 +19,12 @@ pub use locate::{Tier, read_heads};
 pub(crate) use report::TierReport;
 
 use super::format::Snapshot;
-use super::plan::{COPY_MARKER, Job, NEEDS_BUCKET, TIERED_CONFIG, is_true};
+use super::plan::{COPY_MARKER, Job, NEEDS_BUCKET, is_true};
 use super::restore::{Origin, RestoreReport, apply_options};
 use super::{Error, RestoreOptions, Session};
 use crate::client;
 use crate::protocol::ErrorCode;
+use crate::settings::topic::{REMOTE_STORAGE_ENABLE, RETENTION_BYTES, RETENTION_MS};
 use crate::types::tier::ATTACH_MARKER;
 use contents::Contents;
 use futures::future::LocalBoxFuture;
@@ -98,9 +99,9 @@ async fn own_prefix(session: &Session<'_>) -> Result<String, client::Error> {
 fn prepare_copy(snapshot: &mut Snapshot) -> String {
     (snapshot.groups, snapshot.share_groups) = Default::default();
     for topic in &mut snapshot.topics {
-        topic
-            .configs
-            .extend(["retention.ms", "retention.bytes"].map(|it| (it.to_owned(), "-1".to_owned())));
+        topic.configs.extend(
+            [RETENTION_MS.name, RETENTION_BYTES.name].map(|it| (it.to_owned(), "-1".to_owned())),
+        );
         topic.retention_ms = -1;
     }
     let ranges =
@@ -114,10 +115,15 @@ fn check_options(options: &RestoreOptions) -> Result<(), Error> {
         return Err(Error::refused(cause, "this command without --snapshot"));
     }
     if options.at.is_none()
-        && options.topic_configs.iter().any(|(key, value)| key == TIERED_CONFIG && !is_true(value))
+        && options
+            .topic_configs
+            .iter()
+            .any(|(key, value)| key == REMOTE_STORAGE_ENABLE.name && !is_true(value))
     {
         return Err(Error::refused(
-            format!("the records stay in the bucket, so their topics need {TIERED_CONFIG}=true"),
+            format!(
+                "the records stay in the bucket, so their topics need {REMOTE_STORAGE_ENABLE}=true"
+            ),
             "this command without that config",
         ));
     }

@@ -6,6 +6,7 @@ use crate::backup::format::Topic;
 use crate::backup::plan::{Job, listed};
 use crate::env::clock::{Clock as _, SystemClock};
 use crate::limits::backup::SOURCE_SILENCE_MS;
+use crate::settings::topic::RETENTION_MS;
 use crate::types::tier::Head;
 use crate::types::{PartitionIndex, TimestampMs};
 use serde::Serialize;
@@ -60,7 +61,7 @@ fn heads<'a>(contents: &'a Contents<'_>, topic: &Topic) -> Vec<&'a Head> {
 
 /// The `retention.ms` that the topic gets, if it is a limit.
 fn retention_ms(job: &Job<'_>, topic: &Topic) -> Option<i64> {
-    let given = job.options.topic_configs.iter().rfind(|(key, _)| key == "retention.ms");
+    let given = job.options.topic_configs.iter().rfind(|(key, _)| key == RETENTION_MS.name);
     let given = given.and_then(|(_, value)| value.trim().parse().ok());
     Some(given.unwrap_or(topic.retention_ms)).filter(|ms| *ms >= 0)
 }

@@ -11,7 +11,6 @@ pub enum DirectWrites {
 }
 
 impl DirectWrites {
-    pub const CONFIG: &str = "purlin.direct.writes";
     pub const NAMES: &[&str] = &["none", "followers", "all"];
 
     pub fn named(name: &str) -> Option<Self> {

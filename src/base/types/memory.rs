@@ -2,9 +2,6 @@
 //!
 //! The shares add up to 61/64. The rest is for replication, the quorum, partitions and connections.
 
-/// The setting that gives the budget.
-pub const CONFIG: &str = "purlin.memory.bytes";
-
 /// The smallest budget.
 pub const BYTES_MIN: u64 = 128 * MIB;
 

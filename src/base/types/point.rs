@@ -5,9 +5,6 @@ use super::tier::Pointer;
 use super::{Offset, TimestampMs};
 use serde::{Deserialize, Serialize};
 
-/// The topic config that puts a topic without a tier into restore points.
-pub const SNAPSHOT_CONFIG: &str = "purlin.remote.snapshot.enable";
-
 /// Holds the positions of pipelines, and is in restore points unless it opts out.
 pub const PIPELINES_TOPIC: &str = "_purlin_connect";
 

@@ -16,11 +16,11 @@ use crate::limits::delivery::{
     DEAD_LETTER_BYTES_MAX, DEAD_LETTER_GRACE_MS, DEAD_LETTER_RETRY_MS_MAX,
     DEAD_LETTERS_PER_CALL_MAX, READ_BYTES_MAX, READS_PER_TURN_MAX, RETRY_MS,
 };
-use crate::metadata::state::configs::share::{
-    DEAD_LETTER_TOPIC_FLAG, DeadLetters, accepts_dead_letters,
-};
+use crate::metadata::state::configs::share::{DeadLetters, accepts_dead_letters};
 use crate::metadata::state::{Command, CreateTopics, NewTopic, Response};
 use crate::partition::{Isolation, next_offset};
+use crate::settings::broker::NUM_PARTITIONS;
+use crate::settings::topic::DEAD_LETTER_TOPIC_FLAG;
 use crate::types::{Offset, PartitionIndex, TopicId};
 use bytes::Bytes;
 use std::time::Duration;
@@ -235,11 +235,11 @@ impl Delivery {
             partitions: -1,
             replication_factor: -1,
             assignments: Vec::new(),
-            configs: vec![(DEAD_LETTER_TOPIC_FLAG.to_owned(), Some("true".to_owned()))],
+            configs: vec![(DEAD_LETTER_TOPIC_FLAG.name.to_owned(), Some("true".to_owned()))],
         };
         let command = Command::CreateTopics(CreateTopics {
             topics: vec![topic],
-            partitions_default: host.config.partitions_default(),
+            partitions_default: NUM_PARTITIONS.get(&host.config),
             replication_factor_default: host.config.replication_factor_default(),
             validate_only: false,
             now: host.clock.now(),

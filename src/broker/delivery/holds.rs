@@ -10,8 +10,9 @@ use crate::limits::delivery::{HOLDS_CALL_MS, HOLDS_MS, RETRY_MS};
 use crate::metadata::Image;
 use crate::metadata::state::bounds::AdvanceBounds;
 use crate::metadata::state::configs::StaticConfigs;
-use crate::metadata::state::configs::share::{dead_letter_flag, dead_letter_prefix};
+use crate::metadata::state::configs::share::dead_letter_flag;
 use crate::partition::Partition;
+use crate::settings::broker::DEAD_LETTER_PREFIX;
 use crate::types::version::Feature;
 use crate::types::{NodeId, Offset};
 use std::sync::Arc;
@@ -27,7 +28,7 @@ pub struct DeadLetterTopics<'a> {
 
 impl<'a> DeadLetterTopics<'a> {
     pub fn of(image: &'a Image, node: NodeId, statics: &StaticConfigs) -> Self {
-        let prefix = |_| dead_letter_prefix(&image.config_layers(None, node, statics));
+        let prefix = |_| DEAD_LETTER_PREFIX.get(&image.config_layers(None, node, statics));
         Self { image, prefix: image.topic_by_name(SHARE_STATE_TOPIC).map(prefix) }
     }
 

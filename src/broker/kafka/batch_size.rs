@@ -9,7 +9,8 @@ use super::errors::ProduceFailure;
 use super::skim;
 use crate::protocol::ErrorCode;
 use crate::protocol::records::{BatchError, BatchHeader, scan_records};
-use crate::types::memory::{CONFIG, MemoryBudget};
+use crate::settings::broker::MEMORY_BYTES;
+use crate::types::memory::MemoryBudget;
 
 #[derive(Debug, Clone, Copy)]
 pub(super) struct BatchSizes {
@@ -31,7 +32,7 @@ impl BatchSizes {
             Some(bytes) if bytes > self.single => Err(too_large(bytes, self.single)),
             Some(_) => Err(ProduceFailure {
                 message: Some(format!(
-                    "this request's batches together are too large for {CONFIG}; send this one again"
+                    "this request's batches together are too large for {MEMORY_BYTES}; send this one again"
                 )),
                 ..ErrorCode::RequestTimedOut.into()
             }),
@@ -65,7 +66,7 @@ impl BatchSizes {
 fn too_large(bytes: usize, max: usize) -> ProduceFailure {
     let message = format!(
         "the batch needs {bytes} bytes of memory, and this node's budget allows {max}; \
-         send smaller batches, or raise {CONFIG} to {}MiB on every node",
+         send smaller batches, or raise {MEMORY_BYTES} to {}MiB on every node",
         bytes.saturating_mul(5).div_ceil(1024 * 1024)
     );
     ProduceFailure { message: Some(message), ..ErrorCode::MessageTooLarge.into() }

@@ -64,6 +64,7 @@ pub(crate) use registry::{Registry, Rejection};
 pub use tap::{Interest, Tap, TappedConnection};
 
 use crate::env::budget;
+use crate::settings::broker::CONNECTIONS_MAX_IDLE_MS;
 use futures::future::BoxFuture;
 use std::sync::Arc;
 use std::time::Duration;
@@ -113,7 +114,7 @@ async fn serve_with_unboxed(
         pools: Arc::clone(&hooks.pools),
         frames: frame::FrameOptions {
             bytes_max: context.config.request_bytes_max(),
-            idle_max: Duration::from_millis(context.config.connection_idle_ms_max()),
+            idle_max: Duration::from_millis(CONNECTIONS_MAX_IDLE_MS.get(&context.config)),
             stall_max: Duration::from_millis(limits::FRAME_STALL_MS_MAX),
         },
         write_stall_max: Duration::from_millis(limits::WRITE_STALL_MS_MAX),

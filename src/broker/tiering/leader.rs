@@ -18,6 +18,7 @@ use crate::metadata::state::configs::ConfigResource;
 use crate::partition::{LocalLog, Partition};
 use crate::remote::heads::Retired;
 use crate::remote::{self, Entry, Manifest, format};
+use crate::settings::topic::{RETENTION_BYTES, RETENTION_MS};
 use crate::types::bounds::LogBounds;
 use crate::types::mutant::Planted;
 use crate::types::tier::{Head, Pointer, TierConfig, TopicFacts};
@@ -516,7 +517,8 @@ fn head(target: &Target<'_>, pointer: Pointer, config: &TierConfig) -> Option<He
     let own = image.state().configs(&ConfigResource::Topic(topic.name.clone()));
     let own = own.into_iter().flatten().map(|(name, value)| (name.clone(), value.clone()));
     // Another cluster's defaults could delete the restored records.
-    let retention = [("retention.ms", config.total.ms), ("retention.bytes", config.total.bytes)];
+    let retention =
+        [(RETENTION_MS.name, config.total.ms), (RETENTION_BYTES.name, config.total.bytes)];
     let retention = retention.into_iter().map(|(name, value)| (name.to_owned(), value.to_string()));
     let topic = TopicFacts {
         name: topic.name.to_string(),

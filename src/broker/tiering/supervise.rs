@@ -10,9 +10,9 @@ use crate::limits::remote::{
     BACKOFF_MS_MAX, FENCED_RETRY_MS, LOOK_MS, RETRY_MS, ROUNDS_MAX, THREADS_MAX,
 };
 use crate::metadata::Image;
-use crate::metadata::state::configs::tier::CACHE_BYTES;
 use crate::metrics;
 use crate::remote::Store;
+use crate::settings::broker::REMOTE_CACHE_BYTES;
 use crate::types::memory::Pool;
 use crate::types::tier::{ATTACH_MARKER, TierSettings};
 use crate::types::version::Feature;
@@ -78,7 +78,7 @@ impl Tiering {
 
     pub(super) fn settings(&self, image: &Image) -> TierSettings {
         let mut settings = image.tier_settings(self.host.node_id, &self.host.statics());
-        if !self.host.statics.0.contains_key(CACHE_BYTES) {
+        if REMOTE_CACHE_BYTES.given(&self.host.config).is_none() {
             settings.cache_bytes =
                 self.host.config.memory_budget().share(Pool::REMOTE_CACHE) as u64;
         }

@@ -8,10 +8,10 @@ use crate::cli::progress::{StatusLine, note};
 use crate::cli::text::{bytes_for_people, counted};
 use crate::client::Admin;
 use crate::client::admin::{ConfigChange, Resource};
+use crate::settings::broker::REBALANCE_AUTO_ENABLE;
 use crate::types::NodeId;
 use crate::types::rebalance::{
-    AUTO_CONFIG, DownState, HealingStatus, MoveRow, NodeRow, Order, Phase, Preview, Progress,
-    Status, Work,
+    DownState, HealingStatus, MoveRow, NodeRow, Order, Phase, Preview, Progress, Status, Work,
 };
 use serde::Serialize;
 use std::time::{Duration, Instant};
@@ -73,7 +73,8 @@ pub(super) async fn run(args: RebalanceArgs) -> Result<(), Failure> {
         return output.one(&admin.rebalance_preview().await?, preview_text);
     }
     if let Some(switch) = args.auto {
-        let set = [ConfigChange::Set(AUTO_CONFIG.to_owned(), (switch == Switch::On).to_string())];
+        let value = (switch == Switch::On).to_string();
+        let set = [ConfigChange::Set(REBALANCE_AUTO_ENABLE.to_string(), value)];
         admin.alter_configs(&Resource::Broker(None), &set, false).await.map_err(undecided)?;
     }
     if args.status || args.auto.is_some() {

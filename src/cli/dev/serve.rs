@@ -10,9 +10,11 @@ use crate::cli::output::Format;
 use crate::config::{NodeFlags, StartMode};
 use crate::env::disk::{Disk as _, RealDisk};
 use crate::env::loggers;
-use crate::metadata::state::configs::REBALANCE_PROTOCOLS;
 use crate::node::throwaway::{self, Ports};
-use crate::node::{self, RunningNode, registry};
+use crate::node::{self, RunningNode};
+use crate::settings::broker::{
+    CONSOLE_ACTIONS_ENABLE, GROUP_COORDINATOR_REBALANCE_PROTOCOLS, SCHEMA_REGISTRY_LISTENER,
+};
 use serde::{Deserialize, Serialize};
 use std::io::{self, Write as _};
 use std::net::SocketAddr;
@@ -165,16 +167,18 @@ fn start(args: &DevArgs, order: &Order) -> Result<RunningNode, Failure> {
             ..NodeFlags::default()
         };
         let mut config = node::load_config(mode, &flags)?;
-        config.broker.default_to_console_actions();
+        if CONSOLE_ACTIONS_ENABLE.get(&config.broker).is_none() {
+            config.broker.set(CONSOLE_ACTIONS_ENABLE.name, "true");
+        }
         if let Some(protocols) = &order.protocols {
-            config.broker.set(REBALANCE_PROTOCOLS, protocols);
+            config.broker.set(GROUP_COORDINATOR_REBALANCE_PROTOCOLS.name, protocols);
         }
         let given =
-            args.schema_registry.as_deref().or(config.broker.get(registry::LISTENER_SETTING));
+            args.schema_registry.as_deref().or(config.broker.get(SCHEMA_REGISTRY_LISTENER.name));
         let given =
             given.filter(|it| it.is_empty() || (is_new && order.index == 0)).map(str::to_owned);
         config.broker.set(
-            registry::LISTENER_SETTING,
+            SCHEMA_REGISTRY_LISTENER.name,
             &given.or(at.registry.map(|it| it.to_string())).unwrap_or_default(),
         );
         let result = throwaway::start(config, options(order, is_new)?);

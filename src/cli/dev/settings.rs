@@ -3,8 +3,9 @@
 use crate::cli::failure::{Failure, warn};
 use crate::cli::units::config_value;
 use crate::client::admin::ConfigChange;
-use crate::metadata::state::configs::{BROKER_CONFIGS, REBALANCE_PROTOCOLS, belongs_to_cluster};
+use crate::metadata::state::configs::{BROKER_CONFIGS, belongs_to_cluster};
 use crate::node::settings::definitions;
+use crate::settings::broker::names::GROUP_COORDINATOR_REBALANCE_PROTOCOLS as REBALANCE_PROTOCOLS;
 
 /// Beginnings of Kafka's settings for parts that Purlin lacks, or that `dev` sets up by itself. Those of logins
 /// and certificates are not here, because a test of security must not pass without them.

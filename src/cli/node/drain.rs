@@ -11,8 +11,8 @@ use crate::client::admin::{ConfigChange, Resource};
 use crate::client::cluster::Snapshot;
 use crate::client::{Admin, Error};
 use crate::metadata::state::configs::DRAIN;
+use crate::settings::broker::MAINTENANCE;
 use crate::types::NodeId;
-use crate::types::rebalance::MAINTENANCE_CONFIG;
 use serde_json::json;
 use std::time::{Duration, Instant};
 
@@ -99,7 +99,7 @@ pub(super) async fn unmark(admin: &Admin, node: NodeId, flag: &str) -> Result<bo
     // The node may be down. The change is made, so that only costs the hint.
     let configs = tokio::time::timeout(HINT_MAX, admin.describe_configs(&resource, false)).await;
     let configs = configs.ok().and_then(Result::ok).unwrap_or_default();
-    let other = if flag == DRAIN { MAINTENANCE_CONFIG } else { DRAIN };
+    let other = if flag == DRAIN { MAINTENANCE.name } else { DRAIN };
     Ok(!configs.iter().any(|entry| entry.name == other && entry.value.as_deref() == Some("true")))
 }
 

@@ -5,8 +5,8 @@ use crate::cli::connect::ClusterArgs;
 use crate::cli::failure::Failure;
 use crate::cli::progress::note;
 use crate::cli::text::counted;
+use crate::settings::broker::MAINTENANCE;
 use crate::types::NodeId;
-use crate::types::rebalance::MAINTENANCE_CONFIG;
 use serde_json::json;
 
 /// Flags of `node maintenance`.
@@ -27,14 +27,14 @@ pub(super) async fn run(args: MaintenanceArgs) -> Result<(), Failure> {
     let node = NodeId(args.node);
     drain::require(&admin, node).await?;
     if args.undo {
-        let may_lead = drain::unmark(&admin, node, MAINTENANCE_CONFIG).await?;
+        let may_lead = drain::unmark(&admin, node, MAINTENANCE.name).await?;
         let mut text = format!("node {node} is out of maintenance");
         if !may_lead {
             text += &format!(", but still drained; to end that: purlin node drain {node} --undo");
         }
         return args.cluster.output.done(&json!({ "node": node, "maintenance": false }), &text);
     }
-    drain::mark(&admin, node, MAINTENANCE_CONFIG).await?;
+    drain::mark(&admin, node, MAINTENANCE.name).await?;
     let kept = drain::wait(&admin, node).await?;
     if !kept.is_empty() {
         note(&format!(

@@ -16,8 +16,8 @@ pub(super) use list::{NodeRow, rows as node_rows};
 use super::connect::{ClusterArgs, block_on};
 use super::failure::Failure;
 use crate::config::{HostPort, NodeFlags, StartMode};
-use crate::node::registry::LISTENER_SETTING;
 use crate::node::settings;
+use crate::settings::broker::SCHEMA_REGISTRY_LISTENER;
 
 /// Commands about nodes.
 #[derive(Debug, clap::Subcommand)]
@@ -90,7 +90,8 @@ pub(super) fn registry_address(text: &str) -> Result<String, &'static str> {
 
 impl RegistryFlag {
     fn add_to(&self, mut flags: NodeFlags) -> NodeFlags {
-        flags.set.extend(self.schema_registry.iter().map(|it| format!("{LISTENER_SETTING}={it}")));
+        let setting = |address| format!("{SCHEMA_REGISTRY_LISTENER}={address}");
+        flags.set.extend(self.schema_registry.iter().map(setting));
         flags
     }
 }

@@ -22,6 +22,7 @@ use super::worker::Console;
 use super::{Local, exposure, origin};
 use crate::security::access::{Operation, Resource, ResourceType};
 use crate::security::trust::AdminCaller;
+use crate::settings::broker::CONSOLE_REMOTE_RECORDS_ENABLE;
 use axum::body::Body;
 use axum::http::request::Parts;
 use axum::http::{Method, StatusCode, header};
@@ -60,7 +61,7 @@ impl Call<'_> {
 
     /// Fails unless record contents may leave the node by this request.
     fn check_exposure(&self) -> Result<(), Error> {
-        if self.caller.login.is_some() || self.local.config.serves_remote_records() {
+        if self.caller.login.is_some() || CONSOLE_REMOTE_RECORDS_ENABLE.get(&self.local.config) {
             return Ok(());
         }
         let reason = exposure::why_not_local(self.caller.address.ip(), &self.head.headers);

@@ -1,10 +1,8 @@
 //! The settings that the rules go by, under Kafka's names.
 
 use super::Topics;
-use crate::metadata::state::configs::named::{HEARTBEAT_INTERVAL, SESSION_TIMEOUT};
-
-/// Kafka's default of `group.initial.rebalance.delay.ms`.
-const INITIAL_DELAY_MS: i32 = 3_000;
+use crate::settings::group::{CONSUMER_HEARTBEAT_INTERVAL_MS, CONSUMER_SESSION_TIMEOUT_MS};
+use crate::settings::{Only, ReadOnly, Source, broker};
 
 /// Settings of all groups of a node. Times in milliseconds.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -39,6 +37,31 @@ pub struct GroupConfig {
 }
 
 impl GroupConfig {
+    pub(crate) fn of(node: &dyn Source<ReadOnly>) -> Self {
+        let migrates = |way| broker::GROUP_CONSUMER_MIGRATION_POLICY.has(node, way);
+        let assignors = broker::GROUP_CONSUMER_ASSIGNORS.get(node);
+        let heartbeat_ms = broker::GROUP_CONSUMER_HEARTBEAT_INTERVAL_MS.get(node);
+        let metadata_bytes = broker::OFFSET_METADATA_MAX_BYTES.get(node);
+        let retention_minutes = broker::OFFSETS_RETENTION_MINUTES.get(node);
+        Self {
+            session_timeout_ms_min: broker::GROUP_MIN_SESSION_TIMEOUT_MS.get(node),
+            session_timeout_ms_max: broker::GROUP_MAX_SESSION_TIMEOUT_MS.get(node),
+            initial_rebalance_delay_ms: broker::GROUP_INITIAL_REBALANCE_DELAY_MS.get(node).max(0),
+            size_max: broker::GROUP_MAX_SIZE.given(node).unwrap_or(usize::MAX),
+            consumer_session_timeout_ms: broker::GROUP_CONSUMER_SESSION_TIMEOUT_MS.get(node).max(1),
+            consumer_heartbeat_interval_ms: heartbeat_ms.max(1),
+            consumer_size_max: broker::GROUP_CONSUMER_MAX_SIZE.given(node).unwrap_or(usize::MAX),
+            consumer_assignors: assignors.iter().map(|name| name.to_ascii_lowercase()).collect(),
+            may_upgrade: migrates("bidirectional") || migrates("upgrade"),
+            may_downgrade: migrates("bidirectional") || migrates("downgrade"),
+            offset_metadata_bytes_max: usize::try_from(metadata_bytes).unwrap_or(0),
+            offsets_retention_ms: retention_minutes.max(1).saturating_mul(60_000),
+            offsets_retention_check_ms: broker::OFFSETS_RETENTION_CHECK_INTERVAL_MS
+                .get(node)
+                .max(1),
+        }
+    }
+
     /// How long the first rebalance of a classic group waits.
     ///
     /// By default a single node does not wait, unless a subscribed topic is missing: kafka-go
@@ -47,18 +70,19 @@ impl GroupConfig {
         i64::from(match self.initial_rebalance_delay_ms {
             given @ 0.. => given,
             _ if cluster.is_single_node() && !misses_topic => 0,
-            _ => INITIAL_DELAY_MS,
+            _ => broker::GROUP_INITIAL_REBALANCE_DELAY_MS.default(),
         })
     }
 
     /// The session timeout of a consumer group's members.
     pub(super) fn consumer_session_ms(&self, cluster: &dyn Topics, group: &str) -> i32 {
-        cluster.group_config(group, SESSION_TIMEOUT).unwrap_or(self.consumer_session_timeout_ms)
+        let own = cluster.group_config(group, CONSUMER_SESSION_TIMEOUT_MS.name);
+        own.unwrap_or(self.consumer_session_timeout_ms)
     }
 
     /// The heartbeat interval of a consumer group's members.
     pub(super) fn consumer_heartbeat_ms(&self, cluster: &dyn Topics, group: &str) -> i32 {
-        let own = cluster.group_config(group, HEARTBEAT_INTERVAL);
+        let own = cluster.group_config(group, CONSUMER_HEARTBEAT_INTERVAL_MS.name);
         own.unwrap_or(self.consumer_heartbeat_interval_ms)
     }
 
@@ -71,20 +95,6 @@ impl GroupConfig {
 impl Default for GroupConfig {
     /// Kafka's defaults.
     fn default() -> Self {
-        Self {
-            session_timeout_ms_min: 6_000,
-            session_timeout_ms_max: 1_800_000,
-            initial_rebalance_delay_ms: INITIAL_DELAY_MS,
-            size_max: usize::MAX,
-            consumer_session_timeout_ms: 45_000,
-            consumer_heartbeat_interval_ms: 5_000,
-            consumer_size_max: usize::MAX,
-            consumer_assignors: vec!["uniform".to_owned(), "range".to_owned()],
-            may_upgrade: true,
-            may_downgrade: true,
-            offset_metadata_bytes_max: 4096,
-            offsets_retention_ms: 7 * 24 * 3_600_000,
-            offsets_retention_check_ms: 600_000,
-        }
+        Self::of(&Only(None))
     }
 }

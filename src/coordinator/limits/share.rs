@@ -75,8 +75,5 @@ pub(crate) const SURVEY_MS_MAX: u64 = 2_000;
 /// Bytes of the share-partitions that one node lists for another.
 pub(crate) const LISTED_BYTES_MAX: usize = 6 * 1024 * 1024;
 
-/// Default segment size of the state topic. Only closed segments are compacted, so it bounds replay.
-pub(crate) const SEGMENT_BYTES: i32 = 16 * 1024 * 1024;
-
 const _: () = assert!(GROUP_BYTES_MAX * 2 <= super::GROUP_COMMIT_BYTES_MAX);
 const _: () = assert!(LISTED_BYTES_MAX < super::RPC_FRAME_BYTES_MAX);

@@ -42,10 +42,9 @@ use super::runtime::Runtime;
 use super::topic::{Replicas, TopicSpec};
 use super::transactions::Network;
 use crate::config::BrokerConfig;
-use crate::limits::INTERNAL_REPLICAS_MAX;
-use crate::limits::share::SEGMENT_BYTES;
 use crate::metadata::state::configs::StaticConfigs;
 use crate::metadata::state::configs::share::ShareSettings;
+use crate::settings::{Only, broker};
 use crate::types::Offset;
 use crate::types::version::Feature;
 use crate::types::{LeaderEpoch, NodeId, TopicId};
@@ -72,16 +71,12 @@ impl Shares {
         config: &BrokerConfig,
         network: Option<Arc<Network>>,
     ) -> Self {
-        let number = |name: &str| {
-            let text = config.get(&format!("share.coordinator.state.topic.{name}"))?;
-            text.trim().parse::<i32>().ok().filter(|value| *value > 0)
-        };
-        let replicas = number("replication.factor").and_then(|count| usize::try_from(count).ok());
+        let replicas = broker::SHARE_COORDINATOR_STATE_TOPIC_REPLICATION_FACTOR.get(config);
         let spec = TopicSpec {
-            partitions: number("num.partitions"),
-            replicas: Replicas::UpTo(replicas.unwrap_or(INTERNAL_REPLICAS_MAX)),
-            segment_bytes: number("segment.bytes").unwrap_or(SEGMENT_BYTES),
-            min_insync_replicas: number("min.isr"),
+            partitions: broker::SHARE_COORDINATOR_STATE_TOPIC_NUM_PARTITIONS.given(config),
+            replicas: Replicas::UpTo(replicas),
+            segment_bytes: broker::SHARE_COORDINATOR_STATE_TOPIC_SEGMENT_BYTES.get(config),
+            min_insync_replicas: broker::SHARE_COORDINATOR_STATE_TOPIC_MIN_ISR.given(config),
         };
         Self {
             runtime: Runtime::new(groups.local.clone(), spec, Arc::new(machine::Stores)),
@@ -120,11 +115,7 @@ impl Shares {
 
     /// `group.share.max.share.sessions`.
     pub fn sessions_max(&self) -> usize {
-        let local = &self.runtime.local;
-        let image = local.metadata.image();
-        let broker = image.config_layers(None, local.node_id, &self.statics);
-        let count = broker.broker_number("group.share.max.share.sessions");
-        count.and_then(|count| usize::try_from(count).ok()).unwrap_or(0)
+        broker::GROUP_SHARE_MAX_SHARE_SESSIONS.get(&Only(Some(&self.statics.0)))
     }
 
     /// Reads a share-partition, and becomes its only writer.

@@ -19,8 +19,8 @@ use super::topic::{Replicas, TopicSpec};
 use super::txn::{self, Config, Filter, Operation, Producer, TRANSACTIONS_TOPIC, TxnShard};
 use super::{Error, OFFSETS_TOPIC};
 use crate::config::BrokerConfig;
+use crate::limits::GROUP_NAME_BYTES_MAX;
 use crate::limits::txn::{BUSY_WAIT_MS, HANGING_GRACE_MS_MAX, ID_BYTES_MAX};
-use crate::limits::{GROUP_NAME_BYTES_MAX, INTERNAL_REPLICAS_MAX};
 use crate::log::AppendError;
 use crate::metadata;
 use crate::partition::late::{Connection, Late};
@@ -29,6 +29,7 @@ use crate::protocol::messages::offset_commit::{OffsetCommitRequest, OffsetCommit
 use crate::protocol::records::decode_records;
 use crate::protocol::{ErrorCode, Str};
 use crate::rpc::{Declined, Payload};
+use crate::settings::broker;
 use crate::types::mutant::Planted;
 use crate::types::version::Feature;
 use crate::types::{LeaderEpoch, PartitionIndex, ProducerId, Sequence, TopicName, TopicPartition};
@@ -70,22 +71,13 @@ impl Transactions {
         network: Option<Arc<Network>>,
         shares: Arc<Shares>,
     ) -> Self {
-        let number =
-            |name: &str| settings.get(name)?.trim().parse::<i32>().ok().filter(|value| *value > 0);
-        let default = Config::default();
-        let config = Config {
-            timeout_ms_max: number("transaction.max.timeout.ms").unwrap_or(default.timeout_ms_max),
-            expiration_ms: number("transactional.id.expiration.ms")
-                .map_or(default.expiration_ms, i64::from),
-            ..default
-        };
-        let replicas = number("transaction.state.log.replication.factor")
-            .and_then(|factor| usize::try_from(factor).ok());
+        let config = Config::of(settings);
+        let replicas = broker::TRANSACTION_STATE_LOG_REPLICATION_FACTOR.get(settings);
         let spec = TopicSpec {
-            partitions: number("transaction.state.log.num.partitions"),
-            replicas: Replicas::UpTo(replicas.unwrap_or(INTERNAL_REPLICAS_MAX)),
-            segment_bytes: number("transaction.state.log.segment.bytes").unwrap_or(100 << 20),
-            min_insync_replicas: number("transaction.state.log.min.isr"),
+            partitions: broker::TRANSACTION_STATE_LOG_NUM_PARTITIONS.given(settings),
+            replicas: Replicas::UpTo(replicas),
+            segment_bytes: broker::TRANSACTION_STATE_LOG_SEGMENT_BYTES.get(settings),
+            min_insync_replicas: broker::TRANSACTION_STATE_LOG_MIN_ISR.given(settings),
         };
         let local = groups.local.clone();
         let markers = Arc::new(Markers { groups, network, config, attempts: Default::default() });

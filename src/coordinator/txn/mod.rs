@@ -36,6 +36,8 @@ use crate::limits::txn::{EXPIRY_RECHECK_MS, PARTITIONS_MAX, SHARD_BYTES_MAX, TIM
 use crate::metadata::state::{self, configs::defaults};
 use crate::partition::late::Moment;
 use crate::protocol::Str;
+use crate::settings::broker::{TRANSACTION_MAX_TIMEOUT_MS, TRANSACTIONAL_ID_EXPIRATION_MS};
+use crate::settings::{Only, ReadOnly, Source};
 use crate::types::TimestampMs;
 use crate::types::mutant::Planted;
 use connections::Connections;
@@ -56,14 +58,20 @@ pub(super) struct Config {
     pub(super) bytes_max: usize,
 }
 
-impl Default for Config {
-    fn default() -> Self {
+impl Config {
+    pub(super) fn of(node: &dyn Source<ReadOnly>) -> Self {
         Self {
-            timeout_ms_max: 900_000,
-            expiration_ms: 604_800_000,
+            timeout_ms_max: TRANSACTION_MAX_TIMEOUT_MS.get(node),
+            expiration_ms: TRANSACTIONAL_ID_EXPIRATION_MS.get(node),
             partitions_max: PARTITIONS_MAX,
             bytes_max: SHARD_BYTES_MAX,
         }
+    }
+}
+
+impl Default for Config {
+    fn default() -> Self {
+        Self::of(&Only(None))
     }
 }
 
@@ -328,7 +336,7 @@ impl Machine for TxnShard {
     }
 
     fn limit_expiry(&mut self, cluster: &state::State, is_clock_trusted: bool) {
-        let longest = || defaults::largest(cluster, defaults::TRANSACTIONAL_ID_EXPIRATION);
+        let longest = || defaults::largest(cluster, TRANSACTIONAL_ID_EXPIRATION_MS);
         self.expiration_ms_min = is_clock_trusted.then(longest);
     }
 

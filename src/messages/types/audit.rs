@@ -5,12 +5,6 @@ use super::{NodeId, Offset};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// The broker config that limits what a node reads for the background audit.
-pub const RATE_CONFIG: &str = "purlin.audit.bytes.per.second";
-
-/// The broker config for the pause between two passes of the background audit.
-pub const INTERVAL_CONFIG: &str = "purlin.audit.interval.ms";
-
 /// A request of the command.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]

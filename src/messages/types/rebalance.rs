@@ -3,21 +3,6 @@
 use super::NodeId;
 use serde::{Deserialize, Serialize};
 
-/// The broker config that turns automatic rebalancing on or off.
-pub const AUTO_CONFIG: &str = "purlin.rebalance.auto.enable";
-
-/// The broker config that says after how long a node that is down is replaced.
-pub const NODE_TIMEOUT_CONFIG: &str = "purlin.rebalance.node.timeout.ms";
-
-/// The broker config that says at which usage a disk sheds replicas.
-pub const DISK_THRESHOLD_CONFIG: &str = "purlin.rebalance.disk.threshold.percent";
-
-/// The broker config that limits the disk space on which placement counts.
-pub const DISK_CAPACITY_CONFIG: &str = "purlin.rebalance.disk.capacity.bytes";
-
-/// The broker config that drains a node, and keeps it from being replaced while it is down.
-pub const MAINTENANCE_CONFIG: &str = "purlin.maintenance";
-
 /// A request that changes nothing.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]

@@ -5,7 +5,6 @@ mod healer;
 use super::super::peers::Peers;
 use super::super::proposer::{self, Proposer, Written};
 use super::super::raft::Contacts;
-use super::super::state::configs::ConfigResource;
 use super::super::state::handover::Transfer;
 use super::super::state::proposal::Extension;
 use super::super::state::rebalance::{Action, Change, Driver, LinkPause, Plan, Sizes};
@@ -17,7 +16,9 @@ use crate::env::spawn;
 use crate::env::sync::Mutex;
 use crate::limits::rebalance::STEP_MS;
 use crate::limits::{CONTROL_CALL_MS_MAX, METADATA_PROPOSAL_TIMEOUT_MS};
-use crate::types::rebalance::{AUTO_CONFIG, HealingStatus, Order, Query, Reply};
+use crate::metadata::state::configs::{StaticConfigs, defaults};
+use crate::settings::broker::REBALANCE_AUTO_ENABLE;
+use crate::types::rebalance::{HealingStatus, Order, Query, Reply};
 use crate::types::version::Feature;
 use crate::types::{BrokerEpoch, NodeId, Offset, TopicPartition};
 use std::fmt;
@@ -42,8 +43,8 @@ pub trait LocalNode: Send + Sync + fmt::Debug {
     /// Another node ends this registration by plan. May wait for the disk.
     fn note_stop(&self, node: NodeId, epoch: BrokerEpoch, image: &dyn Fn() -> Arc<Image>);
 
-    /// A setting of the process.
-    fn setting(&self, name: &str) -> Option<String>;
+    /// The settings of the process, with its reloads.
+    fn statics(&self) -> StaticConfigs;
 }
 
 /// Feeds a [`Driver`] and proposes what it decides.
@@ -126,10 +127,11 @@ impl Rebalancer {
     }
 
     fn auto_setting(&self, state: &State) -> Option<bool> {
-        let layers = [ConfigResource::Broker(self.proposer.node_id), ConfigResource::BrokerDefault];
-        let dynamic = layers.iter().find_map(|layer| state.configs(layer)?.get(AUTO_CONFIG));
-        let value = dynamic.cloned().or_else(|| self.node.get()?.setting(AUTO_CONFIG));
-        value.map(|value| value.trim().eq_ignore_ascii_case("true"))
+        REBALANCE_AUTO_ENABLE.get(&defaults::layers(state, self.proposer.node_id, &self.statics()))
+    }
+
+    fn statics(&self) -> StaticConfigs {
+        self.node.get().map(|node| node.statics()).unwrap_or_default()
     }
 
     pub(super) async fn local_sizes(&self) -> Option<ReplicaSizes> {

@@ -41,7 +41,7 @@ pub(super) struct ColdStart {
     random_term: OnceLock<u64>,
 }
 
-/// The values of [`COLD_START`](crate::metadata::state::configs::COLD_START).
+/// The values of `purlin.metadata.cold.start.quorum`.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 enum Audience {
     Majority,

@@ -10,6 +10,8 @@ use super::configs::named::Named;
 use super::rebalance::{Healing, Pins, Rebalancing};
 use super::recovery::RiskyElection;
 use crate::security::access::Rules;
+use crate::settings::broker::{DRAIN, MAINTENANCE};
+use crate::settings::{Key, Only, PerBroker};
 use crate::types::bounds::LogBounds;
 use crate::types::version::{FEATURE_NAME, MetadataVersion};
 use crate::types::{
@@ -264,7 +266,7 @@ impl State {
     /// that another in-sync replica can lead.
     #[must_use]
     pub fn is_draining(&self, id: NodeId) -> bool {
-        self.has_flag(id, super::configs::DRAIN) || self.is_in_maintenance(id)
+        self.has_flag(id, DRAIN) || self.is_in_maintenance(id)
     }
 
     /// Whether the broker leads and gets replicas only as a last resort: it is drained, or its storage is unfit.
@@ -273,12 +275,11 @@ impl State {
     }
 
     pub(crate) fn is_in_maintenance(&self, id: NodeId) -> bool {
-        self.has_flag(id, crate::types::rebalance::MAINTENANCE_CONFIG)
+        self.has_flag(id, MAINTENANCE)
     }
 
-    fn has_flag(&self, id: NodeId, name: &str) -> bool {
-        let value = self.configs(&ConfigResource::Broker(id)).and_then(|configs| configs.get(name));
-        value.is_some_and(|value| value.trim().eq_ignore_ascii_case("true"))
+    fn has_flag(&self, id: NodeId, flag: Key<bool, PerBroker>) -> bool {
+        flag.given(&Only(self.configs(&ConfigResource::Broker(id)))) == Some(true)
     }
 
     /// How many in-sync replicas an acknowledgement of this topic's partition needs: what the whole

@@ -3,6 +3,7 @@
 use super::layer::excerpt;
 use super::{Error, properties};
 use crate::limits::SETTINGS_FILE_BYTES_MAX;
+use crate::settings::broker::SUPER_USERS;
 use std::io::{self, Read as _};
 use std::path::Path;
 
@@ -145,7 +146,7 @@ fn flatten(prefix: &str, table: &toml::Table, entries: &mut Entries) -> Result<(
                     .map(|item| item.as_str().map_or_else(|| item.to_string(), str::to_owned))
                     .collect();
                 // Certificate subjects contain commas, so Kafka separates these with semicolons.
-                texts.join(if key == "super.users" { ";" } else { "," })
+                texts.join(if key == SUPER_USERS.name { ";" } else { "," })
             }
             toml::Value::Datetime(_) => {
                 return Err(format!("'{}' is a date, which no setting takes", excerpt(&key)));

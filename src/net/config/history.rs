@@ -3,6 +3,7 @@
 use super::BrokerConfig;
 use super::layer::Origin;
 use crate::env::sync::RwLock;
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -27,9 +28,10 @@ impl Eq for History {}
 
 impl BrokerConfig {
     /// The value in force now. [`Self::get`] returns the value at startup.
-    pub(super) fn current(&self, name: &str) -> Option<String> {
-        let reloaded = self.history.reloaded.read();
-        reloaded.get(name).cloned().unwrap_or_else(|| self.get(name).map(str::to_owned))
+    pub(super) fn current(&self, name: &str) -> Option<Cow<'_, str>> {
+        let changes = (self.reload_count() > 0).then(|| self.history.reloaded.read());
+        let reloaded = changes.and_then(|all| all.get(name).cloned());
+        reloaded.map_or_else(|| self.get(name).map(Cow::from), |value| value.map(Cow::from))
     }
 
     /// Changes settings of the running node, all at once.

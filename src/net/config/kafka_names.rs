@@ -1,8 +1,9 @@
 //! Translates the keys of Kafka's `server.properties` that Purlin names differently or lacks.
 
 use super::layer::{Layer, Problems, Setting, excerpt, is_known, misspelled, nearest, unknown};
-use super::listener_security::PER_LISTENER;
-use super::listeners::{ADVERTISED, LISTENERS, items};
+use super::listener_security::per_listener;
+use crate::settings::broker::names::{ADVERTISED_LISTENERS as ADVERTISED, LISTENERS};
+use crate::settings::entries as items;
 
 /// Kafka's keys with ours. Of two keys for the same setting, the first wins.
 const RENAMED: [(&str, &str); 4] = [
@@ -87,8 +88,7 @@ fn drop_unknown(layer: &mut Layer, names: &[&str], problems: &mut Problems) {
         // Ignoring `ssl.client.auht` would let anyone in.
         let of_listener = key.strip_prefix("listener.name.").and_then(|rest| rest.split_once('.'));
         let is_misspelled = misspelled(key, names()).is_some()
-            || of_listener
-                .is_some_and(|(_, plain)| misspelled(plain, PER_LISTENER.into_iter()).is_some());
+            || of_listener.is_some_and(|(_, plain)| misspelled(plain, per_listener()).is_some());
         if NOT_APPLICABLE.iter().any(|prefix| key.starts_with(prefix)) && !is_misspelled {
             not_applicable.push(excerpt(key));
             file.clone_from(&setting.source_name);

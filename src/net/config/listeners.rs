@@ -8,12 +8,12 @@ use super::listener_security::{ListenerSecurity, split_listener_key};
 use super::{Error, HostPort, NodeConfig};
 use crate::limits::login::LISTENERS_MAX;
 use crate::security::login::Protocol;
+use crate::settings::broker::names::{
+    ADVERTISED_LISTENERS as ADVERTISED, LISTENER_SECURITY_PROTOCOL_MAP as PROTOCOL_MAP, LISTENERS,
+    SECURITY_PROTOCOL as PROTOCOL,
+};
+use crate::settings::entries as items;
 use std::net::IpAddr;
-
-pub(super) const LISTENERS: &str = "listeners";
-pub(super) const ADVERTISED: &str = "advertised.listeners";
-const PROTOCOL_MAP: &str = "listener.security.protocol.map";
-const PROTOCOL: &str = "purlin.security.protocol";
 
 /// One listener's settings.
 #[derive(Debug, Clone)]
@@ -42,10 +42,6 @@ impl Invalid {
 
 /// `NAME://HOST:PORT`. The host may be empty.
 type Entry = (String, HostPort);
-
-pub(super) fn items(list: &str) -> impl Iterator<Item = &str> {
-    list.split(',').map(str::trim).filter(|item| !item.is_empty())
-}
 
 fn is_name(name: &str) -> bool {
     (1..=100).contains(&name.len())

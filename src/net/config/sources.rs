@@ -2,9 +2,9 @@
 
 use super::file::{self, Dialect};
 use super::layer::{Layer, Origin, Problems, Setting, excerpt, is_known, unknown};
-use super::listeners::{ADVERTISED, LISTENERS};
 use super::{BrokerConfig, Error, HostPort, KEPT_SETTINGS_FILE, NodeConfig, StartMode};
 use super::{environment, kafka_names, saved, split_listener_key, units};
+use crate::settings::broker::{ADVERTISED_LISTENERS, BROKER_RACK, LISTENERS};
 use crate::types::NodeId;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -246,9 +246,9 @@ fn render(layer: &Layer) -> String {
 /// Kafka's key that gives one of our own keys its value.
 pub fn derived_from(key: &str) -> Option<&'static str> {
     match key {
-        "rack" => Some("broker.rack"),
-        "kafka" => Some(LISTENERS),
-        "advertise" => Some(ADVERTISED),
+        "rack" => Some(BROKER_RACK.name),
+        "kafka" => Some(LISTENERS.name),
+        "advertise" => Some(ADVERTISED_LISTENERS.name),
         _ => None,
     }
 }
@@ -390,7 +390,7 @@ fn build(
         config.broker.history.origins.insert(key.clone(), setting.origin);
     }
     // Kafka's own name for the rack works too.
-    if let (None, Some(setting)) = (&config.rack, settings.get("broker.rack")) {
+    if let (None, Some(setting)) = (&config.rack, settings.get(BROKER_RACK.name)) {
         config.rack = Some(setting.value.trim().to_owned());
         config.broker.history.origins.insert("rack".to_owned(), setting.origin);
     }

@@ -3,554 +3,589 @@
 //! Not all of Kafka's: those that clients, operators' tools and dashboards ask for, and those that
 //! stand behind topic configs. Some of these change nothing here, and their text says so.
 
-use super::definition::{ConfigDef, ConfigKind, Dynamic, Valid};
-use super::setting::{Listed, Owner, Safer, Setting};
-use super::topic::{CLEANUP_POLICIES, COMPRESSION_TYPES, RECORD_BYTES_UNLIMITED};
-use crate::limits::PAGE_CACHE_BYTES_MIN;
+use super::ConfigKind::{Boolean, Double, Int, List, Long, Short, String as Text};
+use super::Valid::{Any, AtLeast, Between, BetweenFractions, DefaultOrBetween, ListOf, OneOf};
+use super::setting::{FROM_0, FROM_1, Listed, NEVER, Owner, Safer, Unset, define};
+use crate::limits::{self, PAGE_CACHE_BYTES_MIN};
 use crate::security::access::AUTHORIZERS;
 use crate::types::direct_writes::DirectWrites;
 use crate::types::version::Feature;
-use ConfigKind::{Boolean, Double, Int, List, Long, Short, String as Text};
-use Dynamic::{ClusterWide, PerBroker, ReadOnly};
-
-const fn define(
-    name: &'static str,
-    kind: ConfigKind,
-    default: Option<&'static str>,
-    valid: Valid,
-    dynamic: Dynamic,
-    doc: &'static str,
-) -> Setting {
-    Setting::new(ConfigDef { name, kind, default, valid, synonyms: &[], dynamic, doc })
-}
+use std::path::PathBuf;
 
 /// The assignors of consumer groups.
 const ASSIGNORS: &[&str] = &["uniform", "range"];
+const CLEANUP_POLICIES: &[&str] = &["compact", "delete"];
+const COMPRESSION_TYPES: &[&str] = &["uncompressed", "zstd", "lz4", "snappy", "gzip", "producer"];
 const SECURITY_PROTOCOLS: &[&str] = &["PLAINTEXT", "SSL", "SASL_PLAINTEXT", "SASL_SSL"];
-const NEVER: &str = "9223372036854775807";
-const FROM_0: Valid = Valid::AtLeast(0);
-const FROM_1: Valid = Valid::AtLeast(1);
 const LARGEST: Safer = Safer::Largest { unlimited: -1 };
 
-/// Sorted by name.
-#[rustfmt::skip]
-pub(super) const ROWS: &[Setting] = &[
-    define("advertised.listeners", Text, None, Valid::Any, PerBroker,
+/// A batch header and one empty record.
+const BATCH_BYTES_MIN: i64 = 68;
+
+/// The default and maximum of `max.decompressed.message.bytes`: the largest Java array.
+pub const RECORD_BYTES_UNLIMITED: i64 = 2_147_483_639;
+
+super::key::table! {
+    ADVERTISED_LISTENERS: PerBroker<Option<String>> = define("advertised.listeners", Text, None, Any,
         "Where clients are told to connect, as NAME://HOST:PORT for each listener. A change to a running node lasts until its restart.")
-        .since(Feature::DynamicListeners),
-    define("allow.everyone.if.no.acl.found", Boolean, Some("false"), Valid::Any, ReadOnly,
-        "Whether everyone may use a resource that has no ACLs."),
-    define("authorizer.class.name", Text, Some(""), Valid::OneOf(AUTHORIZERS), ReadOnly,
-        "Set it to standard to enforce ACLs. Kafka's class names mean the same."),
-    define("auto.create.topics.enable", Boolean, Some("true"), Valid::Any, ReadOnly,
+        .since(Feature::DynamicListeners);
+    ALLOW_EVERYONE_IF_NO_ACL_FOUND: ReadOnly<bool> = define("allow.everyone.if.no.acl.found", Boolean, Some("false"), Any,
+        "Whether everyone may use a resource that has no ACLs.");
+    AUTHORIZER_CLASS_NAME: ReadOnly<String> = define("authorizer.class.name", Text, Some(""), OneOf(AUTHORIZERS),
+        "Set it to standard to enforce ACLs. Kafka's class names mean the same.");
+    AUTO_CREATE_TOPICS_ENABLE: ReadOnly<bool> = define("auto.create.topics.enable", Boolean, Some("true"), Any,
         "Create a topic when a client first requests it.")
-        .reloadable(),
-    define("auto.leader.rebalance.enable", Boolean, Some("true"), Valid::Any, ReadOnly,
-        "Whether leadership goes back to preferred replicas by itself."),
-    define("broker.heartbeat.interval.ms", Int, Some("100"), FROM_1, ReadOnly,
-        "Milliseconds between two heartbeats to the controller."),
-    define("broker.id", Int, Some("-1"), Valid::Any, ReadOnly,
+        .reloadable();
+    AUTO_LEADER_REBALANCE_ENABLE: ReadOnly<bool> = define("auto.leader.rebalance.enable", Boolean, Some("true"), Any,
+        "Whether leadership goes back to preferred replicas by itself.");
+    BROKER_HEARTBEAT_INTERVAL_MS: ReadOnly<u64> = define("broker.heartbeat.interval.ms", Int, Some("100"), FROM_1,
+        "Milliseconds between two heartbeats to the controller.")
+        .warn_above(&[BROKER_SESSION_TIMEOUT_MS.row], "the node is fenced between heartbeats");
+    BROKER_ID: ReadOnly<i32> = define("broker.id", Int, Some("-1"), Any,
         "This node's id, under its old name.")
-        .owner(Owner::Derived),
-    define("broker.rack", Text, None, Valid::Any, ReadOnly,
-        "This node's rack."),
-    define("broker.session.timeout.ms", Int, Some("1000"), FROM_1, ReadOnly,
-        "Milliseconds of silence after which the controller fences a broker."),
-    define("cluster.id", Text, None, Valid::Any, ReadOnly,
+        .owner(Owner::Derived);
+    BROKER_RACK: ReadOnly<Option<String>> = define("broker.rack", Text, None, Any,
+        "This node's rack.");
+    BROKER_SESSION_TIMEOUT_MS: ReadOnly<u64> = define("broker.session.timeout.ms", Int, Some("1000"), FROM_1,
+        "Milliseconds of silence after which the controller fences a broker.");
+    CLUSTER_ID: ReadOnly<Option<String>> = define("cluster.id", Text, None, Any,
         "The cluster's id.")
-        .owner(Owner::Derived),
-    define("compression.gzip.level", Int, Some("-1"), Valid::DefaultOrBetween(-1, 1, 9), ClusterWide,
-        "Default of the topic config of this name."),
-    define("compression.lz4.level", Int, Some("9"), Valid::Between(1, 17), ClusterWide,
+        .owner(Owner::Derived);
+    COMPRESSION_GZIP_LEVEL: ClusterWide<i32> = define("compression.gzip.level", Int, Some("-1"), DefaultOrBetween(-1, 1, 9),
+        "Default of the topic config of this name.");
+    COMPRESSION_LZ4_LEVEL: ClusterWide<i32> = define("compression.lz4.level", Int, Some("9"), Between(1, 17),
         "Default of the topic config of this name.")
-        .unused(),
-    define("compression.type", Text, Some("producer"), Valid::OneOf(COMPRESSION_TYPES), ClusterWide,
-        "Default of the topic config of this name."),
-    define("compression.zstd.level", Int, Some("3"), Valid::Between(-131_072, 22), ClusterWide,
-        "Default of the topic config of this name."),
-    define("connection.failed.authentication.delay.ms", Int, Some("100"), Valid::Between(0, 5000), ReadOnly,
-        "Milliseconds by which the response to a failed login is delayed."),
-    define("connections.max.idle.ms", Long, Some("600000"), Valid::Any, ReadOnly,
-        "Milliseconds after which a silent connection is closed."),
-    define("connections.max.reauth.ms", Long, Some("0"), FROM_0, ReadOnly,
-        "Milliseconds after which a SASL client must authenticate again; 0 for never."),
-    define("controlled.shutdown.enable", Boolean, Some("true"), Valid::Any, ReadOnly,
+        .unused();
+    COMPRESSION_TYPE: ClusterWide<String> = define("compression.type", Text, Some("producer"), OneOf(COMPRESSION_TYPES),
+        "Default of the topic config of this name.");
+    COMPRESSION_ZSTD_LEVEL: ClusterWide<i32> = define("compression.zstd.level", Int, Some("3"), Between(-131_072, 22),
+        "Default of the topic config of this name.");
+    CONNECTION_FAILED_AUTHENTICATION_DELAY_MS: ReadOnly<u64> = define("connection.failed.authentication.delay.ms", Int, Some("100"), Between(0, 5000),
+        "Milliseconds by which the response to a failed login is delayed.")
+        .per_listener();
+    CONNECTIONS_MAX_IDLE_MS: ReadOnly<u64> = define("connections.max.idle.ms", Long, Some("600000"), Any,
+        "Milliseconds after which a silent connection is closed.")
+        .warn_below(1, "connections are closed at once");
+    CONNECTIONS_MAX_REAUTH_MS: ReadOnly<u64> = define("connections.max.reauth.ms", Long, Some("0"), FROM_0,
+        "Milliseconds after which a SASL client must authenticate again; 0 for never.")
+        .per_listener();
+    CONTROLLED_SHUTDOWN_ENABLE: ReadOnly<bool> = define("controlled.shutdown.enable", Boolean, Some("true"), Any,
         "Whether a stopping node hands its partitions over first. Accepted, but has no effect.")
-        .unused(),
-    define("default.replication.factor", Int, Some("1"), FROM_1, ReadOnly,
+        .unused();
+    DEFAULT_REPLICATION_FACTOR: ReadOnly<i16> = define("default.replication.factor", Int, Some("1"), FROM_1,
         "Default replication factor of new topics. If unset, one replica per broker, up to 3.")
-        .reloadable(),
-    define("delete.topic.enable", Boolean, Some("true"), Valid::Any, ReadOnly,
+        .reloadable().unset(Unset::Replicas);
+    DELETE_TOPIC_ENABLE: ReadOnly<bool> = define("delete.topic.enable", Boolean, Some("true"), Any,
         "Whether topics can be deleted.")
-        .reloadable(),
-    define("errors.deadletterqueue.auto.create.topics.enable", Boolean, Some("false"), Valid::Any, ClusterWide,
+        .reloadable();
+    DEAD_LETTER_CREATE: ClusterWide<bool> = define("errors.deadletterqueue.auto.create.topics.enable", Boolean, Some("false"), Any,
         "Create a share group's dead-letter topic when it is first needed.")
-        .since(Feature::ShareGroups),
-    define("errors.deadletterqueue.topic.name.prefix", Text, Some("dlq."), Valid::Any, ClusterWide,
+        .since(Feature::ShareGroups);
+    DEAD_LETTER_PREFIX: ClusterWide<String> = define("errors.deadletterqueue.topic.name.prefix", Text, Some("dlq."), Any,
         "The prefix that the names of dead-letter topics must have.")
-        .since(Feature::ShareGroups),
-    define("fetch.max.bytes", Int, Some("57671680"), Valid::AtLeast(1024), ReadOnly,
-        "Bytes of the largest fetch response."),
-    define("follower.replication.throttled.rate", Long, Some("134217728"), FROM_1, ClusterWide,
+        .since(Feature::ShareGroups);
+    FETCH_MAX_BYTES: ReadOnly<usize> = define("fetch.max.bytes", Int, Some("57671680"), AtLeast(1024),
+        "Bytes of the largest fetch response.");
+    FOLLOWER_REPLICATION_THROTTLED_RATE: ClusterWide<u64> = define("follower.replication.throttled.rate", Long, Some("134217728"), FROM_1,
         "Bytes a second that replicas which are far behind may fetch.")
-        .reloadable(),
-    define("group.consumer.assignors", List, Some("uniform,range"), Valid::ListOf(ASSIGNORS), ReadOnly,
-        "How partitions can be spread over the members of consumer groups; the first is the default."),
-    define("group.consumer.heartbeat.interval.ms", Int, Some("5000"), FROM_1, ReadOnly,
-        "Milliseconds between two heartbeats of a member of a consumer group."),
-    define("group.consumer.max.heartbeat.interval.ms", Int, Some("15000"), FROM_1, ReadOnly,
-        "Upper bound of the group config consumer.heartbeat.interval.ms."),
-    define("group.consumer.max.session.timeout.ms", Int, Some("60000"), FROM_1, ReadOnly,
-        "Upper bound of the group config consumer.session.timeout.ms."),
-    define("group.consumer.max.size", Int, Some("2147483647"), FROM_1, ReadOnly,
-        "Members that one consumer group may have."),
-    define("group.consumer.migration.policy", Text, Some("bidirectional"),
-        Valid::OneOf(&["bidirectional", "upgrade", "downgrade", "disabled"]), ReadOnly,
-        "Whether groups may change between the classic and the consumer protocol while they run."),
-    define("group.consumer.min.heartbeat.interval.ms", Int, Some("5000"), FROM_1, ReadOnly,
-        "Lower bound of the group config consumer.heartbeat.interval.ms."),
-    define("group.consumer.min.session.timeout.ms", Int, Some("45000"), FROM_1, ReadOnly,
-        "Lower bound of the group config consumer.session.timeout.ms."),
-    define("group.consumer.session.timeout.ms", Int, Some("45000"), FROM_1, ReadOnly,
-        "Milliseconds of silence after which a member is put out of a consumer group."),
-    define("group.coordinator.rebalance.protocols", List, Some("classic,consumer,streams"),
-        Valid::ListOf(&["classic", "consumer", "share", "streams"]), ReadOnly,
-        "The protocols by which members may join a group. It must have classic. Share groups are always served."),
-    define("group.initial.rebalance.delay.ms", Int, Some("3000"), Valid::Any, ReadOnly,
-        "Milliseconds that a new group waits for more members; if unset, a single node waits only when a subscribed topic does not exist yet."),
-    define("group.max.session.timeout.ms", Int, Some("1800000"), Valid::Any, ReadOnly,
-        "Longest session timeout that a group member may ask for, in milliseconds."),
-    define("group.max.size", Int, Some("2147483647"), FROM_1, ReadOnly,
-        "Members that one group may have."),
-    define("group.min.session.timeout.ms", Int, Some("6000"), Valid::Any, ReadOnly,
-        "Shortest session timeout that a group member may ask for, in milliseconds."),
-    define("group.share.assignment.interval.ms", Int, Some("1000"), FROM_0, ReadOnly,
-        "Default of the group config share.assignment.interval.ms."),
-    define("group.share.assignors", List, Some("simple"), Valid::Any, ReadOnly,
+        .reloadable();
+    GROUP_CONSUMER_ASSIGNORS: ReadOnly<Vec<String>> = define("group.consumer.assignors", List, Some("uniform,range"), ListOf(ASSIGNORS),
+        "How partitions can be spread over the members of consumer groups; the first is the default.");
+    GROUP_CONSUMER_HEARTBEAT_INTERVAL_MS: ReadOnly<i32> = define("group.consumer.heartbeat.interval.ms", Int, Some("5000"), FROM_1,
+        "Milliseconds between two heartbeats of a member of a consumer group.")
+        .warn_above(&[GROUP_CONSUMER_SESSION_TIMEOUT_MS.row], "members expire between heartbeats");
+    GROUP_CONSUMER_MAX_HEARTBEAT_INTERVAL_MS: ReadOnly<i32> = define("group.consumer.max.heartbeat.interval.ms", Int, Some("15000"), FROM_1,
+        "Upper bound of the group config consumer.heartbeat.interval.ms.");
+    GROUP_CONSUMER_MAX_SESSION_TIMEOUT_MS: ReadOnly<i32> = define("group.consumer.max.session.timeout.ms", Int, Some("60000"), FROM_1,
+        "Upper bound of the group config consumer.session.timeout.ms.");
+    GROUP_CONSUMER_MAX_SIZE: ReadOnly<usize> = define("group.consumer.max.size", Int, Some("2147483647"), FROM_1,
+        "Members that one consumer group may have.");
+    GROUP_CONSUMER_MIGRATION_POLICY: ReadOnly<String> = define("group.consumer.migration.policy", Text, Some("bidirectional"),
+        OneOf(&["bidirectional", "upgrade", "downgrade", "disabled"]),
+        "Whether groups may change between the classic and the consumer protocol while they run.");
+    GROUP_CONSUMER_MIN_HEARTBEAT_INTERVAL_MS: ReadOnly<i32> = define("group.consumer.min.heartbeat.interval.ms", Int, Some("5000"), FROM_1,
+        "Lower bound of the group config consumer.heartbeat.interval.ms.")
+        .warn_above(&[GROUP_CONSUMER_MAX_HEARTBEAT_INTERVAL_MS.row], "no group can set its own interval");
+    GROUP_CONSUMER_MIN_SESSION_TIMEOUT_MS: ReadOnly<i32> = define("group.consumer.min.session.timeout.ms", Int, Some("45000"), FROM_1,
+        "Lower bound of the group config consumer.session.timeout.ms.")
+        .warn_above(&[GROUP_CONSUMER_MAX_SESSION_TIMEOUT_MS.row], "no group can set its own timeout");
+    GROUP_CONSUMER_SESSION_TIMEOUT_MS: ReadOnly<i32> = define("group.consumer.session.timeout.ms", Int, Some("45000"), FROM_1,
+        "Milliseconds of silence after which a member is put out of a consumer group.");
+    GROUP_COORDINATOR_REBALANCE_PROTOCOLS: ReadOnly<Vec<String>> = define("group.coordinator.rebalance.protocols", List, Some("classic,consumer,streams"),
+        ListOf(&["classic", "consumer", "share", "streams"]),
+        "The protocols by which members may join a group. It must have classic. Share groups are always served.");
+    GROUP_INITIAL_REBALANCE_DELAY_MS: ReadOnly<i32> = define("group.initial.rebalance.delay.ms", Int, Some("3000"), Any,
+        "Milliseconds that a new group waits for more members; if unset, a single node waits only when a subscribed topic does not exist yet.")
+        .unset(Unset::ZeroAlone);
+    GROUP_MAX_SESSION_TIMEOUT_MS: ReadOnly<i32> = define("group.max.session.timeout.ms", Int, Some("1800000"), Any,
+        "Longest session timeout that a group member may ask for, in milliseconds.");
+    GROUP_MAX_SIZE: ReadOnly<usize> = define("group.max.size", Int, Some("2147483647"), FROM_1,
+        "Members that one group may have.");
+    GROUP_MIN_SESSION_TIMEOUT_MS: ReadOnly<i32> = define("group.min.session.timeout.ms", Int, Some("6000"), Any,
+        "Shortest session timeout that a group member may ask for, in milliseconds.")
+        .warn_above(&[GROUP_MAX_SESSION_TIMEOUT_MS.row], "no classic member can join");
+    GROUP_SHARE_ASSIGNMENT_INTERVAL_MS: ReadOnly<i32> = define("group.share.assignment.interval.ms", Int, Some("1000"), FROM_0,
+        "Default of the group config share.assignment.interval.ms.");
+    GROUP_SHARE_ASSIGNORS: ReadOnly<Vec<String>> = define("group.share.assignors", List, Some("simple"), Any,
         "Accepted, but has no effect: share groups always use the simple assignor.")
-        .unused(),
-    define("group.share.delivery.count.limit", Int, Some("5"), Valid::Between(2, 10), ReadOnly,
-        "Default of the group config share.delivery.count.limit."),
-    define("group.share.heartbeat.interval.ms", Int, Some("5000"), FROM_1, ReadOnly,
-        "Default of the group config share.heartbeat.interval.ms."),
-    define("group.share.max.assignment.interval.ms", Int, Some("15000"), FROM_0, ReadOnly,
-        "Upper bound of the group config share.assignment.interval.ms."),
-    define("group.share.max.delivery.count.limit", Int, Some("10"), Valid::Between(5, 25), ReadOnly,
-        "Upper bound of the group config share.delivery.count.limit."),
-    define("group.share.max.heartbeat.interval.ms", Int, Some("15000"), FROM_1, ReadOnly,
-        "Upper bound of the group config share.heartbeat.interval.ms."),
-    define("group.share.max.partition.max.record.locks", Int, Some("4000"), Valid::Between(2_000, 10_000), ReadOnly,
-        "Upper bound of the group config share.partition.max.record.locks."),
-    define("group.share.max.record.lock.duration.ms", Int, Some("60000"), Valid::Between(30_000, 3_600_000), ReadOnly,
-        "Upper bound of the group config share.record.lock.duration.ms."),
-    define("group.share.max.session.timeout.ms", Int, Some("60000"), FROM_1, ReadOnly,
-        "Upper bound of the group config share.session.timeout.ms."),
-    define("group.share.max.share.sessions", Int, Some("2000"), FROM_1, ReadOnly,
-        "Share sessions that this node keeps: one for each member that fetches from it."),
-    define("group.share.max.size", Int, Some("200"), Valid::Between(1, 1_000), ReadOnly,
-        "Members that one share group may have."),
-    define("group.share.min.assignment.interval.ms", Int, Some("0"), FROM_0, ReadOnly,
-        "Lower bound of the group config share.assignment.interval.ms."),
-    define("group.share.min.delivery.count.limit", Int, Some("2"), Valid::Between(2, 5), ReadOnly,
-        "Lower bound of the group config share.delivery.count.limit."),
-    define("group.share.min.heartbeat.interval.ms", Int, Some("5000"), FROM_1, ReadOnly,
-        "Lower bound of the group config share.heartbeat.interval.ms."),
-    define("group.share.min.partition.max.record.locks", Int, Some("100"), Valid::Between(100, 2_000), ReadOnly,
-        "Lower bound of the group config share.partition.max.record.locks."),
-    define("group.share.min.record.lock.duration.ms", Int, Some("15000"), Valid::Between(1_000, 30_000), ReadOnly,
-        "Lower bound of the group config share.record.lock.duration.ms."),
-    define("group.share.min.session.timeout.ms", Int, Some("45000"), FROM_1, ReadOnly,
-        "Lower bound of the group config share.session.timeout.ms."),
-    define("group.share.partition.max.record.locks", Int, Some("2000"), Valid::Between(100, 10_000), ReadOnly,
-        "Default of the group config share.partition.max.record.locks."),
-    define("group.share.record.lock.duration.ms", Int, Some("30000"), Valid::Between(1_000, 3_600_000), ReadOnly,
-        "Default of the group config share.record.lock.duration.ms."),
-    define("group.share.session.timeout.ms", Int, Some("45000"), FROM_1, ReadOnly,
-        "Default of the group config share.session.timeout.ms."),
-    define("group.streams.assignment.interval.ms", Int, Some("1000"), FROM_0, ReadOnly,
-        "Default of the group config streams.assignment.interval.ms."),
-    define("group.streams.heartbeat.interval.ms", Int, Some("5000"), FROM_1, ReadOnly,
-        "Default of the group config streams.heartbeat.interval.ms."),
-    define("group.streams.initial.rebalance.delay.ms", Int, Some("3000"), FROM_0, ReadOnly,
-        "Default of the group config streams.initial.rebalance.delay.ms."),
-    define("group.streams.max.assignment.interval.ms", Int, Some("15000"), FROM_0, ReadOnly,
-        "Upper bound of the group config streams.assignment.interval.ms."),
-    define("group.streams.max.heartbeat.interval.ms", Int, Some("15000"), FROM_1, ReadOnly,
-        "Upper bound of the group config streams.heartbeat.interval.ms."),
-    define("group.streams.max.session.timeout.ms", Int, Some("60000"), FROM_1, ReadOnly,
-        "Upper bound of the group config streams.session.timeout.ms."),
-    define("group.streams.max.size", Int, Some("1000"), FROM_1, ReadOnly,
-        "Members that one streams group may have, up to 1,000."),
-    define("group.streams.max.standby.replicas", Int, Some("2"), FROM_0, ReadOnly,
-        "Upper bound of the group config streams.num.standby.replicas."),
-    define("group.streams.min.assignment.interval.ms", Int, Some("0"), FROM_0, ReadOnly,
-        "Lower bound of the group config streams.assignment.interval.ms."),
-    define("group.streams.min.heartbeat.interval.ms", Int, Some("5000"), FROM_1, ReadOnly,
-        "Lower bound of the group config streams.heartbeat.interval.ms."),
-    define("group.streams.min.session.timeout.ms", Int, Some("45000"), FROM_1, ReadOnly,
-        "Lower bound of the group config streams.session.timeout.ms."),
-    define("group.streams.num.standby.replicas", Int, Some("0"), FROM_0, ReadOnly,
-        "Default of the group config streams.num.standby.replicas."),
-    define("group.streams.rack.aware.assignment.tags", List, Some(""), Valid::Any, ReadOnly,
-        "Default of the group config streams.rack.aware.assignment.tags."),
-    define("group.streams.session.timeout.ms", Int, Some("45000"), FROM_1, ReadOnly,
-        "Default of the group config streams.session.timeout.ms."),
-    define("leader.imbalance.check.interval.seconds", Long, Some("300"), FROM_1, ReadOnly,
-        "Seconds between two looks at the balance of leaders."),
-    define("leader.imbalance.per.broker.percentage", Int, Some("10"), Valid::Any, ReadOnly,
+        .unused();
+    GROUP_SHARE_DELIVERY_COUNT_LIMIT: ReadOnly<i32> = define("group.share.delivery.count.limit", Int, Some("5"), Between(2, 10),
+        "Default of the group config share.delivery.count.limit.");
+    GROUP_SHARE_HEARTBEAT_INTERVAL_MS: ReadOnly<i32> = define("group.share.heartbeat.interval.ms", Int, Some("5000"), FROM_1,
+        "Default of the group config share.heartbeat.interval.ms.")
+        .warn_above(&[GROUP_SHARE_SESSION_TIMEOUT_MS.row], "members expire between heartbeats");
+    GROUP_SHARE_MAX_ASSIGNMENT_INTERVAL_MS: ReadOnly<i32> = define("group.share.max.assignment.interval.ms", Int, Some("15000"), FROM_0,
+        "Upper bound of the group config share.assignment.interval.ms.");
+    GROUP_SHARE_MAX_DELIVERY_COUNT_LIMIT: ReadOnly<i32> = define("group.share.max.delivery.count.limit", Int, Some("10"), Between(5, 25),
+        "Upper bound of the group config share.delivery.count.limit.");
+    GROUP_SHARE_MAX_HEARTBEAT_INTERVAL_MS: ReadOnly<i32> = define("group.share.max.heartbeat.interval.ms", Int, Some("15000"), FROM_1,
+        "Upper bound of the group config share.heartbeat.interval.ms.");
+    GROUP_SHARE_MAX_PARTITION_MAX_RECORD_LOCKS: ReadOnly<i32> = define("group.share.max.partition.max.record.locks", Int, Some("4000"), Between(2_000, 10_000),
+        "Upper bound of the group config share.partition.max.record.locks.");
+    GROUP_SHARE_MAX_RECORD_LOCK_DURATION_MS: ReadOnly<i32> = define("group.share.max.record.lock.duration.ms", Int, Some("60000"), Between(30_000, 3_600_000),
+        "Upper bound of the group config share.record.lock.duration.ms.");
+    GROUP_SHARE_MAX_SESSION_TIMEOUT_MS: ReadOnly<i32> = define("group.share.max.session.timeout.ms", Int, Some("60000"), FROM_1,
+        "Upper bound of the group config share.session.timeout.ms.");
+    GROUP_SHARE_MAX_SHARE_SESSIONS: ReadOnly<usize> = define("group.share.max.share.sessions", Int, Some("2000"), FROM_1,
+        "Share sessions that this node keeps: one for each member that fetches from it.");
+    GROUP_SHARE_MAX_SIZE: ReadOnly<usize> = define("group.share.max.size", Int, Some("200"), Between(1, 1_000),
+        "Members that one share group may have.");
+    GROUP_SHARE_MIN_ASSIGNMENT_INTERVAL_MS: ReadOnly<i32> = define("group.share.min.assignment.interval.ms", Int, Some("0"), FROM_0,
+        "Lower bound of the group config share.assignment.interval.ms.");
+    GROUP_SHARE_MIN_DELIVERY_COUNT_LIMIT: ReadOnly<i32> = define("group.share.min.delivery.count.limit", Int, Some("2"), Between(2, 5),
+        "Lower bound of the group config share.delivery.count.limit.");
+    GROUP_SHARE_MIN_HEARTBEAT_INTERVAL_MS: ReadOnly<i32> = define("group.share.min.heartbeat.interval.ms", Int, Some("5000"), FROM_1,
+        "Lower bound of the group config share.heartbeat.interval.ms.")
+        .warn_above(&[GROUP_SHARE_MAX_HEARTBEAT_INTERVAL_MS.row], "no group can set its own interval");
+    GROUP_SHARE_MIN_PARTITION_MAX_RECORD_LOCKS: ReadOnly<i32> = define("group.share.min.partition.max.record.locks", Int, Some("100"), Between(100, 2_000),
+        "Lower bound of the group config share.partition.max.record.locks.");
+    GROUP_SHARE_MIN_RECORD_LOCK_DURATION_MS: ReadOnly<i32> = define("group.share.min.record.lock.duration.ms", Int, Some("15000"), Between(1_000, 30_000),
+        "Lower bound of the group config share.record.lock.duration.ms.");
+    GROUP_SHARE_MIN_SESSION_TIMEOUT_MS: ReadOnly<i32> = define("group.share.min.session.timeout.ms", Int, Some("45000"), FROM_1,
+        "Lower bound of the group config share.session.timeout.ms.")
+        .warn_above(&[GROUP_SHARE_MAX_SESSION_TIMEOUT_MS.row], "no group can set its own timeout");
+    GROUP_SHARE_PARTITION_MAX_RECORD_LOCKS: ReadOnly<i32> = define("group.share.partition.max.record.locks", Int, Some("2000"), Between(100, 10_000),
+        "Default of the group config share.partition.max.record.locks.");
+    GROUP_SHARE_RECORD_LOCK_DURATION_MS: ReadOnly<i32> = define("group.share.record.lock.duration.ms", Int, Some("30000"), Between(1_000, 3_600_000),
+        "Default of the group config share.record.lock.duration.ms.");
+    GROUP_SHARE_SESSION_TIMEOUT_MS: ReadOnly<i32> = define("group.share.session.timeout.ms", Int, Some("45000"), FROM_1,
+        "Default of the group config share.session.timeout.ms.");
+    GROUP_STREAMS_ASSIGNMENT_INTERVAL_MS: ReadOnly<i32> = define("group.streams.assignment.interval.ms", Int, Some("1000"), FROM_0,
+        "Default of the group config streams.assignment.interval.ms.");
+    GROUP_STREAMS_HEARTBEAT_INTERVAL_MS: ReadOnly<i32> = define("group.streams.heartbeat.interval.ms", Int, Some("5000"), FROM_1,
+        "Default of the group config streams.heartbeat.interval.ms.");
+    GROUP_STREAMS_INITIAL_REBALANCE_DELAY_MS: ReadOnly<i32> = define("group.streams.initial.rebalance.delay.ms", Int, Some("3000"), FROM_0,
+        "Default of the group config streams.initial.rebalance.delay.ms.");
+    GROUP_STREAMS_MAX_ASSIGNMENT_INTERVAL_MS: ReadOnly<i32> = define("group.streams.max.assignment.interval.ms", Int, Some("15000"), FROM_0,
+        "Upper bound of the group config streams.assignment.interval.ms.");
+    GROUP_STREAMS_MAX_HEARTBEAT_INTERVAL_MS: ReadOnly<i32> = define("group.streams.max.heartbeat.interval.ms", Int, Some("15000"), FROM_1,
+        "Upper bound of the group config streams.heartbeat.interval.ms.");
+    GROUP_STREAMS_MAX_SESSION_TIMEOUT_MS: ReadOnly<i32> = define("group.streams.max.session.timeout.ms", Int, Some("60000"), FROM_1,
+        "Upper bound of the group config streams.session.timeout.ms.");
+    GROUP_STREAMS_MAX_SIZE: ReadOnly<usize> = define("group.streams.max.size", Int, Some("1000"), FROM_1,
+        "Members that one streams group may have, up to 1,000.");
+    GROUP_STREAMS_MAX_STANDBY_REPLICAS: ReadOnly<usize> = define("group.streams.max.standby.replicas", Int, Some("2"), FROM_0,
+        "Upper bound of the group config streams.num.standby.replicas.");
+    GROUP_STREAMS_MIN_ASSIGNMENT_INTERVAL_MS: ReadOnly<i32> = define("group.streams.min.assignment.interval.ms", Int, Some("0"), FROM_0,
+        "Lower bound of the group config streams.assignment.interval.ms.");
+    GROUP_STREAMS_MIN_HEARTBEAT_INTERVAL_MS: ReadOnly<i32> = define("group.streams.min.heartbeat.interval.ms", Int, Some("5000"), FROM_1,
+        "Lower bound of the group config streams.heartbeat.interval.ms.");
+    GROUP_STREAMS_MIN_SESSION_TIMEOUT_MS: ReadOnly<i32> = define("group.streams.min.session.timeout.ms", Int, Some("45000"), FROM_1,
+        "Lower bound of the group config streams.session.timeout.ms.");
+    GROUP_STREAMS_NUM_STANDBY_REPLICAS: ReadOnly<i32> = define("group.streams.num.standby.replicas", Int, Some("0"), FROM_0,
+        "Default of the group config streams.num.standby.replicas.");
+    GROUP_STREAMS_RACK_AWARE_ASSIGNMENT_TAGS: ReadOnly<Vec<String>> = define("group.streams.rack.aware.assignment.tags", List, Some(""), Any,
+        "Default of the group config streams.rack.aware.assignment.tags.");
+    GROUP_STREAMS_SESSION_TIMEOUT_MS: ReadOnly<i32> = define("group.streams.session.timeout.ms", Int, Some("45000"), FROM_1,
+        "Default of the group config streams.session.timeout.ms.");
+    LEADER_IMBALANCE_CHECK_INTERVAL_SECONDS: ReadOnly<u64> = define("leader.imbalance.check.interval.seconds", Long, Some("300"), FROM_1,
+        "Seconds between two looks at the balance of leaders.");
+    LEADER_IMBALANCE_PER_BROKER_PERCENTAGE: ReadOnly<i32> = define("leader.imbalance.per.broker.percentage", Int, Some("10"), Any,
         "Share of partitions led by others than the preferred replica that sets off a rebalance. Accepted, but has no effect.")
-        .unused(),
-    define("leader.replication.throttled.rate", Long, Some(NEVER), FROM_0, ClusterWide,
+        .unused();
+    LEADER_REPLICATION_THROTTLED_RATE: ClusterWide<i64> = define("leader.replication.throttled.rate", Long, Some(NEVER), FROM_0,
         "Accepted, but has no effect: followers throttle themselves.")
-        .unused(),
-    define("listener.security.protocol.map", Text, None, Valid::Any, ReadOnly,
-        "NAME:PROTOCOL for each listener that is not named after its security protocol."),
-    define("listeners", Text, None, Valid::Any, ReadOnly,
-        "The client listeners, as NAME://HOST:PORT; if unset, one at --kafka."),
-    define("log.cleaner.backoff.ms", Long, Some("15000"), FROM_0, ClusterWide,
+        .unused();
+    LISTENER_SECURITY_PROTOCOL_MAP: ReadOnly<Option<String>> = define("listener.security.protocol.map", Text, None, Any,
+        "NAME:PROTOCOL for each listener that is not named after its security protocol.");
+    LISTENERS: ReadOnly<Option<String>> = define("listeners", Text, None, Any,
+        "The client listeners, as NAME://HOST:PORT; if unset, one at --kafka.");
+    LOG_CLEANER_BACKOFF_MS: ClusterWide<u64> = define("log.cleaner.backoff.ms", Long, Some("15000"), FROM_0,
         "Milliseconds that compaction rests when there is nothing to do.")
-        .reloadable(),
-    define("log.cleaner.dedupe.buffer.size", Long, Some("134217728"), FROM_1, ClusterWide,
+        .reloadable();
+    LOG_CLEANER_DEDUPE_BUFFER_SIZE: ClusterWide<usize> = define("log.cleaner.dedupe.buffer.size", Long, Some("134217728"), FROM_1,
         "Bytes of memory that compaction may take for the keys of a log; taken as needed.")
-        .reloadable(),
-    define("log.cleaner.delete.retention.ms", Long, Some("86400000"), FROM_0, ClusterWide,
+        .reloadable();
+    LOG_CLEANER_DELETE_RETENTION_MS: ClusterWide<i64> = define("log.cleaner.delete.retention.ms", Long, Some("86400000"), FROM_0,
         "Default of the topic config delete.retention.ms.")
-        .deletes(LARGEST),
-    define("log.cleaner.enable", Boolean, Some("true"), Valid::Any, ReadOnly,
-        "Whether compacted topics are compacted."),
-    define("log.cleaner.io.max.bytes.per.second", Double, Some("1.7976931348623157E308"),
-        Valid::BetweenFractions(1.0, f64::MAX), ClusterWide,
+        .deletes(LARGEST);
+    LOG_CLEANER_ENABLE: ReadOnly<bool> = define("log.cleaner.enable", Boolean, Some("true"), Any,
+        "Whether compacted topics are compacted.");
+    LOG_CLEANER_IO_MAX_BYTES_PER_SECOND: ClusterWide<f64> = define("log.cleaner.io.max.bytes.per.second", Double, Some("1.7976931348623157E308"), BetweenFractions(1.0, f64::MAX),
         "Bytes a second that compaction reads and writes at most, both together.")
-        .reloadable(),
-    define("log.cleaner.max.compaction.lag.ms", Long, Some(NEVER), FROM_1, ClusterWide,
+        .reloadable();
+    LOG_CLEANER_MAX_COMPACTION_LAG_MS: ClusterWide<i64> = define("log.cleaner.max.compaction.lag.ms", Long, Some(NEVER), FROM_1,
         "Default of the topic config max.compaction.lag.ms.")
-        .deletes(LARGEST),
-    define("log.cleaner.min.cleanable.ratio", Double, Some("0.5"),
-        Valid::BetweenFractions(0.0, 1.0), ClusterWide,
-        "Default of the topic config min.cleanable.dirty.ratio."),
-    define("log.cleaner.min.compaction.lag.ms", Long, Some("0"), FROM_0, ClusterWide,
+        .deletes(LARGEST);
+    LOG_CLEANER_MIN_CLEANABLE_RATIO: ClusterWide<f64> = define("log.cleaner.min.cleanable.ratio", Double, Some("0.5"), BetweenFractions(0.0, 1.0),
+        "Default of the topic config min.cleanable.dirty.ratio.");
+    LOG_CLEANER_MIN_COMPACTION_LAG_MS: ClusterWide<i64> = define("log.cleaner.min.compaction.lag.ms", Long, Some("0"), FROM_0,
         "Default of the topic config min.compaction.lag.ms.")
-        .deletes(LARGEST),
-    define("log.cleaner.threads", Int, Some("1"), FROM_0, ClusterWide,
+        .deletes(LARGEST).warn_above(&[LOG_CLEANER_MAX_COMPACTION_LAG_MS.row], "compaction cannot keep the maximum");
+    LOG_CLEANER_THREADS: ClusterWide<i32> = define("log.cleaner.threads", Int, Some("1"), FROM_0,
         "Kafka's threads that compact. Not a setting here: one log is compacted at a time.")
-        .unused(),
-    define("log.cleanup.policy", List, Some("delete"), Valid::ListOf(CLEANUP_POLICIES), ClusterWide,
+        .unused();
+    LOG_CLEANUP_POLICY: ClusterWide<Vec<String>> = define("log.cleanup.policy", List, Some("delete"), ListOf(CLEANUP_POLICIES),
         "Default of the topic config cleanup.policy.")
-        .deletes(Safer::Shared),
-    define("log.dir", Text, None, Valid::Any, ReadOnly,
+        .deletes(Safer::Shared);
+    LOG_DIR: ReadOnly<Option<String>> = define("log.dir", Text, None, Any,
         "The data directory.")
-        .owner(Owner::Derived),
-    define("log.dirs", Text, None, Valid::Any, ReadOnly,
+        .owner(Owner::Derived);
+    LOG_DIRS: ReadOnly<Option<String>> = define("log.dirs", Text, None, Any,
         "The data directories.")
-        .owner(Owner::Derived),
-    define("log.flush.interval.messages", Long, Some(NEVER), FROM_1, ClusterWide,
+        .owner(Owner::Derived);
+    LOG_FLUSH_INTERVAL_MESSAGES: ClusterWide<i64> = define("log.flush.interval.messages", Long, Some(NEVER), FROM_1,
         "Default of the topic config flush.messages.")
-        .unused(),
-    define("log.flush.interval.ms", Long, None, Valid::Any, ClusterWide,
+        .unused();
+    LOG_FLUSH_INTERVAL_MS: ClusterWide<Option<i64>> = define("log.flush.interval.ms", Long, None, Any,
         "Default of the topic config flush.ms.")
-        .unused(),
-    define("log.flush.offset.checkpoint.interval.ms", Int, Some("60000"), FROM_0, ReadOnly,
-        "Milliseconds between two checkpoints of flushed offsets."),
-    define("log.flush.scheduler.interval.ms", Long, Some(NEVER), Valid::Any, ReadOnly,
+        .unused();
+    LOG_FLUSH_OFFSET_CHECKPOINT_INTERVAL_MS: ReadOnly<u64> = define("log.flush.offset.checkpoint.interval.ms", Int, Some("60000"), FROM_0,
+        "Milliseconds between two checkpoints of flushed offsets.");
+    LOG_FLUSH_SCHEDULER_INTERVAL_MS: ReadOnly<i64> = define("log.flush.scheduler.interval.ms", Long, Some(NEVER), Any,
         "Milliseconds between two looks for logs that are due for a sync. Accepted, but has no effect.")
-        .unused(),
-    define("log.index.interval.bytes", Int, Some("4096"), FROM_0, ClusterWide,
-        "Default of the topic config index.interval.bytes."),
-    define("log.index.size.max.bytes", Int, Some("10485760"), Valid::AtLeast(4), ClusterWide,
-        "Default of the topic config segment.index.bytes."),
-    define("log.local.retention.bytes", Long, Some("-2"), Valid::AtLeast(-2), ClusterWide,
+        .unused();
+    LOG_INDEX_INTERVAL_BYTES: ClusterWide<i32> = define("log.index.interval.bytes", Int, Some("4096"), FROM_0,
+        "Default of the topic config index.interval.bytes.");
+    LOG_INDEX_SIZE_MAX_BYTES: ClusterWide<i32> = define("log.index.size.max.bytes", Int, Some("10485760"), AtLeast(4),
+        "Default of the topic config segment.index.bytes.");
+    LOG_LOCAL_RETENTION_BYTES: ClusterWide<i64> = define("log.local.retention.bytes", Long, Some("-2"), AtLeast(-2),
         "Default of the topic config local.retention.bytes.")
-        .deletes(Safer::Largest { unlimited: -2 }),
-    define("log.local.retention.ms", Long, Some("-2"), Valid::AtLeast(-2), ClusterWide,
+        .deletes(Safer::Largest { unlimited: -2 });
+    LOG_LOCAL_RETENTION_MS: ClusterWide<i64> = define("log.local.retention.ms", Long, Some("-2"), AtLeast(-2),
         "Default of the topic config local.retention.ms.")
-        .deletes(Safer::Largest { unlimited: -2 }),
-    define("log.message.timestamp.after.max.ms", Long, Some("3600000"), FROM_0, ClusterWide,
-        "Default of the topic config message.timestamp.after.max.ms."),
-    define("log.message.timestamp.before.max.ms", Long, Some(NEVER), FROM_0, ClusterWide,
-        "Default of the topic config message.timestamp.before.max.ms."),
-    define("log.message.timestamp.type", Text, Some("CreateTime"),
-        Valid::OneOf(&["CreateTime", "LogAppendTime"]), ClusterWide,
+        .deletes(Safer::Largest { unlimited: -2 });
+    LOG_MESSAGE_TIMESTAMP_AFTER_MAX_MS: ClusterWide<i64> = define("log.message.timestamp.after.max.ms", Long, Some("3600000"), FROM_0,
+        "Default of the topic config message.timestamp.after.max.ms.");
+    LOG_MESSAGE_TIMESTAMP_BEFORE_MAX_MS: ClusterWide<i64> = define("log.message.timestamp.before.max.ms", Long, Some(NEVER), FROM_0,
+        "Default of the topic config message.timestamp.before.max.ms.");
+    LOG_MESSAGE_TIMESTAMP_TYPE: ClusterWide<String> = define("log.message.timestamp.type", Text, Some("CreateTime"),
+        OneOf(&["CreateTime", "LogAppendTime"]),
         "Default of the topic config message.timestamp.type.")
-        .deletes(Safer::Majority { tie: "LogAppendTime" }),
-    define("log.preallocate", Boolean, Some("false"), Valid::Any, ClusterWide,
+        .deletes(Safer::Majority { tie: "LogAppendTime" });
+    LOG_PREALLOCATE: ClusterWide<bool> = define("log.preallocate", Boolean, Some("false"), Any,
         "Default of the topic config preallocate.")
-        .unused(),
-    define("log.remote.copy.lag.bytes", Long, Some("-1"), Valid::AtLeast(-1), ClusterWide,
+        .unused();
+    LOG_REMOTE_COPY_LAG_BYTES: ClusterWide<i64> = define("log.remote.copy.lag.bytes", Long, Some("-1"), AtLeast(-1),
         "Default of the topic config remote.copy.lag.bytes.")
-        .since(Feature::KafkaConfigs),
-    define("log.remote.copy.lag.ms", Long, Some("0"), Valid::AtLeast(-1), ClusterWide,
+        .since(Feature::KafkaConfigs);
+    LOG_REMOTE_COPY_LAG_MS: ClusterWide<i64> = define("log.remote.copy.lag.ms", Long, Some("0"), AtLeast(-1),
         "Default of the topic config remote.copy.lag.ms.")
-        .since(Feature::KafkaConfigs),
-    define("log.retention.bytes", Long, Some("-1"), Valid::Any, ClusterWide,
+        .since(Feature::KafkaConfigs);
+    LOG_RETENTION_BYTES: ClusterWide<i64> = define("log.retention.bytes", Long, Some("-1"), Any,
         "Default of the topic config retention.bytes.")
-        .deletes(LARGEST),
-    define("log.retention.check.interval.ms", Long, Some("300000"), FROM_1, ReadOnly,
-        "Milliseconds between two looks for segments past their retention."),
-    define("log.retention.hours", Int, Some("168"), Valid::Any, ReadOnly,
-        "Default of the topic config retention.ms, in hours."),
-    define("log.retention.minutes", Int, None, Valid::Any, ReadOnly,
-        "Default of the topic config retention.ms, in minutes."),
-    define("log.retention.ms", Long, None, Valid::AtLeast(-1), ClusterWide,
+        .deletes(LARGEST);
+    LOG_RETENTION_CHECK_INTERVAL_MS: ReadOnly<u64> = define("log.retention.check.interval.ms", Long, Some("300000"), FROM_1,
+        "Milliseconds between two looks for segments past their retention.");
+    LOG_RETENTION_HOURS: ReadOnly<i32> = define("log.retention.hours", Int, Some("168"), Any,
+        "Default of the topic config retention.ms, in hours.");
+    LOG_RETENTION_MINUTES: ReadOnly<Option<i32>> = define("log.retention.minutes", Int, None, Any,
+        "Default of the topic config retention.ms, in minutes.");
+    LOG_RETENTION_MS: ClusterWide<Option<i64>> = define("log.retention.ms", Long, None, AtLeast(-1),
         "Default of the topic config retention.ms.")
-        .deletes(LARGEST),
-    define("log.roll.hours", Int, Some("168"), FROM_1, ReadOnly,
-        "Default of the topic config segment.ms, in hours."),
-    define("log.roll.jitter.hours", Int, Some("0"), FROM_0, ReadOnly,
+        .deletes(LARGEST);
+    LOG_ROLL_HOURS: ReadOnly<i32> = define("log.roll.hours", Int, Some("168"), FROM_1,
+        "Default of the topic config segment.ms, in hours.");
+    LOG_ROLL_JITTER_HOURS: ReadOnly<i32> = define("log.roll.jitter.hours", Int, Some("0"), FROM_0,
         "Default of the topic config segment.jitter.ms, in hours.")
-        .unused(),
-    define("log.roll.jitter.ms", Long, None, FROM_0, ClusterWide,
+        .unused();
+    LOG_ROLL_JITTER_MS: ClusterWide<Option<i64>> = define("log.roll.jitter.ms", Long, None, FROM_0,
         "Default of the topic config segment.jitter.ms.")
-        .unused(),
-    define("log.roll.ms", Long, None, FROM_1, ClusterWide,
-        "Default of the topic config segment.ms."),
-    define("log.segment.bytes", Int, Some("1073741824"), Valid::AtLeast(14), ClusterWide,
-        "Default of the topic config segment.bytes."),
-    define("log.segment.delete.delay.ms", Long, Some("60000"), FROM_0, ClusterWide,
+        .unused();
+    LOG_ROLL_MS: ClusterWide<Option<i64>> = define("log.roll.ms", Long, None, FROM_1,
+        "Default of the topic config segment.ms.");
+    LOG_SEGMENT_BYTES: ClusterWide<i32> = define("log.segment.bytes", Int, Some("1073741824"), AtLeast(14),
+        "Default of the topic config segment.bytes.")
+        .warn_below(BATCH_BYTES_MIN, "every batch is refused");
+    LOG_SEGMENT_DELETE_DELAY_MS: ClusterWide<i64> = define("log.segment.delete.delay.ms", Long, Some("60000"), FROM_0,
         "Default of the topic config file.delete.delay.ms.")
-        .unused(),
-    define("max.connections", Int, Some("2147483647"), FROM_0, ClusterWide,
+        .unused();
+    MAX_CONNECTIONS: ClusterWide<usize> = define("max.connections", Int, Some("2147483647"), FROM_0,
         "Client connections that this node accepts; the open file limit may lower it.")
-        .reloadable(),
-    define("max.connections.per.ip", Int, Some("2147483647"), FROM_0, ClusterWide,
+        .reloadable().unset(Unset::Lower(limits::CLIENT_CONNECTIONS_MAX_DEFAULT))
+        .warn_below(1, "1 is used");
+    MAX_CONNECTIONS_PER_IP: ClusterWide<usize> = define("max.connections.per.ip", Int, Some("2147483647"), FROM_0,
         "Client connections that this node takes from one address.")
-        .reloadable(),
-    define("max.decompressed.message.bytes", Int, Some("2147483639"),
-        Valid::Between(1, RECORD_BYTES_UNLIMITED), ClusterWide,
+        .reloadable().unset(Unset::Lower(limits::CLIENT_CONNECTIONS_PER_ADDRESS_MAX_DEFAULT))
+        .warn_above(&[MAX_CONNECTIONS.row], "no address can reach it")
+        .warn_below(1, "1 is used");
+    MAX_DECOMPRESSED_MESSAGE_BYTES: ClusterWide<i32> = define("max.decompressed.message.bytes", Int, Some("2147483639"), Between(1, RECORD_BYTES_UNLIMITED),
         "Default of the topic config of this name.")
-        .since(Feature::KafkaConfigs),
-    define("max.incremental.fetch.session.cache.slots", Int, Some("1000"), FROM_0, ReadOnly,
+        .since(Feature::KafkaConfigs);
+    MAX_INCREMENTAL_FETCH_SESSION_CACHE_SLOTS: ReadOnly<i32> = define("max.incremental.fetch.session.cache.slots", Int, Some("1000"), FROM_0,
         "Fetch sessions that this node keeps. Accepted, but has no effect.")
-        .unused(),
-    define("message.max.bytes", Int, Some("1048588"), FROM_0, ClusterWide,
-        "Default of the topic config max.message.bytes."),
-    define("min.insync.replicas", Int, Some("1"), FROM_1, ClusterWide,
+        .unused();
+    MESSAGE_MAX_BYTES: ClusterWide<i32> = define("message.max.bytes", Int, Some("1048588"), FROM_0,
+        "Default of the topic config max.message.bytes.")
+        .warn_above(&[LOG_SEGMENT_BYTES.row, SOCKET_REQUEST_MAX_BYTES.row], "a batch of that size is refused")
+        .warn_below(BATCH_BYTES_MIN, "every batch is refused");
+    MIN_INSYNC_REPLICAS: ClusterWide<i32> = define("min.insync.replicas", Int, Some("1"), FROM_1,
         "Default of the topic config of this name; the same for all brokers.")
-        .owner(Owner::TopicOrCluster),
-    define("node.id", Int, None, Valid::Any, ReadOnly,
+        .owner(Owner::TopicOrCluster).unset(Unset::InsyncMin);
+    NODE_ID: ReadOnly<Option<i32>> = define("node.id", Int, None, Any,
         "This node's id.")
-        .owner(Owner::Derived),
-    define("num.io.threads", Int, Some("8"), FROM_1, ReadOnly,
+        .owner(Owner::Derived);
+    NUM_IO_THREADS: ReadOnly<i32> = define("num.io.threads", Int, Some("8"), FROM_1,
         "Kafka's threads for requests. Not a setting here: requests are tasks.")
-        .unused(),
-    define("num.network.threads", Int, Some("3"), FROM_1, ReadOnly,
+        .unused();
+    NUM_NETWORK_THREADS: ReadOnly<i32> = define("num.network.threads", Int, Some("3"), FROM_1,
         "Kafka's threads for connections. Not a setting here: connections are tasks.")
-        .unused(),
-    define("num.partitions", Int, Some("1"), FROM_1, ReadOnly,
+        .unused();
+    NUM_PARTITIONS: ReadOnly<i32> = define("num.partitions", Int, Some("1"), FROM_1,
         "Default number of partitions of new topics.")
-        .reloadable(),
-    define("num.recovery.threads.per.data.dir", Int, Some("2"), FROM_1, ClusterWide,
+        .reloadable();
+    NUM_RECOVERY_THREADS_PER_DATA_DIR: ClusterWide<i32> = define("num.recovery.threads.per.data.dir", Int, Some("2"), FROM_1,
         "Threads that recover logs at the start. Accepted, but has no effect.")
-        .unused(),
-    define("num.replica.fetchers", Int, Some("1"), Valid::Any, ClusterWide,
+        .unused();
+    NUM_REPLICA_FETCHERS: ClusterWide<i32> = define("num.replica.fetchers", Int, Some("1"), Any,
         "Fetchers per leader node. Accepted, but has no effect.")
-        .unused(),
-    define("offset.metadata.max.bytes", Int, Some("4096"), Valid::Any, ReadOnly,
-        "Bytes of the note that a consumer may leave with an offset."),
-    define("offsets.retention.check.interval.ms", Long, Some("600000"), FROM_1, ReadOnly,
-        "Milliseconds between two looks for offsets past their retention."),
-    define("offsets.retention.minutes", Int, Some("10080"), FROM_1, ReadOnly,
+        .unused();
+    OFFSET_METADATA_MAX_BYTES: ReadOnly<i32> = define("offset.metadata.max.bytes", Int, Some("4096"), Any,
+        "Bytes of the note that a consumer may leave with an offset.");
+    OFFSETS_RETENTION_CHECK_INTERVAL_MS: ReadOnly<i64> = define("offsets.retention.check.interval.ms", Long, Some("600000"), FROM_1,
+        "Milliseconds between two looks for offsets past their retention.");
+    OFFSETS_RETENTION_MINUTES: ReadOnly<i64> = define("offsets.retention.minutes", Int, Some("10080"), FROM_1,
         "Minutes that the offsets of an empty group are kept.")
-        .deletes(LARGEST),
-    define("offsets.topic.num.partitions", Int, Some("50"), FROM_1, ReadOnly,
-        "Partitions of the topic that holds groups and offsets, if it has to be made; where it is not set, 10 in a cluster of one node."),
-    define("offsets.topic.replication.factor", Short, Some("3"), FROM_1, ReadOnly,
-        "Replicas of the topic that holds groups and offsets; where it is not set, one per node, up to 3, also of nodes that come later."),
-    define("offsets.topic.segment.bytes", Int, Some("104857600"), FROM_1, ReadOnly,
-        "Bytes of a segment of that topic, if it has to be made."),
-    define("process.roles", List, Some("broker,controller"), Valid::Any, ReadOnly,
+        .deletes(LARGEST);
+    OFFSETS_TOPIC_NUM_PARTITIONS: ReadOnly<i32> = define("offsets.topic.num.partitions", Int, Some("50"), FROM_1,
+        "Partitions of the topic that holds groups and offsets, if it has to be made; where it is not set, 10 in a cluster of one node.")
+        .unset(Unset::Shards);
+    OFFSETS_TOPIC_REPLICATION_FACTOR: ReadOnly<i16> = define("offsets.topic.replication.factor", Short, Some("3"), FROM_1,
+        "Replicas of the topic that holds groups and offsets; where it is not set, one per node, up to 3, also of nodes that come later.")
+        .unset(Unset::Replicas);
+    OFFSETS_TOPIC_SEGMENT_BYTES: ReadOnly<i32> = define("offsets.topic.segment.bytes", Int, Some("104857600"), FROM_1,
+        "Bytes of a segment of that topic, if it has to be made.")
+        .warn_below(BATCH_BYTES_MIN, "groups cannot store their state");
+    PROCESS_ROLES: ReadOnly<Vec<String>> = define("process.roles", List, Some("broker,controller"), Any,
         "Every node is both.")
-        .owner(Owner::Derived),
-    define("producer.id.expiration.ms", Int, Some("86400000"), FROM_1, ClusterWide,
+        .owner(Owner::Derived);
+    PRODUCER_ID_EXPIRATION_MS: ClusterWide<i64> = define("producer.id.expiration.ms", Int, Some("86400000"), FROM_1,
         "Milliseconds after which a silent producer's state is forgotten.")
-        .reloadable().deletes(LARGEST),
-    define("purlin.advertised.proxy.enable", Boolean, Some("false"), Valid::Any, ClusterWide,
+        .reloadable().deletes(LARGEST);
+    ADVERTISED_PROXY_ENABLE: ClusterWide<bool> = define("purlin.advertised.proxy.enable", Boolean, Some("false"), Any,
         "Whether the advertised addresses belong to a proxy that routes each request to the right node, so that nodes may share one.")
-        .reloadable().since(Feature::SelfHealing),
-    define("purlin.audit.bytes.per.second", Long, Some("4194304"), FROM_0, ClusterWide,
+        .reloadable().since(Feature::SelfHealing);
+    AUDIT_BYTES_PER_SECOND: ClusterWide<u64> = define("purlin.audit.bytes.per.second", Long, Some("4194304"), FROM_0,
         "Read rate of each node for the background audit, which compares replicas; 0 turns it off.")
-        .reloadable().since(Feature::ReplicaAudit),
-    define("purlin.audit.interval.ms", Long, Some("300000"), FROM_0, ClusterWide,
+        .reloadable().since(Feature::ReplicaAudit);
+    AUDIT_INTERVAL_MS: ClusterWide<u64> = define("purlin.audit.interval.ms", Long, Some("300000"), FROM_0,
         "Milliseconds between the end of one pass of the background audit and the next.")
-        .reloadable().since(Feature::ReplicaAudit),
-    define("purlin.console.actions.enable", Boolean, None, Valid::Any, ReadOnly,
-        "Whether the console may change the cluster. If not set, it may for users who log in, and in `purlin dev`."),
-    define("purlin.console.remote.records.enable", Boolean, Some("false"), Valid::Any, ReadOnly,
-        "Whether the console of a node without security serves record contents to other machines, and not only on loopback."),
-    define(DirectWrites::CONFIG, Text, Some("followers"), Valid::OneOf(DirectWrites::NAMES), ReadOnly,
-        "The replicas whose large writes bypass the page cache while no reader of their partition is behind."),
-    define("purlin.disk.timeout.ms", Long, Some("3000"), Valid::AtLeast(500), ClusterWide,
+        .reloadable().since(Feature::ReplicaAudit);
+    CONSOLE_ACTIONS_ENABLE: ReadOnly<Option<bool>> = define("purlin.console.actions.enable", Boolean, None, Any,
+        "Whether the console may change the cluster. If not set, it may for users who log in, and in `purlin dev`.");
+    CONSOLE_REMOTE_RECORDS_ENABLE: ReadOnly<bool> = define("purlin.console.remote.records.enable", Boolean, Some("false"), Any,
+        "Whether the console of a node without security serves record contents to other machines, and not only on loopback.");
+    DIRECT_WRITES: ReadOnly<DirectWrites> = define("purlin.direct.writes", Text, Some("followers"), OneOf(DirectWrites::NAMES),
+        "The replicas whose large writes bypass the page cache while no reader of their partition is behind.");
+    DISK_TIMEOUT_MS: ClusterWide<u64> = define("purlin.disk.timeout.ms", Long, Some("3000"), AtLeast(500),
         "Milliseconds that a disk operation may take before the node gives up leadership and leaves its ISRs.")
-        .reloadable().since(Feature::DiskDemotion),
-    define("purlin.drain", Boolean, Some("false"), Valid::Any, PerBroker,
+        .reloadable().since(Feature::DiskDemotion);
+    DRAIN: PerBroker<bool> = define("purlin.drain", Boolean, Some("false"), Any,
         "Whether this broker is being drained: it leads nothing that another in-sync replica can lead.")
-        .owner(Owner::Command("purlin node drain")),
-    define("purlin.election.wait.ms", Long, Some("300000"), Valid::AtLeast(-1), ClusterWide,
+        .owner(Owner::Command("purlin node drain"));
+    ELECTION_WAIT_MS: ClusterWide<i64> = define("purlin.election.wait.ms", Long, Some("300000"), AtLeast(-1),
         "Milliseconds that a partition waits after an outage for a second replica that was in sync; -1 waits for ever.")
-        .owner(Owner::Cluster).since(Feature::Witnesses),
-    define("purlin.maintenance", Boolean, Some("false"), Valid::Any, PerBroker,
+        .owner(Owner::Cluster).since(Feature::Witnesses);
+    MAINTENANCE: PerBroker<bool> = define("purlin.maintenance", Boolean, Some("false"), Any,
         "Whether this broker is in maintenance: it is drained, and is not replaced while it is down.")
-        .owner(Owner::Command("purlin node maintenance")).since(Feature::SelfHealing),
-    define(crate::types::memory::CONFIG, Long, None, Valid::AtLeast(crate::types::memory::BYTES_MIN.cast_signed()), ReadOnly,
-        "Memory that the node's caches, buffers and pools are sized for. If not set: three quarters of the container's limit, or of the machine."),
-    define("purlin.metadata.cold.start.quorum", Text, Some("known"), Valid::OneOf(&["known", "all", "majority"]), ReadOnly,
-        "Whom a voter hears before it stands for election after an outage. known: a silent voter or the learners, for up to 5 minutes; all: every voter, however long; majority: nobody else."),
-    define("purlin.metadata.election.timeout.ms", Int, Some("400"), Valid::AtLeast(100), ReadOnly,
-        "Milliseconds without contact before voters may replace the controller. The other quorum timeouts are multiples of it."),
-    define("purlin.metadata.heartbeat.interval.ms", Int, Some("60"), Valid::AtLeast(10), ReadOnly,
-        "Milliseconds between the controller's Raft heartbeats; at most a quarter of the election timeout is used."),
-    define("purlin.metadata.voters", Int, Some("3"), Valid::OneOf(&["1", "3", "5"]), ReadOnly,
-        "Number of voters in the metadata quorum, once the cluster has that many nodes."),
-    define("purlin.metrics.detail.enable", Boolean, Some("true"), Valid::Any, ReadOnly,
-        "Whether metrics include request and fsync durations, errors by API and traffic by topic."),
-    define("purlin.page.cache.bytes", Long, None, Valid::AtLeast(PAGE_CACHE_BYTES_MIN.cast_signed()), ReadOnly,
-        "Recently written and read bytes of log files that stay in the page cache; older ones are released. If not set, the kernel decides."),
-    define("purlin.published.condition", Text, None, Valid::Any, PerBroker,
+        .owner(Owner::Command("purlin node maintenance")).since(Feature::SelfHealing);
+    MEMORY_BYTES: ReadOnly<Option<u64>> = define("purlin.memory.bytes", Long, None, AtLeast(crate::types::memory::BYTES_MIN.cast_signed()),
+        "Memory that the node's caches, buffers and pools are sized for. If not set: three quarters of the container's limit, or of the machine.");
+    METADATA_COLD_START_QUORUM: ReadOnly<String> = define("purlin.metadata.cold.start.quorum", Text, Some("known"),
+        OneOf(&["known", "all", "majority"]),
+        "Whom a voter hears before it stands for election after an outage. known: a silent voter or the learners, for up to 5 minutes; all: every voter, however long; majority: nobody else.");
+    METADATA_ELECTION_TIMEOUT_MS: ReadOnly<u64> = define("purlin.metadata.election.timeout.ms", Int, Some("400"), AtLeast(100),
+        "Milliseconds without contact before voters may replace the controller. The other quorum timeouts are multiples of it.");
+    METADATA_HEARTBEAT_INTERVAL_MS: ReadOnly<u64> = define("purlin.metadata.heartbeat.interval.ms", Int, Some("60"), AtLeast(10),
+        "Milliseconds between the controller's Raft heartbeats; at most a quarter of the election timeout is used.");
+    METADATA_VOTERS: ReadOnly<usize> = define("purlin.metadata.voters", Int, Some("3"), OneOf(&["1", "3", "5"]),
+        "Number of voters in the metadata quorum, once the cluster has that many nodes.");
+    METRICS_DETAIL_ENABLE: ReadOnly<bool> = define("purlin.metrics.detail.enable", Boolean, Some("true"), Any,
+        "Whether metrics include request and fsync durations, errors by API and traffic by topic.");
+    PAGE_CACHE_BYTES: ReadOnly<Option<u64>> = define("purlin.page.cache.bytes", Long, None, AtLeast(PAGE_CACHE_BYTES_MIN.cast_signed()),
+        "Recently written and read bytes of log files that stay in the page cache; older ones are released. If not set, the kernel decides.");
+    PUBLISHED_CONDITION: PerBroker<Option<String>> = define("purlin.published.condition", Text, None, Any,
         "The faults that this broker reports about itself.")
-        .listed(Listed::Never).since(Feature::Isolation),
-    define("purlin.published.defaults", Text, None, Valid::Any, PerBroker,
+        .listed(Listed::Never).since(Feature::Isolation);
+    PUBLISHED_DEFAULTS: PerBroker<Option<String>> = define("purlin.published.defaults", Text, None, Any,
         "The settings for retention, cleanup and expiry that this broker runs with.")
-        .listed(Listed::Never).since(Feature::ReplicaAudit),
-    define("purlin.published.remote.url", Text, None, Valid::Any, PerBroker,
+        .listed(Listed::Never).since(Feature::ReplicaAudit);
+    PUBLISHED_REMOTE_URL: PerBroker<Option<String>> = define("purlin.published.remote.url", Text, None, Any,
         "The object store that this broker is set to.")
-        .listed(Listed::Never).since(Feature::Tiering),
-    define("purlin.published.remote.url.inherited", Text, None, Valid::Any, PerBroker,
+        .listed(Listed::Never).since(Feature::Tiering);
+    PUBLISHED_REMOTE_URL_INHERITED: PerBroker<Option<String>> = define("purlin.published.remote.url.inherited", Text, None, Any,
         "The object store that this broker has taken from the others.")
-        .listed(Listed::Never).since(Feature::Tiering),
-    define("purlin.reads.without.quorum.enable", Boolean, Some("true"), Valid::Any, ReadOnly,
-        "Whether a node that reaches no controller serves the records that it knows to be committed."),
-    define("purlin.rebalance.auto.enable", Boolean, None, Valid::Any, ClusterWide,
+        .listed(Listed::Never).since(Feature::Tiering);
+    READS_WITHOUT_QUORUM_ENABLE: ReadOnly<bool> = define("purlin.reads.without.quorum.enable", Boolean, Some("true"), Any,
+        "Whether a node that reaches no controller serves the records that it knows to be committed.");
+    REBALANCE_AUTO_ENABLE: ClusterWide<Option<bool>> = define("purlin.rebalance.auto.enable", Boolean, None, Any,
         "Whether a join starts a rebalance. If not set: true in new clusters, false in those upgraded from before metadata version 4.")
-        .since(Feature::Rebalance),
-    define("purlin.rebalance.disk.capacity.bytes", Long, None, FROM_1, ClusterWide,
+        .since(Feature::Rebalance);
+    REBALANCE_DISK_CAPACITY_BYTES: ClusterWide<Option<u64>> = define("purlin.rebalance.disk.capacity.bytes", Long, None, FROM_1,
         "Bytes of logs that placement and rebalancing allow a node, for a shared disk or a quota. If not set, the file system decides.")
-        .reloadable().since(Feature::SelfHealing),
-    define("purlin.rebalance.disk.threshold.percent", Int, None, Valid::DefaultOrBetween(-1, 10, 99), ClusterWide,
+        .reloadable().since(Feature::SelfHealing);
+    REBALANCE_DISK_THRESHOLD_PERCENT: ClusterWide<Option<i64>> = define("purlin.rebalance.disk.threshold.percent", Int, None, DefaultOrBetween(-1, 10, 99),
         "Disk usage at which a node sheds replicas; -1 turns that off. If not set: 85 in new clusters, -1 in those upgraded from before metadata version 8.")
-        .reloadable().since(Feature::SelfHealing),
-    define("purlin.rebalance.node.timeout.ms", Long, None, Valid::AtLeast(-1), ClusterWide,
+        .reloadable().since(Feature::SelfHealing);
+    REBALANCE_NODE_TIMEOUT_MS: ClusterWide<Option<i64>> = define("purlin.rebalance.node.timeout.ms", Long, None, AtLeast(-1),
         "Milliseconds that a node is down before its replicas and its vote go to other nodes; -1 turns that off. If not set: 900000 in new clusters, -1 in those upgraded from before metadata version 8.")
-        .reloadable().since(Feature::SelfHealing),
-    define("purlin.remote.cache.bytes", Long, Some("268435456"), Valid::AtLeast(1_048_576), ReadOnly,
-        "Bytes of memory for records that were downloaded from the object store. If not set, a small purlin.memory.bytes lowers it."),
-    define("purlin.remote.delete.grace.ms", Long, None, Valid::AtLeast(0), ClusterWide,
+        .reloadable().since(Feature::SelfHealing);
+    REMOTE_CACHE_BYTES: ReadOnly<u64> = define("purlin.remote.cache.bytes", Long, Some("268435456"), AtLeast(1_048_576),
+        "Bytes of memory for records that were downloaded from the object store. If not set, a small purlin.memory.bytes lowers it.");
+    REMOTE_DELETE_GRACE_MS: ClusterWide<Option<i64>> = define("purlin.remote.delete.grace.ms", Long, None, FROM_0,
         "Milliseconds that deleted records stay in the object store. The default is a day, or 0 in a cluster that was created before metadata version 9.")
-        .reloadable().since(Feature::BucketClaims),
-    define("purlin.remote.instance.credentials", Boolean, Some("false"), Valid::Any, ReadOnly,
-        "Whether a node without keys for the object store asks the metadata service of its machine or container."),
-    define("purlin.remote.sweep.interval.ms", Long, Some("21600000"), Valid::AtLeast(100), ClusterWide,
+        .reloadable().since(Feature::BucketClaims);
+    REMOTE_INSTANCE_CREDENTIALS: ReadOnly<bool> = define("purlin.remote.instance.credentials", Boolean, Some("false"), Any,
+        "Whether a node without keys for the object store asks the metadata service of its machine or container.");
+    REMOTE_SWEEP_INTERVAL_MS: ClusterWide<u64> = define("purlin.remote.sweep.interval.ms", Long, Some("21600000"), AtLeast(100),
         "Milliseconds between two searches for orphaned objects in the object store.")
-        .reloadable().since(Feature::Tiering),
-    define("purlin.remote.upload.interval.ms", Long, Some("300000"), Valid::AtLeast(100), ClusterWide,
+        .reloadable().since(Feature::Tiering);
+    REMOTE_UPLOAD_INTERVAL_MS: ClusterWide<u64> = define("purlin.remote.upload.interval.ms", Long, Some("300000"), AtLeast(100),
         "Milliseconds after which a tiered partition uploads its new records, however few they are.")
-        .reloadable().since(Feature::Tiering),
-    define("purlin.remote.url", Text, None, Valid::Any, ReadOnly,
-        "The object store of tiered topics: an s3://, gs://, az:// or file:/// URL. The one that most nodes have applies to all."),
-    define("purlin.retained.defaults", Text, None, Valid::Any, ClusterWide,
+        .reloadable().since(Feature::Tiering);
+    REMOTE_URL: ReadOnly<Option<String>> = define("purlin.remote.url", Text, None, Any,
+        "The object store of tiered topics: an s3://, gs://, az:// or file:/// URL. The one that most nodes have applies to all.");
+    RETAINED_DEFAULTS: ClusterWide<Option<String>> = define("purlin.retained.defaults", Text, None, Any,
         "Defaults of removed nodes that keep more, as KEY=VALUE;… They apply until this is unset, or their key is set for the cluster.")
-        .owner(Owner::Cluster).since(Feature::RetainedDefaults),
-    define("purlin.sasl.plain.without.tls.enable", Boolean, Some("false"), Valid::Any, ReadOnly,
-        "Whether SASL_PLAINTEXT listeners may offer PLAIN, which sends passwords unencrypted."),
-    define("purlin.schema.registry.advertised.url", Text, None, Valid::Any, ReadOnly,
-        "URL of this node's schema registry that tools show. By default it follows from the listener."),
-    define("purlin.schema.registry.listener", Text, None, Valid::Any, ReadOnly,
-        "HOST:PORT of the schema registry's REST API, as set by --schema-registry. Without it the port is closed."),
-    define("purlin.scrub.bytes.per.second", Long, Some("16777216"), Valid::AtLeast(0), ReadOnly,
-        "Read rate of the background scrub, which verifies stored records; 0 turns it off."),
-    define("purlin.security.protocol", Text, Some("PLAINTEXT"), Valid::OneOf(SECURITY_PROTOCOLS), ReadOnly,
-        "Security protocol and name of the --kafka listener, if `listeners` is not set."),
-    define("purlin.version", Text, None, Valid::Any, ReadOnly,
+        .owner(Owner::Cluster).since(Feature::RetainedDefaults);
+    SASL_PLAIN_WITHOUT_TLS_ENABLE: ReadOnly<bool> = define("purlin.sasl.plain.without.tls.enable", Boolean, Some("false"), Any,
+        "Whether SASL_PLAINTEXT listeners may offer PLAIN, which sends passwords unencrypted.")
+        .per_listener();
+    SCHEMA_REGISTRY_ADVERTISED_URL: ReadOnly<Option<String>> = define("purlin.schema.registry.advertised.url", Text, None, Any,
+        "URL of this node's schema registry that tools show. By default it follows from the listener.");
+    SCHEMA_REGISTRY_LISTENER: ReadOnly<Option<String>> = define("purlin.schema.registry.listener", Text, None, Any,
+        "HOST:PORT of the schema registry's REST API, as set by --schema-registry. Without it the port is closed.");
+    SCRUB_BYTES_PER_SECOND: ReadOnly<u64> = define("purlin.scrub.bytes.per.second", Long, Some("16777216"), FROM_0,
+        "Read rate of the background scrub, which verifies stored records; 0 turns it off.");
+    SECURITY_PROTOCOL: ReadOnly<String> = define("purlin.security.protocol", Text, Some("PLAINTEXT"), OneOf(SECURITY_PROTOCOLS),
+        "Security protocol and name of the --kafka listener, if `listeners` is not set.");
+    VERSION: ReadOnly<Option<String>> = define("purlin.version", Text, None, Any,
         "The release that this broker runs. Set by the broker.")
-        .owner(Owner::Derived),
-    define("queued.max.requests", Int, Some("500"), FROM_1, ReadOnly,
+        .owner(Owner::Derived);
+    QUEUED_MAX_REQUESTS: ReadOnly<i32> = define("queued.max.requests", Int, Some("500"), FROM_1,
         "Requests that may wait. Accepted, but has no effect.")
-        .unused(),
-    define("remote.log.manager.copy.max.bytes.per.second", Long, Some(NEVER), FROM_1, ClusterWide,
+        .unused();
+    REMOTE_LOG_MANAGER_COPY_MAX_BYTES_PER_SECOND: ClusterWide<u64> = define("remote.log.manager.copy.max.bytes.per.second", Long, Some(NEVER), FROM_1,
         "Bytes a second that each node may upload to the object store.")
-        .reloadable().since(Feature::Tiering),
-    define("remote.log.manager.fetch.max.bytes.per.second", Long, Some(NEVER), FROM_1, ClusterWide,
+        .reloadable().since(Feature::Tiering);
+    REMOTE_LOG_MANAGER_FETCH_MAX_BYTES_PER_SECOND: ClusterWide<u64> = define("remote.log.manager.fetch.max.bytes.per.second", Long, Some(NEVER), FROM_1,
         "Bytes a second that each node may download from the object store.")
-        .reloadable().since(Feature::Tiering),
-    define("remote.log.storage.system.enable", Boolean, None, Valid::Any, ReadOnly,
-        "Not needed: purlin.remote.url turns tiered storage on. A node that has the URL refuses false."),
-    define("replica.fetch.max.bytes", Int, Some("1048576"), FROM_0, ReadOnly,
+        .reloadable().since(Feature::Tiering);
+    REMOTE_LOG_STORAGE_SYSTEM_ENABLE: ReadOnly<Option<bool>> = define("remote.log.storage.system.enable", Boolean, None, Any,
+        "Not needed: purlin.remote.url turns tiered storage on. A node that has the URL refuses false.");
+    REPLICA_FETCH_MAX_BYTES: ReadOnly<i32> = define("replica.fetch.max.bytes", Int, Some("1048576"), FROM_0,
         "Bytes per partition that a follower asks for. Accepted, but has no effect.")
-        .unused(),
-    define("replica.lag.time.max.ms", Long, Some("30000"), Valid::Any, ReadOnly,
-        "Milliseconds without having caught up after which a follower leaves the ISR."),
-    define("sasl.enabled.mechanisms", List, None, Valid::Any, ReadOnly,
-        "SASL mechanisms; if unset, both SCRAMs, PLAIN over TLS, and OAUTHBEARER with a JWKS URL."),
-    define("sasl.oauthbearer.clock.skew.seconds", Int, Some("30"), FROM_0, ReadOnly,
-        "Tolerance for a token's start and expiry."),
-    define("sasl.oauthbearer.expected.audience", List, None, Valid::Any, ReadOnly,
-        "Audiences of which a token must name one; if unset, it must name none."),
-    define("sasl.oauthbearer.expected.issuer", Text, None, Valid::Any, ReadOnly,
-        "The issuer that a token must name."),
-    define("sasl.oauthbearer.jwks.ca.location", Text, None, Valid::Any, ReadOnly,
-        "PEM file with the CAs of the JWKS server; if unset, the system's."),
-    define("sasl.oauthbearer.jwks.endpoint.refresh.ms", Long, Some("3600000"), FROM_1, ReadOnly,
-        "Milliseconds between two fetches of the identity provider's keys."),
-    define("sasl.oauthbearer.jwks.endpoint.url", Text, None, Valid::Any, ReadOnly,
-        "The https: or file: URL of the identity provider's keys."),
-    define("sasl.oauthbearer.sub.claim.name", Text, Some("sub"), Valid::Any, ReadOnly,
-        "The claim of a token that holds the user name."),
-    define("sasl.server.max.receive.size", Int, Some("32768"), Valid::Between(1024, 524_288), ReadOnly,
-        "Bytes of the largest request before authentication."),
-    define("share.coordinator.state.topic.min.isr", Short, Some("2"), FROM_1, ReadOnly,
-        "min.insync.replicas of __share_group_state when it is created; if unset, it follows the replica count."),
-    define("share.coordinator.state.topic.num.partitions", Int, Some("50"), FROM_1, ReadOnly,
-        "Partitions of __share_group_state when it is created; if unset, 10 on a single node."),
-    define("share.coordinator.state.topic.replication.factor", Short, Some("3"), FROM_1, ReadOnly,
-        "Replicas of __share_group_state: one per node, up to this number."),
-    define("share.coordinator.state.topic.segment.bytes", Int, Some("16777216"), FROM_1, ReadOnly,
-        "Segment size of __share_group_state when it is created."),
-    define("socket.receive.buffer.bytes", Int, Some("102400"), Valid::Any, ReadOnly,
+        .unused();
+    REPLICA_LAG_TIME_MAX_MS: ReadOnly<i64> = define("replica.lag.time.max.ms", Long, Some("30000"), Any,
+        "Milliseconds without having caught up after which a follower leaves the ISR.");
+    SASL_ENABLED_MECHANISMS: ReadOnly<Option<Vec<String>>> = define("sasl.enabled.mechanisms", List, None, Any,
+        "SASL mechanisms; if unset, both SCRAMs, PLAIN over TLS, and OAUTHBEARER with a JWKS URL.")
+        .per_listener();
+    SASL_OAUTHBEARER_CLOCK_SKEW_SECONDS: ReadOnly<u64> = define("sasl.oauthbearer.clock.skew.seconds", Int, Some("30"), FROM_0,
+        "Tolerance for a token's start and expiry.")
+        .per_listener();
+    SASL_OAUTHBEARER_EXPECTED_AUDIENCE: ReadOnly<Option<Vec<String>>> = define("sasl.oauthbearer.expected.audience", List, None, Any,
+        "Audiences of which a token must name one; if unset, it must name none.")
+        .per_listener();
+    SASL_OAUTHBEARER_EXPECTED_ISSUER: ReadOnly<Option<String>> = define("sasl.oauthbearer.expected.issuer", Text, None, Any,
+        "The issuer that a token must name.")
+        .per_listener();
+    SASL_OAUTHBEARER_JWKS_CA_LOCATION: ReadOnly<Option<PathBuf>> = define("sasl.oauthbearer.jwks.ca.location", Text, None, Any,
+        "PEM file with the CAs of the JWKS server; if unset, the system's.")
+        .per_listener();
+    SASL_OAUTHBEARER_JWKS_ENDPOINT_REFRESH_MS: ReadOnly<u64> = define("sasl.oauthbearer.jwks.endpoint.refresh.ms", Long, Some("3600000"), FROM_1,
+        "Milliseconds between two fetches of the identity provider's keys.")
+        .per_listener();
+    SASL_OAUTHBEARER_JWKS_ENDPOINT_URL: ReadOnly<Option<String>> = define("sasl.oauthbearer.jwks.endpoint.url", Text, None, Any,
+        "The https: or file: URL of the identity provider's keys.")
+        .per_listener();
+    SASL_OAUTHBEARER_SUB_CLAIM_NAME: ReadOnly<String> = define("sasl.oauthbearer.sub.claim.name", Text, Some("sub"), Any,
+        "The claim of a token that holds the user name.")
+        .per_listener();
+    SASL_SERVER_MAX_RECEIVE_SIZE: ReadOnly<usize> = define("sasl.server.max.receive.size", Int, Some("32768"), Between(1024, 524_288),
+        "Bytes of the largest request before authentication.")
+        .per_listener();
+    SHARE_COORDINATOR_STATE_TOPIC_MIN_ISR: ReadOnly<i32> = define("share.coordinator.state.topic.min.isr", Short, Some("2"), FROM_1,
+        "min.insync.replicas of __share_group_state when it is created; if unset, it follows the replica count.")
+        .unset(Unset::InsyncMin);
+    SHARE_COORDINATOR_STATE_TOPIC_NUM_PARTITIONS: ReadOnly<i32> = define("share.coordinator.state.topic.num.partitions", Int, Some("50"), FROM_1,
+        "Partitions of __share_group_state when it is created; if unset, 10 on a single node.")
+        .unset(Unset::Shards);
+    SHARE_COORDINATOR_STATE_TOPIC_REPLICATION_FACTOR: ReadOnly<usize> = define("share.coordinator.state.topic.replication.factor", Short, Some("3"), FROM_1,
+        "Replicas of __share_group_state: one per node, up to this number.")
+        .unset(Unset::Replicas);
+    // Only closed segments are compacted, so it bounds replay.
+    SHARE_COORDINATOR_STATE_TOPIC_SEGMENT_BYTES: ReadOnly<i32> = define("share.coordinator.state.topic.segment.bytes", Int, Some("16777216"), FROM_1,
+        "Segment size of __share_group_state when it is created.");
+    SOCKET_RECEIVE_BUFFER_BYTES: ReadOnly<i32> = define("socket.receive.buffer.bytes", Int, Some("102400"), Any,
         "Bytes of the receive buffer of a client connection. Accepted, but has no effect.")
-        .unused(),
-    define("socket.request.max.bytes", Int, Some("104857600"), FROM_1, ReadOnly,
-        "Bytes of the largest request."),
-    define("socket.send.buffer.bytes", Int, Some("102400"), Valid::Any, ReadOnly,
+        .unused();
+    SOCKET_REQUEST_MAX_BYTES: ReadOnly<usize> = define("socket.request.max.bytes", Int, Some("104857600"), FROM_1,
+        "Bytes of the largest request.")
+        .warn_below(BATCH_BYTES_MIN, "every batch is refused");
+    SOCKET_SEND_BUFFER_BYTES: ReadOnly<i32> = define("socket.send.buffer.bytes", Int, Some("102400"), Any,
         "Bytes of the send buffer of a client connection. Accepted, but has no effect.")
-        .unused(),
-    define("ssl.client.auth", Text, Some("none"), Valid::OneOf(&["none", "requested", "required"]), ReadOnly,
-        "Whether SSL listeners ask for a client certificate."),
-    define("ssl.key.location", Text, None, Valid::Any, ReadOnly,
-        "PEM file with the private key, if ssl.keystore.location does not hold it."),
-    define("ssl.keystore.location", Text, None, Valid::Any, ReadOnly,
-        "PEM file with the certificate chain of TLS listeners; if unset, the built-in certificate."),
-    define("ssl.principal.mapping.rules", Text, Some("DEFAULT"), Valid::Any, ReadOnly,
-        "Rules that turn a client certificate's subject into a user name."),
-    define("ssl.truststore.location", Text, None, Valid::Any, ReadOnly,
-        "PEM file with the CAs of client certificates."),
-    define("super.users", Text, None, Valid::Any, ReadOnly,
-        "Principals that ACLs do not apply to, separated by semicolons."),
-    define("transaction.abort.timed.out.transaction.cleanup.interval.ms", Int, Some("10000"), FROM_1, ReadOnly,
+        .unused();
+    SSL_CLIENT_AUTH: ReadOnly<String> = define("ssl.client.auth", Text, Some("none"), OneOf(&["none", "requested", "required"]),
+        "Whether SSL listeners ask for a client certificate.")
+        .per_listener();
+    SSL_KEY_LOCATION: ReadOnly<Option<PathBuf>> = define("ssl.key.location", Text, None, Any,
+        "PEM file with the private key, if ssl.keystore.location does not hold it.")
+        .per_listener();
+    SSL_KEYSTORE_LOCATION: ReadOnly<Option<PathBuf>> = define("ssl.keystore.location", Text, None, Any,
+        "PEM file with the certificate chain of TLS listeners; if unset, the built-in certificate.")
+        .per_listener();
+    SSL_PRINCIPAL_MAPPING_RULES: ReadOnly<String> = define("ssl.principal.mapping.rules", Text, Some("DEFAULT"), Any,
+        "Rules that turn a client certificate's subject into a user name.")
+        .per_listener();
+    SSL_TRUSTSTORE_LOCATION: ReadOnly<Option<PathBuf>> = define("ssl.truststore.location", Text, None, Any,
+        "PEM file with the CAs of client certificates.")
+        .per_listener();
+    SUPER_USERS: ReadOnly<Option<String>> = define("super.users", Text, None, Any,
+        "Principals that ACLs do not apply to, separated by semicolons.");
+    TRANSACTION_ABORT_TIMED_OUT_TRANSACTION_CLEANUP_INTERVAL_MS: ReadOnly<i32> = define("transaction.abort.timed.out.transaction.cleanup.interval.ms", Int, Some("10000"), FROM_1,
         "Longest delay, in milliseconds, between a transaction's timeout and its abort.")
-        .unused(),
-    define("transaction.max.timeout.ms", Int, Some("900000"), FROM_1, ReadOnly,
-        "Longest transaction timeout that a producer may ask for, in milliseconds."),
-    define("transaction.partition.verification.enable", Boolean, Some("true"), Valid::OneOf(&["true"]), ReadOnly,
-        "Leaders always verify that a partition was added to the transaction that writes to it."),
-    define("transaction.remove.expired.transaction.cleanup.interval.ms", Int, Some("3600000"), FROM_1, ReadOnly,
+        .unused();
+    TRANSACTION_MAX_TIMEOUT_MS: ReadOnly<i32> = define("transaction.max.timeout.ms", Int, Some("900000"), FROM_1,
+        "Longest transaction timeout that a producer may ask for, in milliseconds.");
+    TRANSACTION_PARTITION_VERIFICATION_ENABLE: ReadOnly<bool> = define("transaction.partition.verification.enable", Boolean, Some("true"), OneOf(&["true"]),
+        "Leaders always verify that a partition was added to the transaction that writes to it.");
+    TRANSACTION_REMOVE_EXPIRED_TRANSACTION_CLEANUP_INTERVAL_MS: ReadOnly<i32> = define("transaction.remove.expired.transaction.cleanup.interval.ms", Int, Some("3600000"), FROM_1,
         "Longest delay, in milliseconds, between a transactional id's expiry and its removal.")
-        .unused(),
-    define("transaction.state.log.min.isr", Int, Some("2"), FROM_1, ReadOnly,
-        "min.insync.replicas of __transaction_state when it is created; if unset, it follows the replica count."),
-    define("transaction.state.log.num.partitions", Int, Some("50"), FROM_1, ReadOnly,
-        "Partitions of __transaction_state when it is created; if unset, 10 on a single node."),
-    define("transaction.state.log.replication.factor", Short, Some("3"), FROM_1, ReadOnly,
-        "Replicas of __transaction_state: one per node, up to this number."),
-    define("transaction.state.log.segment.bytes", Int, Some("104857600"), FROM_1, ReadOnly,
-        "Segment size of __transaction_state when it is created."),
-    define("transaction.two.phase.commit.enable", Boolean, Some("false"), Valid::OneOf(&["false"]), ReadOnly,
+        .unused();
+    TRANSACTION_STATE_LOG_MIN_ISR: ReadOnly<i32> = define("transaction.state.log.min.isr", Int, Some("2"), FROM_1,
+        "min.insync.replicas of __transaction_state when it is created; if unset, it follows the replica count.")
+        .unset(Unset::InsyncMin)
+        .warn_above(&[TRANSACTION_STATE_LOG_REPLICATION_FACTOR.row], "that many replicas are never in sync");
+    TRANSACTION_STATE_LOG_NUM_PARTITIONS: ReadOnly<i32> = define("transaction.state.log.num.partitions", Int, Some("50"), FROM_1,
+        "Partitions of __transaction_state when it is created; if unset, 10 on a single node.")
+        .unset(Unset::Shards);
+    TRANSACTION_STATE_LOG_REPLICATION_FACTOR: ReadOnly<usize> = define("transaction.state.log.replication.factor", Short, Some("3"), FROM_1,
+        "Replicas of __transaction_state: one per node, up to this number.")
+        .unset(Unset::Replicas);
+    TRANSACTION_STATE_LOG_SEGMENT_BYTES: ReadOnly<i32> = define("transaction.state.log.segment.bytes", Int, Some("104857600"), FROM_1,
+        "Segment size of __transaction_state when it is created.")
+        .warn_below(BATCH_BYTES_MIN, "transactions cannot store their state");
+    TRANSACTION_TWO_PHASE_COMMIT_ENABLE: ReadOnly<bool> = define("transaction.two.phase.commit.enable", Boolean, Some("false"), OneOf(&["false"]),
         "Two-phase commit (KIP-939) is not supported.")
-        .unused(),
-    define("transactional.id.expiration.ms", Int, Some("604800000"), FROM_1, ReadOnly,
+        .unused();
+    TRANSACTIONAL_ID_EXPIRATION_MS: ReadOnly<i64> = define("transactional.id.expiration.ms", Int, Some("604800000"), FROM_1,
         "Milliseconds after which an unused transactional id is removed.")
-        .deletes(LARGEST),
-    define("unclean.leader.election.enable", Boolean, Some("false"), Valid::Any, ClusterWide,
+        .deletes(LARGEST);
+    UNCLEAN_LEADER_ELECTION_ENABLE: ClusterWide<bool> = define("unclean.leader.election.enable", Boolean, Some("false"), Any,
         "Default of the topic config of this name.")
-        .owner(Owner::TopicOrCluster),
-    define("write.caching", Boolean, Some("false"), Valid::Any, ClusterWide,
+        .owner(Owner::TopicOrCluster);
+    WRITE_CACHING: ClusterWide<bool> = define("write.caching", Boolean, Some("false"), Any,
         "Default of the topic config of this name.")
-        .owner(Owner::TopicOrCluster),
-];
+        .owner(Owner::TopicOrCluster);
+}

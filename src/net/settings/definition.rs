@@ -55,7 +55,7 @@ impl ConfigDef {
                 return Err(format!("{name} is not a setting: use `{command}`"));
             }
         }
-        if name == super::REBALANCE_PROTOCOLS
+        if name == super::broker::GROUP_COORDINATOR_REBALANCE_PROTOCOLS.name
             && super::value::entries(value).all(|it| it != "classic")
         {
             return Err(format!(

@@ -1,22 +1,23 @@
-//! The table of broker settings and topic configs. Every list of them, every default of a getter and
-//! the reference derive from it.
+//! The tables of broker settings, topic configs and group configs. Each row declares the [`Key`] that
+//! reads it. Every list of them, every default and the reference derive from the rows.
 
-mod broker;
+pub mod broker;
 mod definition;
+pub mod group;
+mod key;
 mod setting;
-mod topic;
+pub mod topic;
 mod value;
 
 pub use definition::{ConfigDef, ConfigKind, Dynamic, Synonym, Valid};
-pub use setting::{Listed, Owner, Safer, Setting};
-pub use topic::{RECORD_BYTES_UNLIMITED, SUBJECT_STRATEGIES};
+pub use key::{ClusterWide, Group, Key, Only, PerBroker, ReadOnly, Scope, Source, Topic, Value};
+pub use setting::{Listed, Owner, Safer, Setting, Unset};
 pub use value::{canonical, entries};
 
-use crate::limits;
 use std::collections::BTreeMap;
 
-/// The broker config that lists the group protocols which are served.
-pub const REBALANCE_PROTOCOLS: &str = "group.coordinator.rebalance.protocols";
+/// Sorted by name.
+pub static GROUP: &[Setting] = group::ROWS;
 
 /// Sorted by name.
 pub static BROKER: &[Setting] = broker::ROWS;
@@ -51,7 +52,7 @@ const fn listed<const COUNT: usize>(rows: &[Setting]) -> [ConfigDef; COUNT] {
     found
 }
 
-fn find(rows: &'static [Setting], name: &str) -> Option<&'static Setting> {
+pub fn find(rows: &'static [Setting], name: &str) -> Option<&'static Setting> {
     rows.binary_search_by(|row| row.name().cmp(name)).ok().map(|at| &rows[at])
 }
 
@@ -71,20 +72,16 @@ pub fn owner(name: &str) -> Owner {
 /// Lets configs from several layers stand together on one topic. The cleaner obeys a minimum lag that
 /// exceeds the maximum, but a topic cannot be given both.
 pub fn reconcile(configs: &mut BTreeMap<String, String>) {
-    const MAXIMUM: &str = "max.compaction.lag.ms";
-    let number = |name| configs.get(name)?.trim().parse::<i64>().ok();
-    if let Some((least, most)) = number("min.compaction.lag.ms").zip(number(MAXIMUM)) {
-        configs.insert(MAXIMUM.to_owned(), most.max(least).to_string());
+    let (own, maximum) = (Only(Some(configs)), topic::MAX_COMPACTION_LAG_MS);
+    if let Some((least, most)) = topic::MIN_COMPACTION_LAG_MS.given(&own).zip(maximum.given(&own)) {
+        configs.insert(maximum.to_string(), most.max(least).to_string());
     }
 }
 
 /// The default of a broker config, apart from the cluster's size. Some are lower than Kafka's in the table.
 pub fn fixed_default(definition: &ConfigDef) -> Option<String> {
-    match definition.name {
-        "max.connections" => Some(limits::CLIENT_CONNECTIONS_MAX_DEFAULT.to_string()),
-        "max.connections.per.ip" => {
-            Some(limits::CLIENT_CONNECTIONS_PER_ADDRESS_MAX_DEFAULT.to_string())
-        }
+    match broker(definition.name).map(|it| it.unset) {
+        Some(Unset::Lower(value)) => Some(value.to_string()),
         _ => definition.default.map(str::to_owned),
     }
 }
@@ -94,8 +91,14 @@ mod tests {
     use super::*;
 
     #[test]
+    fn the_longest_credentials_fit_a_login_frame() {
+        let credential = purlin_security::limits::login::CREDENTIAL_BYTES_MAX;
+        assert!(3 * credential < broker::SASL_SERVER_MAX_RECEIVE_SIZE.default());
+    }
+
+    #[test]
     fn rows_are_sorted_and_their_defaults_are_valid() {
-        for rows in [BROKER, TOPIC] {
+        for rows in [BROKER, TOPIC, GROUP, group::CLIENT_METRICS] {
             assert_eq!(
                 rows.windows(2).find(|it| it[0].name() >= it[1].name()).map(|it| it[1].name()),
                 None

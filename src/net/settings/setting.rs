@@ -1,9 +1,17 @@
 //! One row of the table: a definition, and what follows from it elsewhere.
 
-use super::definition::ConfigDef;
+use super::{ConfigDef, ConfigKind, Dynamic, Key, ReadOnly, Synonym, Valid};
 use crate::types::version::Feature;
+use std::borrow::Cow;
 
-/// A broker setting or topic config. [`ConfigDef`] is released, and cannot gain fields.
+pub(super) type Str = &'static str;
+
+/// Largest value of a 64-bit config: Kafka's "never".
+pub(super) const NEVER: &str = "9223372036854775807";
+pub(super) const FROM_0: Valid = Valid::AtLeast(0);
+pub(super) const FROM_1: Valid = Valid::AtLeast(1);
+
+/// A broker setting, or a config of a topic or group. [`ConfigDef`] is released, and cannot gain fields.
 #[derive(Debug, Clone, Copy)]
 pub struct Setting {
     pub definition: ConfigDef,
@@ -17,8 +25,35 @@ pub struct Setting {
     pub is_unused: bool,
     /// A topic config for replication, durability or tiering, which each cluster decides.
     pub is_local: bool,
+    /// Whether `listener.name.<name>.<key>` overrides it.
+    pub is_per_listener: bool,
+    pub unset: Unset,
+    /// The settings that give a group config's minimum and maximum.
+    pub bounds: Option<[Key<i32, ReadOnly>; 2]>,
+    /// Settings that it must not exceed, and what happens if it does.
+    pub ceilings: (&'static [&'static Self], Str),
+    /// Values below this are accepted, as by Kafka; the text says what they do.
+    pub floor: Option<(i64, Str)>,
     is_reloadable: bool,
     is_pinned: bool,
+    /// The synonyms of a config that inherits from it.
+    as_synonyms: [Synonym; 1],
+}
+
+/// What applies where nobody has set a value.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Unset {
+    Default,
+    /// This, while the definition shows Kafka's default.
+    Lower(usize),
+    /// The minimum of in-sync replicas that fits their number.
+    InsyncMin,
+    /// One per broker, up to 3.
+    Replicas,
+    /// The partitions of an internal topic, which are fewer on a single node.
+    Shards,
+    /// 0 on a single node.
+    ZeroAlone,
 }
 
 /// Where DescribeConfigs and the manual show it.
@@ -58,23 +93,70 @@ pub enum Safer {
     Majority { tie: &'static str },
 }
 
+pub(super) const fn define(
+    name: Str,
+    kind: ConfigKind,
+    default: Option<Str>,
+    valid: Valid,
+    doc: Str,
+) -> Setting {
+    let dynamic = Dynamic::ClusterWide;
+    Setting {
+        definition: ConfigDef { name, kind, default, valid, synonyms: &[], dynamic, doc },
+        listed: Listed::Always,
+        owner: Owner::Node,
+        since: None,
+        safer: None,
+        is_unused: false,
+        is_local: false,
+        is_per_listener: false,
+        unset: Unset::Default,
+        bounds: None,
+        ceilings: (&[], ""),
+        floor: None,
+        is_reloadable: false,
+        is_pinned: false,
+        as_synonyms: [Synonym { name, scale: 1 }],
+    }
+}
+
+/// A topic or group config that has the type and the valid values of a broker setting, and defaults to it.
+pub(super) const fn inherit(name: Str, broker: &'static Setting, doc: Str) -> Setting {
+    let ConfigDef { kind, default, valid, .. } = broker.definition;
+    define(name, kind, default, valid, doc).synonyms(&broker.as_synonyms).unset(broker.unset)
+}
+
 impl Setting {
-    pub(super) const fn new(definition: ConfigDef) -> Self {
-        Self {
-            definition,
-            listed: Listed::Always,
-            owner: Owner::Node,
-            since: None,
-            safer: None,
-            is_unused: false,
-            is_local: false,
-            is_reloadable: false,
-            is_pinned: false,
-        }
+    pub(super) const fn dynamic(self, dynamic: Dynamic) -> Self {
+        Self { definition: ConfigDef { dynamic, ..self.definition }, ..self }
     }
 
-    pub(super) const fn without_default(self) -> Self {
-        Self { definition: ConfigDef { default: None, ..self.definition }, ..self }
+    pub(super) const fn valid(self, valid: Valid) -> Self {
+        Self { definition: ConfigDef { valid, ..self.definition }, ..self }
+    }
+
+    pub(super) const fn synonyms(self, synonyms: &'static [Synonym]) -> Self {
+        Self { definition: ConfigDef { synonyms, ..self.definition }, ..self }
+    }
+
+    pub(super) const fn unset(self, unset: Unset) -> Self {
+        Self { unset, ..self }
+    }
+
+    pub(super) const fn per_listener(self) -> Self {
+        Self { is_per_listener: true, ..self }
+    }
+
+    pub(super) const fn bounded(self, min: Key<i32, ReadOnly>, max: Key<i32, ReadOnly>) -> Self {
+        Self { bounds: Some([min, max]), ..self }
+    }
+
+    pub(super) const fn warn_above(self, others: &'static [&'static Self], effect: Str) -> Self {
+        Self { ceilings: (others, effect), ..self }
+    }
+
+    pub(super) const fn warn_below(self, least: i64, effect: Str) -> Self {
+        Self { floor: Some((least, effect)), ..self }
     }
 
     pub(super) const fn listed(self, listed: Listed) -> Self {
@@ -114,6 +196,14 @@ impl Setting {
 
     pub fn name(&self) -> &'static str {
         self.definition.name
+    }
+
+    /// The default, apart from the cluster's size.
+    pub fn fixed_default(&self) -> Option<Cow<'static, str>> {
+        match self.unset {
+            Unset::Lower(value) => Some(value.to_string().into()),
+            _ => self.definition.default.map(Cow::from),
+        }
     }
 
     /// The topic config that a broker setting is the default of.

@@ -1,44 +1,23 @@
 //! Kafka's topic configs (4.x), and ours.
 
-use super::definition::{ConfigDef, ConfigKind, Dynamic, Synonym, Valid};
-use super::setting::{Listed, Setting};
+use super::ConfigKind::{Boolean, Int, List, Long, String as Text};
+use super::Valid::{Any, AtLeast, OneOf, ThrottledReplicas};
+use super::setting::{FROM_0, FROM_1, Listed, NEVER, define, inherit};
+use super::{Synonym, broker};
+use crate::types::restore::{LINEAGE_CONFIG, RESTORE_CONFIG};
 use crate::types::version::Feature;
 
-/// A broker config in the same unit.
-const fn same(name: &'static str) -> Synonym {
+const fn ms(name: &'static str) -> Synonym {
     Synonym { name, scale: 1 }
 }
 
-const MS_PER_MINUTE: i64 = 60_000;
-const MS_PER_HOUR: i64 = 60 * MS_PER_MINUTE;
-
-const fn define(
-    name: &'static str,
-    kind: ConfigKind,
-    default: &'static str,
-    valid: Valid,
-    synonyms: &'static [Synonym],
-    doc: &'static str,
-) -> Setting {
-    // Topic configs always change while brokers run.
-    let dynamic = Dynamic::ClusterWide;
-    Setting::new(ConfigDef { name, kind, default: Some(default), valid, synonyms, dynamic, doc })
+const fn minutes(name: &'static str) -> Synonym {
+    Synonym { name, scale: 60_000 }
 }
 
-use ConfigKind::{Boolean, Double, Int, List, Long, String as Text};
-
-/// Largest value of a 64-bit config: Kafka's "never".
-const NEVER: &str = "9223372036854775807";
-
-/// The codecs that `compression.type` takes.
-pub(super) const COMPRESSION_TYPES: &[&str] =
-    &["uncompressed", "zstd", "lz4", "snappy", "gzip", "producer"];
-
-/// The policies that `cleanup.policy` takes.
-pub(super) const CLEANUP_POLICIES: &[&str] = &["compact", "delete"];
-
-/// The default and maximum of `max.decompressed.message.bytes`: the largest Java array.
-pub const RECORD_BYTES_UNLIMITED: i64 = 2_147_483_639;
+const fn hours(name: &'static str) -> Synonym {
+    Synonym { name, scale: 3_600_000 }
+}
 
 /// Three spellings of each subject strategy: by topic, by record, and by both.
 pub const SUBJECT_STRATEGIES: &[&str] = &[
@@ -53,428 +32,149 @@ pub const SUBJECT_STRATEGIES: &[&str] = &[
     "io.confluent.kafka.serializers.subject.TopicRecordNameStrategy",
 ];
 
-/// Sorted by name.
-pub(super) const ROWS: &[Setting] = &[
-    define(
-        "cleanup.policy",
-        List,
-        "delete",
-        Valid::ListOf(CLEANUP_POLICIES),
-        &[same("log.cleanup.policy")],
+super::key::table! {
+    CLEANUP_POLICY: Topic<Vec<String>> = inherit("cleanup.policy", broker::LOG_CLEANUP_POLICY.row,
         "What happens to old segments: 'delete' drops them by age and size, 'compact' keeps the \
-         last record of every key; both may be given.",
-    ),
-    define(
-        "compression.gzip.level",
-        Int,
-        "-1",
-        Valid::DefaultOrBetween(-1, 1, 9),
-        &[same("compression.gzip.level")],
-        "The level used when the leader recompresses a batch with gzip.",
-    ),
-    define(
-        "compression.lz4.level",
-        Int,
-        "9",
-        Valid::Between(1, 17),
-        &[same("compression.lz4.level")],
-        "Accepted, without effect: lz4 always uses its fast mode.",
-    ),
-    define(
-        "compression.type",
-        Text,
-        "producer",
-        Valid::OneOf(COMPRESSION_TYPES),
-        &[same("compression.type")],
+         last record of every key; both may be given.");
+    COMPRESSION_GZIP_LEVEL: Topic<i32> = inherit("compression.gzip.level", broker::COMPRESSION_GZIP_LEVEL.row,
+        "The level used when the leader recompresses a batch with gzip.");
+    COMPRESSION_LZ4_LEVEL: Topic<i32> = inherit("compression.lz4.level", broker::COMPRESSION_LZ4_LEVEL.row,
+        "Accepted, without effect: lz4 always uses its fast mode.");
+    COMPRESSION_TYPE: Topic<String> = inherit("compression.type", broker::COMPRESSION_TYPE.row,
         "The codec of stored batches. The leader recompresses batches that arrive in another; \
-         'producer' stores them as sent.",
-    )
-        .pinned(),
-    define(
-        "compression.zstd.level",
-        Int,
-        "3",
-        Valid::Between(-131_072, 22),
-        &[same("compression.zstd.level")],
-        "The level used when the leader recompresses a batch with zstd.",
-    ),
-    define(
-        "confluent.key.schema.validation",
-        Boolean,
-        "false",
-        Valid::Any,
-        &[],
-        "Reject records whose key does not name a schema that is registered under its subject.",
-    )
-        .listed(Listed::WhereSet).since(Feature::Schemas),
-    define(
-        "confluent.key.subject.name.strategy",
-        Text,
-        "TopicNameStrategy",
-        Valid::OneOf(SUBJECT_STRATEGIES),
-        &[],
-        "How the subject of a key's schema is named.",
-    )
-        .listed(Listed::WhereSet).since(Feature::Schemas),
-    define(
-        "confluent.value.schema.validation",
-        Boolean,
-        "false",
-        Valid::Any,
-        &[],
-        "Reject records whose value does not name a schema that is registered under its subject.",
-    )
-        .listed(Listed::WhereSet).since(Feature::Schemas),
-    define(
-        "confluent.value.subject.name.strategy",
-        Text,
-        "TopicNameStrategy",
-        Valid::OneOf(SUBJECT_STRATEGIES),
-        &[],
-        "How the subject of a value's schema is named.",
-    )
-        .listed(Listed::WhereSet).since(Feature::Schemas),
-    define(
-        "delete.retention.ms",
-        Long,
-        "86400000",
-        Valid::AtLeast(0),
-        &[same("log.cleaner.delete.retention.ms")],
+         'producer' stores them as sent.")
+        .pinned();
+    COMPRESSION_ZSTD_LEVEL: Topic<i32> = inherit("compression.zstd.level", broker::COMPRESSION_ZSTD_LEVEL.row,
+        "The level used when the leader recompresses a batch with zstd.");
+    CONFLUENT_KEY_SCHEMA_VALIDATION: Topic<bool> = define("confluent.key.schema.validation", Boolean, Some("false"), Any,
+        "Reject records whose key does not name a schema that is registered under its subject.")
+        .listed(Listed::WhereSet).since(Feature::Schemas);
+    CONFLUENT_KEY_SUBJECT_NAME_STRATEGY: Topic<String> = define("confluent.key.subject.name.strategy", Text, Some("TopicNameStrategy"), OneOf(SUBJECT_STRATEGIES),
+        "How the subject of a key's schema is named.")
+        .listed(Listed::WhereSet).since(Feature::Schemas);
+    CONFLUENT_VALUE_SCHEMA_VALIDATION: Topic<bool> = define("confluent.value.schema.validation", Boolean, Some("false"), Any,
+        "Reject records whose value does not name a schema that is registered under its subject.")
+        .listed(Listed::WhereSet).since(Feature::Schemas);
+    CONFLUENT_VALUE_SUBJECT_NAME_STRATEGY: Topic<String> = define("confluent.value.subject.name.strategy", Text, Some("TopicNameStrategy"), OneOf(SUBJECT_STRATEGIES),
+        "How the subject of a value's schema is named.")
+        .listed(Listed::WhereSet).since(Feature::Schemas);
+    DELETE_RETENTION_MS: Topic<i64> = inherit("delete.retention.ms", broker::LOG_CLEANER_DELETE_RETENTION_MS.row,
         "How long a compacted topic keeps tombstones, in milliseconds, so that readers get to see \
-         them.",
-    ),
-    define(
-        "errors.deadletterqueue.group.enable",
-        Boolean,
-        "false",
-        Valid::Any,
-        &[],
-        "Whether share groups may write dead letters to this topic.",
-    )
-        .since(Feature::KafkaConfigs),
-    define(
-        "file.delete.delay.ms",
-        Long,
-        "60000",
-        Valid::AtLeast(0),
-        &[same("log.segment.delete.delay.ms")],
-        "Accepted, but has no effect: readers finish with files that are removed at once.",
-    ),
-    define(
-        "flush.messages",
-        Long,
-        NEVER,
-        Valid::AtLeast(1),
-        &[same("log.flush.interval.messages")],
+         them.");
+    DEAD_LETTER_TOPIC_FLAG: Topic<bool> = define("errors.deadletterqueue.group.enable", Boolean, Some("false"), Any,
+        "Whether share groups may write dead letters to this topic.")
+        .since(Feature::KafkaConfigs);
+    FILE_DELETE_DELAY_MS: Topic<i64> = inherit("file.delete.delay.ms", broker::LOG_SEGMENT_DELETE_DELAY_MS.row,
+        "Accepted, but has no effect: readers finish with files that are removed at once.");
+    FLUSH_MESSAGES: Topic<i64> = inherit("flush.messages", broker::LOG_FLUSH_INTERVAL_MESSAGES.row,
         "Accepted, but has no effect. What is acknowledged with acks=all is synced first, unless \
-         write.caching is on.",
-    )
-        .local(),
-    define(
-        "flush.ms",
-        Long,
-        NEVER,
-        Valid::AtLeast(0),
-        &[same("log.flush.interval.ms"), same("log.flush.scheduler.interval.ms")],
+         write.caching is on.")
+        .local();
+    FLUSH_MS: Topic<i64> = define("flush.ms", Long, Some(NEVER), FROM_0,
         "Accepted, but has no effect. What is acknowledged with acks=all is synced first, unless \
-         write.caching is on.",
-    )
-        .local(),
-    define(
-        "follower.replication.throttled.replicas",
-        List,
-        "",
-        Valid::ThrottledReplicas,
-        &[],
-        "Accepted, but has no effect: all replicas that are far behind are throttled.",
-    )
-        .local(),
-    define(
-        "index.interval.bytes",
-        Int,
-        "4096",
-        Valid::AtLeast(0),
-        &[same("log.index.interval.bytes")],
-        "Bytes of records between two entries of a segment's offset index.",
-    ),
-    define("internal.segment.bytes", Int, "", Valid::AtLeast(14), &[], "Overrides segment.bytes.")
-        .without_default().listed(Listed::Internal).since(Feature::KafkaConfigs),
-    define(
-        "leader.replication.throttled.replicas",
-        List,
-        "",
-        Valid::ThrottledReplicas,
-        &[],
-        "Accepted, but has no effect: followers throttle themselves.",
-    )
-        .local(),
-    define(
-        "local.retention.bytes",
-        Long,
-        "-2",
-        Valid::AtLeast(-2),
-        &[same("log.local.retention.bytes")],
-        "Bytes that a tiered partition keeps on local disks; -2 follows retention.bytes.",
-    )
-        .local(),
-    define(
-        "local.retention.ms",
-        Long,
-        "-2",
-        Valid::AtLeast(-2),
-        &[same("log.local.retention.ms")],
-        "Milliseconds that a tiered partition keeps records on local disks; -2 follows retention.ms.",
-    )
-        .local(),
-    define(
-        "max.compaction.lag.ms",
-        Long,
-        NEVER,
-        Valid::AtLeast(1),
-        &[same("log.cleaner.max.compaction.lag.ms")],
-        "The longest that a record may stay uncompacted, in milliseconds.",
-    ),
-    define(
-        "max.decompressed.message.bytes",
-        Int,
-        "2147483639",
-        Valid::Between(1, RECORD_BYTES_UNLIMITED),
-        &[same("max.decompressed.message.bytes")],
+         write.caching is on.")
+        .synonyms(&[ms(broker::LOG_FLUSH_INTERVAL_MS.name), ms(broker::LOG_FLUSH_SCHEDULER_INTERVAL_MS.name)]).local();
+    FOLLOWER_REPLICATION_THROTTLED_REPLICAS: Topic<Vec<String>> = define("follower.replication.throttled.replicas", List, Some(""), ThrottledReplicas,
+        "Accepted, but has no effect: all replicas that are far behind are throttled.")
+        .local();
+    INDEX_INTERVAL_BYTES: Topic<i32> = inherit("index.interval.bytes", broker::LOG_INDEX_INTERVAL_BYTES.row,
+        "Bytes of records between two entries of a segment's offset index.");
+    INTERNAL_SEGMENT_BYTES: Topic<Option<i32>> = define("internal.segment.bytes", Int, None, AtLeast(14),
+        "Overrides segment.bytes.")
+        .listed(Listed::Internal).since(Feature::KafkaConfigs);
+    LEADER_REPLICATION_THROTTLED_REPLICAS: Topic<Vec<String>> = define("leader.replication.throttled.replicas", List, Some(""), ThrottledReplicas,
+        "Accepted, but has no effect: followers throttle themselves.")
+        .local();
+    LOCAL_RETENTION_BYTES: Topic<i64> = inherit("local.retention.bytes", broker::LOG_LOCAL_RETENTION_BYTES.row,
+        "Bytes that a tiered partition keeps on local disks; -2 follows retention.bytes.")
+        .local();
+    LOCAL_RETENTION_MS: Topic<i64> = inherit("local.retention.ms", broker::LOG_LOCAL_RETENTION_MS.row,
+        "Milliseconds that a tiered partition keeps records on local disks; -2 follows retention.ms.")
+        .local();
+    MAX_COMPACTION_LAG_MS: Topic<i64> = inherit("max.compaction.lag.ms", broker::LOG_CLEANER_MAX_COMPACTION_LAG_MS.row,
+        "The longest that a record may stay uncompacted, in milliseconds.");
+    MAX_DECOMPRESSED_MESSAGE_BYTES: Topic<i32> = inherit("max.decompressed.message.bytes", broker::MAX_DECOMPRESSED_MESSAGE_BYTES.row,
         "The largest record that a compressed batch may hold, in decompressed bytes. Checked on \
-         produce.",
-    )
-        .since(Feature::KafkaConfigs),
-    define(
-        "max.message.bytes",
-        Int,
-        "1048588",
-        Valid::AtLeast(0),
-        &[same("message.max.bytes")],
-        "Bytes of the largest record batch, as stored.",
-    )
-        .pinned(),
-    define(
-        "message.timestamp.after.max.ms",
-        Long,
-        "3600000",
-        Valid::AtLeast(0),
-        &[same("log.message.timestamp.after.max.ms")],
+         produce.")
+        .since(Feature::KafkaConfigs);
+    MAX_MESSAGE_BYTES: Topic<i32> = inherit("max.message.bytes", broker::MESSAGE_MAX_BYTES.row,
+        "Bytes of the largest record batch, as stored.")
+        .pinned();
+    MESSAGE_TIMESTAMP_AFTER_MAX_MS: Topic<i64> = inherit("message.timestamp.after.max.ms", broker::LOG_MESSAGE_TIMESTAMP_AFTER_MAX_MS.row,
         "How far a record's own timestamp may lie after the broker's clock, in milliseconds. \
-         Records that lie further off are refused.",
-    )
-        .pinned(),
-    define(
-        "message.timestamp.before.max.ms",
-        Long,
-        NEVER,
-        Valid::AtLeast(0),
-        &[same("log.message.timestamp.before.max.ms")],
+         Records that lie further off are refused.")
+        .pinned();
+    MESSAGE_TIMESTAMP_BEFORE_MAX_MS: Topic<i64> = inherit("message.timestamp.before.max.ms", broker::LOG_MESSAGE_TIMESTAMP_BEFORE_MAX_MS.row,
         "How far a record's own timestamp may lie before the broker's clock, in milliseconds. \
-         Records that lie further off are refused.",
-    )
-        .pinned(),
-    define(
-        "message.timestamp.type",
-        Text,
-        "CreateTime",
-        Valid::OneOf(&["CreateTime", "LogAppendTime"]),
-        &[same("log.message.timestamp.type")],
+         Records that lie further off are refused.")
+        .pinned();
+    MESSAGE_TIMESTAMP_TYPE: Topic<String> = inherit("message.timestamp.type", broker::LOG_MESSAGE_TIMESTAMP_TYPE.row,
         "Whose clock a record's timestamp comes from: the producer's, or the broker's at the \
-         append.",
-    ),
-    define(
-        "min.cleanable.dirty.ratio",
-        Double,
-        "0.5",
-        Valid::BetweenFractions(0.0, 1.0),
-        &[same("log.cleaner.min.cleanable.ratio")],
-        "How much of a compacted log has to be uncompacted before the next pass, as a fraction.",
-    ),
-    define(
-        "min.compaction.lag.ms",
-        Long,
-        "0",
-        Valid::AtLeast(0),
-        &[same("log.cleaner.min.compaction.lag.ms")],
-        "The shortest that a record stays uncompacted, in milliseconds.",
-    ),
-    define(
-        "min.insync.replicas",
-        Int,
-        "1",
-        Valid::AtLeast(1),
-        &[same("min.insync.replicas")],
+         append.");
+    MIN_CLEANABLE_DIRTY_RATIO: Topic<f64> = inherit("min.cleanable.dirty.ratio", broker::LOG_CLEANER_MIN_CLEANABLE_RATIO.row,
+        "How much of a compacted log has to be uncompacted before the next pass, as a fraction.");
+    MIN_COMPACTION_LAG_MS: Topic<i64> = inherit("min.compaction.lag.ms", broker::LOG_CLEANER_MIN_COMPACTION_LAG_MS.row,
+        "The shortest that a record stays uncompacted, in milliseconds.");
+    MIN_INSYNC_REPLICAS: Topic<i32> = inherit("min.insync.replicas", broker::MIN_INSYNC_REPLICAS.row,
         "How many replicas have to be in sync for acks=all writes to be taken, and for the high \
-         watermark to move. Where it is not set: 2 for partitions with 3 or more replicas, else 1.",
-    )
-        .local(),
-    define(
-        "preallocate",
-        Boolean,
-        "false",
-        Valid::Any,
-        &[same("log.preallocate")],
-        "Accepted, but has no effect.",
-    ),
-    define(
-        "purlin.remote.delete.attached",
-        Boolean,
-        "false",
-        Valid::Any,
-        &[],
-        "Whether retention also deletes the objects that a restore attached from another cluster.",
-    )
-        .listed(Listed::WhereSet).local().since(Feature::Tiering),
-    define(
-        crate::types::point::SNAPSHOT_CONFIG,
-        Boolean,
-        "false",
-        Valid::Any,
-        &[],
-        "Whether restore points include the topic although it is not tiered, as a compacted one cannot be.",
-    )
-        .listed(Listed::WhereSet).local().since(Feature::BucketClaims),
-    define("purlin.restore", Text, "", Valid::Any, &[], "Marks a topic that a restore is filling.")
-        .listed(Listed::Internal).local().since(Feature::Restore),
-    define(
-        "purlin.restored.from",
-        Text,
-        "",
-        Valid::Any,
-        &[],
-        "The topics that this one was restored from.",
-    )
-        .listed(Listed::Internal).local().since(Feature::SharedHistory),
-    define(
-        "purlin.schema.validation.mode",
-        Text,
-        "id",
-        Valid::OneOf(&["id", "full"]),
-        &[],
-        "What schema validation checks: the schema id, or also the payload.",
-    )
-        .listed(Listed::WhereSet).since(Feature::Schemas),
-    define(
-        "remote.copy.lag.bytes",
-        Long,
-        "-1",
-        Valid::AtLeast(-1),
-        &[same("log.remote.copy.lag.bytes")],
+         watermark to move. Where it is not set: 2 for partitions with 3 or more replicas, else 1.")
+        .local();
+    PREALLOCATE: Topic<bool> = inherit("preallocate", broker::LOG_PREALLOCATE.row,
+        "Accepted, but has no effect.");
+    REMOTE_DELETE_ATTACHED: Topic<bool> = define("purlin.remote.delete.attached", Boolean, Some("false"), Any,
+        "Whether retention also deletes the objects that a restore attached from another cluster.")
+        .listed(Listed::WhereSet).local().since(Feature::Tiering);
+    REMOTE_SNAPSHOT_ENABLE: Topic<bool> = define("purlin.remote.snapshot.enable", Boolean, Some("false"), Any,
+        "Whether restore points include the topic although it is not tiered, as a compacted one cannot be.")
+        .listed(Listed::WhereSet).local().since(Feature::BucketClaims);
+    RESTORE: Topic<String> = define(RESTORE_CONFIG, Text, Some(""), Any,
+        "Marks a topic that a restore is filling.")
+        .listed(Listed::Internal).local().since(Feature::Restore);
+    RESTORED_FROM: Topic<String> = define(LINEAGE_CONFIG, Text, Some(""), Any,
+        "The topics that this one was restored from.")
+        .listed(Listed::Internal).local().since(Feature::SharedHistory);
+    SCHEMA_VALIDATION_MODE: Topic<String> = define("purlin.schema.validation.mode", Text, Some("id"), OneOf(&["id", "full"]),
+        "What schema validation checks: the schema id, or also the payload.")
+        .listed(Listed::WhereSet).since(Feature::Schemas);
+    REMOTE_COPY_LAG_BYTES: Topic<i64> = inherit("remote.copy.lag.bytes", broker::LOG_REMOTE_COPY_LAG_BYTES.row,
         "Newer bytes after which a segment is uploaded, unless remote.copy.lag.ms is reached \
-         first; 0 for no delay, -1 follows local.retention.bytes.",
-    )
-        .local().since(Feature::KafkaConfigs),
-    define(
-        "remote.copy.lag.ms",
-        Long,
-        "0",
-        Valid::AtLeast(-1),
-        &[same("log.remote.copy.lag.ms")],
+         first; 0 for no delay, -1 follows local.retention.bytes.")
+        .local().since(Feature::KafkaConfigs);
+    REMOTE_COPY_LAG_MS: Topic<i64> = inherit("remote.copy.lag.ms", broker::LOG_REMOTE_COPY_LAG_MS.row,
         "Age at which a segment is uploaded, unless remote.copy.lag.bytes is reached first; 0 for \
-         no delay, -1 follows local.retention.ms.",
-    )
-        .local().since(Feature::KafkaConfigs),
-    define(
-        "remote.log.copy.disable",
-        Boolean,
-        "false",
-        Valid::Any,
-        &[],
-        "Stops the uploads of a tiered topic. Its remote records stay readable.",
-    )
-        .local(),
-    define(
-        "remote.log.delete.on.disable",
-        Boolean,
-        "false",
-        Valid::Any,
-        &[],
-        "Allows turning off remote.storage.enable, which deletes the remote records.",
-    )
-        .local(),
-    define(
-        "remote.storage.enable",
-        Boolean,
-        "false",
-        Valid::Any,
-        &[],
-        "Whether the topic is tiered: its records are uploaded to purlin.remote.url.",
-    )
-        .local(),
-    define(
-        "retention.bytes",
-        Long,
-        "-1",
-        Valid::Any,
-        &[same("log.retention.bytes")],
-        "Bytes that a partition keeps before its oldest segments are deleted; -1 for no bound.",
-    ),
-    define(
-        "retention.ms",
-        Long,
-        "604800000",
-        Valid::AtLeast(-1),
-        &[
-            same("log.retention.ms"),
-            Synonym { name: "log.retention.minutes", scale: MS_PER_MINUTE },
-            Synonym { name: "log.retention.hours", scale: MS_PER_HOUR },
-        ],
+         no delay, -1 follows local.retention.ms.")
+        .local().since(Feature::KafkaConfigs);
+    REMOTE_LOG_COPY_DISABLE: Topic<bool> = define("remote.log.copy.disable", Boolean, Some("false"), Any,
+        "Stops the uploads of a tiered topic. Its remote records stay readable.")
+        .local();
+    REMOTE_LOG_DELETE_ON_DISABLE: Topic<bool> = define("remote.log.delete.on.disable", Boolean, Some("false"), Any,
+        "Allows turning off remote.storage.enable, which deletes the remote records.")
+        .local();
+    REMOTE_STORAGE_ENABLE: Topic<bool> = define("remote.storage.enable", Boolean, Some("false"), Any,
+        "Whether the topic is tiered: its records are uploaded to purlin.remote.url.")
+        .local();
+    RETENTION_BYTES: Topic<i64> = inherit("retention.bytes", broker::LOG_RETENTION_BYTES.row,
+        "Bytes that a partition keeps before its oldest segments are deleted; -1 for no bound.");
+    RETENTION_MS: Topic<i64> = define("retention.ms", Long, Some("604800000"), AtLeast(-1),
         "Milliseconds that a partition keeps records before their segments are deleted; -1 for no \
-         bound.",
-    ),
-    define(
-        "segment.bytes",
-        Int,
-        "1073741824",
-        Valid::AtLeast(14),
-        &[same("log.segment.bytes")],
-        "Bytes of a segment file before the next one is begun. Also the largest batch that fits.",
-    ),
-    define(
-        "segment.index.bytes",
-        Int,
-        "10485760",
-        Valid::AtLeast(4),
-        &[same("log.index.size.max.bytes")],
-        "Bytes of a segment's offset index before the next segment is begun.",
-    ),
-    define(
-        "segment.jitter.ms",
-        Long,
-        "0",
-        Valid::AtLeast(0),
-        &[
-            same("log.roll.jitter.ms"),
-            Synonym { name: "log.roll.jitter.hours", scale: MS_PER_HOUR },
-        ],
-        "Accepted, but has no effect.",
-    ),
-    define(
-        "segment.ms",
-        Long,
-        "604800000",
-        Valid::AtLeast(1),
-        &[same("log.roll.ms"), Synonym { name: "log.roll.hours", scale: MS_PER_HOUR }],
+         bound.")
+        .synonyms(&[ms(broker::LOG_RETENTION_MS.name), minutes(broker::LOG_RETENTION_MINUTES.name), hours(broker::LOG_RETENTION_HOURS.name)]);
+    SEGMENT_BYTES: Topic<i32> = inherit("segment.bytes", broker::LOG_SEGMENT_BYTES.row,
+        "Bytes of a segment file before the next one is begun. Also the largest batch that fits.");
+    SEGMENT_INDEX_BYTES: Topic<i32> = inherit("segment.index.bytes", broker::LOG_INDEX_SIZE_MAX_BYTES.row,
+        "Bytes of a segment's offset index before the next segment is begun.");
+    SEGMENT_JITTER_MS: Topic<i64> = define("segment.jitter.ms", Long, Some("0"), FROM_0,
+        "Accepted, but has no effect.")
+        .synonyms(&[ms(broker::LOG_ROLL_JITTER_MS.name), hours(broker::LOG_ROLL_JITTER_HOURS.name)]);
+    SEGMENT_MS: Topic<i64> = define("segment.ms", Long, Some("604800000"), FROM_1,
         "Milliseconds before a segment that has records is closed, full or not, so that retention \
-         and compaction can work on it.",
-    ),
-    define(
-        "unclean.leader.election.enable",
-        Boolean,
-        "false",
-        Valid::Any,
-        &[same("unclean.leader.election.enable")],
+         and compaction can work on it.")
+        .synonyms(&[ms(broker::LOG_ROLL_MS.name), hours(broker::LOG_ROLL_HOURS.name)]);
+    UNCLEAN_LEADER_ELECTION_ENABLE: Topic<bool> = inherit("unclean.leader.election.enable", broker::UNCLEAN_LEADER_ELECTION_ENABLE.row,
         "Whether a replica that lacks committed records may lead when no other replica is available. Loses \
-         data.",
-    )
-        .local(),
-    define(
-        "write.caching",
-        Boolean,
-        "false",
-        Valid::Any,
-        &[same("write.caching")],
-        "Whether acks=all is acknowledged from the page cache, before fsync. This is faster, but a power loss on all replicas at once loses acknowledged records. Transaction markers and internal topics are always synced.",
-    )
-        .local(),
-];
+         data.")
+        .local();
+    WRITE_CACHING: Topic<bool> = inherit("write.caching", broker::WRITE_CACHING.row,
+        "Whether acks=all is acknowledged from the page cache, before fsync. This is faster, but a power loss on all replicas at once loses acknowledged records. Transaction markers and internal topics are always synced.")
+        .local();
+}

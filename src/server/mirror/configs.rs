@@ -6,6 +6,9 @@ use crate::client::bulk::{Described, Resource, described};
 use crate::limits::mirror::ROWS_MAX;
 use crate::metadata::state::{ConfigMap, State};
 use crate::protocol::ErrorCode;
+use crate::settings::topic::names::{
+    CLEANUP_POLICY, MAX_MESSAGE_BYTES, RETENTION_BYTES, RETENTION_MS,
+};
 use crate::settings::{self, Setting};
 use std::collections::BTreeMap;
 
@@ -18,7 +21,7 @@ pub(super) struct Configs {
 
 /// For a topic whose configs are unknown.
 pub(super) fn keep_everything() -> ConfigMap {
-    [("cleanup.policy", "delete"), ("retention.bytes", "-1"), ("retention.ms", "-1")]
+    [(CLEANUP_POLICY, "delete"), (RETENTION_BYTES, "-1"), (RETENTION_MS, "-1")]
         .map(|(key, value)| (key.to_owned(), value.to_owned()))
         .into()
 }
@@ -51,7 +54,7 @@ fn sort(Described { own, of_broker, effective }: Described, state: &State) -> Co
     }) {
         let reason = match () {
             () if settings::topic(&key).is_some_and(|it| it.is_local) => "this cluster decides it",
-            () if (&*key, &*value) == ("max.message.bytes", "0") => "it fences the source",
+            () if (&*key, &*value) == (MAX_MESSAGE_BYTES, "0") => "it fences the source",
             () if !state.accepts_topic_config(&key, &value) => "Purlin does not support it",
             () => {
                 configs.copied.insert(key, value);

@@ -7,12 +7,12 @@ use super::{Result, Task};
 use crate::client::bulk::{Resource, described};
 use crate::limits::mirror::ROWS_MAX;
 use crate::metadata::state::configs::named::{self, Named, NamedUpdate};
-use crate::metadata::state::configs::share::{
-    DEAD_LETTER_AUTHOR, DEAD_LETTER_COPY, DEAD_LETTER_TOPIC,
-};
+use crate::metadata::state::configs::share::DEAD_LETTER_AUTHOR;
 use crate::metadata::state::mirror::{Intake, Step};
 use crate::metadata::state::{ConfigChange, ConfigMap};
 use crate::protocol::ErrorCode;
+use crate::settings::Only;
+use crate::settings::group::{DEAD_LETTER_COPY, DEAD_LETTER_TOPIC};
 use crate::types::TopicId;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -95,11 +95,10 @@ fn plan(
     let validate = |values: &ConfigMap| {
         // A source does not tell with whose rights it writes letters. So the mirror directs no
         // records anywhere, and uses nobody's rights.
-        let copies =
-            values.get(DEAD_LETTER_COPY).is_some_and(|it| it.trim().eq_ignore_ascii_case("true"));
+        let copies = DEAD_LETTER_COPY.get(&Only(Some(values)));
         let is_new =
             |key: &&str| values.get(*key).is_some_and(|it| before.own.get(*key) != Some(it));
-        if let Some(key) = [DEAD_LETTER_COPY, DEAD_LETTER_TOPIC].into_iter().find(is_new)
+        if let Some(key) = [DEAD_LETTER_COPY.name, DEAD_LETTER_TOPIC.name].into_iter().find(is_new)
             && (copies || has_author)
             && host.config.access_policy().is_enabled()
         {

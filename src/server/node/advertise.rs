@@ -7,7 +7,8 @@ use crate::env::platform;
 use crate::limits::ADVERTISED_CHECK_MS_MAX;
 use crate::limits::rebalance::TAKEN_ADDRESS_CHECK_MS_MAX;
 use crate::metadata::state::Endpoint;
-use crate::metadata::state::configs::{ROUTING_PROXY, advertised::endpoints};
+use crate::metadata::state::configs::advertised::endpoints;
+use crate::settings::broker::ADVERTISED_PROXY_ENABLE;
 use crate::types::NodeId;
 use crate::types::findings::ADDRESS_SHARED;
 use crate::types::health::Finding;
@@ -134,8 +135,8 @@ fn is_same_address(one: &Endpoint, other: &Endpoint) -> bool {
 pub(super) fn findings(services: &Services) -> Vec<Finding> {
     let (image, node) = (services.metadata.image(), services.broker.node_id());
     let statics = services.reconciler.statics();
-    let has_proxy = image.config_layers(None, node, &statics).broker_flag(ROUTING_PROXY);
-    let Some(own) = image.broker(node).filter(|own| !own.fenced && has_proxy != Some(true)) else {
+    let has_proxy = ADVERTISED_PROXY_ENABLE.get(&image.config_layers(None, node, &statics));
+    let Some(own) = image.broker(node).filter(|own| !own.fenced && !has_proxy) else {
         return Vec::new();
     };
     let finding = |endpoint: &Endpoint| {
@@ -146,7 +147,7 @@ pub(super) fn findings(services: &Services) -> Vec<Finding> {
         let ids: Vec<String> = ids.iter().map(ToString::to_string).collect();
         (ids.len() > 1).then(|| ADDRESS_SHARED.finding(format!(
                 "nodes {} advertise the same address {}:{}, so clients reach only one of them; give \
-                 each its own --advertise, or set {ROUTING_PROXY}=true if a proxy there routes \
+                 each its own --advertise, or set {ADVERTISED_PROXY_ENABLE}=true if a proxy there routes \
                  each request to the right node",
                 ids.join(", "),
                 endpoint.host,

@@ -6,6 +6,7 @@
 
 use super::running::Services;
 use crate::limits::audit::{COMPACTION_PAUSE_MS_MAX, OVERDUE_PAUSE_MS_MAX};
+use crate::settings::broker;
 use crate::types::memory::Pool;
 
 use super::history;
@@ -13,7 +14,6 @@ use super::reconcile::Reconciler;
 use crate::delivery::DeadLetterTopics;
 use crate::env::shutdown::Shutdown;
 use crate::env::spawn;
-use crate::limits::CLEANER_BACKOFF_MS_DEFAULT;
 use crate::log::compact::Compacted;
 use crate::metadata;
 use crate::partition::Partition;
@@ -48,18 +48,13 @@ impl Settings {
         let image = metadata.image();
         let statics = reconciler.statics();
         let layers = image.config_layers(None, reconciler.node, &statics);
-        let number = |name: &str| layers.broker_number(name);
-        let bytes = layers.given_bytes("log.cleaner.dedupe.buffer.size");
-        let rate = layers.broker_value("log.cleaner.io.max.bytes.per.second");
-        let backoff_ms = number("log.cleaner.backoff.ms").map(u64::try_from);
         Self {
-            enabled: layers.broker_flag("log.cleaner.enable").unwrap_or(true),
-            backoff: Duration::from_millis(
-                backoff_ms.and_then(Result::ok).unwrap_or(CLEANER_BACKOFF_MS_DEFAULT).max(1),
-            ),
-            keys_bytes_max: bytes
+            enabled: broker::LOG_CLEANER_ENABLE.get(&layers),
+            backoff: Duration::from_millis(broker::LOG_CLEANER_BACKOFF_MS.get(&layers).max(1)),
+            keys_bytes_max: broker::LOG_CLEANER_DEDUPE_BUFFER_SIZE
+                .given(&layers)
                 .unwrap_or_else(|| reconciler.config.memory_budget().share(Pool::COMPACTION)),
-            bytes_per_second: rate.and_then(|rate| rate.trim().parse().ok()).unwrap_or(f64::MAX),
+            bytes_per_second: broker::LOG_CLEANER_IO_MAX_BYTES_PER_SECOND.get(&layers),
         }
     }
 }

@@ -11,6 +11,7 @@ use crate::metadata::state::configs::advertised::endpoints as advertised_endpoin
 use crate::metadata::{self, state::Endpoint};
 use crate::security::login::TokenValidator;
 use crate::security::tls::{Acceptor, ClientAuth};
+use crate::settings::broker::{LISTENERS, SSL_KEYSTORE_LOCATION};
 use crate::types::NodeId;
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
@@ -47,7 +48,7 @@ fn load(listener: &ListenerConfig, built_in: bool) -> Result<Option<Arc<Acceptor
     };
     let path = &tls.files.certificate;
     let invalid = |reason| config::Error::BadValue {
-        key: "ssl.keystore.location".to_owned(),
+        key: SSL_KEYSTORE_LOCATION.name.to_owned(),
         value: if built_in { String::new() } else { path.display().to_string() },
         source_name: format!("the settings of listener {}", listener.name),
         reason,
@@ -72,7 +73,8 @@ pub fn check_certificates(config: &NodeConfig) -> Result<(), config::Error> {
 impl Listeners {
     /// Binds every listener, and loads the operator's certificates.
     pub(super) async fn bind(config: &NodeConfig, ports: Ports) -> Result<Self, Error> {
-        let flag = if config.broker.get("listeners").is_some() { "set listeners" } else { "kafka" };
+        let flag =
+            if config.broker.get(LISTENERS.name).is_some() { "set listeners" } else { "kafka" };
         let mut all = Vec::new();
         for config in config.listeners()? {
             let start::Listener { socket, address } =

@@ -12,6 +12,7 @@ use crate::metadata;
 use crate::partition::Notices;
 use crate::partition::fetcher::Manager;
 use crate::replica::{FlushReport, IsrProposal};
+use crate::settings::broker::REPLICA_LAG_TIME_MAX_MS;
 use crate::types::{TopicId, TopicPartition};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
@@ -152,7 +153,7 @@ pub(super) async fn keep_up(
 
 /// Lets laggards leave their ISRs and opens what did not open, now and then, until the shutdown.
 async fn tick(reconciler: Arc<Reconciler>, metadata: metadata::Handle, mut shutdown: Shutdown) {
-    let lag_ms_max = u64::try_from(reconciler.config.replica_lag_ms_max()).unwrap_or(0);
+    let lag_ms_max = u64::try_from(REPLICA_LAG_TIME_MAX_MS.get(&reconciler.config)).unwrap_or(0);
     let interval = Duration::from_millis((lag_ms_max / LOOKS_PER_LAG_MAX).max(50));
     let interval = interval.min(UPKEEP_INTERVAL);
     let mut tried = Instant::now();

@@ -13,6 +13,7 @@ use crate::limits::read_only::{
 };
 use crate::metadata::Peers as _;
 use crate::rpc::Alive;
+use crate::settings::broker::READS_WITHOUT_QUORUM_ENABLE;
 use crate::types::NodeId;
 use futures::future::join_all;
 use std::collections::BTreeSet;
@@ -69,7 +70,7 @@ impl Services {
 
     pub(super) fn is_read_only(&self) -> bool {
         self.is_without_quorum()
-            && self.reconciler.config.reads_without_quorum()
+            && READS_WITHOUT_QUORUM_ENABLE.get(&self.reconciler.config)
             && *self.outage.accepts_clients.borrow()
     }
 
@@ -159,7 +160,7 @@ async fn switch(services: &Services) {
                 .rejected()
                 .note_outage(services.reconciler.clock.monotonic_ms());
         }
-        if !services.reconciler.config.reads_without_quorum() {
+        if !READS_WITHOUT_QUORUM_ENABLE.get(&services.reconciler.config) {
             continue;
         }
         // A node that never registered holds nothing.

@@ -9,6 +9,7 @@ use super::reconcile::Reconciler;
 use crate::env::shutdown::Shutdown;
 use crate::env::spawn;
 use crate::limits::rebalance::LEFTOVER_CHECK_MS;
+use crate::metadata::state::configs::StaticConfigs;
 use crate::metadata::state::handover::Transfer;
 use crate::metadata::{self, Image, LocalNode};
 use crate::partition::Partition;
@@ -43,8 +44,8 @@ impl LocalNode for Local {
         }
     }
 
-    fn setting(&self, name: &str) -> Option<String> {
-        self.0.upgrade()?.statics().0.get(name).cloned()
+    fn statics(&self) -> StaticConfigs {
+        self.0.upgrade().map(|node| node.statics().into_owned()).unwrap_or_default()
     }
 }
 

@@ -15,13 +15,10 @@ use crate::registry::{Registry, Url};
 use crate::security::login::{BasicLogins, Mechanism};
 use crate::security::tls::{Acceptor, ClientAuth, ServerFiles};
 use crate::security::trust::{Trust, store};
+use crate::settings::broker;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
-
-/// The setting behind `--schema-registry`.
-pub const LISTENER_SETTING: &str = "purlin.schema.registry.listener";
-const URL_SETTING: &str = "purlin.schema.registry.advertised.url";
 
 /// The flag that [`Error::PortTaken`] names.
 pub const FLAG: &str = "schema-registry";
@@ -45,9 +42,10 @@ fn bad_setting(key: &str, value: &str, reason: impl ToString) -> config::Error {
 
 /// The address that the port is to bind; `None` if it is off.
 pub(super) fn wanted(config: &NodeConfig) -> Result<Option<HostPort>, config::Error> {
-    let text = config.broker.get(LISTENER_SETTING).map(str::trim).filter(|text| !text.is_empty());
-    let invalid = |text| bad_setting(LISTENER_SETTING, text, "write it as HOST:PORT");
-    text.map(|text| HostPort::parse(text).ok_or_else(|| invalid(text))).transpose()
+    let text = broker::SCHEMA_REGISTRY_LISTENER.get(&config.broker).filter(|text| !text.is_empty());
+    let invalid =
+        |text| bad_setting(broker::SCHEMA_REGISTRY_LISTENER.name, text, "write it as HOST:PORT");
+    text.as_deref().map(|text| HostPort::parse(text).ok_or_else(|| invalid(text))).transpose()
 }
 
 pub(super) async fn bind(
@@ -108,7 +106,8 @@ fn announce(config: &NodeConfig, address: SocketAddr, guard: &Guard) -> Url {
         purlin_base::warn!(%address, "the schema registry takes logins without TLS; add a SASL_SSL listener");
     }
     let (scheme, port) = (if guard.tls.is_some() { "https" } else { "http" }, address.port());
-    match (config.broker.get(URL_SETTING).filter(|url| !url.is_empty()), wanted(config)) {
+    let advertised = config.broker.get(broker::SCHEMA_REGISTRY_ADVERTISED_URL.name);
+    match (advertised.filter(|url| !url.is_empty()), wanted(config)) {
         (Some(url), _) => Url::Fixed(url.to_owned()),
         (None, Ok(Some(HostPort { host, .. }))) if !address.ip().is_unspecified() => {
             Url::Fixed(format!("{scheme}://{}", HostPort { host, port }))
@@ -141,7 +140,9 @@ fn guard(
     let load = |files: ServerFiles| {
         let path = files.certificate.display().to_string();
         let loaded = Acceptor::load(Guard::NAME, files);
-        loaded.map(Arc::new).map_err(|error| bad_setting("ssl.keystore.location", &path, error))
+        loaded
+            .map(Arc::new)
+            .map_err(|error| bad_setting(broker::SSL_KEYSTORE_LOCATION.name, &path, error))
     };
     let sasl = all.iter().filter_map(|it| it.security.sasl.as_ref());
     let mut mechanisms = sasl.flat_map(|sasl| &sasl.mechanisms);
@@ -161,9 +162,8 @@ fn guard(
 
 /// The certificate of a secure node whose Kafka listeners have no TLS.
 fn own_files(config: &NodeConfig) -> ServerFiles {
-    let path = |key| config.broker.get(key).map(std::path::PathBuf::from);
-    let certificate = path("ssl.keystore.location");
+    let certificate = broker::SSL_KEYSTORE_LOCATION.get(&config.broker);
     let certificate = certificate.unwrap_or_else(|| config.data_dir.join(store::NODE_FILE));
-    let key = path("ssl.key.location").unwrap_or_else(|| certificate.clone());
+    let key = broker::SSL_KEY_LOCATION.get(&config.broker).unwrap_or_else(|| certificate.clone());
     ServerFiles { certificate, key, ca: None, client_auth: ClientAuth::None }
 }

@@ -13,7 +13,8 @@ use crate::env::spawn;
 use crate::log::replace_small;
 use crate::metadata;
 use crate::security::trust::store;
-use crate::settings::{self, ConfigDef, Listed, Owner, REBALANCE_PROTOCOLS, Setting};
+use crate::settings::broker::GROUP_COORDINATOR_REBALANCE_PROTOCOLS;
+use crate::settings::{self, ConfigDef, Listed, Owner, Setting};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -32,7 +33,7 @@ pub fn definitions() -> impl Iterator<Item = &'static ConfigDef> {
     let is_given = |it: &&Setting| {
         it.listed == Listed::Always
             && it.owner != Owner::Derived
-            && it.name() != REBALANCE_PROTOCOLS
+            && it.name() != GROUP_COORDINATOR_REBALANCE_PROTOCOLS.name
     };
     settings::BROKER.iter().filter(is_given).map(|it| &it.definition)
 }

@@ -57,6 +57,7 @@ use crate::partition::fetcher::{Manager, ManagerOptions};
 use crate::partition::serve::ReplicaServer;
 use crate::rpc::{self, Own, Peers, Pool};
 use crate::security::trust::Trust;
+use crate::settings::{Only, broker};
 use crate::types::IncarnationId;
 use crate::types::memory::Pool as MemoryPool;
 use std::io;
@@ -116,7 +117,7 @@ fn launch(mut config: NodeConfig, options: throwaway::Options) -> Result<Launche
     descriptors::raise_limit();
     memory::reuse_large_blocks(config.broker.memory_budget().bytes());
     security.prepare(&mut config)?;
-    let recorder = Arc::new(Recorder::new(config.broker.has_detailed_metrics()));
+    let recorder = Arc::new(Recorder::new(broker::METRICS_DETAIL_ENABLE.get(&config.broker)));
     metrics::install(Some(Arc::clone(&recorder)));
     let disk_activity = Arc::new(Activity::observed_by(recorder));
     let disk = disk_activity.watch(Arc::new(RealDisk));
@@ -277,11 +278,8 @@ impl Startup {
         self.listeners.load_built_in()?;
         self.listeners.warn(HostPort::parse(&self.advertised_rpc));
         let membership = self.become_member()?;
-        if let Some(setting) =
-            self.config.broker.given().get(crate::metadata::state::configs::COLD_START)
-        {
-            membership.metadata.configure_cold_start(setting);
-        }
+        let audience = broker::METADATA_COLD_START_QUORUM.get(&self.config.broker);
+        membership.metadata.configure_cold_start(&audience);
         let handles = Arc::new(self.handles(&membership, &stop_background));
         let (registry, task) = {
             let _inside = self.data.enter();
@@ -416,16 +414,16 @@ impl Startup {
             peers: Arc::<PoolPeers>::clone(&peers),
             timing: RaftTiming {
                 heartbeat_ms: settings.metadata_heartbeat_ms(),
-                election_ms_min: settings.metadata_election_timeout_ms() / 2,
-                election_ms_max: settings.metadata_election_timeout_ms(),
+                election_ms_min: broker::METADATA_ELECTION_TIMEOUT_MS.get(settings) / 2,
+                election_ms_max: broker::METADATA_ELECTION_TIMEOUT_MS.get(settings),
             },
             snapshots: SnapshotOptions::default(),
             controller: ControllerOptions {
                 heartbeat_ms: settings.heartbeat_interval_ms(),
-                voters: settings.metadata_voters(),
+                voters: broker::METADATA_VOTERS.get(settings),
                 session_timeout_ms: settings.session_timeout_ms(),
-                auto_leader_rebalance: settings.auto_leader_rebalance(),
-                rebalance_interval_s: settings.leader_rebalance_interval_s(),
+                auto_leader_rebalance: broker::AUTO_LEADER_REBALANCE_ENABLE.get(settings),
+                rebalance_interval_s: broker::LEADER_IMBALANCE_CHECK_INTERVAL_SECONDS.get(settings),
             },
             clock: Arc::clone(&self.clock),
         });
@@ -459,7 +457,10 @@ impl Startup {
                 broker_epoch: broker.epoch(),
                 pool,
                 clock: Arc::clone(&self.clock),
-                throttled_rate: self.config.broker.follower_throttled_rate(),
+                // Until the reconciler applies what the metadata sets.
+                throttled_rate: broker::FOLLOWER_REPLICATION_THROTTLED_RATE
+                    .get(&Only(Some(self.config.broker.given())))
+                    .max(1),
             })
         };
         let notices = Arc::new(NodeNotices::default());
@@ -485,7 +486,7 @@ impl Startup {
                     (self.dir.root(), &self.dir.logs_dir()),
                     WalBounds::within(budget),
                 )
-                .with_direct_writes(self.config.broker.direct_writes()),
+                .with_direct_writes(broker::DIRECT_WRITES.get(&self.config.broker)),
             logs_dir: self.dir.logs_dir(),
             disk: Arc::clone(&logs_disk),
             clock: Arc::clone(&self.clock),
@@ -721,16 +722,16 @@ impl Startup {
         let mut values = self.config.broker.given().clone();
         let mut put = |name: &str, value: String| values.insert(name.to_owned(), value);
         let [bound, advertised] = self.listeners.describe();
-        put("node.id", identity.node_id.to_string());
-        put("broker.id", identity.node_id.to_string());
-        put("cluster.id", identity.cluster_id.to_string());
-        put("listeners", bound);
-        put("advertised.listeners", advertised);
-        put("log.dirs", self.dir.logs_dir().display().to_string());
-        put("process.roles", "broker,controller".to_owned());
+        put(broker::NODE_ID.name, identity.node_id.to_string());
+        put(broker::BROKER_ID.name, identity.node_id.to_string());
+        put(broker::CLUSTER_ID.name, identity.cluster_id.to_string());
+        put(broker::LISTENERS.name, bound);
+        put(broker::ADVERTISED_LISTENERS.name, advertised);
+        put(broker::LOG_DIRS.name, self.dir.logs_dir().display().to_string());
+        put(broker::PROCESS_ROLES.name, "broker,controller".to_owned());
         put(VERSION, env!("CARGO_PKG_VERSION").to_owned());
         if let Some(rack) = &self.config.rack {
-            put("broker.rack", rack.clone());
+            put(broker::BROKER_RACK.name, rack.clone());
         }
         StaticConfigs(values)
     }

@@ -2,11 +2,12 @@
 
 use super::{FaultKind, Nemesis, SYNC_MAX};
 use crate::client::cluster::PartitionInfo;
+use crate::settings::broker::REBALANCE_NODE_TIMEOUT_MS;
 use crate::torture::check::UNHEALTHY;
 use crate::torture::site::{Error, State};
 use crate::torture::workload::REPLICAS;
 use crate::types::NodeId;
-use crate::types::rebalance::{NODE_TIMEOUT_CONFIG, Order};
+use crate::types::rebalance::Order;
 use std::time::{Duration, Instant};
 
 /// The victim's node timeout.
@@ -24,7 +25,7 @@ impl Nemesis {
     }
 
     pub(super) async fn set_node_timeout(&self, number: usize, ms: u64) -> Result<bool, Error> {
-        let (id, timeout) = (self.id_of(number), format!("{NODE_TIMEOUT_CONFIG}={ms}"));
+        let (id, timeout) = (self.id_of(number), format!("{REBALANCE_NODE_TIMEOUT_MS}={ms}"));
         self.operate(&["cluster", "config", "set", &timeout, "--node", &id]).await
     }
 

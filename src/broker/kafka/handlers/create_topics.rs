@@ -1,5 +1,6 @@
 //! CreateTopics: new topics, answered once they can be written to (KIP-4, KIP-464, KIP-525).
 
+use crate::settings::broker::NUM_PARTITIONS;
 use std::collections::HashMap;
 
 use super::{common, mutations};
@@ -74,7 +75,7 @@ pub(in crate::kafka) async fn handle(
 /// A topic that exists is refused later, and is not charged.
 fn admit(broker: &Broker, call: &Call, topic: &CreatableTopic) -> bool {
     let partitions = match (topic.assignments.len(), topic.num_partitions) {
-        (0, -1) => usize::try_from(broker.context.config.partitions_default()).unwrap_or(0),
+        (0, -1) => usize::try_from(NUM_PARTITIONS.get(&broker.context.config)).unwrap_or(0),
         (0, count) => usize::try_from(count).unwrap_or(0),
         (assigned, _) => assigned,
     };
@@ -121,7 +122,7 @@ async fn create(
     let names: Vec<String> = wanted.iter().map(|topic| topic.name.clone()).collect();
     let command = Command::CreateTopics(CreateTopics {
         topics: wanted,
-        partitions_default: context.config.partitions_default(),
+        partitions_default: NUM_PARTITIONS.get(&context.config),
         replication_factor_default: context.config.replication_factor_default(),
         validate_only,
         now: context.clock.now(),

@@ -1,5 +1,6 @@
 //! DeleteTopics, by name or by id (KIP-516).
 
+use crate::settings::broker::DELETE_TOPIC_ENABLE;
 use std::collections::BTreeMap;
 
 use super::{common, mutations};
@@ -31,7 +32,7 @@ pub(in crate::kafka) async fn handle(
         let by_name = |name| DeleteTopicState { name: Some(name), ..Default::default() };
         request.topic_names.into_iter().map(by_name).collect()
     };
-    if !broker.context.config.topics_can_be_deleted() {
+    if !DELETE_TOPIC_ENABLE.get(&broker.context.config) {
         let code = match call.version {
             DISABLED_SINCE.. => ErrorCode::TopicDeletionDisabled,
             _ => ErrorCode::InvalidRequest,

@@ -7,9 +7,9 @@ use crate::env::rng;
 use crate::kafka::dispatch::{Broker, Call};
 use crate::kafka::{errors, read_only};
 use crate::limits::{GROUP_ANSWER_BYTES_MAX, GROUPS_PER_TURN};
-use crate::metadata::state::configs::REBALANCE_PROTOCOLS;
 use crate::protocol::schema::{Layout, Wire};
 use crate::protocol::{ErrorCode, Str, Writer};
+use crate::settings::broker::GROUP_COORDINATOR_REBALANCE_PROTOCOLS;
 
 /// Every operation that exists on a group, as bits (KIP-430): read, delete, describe, describe configs,
 /// alter configs. Without access control everything is allowed.
@@ -52,13 +52,12 @@ pub(super) fn admit(
 
 /// Refuses the members of a protocol that `group.coordinator.rebalance.protocols` leaves out.
 pub(super) fn check_protocol(broker: &Broker, protocol: &str) -> Result<(), Refusal> {
-    match broker.context.config.get(REBALANCE_PROTOCOLS) {
-        Some(list) if list.split(',').all(|it| it.trim() != protocol) => Err(Refusal::new(
-            ErrorCode::UnsupportedVersion,
-            format!("the broker's {REBALANCE_PROTOCOLS} lacks {protocol}"),
-        )),
-        _ => Ok(()),
+    let protocols = GROUP_COORDINATOR_REBALANCE_PROTOCOLS;
+    if protocols.has(&broker.context.config, protocol) {
+        return Ok(());
     }
+    let message = format!("the broker's {protocols} lacks {protocol}");
+    Err(Refusal::new(ErrorCode::UnsupportedVersion, message))
 }
 
 /// The message for an error of [`ask`].

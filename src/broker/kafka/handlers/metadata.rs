@@ -2,6 +2,7 @@
 //! somebody asked for them.
 
 use crate::env::sync::Mutex;
+use crate::settings::broker::{AUTO_CREATE_TOPICS_ENABLE, NUM_PARTITIONS};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -139,8 +140,8 @@ impl Lookup<'_> {
         if named.iter().any(|topic| self.is_malformed(topic)) {
             return named.iter().map(|topic| failed(topic, ErrorCode::InvalidRequest)).collect();
         }
-        let may_create =
-            request.allow_auto_topic_creation && self.broker.context.config.auto_create_topics();
+        let may_create = request.allow_auto_topic_creation
+            && AUTO_CREATE_TOPICS_ENABLE.get(&self.broker.context.config);
         let mut asked = BTreeSet::new();
         let mut missing = Vec::new();
         let mut rows = Vec::with_capacity(named.len());
@@ -155,7 +156,7 @@ impl Lookup<'_> {
             return rows;
         }
         let config = &self.broker.context.config;
-        let count = usize::try_from(config.partitions_default()).unwrap_or(1);
+        let count = usize::try_from(NUM_PARTITIONS.get(config)).unwrap_or(1);
         let state = self.view.image.state();
         if state.partition_limit_refusal(count, config.replication_factor_default()).is_none() {
             AutoCreations::begin(self.broker, self.call, missing);
@@ -293,7 +294,7 @@ impl AutoCreations {
     /// Creates the topics in the background, as far as that is not under way, and within
     /// [`limits::AUTO_CREATIONS_IN_FLIGHT_MAX`].
     fn begin(broker: &Arc<Broker>, call: &Call, wanted: Vec<TopicName>) {
-        let partitions = usize::try_from(broker.context.config.partitions_default()).unwrap_or(1);
+        let partitions = usize::try_from(NUM_PARTITIONS.get(&broker.context.config)).unwrap_or(1);
         let fresh: Vec<TopicName> = {
             let mut running = broker.auto_creations.0.lock();
             wanted
@@ -344,7 +345,7 @@ async fn create(broker: &Broker, names: &[TopicName], session: &Session, client_
     });
     let command = Command::CreateTopics(CreateTopics {
         topics: topics.collect(),
-        partitions_default: context.config.partitions_default(),
+        partitions_default: NUM_PARTITIONS.get(&context.config),
         replication_factor_default: context.config.replication_factor_default(),
         validate_only: false,
         now: context.clock.now(),

@@ -7,11 +7,13 @@
 use crate::env::usage;
 use crate::kafka::Decoder;
 use crate::limits::registry::BATCH_CPU_MS_MAX;
+use crate::settings::broker::RECORD_BYTES_UNLIMITED;
+use crate::settings::topic;
 use std::time::Duration;
 
 use crate::kafka::errors::ProduceFailure;
 use crate::log::Incoming;
-use crate::metadata::state::configs::{ConfigLayers, RECORD_BYTES_UNLIMITED};
+use crate::metadata::state::configs::ConfigLayers;
 use crate::protocol::ErrorCode;
 use crate::protocol::records::{
     BatchError, BatchHeader, Compression, RawRecords, codec, unpack_records,
@@ -40,20 +42,20 @@ pub(super) struct Storing(Job);
 
 impl Storing {
     pub(super) fn of(layers: &ConfigLayers<'_>) -> Self {
-        let number = |name| layers.topic_value(name).trim().parse::<i32>().unwrap_or(0);
         let size = |value| usize::try_from(value).unwrap_or(0);
-        let target = match layers.topic_value("compression.type").trim() {
+        let target = match topic::COMPRESSION_TYPE.get(layers).as_str() {
             "uncompressed" => Some((Compression::None, 0)),
-            "gzip" => Some((Compression::Gzip, number("compression.gzip.level"))),
+            "gzip" => Some((Compression::Gzip, topic::COMPRESSION_GZIP_LEVEL.get(layers))),
             "snappy" => Some((Compression::Snappy, 0)),
             "lz4" => Some((Compression::Lz4, 0)),
-            "zstd" => Some((Compression::Zstd, number("compression.zstd.level"))),
+            "zstd" => Some((Compression::Zstd, topic::COMPRESSION_ZSTD_LEVEL.get(layers))),
             _ => None,
         };
-        let record_bytes_max = Some(number("max.decompressed.message.bytes"))
+        let record_bytes_max = Some(topic::MAX_DECOMPRESSED_MESSAGE_BYTES.get(layers))
             .filter(|max| i64::from(*max) < RECORD_BYTES_UNLIMITED)
             .map(size);
-        Self(Job { target, record_bytes_max, batch_bytes_max: size(number("max.message.bytes")) })
+        let batch_bytes_max = size(topic::MAX_MESSAGE_BYTES.get(layers));
+        Self(Job { target, record_bytes_max, batch_bytes_max })
     }
 
     /// `None` if the batch is stored as it is.

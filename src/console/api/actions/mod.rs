@@ -15,12 +15,13 @@ use crate::client;
 use crate::console::login::Permissions;
 use crate::console::{fields, origin};
 use crate::protocol::ErrorCode;
+use crate::settings::broker::CONSOLE_ACTIONS_ENABLE;
 use axum::body::Body;
 
 /// Fails unless this node takes actions by this request.
 pub(super) fn check_enabled(call: &Call<'_>) -> Result<(), Error> {
     let has_login = call.caller.login.is_some();
-    if !call.local.config.takes_console_actions(has_login) {
+    if !CONSOLE_ACTIONS_ENABLE.get(&call.local.config).unwrap_or(has_login) {
         return Err(Error::ActionsDisabled);
     }
     let own_names: Vec<&str> = call.local.endpoints.iter().map(|one| one.host.as_str()).collect();

@@ -7,8 +7,10 @@ use super::Rebalancer;
 use crate::env::running::RunningInstant;
 use crate::env::spawn;
 use crate::limits::rebalance::{HEAL_STEP_MS, SIZES_AGE_MS_MAX};
+use crate::settings::Only;
+use crate::settings::broker::REBALANCE_NODE_TIMEOUT_MS;
 use crate::types::NodeId;
-use crate::types::rebalance::{DownNode, DownState, HealingStatus, NODE_TIMEOUT_CONFIG};
+use crate::types::rebalance::{DownNode, DownState, HealingStatus};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::sleep;
@@ -116,7 +118,7 @@ impl Rebalancer {
     }
 
     fn timeout_setting(&self) -> Option<i64> {
-        self.node.get()?.setting(NODE_TIMEOUT_CONFIG)?.trim().parse().ok()
+        REBALANCE_NODE_TIMEOUT_MS.get(&Only(Some(&self.statics().0)))
     }
 }
 

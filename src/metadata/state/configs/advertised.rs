@@ -5,12 +5,11 @@
 use super::super::{Broker, Delta, Endpoint, State};
 use super::{ConfigResource, change};
 use crate::settings;
+use crate::settings::broker::names::ADVERTISED_LISTENERS as CONFIG;
 use crate::types::NodeId;
 use core::net::{IpAddr, Ipv6Addr};
 use std::borrow::Cow;
 use std::collections::BTreeSet;
-
-pub(super) const CONFIG: &str = "advertised.listeners";
 
 /// A listener's name, host and port.
 fn parse(item: &str) -> Option<(&str, &str, u16)> {

@@ -7,7 +7,9 @@ use super::super::response::{Refusal, RefusalKind};
 use super::super::validated::{ConfigUpdate, conflict};
 use super::{ConfigResource, defaults, effects, tier};
 use crate::limits::CONFIG_VALUE_BYTES_MAX;
-use crate::settings::{self, ConfigDef, ConfigKind, Dynamic, Listed, Owner, Setting};
+use crate::settings::broker::{ADVERTISED_LISTENERS, RETAINED_DEFAULTS};
+use crate::settings::topic::{CLEANUP_POLICY, MAX_COMPACTION_LAG_MS, MIN_COMPACTION_LAG_MS};
+use crate::settings::{self, ConfigDef, ConfigKind, Dynamic, Listed, Only, Owner, Setting};
 use crate::types::version::Feature;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -126,7 +128,7 @@ pub(in super::super) fn changed(
         if current.get(name) != Some(value) {
             check_value(resource, name, value)?;
             if let ConfigResource::Broker(id) = resource
-                && name == super::advertised::CONFIG
+                && name == ADVERTISED_LISTENERS.name
                 && let Some(broker) = state.broker(*id)
             {
                 super::advertised::check(broker, value)
@@ -155,7 +157,7 @@ fn check_stays_compacted(
     next: &ConfigMap,
 ) -> Result<(), Refusal> {
     let is_compacted = |configs: &ConfigMap| {
-        configs.get("cleanup.policy").is_some_and(|it| it.trim() == "compact")
+        configs.get(CLEANUP_POLICY.name).is_some_and(|it| it.trim() == "compact")
     };
     match resource {
         ConfigResource::Topic(name)
@@ -306,7 +308,7 @@ fn check_value(resource: &ConfigResource, name: &str, text: &str) -> Result<(), 
                  at once"
             ));
         }
-        _ if name == defaults::RETAINED => defaults::check_retained(text).or_else(refuse)?,
+        _ if name == RETAINED_DEFAULTS.name => defaults::check_retained(text).or_else(refuse)?,
         _ => {}
     }
     definition.check(text).map_err(|message| {
@@ -326,14 +328,9 @@ fn check_together(resource: &ConfigResource, configs: &ConfigMap) -> Result<(), 
     if !matches!(resource, ConfigResource::Topic(_)) {
         return Ok(());
     }
-    let number = |name: &str| {
-        let text =
-            configs.get(name).map(String::as_str).or(settings::topic(name)?.definition.default)?;
-        text.trim().parse::<i64>().ok()
-    };
-    let (least, most) = (number("min.compaction.lag.ms"), number("max.compaction.lag.ms"));
-    match (least, most) {
-        (Some(least), Some(most)) if least > most => Err(Refusal::new(
+    let own = &Only(Some(configs));
+    match (MIN_COMPACTION_LAG_MS.get(own), MAX_COMPACTION_LAG_MS.get(own)) {
+        (least, most) if least > most => Err(Refusal::new(
             RefusalKind::InvalidConfig,
             format!(
                 "conflict topic config setting min.compaction.lag.ms ({least}) > \

@@ -5,10 +5,9 @@
 
 use super::super::{Command, State};
 use super::{ConfigResource, defaults};
+use crate::settings::broker::PUBLISHED_CONDITION;
 use crate::types::NodeId;
 use crate::types::version::Feature;
-
-pub(super) const CONFIG: &str = "purlin.published.condition";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Condition {
@@ -28,7 +27,9 @@ impl Condition {
 
     fn is_published(self, state: &State, node: NodeId) -> bool {
         let configs = state.configs(&ConfigResource::Broker(node));
-        configs.and_then(|it| it.get(CONFIG)).is_some_and(|text| text == self.name())
+        configs
+            .and_then(|it| it.get(PUBLISHED_CONDITION.name))
+            .is_some_and(|text| text == self.name())
     }
 
     /// The condition in force. If most nodes are slow, avoiding them gains nothing.
@@ -42,6 +43,6 @@ impl Condition {
     /// The command that publishes a node's condition, unless the metadata has it or is too old.
     pub fn publication(state: &State, node: NodeId, condition: Option<Self>) -> Option<Command> {
         state.metadata_version().supports(Feature::Isolation).then_some(())?;
-        defaults::publish(state, node, vec![(CONFIG, condition.map(Self::name))])
+        defaults::publish(state, node, vec![(PUBLISHED_CONDITION.name, condition.map(Self::name))])
     }
 }

@@ -1,8 +1,9 @@
 //! Defaults that decide what is deleted. Each node publishes its own, and where they differ, the
 //! value that the table of settings calls [`Safer`] applies on every node.
 //!
-//! A publication is a hidden config of the node's broker resource. It therefore counts while the
-//! node is down, and goes when the node is removed. Values that only it kept move to [`RETAINED`].
+//! A publication is a hidden config of the node's broker resource, as `KEY=VALUE;…`. It therefore
+//! counts while the node is down, and goes when the node is removed. Values that only it kept move
+//! to [`RETAINED_DEFAULTS`], in the same form.
 
 use super::super::command::{
     AlterConfigs, Command, ConfigAlteration, ConfigChange, ConfigOp, ConfigOpKind,
@@ -10,41 +11,31 @@ use super::super::command::{
 use super::super::model::{ConfigMap, State};
 use super::effective::{ConfigLayers, StaticConfigs};
 use super::{ConfigResource, remote_url};
-use crate::settings::{self, ConfigDef, Dynamic, Listed, Safer, Setting};
+use crate::settings::broker::{PUBLISHED_DEFAULTS, RETAINED_DEFAULTS};
+use crate::settings::{self, Dynamic, Key, Listed, Only, ReadOnly, Safer, Setting};
 use crate::types::NodeId;
 use crate::types::mutant::Planted;
 use crate::types::version::Feature;
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
-/// The broker config that holds a publication, as `KEY=VALUE;…`.
-pub(super) const PUBLISHED: &str = "purlin.published.defaults";
-
-/// The cluster config that holds the values of removed nodes, in the same form.
-pub const RETAINED: &str = "purlin.retained.defaults";
-
 /// Whether only its node sets a broker config, and clients do not see it.
 pub(crate) fn is_published(name: &str) -> bool {
     settings::broker(name).is_some_and(|it| it.listed == Listed::Never)
 }
-
-/// How long the offsets of an empty group are kept.
-pub const OFFSETS_RETENTION: &str = "offsets.retention.minutes";
-/// How long an unused transactional id is kept.
-pub const TRANSACTIONAL_ID_EXPIRATION: &str = "transactional.id.expiration.ms";
 
 /// A broker config that decides what is deleted.
 struct Compared {
     name: &'static str,
     safer: Safer,
     /// The topic config that it is the default of.
-    topic: Option<&'static ConfigDef>,
+    topic: Option<&'static Setting>,
     is_dynamic: bool,
 }
 
 static COMPARED: LazyLock<Vec<Compared>> = LazyLock::new(|| {
     let compared = |it: &'static Setting| {
-        let topic = it.topic_config().map(|topic| &topic.definition);
+        let topic = it.topic_config();
         let is_dynamic = it.definition.dynamic != Dynamic::ReadOnly;
         Some(Compared { name: it.name(), safer: it.safer?, topic, is_dynamic })
     };
@@ -59,7 +50,7 @@ impl Compared {
     }
 
     fn value_in(&self, layers: &ConfigLayers<'_>) -> String {
-        let of_topic = self.topic.map(|it| layers.topic_value(it.name));
+        let of_topic = self.topic.map(|it| layers.topic_text(it));
         self.normalised(&of_topic.or_else(|| layers.broker_value(self.name)).unwrap_or_default())
     }
 
@@ -107,7 +98,8 @@ pub struct Difference {
 /// The broker configs that [`COMPARED`] can come from, in all their units.
 fn keys() -> impl Iterator<Item = &'static str> {
     COMPARED.iter().flat_map(|it| {
-        let synonyms = it.topic.into_iter().flat_map(|topic| topic.synonyms).map(|one| one.name);
+        let synonyms =
+            it.topic.into_iter().flat_map(|topic| topic.definition.synonyms).map(|one| one.name);
         synonyms.chain(it.topic.is_none().then_some(it.name))
     })
 }
@@ -120,7 +112,8 @@ fn encode(statics: &StaticConfigs) -> String {
 /// What a node publishes. A vote is stated even at its default, to tell it from none.
 fn own_text(statics: &StaticConfigs) -> String {
     let unstated = COMPARED.iter().filter(|it| it.is_vote() && !statics.0.contains_key(it.name));
-    let votes = unstated.filter_map(|it| Some(format!("{}={}", it.name, it.topic?.default?)));
+    let votes =
+        unstated.filter_map(|it| Some(format!("{}={}", it.name, it.topic?.definition.default?)));
     let given = Some(encode(statics)).filter(|text| !text.is_empty());
     given.into_iter().chain(votes).collect::<Vec<_>>().join(";")
 }
@@ -135,10 +128,14 @@ fn dynamic(state: &State, node: NodeId) -> Option<&ConfigMap> {
 }
 
 fn published(state: &State, node: NodeId) -> Option<&String> {
-    dynamic(state, node)?.get(PUBLISHED)
+    dynamic(state, node)?.get(PUBLISHED_DEFAULTS.name)
 }
 
-fn layers<'a>(state: &'a State, node: NodeId, statics: &'a StaticConfigs) -> ConfigLayers<'a> {
+pub(crate) fn layers<'a>(
+    state: &'a State,
+    node: NodeId,
+    statics: &'a StaticConfigs,
+) -> ConfigLayers<'a> {
     ConfigLayers {
         topic: None,
         broker: dynamic(state, node),
@@ -153,7 +150,7 @@ fn layers<'a>(state: &'a State, node: NodeId, statics: &'a StaticConfigs) -> Con
 pub fn publication(state: &State, node: NodeId, statics: &StaticConfigs) -> Option<Command> {
     let text = own_text(statics);
     let version = state.metadata_version();
-    let mut wanted = vec![(PUBLISHED, Some(text.as_str()))];
+    let mut wanted = vec![(PUBLISHED_DEFAULTS.name, Some(text.as_str()))];
     if version.supports(Feature::Tiering) {
         wanted.extend(remote_url::publication(state, statics));
     }
@@ -169,16 +166,19 @@ pub(super) fn publish(
     let stored = |name: &str| Some(dynamic(state, node)?.get(name)?.as_str());
     wanted.retain(|(name, value)| stored(name) != *value);
     let is_due = state.broker(node).is_some() && !wanted.is_empty();
-    is_due.then(|| {
-        let op = |(name, value): (&str, Option<&str>)| ConfigOp {
-            name: name.into(),
-            kind: if value.is_some() { ConfigOpKind::Set } else { ConfigOpKind::Delete },
-            value: value.map(str::to_owned),
-        };
-        let change = ConfigChange::Incremental(wanted.into_iter().map(op).collect());
-        let resources = vec![ConfigAlteration { resource: ConfigResource::Broker(node), change }];
-        Command::AlterConfigs(AlterConfigs { resources, validate_only: false })
-    })
+    is_due.then(|| alter(ConfigResource::Broker(node), wanted))
+}
+
+/// The command that sets these configs, and deletes those without a value.
+fn alter(resource: ConfigResource, values: Vec<(&str, Option<&str>)>) -> Command {
+    let op = |(name, value): (&str, Option<&str>)| ConfigOp {
+        name: name.into(),
+        kind: if value.is_some() { ConfigOpKind::Set } else { ConfigOpKind::Delete },
+        value: value.map(str::to_owned),
+    };
+    let change = ConfigChange::Incremental(values.into_iter().map(op).collect());
+    let resources = vec![ConfigAlteration { resource, change }];
+    Command::AlterConfigs(AlterConfigs { resources, validate_only: false })
 }
 
 /// The values of removed nodes, except those that have been set for the cluster since.
@@ -186,7 +186,8 @@ fn retained(state: &State) -> ConfigMap {
     let Some(cluster) = state.configs(&ConfigResource::BrokerDefault) else {
         return ConfigMap::new();
     };
-    let mut values = cluster.get(RETAINED).map(|text| decode(text).0).unwrap_or_default();
+    let mut values =
+        cluster.get(RETAINED_DEFAULTS.name).map(|text| decode(text).0).unwrap_or_default();
     values.retain(|name, _| !cluster.contains_key(name));
     values
 }
@@ -195,15 +196,15 @@ fn retainable() -> impl Iterator<Item = &'static Compared> {
     COMPARED.iter().filter(|it| !it.is_vote())
 }
 
-/// Checks a value of [`RETAINED`]: a typo would drop what it keeps.
+/// Checks a value of [`RETAINED_DEFAULTS`]: a typo would drop what it keeps.
 pub(super) fn check_retained(text: &str) -> Result<(), String> {
     let is_valid = |(name, value): (&str, &str)| {
         retainable().any(|it| it.name == name && it.normalised(value) == value)
     };
     match text.split(';').find(|pair| !pair.split_once('=').is_some_and(is_valid)) {
-        Some(pair) => {
-            Err(format!("{RETAINED} takes KEY=VALUE;… such as log.retention.ms=-1, not {pair:?}"))
-        }
+        Some(pair) => Err(format!(
+            "{RETAINED_DEFAULTS} takes KEY=VALUE;… such as log.retention.ms=-1, not {pair:?}"
+        )),
         None => Ok(()),
     }
 }
@@ -232,15 +233,9 @@ pub(crate) fn retention(before: &State, after: &State) -> Option<Command> {
             kept.insert(name.to_owned(), value);
         }
     }
-    set.extend((!kept.is_empty()).then(|| (RETAINED, encode(&StaticConfigs(kept)))));
-    let op = |(name, value): (&str, String)| ConfigOp {
-        name: name.into(),
-        kind: ConfigOpKind::Set,
-        value: Some(value),
-    };
-    let change = ConfigChange::Incremental(set.into_iter().map(op).collect());
-    let resources = vec![ConfigAlteration { resource: ConfigResource::BrokerDefault, change }];
-    Some(Command::AlterConfigs(AlterConfigs { resources, validate_only: false }))
+    set.extend((!kept.is_empty()).then(|| (RETAINED_DEFAULTS.name, encode(&StaticConfigs(kept)))));
+    let values = set.iter().map(|(name, value)| (*name, Some(value.as_str())));
+    Some(alter(ConfigResource::BrokerDefault, values.collect()))
 }
 
 /// The differences among `node`, which runs with `statics`, and all others that have published.
@@ -311,16 +306,16 @@ pub(super) fn in_cluster<T>(
 }
 
 /// The largest value that any node has published for a numeric broker config; 0 if none has.
-pub fn largest(state: &State, name: &str) -> i64 {
+pub fn largest(state: &State, key: Key<i64, ReadOnly>) -> i64 {
     if Planted::LocalDefaultsDelete.is_active() {
         return 0;
     }
-    let value = |id| layers(state, id, &decode(published(state, id)?)).broker_number(name);
-    let retained = retained(state).get(name).and_then(|value| value.parse().ok());
+    let value = |id| Some(key.get(&layers(state, id, &decode(published(state, id)?))));
+    let retained = key.given(&Only(Some(&retained(state))));
     state.brokers().filter_map(|broker| value(broker.id)).chain(retained).max().unwrap_or(0)
 }
 
-pub(super) fn has_policy(list: &str, policy: &str) -> bool {
+fn has_policy(list: &str, policy: &str) -> bool {
     list.split(',').any(|entry| entry.trim().eq_ignore_ascii_case(policy))
 }
 
@@ -365,7 +360,7 @@ mod tests {
             assert_eq!((found.delete, found.compact), (true, false));
             assert_eq!(found.compaction_lag_ms_min, 5);
         }
-        assert_eq!(largest(&script.state, OFFSETS_RETENTION), 10_080);
+        assert_eq!(largest(&script.state, settings::broker::OFFSETS_RETENTION_MINUTES), 10_080);
         let own = Planted::LocalDefaultsDelete.with(|| defaults_on(&script.state, NODES[1]));
         assert_eq!(own.retention_ms, 604_800_000);
     }
@@ -386,7 +381,7 @@ mod tests {
             "log.retention.ms=-1;offsets.retention.minutes=99999"
         );
         assert_eq!(defaults_on(&script.state, NODES[1]).retention_ms, -1);
-        assert_eq!(largest(&script.state, OFFSETS_RETENTION), 99_999);
+        assert_eq!(largest(&script.state, settings::broker::OFFSETS_RETENTION_MINUTES), 99_999);
         assert_eq!(retention(&before, &script.state), None);
         for typo in ["nonsense", "log.retention=-1", "log.retention.ms=7d"] {
             assert!(check_retained(typo).is_err(), "{typo}");
@@ -403,7 +398,8 @@ mod tests {
             (["", ""], "", [false; 2]),
         ] {
             let mut script = cluster(settings);
-            let as_published = publish(&script.state, NodeId(3), vec![(PUBLISHED, Some(third))]);
+            let as_published =
+                publish(&script.state, NodeId(3), vec![(PUBLISHED_DEFAULTS.name, Some(third))]);
             script.apply(as_published.expect("a third node"));
             let found = NODES.map(|node| defaults_on(&script.state, node).log_append_time);
             assert_eq!(found, expected, "{settings:?} {third}");

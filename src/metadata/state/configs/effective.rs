@@ -2,11 +2,12 @@
 
 use super::super::election::insync_min_of;
 use super::super::model::ConfigMap;
-use super::shared::MIN_ISR;
 use crate::limits;
+use crate::settings::broker::{MAX_CONNECTIONS, MAX_CONNECTIONS_PER_IP};
 use crate::settings::{
-    self, BROKER_CONFIGS, ConfigDef, ConfigKind, Dynamic, Listed, Owner, fixed_default,
+    self, ConfigDef, ConfigKind, Dynamic, Listed, Owner, Setting, Source, Unset,
 };
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 /// The settings of this process that stand behind the dynamic ones: broker config name to value.
@@ -79,89 +80,33 @@ pub struct ConfigLayers<'a> {
     pub brokers: usize,
 }
 
-/// The definition of a topic config.
-fn topic_definition(name: &str) -> Option<&'static ConfigDef> {
-    settings::topic(name).map(|it| &it.definition)
-}
-
-/// The definition of a broker config.
-fn broker_definition(name: &str) -> Option<&'static ConfigDef> {
-    find(BROKER_CONFIGS, name)
-}
-
-pub(super) fn find(definitions: &'static [ConfigDef], name: &str) -> Option<&'static ConfigDef> {
-    let at = definitions.binary_search_by(|definition| definition.name.cmp(name)).ok()?;
-    definitions.get(at)
-}
-
 impl<'a> ConfigLayers<'a> {
     /// Every topic config with the value that counts, sorted by name.
     #[must_use]
     pub fn describe_topic(&self) -> Vec<ConfigEntry> {
-        settings::TOPIC
-            .iter()
-            .filter(|it| it.listed == Listed::Always || self.topic_sets(it.name()))
-            .map(|it| &it.definition)
-            .map(|definition| {
-                let mut synonyms = Vec::new();
-                let own = self.topic.and_then(|map| map.get(definition.name));
-                if let Some(value) = own {
-                    synonyms.push(ConfigSynonymValue {
-                        name: definition.name,
-                        value: Some(value.clone()),
-                        source: ConfigSource::Topic,
-                    });
-                }
-                // Values of a more general layer count only where the more special ones are
-                // silent about every synonym; within a layer the first synonym wins.
-                let behind = definition.synonyms.iter();
-                for (map, source) in self.broker_layers(definition.name) {
-                    synonyms.extend(behind.clone().filter_map(|synonym| {
-                        let name = broker_definition(synonym.name)?.name;
-                        let value = Some(map?.get(name)?.clone());
-                        Some(ConfigSynonymValue { name, value, source })
-                    }));
-                }
-                synonyms.extend(behind.filter_map(|synonym| {
-                    let broker = broker_definition(synonym.name)?;
-                    let value = Some(self.default_of(broker, self.replicas)?);
-                    Some(ConfigSynonymValue {
-                        name: broker.name,
-                        value,
-                        source: ConfigSource::Default,
-                    })
-                }));
-                let (value, source) = self.topic_value_and_source(definition);
-                entry(definition, value, source, false, synonyms)
-            })
-            .collect()
+        let describe = |row: &Setting| {
+            let own = self.own(row).map(|value| synonym(row, value, ConfigSource::Topic));
+            let behind = row.definition.synonyms.iter().filter_map(|it| settings::broker(it.name));
+            let mut synonyms = Vec::from_iter(own);
+            synonyms.extend(behind.flat_map(|it| self.broker_synonyms(it, self.replicas)));
+            // Values of a more general layer count only where the more special ones are
+            // silent about every synonym; within a layer the first synonym wins.
+            synonyms.sort_by_key(|it| it.source);
+            entry(&row.definition, self.topic_value_and_source(row), synonyms)
+        };
+        let is_shown = |row: &&Setting| row.listed == Listed::Always || self.own(row).is_some();
+        settings::TOPIC.iter().filter(is_shown).map(describe).collect()
     }
 
     /// Every broker config with the value that counts, sorted by name.
     #[must_use]
     pub fn describe_broker(&self) -> Vec<ConfigEntry> {
-        BROKER_CONFIGS
-            .iter()
-            .map(|definition| {
-                let mut synonyms: Vec<ConfigSynonymValue> = self
-                    .broker_layers(definition.name)
-                    .into_iter()
-                    .filter_map(|(map, source)| {
-                        let value = Some(map?.get(definition.name)?.clone());
-                        Some(ConfigSynonymValue { name: definition.name, value, source })
-                    })
-                    .collect();
-                let default = self.default_of(definition, self.brokers);
-                synonyms.extend(default.map(|default| ConfigSynonymValue {
-                    name: definition.name,
-                    value: Some(default),
-                    source: ConfigSource::Default,
-                }));
-                let (value, source) = self.broker_value_and_source(definition);
-                let read_only = definition.dynamic == Dynamic::ReadOnly;
-                entry(definition, value, source, read_only, synonyms)
-            })
-            .collect()
+        let describe = |row: &Setting| {
+            let synonyms = self.broker_synonyms(row, self.brokers);
+            let first = synonyms.first().map(|it| (it.value.clone(), it.source));
+            entry(&row.definition, first.unwrap_or((None, ConfigSource::Default)), synonyms)
+        };
+        settings::BROKER.iter().filter(|row| row.listed == Listed::Always).map(describe).collect()
     }
 
     /// The value of one broker config: `num.partitions`, `default.replication.factor`,
@@ -169,20 +114,14 @@ impl<'a> ConfigLayers<'a> {
     /// not known.
     #[must_use]
     pub fn broker_value(&self, name: &str) -> Option<String> {
-        self.broker_value_and_source(broker_definition(name)?).0
+        let row = settings::broker(name).filter(|row| row.listed == Listed::Always)?;
+        self.broker_given(row).or_else(|| self.default_of(row, self.brokers)).map(Cow::into_owned)
     }
 
     /// A broker config that counts something.
     #[must_use]
     pub fn broker_number(&self, name: &str) -> Option<i64> {
         self.broker_value(name)?.trim().parse().ok()
-    }
-
-    /// A broker config that counts bytes, unless it is at its default.
-    #[doc(hidden)]
-    pub fn given_bytes(&self, name: &str) -> Option<usize> {
-        let (value, source) = self.broker_value_and_source(broker_definition(name)?);
-        value.filter(|_| source != ConfigSource::Default)?.trim().parse().ok()
     }
 
     /// A broker config that is on or off.
@@ -195,22 +134,18 @@ impl<'a> ConfigLayers<'a> {
     /// connect to undo a dynamic setting.
     #[doc(hidden)]
     pub fn connection_limits(&self) -> (usize, usize) {
-        let limit = |name| self.broker_number(name).and_then(|n| usize::try_from(n).ok());
-        let limit = |name| limit(name).unwrap_or(usize::MAX).max(1);
-        (limit("max.connections"), limit("max.connections.per.ip"))
+        (MAX_CONNECTIONS.get(self).max(1), MAX_CONNECTIONS_PER_IP.get(self).max(1))
     }
 
-    pub(super) fn topic_sets(&self, name: &str) -> bool {
-        self.topic.is_some_and(|map| map.contains_key(name))
-    }
-
-    /// The value of one topic config; empty for one that is not known, which no caller asks for.
+    /// The value of a topic config as it was written, for code that passes it on.
     #[doc(hidden)]
-    pub fn topic_value(&self, name: &str) -> String {
-        let value =
-            topic_definition(name).and_then(|definition| self.topic_value_and_source(definition).0);
-        purlin_base::dev_assert!(value.is_some(), "{name} is a topic config with a value");
-        value.unwrap_or_default()
+    pub fn topic_text(&self, row: &Setting) -> String {
+        self.topic_value_and_source(row).0.unwrap_or_default()
+    }
+
+    /// What the topic itself sets.
+    fn own(&self, row: &Setting) -> Option<&'a str> {
+        self.topic?.get(row.name()).map(String::as_str)
     }
 
     /// The layers of broker configs that count for a config of this name: what all nodes must
@@ -224,68 +159,95 @@ impl<'a> ConfigLayers<'a> {
         ]
     }
 
-    /// The value of a config that is set nowhere. Several follow the size of the cluster, and
-    /// the connection limits are lower than Kafka's.
-    fn default_of(&self, definition: &ConfigDef, replicas: usize) -> Option<String> {
+    /// The value of a config that is set nowhere.
+    fn default_of(&self, row: &Setting, replicas: usize) -> Option<Cow<'static, str>> {
         let alone = self.brokers <= 1;
-        match definition.name {
-            MIN_ISR | "share.coordinator.state.topic.min.isr" | "transaction.state.log.min.isr" => {
-                Some(insync_min_of(None, replicas).to_string())
-            }
-            "default.replication.factor"
-            | "offsets.topic.replication.factor"
-            | "share.coordinator.state.topic.replication.factor"
-            | "transaction.state.log.replication.factor" => {
-                Some(self.brokers.clamp(1, 3).to_string())
-            }
-            "group.initial.rebalance.delay.ms" if alone => Some("0".to_owned()),
-            "offsets.topic.num.partitions"
-            | "share.coordinator.state.topic.num.partitions"
-            | "transaction.state.log.num.partitions"
-                if alone =>
-            {
-                Some(limits::GROUP_SHARDS_ALONE.to_string())
-            }
-            _ => fixed_default(definition),
-        }
+        Some(Cow::from(match row.unset {
+            Unset::InsyncMin => insync_min_of(None, replicas).to_string(),
+            Unset::Replicas => self.brokers.clamp(1, 3).to_string(),
+            Unset::ZeroAlone if alone => "0".to_owned(),
+            Unset::Shards if alone => limits::GROUP_SHARDS_ALONE.to_string(),
+            _ => return row.fixed_default(),
+        }))
     }
 
-    fn topic_value_and_source(&self, definition: &ConfigDef) -> (Option<String>, ConfigSource) {
-        if let Some(value) = self.topic.and_then(|map| map.get(definition.name)) {
-            return (Some(value.clone()), ConfigSource::Topic);
-        }
-        for (map, source) in self.broker_layers(definition.name) {
-            for synonym in definition.synonyms {
+    fn topic_value_and_source(&self, row: &Setting) -> (Option<String>, ConfigSource) {
+        let (value, source) = self.topic_given(row).unzip();
+        let value = value.or_else(|| self.default_of(row, self.replicas));
+        (value.map(Cow::into_owned), source.unwrap_or(ConfigSource::Default))
+    }
+
+    fn topic_given(&self, row: &Setting) -> Option<(Cow<'a, str>, ConfigSource)> {
+        self.own(row).map(|own| (own.into(), ConfigSource::Topic)).or_else(|| self.inherited(row))
+    }
+
+    /// What the broker's configs set for a topic or group config.
+    pub(super) fn inherited(&self, row: &Setting) -> Option<(Cow<'a, str>, ConfigSource)> {
+        for (map, source) in self.broker_layers(row.name()) {
+            for synonym in row.definition.synonyms {
                 let Some(value) = map.and_then(|map| map.get(synonym.name)) else { continue };
                 if synonym.scale == 1 {
-                    return (Some(value.clone()), source);
+                    return Some((value.into(), source));
                 }
                 // Hours or minutes; a negative number means "no limit" in every unit.
                 if let Ok(count) = value.trim().parse::<i64>() {
                     let scaled =
                         if count < 0 { count } else { count.saturating_mul(synonym.scale) };
-                    return (Some(scaled.to_string()), source);
+                    return Some((scaled.to_string().into(), source));
                 }
             }
         }
-        (self.default_of(definition, self.replicas), ConfigSource::Default)
+        None
     }
 
-    fn broker_value_and_source(&self, definition: &ConfigDef) -> (Option<String>, ConfigSource) {
-        for (map, source) in self.broker_layers(definition.name) {
-            if let Some(value) = map.and_then(|map| map.get(definition.name)) {
-                return (Some(value.clone()), source);
-            }
-        }
-        (self.default_of(definition, self.brokers), ConfigSource::Default)
+    fn broker_given(&self, row: &Setting) -> Option<Cow<'a, str>> {
+        let mut layers = self.broker_layers(row.name()).into_iter();
+        layers.find_map(|(map, _)| map?.get(row.name())).map(Cow::from)
     }
+
+    /// Every value of a broker config, the one that counts first.
+    fn broker_synonyms(&self, row: &Setting, replicas: usize) -> Vec<ConfigSynonymValue> {
+        let layers = self.broker_layers(row.name()).into_iter();
+        let set =
+            layers.filter_map(|(map, source)| Some(synonym(row, map?.get(row.name())?, source)));
+        let default = self.default_of(row, replicas);
+        set.chain(default.map(|value| synonym(row, &value, ConfigSource::Default))).collect()
+    }
+}
+
+/// The scopes of broker configs.
+trait OfBroker {}
+impl OfBroker for settings::ReadOnly {}
+impl OfBroker for settings::PerBroker {}
+impl OfBroker for settings::ClusterWide {}
+
+impl<S: OfBroker> Source<S> for ConfigLayers<'_> {
+    fn lookup(&self, row: &Setting) -> Option<Cow<'_, str>> {
+        self.broker_given(row)
+    }
+
+    fn fallback(&self, row: &Setting) -> Option<Cow<'static, str>> {
+        self.default_of(row, self.brokers)
+    }
+}
+
+impl Source<settings::Topic> for ConfigLayers<'_> {
+    fn lookup(&self, row: &Setting) -> Option<Cow<'_, str>> {
+        Some(self.topic_given(row)?.0)
+    }
+
+    fn fallback(&self, row: &Setting) -> Option<Cow<'static, str>> {
+        self.default_of(row, self.replicas)
+    }
+}
+
+fn synonym(row: &Setting, value: &str, source: ConfigSource) -> ConfigSynonymValue {
+    ConfigSynonymValue { name: row.name(), value: Some(value.to_owned()), source }
 }
 
 fn entry(
     definition: &ConfigDef,
-    value: Option<String>,
-    source: ConfigSource,
-    read_only: bool,
+    (value, source): (Option<String>, ConfigSource),
     mut synonyms: Vec<ConfigSynonymValue>,
 ) -> ConfigEntry {
     let sensitive = definition.kind == ConfigKind::Password;
@@ -297,7 +259,7 @@ fn entry(
         value: if sensitive { None } else { value },
         source,
         kind: definition.kind,
-        read_only,
+        read_only: definition.dynamic == Dynamic::ReadOnly,
         sensitive,
         doc: definition.doc,
         synonyms,

@@ -1,81 +1,81 @@
-//! A group's configs over the broker's. `TYPE.X` defaults to `group.TYPE.X`, and is bounded by
-//! `group.TYPE.min.X` and `group.TYPE.max.X`.
+//! A group's configs over the broker's, which give their defaults and bounds.
 //!
 //! Earlier releases stored these configs unchecked, and a broker's bounds can change. So only new
 //! values are validated, and stored ones are clamped when they are read.
 
-use super::super::ConfigMap;
+use super::super::{ConfigMap, State};
 use super::ConfigLayers;
+use super::named::Named;
+use crate::settings::{GROUP, Group, Key, Setting, Source};
+use std::borrow::Cow;
 
-pub(super) const ASSIGNMENT_INTERVAL: &str = "assignment.interval.ms";
-pub(super) const HEARTBEAT_INTERVAL: &str = "heartbeat.interval.ms";
-pub(super) const SESSION_TIMEOUT: &str = "session.timeout.ms";
+/// The session timeout and the heartbeat interval of one type of group.
+type Timeouts = [Key<i32, Group>; 2];
 
 pub(super) struct GroupLayers<'a> {
-    kind: &'static str,
-    own: Option<&'a ConfigMap>,
-    broker: &'a ConfigLayers<'a>,
+    pub(super) own: Option<&'a ConfigMap>,
+    pub(super) broker: &'a ConfigLayers<'a>,
+}
+
+impl Source<Group> for GroupLayers<'_> {
+    fn lookup(&self, row: &Setting) -> Option<Cow<'_, str>> {
+        let own = match row.bounds {
+            Some([min, max]) => self.number(row).map(|own| {
+                own.max(min.get(self.broker)).min(max.get(self.broker)).to_string().into()
+            }),
+            None => self.text(row).map(Cow::from),
+        };
+        own.or_else(|| Some(self.broker.inherited(row)?.0))
+    }
 }
 
 impl<'a> GroupLayers<'a> {
-    pub(super) fn new(
-        kind: &'static str,
-        own: Option<&'a ConfigMap>,
-        broker: &'a ConfigLayers<'a>,
-    ) -> Self {
-        Self { kind, own, broker }
+    pub(super) fn of(state: &'a State, broker: &'a ConfigLayers<'a>, group: &str) -> Self {
+        Self { own: state.named_configs(&Named::Group(group.to_owned())), broker }
     }
 
-    pub(super) fn text(&self, name: &str) -> Option<&str> {
-        Some(self.own?.get(name)?.trim())
+    fn text(&self, row: &Setting) -> Option<&String> {
+        self.own?.get(row.name())
     }
 
-    pub(super) fn number(&self, name: &str) -> Option<i64> {
-        self.text(name)?.parse().ok()
+    fn number(&self, row: &Setting) -> Option<i32> {
+        self.text(row)?.trim().parse().ok()
     }
 
-    pub(super) fn flag(&self, name: &str) -> Option<bool> {
-        Some(self.text(name)?.eq_ignore_ascii_case("true"))
+    /// The group's own value, if it differs from `before`.
+    pub(super) fn new_value(&self, before: &ConfigMap, row: &Setting) -> Option<&str> {
+        self.text(row).filter(|it| before.get(row.name()) != Some(it)).map(|it| it.trim())
     }
 
-    pub(super) fn of_broker(&self, bound: &str, setting: &str) -> i64 {
-        self.broker.broker_number(&format!("group.{}.{bound}{setting}", self.kind)).unwrap_or(0)
-    }
-
-    pub(super) fn bounded(&self, setting: &str) -> i64 {
-        match self.number(&format!("{}.{setting}", self.kind)) {
-            Some(own) => {
-                own.max(self.of_broker("min.", setting)).min(self.of_broker("max.", setting))
+    /// Checks the configs with this prefix that differ from `before`.
+    pub(super) fn check_changes(
+        &self,
+        before: &ConfigMap,
+        prefix: &str,
+        timeouts: &Timeouts,
+    ) -> Result<(), String> {
+        let changed = GROUP.iter().filter(|row| before.get(row.name()) != self.text(row));
+        for row in changed.filter(|row| row.name().starts_with(prefix)) {
+            self.check_bounds(row)?;
+            if timeouts.iter().any(|key| key.name == row.name()) {
+                self.check_order(timeouts)?;
             }
-            None => self.of_broker("", setting),
+        }
+        Ok(())
+    }
+
+    pub(super) fn check_bounds(&self, row: &Setting) -> Result<(), String> {
+        let Some((own, [lower, upper])) = self.number(row).zip(row.bounds) else { return Ok(()) };
+        match (row.name(), lower.get(self.broker), upper.get(self.broker)) {
+            (name, min, _) if own < min => Err(format!("{name} must be at least {min} ({lower})")),
+            (name, _, max) if own > max => Err(format!("{name} must be at most {max} ({upper})")),
+            _ => Ok(()),
         }
     }
 
-    /// Checks those of `settings` that differ from `before`.
-    pub(super) fn check_bounds(&self, before: &ConfigMap, settings: &[&str]) -> Result<(), String> {
-        let kind = self.kind;
-        for setting in settings {
-            let name = format!("{kind}.{setting}");
-            if before.get(&name) == self.own.and_then(|it| it.get(&name)) {
-                continue;
-            }
-            let (min, max) = (self.of_broker("min.", setting), self.of_broker("max.", setting));
-            return Err(match self.number(&name) {
-                Some(own) if own < min => {
-                    format!("{name} must be at least {min} (group.{kind}.min.{setting})")
-                }
-                Some(own) if own > max => {
-                    format!("{name} must be at most {max} (group.{kind}.max.{setting})")
-                }
-                _ if [SESSION_TIMEOUT, HEARTBEAT_INTERVAL].contains(setting)
-                    && self.bounded(SESSION_TIMEOUT) <= self.bounded(HEARTBEAT_INTERVAL) =>
-                {
-                    format!(
-                        "{kind}.{SESSION_TIMEOUT} must be greater than {kind}.{HEARTBEAT_INTERVAL}"
-                    )
-                }
-                _ => continue,
-            });
+    pub(super) fn check_order(&self, [session, heartbeat]: &Timeouts) -> Result<(), String> {
+        if session.get(self) <= heartbeat.get(self) {
+            return Err(format!("{session} must be greater than {heartbeat}"));
         }
         Ok(())
     }

@@ -19,31 +19,23 @@ pub mod validation;
 pub(super) use change::{alter, changed, set, store};
 
 pub use crate::settings::{
-    BROKER_CONFIGS, ConfigDef, ConfigKind, Dynamic, REBALANCE_PROTOCOLS, RECORD_BYTES_UNLIMITED,
-    Synonym, TOPIC_CONFIGS, Valid, canonical, fixed_default,
+    BROKER_CONFIGS, ConfigDef, ConfigKind, Dynamic, Synonym, TOPIC_CONFIGS, Valid, canonical,
+    fixed_default,
 };
 pub use effective::{ConfigEntry, ConfigLayers, ConfigSource, ConfigSynonymValue, StaticConfigs};
 pub use shared::{SharedConfig, belongs_to_cluster};
 pub use topic::TopicConfig;
 
+use crate::settings::broker;
 use crate::types::{NodeId, TopicName};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
 /// The broker config that moves leadership away from a broker.
-pub const DRAIN: &str = "purlin.drain";
+pub const DRAIN: &str = broker::DRAIN.name;
 
 /// The broker config that says which release a broker runs; set by the broker itself.
-pub const VERSION: &str = "purlin.version";
-
-/// The broker config that says when a disk counts as hung.
-pub const DISK_TIMEOUT: &str = "purlin.disk.timeout.ms";
-
-/// The node setting for whom a voter hears after an outage.
-pub const COLD_START: &str = "purlin.metadata.cold.start.quorum";
-
-/// The broker config that allows nodes to advertise one address.
-pub const ROUTING_PROXY: &str = "purlin.advertised.proxy.enable";
+pub const VERSION: &str = broker::VERSION.name;
 
 /// Whose configs.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]

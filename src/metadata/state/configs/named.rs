@@ -3,22 +3,16 @@
 //! These resources exist only through their configs: a name is valid whether or not a group uses
 //! it. [`validate`] runs before proposing; `set` checks only for conflicts and capacity.
 
-mod definitions;
-
-pub use definitions::HEARTBEAT_INTERVAL;
-pub use definitions::SESSION_TIMEOUT;
-
 use super::super::command::ConfigChange;
 use super::super::model::{ConfigMap, State};
 use super::super::response::{Refusal, RefusalKind};
 use super::super::validated::conflict;
-use super::effective::{ConfigLayers, find};
+use super::effective::ConfigLayers;
+use super::group_layers::GroupLayers;
 use super::{change, share};
 use crate::limits::{CONFIG_VALUE_BYTES_MAX, GROUP_NAME_BYTES_MAX};
-use crate::settings;
-use crate::settings::{ConfigDef, ConfigKind};
+use crate::settings::{self, ConfigDef, ConfigKind, Listed, Setting, group};
 use crate::types::version::Feature;
-use definitions::{CLIENT_METRICS_CONFIGS, GROUP_CONFIGS, INTERNAL_GROUP_CONFIGS, MATCH_KEYS};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::sync::Arc;
@@ -67,8 +61,10 @@ impl Named {
 
     /// The configs to list, given those that are set.
     pub fn definitions(&self, set: &ConfigMap) -> impl Iterator<Item = &'static ConfigDef> {
-        let (listed, internal) = self.tables();
-        listed.iter().chain(internal.iter().filter(|internal| set.contains_key(internal.name)))
+        let (listed, mut internal): (Vec<&Setting>, _) =
+            self.rows().iter().partition(|row| row.listed == Listed::Always);
+        internal.retain(|row| set.contains_key(row.name()));
+        listed.into_iter().chain(internal).map(|row| &row.definition)
     }
 
     /// The key of its record in snapshots and in the state store.
@@ -88,16 +84,15 @@ impl Named {
         }
     }
 
-    fn tables(&self) -> (&'static [ConfigDef], &'static [ConfigDef]) {
+    fn rows(&self) -> &'static [Setting] {
         match self {
-            Self::Group(_) => (GROUP_CONFIGS, INTERNAL_GROUP_CONFIGS),
-            Self::ClientMetrics(_) => (CLIENT_METRICS_CONFIGS, &[]),
+            Self::Group(_) => settings::GROUP,
+            Self::ClientMetrics(_) => group::CLIENT_METRICS,
         }
     }
 
     fn definition(&self, name: &str) -> Option<&'static ConfigDef> {
-        let (listed, internal) = self.tables();
-        find(listed, name).or_else(|| find(internal, name))
+        settings::find(self.rows(), name).map(|row| &row.definition)
     }
 }
 
@@ -165,12 +160,9 @@ pub fn validate(
             if is_malformed { invalid_config(message) } else { rejected(message) }
         })?;
     }
-    if is_group { check_timeouts(broker, &after) } else { check_match(&after) }
+    let layers = GroupLayers { own: Some(&after), broker };
+    if is_group { check_group(state, &layers, &before) } else { check_match(&after) }
         .map_err(invalid_config)?;
-    if is_group {
-        share::check(state.metadata_version(), broker, &before, &after).map_err(invalid_config)?;
-        super::streams::check(broker, &before, &after).map_err(invalid_config)?;
-    }
     let mut update = NamedUpdate { resource: resource.clone(), before, after };
     if let [Some(before), Some(_)] = update.dead_letters(broker) {
         update.set_author(before.author);
@@ -178,37 +170,26 @@ pub fn validate(
     Ok(update)
 }
 
-fn check_timeouts(broker: &ConfigLayers<'_>, configs: &ConfigMap) -> Result<(), String> {
-    let value = |name: &str| {
-        let setting = name.trim_start_matches("consumer.");
-        let of_broker = |bound: &str| {
-            let key = format!("group.consumer.{bound}{setting}");
-            (broker.broker_number(&key).unwrap_or(0), key)
-        };
-        let Some(own) = configs.get(name).and_then(|text| text.trim().parse::<i64>().ok()) else {
-            return Ok(of_broker("").0);
-        };
-        match (of_broker("min."), of_broker("max.")) {
-            ((min, key), _) if own < min => Err(format!("{name} must be at least {min} ({key})")),
-            (_, (max, key)) if own > max => Err(format!("{name} must be at most {max} ({key})")),
-            _ => Ok(own),
-        }
-    };
-    if value(SESSION_TIMEOUT)? <= value(HEARTBEAT_INTERVAL)? {
-        return Err(format!("{SESSION_TIMEOUT} must be greater than {HEARTBEAT_INTERVAL}"));
+fn check_group(state: &State, layers: &GroupLayers<'_>, before: &ConfigMap) -> Result<(), String> {
+    let timeouts = [group::CONSUMER_SESSION_TIMEOUT_MS, group::CONSUMER_HEARTBEAT_INTERVAL_MS];
+    timeouts.iter().try_for_each(|key| layers.check_bounds(key.row))?;
+    layers.check_order(&timeouts)?;
+    for row in settings::GROUP.iter().filter(|row| layers.new_value(before, row).is_some()) {
+        row.since.map_or(Ok(()), |it| state.metadata_version().require(it, row.name()))?;
     }
-    Ok(())
+    share::check(layers, before)?;
+    super::streams::check(layers, before)
 }
 
 fn check_match(configs: &ConfigMap) -> Result<(), String> {
     let is_valid = |entry: &&str| {
-        entry.split_once('=').is_some_and(|(key, _)| MATCH_KEYS.contains(&key.trim()))
+        entry.split_once('=').is_some_and(|(key, _)| group::MATCH_KEYS.contains(&key.trim()))
     };
     let mut entries = configs.get("match").into_iter().flat_map(|list| settings::entries(list));
     match entries.find(|entry| !is_valid(entry)) {
         Some(entry) => Err(format!(
             "match entry {entry:?} must be KEY=PATTERN, with a key among {}",
-            MATCH_KEYS.join(", ")
+            group::MATCH_KEYS.join(", ")
         )),
         None => Ok(()),
     }
@@ -244,6 +225,7 @@ mod tests {
     use super::super::super::{Delta, record};
     use super::super::StaticConfigs;
     use super::*;
+    use group::names::CONSUMER_SESSION_TIMEOUT_MS as SESSION_TIMEOUT;
 
     fn update(
         state: &State,
@@ -252,29 +234,9 @@ mod tests {
         text: &str,
     ) -> Result<NamedUpdate, Refusal> {
         let statics = StaticConfigs::default();
-        let broker = ConfigLayers {
-            topic: None,
-            broker: None,
-            broker_default: None,
-            statics: &statics,
-            replicas: 1,
-            brokers: 1,
-        };
+        let broker = super::super::defaults::layers(state, crate::types::NodeId(1), &statics);
         let change = ConfigChange::Replace(vec![(key.to_owned(), Some(text.to_owned()))]);
         validate(state, &broker, resource, &change)
-    }
-
-    #[test]
-    fn tables_are_sorted_and_their_defaults_are_valid() {
-        for table in [GROUP_CONFIGS, INTERNAL_GROUP_CONFIGS, CLIENT_METRICS_CONFIGS] {
-            assert!(table.windows(2).all(|pair| pair[0].name < pair[1].name));
-            for definition in table {
-                assert_eq!(
-                    definition.default.map_or(Ok(()), |text| definition.check(text)),
-                    Ok(())
-                );
-            }
-        }
     }
 
     #[test]

@@ -6,15 +6,11 @@
 use super::super::model::State;
 use super::ConfigResource;
 use super::effective::StaticConfigs;
-use super::tier::{self, URL};
+use super::tier;
+use crate::settings::broker::{PUBLISHED_REMOTE_URL, PUBLISHED_REMOTE_URL_INHERITED, REMOTE_URL};
 use crate::types::NodeId;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
-
-/// The hidden broker config that holds a node's own setting.
-pub(super) const OWN: &str = "purlin.published.remote.url";
-/// The hidden broker config of a node without the setting.
-pub(super) const INHERITED: &str = "purlin.published.remote.url.inherited";
 
 /// The nodes that have each URL, in the order of their ids.
 pub(crate) type Votes<'a> = BTreeMap<&'a str, Vec<NodeId>>;
@@ -37,17 +33,17 @@ fn winner(votes: Votes<'_>) -> Option<&str> {
 
 /// The URLs that nodes have in their own settings.
 pub fn configured(state: &State) -> Votes<'_> {
-    votes(state, OWN)
+    votes(state, PUBLISHED_REMOTE_URL.name)
 }
 
 /// The URL that applies on every node. In a tie, the lowest node id decides.
 pub fn in_force(state: &State) -> Option<&str> {
-    winner(configured(state)).or_else(|| winner(votes(state, INHERITED)))
+    winner(configured(state)).or_else(|| winner(votes(state, PUBLISHED_REMOTE_URL_INHERITED.name)))
 }
 
 /// A node's own setting. A final slash makes no other URL.
 pub(super) fn own(statics: &StaticConfigs) -> Option<&str> {
-    let url = statics.0.get(URL)?.trim();
+    let url = statics.0.get(REMOTE_URL.name)?.trim();
     let bare = url.strip_suffix('/').filter(|it| !it.ends_with('/')).unwrap_or(url);
     (!bare.is_empty()).then_some(bare)
 }
@@ -62,5 +58,11 @@ pub(super) fn publication<'a>(
         !configured(state).is_empty()
             || state.topics().any(|topic| tier::is_tiered(state, &topic.name))
     };
-    [(OWN, own), (INHERITED, in_force(state).filter(|_| own.is_none() && is_needed()))]
+    [
+        (PUBLISHED_REMOTE_URL.name, own),
+        (
+            PUBLISHED_REMOTE_URL_INHERITED.name,
+            in_force(state).filter(|_| own.is_none() && is_needed()),
+        ),
+    ]
 }

@@ -3,40 +3,16 @@
 use super::super::model::{ConfigMap, State};
 use super::ConfigResource;
 use super::effective::ConfigLayers;
-use super::group_layers::{ASSIGNMENT_INTERVAL, GroupLayers, HEARTBEAT_INTERVAL, SESSION_TIMEOUT};
-use super::named::Named;
+use super::group_layers::GroupLayers;
+use crate::settings::Only;
+use crate::settings::broker::{DEAD_LETTER_CREATE, DEAD_LETTER_PREFIX, GROUP_SHARE_MAX_SIZE};
+use crate::settings::group::{self, DEAD_LETTER_TOPIC, SHARE_AUTO_OFFSET_RESET};
+use crate::settings::topic::DEAD_LETTER_TOPIC_FLAG;
 use crate::types::TopicName;
-use crate::types::version::{Feature, MetadataVersion};
 use jiff::fmt::temporal::SpanParser;
 
-pub(super) const BACKOFF: &str = "purlin.share.retry.backoff.ms";
-pub(super) const BACKOFF_MAX: &str = "purlin.share.retry.backoff.max.ms";
-pub(super) const ORDERING: &str = "purlin.share.ordering";
-pub(super) const DELAYS: &str = "purlin.share.delay.enable";
-pub(super) const OFFSET_RESET: &str = "share.auto.offset.reset";
-pub const DEAD_LETTER_TOPIC: &str = "errors.deadletterqueue.topic.name";
-pub const DEAD_LETTER_COPY: &str = "errors.deadletterqueue.copy.record.enable";
-pub(super) const DEAD_LETTER_PREFIX: &str = "errors.deadletterqueue.topic.name.prefix";
-pub(super) const DEAD_LETTER_CREATE: &str = "errors.deadletterqueue.auto.create.topics.enable";
 /// Stored with a group's configs, and never shown: see [`DeadLetters::author`].
 pub const DEAD_LETTER_AUTHOR: &str = "purlin.share.dead.letters.author";
-
-/// The topic config that lets share groups write dead letters to a topic.
-pub const DEAD_LETTER_TOPIC_FLAG: &str = "errors.deadletterqueue.group.enable";
-
-const BACKOFF_MAX_DEFAULT_MS: i64 = 300_000;
-
-const DELIVERY_LIMIT: &str = "delivery.count.limit";
-const LOCK_DURATION: &str = "record.lock.duration.ms";
-const RECORD_LOCKS: &str = "partition.max.record.locks";
-const BOUNDED: [&str; 6] = [
-    ASSIGNMENT_INTERVAL,
-    DELIVERY_LIMIT,
-    HEARTBEAT_INTERVAL,
-    LOCK_DURATION,
-    RECORD_LOCKS,
-    SESSION_TIMEOUT,
-];
 
 /// The settings in force for one share group.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -87,28 +63,25 @@ pub struct DeadLetters {
 impl ShareSettings {
     /// Resolves the settings of `group`, which need not exist.
     pub fn of(state: &State, broker: &ConfigLayers<'_>, group: &str) -> Self {
-        let own = state.named_configs(&Named::Group(group.to_owned()));
-        let layers = GroupLayers::new("share", own, broker);
-        let int = |setting| i32::try_from(layers.bounded(setting)).unwrap_or(i32::MAX);
-        let backoff_ms = layers.number(BACKOFF).unwrap_or(0);
-        let offset_reset = layers.text(OFFSET_RESET).and_then(OffsetReset::parse);
+        let layers = &GroupLayers::of(state, broker, group);
+        let backoff_ms = group::SHARE_RETRY_BACKOFF_MS.get(layers);
+        let offset_reset = OffsetReset::parse(&SHARE_AUTO_OFFSET_RESET.get(layers));
         Self {
-            lock_duration_ms: layers.bounded(LOCK_DURATION),
-            delivery_limit: u16::try_from(layers.bounded(DELIVERY_LIMIT)).unwrap_or(u16::MAX),
-            record_locks_max: usize::try_from(layers.bounded(RECORD_LOCKS)).unwrap_or(0),
+            lock_duration_ms: group::SHARE_RECORD_LOCK_DURATION_MS.get(layers),
+            delivery_limit: group::SHARE_DELIVERY_COUNT_LIMIT.get(layers),
+            record_locks_max: group::SHARE_PARTITION_MAX_RECORD_LOCKS.get(layers),
             offset_reset: offset_reset.unwrap_or(OffsetReset::Latest),
-            read_committed: layers.text("share.isolation.level") == Some("read_committed"),
-            may_renew: layers.flag("share.renew.acknowledge.enable").unwrap_or(true),
+            read_committed: group::SHARE_ISOLATION_LEVEL.has(layers, "read_committed"),
+            may_renew: group::SHARE_RENEW_ACKNOWLEDGE_ENABLE.get(layers),
             backoff_ms,
-            backoff_ms_max: (layers.number(BACKOFF_MAX).unwrap_or(BACKOFF_MAX_DEFAULT_MS))
-                .max(backoff_ms),
-            key_order: layers.text(ORDERING) == Some("key"),
-            delays: layers.flag(DELAYS).unwrap_or(false),
-            dead_letters: own.and_then(|own| DeadLetters::of(own, broker)),
-            session_timeout_ms: int(SESSION_TIMEOUT),
-            heartbeat_interval_ms: int(HEARTBEAT_INTERVAL),
-            assignment_interval_ms: int(ASSIGNMENT_INTERVAL),
-            members_max: usize::try_from(layers.of_broker("max.", "size")).unwrap_or(0),
+            backoff_ms_max: group::SHARE_RETRY_BACKOFF_MAX_MS.get(layers).max(backoff_ms),
+            key_order: group::SHARE_ORDERING.has(layers, "key"),
+            delays: group::SHARE_DELAY_ENABLE.get(layers),
+            dead_letters: layers.own.and_then(|own| DeadLetters::of(own, broker)),
+            session_timeout_ms: group::SHARE_SESSION_TIMEOUT_MS.get(layers),
+            heartbeat_interval_ms: group::SHARE_HEARTBEAT_INTERVAL_MS.get(layers),
+            assignment_interval_ms: group::SHARE_ASSIGNMENT_INTERVAL_MS.get(layers),
+            members_max: GROUP_SHARE_MAX_SIZE.get(broker),
         }
     }
 }
@@ -134,14 +107,13 @@ impl OffsetReset {
 
 impl DeadLetters {
     pub(super) fn of(own: &ConfigMap, broker: &ConfigLayers<'_>) -> Option<Self> {
-        let layers = GroupLayers::new("share", Some(own), broker);
-        let topic = layers.text(DEAD_LETTER_TOPIC).filter(|name| !name.is_empty())?;
+        let layers = &GroupLayers { own: Some(own), broker };
         Some(DeadLetters {
-            topic: topic.to_owned(),
-            copies_record: layers.flag(DEAD_LETTER_COPY).unwrap_or(false),
-            prefix: dead_letter_prefix(broker),
+            topic: DEAD_LETTER_TOPIC.given(layers).filter(|name| !name.is_empty())?,
+            copies_record: group::DEAD_LETTER_COPY.get(layers),
+            prefix: DEAD_LETTER_PREFIX.get(broker),
             author: own.get(DEAD_LETTER_AUTHOR).cloned(),
-            auto_create: broker.broker_flag(DEAD_LETTER_CREATE).unwrap_or(false),
+            auto_create: DEAD_LETTER_CREATE.get(broker),
         })
     }
 
@@ -173,42 +145,25 @@ pub fn accepts_dead_letters(state: &State, topic: &TopicName) -> bool {
 
 /// The topic's own value of [`DEAD_LETTER_TOPIC_FLAG`].
 pub fn dead_letter_flag(state: &State, topic: &TopicName) -> Option<bool> {
-    let flag = state.configs(&ConfigResource::Topic(topic.clone()))?.get(DEAD_LETTER_TOPIC_FLAG)?;
-    Some(flag.trim().eq_ignore_ascii_case("true"))
+    DEAD_LETTER_TOPIC_FLAG.given(&Only(state.configs(&ConfigResource::Topic(topic.clone()))))
 }
 
-/// What the name of a dead-letter topic must start with.
-pub fn dead_letter_prefix(broker: &ConfigLayers<'_>) -> String {
-    broker.broker_value(DEAD_LETTER_PREFIX).unwrap_or_default().trim().to_owned()
-}
-
-/// Checks the share configs that differ between `before` and `after`. Their types are checked.
-pub(super) fn check(
-    version: MetadataVersion,
-    broker: &ConfigLayers<'_>,
-    before: &ConfigMap,
-    after: &ConfigMap,
-) -> Result<(), String> {
-    let layers = GroupLayers::new("share", Some(after), broker);
-    let is_changed = |name: &str| before.get(name) != after.get(name);
-    let new = |name: &str| layers.text(name).filter(|_| is_changed(name));
-    for name in [BACKOFF, BACKOFF_MAX, ORDERING].into_iter().filter(|name| new(name).is_some()) {
-        version.require(Feature::ShareGroups, name)?;
-    }
-    if new(DELAYS).is_some() {
-        version.require(Feature::WaitingJobs, DELAYS)?;
-    }
-    layers.check_bounds(before, &BOUNDED)?;
-    if let Some(text) = new(OFFSET_RESET).filter(|text| OffsetReset::parse(text).is_none()) {
+/// Checks the share configs that differ from `before`. Their types are checked.
+pub(super) fn check(layers: &GroupLayers<'_>, before: &ConfigMap) -> Result<(), String> {
+    let timeouts = [group::SHARE_SESSION_TIMEOUT_MS, group::SHARE_HEARTBEAT_INTERVAL_MS];
+    layers.check_changes(before, "share.", &timeouts)?;
+    let reset = layers.new_value(before, SHARE_AUTO_OFFSET_RESET.row);
+    if let Some(text) = reset.filter(|text| OffsetReset::parse(text).is_none()) {
         return Err(format!(
-            "{OFFSET_RESET} cannot be '{text}': it is earliest, latest, or by_duration: with an \
-             ISO 8601 duration, such as by_duration:PT1H"
+            "{SHARE_AUTO_OFFSET_RESET} cannot be '{text}': it is earliest, latest, or by_duration: \
+             with an ISO 8601 duration, such as by_duration:PT1H"
         ));
     }
-    if layers.number(BACKOFF).zip(layers.number(BACKOFF_MAX)).is_some_and(|(min, max)| min > max) {
-        return Err(format!("{BACKOFF} must not exceed {BACKOFF_MAX}"));
+    let (first, longest) = (group::SHARE_RETRY_BACKOFF_MS, group::SHARE_RETRY_BACKOFF_MAX_MS);
+    if first.given(layers).zip(longest.given(layers)).is_some_and(|(min, max)| min > max) {
+        return Err(format!("{first} must not exceed {longest}"));
     }
-    new(DEAD_LETTER_TOPIC).map_or(Ok(()), check_not_reserved)
+    layers.new_value(before, DEAD_LETTER_TOPIC.row).map_or(Ok(()), check_not_reserved)
 }
 
 #[cfg(test)]

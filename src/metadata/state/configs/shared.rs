@@ -6,11 +6,9 @@
 //! whole cluster, never for one broker (KIP-966), and settings of a process do not count.
 
 use super::super::model::ConfigMap;
-use crate::settings::{self, Owner};
-
-pub(super) const MIN_ISR: &str = "min.insync.replicas";
-const UNCLEAN: &str = "unclean.leader.election.enable";
-const WRITE_CACHING: &str = "write.caching";
+use crate::settings::topic::{MIN_INSYNC_REPLICAS, UNCLEAN_LEADER_ELECTION_ENABLE, WRITE_CACHING};
+use crate::settings::{self, Owner, Setting, Source, Topic};
+use std::borrow::Cow;
 
 /// Whether a broker config is set in the metadata only, and is refused among a node's settings.
 #[must_use]
@@ -33,16 +31,20 @@ impl SharedConfig {
     /// The values, given what is set for the topic and for all brokers.
     #[must_use]
     pub fn of(topic: Option<&ConfigMap>, broker_default: Option<&ConfigMap>) -> Self {
-        let get = |name: &str| {
-            let own = topic.and_then(|map| map.get(name));
-            own.or_else(|| broker_default.and_then(|map| map.get(name)))
-        };
-        let flag = |name| get(name).is_some_and(|value| value.trim().eq_ignore_ascii_case("true"));
+        let layers = &Agreed([topic, broker_default]);
         Self {
-            // What is stored was checked.
-            insync_replicas_min: get(MIN_ISR).and_then(|value| value.trim().parse().ok()),
-            unclean_leader_election: flag(UNCLEAN),
-            write_caching: flag(WRITE_CACHING),
+            insync_replicas_min: MIN_INSYNC_REPLICAS.given(layers),
+            unclean_leader_election: UNCLEAN_LEADER_ELECTION_ENABLE.get(layers),
+            write_caching: WRITE_CACHING.get(layers),
         }
+    }
+}
+
+/// The two layers that all nodes share. These configs have the same name in both.
+struct Agreed<'a>([Option<&'a ConfigMap>; 2]);
+
+impl Source<Topic> for Agreed<'_> {
+    fn lookup(&self, row: &Setting) -> Option<Cow<'_, str>> {
+        self.0.into_iter().find_map(|map| map?.get(row.name())).map(Cow::from)
     }
 }

@@ -6,38 +6,25 @@ use super::super::response::{Refusal, RefusalKind};
 use super::effective::ConfigLayers;
 use super::{ConfigResource, defaults, remote_url};
 use crate::limits::storage::DELETE_GRACE_MS;
+use crate::settings::broker::{self, REMOTE_URL};
+use crate::settings::topic::{
+    REMOTE_LOG_COPY_DISABLE as COPY_DISABLE, REMOTE_LOG_DELETE_ON_DISABLE as DELETE_ON_DISABLE,
+    REMOTE_SNAPSHOT_ENABLE as SNAPSHOT, REMOTE_STORAGE_ENABLE as ENABLE,
+};
+use crate::settings::{Key, Only, Topic, topic};
 use crate::types::TopicName;
-use crate::types::point::{PIPELINES_TOPIC, SNAPSHOT_CONFIG};
+use crate::types::point::PIPELINES_TOPIC;
 use crate::types::restore::RESTORE_CONFIG;
 use crate::types::tier::{Retention, TierConfig, TierSettings};
 use crate::types::version::Feature;
-
-pub const URL: &str = "purlin.remote.url";
-pub const INSTANCE_CREDENTIALS: &str = "purlin.remote.instance.credentials";
-pub const SYSTEM_ENABLE: &str = "remote.log.storage.system.enable";
-pub const CACHE_BYTES: &str = "purlin.remote.cache.bytes";
-pub const UPLOAD_INTERVAL: &str = "purlin.remote.upload.interval.ms";
-pub const SWEEP_INTERVAL: &str = "purlin.remote.sweep.interval.ms";
-pub const DELETE_GRACE: &str = "purlin.remote.delete.grace.ms";
-pub const COPY_RATE: &str = "remote.log.manager.copy.max.bytes.per.second";
-pub const FETCH_RATE: &str = "remote.log.manager.fetch.max.bytes.per.second";
-
-pub(super) const DELETE_ATTACHED: &str = "purlin.remote.delete.attached";
-const ENABLE: &str = "remote.storage.enable";
-const COPY_DISABLE: &str = "remote.log.copy.disable";
-const DELETE_ON_DISABLE: &str = "remote.log.delete.on.disable";
 
 const UNLIMITED: i64 = -1;
 /// A local retention that follows the total one.
 const AS_TOTAL: i64 = -2;
 
-fn is_set(configs: Option<&ConfigMap>, name: &str) -> bool {
-    configs.and_then(|it| it.get(name)).is_some_and(|it| it.trim().eq_ignore_ascii_case("true"))
-}
-
 /// Whether a topic with these configs is tiered.
 pub(super) fn is_enabled(configs: Option<&ConfigMap>) -> bool {
-    is_set(configs, ENABLE)
+    ENABLE.get(&Only(configs))
 }
 
 pub(crate) fn is_tiered(state: &State, topic: &TopicName) -> bool {
@@ -51,17 +38,12 @@ pub(crate) fn uses_bucket(state: &State, topic: &TopicName) -> bool {
 /// Whether restore points copy the topic.
 pub fn has_snapshots(state: &State, topic: &TopicName) -> bool {
     let configs = state.configs(&ConfigResource::Topic(topic.clone()));
-    let by_default = topic.as_str() == PIPELINES_TOPIC
-        && configs.is_none_or(|it| !it.contains_key(SNAPSHOT_CONFIG));
-    (by_default || is_set(configs, SNAPSHOT_CONFIG)) && !is_enabled(configs)
+    let by_default = topic.as_str() == PIPELINES_TOPIC;
+    SNAPSHOT.given(&Only(configs)).unwrap_or(by_default) && !is_enabled(configs)
 }
 
 pub(crate) fn deletes_attached(configs: Option<&ConfigMap>) -> bool {
-    is_set(configs, DELETE_ATTACHED)
-}
-
-fn has_policy(layers: &ConfigLayers<'_>, policy: &str) -> bool {
-    defaults::has_policy(&layers.topic_value("cleanup.policy"), policy)
+    topic::REMOTE_DELETE_ATTACHED.get(&Only(configs))
 }
 
 /// The three limits by age, or the three by size.
@@ -73,9 +55,8 @@ struct Limits {
 }
 
 impl Limits {
-    fn read(layers: &ConfigLayers<'_>, [total, local, lag]: Names) -> Self {
-        let number = |name| layers.topic_value(name).trim().parse().unwrap_or(UNLIMITED);
-        Self { total: number(total), local: number(local), lag: number(lag) }
+    fn read(layers: &ConfigLayers<'_>, [total, local, lag]: Keys) -> Self {
+        Self { total: total.get(layers), local: local.get(layers), lag: lag.get(layers) }
     }
 
     /// Defaults can change after a topic was validated, so each limit is capped by the next.
@@ -87,43 +68,43 @@ impl Limits {
     }
 }
 
-type Names = [&'static str; 3];
-const BY_AGE: Names = ["retention.ms", "local.retention.ms", "remote.copy.lag.ms"];
-const BY_SIZE: Names = ["retention.bytes", "local.retention.bytes", "remote.copy.lag.bytes"];
+type Keys = &'static [Key<i64, Topic>; 3];
+const BY_AGE: Keys = &[topic::RETENTION_MS, topic::LOCAL_RETENTION_MS, topic::REMOTE_COPY_LAG_MS];
+const BY_SIZE: Keys =
+    &[topic::RETENTION_BYTES, topic::LOCAL_RETENTION_BYTES, topic::REMOTE_COPY_LAG_BYTES];
 
 /// The configs of a topic that is tiered.
 pub(crate) fn config(layers: &ConfigLayers<'_>) -> TierConfig {
-    let [ms, bytes] = [BY_AGE, BY_SIZE].map(|names| Limits::read(layers, names).resolved());
+    let [ms, bytes] = [BY_AGE, BY_SIZE].map(|keys| Limits::read(layers, keys).resolved());
     let is_delayed = ms.lag != 0 && bytes.lag != 0 && (ms.lag > 0 || bytes.lag > 0);
     TierConfig {
-        total: if has_policy(layers, "delete") {
+        total: if topic::CLEANUP_POLICY.has(layers, "delete") {
             Retention { ms: ms.total, bytes: bytes.total }
         } else {
             Retention { ms: UNLIMITED, bytes: UNLIMITED }
         },
         local: Retention { ms: ms.local, bytes: bytes.local },
         copy_lag: is_delayed.then_some(Retention { ms: ms.lag, bytes: bytes.lag }),
-        copy_disabled: is_set(layers.topic, COPY_DISABLE),
+        copy_disabled: COPY_DISABLE.get(layers),
         deletes_attached: deletes_attached(layers.topic),
     }
 }
 
 /// A quota that is not set is `i64::MAX`.
 pub(crate) fn settings(state: &State, layers: &ConfigLayers<'_>) -> TierSettings {
-    let number = |name| layers.broker_number(name).unwrap_or(i64::MAX).unsigned_abs();
     let url = remote_url::in_force(state).or_else(|| remote_url::own(layers.statics));
     let by_default = state.bucket().has_grace_by_default().then_some(DELETE_GRACE_MS);
     let grace_ms =
-        layers.broker_number(DELETE_GRACE).or(by_default).filter(|_| state.claims_bucket());
+        broker::REMOTE_DELETE_GRACE_MS.get(layers).or(by_default).filter(|_| state.claims_bucket());
     TierSettings {
         url: url.map(str::to_owned),
-        instance_credentials: layers.broker_flag(INSTANCE_CREDENTIALS) == Some(true),
-        cache_bytes: number(CACHE_BYTES),
-        upload_interval_ms: number(UPLOAD_INTERVAL),
-        sweep_interval_ms: number(SWEEP_INTERVAL),
+        instance_credentials: broker::REMOTE_INSTANCE_CREDENTIALS.get(layers),
+        cache_bytes: broker::REMOTE_CACHE_BYTES.get(layers),
+        upload_interval_ms: broker::REMOTE_UPLOAD_INTERVAL_MS.get(layers),
+        sweep_interval_ms: broker::REMOTE_SWEEP_INTERVAL_MS.get(layers),
         grace_ms: grace_ms.map_or(0, i64::unsigned_abs),
-        copy_rate_max: number(COPY_RATE),
-        fetch_rate_max: number(FETCH_RATE),
+        copy_rate_max: broker::REMOTE_LOG_MANAGER_COPY_MAX_BYTES_PER_SECOND.get(layers),
+        fetch_rate_max: broker::REMOTE_LOG_MANAGER_FETCH_MAX_BYTES_PER_SECOND.get(layers),
     }
 }
 
@@ -136,27 +117,25 @@ pub(super) fn check(
 ) -> Result<(), Refusal> {
     let refusal = |message| Refusal::new(RefusalKind::InvalidConfig, message);
     // Older binaries refuse every other spelling, even `FALSE`.
-    if next.get(ENABLE).is_some_and(|value| value.trim() != "false") {
-        state.metadata_version().require(Feature::Tiering, ENABLE).map_err(refusal)?;
+    if next.get(ENABLE.name).is_some_and(|value| value.trim() != "false") {
+        state.metadata_version().require(Feature::Tiering, ENABLE.name).map_err(refusal)?;
     }
     let conflicts = |configs| defaults::in_cluster(state, configs, conflicts);
     let is_restored =
         [current, next].iter().any(|it| it.get(RESTORE_CONFIG).is_some_and(|it| !it.is_empty()));
-    let is_compacted =
-        next.get("cleanup.policy").is_some_and(|it| defaults::has_policy(it, "compact"));
-    if is_set(Some(next), SNAPSHOT_CONFIG)
-        && !is_set(Some(current), SNAPSHOT_CONFIG)
-        && !is_restored
-    {
-        obstacle(state, topic, SNAPSHOT_CONFIG).map(refusal).map_or(Ok(()), Err)?;
+    let is_compacted = topic::CLEANUP_POLICY.has(&Only(Some(next)), "compact");
+    if SNAPSHOT.get(&Only(Some(next))) && !SNAPSHOT.get(&Only(Some(current))) && !is_restored {
+        obstacle(state, topic, SNAPSHOT.name).map(refusal).map_or(Ok(()), Err)?;
     }
     let problem = match (is_enabled(Some(current)), is_enabled(Some(next))) {
-        (true, false) if !is_set(Some(next), DELETE_ON_DISABLE) => Some(format!(
+        (true, false) if !DELETE_ON_DISABLE.get(&Only(Some(next))) => Some(format!(
             "turning off {ENABLE} deletes the remote data: confirm with {DELETE_ON_DISABLE}=true, \
              or keep the data readable with {ENABLE}=true and {COPY_DISABLE}=true"
         )),
         (_, false) => None,
-        (false, true) if obstacle(state, topic, ENABLE).is_some() => obstacle(state, topic, ENABLE),
+        (false, true) if obstacle(state, topic, ENABLE.name).is_some() => {
+            obstacle(state, topic, ENABLE.name)
+        }
         // Its source may have got conflicting defaults after the topic was validated.
         (_, true) if is_restored && !is_compacted => None,
         (false, true) => conflicts(next).into_iter().next(),
@@ -177,7 +156,7 @@ fn obstacle(state: &State, topic: &TopicName, config: &str) -> Option<String> {
     remote_url::in_force(state).is_none().then(|| {
         format!(
             "{config}=true needs an object store: start the nodes with \
-             --set {URL}=s3://BUCKET/PREFIX"
+             --set {REMOTE_URL}=s3://BUCKET/PREFIX"
         )
     })
 }
@@ -185,15 +164,16 @@ fn obstacle(state: &State, topic: &TopicName, config: &str) -> Option<String> {
 /// The rules that a tiered topic with these configs breaks.
 fn conflicts(layers: &ConfigLayers<'_>) -> Vec<String> {
     let mut found = Vec::new();
-    if has_policy(layers, "compact") {
-        let whose = if layers.topic_sets("cleanup.policy") { "" } else { "the default " };
+    if topic::CLEANUP_POLICY.has(layers, "compact") {
+        let is_own = topic::CLEANUP_POLICY.given(&Only(layers.topic)).is_some();
+        let whose = if is_own { "" } else { "the default " };
         found.push(format!(
             "a topic with {ENABLE}=true cannot be compacted, but {whose}cleanup.policy has \
-             compact: set cleanup.policy=delete, or use {SNAPSHOT_CONFIG}=true instead"
+             compact: set cleanup.policy=delete, or use {SNAPSHOT}=true instead"
         ));
     }
-    for names @ [total_name, local_name, lag_name] in [BY_SIZE, BY_AGE] {
-        let limits @ Limits { total, local, lag } = Limits::read(layers, names);
+    for keys @ [total_name, local_name, lag_name] in [BY_SIZE, BY_AGE] {
+        let limits @ Limits { total, local, lag } = Limits::read(layers, keys);
         if total >= 0 && (local == UNLIMITED || local > total) {
             found.push(format!(
                 "{local_name} cannot be '{local}': it must not keep more than {total_name} ({total})"
@@ -204,7 +184,7 @@ fn conflicts(layers: &ConfigLayers<'_>) -> Vec<String> {
             found
                 .push(format!("{lag_name} cannot be '{lag}': it is at most {local_name} ({kept})"));
         }
-        if is_set(layers.topic, COPY_DISABLE) && ![AS_TOTAL, total].contains(&local) {
+        if COPY_DISABLE.get(layers) && ![AS_TOTAL, total].contains(&local) {
             found.push(format!(
                 "{local_name} cannot be '{local}' with {COPY_DISABLE}=true, because nothing more \
                  is uploaded: set it to -2, or to {total_name} ({total})"

@@ -3,8 +3,7 @@
 use super::effective::ConfigLayers;
 use super::shared::SharedConfig;
 use super::tier;
-
-const INTERNAL_SEGMENT_BYTES: &str = "internal.segment.bytes";
+use crate::settings::topic;
 
 /// The values that count for one topic, as numbers. -1 means "no limit" where Kafka has it so.
 #[derive(Debug, Clone, PartialEq)]
@@ -54,51 +53,31 @@ impl TopicConfig {
     /// The values that count, given all that is set.
     #[must_use]
     pub fn effective(layers: &ConfigLayers<'_>) -> Self {
-        let read = |name: &str| layers.topic_value(name);
         let shared = SharedConfig::of(layers.topic, layers.broker_default);
-        let policies = read("cleanup.policy");
-        let has_policy = |policy: &str| {
-            policies.split(',').any(|entry| entry.trim().eq_ignore_ascii_case(policy))
-        };
-        let long = |name: &str| number(&read(name));
-        let int = |name: &str| clamp(number(&read(name)));
+        let internal_segment_bytes = topic::INTERNAL_SEGMENT_BYTES.get(layers);
         Self {
-            delete: has_policy("delete"),
+            delete: topic::CLEANUP_POLICY.has(layers, "delete"),
             // The default policy can change after a topic was tiered.
-            compact: has_policy("compact") && !tier::is_enabled(layers.topic),
-            delete_retention_ms: long("delete.retention.ms"),
-            index_interval_bytes: int("index.interval.bytes"),
-            compaction_lag_ms_max: long("max.compaction.lag.ms"),
-            message_bytes_max: int("max.message.bytes"),
-            timestamp_after_ms_max: long("message.timestamp.after.max.ms"),
-            timestamp_before_ms_max: long("message.timestamp.before.max.ms"),
-            log_append_time: read("message.timestamp.type").trim() == "LogAppendTime",
-            cleanable_dirty_ratio_min: read("min.cleanable.dirty.ratio")
-                .trim()
-                .parse()
-                .unwrap_or(0.5),
-            compaction_lag_ms_min: long("min.compaction.lag.ms"),
+            compact: topic::CLEANUP_POLICY.has(layers, "compact")
+                && !tier::is_enabled(layers.topic),
+            delete_retention_ms: topic::DELETE_RETENTION_MS.get(layers),
+            index_interval_bytes: topic::INDEX_INTERVAL_BYTES.get(layers),
+            compaction_lag_ms_max: topic::MAX_COMPACTION_LAG_MS.get(layers),
+            message_bytes_max: topic::MAX_MESSAGE_BYTES.get(layers),
+            timestamp_after_ms_max: topic::MESSAGE_TIMESTAMP_AFTER_MAX_MS.get(layers),
+            timestamp_before_ms_max: topic::MESSAGE_TIMESTAMP_BEFORE_MAX_MS.get(layers),
+            log_append_time: topic::MESSAGE_TIMESTAMP_TYPE.has(layers, "LogAppendTime"),
+            cleanable_dirty_ratio_min: topic::MIN_CLEANABLE_DIRTY_RATIO.get(layers),
+            compaction_lag_ms_min: topic::MIN_COMPACTION_LAG_MS.get(layers),
             insync_replicas_min: shared.insync_replicas_min,
-            retention_bytes: long("retention.bytes"),
-            retention_ms: long("retention.ms"),
-            segment_bytes: int(if layers.topic_sets(INTERNAL_SEGMENT_BYTES) {
-                INTERNAL_SEGMENT_BYTES
-            } else {
-                "segment.bytes"
-            }),
-            segment_index_bytes: int("segment.index.bytes"),
-            segment_ms: long("segment.ms"),
+            retention_bytes: topic::RETENTION_BYTES.get(layers),
+            retention_ms: topic::RETENTION_MS.get(layers),
+            segment_bytes: internal_segment_bytes
+                .unwrap_or_else(|| topic::SEGMENT_BYTES.get(layers)),
+            segment_index_bytes: topic::SEGMENT_INDEX_BYTES.get(layers),
+            segment_ms: topic::SEGMENT_MS.get(layers),
             unclean_leader_election: shared.unclean_leader_election,
             write_caching: shared.write_caching,
         }
     }
-}
-
-/// A number that was checked when it was set, or is a default; anything else counts as 0.
-fn number(text: &str) -> i64 {
-    text.trim().parse().unwrap_or(0)
-}
-
-fn clamp(value: i64) -> i32 {
-    i32::try_from(value).unwrap_or(if value < 0 { i32::MIN } else { i32::MAX })
 }

@@ -2,14 +2,8 @@
 
 use super::super::model::State;
 use super::ConfigResource;
-use crate::settings::SUBJECT_STRATEGIES;
+use crate::settings::{Key, Only, Topic, topic};
 use crate::types::TopicName;
-
-pub(super) const KEY_VALIDATION: &str = "confluent.key.schema.validation";
-pub(super) const KEY_STRATEGY: &str = "confluent.key.subject.name.strategy";
-pub(super) const VALUE_VALIDATION: &str = "confluent.value.schema.validation";
-pub(super) const VALUE_STRATEGY: &str = "confluent.value.subject.name.strategy";
-pub(super) const MODE: &str = "purlin.schema.validation.mode";
 
 /// How the subject of a record's schema is named.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -36,19 +30,28 @@ pub struct Validation {
 impl Validation {
     /// `None` if the topic validates neither keys nor values.
     pub fn of(state: &State, topic: &TopicName) -> Option<Self> {
-        let configs = state.configs(&ConfigResource::Topic(topic.clone()))?;
-        let text = |name: &str| configs.get(name).map_or("", |text| text.trim());
-        let part = |flag: &str, strategy: &str| {
-            text(flag).eq_ignore_ascii_case("true").then(|| {
-                match SUBJECT_STRATEGIES.iter().position(|name| *name == text(strategy)) {
+        let own = &Only(Some(state.configs(&ConfigResource::Topic(topic.clone()))?));
+        let part = |flag: Key<bool, Topic>, strategy: Key<String, Topic>| {
+            flag.get(own).then(|| {
+                match topic::SUBJECT_STRATEGIES.iter().position(|name| strategy.has(own, name)) {
                     Some(3..=5) => SubjectStrategy::RecordName,
                     Some(6..) => SubjectStrategy::TopicRecordName,
                     _ => SubjectStrategy::TopicName,
                 }
             })
         };
-        let key = part(KEY_VALIDATION, KEY_STRATEGY);
-        let value = part(VALUE_VALIDATION, VALUE_STRATEGY);
-        key.or(value).map(|_| Self { key, value, is_full: text(MODE) == "full" })
+        let key = part(
+            topic::CONFLUENT_KEY_SCHEMA_VALIDATION,
+            topic::CONFLUENT_KEY_SUBJECT_NAME_STRATEGY,
+        );
+        let value = part(
+            topic::CONFLUENT_VALUE_SCHEMA_VALIDATION,
+            topic::CONFLUENT_VALUE_SUBJECT_NAME_STRATEGY,
+        );
+        key.or(value).map(|_| Self {
+            key,
+            value,
+            is_full: topic::SCHEMA_VALIDATION_MODE.has(own, "full"),
+        })
     }
 }

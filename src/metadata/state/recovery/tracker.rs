@@ -10,15 +10,14 @@ use super::command::{ElectRecovered, Recovered};
 use super::report::{LogReport, LogReports};
 use crate::limits::recovery::{
     BATCH_PARTITIONS_MAX, STARTING_VALID_MS, WAIT_FOR_ALL_MS, WAIT_FOR_SECOND_MS,
-    WAIT_FOR_STARTING_MS, WAIT_FOR_WITNESS_MS,
+    WAIT_FOR_STARTING_MS,
 };
+use crate::settings::Only;
+use crate::settings::broker::ELECTION_WAIT_MS;
 use crate::types::{
     BrokerEpoch, IncarnationId, LeaderEpoch, NodeId, PartitionIndex, TimestampMs, TopicId,
 };
 use std::collections::BTreeMap;
-
-/// The cluster config that replaces [`WAIT_FOR_WITNESS_MS`].
-const WAIT_CONFIG: &str = "purlin.election.wait.ms";
 
 type Place = (TopicId, PartitionIndex);
 
@@ -168,9 +167,9 @@ impl Round {
 }
 
 fn witness_wait_ms(state: &State) -> u64 {
-    let set = state.configs(&ConfigResource::BrokerDefault).and_then(|all| all.get(WAIT_CONFIG));
+    let ms = ELECTION_WAIT_MS.get(&Only(state.configs(&ConfigResource::BrokerDefault)));
     // -1 waits for ever.
-    set.map_or(WAIT_FOR_WITNESS_MS, |ms| ms.trim().parse().unwrap_or(u64::MAX))
+    u64::try_from(ms).unwrap_or(u64::MAX)
 }
 
 fn leaderless(state: &State, place: Place, epoch: LeaderEpoch) -> Option<(&Topic, &Partition)> {

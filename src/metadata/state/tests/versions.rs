@@ -1,8 +1,9 @@
 //! The metadata version: finalising it, and what it gates.
 
-use super::super::configs::{ConfigResource, DISK_TIMEOUT};
+use super::super::configs::ConfigResource;
 use super::super::proposal::{Extension, Proposal};
 use super::*;
+use crate::settings::broker::DISK_TIMEOUT_MS;
 use crate::types::TopicName;
 use crate::types::version::{Feature, MetadataVersion};
 
@@ -71,7 +72,7 @@ fn a_feature_is_installed_once_no_node_runs_an_older_release() {
 
 #[test]
 fn a_newer_config_names_the_finalize_command_until_it_is_enabled() {
-    let command = set_config(ConfigResource::BrokerDefault, DISK_TIMEOUT, "9000");
+    let command = set_config(ConfigResource::BrokerDefault, DISK_TIMEOUT_MS.name, "9000");
     let mut old = Script::with_brokers(1);
     let refused = format!("{:?}", old.apply(command.clone()));
     assert!(

@@ -5,7 +5,8 @@ use super::{Auditor, Place};
 use crate::env::rng;
 use crate::env::shutdown::Shutdown;
 use crate::limits::audit::{PARTITION_COST_BYTES, SETTINGS_CHECK_MS};
-use crate::types::audit::{INTERVAL_CONFIG, RATE_CONFIG};
+use crate::settings::broker::{AUDIT_BYTES_PER_SECOND, AUDIT_INTERVAL_MS};
+use crate::settings::{ClusterWide, Key};
 use crate::types::version::Feature;
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,7 +21,7 @@ impl Auditor {
                 sleep(Duration::from_millis(SETTINGS_CHECK_MS)).await;
                 self.sessions.expire();
                 self.marks();
-                let interval = Duration::from_millis(self.setting(INTERVAL_CONFIG));
+                let interval = Duration::from_millis(self.setting(AUDIT_INTERVAL_MS));
                 if last_pass.elapsed() >= interval && self.pass().await.is_some() {
                     self.counts.passes.add_one();
                     last_pass = Instant::now();
@@ -64,13 +65,12 @@ impl Auditor {
     /// Bytes per second, unless the background audit is off.
     fn rate(&self) -> Option<u64> {
         let version = self.host.metadata.image().state().metadata_version();
-        Some(self.setting(RATE_CONFIG))
+        Some(self.setting(AUDIT_BYTES_PER_SECOND))
             .filter(|rate| *rate > 0 && version.supports(Feature::ReplicaAudit))
     }
 
-    fn setting(&self, name: &str) -> u64 {
+    fn setting(&self, key: Key<u64, ClusterWide>) -> u64 {
         let (image, statics) = (self.host.metadata.image(), self.reconciler.statics());
-        let value = image.config_layers(None, self.reconciler.node, &statics).broker_number(name);
-        value.and_then(|value| u64::try_from(value).ok()).unwrap_or(0)
+        key.get(&image.config_layers(None, self.reconciler.node, &statics))
     }
 }

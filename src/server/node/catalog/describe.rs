@@ -9,6 +9,7 @@ use crate::metadata::state::configs::share::DEAD_LETTER_AUTHOR;
 use crate::metadata::state::configs::{ConfigLayers, ConfigResource, StaticConfigs};
 use crate::metadata::state::{ConfigMap, INTERNAL_TOPICS, Topic};
 use crate::settings;
+use crate::settings::topic::CLEANUP_POLICY;
 use crate::types::NodeId;
 use crate::types::tier::TopicFacts;
 use std::collections::BTreeMap;
@@ -33,8 +34,8 @@ pub(super) fn describe(image: &Image, node: NodeId, statics: &StaticConfigs) -> 
 fn topics(image: &Image, node: NodeId, statics: &StaticConfigs) -> BTreeMap<String, CatalogTopic> {
     let state = image.state();
     let retention = |layers: &ConfigLayers<'_>| {
-        let keys = settings::TOPIC.iter().filter(|it| it.protects_records()).map(|it| it.name());
-        ConfigMap::from_iter(keys.map(|key| (key.to_owned(), layers.topic_value(key))))
+        let keys = settings::TOPIC.iter().filter(|it| it.protects_records());
+        ConfigMap::from_iter(keys.map(|row| (row.name().to_owned(), layers.topic_text(row))))
     };
     let (own, unset) = (image.config_layers(None, node, statics), StaticConfigs::default());
     let restorable = retention(&ConfigLayers { broker: None, statics: &unset, ..own });
@@ -43,12 +44,12 @@ fn topics(image: &Image, node: NodeId, statics: &StaticConfigs) -> BTreeMap<Stri
     let mut in_force = image.in_force(None, node, statics, retention);
     in_force.retain(|key, value| {
         key.starts_with("retention.")
-            || key == "cleanup.policy"
+            || key == CLEANUP_POLICY.name
             || restorable.get(key) != Some(value)
     });
     let (mut untiered, mut tiered) = (in_force.clone(), in_force.clone());
     untiered.retain(|key, value| restorable.get(key) != Some(value));
-    tiered.remove("cleanup.policy");
+    tiered.remove(CLEANUP_POLICY.name);
 
     let topics = image.topics().filter(|it| !INTERNAL_TOPICS.contains(&it.name.as_str()));
     let topics = topics.map(|it| {

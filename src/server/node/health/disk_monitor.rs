@@ -11,7 +11,7 @@ use crate::env::shutdown::Shutdown;
 use crate::env::spawn;
 use crate::kafka::ClientSockets;
 use crate::limits::health::DISK_CHECK_MS;
-use crate::metadata::state::configs::DISK_TIMEOUT;
+use crate::settings::broker::DISK_TIMEOUT_MS;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Weak, mpsc};
@@ -96,7 +96,7 @@ impl Monitor {
         let seen = Observation {
             // Syncs that each stay below the timeout can still queue up for much longer.
             slowest_ms: ms(sample.slowest.max(services.reconciler.flusher.longest_wait())),
-            timeout_ms: configs.broker_number(DISK_TIMEOUT).map_or(u64::MAX, i64::unsigned_abs),
+            timeout_ms: DISK_TIMEOUT_MS.get(&configs),
             available_bytes: self.available_bytes,
             out_of_space: services.reconciler.shared.take_space_rejection() || sample.out_of_space,
             probed: probed.is_some(),

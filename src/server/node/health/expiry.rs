@@ -6,6 +6,7 @@ use super::partitions::listing;
 use crate::env::clock::Clock as _;
 use crate::metadata::Image;
 use crate::metadata::state::configs::defaults::{self, Difference};
+use crate::settings::broker::RETAINED_DEFAULTS;
 use crate::types::NodeId;
 use crate::types::findings as codes;
 use crate::types::health::Finding;
@@ -22,7 +23,7 @@ pub(in crate::node) fn findings<F: Fetchers>(
     let next = match differences.iter().any(|one| one.nodes.values().any(Vec::is_empty)) {
         true => format!(
             "give all nodes the value that applies, or let it go with `purlin cluster config unset {}`, which may delete records",
-            defaults::RETAINED
+            RETAINED_DEFAULTS
         ),
         false => "give all nodes the same settings".to_owned(),
     };

@@ -21,8 +21,8 @@ use crate::env::sync::{Mutex, MutexGuard};
 use crate::env::{running, spawn};
 use crate::kafka::{Metrics, Reporter};
 use crate::limits::health::PARTITION_SCAN_MS_MAX;
-use crate::metadata::state::configs::COLD_START;
 use crate::metadata::state::{State, features};
+use crate::settings::broker::METADATA_COLD_START_QUORUM;
 use crate::types::BrokerEpoch;
 use crate::types::audit::{Reply, Request};
 use crate::types::findings as codes;
@@ -90,7 +90,7 @@ fn no_quorum(services: &Services) -> String {
     if !awaited.is_empty() {
         return format!(
             "no controller responds; the quorum waits for {}, which may have newer metadata; start them, \
-             or accept the risk: start the voters once with --set {COLD_START}=majority",
+             or accept the risk: start the voters once with --set {METADATA_COLD_START_QUORUM}=majority",
             awaited.join(" and ")
         );
     }

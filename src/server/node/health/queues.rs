@@ -3,7 +3,8 @@
 use super::super::running::Services;
 use super::partitions::listing;
 use crate::limits::delivery::SHARE_PARTITIONS_MAX;
-use crate::metadata::state::configs::share::{DEAD_LETTER_AUTHOR, DEAD_LETTER_TOPIC};
+use crate::metadata::state::configs::share::DEAD_LETTER_AUTHOR;
+use crate::settings::group::DEAD_LETTER_TOPIC;
 use crate::types::findings as codes;
 use crate::types::health::{Finding, Impact};
 use crate::types::queues::{QueueFigures, REDRIVE_PREFIX};
@@ -79,7 +80,7 @@ fn unchecked(services: &Services) -> Option<Finding> {
         && services.reconciler.config.access_policy().is_enabled();
     let groups = image.state().named_resources().take_while(|_| applies).filter_map(|group| {
         let configs = image.state().named_configs(group)?;
-        let topic = configs.get(DEAD_LETTER_TOPIC).filter(|it| !it.trim().is_empty())?;
+        let topic = configs.get(DEAD_LETTER_TOPIC.name).filter(|it| !it.trim().is_empty())?;
         let is_writable = image.state().mirror_refusal(topic.trim()).is_none();
         (is_writable && !configs.contains_key(DEAD_LETTER_AUTHOR))
             .then(|| format!("{group} to {topic:?}"))

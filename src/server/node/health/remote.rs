@@ -8,7 +8,7 @@ use crate::limits::health::UPLOAD_LAG_MS_MAX;
 use crate::metadata::state::State;
 use crate::metadata::state::configs::defaults::Difference;
 use crate::metadata::state::configs::remote_url;
-use crate::metadata::state::configs::tier::URL;
+use crate::settings::broker::REMOTE_URL;
 use crate::tiering::{PartitionStatus, Status};
 use crate::types::findings as codes;
 use crate::types::health::Finding;
@@ -31,7 +31,7 @@ pub(super) fn findings(services: &Services) -> Vec<Finding> {
 fn of_status(status: &Status) -> Vec<Finding> {
     let unusable = status.problem.as_deref().map(|cause| {
         let message = format!(
-            "it cannot use {}, so it uploads nothing: {}; check {URL}, and this node's \
+            "it cannot use {}, so it uploads nothing: {}; check {REMOTE_URL}, and this node's \
              credentials and endpoint",
             status.url.as_deref().unwrap_or("an object store"),
             with_setting(cause)
@@ -95,7 +95,7 @@ fn differing_urls(state: &State) -> Option<Finding> {
     let message = format!(
         "the nodes name different object stores, and the most common one applies: {}; restart the \
          wrong nodes with the right URL",
-        expiry::describe(&Difference { name: URL, nodes, kept })
+        expiry::describe(&Difference { name: REMOTE_URL.name, nodes, kept })
     );
     Some(codes::REMOTE_URL_DIFFERS.finding(message))
 }

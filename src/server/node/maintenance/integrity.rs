@@ -12,6 +12,7 @@ use crate::limits::storage::{
 use crate::metadata;
 use crate::partition::{Partition, Sweep, fetcher};
 use crate::rpc::replica::RangeRequest;
+use crate::settings::broker::SCRUB_BYTES_PER_SECOND;
 use crate::types::{PartitionIndex, TopicId};
 use std::sync::Arc;
 use std::time::Duration;
@@ -41,7 +42,7 @@ pub(super) async fn guard(
 
 /// Verifies all logs, pass after pass, at the configured rate.
 async fn scrub(reconciler: &Arc<Reconciler>, mut shutdown: Shutdown) {
-    let rate = reconciler.config.scrub_bytes_per_second();
+    let rate = SCRUB_BYTES_PER_SECOND.get(&reconciler.config);
     let pause_min = Duration::from_millis(SCRUB_PAUSE_MS_MIN);
     let mut pause = pause_min;
     while rate > 0 && sleep(pause, &mut shutdown).await {

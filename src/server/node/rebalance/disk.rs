@@ -6,7 +6,7 @@ use crate::limits::DISK_RESERVE_BYTES;
 use crate::limits::rebalance::DISK_MEASURE_MS;
 use crate::metadata::state::rebalance::Disk;
 use crate::metadata::{self, Image};
-use crate::types::rebalance::{DISK_CAPACITY_CONFIG, DISK_THRESHOLD_CONFIG};
+use crate::settings::broker::{REBALANCE_DISK_CAPACITY_BYTES, REBALANCE_DISK_THRESHOLD_PERCENT};
 use crate::types::version::Feature;
 use std::cell::LazyCell;
 use std::sync::Arc;
@@ -43,14 +43,14 @@ fn news(reconciler: &Reconciler, image: &Image) -> Option<Disk> {
     // Writes stop at the reserve.
     let measured = usage::disk(&reconciler.logs_dir)
         .map(|(used, available)| (used, available.saturating_sub(DISK_RESERVE_BYTES)));
-    let (used, available) = match configs.broker_number(DISK_CAPACITY_CONFIG) {
+    let (used, available) = match REBALANCE_DISK_CAPACITY_BYTES.get(&configs) {
         Some(capacity) => {
-            let left = capacity.unsigned_abs().saturating_sub(*log_bytes);
+            let left = capacity.saturating_sub(*log_bytes);
             (*log_bytes, measured.map_or(left, |(_, available)| left.min(available)))
         }
         None => measured.unwrap_or_default(),
     };
-    let threshold = configs.broker_number(DISK_THRESHOLD_CONFIG);
+    let threshold = REBALANCE_DISK_THRESHOLD_PERCENT.get(&configs);
     let mut disk = Disk::measured(state, node, used, available, threshold);
     disk.is_news(state, node).then(|| {
         disk.log_bytes = *log_bytes;

@@ -8,13 +8,13 @@ use crate::metadata::{Delta, Image};
 use crate::partition::{Assignment, Partition};
 use crate::protocol::records::TimestampKind;
 use crate::replica::Settings;
+use crate::settings::broker::{
+    FOLLOWER_REPLICATION_THROTTLED_RATE, PRODUCER_ID_EXPIRATION_MS, REPLICA_LAG_TIME_MAX_MS,
+};
 use crate::types::version::Feature;
 use crate::types::{BrokerEpoch, NodeId, PartitionIndex};
 use std::collections::BTreeSet;
 use std::sync::Arc;
-
-/// The config for the speed of replicas that are far behind.
-const THROTTLED_RATE: &str = "follower.replication.throttled.rate";
 
 impl<F: Fetchers> Reconciler<F> {
     pub(super) fn configure_changed(&self, image: &Image, delta: &Delta) {
@@ -48,10 +48,10 @@ impl<F: Fetchers> Reconciler<F> {
     /// Bytes a second for replicas that are far behind: a running rebalance's own rate, else what is
     /// set while the node runs, else what it was started with.
     pub(in crate::node) fn throttled_rate(&self, image: &Image) -> u64 {
-        let set =
-            image.config_layers(None, self.node, &self.statics()).broker_number(THROTTLED_RATE);
-        let rate = image.state().rebalance_throttle().or(set.map(i64::unsigned_abs));
-        rate.unwrap_or(u64::MAX).max(1)
+        let statics = self.statics();
+        let layers = image.config_layers(None, self.node, &statics);
+        let set = FOLLOWER_REPLICATION_THROTTLED_RATE.get(&layers);
+        image.state().rebalance_throttle().unwrap_or(set).max(1)
     }
 
     pub(super) fn assign_changed(&self, image: &Image, delta: &Delta) {
@@ -179,15 +179,14 @@ impl<F: Fetchers> Reconciler<F> {
             min_insync_replicas: decided
                 .map_or(1, |partition| image.insync_replicas_min(topic, partition)),
             write_caching: values.write_caching,
-            lag_ms_max: self.config.replica_lag_ms_max(),
+            lag_ms_max: REPLICA_LAG_TIME_MAX_MS.get(&self.config),
         }
     }
 
     pub(super) fn log_config(&self, image: &Image, values: &TopicConfig) -> LogConfig {
         let statics = self.statics();
-        let producer_expiration_ms = image.in_force(None, self.node, &statics, |broker| {
-            broker.broker_number("producer.id.expiration.ms")
-        });
+        let producer_expiration_ms =
+            image.in_force(None, self.node, &statics, |all| PRODUCER_ID_EXPIRATION_MS.get(all));
         // Definitions keep these above zero.
         let size = |value: i32| u32::try_from(value).unwrap_or(0);
         LogConfig {
@@ -212,8 +211,7 @@ impl<F: Fetchers> Reconciler<F> {
             compaction_lag_ms_max: values.compaction_lag_ms_max,
             delete_retention_ms: values.delete_retention_ms,
             write_caching: values.write_caching,
-            producer_expiration_ms: producer_expiration_ms
-                .unwrap_or_else(|| self.config.producer_expiration_ms()),
+            producer_expiration_ms,
         }
     }
 }

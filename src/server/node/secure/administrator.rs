@@ -9,6 +9,7 @@ use crate::security::login::Protocol;
 use crate::security::random;
 use crate::security::tls::{self, Secret};
 use crate::security::trust::store;
+use crate::settings::broker::{SSL_KEYSTORE_LOCATION, SSL_TRUSTSTORE_LOCATION};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use std::path::PathBuf;
@@ -95,9 +96,9 @@ impl Security {
         password: &Secret,
     ) -> Zeroizing<String> {
         // A listener with the operator's certificate is verified by its CA, or the system's.
-        let ca = match settings.get("ssl.keystore.location") {
+        let ca = match settings.get(SSL_KEYSTORE_LOCATION.name) {
             Some(path) if !path.is_empty() && self.trust().keyring().is_some() => {
-                settings.get("ssl.truststore.location").map(PathBuf::from)
+                SSL_TRUSTSTORE_LOCATION.get(settings)
             }
             _ => Some(self.root.join(store::CA_FILE)),
         };

@@ -18,6 +18,7 @@ use crate::security::trust::join::{ClusterSecret, Pass};
 use crate::security::trust::{
     self, Issuance, Keyring, PeerFiles, Source, Token, Trust, now_s, store,
 };
+use crate::settings::broker;
 use crate::types::NodeId;
 use crate::types::version::Feature;
 use std::net::{IpAddr, SocketAddr};
@@ -260,21 +261,21 @@ pub(super) fn warn_of_open_ports(rpc: SocketAddr, admin: SocketAddr) {
 /// Settings that the operator did not give. They are derived at each start, and never saved.
 fn set_defaults(broker: &mut BrokerConfig, plan: &Plan, allows_plaintext: bool) {
     let mut super_users = vec![format!("User:{}", administrator::NAME)];
-    super_users.extend(broker.get("super.users").map(str::to_owned));
-    if broker.get("authorizer.class.name").is_none_or(str::is_empty) {
-        broker.set("authorizer.class.name", "standard");
+    super_users.extend(broker::SUPER_USERS.get(broker));
+    if broker::AUTHORIZER_CLASS_NAME.get(broker).is_empty() {
+        broker.set(broker::AUTHORIZER_CLASS_NAME.name, "standard");
         // ACLs can then be prepared while existing clients go on as before.
         super_users.extend(allows_plaintext.then(|| "User:ANONYMOUS".to_owned()));
     }
-    broker.set("super.users", &super_users.join(";"));
-    if !allows_plaintext && broker.get("purlin.security.protocol").is_none() {
-        broker.set("purlin.security.protocol", "SASL_SSL");
+    broker.set(broker::SUPER_USERS.name, &super_users.join(";"));
+    if !allows_plaintext && broker::SECURITY_PROTOCOL.given(broker).is_none() {
+        broker.set(broker::SECURITY_PROTOCOL.name, "SASL_SSL");
     }
     if let Plan::Files(files) | Plan::Stored(Source::Files(files)) = plan
-        && broker.get("ssl.keystore.location").is_none()
+        && broker::SSL_KEYSTORE_LOCATION.given(broker).is_none()
     {
-        broker.set("ssl.keystore.location", &files.certificate.to_string_lossy());
-        broker.set("ssl.key.location", &files.key.to_string_lossy());
+        broker.set(broker::SSL_KEYSTORE_LOCATION.name, &files.certificate.to_string_lossy());
+        broker.set(broker::SSL_KEY_LOCATION.name, &files.key.to_string_lossy());
     }
 }
 

@@ -4,100 +4,29 @@ use super::definitions;
 use crate::config::{ListenerConfig, NodeConfig, Resolved, split_listener_key};
 use crate::limits;
 use crate::limits::login::JWKS_REFRESH_MS_MIN;
-use crate::metadata::state::configs::{TOPIC_CONFIGS, tier};
+use crate::metadata::state::configs::TOPIC_CONFIGS;
 use crate::security::login::{Location, Protocol};
 use crate::security::tls::ClientAuth;
-use crate::types::audit;
+use crate::settings::BROKER;
+use crate::settings::broker::names;
 
 fn is_unused(key: &str) -> bool {
     crate::settings::broker(key).is_some_and(|it| it.is_unused)
 }
 
-/// The first setting must not exceed the second; the third text says what happens if it does.
-const ORDERED: [(&str, &str, &str); 13] = [
-    (
-        "broker.heartbeat.interval.ms",
-        "broker.session.timeout.ms",
-        "the node is fenced between heartbeats",
-    ),
-    (
-        "group.consumer.heartbeat.interval.ms",
-        "group.consumer.session.timeout.ms",
-        "members expire between heartbeats",
-    ),
-    (
-        "group.consumer.min.heartbeat.interval.ms",
-        "group.consumer.max.heartbeat.interval.ms",
-        "no group can set its own interval",
-    ),
-    (
-        "group.consumer.min.session.timeout.ms",
-        "group.consumer.max.session.timeout.ms",
-        "no group can set its own timeout",
-    ),
-    (
-        "group.share.heartbeat.interval.ms",
-        "group.share.session.timeout.ms",
-        "members expire between heartbeats",
-    ),
-    (
-        "group.share.min.heartbeat.interval.ms",
-        "group.share.max.heartbeat.interval.ms",
-        "no group can set its own interval",
-    ),
-    (
-        "group.share.min.session.timeout.ms",
-        "group.share.max.session.timeout.ms",
-        "no group can set its own timeout",
-    ),
-    ("group.min.session.timeout.ms", "group.max.session.timeout.ms", "no classic member can join"),
-    (
-        "log.cleaner.min.compaction.lag.ms",
-        "log.cleaner.max.compaction.lag.ms",
-        "compaction cannot keep the maximum",
-    ),
-    ("max.connections.per.ip", "max.connections", "no address can reach it"),
-    ("message.max.bytes", "log.segment.bytes", "a batch of that size is refused"),
-    ("message.max.bytes", "socket.request.max.bytes", "a batch of that size is refused"),
-    (
-        "transaction.state.log.min.isr",
-        "transaction.state.log.replication.factor",
-        "that many replicas are never in sync",
-    ),
-];
-
 /// A switch, the value that turns it off, and the prefix of the settings that need it to be on.
 const SWITCHED: [(&str, &str, &str); 3] = [
-    ("log.cleaner.enable", "false", "log.cleaner."),
-    ("auto.leader.rebalance.enable", "false", "leader.imbalance.check."),
-    (audit::RATE_CONFIG, "0", audit::INTERVAL_CONFIG),
+    (names::LOG_CLEANER_ENABLE, "false", "log.cleaner."),
+    (names::AUTO_LEADER_REBALANCE_ENABLE, "false", "leader.imbalance.check."),
+    (names::AUDIT_BYTES_PER_SECOND, "0", names::AUDIT_INTERVAL_MS),
 ];
-
-/// Values below these are accepted, as by Kafka; the text says what they do.
-const MINIMA: [(&str, i64, &str); 8] = [
-    ("connections.max.idle.ms", 1, "connections are closed at once"),
-    ("max.connections", 1, "1 is used"),
-    ("max.connections.per.ip", 1, "1 is used"),
-    ("message.max.bytes", BATCH_BYTES_MIN, "every batch is refused"),
-    ("log.segment.bytes", BATCH_BYTES_MIN, "every batch is refused"),
-    ("offsets.topic.segment.bytes", BATCH_BYTES_MIN, "groups cannot store their state"),
-    (
-        "transaction.state.log.segment.bytes",
-        BATCH_BYTES_MIN,
-        "transactions cannot store their state",
-    ),
-    ("socket.request.max.bytes", BATCH_BYTES_MIN, "every batch is refused"),
-];
-
-/// A batch header and one empty record.
-const BATCH_BYTES_MIN: i64 = 68;
 
 /// One warning for each such setting. A secure node has an authoriser and SASL_SSL by default.
 pub(super) fn warnings(resolved: &Resolved, is_secure: bool) -> Vec<String> {
     let mut check = Check { resolved, warnings: Vec::new() };
     let mut config = resolved.config.clone();
-    if is_secure && config.broker.get("purlin.security.protocol").is_none() {
-        config.broker.set("purlin.security.protocol", "SASL_SSL");
+    if is_secure && config.broker.get(names::SECURITY_PROTOCOL).is_none() {
+        config.broker.set(names::SECURITY_PROTOCOL, "SASL_SSL");
     }
     check.unused();
     check.shadowed();
@@ -105,7 +34,7 @@ pub(super) fn warnings(resolved: &Resolved, is_secure: bool) -> Vec<String> {
     check.numbers(&config);
     if is_secure {
         let cause = "the console of a secure node shows records by the user's ACLs";
-        check.no_effect("purlin.console.remote.records.enable", cause);
+        check.no_effect(names::CONSOLE_REMOTE_RECORDS_ENABLE, cause);
     }
     // Listeners that do not fit together are an error, which is reported elsewhere.
     if let Ok(listeners) = config.listeners() {
@@ -154,8 +83,9 @@ impl<'a> Check<'a> {
             self.warnings
                 .push(format!("these Kafka settings are accepted, but have no effect: {keys}"));
         }
-        if self.has(tier::SYSTEM_ENABLE, "true") && self.given(tier::URL).is_none() {
-            self.no_effect(tier::SYSTEM_ENABLE, "only purlin.remote.url turns tiered storage on");
+        let enable = names::REMOTE_LOG_STORAGE_SYSTEM_ENABLE;
+        if self.has(enable, "true") && self.given(names::REMOTE_URL).is_none() {
+            self.no_effect(enable, "only purlin.remote.url turns tiered storage on");
         }
         for (switch, off, prefix) in SWITCHED {
             if self.has(switch, off) {
@@ -168,30 +98,31 @@ impl<'a> Check<'a> {
 
     /// Defaults of topic configs that another default overrules.
     fn topic_defaults(&mut self) {
-        const POLICY: &str = "log.cleanup.policy";
-        if self.has(POLICY, "compact") && self.has("log.cleaner.enable", "false") {
+        const POLICY: &str = names::LOG_CLEANUP_POLICY;
+        if self.has(POLICY, "compact") && self.has(names::LOG_CLEANER_ENABLE, "false") {
             let effect = if self.has(POLICY, "delete") { "" } else { ", and topics grow forever" };
             self.warn(POLICY, &format!("compacts nothing: log.cleaner.enable is false{effect}"));
         }
         let deletes =
             self.resolved.config.broker.get(POLICY).is_none() || self.has(POLICY, "delete");
-        let stamps = self.has("log.message.timestamp.type", "LogAppendTime");
+        let stamps = self.has(names::LOG_MESSAGE_TIMESTAMP_TYPE, "LogAppendTime");
         for key in self.keys() {
             let (default, needed) = match key {
-                "log.retention.check.interval.ms" => continue,
+                names::LOG_RETENTION_CHECK_INTERVAL_MS => continue,
                 _ if key.starts_with("log.retention.") && !deletes => {
                     (POLICY, "cleanup.policy=delete")
                 }
-                "log.message.timestamp.before.max.ms" | "log.message.timestamp.after.max.ms"
+                names::LOG_MESSAGE_TIMESTAMP_BEFORE_MAX_MS
+                | names::LOG_MESSAGE_TIMESTAMP_AFTER_MAX_MS
                     if stamps =>
                 {
-                    ("log.message.timestamp.type", "message.timestamp.type=CreateTime")
+                    (names::LOG_MESSAGE_TIMESTAMP_TYPE, "message.timestamp.type=CreateTime")
                 }
-                "compression.gzip.level" if !self.has("compression.type", "gzip") => {
-                    ("compression.type", "compression.type=gzip")
+                names::COMPRESSION_GZIP_LEVEL if !self.has(names::COMPRESSION_TYPE, "gzip") => {
+                    (names::COMPRESSION_TYPE, "compression.type=gzip")
                 }
-                "compression.zstd.level" if !self.has("compression.type", "zstd") => {
-                    ("compression.type", "compression.type=zstd")
+                names::COMPRESSION_ZSTD_LEVEL if !self.has(names::COMPRESSION_TYPE, "zstd") => {
+                    (names::COMPRESSION_TYPE, "compression.type=zstd")
                 }
                 _ => continue,
             };
@@ -201,9 +132,9 @@ impl<'a> Check<'a> {
                 self.warn(key, &problem);
             }
         }
-        let ratio = "log.cleaner.min.cleanable.ratio";
+        let ratio = names::LOG_CLEANER_MIN_CLEANABLE_RATIO;
         if self.given(ratio).is_some_and(|value| value.parse().is_ok_and(|it: f64| it >= 1.0))
-            && self.given("log.cleaner.max.compaction.lag.ms").is_none()
+            && self.given(names::LOG_CLEANER_MAX_COMPACTION_LAG_MS).is_none()
         {
             self.warn(ratio, "is never exceeded, so no compaction starts; use a ratio below 1");
         }
@@ -222,19 +153,24 @@ impl<'a> Check<'a> {
             }
         }
         let rack = self.resolved.config.rack.as_deref();
-        if self.given("broker.rack").is_some_and(|given| Some(given) != rack) {
-            self.no_effect("broker.rack", "`rack` takes precedence");
+        if self.given(names::BROKER_RACK).is_some_and(|given| Some(given) != rack) {
+            self.no_effect(names::BROKER_RACK, "`rack` takes precedence");
         }
     }
 
     fn numbers(&mut self, config: &NodeConfig) {
         let given = |key| config.broker.get(key)?.parse::<i64>().ok();
         let default = |key| definitions().find(|it| it.name == key)?.default?.parse::<i64>().ok();
-        for (small, large, effect) in ORDERED {
+        let pairs = BROKER.iter().flat_map(|row| row.ceilings.0.iter().map(move |it| (row, it)));
+        for (row, ceiling) in pairs {
+            let (small, large, effect) = (row.name(), ceiling.name(), row.ceilings.1);
             // A default that exceeds the other setting is only a limit that is never reached.
-            let is_limit =
-                ["max.connections.per.ip", "message.max.bytes", "transaction.state.log.min.isr"]
-                    .contains(&small);
+            let is_limit = [
+                names::MAX_CONNECTIONS_PER_IP,
+                names::MESSAGE_MAX_BYTES,
+                names::TRANSACTION_STATE_LOG_MIN_ISR,
+            ]
+            .contains(&small);
             let low = given(small).or_else(|| default(small).filter(|_| !is_limit));
             let Some((low, high)) = low.zip(given(large).or_else(|| default(large))) else {
                 continue;
@@ -251,32 +187,32 @@ impl<'a> Check<'a> {
                 );
             }
         }
-        for (key, least, effect) in MINIMA {
+        for (key, (least, effect)) in BROKER.iter().filter_map(|it| Some((it.name(), it.floor?))) {
             if given(key).is_some_and(|value| (0..least).contains(&value)) {
                 self.warn(key, &format!("is below {least}, so {effect}"));
             }
         }
-        let segment = given("log.segment.bytes").or_else(|| default("log.segment.bytes"));
-        if let Some((kept, segment)) = given("log.retention.bytes").zip(segment)
+        let segment = given(names::LOG_SEGMENT_BYTES).or_else(|| default(names::LOG_SEGMENT_BYTES));
+        if let Some((kept, segment)) = given(names::LOG_RETENTION_BYTES).zip(segment)
             && (1..segment).contains(&kept)
         {
             let problem = format!(
                 "is below log.segment.bytes, and only whole segments are deleted, so a partition \
                  can grow beyond {segment} bytes"
             );
-            self.warn("log.retention.bytes", &problem);
+            self.warn(names::LOG_RETENTION_BYTES, &problem);
         }
         let partitions_max = limits::PARTITIONS_PER_TOPIC_MAX;
-        if given("num.partitions").is_some_and(|count| count > partitions_max as i64) {
+        if given(names::NUM_PARTITIONS).is_some_and(|count| count > partitions_max as i64) {
             let problem = format!("cannot work: a topic has at most {partitions_max} partitions");
-            self.warn("num.partitions", &problem);
+            self.warn(names::NUM_PARTITIONS, &problem);
         }
         for (key, used) in [
-            ("socket.request.max.bytes", limits::REQUEST_BYTES_MAX as u64),
-            ("fetch.max.bytes", limits::FETCH_BYTES_MAX as u64),
-            ("group.max.size", limits::GROUP_MEMBERS_MAX as u64),
-            ("group.consumer.max.size", limits::GROUP_MEMBERS_MAX as u64),
-            ("purlin.metadata.heartbeat.interval.ms", config.broker.metadata_heartbeat_ms()),
+            (names::SOCKET_REQUEST_MAX_BYTES, limits::REQUEST_BYTES_MAX as u64),
+            (names::FETCH_MAX_BYTES, limits::FETCH_BYTES_MAX as u64),
+            (names::GROUP_MAX_SIZE, limits::GROUP_MEMBERS_MAX as u64),
+            (names::GROUP_CONSUMER_MAX_SIZE, limits::GROUP_MEMBERS_MAX as u64),
+            (names::METADATA_HEARTBEAT_INTERVAL_MS, config.broker.metadata_heartbeat_ms()),
         ] {
             // Kafka writes "no limit" as the largest integer.
             if given(key)
@@ -288,26 +224,26 @@ impl<'a> Check<'a> {
     }
 
     fn listeners(&mut self, listeners: &[ListenerConfig], is_secure: bool) {
-        if self.given("listeners").is_some() {
-            self.no_effect("purlin.security.protocol", "`listeners` names the protocols");
+        if self.given(names::LISTENERS).is_some() {
+            self.no_effect(names::SECURITY_PROTOCOL, "`listeners` names the protocols");
         }
         let is_too_often = |ms: u64| ms < JWKS_REFRESH_MS_MIN;
         for key in self.keys() {
             let (name, plain) =
                 split_listener_key(key).map_or((None, key), |(name, plain)| (Some(name), plain));
             // `admin.properties` names it as the CA of the listener's certificate.
-            if is_secure && key == "ssl.truststore.location" {
+            if is_secure && key == names::SSL_TRUSTSTORE_LOCATION {
                 continue;
             }
             let Some((need, has)) = need_of(plain) else { continue };
             let is_named =
                 |it: &&ListenerConfig| name.is_none_or(|name| name.eq_ignore_ascii_case(&it.name));
-            let is_default = plain == "ssl.client.auth" && self.given(key) == Some("none");
+            let is_default = plain == names::SSL_CLIENT_AUTH && self.given(key) == Some("none");
             if !is_default && !listeners.iter().filter(is_named).any(has) {
                 let which =
                     name.map_or(String::new(), |name| format!(" named {}", name.to_uppercase()));
                 self.no_effect(key, &format!("no listener{which} {need}"));
-            } else if plain == "sasl.oauthbearer.jwks.endpoint.refresh.ms"
+            } else if plain == names::SASL_OAUTHBEARER_JWKS_ENDPOINT_REFRESH_MS
                 && self.given(key).and_then(|ms| ms.parse().ok()).is_some_and(is_too_often)
             {
                 self.warn(key, &format!("is below its limit, so {JWKS_REFRESH_MS_MIN} is used"));
@@ -316,9 +252,9 @@ impl<'a> Check<'a> {
     }
 
     fn authorization(&mut self, listeners: &[ListenerConfig], is_secure: bool) {
-        const SUPER_USERS: &str = "super.users";
-        if !is_secure && self.given("authorizer.class.name").is_none() {
-            for key in [SUPER_USERS, "allow.everyone.if.no.acl.found"] {
+        const SUPER_USERS: &str = names::SUPER_USERS;
+        if !is_secure && self.given(names::AUTHORIZER_CLASS_NAME).is_none() {
+            for key in [SUPER_USERS, names::ALLOW_EVERYONE_IF_NO_ACL_FOUND] {
                 self.no_effect(
                     key,
                     "everything is allowed without authorizer.class.name or --secure",
@@ -329,11 +265,11 @@ impl<'a> Check<'a> {
             listeners.iter().any(|it| it.protocol.has_sasl() || asks_for_certificates(it));
         if !is_secure
             && self.given(SUPER_USERS).is_none()
-            && !self.has("allow.everyone.if.no.acl.found", "true")
+            && !self.has(names::ALLOW_EVERYONE_IF_NO_ACL_FOUND, "true")
         {
             let problem = "has no super.users, so a new cluster denies every request, and nobody \
                            can add the first ACL";
-            self.warn("authorizer.class.name", problem);
+            self.warn(names::AUTHORIZER_CLASS_NAME, problem);
         }
         let entries = self.given(SUPER_USERS).unwrap_or_default().split(';').map(str::trim);
         for entry in entries.filter(|entry| !entry.is_empty()) {
@@ -350,7 +286,7 @@ impl<'a> Check<'a> {
                 Some(name)
                     if name != "ANONYMOUS"
                         && !identifies
-                        && self.given("authorizer.class.name").is_some() =>
+                        && self.given(names::AUTHORIZER_CLASS_NAME).is_some() =>
                 {
                     "no listener has SASL or client certificates, so every client is User:ANONYMOUS"
                 }
@@ -370,21 +306,25 @@ type Need = (&'static str, fn(&ListenerConfig) -> bool);
 /// What a listener must do for this setting to apply.
 fn need_of(key: &str) -> Option<Need> {
     Some(match key {
-        "ssl.keystore.location" | "ssl.key.location" => ("uses TLS", |it| it.protocol.has_tls()),
-        "ssl.client.auth" => (
+        names::SSL_KEYSTORE_LOCATION | names::SSL_KEY_LOCATION => {
+            ("uses TLS", |it| it.protocol.has_tls())
+        }
+        names::SSL_CLIENT_AUTH => (
             "applies it: it is for SSL listeners, and SASL_SSL needs listener.name.NAME.ssl.client.auth",
             asks_for_certificates,
         ),
-        "ssl.truststore.location" => {
+        names::SSL_TRUSTSTORE_LOCATION => {
             ("asks for certificates with ssl.client.auth", asks_for_certificates)
         }
-        "ssl.principal.mapping.rules" => ("takes its principals from client certificates", |it| {
-            asks_for_certificates(it) && !it.protocol.has_sasl()
-        }),
-        "purlin.sasl.plain.without.tls.enable" => {
+        names::SSL_PRINCIPAL_MAPPING_RULES => {
+            ("takes its principals from client certificates", |it| {
+                asks_for_certificates(it) && !it.protocol.has_sasl()
+            })
+        }
+        names::SASL_PLAIN_WITHOUT_TLS_ENABLE => {
             ("uses SASL_PLAINTEXT", |it| it.protocol == Protocol::SaslPlaintext)
         }
-        "sasl.oauthbearer.jwks.ca.location" => ("fetches its keys over HTTPS", |it| {
+        names::SASL_OAUTHBEARER_JWKS_CA_LOCATION => ("fetches its keys over HTTPS", |it| {
             let tokens = it.security.sasl.as_ref().and_then(|sasl| sasl.tokens.as_ref());
             tokens.is_some_and(|tokens| {
                 matches!(&tokens.jwks, Location::Url(url) if url.scheme_str() == Some("https"))
@@ -394,8 +334,11 @@ fn need_of(key: &str) -> Option<Need> {
             it.security.sasl.as_ref().is_some_and(|sasl| sasl.tokens.is_some())
         }),
         _ if key.starts_with("sasl.")
-            || ["connections.max.reauth.ms", "connection.failed.authentication.delay.ms"]
-                .contains(&key) =>
+            || [
+                names::CONNECTIONS_MAX_REAUTH_MS,
+                names::CONNECTION_FAILED_AUTHENTICATION_DELAY_MS,
+            ]
+            .contains(&key) =>
         {
             ("uses SASL", |it| it.protocol.has_sasl())
         }

@@ -3,18 +3,16 @@
 use crate::bucket::{Bucket, ConnectOptions, Location, url_scheme};
 use crate::config::{Error, Resolved};
 use crate::limits::CONFIG_VALUE_BYTES_MAX;
-use crate::metadata::state::configs::tier::{INSTANCE_CREDENTIALS, SYSTEM_ENABLE, URL};
+use crate::settings::broker::{
+    REMOTE_INSTANCE_CREDENTIALS, REMOTE_LOG_STORAGE_SYSTEM_ENABLE, REMOTE_URL,
+};
 use std::time::Duration;
 
 const EXPECTED: &str =
     "expected s3://BUCKET/PREFIX, gs://BUCKET/PREFIX, az://CONTAINER/PREFIX or file:///PATH";
 
 fn url(resolved: &Resolved) -> Option<&str> {
-    resolved.config.broker.get(URL).filter(|url| !url.is_empty())
-}
-
-fn has(resolved: &Resolved, key: &str, value: &str) -> bool {
-    resolved.config.broker.get(key).is_some_and(|it| it.eq_ignore_ascii_case(value))
+    resolved.config.broker.get(REMOTE_URL.name).filter(|url| !url.is_empty())
 }
 
 fn bad_value(resolved: &Resolved, key: &str, value: &str, reason: String) -> Error {
@@ -38,11 +36,11 @@ pub(super) fn invalid(resolved: &Resolved) -> Option<Error> {
         } else {
             (url, "")
         };
-        return Some(bad_value(resolved, URL, shown, format!("{EXPECTED}{advice}")));
+        return Some(bad_value(resolved, REMOTE_URL.name, shown, format!("{EXPECTED}{advice}")));
     }
-    has(resolved, SYSTEM_ENABLE, "false").then(|| {
-        let reason = format!("{URL} turns tiered storage on; remove one of the two");
-        bad_value(resolved, SYSTEM_ENABLE, "false", reason)
+    (REMOTE_LOG_STORAGE_SYSTEM_ENABLE.get(&resolved.config.broker) == Some(false)).then(|| {
+        let reason = format!("{REMOTE_URL} turns tiered storage on; remove one of the two");
+        bad_value(resolved, REMOTE_LOG_STORAGE_SYSTEM_ENABLE.name, "false", reason)
     })
 }
 
@@ -51,21 +49,21 @@ pub(super) fn invalid(resolved: &Resolved) -> Option<Error> {
 pub(super) fn url_as_data_dir(resolved: &Resolved) -> Option<Error> {
     let dir = &resolved.config.data_dir;
     let scheme = url_scheme(dir.to_str()?).filter(|_| !dir.exists())?;
-    let reason = format!("it must be a local path; an object store belongs in {URL}");
+    let reason = format!("it must be a local path; an object store belongs in {REMOTE_URL}");
     Some(bad_value(resolved, "data-dir", &format!("{scheme}://…"), reason))
 }
 
 /// Why this process cannot use a valid URL with the variables that it has.
 pub(super) fn unusable(resolved: &Resolved) -> Option<Error> {
     let url = url(resolved).filter(|_| invalid(resolved).is_none())?;
-    let instance_credentials = has(resolved, INSTANCE_CREDENTIALS, "true");
+    let instance_credentials = REMOTE_INSTANCE_CREDENTIALS.get(&resolved.config.broker);
     let options = ConnectOptions { instance_credentials, retry_timeout: Duration::ZERO };
     let cause = Bucket::open(url, options).err()?;
-    Some(bad_value(resolved, URL, url, with_setting(&cause)))
+    Some(bad_value(resolved, REMOTE_URL.name, url, with_setting(&cause)))
 }
 
 /// Names the setting where a bucket's error suggests instance credentials.
 pub(in crate::node) fn with_setting(cause: &str) -> String {
     let advice = "allow instance credentials";
-    cause.replace(advice, &format!("{advice} with {INSTANCE_CREDENTIALS}=true"))
+    cause.replace(advice, &format!("{advice} with {REMOTE_INSTANCE_CREDENTIALS}=true"))
 }

@@ -23,6 +23,7 @@ use crate::client::{Admin, Error};
 use crate::env::rng::Seeded;
 use crate::env::spawn;
 use crate::env::sync::{Mutex, MutexGuard};
+use crate::settings::topic::REMOTE_SNAPSHOT_ENABLE;
 use crate::torture::check::{Event, Place, REACHED, STATE, UNREADABLE};
 use crate::types::{NodeId, TopicId};
 use std::collections::{BTreeMap, BTreeSet};
@@ -154,7 +155,7 @@ impl Run {
             configs.extend(tiering.configs().map(|(key, value)| (key, value.to_owned())));
         }
         if self.world.load.tiering.is_some() && role.is_compacted() {
-            configs.push((crate::types::point::SNAPSHOT_CONFIG, true.to_string()));
+            configs.push((REMOTE_SNAPSHOT_ENABLE.name, true.to_string()));
         }
         let new = NewTopic {
             name: self.name(role),

@@ -8,6 +8,8 @@ use crate::kafka::context::Context;
 use crate::limits::GROUP_MEMBERS_MAX;
 use crate::metadata::Image;
 use crate::metadata::state::configs::ConfigEntry;
+use crate::settings::broker::names;
+use crate::settings::topic::{MIN_INSYNC_REPLICAS, SEGMENT_BYTES};
 
 /// Replaces the entry's value with the one that the node uses.
 pub(super) fn correct(context: &Context, image: &Image, entry: &mut ConfigEntry) {
@@ -29,35 +31,33 @@ fn in_force(context: &Context, image: &Image, entry: &ConfigEntry) -> Option<Str
         })
     };
     Some(match entry.name {
-        "fetch.max.bytes" => context.config.fetch_bytes_max().to_string(),
-        "socket.request.max.bytes" => context.config.request_bytes_max().to_string(),
-        "purlin.metadata.heartbeat.interval.ms" => {
-            context.config.metadata_heartbeat_ms().to_string()
-        }
-        "group.initial.rebalance.delay.ms" => number()?.max(0).to_string(),
-        "group.max.size" | "group.consumer.max.size" => {
+        names::FETCH_MAX_BYTES => context.config.fetch_bytes_max().to_string(),
+        names::SOCKET_REQUEST_MAX_BYTES => context.config.request_bytes_max().to_string(),
+        names::METADATA_HEARTBEAT_INTERVAL_MS => context.config.metadata_heartbeat_ms().to_string(),
+        names::GROUP_INITIAL_REBALANCE_DELAY_MS => number()?.max(0).to_string(),
+        names::GROUP_MAX_SIZE | names::GROUP_CONSUMER_MAX_SIZE => {
             usize::try_from(number()?).ok()?.min(GROUP_MEMBERS_MAX).to_string()
         }
-        "max.connections" => {
+        names::MAX_CONNECTIONS => {
             let descriptors = Shares::current().clients();
             layers(None).connection_limits().0.min(descriptors).to_string()
         }
-        "max.connections.per.ip" => layers(None).connection_limits().1.to_string(),
-        "offsets.topic.num.partitions"
-        | "share.coordinator.state.topic.num.partitions"
-        | "transaction.state.log.num.partitions" => internal()?.partition_count().to_string(),
-        "offsets.topic.replication.factor"
-        | "share.coordinator.state.topic.replication.factor"
-        | "transaction.state.log.replication.factor" => {
+        names::MAX_CONNECTIONS_PER_IP => layers(None).connection_limits().1.to_string(),
+        names::OFFSETS_TOPIC_NUM_PARTITIONS
+        | names::SHARE_COORDINATOR_STATE_TOPIC_NUM_PARTITIONS
+        | names::TRANSACTION_STATE_LOG_NUM_PARTITIONS => internal()?.partition_count().to_string(),
+        names::OFFSETS_TOPIC_REPLICATION_FACTOR
+        | names::SHARE_COORDINATOR_STATE_TOPIC_REPLICATION_FACTOR
+        | names::TRANSACTION_STATE_LOG_REPLICATION_FACTOR => {
             internal()?.replication_factor().to_string()
         }
-        "offsets.topic.segment.bytes"
-        | "share.coordinator.state.topic.segment.bytes"
-        | "transaction.state.log.segment.bytes" => {
-            layers(Some(internal()?)).topic_value("segment.bytes")
+        names::OFFSETS_TOPIC_SEGMENT_BYTES
+        | names::SHARE_COORDINATOR_STATE_TOPIC_SEGMENT_BYTES
+        | names::TRANSACTION_STATE_LOG_SEGMENT_BYTES => {
+            layers(Some(internal()?)).topic_text(SEGMENT_BYTES.row)
         }
-        "share.coordinator.state.topic.min.isr" | "transaction.state.log.min.isr" => {
-            layers(Some(internal()?)).topic_value("min.insync.replicas")
+        names::SHARE_COORDINATOR_STATE_TOPIC_MIN_ISR | names::TRANSACTION_STATE_LOG_MIN_ISR => {
+            layers(Some(internal()?)).topic_text(MIN_INSYNC_REPLICAS.row)
         }
         _ => return None,
     })

@@ -4,8 +4,9 @@ use super::Refused;
 use crate::delivery::author::Author;
 use crate::kafka::dispatch::{Broker, Call};
 use crate::metadata::state::ConfigChange;
-use crate::metadata::state::configs::share::{DEAD_LETTER_TOPIC, DeadLetters};
+use crate::metadata::state::configs::share::DeadLetters;
 use crate::protocol::ErrorCode;
+use crate::settings::group::DEAD_LETTER_TOPIC;
 use crate::types::version::Feature;
 
 /// The author to store. A change that sends letters or copies to a new place needs the rights for
@@ -21,7 +22,7 @@ pub(super) async fn author(
     let is_new = before
         .is_none_or(|it| it.topic != after.topic || (after.copies_record && !it.copies_record));
     let is_repeated = match change {
-        ConfigChange::Incremental(ops) => ops.iter().any(|op| op.name == DEAD_LETTER_TOPIC),
+        ConfigChange::Incremental(ops) => ops.iter().any(|op| op.name == DEAD_LETTER_TOPIC.name),
         ConfigChange::Replace(_) => true,
     };
     if !is_new && !is_repeated {

@@ -53,7 +53,7 @@ fn the_most_common_url_applies_and_stays_while_a_topic_needs_it() {
         assert_eq!(remote_url::in_force(&script.state), url, "{settings:?}");
     }
     publish(&mut script, ["", b, ""]);
-    script.by_hand("t", &[&[1]], &[(ENABLE, "true")]);
+    script.by_hand("t", &[&[1]], &[(ENABLE.name, "true")]);
     publish(&mut script, ["", "", ""]);
     assert_eq!(remote_url::in_force(&script.state), Some("s3://b"));
 }
@@ -67,5 +67,5 @@ fn tiering_needs_the_metadata_version_and_a_url() {
         set(&old, "false").is_ok() && set(&old, "FALSE").is_err() && set(&new, "FALSE").is_ok()
     );
     assert!(set(&old, "true").unwrap_err().message.contains("metadata version"));
-    assert!(set(&new, "true").unwrap_err().message.contains(URL));
+    assert!(set(&new, "true").unwrap_err().message.contains(REMOTE_URL.name));
 }

@@ -10,8 +10,10 @@ use super::Absence;
 use crate::limits::rebalance::{
     DOWN_CHECKPOINTS, NODE_TIMEOUT_MS_DEFAULT, NODE_TIMEOUT_MS_MIN, SETTLE_MS_MAX,
 };
+use crate::settings::Only;
+use crate::settings::broker::REBALANCE_NODE_TIMEOUT_MS;
 use crate::types::NodeId;
-use crate::types::rebalance::{DownState, NODE_TIMEOUT_CONFIG};
+use crate::types::rebalance::DownState;
 use crate::types::version::Feature;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,10 +22,10 @@ pub(super) fn timeout_ms(state: &State, node: Option<NodeId>, setting: Option<i6
     if !state.metadata_version().supports(Feature::SelfHealing) {
         return None;
     }
-    let layers =
+    let mut layers =
         node.map(ConfigResource::Broker).into_iter().chain([ConfigResource::BrokerDefault]);
-    let mut dynamic = layers.filter_map(|layer| state.configs(&layer)?.get(NODE_TIMEOUT_CONFIG));
-    match dynamic.next().and_then(|text| text.trim().parse().ok()).or(setting) {
+    let dynamic = layers.find_map(|it| REBALANCE_NODE_TIMEOUT_MS.get(&Only(state.configs(&it))));
+    match dynamic.or(setting) {
         Some(ms) => u64::try_from(ms).ok().map(|ms| ms.max(NODE_TIMEOUT_MS_MIN)),
         None => state.healing.on_by_default.then_some(NODE_TIMEOUT_MS_DEFAULT),
     }

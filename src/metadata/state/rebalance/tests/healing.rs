@@ -4,9 +4,8 @@ use super::super::super::record::fingerprint;
 use super::super::{Disk, Heal, Healer};
 use super::*;
 use crate::limits::rebalance::{NODE_TIMEOUT_MS_DEFAULT as TIMEOUT, SHED_PAUSE_MS};
-use crate::types::rebalance::{
-    DownNode, DownState, MAINTENANCE_CONFIG, NODE_TIMEOUT_CONFIG, Obstacle, Progress,
-};
+use crate::settings::broker::{MAINTENANCE, REBALANCE_NODE_TIMEOUT_MS};
+use crate::types::rebalance::{DownNode, DownState, Obstacle, Progress};
 use std::collections::BTreeSet;
 
 const GB: u64 = 1_000_000_000;
@@ -192,11 +191,13 @@ fn an_upgraded_cluster_opts_in_and_dynamic_configs_override_settings() {
     cluster.world.finalize();
     for (setting, dynamic) in [(None, None), (Some(-1), None), (Some(1_000), Some("-1"))] {
         cluster.settings.0 = setting;
-        dynamic.into_iter().for_each(|value| cluster.set(None, NODE_TIMEOUT_CONFIG, value));
+        dynamic
+            .into_iter()
+            .for_each(|value| cluster.set(None, REBALANCE_NODE_TIMEOUT_MS.name, value));
         cluster.run(2 * TIMEOUT);
         assert_eq!((cluster.down(3).state, cluster.copies), (DownState::Kept, 0));
     }
-    cluster.set(Some(3), NODE_TIMEOUT_CONFIG, "5000");
+    cluster.set(Some(3), REBALANCE_NODE_TIMEOUT_MS.name, "5000");
     cluster.run(MINUTE);
     assert_eq!(cluster.world.script.partition("t", 0).isr, ids(&[1, 2, 4]));
 }
@@ -204,7 +205,7 @@ fn an_upgraded_cluster_opts_in_and_dynamic_configs_override_settings() {
 #[test]
 fn a_node_in_maintenance_leads_nothing_and_is_not_replaced() {
     let mut cluster = Cluster::new(4, 8, 3);
-    cluster.set(Some(2), MAINTENANCE_CONFIG, "true");
+    cluster.set(Some(2), MAINTENANCE.name, "true");
     assert_eq!(cluster.world.load("t").1[1], 0);
     cluster.kill(2);
     cluster.run(10 * TIMEOUT);

@@ -1,0 +1,176 @@
+//! Typed keys, and the one way to read them: `KEY.get(&source)`.
+
+use super::{ConfigKind, Dynamic, Setting, entries};
+use crate::types::direct_writes::DirectWrites;
+use std::borrow::Cow;
+use std::collections::BTreeMap;
+use std::fmt;
+use std::marker::PhantomData;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+/// Declares a [`Key`] for each row, and `ROWS`. The rows are sorted by name.
+macro_rules! table {
+    ($($key:ident: $scope:ident<$value:ty> = $row:expr;)*) => {
+        $(pub const $key: super::Key<$value, super::$scope> =
+            super::Key::new(&$row.dynamic(<super::$scope as super::Scope>::DYNAMIC));)*
+
+        pub(super) const ROWS: &[super::Setting] = &[$(*$key.row),*];
+
+        /// The keys' names, for patterns and for code that does not read them.
+        pub mod names {
+            $(pub const $key: &str = super::$key.name;)*
+        }
+
+        #[test]
+        fn each_default_has_the_type_of_its_key() {
+            $($key.default();)*
+        }
+    };
+}
+pub(super) use table;
+
+/// Where a key can be set, and therefore which sources can read it.
+pub trait Scope {
+    const DYNAMIC: Dynamic = Dynamic::ClusterWide;
+}
+
+/// Only in a node's settings.
+#[derive(Debug, Clone, Copy)]
+pub enum ReadOnly {}
+/// Also in the metadata, for one broker.
+pub enum PerBroker {}
+/// Also in the metadata, for one broker or for all.
+pub enum ClusterWide {}
+pub enum Topic {}
+pub enum Group {}
+
+impl Scope for ReadOnly {
+    const DYNAMIC: Dynamic = Dynamic::ReadOnly;
+}
+impl Scope for PerBroker {
+    const DYNAMIC: Dynamic = Dynamic::PerBroker;
+}
+impl Scope for ClusterWide {}
+impl Scope for Topic {}
+impl Scope for Group {}
+
+/// Sees every place in which a key of scope `S` can be set.
+pub trait Source<S> {
+    /// The value with the highest precedence, unless it is set nowhere.
+    fn lookup(&self, row: &Setting) -> Option<Cow<'_, str>>;
+
+    fn fallback(&self, row: &Setting) -> Option<Cow<'static, str>> {
+        row.fixed_default()
+    }
+}
+
+impl<S, T: Source<S>> Source<S> for Arc<T> {
+    fn lookup(&self, row: &Setting) -> Option<Cow<'_, str>> {
+        T::lookup(self, row)
+    }
+
+    fn fallback(&self, row: &Setting) -> Option<Cow<'static, str>> {
+        T::fallback(self, row)
+    }
+}
+
+/// What one resource sets, ignoring all other layers on purpose.
+pub struct Only<'a>(pub Option<&'a BTreeMap<String, String>>);
+
+impl<S> Source<S> for Only<'_> {
+    fn lookup(&self, row: &Setting) -> Option<Cow<'_, str>> {
+        self.0?.get(row.name()).map(Cow::from)
+    }
+}
+
+/// A row with the type of its value, which is an `Option` if it has no default. Displays as its name.
+#[derive(Debug, Clone, Copy)]
+pub struct Key<T, S> {
+    pub name: &'static str,
+    pub row: &'static Setting,
+    types: PhantomData<fn() -> (T, S)>,
+}
+
+impl<T: Value, S> Key<T, S> {
+    pub(super) const fn new(row: &'static Setting) -> Self {
+        let kind = match row.definition.kind {
+            ConfigKind::Short | ConfigKind::Int => ConfigKind::Long,
+            other => other,
+        };
+        assert!(kind as u8 == T::KIND as u8, "the key's type does not fit the row's kind");
+        assert!(T::IS_OPTION == row.definition.default.is_none(), "Option means no default");
+        Self { name: row.definition.name, row, types: PhantomData }
+    }
+
+    /// The value in force.
+    pub fn get(&self, source: &dyn Source<S>) -> T {
+        let default = || source.fallback(self.row).map_or(T::UNSET, |text| T::read(&text));
+        self.given(source).or_else(default).expect("invariant: each default has its key's type")
+    }
+
+    /// The value, unless it is set nowhere. One that does not fit the type counts as not set.
+    pub fn given(&self, source: &dyn Source<S>) -> Option<T> {
+        T::read(source.lookup(self.row)?.trim())
+    }
+
+    pub fn default(&self) -> T {
+        self.get(&Only(None))
+    }
+
+    /// Whether the value in force is `entry`, or a list with it. Copies nothing.
+    pub fn has(&self, source: &dyn Source<S>, entry: &str) -> bool {
+        let text = source.lookup(self.row).or_else(|| source.fallback(self.row));
+        text.is_some_and(|text| entries(&text).any(|it| it.eq_ignore_ascii_case(entry)))
+    }
+}
+
+impl<T, S> fmt::Display for Key<T, S> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.name)
+    }
+}
+
+/// A type that a key can have.
+pub trait Value: Sized {
+    /// `Long` stands for all whole numbers.
+    const KIND: ConfigKind;
+    const IS_OPTION: bool = false;
+    const UNSET: Option<Self> = None;
+
+    fn read(text: &str) -> Option<Self>;
+}
+
+impl<T: Value> Value for Option<T> {
+    const KIND: ConfigKind = T::KIND;
+    const IS_OPTION: bool = true;
+    const UNSET: Option<Self> = Some(None);
+
+    fn read(text: &str) -> Option<Self> {
+        T::read(text).map(Some)
+    }
+}
+
+macro_rules! values {
+    ($($kind:ident: $($value:ty),* = |$text:ident| $read:expr;)*) => {
+        $($(impl Value for $value {
+            const KIND: ConfigKind = ConfigKind::$kind;
+
+            fn read($text: &str) -> Option<Self> {
+                $read
+            }
+        })*)*
+    };
+}
+
+values! {
+    Long: i16, i32, i64, u16, u64, usize = |text| text.parse().ok();
+    Double: f64 = |text| text.parse().ok();
+    String: String, PathBuf = |text| Some(text.into());
+    String: DirectWrites = |text| DirectWrites::named(text);
+    List: Vec<String> = |text| Some(entries(text).map(str::to_owned).collect());
+    Boolean: bool = |text| {
+        let is_true = text.eq_ignore_ascii_case("true");
+        (is_true || text.eq_ignore_ascii_case("false")).then_some(is_true)
+    };
+}
