@@ -8,6 +8,7 @@ use crate::limits::metrics::LOGGED_CHANGES_MAX;
 use crate::metadata::state::configs::{BROKER_CONFIGS, ConfigKind, ConfigResource};
 use crate::metadata::state::{LeaderRecoveryState, Partition, Topic, TopicChange};
 use crate::metadata::{self, Delta, Image};
+use crate::settings::broker::PUBLISHED_DEFAULTS;
 use crate::types::{NodeId, PartitionIndex};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -117,7 +118,9 @@ impl Update<'_> {
             old.into_iter().chain(new).flat_map(|map| map.keys()).collect();
         for key in keys {
             let [from, to] = [old, new].map(|map| map.and_then(|map| map.get(key)));
-            if from != to && self.admits("config") {
+            // Every new node publishes its defaults, which nobody has changed.
+            let is_first = from.is_none() && key == PUBLISHED_DEFAULTS.name;
+            if from != to && !is_first && self.admits("config") {
                 let [from, to] = [from, to].map(|value| match value {
                     None => "(default)",
                     Some(_) if is_secret(key) => "(hidden)",
