@@ -6,7 +6,7 @@
 //! not understand are not an error: they mean "unknown".
 
 use crate::protocol::schema::{request, schema};
-use crate::protocol::{Message, Reader, Str, Writer};
+use crate::protocol::{Message, Reader, Str};
 use crate::types::PartitionIndex;
 use bytes::Bytes;
 
@@ -62,11 +62,7 @@ fn parse<M: Message>(bytes: &Bytes, version_max: i16) -> Option<(i16, M)> {
 }
 
 fn versioned(version: i16, message: &impl Message) -> Bytes {
-    let version = version.clamp(0, VERSION_MAX);
-    let mut writer = Writer::new();
-    writer.put(&version.to_be_bytes());
-    message.encode(&mut writer, version);
-    writer.into_bytes()
+    super::record::versioned(version.clamp(0, VERSION_MAX), message)
 }
 
 impl Subscription {

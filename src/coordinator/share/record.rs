@@ -3,9 +3,9 @@
 //! A key is its kind and a [`KeyLayout`]. A value is its version and the kind's layout.
 
 use super::api::{DeadLetterMark, Key, Range, RecordState};
-use crate::coordinator::group::record::Encoded;
+use crate::coordinator::group::record::{Encoded, versioned};
 use crate::protocol::schema::{request, schema};
-use crate::protocol::{DecodeError, Message, Reader, Str, Writer};
+use crate::protocol::{DecodeError, Message, Reader, Str};
 use crate::types::{LeaderEpoch, Offset, PartitionIndex, TopicId};
 use bytes::Bytes;
 
@@ -118,13 +118,6 @@ impl KeyLayout {
         let is_known = (TOKENS..=UPDATE).contains(&kind);
         is_known.then(|| Ok((kind, Self::decode(&mut reader, kind)?))).transpose()
     }
-}
-
-fn versioned(version: i16, message: &impl Message) -> Bytes {
-    let mut writer = Writer::new();
-    writer.put(&version.to_be_bytes());
-    message.encode(&mut writer, version);
-    writer.into_bytes()
 }
 
 /// A later version begins with the fields of version 0.

@@ -4,8 +4,8 @@
 //! The key starts with its record type and the value with its version, two bytes each. A null value
 //! deletes the transactional id.
 
-use crate::coordinator::group::record::Encoded;
-use crate::protocol::{DecodeError, Message, Reader, Str, Writer};
+use crate::coordinator::group::record::{Encoded, versioned};
+use crate::protocol::{DecodeError, Message, Reader, Str};
 use crate::types::{
     PartitionIndex, ProducerEpoch, ProducerId, TimestampMs, TopicName, TopicPartition,
 };
@@ -138,13 +138,6 @@ impl Record {
         let id = Key::decode(&mut reader, RECORD_TYPE)?.transactional_id;
         Ok(Some(Self { id, value: value.map(Transaction::decode).transpose()? }))
     }
-}
-
-fn versioned(version: i16, message: &impl Message) -> Bytes {
-    let mut writer = Writer::new();
-    writer.put(&version.to_be_bytes());
-    message.encode(&mut writer, version);
-    writer.into_bytes()
 }
 
 impl Transaction {

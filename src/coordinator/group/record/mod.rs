@@ -134,7 +134,7 @@ mod kind {
     pub(super) const PATTERN: i16 = 16;
 }
 
-fn versioned(version: i16, message: &impl Message) -> Bytes {
+pub(crate) fn versioned(version: i16, message: &impl Message) -> Bytes {
     let mut writer = Writer::new();
     writer.put(&version.to_be_bytes());
     message.encode(&mut writer, version);
