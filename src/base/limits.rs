@@ -1,5 +1,5 @@
-//! Limits of this crate, and those that independent crates share. Every other limit is in the
-//! `limits` module of the lowest crate that uses it. Relations are asserted at compile time.
+//! Limits of this crate, and those that independent crates share. Every other limit is beside its only
+//! user, or in the `limits` module of the lowest crate that uses it. Relations are asserted at compile time.
 //!
 //! A queue, buffer, count or wait that is not bounded by such a number (or by a setting whose
 //! default is one) is a bug.

@@ -34,7 +34,10 @@ const ARROWS: &[(&str, &str)] = &[
         "delivery",
         "types env protocol metrics settings config security log rpc partition metadata coordinator handles",
     ),
-    ("tiering", "types env metrics settings config bucket remote log partition metadata delivery"),
+    (
+        "tiering",
+        "types env metrics settings config bucket remote log partition metadata delivery handles",
+    ),
     ("delivery::state", "types"),
     (
         "kafka",

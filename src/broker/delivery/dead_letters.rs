@@ -221,7 +221,7 @@ impl Delivery {
         if image.running_restore(&topic.name).is_some() {
             return Err(Failure::Transient(format!("{name} is being restored")));
         }
-        let limits = image.topic_config(topic, self.host.node_id, &self.statics());
+        let limits = image.topic_config(topic, self.host.node, &self.host.statics());
         let bytes_max = usize::try_from(limits.message_bytes_max.min(limits.segment_bytes));
         let batch_bytes_max = bytes_max.unwrap_or(0).min(DEAD_LETTER_BYTES_MAX);
         Ok(Target { id: topic.id, partitions: topic.partition_count(), batch_bytes_max })

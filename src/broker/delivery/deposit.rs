@@ -83,7 +83,7 @@ impl Delivery {
     pub(super) async fn deposit_here(&self, deposit: Deposit) -> Result<Deposited, Failure> {
         let Deposit { source, owner, topic, partition, from, is_last, batch } = deposit;
         let partition =
-            self.host.partitions.by_id(topic, partition).ok_or(partition::Error::NotLeader)?;
+            self.host.table.by_id(topic, partition).ok_or(partition::Error::NotLeader)?;
         let Some(from) = from else {
             let searched_to = partition.led_offsets(LeaderEpoch::NONE)?.high_watermark;
             let (written, finished) = Default::default();

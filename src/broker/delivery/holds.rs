@@ -53,7 +53,7 @@ impl Delivery {
         loop {
             sleep(Duration::from_millis(interval_ms)).await;
             let limit = Duration::from_millis(HOLDS_CALL_MS);
-            let _ = timeout(limit, self.settle(self.host.partitions.all())).await;
+            let _ = timeout(limit, self.settle(self.host.table.all())).await;
         }
     }
 
@@ -80,7 +80,7 @@ impl Delivery {
     }
 
     fn dead_letter_topics<'a>(&self, image: &'a Image) -> DeadLetterTopics<'a> {
-        DeadLetterTopics::of(image, self.host.node_id, &self.host.statics)
+        DeadLetterTopics::of(image, self.host.node, &self.host.statics)
     }
 
     /// Brings their settled offsets up to date. After a failure they stay where they are.

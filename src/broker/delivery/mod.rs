@@ -53,13 +53,11 @@ use crate::handles::Handles;
 use crate::limits::delivery::{
     DEAD_LETTER_LOCKS, DECODERS_MAX, PEER_CALLS_MAX, SHARE_PARTITIONS_MAX,
 };
-use crate::metadata::state::configs::StaticConfigs;
 use crate::partition::Partition;
 use crate::types::memory::Pool;
 use crate::types::{PartitionIndex, TopicId};
 use futures::FutureExt as _;
 use state::{Owner, Totals};
-use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 use tokio::sync::{Semaphore, watch};
@@ -144,7 +142,7 @@ impl Delivery {
     }
 
     fn led(&self, key: &Key) -> Result<Arc<Partition>, Error> {
-        let partition = self.host.partitions.by_id(key.topic, key.partition);
+        let partition = self.host.table.by_id(key.topic, key.partition);
         partition.filter(|partition| partition.is_leader()).ok_or(Error::NotLeader)
     }
 
@@ -236,11 +234,6 @@ impl Delivery {
         let queue = self.of_group(group, 1).pop();
         let known = queue.and_then(|it| Some(it.current().ok()?.settings.lock_duration_ms));
         known.unwrap_or_else(|| self.host.coordinators.shares().settings(group).lock_duration_ms)
-    }
-
-    fn statics(&self) -> Cow<'_, StaticConfigs> {
-        let reloaded = self.host.config.with_reloads(&self.host.statics.0).map(StaticConfigs);
-        reloaded.map_or(Cow::Borrowed(&self.host.statics), Cow::Owned)
     }
 }
 

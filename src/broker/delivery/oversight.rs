@@ -121,7 +121,7 @@ impl Delivery {
         else {
             return queue.lock().hazards.clear_risk();
         };
-        let config = image.topic_config(topic, host.node_id, &self.statics());
+        let config = image.topic_config(topic, host.node, &self.host.statics());
         let remote_bytes = topic.bounds(queue.key.partition).pointer().map_or(0, |it| it.bytes);
         // An estimate, by the share of the offsets.
         let part = offsets.log_end.since(oldest) as f64
@@ -156,7 +156,7 @@ impl Delivery {
     /// The figures of the share-partitions that this node leads. Takes no partition's lock.
     pub fn figures(&self) -> Vec<QueueFigures> {
         let now = self.host.clock.now();
-        self.all().iter().map(|queue| queue.figures(self.host.node_id, now)).collect()
+        self.all().iter().map(|queue| queue.figures(self.host.node, now)).collect()
     }
 
     /// Remembers the errors of the store that no other finding explains.

@@ -67,7 +67,7 @@ impl Delivery {
         let name = format!("{}-{}", topic.name, deposit.partition.0);
         let result = match topic.partition(deposit.partition).and_then(|state| state.leader) {
             None => Err(Failure::Transient("it has no leader".to_owned())),
-            Some(leader) if leader == self.host.node_id => self.deposit_here(deposit).await,
+            Some(leader) if leader == self.host.node => self.deposit_here(deposit).await,
             Some(leader) => self.deposit_on(leader, deposit).await,
         };
         result.map_err(|failure| match failure {
@@ -102,7 +102,7 @@ impl Delivery {
         }
         let others = image.brokers_alive().map(|broker| broker.id);
         let calls = others
-            .filter(|node| *node != self.host.node_id)
+            .filter(|node| *node != self.host.node)
             .map(|node| async move { (node, self.figures_of(node).await) });
         for (node, figures) in join_all(calls.collect::<Vec<_>>()).await {
             match figures {

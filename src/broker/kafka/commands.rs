@@ -119,6 +119,7 @@ pub(super) async fn serve<R: Carrier<Response: Default>, F: Future<Output = R::R
     response
 }
 
+/// The health report names topics, so it needs Describe.
 pub(super) async fn report(Input { broker, .. }: Input<'_>) -> Outcome {
     let Some(reporter) = broker.hooks.reporter.clone() else { return Ok(None) };
     reply(&reporter.report().await)

@@ -126,7 +126,7 @@ impl Registry {
             self.schemas.ensure_topic().await.map_err(no_leader)?;
         }
         let leader = self.leader().ok_or_else(|| no_leader("its topic has no leader"))?;
-        if leader == self.host.node_id {
+        if leader == self.host.node {
             return self.execute(&self.schemas.view().await?, call, deadline).await;
         }
         let request = rpc::Request::new(|reply| Forwarded(call, reply)).holding(slot);

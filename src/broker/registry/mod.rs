@@ -164,7 +164,7 @@ impl Registry {
                 let url = self.url.as_ref().and_then(|url| match url {
                     Url::Fixed(url) => Some(url.clone()),
                     Url::AnyHost { scheme, port } => {
-                        let own = image.broker(self.host.node_id)?;
+                        let own = image.broker(self.host.node)?;
                         let listener =
                             &own.endpoint(&session.listener).or(own.endpoints.first())?.listener;
                         let host =

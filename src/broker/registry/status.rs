@@ -72,7 +72,7 @@ impl Registry {
             add(codes::SCHEMA_REGISTRY_FULL, message.to_owned());
         }
         if !self.has_topic()
-            && image.controller() == Some(self.host.node_id)
+            && image.controller() == Some(self.host.node)
             && let Some(topic) =
                 image.topics().find(|it| Validation::of(image.state(), &it.name).is_some())
         {

@@ -19,11 +19,10 @@ impl Tiering {
         partition: &Arc<Partition>,
         attachment: &Attachment,
     ) -> Result<(), Error> {
-        let (image, offsets) =
-            (self.host.metadata.image(), partition.led_offsets(LeaderEpoch::NONE)?);
+        let (image, offsets) = (self.metadata.image(), partition.led_offsets(LeaderEpoch::NONE)?);
         let topic = image.topic_by_id(partition.topic_id()).ok_or(Error::Superseded)?;
         let bounds = topic.bounds(partition.topic_partition().partition);
-        if image.tier_config(topic, self.host.node_id, &self.host.statics()).is_none() {
+        if image.tier_config(topic, self.host.node, &self.host.statics()).is_none() {
             return Err(Error::Refused("the topic needs remote.storage.enable=true".to_owned()));
         }
         if attachment.cluster == image.bucket_prefix() {
@@ -162,7 +161,7 @@ impl Target<'_> {
         change.generation = pointer.manifest.generation + 1;
         // The cluster that this one has left may delete any object, so local records are uploaded again.
         let is_leaving =
-            home != self.home && self.tiering.host.metadata.image().state().bucket().has_left();
+            home != self.home && self.tiering.metadata.image().state().bucket().has_left();
         change.truncate(if is_leaving { local_start } else { local_start.max(known.end) }).await?;
         change.manifest.raise_start(self.bounds.start());
         change.refill(local).await?;

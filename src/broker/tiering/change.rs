@@ -33,7 +33,7 @@ impl<'a> Target<'a> {
         epoch: LeaderEpoch,
         bounds: LogBounds,
     ) -> Result<Self, Error> {
-        let home = Home::new(tiering.host.metadata.image().bucket_prefix(), partition.topic_id());
+        let home = Home::new(tiering.metadata.image().bucket_prefix(), partition.topic_id());
         let index = partition.topic_partition().partition;
         Ok(Self {
             tiering,
@@ -86,7 +86,7 @@ impl<'a> Target<'a> {
     }
 
     pub(super) fn change(&self, mut manifest: Manifest) -> Change<'_> {
-        manifest.track_transactions(self.tiering.host.metadata.image().state().claims_bucket());
+        manifest.track_transactions(self.tiering.metadata.image().state().claims_bucket());
         let generation = self.bounds.generation() + 1;
         Change { target: self, generation, manifest, garbage: Vec::new() }
     }

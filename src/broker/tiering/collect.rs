@@ -33,7 +33,7 @@ impl Tiering {
     pub(super) async fn collect_topics(&self, store: &Store) {
         let mut collector = Collector::default();
         loop {
-            let problem = collector.step(self, store, &self.host.metadata.image()).await.err();
+            let problem = collector.step(self, store, &self.metadata.image()).await.err();
             self.access.lock().uncollected = problem.as_ref().map(Error::to_string);
             sleep(Duration::from_millis(problem.map_or(LOOK_MS, |_| BACKOFF_MS_MAX))).await;
         }
@@ -53,7 +53,7 @@ impl Collector {
         }
         let (mut due, mut new, mut done) = (self.vanished.clone(), Vec::new(), Vec::new());
         let grace = Grace::new(settings.grace_ms, clock);
-        let is_keeper = image.bucket_keeper() == Some(tiering.host.node_id);
+        let is_keeper = image.bucket_keeper() == Some(tiering.host.node);
         for (id, topic) in bucket.deleted().iter().filter(|_| is_keeper) {
             match topic.since {
                 Some(since) => due.extend(grace.is_over(since).then_some(*id)),

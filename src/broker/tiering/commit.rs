@@ -67,7 +67,7 @@ impl Tiering {
                 .with_commit(|start| partition.commit_deleted_by(start))
         });
         self.commits.submit(advances.collect()).await?;
-        let image = self.host.metadata.image();
+        let image = self.metadata.image();
         let decided = image.topic_by_id(topic).ok_or(Error::Superseded)?.bounds(index);
         let partition = Arc::clone(partition);
         let adopt = move || {

@@ -55,10 +55,10 @@ impl Fence {
     pub(super) async fn prove(&self, tiering: &Tiering, store: &Store) -> Result<(), Error> {
         let mut proof = self.0.lock().await;
         *proof = None;
-        let prefix = tiering.host.metadata.image().bucket_prefix();
+        let prefix = tiering.metadata.image().bucket_prefix();
         let listed = heads::generations(store, &format!("{prefix}/heads")).await?;
         tiering.commits.submit(Vec::new()).await?;
-        let image = tiering.host.metadata.image();
+        let image = tiering.metadata.image();
         for ((id, index), generation) in listed {
             if let Some(topic) = image.topic_by_id(id)
                 && generation > topic.bounds(index).generation()
@@ -141,7 +141,7 @@ async fn own_claim(
         let cause = format!("the bucket has lost this cluster's marker {prefix}/owner");
         return Err(remote::Error::Unavailable(cause).into());
     }
-    let is_own = || found.is_none_or(|it| tiering.host.metadata.image().state().bucket().made(it));
+    let is_own = || found.is_none_or(|it| tiering.metadata.image().state().bucket().made(it));
     if !is_own() {
         tiering.commits.submit(Vec::new()).await?;
     }
@@ -156,7 +156,7 @@ async fn claim(
     prefix: ClusterId,
     found: Option<u64>,
 ) -> Result<Proof, Error> {
-    let (image, now) = (tiering.host.metadata.image(), Instant::now());
+    let (image, now) = (tiering.metadata.image(), Instant::now());
     if image.bucket_prefix() != prefix {
         return Err(Error::Superseded);
     }
@@ -174,7 +174,7 @@ pub async fn resolve(
     choice: Resolution,
     is_dry_run: bool,
 ) -> Result<Effects, Error> {
-    let image = tiering.host.metadata.image();
+    let image = tiering.metadata.image();
     let version = image.state().metadata_version();
     version.require(Feature::BucketClaims, "this command").map_err(Error::Refused)?;
     let (access, prefix) = (tiering.access.lock().clone(), image.bucket_prefix());
@@ -186,7 +186,7 @@ pub async fn resolve(
     let heads = heads::all(&store, prefix).await?;
     let found = read_claim(&store, prefix).await?;
     tiering.commits.submit(Vec::new()).await?;
-    let image = tiering.host.metadata.image();
+    let image = tiering.metadata.image();
     let pointers = Vec::from_iter(heads.iter().map(|(place, head)| (*place, head.pointer)));
     let Comparison { adoptions, mut effects, unknown, unfit } =
         Comparison::of(image.state(), heads);
@@ -199,7 +199,7 @@ pub async fn resolve(
     if choice == Resolution::Leave {
         let mut place = "a new prefix".to_owned();
         if !is_dry_run {
-            let new = ClusterId(tiering.host.metadata.random_id());
+            let new = ClusterId(tiering.metadata.random_id());
             tiering.decide(Change::Leave(new)).await?;
             place = format!("{url}/{new}");
         }

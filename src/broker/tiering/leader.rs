@@ -90,7 +90,7 @@ impl Leader {
     async fn run(mut self, tiering: &Tiering, (topic, index): (TopicId, PartitionIndex)) {
         let mut backoff_ms = LOOK_MS;
         loop {
-            let Some(partition) = tiering.host.partitions.by_id(topic, index) else {
+            let Some(partition) = tiering.host.table.by_id(topic, index) else {
                 sleep(Duration::from_millis(LOOK_MS)).await;
                 continue;
             };
@@ -152,10 +152,10 @@ impl Leader {
     async fn step(&mut self, tiering: &Tiering, partition: &Arc<Partition>) -> Result<bool, Error> {
         let epoch = self.orders.epoch;
         let bounds = {
-            let image = tiering.host.metadata.image();
+            let image = tiering.metadata.image();
             let topic = image.topic_by_id(partition.topic_id()).ok_or(Error::Superseded)?;
             // Deleting by outdated configs could not be undone.
-            let config = image.tier_config(topic, tiering.host.node_id, &tiering.host.statics());
+            let config = image.tier_config(topic, tiering.host.node, &tiering.host.statics());
             let owns_attached = !image.state().bucket().has_left();
             self.orders.config = config.map(|it| TierConfig {
                 deletes_attached: it.deletes_attached && owns_attached,
@@ -360,7 +360,7 @@ impl Leader {
         local: &LocalLog,
     ) -> Result<bool, Error> {
         // An eviction may have moved it during this step.
-        let image = target.tiering.host.metadata.image();
+        let image = target.tiering.metadata.image();
         let decided =
             image.topic_by_id(target.home.topic).ok_or(Error::Superseded)?.bounds(target.index);
         let local_start = decided.log_start.max(local.start);
@@ -480,8 +480,8 @@ impl Leader {
 
 /// The offset from which dead letters hold back deletion.
 fn held_from(tiering: &Tiering, partition: &Partition) -> Offset {
-    let (host, image) = (&tiering.host, tiering.host.metadata.image());
-    let topics = DeadLetterTopics::of(&image, host.node_id, &host.statics);
+    let (host, image) = (&tiering.host, tiering.metadata.image());
+    let topics = DeadLetterTopics::of(&image, host.node, &host.statics);
     topics.held_from(partition).unwrap_or(Offset(i64::MAX))
 }
 
@@ -512,7 +512,7 @@ async fn evict(
 
 fn head(target: &Target<'_>, pointer: Pointer, config: &TierConfig) -> Option<Head> {
     let host = &target.tiering.host;
-    let image = host.metadata.image();
+    let image = target.tiering.metadata.image();
     let topic = image.topic_by_id(target.home.topic)?;
     let own = image.state().configs(&ConfigResource::Topic(topic.name.clone()));
     let own = own.into_iter().flatten().map(|(name, value)| (name.clone(), value.clone()));

@@ -32,17 +32,15 @@ pub use quorum::{Proposal, Quorum};
 pub use verify::verify;
 
 use crate::bucket::Bucket;
-use crate::config::BrokerConfig;
-use crate::env::clock::Clock;
+use crate::handles::Core;
 use crate::limits::remote::{LOOK_MS, OBJECT_BYTES, ROUNDS_MAX};
 use crate::types::memory::Pool;
 
 use crate::env::sync::Mutex;
 use crate::metadata::state::bucket;
-use crate::metadata::state::configs::StaticConfigs;
-use crate::partition::{self, Table};
+use crate::partition::{self};
 use crate::remote::{self, Store};
-use crate::types::{ClusterId, NodeId, PartitionIndex, TopicId, TopicPartition};
+use crate::types::{ClusterId, PartitionIndex, TopicId, TopicPartition};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio::sync::Semaphore;
@@ -96,25 +94,6 @@ impl Error {
     }
 }
 
-/// What tiering needs of its node.
-#[derive(Debug)]
-pub struct Host {
-    pub node_id: NodeId,
-    pub metadata: Arc<dyn Quorum>,
-    pub partitions: Arc<Table>,
-    pub clock: Arc<dyn Clock>,
-    pub statics: Arc<StaticConfigs>,
-    pub config: Arc<BrokerConfig>,
-}
-
-impl Host {
-    /// With the settings that were reloaded since the start.
-    fn statics(&self) -> Arc<StaticConfigs> {
-        let reloaded = self.config.with_reloads(&self.statics.0);
-        reloaded.map_or_else(|| Arc::clone(&self.statics), |it| Arc::new(StaticConfigs(it)))
-    }
-}
-
 /// For health and metrics.
 #[derive(Debug)]
 pub struct Status {
@@ -158,7 +137,8 @@ struct Access {
 /// A node's part in tiering.
 #[derive(Debug)]
 pub struct Tiering {
-    host: Host,
+    host: Arc<Core>,
+    metadata: Arc<dyn Quorum>,
     access: Mutex<Access>,
     leaders: Mutex<BTreeMap<(TopicId, PartitionIndex), handle::Handle>>,
     commits: commit::Commits,
@@ -171,11 +151,12 @@ pub struct Tiering {
 }
 
 impl Tiering {
-    pub fn new(host: Host) -> Arc<Self> {
+    pub fn new(host: Arc<Core>, metadata: Arc<dyn Quorum>) -> Arc<Self> {
         let upload_bytes_max =
             host.config.memory_budget().share(Pool::UPLOADS).max(OBJECT_BYTES as usize);
         Arc::new(Self {
             host,
+            metadata,
             access: Mutex::default(),
             leaders: Mutex::default(),
             commits: commit::Commits::default(),
@@ -189,7 +170,7 @@ impl Tiering {
 
     /// The held bytes and the limit of each pool.
     pub fn memory(&self) -> [(Pool, usize, usize); 2] {
-        let cache_bytes_max = self.settings(&self.host.metadata.image()).cache_bytes;
+        let cache_bytes_max = self.settings(&self.metadata.image()).cache_bytes;
         [
             (
                 Pool::UPLOADS,
@@ -229,9 +210,7 @@ impl Tiering {
 
     /// Reads and writes the bucket once.
     pub async fn probe(&self) -> Result<(), Error> {
-        self.fence
-            .permit(self, self.host.metadata.image().bucket_prefix(), fence::Intent::Probe)
-            .await
+        self.fence.permit(self, self.metadata.image().bucket_prefix(), fence::Intent::Probe).await
     }
 
     pub fn points(&self) -> &Points {
@@ -239,11 +218,11 @@ impl Tiering {
     }
 
     fn random(&self) -> u64 {
-        u128::from_be_bytes(self.host.metadata.random_id()) as u64
+        u128::from_be_bytes(self.metadata.random_id()) as u64
     }
 
     async fn decide(&self, change: bucket::Change) -> Result<(), Error> {
-        self.host.metadata.commit(Proposal::Bucket(change)).await.map_err(Error::Metadata)
+        self.metadata.commit(Proposal::Bucket(change)).await.map_err(Error::Metadata)
     }
 
     /// Uploads the stable records of the led partitions, except where that fails. The caller bounds
@@ -258,11 +237,11 @@ impl Tiering {
 
     /// Takes no partition's lock, so it responds while a disk hangs.
     pub fn status(&self) -> Status {
-        let (image, now_ms) = (self.host.metadata.image(), self.host.clock.monotonic_ms());
+        let (image, now_ms) = (self.metadata.image(), self.host.clock.monotonic_ms());
         let leaders = self.leaders.lock();
         let partitions = leaders.iter().filter_map(|(&(topic, index), leader)| {
             let pointer = image.topic_by_id(topic)?.bounds(index).pointer();
-            let (partition, report) = (self.host.partitions.by_id(topic, index)?, leader.report());
+            let (partition, report) = (self.host.table.by_id(topic, index)?, leader.report());
             Some(PartitionStatus {
                 name: partition.topic_partition().clone(),
                 remote_bytes: pointer.map_or(0, |it| it.bytes),
@@ -272,7 +251,7 @@ impl Tiering {
                 unreadable: partition.tiers.unreadable(),
             })
         });
-        let (partitions, counts) = (partitions.collect(), self.host.partitions.remote().counts());
+        let (partitions, counts) = (partitions.collect(), self.host.table.remote().counts());
         let Access { url, problem, fenced, uncollected, .. } = self.access.lock().clone();
         Status { url, problem, fenced, uncollected, partitions, counts }
     }

@@ -81,10 +81,10 @@ enum Way {
 }
 
 fn find(tiering: &Tiering, led: Led) -> Result<(Arc<Partition>, Way), Error> {
-    let partition = tiering.host.partitions.by_id(led.topic, led.index).ok_or(Error::Superseded)?;
-    let image = tiering.host.metadata.image();
+    let partition = tiering.host.table.by_id(led.topic, led.index).ok_or(Error::Superseded)?;
+    let image = tiering.metadata.image();
     let topic = image.topic_by_id(led.topic).ok_or(Error::Superseded)?;
-    let way = match image.tier_config(topic, tiering.host.node_id, &tiering.host.statics()) {
+    let way = match image.tier_config(topic, tiering.host.node, &tiering.host.statics()) {
         None if image.has_snapshots(topic) => Way::Snapshot,
         None => return Err(Error::Superseded),
         Some(config) if config.copy_disabled || config.copy_lag.is_some() => Way::Delayed,
@@ -94,7 +94,7 @@ fn find(tiering: &Tiering, led: Led) -> Result<(Arc<Partition>, Way), Error> {
 }
 
 fn explain(tiering: &Tiering, led: Led, error: &Error) -> String {
-    let image = tiering.host.metadata.image();
+    let image = tiering.metadata.image();
     let name = image.topic_by_id(led.topic).map_or("a deleted topic", |it| it.name.as_str());
     format!("{name}-{}: {error}", led.index)
 }
@@ -138,7 +138,7 @@ impl Points {
         point: Option<u64>,
         all: &[Led],
     ) -> Result<Vec<Surveyed>, String> {
-        let image = tiering.host.metadata.image();
+        let image = tiering.metadata.image();
         let (interval_ms, mut holds) =
             (tiering.settings(&image).sweep_interval_ms, BTreeMap::new());
         let mut one = |led: Led| {
@@ -179,8 +179,7 @@ impl Points {
         orders: Vec<Order>,
     ) -> Result<Option<Vec<Saved>>, String> {
         let mut progress = {
-            let (_, runtime) =
-                tiering.host.partitions.remote().link().map_err(|it| it.to_string())?;
+            let (_, runtime) = tiering.host.table.remote().link().map_err(|it| it.to_string())?;
             let mut current = self.current.lock();
             let current =
                 current.as_mut().filter(|it| it.id == point).ok_or("a leader has given it up")?;
@@ -221,7 +220,7 @@ async fn save_all(
     orders: Vec<Order>,
     mut holds: BTreeMap<Led, Hold>,
 ) -> Result<Vec<Saved>, String> {
-    let sweep_ms = tiering.settings(&tiering.host.metadata.image()).sweep_interval_ms;
+    let sweep_ms = tiering.settings(&tiering.metadata.image()).sweep_interval_ms;
     let settled = Instant::now() + Duration::from_millis(OPEN_TRANSACTION_WAIT_MS);
     let jobs = stream::iter(orders).map(|order| {
         let hold = holds.remove(&order.led);

@@ -49,7 +49,7 @@ pub(super) async fn take(
     let expiries = || partition.horizon().map(|it| it.expiries);
     let (before, mut manifest) = (expiries(), Manifest::default());
     manifest.raise_start(start);
-    let fresh = target.in_snapshot(ClusterId(tiering.host.metadata.random_id()))?;
+    let fresh = target.in_snapshot(ClusterId(tiering.metadata.random_id()))?;
     let snapshot = add(&fresh, manifest, 1, offsets.end).await?;
     if expiries() == before { Ok(Some(snapshot)) } else { Err(Error::Superseded) }
 }

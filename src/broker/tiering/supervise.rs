@@ -70,14 +70,14 @@ impl Tiering {
         tokio::select! {
             biased;
             () = stop.wait() => {}
-            () = self.commits.run(&*self.host.metadata) => {}
+            () = self.commits.run(&*self.metadata) => {}
             () = self.supervise() => {}
         }
         self.leaders.lock().clear();
     }
 
     pub(super) fn settings(&self, image: &Image) -> TierSettings {
-        let mut settings = image.tier_settings(self.host.node_id, &self.host.statics());
+        let mut settings = image.tier_settings(self.host.node, &self.host.statics());
         if REMOTE_CACHE_BYTES.given(&self.host.config).is_none() {
             settings.cache_bytes =
                 self.host.config.memory_budget().share(Pool::REMOTE_CACHE) as u64;
@@ -107,7 +107,7 @@ impl Tiering {
     async fn supervise(self: &Arc<Self>) {
         let (mut threads, mut connection) = (Threads::default(), None);
         loop {
-            let (image, begun) = (self.host.metadata.image(), Instant::now());
+            let (image, begun) = (self.metadata.image(), Instant::now());
             if image.state().metadata_version().supports(Feature::Tiering)
                 && let Err(error) = self.follow(&image, &mut threads, &mut connection)
             {
@@ -117,7 +117,7 @@ impl Tiering {
             drop(image);
             // Passes over all topics take a small share of the time.
             sleep(Duration::from_millis(LOOK_MS / 5).max(begun.elapsed() * 20)).await;
-            self.host.metadata.changed(applied, Duration::from_millis(BACKOFF_MS_MAX)).await;
+            self.metadata.changed(applied, Duration::from_millis(BACKOFF_MS_MAX)).await;
         }
     }
 
@@ -132,11 +132,11 @@ impl Tiering {
         if settings.url.is_none() && wanted.is_empty() && threads.0.is_none() {
             return Ok(());
         }
-        let is_simulated = self.host.metadata.simulated_bucket().is_some();
+        let is_simulated = self.metadata.simulated_bucket().is_some();
         let runtime = if is_simulated { Handle::current() } else { threads.handle()? };
-        self.points.maintain(image, self.host.node_id);
+        self.points.maintain(image, self.host.node);
         let _inside = runtime.enter();
-        self.host.partitions.remote().maintain(&settings);
+        self.host.table.remote().maintain(&settings);
         if settings.url != self.access.lock().url {
             connection.take().inspect(AbortHandle::abort);
             *self.access.lock() = Access { url: settings.url.clone(), ..Access::default() };
@@ -165,13 +165,13 @@ impl Tiering {
         let TierSettings { upload_interval_ms, sweep_interval_ms, grace_ms, .. } = *settings;
         let (mut wanted, statics) = (BTreeMap::new(), self.host.statics());
         for topic in image.topics() {
-            let config = image.tier_config(topic, self.host.node_id, &statics);
+            let config = image.tier_config(topic, self.host.node, &statics);
             let marker = || image.running_restore(&topic.name).unwrap_or_default();
             if (config.is_none() && !topic.has_tier()) || marker().starts_with(ATTACH_MARKER) {
                 continue;
             }
             for (index, decided) in topic.partitions() {
-                if decided.leader == Some(self.host.node_id) {
+                if decided.leader == Some(self.host.node) {
                     let epoch = decided.leader_epoch;
                     let orders =
                         Orders { epoch, config, upload_interval_ms, sweep_interval_ms, grace_ms };
@@ -186,19 +186,14 @@ impl Tiering {
         let retry_timeout = Duration::from_millis(RETRY_MS);
         let options = ConnectOptions { instance_credentials, retry_timeout };
         let bucket = loop {
-            match self
-                .host
-                .metadata
-                .simulated_bucket()
-                .map_or_else(|| Bucket::open(&url, options), Ok)
-            {
+            match self.metadata.simulated_bucket().map_or_else(|| Bucket::open(&url, options), Ok) {
                 Ok(bucket) => break bucket,
                 Err(problem) => self.set_problem(Some(problem)),
             }
             sleep(Duration::from_millis(BACKOFF_MS_MAX)).await;
         };
         // Reads verify what they get, so they need not wait for the marker.
-        let store = self.host.partitions.remote().connect(bucket, options, Handle::current());
+        let store = self.host.table.remote().connect(bucket, options, Handle::current());
         self.access.lock().link = Some(store.clone());
         loop {
             let proven = self.prove(&store).await;
@@ -208,7 +203,7 @@ impl Tiering {
                 is_proven: true,
                 ..Access::default()
             };
-            let is_void = || self.store().is_err() || scope(&self.host.metadata.image()) != proven;
+            let is_void = || self.store().is_err() || scope(&self.metadata.image()) != proven;
             tokio::select! {
                 biased;
                 () = self.collect_topics(&store) => {}
@@ -221,7 +216,7 @@ impl Tiering {
     async fn prove(&self, store: &Store) -> (ClusterId, bool) {
         let mut pause_ms = LOOK_MS / 5;
         loop {
-            let before = self.host.metadata.image();
+            let before = self.metadata.image();
             let proven = async {
                 self.find_marker(store).await?;
                 self.fence.prove(self, store).await
@@ -231,7 +226,7 @@ impl Tiering {
                 Err(Error::Fenced(cause)) => {
                     self.set_fenced(&cause);
                     let is_resolved =
-                        || self.host.metadata.image().state().bucket() != before.state().bucket();
+                        || self.metadata.image().state().bucket() != before.state().bucket();
                     let _ =
                         timeout(Duration::from_millis(FENCED_RETRY_MS), until(is_resolved)).await;
                     pause_ms = LOOK_MS / 5;
@@ -250,16 +245,15 @@ impl Tiering {
     /// A node with a wrong endpoint, or a directory that is not shared, would upload where the
     /// others cannot read. So one node writes a marker before the first upload, and all must see it.
     async fn find_marker(&self, store: &Store) -> Result<(), Error> {
-        let cluster = self.host.metadata.image().bucket_prefix();
+        let cluster = self.metadata.image().bucket_prefix();
         let name = format!("{cluster}/owner");
         if store.get(&name).await?.is_some() {
             return Ok(());
         }
         let may_write = || {
-            let image = self.host.metadata.image();
+            let image = self.metadata.image();
             let mut pointers = image.topics().flat_map(|topic| topic.pointers());
-            image.controller() == Some(self.host.node_id)
-                && pointers.all(|it| it.cluster != cluster)
+            image.controller() == Some(self.host.node) && pointers.all(|it| it.cluster != cluster)
         };
         if may_write() && self.commits.submit(Vec::new()).await.is_ok() && may_write() {
             return Ok(store.put(&name, vec![format!("{cluster}\n").into()]).await?);

@@ -21,9 +21,9 @@ pub async fn verify(
     pacer: Pacer<'_>,
 ) -> Option<(TierStatus, Option<String>)> {
     let partition =
-        tiering.host.partitions.by_id(topic, index).filter(|_| check != TierCheck::Nothing)?;
+        tiering.host.table.by_id(topic, index).filter(|_| check != TierCheck::Nothing)?;
     let led = Led { topic, index, epoch: partition.leader_epoch() };
-    let bounds = || Some(tiering.host.metadata.image().topic_by_id(topic)?.bounds(index));
+    let bounds = || Some(tiering.metadata.image().topic_by_id(topic)?.bounds(index));
     let current = || bounds()?.pointer().or_else(|| Some(tiering.points.snapshot(led)?.pointer));
     let is_tiered = bounds()?.pointer().is_some();
     let (first, mut lost) = (current()?, Vec::new());

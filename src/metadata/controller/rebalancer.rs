@@ -44,7 +44,7 @@ pub trait LocalNode: Send + Sync + fmt::Debug {
     fn note_stop(&self, node: NodeId, epoch: BrokerEpoch, image: &dyn Fn() -> Arc<Image>);
 
     /// The settings of the process, with its reloads.
-    fn statics(&self) -> StaticConfigs;
+    fn statics(&self) -> Arc<StaticConfigs>;
 }
 
 /// Feeds a [`Driver`] and proposes what it decides.
@@ -130,7 +130,7 @@ impl Rebalancer {
         REBALANCE_AUTO_ENABLE.get(&defaults::layers(state, self.proposer.node_id, &self.statics()))
     }
 
-    fn statics(&self) -> StaticConfigs {
+    fn statics(&self) -> Arc<StaticConfigs> {
         self.node.get().map(|node| node.statics()).unwrap_or_default()
     }
 

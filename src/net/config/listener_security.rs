@@ -27,7 +27,7 @@ pub fn split_listener_key(key: &str) -> Option<(&str, &'static str)> {
     Some((name, per_listener().find(|known| *known == rest)?))
 }
 
-/// The key of a variable such as `LISTENER_NAME_HOST_CLIENT_AUTH`.
+/// The key of a variable such as `LISTENER_NAME_HOST_SSL_CLIENT_AUTH`.
 pub(super) fn listener_key_of_variable(variable: &str) -> Option<String> {
     let lower = variable.strip_prefix("LISTENER_NAME_")?.to_ascii_lowercase();
     per_listener().find_map(|key| {

@@ -131,7 +131,7 @@ async fn run(task: &Task, command: Command, changes: bool) -> Result<Value> {
                 peers::call(
                     task,
                     task.mirror(&image)
-                        .map(|_| image.controller().unwrap_or(task.node.host.node_id))?,
+                        .map(|_| image.controller().unwrap_or(task.node.host.node))?,
                     Call::Sync
                 )
                 .await?

@@ -179,7 +179,7 @@ pub(super) async fn partition(
     let found = image
         .topic_by_id(id)
         .zip(image.state().mirrors().link(id))
-        .zip(task.node.host.partitions.by_id(id, index));
+        .zip(task.node.host.table.by_id(id, index));
     let ((topic, link), partition) =
         found.ok_or_else(|| Error("the partition has moved".to_owned()))?;
     let name = topic.name.as_str();

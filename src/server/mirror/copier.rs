@@ -85,10 +85,8 @@ impl Copier {
         let (mut before, mut is_complete) = (self.shared.slots.take(), true);
         for (topic, link) in image.state().mirrored(&task.name).filter(|it| it.1.phase.copies()) {
             let tombstone_ms = compare::tombstone_ms(image, topic);
-            for (index, decided) in
-                topic.partitions().filter(|it| it.1.leader == Some(host.node_id))
-            {
-                let slot = host.partitions.by_id(topic.id, index).and_then(|partition| {
+            for (index, decided) in topic.partitions().filter(|it| it.1.leader == Some(host.node)) {
+                let slot = host.table.by_id(topic.id, index).and_then(|partition| {
                     let kept = before.remove(&(topic.id, index)).filter(|it| {
                         it.epoch == decided.leader_epoch && Arc::ptr_eq(&it.partition, &partition)
                     });

@@ -91,7 +91,7 @@ fn plan(
     let mut own = image.state().named_configs(&resource).cloned().unwrap_or_default();
     let has_author = own.remove(DEAD_LETTER_AUTHOR).is_some();
     let before = Configs { own, copied: copied(task, group) };
-    let broker = image.config_layers(None, host.node_id, &host.statics);
+    let broker = image.config_layers(None, host.node, &host.statics);
     let validate = |values: &ConfigMap| {
         // A source does not tell with whose rights it writes letters. So the mirror directs no
         // records anywhere, and uses nobody's rights.

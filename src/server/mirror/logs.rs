@@ -36,7 +36,7 @@ pub(super) fn end(
     epoch: LeaderEpoch,
     aborts: bool,
 ) -> Option<End> {
-    let partition = node.host.partitions.by_id(topic, index)?;
+    let partition = node.host.table.by_id(topic, index)?;
     if aborts {
         let mut rewriter = rewriter(&partition).ok()?;
         if rewriter.finish(Offset::ZERO) > 0 {

@@ -159,7 +159,7 @@ impl Node {
     }
 
     fn directs(&self, image: &Image) -> bool {
-        image.controller() == Some(self.host.node_id) && !self.host.metadata.may_be_fenced()
+        image.controller() == Some(self.host.node) && !self.host.metadata.may_be_fenced()
     }
 
     /// Waits for a later image than `seen`, and lets a burst of changes pass.

@@ -51,7 +51,7 @@ pub(super) async fn call<T: DeserializeOwned>(
     call: impl FnOnce(Reply<T>) -> Call,
 ) -> Result<T> {
     let request = Request::new(|reply| Named(task.name.clone(), call(reply)));
-    let response = match node == task.node.host.node_id {
+    let response = match node == task.node.host.node {
         true => request.serve_by(async |it| serve_peer(&task.node, &it).await.ok()).await,
         false => task.node.host.peers.call(node, request).await.ok(),
     };

@@ -275,7 +275,7 @@ impl Overview {
             for (topic, link) in image.state().mirrored(name).filter(|it| it.1.phase != Phase::Open)
             {
                 for (index, _) in
-                    topic.partitions().filter(|it| it.1.leader == Some(node.host.node_id))
+                    topic.partitions().filter(|it| it.1.leader == Some(node.host.node))
                 {
                     all.add(name, topic.name.as_str(), &view.partition(topic, link, index));
                 }

@@ -4,6 +4,7 @@
 //! synchronous steps are shared with the simulation.
 
 use super::reconcile::Reconciler;
+use super::running::Services;
 use crate::delivery::DeadLetterTopics;
 use crate::env::shutdown::Shutdown;
 use crate::env::spawn;
@@ -19,17 +20,14 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// Applies retention at each interval, until the shutdown.
-pub(super) async fn run_retention(
-    reconciler: Arc<Reconciler>,
-    metadata: metadata::Handle,
-    interval: Duration,
-    mut shutdown: Shutdown,
-) {
+pub(super) async fn run_retention(services: Arc<Services>, mut shutdown: Shutdown) {
+    let (reconciler, metadata) = (&services.reconciler, &services.metadata);
+    let interval = Duration::from_millis(services.config.retention_check_interval_ms());
     while super::maintenance::sleep(interval, &mut shutdown).await {
-        let (node, handle) = (Arc::clone(&reconciler), metadata.clone());
+        let (node, handle) = (Arc::clone(reconciler), metadata.clone());
         let decide = move || retain(&node, &handle.image(), !handle.may_be_fenced());
         let commands = spawn::blocking("retention", decide).await.unwrap_or_default();
-        if commit(&metadata, commands, &mut shutdown).await {
+        if commit(metadata, commands, &mut shutdown).await {
             let (partitions, image) = (Arc::clone(&reconciler.table), metadata.image());
             spawn::blocking("retention", move || adopt(&partitions, &image)).await;
         }

@@ -3,8 +3,9 @@
 //! Ends of partitions that are not on this node are asked of their leaders, on the rpc port; before
 //! metadata version 6, on the plaintext client port. What cannot be had now is left out, never guessed.
 
+use super::running::Services;
 use crate::client::{Address, Admin, Cluster, ClusterOptions};
-use crate::coordinator::{Committed, Coordinators};
+use crate::coordinator::Committed;
 use crate::env::shutdown::Shutdown;
 use crate::env::sync::Mutex;
 use crate::limits::{GROUP_LAG_LOOK_MS, GROUP_LAG_OFFSETS_MAX};
@@ -39,24 +40,14 @@ impl Lags {
 }
 
 /// Finds the lags every few seconds, until the shutdown.
-pub(super) async fn watch(
-    lags: Arc<Lags>,
-    coordinators: Arc<Coordinators>,
-    table: Arc<Table>,
-    metadata: metadata::Handle,
-    mut shutdown: Shutdown,
-) {
+pub(super) async fn watch(services: Arc<Services>, mut shutdown: Shutdown) {
     let look = Duration::from_millis(GROUP_LAG_LOOK_MS);
-    loop {
-        tokio::select! {
-            () = shutdown.wait() => return,
-            () = tokio::time::sleep(look) => {}
-        }
+    while super::maintenance::sleep(look, &mut shutdown).await {
         // More cost more than the numbers are worth; tools compute them for one group at a time.
-        let committed = coordinators.committed_where(has_lag, GROUP_LAG_OFFSETS_MAX);
+        let committed = services.coordinators.committed_where(has_lag, GROUP_LAG_OFFSETS_MAX);
         tokio::select! {
             () = shutdown.wait() => return,
-            found = find(&committed, &table, &metadata) => lags.set(found),
+            found = find(&committed, &services.table, &services.metadata) => services.lags.set(found),
         }
     }
 }

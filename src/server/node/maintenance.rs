@@ -4,6 +4,7 @@ mod integrity;
 
 use super::petitions::Petitions;
 use super::reconcile::Reconciler;
+use super::running::Services;
 use crate::env::shutdown::Shutdown;
 use crate::env::spawn;
 use crate::limits;
@@ -94,17 +95,17 @@ impl Notices for NodeNotices {
 /// Writes the checkpoint files now and then, soon after a log start moved, and after much was
 /// written, until the shutdown.
 pub(super) async fn checkpoint(
-    reconciler: Arc<Reconciler>,
+    services: Arc<Services>,
     notices: Arc<NodeNotices>,
-    interval: Duration,
     mut shutdown: Shutdown,
 ) {
+    let interval = Duration::from_millis(services.config.checkpoint_interval_ms());
     let mut due = Instant::now() + interval;
     loop {
         tokio::select! {
             () = shutdown.wait() => return,
             () = tokio::time::sleep_until(due) => {}
-            () = flushed(limits::RECOVERY_POINT_BYTES, &reconciler.shared) => {}
+            () = flushed(limits::RECOVERY_POINT_BYTES, &services.reconciler.shared) => {}
             () = notices.checkpoint_soon.notified() => {
                 if !sleep(CHECKPOINT_SOON, &mut shutdown).await {
                     return;
@@ -115,7 +116,7 @@ pub(super) async fn checkpoint(
         if is_due {
             due = Instant::now() + interval;
         }
-        let reconciler = Arc::clone(&reconciler);
+        let reconciler = Arc::clone(&services.reconciler);
         spawn::blocking("checkpoint", move || {
             // Topics with write.caching flush through this alone.
             if is_due {
@@ -136,18 +137,11 @@ async fn flushed(bytes: u64, logs: &Shared) {
 }
 
 /// Keeps the replicas in sync, open and intact, until the shutdown.
-pub(super) async fn keep_up(
-    reconciler: Arc<Reconciler>,
-    metadata: metadata::Handle,
-    shutdown: Shutdown,
-) {
-    let integrity = integrity::guard(Arc::clone(&reconciler), metadata.clone(), shutdown.clone());
-    let rebalance =
-        super::rebalance::run(Arc::clone(&reconciler), metadata.clone(), shutdown.clone());
+pub(super) async fn keep_up(services: Arc<Services>, shutdown: Shutdown) {
     let _ = tokio::join!(
-        spawn::spawn("integrity", integrity),
-        rebalance,
-        tick(reconciler, metadata, shutdown)
+        spawn::spawn("integrity", integrity::guard(Arc::clone(&services), shutdown.clone())),
+        super::rebalance::run(&services, shutdown.clone()),
+        tick(Arc::clone(&services.reconciler), services.metadata.clone(), shutdown)
     );
 }
 

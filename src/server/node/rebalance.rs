@@ -6,6 +6,7 @@ mod report;
 pub(super) use report::{findings, metrics};
 
 use super::reconcile::Reconciler;
+use super::running::Services;
 use crate::env::shutdown::Shutdown;
 use crate::env::spawn;
 use crate::limits::rebalance::LEFTOVER_CHECK_MS;
@@ -44,20 +45,17 @@ impl LocalNode for Local {
         }
     }
 
-    fn statics(&self) -> StaticConfigs {
-        self.0.upgrade().map(|node| node.statics().into_owned()).unwrap_or_default()
+    fn statics(&self) -> Arc<StaticConfigs> {
+        self.0.upgrade().map(|node| node.statics()).unwrap_or_default()
     }
 }
 
 /// Runs until the shutdown.
-pub(super) async fn run(
-    reconciler: Arc<Reconciler>,
-    metadata: metadata::Handle,
-    mut shutdown: Shutdown,
-) {
-    metadata.enable_rebalancing(Arc::new(Local(Arc::downgrade(&reconciler))));
+pub(super) async fn run(services: &Services, mut shutdown: Shutdown) {
+    let (reconciler, metadata) = (&services.reconciler, &services.metadata);
+    metadata.enable_rebalancing(Arc::new(Local(Arc::downgrade(reconciler))));
     let work = async {
-        tokio::join!(remove_moved(&reconciler, &metadata), disk::report(&reconciler, &metadata))
+        tokio::join!(remove_moved(reconciler, metadata), disk::report(reconciler, metadata))
     };
     tokio::select! {
         () = shutdown.wait() => {}

@@ -9,8 +9,8 @@ use super::outage;
 use super::reconcile::Reconciler;
 use crate::delivery::Delivery;
 use crate::handles::Handles;
-use crate::tiering::{self, Tiering};
 use crate::kafka;
+use crate::tiering::Tiering;
 use std::ops::Deref;
 use std::sync::{Arc, OnceLock};
 use std::time::Instant;
@@ -40,17 +40,6 @@ pub(super) struct Services {
     pub(super) listeners: OnceLock<Vec<std::net::SocketAddr>>,
 }
 
-pub(super) fn tiering<F>(node: &Reconciler<F>, metadata: Arc<dyn tiering::Quorum>) -> Arc<Tiering> {
-    Tiering::new(tiering::Host {
-        node_id: node.node,
-        metadata,
-        partitions: Arc::clone(&node.table),
-        clock: Arc::clone(&node.clock),
-        statics: Arc::clone(&node.statics),
-        config: Arc::clone(&node.config),
-    })
-}
-
 impl Deref for Services {
     type Target = Handles;
 
@@ -67,7 +56,7 @@ impl Services {
         auditor: Arc<Auditor>,
         control: &super::services::ControlService,
     ) -> Self {
-        let tiering = tiering(&reconciler, Arc::new(broker.metadata.clone()));
+        let tiering = Tiering::new(Arc::clone(&reconciler.core), Arc::new(broker.metadata.clone()));
         Self {
             tiering,
             catalog: Default::default(),

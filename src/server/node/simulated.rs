@@ -16,6 +16,7 @@ use crate::config::BrokerConfig;
 use crate::env::clock::Clock;
 use crate::env::disk::Disk;
 use crate::env::sync::{Mutex, MutexGuard};
+use crate::handles::Core;
 use crate::log::flush::Flusher;
 use crate::log::{self, Shared, WalBounds, checkpoint};
 use crate::metadata::state::State;
@@ -76,8 +77,8 @@ impl Host {
         let reconciler = Arc::new_cyclic(|reconciler| {
             let outbox =
                 Arc::new(Outbox { reconciler: reconciler.clone(), orders: Mutex::default() });
+            let statics = Arc::new(StaticConfigs(config.given().clone()));
             Reconciler {
-                node,
                 incarnation,
                 logs_dir: dir.to_owned(),
                 shared: Shared::new(Arc::clone(&disk), dir).gated(gate).with_wal(
@@ -87,14 +88,11 @@ impl Host {
                 ),
                 removal: removal(Arc::clone(&disk)),
                 disk,
-                clock,
+                core: Arc::new(Core { node, table, clock, config: Arc::new(config), statics }),
                 flusher,
-                statics: Arc::new(StaticConfigs(config.given().clone())),
-                config: Arc::new(config),
                 notices: Arc::<Outbox>::clone(&outbox),
                 petitions: Arc::default(),
                 fetchers: outbox,
-                table,
                 failed: Default::default(),
                 checkpoints: Default::default(),
                 departures: Default::default(),
@@ -111,7 +109,7 @@ impl Host {
     /// This process's part in tiering. The caller runs it.
     #[doc(hidden)]
     pub fn tiering(&self, metadata: Arc<dyn tiering::Quorum>) -> Arc<Tiering> {
-        super::running::tiering(&self.reconciler, metadata)
+        Tiering::new(Arc::clone(&self.reconciler.core), metadata)
     }
 
     /// Follows another registration of the same process.
@@ -163,7 +161,8 @@ impl Host {
     /// The reports for recovery elections.
     #[must_use]
     pub fn log_reports(&self) -> Vec<LogReports> {
-        let Reconciler { petitions, table, node, .. } = &*self.reconciler;
+        let petitions = &self.reconciler.petitions;
+        let Core { table, node, .. } = &*self.reconciler.core;
         petitions.evidence.reports(table, *node, self.broker_epoch)
     }
 

@@ -37,7 +37,7 @@ use crate::env::memory;
 use crate::env::rng;
 use crate::env::shutdown::{self, Shutdown, Trigger};
 use crate::env::spawn;
-use crate::handles::Handles;
+use crate::handles::{Core, Handles};
 use crate::kafka;
 use crate::limits::{
     CONTROL_BLOCKING_THREADS_MAX, CONTROL_THREADS, DATA_BLOCKING_THREADS_MAX, DATA_THREADS_MAX,
@@ -200,7 +200,6 @@ struct Startup {
 struct Launched {
     startup: Startup,
     parts: Parts,
-    coordinators: Arc<Coordinators>,
     clients: Trigger,
     serving: Task,
 }
@@ -302,8 +301,7 @@ impl Startup {
         if let Some(upkeep) = upkeep.clone() {
             tasks.push(self.spawn_control("certificates", upkeep.run(stop_background.clone())));
         }
-        let table = Arc::clone(&handles.partitions);
-        let (reconciler, notices) = self.reconciler(table, &broker, pool.clone())?;
+        let (reconciler, notices) = self.reconciler(&handles.core, &broker, pool.clone())?;
         let auditor = || Arc::new(Auditor::new(Arc::clone(&reconciler), handles));
         let auditor = Arc::clone(control.auditor.get_or_init(auditor));
         let comparing = clock::compare(
@@ -441,7 +439,7 @@ impl Startup {
     /// What makes and holds the partitions.
     fn reconciler(
         &self,
-        table: Arc<Table>,
+        core: &Arc<Core>,
         broker: &Broker,
         pool: Pool,
     ) -> Result<(Arc<Reconciler>, Arc<NodeNotices>), Error> {
@@ -477,7 +475,7 @@ impl Startup {
         // The write-ahead log and the other files of the whole node always stay open.
         let logs_disk = FileCache::global().wrap(Arc::clone(&self.disk));
         let reconciler = Arc::new(Reconciler {
-            node,
+            core: Arc::clone(core),
             incarnation: self.incarnation,
             shared: Shared::within(Arc::clone(&self.disk), self.dir.root(), bounds, budget)
                 .gated(self.dir.version_gate())
@@ -489,15 +487,11 @@ impl Startup {
                 .with_direct_writes(broker::DIRECT_WRITES.get(&self.config.broker)),
             logs_dir: self.dir.logs_dir(),
             disk: Arc::clone(&logs_disk),
-            clock: Arc::clone(&self.clock),
             flusher,
             removal: removal(logs_disk),
-            config: Arc::new(self.config.broker.clone()),
-            statics: Arc::new(self.static_configs()),
             notices: Arc::<NodeNotices>::clone(&notices),
             petitions: Arc::clone(&notices.petitions),
             fetchers: Arc::clone(&fetchers),
-            table,
             failed: Default::default(),
             checkpoints: Default::default(),
             departures: Default::default(),
@@ -514,7 +508,6 @@ impl Startup {
         let peers = Peers::new(membership.pool.clone(), addresses, control, data);
         let partitions = Arc::new(Table::new());
         Handles {
-            node_id: self.dir.identity().node_id,
             metadata: membership.metadata.clone(),
             coordinators: Coordinators::of_node(
                 membership.metadata.clone(),
@@ -523,10 +516,13 @@ impl Startup {
                 &self.config.broker,
                 Network::new(peers.clone()),
             ),
-            partitions,
-            clock: Arc::clone(&self.clock),
-            config: self.config.broker.clone(),
-            statics: self.static_configs(),
+            core: Arc::new(Core {
+                node: self.dir.identity().node_id,
+                table: partitions,
+                clock: Arc::clone(&self.clock),
+                config: Arc::new(self.config.broker.clone()),
+                statics: Arc::new(self.static_configs()),
+            }),
             peers,
             stop: stop.clone(),
         }
@@ -540,9 +536,10 @@ impl Startup {
         membership: &Membership,
         control: &Arc<ControlService>,
     ) -> Vec<Task> {
-        let Handles { metadata, partitions: table, stop, .. } = &*control.handles;
+        let Handles { metadata, core, stop, .. } = &*control.handles;
         let budget = self.config.broker.memory_budget();
-        let server = ReplicaServer::within(Arc::clone(table), Arc::clone(&self.clock), budget);
+        let server =
+            ReplicaServer::within(Arc::clone(&core.table), Arc::clone(&self.clock), budget);
         let handlers = rpc::Handlers {
             raft: Arc::new(metadata.clone()),
             control: Arc::clone(control),
@@ -624,13 +621,12 @@ impl Startup {
         let listeners = self.listeners.take();
         let node_id = self.dir.identity().node_id;
         let (clients, mut stop_clients) = shutdown::channel();
-        let coordinators = Arc::clone(&parts.services.coordinators);
         let context = kafka::Context {
             node_id,
             listener_name: Arc::clone(&listeners[0].1.name),
             metadata: parts.metadata.clone(),
             partitions: Arc::clone(&parts.reconciler.table),
-            coordinators: Arc::clone(&coordinators),
+            coordinators: Arc::clone(&parts.services.coordinators),
             clock: Arc::clone(&self.clock),
             config: Arc::clone(&parts.reconciler.config),
             static_configs: Arc::clone(&parts.reconciler.statics),
@@ -661,7 +657,7 @@ impl Startup {
                 kafka::serve_with(context, hooks, listeners, stop_clients).await;
             })
         };
-        Launched { startup: self, parts, coordinators, clients, serving }
+        Launched { startup: self, parts, clients, serving }
     }
 
     /// Starts the background health checks.
@@ -683,37 +679,6 @@ impl Startup {
         let checking = health::metadata_check::run(services, stop);
         parts.tasks.push(self.spawn_control("metadata check", checking));
         Ok(())
-    }
-
-    fn maintenance(&self, parts: &Parts) -> [Task; 6] {
-        let stop = || parts.stop_background.clone();
-        let broker = &parts.reconciler.config;
-        let retain = super::history::run_retention(
-            Arc::clone(&parts.reconciler),
-            parts.metadata.clone(),
-            Duration::from_millis(broker.retention_check_interval_ms()),
-            stop(),
-        );
-        let checkpoint = maintenance::checkpoint(
-            Arc::clone(&parts.reconciler),
-            Arc::clone(&parts.notices),
-            Duration::from_millis(broker.checkpoint_interval_ms()),
-            stop(),
-        );
-        let keep_up =
-            maintenance::keep_up(Arc::clone(&parts.reconciler), parts.metadata.clone(), stop());
-        let clean = cleaner::clean(Arc::clone(&parts.services), stop());
-        [
-            spawn::spawn("compaction", clean),
-            spawn::spawn("retention", retain),
-            spawn::spawn("checkpoints", checkpoint),
-            spawn::spawn(
-                "high watermarks",
-                outage::record_watermarks(Arc::clone(&parts.services), stop()),
-            ),
-            spawn::spawn("upkeep", keep_up),
-            spawn::spawn("memory", super::memory::watch(Arc::clone(&parts.services), stop())),
-        ]
     }
 
     /// What the process was started with, under the names that tools ask for.
@@ -785,29 +750,26 @@ impl Launched {
 
     /// Starts the periodic work, and lets clients in.
     fn serve(&mut self) -> Result<(), Error> {
-        let Self { startup, parts, coordinators, .. } = self;
+        let Self { startup, parts, .. } = self;
         startup.monitor_health(parts)?;
         {
             let _inside = startup.data.enter();
-            let maintaining = startup.maintenance(parts);
-            parts.tasks.extend(maintaining);
-            let watching = lag::watch(
-                Arc::clone(&parts.services.lags),
-                Arc::clone(coordinators),
-                Arc::clone(&parts.reconciler.table),
-                parts.metadata.clone(),
-                parts.stop_background.clone(),
-            );
-            parts.tasks.push(spawn::spawn("group lags", watching));
-            let overseeing = Arc::clone(coordinators).oversee_boxed(parts.stop_background.clone());
-            parts.tasks.push(spawn::spawn("groups", overseeing));
-            let delivering = Arc::clone(&parts.services.delivery).oversee();
-            parts.tasks.push(spawn::spawn("share-partitions", delivering));
-            let (services, stop) = (Arc::clone(&parts.services), parts.stop_background.clone());
-            parts
-                .tasks
-                .push(spawn::spawn("mirrors", Arc::clone(&services.mirrors).run(stop.clone())));
-            parts.tasks.push(spawn::spawn("catalog", super::catalog::maintain(services, stop)));
+            let (services, stop) = (|| Arc::clone(&parts.services), || parts.services.stop.clone());
+            let Services { handles, delivery, mirrors, .. } = &*parts.services;
+            let notices = Arc::clone(&parts.notices);
+            parts.tasks.extend([
+                spawn::spawn("compaction", cleaner::clean(services(), stop())),
+                spawn::spawn("retention", super::history::run_retention(services(), stop())),
+                spawn::spawn("checkpoints", maintenance::checkpoint(services(), notices, stop())),
+                spawn::spawn("high watermarks", outage::record_watermarks(services(), stop())),
+                spawn::spawn("upkeep", maintenance::keep_up(services(), stop())),
+                spawn::spawn("memory", super::memory::watch(services(), stop())),
+                spawn::spawn("group lags", lag::watch(services(), stop())),
+                spawn::spawn("groups", Arc::clone(&handles.coordinators).oversee_boxed(stop())),
+                spawn::spawn("share-partitions", Arc::clone(delivery).oversee()),
+                spawn::spawn("mirrors", Arc::clone(mirrors).run(stop())),
+                spawn::spawn("catalog", super::catalog::maintain(services(), stop())),
+            ]);
         }
         // Another listener may advertise a port that only a host or a load balancer forwards.
         let first = startup.listeners.first_advertised().clone();

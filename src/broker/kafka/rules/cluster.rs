@@ -51,7 +51,7 @@ fn unless<T>(call: &Call, operation: Operation, refusal: impl FnOnce() -> T) -> 
     }
 }
 
-/// Everyone may list the brokers. The health report names topics, so it needs Describe.
+/// Everyone may list the brokers.
 pub(in crate::kafka) fn describe_cluster(
     call: &Call,
     _: &mut DescribeClusterRequest,

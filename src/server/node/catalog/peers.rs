@@ -45,9 +45,9 @@ pub(super) async fn call<T: DeserializeOwned>(
     call: impl FnOnce(Reply<T>) -> Call,
 ) -> Result<T, String> {
     let request = Request::new(call);
-    let response = match node == services.handles.node_id {
+    let response = match node == services.node {
         true => request.serve_by(async |it| serve_peer(services, &it).await.ok()).await,
-        false => services.handles.peers.call(node, request).await.ok(),
+        false => services.peers.call(node, request).await.ok(),
     };
     response.unwrap_or_else(|| Err(format!("node {node} does not respond")))
 }
@@ -57,7 +57,7 @@ pub(in crate::node) async fn serve_peer(
     request: &Payload,
 ) -> Result<Payload, Declined> {
     let call: Call = request.decode()?;
-    services.handles.peers.serve(call.limit(), respond(Arc::clone(services), call)).await
+    services.peers.serve(call.limit(), respond(Arc::clone(services), call)).await
 }
 
 async fn respond(services: Arc<Services>, call: Call) -> Option<Payload> {

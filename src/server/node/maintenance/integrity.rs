@@ -2,6 +2,7 @@
 
 use super::super::cleaner::Throttle;
 use super::super::reconcile::Reconciler;
+use super::super::running::Services;
 use super::sleep;
 use crate::env::shutdown::Shutdown;
 use crate::env::spawn;
@@ -27,16 +28,13 @@ fn intervals_after(partitions: usize) -> u32 {
 }
 
 /// Runs until the shutdown.
-pub(super) async fn guard(
-    reconciler: Arc<Reconciler>,
-    metadata: metadata::Handle,
-    shutdown: Shutdown,
-) {
+pub(super) async fn guard(services: Arc<Services>, shutdown: Shutdown) {
+    let (reconciler, metadata) = (&services.reconciler, &services.metadata);
     tokio::join!(
-        scrub(&reconciler, shutdown.clone()),
-        repair(&reconciler, &metadata, shutdown.clone()),
-        resume(&reconciler, &metadata, shutdown.clone()),
-        sync_evidence(&reconciler, &metadata, shutdown),
+        scrub(reconciler, shutdown.clone()),
+        repair(reconciler, metadata, shutdown.clone()),
+        resume(reconciler, metadata, shutdown.clone()),
+        sync_evidence(reconciler, metadata, shutdown),
     );
 }
 

@@ -29,38 +29,34 @@ pub(super) use fetchers::Fetchers;
 pub(super) use watermarks::WatermarkFile;
 
 use super::petitions::Petitions;
-use crate::config::BrokerConfig;
-use crate::env::clock::Clock;
 use crate::env::disk::Disk;
 use crate::env::sync::Mutex;
+use crate::handles::Core;
 use crate::log::Shared;
 use crate::log::flush::Flusher;
-use crate::metadata::state::configs::StaticConfigs;
 use crate::metadata::state::{Topic, TopicChange};
 use crate::metadata::{Delta, Image};
 use crate::partition::fetcher::Manager;
-use crate::partition::{Notices, Partition, Table};
-use crate::types::{IncarnationId, NodeId, PartitionIndex, TopicId};
+use crate::partition::{Notices, Partition};
+use crate::types::{IncarnationId, PartitionIndex, TopicId};
 use checked::Known;
 use checkpoints::Checkpoints;
 use open::{Moment, Unopened};
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Deref;
 use std::path::PathBuf;
 use std::sync::Arc;
 
 /// What the reconciler works with.
 #[derive(Debug)]
 pub(super) struct Reconciler<F = Manager> {
-    pub(super) node: NodeId,
+    pub(super) core: Arc<Core>,
     /// This start of the process.
     pub(super) incarnation: IncarnationId,
     pub(super) logs_dir: PathBuf,
     pub(super) disk: Arc<dyn Disk>,
-    pub(super) clock: Arc<dyn Clock>,
     pub(super) flusher: Flusher,
     pub(super) shared: Arc<Shared>,
-    pub(super) config: Arc<BrokerConfig>,
-    pub(super) statics: Arc<StaticConfigs>,
     pub(super) notices: Arc<dyn Notices>,
     /// Where directories of deleted partitions go.
     pub(super) removal: directories::Removal,
@@ -68,13 +64,20 @@ pub(super) struct Reconciler<F = Manager> {
     pub(super) petitions: Arc<Petitions>,
     /// Who copies from the leaders.
     pub(super) fetchers: Arc<F>,
-    pub(super) table: Arc<Table>,
     /// Partitions that did not open, to be tried again, with what the checkpoints say of them.
     pub(super) failed: Mutex<BTreeMap<(TopicId, PartitionIndex), Unopened>>,
     pub(super) checkpoints: Checkpoints,
     pub(super) departures: departures::Departures,
     /// Held by whoever opens or deletes, so that no directory is opened twice.
     pub(super) turn: Mutex<Deferred>,
+}
+
+impl<F> Deref for Reconciler<F> {
+    type Target = Core;
+
+    fn deref(&self) -> &Core {
+        &self.core
+    }
 }
 
 /// Work that waits for current metadata.

@@ -5,6 +5,7 @@ use super::super::reconcile::Reconciler;
 use super::super::{commits, defaults, health, history};
 use super::{Host, Outbox};
 use crate::env::clock::Clock as _;
+use crate::handles::Core;
 use crate::log::compact::Compacted;
 use crate::log::{self, Integrity};
 use crate::metadata::state::bounds::AdvanceBounds;
@@ -105,7 +106,7 @@ impl Upkeep {
     /// # Errors
     /// Those of the disk.
     pub fn sync_evidence(&self) -> Result<(), log::Error> {
-        let Reconciler { shared, table, node, .. } = &*self.reconciler;
+        let (shared, Core { table, node, .. }) = (&self.reconciler.shared, &*self.reconciler.core);
         self.reconciler.release_unused();
         shared.refresh_quarantine()?;
         shared.sync_durable_offsets(|topic, index| {
