@@ -7,9 +7,9 @@
 //! claims about itself.
 
 use super::{BatchError, Compression, lz4};
-use crate::env::sync::{Mutex, MutexGuard};
 use crate::limits;
 use std::io::{self, Read, Write};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 
 /// First bytes of Xerial's framing. The two version numbers that follow are big-endian.
 const XERIAL_MAGIC: [u8; 8] = [0x82, b'S', b'N', b'A', b'P', b'P', b'Y', 0];
@@ -194,7 +194,7 @@ impl<'a> Unpacker<'a> {
         };
         let large = (codec == Compression::Snappy
             && codec.window_bytes(packed) > SMALL_WINDOW_BYTES)
-            .then(|| LARGE_WINDOW.lock());
+            .then(|| LARGE_WINDOW.lock().unwrap_or_else(PoisonError::into_inner));
         Ok(Self { inner, left: bytes_max, produced: 0, large })
     }
 }
@@ -211,7 +211,7 @@ impl Read for Unpacker<'_> {
             Codec::Lz4(decoder) => decoder.read(out)?,
             Codec::Zstd(decoder) => {
                 if self.produced > SMALL_WINDOW_BYTES && self.large.is_none() {
-                    self.large = Some(LARGE_WINDOW.lock());
+                    self.large = Some(LARGE_WINDOW.lock().unwrap_or_else(PoisonError::into_inner));
                 }
                 decoder.read(out)?
             }
