@@ -331,6 +331,12 @@ impl RaftNetwork<TypeConfig> for Connection {
         if log.progress().check(self.target, held, response.last_log_id) {
             response.vote_granted &= switches.count_rolled_back.load(Ordering::Relaxed);
         }
+        // A vote for this node in a term that it has forgotten. openraft would adopt it, go on
+        // counting the votes of the earlier term, and panic when it wins.
+        let named = response.vote.leader_id;
+        if named.node_id == rpc.vote.leader_id.node_id && named > log.vote().leader_id {
+            response.vote = Vote::new(named.term + 1, self.target);
+        }
         Ok(response)
     }
 
