@@ -78,7 +78,9 @@ def measure(run, application, phase):
     acknowledged = {it.detail for it in run["events"] if it.application == source and it.what == "handled"}
 
     def stall_s(step):
-        delays = (at - sent_ms(value) for value, at in first_ms.items() if step["start_ms"] <= sent_ms(value) < step["end_ms"])
+        # A record that is in flight when a step ends waits because of the next step, so it counts where it is handled.
+        until_ms = min((it["start_ms"] for it in run["steps"] if it["start_ms"] > step["start_ms"]), default=float("inf"))
+        delays = (at - sent_ms(value) for value, at in first_ms.items() if step["start_ms"] <= at < until_ms)
         return max(delays, default=step["end_ms"] - step["start_ms"]) / 1000
 
     stages = ("read", "handled") if application.kind == "streams" else ("handled",)
