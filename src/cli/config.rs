@@ -10,7 +10,7 @@ use crate::config::{
 use crate::metadata::state::configs::ConfigKind;
 use crate::metadata::state::configs::fixed_default;
 use crate::node::settings;
-use crate::settings::broker;
+use crate::settings::{Unset, broker};
 use serde::Serialize;
 use std::path::PathBuf;
 
@@ -149,7 +149,7 @@ fn show(args: &ShowArgs) -> Result<(), Failure> {
         let mut row = row(definition.name, fixed_default(definition).as_deref());
         if definition.kind == ConfigKind::Password {
             row.value = row.value.map(|_| "(hidden)".to_owned());
-        } else if !given && FOLLOW_CLUSTER_SIZE.contains(&definition.name) {
+        } else if !given && follows_cluster_size(definition.name) {
             row.value = None;
             row.source = "default (depends on the cluster's size)".to_owned();
         }
@@ -162,16 +162,9 @@ fn show(args: &ShowArgs) -> Result<(), Failure> {
     args.inputs.output.rows(&["key", "value", "source", "reloadable"], &rows)
 }
 
-/// Settings whose effective default is not the one in their definition.
-const FOLLOW_CLUSTER_SIZE: [&str; 7] = [
-    broker::DEFAULT_REPLICATION_FACTOR.name,
-    broker::GROUP_INITIAL_REBALANCE_DELAY_MS.name,
-    broker::MIN_INSYNC_REPLICAS.name,
-    broker::OFFSETS_TOPIC_NUM_PARTITIONS.name,
-    broker::OFFSETS_TOPIC_REPLICATION_FACTOR.name,
-    broker::TRANSACTION_STATE_LOG_MIN_ISR.name,
-    broker::TRANSACTION_STATE_LOG_REPLICATION_FACTOR.name,
-];
+fn follows_cluster_size(name: &str) -> bool {
+    broker(name).is_some_and(|it| !matches!(it.unset, Unset::Default | Unset::Lower(_)))
+}
 
 fn source(setting: &Setting) -> String {
     let origin = match setting.origin {
