@@ -163,7 +163,7 @@ impl Queue {
                 Isolation::ReadUncommitted
             };
             let request = self.request(next, READ_BYTES_MAX, true, isolation);
-            let found = self.partition.read_loaded(request).await?;
+            let found = self.partition.tiered().read_loaded(request).await?;
             let batches = self.partition.load(found.records).await?;
             next_offset(&batches).ok_or(Error::Unavailable)?;
             let read = Read::new(batches, found.aborted);

@@ -195,7 +195,7 @@ async fn search(
             isolation: Isolation::ReadUncommitted,
             current_leader_epoch: offsets.leader_epoch,
         };
-        let found = match timeout_at(until, partition.read_loaded(request)).await {
+        let found = match timeout_at(until, partition.tiered().read_loaded(request)).await {
             Ok(found) => found?,
             // The download goes on, for the next call.
             Err(_) if bytes_read > 0 => break,

@@ -198,7 +198,8 @@ impl Queue {
             }
             offset
         };
-        let (is_remote, now_ms) = (self.partition.is_remote(offset), self.clock.monotonic_ms());
+        let (is_remote, now_ms) =
+            (self.partition.tiered().is_remote(offset), self.clock.monotonic_ms());
         // An idle group follows retention, and would otherwise download every block on its way out.
         let is_recent =
             self.lock().oldest_downloaded_at_ms.is_some_and(|at| now_ms - at < AGE_DOWNLOAD_MS);

@@ -138,7 +138,7 @@ async fn first_offset(
     // First, so that a record that arrives during the search is not skipped.
     let end = partition.list_offset(OffsetSpec::Latest, isolation, epoch).await?.offset;
     let may_download = matches!(spec, OffsetSpec::Timestamp(_))
-        && partition.is_remote(partition.led_offsets(epoch)?.log_start);
+        && partition.tiered().is_remote(partition.led_offsets(epoch)?.log_start);
     if may_download {
         on_download();
     }

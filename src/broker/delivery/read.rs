@@ -277,7 +277,7 @@ impl Queue {
 
     /// Succeeds if a read found nothing because its records are being downloaded.
     fn check_missing(&self, offset: Offset) -> Result<(), Error> {
-        if !self.partition.is_remote(offset) {
+        if !self.partition.tiered().is_remote(offset) {
             // Compaction or retention has replaced the segment meanwhile.
             return Err(Error::Unavailable);
         }

@@ -81,7 +81,7 @@ impl<'a> Target<'a> {
     /// The committed manifest; an empty one before the first upload.
     pub(super) async fn manifest(&self) -> Result<Arc<Manifest>, Error> {
         let Some(pointer) = self.bounds.pointer() else { return Ok(Arc::default()) };
-        let source = self.partition.source(pointer);
+        let source = self.partition.tiered().source(pointer);
         Ok(settled(|| source.manifest()).await?)
     }
 
@@ -155,7 +155,7 @@ impl Change<'_> {
     /// that may be deleted once its head is written.
     pub(super) async fn commit(mut self, evict: bool) -> Result<Vec<Entry>, Error> {
         let (target, pointer) = (self.target, self.store().await?);
-        let source = target.partition.source(pointer);
+        let source = target.partition.tiered().source(pointer);
         source.remember(self.manifest);
 
         let mut bounds = vec![Bound::Pointer(target.bounds.generation(), Some(pointer))];
@@ -165,7 +165,7 @@ impl Change<'_> {
             return Err(Error::Superseded);
         }
         if let Some(before) = target.bounds.pointer() {
-            target.partition.source(before).forget();
+            target.partition.tiered().source(before).forget();
             self.garbage.push(Entry::root(&before));
         }
         Ok(self.garbage)

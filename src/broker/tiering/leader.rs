@@ -111,7 +111,7 @@ impl Leader {
                     self.sweep_within_ms = self.sweep_within_ms.min(SWEEP_SOON_MS);
                     // Only once the failure has lasted.
                     if error.is_unavailable() && backoff_ms > LOOK_MS {
-                        Box::pin(partition.probe_reads()).await;
+                        Box::pin(partition.tiered().probe_reads()).await;
                     }
                     let pause_ms = if error.is_race() { LOOK_MS } else { backoff_ms };
                     sleep(Duration::from_millis(pause_ms)).await;
@@ -218,7 +218,7 @@ impl Leader {
             (Arc::clone(partition), self.orders.epoch, self.position);
         let is_asked = *self.shared.flush.lock() == Some(Flush::Asked);
         let survey = move || {
-            partition.retry_unreadable();
+            partition.tiered().retry_unreadable();
             partition
                 .uploads(epoch)
                 .local_log(&config, uploaded, &mut position)
@@ -248,7 +248,7 @@ impl Leader {
     ) -> Result<bool, Error> {
         (self.published, self.schedule) = Default::default();
         self.garbage.clear();
-        partition.retry_unreadable();
+        partition.tiered().retry_unreadable();
         {
             let mut report = self.shared.report.lock();
             (report.pending_bytes, report.due_since_ms) = (0, None);
@@ -371,7 +371,7 @@ impl Leader {
             let error = target.objects().batches(block).await.err().filter(remote::Error::is_loss);
             let error =
                 error.unwrap_or_else(|| remote::Error::Missing(target.objects().name(block)));
-            target.partition.note_fault(last_evicted(block), error);
+            target.partition.tiered().note_fault(last_evicted(block), error);
         }
         let Some(block) = lost.iter().find(|it| it.end > local_start) else { return Ok(false) };
         let mut change = target.change(Manifest::clone(&*target.manifest().await?));

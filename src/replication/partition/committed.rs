@@ -30,7 +30,7 @@ impl Partition {
     /// prefix gives [`Error::NotLeader`], since another replica may hold it.
     #[doc(hidden)]
     pub fn read_known(&self, request: ReadRequest) -> Result<ReadAnswer, Error> {
-        Ok(self.read_tiers(Inner::admit_known, request)?.0)
+        Ok(self.tiered().read_tiers(Inner::admit_known, request)?.0)
     }
 
     /// As [`Self::list_offset`] in any role. A result that later records could change gives
@@ -51,7 +51,7 @@ impl Partition {
             }
         };
         let local = spawn::blocking("offset without a quorum", look_up).await;
-        match (spec, self.search_evicted(spec, local.ok_or(Error::NotLeader)??).await?) {
+        match (spec, self.tiered().search_evicted(spec, local.ok_or(Error::NotLeader)??).await?) {
             (OffsetSpec::Timestamp(_), ListedOffset::NOTHING) => Err(Error::OffsetNotAvailable),
             (_, found) => Ok(found),
         }

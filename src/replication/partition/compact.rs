@@ -1,6 +1,6 @@
 //! Compaction of one partition: the log's own work, with the lock taken for its short steps alone.
 
-use super::{Error, Partition};
+use super::{Error, Inner, Partition};
 use crate::log::compact::{self, Allowance, CompactTarget, Compacted, Dirtiness, Expiry};
 use crate::log::{self, Log};
 use crate::types::Offset;
@@ -36,27 +36,21 @@ impl CompactTarget for Target<'_> {
     }
 }
 
-impl Partition {
+/// The cleaner's access to one replica.
+#[derive(Debug)]
+pub struct Compaction<'a>(&'a Partition);
+
+impl Compaction<'_> {
     /// Up to where this replica may be compacted: every transaction below has ended, and all of it
     /// is committed.
     fn stable_offset(&self) -> Option<Offset> {
-        let inner = self.lock();
+        let inner = self.0.lock();
         let high_watermark = inner.replica.high_watermark();
         inner.log.as_ref().map(|log| log.last_stable_offset(high_watermark))
     }
 
-    /// How much of the log waits for compaction, if it is due: enough of it is dirty, or a record has
-    /// waited for too long. `None` where the topic is not compacted.
-    ///
-    /// # Errors
-    /// [`Error::Storage`] and [`Error::Corrupt`], when the log cannot be looked at.
-    pub fn compaction_due(&self) -> Result<Option<Dirtiness>, Error> {
-        Ok(self.compaction_need(u64::MAX)?.due)
-    }
-
-    /// As [`Self::compaction_due`], on a disk with `usable_bytes` left.
-    #[doc(hidden)]
-    pub fn compaction_need(&self, usable_bytes: u64) -> Result<CompactionNeed, Error> {
+    /// As [`Partition::compaction_due`], on a disk with `usable_bytes` left.
+    pub fn need(&self, usable_bytes: u64) -> Result<CompactionNeed, Error> {
         let Some(stable) = self.stable_offset() else { return Ok(CompactionNeed::default()) };
         let look = |log: &mut Log| {
             if !log.config().compact {
@@ -74,13 +68,64 @@ impl Partition {
             let lacks_space = due.is_some_and(|found| found.dirty_bytes >= usable_bytes / 2);
             Ok(CompactionNeed { due, has_sealed, lacks_space })
         };
-        let looked: Option<Result<_, log::Error>> = Target(self, Expiry::Deferred).with_log(look);
-        let need =
-            looked.transpose().map_err(|error| self.compaction_failed(error))?.unwrap_or_default();
+        let looked: Option<Result<_, log::Error>> = Target(self.0, Expiry::Deferred).with_log(look);
+        let need = looked.transpose().map_err(|error| self.failed(error))?.unwrap_or_default();
         if need.has_sealed {
-            self.request_flush();
+            self.0.request_flush();
         }
         Ok(need)
+    }
+
+    /// As [`Partition::compact`], with a choice of expiry. Leaves the records from `held_from` on alone.
+    pub fn compact_below(
+        &self,
+        held_from: Option<Offset>,
+        keys_bytes_max: usize,
+        expiry: Expiry,
+        pace: &mut dyn FnMut(u64) -> bool,
+    ) -> Result<Option<Compacted>, Error> {
+        let Some(stable) = self.stable_offset() else { return Ok(None) };
+        // Only a round that is under way goes on beside a hold.
+        if self.0.point.is_held() && !Planted::PointOvertaken.is_active() {
+            return Ok(None);
+        }
+        let stable = held_from.map_or(stable, |from| from.min(stable));
+        let allowance = Allowance { stable, keys_bytes_max };
+        let expiry = match expiry {
+            Expiry::Below(limit) if !self.0.lock().may_expire_below(limit) => Expiry::Deferred,
+            other => other,
+        };
+        match compact::compact_with(&Target(self.0, expiry), &allowance, expiry, pace) {
+            Ok(done) => Ok(done),
+            Err(log::Error::Moved | log::Error::CalledOff) => Ok(None),
+            Err(error) => Err(self.failed(error)),
+        }
+    }
+
+    /// Draws the consequences: damage is for the replicas to repair, and a log that failed stops its
+    /// replica. All else concerns the compaction alone.
+    fn failed(&self, error: log::Error) -> Error {
+        if matches!(error, log::Error::Corrupt { .. }) {
+            self.0.found_damage(&error);
+        }
+        self.0.change(Inner::fail_if_log_did);
+        error.into()
+    }
+}
+
+impl Partition {
+    #[doc(hidden)]
+    pub fn compaction(&self) -> Compaction<'_> {
+        Compaction(self)
+    }
+
+    /// How much of the log waits for compaction, if it is due: enough of it is dirty, or a record has
+    /// waited for too long. `None` where the topic is not compacted.
+    ///
+    /// # Errors
+    /// [`Error::Storage`] and [`Error::Corrupt`], when the log cannot be looked at.
+    pub fn compaction_due(&self) -> Result<Option<Dirtiness>, Error> {
+        Ok(self.compaction().need(u64::MAX)?.due)
     }
 
     /// Does one round of compaction, with at most so many bytes of memory for keys. `pace` is called
@@ -96,47 +141,7 @@ impl Partition {
         keys_bytes_max: usize,
         pace: &mut dyn FnMut(u64) -> bool,
     ) -> Result<Option<Compacted>, Error> {
-        self.compact_below(None, keys_bytes_max, Expiry::Allowed, pace)
-    }
-
-    /// As [`Self::compact`], with a choice of expiry. Leaves the records from `held_from` on alone.
-    #[doc(hidden)]
-    pub fn compact_below(
-        &self,
-        held_from: Option<Offset>,
-        keys_bytes_max: usize,
-        expiry: Expiry,
-        pace: &mut dyn FnMut(u64) -> bool,
-    ) -> Result<Option<Compacted>, Error> {
-        let Some(stable) = self.stable_offset() else { return Ok(None) };
-        // Only a round that is under way goes on beside a hold.
-        if self.point.is_held() && !Planted::PointOvertaken.is_active() {
-            return Ok(None);
-        }
-        let stable = held_from.map_or(stable, |from| from.min(stable));
-        let allowance = Allowance { stable, keys_bytes_max };
-        let expiry = match expiry {
-            Expiry::Below(limit) if !self.lock().may_expire_below(limit) => Expiry::Deferred,
-            other => other,
-        };
-        match compact::compact_with(&Target(self, expiry), &allowance, expiry, pace) {
-            Ok(done) => Ok(done),
-            Err(log::Error::Moved | log::Error::CalledOff) => Ok(None),
-            Err(error) => Err(self.compaction_failed(error)),
-        }
-    }
-
-    /// Draws the consequences: damage is for the replicas to repair, and a log that failed stops its
-    /// replica. All else concerns the compaction alone.
-    fn compaction_failed(&self, error: log::Error) -> Error {
-        if matches!(error, log::Error::Corrupt { .. }) {
-            self.found_damage(&error);
-        }
-        let failed = self.lock().log.as_ref().and_then(|log| log.failure().map(str::to_owned));
-        if let Some(reason) = failed {
-            self.change(|inner| inner.fail(&reason));
-        }
-        error.into()
+        self.compaction().compact_below(None, keys_bytes_max, Expiry::Allowed, pace)
     }
 
     /// Takes up what a checkpoint remembers of an earlier run's compaction.

@@ -120,7 +120,7 @@ impl Partition {
                 let look =
                     move || partition.lock().list_offset(spec, isolation, current_leader_epoch);
                 let local = spawn::blocking("offset by time", look).await;
-                self.search_evicted(spec, local.ok_or(Error::NotLeader)??).await
+                self.tiered().search_evicted(spec, local.ok_or(Error::NotLeader)??).await
             }
             _ => Ok(self.lock().list_offset(spec, isolation, current_leader_epoch)?.0),
         }

@@ -1,13 +1,9 @@
-//! A leader's part in restore points: its cut, and repairs from its snapshot.
+//! A leader's part in restore points: its cut, and the snapshot that repairs may read.
 
 use super::{Error, Partition};
 use crate::env::sync::Mutex;
-use crate::protocol::records::BatchIter;
-use crate::remote::{Entry, Home, Objects};
 use crate::types::point::{Cut, Snapshot};
-use crate::types::{ClusterId, LeaderEpoch, Offset};
-use bytes::Bytes;
-use std::ops::Range;
+use crate::types::{ClusterId, LeaderEpoch};
 use std::sync::{Arc, Weak};
 
 /// While it exists, no round of compaction begins, so no record after the cut replaces one before
@@ -28,27 +24,6 @@ struct PointState {
 }
 
 impl Partition {
-    /// The first batches of a range. Below the horizon, they could bring back a deleted value.
-    pub(super) async fn read_snapshot(&self, offsets: Range<Offset>) -> Option<Bytes> {
-        let (epoch, prefix, Snapshot { pointer, .. }) = *self.point.0.lock().snapshot.as_deref()?;
-        let first = self.horizon()?.offset.max(pointer.first.0);
-        (epoch == self.leader_epoch() && first <= offsets.start && offsets.end <= pointer.end)
-            .then_some(())?;
-        let store = &self.tiers.remote.get()?.link().ok()?.0.snapshots(prefix).ok()?;
-        let objects = Objects {
-            store,
-            home: &Home::new(pointer.cluster, self.topic_id),
-            index: self.name.partition,
-        };
-        let blocks = objects.within(&[Entry::root(&pointer)], offsets.clone()).await.ok()?.blocks;
-        let block = objects.batches(blocks.first()?).await.ok()?;
-        let wanted = BatchIter::new(&block)
-            .flatten()
-            .filter(|(it, _)| offsets.start < it.next_offset() && it.base_offset < offsets.end);
-        Some(Bytes::from(Vec::from_iter(wanted.map(|it| it.1)).concat()))
-            .filter(|it| !it.is_empty())
-    }
-
     /// The leader's offsets now.
     #[doc(hidden)]
     pub fn cut(&self, epoch: LeaderEpoch, holds: bool) -> Result<(Cut, Option<Hold>), Error> {
@@ -73,6 +48,10 @@ impl Point {
     /// Offers a snapshot for repairs.
     pub fn set_snapshot(&self, epoch: LeaderEpoch, prefix: ClusterId, snapshot: Option<Snapshot>) {
         self.0.lock().snapshot = snapshot.map(|it| Box::new((epoch, prefix, it)));
+    }
+
+    pub(super) fn snapshot(&self) -> Option<(LeaderEpoch, ClusterId, Snapshot)> {
+        self.0.lock().snapshot.as_deref().copied()
     }
 
     pub(super) fn is_held(&self) -> bool {

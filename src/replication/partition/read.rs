@@ -95,7 +95,7 @@ impl Partition {
     /// As [`Self::read`]; on a follower, [`Error::OffsetNotAvailable`] above its high watermark:
     /// the leader may well have that offset, so it is not out of range.
     pub fn read_from_any(&self, request: ReadRequest) -> Result<ReadAnswer, Error> {
-        Ok(self.read_tiers(Inner::admit_any, request)?.0)
+        Ok(self.tiered().read_tiers(Inner::admit_any, request)?.0)
     }
 
     /// As [`Self::epoch_end_offset`], of this replica's own log, leader or not (KIP-392).
@@ -150,7 +150,7 @@ impl Partition {
     /// and [`Error::OffsetOutOfRange`] only below the log start or above the log end. Between high
     /// watermark and log end the answer is empty.
     pub fn read(&self, request: ReadRequest) -> Result<ReadAnswer, Error> {
-        Ok(self.read_tiers(Inner::admit_led, request)?.0)
+        Ok(self.tiered().read_tiers(Inner::admit_led, request)?.0)
     }
 
     /// The bytes of a read, from the disk if need be; checksums are verified there. Empty when

@@ -23,81 +23,9 @@ impl Partition {
     pub fn scrub(&self, pace: &mut dyn FnMut(u64) -> bool) -> Result<(), Error> {
         let mut next = Some(Offset::ZERO);
         while let Some(offset) = next.filter(|_| pace(SCRUB_SEGMENT_COST_BYTES)) {
-            next = self.scrub_segment(offset, pace)?;
+            next = Repair(self).scrub_segment(offset, pace)?;
         }
-        self.rebuild_txn_indexes()
-    }
-
-    /// Rebuilds the transaction indexes that failed their check.
-    fn rebuild_txn_indexes(&self) -> Result<(), Error> {
-        let segments = self.ask_log(Log::segment_count);
-        for _ in 0..segments {
-            let rebuilt = self.change_log(|log| log.start_txn_rebuild()).and_then(|job| {
-                let Some(mut job) = job else { return Ok(false) };
-                job.run()?;
-                self.change_log(|log| log.finish_txn_rebuild(job)).map(|()| true)
-            });
-            match rebuilt {
-                Ok(true) => self.request_flush(),
-                Ok(false) | Err(log::Error::Moved | log::Error::CalledOff) => return Ok(()),
-                Err(error @ log::Error::Corrupt { .. }) => {
-                    self.found_damage(&error);
-                    return Ok(());
-                }
-                Err(error) => return Err(self.cannot_serve(Offset::ZERO, error)),
-            }
-        }
-        Ok(())
-    }
-
-    /// A leader that cannot mend its own files yields to an in-sync replica.
-    fn cannot_serve(&self, from: Offset, error: log::Error) -> Error {
-        if !error.is_shortage() {
-            self.change(|inner| inner.yield_leadership(from));
-        }
-        error.into()
-    }
-
-    /// Returns the base offset of the next segment.
-    fn scrub_segment(
-        &self,
-        offset: Offset,
-        pace: &mut dyn FnMut(u64) -> bool,
-    ) -> Result<Option<Offset>, Error> {
-        let Ok(mut job) = self.change_log(|log| Ok(log.start_scrub(offset))) else {
-            return Ok(None);
-        };
-        match job.run(pace).and_then(|()| self.change_log(|log| log.finish_scrub(&job))) {
-            Ok(()) | Err(log::Error::Moved) => Ok(job.next()),
-            Err(log::Error::CalledOff) => Ok(None),
-            Err(error) => {
-                let is_fault = error.is_disk_fault() && !Planted::ScrubReadErrorIgnored.is_active();
-                if is_fault && self.lock().replicas.are_several() {
-                    // In the ISR, it would count as a good copy.
-                    self.change(|inner| inner.fail_with(&error));
-                }
-                Err(error.into())
-            }
-        }
-    }
-
-    /// Runs a step under the lock, and draws the consequences of what it found.
-    fn change_log<T>(
-        &self,
-        step: impl FnOnce(&mut Log) -> Result<T, log::Error>,
-    ) -> Result<T, log::Error> {
-        let mut inner = self.lock();
-        let is_usable = inner.condition.is_usable() && !inner.condition.must_refetch();
-        let log = inner.log.as_mut().filter(|_| is_usable).ok_or(log::Error::CalledOff)?;
-        let before = log.damage();
-        let result = step(log);
-        match log.failure().map(str::to_owned) {
-            Some(reason) => inner.fail(&reason),
-            None if log.damage() != before => inner.damage_changed(),
-            None => return result,
-        }
-        self.release(inner);
-        result
+        Repair(self).rebuild_txn_indexes()
     }
 
     /// Locates reported corruption, and repairs each hole for which `fetch` finds a peer to answer
@@ -114,90 +42,10 @@ impl Partition {
             |log: &Log| (log.ledger().reported(), log.segments().take_suspect_segments());
         let (reported, others) = self.ask_log(suspects);
         for offset in reported.into_iter().chain(others) {
-            self.scrub_segment(offset, &mut |_| true)?;
+            Repair(self).scrub_segment(offset, &mut |_| true)?;
         }
-        let repaired = self.repair_holes(fetch)?;
-        self.rebuild_txn_indexes().map(|()| repaired)
-    }
-
-    fn repair_holes(
-        &self,
-        fetch: &mut dyn FnMut(&RangeRequest) -> Option<Bytes>,
-    ) -> Result<usize, Error> {
-        let (holes, epoch) = {
-            let mut inner = self.lock();
-            if !inner.repairs_ranges() {
-                // The damage may be older than this role, or than the compaction horizon.
-                inner.damage_changed();
-                self.release(inner);
-                return Ok(0);
-            }
-            match inner.log.as_ref().zip(inner.agreed_epoch()) {
-                Some((log, epoch)) => (log.holes().collect::<Vec<_>>(), epoch),
-                None => return Ok(0),
-            }
-        };
-        let mut repaired = 0;
-        for hole in holes {
-            let request =
-                RangeRequest::new(self.topic_id, self.name.partition, epoch, hole.from..hole.upto);
-            let Some(batches) = fetch(&request) else {
-                self.yield_if_uncommitted(hole);
-                continue;
-            };
-            match self.repair_hole(request, batches, fetch) {
-                Ok(()) => repaired += 1,
-                Err(log::Error::Moved | log::Error::CalledOff) => {}
-                Err(error) => return Err(self.cannot_serve(hole.from, error)),
-            }
-        }
-        Ok(repaired)
-    }
-
-    fn repair_hole(
-        &self,
-        mut request: RangeRequest,
-        first: Bytes,
-        fetch: &mut dyn FnMut(&RangeRequest) -> Option<Bytes>,
-    ) -> Result<(), log::Error> {
-        let mut job: RepairJob = self.change_log(|log| log.start_repair(request.from))?;
-        // From here on, the job itself notices a truncation.
-        if self.leader_epoch() != request.leader_epoch {
-            return Err(log::Error::Moved);
-        }
-        if job.wanted() == Some(request.from..request.upto) {
-            job.add(&first)?;
-        }
-        while let Some(wanted) = job.wanted() {
-            (request.from, request.upto) = (wanted.start, wanted.end);
-            job.add(&fetch(&request).ok_or(log::Error::CalledOff)?)?;
-        }
-        job.copy_rest()?;
-        self.change_log(|log| log.finish_repair(job))
-    }
-
-    /// Followers cannot copy past a hole that none of them has, so nothing more would be committed.
-    fn yield_if_uncommitted(&self, hole: log::Damage) {
-        let mut inner = self.lock();
-        let Some(leader) = inner.replica.leader() else { return };
-        // An electable replica has every committed record, so one that ends before the hole
-        // does proves that the rest is uncommitted, whatever this leader knows.
-        let high_watermark = inner.replica.high_watermark();
-        let is_alone = leader.isr().len() == 1;
-        let electable = if is_alone { inner.replicas.elr() } else { leader.isr() };
-        let ends: Vec<_> = leader
-            .followers()
-            .filter(|(node, one)| electable.contains(node) && one.broker_epoch.is_some())
-            .filter_map(|(_, progress)| progress.end)
-            .collect();
-        let is_stuck = |end: &Offset| (high_watermark..hole.upto).contains(end);
-        let is_kept = Planted::DamagedTailOutranks.is_active()
-            && (is_alone || hole.upto <= leader.epoch_start());
-        if is_kept || ends.is_empty() || !ends.iter().all(is_stuck) {
-            return;
-        }
-        inner.resign(hole.from);
-        self.release(inner);
+        let repaired = Repair(self).repair_holes(fetch)?;
+        Repair(self).rebuild_txn_indexes().map(|()| repaired)
     }
 
     /// The first batches of a range, for a peer's repair. Empty if no records remain in the range.
@@ -226,6 +74,167 @@ impl Partition {
         let has_loss = (batches.is_empty() && !is_compacted)
             || BatchIter::new(&batches).map_while(Result::ok).any(|(header, _)| is_filler(&header));
         if has_loss && !leads { Err(ReplicaError::Storage) } else { Ok(batches) }
+    }
+}
+
+/// The steps of scrubs and repairs. Each is called off once the replica stops, or must fetch again.
+struct Repair<'a>(&'a Partition);
+
+impl Repair<'_> {
+    /// Rebuilds the transaction indexes that failed their check.
+    fn rebuild_txn_indexes(&self) -> Result<(), Error> {
+        let segments = self.0.ask_log(Log::segment_count);
+        for _ in 0..segments {
+            let rebuilt = self.change_log(|log| log.start_txn_rebuild()).and_then(|job| {
+                let Some(mut job) = job else { return Ok(false) };
+                job.run()?;
+                self.change_log(|log| log.finish_txn_rebuild(job)).map(|()| true)
+            });
+            match rebuilt {
+                Ok(true) => self.0.request_flush(),
+                Ok(false) | Err(log::Error::Moved | log::Error::CalledOff) => return Ok(()),
+                Err(error @ log::Error::Corrupt { .. }) => {
+                    self.0.found_damage(&error);
+                    return Ok(());
+                }
+                Err(error) => return Err(self.cannot_serve(Offset::ZERO, error)),
+            }
+        }
+        Ok(())
+    }
+
+    /// A leader that cannot mend its own files yields to an in-sync replica.
+    fn cannot_serve(&self, from: Offset, error: log::Error) -> Error {
+        if !error.is_shortage() {
+            self.0.change(|inner| inner.yield_leadership(from));
+        }
+        error.into()
+    }
+
+    /// Returns the base offset of the next segment.
+    fn scrub_segment(
+        &self,
+        offset: Offset,
+        pace: &mut dyn FnMut(u64) -> bool,
+    ) -> Result<Option<Offset>, Error> {
+        let Ok(mut job) = self.change_log(|log| Ok(log.start_scrub(offset))) else {
+            return Ok(None);
+        };
+        match job.run(pace).and_then(|()| self.change_log(|log| log.finish_scrub(&job))) {
+            Ok(()) | Err(log::Error::Moved) => Ok(job.next()),
+            Err(log::Error::CalledOff) => Ok(None),
+            Err(error) => {
+                let is_fault = error.is_disk_fault() && !Planted::ScrubReadErrorIgnored.is_active();
+                if is_fault && self.0.lock().replicas.are_several() {
+                    // In the ISR, it would count as a good copy.
+                    self.0.change(|inner| inner.fail_with(&error));
+                }
+                Err(error.into())
+            }
+        }
+    }
+
+    /// Runs a step under the lock, and draws the consequences of what it found.
+    fn change_log<T>(
+        &self,
+        step: impl FnOnce(&mut Log) -> Result<T, log::Error>,
+    ) -> Result<T, log::Error> {
+        let mut inner = self.0.lock();
+        let is_usable = inner.condition.is_usable() && !inner.condition.must_refetch();
+        let log = inner.log.as_mut().filter(|_| is_usable).ok_or(log::Error::CalledOff)?;
+        let before = log.damage();
+        let result = step(log);
+        match log.failure().map(str::to_owned) {
+            Some(reason) => inner.fail(&reason),
+            None if log.damage() != before => inner.damage_changed(),
+            None => return result,
+        }
+        self.0.release(inner);
+        result
+    }
+
+    fn repair_holes(
+        &self,
+        fetch: &mut dyn FnMut(&RangeRequest) -> Option<Bytes>,
+    ) -> Result<usize, Error> {
+        let (holes, epoch) = {
+            let mut inner = self.0.lock();
+            if !inner.repairs_ranges() {
+                // The damage may be older than this role, or than the compaction horizon.
+                inner.damage_changed();
+                self.0.release(inner);
+                return Ok(0);
+            }
+            match inner.log.as_ref().zip(inner.agreed_epoch()) {
+                Some((log, epoch)) => (log.holes().collect::<Vec<_>>(), epoch),
+                None => return Ok(0),
+            }
+        };
+        let mut repaired = 0;
+        for hole in holes {
+            let request = RangeRequest::new(
+                self.0.topic_id,
+                self.0.name.partition,
+                epoch,
+                hole.from..hole.upto,
+            );
+            let Some(batches) = fetch(&request) else {
+                self.yield_if_uncommitted(hole);
+                continue;
+            };
+            match self.repair_hole(request, batches, fetch) {
+                Ok(()) => repaired += 1,
+                Err(log::Error::Moved | log::Error::CalledOff) => {}
+                Err(error) => return Err(self.cannot_serve(hole.from, error)),
+            }
+        }
+        Ok(repaired)
+    }
+
+    fn repair_hole(
+        &self,
+        mut request: RangeRequest,
+        first: Bytes,
+        fetch: &mut dyn FnMut(&RangeRequest) -> Option<Bytes>,
+    ) -> Result<(), log::Error> {
+        let mut job: RepairJob = self.change_log(|log| log.start_repair(request.from))?;
+        // From here on, the job itself notices a truncation.
+        if self.0.leader_epoch() != request.leader_epoch {
+            return Err(log::Error::Moved);
+        }
+        if job.wanted() == Some(request.from..request.upto) {
+            job.add(&first)?;
+        }
+        while let Some(wanted) = job.wanted() {
+            (request.from, request.upto) = (wanted.start, wanted.end);
+            job.add(&fetch(&request).ok_or(log::Error::CalledOff)?)?;
+        }
+        job.copy_rest()?;
+        self.change_log(|log| log.finish_repair(job))
+    }
+
+    /// Followers cannot copy past a hole that none of them has, so nothing more would be committed.
+    fn yield_if_uncommitted(&self, hole: log::Damage) {
+        let mut inner = self.0.lock();
+        let Some(leader) = inner.replica.leader() else { return };
+        // An electable replica has every committed record, so one that ends before the hole
+        // does proves that the rest is uncommitted, whatever this leader knows.
+        let high_watermark = inner.replica.high_watermark();
+        let is_alone = leader.isr().len() == 1;
+        let electable = if is_alone { inner.replicas.elr() } else { leader.isr() };
+        let ends: Vec<_> = leader
+            .followers()
+            .filter(|(node, one)| electable.contains(node) && one.broker_epoch.is_some())
+            .filter_map(|(_, progress)| progress.end)
+            .collect();
+        let is_stuck = |end: &Offset| (high_watermark..hole.upto).contains(end);
+        let is_kept = Planted::DamagedTailOutranks.is_active()
+            && (is_alone || hole.upto <= leader.epoch_start());
+        if is_kept || ends.is_empty() || !ends.iter().all(is_stuck) {
+            return;
+        }
+        inner.resign(hole.from);
+        self.0.release(inner);
     }
 }
 

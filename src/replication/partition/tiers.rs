@@ -17,7 +17,9 @@ use crate::limits::remote::EMPTY_BLOCKS_MAX;
 use crate::limits::storage::REPAIR_READ_BYTES_MAX;
 use crate::log::Log;
 use crate::log::compact::occupied::{Occupied, occupied};
-use crate::remote::{self, Miss, Remote, Source, settled};
+use crate::protocol::records::BatchIter;
+use crate::remote::{self, Entry, Home, Miss, Objects, Remote, Source, settled};
+use crate::types::point::Snapshot;
 use crate::types::tier::Pointer;
 use crate::types::{LeaderEpoch, Offset, TimestampMs};
 use bytes::Bytes;
@@ -72,39 +74,46 @@ impl Inner {
 }
 
 impl Partition {
-    /// The remote tier as `pointer` describes it.
     #[doc(hidden)]
-    pub fn source(&self, pointer: Pointer) -> Source {
+    pub fn tiered(&self) -> TieredLog<'_> {
+        TieredLog(self)
+    }
+}
+
+/// Both tiers of a partition as one log. It only reads.
+#[derive(Debug, Clone, Copy)]
+pub struct TieredLog<'a>(&'a Partition);
+
+impl TieredLog<'_> {
+    /// The remote tier as `pointer` describes it.
+    pub fn source(self, pointer: Pointer) -> Source {
         Source {
-            remote: Arc::clone(self.tiers.remote.get_or_init(Arc::default)),
-            topic: self.topic_id,
-            index: self.name.partition,
+            remote: Arc::clone(self.0.tiers.remote.get_or_init(Arc::default)),
+            topic: self.0.topic_id,
+            index: self.0.name.partition,
             pointer,
-            reader: self.myself.clone(),
+            reader: self.0.myself.clone(),
         }
     }
 
-    fn evicted(&self) -> Option<Evicted> {
-        let inner = self.lock();
+    fn evicted(self) -> Option<Evicted> {
+        let inner = self.0.lock();
         inner.history.evicted(inner.log.as_ref()?)
     }
 
     /// Whether only the bucket has this offset.
-    #[doc(hidden)]
-    pub fn is_remote(&self, offset: Offset) -> bool {
+    pub fn is_remote(self, offset: Offset) -> bool {
         self.evicted().is_some_and(|evicted| evicted.offsets.contains(&offset))
     }
 
     /// The size of the block that holds `offset`, if reading there would wait for the bucket.
-    #[doc(hidden)]
-    pub fn missing_bytes(&self, offset: Offset) -> Option<u64> {
+    pub fn missing_bytes(self, offset: Offset) -> Option<u64> {
         self.source(self.evicted().filter(|it| it.offsets.contains(&offset))?.pointer)
             .missing_bytes(offset)
     }
 
-    /// As [`Self::read`], but waits for the download of remote records.
-    #[doc(hidden)]
-    pub async fn read_loaded(&self, request: ReadRequest) -> Result<ReadAnswer, Error> {
+    /// As [`Partition::read`], but waits for the download of remote records.
+    pub async fn read_loaded(self, request: ReadRequest) -> Result<ReadAnswer, Error> {
         settled(|| match self.read_tiers(Inner::admit_led, request) {
             Ok((_, Some(loading))) => Err(loading),
             done => Ok(done.map(|(answer, _)| answer)),
@@ -114,25 +123,45 @@ impl Partition {
 
     /// The first batches of a range from the bucket, for a repair. `None` unless all of it is
     /// uploaded and can be read.
-    #[doc(hidden)]
-    pub async fn read_uploaded(&self, offsets: Range<Offset>) -> Option<Bytes> {
-        let pointer = self.lock().history.bounds().pointer().filter(|it| offsets.end <= it.end);
+    pub async fn read_uploaded(self, offsets: Range<Offset>) -> Option<Bytes> {
+        let pointer = self.0.lock().history.bounds().pointer().filter(|it| offsets.end <= it.end);
         let Some(pointer) = pointer else { return self.read_snapshot(offsets).await };
         let source = self.source(pointer);
         let read = settled(|| source.read(offsets.clone(), REPAIR_READ_BYTES_MAX, true)).await;
         Some(read.ok()?.bytes).filter(|batches| !batches.is_empty())
     }
 
+    /// The first batches of a range. Below the horizon, they could bring back a deleted value.
+    async fn read_snapshot(self, offsets: Range<Offset>) -> Option<Bytes> {
+        let (epoch, prefix, Snapshot { pointer, .. }) = self.0.point.snapshot()?;
+        let first = self.0.horizon()?.offset.max(pointer.first.0);
+        (epoch == self.0.leader_epoch() && first <= offsets.start && offsets.end <= pointer.end)
+            .then_some(())?;
+        let store = &self.0.tiers.remote.get()?.link().ok()?.0.snapshots(prefix).ok()?;
+        let objects = Objects {
+            store,
+            home: &Home::new(pointer.cluster, self.0.topic_id),
+            index: self.0.name.partition,
+        };
+        let blocks = objects.within(&[Entry::root(&pointer)], offsets.clone()).await.ok()?.blocks;
+        let block = objects.batches(blocks.first()?).await.ok()?;
+        let wanted = BatchIter::new(&block)
+            .flatten()
+            .filter(|(it, _)| offsets.start < it.next_offset() && it.base_offset < offsets.end);
+        Some(Bytes::from(Vec::from_iter(wanted.map(|it| it.1)).concat()))
+            .filter(|it| !it.is_empty())
+    }
+
     /// Reads from the tier that has the offset. While remote records are on their way, the answer
     /// is empty and comes with their download.
     pub(super) fn read_tiers(
-        &self,
+        self,
         admit: Admit,
         mut request: ReadRequest,
     ) -> Result<(ReadAnswer, Option<Miss>), Error> {
         let (mut without_records, mut skips) = (None, 0);
         loop {
-            let inner = self.lock();
+            let inner = self.0.lock();
             let log = admit(&inner, &request)?;
             let Some(evicted) =
                 inner.history.evicted(log).filter(|it| request.offset < it.offsets.end)
@@ -156,7 +185,7 @@ impl Partition {
                 Err(Miss::Failed(error)) => return Err(self.note_fault(request.offset, error)),
                 Err(loading) => return Ok((answer, Some(loading))),
             };
-            self.tiers.clear_fault(request.offset..batches.next);
+            self.0.tiers.clear_fault(request.offset..batches.next);
             match occupied(&batches.bytes) {
                 Occupied::Some { batches: records, .. } => {
                     answer.records = Records::Ready(records);
@@ -177,7 +206,7 @@ impl Partition {
 
     /// Completes a look-up by time, whose result in the local log was `local`.
     pub(super) async fn search_evicted(
-        &self,
+        self,
         spec: OffsetSpec,
         (local, evicted): (ListedOffset, Option<Evicted>),
     ) -> Result<ListedOffset, Error> {
@@ -208,9 +237,8 @@ impl Partition {
 
     /// Refines the end of an epoch that the local log no longer has. If the bucket is slow, the
     /// local start stands in for it, which makes no reader of committed records rewind.
-    #[doc(hidden)]
     pub async fn epoch_end_in_tiers(
-        &self,
+        self,
         asked: LeaderEpoch,
         local: (LeaderEpoch, Offset),
         deadline: Instant,
@@ -227,28 +255,26 @@ impl Partition {
     }
 
     /// Makes health report a remote offset until it can be read.
-    #[doc(hidden)]
-    pub fn note_fault(&self, offset: Offset, error: remote::Error) -> Error {
+    pub fn note_fault(self, offset: Offset, error: remote::Error) -> Error {
         let fault = Fault { offset, error: error.clone() };
-        if self.tiers.fault.lock().replace(Box::new(fault)).is_none() {
+        if self.0.tiers.fault.lock().replace(Box::new(fault)).is_none() {
             // For the leader's task, which repeats the read.
-            self.watchers.wake_all();
-            purlin_base::error!(partition = %self.name, %offset, %error, "cannot read from the bucket");
+            self.0.watchers.wake_all();
+            purlin_base::error!(partition = %self.0.name, %offset, %error, "cannot read from the bucket");
         }
         error.into()
     }
 
     /// Tries the bucket once, so that health knows before a reader does that it cannot be read.
-    #[doc(hidden)]
-    pub async fn probe_reads(&self) {
+    pub async fn probe_reads(self) {
         if let Some(Evicted { pointer, offsets, .. }) =
-            self.evicted().filter(|_| self.tiers.fault.lock().is_none())
+            self.evicted().filter(|_| self.0.tiers.fault.lock().is_none())
             && let Ok((store, _)) = self.source(pointer).remote.link()
             && let Err(error @ remote::Error::Unavailable(_)) = store
                 .page(
-                    &remote::Home::new(pointer.cluster, self.topic_id),
-                    self.name.partition,
-                    &remote::Entry::root(&pointer),
+                    &Home::new(pointer.cluster, self.0.topic_id),
+                    self.0.name.partition,
+                    &Entry::root(&pointer),
                 )
                 .await
         {
@@ -257,9 +283,8 @@ impl Partition {
     }
 
     /// Repeats the last failed read, so that health recovers without a client.
-    #[doc(hidden)]
-    pub fn retry_unreadable(&self) {
-        let Some(offset) = self.tiers.fault.lock().as_ref().map(|fault| fault.offset) else {
+    pub fn retry_unreadable(self) {
+        let Some(offset) = self.0.tiers.fault.lock().as_ref().map(|fault| fault.offset) else {
             return;
         };
         if let Some(evicted) = self.evicted().filter(|it| it.offsets.contains(&offset)) {
@@ -268,7 +293,7 @@ impl Partition {
                 return;
             }
         }
-        self.tiers.clear_fault(offset..offset.next());
+        self.0.tiers.clear_fault(offset..offset.next());
     }
 }
 

@@ -63,6 +63,6 @@ pub(super) async fn read(
         isolation,
         current_leader_epoch: LeaderEpoch::NONE,
     };
-    let found = partition.read_loaded(request).await?;
+    let found = partition.tiered().read_loaded(request).await?;
     Ok((partition.load(found.records).await?, found.aborted))
 }

@@ -105,7 +105,7 @@ fn take_turn(
     }
     let usable = reconciler.shared.usable_bytes().unwrap_or(u64::MAX);
     for partition in partitions {
-        match partition.compaction_need(usable) {
+        match partition.compaction().need(usable) {
             Ok(need) => match need.due {
                 Some(found) => due.push((found, need, partition)),
                 None => unfinished.extend(need.has_sealed.then_some(partition)),
@@ -160,7 +160,12 @@ fn compact(services: &Services, partition: &Partition, stopping: &Shutdown) -> b
     let expiry = history::expiry(&metadata.image(), partition);
     let held_from = DeadLetterTopics::of(&metadata.image(), reconciler.node, &reconciler.statics)
         .held_from(partition);
-    match partition.compact_below(held_from, settings.keys_bytes_max, expiry, &mut pace) {
+    match partition.compaction().compact_below(
+        held_from,
+        settings.keys_bytes_max,
+        expiry,
+        &mut pace,
+    ) {
         Ok(Some(done)) => {
             counts.cleaner_rounds.add_one();
             counts.cleaner_records_removed.add(done.records_removed);

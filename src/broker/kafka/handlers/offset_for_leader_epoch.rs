@@ -97,5 +97,5 @@ async fn look_up(
     let local = partition
         .epoch_end_offset(asked.current_leader_epoch, asked.leader_epoch)
         .map_err(|error| errors::partition_code(&error))?;
-    Ok(partition.epoch_end_in_tiers(asked.leader_epoch, local, deadline).await)
+    Ok(partition.tiered().epoch_end_in_tiers(asked.leader_epoch, local, deadline).await)
 }

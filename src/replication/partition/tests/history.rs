@@ -58,7 +58,10 @@ impl Fixture {
         for _ in 0..6 {
             self.append_and_commit(keyed(None, "churn", Some("fills segments")));
         }
-        self.partition.compact_below(None, 1 << 16, expiry, &mut |_| true).expect("compacts");
+        self.partition
+            .compaction()
+            .compact_below(None, 1 << 16, expiry, &mut |_| true)
+            .expect("compacts");
     }
 
     async fn has_tombstone(&self) -> bool {

@@ -107,7 +107,11 @@ fn repair_one(
                     }
                 }
             }
-            partition.read_uploaded(request.from..request.upto).await.map(|batches| (0, batches))
+            partition
+                .tiered()
+                .read_uploaded(request.from..request.upto)
+                .await
+                .map(|batches| (0, batches))
         };
         let mut shutdown = stopping.clone();
         let (rank, batches) = runtime.block_on(async {

@@ -98,7 +98,12 @@ impl Upkeep {
         if partition.compaction_due()?.is_none() {
             return Ok(None);
         }
-        partition.compact_below(None, keys_bytes_max, history::expiry(&self.image, partition), pace)
+        partition.compaction().compact_below(
+            None,
+            keys_bytes_max,
+            history::expiry(&self.image, partition),
+            pace,
+        )
     }
 
     /// Lists the quarantine, and syncs `durable-offsets`.

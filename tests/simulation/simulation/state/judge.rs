@@ -73,7 +73,7 @@ impl Sim {
         let (start, stable) = (offsets.log_start.0, offsets.last_stable.0);
         let mut contents = Contents { start, end: start, records: Vec::new() };
         while contents.end < stable {
-            let is_remote = partition.is_remote(Offset(contents.end));
+            let is_remote = partition.tiered().is_remote(Offset(contents.end));
             // A follower sends its readers to the leader for those.
             let leader = self.decided(place).and_then(|it| self.replica(it.leader?, place));
             let leader = leader.filter(|_| is_remote && !partition.is_leader());

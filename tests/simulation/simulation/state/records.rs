@@ -64,7 +64,8 @@ pub async fn fetch(partition: &Partition, from: i64, bytes_max: usize) -> Result
     })?;
     let stable = answer.last_stable_offset.0;
     let mut fetched = Fetched { next: from, stable, ..Fetched::default() };
-    let is_cold = matches!(answer.records, Records::Cold(_)) || partition.is_remote(Offset(from));
+    let is_cold =
+        matches!(answer.records, Records::Cold(_)) || partition.tiered().is_remote(Offset(from));
     let bytes = partition.load(answer.records).await?;
     if bytes.is_empty() && !is_cold {
         fetched.next = from.max(stable);

@@ -207,7 +207,7 @@ impl Reader<'_> {
             };
         let seen = partition.changes.count();
         if room.loading >= room.left.max(limits::remote::FETCH_LOADING_BYTES_MIN)
-            && partition.missing_bytes(request.offset).is_some()
+            && partition.tiered().missing_bytes(request.offset).is_some()
         {
             (request.bytes_max, request.at_least_one) = (0, false);
         }
@@ -224,10 +224,13 @@ impl Reader<'_> {
             Ok((data, next)) => {
                 let has_more = next.unwrap_or(wanted.fetch_offset) < self.readable_end(&data);
                 let backlog = has_more.then_some(limit);
-                let is_loading = has_more && next.is_none() && partition.is_remote(request.offset);
+                let is_loading =
+                    has_more && next.is_none() && partition.tiered().is_remote(request.offset);
                 if is_loading {
                     room.loading +=
-                        limit.min(partition.missing_bytes(request.offset).unwrap_or(0) as usize);
+                        limit
+                            .min(partition.tiered().missing_bytes(request.offset).unwrap_or(0)
+                                as usize);
                 }
                 Row { data, endpoint: None, backlog, is_loading, source: Some((partition, seen)) }
             }
