@@ -54,6 +54,18 @@ struct Fixture {
     partition: Arc<Partition>,
 }
 
+/// Broker epochs count from 1, in the order of `replicas`.
+fn assignment(leader: NodeId, epoch: i32, replicas: &[NodeId], isr: &[NodeId]) -> Assignment {
+    Assignment {
+        leader,
+        leader_epoch: LeaderEpoch(epoch),
+        partition_epoch: PartitionEpoch(epoch),
+        replicas: replicas.iter().zip(1..).map(|(id, n)| (*id, Some(BrokerEpoch(n)))).collect(),
+        isr: isr.iter().copied().collect(),
+        elr: BTreeSet::new(),
+    }
+}
+
 impl Fixture {
     /// A partition that this node does not lead yet.
     fn idle() -> Self {
@@ -108,17 +120,7 @@ impl Fixture {
     }
 
     fn lead(&self, epoch: i32) {
-        self.partition.assign(
-            ME,
-            Assignment {
-                leader: ME,
-                leader_epoch: LeaderEpoch(epoch),
-                partition_epoch: PartitionEpoch(epoch),
-                replicas: vec![(ME, Some(BrokerEpoch(1)))],
-                isr: BTreeSet::from([ME]),
-                elr: BTreeSet::new(),
-            },
-        );
+        self.partition.assign(ME, assignment(ME, epoch, &[ME], &[ME]));
     }
 
     fn append(&self, acks: Acks, values: &[&str]) -> Result<Appended, Error> {
@@ -235,17 +237,7 @@ async fn losing_the_leadership_ends_every_wait_and_its_writes_stay_unknown() {
         let committed = fixture.partition.committed(&appended, soon());
         tokio::pin!(committed);
         assert!(waits(&mut committed).await);
-        fixture.partition.assign(
-            ME,
-            Assignment {
-                leader: NodeId(2),
-                leader_epoch: LeaderEpoch(4),
-                partition_epoch: PartitionEpoch(4),
-                replicas: vec![(ME, Some(BrokerEpoch(1))), (NodeId(2), Some(BrokerEpoch(2)))],
-                isr: BTreeSet::from([NodeId(2)]),
-                elr: BTreeSet::new(),
-            },
-        );
+        fixture.partition.assign(ME, assignment(NodeId(2), 4, &[ME, NodeId(2)], &[NodeId(2)]));
         let outcome = committed.await;
         assert!(matches!(outcome, Err(Error::NotLeader)), "{outcome:?}");
     }
@@ -369,14 +361,7 @@ async fn trap_05_wait_watchers_wake_on_progress_and_on_a_change_of_leadership() 
     assert!(!waits(&mut news).await, "the high watermark moved");
     fixture.partition.assign(
         ME,
-        Assignment {
-            leader: NodeId::NONE,
-            leader_epoch: LeaderEpoch(4),
-            partition_epoch: PartitionEpoch(4),
-            replicas: vec![(ME, None)],
-            isr: BTreeSet::new(),
-            elr: BTreeSet::new(),
-        },
+        Assignment { replicas: vec![(ME, None)], ..assignment(NodeId::NONE, 4, &[], &[]) },
     );
     let mut news = Box::pin(wake.notified());
     assert!(!waits(&mut news).await, "the leadership changed");

@@ -285,10 +285,10 @@ impl<'a> Snappy<'a> {
 }
 
 #[cfg(test)]
-mod tests {
+pub(super) mod tests {
     use super::*;
 
-    const CODECS: [Compression; 5] = [
+    pub(crate) const CODECS: [Compression; 5] = [
         Compression::None,
         Compression::Gzip,
         Compression::Snappy,

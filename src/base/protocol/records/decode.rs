@@ -136,16 +136,9 @@ impl Fields<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::protocol::records::codec::tests::CODECS;
     use crate::protocol::records::{BatchBuilder, BatchIter, RecordMeta, scan_records};
     use crate::types::TimestampMs;
-
-    const CODECS: [Compression; 5] = [
-        Compression::None,
-        Compression::Gzip,
-        Compression::Snappy,
-        Compression::Lz4,
-        Compression::Zstd,
-    ];
 
     fn header(key: &'static str, value: Option<&'static str>) -> Header {
         Header { key: Bytes::from(key), value: value.map(Bytes::from) }

@@ -216,16 +216,20 @@ fn the_majority_keeps_its_history_if_all_start_together_and_the_lost_one_has_the
             for id in [2, 1, 3] {
                 group.restart(NodeId(id)).await;
             }
-            let failed = async || group.alive().find(|it| it.handle().status().failure.is_some());
-            assert_eq!(wait("the divergence", failed).await.id, NodeId(2));
-            assert!(group.node(2).handle().report_divergence().await);
-            group.kill(NodeId(2), None).await;
-            group.commit(NodeId(1)).await;
-            assert_eq!(group.node(1).handle().image().state().diverged_nodes(), [NodeId(2)]);
-            group.stop().await;
+            goes_on_without_node_2(group).await;
         };
         Planted::RolledBackVoterVotes.with(|| block_on(test));
     }
+}
+
+async fn goes_on_without_node_2(mut group: Group) {
+    let failed = async || group.alive().find(|it| it.handle().status().failure.is_some());
+    assert_eq!(wait("the divergence", failed).await.id, NodeId(2));
+    assert!(group.node(2).handle().report_divergence().await);
+    group.kill(NodeId(2), None).await;
+    group.commit(NodeId(1)).await;
+    assert_eq!(group.node(1).handle().image().state().diverged_nodes(), [NodeId(2)]);
+    group.stop().await;
 }
 
 #[test]
@@ -236,13 +240,7 @@ fn a_witness_that_was_only_cut_off_yields_although_it_has_the_later_term() {
         let mut group = fork_with(true, cut_off).await;
         sleep(Duration::from_secs(10)).await;
         group.mesh.isolate(NodeId(2), &group.ids(), false);
-        let failed = async || group.alive().find(|it| it.handle().status().failure.is_some());
-        assert_eq!(wait("the divergence", failed).await.id, NodeId(2));
-        assert!(group.node(2).handle().report_divergence().await);
-        group.kill(NodeId(2), None).await;
-        group.commit(NodeId(1)).await;
-        assert_eq!(group.node(1).handle().image().state().diverged_nodes(), [NodeId(2)]);
-        group.stop().await;
+        goes_on_without_node_2(group).await;
     };
     Planted::RolledBackVoterVotes.with(|| block_on(test));
 }

@@ -13,15 +13,7 @@ impl Hosted {
     fn new() -> Self {
         let (fixture, table) = (Fixture::idle(), Table::new());
         table.insert(Arc::clone(&fixture.partition));
-        let assignment = Assignment {
-            leader: ME,
-            leader_epoch: LeaderEpoch(3),
-            partition_epoch: PartitionEpoch(3),
-            replicas: vec![(ME, Some(BrokerEpoch(1))), (FOLLOWER, Some(BrokerEpoch(2)))],
-            isr: BTreeSet::from([ME, FOLLOWER]),
-            elr: BTreeSet::new(),
-        };
-        fixture.partition.assign(ME, assignment);
+        fixture.partition.assign(ME, assignment(ME, 3, &[ME, FOLLOWER], &[ME, FOLLOWER]));
         Self(fixture, table)
     }
 

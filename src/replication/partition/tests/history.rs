@@ -28,15 +28,7 @@ impl Fixture {
     }
 
     fn lead_with_peer(&self, epoch: i32, isr: &[NodeId]) {
-        let assignment = Assignment {
-            leader: ME,
-            leader_epoch: LeaderEpoch(epoch),
-            partition_epoch: PartitionEpoch(epoch),
-            replicas: vec![(ME, Some(BrokerEpoch(1))), (PEER, Some(BrokerEpoch(2)))],
-            isr: isr.iter().copied().collect(),
-            elr: BTreeSet::new(),
-        };
-        self.partition.assign(ME, assignment);
+        self.partition.assign(ME, assignment(ME, epoch, &[ME, PEER], isr));
     }
 
     /// Offers the next batch until it is taken or the log is cut, and returns the log end.

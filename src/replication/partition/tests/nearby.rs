@@ -6,17 +6,8 @@ use crate::replica::FetchClaim;
 impl Fixture {
     /// This node copies from another one, in this epoch.
     pub(super) fn follow(&self, leader: i32, epoch: i32) {
-        self.partition.assign(
-            ME,
-            Assignment {
-                leader: NodeId(leader),
-                leader_epoch: LeaderEpoch(epoch),
-                partition_epoch: PartitionEpoch(epoch),
-                replicas: vec![(ME, Some(BrokerEpoch(1))), (NodeId(leader), Some(BrokerEpoch(2)))],
-                isr: BTreeSet::from([ME, NodeId(leader)]),
-                elr: BTreeSet::new(),
-            },
-        );
+        let both = [ME, NodeId(leader)];
+        self.partition.assign(ME, assignment(NodeId(leader), epoch, &both, &both));
     }
 
     fn read_nearby(&self, offset: i64) -> Result<ReadAnswer, Error> {
@@ -67,18 +58,7 @@ async fn trap_05_rack_a_follower_checks_epochs_as_a_leader_does() {
 #[tokio::test]
 async fn trap_05_rack_only_in_sync_followers_that_have_the_offset_are_named() {
     let fixture = Fixture::idle();
-    let replicas = [1, 2, 3].map(|id| (NodeId(id), Some(BrokerEpoch(i64::from(id)))));
-    fixture.partition.assign(
-        ME,
-        Assignment {
-            leader: ME,
-            leader_epoch: LeaderEpoch(3),
-            partition_epoch: PartitionEpoch(3),
-            replicas: replicas.to_vec(),
-            isr: BTreeSet::from([ME, NodeId(2)]),
-            elr: BTreeSet::new(),
-        },
-    );
+    fixture.partition.assign(ME, assignment(ME, 3, &[1, 2, 3].map(NodeId), &[ME, NodeId(2)]));
     fixture.append(Acks::Leader, &["a", "b"]).expect("taken");
     let racks = [1, 2, 3].map(|id| (NodeId(id), format!("rack-{id}"))).into();
     let preferred =
@@ -113,18 +93,7 @@ async fn trap_05_rack_only_in_sync_followers_that_have_the_offset_are_named() {
 #[tokio::test]
 async fn trap_09_delete_records_the_low_watermark_waits_for_every_replica() {
     let fixture = Fixture::idle();
-    let replicas = [1, 2].map(|id| (NodeId(id), Some(BrokerEpoch(i64::from(id)))));
-    fixture.partition.assign(
-        ME,
-        Assignment {
-            leader: ME,
-            leader_epoch: LeaderEpoch(3),
-            partition_epoch: PartitionEpoch(3),
-            replicas: replicas.to_vec(),
-            isr: BTreeSet::from([ME, NodeId(2)]),
-            elr: BTreeSet::new(),
-        },
-    );
+    fixture.partition.assign(ME, assignment(ME, 3, &[ME, NodeId(2)], &[ME, NodeId(2)]));
     fixture.append(Acks::Leader, &["a", "b"]).expect("taken");
     fixture.flusher.flush_waiting();
     let fetch = |log_start| {

@@ -21,14 +21,7 @@ impl Pair {
     /// Both have one record, and the session is established.
     fn new(make: fn(Options) -> Core) -> Self {
         let (leader, follower, table) = (Fixture::idle(), Fixture::idle(), Arc::new(Table::new()));
-        let assignment = Assignment {
-            leader: ME,
-            leader_epoch: EPOCH,
-            partition_epoch: PartitionEpoch(3),
-            replicas: vec![(ME, Some(BrokerEpoch(1))), (FOLLOWER, Some(BrokerEpoch(2)))],
-            isr: BTreeSet::from([ME, FOLLOWER]),
-            elr: BTreeSet::new(),
-        };
+        let assignment = assignment(ME, EPOCH.0, &[ME, FOLLOWER], &[ME, FOLLOWER]);
         leader.partition.assign(ME, assignment.clone());
         follower.partition.assign(FOLLOWER, assignment);
         table.insert(Arc::clone(&leader.partition));

@@ -8,15 +8,7 @@ use crate::rpc::replica::{ReplicaError, ReportPartition};
 fn a_report_that_overtakes_the_fetch_after_a_truncation_has_to_be_repeated() {
     let (follower, broker_epoch, leader_epoch) = (NodeId(2), BrokerEpoch(2), LeaderEpoch(3));
     let fixture = Fixture::idle();
-    let assignment = Assignment {
-        leader: ME,
-        leader_epoch,
-        partition_epoch: PartitionEpoch(3),
-        replicas: vec![(ME, Some(BrokerEpoch(1))), (follower, Some(broker_epoch))],
-        isr: BTreeSet::from([ME]),
-        elr: BTreeSet::new(),
-    };
-    fixture.partition.assign(ME, assignment);
+    fixture.partition.assign(ME, assignment(ME, leader_epoch.0, &[ME, follower], &[ME]));
     fixture.append(Acks::All, &["a", "b"]).expect("appended");
     let fetch = |end: i64| {
         let last_epoch = if end > 0 { leader_epoch } else { LeaderEpoch::NONE };
