@@ -7,9 +7,6 @@
 pub mod access;
 pub mod login;
 pub(crate) mod metrics;
-pub(crate) mod quorum;
-pub(crate) mod storage;
-pub(crate) mod wal;
 
 /// Bytes of one request frame on the client port (Kafka's `socket.request.max.bytes`).
 pub const REQUEST_BYTES_MAX: usize = 100 * 1024 * 1024;

@@ -1,6 +1,5 @@
 //! The limits that this crate uses.
 
-pub(crate) mod health;
 pub(crate) mod links;
 pub(crate) mod quorum;
 pub(crate) mod rebalance;

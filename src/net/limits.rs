@@ -2,7 +2,6 @@
 
 pub(crate) mod access;
 pub mod links;
-pub(crate) mod login;
 pub(crate) mod trust;
 
 pub(crate) use purlin_base::limits::{

@@ -1,8 +1,5 @@
 //! The limits that this crate uses.
 
-pub(crate) mod health;
-pub(crate) mod rebalance;
-pub(crate) mod remote;
 pub(crate) mod storage;
 
 pub(crate) use purlin_base::limits::{METADATA_BROKERS_MAX, PARTITIONS_MAX};

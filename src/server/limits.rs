@@ -2,16 +2,10 @@
 
 pub(crate) mod audit;
 pub(crate) mod backup;
-pub(crate) mod health;
 pub(crate) mod links;
 pub(crate) mod login;
-pub(crate) mod metrics;
 pub(crate) mod mirror;
-pub(crate) mod quorum;
-pub(crate) mod read_only;
-pub(crate) mod rebalance;
 pub(crate) mod recovery;
-pub(crate) mod storage;
 pub mod trust;
 
 pub(crate) use purlin_base::limits::{CONFIG_VALUE_BYTES_MAX, REQUEST_BYTES_MAX};

@@ -1,10 +1,8 @@
 //! The limits that this crate uses.
 
-pub(crate) mod backup;
 pub(crate) mod bucket;
 pub mod remote;
 pub mod storage;
-pub(crate) mod txn;
 pub(crate) mod wal;
 
 pub(crate) use purlin_base::limits::{

@@ -1,13 +1,18 @@
 //! How many files and connections the process may have open, and who else has a file open.
 
 use super::platform::{is_linux, output};
-use crate::limits::quorum::{ADMIN_CONNECTIONS_MAX, WORKING_DESCRIPTORS_MAX};
 use crate::limits::{OPEN_SEGMENT_FILES_MAX, RPC_CONNECTIONS_MAX};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use std::fs::{self, File};
 use std::os::fd::AsRawFd as _;
 use std::path::Path;
 use std::process::Command;
+
+/// Connections to the admin port.
+const ADMIN_CONNECTIONS_MAX: usize = 64;
+
+/// Descriptors kept for the metadata, segment rolls, checkpoints and new partitions.
+const WORKING_DESCRIPTORS_MAX: usize = 1_024;
 
 /// macOS reports no hard limit, but may refuse a soft one above this.
 const OPEN_MAX: u64 = 10_240;

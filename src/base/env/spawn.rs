@@ -4,7 +4,6 @@
 //! caught panics is a metric, and anything above zero is a bug.
 
 use super::wakeups;
-use crate::limits::wal::LOCK_SPINS_MAX;
 use std::any::Any;
 use std::cell::Cell;
 use std::future::Future;
@@ -15,6 +14,9 @@ use std::sync::{LockResult, Mutex, MutexGuard, PoisonError, TryLockError};
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use tokio::task::JoinHandle;
+
+/// Attempts at a contended lock before an async worker hands its tasks to another thread.
+const LOCK_SPINS_MAX: usize = 200;
 
 static PANICS: AtomicU64 = AtomicU64::new(0);
 

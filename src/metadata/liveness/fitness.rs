@@ -6,11 +6,13 @@
 
 use super::super::state::State;
 use super::Beat;
-use crate::limits::health::APPLY_STALL_MS;
 use crate::types::mutant::Planted;
 use crate::types::version::Feature;
 use crate::types::{BrokerEpoch, NodeId};
 use std::collections::BTreeMap;
+
+/// Milliseconds without applying a committed metadata entry after which a broker is fenced.
+const APPLY_STALL_MS: u64 = 5_000;
 
 /// The latest heartbeat of each registered broker, for one controller term.
 #[derive(Debug, Default)]

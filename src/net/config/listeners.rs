@@ -6,7 +6,6 @@
 use super::layer::{Layer, Origin, Setting, excerpt};
 use super::listener_security::{ListenerSecurity, split_listener_key};
 use super::{Error, HostPort, NodeConfig};
-use crate::limits::login::LISTENERS_MAX;
 use crate::security::login::Protocol;
 use crate::settings::broker::names::{
     ADVERTISED_LISTENERS as ADVERTISED, LISTENER_SECURITY_PROTOCOL_MAP as PROTOCOL_MAP, LISTENERS,
@@ -14,6 +13,9 @@ use crate::settings::broker::names::{
 };
 use crate::settings::entries as items;
 use std::net::IpAddr;
+
+/// Client listeners of one node.
+const LISTENERS_MAX: usize = 16;
 
 /// One listener's settings.
 #[derive(Debug, Clone)]

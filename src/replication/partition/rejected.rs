@@ -9,15 +9,25 @@
 use super::{Inner, Partition};
 use crate::env::sync::{Mutex, MutexGuard};
 use crate::limits::PRODUCER_BATCHES_KEPT;
-use crate::limits::health::{
-    REJECTED_BATCHES_KEPT, REJECTED_SHARDS, REROUTING_MS, UNKNOWN_PRODUCER_HOLDS,
-};
 use crate::protocol::ErrorCode;
 use crate::protocol::records::BatchHeader;
 use crate::types::mutant::Planted;
 use crate::types::{PartitionIndex, ProducerEpoch, ProducerId, Sequence, TopicId, TopicName};
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicI64, Ordering};
+
+/// Rejected batches that one shard remembers at least. It holds at most twice as many.
+const REJECTED_BATCHES_KEPT: usize = 2_048;
+
+/// Shards of a node's rejected batches, by producer id.
+const REJECTED_SHARDS: usize = 16;
+
+/// Milliseconds after an election or an outage in which a batch may still go to the wrong node.
+const REROUTING_MS: i64 = 30_000;
+
+/// Times that a batch waits for an earlier one of a producer that the log does not know. That one
+/// may instead have expired, and some clients retry only three times.
+const UNKNOWN_PRODUCER_HOLDS: usize = 2;
 
 /// A topic as a request names it. The node may not know it yet.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]

@@ -13,7 +13,6 @@ use super::{
     ReadRequest, Records,
 };
 use crate::env::sync::Mutex;
-use crate::limits::remote::EMPTY_BLOCKS_MAX;
 use crate::limits::storage::REPAIR_READ_BYTES_MAX;
 use crate::log::Log;
 use crate::log::compact::occupied::{Occupied, occupied};
@@ -26,6 +25,9 @@ use bytes::Bytes;
 use std::ops::Range;
 use std::sync::{Arc, OnceLock};
 use tokio::time::{Instant, timeout_at};
+
+/// Blocks without records that one read skips.
+const EMPTY_BLOCKS_MAX: usize = 8;
 
 /// A partition's access to the remote tier.
 #[derive(Debug, Default)]

@@ -5,7 +5,6 @@ use super::running::Services;
 use crate::config::{HostPort, NodeConfig};
 use crate::env::platform;
 use crate::limits::ADVERTISED_CHECK_MS_MAX;
-use crate::limits::rebalance::TAKEN_ADDRESS_CHECK_MS_MAX;
 use crate::metadata::state::Endpoint;
 use crate::metadata::state::configs::advertised::endpoints;
 use crate::settings::broker::ADVERTISED_PROXY_ENABLE;
@@ -15,6 +14,9 @@ use crate::types::health::Finding;
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::time::Duration;
+
+/// Milliseconds that a joining node waits for another to respond at its own advertised rpc address.
+const TAKEN_ADDRESS_CHECK_MS_MAX: u64 = 1_000;
 
 /// An address as it was set. A port 0 stands for the bound one, and an empty host for the machine's name.
 fn as_set(wanted: &HostPort, bound: SocketAddr) -> HostPort {

@@ -4,12 +4,12 @@
 //! replicas and by the controller.
 
 use crate::env::shutdown::Shutdown;
-use crate::limits::metrics::LOGGED_CHANGES_MAX;
 use crate::metadata::state::configs::{BROKER_CONFIGS, ConfigKind, ConfigResource};
 use crate::metadata::state::{LeaderRecoveryState, Partition, Topic, TopicChange};
 use crate::metadata::{self, Delta, Image};
 use crate::settings::broker::PUBLISHED_DEFAULTS;
 use crate::types::{NodeId, PartitionIndex};
+use purlin_coordinator::limits::metrics::LOGGED_CHANGES_MAX;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Follows the metadata until the shutdown.

@@ -6,7 +6,6 @@ use super::running::Services;
 use crate::delivery::state::Totals;
 use crate::env::{spawn, usage};
 use crate::kafka;
-use crate::limits::metrics::SERIES_MAX;
 use crate::log::WalStats;
 use crate::metadata::state::Partition;
 use crate::metrics::{self, Page};
@@ -16,6 +15,9 @@ use crate::types::health::{Finding, Impact, is_ready};
 use crate::types::queues::QueueFigures;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
+
+/// Series of one metric whose labels users choose. Beyond that, the smallest values are left out.
+const SERIES_MAX: usize = 10_000;
 
 /// Keeps the [`SERIES_MAX`] largest values, in the order of their labels.
 fn largest<L: Ord, V: Ord>(rows: impl IntoIterator<Item = (L, V)>) -> BTreeMap<L, V> {

@@ -7,21 +7,30 @@ use crate::env::shutdown::Shutdown;
 use crate::env::spawn;
 use crate::kafka::{Outage, ReadOnly};
 use crate::limits::links::LEASELESS_WAIT_MS_MAX;
-use crate::limits::read_only::{
-    CHECK_MS, PROBE_INTERVAL_MS, WATERMARKS_MS_MIN, WATERMARKS_PAUSE_FACTOR,
-    WATERMARKS_PER_SECOND_MAX,
-};
 use crate::metadata::Peers as _;
 use crate::rpc::Alive;
 use crate::settings::broker::READS_WITHOUT_QUORUM_ENABLE;
 use crate::types::NodeId;
 use futures::future::join_all;
+use purlin_broker::limits::read_only::CHECK_MS;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 use tokio::sync::watch;
 use tokio::time::sleep;
+
+/// Milliseconds between two probes of the other nodes while no controller responds.
+const PROBE_INTERVAL_MS: u64 = 500;
+
+/// Milliseconds between two records of the high watermarks, at least.
+const WATERMARKS_MS_MIN: u64 = 100;
+
+/// The pause between two records is at least this multiple of the time that collecting them took.
+const WATERMARKS_PAUSE_FACTOR: u32 = 100;
+
+/// That pause is at most one second, or one for every this many partitions.
+const WATERMARKS_PER_SECOND_MAX: u64 = 10_000;
 
 /// What the monitor has found.
 #[derive(Debug, Default)]
@@ -213,11 +222,7 @@ fn outage(services: &Services) -> Option<Outage> {
 pub(super) async fn record_watermarks(services: Arc<Services>, mut shutdown: Shutdown) {
     let pause_min = Duration::from_millis(WATERMARKS_MS_MIN);
     let (mut file, mut pause, mut was_lost) = (WatermarkFile::default(), pause_min, false);
-    loop {
-        tokio::select! {
-            () = shutdown.wait() => return,
-            () = sleep(pause) => {}
-        }
+    while super::maintenance::sleep(pause, &mut shutdown).await {
         let is_lost = services.is_without_quorum();
         let checkpoint = !std::mem::replace(&mut was_lost, is_lost) && is_lost;
         let reconciler = Arc::clone(&services.reconciler);

@@ -279,11 +279,8 @@ async fn propose_batches(
             let fate = propose(&broker.metadata, command).await;
             again |= !petitions.completed(request, fate, table, &before);
         }
-        if again {
-            tokio::select! {
-                () = shutdown.wait() => return,
-                () = tokio::time::sleep(PAUSE) => {}
-            }
+        if again && !super::maintenance::sleep(PAUSE, &mut shutdown).await {
+            return;
         }
     }
 }

@@ -9,7 +9,6 @@ use super::reconcile::Reconciler;
 use super::running::Services;
 use crate::env::shutdown::Shutdown;
 use crate::env::spawn;
-use crate::limits::rebalance::LEFTOVER_CHECK_MS;
 use crate::metadata::state::configs::StaticConfigs;
 use crate::metadata::state::handover::Transfer;
 use crate::metadata::{self, Image, LocalNode};
@@ -17,6 +16,9 @@ use crate::partition::Partition;
 use crate::types::{BrokerEpoch, NodeId, Offset, PartitionIndex, TopicId, TopicPartition};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
+
+/// Milliseconds between two checks of directories whose replicas moved while the node was down.
+const LEFTOVER_CHECK_MS: u64 = 2_000;
 
 #[derive(Debug)]
 struct Local(Weak<Reconciler>);

@@ -8,7 +8,6 @@ use super::data_dir::DataDir;
 use crate::env::disk::Disk;
 use crate::env::shutdown::Shutdown;
 use crate::env::spawn;
-use crate::limits::health::VERSION_RETRY_MS;
 use crate::log::checkpoint::MetaProperties;
 use crate::metadata::state::features;
 use crate::metadata::{self, Command, Response};
@@ -16,6 +15,9 @@ use crate::types::version::{MetadataVersion, VersionGate};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
+
+/// Milliseconds between two attempts to record the metadata version in the data directory.
+const VERSION_RETRY_MS: u64 = 1_000;
 
 /// Starts a new cluster at the latest version, before any node is admitted.
 pub(super) async fn bootstrap(metadata: &metadata::Handle) -> Result<(), Error> {

@@ -10,6 +10,9 @@ use crate::types::restore::RESTORED_PRODUCER_MIN;
 use crate::types::{LeaderEpoch, Offset};
 use bytes::{Bytes, BytesMut};
 
+/// Full segments that one restore request may amount to. A larger one is refused, and sent in parts.
+const SEGMENTS_PER_REQUEST: usize = 16;
+
 /// Valid batches with contiguous offsets. Checking decompresses them, so it needs no lock.
 #[derive(Debug)]
 pub struct RestoredBatches {
@@ -112,8 +115,7 @@ impl Log {
         let (size, bytes_max) = (bytes.len() - starts[first].1, self.config.segment_bytes as usize);
         let segments = size / bytes_max.max(1)
             + (end.since(self.segments.end()) / i64::from(i32::MAX)) as usize;
-        if !is_mirrored && segments.min(starts.len() - first) > limits::backup::SEGMENTS_PER_REQUEST
-        {
+        if !is_mirrored && segments.min(starts.len() - first) > SEGMENTS_PER_REQUEST {
             return Err(AppendError::LargerThanSegment { bytes: size, bytes_max });
         }
         for (base, position) in &starts[first..] {

@@ -20,7 +20,6 @@ mod tests;
 use super::descriptors::Shares;
 use super::disk::{Disk, DiskFile};
 use super::spawn;
-use crate::limits::storage::{CLOSE_BATCH_FILES_MAX, CLOSE_THREADS, DESCRIPTOR_WAIT_MS};
 use entry::Entry;
 use rustix::io::Errno;
 use std::collections::{BTreeMap, HashMap};
@@ -29,6 +28,15 @@ use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, LazyLock, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
+
+/// Files that are closed at once when the descriptors are used up, if some need a sync.
+const CLOSE_BATCH_FILES_MAX: usize = 128;
+
+/// Threads that sync the files of such a batch.
+const CLOSE_THREADS: usize = 8;
+
+/// How long a new connection waits for files to be closed.
+const DESCRIPTOR_WAIT_MS: u64 = 1_000;
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)

@@ -4,7 +4,6 @@ use super::Throttle;
 use super::backlog::Backlog;
 use super::flow::{Flow, is_plain};
 use super::pairing::Pairing;
-use crate::limits::rebalance::THROTTLE_CHECK_MS;
 use crate::limits::{
     REPLICA_BACKOFF_MS_MAX, REPLICA_BACKOFF_MS_MIN, REPLICA_DISK_FULL_RETRY_MS,
     REPLICA_FETCH_BYTES_MAX, REPLICA_FETCH_WAIT_MS, REPLICA_FETCHES_IN_FLIGHT_MAX,
@@ -23,6 +22,9 @@ use bytes::Bytes;
 use rustc_hash::FxHashMap;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, PoisonError};
+
+/// Milliseconds that a throttled follower waits before it checks the rate again.
+const THROTTLE_CHECK_MS: i64 = 1_000;
 
 /// A partition by its topic's id.
 pub(super) type Key = (TopicId, PartitionIndex);

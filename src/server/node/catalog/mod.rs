@@ -158,11 +158,7 @@ pub(super) async fn maintain(services: Arc<Services>, stop: Shutdown) {
 }
 
 async fn keep(services: Arc<Services>, mut stop: Shutdown) {
-    loop {
-        tokio::select! {
-            () = stop.wait() => return,
-            () = sleep(Duration::from_millis(LOOK_MS)) => {}
-        }
+    while super::maintenance::sleep(Duration::from_millis(LOOK_MS), &mut stop).await {
         let Some(settings) = duty(&services) else {
             if services.catalog.is_doubted.swap(false, Ordering::Relaxed) {
                 pass_doubt_on(&services).await;

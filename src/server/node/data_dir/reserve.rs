@@ -7,11 +7,19 @@ use crate::env::disk::{Disk, OpenMode};
 use crate::env::shutdown::Shutdown;
 use crate::env::spawn;
 use crate::limits::DISK_RESERVE_BYTES;
-use crate::limits::quorum::{RESERVE_CHECK_MS, RESERVE_FILE_BYTES, RESERVE_RELEASE_BYTES};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
+
+/// Disk space that a node holds back, to free it for the metadata when the disk is full.
+const RESERVE_FILE_BYTES: u64 = 4 * 1024 * 1024;
+
+/// Free space below which part of that reserve is released.
+const RESERVE_RELEASE_BYTES: u64 = 256 * 1024;
+
+/// Pause between two checks of the reserve.
+const RESERVE_CHECK_MS: u64 = 1_000;
 
 const FILE: &str = "reserve";
 /// Each write is timed, and a single large one could make a busy disk look hung.

@@ -10,12 +10,14 @@ use crate::env::disk_watch::Activity;
 use crate::env::shutdown::Shutdown;
 use crate::env::spawn;
 use crate::kafka::ClientSockets;
-use crate::limits::health::DISK_CHECK_MS;
 use crate::settings::broker::DISK_TIMEOUT_MS;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Weak, mpsc};
 use std::time::Duration;
+
+/// Milliseconds between two checks of the disk.
+const DISK_CHECK_MS: u64 = 500;
 
 const PROBE_FILE: &str = "disk-probe";
 

@@ -1,7 +1,15 @@
 //! Decides whether the disk is hung or full, with hysteresis. Pure.
 
 use crate::limits::DISK_RESERVE_BYTES;
-use crate::limits::health::{DISK_HEADROOM_BYTES, DISK_RECOVERY_MS_MAX, DISK_RECOVERY_MS_MIN};
+
+/// Milliseconds for which a bad disk must work before it counts as healthy. Each relapse doubles it.
+const DISK_RECOVERY_MS_MIN: u64 = 2_000;
+
+/// The limit of that doubling. A disk that stays healthy this long starts again from the minimum.
+const DISK_RECOVERY_MS_MAX: u64 = 60_000;
+
+/// Free bytes beyond the reserve that a full disk needs to count as healthy.
+const DISK_HEADROOM_BYTES: u64 = 8 * 1024 * 1024;
 
 /// Why the disk cannot take writes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -3,9 +3,11 @@
 use super::super::running::Services;
 use crate::env::running;
 use crate::env::shutdown::Shutdown;
-use crate::limits::health::METADATA_CHECK_MS;
 use std::sync::Arc;
 use std::time::Duration;
+
+/// Milliseconds between two comparisons of a node's metadata with the controller's.
+const METADATA_CHECK_MS: u64 = 2_000;
 
 /// Checks for a stall and for a different digest, until the shutdown.
 pub(in crate::node) async fn run(services: Arc<Services>, mut shutdown: Shutdown) {

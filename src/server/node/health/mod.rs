@@ -20,7 +20,6 @@ use crate::env::descriptors::Shares;
 use crate::env::sync::{Mutex, MutexGuard};
 use crate::env::{running, spawn};
 use crate::kafka::{Metrics, Reporter};
-use crate::limits::health::PARTITION_SCAN_MS_MAX;
 use crate::metadata::state::{State, features};
 use crate::settings::broker::METADATA_COLD_START_QUORUM;
 use crate::types::BrokerEpoch;
@@ -31,6 +30,9 @@ use disk_state::DiskFault;
 use futures::future::BoxFuture;
 use std::sync::Arc;
 use std::time::Duration;
+
+/// Milliseconds that a health report waits for partition locks.
+const PARTITION_SCAN_MS_MAX: u64 = 1_000;
 
 /// What the background checks last found.
 #[derive(Debug, Default)]

@@ -2,7 +2,6 @@
 
 use super::super::reconcile::{Fetchers, Reconciler};
 use super::super::running::Services;
-use crate::limits::health::FINDING_ITEMS_MAX;
 use crate::limits::links::WRITE_WAIT_MS_MAX;
 use crate::log::{DamageKind, Reason, WAL_DIR};
 use crate::metadata::Image;
@@ -10,6 +9,9 @@ use crate::types::findings as codes;
 use crate::types::health::Finding;
 use crate::types::{NodeId, Offset, TimestampMs};
 use std::fmt::Display;
+
+/// Items that one finding names.
+const FINDING_ITEMS_MAX: usize = 5;
 
 pub(super) fn findings(services: &Services) -> Vec<Finding> {
     let mut all = storage(&services.reconciler);

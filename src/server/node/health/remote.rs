@@ -4,7 +4,6 @@ use super::super::running::Services;
 use super::super::settings::remote::with_setting;
 use super::expiry;
 use super::partitions::listing;
-use crate::limits::health::UPLOAD_LAG_MS_MAX;
 use crate::metadata::state::State;
 use crate::metadata::state::configs::defaults::Difference;
 use crate::metadata::state::configs::remote_url;
@@ -12,6 +11,9 @@ use crate::settings::broker::REMOTE_URL;
 use crate::tiering::{PartitionStatus, Status};
 use crate::types::findings as codes;
 use crate::types::health::Finding;
+
+/// Milliseconds for which an upload may be due before it counts as lagging.
+const UPLOAD_LAG_MS_MAX: u64 = 300_000;
 
 pub(super) fn findings(services: &Services) -> Vec<Finding> {
     let mut status = services.tiering.status();

@@ -6,10 +6,6 @@ use super::super::running::Services;
 use super::sleep;
 use crate::env::shutdown::Shutdown;
 use crate::env::spawn;
-use crate::limits::storage::{
-    DURABLE_OFFSETS_SYNC_MS, PRUNE_PARTITIONS_PER_ROUND, REPAIR_INTERVAL_MS,
-    REPAIR_PARTITIONS_PER_INTERVAL, SCRUB_PAUSE_FACTOR, SCRUB_PAUSE_MS_MIN, UNUSED_COUNT_ROUNDS,
-};
 use crate::metadata;
 use crate::partition::{Partition, Sweep, fetcher};
 use crate::rpc::replica::RangeRequest;
@@ -18,6 +14,28 @@ use crate::types::{PartitionIndex, TopicId};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
+
+/// Time between two checks for partitions that need repair, a flush retry or reopening.
+const REPAIR_INTERVAL_MS: u64 = 500;
+
+/// Partitions that such a check covers per interval. With more, it comes less often.
+const REPAIR_PARTITIONS_PER_INTERVAL: usize = 2_000;
+
+/// Time between two syncs of `durable-offsets`: how far it can lag after a power loss.
+const DURABLE_OFFSETS_SYNC_MS: u64 = 1_000;
+
+/// Time from a node's start to its first scrub pass, and the shortest pause between passes.
+const SCRUB_PAUSE_MS_MIN: u64 = 15_000;
+
+/// The pause after a scrub pass, as a multiple of the time that the pass took.
+const SCRUB_PAUSE_FACTOR: u32 = 10;
+
+/// With more partitions, the entries of removed ones are not looked for at every such sync.
+const PRUNE_PARTITIONS_PER_ROUND: u64 = 2_000;
+
+/// Rounds of [`REPAIR_INTERVAL_MS`] between two counts of the disk space that logs have set aside,
+/// while there is little of it.
+const UNUSED_COUNT_ROUNDS: u64 = 120;
 
 const REPAIR_INTERVAL: Duration = Duration::from_millis(REPAIR_INTERVAL_MS);
 const THROTTLE_POLL: Duration = Duration::from_millis(20);

@@ -3,7 +3,6 @@
 use super::super::reconcile::Reconciler;
 use crate::env::{spawn, usage};
 use crate::limits::DISK_RESERVE_BYTES;
-use crate::limits::rebalance::DISK_MEASURE_MS;
 use crate::metadata::state::rebalance::Disk;
 use crate::metadata::{self, Image};
 use crate::settings::broker::{REBALANCE_DISK_CAPACITY_BYTES, REBALANCE_DISK_THRESHOLD_PERCENT};
@@ -11,6 +10,9 @@ use crate::types::version::Feature;
 use std::cell::LazyCell;
 use std::sync::Arc;
 use std::time::Duration;
+
+/// Milliseconds between two measurements of a node's disk.
+const DISK_MEASURE_MS: u64 = 1_000;
 
 /// Runs until it is dropped.
 pub(super) async fn report(reconciler: &Arc<Reconciler>, metadata: &metadata::Handle) {

@@ -2,9 +2,11 @@
 //! is followed by a marker.
 
 use super::Producers;
-use crate::limits::txn::AWAITED_PRODUCERS_MAX;
 use crate::log::error::AppendError;
 use crate::types::{Offset, ProducerEpoch, ProducerId, Sequence, TimestampMs};
+
+/// Producers per partition whose first batch is remembered while it awaits verification.
+const AWAITED_PRODUCERS_MAX: usize = 1024;
 
 impl Producers {
     /// Forgets the idempotent producers that last wrote below `fork`. Their sequences went on in
