@@ -5,6 +5,7 @@ mod full_disk;
 mod links;
 #[cfg(feature = "librdkafka")]
 mod namespaces;
+mod ownership;
 mod power_loss;
 mod torture;
 

@@ -24,6 +24,7 @@ pub mod file_cache;
 pub mod lock;
 pub mod loggers;
 pub mod memory;
+pub mod owner;
 pub mod page_cache;
 pub mod platform;
 pub mod process;

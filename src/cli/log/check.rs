@@ -1,11 +1,12 @@
 //! `purlin log verify` and `purlin log repair`: the logs of a stopped node.
 
-use super::super::failure::Failure;
+use super::super::failure::{Failure, warn};
 use super::super::output::Output;
 use super::super::progress::{StatusLine, note};
 use crate::env::clock::SystemClock;
 use crate::env::disk::{Disk, RealDisk};
 use crate::env::lock::{self, FileLock, LockOutcome};
+use crate::env::owner;
 use crate::log::checkpoint::META_PROPERTIES;
 use crate::log::{self, DamageKind, OfflineLogs};
 use crate::metadata;
@@ -153,8 +154,26 @@ fn check(args: &VerifyArgs, apply: bool) -> Result<Vec<Row>, Failure> {
     Ok(rows)
 }
 
+/// The directory of a stopped node. When this is dropped, its owner gets the files that root has
+/// written meanwhile, because the node could not start with them.
+pub(in crate::cli) struct Held {
+    dir: PathBuf,
+    _lock: FileLock,
+}
+
+impl Drop for Held {
+    fn drop(&mut self) {
+        if let Err(error) = owner::give_back(&self.dir) {
+            let dir = shell_word(self.dir.join("").display());
+            warn(&format!(
+                "some files may belong to root: {error}; run chown -R --reference={dir} {dir}"
+            ));
+        }
+    }
+}
+
 /// Keeps a node from starting on the directory.
-pub(in crate::cli) fn hold_stopped(dir: &Path) -> Result<FileLock, Failure> {
+pub(in crate::cli) fn hold_stopped(dir: &Path) -> Result<Held, Failure> {
     let shown = dir.display();
     if !dir.join(META_PROPERTIES).exists() {
         return Err(Failure::new(
@@ -163,7 +182,7 @@ pub(in crate::cli) fn hold_stopped(dir: &Path) -> Result<FileLock, Failure> {
         ));
     }
     match lock::hold(&dir.join("lock")) {
-        Ok(LockOutcome::Held(lock)) => Ok(lock),
+        Ok(LockOutcome::Held(lock)) => Ok(Held { dir: dir.to_owned(), _lock: lock }),
         Ok(LockOutcome::HeldByOther(holder)) => Err(Failure::new(
             format!("{shown} is in use by {holder}"),
             "stop the node first; `purlin cluster health` shows what a running node has found",

@@ -1,0 +1,49 @@
+//! Returns the files that root has created in another user's directory.
+
+use rustix::fs::{self, Dir, FileType, Gid, Mode, OFlags, Stat, Uid};
+use rustix::io::{Errno, Result};
+use std::io;
+use std::os::fd::OwnedFd;
+use std::path::Path;
+
+/// Deeper than any file of a node.
+const DEPTH_MAX: usize = 16;
+
+/// Gives root's files below `dir` to the owner of `dir`. Does nothing unless this process is root's.
+pub fn give_back(dir: &Path) -> io::Result<()> {
+    if !rustix::process::geteuid().is_root() {
+        return Ok(());
+    }
+    let dir = OwnedFd::from(std::fs::File::open(dir)?);
+    let top = fs::fstat(&dir)?;
+    if top.st_uid != 0 {
+        give_entries(&dir, &top, DEPTH_MAX)?;
+    }
+    Ok(())
+}
+
+/// The owner could link to any of root's files, so this works on descriptors, and skips links of both kinds.
+fn give_entries(dir: &OwnedFd, top: &Stat, depth: usize) -> Result<()> {
+    let flags = OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
+    for entry in Dir::read_from(dir)? {
+        let entry = entry?;
+        if [c".", c"..", c"lost+found"].contains(&entry.file_name()) {
+            continue;
+        }
+        let file = match fs::openat(dir, entry.file_name(), flags, Mode::empty()) {
+            // A symbolic link, or a socket.
+            Err(Errno::LOOP | Errno::NXIO) => continue,
+            opened => opened?,
+        };
+        let stat = fs::fstat(&file)?;
+        match FileType::from_raw_mode(stat.st_mode) {
+            FileType::Directory if depth > 0 => give_entries(&file, top, depth - 1)?,
+            FileType::RegularFile if stat.st_nlink == 1 => {}
+            _ => continue,
+        }
+        if stat.st_uid == 0 {
+            fs::fchown(&file, Some(Uid::from_raw(top.st_uid)), Some(Gid::from_raw(top.st_gid)))?;
+        }
+    }
+    Ok(())
+}
