@@ -46,7 +46,9 @@ fn commands_manage_users_acls_and_quotas_and_are_audited() {
 
     let added = json(&node, "acl add -u alice --producer -t logs- --prefix");
     assert_eq!(column(&added, "operation"), ["Write", "Create", "Describe"]);
-    exits(&node, 0, "acl add -u alice --consumer -t logs-app -g readers");
+    let readers = "acl add -u alice --consumer -t logs-app -g readers";
+    assert!(exits(&node, 0, readers).contains("added 3 ACLs:"));
+    assert!(exits(&node, 0, readers).contains("3 existed already; added 0 of 3 ACLs:"));
     exits(&node, 0, "acl add -u * --deny --operation write -t logs-app --host 10.0.0.0/8");
     assert_eq!(column(&json(&node, "acl list -t logs-app"), "name").len(), 6);
     assert!(

@@ -578,6 +578,10 @@ fn aborted_records_stay_invisible_and_open_transactions_do_not_hang() {
     assert_eq!(report(&source, "backup", dir.path())["atomic"], true);
     assert_eq!(report(&target, "restore", dir.path())["aborted_transactions"], 4);
 
+    for (node, is_open) in [(&source, true), (&target, false)] {
+        let said = finish(&mut command(&node.bootstrap(), "consume t --from-beginning -e")).all();
+        assert_eq!(said.contains("an open transaction hides"), is_open, "{said}");
+    }
     // The second commit and the plain record follow an open transaction, which held them back.
     assert_eq!(committed_values(&target), [["committed", "committed", "plain"]; 2]);
     let everything = "consume t --from-beginning -e -q -o jsonl --read-uncommitted";

@@ -113,8 +113,14 @@ async fn matching(admin: &Admin, filters: &[AclFilter]) -> Result<Vec<Acl>, Fail
 async fn add(args: AddArgs) -> Result<(), Failure> {
     let acls = args.acls.to_add().map_err(Failure::Usage)?;
     let admin = args.cluster.admin().await?;
+    // Only for the count, so a failure must not prevent the change.
+    let before = admin.acls(&AclFilter::default()).await.unwrap_or_default();
     admin.create_acls(&acls).await.map_err(|error| Failure::of_change(error, LOOK))?;
-    print(&args.cluster.output, Some("added"), &acls)
+    let verb = match acls.iter().filter(|acl| before.contains(acl)).count() {
+        0 => "added".to_owned(),
+        old => format!("{old} existed already; added {} of", acls.len() - old),
+    };
+    print(&args.cluster.output, Some(&verb), &acls)
 }
 
 async fn remove(args: RemoveArgs) -> Result<(), Failure> {

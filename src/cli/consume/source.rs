@@ -1,10 +1,10 @@
 //! Where `consume` reads: partitions of its own choice, or its share of a group's.
 
 use super::{CommitWhen, ConsumeArgs};
-use crate::cli::failure::Failure;
+use crate::cli::failure::{Failure, warn};
 use crate::cli::interrupt::Interrupts;
 use crate::cli::node::name_some;
-use crate::client::consumer::Lookup;
+use crate::client::consumer::{Isolation, Lookup};
 use crate::client::group::Next;
 use crate::client::{Cluster, Consumer, ConsumerOptions, GroupConsumer, GroupOptions, StartAt};
 use crate::types::Offset;
@@ -15,6 +15,9 @@ use std::time::Duration;
 
 /// How long leaving a group may take before the user hears why.
 const TELL_AFTER: Duration = Duration::from_secs(2);
+
+/// How long the search for open transactions may delay the first record.
+const SEARCH_MAX: Duration = Duration::from_secs(1);
 
 /// What records come from.
 pub(super) enum Source {
@@ -33,6 +36,12 @@ impl Source {
         until: Option<StartAt>,
     ) -> Result<Self, Failure> {
         let options = ConsumerOptions { isolation: args.isolation(), ..ConsumerOptions::default() };
+        let reads_all = args.exit_at_end && until.is_none();
+        if reads_all && !args.quiet && args.isolation() == Isolation::ReadCommitted {
+            let search =
+                args.topics.iter().map(|topic| warn_if_held_back(cluster, topic, &args.partition));
+            let _ = tokio::time::timeout(SEARCH_MAX, futures::future::join_all(search)).await;
+        }
         if let Some(group) = &args.group {
             // As with librdkafka, a name that begins with ^ is a pattern.
             let (patterns, topics): (Vec<String>, Vec<String>) =
@@ -155,4 +164,32 @@ impl Source {
             )),
         }
     }
+}
+
+/// Says where an open transaction ends the read early. Errors are left to the read itself.
+async fn warn_if_held_back(cluster: &Cluster, topic: &str, chosen: &[i32]) -> Option<()> {
+    if topic.starts_with('^') {
+        return None;
+    }
+    let count = cluster.require_topic(topic).await.ok()?.partitions.len();
+    let is_chosen = |index: &i32| chosen.is_empty() || chosen.contains(index);
+    let partitions = Vec::from_iter((0..).take(count).filter(is_chosen));
+    let ends = |isolation| {
+        Lookup { cluster, topic, isolation, accepts_read_only: true }.ends_before(&partitions, None)
+    };
+    // In this order, a record that arrives between the two is not taken for a hidden one.
+    let written = ends(Isolation::ReadUncommitted).await.ok()?;
+    let stable = ends(Isolation::ReadCommitted).await.ok()?;
+    let held = stable
+        .iter()
+        .filter(|(index, end)| written.get(index).is_some_and(|all| end.offset < all.offset));
+    let held = Vec::from_iter(
+        held.map(|(index, end)| format!("{topic}-{index} at offset {}", end.offset)),
+    );
+    (!held.is_empty()).then(|| {
+        warn(&format!(
+            "an open transaction hides the later records of {}; see purlin txn list, or add --read-uncommitted",
+            name_some(&held)
+        ));
+    })
 }
