@@ -85,6 +85,7 @@ impl Connect {
 
     /// Reaches the cluster of the first address that responds.
     pub(super) async fn first_cluster(&self) -> Result<Arc<Cluster>, Failure> {
+        let context = self.loaded()?.selection.context.as_deref();
         Cluster::connect_with(self.options()?, self.security()?).await.map_err(
             |error| match error {
                 // The flags were valid; the broker did not agree with them.
@@ -92,7 +93,7 @@ impl Connect {
                     cause,
                     "--command-config FILE, with the cluster's TLS and SASL settings",
                 ),
-                other => other.into(),
+                other => Failure::from(other).in_context(context),
             },
         )
     }

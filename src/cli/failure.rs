@@ -57,6 +57,22 @@ impl Failure {
         }
     }
 
+    /// A saved context names a cluster that exists, so the advice must not be to create one.
+    pub(super) fn in_context(self, context: Option<&str>) -> Self {
+        match (self, context) {
+            (Self::Failed { cause, next: Some(next) }, Some(name)) if next == NO_NODE_YET => {
+                Self::new(
+                    cause,
+                    format!(
+                        "start the nodes of context {name}, or read their logs if they run; \
+                     purlin context list shows the other clusters"
+                    ),
+                )
+            }
+            (other, _) => other,
+        }
+    }
+
     /// Tells it on stderr. If even that is gone, the exit code has to do.
     pub(super) fn report(&self) {
         let mut out = io::stderr().lock();
@@ -121,6 +137,10 @@ impl From<Error> for Failure {
     }
 }
 
+/// The advice when nothing listens at the bootstrap addresses.
+const NO_NODE_YET: &str = "purlin node init --data-dir ./data, if no node runs yet; \
+    or name its address with --bootstrap HOST:PORT (or PURLIN_BOOTSTRAP)";
+
 fn next_step(error: &Error) -> Option<String> {
     let text = match error {
         Error::Unreachable { attempts, .. } => {
@@ -131,8 +151,7 @@ fn next_step(error: &Error) -> Option<String> {
             } else if foreign {
                 "check the port: another program listens there; brokers listen on 9092 by default, and --bootstrap (or PURLIN_BOOTSTRAP) names another address"
             } else {
-                "purlin node init --data-dir ./data, if no node runs yet; \
-                 or name its address with --bootstrap HOST:PORT (or PURLIN_BOOTSTRAP)"
+                NO_NODE_YET
             }
         }
         Error::UnknownTopic { topic, .. } => {

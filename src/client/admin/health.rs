@@ -379,7 +379,12 @@ fn no_controller(health: &Health) -> Option<String> {
     if metadata_works(health) {
         return None;
     }
+    let responding = health.brokers.saturating_sub(health.unreachable.len());
     let cause = match &health.quorum {
+        None if responding > health.brokers / 2 => format!(
+            "the metadata quorum does not respond, although {responding} of {} nodes do",
+            health.brokers
+        ),
         None => {
             "the metadata quorum does not respond, most likely because a majority of its voters \
                  is missing"

@@ -162,3 +162,12 @@ fn exported_variables_never_redirect_a_named_context() {
         &["PURLIN_COMMAND_CONFIG overrides the current context local"],
     );
 }
+
+#[test]
+fn a_context_whose_nodes_are_down_does_not_advise_a_new_cluster() {
+    let home = scratch("contexts-");
+    let (user, mut node) = (User(home.path()), Node::init(&[]));
+    user.run(&format!("context add prod -b {}", node.bootstrap()));
+    node.kill_nine();
+    user.says("topic list --connect-timeout 0.3", 1, "try: start the nodes of context prod");
+}

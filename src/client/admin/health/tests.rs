@@ -90,6 +90,13 @@ fn survivor(isr: &[i32], unreachable: &[i32], min_isr: usize) -> Health {
 }
 
 #[test]
+fn a_missing_majority_is_blamed_only_if_most_nodes_are_silent() {
+    let text = |silent: &[i32]| as_text(&survivor(&[1, 2, 3], silent, 2));
+    assert!(text(&[2]).contains("does not respond, although 2 of 3 nodes do"), "{}", text(&[2]));
+    assert!(text(&[1, 2]).contains("a majority of its voters is missing"));
+}
+
+#[test]
 fn a_lost_majority_leaves_only_what_living_leaders_can_do_alone() {
     let health = survivor(&[1, 2, 3], &[1, 2], 2);
     let text = as_text(&health);
