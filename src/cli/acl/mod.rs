@@ -114,7 +114,12 @@ async fn add(args: AddArgs) -> Result<(), Failure> {
     let acls = args.acls.to_add().map_err(Failure::Usage)?;
     let admin = args.cluster.admin().await?;
     // Only for the count, so a failure must not prevent the change.
-    let before = admin.acls(&AclFilter::default()).await.unwrap_or_default();
+    let principal = acls
+        .first()
+        .map(|acl| acl.principal.clone())
+        .filter(|first| acls.iter().all(|acl| acl.principal == *first));
+    let before =
+        admin.acls(&AclFilter { principal, ..AclFilter::default() }).await.unwrap_or_default();
     admin.create_acls(&acls).await.map_err(|error| Failure::of_change(error, LOOK))?;
     let verb = match acls.iter().filter(|acl| before.contains(acl)).count() {
         0 => "added".to_owned(),

@@ -17,7 +17,7 @@ use std::time::Duration;
 const TELL_AFTER: Duration = Duration::from_secs(2);
 
 /// How long the search for open transactions may delay the first record.
-const SEARCH_MAX: Duration = Duration::from_secs(1);
+const SEARCH_MAX: Duration = Duration::from_secs(5);
 
 /// What records come from.
 pub(super) enum Source {
@@ -36,13 +36,8 @@ impl Source {
         until: Option<StartAt>,
     ) -> Result<Self, Failure> {
         let options = ConsumerOptions { isolation: args.isolation(), ..ConsumerOptions::default() };
-        let reads_all = args.exit_at_end && until.is_none();
-        if reads_all && !args.quiet && args.isolation() == Isolation::ReadCommitted {
-            let search =
-                args.topics.iter().map(|topic| warn_if_held_back(cluster, topic, &args.partition));
-            let _ = tokio::time::timeout(SEARCH_MAX, futures::future::join_all(search)).await;
-        }
         if let Some(group) = &args.group {
+            warn_of_open_transactions(cluster, args).await;
             // As with librdkafka, a name that begins with ^ is a pattern.
             let (patterns, topics): (Vec<String>, Vec<String>) =
                 args.topics.iter().cloned().partition(|name| name.starts_with('^'));
@@ -94,6 +89,9 @@ impl Source {
                  is available; newer records may exist",
                 name_some(&read_only)
             );
+        }
+        if until.is_none() && read_only.is_empty() {
+            warn_of_open_transactions(cluster, args).await;
         }
         Ok(Self::Alone(Box::new(consumer)))
     }
@@ -167,10 +165,15 @@ impl Source {
 }
 
 /// Says where an open transaction ends the read early. Errors are left to the read itself.
-async fn warn_if_held_back(cluster: &Cluster, topic: &str, chosen: &[i32]) -> Option<()> {
-    if topic.starts_with('^') {
-        return None;
+async fn warn_of_open_transactions(cluster: &Cluster, args: &ConsumeArgs) {
+    if args.exit_at_end && args.isolation() == Isolation::ReadCommitted {
+        let named = args.topics.iter().filter(|topic| !topic.starts_with('^'));
+        let search = named.map(|topic| warn_if_held_back(cluster, topic, &args.partition));
+        let _ = tokio::time::timeout(SEARCH_MAX, futures::future::join_all(search)).await;
     }
+}
+
+async fn warn_if_held_back(cluster: &Cluster, topic: &str, chosen: &[i32]) -> Option<()> {
     let count = cluster.require_topic(topic).await.ok()?.partitions.len();
     let is_chosen = |index: &i32| chosen.is_empty() || chosen.contains(index);
     let partitions = Vec::from_iter((0..).take(count).filter(is_chosen));
@@ -188,7 +191,7 @@ async fn warn_if_held_back(cluster: &Cluster, topic: &str, chosen: &[i32]) -> Op
     );
     (!held.is_empty()).then(|| {
         warn(&format!(
-            "an open transaction hides the later records of {}; see purlin txn list, or add --read-uncommitted",
+            "an open transaction hides the later records of {}; see purlin txn list",
             name_some(&held)
         ));
     })

@@ -154,8 +154,8 @@ fn check(args: &VerifyArgs, apply: bool) -> Result<Vec<Row>, Failure> {
     Ok(rows)
 }
 
-/// The directory of a stopped node. When this is dropped, its owner gets the files that root has
-/// written meanwhile, because the node could not start with them.
+/// The directory of a stopped node. When this is dropped, its owner gets all of root's files in
+/// it, because the node could not start with them.
 pub(in crate::cli) struct Held {
     dir: PathBuf,
     _lock: FileLock,

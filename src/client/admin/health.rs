@@ -381,7 +381,8 @@ fn no_controller(health: &Health) -> Option<String> {
     }
     let responding = health.brokers.saturating_sub(health.unreachable.len());
     let cause = match &health.quorum {
-        None if responding > health.brokers / 2 => format!(
+        // Two silent nodes may be most of the voters, however many nodes there are.
+        None if responding > 1 && health.unreachable.len() < 2 => format!(
             "the metadata quorum does not respond, although {responding} of {} nodes do",
             health.brokers
         ),

@@ -165,7 +165,7 @@ fn elections(image: &Image, node: NodeId, now: TimestampMs) -> [Option<Finding>;
     });
     let risky = risky.map(|(topic, index, _)| format!("{}-{index}", topic.name));
     let start = "start it, restart it if it reports replica_failed, or accept possible loss with \
-                 `purlin partition elect TOPIC:N --unclean` (--all in place of TOPIC:N ends every wait)";
+                 `purlin partition elect TOPIC:N --unclean` (--all accepts it for every partition without a leader)";
     let check = "no log was confirmed complete, so the newest records may be lost; start the absent \
                  replicas (`purlin log export --all` reads one that has been moved), or accept \
                  that with `purlin partition acknowledge-loss TOPIC:N`";
