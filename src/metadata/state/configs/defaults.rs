@@ -366,6 +366,23 @@ mod tests {
     }
 
     #[test]
+    fn a_node_that_lacks_any_deleting_setting_applies_the_same_value() {
+        for Compared { name, safer, .. } in &*COMPARED {
+            let value = match safer {
+                Safer::Largest { .. } => "2000000000",
+                Safer::Shared => "compact",
+                Safer::Majority { tie } => tie,
+            };
+            let given = [&*format!("{name}={value}"), ""];
+            let state = cluster(given).state;
+            let applied =
+                |at: usize| broker_layer(&state, NODES[at], &decode(given[at])).expect(name);
+            assert_eq!(applied(0)[*name], applied(1)[*name], "{name}");
+            assert_eq!(defaults_on(&state, NODES[0]), defaults_on(&state, NODES[1]), "{name}");
+        }
+    }
+
+    #[test]
     fn a_removed_node_leaves_only_the_values_that_kept_more() {
         let mut script = cluster([
             "log.retention.hours=-1;log.retention.bytes=9;offsets.retention.minutes=99999",
