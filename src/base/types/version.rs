@@ -96,6 +96,8 @@ pub enum Feature {
     RisingEpochs,
     /// The metadata records the nodes that hold a history which the cluster has lost.
     DivergedNodes,
+    /// Share groups store the keys and due times of waiting jobs, and a removed job gets a dead letter.
+    JobIndex,
 }
 
 impl Feature {
@@ -132,6 +134,7 @@ impl Feature {
             | Self::DynamicListeners => 9,
             Self::SyncedMarkers
             | Self::Handover
+            | Self::JobIndex
             | Self::CleanStops
             | Self::ProvenDeletions
             | Self::RisingEpochs

@@ -10,9 +10,11 @@ use crate::types::queues::DELIVER_AT;
 use crate::types::{Offset, ProducerId, TimestampMs};
 use bytes::Bytes;
 use std::collections::BTreeSet;
-use std::hash::{BuildHasher as _, Hasher as _, RandomState};
+use std::hash::Hasher as _;
 use std::ops::Range;
-use std::sync::LazyLock;
+
+/// A share-partition's secret for hashing keys, so that no producer can choose keys that crowd a table.
+pub(super) type KeySeed = [u8; 16];
 
 #[derive(Clone)]
 pub struct Read {
@@ -71,11 +73,11 @@ impl Read {
         Ok(Parsed { batches, places })
     }
 
-    /// The records from `from` on, which is where the read began.
+    /// The records from `from` on, which is where the read began. They have keys only with a seed.
     pub(super) fn scan(
         &self,
         from: Offset,
-        with_keys: bool,
+        seed: Option<KeySeed>,
     ) -> Result<(Scan, Remarks), BatchError> {
         let (mut scan, mut remarks) =
             (Scan { offsets: from..from, records: Vec::new() }, Remarks::default());
@@ -107,7 +109,7 @@ impl Read {
                 }
                 scan.records.push(Seen {
                     offset,
-                    key: record.key.filter(|_| with_keys).map(hash),
+                    key: record.key.zip(seed).map(|(key, seed)| hash(key, seed)),
                     deliver_at,
                 });
             }
@@ -127,10 +129,11 @@ impl Read {
     }
 }
 
-/// Seeded, so that no producer can choose keys that crowd a table. No hash leaves the process.
-fn hash(key: &[u8]) -> KeyHash {
-    static SEED: LazyLock<RandomState> = LazyLock::new(RandomState::new);
-    let mut hasher = SEED.build_hasher();
+/// SipHash-2-4. The hashes are stored, so they must be the same in every build.
+#[expect(deprecated, reason = "its replacement takes no seed, and may change its algorithm")]
+fn hash(key: &[u8], seed: KeySeed) -> KeyHash {
+    let seed = u128::from_le_bytes(seed);
+    let mut hasher = std::hash::SipHasher::new_with_keys(seed as u64, (seed >> 64) as u64);
     hasher.write(key);
     KeyHash::new(hasher.finish()).unwrap_or(KeyHash::MIN)
 }
@@ -164,6 +167,12 @@ fn parse_time(value: &[u8]) -> Option<TimestampMs> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_stored_hash_matches_the_published_vector() {
+        let seed: KeySeed = std::array::from_fn(|at| at as u8);
+        assert_eq!(hash(&seed[..15], seed).get(), 0xa129_ca61_49be_45e5);
+    }
 
     #[test]
     fn a_time_is_epoch_milliseconds_or_has_a_zone() {

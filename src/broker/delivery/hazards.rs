@@ -1,4 +1,4 @@
-//! What threatens a share-partition's records: retention, and mistaken delivery times. Pure.
+//! What threatens a share-partition's records: retention, the bucket, and mistaken delivery times. Pure.
 
 use super::batches::Remarks;
 use crate::coordinator::share::Expired;
@@ -16,8 +16,10 @@ pub(super) struct Backlog {
 
 #[derive(Debug, Default)]
 pub(super) struct Hazards {
-    /// With the monotonic time.
+    /// This and the next have the monotonic time.
     malformed: Option<(Offset, i64)>,
+    ignored_delay: Option<(Offset, i64)>,
+    unreadable: Option<String>,
     longest_delay: Option<(i64, Offset)>,
     risk: Option<String>,
     /// With those of earlier leaders.
@@ -28,8 +30,20 @@ pub(super) struct Hazards {
 }
 
 impl Hazards {
-    pub(super) fn new(expired: Expired) -> Self {
-        Self { expired, ..Self::default() }
+    pub(super) fn new(expired: Expired, longest_delay: Option<(i64, Offset)>) -> Self {
+        Self { expired, longest_delay, ..Self::default() }
+    }
+
+    pub(super) fn longest_delay(&self) -> Option<(i64, Offset)> {
+        self.longest_delay
+    }
+
+    pub(super) fn set_ignored_delay(&mut self, offset: Option<Offset>, now_ms: i64) {
+        self.ignored_delay = offset.zip(Some(now_ms));
+    }
+
+    pub(super) fn set_unreadable(&mut self, why: Option<String>) {
+        self.unreadable = why;
     }
 
     pub(super) fn note(&mut self, remarks: &Remarks, now_ms: i64) {
@@ -85,6 +99,11 @@ impl Hazards {
             has_expired_recently: self.expired.count > 0
                 && now.0.abs_diff(self.expired.at_ms) < INCIDENT_REPORT_MS.unsigned_abs(),
             malformed_at: self.malformed.filter(|it| is_recent(it.1)).map(|it| it.0.0),
+            ignored_delay_at: self
+                .ignored_delay
+                .filter(|(_, at_ms)| is_recent(*at_ms))
+                .map(|(offset, _)| offset.0),
+            unreadable: self.unreadable.clone(),
             ..Waits::default()
         }
     }

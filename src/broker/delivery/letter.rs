@@ -44,6 +44,7 @@ impl Source {
         let message = match due.cause {
             Cause::Rejected => "Offset rejected by client.",
             Cause::DeliveryLimit => "Offset delivery count exceeded the threshold.",
+            Cause::Removed => "Offset removed by retention, compaction or DeleteRecords.",
         };
         let own = [
             (TOPIC, self.partition.topic.to_string()),

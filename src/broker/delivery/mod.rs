@@ -3,7 +3,7 @@
 //! [`state`] decides about one share-partition. A `Queue` is its shell on the leader: `read` feeds
 //! it batches, `store` keeps the coordinator's copy current, and `dead_letters` sends what is given
 //! up to `deposit`, on the dead-letter partition's leader. `holds` keeps a letter from deletion while
-//! a search may need it. `sessions` knows the members.
+//! a search may need it. `sessions` knows the members, and `inspection` reads the log without them.
 //!
 //! Invariants:
 //! - A queue lasts for one unbroken leadership and one token of the store.
@@ -20,10 +20,12 @@ mod error;
 mod hazards;
 mod holds;
 mod idle;
+mod inspection;
 mod letter;
 mod memory;
 mod oversight;
 mod packer;
+mod pages;
 mod peers;
 mod queue;
 mod read;

@@ -2,7 +2,7 @@
 //! that their dead letters get written, and keeping the figures current.
 
 use super::hazards::Backlog;
-use super::queue::Queue;
+use super::queue::{Queue, is_being_copied};
 use super::state::Totals;
 use super::{Delivery, Error, is_over};
 use crate::limits::delivery::{
@@ -105,9 +105,15 @@ impl Delivery {
         }
     }
 
-    /// Finds out what retention and compaction have taken from a queue, or are about to.
+    /// Inspects a queue's log, and finds out what retention has taken from it, or is about to.
     async fn assess(&self, queue: &Queue) {
         let (host, image) = (&self.host, self.host.metadata.image());
+        let Some(topic) = image.topic_by_id(queue.key.topic) else { return };
+        let has_jobs = queue.lock().oldest.is_some();
+        let config = has_jobs.then(|| image.topic_config(topic, host.node, &host.statics()));
+        if !is_being_copied(&image, &queue.partition) {
+            queue.inspect(config.as_ref().is_some_and(|it| it.compact)).await;
+        }
         let (oldest, offsets, records) = {
             let mut inner = queue.lock();
 
@@ -117,11 +123,9 @@ impl Delivery {
             let (group, partition) = (&*queue.key.group, queue.partition.topic_partition());
             purlin_base::warn!(?group, %partition, records, below = offsets.log_start.0, "unfinished records were deleted");
         }
-        let (Some((oldest, time)), Some(topic)) = (oldest, image.topic_by_id(queue.key.topic))
-        else {
+        let (Some((oldest, time)), Some(config)) = (oldest, config) else {
             return queue.lock().hazards.clear_risk();
         };
-        let config = image.topic_config(topic, host.node, &self.host.statics());
         let remote_bytes = topic.bounds(queue.key.partition).pointer().map_or(0, |it| it.bytes);
         // An estimate, by the share of the offsets.
         let part = offsets.log_end.since(oldest) as f64
@@ -129,10 +133,6 @@ impl Delivery {
         let bytes = (part * queue.partition.size_bytes().max(remote_bytes) as f64) as u64;
         let age_ms = if time.0 < 0 { 0 } else { host.clock.now().since(time).0 };
         queue.lock().hazards.assess(&config, &Backlog { oldest, age_ms, bytes });
-        if config.compact {
-            // A fetch reports what cannot be read.
-            let _ = queue.verify_delayed().await;
-        }
     }
 
     fn forget_retired(&self) {

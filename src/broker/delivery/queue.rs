@@ -1,20 +1,21 @@
 //! One loaded share-partition: its state machine behind a lock, and those who wait for it.
 
+use super::batches::KeySeed;
 use super::hazards::Hazards;
 use super::memory::Account;
 use super::state::{Ack, Owner, Policy, SharePartition, Stored};
 use super::unpacked::Recent;
 use super::waiters::{Waiters, Waiting};
-use super::{Delivery, Error, Retired, read, stored};
+use super::{Delivery, Error, Retired, pages, read, stored};
 use crate::coordinator::share::{Key, Shares, Token};
 use crate::env::clock::Clock;
-use crate::env::spawn;
 use crate::env::sync::{Mutex, MutexGuard};
+use crate::env::{rng, spawn};
 use crate::limits::delivery::{SEARCH_RETRY_MS, TRACKED_RECORDS_MIN};
 use crate::metadata;
 use crate::metadata::state::configs::share::{OffsetReset, ShareSettings};
 use crate::partition::{Isolation, OffsetSpec, Offsets, Partition};
-use crate::types::version::Feature;
+use crate::types::version::{Feature, MetadataVersion};
 use crate::types::{LeaderEpoch, Offset, TimestampMs};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI32, Ordering};
@@ -29,6 +30,7 @@ pub(super) type Receipt = oneshot::Sender<Result<(), Error>>;
 pub(crate) struct Queue {
     pub(super) key: Key,
     pub(super) token: Token,
+    pub(super) seed: KeySeed,
     pub(super) partition: Arc<Partition>,
     leader_epoch: AtomicI32,
     pub(super) shares: Arc<Shares>,
@@ -69,6 +71,8 @@ pub(super) struct Inner {
     /// Why dead letters wait.
     pub(super) problem: Option<String>,
     pub(super) hazards: Hazards,
+    /// Where the search for delays that the group ignores goes on.
+    pub(super) sampled: Offset,
     memory: Account,
 }
 
@@ -103,7 +107,8 @@ fn isolation(settings: &ShareSettings) -> Isolation {
     if settings.read_committed { Isolation::ReadCommitted } else { Isolation::ReadUncommitted }
 }
 
-fn policy(settings: &ShareSettings, memory: &Account, has_waiting_jobs: bool) -> Policy {
+fn policy(settings: &ShareSettings, memory: &Account, version: MetadataVersion) -> Policy {
+    let has_waiting_jobs = version.supports(Feature::WaitingJobs);
     Policy {
         lock_ms: settings.lock_duration_ms,
         delivery_limit: settings.delivery_limit,
@@ -114,8 +119,25 @@ fn policy(settings: &ShareSettings, memory: &Account, has_waiting_jobs: bool) ->
         is_ordered: settings.key_order,
         has_delays: settings.delays,
         stores_locks: has_waiting_jobs,
+        stores_index: version.supports(Feature::JobIndex),
         tracked_max: if has_waiting_jobs { memory.records_max() } else { TRACKED_RECORDS_MIN },
         has_dead_letters: settings.dead_letters.is_some(),
+    }
+}
+
+/// Whether a mirror or a restore writes the topic. Its jobs are not yet this cluster's to give up.
+pub(super) fn is_being_copied(image: &metadata::Image, partition: &Partition) -> bool {
+    let topic = &partition.topic_partition().topic;
+    image.state().mirror_refusal(topic.as_str()).is_some() || image.running_restore(topic).is_some()
+}
+
+/// The offset below which the log is the one that the leader of `epoch` had.
+fn epoch_end(partition: &Partition, epoch: LeaderEpoch) -> Offset {
+    match partition.epoch_end_offset(LeaderEpoch::NONE, epoch) {
+        // No later epoch has begun.
+        Ok((_, end)) if end == Offset::NONE => Offset(i64::MAX),
+        Ok((_, end)) => end,
+        Err(_) => Offset::ZERO,
     }
 }
 
@@ -178,22 +200,35 @@ impl Queue {
             let stored = Stored { start, ranges: Vec::new(), mark: None };
             host.coordinators
                 .shares()
-                .write(stored::to_write(&stored, key.clone(), token, 1), expired)
+                .write(stored::to_write(&stored, key.clone(), token, 1), expired, Vec::new())
                 .await?;
         }
         let offsets = partition.led_offsets(epoch)?;
-        let now_ms = host.clock.monotonic_ms();
         let mut memory = delivery.waiting_memory.account();
-        let policy = policy(&settings, &memory, host.coordinators.shares().has_waiting_jobs());
+        let policy = policy(&settings, &memory, host.metadata.image().state().metadata_version());
+        let index = match policy.stores_index {
+            true => host.coordinators.shares().read_index(&key, token).await?,
+            false => Vec::new(),
+        };
+        let stamps = || index.iter().filter_map(pages::stamp_of);
+        let seed = stamps().next().map_or_else(rng::id_bytes, |stamp| stamp.seed);
+        let delays = stamps().filter_map(|stamp| stamp.longest_delay);
+        let longest_delay = delays.filter(|(_, offset)| settings.delays && *offset >= start).max();
+        let is_copy = is_being_copied(&host.metadata.image(), &partition);
+        let (log, now_ms) = (Arc::clone(&partition), host.clock.monotonic_ms());
         let load = move || {
-            SharePartition::load(stored::of_claim(&claimed, start), policy, offsets.log_end, now_ms)
+            let end = |epoch| if is_copy { Offset::ZERO } else { epoch_end(&log, epoch) };
+            let pages = index.into_iter().map(|page| pages::decode(&page, seed, end));
+            let stored = stored::of_claim(&claimed, start);
+            SharePartition::load(stored, pages, policy, offsets.log_end, now_ms)
         };
         let state = spawn::blocking("load share state", load).await.ok_or(Error::Unavailable)?;
         memory.set(state.waiting_records());
         let inner = Inner {
             state,
             memory,
-            hazards: Hazards::new(expired),
+            hazards: Hazards::new(expired, longest_delay),
+            sampled: start,
             settings,
             applied_count: None,
             offsets,
@@ -207,6 +242,7 @@ impl Queue {
         Ok(Arc::new(Self {
             key,
             token,
+            seed,
             partition,
             leader_epoch: AtomicI32::new(epoch.0),
             shares: Arc::clone(host.coordinators.shares()),
@@ -304,11 +340,7 @@ impl Queue {
         }
         let Inner { state, settings, memory, .. } = &mut *inner;
         memory.set(state.waiting_records());
-        state.set_policy(policy(
-            settings,
-            memory,
-            image.state().metadata_version().supports(Feature::WaitingJobs),
-        ));
+        state.set_policy(policy(settings, memory, image.state().metadata_version()));
         // The earliest of the cluster's clocks, if this node's is in doubt.
         if settings.delays
             && let Some(time) = self.clock.expiry_time(self.clock.now())

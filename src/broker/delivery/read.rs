@@ -9,7 +9,7 @@ use crate::limits::delivery::{
     CHECK_MS, FIRST_READ_BYTES, READ_BYTES_MAX, READS_PER_TURN_MAX, STORE_WAIT_MS,
 };
 use crate::log::BatchLimit;
-use crate::partition::{Isolation, ReadRequest, Records, next_offset};
+use crate::partition::{Isolation, OffsetSpec, ReadRequest, Records, next_offset};
 use crate::protocol::records::{BatchError, BatchHeader};
 use crate::types::{LeaderEpoch, Offset};
 use bytes::Bytes;
@@ -90,9 +90,9 @@ fn wanted(inner: &Inner, take: &Take) -> Option<Range<Offset>> {
 
 impl Queue {
     /// The first offset that a fetch would read now.
-    fn next_read(&self) -> Result<Option<(Offset, Isolation, Offset)>, Error> {
+    pub(super) fn next_read(&self) -> Result<Option<(Offset, Isolation, Offset)>, Error> {
         let inner = self.current()?;
-        let any = Take::new(Owner { member: 0, session: 0 }, 1, false, true);
+        let any = Take::probe();
         let wanted = wanted(&inner, &any).or_else(|| unread(&inner, &any));
         Ok(wanted.map(|offsets| (offsets.start, inner.isolation(), inner.readable_end())))
     }
@@ -108,20 +108,6 @@ impl Queue {
     pub(super) fn has_backlog(&self) -> bool {
         let has_records = self.has_records() == Ok(true);
         !self.was_idle.swap(!has_records, Ordering::Relaxed) && has_records
-    }
-
-    /// Looks for a few delayed records in a compacted log, since a removed one must free its key.
-    pub(super) async fn verify_delayed(&self) -> Result<(), Error> {
-        let Some(offset) = self.lock().state.next_to_verify() else { return Ok(()) };
-        let read =
-            self.read(offset, FIRST_READ_BYTES, true, Isolation::ReadUncommitted, None).await?;
-        let (scan, _) = self.unpack(read.is_compressed(), move || read.scan(offset, false)).await?;
-        let mut inner = self.current()?;
-        inner.state.verify(&scan);
-        if inner.state.needs_write() {
-            self.work.notify_one();
-        }
-        Ok(())
     }
 
     /// The bytes from the first deliverable record on, counted up to `enough`.
@@ -175,20 +161,16 @@ impl Queue {
         let mut reader = self.turn.lock().await;
         let mut take = Take::new(owner, limits.records_max, limits.is_exact, limits.is_first);
         self.current()?.state.begin(&mut take);
-        // Records that are ready do not wait for later ones that cannot be read.
-        let scanned = self.scan(&take, limits.batch, &mut reader.sizes).await;
         let mut chunks = Vec::new();
-        let mut has_more = true;
-        for _ in 0..READS_PER_TURN_MAX {
-            has_more = match self.take_more(&mut take, &limits, &mut reader, &mut chunks).await {
-                Ok(has_more) => has_more || take.try_again(),
-                Err(error) if chunks.is_empty() => return Err(error),
-                // The records that are locked already must reach their owner.
-                Err(_) => false,
-            };
-            if !has_more {
-                break;
-            }
+        let mut has_more = self.gather(&mut take, &limits, &mut reader, &mut chunks).await;
+        if chunks.is_empty()
+            && has_more != Ok(true)
+            && limits.batch.refused().is_none()
+            && let Some(local_start) = self.end_of_remote_jobs(&take).await
+        {
+            // Only health reports the bucket's error, since a member would give up on the partition.
+            self.lock().state.pass_over(&mut take, local_start);
+            has_more = self.gather(&mut take, &limits, &mut reader, &mut chunks).await;
         }
         let locks_stored = {
             let mut inner = self.lock();
@@ -203,17 +185,54 @@ impl Queue {
             }
             must_wait.then(|| inner.receipt())
         };
-        if chunks.is_empty() {
-            has_more |= scanned?;
-        }
         Ok(Taken {
             batches: if chunks.len() == 1 { chunks.remove(0) } else { chunks.concat().into() },
             acquired: take.acquired().to_vec(),
             records: take.records(),
             is_alone: take.is_last_attempt(),
-            has_more,
+            has_more: has_more?,
             locks_stored,
         })
+    }
+
+    /// One turn of scans and reads. Returns whether another may bring more. Fails only without records.
+    async fn gather(
+        &self,
+        take: &mut Take,
+        limits: &Limits<'_>,
+        reader: &mut Reader,
+        chunks: &mut Vec<Bytes>,
+    ) -> Result<bool, Error> {
+        // Records that are ready do not wait for later ones that cannot be read.
+        let scanned = self.scan(take, unread, Some(limits.batch), &mut reader.sizes).await;
+        let mut has_more = true;
+        for _ in 0..READS_PER_TURN_MAX {
+            has_more = match self.take_more(take, limits, reader, chunks).await {
+                Ok(has_more) => has_more || take.try_again(),
+                Err(error) if chunks.is_empty() => return Err(error),
+                // The records that are locked already must reach their owner.
+                Err(_) => false,
+            };
+            if !has_more {
+                break;
+            }
+        }
+        if chunks.is_empty() {
+            has_more |= scanned?;
+        }
+        Ok(has_more)
+    }
+
+    /// The local log's start, if `take` waits for the bucket although fresh jobs would not have to.
+    async fn end_of_remote_jobs(&self, take: &Take) -> Option<Offset> {
+        let (next, fresh) = {
+            let inner = self.lock();
+            (wanted(&inner, take)?.start, inner.state.first_unknown())
+        };
+        let (spec, isolation) = (OffsetSpec::EarliestLocal, Isolation::ReadUncommitted);
+        let start =
+            self.partition.list_offset(spec, isolation, LeaderEpoch::NONE).await.ok()?.offset;
+        (next < start && start <= fresh).then_some(start)
     }
 
     /// Waits until the locks that key order rests on are stored. After an error, the records are
@@ -227,11 +246,12 @@ impl Queue {
         })
     }
 
-    /// Reads keys and delivery times until enough records are ready. Returns whether its turn ended first.
-    async fn scan(
+    /// Reads keys and delivery times for as long as `unread` names offsets. Returns whether its turn ended first.
+    pub(super) async fn scan(
         &self,
         take: &Take,
-        limit: &Arc<BatchLimit>,
+        unread: fn(&Inner, &Take) -> Option<Range<Offset>>,
+        limit: Option<&Arc<BatchLimit>>,
         sizes: &mut Sizes,
     ) -> Result<bool, Error> {
         for _ in 0..READS_PER_TURN_MAX {
@@ -240,17 +260,16 @@ impl Queue {
                 let Some(offsets) = unread(&inner, take) else { return Ok(false) };
                 (offsets, inner.isolation(), inner.settings.key_order)
             };
-            let read = self
-                .read(offsets.start, sizes.bytes_for(&offsets), true, isolation, Some(limit))
-                .await?;
+            let read =
+                self.read(offsets.start, sizes.bytes_for(&offsets), true, isolation, limit).await?;
             if read.bytes.is_empty() {
                 return self.check_missing(offsets.start).map(|()| false);
             }
             sizes.learn(read.bytes.len(), &read.parse()?.batches);
             let is_large = read.bytes.len() > FIRST_READ_BYTES;
-            let (scan, remarks) = self
-                .unpack(read.is_compressed(), move || read.scan(offsets.start, with_keys))
-                .await?;
+            let seed = with_keys.then_some(self.seed);
+            let (scan, remarks) =
+                self.unpack(read.is_compressed(), move || read.scan(offsets.start, seed)).await?;
             {
                 let mut inner = self.current()?;
                 if inner.settings.key_order == with_keys {
@@ -267,7 +286,7 @@ impl Queue {
         Ok(true)
     }
 
-    async fn unpack<T: Send + 'static>(
+    pub(super) async fn unpack<T: Send + 'static>(
         &self,
         is_compressed: bool,
         work: impl FnOnce() -> Result<T, BatchError> + Send + 'static,
@@ -276,7 +295,7 @@ impl Queue {
     }
 
     /// Succeeds if a read found nothing because its records are being downloaded.
-    fn check_missing(&self, offset: Offset) -> Result<(), Error> {
+    pub(super) fn check_missing(&self, offset: Offset) -> Result<(), Error> {
         if !self.partition.tiered().is_remote(offset) {
             // Compaction or retention has replaced the segment meanwhile.
             return Err(Error::Unavailable);
@@ -358,7 +377,7 @@ impl Queue {
         }
         // All of the first batch, since it may be kept for later fetches.
         let (from, read) = (BatchHeader::parse(&read.bytes)?.base_offset, read.clone());
-        let (scan, _) = self.unpack(read.is_compressed(), move || read.scan(from, false)).await?;
+        let (scan, _) = self.unpack(read.is_compressed(), move || read.scan(from, None)).await?;
         self.current()?.state.drop_absent(&scan);
         Ok(())
     }

@@ -72,6 +72,21 @@ pub(super) struct Sessions {
 #[derive(Debug, Default)]
 pub(crate) struct Connection(OnceLock<(Arc<Delivery>, u64)>);
 
+impl Connection {
+    /// Whether closing it would take a job from a member.
+    pub(crate) fn has_locks(&self) -> bool {
+        let Some((delivery, id)) = self.0.get() else { return false };
+        let sessions = delivery.sessions.lock();
+        let own = sessions.by_name.iter().filter(|(_, session)| session.connection == *id);
+        let members = Vec::from_iter(own.map(|((group, _), it)| (Arc::clone(group), it.owner)));
+        drop(sessions);
+        members.iter().any(|(group, owner)| {
+            let queues = delivery.of_group(group, usize::MAX);
+            queues.iter().any(|queue| queue.current().is_ok_and(|it| it.state.has_lock_of(*owner)))
+        })
+    }
+}
+
 impl Drop for Connection {
     fn drop(&mut self) {
         let Some((delivery, id)) = self.0.take() else { return };

@@ -3,18 +3,26 @@
 //! One call is in flight at a time. It carries all changes since the last one, so that the members
 //! of a busy partition share their writes.
 
+use super::pages::{self, Stamp};
 use super::queue::{Queue, Receipt};
-use super::state::Stored;
+use super::state::{Page, Stored};
 use super::{Delivery, Error, stored};
 use crate::coordinator::share::Expired;
 use crate::limits::delivery::{CHECK_MS, RETRY_MS};
 use std::time::{Duration, Instant};
 use tokio::time::{sleep, timeout};
 
+struct Changes {
+    stored: Stored,
+    expired: Expired,
+    pages: Vec<Page>,
+    stamp: Stamp,
+}
+
 enum Step {
     /// A write, or without changes a check of the token.
     Call {
-        changes: Option<(Stored, Expired)>,
+        changes: Option<Box<Changes>>,
         receipts: Vec<Receipt>,
     },
     Sleep(Duration),
@@ -25,6 +33,7 @@ impl Queue {
     pub(super) async fn keep_stored(&self, delivery: &Delivery) -> Error {
         // The load may have written the first.
         let mut sequence = 1;
+        let mut has_warned = false;
         let mut called_at = Instant::now();
         loop {
             let now = Instant::now();
@@ -39,11 +48,19 @@ impl Queue {
             called_at = Instant::now();
             let key = self.key.clone();
             let result = match &changes {
-                Some((changes, expired)) => {
+                Some(changes) => {
                     sequence += 1;
-                    self.shares
-                        .write(stored::to_write(changes, key, self.token, sequence), *expired)
-                        .await
+                    let write = stored::to_write(&changes.stored, key, self.token, sequence);
+                    let pages = Vec::from_iter(
+                        changes.pages.iter().map(|it| pages::encode(it, &changes.stamp)),
+                    );
+                    let had_space = self.shares.write(write, changes.expired, pages).await;
+                    if had_space == Ok(false) && !std::mem::replace(&mut has_warned, true) {
+                        let (group, partition) =
+                            (&*self.key.group, self.partition.topic_partition());
+                        purlin_base::warn!(?group, %partition, "the job index is full, so the next leader will read waiting jobs from the log");
+                    }
+                    had_space.map(drop)
                 }
                 None => self.shares.check(key, self.token).await,
             };
@@ -63,10 +80,16 @@ impl Queue {
         let mut inner = self.current()?;
         // Expired records are counted in the write that finishes them, and so exactly once.
         let expired = inner.state.totals().expired;
-        let changes = inner
-            .state
-            .begin_write()
-            .map(|it| (it, inner.hazards.note_expired(expired, self.clock.now())));
+        let changes = inner.state.begin_write().map(|stored| {
+            let (leader_epoch, longest_delay) =
+                (inner.offsets.leader_epoch, inner.hazards.longest_delay());
+            Box::new(Changes {
+                stored,
+                expired: inner.hazards.note_expired(expired, self.clock.now()),
+                pages: inner.state.take_pages(),
+                stamp: Stamp { leader_epoch, seed: self.seed, longest_delay },
+            })
+        });
         // An idle queue learns of a reset or a deletion from its checks.
         let check_in = Duration::from_millis(CHECK_MS).saturating_sub(quiet_for);
         if check_in.is_zero() {

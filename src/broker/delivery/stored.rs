@@ -13,6 +13,7 @@ pub(super) fn of_claim(
         state: match range.state {
             RecordState::Available => StoredState::Available,
             RecordState::Archiving => StoredState::Archiving,
+            RecordState::Removed => StoredState::Removed,
             RecordState::Acquired(id) => StoredState::Acquired { member: u64::from_be_bytes(id) },
             RecordState::Acknowledged | RecordState::Archived => StoredState::Finished,
         },
@@ -34,6 +35,7 @@ pub(super) fn to_write(stored: &Stored, key: Key, token: Token, sequence: u64) -
         state: match range.state {
             StoredState::Available => RecordState::Available,
             StoredState::Archiving => RecordState::Archiving,
+            StoredState::Removed => RecordState::Removed,
             StoredState::Acquired { member } => RecordState::Acquired(member.to_be_bytes()),
             StoredState::Finished => RecordState::Acknowledged,
         },

@@ -106,6 +106,11 @@ pub(super) trait Service: Send + Sync {
         None
     }
 
+    /// Whether a silent client is at work on something that ends with its connection.
+    fn is_at_work(&self) -> bool {
+        false
+    }
+
     /// Handles one frame.
     fn call(&self, frame: Bytes) -> impl Future<Output = Outcome> + Send;
 }
@@ -241,6 +246,7 @@ async fn read_requests(
         };
         let mut frame = match frame {
             Ok(frame) => frame,
+            Err(FrameError::Idle(_)) if service.is_at_work() => continue,
             Err(error) => {
                 if !matches!(error, FrameError::Closed | FrameError::Idle(_)) {
                     purlin_base::info!(%error, "closing a client connection");

@@ -225,6 +225,10 @@ impl Service for Requests {
         frame.starts_with(&ApiKey::Produce.to_i16().to_be_bytes())
     }
 
+    fn is_at_work(&self) -> bool {
+        self.shares.has_locks()
+    }
+
     fn muted_for(&self) -> Option<Duration> {
         self.mute.remaining()
     }

@@ -2,11 +2,20 @@
 
 use crate::cli::failure::{Failure, warn};
 use crate::cli::text::{absolute_time, span_ms, unit_mistaken_for_ms};
-use crate::client::Admin;
 use crate::client::admin::Resource;
+use crate::client::bulk::{self, Bulk};
+use crate::client::{Admin, Cluster, Error};
 use crate::env::clock::{Clock as _, SystemClock};
 use crate::protocol::records::Header;
-use crate::types::queues::DELIVER_AT;
+use crate::types::queues::{DELIVER_AT, REDRIVE_PREFIX};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+const DELAY_CONFIG: &str = crate::settings::group::SHARE_DELAY_ENABLE.name;
+
+/// How long the records wait for the check of the groups.
+const GROUP_CHECK_LIMIT: Duration = Duration::from_secs(5);
 
 #[derive(Debug, Clone, Copy, Default, clap::Args)]
 pub(super) struct Schedule {
@@ -36,6 +45,53 @@ fn time(text: &str) -> Result<i64, String> {
     }
 }
 
+/// Whether each group has turned delays on or off, or neither.
+async fn delay_configs(
+    bulk: &Bulk,
+    groups: &[String],
+) -> Result<BTreeMap<String, Option<bool>>, Error> {
+    let names = Vec::from_iter(groups.iter().map(String::as_str));
+    let choice = |it: bulk::Described| Some(it.own.get(DELAY_CONFIG)?.eq_ignore_ascii_case("true"));
+    bulk.describe(bulk::Resource::Group, &names, Some(&[DELAY_CONFIG]), choice).await
+}
+
+/// Warns of the share groups that would get the topic's delayed records at once.
+async fn warn_of_groups(cluster: &Arc<Cluster>, topic: &str) -> Result<(), Error> {
+    let admin = Admin::new(Arc::clone(cluster));
+    let bulk = Bulk::new(Arc::clone(cluster), GROUP_CHECK_LIMIT);
+    let mut groups =
+        Vec::from_iter(admin.list_share_groups().await?.into_iter().map(|it| it.group));
+    groups.retain(|group| !group.starts_with(REDRIVE_PREFIX));
+    // A group that cannot be described must not hide the others.
+    let check = async |group: &String| {
+        let Ok(offsets) = admin.share_offsets(group).await else { return Ok::<_, Error>(true) };
+        let is_reader = offsets.keys().any(|(name, _)| name == topic);
+        if is_reader
+            && let Ok(configs) = delay_configs(&bulk, std::slice::from_ref(group)).await
+            && configs.get(group) == Some(&None)
+        {
+            let group = group.escape_debug();
+            warn(&format!(
+                "share group '{group}' gets these records at once; to delay them, run: \
+                 purlin group alter '{group}' -c {DELAY_CONFIG}=true"
+            ));
+        }
+        Ok(is_reader)
+    };
+    if bulk::concurrently(groups.iter().map(check)).await?.contains(&true) {
+        return Ok(());
+    }
+    // A group may be configured before its first member names a topic.
+    let mut unstarted = bulk.resource_names(bulk::Resource::Group).await?;
+    unstarted.retain(|group| !groups.contains(group));
+    if !delay_configs(&bulk, &unstarted).await?.values().any(|it| *it == Some(true)) {
+        warn(&format!(
+            "no share group reads topic '{topic}' yet, and only one with {DELAY_CONFIG}=true will delay these records"
+        ));
+    }
+    Ok(())
+}
+
 impl Schedule {
     pub(super) fn is_given(self) -> bool {
         self.at.or(self.delay).is_some()
@@ -52,6 +108,13 @@ impl Schedule {
             headers.push(Header { key: DELIVER_AT.into(), value: Some(ms.to_string().into()) });
         }
         headers
+    }
+
+    /// Warns if the delay would be ignored. A producer need not have the rights to find that out.
+    pub(super) async fn check_groups(self, cluster: &Arc<Cluster>, topic: &str) {
+        if self.due_ms().is_some_and(|ms| ms > SystemClock.now().0) {
+            let _ = tokio::time::timeout(GROUP_CHECK_LIMIT, warn_of_groups(cluster, topic)).await;
+        }
     }
 
     /// Refuses a time that the records would not live to see, if the topic's configs can be read.

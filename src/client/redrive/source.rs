@@ -5,9 +5,10 @@ use super::letters::Letter;
 use super::log::{Log, Stored};
 use crate::client::admin::{Resource, TopicPartition};
 use crate::client::consumer::Isolation;
-use crate::client::{Admin, Cluster, Error};
+use crate::client::{Admin, Cluster, Error, bulk};
 use crate::protocol::ErrorCode;
 use crate::types::Offset;
+use purlin_base::types::restore::{Ancestor, LINEAGE_CONFIG};
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hasher as _};
 use std::ops::Range;
@@ -20,6 +21,16 @@ fn hash(key: &[u8]) -> u64 {
     let mut hasher = DefaultHasher::new();
     hasher.write(key);
     hasher.finish()
+}
+
+/// Whether a topic with these ancestors was restored from the letter's topic, with its offset.
+fn inherits(ancestors: &[Ancestor], letter: &Letter) -> bool {
+    let (_, partition) = letter.source;
+    let has_offset = |ancestor: &&Ancestor| {
+        let end = usize::try_from(partition).ok().and_then(|at| ancestor.ends.get(at));
+        ancestor.ends.is_empty() || end.is_some_and(|end| letter.source_offset < *end)
+    };
+    ancestors.iter().take_while(has_offset).any(|it| letter.source_id == Some(it.id.to_string()))
 }
 
 /// The last record of each key in a part of a log: its offset, and whether it is a tombstone.
@@ -51,6 +62,20 @@ impl Sources {
         }
     }
 
+    /// The topics that `topic` was restored from, nearest first. Empty without the right to know.
+    async fn ancestors(&self, topic: &str) -> Result<Vec<Ancestor>, Error> {
+        let request = bulk::Resource::Topic.request(&[topic], Some(&[LINEAGE_CONFIG]));
+        let all =
+            match bulk::described(bulk::Resource::Topic, self.cluster.ask_any(&request).await?) {
+                Err(error) if error.code() == Some(ErrorCode::TopicAuthorizationFailed) => {
+                    BTreeMap::new()
+                }
+                all => all?,
+            };
+        let lineage = all.get(topic).and_then(|it| it.effective.get(LINEAGE_CONFIG));
+        Ok(lineage.map_or_else(Vec::new, |it| Ancestor::parse_all(it)))
+    }
+
     /// The record to send to `target` for each letter.
     pub(super) async fn resolve(
         &mut self,
@@ -58,6 +83,9 @@ impl Sources {
         letters: &[Letter],
     ) -> Result<Vec<Result<Stored, Skip>>, Error> {
         let id = self.cluster.require_topic(&target.0).await?.id.to_string();
+        let has_id = |letter: &Letter| letter.source_id.as_ref().is_none_or(|it| *it == id);
+        let ancestors =
+            if letters.iter().all(has_id) { Vec::new() } else { self.ancestors(&target.0).await? };
         let is_compacted =
             self.config(&target.0, "cleanup.policy").await?.map(|it| it.contains("compact"));
         let mut wanted: BTreeSet<_> = letters.iter().map(|it| it.source_offset).collect();
@@ -73,16 +101,11 @@ impl Sources {
         // Each with the offset from which another record of its key replaces it.
         let resolve = |letter: &Letter| {
             let at = letter.source_offset;
-            let is_same_topic = letter.source_id.as_ref().is_none_or(|it| *it == id);
-            // A restore changes the topic's id too, but keeps the records and their timestamps.
+            let is_same_topic = has_id(letter) || inherits(&ancestors, letter);
             let is_it = |(found, _): &&Stored| {
-                letter.source == *target
-                    && match letter.has_copy() {
-                        true => {
-                            (&found.key, &found.value) == (&letter.record.key, &letter.record.value)
-                        }
-                        false => is_same_topic || found.timestamp <= letter.record.timestamp,
-                    }
+                let is_copy =
+                    (&found.key, &found.value) == (&letter.record.key, &letter.record.value);
+                is_same_topic && letter.source == *target && (is_copy || !letter.has_copy())
             };
             let found = committed.get(&at).or(uncommitted.get(&at)).filter(is_it);
             let doubt = match found {

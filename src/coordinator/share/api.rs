@@ -3,6 +3,7 @@
 
 use super::ranges::Ranges;
 use crate::types::{LeaderEpoch, Offset, PartitionIndex, TopicId};
+use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -34,10 +35,12 @@ pub enum RecordState {
     Archived,
     /// Locked to the member whose id has this hash. Needs `Feature::WaitingJobs`.
     Acquired([u8; 8]),
+    /// Like `Archiving`, for a job that left the log while it waited. Needs `Feature::JobIndex`.
+    Removed,
 }
 
 impl RecordState {
-    /// Kafka's number for the state.
+    /// Kafka's number for the state, if Kafka has that state.
     pub(super) fn number(self) -> u8 {
         match self {
             Self::Available => 0,
@@ -45,6 +48,7 @@ impl RecordState {
             Self::Acknowledged => 2,
             Self::Archiving => 3,
             Self::Archived => 4,
+            Self::Removed => 5,
         }
     }
 
@@ -55,8 +59,13 @@ impl RecordState {
             2 => Self::Acknowledged,
             3 => Self::Archiving,
             4 => Self::Archived,
+            5 => Self::Removed,
             _ => return None,
         })
+    }
+
+    pub(super) fn needs_letter(self) -> bool {
+        matches!(self, Self::Archiving | Self::Removed)
     }
 
     pub(super) fn is_finished(self) -> bool {
@@ -119,7 +128,7 @@ impl<R> Claimed<R> {
     }
 }
 
-/// The unfinished offsets that retention or DeleteRecords has removed.
+/// The unfinished offsets that retention, compaction or DeleteRecords has removed.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Expired {
     pub count: u64,
@@ -140,6 +149,20 @@ pub struct Write {
     pub ranges: Vec<Range>,
     /// Replaces the stored mark.
     pub mark: Option<DeadLetterMark>,
+}
+
+/// A part of a share-partition's job index. Only the partition's leaders interpret its bytes.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct IndexPage {
+    pub first: Offset,
+    /// Empty to delete the page.
+    pub bytes: Bytes,
+}
+
+impl IndexPage {
+    pub(super) fn size(&self) -> usize {
+        ROW_BYTES + self.bytes.len()
+    }
 }
 
 /// A share-partition that has a start offset.
@@ -243,6 +266,15 @@ pub enum Operation {
     },
     /// A write that also replaces the count of expired records.
     Expire(Write, Expired),
+    /// Like `Expire`, and replaces pages too. [`Outcome::Unfinished`] means that some had no space.
+    /// This and the following need `Feature::JobIndex`.
+    WriteIndex(Write, Expired, Vec<IndexPage>),
+    /// Reads some of the pages from an offset on.
+    ReadIndex {
+        key: Key,
+        token: Token,
+        from: Offset,
+    },
 }
 
 /// The outcome of an operation that succeeded.
@@ -255,6 +287,7 @@ pub enum Outcome {
     DueLetters(Vec<Range>),
     Holds(Holds),
     Loaded(Claimed, Expired),
+    Index { pages: Vec<IndexPage>, next: Option<Offset> },
 }
 
 impl Operation {
@@ -267,6 +300,8 @@ impl Operation {
             Self::Claim { key, .. }
             | Self::Write(Write { key, .. })
             | Self::Expire(Write { key, .. }, _)
+            | Self::WriteIndex(Write { key, .. }, ..)
+            | Self::ReadIndex { key, .. }
             | Self::Check { key, .. }
             | Self::DueLetters { key, .. }
             | Self::Reset { key, .. }
@@ -278,7 +313,13 @@ impl Operation {
     }
 
     pub(super) fn is_read(&self) -> bool {
-        matches!(self, Self::Check { .. } | Self::Describe { .. } | Self::Summarize { .. })
+        matches!(
+            self,
+            Self::Check { .. }
+                | Self::Describe { .. }
+                | Self::Summarize { .. }
+                | Self::ReadIndex { .. }
+        )
     }
 
     /// An upper bound of its encoded size.
@@ -287,11 +328,16 @@ impl Operation {
             Self::Initialize { topics, .. } => topics.len(),
             Self::Write(Write { ranges, .. })
             | Self::Expire(Write { ranges, .. }, _)
+            | Self::WriteIndex(Write { ranges, .. }, ..)
             | Self::Reset { finished: ranges, .. }
             | Self::Finish { finished: ranges, .. } => ranges.len(),
             _ => 0,
         };
-        ROW_BYTES + self.group().len() + items * RANGE_BYTES
+        let pages = match self {
+            Self::WriteIndex(.., pages) => pages.iter().map(IndexPage::size).sum(),
+            _ => 0,
+        };
+        ROW_BYTES + self.group().len() + items * RANGE_BYTES + pages
     }
 }
 
@@ -303,6 +349,7 @@ impl Outcome {
             Self::Claimed(claimed) => ROW_BYTES + claimed.ranges.len() * RANGE_BYTES,
             Self::Loaded(claimed, _) => ROW_BYTES + claimed.ranges.packed_bytes(),
             Self::DueLetters(ranges) => ranges.len() * RANGE_BYTES,
+            Self::Index { pages, .. } => pages.iter().map(IndexPage::size).sum(),
             Self::Holds(holds) => holds.len() * ROW_BYTES,
             Self::Described { rows, .. } => rows.iter().map(Progress::bytes).sum(),
         }

@@ -55,7 +55,7 @@ impl Machine for Store {
     }
 
     fn memory_bytes(&self) -> usize {
-        self.bytes
+        self.bytes()
     }
 
     fn access(operations: &Vec<Operation>) -> Access {

@@ -13,6 +13,7 @@ mod admin;
 mod api;
 mod backlogs;
 mod calls;
+mod index;
 mod machine;
 mod ranges;
 mod record;
@@ -25,6 +26,7 @@ pub use admin::Reset;
 pub use api::Claimed;
 pub use api::DeadLetterMark;
 pub use api::Expired;
+pub use api::IndexPage;
 pub use api::Key;
 pub use api::Progress;
 pub use api::Range;
@@ -138,14 +140,39 @@ impl Shares {
         }
     }
 
-    /// Stores a change. `Ok` means that it is replicated.
-    pub async fn write(self: &Arc<Self>, write: Write, expired: Expired) -> Result<(), StateError> {
-        let operation = if expired.count > 0 && self.has_waiting_jobs() {
+    /// The pages of a share-partition's job index, in ascending order. Needs `Feature::JobIndex`.
+    pub async fn read_index(
+        self: &Arc<Self>,
+        key: &Key,
+        token: Token,
+    ) -> Result<Vec<IndexPage>, StateError> {
+        let (mut all, mut rest) = (Vec::new(), Some(Offset::ZERO));
+        while let Some(from) = rest {
+            let outcome = self.run(Operation::ReadIndex { key: key.clone(), token, from }).await?;
+            let Outcome::Index { pages, next } = outcome else {
+                return Err(StateError::Unavailable);
+            };
+            all.extend(pages);
+            rest = next;
+        }
+        Ok(all)
+    }
+
+    /// Stores a change. `Ok` means that it is replicated, and says whether all pages had space.
+    pub async fn write(
+        self: &Arc<Self>,
+        write: Write,
+        expired: Expired,
+        pages: Vec<IndexPage>,
+    ) -> Result<bool, StateError> {
+        let operation = if !pages.is_empty() {
+            Operation::WriteIndex(write, expired, pages)
+        } else if expired.count > 0 && self.has_waiting_jobs() {
             Operation::Expire(write, expired)
         } else {
             Operation::Write(write)
         };
-        self.run(operation).await.map(drop)
+        Ok(self.run(operation).await? == Outcome::Done)
     }
 
     /// Verifies that `token` still owns the share-partition.

@@ -96,7 +96,7 @@ impl Block {
             last: next.plus(-1),
             len: ranges.len(),
             finished: ranges.iter().filter(|it| it.state.is_finished()).map(Range::len).sum(),
-            has_archiving: ranges.iter().any(|it| it.state == RecordState::Archiving),
+            has_archiving: ranges.iter().any(|it| it.state.needs_letter()),
             bytes: bytes.into(),
         }
     }
@@ -127,9 +127,7 @@ impl Ranges {
     /// The ranges in Archiving that end at or above `from`.
     pub(super) fn archiving(&self, from: Offset) -> impl Iterator<Item = Range> {
         let blocks = self.blocks[self.place(from)..].iter().filter(|block| block.has_archiving);
-        blocks
-            .flat_map(Block::iter)
-            .filter(move |it| it.state == RecordState::Archiving && it.last >= from)
+        blocks.flat_map(Block::iter).filter(move |it| it.state.needs_letter() && it.last >= from)
     }
 
     fn place(&self, offset: Offset) -> usize {

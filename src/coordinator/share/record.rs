@@ -13,10 +13,12 @@ pub(super) const TOKENS: i16 = 100;
 pub(super) const TOPIC: i16 = 101;
 pub(super) const SNAPSHOT: i16 = 102;
 pub(super) const UPDATE: i16 = 103;
+pub(super) const PAGE: i16 = 104;
 
 request!(@message KeyLayout, i16::MAX);
 request!(@message Count, 0);
 request!(@message StateValue, 0);
+request!(@message PageValue, 0);
 
 schema! {
     /// The key of every kind. The version is the kind.
@@ -29,6 +31,14 @@ schema! {
         partition: PartitionIndex, 102..;
         /// The update's position after its snapshot. Reusing positions lets compaction drop updates.
         slot: i16, 103..;
+        /// The page's first offset.
+        first: Offset, 104..;
+    }
+
+    /// A page of the job index.
+    struct PageValue {
+        /// The page, as the partition's leader encoded it.
+        page: Bytes, 0..;
     }
 
     /// The last token that was issued, or a topic's partition count when the group first read it.
@@ -115,7 +125,7 @@ impl KeyLayout {
     pub(super) fn read(bytes: Bytes) -> Result<Option<(i16, Self)>, DecodeError> {
         let mut reader = Reader::new(bytes);
         let kind = i16::from_be_bytes(reader.array()?);
-        let is_known = (TOKENS..=UPDATE).contains(&kind);
+        let is_known = (TOKENS..=PAGE).contains(&kind);
         is_known.then(|| Ok((kind, Self::decode(&mut reader, kind)?))).transpose()
     }
 }

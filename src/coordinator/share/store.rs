@@ -2,11 +2,14 @@
 //! replay gives the same state, with or without compaction.
 
 use super::api::{
-    Claimed, DeadLetterMark, Expired, Holds, Key, Listed, Operation, Outcome, Progress,
+    Claimed, DeadLetterMark, Expired, Holds, IndexPage, Key, Listed, Operation, Outcome, Progress,
     RANGE_BYTES, ROW_BYTES, Range, STORED_RANGE_BYTES, StateError, Token, Write,
 };
+use super::index::Indexes;
 use super::ranges::Ranges;
-use super::record::{self, Count, KeyLayout, Malformed, RangeLayout, StateValue, read_value};
+use super::record::{
+    self, Count, KeyLayout, Malformed, PageValue, RangeLayout, StateValue, read_value,
+};
 use crate::coordinator::group::Topics;
 use crate::coordinator::group::record::Encoded;
 use crate::limits::share::{
@@ -29,7 +32,9 @@ pub struct Store {
     topics: BTreeMap<(Arc<str>, TopicId), TopicState>,
     last_token: i64,
     /// An estimate of the memory that `topics` takes.
-    pub(super) bytes: usize,
+    bytes: usize,
+    /// A reset keeps them, because they describe the log and not the group's progress.
+    indexes: Indexes,
     /// Entries of `topics` whose topic was deleted.
     obsolete: BTreeSet<(Arc<str>, TopicId)>,
 }
@@ -193,6 +198,10 @@ impl Key {
 }
 
 impl Store {
+    pub(super) fn bytes(&self) -> usize {
+        self.bytes + self.indexes.bytes()
+    }
+
     /// Applies one operation, and adds its records to `batch`.
     pub fn apply(
         &mut self,
@@ -223,9 +232,15 @@ impl Store {
                 let expired = self.stored(&key).map(|it| it.expired).unwrap_or_default();
                 Outcome::Loaded(self.claim(&key, leader_epoch, batch)?, expired)
             }
-            Operation::Write(write) => self.write(topics, &write, None, batch)?,
+            Operation::Write(write) => self.write(topics, &write, None, Vec::new(), batch)?,
             Operation::Expire(write, expired) => {
-                self.write(topics, &write, Some(expired), batch)?
+                self.write(topics, &write, Some(expired), Vec::new(), batch)?
+            }
+            Operation::WriteIndex(write, expired, pages) => {
+                self.write(topics, &write, Some(expired), pages, batch)?
+            }
+            Operation::ReadIndex { key, token, from } => {
+                self.owned(&key, token).map(|_| self.indexes.read(&key, from))?
             }
             Operation::Check { key, token } => self.owned(&key, token).map(|_| Outcome::Done)?,
             Operation::Reset { key, start, finished } => {
@@ -347,6 +362,7 @@ impl Store {
         topics: &dyn Topics,
         write: &Write,
         expired: Option<Expired>,
+        pages: Vec<IndexPage>,
         batch: &mut Batch,
     ) -> Result<Outcome, StateError> {
         let Write { key, sequence, mark, .. } = write;
@@ -376,7 +392,14 @@ impl Store {
         new.expired = expired.unwrap_or(new.expired);
         batch.push(new.record(key, &changes, may_pack));
         self.put(key, new);
-        Ok(Outcome::Done)
+        let mut outcome = Outcome::Done;
+        for page in pages {
+            match self.indexes.write(key, page) {
+                Some(record) => batch.push(record),
+                None => outcome = Outcome::Unfinished,
+            }
+        }
+        Ok(outcome)
     }
 
     fn reset(
@@ -480,6 +503,10 @@ impl Store {
     fn delete_topic(&mut self, group: &Arc<str>, topic: TopicId, batch: &mut Batch) -> bool {
         let mut key = Key { group: Arc::clone(group), topic, partition: PartitionIndex(0) };
         while !batch.is_full() {
+            if let Some(tombstone) = self.indexes.delete_one(&key) {
+                batch.push(tombstone);
+                continue;
+            }
             let Some(state) = self.topics.get(&key.of_topic()) else { return true };
             let Some(partition) = state.partitions.keys().next().copied() else {
                 self.remove_topic(&key);
@@ -572,6 +599,10 @@ impl Store {
                 self.put(&key, stored);
             }
             (record::SNAPSHOT, None) => drop(self.remove(&key)),
+            (record::PAGE, Some(value)) => {
+                self.indexes.set(&key, layout.first, &read_value::<PageValue>(value)?.page);
+            }
+            (record::PAGE, None) => self.indexes.set(&key, layout.first, &[]),
             (record::UPDATE, Some(value)) => {
                 let (update, mut changes) = Stored::parse(read_value(value)?)?;
                 changes.extend(update.ranges.iter());

@@ -1,6 +1,9 @@
 //! The store against a model with one entry per offset, and against the replay of its own records.
 
-use super::api::{Key, Operation, Outcome, Progress, Range, RecordState, StateError, Token, Write};
+use super::api::{
+    Expired, IndexPage, Key, Operation, Outcome, Progress, Range, RecordState, StateError, Token,
+    Write,
+};
 use super::store::{Batch, Store};
 use crate::coordinator::group::record::Encoded;
 use crate::coordinator::group::{Topic, Topics};
@@ -11,12 +14,13 @@ use proptest::prelude::*;
 use std::collections::BTreeMap;
 
 const TOPIC: TopicId = TopicId([7; 16]);
-const STATES: [RecordState; 5] = [
+const STATES: [RecordState; 6] = [
     RecordState::Available,
     RecordState::Acknowledged,
     RecordState::Archiving,
     RecordState::Archived,
     RecordState::Acquired([9; 8]),
+    RecordState::Removed,
 ];
 
 struct OneTopic(MetadataVersion);
@@ -224,6 +228,38 @@ fn an_update_is_packed_unless_an_older_release_may_read_it() {
 }
 
 #[test]
+fn pages_are_read_in_parts_never_fail_a_write_and_go_with_their_group() {
+    let mut shard = Shard::default();
+    shard.initialize();
+    let token = shard.claim(0, 0).unwrap().token;
+    let page = |first, len| IndexPage { first: Offset(first), bytes: vec![0; len].into() };
+    let mut write = |sequence, pages| {
+        let write = Write {
+            key: key(0),
+            token,
+            sequence,
+            start: Offset(sequence as i64),
+            ranges: vec![],
+            mark: None,
+        };
+        shard.apply(Operation::WriteIndex(write, Expired::default(), pages))
+    };
+    assert_eq!(write(1, vec![page(1, 9), page(2, 1 << 20), page(3, 9)]), Ok(Outcome::Done));
+    assert_eq!(write(2, vec![page(1, 0), page(4, 128 << 20)]), Ok(Outcome::Unfinished));
+    assert_eq!(write(1, vec![page(1, 9)]), Ok(Outcome::Done));
+    for (from, pages, next) in
+        [(0, vec![page(2, 1 << 20)], Some(Offset(3))), (3, vec![page(3, 9)], None)]
+    {
+        let read = shard.apply(Operation::ReadIndex { key: key(0), token, from: Offset(from) });
+        assert!(read == Ok(Outcome::Index { pages, next }), "from {from}");
+    }
+    assert_eq!(shard.claim(0, 0).unwrap().start, Some(Offset(2)));
+    shard.assert_replays();
+    shard.apply(Operation::Delete { group: key(0).group, topic: None }).unwrap();
+    assert_eq!((shard.compacted(shard.log.len()).len(), shard.store.bytes()), (1, 0));
+}
+
+#[test]
 fn a_late_finish_undoes_nothing() {
     let mut shard = Shard::default();
     for (start, at) in [(5, 9), (2, 7)] {
@@ -268,7 +304,7 @@ proptest! {
     #[test]
     fn writes_match_a_model_and_their_replay(
         writes in prop::collection::vec(
-            prop::collection::vec((0..2_000_i64, 0..6_i64, 0..5_usize, prop::sample::select(vec![0, 1, 7_u16])), 0..24),
+            prop::collection::vec((0..2_000_i64, 0..6_i64, 0..STATES.len(), prop::sample::select(vec![0, 1, 7_u16])), 0..24),
             1..150,
         ),
     ) {

@@ -120,7 +120,9 @@ table! {
     SCHEMA_REGISTRY_UNAVAILABLE = "schema_registry_unavailable", Impaired;
     SCHEMAS_MISSING = "schemas_missing", Notice;
     SEED_CONFLICT = "seed_conflict", Degraded, alarm;
+    SHARE_DELAY_IGNORED = "share_delay_ignored", Notice;
     SHARE_DELAY_MALFORMED = "share_delay_malformed", Notice;
+    SHARE_JOBS_UNREADABLE = "share_jobs_unreadable", Notice;
     SHARE_PARTITIONS_EXHAUSTED = "share_partitions_exhausted", Impaired;
     SHARE_RECORDS_EXPIRED = "share_records_expired", Notice;
     SHARE_RETENTION_NEAR = "share_retention_near", Notice;

@@ -43,6 +43,13 @@ pub struct Waits {
     pub has_expired_recently: bool,
     /// The offset of a recent record whose [`DELIVER_AT`] is no time.
     pub malformed_at: Option<i64>,
+    /// The offset of a recent record whose [`DELIVER_AT`] the group does not obey. This and the next
+    /// field serve only the leader's own health, and do not travel.
+    #[serde(skip)]
+    pub ignored_delay_at: Option<i64>,
+    /// Why the next job cannot be read from the bucket.
+    #[serde(skip)]
+    pub unreadable: Option<String>,
 }
 
 /// The header with the time before which a record is not delivered.

@@ -258,7 +258,7 @@ fn share_groups(out: &mut Page, services: &Services) {
     out.counters("purlin_share_accepted_records", help, labels, counts(|it| it.accepted));
     let help = "Deliveries of a record after its first.";
     out.counters("purlin_share_redeliveries", help, labels, counts(|it| it.redelivered));
-    let help = "Unfinished offsets that retention or DeleteRecords removed.";
+    let help = "Unfinished offsets that retention, compaction or DeleteRecords removed.";
     out.counters("purlin_share_expired_records", help, labels, counts(|it| it.expired));
     let help = "Dead letters that were written.";
     out.counters("purlin_share_dead_letters", help, labels, counts(|it| it.dead_lettered));

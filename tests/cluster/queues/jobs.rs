@@ -12,6 +12,11 @@ pub(super) const LETTERS: [(&str, &str); 2] = [
     ("errors.deadletterqueue.copy.record.enable", "true"),
 ];
 
+pub(super) const ORDERED: (&str, &str) = ("purlin.share.ordering", "key");
+pub(super) const DELAYS: (&str, &str) = ("purlin.share.delay.enable", "true");
+pub(super) const LONG_BACKOFF: (&str, &str) = ("purlin.share.retry.backoff.ms", "300000");
+pub(super) const HOUR_MS: i64 = 3_600_000;
+
 pub(super) struct Jobs {
     pub(super) cluster: Cluster,
     pub(super) queue: Queue,
@@ -50,6 +55,15 @@ impl Jobs {
         topic_configs: &[(&str, &str)],
         configs: &[(&str, &str)],
     ) -> Self {
+        Self::start_with(nodes, &[], topic_configs, configs)
+    }
+
+    pub(super) fn start_with(
+        nodes: usize,
+        more_settings: &[(&str, &str)],
+        topic_configs: &[(&str, &str)],
+        configs: &[(&str, &str)],
+    ) -> Self {
         let settings = [
             ("log.retention.check.interval.ms", "200"),
             ("log.cleaner.backoff.ms", "200"),
@@ -58,7 +72,11 @@ impl Jobs {
             ("group.share.record.lock.duration.ms", "60000"),
         ];
         let flags = Vec::from_iter(
-            ONE_SHARD.iter().chain(&settings).map(|(key, value)| format!("--set={key}={value}")),
+            ONE_SHARD
+                .iter()
+                .chain(&settings)
+                .chain(more_settings)
+                .map(|(key, value)| format!("--set={key}={value}")),
         );
         let cluster = Cluster::start_with(nodes, &Vec::from_iter(flags.iter().map(String::as_str)));
         cluster.create_topic("dlq.jobs", 1, 1, &[("errors.deadletterqueue.group.enable", "true")]);
@@ -87,6 +105,28 @@ impl Jobs {
 
     pub(super) fn expect_finding(&self, text: &str) {
         eventually(|| http_get(self.admin(), "/healthz").contains(text).then_some(()));
+    }
+
+    pub(super) fn expect_no_finding(&self, text: &str) {
+        eventually(|| (!http_get(self.admin(), "/healthz").contains(text)).then_some(()));
+    }
+
+    /// Of a single node.
+    pub(super) fn crash_and_restart(&mut self) {
+        self.cluster.node(1).kill_nine();
+        self.cluster.restart(1);
+        self.queue.client = self.client(1);
+        share::offset_at(&mut self.queue.client, &self.queue.topic, -1);
+    }
+
+    /// One batch with a job of each key, which is due so much later.
+    pub(super) fn add_delayed(&mut self, keys: impl IntoIterator<Item: ToString>, delay_ms: i64) {
+        let keys = Vec::from_iter(keys.into_iter().map(|key| key.to_string()));
+        let due = Some((now().0 + delay_ms).to_string());
+        self.queue.produce(batch(
+            Compression::None,
+            keys.iter().map(|key| (&**key, &b"job"[..], due.clone())),
+        ));
     }
 
     /// An empty value is a tombstone.

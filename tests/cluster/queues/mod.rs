@@ -1,7 +1,9 @@
 //! The share consumer and its commands.
 
+mod bucket;
 mod commands;
 mod consumer;
+mod delays;
 mod jobs;
 mod redrive;
 mod repair;

@@ -318,6 +318,21 @@ fn a_letter_that_was_skipped_for_a_recreated_topic_goes_back_later() {
 }
 
 #[test]
+fn a_letter_names_a_job_of_a_restored_topic_but_not_of_a_recreated_one() {
+    let mut jobs = Jobs::start(1, &[], &LETTERS[..1]);
+    jobs.add("k", b"job");
+    jobs.reject(1);
+    let (pair, _node) = standby(&jobs);
+    pair.run(&format!(
+        "{RESTORE}; b group redrive workers; is 'job job' values b
+        a topic delete jobs; a topic create jobs -p 1; echo unrelated | a produce jobs -q --timestamp -1h
+        a group seek workers --to earliest --topic jobs"
+    ));
+    let row = redrive(&jobs, "--force");
+    assert_eq!([&row["sent"], &row["missing"]], [0, 1]);
+}
+
+#[test]
 fn an_aborted_record_goes_back_only_by_force_even_after_retention() {
     let mut jobs = Jobs::start(1, &[], &LETTERS);
     transact(&jobs, true);

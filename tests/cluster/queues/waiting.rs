@@ -1,6 +1,6 @@
 //! Jobs that wait for their time, their retry, their key or their letter hold back no others.
 
-use super::jobs::{Jobs, batch, noise};
+use super::jobs::{DELAYS, HOUR_MS, Jobs, LONG_BACKOFF, ORDERED, batch, noise};
 use super::{join, shown, take, write_to};
 use crate::common::cluster::{Cluster, block_on};
 use crate::common::share::{
@@ -10,13 +10,8 @@ use crate::common::wire::{eventually, now};
 use purlin::protocol::records::{BatchBuilder, BatchHeader, Compression};
 use purlin::types::TimestampMs;
 
-const ORDERED: (&str, &str) = ("purlin.share.ordering", "key");
-const DELAYS: (&str, &str) = ("purlin.share.delay.enable", "true");
-const LONG_BACKOFF: (&str, &str) = ("purlin.share.retry.backoff.ms", "300000");
-const HOUR_MS: i64 = 3_600_000;
-
 /// The next records, through a change of leader.
-fn next(member: &mut Member) -> Got {
+pub(super) fn next(member: &mut Member) -> Got {
     eventually(|| {
         let request = member.fetch_request(9, 100);
         let response = member.call(&request);
@@ -291,4 +286,20 @@ fn jobs_that_compaction_removes_from_a_batch_are_not_delivered() {
     eventually(|| (jobs.records(0).len() == 2).then_some(()));
     member.ack(0..2, ACCEPT);
     assert_eq!(next(&mut member), [(4..5, 1)]);
+}
+
+#[test]
+fn a_silent_worker_keeps_its_connection_for_as_long_as_it_has_a_job() {
+    let mut jobs = Jobs::start(1, &[], &[]);
+    jobs.add("long", b"job");
+    jobs.cluster.node(1).kill_nine();
+    jobs.cluster.node(1).restart_with(&["--set=connections.max.idle.ms=2000"]);
+    let mut busy = jobs.member(1);
+    assert_eq!(next(&mut busy), [(0..1, 1)]);
+    let mut idle = jobs.member(1);
+    assert_eq!(idle.poll(9), []);
+    assert!(idle.client.is_closed());
+    assert_eq!(jobs.member(1).poll(9), []);
+    busy.ack(0..1, ACCEPT);
+    assert!(busy.client.is_closed());
 }

@@ -150,8 +150,14 @@ impl Judge {
     }
 
     pub(super) fn dead_letter(&mut self, offset: i64) -> Verdict {
-        if !self.delivered.contains_key(&offset) && !self.given_up.contains(&offset) {
-            return Err(format!("{offset} has a dead letter, but was never delivered"));
+        let is_removed_job = self.removed.contains(&offset) && self.records.contains_key(&offset);
+        if !self.delivered.contains_key(&offset)
+            && !self.given_up.contains(&offset)
+            && !is_removed_job
+        {
+            return Err(format!(
+                "{offset} has a dead letter, but was neither delivered nor removed"
+            ));
         }
         if !self.lettered.insert(offset) {
             return Err(format!("{offset} has two dead letters"));

@@ -5,12 +5,12 @@ use super::super::deposit::is_due;
 use super::super::state::{
     AckKind, Batch, Mark, Owner, Policy, Route, SharePartition, Take, is_missing,
 };
-use super::super::stored;
+use super::super::{pages, stored};
 use super::judge::{Delivery, Judge, Verdict};
 use super::redrive::Redrives;
 use crate::coordinator::group::{Topic, Topics};
 use crate::coordinator::share::pure::{self, Operation, Outcome, Store};
-use crate::coordinator::share::{Key, StateError, Token};
+use crate::coordinator::share::{Expired, Key, StateError, Token};
 use crate::delivery::state::{KeyHash, Scan, Seen};
 use crate::env::rng::Seeded;
 use crate::types::TimestampMs;
@@ -21,12 +21,16 @@ use std::ops::Range;
 
 const TOPIC: TopicId = TopicId([1; 16]);
 const DEAD_LETTERS: [TopicId; 2] = [TopicId([2; 16]), TopicId([3; 16])];
+const STAMP: pages::Stamp =
+    pages::Stamp { leader_epoch: LeaderEpoch(0), seed: [0; 16], longest_delay: None };
 const MEMBERS: usize = 3;
 const STEPS_WITH_FAULTS: u64 = 1_500;
 const STEPS_MAX: u64 = 100_000;
 
 /// States that the runs must reach.
-pub(super) const RARE: [&str; 19] = [
+pub(super) const RARE: [&str; 21] = [
+    "a new leader finds delayed jobs in the index",
+    "a fetch passes unreadable jobs",
     "a redriven batch is fenced",
     "a redrive is fenced",
     "a redriven batch arrives twice",
@@ -184,6 +188,7 @@ impl World {
             has_dead_letters: true,
             has_delays: random.chance(50),
             stores_locks: true,
+            stores_index: true,
             tracked_max: if random.chance(30) { 12 } else { 1_000 },
         };
         let mut world = Self {
@@ -302,7 +307,14 @@ impl World {
         let claim = Operation::Load { key: key(), leader_epoch: LeaderEpoch(self.epoch) };
         let Ok(Outcome::Loaded(claimed, _)) = self.apply(claim) else { panic!("no claim") };
         let stored = stored::of_claim(&claimed, claimed.start.unwrap());
-        let state = SharePartition::load(stored, self.policy, Offset(self.log_end), self.now_ms);
+        let read = Operation::ReadIndex { key: key(), token: claimed.token, from: Offset::ZERO };
+        let Ok(Outcome::Index { pages, .. }) = self.apply(read) else { panic!("no index") };
+        let end = Offset(self.log_end);
+        let pages = pages.iter().map(|page| pages::decode(page, STAMP.seed, |_| end));
+        let state = SharePartition::load(stored, pages, self.policy, end, self.now_ms);
+        if state.counts(end).delayed > 0 {
+            self.reach("a new leader finds delayed jobs in the index");
+        }
         if state.dead_letters().next().is_some() {
             self.reach("a new leader finds dead letters due");
         }
@@ -465,6 +477,11 @@ impl World {
         let mut take = Take::new(owner(member), count, is_exact, self.random.chance(90));
         let (now_ms, end) = (self.now_ms, Offset(self.log_end));
         self.leader(id).state.begin(&mut take);
+        if self.has_faults && self.step.is_multiple_of(11) {
+            let state = &mut self.leader(id).state;
+            state.pass_over(&mut take, state.first_unknown());
+            self.reach("a fetch passes unreadable jobs");
+        }
         while let Some(scan) =
             self.leader(id).state.unread(&take).and_then(|it| self.scan(it.start))
         {
@@ -555,11 +572,17 @@ impl World {
         if leader.call.is_some() {
             return;
         }
+        if call.is_multiple_of(3) {
+            leader.state.refresh_index();
+        }
         let changes = leader.state.begin_write();
         let operation = match &changes {
             Some(changes) => {
                 leader.sequence += 1;
-                Operation::Write(stored::to_write(changes, key(), leader.token, leader.sequence))
+                let write = stored::to_write(changes, key(), leader.token, leader.sequence);
+                let pages =
+                    leader.state.take_pages().into_iter().map(|it| pages::encode(&it, &STAMP));
+                Operation::WriteIndex(write, Expired::default(), pages.collect())
             }
             None if leader.receipts.is_empty() => return,
             None => Operation::Check { key: key(), token: leader.token },

@@ -39,6 +39,8 @@ pub(crate) struct Take {
     is_first: bool,
     /// Offsets below were offered already.
     cursor: Offset,
+    /// Offsets below cannot be read now.
+    readable_from: Offset,
     /// The delivery count of its records, if one of them is suspected to be poison.
     suspect: Option<u16>,
     is_last_attempt: bool,
@@ -56,12 +58,18 @@ impl Take {
             is_exact,
             is_first,
             cursor: Offset::ZERO,
+            readable_from: Offset::ZERO,
             suspect: None,
             is_last_attempt: false,
             passes_repeats: false,
             has_fresh: false,
             acquired: Vec::new(),
         }
+    }
+
+    /// One that only looks for records, and is offered none.
+    pub(crate) fn probe() -> Self {
+        Self::new(Owner { member: 0, session: 0 }, 1, false, true)
     }
 
     /// In ascending order.
@@ -83,7 +91,7 @@ impl Take {
     pub(crate) fn try_again(&mut self) -> bool {
         let goes_back = self.passes_repeats && self.acquired.is_empty();
         if goes_back {
-            (self.passes_repeats, self.cursor) = (false, Offset::ZERO);
+            (self.passes_repeats, self.cursor) = (false, self.readable_from);
         }
         goes_back
     }
@@ -110,7 +118,7 @@ struct Capacity {
     window_max: i64,
 }
 
-const ALL: Range<Offset> = Offset::ZERO..Offset(i64::MAX);
+const END: Offset = Offset(i64::MAX);
 
 fn ready_classes(passes_repeats: bool) -> &'static [Class] {
     if passes_repeats { &[Class::Fetch] } else { &[Class::Fetch, Class::Repeat] }
@@ -128,11 +136,18 @@ fn is_ready(run: &Run) -> bool {
 impl SharePartition {
     /// Makes records ready for a fetch.
     pub(crate) fn begin(&mut self, take: &mut Take) {
-        take.passes_repeats = self.repeat_fetches >= REPEAT_FETCHES_MAX
-            && (self.policy.backoff_ms > 0 || self.policy.scans());
+        take.passes_repeats =
+            self.repeat_fetches >= REPEAT_FETCHES_MAX && self.policy.lets_records_wait();
         if take.passes_repeats {
             self.repeat_fetches = 0;
         }
+        self.wake_for(take);
+    }
+
+    /// Lets a fetch that has no records yet go on from `offset`. The ready records below it stay so,
+    /// and hold back their keys.
+    pub(crate) fn pass_over(&mut self, take: &mut Take, offset: Offset) {
+        (take.readable_from, take.cursor) = (offset, offset);
         self.wake_for(take);
     }
 
@@ -162,9 +177,9 @@ impl SharePartition {
 
     pub(super) fn wake_for(&mut self, take: &Take) {
         let count = take.records_left.min(self.policy.locks_max);
-        self.wake(count, false);
+        self.wake(take.readable_from, count, false);
         if take.passes_repeats {
-            self.wake(count, true);
+            self.wake(take.readable_from, count, true);
         }
     }
 
@@ -173,27 +188,33 @@ impl SharePartition {
         let is_idle =
             self.waiting.total(ready_classes(false)) > 0 && !self.runs.iter().any(is_ready);
         if is_idle {
-            self.wake(0, false);
+            self.wake(Offset::ZERO, 0, false);
         }
         is_idle
     }
 
-    fn ready_records(&self, passes_repeats: bool) -> i64 {
-        self.ready(ALL, passes_repeats).map(|(it, _)| len(&it)).sum()
+    fn ready_records(&self, from: Offset, passes_repeats: bool) -> i64 {
+        self.ready(from..END, passes_repeats).map(|(it, _)| len(&it)).sum()
     }
 
-    fn wake(&mut self, count: i64, passes_repeats: bool) {
+    fn wake(&mut self, from: Offset, count: i64, passes_repeats: bool) {
         let classes = ready_classes(passes_repeats);
         if self.waiting.total(classes) > 0 {
-            let ready = self.ready_records(passes_repeats);
-            self.runs.insert(self.waiting.take(classes, count + READY_RECORDS_SPARE - ready));
+            let ready = self.ready_records(from, passes_repeats);
+            self.runs.insert(self.waiting.take(classes, from, count + READY_RECORDS_SPARE - ready));
             self.tidy();
         }
     }
 
     pub(super) fn needs_more(&self, take: &Take) -> bool {
-        let waiting = self.waiting.total(ready_classes(take.passes_repeats));
-        self.ready_records(take.passes_repeats) + waiting
+        // The total would include unreadable records. Those that the fetch can use are active already.
+        let is_total_usable = take.readable_from == Offset::ZERO;
+        let waiting = if is_total_usable {
+            self.waiting.total(ready_classes(take.passes_repeats))
+        } else {
+            0
+        };
+        self.ready_records(take.readable_from, take.passes_repeats) + waiting
             < take.records_left.min(self.capacity().locks)
     }
 
@@ -215,7 +236,7 @@ impl SharePartition {
         } else {
             (ACTIVE_RECORDS_MAX - active).min(self.vacancies())
         };
-        if self.policy.backoff_ms > 0 || self.policy.scans() {
+        if self.policy.lets_records_wait() {
             Capacity { locks: self.policy.locks_max - busy, window: window_max, window_max }
         } else {
             let window = self.policy.locks_max - self.runs.end().since(first);
@@ -246,7 +267,7 @@ impl SharePartition {
         let (unseen, count) = (self.runs.end(), left.min(capacity.window));
         let unseen = (count > 0 && take.cursor <= unseen).then(|| unseen..unseen.plus(count));
         let from = take.cursor.max(self.log_start);
-        let ready = self.ready(from..ALL.end, take.passes_repeats).map(|(offsets, _)| offsets);
+        let ready = self.ready(from..END, take.passes_repeats).map(|(offsets, _)| offsets);
         let mut span: Option<Range<Offset>> = None;
         for offsets in ready.chain(unseen) {
             let is_far =
@@ -307,11 +328,11 @@ impl SharePartition {
         if offsets.is_empty() {
             return;
         }
-        self.runs.extend_to(offsets.end);
-
+        self.runs.extend_gone(offsets.end);
         self.runs.update(&[(offsets, ())], |run, ()| {
             if matches!(run.state, State::Available { .. }) && run.undo.is_none() {
-                run.change(State::Finished);
+                run.turn = self.policy.absent(run.turn, run.deliveries);
+                self.totals.expired += self.policy.discard(run, self.log_start);
             }
         });
     }

@@ -16,12 +16,14 @@
 //! - The start offset moves only over records stored as finished.
 //! - The next record of a key follows only one that is stored as finished or given up.
 //! - A record that needs a dead letter is finished only once the letter is replicated.
+//! - A job that leaves the log after it was scanned or delivered is counted, once.
 //! - Work is proportional to ranges, not records, unless records wait.
 
 mod acknowledge;
 mod acquire;
 mod blocks;
 mod dead_letters;
+mod index;
 mod keys;
 mod persist;
 mod runs;
@@ -33,14 +35,16 @@ mod waiting;
 pub(crate) use acknowledge::{Ack, AckError, AckKind};
 pub(crate) use acquire::{Acquired, Batch, Take};
 pub(crate) use dead_letters::{DeadLetter, Mark, Route, is_missing};
+pub(crate) use index::{Contents, Page};
 pub(crate) use keys::KeyHash;
 pub(crate) use persist::{Stored, StoredRange, StoredState};
 pub(crate) use runs::{Cause, Owner};
-pub(crate) use scan::{Scan, Seen};
+pub(crate) use scan::{Round, Scan, Seen};
 
 use crate::limits::delivery::UNSTORED_RANGES_MAX;
 use crate::types::mutant::Planted;
 use crate::types::{Offset, TimestampMs};
+use index::Index;
 use keys::Keys;
 use runs::{Durability, Run, Runs, State, Turn};
 use std::ops::Range;
@@ -60,6 +64,8 @@ pub(crate) struct Policy {
     pub(crate) has_delays: bool,
     /// Whether the locks that key order rests on outlive their leader.
     pub(crate) stores_locks: bool,
+    /// Whether the store takes the job index, and the dead letters of removed jobs.
+    pub(crate) stores_index: bool,
     /// Unfinished records beyond which no more are read.
     pub(crate) tracked_max: i64,
 }
@@ -68,6 +74,30 @@ impl Policy {
     /// Whether a record must be read before its delivery.
     fn scans(&self) -> bool {
         self.is_ordered || self.has_delays
+    }
+
+    fn lets_records_wait(&self) -> bool {
+        self.backoff_ms > 0 || self.scans()
+    }
+
+    /// The turn of a tracked offset that the log does not have. Only a scan or a delivery shows that
+    /// it was a job, and not a marker or an earlier gap.
+    fn absent(&self, turn: Turn, deliveries: u16) -> Turn {
+        match turn {
+            Turn::Gone | Turn::Removed => turn,
+            _ if deliveries > 0 || (self.scans() && turn != Turn::Unread) => Turn::Removed,
+            _ => Turn::Gone,
+        }
+    }
+
+    /// Gives up a run that the log does not have. Returns how many of its offsets count as expired.
+    fn discard(&self, run: &mut Run, log_start: Offset) -> u64 {
+        let is_job = run.turn == Turn::Removed;
+        // A member that has the job may still complete it.
+        let needs_letter = is_job && run.lock().is_none() && self.stores_index;
+        run.change(if needs_letter { self.given_up(Cause::Removed) } else { State::Finished });
+        let end = if is_job { run.offsets.end } else { run.offsets.end.min(log_start) };
+        len(&(run.offsets.start..end)).unsigned_abs()
     }
 
     /// Ends a lock without a result. An inherited one never gives its record up, because clients
@@ -120,7 +150,7 @@ pub struct Totals {
     pub accepted: u64,
     pub redelivered: u64,
     pub dead_lettered: u64,
-    /// Unfinished offsets that retention or DeleteRecords removed.
+    /// Unfinished offsets that retention or DeleteRecords removed, and known jobs that compaction did.
     pub expired: u64,
 }
 
@@ -152,10 +182,11 @@ pub(crate) struct SharePartition {
     runs: Runs,
     waiting: Waiting,
     keys: Keys,
+    index: Index,
     /// No record below it is `Turn::Unread`.
     scanned: Offset,
-    /// Where [`Self::next_to_verify`] goes on.
-    verified: Offset,
+    /// Where [`Self::next_to_verify`] goes on, in each [`Round`].
+    verified: [Offset; 2],
     /// Fetches in a row that got only repeats.
     repeat_fetches: u8,
     now: Time,
@@ -207,7 +238,7 @@ impl SharePartition {
     pub(crate) fn advance(&mut self, now_ms: i64, log_start: Offset) -> bool {
         self.now.monotonic_ms = now_ms;
         if log_start > self.log_start {
-            self.runs.extend_to(log_start);
+            self.runs.extend_gone(log_start);
             self.mark_gone(&[(self.log_start..log_start, ())]);
             self.log_start = log_start;
         }
@@ -217,7 +248,7 @@ impl SharePartition {
         let unwanted =
             [Some(Class::Gone), (!self.policy.has_dead_letters).then_some(Class::Letter)];
         if let Some(class) = unwanted.into_iter().flatten().find(|it| self.waiting.count(*it) > 0) {
-            let runs = self.waiting.take(&[class], self.write_capacity() as i64);
+            let runs = self.waiting.take(&[class], Offset::ZERO, self.write_capacity() as i64);
             self.runs.insert(runs);
         }
         let policy = self.policy;
@@ -228,13 +259,12 @@ impl SharePartition {
             }
             match run.state {
                 State::Archiving(_) if !policy.has_dead_letters => run.change(State::Finished),
-                // A dead letter that is due is still written, and a lock still holds back its key.
+                // A dead letter that is due is still written.
                 State::Archiving(_) | State::Finished => continue,
-                State::Acquired(_) if policy.is_ordered => continue,
-                _ if run.turn == Turn::Gone => {
-                    self.totals.expired +=
-                        len(&overlap(&run.offsets, &(Offset::ZERO..self.log_start))).unsigned_abs();
-                    run.change(State::Finished);
+                // The lock holds back its key, and its end decides whether the job is lost.
+                State::Acquired(_) if policy.lets_records_wait() => continue,
+                _ if run.turn.is_gone() => {
+                    self.totals.expired += policy.discard(run, self.log_start)
                 }
                 State::Available { at_ms } if at_ms != runs::AT_ONCE && at_ms <= now_ms => {
                     run.state = State::Available { at_ms: runs::AT_ONCE };
@@ -250,9 +280,10 @@ impl SharePartition {
     }
 
     fn mark_gone(&mut self, ranges: &[(Range<Offset>, ())]) {
-        self.runs.update(ranges, |run, ()| run.turn = Turn::Gone);
+        let policy = self.policy;
+        self.runs.update(ranges, |run, ()| run.turn = policy.absent(run.turn, run.deliveries));
         for (offsets, ()) in ranges {
-            self.waiting.update(offsets, |job| job.turn = Turn::Gone);
+            self.waiting.update(offsets, |job| job.turn = policy.absent(job.turn, job.deliveries));
         }
     }
 
@@ -289,6 +320,10 @@ impl SharePartition {
                     .update(&[(first..first.next(), ())], |run, ()| run.turn = next(run.turn)),
             }
         }
+    }
+
+    pub(crate) fn has_lock_of(&self, owner: Owner) -> bool {
+        self.runs.iter().any(|run| run.lock_of(owner).is_some())
     }
 
     /// Ends the locks of a member whose session has ended. That uses up a delivery, but starts no

@@ -1,8 +1,10 @@
 //! Loading the stored state, and the writes that keep it current. One write is in flight at a time.
 
 use super::dead_letters::Mark;
+use super::index::{Index, Page, Recall};
 use super::keys::Keys;
 use super::runs::{Cause, Durability, Lock, Owner, Run, Runs, State, Turn};
+use super::scan::Seen;
 use super::waiting::{Job, Time, Waiting};
 use super::{Policy, SharePartition, Totals, overlap};
 use crate::types::Offset;
@@ -12,8 +14,12 @@ use std::ops::Range;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum StoredState {
     Available,
-    Acquired { member: u64 },
+    Acquired {
+        member: u64,
+    },
     Archiving,
+    /// Archiving, because the job left the log.
+    Removed,
     Finished,
 }
 
@@ -40,6 +46,7 @@ impl SharePartition {
     /// again, so it is disregarded there.
     pub(crate) fn load(
         stored: Stored<impl IntoIterator<Item = StoredRange>>,
+        pages: impl IntoIterator<Item = Page>,
         policy: Policy,
         log_end: Offset,
         now_ms: i64,
@@ -50,7 +57,8 @@ impl SharePartition {
             waiting: Waiting::default(),
             keys: Keys::default(),
             scanned: Offset::ZERO,
-            verified: Offset::ZERO,
+            index: Index::default(),
+            verified: [Offset::ZERO; 2],
             repeat_fetches: 0,
             now: Time { monotonic_ms: now_ms, wall_ms: 0 },
             log_start: Offset::ZERO,
@@ -59,6 +67,7 @@ impl SharePartition {
             has_mark_moved: false,
             totals: Totals::default(),
         };
+        let mut recall = Recall::new(pages.into_iter(), policy.contents(), log_end);
         for range in stored.ranges {
             let offsets = overlap(&range.offsets, &(this.runs.end()..log_end));
             if offsets.is_empty() {
@@ -68,7 +77,7 @@ impl SharePartition {
             if Planted::ShareRecoverySkipsHoles.is_active() {
                 hole.state = State::Finished;
             }
-            this.restore(hole);
+            this.restore(hole, &mut recall);
             let deliveries = range.deliveries;
             let state = match range.state {
                 StoredState::Available => {
@@ -78,20 +87,54 @@ impl SharePartition {
                     owner: Owner { member, session: 0 },
                     until_ms: now_ms.saturating_add(policy.lock_ms),
                 }),
-                // The cause is not stored.
+                StoredState::Removed => State::Archiving(Cause::Removed),
+                // The other causes are not stored.
                 StoredState::Archiving if deliveries >= policy.delivery_limit => {
                     State::Archiving(Cause::DeliveryLimit)
                 }
                 StoredState::Archiving => State::Archiving(Cause::Rejected),
                 StoredState::Finished => State::Finished,
             };
-            this.restore(Run { state, deliveries, ..Run::fresh(offsets) });
+            this.restore(Run { state, deliveries, ..Run::fresh(offsets) }, &mut recall);
         }
+        // Jobs after the last range were never delivered.
+        this.restore_indexed(&mut Run::fresh(this.runs.end()..log_end), &mut recall);
+        this.scanned = if policy.scans() { this.first_unread() } else { Offset::ZERO };
+        this.index = recall.into_index(this.scanned);
         this.tidy();
         this
     }
 
-    fn restore(&mut self, mut run: Run) {
+    /// Takes the jobs that the index has from the front of `run`.
+    fn restore_indexed(&mut self, run: &mut Run, recall: &mut Recall<impl Iterator<Item = Page>>) {
+        while !run.offsets.is_empty()
+            && self.waiting.len() < self.policy.tracked_max
+            && let Some(Seen { offset, key, deliver_at }) = recall.take(run.offsets.start)
+        {
+            let turn = key.map_or(Turn::Free, |key| self.keys.push(key, offset));
+            let state = match (run.state, deliver_at) {
+                // A page keeps the time of a job that has been delivered since.
+                (State::Available { .. }, Some(at)) if run.deliveries == 0 => State::Delayed { at },
+                (state, _) => state,
+            };
+            (run.offsets.start, self.scanned) = (offset.next(), offset.next());
+            let job = Run { offsets: offset..offset.next(), state, key, turn, ..*run };
+            if job.lock().is_some() {
+                self.runs.push(job);
+            } else {
+                self.waiting.put(Job::of(&job, offset, self.now.monotonic_ms));
+                self.runs.pass_to(offset.next());
+            }
+        }
+    }
+
+    fn restore(&mut self, mut run: Run, recall: &mut Recall<impl Iterator<Item = Page>>) {
+        if run.state != State::Finished {
+            self.restore_indexed(&mut run, recall);
+        }
+        if run.state == State::Finished || run.offsets.is_empty() {
+            return self.runs.pass_to(run.offsets.end);
+        }
         if self.policy.scans() {
             run.turn = Turn::Unread;
         }
@@ -99,21 +142,22 @@ impl SharePartition {
         let fits = run.len()
             <= (self.policy.tracked_max - self.waiting.len())
                 .max((size_of::<Run>() / size_of::<Job>()) as i64);
-        match run.state {
-            State::Finished => {}
-            _ if run.lock().is_some() || !fits => return self.runs.push(run),
-            _ => self.waiting.put_run(&run, self.now.monotonic_ms),
+        if run.lock().is_some() || !fits {
+            return self.runs.push(run);
         }
+        self.waiting.put_run(&run, self.now.monotonic_ms);
         self.runs.pass_to(run.offsets.end);
     }
 
     pub(crate) fn needs_write(&self) -> bool {
         self.mark_durability == Durability::Unwritten
             || self.has_mark_moved
+            || self.index.is_due()
             || self.runs.iter().any(|run| run.durability == Durability::Unwritten)
     }
 
-    /// All changes since the last write, if there are any. [`Self::end_write`] must follow.
+    /// All changes since the last write, if there are any. [`Self::take_pages`] must follow at
+    /// once, and later [`Self::end_write`].
     pub(crate) fn begin_write(&mut self) -> Option<Stored> {
         if !self.needs_write() {
             return None;
@@ -136,6 +180,7 @@ impl SharePartition {
                     (StoredState::Acquired { member: lock.owner.member }, run.deliveries)
                 }
                 State::Acquired(_) => (StoredState::Available, run.deliveries.saturating_sub(1)),
+                State::Archiving(Cause::Removed) => (StoredState::Removed, run.deliveries),
                 State::Archiving(_) => (StoredState::Archiving, run.deliveries),
                 State::Finished => (StoredState::Finished, 0),
             };
@@ -156,6 +201,7 @@ impl SharePartition {
     /// Ends the write in flight. After a failure its acknowledgements are undone. The store may
     /// have applied it all the same, so the next write covers the same offsets.
     pub(crate) fn end_write(&mut self, is_stored: bool) {
+        self.index.end_write(is_stored);
         let outcome = if is_stored { Durability::Stored } else { Durability::Unwritten };
         if self.mark_durability == Durability::Writing {
             self.mark_durability = outcome;

@@ -42,11 +42,17 @@ pub(super) enum Turn {
     Behind,
     /// Its key and time are not known yet.
     Unread,
-    /// The log no longer has it.
+    /// The log has no record there, and may never have had a job.
     Gone,
+    /// The log no longer has this job.
+    Removed,
 }
 
 impl Turn {
+    pub(super) fn is_gone(self) -> bool {
+        matches!(self, Self::Gone | Self::Removed)
+    }
+
     /// Whether the record or its key has just had a delivery.
     pub(super) fn is_repeat(self, deliveries: u16) -> bool {
         self == Self::Next || deliveries > 0
@@ -58,6 +64,8 @@ impl Turn {
 pub(crate) enum Cause {
     Rejected,
     DeliveryLimit,
+    /// It left the log while it waited.
+    Removed,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -228,6 +236,11 @@ impl Runs {
 
     pub(super) fn extend_to(&mut self, end: Offset) {
         self.push(Run::fresh(self.end()..end));
+    }
+
+    /// Moves the end over offsets that have no record.
+    pub(super) fn extend_gone(&mut self, end: Offset) {
+        self.push(Run { turn: Turn::Gone, ..Run::fresh(self.end()..end) });
     }
 
     fn places(&self, offsets: &Range<Offset>) -> Range<usize> {

@@ -1,19 +1,31 @@
 //! Learns the keys and delivery times of records, in log order.
 //!
-//! Neither is stored: a new leader reads them again, for the unfinished records only.
+//! A new leader reads them again only for the unfinished records that the stored index lacks.
 
 use super::keys::{KeyHash, Keys};
 use super::runs::{AT_ONCE, Run, State, Turn};
 use super::waiting::{Class, Job, Wait};
 use super::{SharePartition, Take};
 use crate::limits::delivery::{
-    READ_GAP_RECORDS_MAX, SCAN_RECORDS_MAX, SCAN_RECORDS_MIN, VERIFIED_RECORDS_MAX,
+    READ_GAP_RECORDS_MAX, SCAN_RECORDS_MAX, SCAN_RECORDS_MIN, TRACKED_RECORDS_MIN,
+    VERIFIED_RECORDS_MAX,
 };
 use crate::types::{Offset, TimestampMs};
 use std::ops::Range;
 
-/// One record of the log.
+/// Jobs without a delay that a leader scans past, in search of delayed ones, before a fetch asks.
+const AHEAD_RECORDS_MAX: i64 = 10_000;
+
+/// The waiting jobs that a leader looks for in a compacted log.
 #[derive(Debug, Clone, Copy)]
+pub(crate) enum Round {
+    /// The delayed ones that hold back another. They do not wait for a round through all.
+    Blocking,
+    All,
+}
+
+/// One record of the log.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Seen {
     pub(crate) offset: Offset,
     pub(crate) key: Option<KeyHash>,
@@ -46,29 +58,40 @@ impl SharePartition {
         self.vacancies() > SCAN_RECORDS_MIN.min(self.policy.tracked_max / 8)
     }
 
-    fn first_unread(&self) -> Offset {
+    pub(super) fn first_unread(&self) -> Offset {
         self.unsettled_from(self.scanned.max(self.log_start))
+    }
+
+    /// The offset from which the log has to be read in order.
+    pub(crate) fn first_unknown(&self) -> Offset {
+        if self.policy.scans() { self.first_unread() } else { self.runs.end() }
     }
 
     /// Whether records below `end` are left out because too many wait.
     pub(crate) fn is_full(&self, end: Offset) -> bool {
-        let first = if self.policy.scans() { self.first_unread() } else { self.runs.end() };
-        first < end && self.waiting.len() > 0 && !self.has_space()
+        self.first_unknown() < end && self.waiting.len() > 0 && !self.has_space()
     }
 
     /// The offsets to scan next, if `take` needs more records. They may lie beyond the log's end.
     pub(crate) fn unread(&self, take: &Take) -> Option<Range<Offset>> {
+        (self.policy.scans() && self.needs_more(take)).then(|| self.next_scan())?
+    }
+
+    /// The same without a fetch, so that delayed jobs are known while no member asks for any.
+    pub(crate) fn unread_ahead(&self) -> Option<Range<Offset>> {
+        let has_memory = self.policy.tracked_max > TRACKED_RECORDS_MIN;
+        let undelayed = self.waiting.total(&[Class::Key, Class::Repeat, Class::Fetch]);
+        (self.policy.has_delays && has_memory && undelayed < AHEAD_RECORDS_MAX)
+            .then(|| self.next_scan())?
+    }
+
+    fn next_scan(&self) -> Option<Range<Offset>> {
         // Any later record may have the key of a locked one that is gone.
         let is_blind = || {
             self.policy.is_ordered
-                && self.runs.iter().any(|run| run.turn == Turn::Gone && holds_unknown_key(run))
+                && self.runs.iter().any(|run| run.turn.is_gone() && holds_unknown_key(run))
         };
-        if !self.policy.scans()
-            || !self.needs_more(take)
-            || !self.has_space()
-            || self.write_capacity() == 0
-            || is_blind()
-        {
+        if !self.has_space() || self.write_capacity() == 0 || is_blind() {
             return None;
         }
         let first = self.first_unread();
@@ -105,7 +128,7 @@ impl SharePartition {
             next = gap.end;
             if !gap.is_empty() {
                 let is_blind = self.runs.overlapping(&gap).iter().any(holds_unknown_key);
-                self.runs.extend_to(gap.end);
+                self.runs.extend_gone(gap.end);
                 gaps.push((gap, ()));
                 if is_blind || gaps.len() >= gaps_max {
                     break;
@@ -154,28 +177,30 @@ impl SharePartition {
         self.tidy();
     }
 
-    /// The next delayed record that holds back another, in rounds.
-    pub(crate) fn next_to_verify(&mut self) -> Option<Offset> {
-        let from = std::mem::replace(&mut self.verified, Offset::ZERO);
-        let count = if self.waiting.count(Class::Delay) > 0 && self.policy.is_ordered {
-            VERIFIED_RECORDS_MAX
-        } else {
-            0
-        };
-        for job in self.waiting.offsets(from).take(count).filter_map(|at| self.waiting.get(at)) {
-            self.verified = job.offset.next();
-            if job.class() == Class::Delay
-                && job.key.is_some_and(|key| self.keys.after(key, job.offset).is_some())
-            {
-                return Some(job.offset);
+    /// The next waiting job to look for in a compacted log.
+    pub(crate) fn next_to_verify(&mut self, round: Round) -> Option<Offset> {
+        let cursor = &mut self.verified[round as usize];
+        let from = std::mem::replace(cursor, Offset::ZERO);
+        for job in self.waiting.within(from..self.runs.end()).take(VERIFIED_RECORDS_MAX) {
+            let offset = job.offset;
+            *cursor = offset.next();
+            let is_wanted = match round {
+                Round::Blocking => {
+                    job.class() == Class::Delay
+                        && job.key.is_some_and(|key| self.keys.after(key, offset).is_some())
+                }
+                Round::All => matches!(job.class(), Class::Delay | Class::Backoff | Class::Key),
+            };
+            if is_wanted {
+                return Some(offset);
             }
         }
         None
     }
 
     /// Takes the scan that [`Self::next_to_verify`] asked for.
-    pub(crate) fn verify(&mut self, scan: &Scan) {
-        self.verified = scan.offsets.end;
+    pub(crate) fn verify(&mut self, round: Round, scan: &Scan) {
+        self.verified[round as usize] = scan.offsets.end;
         self.drop_absent(scan);
     }
 
@@ -184,11 +209,11 @@ impl SharePartition {
         offset < self.runs.end()
     }
 
-    /// Finishes the tracked records that a scan no longer has, unless they are locked or need a letter.
+    /// Gives up the tracked records that a scan no longer has, unless they are locked or need a letter.
     pub(crate) fn drop_absent(&mut self, scan: &Scan) {
         self.waiting.update(&scan.offsets, |job| {
             if scan.records.binary_search_by_key(&{ job.offset }, |it| it.offset).is_err() {
-                job.turn = Turn::Gone;
+                job.turn = self.policy.absent(job.turn, job.deliveries);
             }
         });
         let present = || scan.records.iter().map(|it| it.offset);
@@ -198,7 +223,7 @@ impl SharePartition {
         let active: Vec<_> = active.take(self.write_capacity()).collect();
         self.runs.update(&active, |run, ()| {
             if matches!(run.state, State::Available { .. }) && run.undo.is_none() {
-                run.turn = Turn::Gone;
+                run.turn = self.policy.absent(run.turn, run.deliveries);
             }
         });
         self.advance(self.now.monotonic_ms, self.log_start);
@@ -208,8 +233,9 @@ impl SharePartition {
     /// Starts again, after key order or delays were switched.
     pub(super) fn forget_scan(&mut self) {
         (self.keys, self.scanned) = (Keys::default(), Offset::ZERO);
+        self.index.forget_from(Offset::ZERO);
         let initial = if self.policy.scans() { Turn::Unread } else { Turn::Free };
-        let reset = |turn| if turn == Turn::Gone { turn } else { initial };
+        let reset = |turn: Turn| if turn.is_gone() { turn } else { initial };
         for run in self.runs.iter_mut() {
             (run.key, run.turn) = (None, reset(run.turn));
             if matches!(run.state, State::Delayed { .. }) {

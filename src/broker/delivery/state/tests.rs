@@ -4,7 +4,7 @@ use super::*;
 use crate::limits::delivery::LETTER_KEY_WAIT_MS;
 use crate::types::{PartitionIndex, TopicId};
 use AckKind::{Accept, Gap, Reject, Release, Renew};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 const ANN: Owner = Owner { member: 1, session: 1 };
 const BOB: Owner = Owner { member: 2, session: 2 };
@@ -21,6 +21,7 @@ const KAFKA: Policy = Policy {
     has_dead_letters: false,
     has_delays: false,
     stores_locks: true,
+    stores_index: true,
     tracked_max: 20_000,
 };
 const ORDERED: Policy = Policy { is_ordered: true, ..KAFKA };
@@ -37,6 +38,8 @@ struct Fixture {
     key_of: fn(i64) -> Option<u64>,
     time_of: fn(i64) -> Option<i64>,
     now_ms: i64,
+    /// The stored index.
+    pages: BTreeMap<Offset, Page>,
 }
 
 impl Fixture {
@@ -57,11 +60,12 @@ impl Fixture {
         };
         let stored = Stored { start: Offset(0), ranges: ranges.iter().map(range), mark: None };
         Self {
-            state: SharePartition::load(stored, policy, Offset(records), 0),
+            state: SharePartition::load(stored, [], policy, Offset(records), 0),
             log: (0..records / batch).map(|at| at * batch..(at + 1) * batch).collect(),
             key_of: |_| None,
             time_of: |_| None,
             now_ms: 0,
+            pages: BTreeMap::new(),
         }
     }
 
@@ -111,8 +115,27 @@ impl Fixture {
 
     fn write(&mut self, is_stored: bool) -> Option<Stored> {
         let written = self.state.begin_write();
+        let pages = self.state.take_pages().into_iter().filter(|_| is_stored);
+        self.pages.extend(pages.map(|page| (page.first, page)));
+        self.pages.retain(|_, page| !page.jobs.is_empty());
         self.state.end_write(is_stored);
         written
+    }
+
+    /// Returns the number of jobs in the stored index.
+    fn store_index(&mut self) -> usize {
+        self.state.refresh_index();
+        while self.write(true).is_some() {}
+        self.pages.values().map(|page| page.jobs.len()).sum()
+    }
+
+    /// Loads a state without ranges. Returns the offset from which it has to scan.
+    fn fail_over(&mut self, policy: Policy) -> i64 {
+        let stored = Stored { start: self.state.start(), ranges: Vec::new(), mark: None };
+        let end = Offset(self.log.last().unwrap().end);
+        self.state =
+            SharePartition::load(stored, self.pages.values().cloned(), policy, end, self.now_ms);
+        self.state.first_unknown().0
     }
 
     fn ack(&mut self, owner: Owner, range: Range<i64>, kind: AckKind) {
@@ -291,7 +314,11 @@ fn scenario_16_offsets_without_a_batch_are_finished() {
     it.ack(ANN, 20..30, Gap);
     assert_eq!(it.fetch(ANN, 10), [(1_000_000..1_000_001, 1)]);
     it.write(true);
-    assert_eq!((it.state.start(), it.state.dead_letters().count()), (Offset(1_000_000), 0));
+    let letters = BTreeSet::from_iter(it.state.dead_letters().map(|letter| letter.offset));
+    assert!(letters.iter().copied().eq((0..10).map(Offset)), "only these are known to be jobs");
+    it.state.dead_lettered(&letters, Offset(10));
+    it.write(true);
+    assert_eq!((it.state.start(), it.state.totals().expired), (Offset(1_000_000), 10));
 }
 
 #[test]
@@ -470,7 +497,7 @@ fn a_record_that_the_log_has_lost_is_finished_unless_it_is_locked() {
     it.write(true);
     assert_eq!(it.fetch(BOB, 9), [(5..6, 1)]);
     it.ack(ANN, 0..1, Accept);
-    assert_eq!((it.fetch(BOB, 9), it.state.totals().expired), (vec![(4..5, 1)], 0));
+    assert_eq!((it.fetch(BOB, 9), it.state.totals().expired), (vec![(4..5, 1)], 3));
 }
 
 #[test]
@@ -511,4 +538,85 @@ fn with_stored_locks_a_record_that_the_store_may_have_finished_is_not_delivered_
     assert_eq!(it.fetch(BOB, 9), []);
     it.write(true);
     assert_eq!((it.fetch(BOB, 9), it.state.totals().accepted), (vec![(1..2, 1)], 1));
+}
+
+const DELAYED: Policy = Policy { has_delays: true, tracked_max: 100_000, ..ORDERED };
+
+/// Jobs that are due one a millisecond, and are all scanned.
+fn delayed(policy: Policy, records: i64) -> Fixture {
+    let mut it = Fixture::new(policy, records, records);
+    it.time_of = |at| Some(at + 1);
+    assert_eq!(it.fetch(ANN, 1), []);
+    it
+}
+
+#[test]
+fn the_index_outlasts_a_failed_write_and_shrinks_with_its_jobs() {
+    let mut it = delayed(DELAYED, 40_000);
+    it.state.refresh_index();
+    it.write(true);
+    it.write(false);
+    for left in (1..=20).rev().map(|rounds| rounds * 2_000) {
+        assert!((left..=2 * left).contains(&it.store_index()));
+        it.state.refresh_index();
+        assert!(!it.state.needs_write(), "an idle queue writes nothing");
+        assert_eq!(it.fail_over(DELAYED), 40_000);
+        it.wait(2_000);
+        assert_eq!(it.state.counts(Offset(40_000)).delayed as usize, left - 2_000);
+        let due = it.fetch(ANN, 2_000).remove(0).0;
+        it.ack(ANN, due, Accept);
+    }
+    assert_eq!(it.store_index(), 0);
+}
+
+#[test]
+fn a_leader_scans_from_a_lost_page_on_and_after_a_change_of_settings() {
+    let mut it = delayed(DELAYED, 10_000);
+    it.store_index();
+    it.pages.remove(&Offset(4_096));
+    assert_eq!((it.fail_over(DELAYED), it.fetch(ANN, 1)), (4_096, vec![]));
+    assert_eq!((it.store_index(), it.fail_over(DELAYED)), (10_000, 10_000));
+    assert_eq!((it.fail_over(ORDERED), it.store_index()), (0, 0));
+}
+
+#[test]
+fn a_trickle_makes_few_pages_and_jobs_that_do_not_wait_make_none() {
+    let mut it = delayed(DELAYED, 1);
+    for at in 1..300 {
+        it.log.push(at..at + 1);
+        it.fetch(ANN, 1);
+        assert_eq!(it.store_index() as i64, at + 1);
+    }
+    assert_eq!(it.pages.len(), 3);
+    let mut it = Fixture::new(DELAYED, 1_000, 1_000);
+    assert_eq!((it.fetch(ANN, 1), it.store_index()), (vec![(0..1, 1)], 0));
+}
+
+#[test]
+fn the_index_and_the_letters_of_removed_jobs_wait_for_the_metadata_version() {
+    for (stores_index, count) in [(false, 0), (true, 10)] {
+        let mut it = delayed(Policy { has_dead_letters: true, stores_index, ..DELAYED }, 10);
+        assert_eq!(it.store_index(), count);
+        it.fail_over(it.state.policy);
+        it.fetch(ANN, 1);
+        it.state.advance(0, Offset(25));
+        it.write(true);
+        assert_eq!((it.state.dead_letters().count(), it.state.totals().expired), (count, 25));
+    }
+}
+
+#[test]
+fn a_job_that_is_removed_during_its_lock_gets_a_letter_only_if_it_fails() {
+    let mut it = Fixture::new(Policy { has_dead_letters: true, backoff_ms: 100, ..KAFKA }, 2, 2);
+    it.fetch(ANN, 2);
+    it.state.advance(0, Offset(2));
+    it.ack(ANN, 0..1, Accept);
+    it.ack(ANN, 1..2, Release);
+    it.wait(0);
+    it.write(true);
+    let letter = DeadLetter { offset: Offset(1), deliveries: 1, cause: Cause::Removed };
+    assert_eq!(
+        (Vec::from_iter(it.state.dead_letters()), it.state.totals().expired),
+        (vec![letter], 1)
+    );
 }

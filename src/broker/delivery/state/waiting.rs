@@ -76,7 +76,7 @@ impl Job {
     pub(super) fn class(&self) -> Class {
         match (self.wait, self.turn) {
             (Wait::Letter(_), _) => Class::Letter,
-            (_, Turn::Gone) => Class::Gone,
+            (_, Turn::Gone | Turn::Removed) => Class::Gone,
             (Wait::Delay, _) => Class::Delay,
             (Wait::Backoff, _) => Class::Backoff,
             (_, Turn::Unread) => Class::Scan,
@@ -246,17 +246,19 @@ impl Waiting {
         self.jobs.remove(offset).inspect(|job| self.tally.add(job, -1)).map(Job::into_run)
     }
 
-    /// Removes the first `count` jobs of these classes.
-    pub(super) fn take(&mut self, classes: &[Class], count: i64) -> Vec<Run> {
+    /// Removes the first `count` jobs of these classes, from an offset on.
+    pub(super) fn take(&mut self, classes: &[Class], from: Offset, count: i64) -> Vec<Run> {
         let count = usize::try_from(count.min(self.total(classes))).unwrap_or(0);
         let mut taken = Vec::with_capacity(count);
         if count > 0 {
             self.jobs.revise(
-                Offset::ZERO,
+                from,
                 |summary| classes.iter().any(|class| summary.has(*class)),
                 |jobs| {
                     for job in jobs
-                        .extract_if(.., |job| classes.contains(&job.class()))
+                        .extract_if(.., |job| {
+                            job.sort_key() >= from && classes.contains(&job.class())
+                        })
                         .take(count - taken.len())
                     {
                         self.tally.add(&job, -1);

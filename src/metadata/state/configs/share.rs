@@ -29,6 +29,8 @@ pub struct ShareSettings {
     pub backoff_ms_max: i64,
     pub key_order: bool,
     pub delays: bool,
+    /// Whether the group itself has turned delays on or off.
+    pub has_delay_config: bool,
     pub dead_letters: Option<DeadLetters>,
     pub session_timeout_ms: i32,
     pub heartbeat_interval_ms: i32,
@@ -77,6 +79,9 @@ impl ShareSettings {
             backoff_ms_max: group::SHARE_RETRY_BACKOFF_MAX_MS.get(layers).max(backoff_ms),
             key_order: group::SHARE_ORDERING.has(layers, "key"),
             delays: group::SHARE_DELAY_ENABLE.get(layers),
+            has_delay_config: layers
+                .own
+                .is_some_and(|own| own.contains_key(group::SHARE_DELAY_ENABLE.name)),
             dead_letters: layers.own.and_then(|own| DeadLetters::of(own, broker)),
             session_timeout_ms: group::SHARE_SESSION_TIMEOUT_MS.get(layers),
             heartbeat_interval_ms: group::SHARE_HEARTBEAT_INTERVAL_MS.get(layers),

@@ -42,17 +42,29 @@ pub(super) fn findings(services: &Services) -> Vec<Finding> {
         ),
         of_queues(
             codes::SHARE_RECORDS_EXPIRED,
-            "retention or DeleteRecords removed unfinished jobs",
+            "retention, compaction or DeleteRecords removed unfinished jobs",
             |QueueFigures { waits, .. }| {
                 waits.has_expired_recently.then(|| waits.expired.to_string())
             },
-            "raise the topic's retention, and produce them again",
+            "raise the topic's retention or min.compaction.lag.ms, and produce them again",
         ),
         of_queues(
             codes::SHARE_DELAY_MALFORMED,
             "jobs were not delayed, because their purlin-deliver-at header is no time",
             |queue| queue.waits.malformed_at.map(|offset| format!("offset {offset}")),
             "have the producer write epoch milliseconds, or RFC 3339 with a zone",
+        ),
+        of_queues(
+            codes::SHARE_DELAY_IGNORED,
+            "delayed jobs are delivered at once, because their group lacks purlin.share.delay.enable",
+            |queue| queue.waits.ignored_delay_at.map(|offset| format!("offset {offset}")),
+            "run `purlin group alter GROUP -c purlin.share.delay.enable=true`, or set it to false if that is intended",
+        ),
+        of_queues(
+            codes::SHARE_JOBS_UNREADABLE,
+            "jobs are not delivered, because they cannot be read from the bucket",
+            |queue| queue.waits.unreadable.clone(),
+            "they wait until the bucket serves them; see docs/using/QUEUES.md",
         ),
     ];
     let full = services.delivery.is_full().then(|| {

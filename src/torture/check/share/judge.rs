@@ -302,21 +302,28 @@ impl History {
         all
     }
 
+    /// The jobs that some leader may have compacted away before their delivery.
+    fn replaced(&self, queue: &Queue, drained: &Drained) -> BTreeSet<At> {
+        let latest: BTreeMap<_, i64> =
+            drained.records.values().map(|(at, _, key)| ((at.1, *key), at.2)).collect();
+        let mut all = self.committed(queue, Some(drained));
+        all.retain(|at, (_, (_, _, key))| {
+            queue.is_compacted && latest.get(&(at.1, *key)).is_some_and(|last| *last > at.2)
+        });
+        all.into_keys().collect()
+    }
+
     fn check_finished(
         &self,
         queue: &Queue,
         drained: &Drained,
         found: &mut impl FnMut(Kind, &[u64], String),
     ) {
-        let latest: BTreeMap<_, i64> =
-            drained.records.values().map(|(at, _, key)| ((at.1, *key), at.2)).collect();
-        for (at, (entry, (_, _, key))) in self.committed(queue, Some(drained)) {
-            // Some leader may have compacted it away before its delivery.
-            let is_replaced =
-                queue.is_compacted && latest.get(&(at.1, key)).is_some_and(|last| *last > at.2);
+        let replaced = self.replaced(queue, drained);
+        for (at, (entry, _)) in self.committed(queue, Some(drained)) {
             let is_finished =
                 self.possibly(at, Ack::Accept).is_some() || drained.dead_letters.contains_key(&at);
-            if !is_replaced && !is_finished {
+            if !replaced.contains(&at) && !is_finished {
                 let last = self.deliveries_of(at).last().map(|it| it.entry);
                 let entries = [Some(entry), last, self.acks_of(at).last().map(|it| it.entry)];
                 let what = format!("{} was neither accepted nor dead-lettered", shown(at));
@@ -331,6 +338,7 @@ impl History {
         drained: &Drained,
         found: &mut impl FnMut(Kind, &[u64], String),
     ) {
+        let replaced = self.replaced(queue, drained);
         for (at, letters) in &drained.dead_letters {
             let acks = self.acks_of(*at).map(|it| it.entry);
             let entries: Vec<u64> = acks.chain([drained.entry]).collect();
@@ -340,7 +348,13 @@ impl History {
                 report(Kind::DeadLetterTwice, &format!("has {} dead letters", letters.len()));
                 continue;
             };
-            if count < queue.delivery_limit && self.possibly(*at, Ack::Reject).is_none() {
+            // The key of a job whose write was not confirmed is unknown once the job is gone.
+            let is_removed =
+                replaced.contains(at) || (queue.is_compacted && !drained.records.contains_key(at));
+            if count < queue.delivery_limit
+                && self.possibly(*at, Ack::Reject).is_none()
+                && !is_removed
+            {
                 report(
                     Kind::WrongDeadLetter,
                     "was dead-lettered below the limit, and not rejected",

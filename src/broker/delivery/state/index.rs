@@ -1,0 +1,240 @@
+//! The stored keys and due times of unfinished jobs, which spare a new leader the scan.
+//!
+//! Pages are appended as jobs begin to wait, and all are rewritten once most of their jobs are finished.
+//!
+//! Invariants:
+//! - A page states only facts about the log, so one that is stale or overlaps another does no harm.
+//! - A missing entry proves nothing. From the first unfinished offset without one, the log is scanned.
+
+use super::runs::{Run, State, Turn};
+use super::scan::Seen;
+use super::waiting::Class;
+use super::{Policy, SharePartition, overlap};
+use crate::types::Offset;
+use std::collections::{BTreeMap, BTreeSet};
+use std::mem::take;
+
+const PAGE_JOBS_MAX: usize = 4_096;
+
+/// A last page with fewer jobs is rewritten with the next ones, so that a trickle makes few pages.
+const PAGE_JOBS_MIN: usize = 128;
+
+/// Jobs, and deletions of pages, in one write. Acknowledgements wait for the same write.
+const WRITE_JOBS_MAX: usize = 4 * PAGE_JOBS_MAX;
+const WRITE_DELETIONS_MAX: usize = 256;
+
+/// The facts that the group's settings made a leader collect.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) struct Contents {
+    pub(crate) has_keys: bool,
+    pub(crate) has_times: bool,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Page {
+    pub(crate) first: Offset,
+    pub(crate) contents: Contents,
+    /// Ascending, from `first` on.
+    pub(crate) jobs: Vec<Seen>,
+}
+
+impl Page {
+    /// A page that is to be deleted.
+    pub(crate) fn empty(first: Offset) -> Self {
+        Self { first, contents: Contents::default(), jobs: Vec::new() }
+    }
+
+    pub(crate) fn end(&self) -> Offset {
+        self.jobs.last().map_or(self.first, |job| job.offset.next())
+    }
+}
+
+#[derive(Debug)]
+struct Extent {
+    end: Offset,
+    jobs: usize,
+}
+
+/// The pages that the store has, or will have after the write in flight.
+#[derive(Debug, Default)]
+pub(super) struct Index {
+    pages: BTreeMap<Offset, Extent>,
+    /// The pages to delete.
+    obsolete: BTreeSet<Offset>,
+    /// The unfinished jobs below it are listed. `None` to start at the oldest.
+    end: Option<Offset>,
+    is_due: bool,
+    /// Of the write in flight: the offset from which it lists jobs, and the pages that it deletes.
+    writing: Option<(Offset, Vec<Offset>)>,
+}
+
+impl Index {
+    pub(super) fn is_due(&self) -> bool {
+        self.is_due
+    }
+
+    fn end(&self) -> Offset {
+        self.end.unwrap_or(Offset::ZERO)
+    }
+
+    fn add(&mut self, page: &Page) {
+        self.obsolete.remove(&page.first);
+        self.pages.insert(page.first, Extent { end: page.end(), jobs: page.jobs.len() });
+    }
+
+    /// Makes the pages obsolete that end above `from`, and at or below `to`.
+    fn retire(&mut self, from: Offset, to: Offset) {
+        self.pages.retain(|first, extent| {
+            let stays = extent.end <= from || to < extent.end;
+            self.obsolete.extend((!stays).then_some(*first));
+            stays
+        });
+    }
+
+    /// Gives up the pages that have a job at or above `offset`.
+    pub(super) fn forget_from(&mut self, offset: Offset) {
+        self.retire(offset, Offset(i64::MAX));
+        self.end = self.pages.values().map(|extent| extent.end).max();
+    }
+
+    /// The offset from which the next write lists jobs.
+    fn resumes_at(&self) -> Offset {
+        let small = self.pages.last_key_value().filter(|(_, last)| last.jobs < PAGE_JOBS_MIN);
+        small.map_or(self.end(), |(first, _)| self.end().min(*first))
+    }
+
+    pub(super) fn end_write(&mut self, is_stored: bool) {
+        if let Some((from, deleted)) = self.writing.take().filter(|_| !is_stored) {
+            self.forget_from(from);
+            self.obsolete.extend(deleted);
+            self.is_due = true;
+        }
+    }
+}
+
+/// Looks up a new leader's unfinished offsets in the stored pages. Both ascend.
+pub(super) struct Recall<P> {
+    pages: P,
+    contents: Contents,
+    log_end: Offset,
+    /// The rest of the current page. `None` after a miss, since keys must be learnt in log order.
+    jobs: Option<std::vec::IntoIter<Seen>>,
+    index: Index,
+}
+
+impl<P: Iterator<Item = Page>> Recall<P> {
+    pub(super) fn new(pages: P, contents: Contents, log_end: Offset) -> Self {
+        Self {
+            pages,
+            contents,
+            log_end,
+            jobs: Some(Vec::new().into_iter()),
+            index: Index::default(),
+        }
+    }
+
+    pub(super) fn take(&mut self, offset: Offset) -> Option<Seen> {
+        loop {
+            self.jobs = match self.jobs.as_mut()?.find(|job| job.offset >= offset) {
+                Some(job) if job.offset == offset => return Some(job),
+                Some(_) => None,
+                None => self.next_page().map(|page| page.jobs.into_iter()),
+            };
+        }
+    }
+
+    fn next_page(&mut self) -> Option<Page> {
+        for page in &mut self.pages {
+            if !page.jobs.is_empty() && page.contents == self.contents && page.end() <= self.log_end
+            {
+                self.index.add(&page);
+                return Some(page);
+            }
+            self.index.obsolete.insert(page.first);
+        }
+        None
+    }
+
+    /// The index of a leader that knows the jobs below `scanned`.
+    pub(super) fn into_index(mut self, scanned: Offset) -> Index {
+        self.index.obsolete.extend(self.pages.map(|page| page.first));
+        self.index.forget_from(scanned);
+        self.index
+    }
+}
+
+impl Policy {
+    pub(super) fn contents(&self) -> Contents {
+        Contents { has_keys: self.is_ordered, has_times: self.has_delays }
+    }
+
+    /// Whether all that a successor needs to know of an unfinished run is known.
+    fn can_list(&self, run: &Run) -> bool {
+        match (run.state, run.turn) {
+            (State::Finished, _) => false,
+            (State::Archiving(_), _) if run.undo.is_none() => true,
+            (_, Turn::Unread | Turn::Gone) => false,
+            // It may have left the log before its key was read.
+            (_, Turn::Removed) => run.key.is_some() || !self.is_ordered,
+            (_, Turn::Free | Turn::Next | Turn::Behind) => true,
+        }
+    }
+}
+
+impl SharePartition {
+    /// Asks for a write if the index lacks a waiting job, or has mostly finished ones. Jobs that come
+    /// and go between two calls cost nothing.
+    pub(crate) fn refresh_index(&mut self) {
+        let index = &mut self.index;
+        if !self.policy.stores_index || index.is_due || index.writing.is_some() {
+            return;
+        }
+        let unfinished = self.waiting.len() + self.runs.iter().map(Run::len).sum::<i64>();
+        let listed: usize = index.pages.values().map(|extent| extent.jobs).sum();
+        let is_stale = listed as i64 > 2 * unfinished;
+        if is_stale {
+            index.end = None;
+        }
+        let mut unlisted = self.waiting.within(index.end()..self.scanned);
+        index.is_due = is_stale
+            || !index.obsolete.is_empty()
+            || unlisted.any(|job| !matches!(job.class(), Class::Fetch | Class::Repeat));
+    }
+
+    /// The pages for the write that has just begun, deletions first.
+    pub(crate) fn take_pages(&mut self) -> Vec<Page> {
+        if !take(&mut self.index.is_due) {
+            return Vec::new();
+        }
+        let (from, contents) = (self.index.resumes_at(), self.policy.contents());
+        let jobs = self.jobs_to_list(from);
+        let page = |jobs: &[Seen]| Page { first: jobs[0].offset, contents, jobs: jobs.to_vec() };
+        let pages = Vec::from_iter(jobs.chunks(PAGE_JOBS_MAX).map(page));
+        let rest = pages.last().filter(|_| jobs.len() == WRITE_JOBS_MAX).map(Page::end);
+        let (index, end) = (&mut self.index, rest.unwrap_or(self.scanned));
+        index.retire(from, end);
+        pages.iter().for_each(|page| index.add(page));
+        let obsolete = std::iter::from_fn(|| index.obsolete.pop_first());
+        let deleted = Vec::from_iter(obsolete.take(WRITE_DELETIONS_MAX));
+        (index.end, index.is_due) = (Some(end), rest.is_some() || !index.obsolete.is_empty());
+        index.writing = Some((from, deleted.clone()));
+        deleted.into_iter().map(Page::empty).chain(pages).collect()
+    }
+
+    fn jobs_to_list(&self, from: Offset) -> Vec<Seen> {
+        let offsets = from..self.scanned;
+        let entries = |run: Run| {
+            let deliver_at = if let State::Delayed { at } = run.state { Some(at) } else { None };
+            let (part, key) = (overlap(&run.offsets, &offsets), run.key);
+            (part.start.0..part.end.0).map(move |at| Seen { offset: Offset(at), key, deliver_at })
+        };
+        let can_list = |run: &Run| self.policy.can_list(run);
+        let active = self.runs.overlapping(&offsets).iter().filter(|run| can_list(run)).cloned();
+        let waiting = self.waiting.within(offsets.clone()).map(|job| job.into_run());
+        let mut jobs = Vec::from_iter(active.flat_map(entries).take(WRITE_JOBS_MAX));
+        jobs.extend(waiting.filter(can_list).flat_map(entries).take(WRITE_JOBS_MAX));
+        jobs.sort_by_key(|job| job.offset);
+        jobs.truncate(WRITE_JOBS_MAX);
+        jobs
+    }
+}

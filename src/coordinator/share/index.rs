@@ -1,0 +1,78 @@
+//! The pages of one shard's job indexes.
+//!
+//! A page only saves a new leader from reading the log. So pages have a budget of their own, and one
+//! that does not fit is dropped instead of failing the acknowledgements that came with it.
+
+use super::api::{IndexPage, Key, Outcome};
+use super::record::{self, KeyLayout, PageValue};
+use crate::coordinator::group::record::Encoded;
+use crate::limits::share::STEP_BYTES;
+use crate::types::{Offset, PartitionIndex};
+use bytes::Bytes;
+use std::collections::BTreeMap;
+
+/// Memory for the pages of one shard: about ten million jobs with keys and due times.
+const BYTES_MAX: usize = 128 * 1024 * 1024;
+
+/// Bytes after which a read takes no further page. It leaves space for the other operations of its call.
+const READ_BYTES: usize = STEP_BYTES / 2;
+
+#[derive(Debug, Default, PartialEq)]
+pub(super) struct Indexes {
+    pages: BTreeMap<(Key, Offset), IndexPage>,
+    bytes: usize,
+}
+
+impl Indexes {
+    pub(super) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// Replaces a page, or deletes it if `bytes` is empty.
+    pub(super) fn set(&mut self, key: &Key, first: Offset, bytes: &[u8]) {
+        let place = (key.clone(), first);
+        self.bytes -= self.pages.remove(&place).map_or(0, |old| old.size());
+        if !bytes.is_empty() {
+            // A slice would keep a whole request or read in memory.
+            let page = IndexPage { first, bytes: Bytes::copy_from_slice(bytes) };
+            self.bytes += page.size();
+            self.pages.insert(place, page);
+        }
+    }
+
+    /// Applies a change, and returns its record; `None` if there is no space for it.
+    pub(super) fn write(&mut self, key: &Key, page: IndexPage) -> Option<Encoded> {
+        if !page.bytes.is_empty() && self.bytes + page.size() > BYTES_MAX {
+            return None;
+        }
+        self.set(key, page.first, &page.bytes);
+        let layout = KeyLayout { first: page.first, ..KeyLayout::of(key, 0) };
+        Some(if page.bytes.is_empty() {
+            layout.tombstone(record::PAGE)
+        } else {
+            layout.with(record::PAGE, &PageValue { page: page.bytes, ..Default::default() })
+        })
+    }
+
+    pub(super) fn read(&self, key: &Key, from: Offset) -> Outcome {
+        let (mut pages, mut bytes) = (Vec::new(), 0);
+        for (_, page) in self.pages.range((key.clone(), from)..=(key.clone(), Offset(i64::MAX))) {
+            if bytes >= READ_BYTES {
+                return Outcome::Index { pages, next: Some(page.first) };
+            }
+            bytes += page.size();
+            pages.push(page.clone());
+        }
+        Outcome::Index { pages, next: None }
+    }
+
+    /// Deletes one page of the group and topic of `key`, and returns its tombstone.
+    pub(super) fn delete_one(&mut self, key: &Key) -> Option<Encoded> {
+        let lowest = (Key { partition: PartitionIndex(0), ..key.clone() }, Offset(i64::MIN));
+        let (found, first) = self.pages.range(lowest..).next().map(|(place, _)| place.clone())?;
+        if (&found.group, found.topic) != (&key.group, key.topic) {
+            return None;
+        }
+        self.write(&found, IndexPage { first, bytes: Bytes::new() })
+    }
+}
