@@ -96,6 +96,7 @@ func (s *store) put(w http.ResponseWriter, r *http.Request, key string, discards
 	}
 	s.locked(func() {
 		s.objects[key] = stored
+		s.stats["put_bytes"] += stored.size
 		if isData {
 			s.stats["objects"]++
 			s.stats["uploaded"] += stored.size
