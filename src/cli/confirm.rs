@@ -15,9 +15,14 @@ pub(super) struct Confirm {
 }
 
 impl Confirm {
+    /// Whether [`Self::ask`] would put its question.
+    pub(super) fn can_ask(&self) -> bool {
+        !self.yes && io::stdin().is_terminal() && io::stderr().is_terminal()
+    }
+
     /// Fails unless the user agrees, or cannot be asked.
     pub(super) fn ask(&self, question: &str) -> Result<(), Failure> {
-        if self.yes || !io::stdin().is_terminal() || !io::stderr().is_terminal() {
+        if !self.can_ask() {
             return Ok(());
         }
         write!(io::stderr(), "{} [y/N] ", printable(question))?;

@@ -2,6 +2,7 @@
 
 mod access;
 mod bucket;
+mod deletions;
 mod groups;
 pub mod health;
 mod partitions;
@@ -31,7 +32,6 @@ use purlin_base::protocol::messages::create_partitions::{
 use purlin_base::protocol::messages::create_topics::{
     CreatableTopic, CreatableTopicConfig, CreateTopicsRequest, CreateTopicsResponse,
 };
-use purlin_base::protocol::messages::delete_topics::{DeleteTopicState, DeleteTopicsRequest};
 use purlin_base::protocol::messages::describe_cluster::DescribeClusterRequest;
 use purlin_base::protocol::messages::incremental_alter_configs::{
     AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,
@@ -229,23 +229,7 @@ impl Admin {
     /// # Errors
     /// [`Error::Refused`] with the broker's reason, and those of reaching it.
     pub async fn delete_topic(&self, name: &str) -> Result<(), Error> {
-        let request = DeleteTopicsRequest {
-            topics: vec![DeleteTopicState {
-                name: Some(Str::from(name)),
-                ..DeleteTopicState::default()
-            }],
-            topic_names: vec![Str::from(name)],
-            timeout_ms: self.timeout_ms(),
-            ..DeleteTopicsRequest::default()
-        };
-        let answer = self
-            .to_controller(&request, |answer| {
-                answer.responses.iter().any(|topic| moved(topic.error_code))
-            })
-            .await?;
-        let what = format!("deleting topic '{name}'");
-        let Some(result) = answer.responses.first() else { return Err(left_out(what)) };
-        check(what, result.error_code, result.error_message.as_deref())
+        self.delete_saved_topic(name, false).await.0
     }
 
     /// Raises the number of partitions of a topic to `count`.

@@ -153,7 +153,7 @@ fn one_node_counts_and_logs_what_clients_do() {
 }
 
 /// Whether the command succeeded, and what it showed on the terminal.
-fn on_terminal(mut command: Command, typed: &str) -> (bool, String) {
+pub fn on_terminal(mut command: Command, typed: &str) -> (bool, String) {
     let (mut master, mut slave) = (0, 0);
     // SAFETY: openpty fills in two new descriptors, which are owned from here on.
     let (mut master, slave) = unsafe {

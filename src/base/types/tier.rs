@@ -80,8 +80,6 @@ pub struct TierConfig {
     pub copy_lag: Option<Retention>,
     /// `remote.log.copy.disable`.
     pub copy_disabled: bool,
-    /// `purlin.remote.delete.attached`: whether expiry deletes another cluster's objects too.
-    pub deletes_attached: bool,
 }
 
 /// The broker configs of tiering that are in force on a node.

@@ -86,6 +86,10 @@ pub enum Feature {
     DynamicListeners,
     /// `write.caching` applies neither to transaction markers nor to internal topics.
     SyncedMarkers,
+    /// A deletion waits for the upload of its records, and the metadata lists those that could not.
+    SavedDeletions,
+    /// A running cluster that loses its bucket to a copy keeps that copy from deleting there.
+    BucketDisputes,
     /// A leader drains its log to its successor before a planned change.
     Handover,
     /// A node records a clean stop, and elections after an outage count that as evidence.
@@ -133,6 +137,8 @@ impl Feature {
             | Self::StreamsGroups
             | Self::DynamicListeners => 9,
             Self::SyncedMarkers
+            | Self::SavedDeletions
+            | Self::BucketDisputes
             | Self::Handover
             | Self::JobIndex
             | Self::CleanStops

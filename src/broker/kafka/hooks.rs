@@ -25,6 +25,8 @@ pub struct Hooks {
     pub delivery: Option<Arc<crate::delivery::Delivery>>,
     /// Attaches the tiers of restored topics.
     pub tiering: Option<Arc<crate::tiering::Tiering>>,
+    /// Puts records into the bucket before they are deleted.
+    pub saver: Option<Arc<dyn crate::tiering::Saver>>,
     pub tap: Option<Arc<dyn super::Tap>>,
 }
 

@@ -69,6 +69,11 @@ impl<'a> Target<'a> {
         self.tiering.fence.permit(self.tiering, self.prefix, intent).await
     }
 
+    /// Must also precede a deletion of records or manifests.
+    pub(super) async fn may_delete(&self) -> Result<bool, Error> {
+        self.tiering.may_delete(self.prefix).await
+    }
+
     pub(super) async fn put(&self, entry: &Entry, chunks: Vec<Bytes>) -> Result<(), Error> {
         self.permit().await?;
         Ok(self.store.put(&self.home.object(self.index, entry), chunks).await?)

@@ -1,6 +1,5 @@
 //! Deletes the objects of deleted topics.
 
-use super::fence::Intent;
 use super::policy::Grace;
 use super::sweep::inventory_of;
 use super::{Error, Tiering};
@@ -63,13 +62,22 @@ impl Collector {
         if !new.is_empty() {
             tiering.decide(Change::BeginGrace(new, clock.now())).await?;
         }
+        let unsaved = image.state().unsaved_deletions().iter().filter(|(id, deletion)| {
+            is_keeper && grace.is_over(deletion.at) && !bucket.deleted().contains_key(id)
+        });
+        if let Some(time) = unsaved.map(|(_, deletion)| deletion.at).max() {
+            tiering.decide(Change::ForgetUnsaved(time)).await?;
+        }
         self.cleared.retain(|id, _| due.contains(id));
         for id in due {
             let times = self.cleared.get(&id).copied();
             if times.is_some_and(|(_, last)| last.elapsed() < interval.min(soon)) {
                 continue;
             }
-            clear(tiering, store, image, id).await?;
+            if !tiering.may_delete(image.bucket_prefix()).await? {
+                break;
+            }
+            clear(store, image, id).await?;
             let first = times.map_or_else(Instant::now, |(first, _)| first);
             self.cleared.insert(id, (first, Instant::now()));
             if first.elapsed() >= soon && !self.vanished.remove(&id) {
@@ -89,10 +97,9 @@ impl Collector {
     }
 }
 
-async fn clear(tiering: &Tiering, store: &Store, image: &Image, id: TopicId) -> Result<(), Error> {
+async fn clear(store: &Store, image: &Image, id: TopicId) -> Result<(), Error> {
     let (prefix, bucket) = (image.bucket_prefix(), image.state().bucket());
     let deleted = bucket.deleted().get(&id);
-    tiering.fence.permit(tiering, prefix, Intent::Write(None)).await?;
     if deleted.is_some_and(|it| it.deletes_attached) && !bucket.has_left() {
         remove_attached(store, &Home::new(prefix, id)).await?;
     }
@@ -109,10 +116,14 @@ async fn clear(tiering: &Tiering, store: &Store, image: &Image, id: TopicId) -> 
 
 /// Removes the objects that a topic took over from another cluster.
 async fn remove_attached(store: &Store, home: &Home) -> Result<(), Error> {
-    let directory = format!("{}/heads/{}", home.cluster, home.topic);
-    for (_, index) in heads::generations(store, &directory).await?.into_keys() {
+    let directory = |kind: &str| format!("{}/{kind}/{}", home.cluster, home.topic);
+    let current = heads::generations(store, &directory("heads")).await?;
+    // Once tiering is turned off, a partition has only retired heads.
+    let retired = Retired::list(store, &directory("retired")).await?;
+    let places = BTreeSet::from_iter(current.into_keys().chain(retired.iter().map(|it| it.place)));
+    for place @ (_, index) in places {
         let (objects, mut all) = (Objects { store, home, index }, Vec::new());
-        if let Some(oldest) = Retired::list(store, &home.retired(index)).await?.first() {
+        if let Some(oldest) = retired.iter().find(|it| it.place == place) {
             all.extend(inventory_of(objects, oldest).await?.map(|it| it.1));
         }
         if let Some(head) = heads::newest(store, home, index).await? {

@@ -4,7 +4,7 @@
 //! that the current metadata lacks is therefore the work of another history.
 
 use super::adopt::check_replacement;
-use super::{Error, Tiering};
+use super::{Error, Tiering, dispute};
 use crate::limits::remote::{ADOPTIONS_MAX, CLAIM_CHECK_MS, CLAIM_RENEW_MS, LOOK_MS, LOOKUPS_MAX};
 use crate::metadata::Image;
 use crate::metadata::state::bucket::{Change, Comparison};
@@ -26,6 +26,8 @@ pub(super) struct Fence(Mutex<Option<Proof>>);
 #[derive(Debug)]
 struct Proof {
     claimed: Instant,
+    /// The notice that the claim asks for.
+    notice_ms: u64,
     /// The metadata before that claim.
     image: Arc<Image>,
     checked: Instant,
@@ -42,8 +44,18 @@ pub(super) enum Intent {
     /// No earlier reading permits it: the last uploads may have gone to an empty mount point.
     Evict,
     Write(Option<TopicId>),
+    /// To learn whether a copy has taken the bucket.
+    Watch,
     /// Only to learn whether this node can write.
     Probe,
+}
+
+/// A claim in the bucket.
+#[derive(Clone, Copy)]
+struct Claim {
+    number: u64,
+    /// How long a node that replaces it at its start must delete nothing.
+    notice_ms: u64,
 }
 
 fn is_older(time: Instant, ms: u64) -> bool {
@@ -71,7 +83,10 @@ impl Fence {
             }
         }
         let found = own_claim(tiering, store, prefix).await?;
-        *proof = Some(claim(tiering, store, prefix, found).await?);
+        let has_records = image.topics().any(|it| it.has_tier() || image.has_snapshots(it));
+        let notice_ms = found.filter(|_| has_records).map_or(0, |it| it.notice_ms);
+        *proof = Some(claim(tiering, store, prefix, found, notice_ms).await?);
+        tiering.rivals.give_notice(notice_ms);
         Ok(())
     }
 
@@ -95,13 +110,14 @@ impl Fence {
         let renews = match intent {
             Intent::Read | Intent::Evict => false,
             Intent::Probe => true,
+            Intent::Watch => proof.notice_ms < tiering.notice_ms(),
             // A copy that lacks the topic must lack a claim too: it cannot judge the topic's heads.
             Intent::Write(Some(topic)) if proof.image.topic_by_id(topic).is_none() => true,
             Intent::Write(_) | Intent::Wait => is_older(proof.claimed, CLAIM_RENEW_MS),
         };
         let is_current = match intent {
             Intent::Wait => true,
-            Intent::Evict | Intent::Probe => proof.checked > asked,
+            Intent::Evict | Intent::Watch | Intent::Probe => proof.checked > asked,
             Intent::Read | Intent::Write(_) => !is_older(proof.checked, CLAIM_CHECK_MS),
         };
         if !renews && is_current {
@@ -110,7 +126,8 @@ impl Fence {
         let begun = Instant::now();
         let result = match own_claim(tiering, &store, prefix).await {
             Ok(found) if renews => {
-                claim(tiering, &store, prefix, found).await.map(|new| *proof = new)
+                let owed_ms = tiering.rivals.notice_left_ms();
+                claim(tiering, &store, prefix, found, owed_ms).await.map(|new| *proof = new)
             }
             found => found.map(|_| proof.checked = begun),
         };
@@ -123,25 +140,29 @@ impl Fence {
     }
 }
 
-async fn read_claim(store: &Store, prefix: ClusterId) -> Result<Option<u64>, remote::Error> {
+async fn read_claim(store: &Store, prefix: ClusterId) -> Result<Option<Claim>, remote::Error> {
     let name = format!("{prefix}/claim");
     // No loss: nothing can rebuild a claim, and the download may be at fault.
     let corrupt =
         || remote::Error::Unavailable(format!("{name} is corrupt; if that lasts, delete it"));
-    store.get(&name).await?.map(|bytes| format::unseal(&bytes).ok_or_else(corrupt)).transpose()
+    let Some(bytes) = store.get(&name).await? else { return Ok(None) };
+    let without_notice = || Some((format::unseal(&bytes)?, 0));
+    let (number, notice_ms) = format::unseal(&bytes).or_else(without_notice).ok_or_else(corrupt)?;
+    Ok(Some(Claim { number, notice_ms }))
 }
 
 async fn own_claim(
     tiering: &Tiering,
     store: &Store,
     prefix: ClusterId,
-) -> Result<Option<u64>, Error> {
+) -> Result<Option<Claim>, Error> {
     let found = read_claim(store, prefix).await?;
     if found.is_none() && store.get(&format!("{prefix}/owner")).await?.is_none() {
         let cause = format!("the bucket has lost this cluster's marker {prefix}/owner");
         return Err(remote::Error::Unavailable(cause).into());
     }
-    let is_own = || found.is_none_or(|it| tiering.metadata.image().state().bucket().made(it));
+    let is_own =
+        || found.is_none_or(|it| tiering.metadata.image().state().bucket().made(it.number));
     if !is_own() {
         tiering.commits.submit(Vec::new()).await?;
     }
@@ -150,22 +171,30 @@ async fn own_claim(
         .ok_or_else(|| Error::Fenced("another copy of this cluster has claimed it".to_owned()))
 }
 
+/// Passes on `owed_ms` of an earlier claim's notice, for the nodes that start later.
 async fn claim(
     tiering: &Tiering,
     store: &Store,
     prefix: ClusterId,
-    found: Option<u64>,
+    found: Option<Claim>,
+    owed_ms: u64,
 ) -> Result<Proof, Error> {
     let (image, now) = (tiering.metadata.image(), Instant::now());
     if image.bucket_prefix() != prefix {
         return Err(Error::Superseded);
     }
+    let notice_ms = tiering.notice_ms().max(owed_ms);
     if image.state().claims_bucket() {
         let new = tiering.random();
-        tiering.decide(Change::Claim { found, new }).await?;
-        store.put(&format!("{prefix}/claim"), vec![format::seal(&new)]).await?;
+        tiering.decide(Change::Claim { found: found.map(|it| it.number), new }).await?;
+        let sealed = if dispute::is_enabled(&image) {
+            format::seal(&(new, notice_ms))
+        } else {
+            format::seal(&new)
+        };
+        store.put(&format!("{prefix}/claim"), vec![sealed]).await?;
     }
-    Ok(Proof { claimed: now, image, checked: now, failure: None })
+    Ok(Proof { claimed: now, notice_ms, image, checked: now, failure: None })
 }
 
 /// Carries out an operator's choice, and returns its effects.
@@ -190,10 +219,11 @@ pub async fn resolve(
     let pointers = Vec::from_iter(heads.iter().map(|(place, head)| (*place, head.pointer)));
     let Comparison { adoptions, mut effects, unknown, unfit } =
         Comparison::of(image.state(), heads);
-    if adoptions.is_empty()
+    let is_disputed = tiering.read_dispute(&store, prefix).await?;
+    let is_own = adoptions.is_empty()
         && unfit.is_empty()
-        && found.is_none_or(|it| image.state().bucket().made(it))
-    {
+        && found.is_none_or(|it| image.state().bucket().made(it.number));
+    if is_own && !is_disputed {
         return Err(Error::Refused("the bucket is not ahead of this cluster".to_owned()));
     }
     if choice == Resolution::Leave {
@@ -210,6 +240,9 @@ pub async fn resolve(
             ),
         ];
         return Ok(Effects { sentences, ..Effects::default() });
+    }
+    if is_own {
+        return overrule(tiering, &store, prefix, is_dry_run).await;
     }
     if let Some(name) = unfit.values().next() {
         return Err(Error::Refused(format!(
@@ -236,7 +269,25 @@ pub async fn resolve(
         for batch in adoptions.chunks(ADOPTIONS_MAX) {
             tiering.decide(Change::Adopt(batch.to_vec())).await?;
         }
-        claim(tiering, &store, prefix, found).await?;
+        claim(tiering, &store, prefix, found, 0).await?;
+        if dispute::is_enabled(&image) {
+            overrule(tiering, &store, prefix, false).await?;
+        }
     }
     Ok(effects)
+}
+
+/// Ends the dispute about a bucket that this cluster holds.
+async fn overrule(
+    tiering: &Tiering,
+    store: &Store,
+    prefix: ClusterId,
+    is_dry_run: bool,
+) -> Result<Effects, Error> {
+    if !is_dry_run && store.get(&dispute::name(prefix)).await?.is_some() {
+        store.remove(&[dispute::name(prefix)]).await?;
+        tiering.read_dispute(store, prefix).await?;
+    }
+    let sentence = "this cluster deletes in the bucket again, also records that the other copy still reads there";
+    Ok(Effects { sentences: vec![sentence.to_owned()], ..Effects::default() })
 }

@@ -41,6 +41,8 @@ pub(super) struct Shared {
     pub(super) orders: Mutex<Orders>,
     pub(super) report: Mutex<Report>,
     pub(super) flush: Mutex<Option<Flush>>,
+    /// A deletion waits for the records below this, so no copy lag applies to them.
+    pub(super) doomed_upto: Mutex<Offset>,
     /// What a verification has found, for the next sweep.
     pub(super) lost: Mutex<Option<Vec<Entry>>>,
     pub(super) wake: Arc<Notify>,
@@ -74,6 +76,15 @@ impl Handle {
         self.shared.flush.lock().get_or_insert(Flush::Upto(end));
         self.shared.wake.notify_one();
         problem.map_or(Ok(false), Err)
+    }
+
+    /// As [`Self::flush_upto`], but past a copy lag.
+    pub(super) fn save_upto(&self, end: Offset) -> bool {
+        {
+            let mut doomed = self.shared.doomed_upto.lock();
+            *doomed = end.max(*doomed);
+        }
+        self.flush_upto(end) == Ok(true)
     }
 
     /// Has the task sweep now, and treat these blocks as lost.

@@ -3,8 +3,8 @@
 use super::change::Target;
 use super::fence::Intent;
 use super::handle::{Flush, Handle, Orders, Shared};
-use super::policy::{Expiry, Grace, Schedule, Upload};
-use super::sweep::sweep;
+use super::policy::{Expiry, Grace, Schedule, Upload, interval_behind_points};
+use super::sweep::{remove_old_heads, sweep};
 use super::{Error, Tiering};
 use crate::delivery::DeadLetterTopics;
 use crate::env::spawn;
@@ -18,10 +18,11 @@ use crate::metadata::state::configs::ConfigResource;
 use crate::partition::{LocalLog, Partition};
 use crate::remote::heads::Retired;
 use crate::remote::{self, Entry, Manifest, format};
-use crate::settings::topic::{RETENTION_BYTES, RETENTION_MS};
+use crate::settings::Only;
+use crate::settings::topic::{REMOTE_DELETE_ATTACHED, RETENTION_BYTES, RETENTION_MS};
 use crate::types::bounds::LogBounds;
 use crate::types::mutant::Planted;
-use crate::types::tier::{Head, Pointer, TierConfig, TopicFacts};
+use crate::types::tier::{Head, Pointer, Retention, TierConfig, TopicFacts};
 use crate::types::{Offset, PartitionIndex, TopicId};
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -39,6 +40,7 @@ pub(super) fn start(
         orders: Mutex::new(orders),
         report: Mutex::default(),
         flush: Mutex::default(),
+        doomed_upto: Mutex::default(),
         lost: Mutex::default(),
         wake: Arc::default(),
     };
@@ -55,6 +57,8 @@ pub(super) fn start(
         owes_commit: false,
         rebuild_failed: None,
         has_retired: false,
+        is_sweep_held: false,
+        deletes_attached: false,
     };
     let span = tracing::info_span!(target: purlin_base::log_target!(), "tiering", topic_id = %key.0, index = %key.1);
     let task = async move { leader.run(&tiering, key).await }.instrument(span);
@@ -84,6 +88,10 @@ struct Leader {
     rebuild_failed: Option<Instant>,
     /// Deleted records wait for the end of their grace period.
     has_retired: bool,
+    /// The last sweep left its garbage for another copy of the cluster.
+    is_sweep_held: bool,
+    /// Unlike the other configs, it still applies once tiering is turned off.
+    deletes_attached: bool,
 }
 
 impl Leader {
@@ -103,7 +111,9 @@ impl Leader {
                 Ok(true) => backoff_ms = LOOK_MS,
                 Ok(false) => {
                     sleep(Duration::from_millis(LOOK_MS)).await;
-                    let polls = watch.is_none() || partition.tiers.unreadable().is_some();
+                    let polls = watch.is_none()
+                        || self.is_sweep_held
+                        || partition.tiers.unreadable().is_some();
                     let _ =
                         timeout(self.idle_time(tiering, polls), self.shared.wake.notified()).await;
                 }
@@ -155,13 +165,14 @@ impl Leader {
             let image = tiering.metadata.image();
             let topic = image.topic_by_id(partition.topic_id()).ok_or(Error::Superseded)?;
             // Deleting by outdated configs could not be undone.
-            let config = image.tier_config(topic, tiering.host.node, &tiering.host.statics());
-            let owns_attached = !image.state().bucket().has_left();
-            self.orders.config = config.map(|it| TierConfig {
-                deletes_attached: it.deletes_attached && owns_attached,
-                ..it
-            });
-            self.orders.grace_ms = tiering.settings(&image).grace_ms;
+            self.orders.config =
+                image.tier_config(topic, tiering.host.node, &tiering.host.statics());
+            let own = Only(image.state().configs(&ConfigResource::Topic(topic.name.clone())));
+            self.deletes_attached =
+                REMOTE_DELETE_ATTACHED.get(&own) && !image.state().bucket().has_left();
+            // Any grace period leaves deletions to the sweeps, which can put them off.
+            let grace_ms_min = u64::from(tiering.rivals.hold_deletions());
+            self.orders.grace_ms = tiering.settings(&image).grace_ms.max(grace_ms_min);
             topic.bounds(partition.topic_partition().partition)
         };
         let Some(config) = self.orders.config else {
@@ -171,7 +182,7 @@ impl Leader {
         let _round = tiering.rounds.acquire().await;
         let target = Target::new(tiering, partition, epoch, bounds)?;
         if let Some(pointer) = bounds.pointer()
-            && !self.publish(&target, pointer, &config).await?
+            && !self.publish(&target, pointer).await?
         {
             return self.rebase(&target, pointer, &local).await.map(|()| true);
         }
@@ -202,6 +213,8 @@ impl Leader {
         let expire_upto = local.expire_upto.min(expiry.held_from);
         if config.copy_disabled && is_local && expire_upto > local.start {
             tiering.commit(partition, epoch, &[Bound::LogStart(expire_upto)]).await?;
+            let (partition, upto) = (partition.topic_partition(), expire_upto.0);
+            purlin_base::warn!(%partition, upto, "retention removed records that remote.log.copy.disable kept from the bucket");
         }
         swept.map(|()| false)
     }
@@ -210,12 +223,15 @@ impl Leader {
         &mut self,
         tiering: &Tiering,
         partition: &Arc<Partition>,
-        config: TierConfig,
+        mut config: TierConfig,
         bounds: LogBounds,
     ) -> Result<(LocalLog, Option<Upload>), Error> {
         let uploaded = bounds.pointer().map_or(Offset::ZERO, |it| it.end.max(bounds.start()));
         let (partition, epoch, mut position) =
             (Arc::clone(partition), self.orders.epoch, self.position);
+        let follows_points =
+            config.copy_lag.is_none() && tiering.metadata.image().state().bucket().point() != 0;
+        config.copy_lag.take_if(|_| *self.shared.doomed_upto.lock() > uploaded);
         let is_asked = *self.shared.flush.lock() == Some(Flush::Asked);
         let survey = move || {
             partition.tiered().retry_unreadable();
@@ -231,7 +247,12 @@ impl Leader {
         if is_asked {
             *self.shared.flush.lock() = Some(Flush::Upto(local.copy_upto));
         }
-        let interval_ms = self.shared.flush.lock().map_or(self.orders.upload_interval_ms, |_| 0);
+        let interval_ms = match *self.shared.flush.lock() {
+            // A flush that only waits for its head must not upload the records since.
+            Some(Flush::Upto(end)) if end > uploaded => 0,
+            _ if follows_points => interval_behind_points(self.orders.upload_interval_ms),
+            _ => self.orders.upload_interval_ms,
+        };
         let upload = self.schedule.due(&local, uploaded, interval_ms, now_ms);
         let upload = upload.filter(|_| !config.copy_disabled);
         let mut report = self.shared.report.lock();
@@ -246,7 +267,14 @@ impl Leader {
         partition: &Arc<Partition>,
         bounds: LogBounds,
     ) -> Result<bool, Error> {
-        (self.published, self.schedule) = Default::default();
+        if let Some(pointer) = bounds.pointer()
+            && let Ok(target) = Target::new(tiering, partition, self.orders.epoch, bounds)
+        {
+            // Afterwards only the head tells what the tier had. But turning off must work without the bucket.
+            let _ = timeout(Duration::from_millis(BACKOFF_MS_MAX), self.publish(&target, pointer))
+                .await;
+        }
+        self.schedule = Schedule::default();
         self.garbage.clear();
         partition.tiered().retry_unreadable();
         {
@@ -263,6 +291,7 @@ impl Leader {
                 // A new generation could hide that the bucket is ahead.
                 return Err(fenced);
             }
+            self.published = None;
             let off = Bound::Pointer(bounds.generation(), None);
             let decided = tiering.commit(partition, self.orders.epoch, &[off]).await?;
             if let Some(pointer) = bounds.pointer().filter(|_| decided.pointer().is_none()) {
@@ -277,12 +306,7 @@ impl Leader {
 
     /// Writes the head of a new pointer, and then deletes what it replaces. Returns false if the
     /// manifest is lost or another cluster's.
-    async fn publish(
-        &mut self,
-        target: &Target<'_>,
-        pointer: Pointer,
-        config: &TierConfig,
-    ) -> Result<bool, Error> {
+    async fn publish(&mut self, target: &Target<'_>, pointer: Pointer) -> Result<bool, Error> {
         if self.published.as_ref().is_some_and(|it| it.pointer == pointer) {
             return Ok(true);
         }
@@ -292,7 +316,8 @@ impl Leader {
             Err(Error::Remote(error)) if error.is_loss() => return Ok(false),
             manifest => manifest?.entries().first().cloned(),
         };
-        let head = format::seal(&head(target, pointer, config).ok_or(Error::Superseded)?);
+        let head =
+            format::seal(&head(target, pointer, self.orders.config).ok_or(Error::Superseded)?);
         target.permit().await?;
         store.put(&home.head(*index, pointer.manifest.generation), vec![head]).await?;
         if pointer.manifest.generation == 1 && first.as_ref().is_some_and(|it| it.home.is_some()) {
@@ -301,12 +326,16 @@ impl Leader {
         }
         let before = self.published.replace(Published { pointer, first });
 
+        if !self.garbage.is_empty() && !target.may_delete().await? {
+            self.garbage.clear();
+            self.is_sweep_held = true;
+        }
         let (own, attached): (Vec<_>, Vec<_>) =
             self.garbage.drain(..).partition(|it| it.home.is_none());
         let old_head = before.map(|it| home.head(*index, it.pointer.manifest.generation));
         let names = old_head.into_iter().chain(own.iter().map(|it| home.object(*index, it)));
         store.remove(&names.collect::<Vec<_>>()).await?;
-        if config.deletes_attached {
+        if self.deletes_attached {
             target.objects().remove(&attached).await?;
         }
         Ok(true)
@@ -387,11 +416,10 @@ impl Leader {
 
     /// Keeps the current head for the grace period. Must precede a commit that drops records.
     async fn retire(&mut self, target: &Target<'_>) -> Result<(), Error> {
-        let current = target.bounds.pointer().zip(self.orders.config);
-        let Some((pointer, config)) = current.filter(|_| self.orders.grace_ms > 0) else {
+        let Some(pointer) = target.bounds.pointer().filter(|_| self.orders.grace_ms > 0) else {
             return Ok(());
         };
-        let head = head(target, pointer, &config).ok_or(Error::Superseded)?;
+        let head = head(target, pointer, self.orders.config).ok_or(Error::Superseded)?;
         self.has_retired = true;
         target.permit().await?;
         Ok(Retired::write(&target.store, &target.home, target.index, &head).await?)
@@ -417,6 +445,11 @@ impl Leader {
         expiry: &Expiry,
         upload: Option<Upload>,
     ) -> Result<bool, Error> {
+        if target.bounds.pointer().is_none() && target.bounds.generation() > 0 {
+            // Tiering was turned off and on. A new head would hide that the last one is not retired yet.
+            let heads = target.store.list(&target.home.heads(target.index)).await?;
+            remove_old_heads(target, heads.into_keys().collect()).await?;
+        }
         let before = target.manifest().await.inspect_err(|_| self.published = None)?;
         let mut change = target.change(Manifest::clone(&before));
         let unchanged = change.manifest.clone();
@@ -460,12 +493,13 @@ impl Leader {
     /// Sweeps if that is due, and returns the lost blocks.
     async fn sweep(&mut self, target: &Target<'_>) -> Result<Vec<Entry>, Error> {
         let corrupt = self.shared.lost.lock().take();
-        if !self.until_sweep().is_zero() && corrupt.is_none() {
+        let is_released = self.is_sweep_held && !target.tiering.rivals.hold_deletions();
+        if !self.until_sweep().is_zero() && corrupt.is_none() && !is_released {
             return Ok(Vec::new());
         }
         let grace = Grace::new(self.orders.grace_ms, &*target.tiering.host.clock);
-        let swept =
-            sweep(target, grace, self.orders.config.is_some_and(|it| it.deletes_attached)).await?;
+        let swept = sweep(target, grace, self.deletes_attached).await?;
+        self.is_sweep_held = swept.is_held;
         (self.owes_commit, self.has_retired, self.swept) =
             (swept.owes_commit, swept.has_retired, Instant::now());
         self.sweep_within_ms = if self.owes_commit { SWEEP_SOON_MS } else { u64::MAX };
@@ -510,15 +544,15 @@ async fn evict(
     Ok(Vec::new())
 }
 
-fn head(target: &Target<'_>, pointer: Pointer, config: &TierConfig) -> Option<Head> {
+fn head(target: &Target<'_>, pointer: Pointer, config: Option<TierConfig>) -> Option<Head> {
     let host = &target.tiering.host;
     let image = target.tiering.metadata.image();
     let topic = image.topic_by_id(target.home.topic)?;
     let own = image.state().configs(&ConfigResource::Topic(topic.name.clone()));
     let own = own.into_iter().flatten().map(|(name, value)| (name.clone(), value.clone()));
     // Another cluster's defaults could delete the restored records.
-    let retention =
-        [(RETENTION_MS.name, config.total.ms), (RETENTION_BYTES.name, config.total.bytes)];
+    let total = config.map_or(Retention { ms: -1, bytes: -1 }, |it| it.total);
+    let retention = [(RETENTION_MS.name, total.ms), (RETENTION_BYTES.name, total.bytes)];
     let retention = retention.into_iter().map(|(name, value)| (name.to_owned(), value.to_string()));
     let topic = TopicFacts {
         name: topic.name.to_string(),

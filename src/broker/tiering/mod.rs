@@ -8,18 +8,21 @@
 //! - Only records below the last stable offset are uploaded.
 //! - The local start passes only what the newest head in the bucket covers.
 //! - Nothing is written, evicted or deleted while the bucket is ahead of the metadata.
+//! - No records are deleted in the bucket while another copy of the cluster disputes it.
 //! - Requests run on threads of their own, and nothing but remote reads waits for them.
 
 mod adopt;
 mod change;
 mod collect;
 mod commit;
+mod dispute;
 mod fence;
 mod handle;
 mod leader;
 mod point;
 mod policy;
 mod quorum;
+mod removal;
 mod snapshot;
 mod supervise;
 mod sweep;
@@ -29,6 +32,7 @@ mod verify;
 pub use fence::resolve;
 pub use point::{Led, Order, Points, Surveyed};
 pub use quorum::{Proposal, Quorum};
+pub use removal::{Removal, Saver, Saving};
 pub use verify::verify;
 
 use crate::bucket::Bucket;
@@ -102,6 +106,10 @@ pub struct Status {
     pub problem: Option<String>,
     /// What shows that the bucket is ahead of the metadata.
     pub fenced: Option<String>,
+    /// Another copy of the cluster has lost the bucket to this one.
+    pub is_disputed: bool,
+    /// Why the keeper cannot read the claim.
+    pub unwatched: Option<String>,
     /// Why the controller cannot remove the objects of deleted topics.
     pub uncollected: Option<String>,
     /// The tiered partitions that this node leads.
@@ -129,6 +137,7 @@ struct Access {
     link: Option<Store>,
     /// Whether the bucket is known to be this history's.
     is_proven: bool,
+    unwatched: Option<String>,
     fenced: Option<String>,
     uncollected: Option<String>,
     problem: Option<String>,
@@ -143,6 +152,7 @@ pub struct Tiering {
     leaders: Mutex<BTreeMap<(TopicId, PartitionIndex), handle::Handle>>,
     commits: commit::Commits,
     fence: fence::Fence,
+    rivals: dispute::Rivals,
     points: Points,
     rounds: Semaphore,
     /// One permit for each byte.
@@ -161,6 +171,7 @@ impl Tiering {
             leaders: Mutex::default(),
             commits: commit::Commits::default(),
             fence: fence::Fence::default(),
+            rivals: dispute::Rivals::default(),
             points: Points::default(),
             rounds: Semaphore::new(ROUNDS_MAX),
             upload_memory: Semaphore::new(upload_bytes_max),
@@ -252,7 +263,9 @@ impl Tiering {
             })
         });
         let (partitions, counts) = (partitions.collect(), self.host.table.remote().counts());
-        let Access { url, problem, fenced, uncollected, .. } = self.access.lock().clone();
-        Status { url, problem, fenced, uncollected, partitions, counts }
+        let Access { url, problem, fenced, unwatched, uncollected, .. } =
+            self.access.lock().clone();
+        let is_disputed = self.rivals.is_disputed();
+        Status { url, problem, fenced, is_disputed, unwatched, uncollected, partitions, counts }
     }
 }

@@ -27,6 +27,15 @@ impl Upload {
     }
 }
 
+/// How long records wait where restore points upload them once per interval. The leader steps in
+/// only if a point is overdue, since an upload just before the point's would be one too many.
+pub(super) fn interval_behind_points(interval_ms: u64) -> u64 {
+    /// The keeper looks every 5 s whether a point is due, or more often with a shorter interval.
+    const POINT_DELAY_MS_MAX: u64 = 10_000;
+    let delay_ms = interval_ms.saturating_mul(2).min(POINT_DELAY_MS_MAX);
+    interval_ms.saturating_add(interval_ms / 4 + delay_ms)
+}
+
 /// Uploads full objects at once, and every record within an interval.
 #[derive(Debug)]
 pub(super) struct Schedule {

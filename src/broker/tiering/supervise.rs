@@ -1,8 +1,8 @@
 //! Connects to the bucket, and keeps one task for each tiered partition that this node leads.
 
 use super::handle::Orders;
-use super::leader;
 use super::{Access, Error, Tiering};
+use super::{dispute, leader};
 use crate::bucket::{Bucket, ConnectOptions};
 use crate::env::shutdown::Shutdown;
 use crate::env::spawn;
@@ -195,8 +195,10 @@ impl Tiering {
         // Reads verify what they get, so they need not wait for the marker.
         let store = self.host.table.remote().connect(bucket, options, Handle::current());
         self.access.lock().link = Some(store.clone());
+        let mut held = None;
         loop {
-            let proven = self.prove(&store).await;
+            let proven @ (prefix, ..) = self.prove(&store, held).await;
+            held = Some(prefix);
             *self.access.lock() = Access {
                 url: Some(url.clone()),
                 link: Some(store.clone()),
@@ -207,28 +209,40 @@ impl Tiering {
             tokio::select! {
                 biased;
                 () = self.collect_topics(&store) => {}
+                () = self.watch(&store, prefix) => {}
                 () = until(is_void) => self.access.lock().is_proven = false,
             }
         }
     }
 
-    /// Waits until this node may write to the bucket, and returns the [`scope`] of that.
-    async fn prove(&self, store: &Store) -> (ClusterId, bool) {
+    /// Waits until this node may write to the bucket, and returns the [`scope`] of that. `held` is the
+    /// prefix that it last wrote under.
+    async fn prove(&self, store: &Store, held: Option<ClusterId>) -> Scope {
         let mut pause_ms = LOOK_MS / 5;
         loop {
             let before = self.metadata.image();
+            let prefix = before.bucket_prefix();
+            if held != Some(prefix) {
+                self.rivals.forget();
+            }
             let proven = async {
                 self.find_marker(store).await?;
-                self.fence.prove(self, store).await
+                self.fence.prove(self, store).await?;
+                self.withdraw_dispute(store, prefix).await
             };
             match proven.await {
                 Ok(()) => return scope(&before),
                 Err(Error::Fenced(cause)) => {
                     self.set_fenced(&cause);
-                    let is_resolved =
-                        || self.metadata.image().state().bucket() != before.state().bucket();
-                    let _ =
-                        timeout(Duration::from_millis(FENCED_RETRY_MS), until(is_resolved)).await;
+                    // A copy that was outdated at its start writes nothing at all.
+                    let (is_ousted, since) = (held == Some(prefix), Instant::now());
+                    let has_failed = is_ousted && self.dispute(store, prefix).await.is_err();
+                    let is_due = || {
+                        self.metadata.image().state().bucket() != before.state().bucket()
+                            || (is_ousted && self.is_watch_due(since))
+                    };
+                    let retry_ms = if has_failed { BACKOFF_MS_MAX } else { FENCED_RETRY_MS };
+                    let _ = timeout(Duration::from_millis(retry_ms), until(is_due)).await;
                     pause_ms = LOOK_MS / 5;
                 }
                 // A missing quorum has its own finding.
@@ -264,9 +278,11 @@ impl Tiering {
     }
 }
 
-/// What a proof is valid for: the prefix, and whether claims are enabled.
-fn scope(image: &Image) -> (ClusterId, bool) {
-    (image.bucket_prefix(), image.state().claims_bucket())
+/// What a proof is valid for: the prefix, and whether claims and disputes are enabled.
+type Scope = (ClusterId, bool, bool);
+
+fn scope(image: &Image) -> Scope {
+    (image.bucket_prefix(), image.state().claims_bucket(), dispute::is_enabled(image))
 }
 
 async fn until(is_done: impl Fn() -> bool) {

@@ -19,6 +19,8 @@ pub(super) struct Swept {
     pub(super) owes_commit: bool,
     /// Deleted records wait for the end of their grace period.
     pub(super) has_retired: bool,
+    /// Garbage stays, because another copy of the cluster may need it.
+    pub(super) is_held: bool,
     pub(super) has_head: bool,
     pub(super) lost: Vec<Entry>,
 }
@@ -38,7 +40,7 @@ pub(super) async fn sweep(
     };
     let heads = store.list(&home.heads(*index)).await?;
     let has_head = heads.contains_key(&home.head(*index, generation));
-    remove_old_heads(target, heads.into_keys().collect(), grace).await?;
+    remove_old_heads(target, heads.into_keys().collect()).await?;
     let retired = Retired::list(store, &home.retired(*index)).await?;
     let (expired, kept) =
         retired.split_at(retired.iter().take_while(|it| grace.is_over(it.since)).count());
@@ -49,22 +51,25 @@ pub(super) async fn sweep(
         }
         None => Some((generation, ids(&current))),
     };
+    let mut is_held = false;
     // Without the horizon's index nothing shows what may go, until that head expires too.
     if let Some((horizon, mut live)) = horizon {
         live.extend(ids(&current));
-        if let Some(oldest) = expired.first().filter(|_| deletes_attached)
-            && let Some((_, all)) = inventory_of(objects, oldest).await?
-        {
-            let mut dropped = Vec::from_iter(all.entries().cloned());
-            dropped.retain(|it| it.home.is_some() && !live.contains(&it.object));
-            target.permit().await?;
-            objects.remove(&dropped).await?;
-        }
         let mut garbage = Vec::from_iter(listed.keys().cloned());
         garbage.retain(|name| {
             object_id(name).is_some_and(|id| id.generation <= horizon && !live.contains(&id))
         });
-        if !garbage.is_empty() || !expired.is_empty() {
+        let is_due = !garbage.is_empty() || !expired.is_empty();
+        is_held = is_due && !target.may_delete().await?;
+        if is_due && !is_held {
+            if let Some(oldest) = expired.first().filter(|_| deletes_attached)
+                && let Some((_, all)) = inventory_of(objects, oldest).await?
+            {
+                let mut dropped = Vec::from_iter(all.entries().cloned());
+                dropped.retain(|it| it.home.is_some() && !live.contains(&it.object));
+                target.permit().await?;
+                objects.remove(&dropped).await?;
+            }
             target.permit().await?;
             let expired = Vec::from_iter(expired.iter().map(|it| it.name.clone()));
             store.remove(&expired).await?;
@@ -83,6 +88,7 @@ pub(super) async fn sweep(
     Ok(Swept {
         owes_commit,
         has_head,
+        is_held,
         has_retired: !kept.is_empty(),
         lost: objects.lost(&current.blocks, &listed).await?,
     })
@@ -109,10 +115,9 @@ pub(super) async fn inventory_of(
     }
 }
 
-async fn remove_old_heads(
+pub(super) async fn remove_old_heads(
     target: &Target<'_>,
     mut old: Vec<String>,
-    grace: Grace,
 ) -> Result<(), Error> {
     let Target { tiering, store, home, index, bounds, .. } = target;
 
@@ -121,9 +126,10 @@ async fn remove_old_heads(
         return Ok(());
     }
     target.permit().await?;
-    // Turning tiering off needs no bucket, so its last head is retired only now.
+    // Turning tiering off needs no bucket, so its last head is retired only now. Even without a
+    // grace period: nothing else lists the attached objects.
     if bounds.pointer().is_none()
-        && grace.ms > 0
+        && tiering.metadata.image().state().claims_bucket()
         && let Some(last) = heads::newest(store, home, *index).await?
     {
         Retired::write(store, home, *index, &Head { written: tiering.host.clock.now(), ..last })

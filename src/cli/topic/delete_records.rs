@@ -1,5 +1,6 @@
 //! `purlin topic delete-records`.
 
+use crate::cli::confirm::Confirm;
 use crate::cli::connect::ClusterArgs;
 use crate::cli::failure::Failure;
 use crate::cli::selection::{self, Selection};
@@ -27,6 +28,8 @@ pub(in crate::cli) struct DeleteRecordsArgs {
     /// Show what would be deleted, and delete nothing
     #[arg(long)]
     dry_run: bool,
+    #[command(flatten)]
+    confirm: Confirm,
     #[command(flatten)]
     cluster: ClusterArgs,
 }
@@ -67,7 +70,8 @@ pub(super) async fn run(args: DeleteRecordsArgs) -> Result<(), Failure> {
         let outcomes = if args.dry_run {
             offsets.into_iter().map(|(partition, offset)| (partition, Ok(offset))).collect()
         } else {
-            admin.delete_records(&topic, &offsets).await
+            let delete = async |keeps| admin.delete_saved_records(&topic, &offsets, keeps).await;
+            super::delete_saved(&args.confirm, delete).await
         };
         for (partition, outcome) in outcomes {
             let from = ranges.get(&partition).map(|(start, _)| start.0);
@@ -89,6 +93,10 @@ pub(super) async fn run(args: DeleteRecordsArgs) -> Result<(), Failure> {
                     Some(ErrorCode::PolicyViolation) => Failure::new(
                         format!("topic '{topic}' is only compacted, so its records cannot be deleted by offset"),
                         format!("purlin topic alter {topic} --append cleanup.policy=delete, which also enables retention"),
+                    ),
+                    Some(ErrorCode::OperationNotAttempted) => Failure::new(
+                        format!("records of '{topic}' were kept, because the bucket lacks them"),
+                        "purlin cluster health; or add --yes to delete them for good",
                     ),
                     _ => Failure::of_change(error, &look),
                 });

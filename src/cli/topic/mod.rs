@@ -311,7 +311,7 @@ async fn delete(args: DeleteArgs) -> Result<(), Failure> {
     }
     let (mut rows, mut failure) = (Vec::new(), None);
     for topic in &args.topics {
-        let outcome = delete_one(&admin, topic, args.if_exists).await;
+        let outcome = delete_one(&admin, topic, &args).await;
         let deleted = matches!(outcome, Ok(true));
         rows.push(DeletedRow { topic, deleted });
         if deleted {
@@ -336,14 +336,34 @@ fn internal_contents(topic: &str) -> Option<&'static str> {
     }
 }
 
+/// Runs `delete`, which takes whether to keep records that the bucket lacks, and returns what it
+/// lacks. A user at a terminal decides about such records; anyone else gets a warning.
+async fn delete_saved<T>(
+    confirm: &Confirm,
+    delete: impl AsyncFn(bool) -> (T, Option<String>),
+) -> T {
+    let (mut outcome, mut unsaved) = delete(confirm.can_ask()).await;
+    if let Some(lack) = unsaved.take_if(|_| confirm.can_ask())
+        && confirm.ask(&format!("{lack}. Delete them for good?")).is_ok()
+    {
+        (outcome, unsaved) = delete(false).await;
+    }
+    if let Some(lack) = unsaved {
+        super::failure::warn(&format!("this deletion cannot be fully undone, because {lack}"));
+    }
+    outcome
+}
+
 /// Whether the topic existed.
-async fn delete_one(admin: &Admin, name: &str, if_exists: bool) -> Result<bool, Failure> {
-    match admin.delete_topic(name).await {
+async fn delete_one(admin: &Admin, name: &str, args: &DeleteArgs) -> Result<bool, Failure> {
+    match delete_saved(&args.confirm, async |keeps| admin.delete_saved_topic(name, keeps).await)
+        .await
+    {
         Ok(()) => Ok(true),
         Err(error) if error.code() != Some(ErrorCode::UnknownTopicOrPartition) => {
             Err(Failure::of_change(error, "purlin topic list"))
         }
-        Err(_) if if_exists => Ok(false),
+        Err(_) if args.if_exists => Ok(false),
         Err(_) => {
             let known = admin.all_topics().await?.topics.keys().cloned().collect();
             Err(Error::UnknownTopic { topic: name.to_owned(), known }.into())

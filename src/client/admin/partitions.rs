@@ -5,6 +5,7 @@ use crate::client::{Error, requests};
 use purlin_base::protocol::messages::elect_leaders::{ElectLeadersRequest, TopicPartitions};
 use purlin_base::protocol::{ErrorCode, Str};
 use purlin_base::types::{NodeId, Offset, PartitionIndex};
+use purlin_messages::types::tags::UNSAVED_TAG;
 use std::collections::BTreeMap;
 
 impl Admin {
@@ -50,8 +51,20 @@ impl Admin {
         topic: &str,
         before: &BTreeMap<i32, Offset>,
     ) -> BTreeMap<i32, Result<Offset, Error>> {
+        self.delete_saved_records(topic, before, false).await.0
+    }
+
+    /// Also returns what the bucket lacks of a tiered or saved topic. With `keeps_unsaved`, the
+    /// leaders that found so refuse the deletion.
+    #[doc(hidden)]
+    pub async fn delete_saved_records(
+        &self,
+        topic: &str,
+        before: &BTreeMap<i32, Offset>,
+        keeps_unsaved: bool,
+    ) -> (BTreeMap<i32, Result<Offset, Error>>, Option<String>) {
         let mut retry = self.cluster.retry();
-        let mut outcomes = BTreeMap::new();
+        let (mut outcomes, mut unsaved) = (BTreeMap::new(), None);
         let mut pending = before.clone();
         loop {
             let mut by_leader: BTreeMap<NodeId, Vec<(i32, Offset)>> = BTreeMap::new();
@@ -70,14 +83,18 @@ impl Admin {
                     }
                 }
             }
-            let calls =
-                by_leader.iter().map(|(leader, wanted)| self.delete_on(*leader, topic, wanted));
-            outcomes.extend(futures::future::join_all(calls).await.into_iter().flatten());
+            let calls = by_leader
+                .iter()
+                .map(|(leader, wanted)| self.delete_on(*leader, topic, wanted, keeps_unsaved));
+            for (rows, lacking) in futures::future::join_all(calls).await {
+                outcomes.extend(rows);
+                unsaved = unsaved.or(lacking);
+            }
             pending.retain(|partition, _| {
                 matches!(outcomes.get(partition), Some(Err(error)) if error.is_retriable())
             });
             if pending.is_empty() || !retry.wait().await {
-                return outcomes;
+                return (outcomes, unsaved);
             }
             // If this fails, the next round reports the partitions' own errors.
             let _ = self.cluster.refresh(Some(&[topic])).await;
@@ -89,12 +106,19 @@ impl Admin {
         leader: NodeId,
         topic: &str,
         wanted: &[(i32, Offset)],
-    ) -> Vec<(i32, Result<Offset, Error>)> {
-        let request = requests::delete_records(topic, wanted, self.timeout_ms());
+        keeps_unsaved: bool,
+    ) -> (Vec<(i32, Result<Offset, Error>)>, Option<String>) {
+        let mut request = requests::delete_records(topic, wanted, self.timeout_ms());
+        if keeps_unsaved {
+            request.unknown_tagged_fields.push(UNSAVED_TAG, Default::default());
+        }
         let call = async { self.cluster.broker(leader).await?.call(&request).await };
         let rows = call.await.map(|response| {
             let rows = response.topics.into_iter().flat_map(|topic| topic.partitions);
             rows.map(|row| (row.partition_index.0, row)).collect::<BTreeMap<_, _>>()
+        });
+        let unsaved = rows.iter().flatten().find_map(|(_, row)| {
+            Some(String::from_utf8_lossy(row.unknown_tagged_fields.get(UNSAVED_TAG)?).into_owned())
         });
         let outcome = |partition: i32| {
             let what = deleting(topic, partition);
@@ -103,7 +127,7 @@ impl Admin {
             };
             check(what, row.error_code, None).map(|()| row.low_watermark)
         };
-        wanted.iter().map(|&(partition, _)| (partition, outcome(partition))).collect()
+        (wanted.iter().map(|&(partition, _)| (partition, outcome(partition))).collect(), unsaved)
     }
 }
 

@@ -102,6 +102,8 @@ table! {
     REMOTE_AHEAD = "remote_ahead", Degraded;
     REMOTE_CATALOG_STALE = "remote_catalog_stale", Degraded;
     REMOTE_CLEANUP_FAILING = "remote_cleanup_failing", Notice;
+    REMOTE_DELETION_UNSAVED = "remote_deletion_unsaved", Notice;
+    REMOTE_DISPUTED = "remote_disputed", Degraded;
     REMOTE_UNREADABLE = "remote_unreadable", Impaired;
     REMOTE_UNUSABLE = "remote_unusable", Degraded;
     REMOTE_UPLOAD_FAILING = "remote_upload_failing", Degraded;

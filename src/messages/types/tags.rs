@@ -32,5 +32,8 @@ pub const KEEPS_FINISHED_TAG: u32 = 10_401;
 pub const TIER_USAGE_TAG: u32 = 10_500;
 /// UpdateFeatures: `cluster bucket`.
 pub const RESOLUTION_TAG: u32 = 10_501;
+/// DeleteTopics and DeleteRecords: refuses to delete what the bucket lacks. A row of their
+/// responses: what the bucket lacks, as text.
+pub const UNSAVED_TAG: u32 = 10_503;
 /// DescribeCluster: `purlin mirror`. A stored offset: that a mirror has copied it.
 pub const MIRROR_TAG: u32 = 10_600;

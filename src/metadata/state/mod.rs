@@ -45,6 +45,7 @@ pub mod recovery;
 mod response;
 mod sweep;
 mod topics;
+pub mod unsaved;
 pub(crate) mod validated;
 
 pub use capacity::INTERNAL_TOPICS;

@@ -65,7 +65,7 @@ impl Proposal {
             Extension::AlterAccess(_) => Feature::Security,
             Extension::AdvanceBounds(command) => command.feature(),
             Extension::MoveLeaders(_) => Feature::SelfHealing,
-            Extension::Bucket(_) => Feature::BucketClaims,
+            Extension::Bucket(change) => change.feature(),
             Extension::Mirror(_) => Feature::Mirrors,
             Extension::Diverged(_) => Feature::DivergedNodes,
         })

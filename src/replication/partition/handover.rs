@@ -1,9 +1,9 @@
 //! Planned changes of leader: carries the node's requests to [`Handover`].
 
-use super::{Acks, Inner, Partition};
+use super::{Acks, Error, Inner, Partition};
 use crate::env::spawn;
 use crate::replica::{Drain, Handover, Intake, State};
-use crate::types::{LeaderEpoch, NodeId};
+use crate::types::{LeaderEpoch, NodeId, Offset};
 use std::time::Duration;
 
 impl Partition {
@@ -20,6 +20,16 @@ impl Partition {
     #[doc(hidden)]
     pub fn prepare_stop(&self) -> bool {
         self.poll_drain(Handover::stop)
+    }
+
+    /// Refuses clients' writes for `span_ms`, because the topic is about to be deleted. Every
+    /// acknowledged record lies below the returned offset.
+    #[doc(hidden)]
+    pub fn close_for_deletion(&self, epoch: LeaderEpoch, span_ms: u32) -> Result<Offset, Error> {
+        let mut inner = self.lock();
+        inner.check_leader(epoch)?;
+        let Inner { handover, replica, .. } = &mut *inner;
+        Ok(handover.close(replica, self.monotonic_ms(), span_ms))
     }
 
     /// Precedes [`Self::assign`]. A leader that planned stops have left in the minority acknowledges

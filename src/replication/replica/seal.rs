@@ -43,6 +43,7 @@ pub(crate) enum Drain {
 #[derive(Debug, Default)]
 pub(crate) struct Handover {
     seal: Option<Seal>,
+    closure: Option<Closure>,
     /// The node is stopping, which also covers leaderships that it gains meanwhile.
     is_stopping: bool,
     /// Most replicas have stopped, and may elect one of themselves when they return.
@@ -56,7 +57,24 @@ struct Seal {
     at_ms: i64,
 }
 
+/// Refuses writes while the log is uploaded ahead of its topic's deletion.
+#[derive(Debug, Clone, Copy)]
+struct Closure {
+    epoch: LeaderEpoch,
+    end: Offset,
+    until_ms: i64,
+}
+
 impl Handover {
+    /// Refuses writes for `span_ms`. Returns the log end at which the refusals began.
+    pub(crate) fn close(&mut self, state: &State, now_ms: i64, span_ms: u32) -> Offset {
+        let (epoch, until_ms) = (state.leader_epoch(), now_ms + i64::from(span_ms));
+        self.closure.take_if(|it| it.epoch != epoch || it.until_ms <= now_ms);
+        let closure = self.closure.get_or_insert(Closure { epoch, end: state.log.end, until_ms });
+        closure.until_ms = closure.until_ms.max(until_ms);
+        closure.end
+    }
+
     /// Seals the leadership of `epoch`, and checks whether `successor` has reached the seal.
     pub(crate) fn drain_to(
         &mut self,
@@ -86,8 +104,11 @@ impl Handover {
         self.is_in_minority = is_in_minority;
     }
 
-    /// Reads the clock only under a seal, because every write asks.
-    pub(crate) fn intake(&self, state: &State, now_ms: impl FnOnce() -> i64) -> Intake {
+    /// Reads the clock only under a seal or closure, because every write asks.
+    pub(crate) fn intake(&self, state: &State, now_ms: impl Fn() -> i64) -> Intake {
+        if self.closure.is_some_and(|it| now_ms() < it.until_ms) {
+            return Intake::Paused;
+        }
         let seal = self.seal.filter(|seal| seal.epoch == state.leader_epoch());
         match seal.map(|seal| now_ms() - seal.at_ms) {
             Some(..PAUSE_MS) => Intake::Paused,

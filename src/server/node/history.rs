@@ -5,6 +5,7 @@
 
 use super::reconcile::Reconciler;
 use super::running::Services;
+use super::saving::{SavedEnds, retention_limits};
 use crate::delivery::DeadLetterTopics;
 use crate::env::shutdown::Shutdown;
 use crate::env::spawn;
@@ -24,8 +25,13 @@ pub(super) async fn run_retention(services: Arc<Services>, mut shutdown: Shutdow
     let (reconciler, metadata) = (&services.reconciler, &services.metadata);
     let interval = Duration::from_millis(services.config.retention_check_interval_ms());
     while super::maintenance::sleep(interval, &mut shutdown).await {
+        let saved = tokio::select! {
+            () = shutdown.wait() => return,
+            saved = retention_limits(&services) => saved,
+        };
         let (node, handle) = (Arc::clone(reconciler), metadata.clone());
-        let decide = move || retain(&node, &handle.image(), !handle.may_be_fenced());
+        let decide =
+            move || retain(&node, &handle.image(), !handle.may_be_fenced(), saved.as_ref());
         let commands = spawn::blocking("retention", decide).await.unwrap_or_default();
         if commit(metadata, commands, &mut shutdown).await {
             let (partitions, image) = (Arc::clone(&reconciler.table), metadata.image());
@@ -65,11 +71,13 @@ async fn commit(
 }
 
 /// One retention pass: removes what was decided earlier, and returns this leader's new decisions.
-/// Before the metadata holds log starts, a leader with a lease deletes at once.
+/// Before the metadata holds log starts, a leader with a lease deletes at once. With `saved`, a topic
+/// that has snapshots loses only records that the bucket has.
 pub(super) fn retain<P>(
     node: &Reconciler<P>,
     image: &Image,
     has_lease: bool,
+    saved: Option<&SavedEnds>,
 ) -> Vec<AdvanceBounds> {
     let (table, letters) = (&node.table, DeadLetterTopics::of(image, node.node, &node.statics));
     adopt(table, image);
@@ -81,12 +89,16 @@ pub(super) fn retain<P>(
         }
         let (topic_id, index) = (partition.topic_id(), partition.topic_partition().partition);
         // Its retention spans both tiers, and waits for uploads.
-        if image.topic_by_id(topic_id).is_none_or(|topic| image.is_tiered(topic)) {
+        let Some(topic) = image.topic_by_id(topic_id).filter(|topic| !image.is_tiered(topic))
+        else {
             continue;
-        }
+        };
+        let saved = saved.filter(|_| image.has_snapshots(topic));
+        let saved_end = saved.map(|ends| ends.get(&(topic_id, index)).copied().unwrap_or_default());
         match partition.retention_start() {
             Ok(Some((start, epoch))) => {
                 let start = letters.held_from(partition).map_or(start, |from| from.min(start));
+                let start = saved_end.map_or(start, |end| end.min(start));
                 if start > bounds(image, partition).log_start {
                     let advance = Advance::log_start(topic_id, index, epoch, start);
                     advances

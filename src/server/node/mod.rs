@@ -48,6 +48,7 @@ pub mod recover;
 pub mod registry;
 mod replenish;
 mod running;
+mod saving;
 pub mod secure;
 mod seeds;
 mod services;

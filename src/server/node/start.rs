@@ -644,6 +644,7 @@ impl Startup {
             trust: upkeep.map(|upkeep| upkeep as _),
             delivery: Some(Arc::clone(&parts.services.delivery)),
             tiering: Some(Arc::clone(&parts.services.tiering)),
+            saver: Some(Arc::<Services>::clone(&parts.services)),
             tap: self.tap.take(),
         };
         let mut accepts = parts.services.outage.accepts_clients.subscribe();

@@ -1,7 +1,7 @@
 //! Copies of data directories that are older than the bucket.
 
 use super::s3::Action;
-use super::site::{LOCAL, Site, TIERED_TOPIC};
+use super::site::{LOCAL, Site, TIERED_TOPIC, is_get};
 use crate::audit;
 use crate::common::cluster::Cluster;
 use crate::common::ports::Ports;
@@ -9,7 +9,7 @@ use crate::common::wait::{LIMIT, eventually};
 use crate::common::{Node, Place, binary};
 use crate::recovery::{back_up, restore, snapshot};
 use rustix::process::Signal;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 /// Copies of the running nodes with nine records, of the 18 that the site then has.
 fn outdated_copies(site: &Site) -> Vec<PathBuf> {
@@ -24,6 +24,17 @@ fn outdated_copies(site: &Site) -> Vec<PathBuf> {
     site.wait_tiered(18);
     site.wait_for_exactly(0..18);
     copies
+}
+
+fn start_clone(site: &Site, copy: &Path) -> Cluster {
+    let variables =
+        site.s3.variables("staging-key").into_iter().map(|(name, value)| format!("{name}={value}"));
+    let place = Place {
+        within: ["env".to_owned()].into_iter().chain(variables).collect(),
+        ..Place::loopback(copy)
+    };
+
+    Cluster::of(vec![Node::start_on(&binary(), Ports::reserve(), place, &["start"], vec![])])
 }
 
 fn add_later_topic(site: &mut Site) {
@@ -47,14 +58,7 @@ fn a_staging_copy_writes_nothing_until_it_leaves_the_bucket() {
         },
         Action::Serve,
     );
-    let variables =
-        site.s3.variables("staging-key").into_iter().map(|(name, value)| format!("{name}={value}"));
-    let place = Place {
-        within: ["env".to_owned()].into_iter().chain(variables).collect(),
-        ..Place::loopback(&copy)
-    };
-    let mut staging =
-        Cluster::of(vec![Node::start_on(&binary(), Ports::reserve(), place, &["start"], vec![])]);
+    let mut staging = start_clone(&site, &copy);
     staging.expect_finding(1, "remote_ahead", true);
     staging.produce("t", "staged\n");
     assert!(
@@ -171,4 +175,62 @@ fn a_copy_does_not_adopt_a_bucket_that_has_lost_its_local_records() {
     let refusal = site.cluster.command(&["cluster", "bucket", "adopt", "--yes"]).unwrap_err();
     assert!(refusal.contains("only this copy has some records of t-0"), "{refusal}");
     assert_eq!(site.batches(6..9).len(), 3);
+}
+
+#[test]
+fn a_clone_of_an_idle_cluster_deletes_nothing_and_both_say_so() {
+    let mut site = Site::start(1, "purlin.remote.delete.grace.ms=16000");
+    site.create(&[1], TIERED_TOPIC);
+    site.write(0..9);
+    site.wait_tiered(9);
+    eventually("a point", || site.point().to_string().contains("\"end\":9").then_some(()));
+    let node = site.cluster.node(1);
+    node.signal(Signal::STOP);
+    let copy = snapshot(node);
+    node.signal(Signal::CONT);
+    let staging = start_clone(&site, &copy);
+    staging.output("topic delete t");
+    staging.output("cluster config set purlin.remote.delete.grace.ms=1");
+    site.cluster.wait_for_code("remote_ahead");
+    staging.wait_for_code("remote_disputed");
+    // It looks twice a second, so these outlast the notice of 8 s.
+    site.when(|it| it.access_key == "staging-key" && is_get(it, "/dispute"), Action::Serve)
+        .wait_for(18);
+    assert_eq!(site.stored(), Vec::from_iter(0..9));
+
+    staging.output("cluster bucket leave --yes");
+    site.cluster.output("cluster bucket adopt --yes");
+    staging.wait_healthy();
+    site.cluster.wait_healthy();
+    site.write(9..12);
+    site.wait_tiered(12);
+    site.assert_log(0..12);
+    assert!(site.objects("/dispute").is_empty());
+}
+
+#[test]
+fn a_restart_causes_no_dispute_and_adopting_ends_that_of_a_stopped_copy() {
+    let mut site = Site::start(1, "purlin.remote.delete.grace.ms=2000");
+    site.create(&[1], TIERED_TOPIC);
+    site.write(0..3);
+    site.wait_tiered(3);
+    site.crash_and_restart(1);
+    site.cluster.output("topic delete-records t --before 3");
+    eventually("the deletion", || site.stored().is_empty().then_some(()));
+    assert!(site.objects("/dispute").is_empty());
+
+    site.s3.put(&site.objects("/owner")[0].0.replace("/owner", "/dispute"), "another's".into());
+    site.cluster.wait_for_code("remote_disputed");
+    site.write(3..6);
+    site.cluster.output("topic delete-records t --before 6");
+    site.when(|it| it.method == "LIST" && it.key.contains("/retired/"), Action::Serve).wait_for(7);
+    assert_eq!(site.stored(), [3, 4, 5]);
+    site.cluster.output("cluster bucket adopt --yes");
+    eventually("the second deletion", || site.stored().is_empty().then_some(()));
+    site.cluster.wait_healthy();
+
+    // An idle cluster that cannot read its claim would miss a clone.
+    site.cluster.output("topic delete t");
+    site.when(|it| is_get(it, "/claim"), Action::Status(403));
+    site.cluster.wait_for_code("remote_unusable");
 }

@@ -111,6 +111,44 @@ fn a_restored_topic_that_owns_its_objects_deletes_them() {
 }
 
 #[test]
+fn a_restored_topic_that_owns_its_objects_deletes_them_once_tiering_is_off() {
+    let mut site = in_both_tiers("");
+    site.cluster.node(1).kill_nine();
+    let originals = site.objects(".data");
+    let site = Site::start_on(site.s3, 1, "purlin.remote.sweep.interval.ms=300");
+    let set_grace = |ms: u32| {
+        site.cluster.output(&format!("cluster config set purlin.remote.delete.grace.ms={ms}"))
+    };
+    for (name, owns, grace_ms) in [
+        ("shared", false, 0),
+        ("at-once", true, 0),
+        ("later", true, 600_000),
+        ("deleted", true, 600_000),
+    ] {
+        originals.iter().for_each(|(name, bytes)| site.s3.put(name, bytes.clone()));
+        set_grace(grace_ms);
+        site.with_keys(&format!("cluster restore s3://bucket/prod --topic t --as {name} -c purlin.remote.delete.attached={owns}"));
+        site.cluster.output(&format!(
+            "topic alter {name} -c remote.storage.enable=false -c remote.log.delete.on.disable=true"
+        ));
+        if grace_ms > 0 {
+            eventually("only a retired head", || {
+                (site.objects("/retired/").len() == 1 && site.objects("/heads/").len() == 1)
+                    .then_some(())
+            });
+            assert_eq!(site.stored().len(), 12, "{name}");
+            if name == "deleted" {
+                site.cluster.output("topic delete deleted");
+            }
+            set_grace(1);
+        }
+        let own = format!("{}/topics/", site.cluster.nodes()[0].ready().cluster);
+        eventually("an empty tier", || site.objects(&own).is_empty().then_some(()));
+        assert_eq!(site.stored().len(), if owns { 0 } else { 12 }, "{name}");
+    }
+}
+
+#[test]
 fn nothing_is_evicted_while_an_empty_bucket_stands_in() {
     let mut site = in_both_tiers("");
     site.alter(TIERED_TOPIC);

@@ -2,9 +2,11 @@
 //! those of docs/contributing/TESTING.md#tiered-storage.
 
 mod copies;
+mod deletions;
 mod failover;
 mod grace;
 mod losses;
+mod mistakes;
 mod operations;
 mod points;
 mod reads;

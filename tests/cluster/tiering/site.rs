@@ -3,7 +3,7 @@
 use super::s3::{Action, Request, Server};
 use crate::audit;
 use crate::common::cluster::{Cluster, Plan};
-use crate::common::commands::well_text;
+use crate::common::commands::finish;
 use crate::common::direct::{Direct, PRODUCE_VERSION, produce};
 use crate::common::wait::{LIMIT, eventually};
 use crate::common::{Place, now_ms, purlin, scratch};
@@ -125,12 +125,18 @@ impl Site {
 
     /// Runs a command that reads the bucket itself.
     pub fn with_keys(&self, line: &str) -> String {
+        self.try_with_keys(line).unwrap_or_else(|output| panic!("{line}: {output}"))
+    }
+
+    /// The error has all output.
+    pub fn try_with_keys(&self, line: &str) -> Result<String, String> {
         let mut command = purlin();
         command.envs(self.s3.variables("operator-key")).args(line.split(' '));
         if line.starts_with("cluster") {
             command.args(["-b", &self.cluster.bootstrap()]);
         }
-        well_text(&mut command)
+        let output = finish(&mut command);
+        if output.success { Ok(output.text()) } else { Err(output.all()) }
     }
 
     /// The restore point in the newest catalog, or null.

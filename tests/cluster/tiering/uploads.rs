@@ -3,9 +3,10 @@
 use super::s3::{Action, Server};
 use super::site::{LOCAL, PENDING, Site, TIERED, TIERED_TOPIC, is_get, is_put};
 use crate::audit::{Transactional, committed};
-use crate::common::wait::eventually;
+use crate::common::wait::{LIMIT, Wait, eventually};
 use std::collections::BTreeSet;
 use std::sync::Mutex;
+use std::time::{Duration, Instant};
 
 #[test]
 #[ignore = "tests/tier long"]
@@ -199,8 +200,7 @@ fn a_clean_stop_uploads_the_last_interval_and_the_last_offsets() {
 
 #[test]
 fn a_clean_stop_waits_for_the_first_check_of_the_bucket() {
-    let (s3, once) =
-        (Server::start().unwrap(), Mutex::new(Some(std::time::Duration::from_secs(2))));
+    let (s3, once) = (Server::start().unwrap(), Mutex::new(Some(Duration::from_secs(2))));
     s3.set_rule(move |_| once.lock().unwrap().take().map_or(Action::Serve, Action::Delay));
     let mut site = Site::start_on(s3, 1, "");
     site.create(&[1], "remote.storage.enable=true");
@@ -209,4 +209,27 @@ fn a_clean_stop_waits_for_the_first_check_of_the_bucket() {
     let site = Site::start_on(site.s3, 1, "");
     site.with_keys("cluster restore s3://bucket/prod");
     site.assert_log(0..3);
+}
+
+#[test]
+fn a_trickle_is_uploaded_once_per_interval() {
+    const INTERVAL_MS: u128 = 1_000;
+    let settings =
+        format!("purlin.remote.delete.grace.ms purlin.remote.upload.interval.ms={INTERVAL_MS}");
+    let mut site = Site::start(1, &settings);
+    site.create(&[1], "remote.storage.enable=true");
+    let uploads = site.when(|it| is_put(it, ".data"), Action::Delay(Duration::from_millis(100)));
+    let mut offset = 0;
+    let mut trickle_until = |count| {
+        Wait::up_to(LIMIT).every_ms(50).until("uploads", || {
+            site.write(offset..offset + 1);
+            offset += 1;
+            uploads.count() >= count
+        });
+    };
+    trickle_until(2);
+    let (begun, before) = (Instant::now(), uploads.count());
+    trickle_until(before + 6);
+    // The first and the last may each be an interval off. A slow machine only adds time.
+    assert!(begun.elapsed().as_millis() >= 4 * INTERVAL_MS, "{:?}", begun.elapsed());
 }

@@ -8,6 +8,7 @@ use tokio::sync::Notify;
 use tokio::time::{Instant, timeout_at};
 
 use super::common;
+use super::saving::Shortfall;
 use crate::env::spawn;
 use crate::kafka::dispatch::{Broker, Call};
 use crate::kafka::errors;
@@ -21,7 +22,9 @@ use crate::protocol::messages::delete_records::{
     DeleteRecordsPartition, DeleteRecordsPartitionResult, DeleteRecordsRequest,
     DeleteRecordsResponse, DeleteRecordsTopic, DeleteRecordsTopicResult,
 };
+use crate::tiering::Removal;
 use crate::types::bounds::LogBounds;
+use crate::types::tags::UNSAVED_TAG;
 use crate::types::{LeaderEpoch, NodeId, Offset};
 
 /// Answers the request, once the records are gone from every replica that is alive.
@@ -38,24 +41,34 @@ pub(in crate::kafka) async fn handle(
         checks.push(join_all(checked.map(|checked| released(broker, checked, deadline))));
     }
     let checked = join_all(checks).await;
-    let valid: Vec<_> = checked.iter().flatten().flatten().collect();
+    let mut valid: Vec<_> = checked.iter().flatten().flatten().collect();
+    let removals = valid.iter().map(|deletion| deletion.removal()).collect();
+    let keeps_unsaved = request.unknown_tagged_fields.get(UNSAVED_TAG).is_some();
+    let shortfall =
+        &Shortfall::after_saving(broker, removals, request.timeout_ms, keeps_unsaved).await;
+    valid.retain(|deletion| shortfall.refusal(deletion.partition.topic_id()).is_none());
     let decided = decide(broker, &image, &valid, deadline).await;
     let rows = request.topics.iter().zip(checked).map(|(topic, checked)| {
         join_all(topic.partitions.iter().zip(checked).map(move |(asked, checked)| async move {
-            let deleted = match checked {
-                Ok(deletion) => delete(broker, call, deletion, decided, deadline).await,
-                Err(code) => Err(code),
+            let id = checked.as_ref().ok().map(|deletion| deletion.partition.topic_id());
+            let deleted = match (checked, id.and_then(|id| shortfall.refusal(id))) {
+                (Ok(deletion), None) => delete(broker, call, deletion, decided, deadline).await,
+                (Err(code), _) | (_, Some(code)) => Err(code),
             };
             let (error_code, low_watermark) = match deleted {
                 Ok(low_watermark) => (ErrorCode::None, low_watermark),
                 Err(code) => (code, Offset::NONE),
             };
-            DeleteRecordsPartitionResult {
+            let mut row = DeleteRecordsPartitionResult {
                 partition_index: asked.partition_index,
                 low_watermark,
                 error_code,
                 ..Default::default()
+            };
+            if let Some(text) = id.and_then(|id| shortfall.text(id)) {
+                row.unknown_tagged_fields.push(UNSAVED_TAG, text.into());
             }
+            row
         }))
     });
     let rows = join_all(rows).await;
@@ -74,6 +87,11 @@ struct Deletion {
 }
 
 impl Deletion {
+    fn removal(&self) -> Removal {
+        let index = self.partition.topic_partition().partition;
+        Removal { topic: self.partition.topic_id(), index, upto: Some(self.upto) }
+    }
+
     fn bounds(&self, image: &Image) -> Option<LogBounds> {
         let topic = image.topic_by_id(self.partition.topic_id())?;
         Some(topic.bounds(self.partition.topic_partition().partition))

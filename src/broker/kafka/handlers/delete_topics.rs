@@ -3,14 +3,18 @@
 use crate::settings::broker::DELETE_TOPIC_ENABLE;
 use std::collections::BTreeMap;
 
+use super::saving::Shortfall;
 use super::{common, mutations};
 use crate::kafka::dispatch::{Broker, Call};
 use crate::kafka::errors;
-use crate::metadata::state::{Command, DeleteTopics, DeletedTopic, Response, TopicSelector};
+use crate::metadata::Image;
+use crate::metadata::state::{Command, DeleteTopics, DeletedTopic, Response, Topic, TopicSelector};
 use crate::protocol::messages::delete_topics::{
     DeletableTopicResult, DeleteTopicState, DeleteTopicsRequest, DeleteTopicsResponse,
 };
 use crate::protocol::{ErrorCode, Str};
+use crate::tiering::Removal;
+use crate::types::tags::UNSAVED_TAG;
 
 /// First version that names topics by id, and gives them in a structure.
 const STATES_SINCE: i16 = 6;
@@ -67,10 +71,7 @@ pub(in crate::kafka) async fn handle(
     }
     let image = broker.context.metadata.image();
     selectors.retain(|selector| {
-        let topic = match selector {
-            TopicSelector::Name(name) => image.topic_by_name(name),
-            TopicSelector::Id(id) => image.topic_by_id(*id),
-        };
+        let topic = find(&image, selector);
         let (code, message) = if times_named.get(selector) > Some(&1) {
             (ErrorCode::InvalidRequest, "the topic is named more than once in the request")
         } else if topic.is_some_and(|topic| common::is_protected(topic.name.as_str())) {
@@ -86,10 +87,52 @@ pub(in crate::kafka) async fn handle(
         rows.push(failed(name, &topic, code, message));
         false
     });
+    let keeps_unsaved = request.unknown_tagged_fields.get(UNSAVED_TAG).is_some();
+    rows.extend(save_and_delete(broker, selectors, request.timeout_ms, keeps_unsaved).await);
+    DeleteTopicsResponse { responses: rows, ..Default::default() }
+}
+
+fn find<'a>(image: &'a Image, selector: &TopicSelector) -> Option<&'a Topic> {
+    match selector {
+        TopicSelector::Name(name) => image.topic_by_name(name),
+        TopicSelector::Id(id) => image.topic_by_id(*id),
+    }
+}
+
+async fn save_and_delete(
+    broker: &Broker,
+    mut selectors: Vec<TopicSelector>,
+    timeout_ms: i32,
+    keeps_unsaved: bool,
+) -> Vec<DeletableTopicResult> {
+    let (image, mut rows) = (broker.context.metadata.image(), Vec::new());
+    let topics = selectors.iter().filter_map(|selector| find(&image, selector));
+    let removals = topics.flat_map(Removal::of_topic).collect();
+    let shortfall = Shortfall::after_saving(broker, removals, timeout_ms, keeps_unsaved).await;
+    let now = broker.context.metadata.image();
+    selectors.retain(|selector| {
+        let Some(Topic { id, name, .. }) = find(&image, selector) else { return true };
+        let refusal = match find(&now, selector) {
+            // A successor of the same name is not what the caller meant.
+            Some(successor) if successor.id != *id => {
+                Some((ErrorCode::UnknownTopicOrPartition, "it was deleted meanwhile".to_owned()))
+            }
+            _ => shortfall.refusal(*id).zip(shortfall.text(*id)),
+        };
+        let Some((code, message)) = refusal else { return true };
+        let topic = DeleteTopicState { topic_id: *id, ..Default::default() };
+        rows.push(failed(Some(Str::from(name.as_str())), &topic, code, &message));
+        false
+    });
     if !selectors.is_empty() {
         rows.extend(delete(broker, selectors).await);
     }
-    DeleteTopicsResponse { responses: rows, ..Default::default() }
+    for row in &mut rows {
+        if let Some(text) = shortfall.text(row.topic_id) {
+            row.unknown_tagged_fields.push(UNSAVED_TAG, text.into());
+        }
+    }
+    rows
 }
 
 /// The topic that is meant, if it is named in exactly one way.

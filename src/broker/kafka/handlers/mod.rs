@@ -61,6 +61,7 @@ pub(super) mod produce;
 mod recompress;
 pub(super) mod resources;
 mod restore;
+mod saving;
 pub(super) mod share_acknowledge;
 pub(super) mod share_fetch;
 pub(super) mod share_group_describe;

@@ -86,7 +86,6 @@ pub(crate) fn config(layers: &ConfigLayers<'_>) -> TierConfig {
         local: Retention { ms: ms.local, bytes: bytes.local },
         copy_lag: is_delayed.then_some(Retention { ms: ms.lag, bytes: bytes.lag }),
         copy_disabled: COPY_DISABLE.get(layers),
-        deletes_attached: deletes_attached(layers.topic),
     }
 }
 

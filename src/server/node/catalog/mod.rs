@@ -7,13 +7,15 @@
 
 mod cut;
 mod describe;
+mod ends;
 mod peers;
 mod point;
 mod reach;
 mod sweep;
 mod writer;
 
-pub(super) use peers::serve_peer;
+pub(super) use ends::saved_ends;
+pub(super) use peers::{prepare_removals, serve_peer};
 
 use super::running::Services;
 use crate::env::shutdown::Shutdown;
@@ -40,6 +42,7 @@ use writer::Writer;
 pub(super) struct Shared {
     /// The next update reads the stored catalog first.
     is_doubted: AtomicBool,
+    stored: ends::StoredPoint,
     pub(super) updates: Backlog,
     pub(super) points: Backlog,
     pub(super) removals: Backlog,

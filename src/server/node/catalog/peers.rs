@@ -1,13 +1,14 @@
 //! Calls between nodes about restore points and the bucket. They need `Feature::BucketClaims`.
 
 use super::super::running::Services;
+use super::ends::{self, Wanted};
 use crate::env::spawn;
 use crate::limits::backup::BUCKET_CALL_MS;
 use crate::limits::remote::FLUSH_MS_MAX;
 use crate::rpc::{self, Declined, Message, Payload, Request, Service};
-use crate::tiering::{Led, Order, Surveyed};
+use crate::tiering::{Led, Order, Removal, Saving, Surveyed};
 use crate::types::point::Saved;
-use crate::types::{LeaderEpoch, NodeId, PartitionIndex};
+use crate::types::{LeaderEpoch, NodeId, Offset, PartitionIndex};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -27,13 +28,16 @@ pub(super) enum Call {
     Probe(Reply),
     /// Asks the keeper to check the stored catalog.
     Doubt(Reply),
+    /// With the milliseconds for which to refuse writes. Needs `Feature::SavedDeletions`.
+    PrepareRemovals(Vec<Removal>, u32, Reply<Vec<Saving>>),
+    SavedEnds(Wanted, Reply<Vec<Offset>>),
 }
 
 impl Message for Call {
     const SERVICE: Service = Service::Bucket;
 
     fn limit(&self) -> Duration {
-        let is_flush = matches!(self, Self::Flush(_));
+        let is_flush = matches!(self, Self::Flush(_) | Self::SavedEnds(..));
         Duration::from_millis(if is_flush { FLUSH_MS_MAX } else { BUCKET_CALL_MS })
     }
 }
@@ -50,6 +54,17 @@ pub(super) async fn call<T: DeserializeOwned>(
         false => services.peers.call(node, request).await.ok(),
     };
     response.unwrap_or_else(|| Err(format!("node {node} does not respond")))
+}
+
+/// Has a leader upload what is about to be deleted.
+pub(in crate::node) async fn prepare_removals(
+    services: &Arc<Services>,
+    leader: NodeId,
+    removals: Vec<Removal>,
+    closed: Duration,
+) -> Result<Vec<Saving>, String> {
+    call(services, leader, |it| Call::PrepareRemovals(removals, closed.as_millis() as u32, it))
+        .await
 }
 
 pub(in crate::node) async fn serve_peer(
@@ -80,6 +95,13 @@ async fn respond(services: Arc<Services>, call: Call) -> Option<Payload> {
         Call::Save(point, orders, reply) => {
             reply.with(&tiering.points().save(&tiering, point, orders).await)
         }
+        Call::PrepareRemovals(removals, closed_ms, reply) => {
+            let prepare = move || {
+                removals.into_iter().map(|it| tiering.prepare_removal(it, closed_ms)).collect()
+            };
+            reply.with(&Ok(spawn::blocking("removals", prepare).await?))
+        }
+        Call::SavedEnds(wanted, reply) => reply.with(&Ok(ends::serve(&services, &wanted).await)),
         Call::Abandon(point, reply) => {
             tiering.points().abandon(point);
             reply.with(&Ok(()))

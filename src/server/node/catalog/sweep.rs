@@ -82,7 +82,9 @@ impl Sweeper {
         {
             return Ok(());
         }
-        services.tiering.permit_write(self.cluster).await?;
+        if !services.tiering.may_delete(self.cluster).await.map_err(|it| it.to_string())? {
+            return Ok(());
+        }
         let removals = due.iter().map(async |snapshot| {
             let objects =
                 self.snapshots.clear(&snapshot.to_string()).await.map_err(|it| it.to_string())?;

@@ -174,6 +174,10 @@ impl Writer {
             );
             self.store(name, grace_ms, busy).await.map_err(|error| error.to_string())?;
         }
+        let own_point = services.metadata.image().state().bucket().point();
+        if let Some(point) = self.known.point.as_ref().filter(|it| it.id == own_point) {
+            services.catalog.stored.set(point);
+        }
         let url = format!("{}/{}", url.unwrap_or_default(), self.cluster);
         services.catalog.last_copies.end(self.known.last_copies(&url));
         if self.taker.delay().is_none() {

@@ -26,12 +26,16 @@ pub(super) fn findings(services: &Services) -> Vec<Finding> {
     all.extend(services.catalog.last_copies.get().map(|(_, advice)| {
         codes::SNAPSHOT_LAST_COPY.finding(format!("until its grace period ends, {advice}"))
     }));
+    all.extend(unsaved_deletions(services.metadata.image().state()));
     all.extend(differing_urls(services.metadata.image().state()));
     all
 }
 
 fn of_status(status: &Status) -> Vec<Finding> {
-    let unusable = status.problem.as_deref().map(|cause| {
+    // An idle cluster has no upload that would report it.
+    let is_quiet = status.partitions.iter().all(|it| it.problem.is_none());
+    let unwatched = status.unwatched.as_deref().filter(|_| is_quiet);
+    let unusable = status.problem.as_deref().or(unwatched).map(|cause| {
         let message = format!(
             "it cannot use {}, so it uploads nothing: {}; check {REMOTE_URL}, and this node's \
              credentials and endpoint",
@@ -48,6 +52,14 @@ fn of_status(status: &Status) -> Vec<Finding> {
             status.url.as_deref().unwrap_or("the bucket")
         );
         codes::REMOTE_AHEAD.finding(message)
+    });
+    let disputed = (status.is_disputed && fenced.is_none()).then(|| {
+        codes::REMOTE_DISPUTED.finding(format!(
+            "this cluster has taken {} from another running copy of itself, so it deletes nothing \
+             there; if this one is a clone, run `purlin cluster bucket leave`; otherwise stop the \
+             other, and run `purlin cluster bucket adopt`",
+            status.url.as_deref().unwrap_or("the bucket")
+        ))
     });
     let unusable = fenced.or(unusable);
     // Causes are long and mostly the same, so only the first is shown.
@@ -87,7 +99,20 @@ fn of_status(status: &Status) -> Vec<Finding> {
         codes::REMOTE_CLEANUP_FAILING.finding(message)
     });
     let uploads = if unusable.is_some() { [unusable, None] } else { [failing, lagging] };
-    uploads.into_iter().chain([unreadable, uncollected]).flatten().collect()
+    uploads.into_iter().chain([disputed, unreadable, uncollected]).flatten().collect()
+}
+
+fn unsaved_deletions(state: &State) -> Option<Finding> {
+    let all = state.unsaved_deletions();
+    let latest = all.values().max_by_key(|deletion| deletion.at)?;
+    let others = match all.len() - 1 {
+        0 => String::new(),
+        count => format!(", and likewise for {count} more"),
+    };
+    Some(codes::REMOTE_DELETION_UNSAVED.finding(format!(
+        "a deletion cannot be fully undone, because {latest}{others}; this notice ends with the \
+         grace period"
+    )))
 }
 
 fn differing_urls(state: &State) -> Option<Finding> {
@@ -124,6 +149,8 @@ mod tests {
                 url: None,
                 problem,
                 fenced: None,
+                is_disputed: false,
+                unwatched: None,
                 uncollected: None,
                 partitions,
                 counts: Default::default(),

@@ -70,7 +70,7 @@ impl Upkeep {
     /// One retention pass. Returns the log starts to propose.
     #[must_use]
     pub fn retain(&self, has_lease: bool) -> Vec<AdvanceBounds> {
-        history::retain(&self.reconciler, &self.image, has_lease)
+        history::retain(&self.reconciler, &self.image, has_lease, None)
     }
 
     /// The commits of older epochs to propose.

@@ -1,0 +1,183 @@
+//! Keeps a copy that has taken the bucket from deleting what its original needs (decision 081).
+//!
+//! A copy of an idle cluster looks like a restart. So the keeper *watches* the claim, and a running
+//! node that loses it writes a *dispute*. Each claim states the *notice* that its cluster needs for that.
+//!
+//! Invariant: a node deletes no records from the bucket until the notice of the claim that it
+//! replaced has passed, or while the bucket has another history's dispute.
+
+use super::fence::Intent;
+use super::{Error, Tiering};
+use crate::env::sync::Mutex;
+use crate::limits::remote::{BACKOFF_MS_MAX, CLAIM_CHECK_MS, LOOK_MS};
+use crate::metadata::Image;
+use crate::metadata::state::bucket::Change;
+use crate::remote::{Store, format};
+use crate::types::ClusterId;
+use crate::types::version::Feature;
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
+
+/// The notice, unless half of the grace period is shorter.
+const NOTICE_MS_MAX: u64 = 240_000;
+
+/// Readings of the claim within one notice, so that some may fail.
+const WATCHES_PER_NOTICE: u64 = 4;
+
+/// What this node knows of other copies that need the bucket.
+#[derive(Debug, Default)]
+pub(super) struct Rivals(Mutex<Known>);
+
+#[derive(Debug, Default)]
+struct Known {
+    notice_ends: Option<Instant>,
+    is_disputed: bool,
+    /// When the dispute was last looked for.
+    read: Option<Instant>,
+    /// The number in this node's own dispute.
+    own: Option<u64>,
+}
+
+impl Rivals {
+    /// Deletes nothing for this long.
+    pub(super) fn give_notice(&self, ms: u64) {
+        let mut known = self.0.lock();
+        let ends = Instant::now() + Duration::from_millis(ms.min(NOTICE_MS_MAX));
+        known.notice_ends = known.notice_ends.max(Some(ends));
+    }
+
+    pub(super) fn notice_left_ms(&self) -> u64 {
+        let left = |ends: Instant| ends.saturating_duration_since(Instant::now()).as_millis();
+        self.0.lock().notice_ends.map_or(0, left) as u64
+    }
+
+    pub(super) fn is_disputed(&self) -> bool {
+        self.0.lock().is_disputed
+    }
+
+    /// Whether deletions have to wait, as far as is known without a request.
+    pub(super) fn hold_deletions(&self) -> bool {
+        self.is_disputed() || self.notice_left_ms() > 0
+    }
+
+    /// For a new prefix, which nobody else uses.
+    pub(super) fn forget(&self) {
+        *self.0.lock() = Known::default();
+    }
+}
+
+pub(super) fn is_enabled(image: &Image) -> bool {
+    image.state().metadata_version().supports(Feature::BucketDisputes)
+}
+
+pub(super) fn name(prefix: ClusterId) -> String {
+    format!("{prefix}/dispute")
+}
+
+impl Tiering {
+    /// The notice that this cluster asks of a copy.
+    pub(super) fn notice_ms(&self) -> u64 {
+        (self.settings(&self.metadata.image()).grace_ms / 2).min(NOTICE_MS_MAX)
+    }
+
+    /// Whether the claim, last read at this time, should be read again.
+    pub(super) fn is_watch_due(&self, last: Instant) -> bool {
+        let notice_ms = Some(self.notice_ms()).filter(|ms| *ms > 0).unwrap_or(NOTICE_MS_MAX);
+        last.elapsed() >= Duration::from_millis(notice_ms / WATCHES_PER_NOTICE)
+    }
+
+    /// Must precede a deletion of records under `prefix`. False while another copy may need them.
+    pub async fn may_delete(&self, prefix: ClusterId) -> Result<bool, Error> {
+        if self.rivals.hold_deletions() {
+            return Ok(false);
+        }
+        self.fence.permit(self, prefix, Intent::Write(None)).await?;
+        let read = self.rivals.0.lock().read;
+        if read.is_none_or(|at| at.elapsed() >= Duration::from_millis(CLAIM_CHECK_MS)) {
+            self.read_dispute(&self.store()?, prefix).await?;
+        }
+        Ok(!self.rivals.hold_deletions())
+    }
+
+    /// Whether another history disputes the bucket.
+    pub(super) async fn read_dispute(
+        &self,
+        store: &Store,
+        prefix: ClusterId,
+    ) -> Result<bool, Error> {
+        if !is_enabled(&self.metadata.image()) {
+            return Ok(false);
+        }
+        let (begun, found) = (Instant::now(), store.get(&name(prefix)).await?);
+        let number = found.as_ref().and_then(|bytes| format::unseal(bytes));
+        let is_own = number.is_some_and(|it| self.metadata.image().state().bucket().made(it));
+        let is_disputed = found.is_some() && !is_own;
+        match (self.rivals.is_disputed(), is_disputed) {
+            (false, true) => purlin_base::error!(
+                "another copy of this cluster needs the bucket; see `purlin cluster health`"
+            ),
+            // If that copy still runs, it objects again.
+            (true, false) => self.rivals.give_notice(self.notice_ms()),
+            _ => {}
+        }
+        let mut known = self.rivals.0.lock();
+        (known.is_disputed, known.read) = (is_disputed, Some(begun));
+        Ok(is_disputed)
+    }
+
+    /// Objects to the claim that has fenced this node while it ran.
+    pub(super) async fn dispute(&self, store: &Store, prefix: ClusterId) -> Result<(), Error> {
+        let image = self.metadata.image();
+        if !is_enabled(&image) {
+            return Ok(());
+        }
+        let found = store.get(&name(prefix)).await?.and_then(|bytes| format::unseal(&bytes));
+        if found.is_some_and(|it| image.state().bucket().made(it)) {
+            return Ok(());
+        }
+        let own = self.rivals.0.lock().own.filter(|it| image.state().bucket().made(*it));
+        let new = own.unwrap_or_else(|| self.random());
+        if own.is_none() {
+            // Committed as a claim, so that this history knows the dispute for its own.
+            self.decide(Change::Claim { found: None, new }).await?;
+            self.rivals.0.lock().own = Some(new);
+        }
+        Ok(store.put(&name(prefix), vec![format::seal(&new)]).await?)
+    }
+
+    /// Removes this node's dispute, once its cluster has the bucket again.
+    pub(super) async fn withdraw_dispute(
+        &self,
+        store: &Store,
+        prefix: ClusterId,
+    ) -> Result<(), Error> {
+        let has_disputed = self.rivals.0.lock().own.is_some();
+        if has_disputed && !self.read_dispute(store, prefix).await? {
+            store.remove(&[name(prefix)]).await?;
+        }
+        self.rivals.0.lock().own = None;
+        Ok(())
+    }
+
+    /// Reads the claim and the dispute now and then, also while the cluster is idle.
+    pub(super) async fn watch(&self, store: &Store, prefix: ClusterId) {
+        let (mut last, mut has_failed) = (Instant::now(), false);
+        loop {
+            sleep(Duration::from_millis(if has_failed { BACKOFF_MS_MAX } else { LOOK_MS })).await;
+            let is_keeper = self.metadata.image().bucket_keeper() == Some(self.host.node);
+            if !(has_failed
+                || ((is_keeper || self.rivals.is_disputed()) && self.is_watch_due(last)))
+            {
+                continue;
+            }
+            last = Instant::now();
+            let read = async {
+                self.fence.permit(self, prefix, Intent::Watch).await?;
+                self.read_dispute(store, prefix).await
+            };
+            let failure = read.await.err().filter(Error::is_unavailable).map(|it| it.to_string());
+            let is_repeated = std::mem::replace(&mut has_failed, failure.is_some());
+            self.access.lock().unwatched = failure.filter(|_| is_repeated);
+        }
+    }
+}

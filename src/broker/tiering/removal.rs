@@ -1,0 +1,111 @@
+//! A leader's part in putting records into the bucket before they are deleted. The messages travel
+//! between nodes, so the order of their fields and variants is a format.
+
+use super::{Error, Tiering};
+use crate::metadata::Image;
+use crate::metadata::state::Topic;
+use crate::metadata::state::unsaved::{Obstacle, UnsavedDeletions};
+use crate::types::version::Feature;
+use crate::types::{Offset, PartitionIndex, TopicId};
+use futures::future::BoxFuture;
+use serde::{Deserialize, Serialize};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Kafka Streams deletes what it has consumed of these topics twice a minute. That is no mistake
+/// to undo, and saving it would cost an upload or a restore point each time.
+const PURGED_SUFFIX: &str = "-repartition";
+
+/// Puts records into the bucket, whichever nodes lead them.
+pub trait Saver: std::fmt::Debug + Send + Sync {
+    /// Returns the topics for which that failed.
+    fn save(
+        self: Arc<Self>,
+        removals: Vec<Removal>,
+        within: Duration,
+    ) -> BoxFuture<'static, UnsavedDeletions>;
+}
+
+/// What a deletion takes from one partition.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Removal {
+    pub topic: TopicId,
+    pub index: PartitionIndex,
+    /// `None` if the topic is deleted.
+    pub upto: Option<Offset>,
+}
+
+impl Removal {
+    pub fn of_topic(topic: &Topic) -> Vec<Self> {
+        topic.partitions().map(|(index, _)| Self { topic: topic.id, index, upto: None }).collect()
+    }
+
+    /// Whether the bucket should be able to undo it.
+    pub fn is_undoable(&self, image: &Image) -> bool {
+        image.topic_by_id(self.topic).is_some_and(|topic| {
+            let is_purge = self.upto.is_some() && topic.name.as_str().ends_with(PURGED_SUFFIX);
+            image.uses_bucket(topic) && !is_purge && image.running_restore(&topic.name).is_none()
+        })
+    }
+}
+
+/// How far the records of a [`Removal`] are.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Saving {
+    Done,
+    /// No tier takes the rest, so a restore point has to reach this offset.
+    NeedsPoint(Offset),
+    Blocked(Obstacle),
+}
+
+impl Tiering {
+    /// Whether deletions wait for uploads. Without a grace period, nothing could be undone anyway.
+    pub fn saves_deletions(&self, image: &Image) -> bool {
+        let settings = self.settings(image);
+        image.state().metadata_version().supports(Feature::SavedDeletions)
+            && settings.url.is_some()
+            && settings.grace_ms > 0
+    }
+
+    /// Starts the upload unless it runs. If the topic is to be deleted, the partition refuses
+    /// writes for `closed_ms`. May wait for the disk.
+    pub fn prepare_removal(&self, removal: Removal, closed_ms: u32) -> Saving {
+        self.prepare_as_leader(removal, closed_ms).unwrap_or(Saving::Blocked(Obstacle::NoLeader))
+    }
+
+    fn prepare_as_leader(&self, removal: Removal, closed_ms: u32) -> Option<Saving> {
+        let (Removal { topic: id, index, upto }, image) = (removal, self.metadata.image());
+        let (topic, partition) = (image.topic_by_id(id)?, self.host.table.by_id(id, index)?);
+        let epoch = topic.partition(index)?.leader_epoch;
+        let end = upto.or_else(|| partition.close_for_deletion(epoch, closed_ms).ok())?;
+        let offsets = partition.led_offsets(epoch).ok()?;
+        let is_committed = topic.bounds(index).pointer().is_some_and(|it| it.end >= end);
+        // A partition that lives on can write its head later.
+        if end <= offsets.log_start || (is_committed && upto.is_some()) {
+            return Some(Saving::Done);
+        }
+        if matches!(self.store(), Err(Error::Fenced(_))) {
+            return Some(Saving::Blocked(Obstacle::BucketAhead));
+        }
+        if offsets.high_watermark < end {
+            return Some(Saving::Blocked(Obstacle::Upload));
+        }
+        let Some(config) = image.tier_config(topic, self.host.node, &self.host.statics()) else {
+            return Some(Saving::NeedsPoint(end));
+        };
+        if config.copy_disabled && !is_committed {
+            return Some(Saving::Blocked(Obstacle::CopyDisabled));
+        }
+        let stable = end.min(offsets.last_stable);
+        Some(if !self.leaders.lock().get(&(id, index))?.save_upto(stable) {
+            Saving::Blocked(Obstacle::Upload)
+        } else if stable == end {
+            Saving::Done
+        } else if config.copy_lag.is_some() {
+            // Restore points copy nothing of such a topic.
+            Saving::Blocked(Obstacle::OpenTransaction)
+        } else {
+            Saving::NeedsPoint(end)
+        })
+    }
+}

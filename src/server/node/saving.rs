@@ -1,0 +1,148 @@
+//! Puts what a deletion or retention removes into the bucket first, so that it can be undone.
+
+use super::catalog::{prepare_removals, saved_ends};
+use super::running::Services;
+use crate::metadata::state::unsaved::{Obstacle, Unsaved, UnsavedDeletions};
+use crate::tiering::{Removal, Saver, Saving};
+use crate::types::{NodeId, Offset, PartitionIndex, TopicId};
+use futures::future::{BoxFuture, join_all};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::{Instant, sleep, timeout_at};
+
+/// The pause between two rounds doubles up to the longer one.
+const PAUSE_MIN: Duration = Duration::from_millis(20);
+const PAUSE_MAX: Duration = Duration::from_millis(250);
+
+/// How long partitions refuse writes beyond the wait, while their deletion is committed.
+const COMMIT_TIME: Duration = Duration::from_secs(2);
+
+/// Where partitions end in the stored restore point.
+pub(super) type SavedEnds = BTreeMap<(TopicId, PartitionIndex), Offset>;
+
+impl Saver for Services {
+    fn save(
+        self: Arc<Self>,
+        mut removals: Vec<Removal>,
+        within: Duration,
+    ) -> BoxFuture<'static, UnsavedDeletions> {
+        let (image, deadline) = (self.metadata.image(), Instant::now() + within);
+        let is_enabled = self.tiering.saves_deletions(&image);
+        removals.retain(|removal| is_enabled && removal.is_undoable(&image));
+        Box::pin(async move {
+            let states = removals.into_iter().map(|it| (it, Saving::Blocked(Obstacle::NoLeader)));
+            let mut job =
+                Job { services: self, deadline, states: states.collect(), ends: SavedEnds::new() };
+            let _ = timeout_at(deadline, job.run()).await;
+            job.unsaved()
+        })
+    }
+}
+
+/// The removals of one request.
+struct Job {
+    services: Arc<Services>,
+    deadline: Instant,
+    states: BTreeMap<Removal, Saving>,
+    ends: SavedEnds,
+}
+
+impl Job {
+    /// Each round asks about all partitions, because a new leader accepts writes again.
+    async fn run(&mut self) {
+        let mut pause = PAUSE_MIN;
+        loop {
+            self.ask_leaders().await;
+            if self.obstacles().all(|(_, obstacle)| obstacle.is_lasting()) {
+                return;
+            }
+            self.ask_keeper().await;
+            sleep(pause).await;
+            pause = (2 * pause).min(PAUSE_MAX);
+        }
+    }
+
+    async fn ask_leaders(&mut self) {
+        let (services, image) = (&self.services, self.services.metadata.image());
+        let mut by_leader = BTreeMap::<NodeId, Vec<Removal>>::new();
+        self.states.retain(|removal, _| image.topic_by_id(removal.topic).is_some());
+        for removal in self.states.keys() {
+            let topic = image.topic_by_id(removal.topic);
+            if let Some(leader) = topic.and_then(|it| it.partition(removal.index)?.leader) {
+                by_leader.entry(leader).or_default().push(*removal);
+            }
+        }
+        let closed = self.deadline.saturating_duration_since(Instant::now()) + COMMIT_TIME;
+        let calls = by_leader.into_iter().map(|(leader, removals)| async move {
+            let states = prepare_removals(services, leader, removals.clone(), closed).await;
+            let silent = || vec![Saving::Blocked(Obstacle::NoLeader); removals.len()];
+            let states = states.unwrap_or_else(|_| silent());
+            removals.into_iter().zip(states)
+        });
+        let responses = join_all(calls).await;
+        self.states.extend(responses.into_iter().flatten());
+    }
+
+    async fn ask_keeper(&mut self) {
+        let wanted =
+            Vec::from_iter(self.states.iter().filter_map(|(removal, state)| match *state {
+                Saving::NeedsPoint(end) if !self.is_in_point(removal, end) => {
+                    Some((removal.topic, removal.index, end))
+                }
+                _ => None,
+            }));
+        let ends = ends_in_point(&self.services, wanted).await;
+        self.ends.extend(ends);
+    }
+
+    fn is_in_point(&self, removal: &Removal, end: Offset) -> bool {
+        self.ends.get(&(removal.topic, removal.index)).is_some_and(|saved| *saved >= end)
+    }
+
+    fn obstacles(&self) -> impl Iterator<Item = (Removal, Obstacle)> {
+        self.states.iter().filter_map(|(removal, state)| match *state {
+            Saving::Done => None,
+            Saving::NeedsPoint(end) if self.is_in_point(removal, end) => None,
+            Saving::NeedsPoint(_) => Some((*removal, Obstacle::RestorePoint)),
+            Saving::Blocked(obstacle) => Some((*removal, obstacle)),
+        })
+    }
+
+    fn unsaved(&self) -> UnsavedDeletions {
+        let (image, at) = (self.services.metadata.image(), self.services.reconciler.clock.now());
+        let mut all = UnsavedDeletions::new();
+        for (Removal { topic, index, upto }, obstacle) in self.obstacles() {
+            if let Some(name) = image.topic_by_id(topic).map(|it| it.name.clone()) {
+                let deletes_topic = upto.is_none();
+                all.entry(topic).or_insert(Unsaved { name, index, obstacle, deletes_topic, at });
+            }
+        }
+        all
+    }
+}
+
+/// Has a point taken unless the stored one reaches these offsets. Empty if the keeper cannot tell,
+/// which has findings of its own.
+async fn ends_in_point(
+    services: &Arc<Services>,
+    wanted: Vec<(TopicId, PartitionIndex, Offset)>,
+) -> SavedEnds {
+    if wanted.is_empty() {
+        return SavedEnds::new();
+    }
+    let ends = saved_ends(services, wanted.clone()).await.unwrap_or_default();
+    wanted.into_iter().zip(ends).map(|((topic, index, _), end)| ((topic, index), end)).collect()
+}
+
+/// How far retention may go in the led partitions that have snapshots; `None` if it need not wait.
+/// It causes no restore point: the next one lets retention go on.
+pub(super) async fn retention_limits(services: &Arc<Services>) -> Option<SavedEnds> {
+    let (image, mut wanted) = (services.metadata.image(), Vec::new());
+    services.tiering.saves_deletions(&image).then_some(())?;
+    for topic in image.topics().filter(|topic| image.has_snapshots(topic)) {
+        let led = topic.partitions().filter(|(_, state)| state.leader == Some(services.node));
+        wanted.extend(led.map(|(index, _)| (topic.id, index, Offset::ZERO)));
+    }
+    Some(ends_in_point(services, wanted).await)
+}
