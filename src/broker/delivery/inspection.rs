@@ -3,10 +3,11 @@
 use super::Error;
 use super::queue::{Inner, Queue};
 use super::state::{Round, Scan, Take};
-use crate::limits::delivery::FIRST_READ_BYTES;
+use crate::limits::delivery::{FIRST_READ_BYTES, REFRESH_MS};
 use crate::partition::Isolation;
 use crate::types::Offset;
 use std::ops::Range;
+use std::time::Duration;
 
 /// How far the search for ignored delays may fall behind the log's end. A busier queue is only sampled.
 const SAMPLE_LAG_MAX: i64 = 10_000;
@@ -20,7 +21,6 @@ impl Queue {
     pub(super) async fn inspect(&self, is_compacted: bool) {
         let _ = self.look_ahead().await;
         let _ = self.find_ignored_delay().await;
-        let _ = self.probe_bucket().await;
         if is_compacted {
             let _ = self.verify(Round::Blocking).await;
             let _ = self.verify(Round::All).await;
@@ -83,27 +83,28 @@ impl Queue {
         Ok(())
     }
 
-    /// Finds out whether the partition's trouble with the bucket keeps this queue's next job back.
-    async fn probe_bucket(&self) -> Result<(), Error> {
-        let mut why = None;
-        if self.partition.tiers.unreadable().is_some()
-            && let Some((offset, isolation, _)) = self.next_read()?
-            && self.partition.tiered().is_remote(offset)
-        {
-            let result = match self.read(offset, 0, true, isolation, None).await {
-                Ok(read) if read.bytes.is_empty() => {
-                    self.check_missing(offset).and(Err(Error::Downloading))
-                }
-                result => result.map(drop),
-            };
-            match result {
-                Err(Error::Storage(cause)) => why = Some(format!("offset {offset}: {cause}")),
-                // The last verdict stands during a download.
-                undecided => undecided?,
+    /// Follows the downloads that fetches begin and do not wait for, so that health knows of a
+    /// failure while the members work on other jobs. Never returns.
+    pub(super) async fn watch_downloads(&self) {
+        loop {
+            self.downloads.notified().await;
+            while let Some(why) = Box::pin(self.download_failure()).await {
+                self.lock().hazards.set_unreadable(Some(why));
+                tokio::time::sleep(Duration::from_millis(REFRESH_MS)).await;
             }
+            self.lock().hazards.set_unreadable(None);
         }
-        self.lock().hazards.set_unreadable(why);
-        Ok(())
+    }
+
+    /// Why the next job cannot be read, if only the bucket has it.
+    async fn download_failure(&self) -> Option<String> {
+        let log = self.partition.tiered();
+        let (offset, isolation, _) =
+            self.next_read().ok()?.filter(|(at, ..)| log.is_remote(*at))?;
+        match Error::from(log.read_loaded(self.request(offset, 0, true, isolation)).await.err()?) {
+            Error::Storage(cause) => Some(format!("offset {offset}: {cause}")),
+            _ => None,
+        }
     }
 
     /// Looks for a few waiting jobs in a compacted log. A removed one is counted, and frees its key.

@@ -49,6 +49,8 @@ pub(crate) struct Queue {
     pub(super) work: Notify,
     /// Wakes the task that writes dead letters.
     pub(super) letters: Notify,
+    /// Wakes the task that watches downloads.
+    pub(super) downloads: Notify,
 }
 
 #[derive(Debug)]
@@ -260,6 +262,7 @@ impl Queue {
             waiters: Arc::default(),
             work: Notify::new(),
             letters: Notify::new(),
+            downloads: Notify::new(),
         }))
     }
 
@@ -277,6 +280,7 @@ impl Queue {
         tokio::select! {
             error = self.keep_stored(delivery) => self.close(error),
             () = self.write_dead_letters(delivery) => {}
+            () = self.watch_downloads() => {}
             () = stop.wait() => {}
         }
     }

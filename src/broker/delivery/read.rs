@@ -163,6 +163,9 @@ impl Queue {
         self.current()?.state.begin(&mut take);
         let mut chunks = Vec::new();
         let mut has_more = self.gather(&mut take, &limits, &mut reader, &mut chunks).await;
+        if chunks.is_empty() {
+            self.downloads.notify_one();
+        }
         if chunks.is_empty()
             && has_more != Ok(true)
             && limits.batch.refused().is_none()
@@ -295,7 +298,7 @@ impl Queue {
     }
 
     /// Succeeds if a read found nothing because its records are being downloaded.
-    pub(super) fn check_missing(&self, offset: Offset) -> Result<(), Error> {
+    fn check_missing(&self, offset: Offset) -> Result<(), Error> {
         if !self.partition.tiered().is_remote(offset) {
             // Compaction or retention has replaced the segment meanwhile.
             return Err(Error::Unavailable);

@@ -95,6 +95,10 @@ impl Service for Gate<'_> {
         self.requests.outlives_peer(frame)
     }
 
+    fn is_at_work(&self) -> bool {
+        self.requests.is_at_work()
+    }
+
     fn muted_for(&self) -> Option<Duration> {
         self.requests.muted_for()
     }
