@@ -19,6 +19,8 @@ const MAGIC: &str = "purlin-backup";
 const VERSION: u32 = 1;
 const SHARE_GROUPS: &str = "share_groups";
 const EXTENSIONS: [&str; 3] = [access::EXTENSION, SHARE_GROUPS, schemas::EXTENSION];
+/// The extension and the field of a catalog whose large fields are separate objects.
+pub(super) const PARTS: &str = "parts";
 
 /// The names of a backup's files.
 pub(super) mod layout {
@@ -306,7 +308,7 @@ pub(super) fn decode<T: DeserializeOwned>(bytes: &[u8], path: &Path) -> Result<T
     }
     let invalid = |error: serde_json::Error| Error::corrupt(path, error.to_string());
     let Extensions { mut requires } = serde_json::from_slice(body).map_err(invalid)?;
-    requires.retain(|name| !EXTENSIONS.contains(&name.as_str()));
+    requires.retain(|name| name != PARTS && !EXTENSIONS.contains(&name.as_str()));
     if !requires.is_empty() {
         return Err(too_new(format!("it holds {requires:?}, which this release cannot restore")));
     }

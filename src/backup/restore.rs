@@ -18,7 +18,7 @@ use crate::env::clock::{Clock as _, SystemClock};
 use crate::protocol::ErrorCode;
 use crate::settings::topic::RETENTION_MS;
 use crate::types::restore::RESTORE_CONFIG;
-use crate::types::{TimestampMs, TopicId};
+use crate::types::{Offset, TimestampMs, TopicId};
 use futures::future::LocalBoxFuture;
 use serde::Serialize;
 use std::collections::{BTreeSet, HashSet};
@@ -28,8 +28,10 @@ use std::collections::{BTreeSet, HashSet};
 pub struct RestoreOptions {
     /// `None` selects the newest.
     pub snapshot: Option<u32>,
-    /// For a tier: copy the records, with those that were deleted after this time.
+    /// For a tier: copy the records that its topics had at this time.
     pub at: Option<TimestampMs>,
+    /// Go on although the tier lacks some of those.
+    pub allow_missing: bool,
     /// For a tier: which records from after its restore point to take.
     pub later: Later,
     /// `None` keeps each topic's, up to the number of brokers.
@@ -73,6 +75,16 @@ pub struct RestoreReport {
     pub dry_run: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub tier: Option<TierReport>,
+    pub offsets: Vec<RestoredOffsets>,
+}
+
+/// The source's offsets `start..end` that a partition has got.
+#[derive(Debug, Serialize)]
+pub struct RestoredOffsets {
+    pub topic: String,
+    partition: i32,
+    pub start: Offset,
+    pub end: Offset,
 }
 
 /// Where the records are.
@@ -192,6 +204,12 @@ impl<'a> Job<'a> {
     ) -> Result<RestoreReport, Error> {
         let dry_run = self.options.dry_run;
         let loaded = if dry_run { Vec::new() } else { self.run(origin, &plan).await? };
+        let offsets = self.snapshot.partitions().map(|(topic, partition, it)| RestoredOffsets {
+            topic: topic.name.clone(),
+            partition,
+            start: it.start,
+            end: it.end,
+        });
         Ok(RestoreReport {
             summary: self.snapshot.summary(),
             sent_bytes: loaded.iter().map(|it| it.sent_bytes).sum(),
@@ -200,6 +218,7 @@ impl<'a> Job<'a> {
             target_cluster: plan.target_cluster,
             dry_run,
             tier: None,
+            offsets: offsets.collect(),
         })
     }
 

@@ -3,24 +3,24 @@
 //! Invariant: versions are immutable, and the highest name counts. A name begins with the position
 //! in the metadata log, so a deposed controller can neither hide nor remove its successor's.
 
-use super::point::{Point, PointTopic};
+use super::history::History;
+use super::parts;
+use super::point::{Point, PointTopic, positions};
 use crate::backup::Error;
 use crate::backup::access::Access;
-use crate::backup::format::{self};
 use crate::bucket::Bucket;
 use crate::client::bulk::{
     Configs, Group, GroupOffset, Resource, ResourceConfigs, ShareGroup, SharePartition,
 };
-use crate::limits::backup::{LIVE_READ_ATTEMPTS, MANIFEST_BYTES_MAX};
+use crate::limits::backup::LIVE_READ_ATTEMPTS;
 use crate::security::access::Rules;
 use crate::types::positions::Positions;
 use crate::types::tier::TopicFacts;
-use crate::types::{ClusterId, NodeId, TimestampMs, TopicId};
+use crate::types::{ClusterId, NodeId, PartitionIndex, TimestampMs, TopicId};
 use futures::TryStreamExt as _;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::path::Path;
 
 /// Commands that one finding lists.
 const ADVICE_MAX: usize = 5;
@@ -49,6 +49,24 @@ pub struct Catalog {
     /// Oldest first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(super) former: Vec<Former>,
+    /// From metadata version 10 on, as is the next field.
+    #[serde(default, skip_serializing_if = "History::is_unused")]
+    pub history: History,
+    /// By id, why the last records of a deleted topic did not reach the bucket.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub unsaved: BTreeMap<String, String>,
+}
+
+/// How a version differs from the stored one, from the least to the most urgent.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Difference {
+    None,
+    /// Groups have moved. A restore sets them back to the point, or to the start of an empty topic.
+    Offsets,
+    /// Groups have begun or ceased to read topics that come back empty.
+    Groups,
+    /// A restore would give something else.
+    Contents,
 }
 
 /// A topic's snapshots that no point continues.
@@ -56,7 +74,7 @@ pub struct Catalog {
 pub(super) struct Former {
     pub(super) since_ms: TimestampMs,
     pub(super) id: String,
-    topic: PointTopic,
+    pub(super) topic: PointTopic,
     /// The logs have lost records that it has.
     pub(super) is_last_copy: bool,
 }
@@ -150,9 +168,40 @@ impl Catalog {
         self.share_groups = shares;
     }
 
-    /// Takes over the restore point, and the snapshots that are within their grace period at `now`.
+    /// Compares it with `stored`. It is unchanged afterwards.
+    pub fn difference(&mut self, stored: &Self) -> Difference {
+        if self == stored {
+            return Difference::None;
+        }
+        let groups = std::mem::replace(&mut self.groups, stored.groups.clone());
+        let shares = std::mem::replace(&mut self.share_groups, stored.share_groups.clone());
+        let is_rest_same = self == stored;
+        (self.groups, self.share_groups) = (groups, shares);
+        let Some(point) = stored.point.as_ref().filter(|_| is_rest_same) else {
+            return Difference::Contents;
+        };
+        let [now, before] = [&*self, stored].map(|it| {
+            BTreeSet::from_iter(positions(&it.groups, &it.share_groups).map(|(place, _)| place))
+        });
+        let ids = stored.topic_ids();
+        let is_saved = |&(_, topic, index): &(&str, &str, i32)| {
+            ids.get(topic).is_some_and(|id| point.saved(*id, PartitionIndex(index)).is_some())
+        };
+        if now.symmetric_difference(&before).any(is_saved)
+            || point.unprocessed(self) != point.unprocessed(stored)
+        {
+            Difference::Contents
+        } else if now != before {
+            Difference::Groups
+        } else {
+            Difference::Offsets
+        }
+    }
+
+    /// Takes over the restore points, and the snapshots that are within their grace period at `now`.
     pub fn keep_points(&mut self, previous: &Self, grace_ms: u64, now: Option<TimestampMs>) {
         (self.point, self.former) = (previous.point.clone(), previous.former.clone());
+        self.history.clone_from(&previous.history);
         self.former.retain(|it| {
             now.is_none_or(|now| now.0 < it.since_ms.0.saturating_add_unsigned(grace_ms))
         });
@@ -167,7 +216,7 @@ impl Catalog {
             let is_last_copy =
                 next.is_some_and(|it| it.partitions.iter().any(|it| it.follows_loss));
             if !continues || is_last_copy || next.is_none_or(|it| it.facts != topic.facts) {
-                self.former.push(Former { since_ms: self.taken_ms, id, topic, is_last_copy });
+                self.former.push(Former { since_ms: point.taken_ms, id, topic, is_last_copy });
             }
         }
         self.point = Some(point);
@@ -180,26 +229,10 @@ impl Catalog {
         all.take(ADVICE_MAX).map(|it| it.advice(url)).reduce(|one, next| format!("{one}; {next}"))
     }
 
-    /// The current and the former topics of restore points. Of one id, the state at `at` comes last.
-    pub(super) fn point_topics(
-        &self,
-        at: TimestampMs,
-    ) -> impl Iterator<Item = (&String, &PointTopic)> {
-        let former = move |is_later| {
-            self.former
-                .iter()
-                .filter(move |it| (it.since_ms > at) == is_later)
-                .map(|it| (&it.id, &it.topic))
-        };
-        former(false).chain(self.point.iter().flat_map(|it| &it.topics)).chain(former(true).rev())
-    }
-
-    /// The ids of all snapshots that it names.
+    /// The ids of the snapshots that it names, without those that only its history names.
     pub fn snapshots(&self) -> BTreeSet<ClusterId> {
-        self.point_topics(self.taken_ms)
-            .flat_map(|it| &it.1.partitions)
-            .filter_map(|it| Some(it.snapshot?.pointer.cluster))
-            .collect()
+        let former = self.former.iter().flat_map(|it| it.topic.snapshots());
+        self.point.iter().flat_map(Point::snapshots).chain(former).collect()
     }
 
     pub(super) fn topic_ids(&self) -> BTreeMap<&str, TopicId> {
@@ -207,13 +240,9 @@ impl Catalog {
         topics.filter_map(|(id, it)| Some((it.facts.name.as_str(), TopicId::parse(id)?))).collect()
     }
 
-    /// Fails if no reader would accept the size.
+    /// A version without parts. Fails if no reader would accept the size.
     pub fn encode(&self) -> io::Result<bytes::Bytes> {
-        let bytes = format::encode(self);
-        if bytes.len() as u64 > MANIFEST_BYTES_MAX {
-            return Err(io::ErrorKind::FileTooLarge.into());
-        }
-        Ok(bytes.into())
+        parts::encode(self)
     }
 
     /// The newest intact version. `skipped` is told of newer ones that are corrupt.
@@ -223,15 +252,18 @@ impl Catalog {
         skipped: impl Fn(&str),
     ) -> Result<Option<Self>, Error> {
         let directory = directory(cluster);
+        let mut listed_before = BTreeSet::new();
         'listing: for _ in 0..LIVE_READ_ATTEMPTS {
             let names = versions(bucket, cluster).await.map_err(Error::io(directory.as_ref()))?;
             for name in names.iter().rev() {
-                let path = Path::new(name);
-                let found = bucket.get(name, MANIFEST_BYTES_MAX).await.map_err(Error::io(path))?;
-                let Some((bytes, _)) = found else { continue 'listing };
-                match format::decode(&bytes, path) {
-                    Err(Error::Corrupt { .. }) => skipped(name),
-                    decoded => return decoded.map(Some),
+                match parts::read_version(bucket, cluster, name).await {
+                    // A live cluster may have replaced it.
+                    Ok(None) if names != listed_before => {
+                        listed_before.clone_from(&names);
+                        continue 'listing;
+                    }
+                    Ok(None) | Err(Error::Corrupt { .. }) => skipped(name),
+                    read => return read,
                 }
             }
             return Ok(None);

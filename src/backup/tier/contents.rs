@@ -4,15 +4,18 @@
 use super::Tier;
 use super::catalog::Catalog;
 use super::extent::{Departure, Extent, Source};
+use super::live::Live;
+use super::past::Past;
 use super::point::Point;
+use super::undo::{Missing, Undo};
 use crate::backup::cut::THROTTLE_KEYS;
 use crate::backup::format::{Partition, Snapshot, Topic};
 use crate::backup::plan::{has_flag, listed};
 use crate::backup::{Error, Meter, RestoreOptions};
 use crate::client::bulk::concurrently;
 use crate::limits::backup::LIVE_READ_ATTEMPTS;
-use crate::remote::heads::{self, Retired};
-use crate::remote::{self, Entry, Home, Manifest, Objects, Store};
+use crate::remote::heads;
+use crate::remote::{self, Entry, Home, Manifest, Objects, Store, Unfinished};
 use crate::settings::Only;
 use crate::settings::topic;
 use crate::types::point::PIPELINES_TOPIC;
@@ -46,7 +49,11 @@ pub(super) struct Contents<'a> {
     pub(super) extents: BTreeMap<Key, Extent>,
     /// Of the catalog or any head.
     pub(super) last_write: TimestampMs,
-    topics: BTreeMap<TopicId, TopicFacts>,
+    pub(super) topics: BTreeMap<TopicId, TopicFacts>,
+    /// The time of the restore point that the extents are based on.
+    pub(super) point_ms: Option<TimestampMs>,
+    /// Of the records that `--at` asks for.
+    pub(super) missing: Vec<Missing>,
 }
 
 fn is_void(catalog: &Catalog, (topic, index): Key, head: &Head) -> bool {
@@ -55,21 +62,17 @@ fn is_void(catalog: &Catalog, (topic, index): Key, head: &Head) -> bool {
     catalog.deleted.contains(&id) || retired >= Some(&head.pointer.manifest.generation)
 }
 
-/// The latest description of the latest topic of each name.
-fn topics(
+/// The latest description of the latest topic of each name. For an earlier time, a topic with
+/// snapshots has its configs of that time.
+fn topics<'a>(
     catalog: Option<&Catalog>,
-    heads: &BTreeMap<Key, Head>,
-    at: Option<TimestampMs>,
+    heads: impl Iterator<Item = (&'a Key, &'a Head)>,
+    earlier: Option<(TimestampMs, &Past)>,
 ) -> BTreeMap<TopicId, TopicFacts> {
     let mut known = BTreeMap::new();
     if let Some(Catalog { topics, taken_ms, .. }) = catalog {
         for (id, topic) in topics {
             known.extend(TopicId::parse(id).map(|id| (id, (*taken_ms, topic.facts.clone()))));
-        }
-    }
-    for (id, topic) in catalog.zip(at).into_iter().flat_map(|(it, at)| it.point_topics(at)) {
-        if let Some((id, facts)) = TopicId::parse(id).zip(topic.facts.clone()) {
-            known.entry(id).or_insert((facts.created, facts));
         }
     }
     for ((id, _), Head { written, topic, .. }) in heads {
@@ -80,8 +83,20 @@ fn topics(
         }
         facts.partitions = partitions;
     }
+    if let Some((at, past)) = earlier {
+        for (id, _) in past.topics() {
+            let stages = past.stages_from(id, at);
+            let Some(then) = stages.first().and_then(|it| it.topic.facts.as_ref()) else {
+                continue;
+            };
+            let (_, facts) = known.entry(id).or_insert_with(|| (at, then.clone()));
+            let counts = stages.iter().filter_map(|it| Some(it.topic.facts.as_ref()?.partitions));
+            *facts =
+                TopicFacts { partitions: counts.fold(facts.partitions, i32::max), ..then.clone() };
+        }
+        known.retain(|_, (_, facts)| facts.created <= at);
+    }
     let mut all: Vec<_> = known.into_iter().map(|(id, (_, facts))| (id, facts)).collect();
-    all.retain(|(_, facts)| at.is_none_or(|at| facts.created <= at));
     all.sort_by(|(_, a), (_, b)| a.name.cmp(&b.name).then(b.created.cmp(&a.created)));
     all.dedup_by(|(_, a), (_, b)| a.name == b.name);
     all.into_iter().collect()
@@ -121,6 +136,11 @@ pub(super) async fn uploaded(
 }
 
 impl Uploaded {
+    /// The decided transactions whose markers are not uploaded.
+    pub(super) fn markers(&self) -> Vec<(Unfinished, TimestampMs)> {
+        self.manifest.unfinished().iter().map(|it| (*it, self.head.pointer.max_timestamp)).collect()
+    }
+
     async fn blocks(&self, objects: Objects<'_>) -> Result<Vec<Entry>, remote::Error> {
         Ok(objects
             .within(self.manifest.entries(), self.head.start..self.head.pointer.end)
@@ -141,32 +161,6 @@ impl Uploaded {
             Err(error) => Some(format!("the objects of {name} could not be checked: {error}")),
         }
     }
-}
-
-/// Replaces each head by the first that was retired after `at`. Returns warnings about the later
-/// uploads that this leaves out.
-async fn go_back(
-    store: &Store,
-    cluster: ClusterId,
-    heads: &mut BTreeMap<Key, Head>,
-    at: TimestampMs,
-) -> Result<Vec<(TopicId, String)>, remote::Error> {
-    let mut retired = Retired::list(store, &format!("{cluster}/retired")).await?;
-    retired.retain(|it| it.since > at);
-    retired.dedup_by_key(|it| it.place);
-    let reads =
-        retired.iter().map(|it| async move { it.read(store).await.map(|head| (it.place, head)) });
-    let mut warnings = Vec::new();
-    for (place, head) in concurrently(reads).await? {
-        let (name, end, time) =
-            (format!("{}-{}", head.topic.name, place.1), head.pointer.end, head.written.0);
-        if heads.insert(place, head).is_some_and(|newest| newest.pointer.end > end) {
-            warnings.push((place.0, format!("{name} has later uploads from offset {end} on; to get those, use --at {time} or --at now")));
-        }
-    }
-    // DeleteRecords moves the log start before the head is retired.
-    heads.values_mut().for_each(|head| head.start = head.pointer.first.0);
-    Ok(warnings)
 }
 
 /// Adds a head for each partition that should have one and has a manifest. Returns those.
@@ -208,6 +202,7 @@ impl<'a> Contents<'a> {
         tier: &'a Tier,
         cluster: ClusterId,
         options: &RestoreOptions,
+        live: &Live,
         meter: &Meter<'_>,
     ) -> Result<Self, Error> {
         let skipped = |name: &str| meter.warn(format!("{name} is corrupt, and was skipped"));
@@ -219,17 +214,17 @@ impl<'a> Contents<'a> {
             return Err(Error::refused(cause, "the URL of another cluster, or a backup"));
         };
         let store = &tier.store;
-        let mut omitted = Vec::new();
-        if let Some(at) = options.at {
-            omitted =
-                go_back(store, cluster, &mut heads, at).await.map_err(|it| tier.failed(it))?;
+        let (mut past, mut retired) = (Past::default(), BTreeMap::new());
+        if options.at.is_some() {
+            past = Past::read(tier, cluster, catalog.as_ref(), &options.topics, meter).await?;
+            retired = past.last_heads(store, &heads).await.map_err(|it| tier.failed(it))?;
         } else {
             heads.retain(|key, head| catalog.as_ref().is_none_or(|it| !is_void(it, *key, head)));
         }
-        let mut topics = topics(catalog.as_ref(), &heads, options.at);
+        let mut topics =
+            topics(catalog.as_ref(), heads.iter().chain(&retired), options.at.zip(Some(&past)));
         topics.retain(|_, topic| options.topics.includes(&topic.name));
         heads.retain(|(topic, _), _| topics.contains_key(topic));
-        omitted.into_iter().filter(|it| topics.contains_key(&it.0)).for_each(|it| meter.warn(it.1));
         let lost = &replace_lost_heads(store, cluster, catalog.as_ref(), &topics, &mut heads)
             .await
             .map_err(|it| tier.failed(it))?;
@@ -253,8 +248,25 @@ impl<'a> Contents<'a> {
             extents: BTreeMap::new(),
             last_write,
             topics,
+            point_ms: None,
+            missing: Vec::new(),
         };
-        Ok(Self { extents: contents.choose_extents(tier, options).await?, ..contents })
+        let Some(at) = options.at else {
+            let point_ms = contents.point().map(|it| it.taken_ms);
+            return Ok(Self {
+                extents: contents.choose_extents(tier, options).await?,
+                point_ms,
+                ..contents
+            });
+        };
+        let undo = Undo { at, past: &past, live, contents: &contents, meter };
+        let (extents, missing) =
+            undo.extents(&options.topics).await.map_err(|it| tier.failed(it))?;
+        Ok(Self { extents, missing, point_ms: undo.point_ms(), ..contents })
+    }
+
+    pub(super) fn source(&self, key: Key) -> Source<'_> {
+        Source { store: self.store, cluster: self.cluster, key, tier: self.partitions.get(&key) }
     }
 
     pub(super) fn point(&self) -> Option<&Point> {
@@ -267,34 +279,28 @@ impl<'a> Contents<'a> {
         tier: &Tier,
         options: &RestoreOptions,
     ) -> Result<BTreeMap<Key, Extent>, Error> {
-        let (copies, point) = (options.at.is_some(), self.point());
+        let point = self.point();
         let has_groups = !options.without_groups && options.rename.is_none();
         let unprocessed = point.zip(self.catalog.as_ref()).filter(|_| has_groups);
         let unprocessed = &unprocessed.map(|(point, it)| point.unprocessed(it)).unwrap_or_default();
-        let listed: Vec<_> = match self.catalog.as_ref().zip(options.at) {
-            Some((catalog, at)) => catalog.point_topics(at).collect(),
-            _ => point.iter().flat_map(|it| &it.topics).collect(),
-        };
         let snapshots: &BTreeMap<_, _> =
-            &listed.into_iter().filter(|it| it.1.facts.is_some()).collect();
+            &point.iter().flat_map(|it| &it.topics).filter(|it| it.1.facts.is_some()).collect();
         let places = self
             .topics
             .iter()
             .flat_map(|(id, facts)| (0..facts.partitions).map(move |index| (*id, facts, index)));
         let jobs = places.map(|(id, facts, index)| async move {
             let key = (id, PartitionIndex(index));
-            let source = Source {
-                store: self.store,
-                cluster: self.cluster,
-                key,
-                tier: self.partitions.get(&key),
-            };
-            let extent = match (snapshots.get(&id.to_string()), point.filter(|_| !copies)) {
-                (Some(topic), _) if source.tier.is_none() => {
-                    source
-                        .snapshot(topic.partitions.get(index as usize).copied().unwrap_or_default())
-                        .await
-                }
+            let source = self.source(key);
+            let extent = match (snapshots.get(&id.to_string()), point) {
+                (Some(topic), _) if source.tier.is_none() => source
+                    .snapshot(topic.partitions.get(index as usize).copied().unwrap_or_default())
+                    .await
+                    .map(|mut it| {
+                        let skips = unprocessed.get(&key).is_some_and(|from| *from < it.start);
+                        it.departures.extend(skips.then_some(Departure::Deleted));
+                        it
+                    }),
                 _ if !has_flag(&facts.configs, topic::REMOTE_STORAGE_ENABLE) => {
                     // One that was created after the point was empty then.
                     let opts_in = has_flag(&facts.configs, topic::REMOTE_SNAPSHOT_ENABLE)
@@ -302,7 +308,7 @@ impl<'a> Contents<'a> {
                     let is_new = point.is_some_and(|it| !it.topics.contains_key(&id.to_string()));
                     return Ok((opts_in && is_new).then(|| (key, Extent::default())));
                 }
-                (_, None) => source.whole(copies).await,
+                (_, None) => Ok(source.whole()),
                 (_, Some(point)) => {
                     source
                         .at_point(
@@ -324,8 +330,12 @@ impl<'a> Contents<'a> {
         Ok(concurrently(jobs).await?.into_iter().flatten().collect())
     }
 
-    /// A snapshot without chunks, whose groups are ahead of no partition.
-    pub(super) fn snapshot(&self, meter: &Meter<'_>) -> Result<Snapshot, Error> {
+    /// A snapshot without chunks, whose groups are ahead of no partition. Also returns the groups
+    /// that begin at a log start, because the point has no position for them.
+    pub(super) fn snapshot(
+        &self,
+        meter: &Meter<'_>,
+    ) -> Result<(Snapshot, BTreeSet<String>), Error> {
         let is_marked = |it: &&TopicFacts| it.configs.get(RESTORE_CONFIG) > Some(&String::new());
         let marked: Vec<&str> =
             self.topics.values().filter(is_marked).map(|it| &*it.name).collect();
@@ -349,6 +359,8 @@ impl<'a> Contents<'a> {
             point: _,
             point_failure: _,
             former: _,
+            history: _,
+            unsaved: _,
         } = self.catalog.clone().unwrap_or_default();
         let mut snapshot = Snapshot {
             cluster: self.cluster.to_string(),
@@ -363,10 +375,10 @@ impl<'a> Contents<'a> {
         };
         snapshot.topics.sort_by(|a, b| a.name.cmp(&b.name));
         self.drop_offsets_of_namesakes(&mut snapshot);
-        self.point().inspect(|point| point.rewind(&mut snapshot));
+        let replaying = self.point().map(|it| it.rewind(&mut snapshot)).unwrap_or_default();
         snapshot.fit_groups();
         snapshot.check(self.url.as_ref())?;
-        Ok(snapshot)
+        Ok((snapshot, replaying))
     }
 
     /// The catalog's offsets would skip records of a topic that was created again after it.

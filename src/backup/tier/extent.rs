@@ -27,14 +27,20 @@ pub(super) struct Extent {
     /// Decided transactions whose markers lie beyond the end. All others there are aborted.
     pub(super) markers: Vec<(Unfinished, TimestampMs)>,
     pub(super) departures: Vec<Departure>,
+    /// Offsets between the copied blocks that the bucket lacks.
+    pub(super) gaps: Vec<Range<Offset>>,
+    /// A copy of all later records, so a second run may find more.
+    pub(super) may_grow: bool,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(super) struct Blocks {
     store: Store,
     home: Home,
     index: PartitionIndex,
     pub(super) entries: Vec<Entry>,
+    /// As in [`Extent`], for a gap that follows.
+    pub(super) markers: Vec<(Unfinished, TimestampMs)>,
 }
 
 /// What an operator should know about a partition.
@@ -53,6 +59,13 @@ pub(super) enum Departure {
 }
 
 impl Blocks {
+    pub(super) fn clip(&mut self, offsets: &Range<Offset>) {
+        self.entries.retain_mut(|it| {
+            (it.start, it.end) = (it.start.max(offsets.start), it.end.min(offsets.end));
+            it.start < it.end
+        });
+    }
+
     pub(super) fn objects(&self) -> Objects<'_> {
         Objects { store: &self.store, home: &self.home, index: self.index }
     }
@@ -80,6 +93,7 @@ impl Source<'_> {
             home: Home::new(cluster, self.key.0),
             index: self.key.1,
             entries: Vec::new(),
+            markers: Vec::new(),
         };
         let entries = if offsets.is_empty() {
             Vec::new()
@@ -89,7 +103,7 @@ impl Source<'_> {
         Ok(Blocks { entries, ..empty })
     }
 
-    async fn of_tier(
+    pub(super) async fn of_tier(
         &self,
         tier: &Uploaded,
         offsets: Range<Offset>,
@@ -99,7 +113,7 @@ impl Source<'_> {
     }
 
     /// Fails if an object is missing: a table with a gap would be wrong, not just short.
-    async fn of_snapshot(
+    pub(super) async fn of_snapshot(
         &self,
         snapshot: &Snapshot,
         offsets: Range<Offset>,
@@ -132,14 +146,18 @@ impl Source<'_> {
     }
 
     /// All that is uploaded.
-    pub(super) async fn whole(&self, copies: bool) -> Result<Extent, remote::Error> {
-        let Some(tier) = self.tier else { return Ok(Extent::default()) };
-        let Pointer { end, max_timestamp, .. } = tier.head.pointer;
-        let (start, attached) = (tier.head.start.min(end), if copies { Offset::ZERO } else { end });
-        let markers = tier.manifest.unfinished().iter().map(|it| (*it, max_timestamp)).collect();
-        let copied = vec![self.of_tier(tier, start.max(attached)..end).await?];
+    pub(super) fn whole(&self) -> Extent {
+        let Some(tier) = self.tier else { return Extent::default() };
+        let (end, markers) = (tier.head.pointer.end, tier.markers());
         let retired = (!tier.has_head).then_some(tier.head.pointer);
-        Ok(Extent { start, attached, end, copied, markers, retired, ..Extent::default() })
+        Extent {
+            start: tier.head.start.min(end),
+            attached: end,
+            end,
+            markers,
+            retired,
+            ..Extent::default()
+        }
     }
 
     /// A partition without a tier.
@@ -161,7 +179,7 @@ impl Source<'_> {
         unprocessed: Option<Offset>,
         later: Later,
     ) -> Result<Extent, remote::Error> {
-        let mut extent = self.whole(false).await?;
+        let mut extent = self.whole();
         let uploaded_end = extent.end;
         let reaches = |it: &Saved| {
             uploaded_end.max(it.cut.start)

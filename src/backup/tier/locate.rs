@@ -140,18 +140,28 @@ impl Tier {
                 format!("{url}/{target} is the target's own tier"),
                 "the --bootstrap of a new cluster, the URL of the lost one, or --at to undo a deletion",
             )),
-            _ => {
-                let mut rows = Vec::new();
-                for cluster in others {
-                    let about = self.describe(cluster).await.unwrap_or_else(|it| it.to_string());
-                    rows.push(format!("{cluster} ({about})"));
-                }
-                Err(Error::refused(
-                    format!("{url} holds several clusters: {}", rows.join("; ")),
-                    format!("purlin cluster restore {}/CLUSTER_ID", shell_word(url)),
-                ))
-            }
+            _ => Err(self.ambiguous(&others, "").await),
         }
+    }
+
+    /// The one cluster, for a listing.
+    pub(super) async fn only_source(&self) -> Result<ClusterId, Error> {
+        match self.clusters[..] {
+            [source] => Ok(source),
+            _ => Err(self.ambiguous(&self.clusters, " --list").await),
+        }
+    }
+
+    async fn ambiguous(&self, clusters: &[ClusterId], flags: &str) -> Error {
+        let mut rows = Vec::new();
+        for cluster in clusters {
+            let about = self.describe(*cluster).await.unwrap_or_else(|it| it.to_string());
+            rows.push(format!("{cluster} ({about})"));
+        }
+        Error::refused(
+            format!("{} holds several clusters: {}", self.url, rows.join("; ")),
+            format!("purlin cluster restore {}/CLUSTER_ID{flags}", shell_word(&self.url)),
+        )
     }
 
     async fn describe(&self, cluster: ClusterId) -> Result<String, Error> {

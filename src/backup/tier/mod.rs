@@ -8,13 +8,23 @@
 mod attach;
 pub mod catalog;
 mod contents;
+mod dating;
 mod extent;
+pub mod history;
+pub mod lag;
+mod list;
+mod live;
 mod locate;
+pub mod parts;
+mod past;
+mod patchwork;
 pub mod point;
 mod report;
 mod resume;
+mod undo;
 
 pub(super) use attach::Attachments;
+pub use list::{Listing, list};
 pub use locate::{Tier, read_heads};
 pub(crate) use report::TierReport;
 
@@ -25,9 +35,13 @@ use super::{Error, RestoreOptions, Session};
 use crate::client;
 use crate::protocol::ErrorCode;
 use crate::settings::topic::{REMOTE_STORAGE_ENABLE, RETENTION_BYTES, RETENTION_MS};
+use crate::types::PartitionIndex;
 use crate::types::tier::ATTACH_MARKER;
 use contents::Contents;
 use futures::future::LocalBoxFuture;
+
+/// Missing ranges that a refusal names.
+const MISSING_SHOWN_MAX: usize = 10;
 
 /// Creates the source's topics in the cluster, and attaches their uploaded records.
 pub fn restore<'a>(
@@ -54,22 +68,28 @@ async fn restore_unboxed(
     if !copies {
         session.require_bucket("a restore from a tier", NEEDS_BUCKET).await?;
     }
-    let contents = Contents::read(tier, source, options, session.meter).await?;
+    let is_own = source.to_string() == target;
+    let live =
+        if is_own { live::catch_up(session, &options.topics).await? } else { Default::default() };
+    let contents = Contents::read(tier, source, options, &live, session.meter).await?;
     if options.later == super::Later::None && contents.point().is_none() {
         return Err(Error::refused(
             format!("cluster {source} has no restore point"),
             "this command without --later",
         ));
     }
-    let mut snapshot = contents.snapshot(session.meter)?;
+    let (mut snapshot, replaying) = contents.snapshot(session.meter)?;
     if let Some(pattern) = options.topics.unmatched(&snapshot) {
         let cause = format!("cluster {source} has no topic that matches '{pattern}'");
-        return Err(Error::refused(cause, "a topic's name, or a pattern such as 'orders-*'"));
+        let next = "a topic's name, or a pattern such as 'orders-*'; --list shows the deleted topics \
+                    that are within their grace period";
+        return Err(Error::refused(cause, next));
     }
+    check_missing(session, &contents, options)?;
     options.topics.retain(&mut snapshot);
     apply_options(&mut snapshot, options, &target)?;
     let (marker, attached) = if copies {
-        (prepare_copy(&mut snapshot), Default::default())
+        (prepare_copy(&mut snapshot, &contents), Default::default())
     } else {
         let marker = format!("{ATTACH_MARKER}{source}");
         let attached = resume::fit_to_target(session, &mut snapshot, &marker).await?;
@@ -81,7 +101,7 @@ async fn restore_unboxed(
     let job = Job { session, snapshot: &snapshot, options, marker };
     let plan = job.plan().await?;
     job.warn(&plan);
-    let tier = Some(TierReport::new(&job, &contents));
+    let tier = Some(TierReport::new(&job, &contents, replaying, is_own));
     let attachments = Attachments { contents: &contents, attached };
     Ok(RestoreReport { tier, ..job.finish(Origin::Tier(&attachments), plan).await? })
 }
@@ -95,23 +115,49 @@ async fn own_prefix(session: &Session<'_>) -> Result<String, client::Error> {
     Ok(report.and_then(|it| it.bucket_prefix).unwrap_or(cluster.id))
 }
 
-/// Keeps a copy from expiring as its original did. Returns a marker that only the same offsets match.
-fn prepare_copy(snapshot: &mut Snapshot) -> String {
+fn check_missing(
+    session: &Session<'_>,
+    contents: &Contents<'_>,
+    options: &RestoreOptions,
+) -> Result<(), Error> {
+    let missing = &contents.missing;
+    if missing.is_empty() || options.allow_missing {
+        missing.iter().for_each(|it| session.meter.warn(format!("records are missing: {it}")));
+        return Ok(());
+    }
+    let mut shown = Vec::from_iter(missing.iter().take(MISSING_SHOWN_MAX).map(ToString::to_string));
+    if missing.len() > shown.len() {
+        shown.push(format!("and {} more", missing.len() - shown.len()));
+    }
+    Err(Error::refused(
+        format!("records are missing: {}", shown.join("; ")),
+        "--allow-missing to restore the rest, a time that --list shows, or a backup",
+    ))
+}
+
+/// Keeps a copy from expiring as its original did. Returns a marker that only the same offsets match,
+/// apart from the end of a copy that takes all later records.
+fn prepare_copy(snapshot: &mut Snapshot, contents: &Contents<'_>) -> String {
     (snapshot.groups, snapshot.share_groups) = Default::default();
     for topic in &mut snapshot.topics {
         topic.configs.extend(
             [RETENTION_MS.name, RETENTION_BYTES.name].map(|it| (it.to_owned(), "-1".to_owned())),
         );
         topic.retention_ms = -1;
+        let all = (topic.id, PartitionIndex(0))..=(topic.id, PartitionIndex(i32::MAX));
+        let ranges = contents
+            .extents
+            .range(all)
+            .map(|(_, it)| (it.start, &it.gaps, (!it.may_grow).then_some(it.end)));
+        topic.edition = Some(crc32c::crc32c(format!("{:?}", Vec::from_iter(ranges)).as_bytes()));
     }
-    let ranges =
-        Vec::from_iter(snapshot.partitions().map(|(topic, _, it)| (topic.id, it.start, it.end)));
-    format!("{COPY_MARKER}{:08x}", crc32c::crc32c(format!("{ranges:?}").as_bytes()))
+    let ids = Vec::from_iter(snapshot.topics.iter().map(|it| it.id));
+    format!("{COPY_MARKER}{:08x}", crc32c::crc32c(format!("{ids:?}").as_bytes()))
 }
 
 fn check_options(options: &RestoreOptions) -> Result<(), Error> {
     if options.snapshot.is_some() {
-        let cause = "a tier has no snapshots, only its latest state";
+        let cause = "a tier has no snapshots, only the restore points that --list shows";
         return Err(Error::refused(cause, "this command without --snapshot"));
     }
     if options.at.is_none()

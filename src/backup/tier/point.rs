@@ -2,24 +2,40 @@
 //! (docs/contributing/FORMAT.md#restore-points).
 
 use super::catalog::Catalog;
+use super::lag::Lag;
 use crate::backup::format::Snapshot;
 use crate::client::bulk::{Group, ShareGroup};
 use crate::types::point::{Cut, Saved};
 use crate::types::restore::LINEAGE_CONFIG;
 use crate::types::tier::TopicFacts;
-use crate::types::{Offset, PartitionIndex, TimestampMs, TopicId};
+use crate::types::{ClusterId, Offset, PartitionIndex, TimestampMs, TopicId};
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct Point {
     pub id: u64,
     pub taken_ms: TimestampMs,
+    /// As in [`Moment`]. From metadata version 10 on, as are the last two fields.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cut_ms: Option<TimestampMs>,
     /// All topics of that moment, by id.
     pub(super) topics: BTreeMap<String, PointTopic>,
     /// Only their positions in saved topics.
-    groups: Vec<Group>,
-    share_groups: Vec<ShareGroup>,
+    pub(super) groups: Vec<Group>,
+    pub(super) share_groups: Vec<ShareGroup>,
+    /// Where the shards of `__transaction_state` ended.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub transaction_ends: BTreeMap<i32, Offset>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub lag: Option<Lag>,
+}
+
+/// A cut has all that was written before `taken_ms`, and nothing from after `cut_ms`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Moment {
+    pub(super) taken_ms: TimestampMs,
+    pub(super) cut_ms: TimestampMs,
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -29,6 +45,15 @@ pub(super) struct PointTopic {
     pub(super) facts: Option<TopicFacts>,
     /// Empty if its records are not saved.
     pub(super) partitions: Vec<Saved>,
+    /// The earlier point whose cut a lagging topic keeps.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) as_of: Option<Moment>,
+}
+
+impl PointTopic {
+    pub(super) fn snapshots(&self) -> impl Iterator<Item = ClusterId> {
+        self.partitions.iter().filter_map(|it| Some(it.snapshot?.pointer.cluster))
+    }
 }
 
 impl Point {
@@ -52,12 +77,19 @@ impl Point {
                     name: it.facts.name.clone(),
                     facts,
                     partitions: saved.remove(&id).unwrap_or_default(),
+                    as_of: None,
                 },
             ))
         });
-        let topics: BTreeMap<_, _> = topics.collect();
-        let (mut groups, mut share_groups, names) =
-            (catalog.groups.clone(), catalog.share_groups.clone(), by_name(&topics));
+        let mut point =
+            Self { id, taken_ms: catalog.taken_ms, topics: topics.collect(), ..Self::default() };
+        point.set_groups(catalog.groups.clone(), catalog.share_groups.clone());
+        point
+    }
+
+    /// Takes their positions in saved topics.
+    pub(super) fn set_groups(&mut self, mut groups: Vec<Group>, mut share_groups: Vec<ShareGroup>) {
+        let names = by_name(&self.topics);
         groups.retain_mut(|group| {
             group.offsets.retain(|it| names.contains_key(&*it.topic));
             !group.offsets.is_empty()
@@ -66,7 +98,27 @@ impl Point {
             group.partitions.retain(|it| names.contains_key(&*it.topic));
             !group.partitions.is_empty()
         });
-        Self { id, taken_ms: catalog.taken_ms, topics, groups, share_groups }
+        (self.groups, self.share_groups) = (groups, share_groups);
+    }
+
+    pub(super) fn moment(&self) -> Moment {
+        Moment { taken_ms: self.taken_ms, cut_ms: self.cut_ms.unwrap_or(self.taken_ms) }
+    }
+
+    pub(super) fn saved_topics(&self) -> impl Iterator<Item = (&String, &PointTopic)> {
+        self.topics.iter().filter(|(_, it)| !it.partitions.is_empty())
+    }
+
+    /// The part of it that `--at` reads.
+    pub(super) fn only_saved_topics(&self) -> Self {
+        let Self { id, taken_ms, cut_ms, .. } = *self;
+        let topics = self.saved_topics().map(|(id, it)| (id.clone(), it.clone())).collect();
+        Self { id, taken_ms, cut_ms, topics, ..Self::default() }
+    }
+
+    /// The ids of the snapshots that it names.
+    pub fn snapshots(&self) -> impl Iterator<Item = ClusterId> {
+        self.topics.values().flat_map(PointTopic::snapshots)
     }
 
     /// `None` if the topic was not saved. A partition that was created later counts as empty.
@@ -88,24 +140,39 @@ impl Point {
         }
     }
 
-    pub fn has_same_offsets(&self, other: &Self) -> bool {
-        let cuts = |topic: &PointTopic| {
-            (topic.facts.is_some(), Vec::from_iter(topic.partitions.iter().map(|it| it.cut)))
-        };
-        (&self.groups, &self.share_groups) == (&other.groups, &other.share_groups)
-            && self.topics.keys().eq(other.topics.keys())
-            && self.topics.values().map(cuts).eq(other.topics.values().map(cuts))
+    pub fn has_same_topics(&self, other: &Self) -> bool {
+        self.topics.keys().eq(other.topics.keys())
     }
 
-    /// Whether it is the first to save a topic that was restored, or that `last` has left out.
-    pub fn covers_old_records(&self, last: &Self, catalog: &Catalog) -> bool {
+    /// Whether taking it after `other` would change nothing.
+    pub fn repeats(&self, other: &Self) -> bool {
+        let is_same = |(one, other): (&PointTopic, &PointTopic)| {
+            one.facts == other.facts
+                && one
+                    .partitions
+                    .iter()
+                    .map(|it| it.cut)
+                    .eq(other.partitions.iter().map(|it| it.cut))
+        };
+        (&self.groups, &self.share_groups) == (&other.groups, &other.share_groups)
+            && self.lag == other.lag
+            && self.has_same_topics(other)
+            && self.topics.values().zip(other.topics.values()).all(is_same)
+    }
+
+    /// Whether it should not wait for the interval: it is the first to save a topic that was restored
+    /// or that `last` has left out, or the configs of a topic with snapshots have changed.
+    pub fn is_urgent(&self, last: &Self, catalog: &Catalog) -> bool {
         let is_restored = |id| {
             catalog.topics.get(id).is_some_and(|it| it.facts.configs.contains_key(LINEAGE_CONFIG))
         };
-        let mut saved = self.topics.iter().filter(|it| !it.1.partitions.is_empty());
-        saved.any(|(id, _)| {
-            last.topics.get(id).map_or_else(|| is_restored(id), |it| it.partitions.is_empty())
-        })
+        (last.lag.is_some() && self.lag.is_none())
+            || self.saved_topics().any(|(id, topic)| match last.topics.get(id) {
+                Some(before) => before.partitions.is_empty() || before.facts != topic.facts,
+                None => {
+                    is_restored(id) || topic.partitions.iter().any(|it| it.cut.start > Offset::ZERO)
+                }
+            })
     }
 
     /// The positions whose next record is not saved.
@@ -126,7 +193,8 @@ impl Point {
     ) -> BTreeMap<(TopicId, PartitionIndex), Offset> {
         let then: BTreeMap<_, _> = positions(&self.groups, &self.share_groups).collect();
         let (ids, mut all) = (catalog.topic_ids(), BTreeMap::new());
-        for (place @ (_, topic, index), latest) in positions(&catalog.groups, &catalog.share_groups)
+        for (place @ (group, topic, index), latest) in
+            positions(&catalog.groups, &catalog.share_groups)
         {
             let Some(key) = ids.get(topic).map(|id| (*id, PartitionIndex(index))) else { continue };
             let Some(Saved { cut, .. }) = self.saved(key.0, key.1) else { continue };
@@ -136,7 +204,8 @@ impl Point {
                 .map_or(cut.start, |it| *it);
             // One that stays behind the log start is abandoned.
             if offset >= cut.start || latest != offset {
-                let offset = offset.max(cut.start);
+                let lags = self.lag.as_ref().is_some_and(|it| it.has_group(group));
+                let offset = if lags { offset } else { offset.max(cut.start) };
                 all.entry(key)
                     .and_modify(|it: &mut Offset| *it = offset.min(*it))
                     .or_insert(offset);
@@ -146,9 +215,10 @@ impl Point {
     }
 
     /// Sets the groups back to this point. One that had no position then begins at the log start,
-    /// because its output is not restored.
-    pub(super) fn rewind(&self, snapshot: &mut Snapshot) {
-        // The log start of each partition, and whether the point knows this very topic.
+    /// because its output is not restored. Returns the names of those.
+    pub(super) fn rewind(&self, snapshot: &mut Snapshot) -> BTreeSet<String> {
+        let mut replaying = BTreeSet::new();
+        // The offsets of each partition, and whether the point knows this very topic.
         let mut places = BTreeMap::new();
         for topic in
             snapshot.topics.iter().filter(|it| self.saved(it.id, PartitionIndex(0)).is_some())
@@ -157,7 +227,7 @@ impl Point {
             places.extend(
                 (0..)
                     .zip(&topic.partitions)
-                    .map(|(index, it)| ((topic.name.clone(), index), (it.start, is_known))),
+                    .map(|(index, it)| ((topic.name.clone(), index), (it.start, it.end, is_known))),
             );
         }
         let offsets: BTreeMap<_, _> = self
@@ -169,12 +239,15 @@ impl Point {
             .collect();
         for group in &mut snapshot.groups {
             for row in &mut group.offsets {
-                let Some(&(start, is_known)) = places.get(&(row.topic.clone(), row.partition))
+                let Some(&(start, end, is_known)) = places.get(&(row.topic.clone(), row.partition))
                 else {
                     continue;
                 };
                 let then =
                     offsets.get(&(&group.name, &row.topic, row.partition)).filter(|_| is_known);
+                if then.is_none() && start < end {
+                    replaying.insert(group.name.clone());
+                }
                 let (offset, metadata) =
                     then.map_or((start, String::new()), |it| (it.offset, it.metadata.clone()));
                 (row.offset, row.metadata) = (offset.max(start), metadata);
@@ -189,16 +262,20 @@ impl Point {
             .collect();
         for group in &mut snapshot.share_groups {
             for row in &mut group.partitions {
-                let Some(&(start, is_known)) = places.get(&(row.topic.clone(), row.partition))
+                let Some(&(start, end, is_known)) = places.get(&(row.topic.clone(), row.partition))
                 else {
                     continue;
                 };
                 let then =
                     shares.get(&(&group.name, &row.topic, row.partition)).filter(|_| is_known);
+                if then.is_none() && start < end {
+                    replaying.insert(group.name.clone());
+                }
                 (row.start, row.finished) =
                     then.map_or((start, Vec::new()), |it| (it.start, it.finished.clone()));
             }
         }
+        replaying
     }
 }
 
@@ -212,7 +289,7 @@ fn by_name(topics: &BTreeMap<String, PointTopic>) -> BTreeMap<&str, &[Saved]> {
 }
 
 /// The next offset, by group, topic and partition.
-fn positions<'a>(
+pub(super) fn positions<'a>(
     groups: &'a [Group],
     shares: &'a [ShareGroup],
 ) -> impl Iterator<Item = ((&'a str, &'a str, i32), Offset)> {

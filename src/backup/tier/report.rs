@@ -2,6 +2,7 @@
 
 use super::contents::Contents;
 use super::extent::Departure;
+use super::undo::Missing;
 use crate::backup::format::Topic;
 use crate::backup::plan::{Job, listed};
 use crate::env::clock::{Clock as _, SystemClock};
@@ -10,11 +11,13 @@ use crate::settings::topic::RETENTION_MS;
 use crate::types::tier::Head;
 use crate::types::{PartitionIndex, TimestampMs};
 use serde::Serialize;
+use std::collections::BTreeSet;
 use std::mem::discriminant;
 
 const NOT_RESTORED: &str = "not restored: records that were not uploaded, producer and \
     transactional ids, group members, delivery counts, replica placement, node settings and \
     certificates";
+const COPIED: &str = "the records are copied without group offsets, and by default never expire";
 const TRANSACTIONS: &str = "transactions: read_committed consumers get no aborted or undecided \
     record, but a committed transaction may be restored in part";
 
@@ -26,8 +29,12 @@ pub struct TierReport {
     pub attached_bytes: u64,
     /// When the source last changed its catalog.
     catalog_ms: Option<TimestampMs>,
-    /// The time of the restore point.
-    point_ms: Option<TimestampMs>,
+    /// The time of the restore point; with `at_ms`, of the last one up to then.
+    pub point_ms: Option<TimestampMs>,
+    pub at_ms: Option<TimestampMs>,
+    missing: Vec<Missing>,
+    /// Groups that begin at a log start, because the point has no position for them.
+    replaying_groups: BTreeSet<String>,
     /// Offsets that were uploaded after it, and are not restored.
     left_out_offsets: i64,
     /// Of snapshots, and of other records that do not stay in the bucket.
@@ -67,10 +74,19 @@ fn retention_ms(job: &Job<'_>, topic: &Topic) -> Option<i64> {
 }
 
 impl TierReport {
-    /// Also gives the warnings.
-    pub(super) fn new(job: &Job<'_>, contents: &Contents<'_>) -> Self {
+    /// Also gives the warnings. `is_own` says that the source is the target.
+    pub(super) fn new(
+        job: &Job<'_>,
+        contents: &Contents<'_>,
+        mut replaying_groups: BTreeSet<String>,
+        is_own: bool,
+    ) -> Self {
+        if job.snapshot.groups.is_empty() && job.snapshot.share_groups.is_empty() {
+            replaying_groups.clear();
+        }
         warn(job, contents);
         warn_of_departures(job, contents);
+        warn_of_point(job, contents, &replaying_groups, is_own);
         let all: Vec<_> = job.snapshot.topics.iter().flat_map(|it| heads(contents, it)).collect();
         let written = || all.iter().map(|head| head.written);
         let catalog_ms = contents.catalog.as_ref().map(|catalog| catalog.taken_ms);
@@ -85,16 +101,13 @@ impl TierReport {
             let (newest, oldest) = (age(newest), age(oldest));
             let ages = if newest == oldest { newest } else { format!("{newest} to {oldest}") };
             notes.push(format!("the partitions last wrote to the bucket {ages} ago"));
-            notes.push(match job.options.at {
-                Some(_) => {
-                    "the records are copied without group offsets, and by default never expire"
-                        .to_owned()
-                }
-                None => format!("the records stay under {url}: do not delete it"),
-            });
+            let is_attached = job.options.at.is_none();
+            notes.extend(
+                is_attached.then(|| format!("the records stay under {url}: do not delete it")),
+            );
         }
-        let point_ms = contents.point().map(|it| it.taken_ms).filter(|_| job.options.at.is_none());
-        notes.extend(point_ms.map(|it| {
+        notes.extend(job.options.at.map(|_| COPIED.to_owned()));
+        notes.extend(contents.point_ms.filter(|_| job.options.at.is_none()).map(|it| {
             format!(
                 "groups, transactions and snapshots are as of the restore point, {} ago",
                 age(it)
@@ -128,7 +141,10 @@ impl TierReport {
             attached_partitions: all.len(),
             attached_bytes: all.iter().map(|head| head.pointer.bytes).sum(),
             catalog_ms,
-            point_ms,
+            point_ms: contents.point_ms,
+            at_ms: job.options.at,
+            missing: contents.missing.clone(),
+            replaying_groups,
             left_out_offsets: left_out(contents),
             copied_bytes: contents
                 .extents
@@ -161,6 +177,42 @@ fn departures<'a>(
 fn left_out(contents: &Contents<'_>) -> i64 {
     let all = contents.extents.values().flat_map(|it| &it.departures);
     all.map(|it| if let Departure::LeftOut(offsets) = it { *offsets } else { 0 }).sum()
+}
+
+/// Says what is newer than the restore point.
+fn warn_of_point(
+    job: &Job<'_>,
+    contents: &Contents<'_>,
+    replaying: &BTreeSet<String>,
+    is_own: bool,
+) {
+    let (meter, Some(point)) = (job.session.meter, contents.point()) else { return };
+    if let Some(at) = job.options.at {
+        if !is_own && at > point.moment().cut_ms {
+            meter.warn(format!(
+                "the last restore point was taken {} ago, and the source may have later records \
+                 that it did not upload",
+                age(point.taken_ms)
+            ));
+        }
+    } else if let Some(lag) = &point.lag {
+        let cuts = point.topics.values().filter_map(|it| Some(it.as_of?.taken_ms));
+        let since =
+            cuts.min().map_or_else(|| "their creation".to_owned(), |it| format!("{} ago", age(it)));
+        meter.warn(format!(
+            "some topics lack changes since {since}, and other groups can be ahead of their output \
+             in them, because later restore points failed: {}",
+            lag.describe()
+        ));
+    }
+    if !replaying.is_empty() {
+        let names = Vec::from_iter(replaying.iter().map(|it| format!("'{it}'")));
+        meter.warn(format!(
+            "these groups had no offset at the restore point, so they read from the log start even \
+             if they are set to latest: {}; to skip those records: purlin group seek GROUP --to latest",
+            names.join(", ")
+        ));
+    }
 }
 
 fn warn_of_departures(job: &Job<'_>, contents: &Contents<'_>) {

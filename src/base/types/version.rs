@@ -102,6 +102,8 @@ pub enum Feature {
     DivergedNodes,
     /// Share groups store the keys and due times of waiting jobs, and a removed job gets a dead letter.
     JobIndex,
+    /// Replaced restore points are kept, a topic may lag in a point, and the catalog has parts.
+    PointHistory,
 }
 
 impl Feature {
@@ -143,6 +145,7 @@ impl Feature {
             | Self::JobIndex
             | Self::CleanStops
             | Self::ProvenDeletions
+            | Self::PointHistory
             | Self::RisingEpochs
             | Self::DivergedNodes => 10,
         })

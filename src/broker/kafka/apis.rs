@@ -38,6 +38,7 @@ pub(super) static COMMANDS: &[Command] = commands! {
     DescribeCluster, tags::VERIFY_TAG, Administrator, Alone => commands::verify;
     DescribeCluster, tags::REGISTRY_TAG, InHandler, Alone => commands::registry;
     DescribeCluster, tags::MIRROR_TAG, InHandler, Alone => commands::mirror;
+    DescribeCluster, tags::RESTORE_POINT_TAG, Administrator, Alone => commands::restore_point;
     DescribeCluster, tags::REPORT_TAG, Observer, Added => commands::report;
     UpdateFeatures, tags::CONTROL_TAG, Administrator, Alone => super::trust::serve;
     UpdateFeatures, tags::RESOLUTION_TAG, Administrator, Alone => commands::bucket;

@@ -161,6 +161,11 @@ pub(super) async fn rebalance(Input { broker, json, .. }: Input<'_>) -> Outcome 
     reply(&done.map_err(|error| (errors::metadata_code(&error), error.to_string()))?)
 }
 
+pub(super) async fn restore_point(Input { broker, .. }: Input<'_>) -> Outcome {
+    let Some(tiering) = &broker.hooks.tiering else { return Ok(None) };
+    reply(&tiering.points().take_now().await)
+}
+
 pub(super) async fn bucket(Input { broker, json, is_dry_run, .. }: Input<'_>) -> Outcome {
     let (Some(tiering), Ok(choice)) = (&broker.hooks.tiering, serde_json::from_slice(json)) else {
         return Err((ErrorCode::InvalidRequest, "this node does not know that choice".to_owned()));

@@ -6,7 +6,8 @@ use super::{Error, Tiering, snapshot};
 use crate::env::spawn;
 use crate::env::sync::Mutex;
 use crate::limits::remote::{
-    LOOK_MS, OPEN_TRANSACTION_WAIT_MS, POINT_ABANDONED_MS, POINT_POLL_MS, SNAPSHOTS_MAX,
+    FLUSH_MS_MAX, LOOK_MS, OPEN_TRANSACTION_WAIT_MS, POINT_ABANDONED_MS, POINT_POLL_MS,
+    SNAPSHOTS_MAX,
 };
 use crate::metadata::Image;
 use crate::partition::{Hold, Partition};
@@ -53,6 +54,10 @@ type Progress = Option<Result<Vec<Saved>, String>>;
 pub struct Points {
     current: Mutex<Option<Current>>,
     snapshots: Mutex<BTreeMap<Led, Known>>,
+    /// How many points were requested on this node.
+    requested: watch::Sender<u64>,
+    /// How many of those have ended, and whether the last succeeded.
+    served: watch::Sender<(u64, bool)>,
 }
 
 #[derive(Debug)]
@@ -100,6 +105,30 @@ fn explain(tiering: &Tiering, led: Led, error: &Error) -> String {
 }
 
 impl Points {
+    /// The topic that an error of [`Self::survey`] or [`Self::save`] names. Their released RPCs carry
+    /// only the text.
+    pub fn topic_at_fault(error: &str) -> Option<&str> {
+        let (topic, index) = error.split_once(": ")?.0.rsplit_once('-')?;
+        index.parse::<u32>().is_ok().then_some(topic)
+    }
+
+    /// Has the cluster take a restore point. Returns whether one has saved every topic in time.
+    pub async fn take_now(&self) -> bool {
+        self.requested.send_modify(|count| *count += 1);
+        let (ticket, mut served) = (*self.requested.borrow(), self.served.subscribe());
+        let ended = served.wait_for(|(count, _)| *count >= ticket);
+        matches!(timeout(Duration::from_millis(FLUSH_MS_MAX), ended).await, Ok(Ok(it)) if it.1)
+    }
+
+    /// Waits for a call of [`Self::take_now`], and serves all calls so far with `take`.
+    pub async fn serve_requests(&self, take: impl Future<Output = bool>) {
+        let (served, _) = *self.served.borrow();
+        drop(self.requested.subscribe().wait_for(|count| *count > served).await);
+        let ticket = *self.requested.borrow();
+        let is_taken = take.await;
+        self.served.send_replace((ticket, is_taken));
+    }
+
     /// Forgets an abandoned point, and former leaderships.
     pub(super) fn maintain(&self, image: &Image, node: NodeId) {
         self.current

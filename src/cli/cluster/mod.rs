@@ -41,6 +41,7 @@ pub(super) enum ClusterCommand {
         purlin cluster restore /backups/prod -b new:9092 --dry-run\n  \
         purlin cluster restore /backups/prod -b new:9092\n  \
         purlin cluster restore /backups/prod --snapshot 41 --topic orders --as orders-monday\n  \
+        purlin cluster restore s3://bucket/prod --list  # needs no cluster\n  \
         purlin cluster restore s3://bucket/prod --at -2h --topic events --as events-again")]
     Restore(restore::RestoreArgs),
     /// Adopt or leave a bucket that is ahead of this copy of a cluster

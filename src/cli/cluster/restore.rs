@@ -1,15 +1,16 @@
 //! `purlin cluster restore`.
 
 use super::backup::{TransferArgs, contents, contents_with, location, with_progress};
-use crate::backup::tier::{self, Tier};
+use crate::backup::tier::{self, Listing, Tier};
 use crate::backup::{self, Error, Meter, RestoreOptions, RestoreReport};
 use crate::bucket::Location;
 use crate::cli::failure::Failure;
-use crate::cli::output::printable;
+use crate::cli::output::{printable, table};
 use crate::cli::text::{bytes_for_people, counted};
 use crate::env::clock::{Clock as _, SystemClock};
 use crate::types::restore::RESTORE_CONFIG;
 use crate::types::{TimestampMs, TopicName};
+use serde_json::json;
 
 /// Flags of `cluster restore`.
 #[derive(Debug, clap::Args)]
@@ -20,10 +21,16 @@ pub(in crate::cli) struct RestoreArgs {
     /// The snapshot to restore [default: the newest]
     #[arg(long, value_name = "N", help_heading = "What to copy")]
     snapshot: Option<u32>,
-    /// Copy topics from a tier, with the records that were deleted after this time: a date, -90m, or now
+    /// Copy topics from a tier with the records that they had at this time, and all later ones unless they are compacted: a date, -90m, or now
     #[arg(long, value_name = "TIME", requires = "topics", conflicts_with = "snapshot", allow_hyphen_values = true, value_parser = time,
           help_heading = "What to copy")]
     at: Option<TimestampMs>,
+    /// With --at, restore the rest although the tier lacks some of those records
+    #[arg(long, requires = "at", help_heading = "What to copy")]
+    allow_missing: bool,
+    /// Restore nothing; list a tier's restore points and deleted topics, with the times for --at
+    #[arg(long, conflicts_with_all = ["snapshot", "at", "later", "rename", "configs", "replication_factor", "dry_run"])]
+    list: bool,
     /// Which records to take that a tier got after its restore point
     #[arg(long, value_name = "WHICH", default_value = "plain", conflicts_with_all = ["snapshot", "at"],
           help_heading = "What to copy")]
@@ -84,9 +91,13 @@ fn topic_config(text: &str) -> Result<(String, String), String> {
 
 pub(super) async fn run(args: RestoreArgs) -> Result<(), Failure> {
     let RestoreArgs { dir, snapshot, at, transfer, .. } = args;
+    if args.list {
+        return list(&dir, &transfer).await;
+    }
     let options = RestoreOptions {
         snapshot,
         at,
+        allow_missing: args.allow_missing,
         later: match args.later {
             Later::None => backup::Later::None,
             Later::Plain => backup::Later::Plain,
@@ -119,13 +130,76 @@ pub(super) async fn run(args: RestoreArgs) -> Result<(), Failure> {
             None => backup::restore(&session, &store, &options).await?,
         })
     };
-    with_progress(&transfer.cluster.output, work, |report| Ok(as_text(report))).await
+    with_progress(&transfer.cluster.output, work, as_text).await
 }
 
-fn as_text(report: &RestoreReport) -> String {
+async fn list(dir: &Location, transfer: &TransferArgs) -> Result<(), Failure> {
+    let Some(tier) = Tier::at(dir, transfer.bucket_options()).await? else {
+        transfer.store(dir)?.open_for_reading().await?;
+        let next = "purlin cluster backup DIR --verify, which lists its snapshots";
+        return Err(Failure::new("--list is for a tier, and this is a backup", next));
+    };
+    let topics = transfer.topics();
+    let work = async |meter: &Meter<'_>| Ok(tier::list(&tier, &topics, meter).await?);
+    with_progress(&transfer.cluster.output, work, listing_text).await
+}
+
+/// As `--at` reads it.
+fn date(time: TimestampMs) -> String {
+    jiff::Timestamp::from_millisecond(time.0)
+        .map_or_else(|_| time.0.to_string(), |it| format!("{it:.3}"))
+}
+
+fn listing_text(listing: &Listing) -> Result<String, Failure> {
+    let points = Vec::from_iter(listing.points.iter().map(
+        |it| json!({"restore_point": date(it.at_ms), "topics": it.topics, "offsets": it.offsets}),
+    ));
+    let deleted = Vec::from_iter(listing.deleted_topics.iter().map(|it| {
+        json!({"deleted_topic": it.name, "at": date(it.at_ms), "partitions": it.partitions, "offsets": it.offsets})
+    }));
+    let mut text = format!(
+        "cluster {} has {} and {}\n",
+        listing.source_cluster,
+        counted(points.len(), "restore point"),
+        counted(deleted.len(), "deleted topic")
+    );
+    if !points.is_empty() {
+        text += &format!("\n{}", table(&["restore_point", "topics", "offsets"], &points)?);
+    }
+    if !deleted.is_empty() {
+        text +=
+            &format!("\n{}", table(&["deleted_topic", "at", "partitions", "offsets"], &deleted)?);
+    }
+    Ok(text)
+}
+
+/// Which point, topics and offsets a restore from a tier gives.
+fn statement(report: &RestoreReport) -> Result<String, Failure> {
+    let Some(tier) = &report.tier else { return Ok(String::new()) };
+    let basis = match (tier.at_ms.map(date), tier.point_ms.map(date)) {
+        (Some(at), Some(point)) => format!("for {at}, from the restore point of {point} on"),
+        (Some(at), None) => format!("for {at}, which is before the first restore point"),
+        (None, Some(point)) => format!("from the restore point of {point}"),
+        (None, None) => "from the last uploads, without a restore point".to_owned(),
+    };
+    let rows = report.offsets.chunk_by(|one, next| one.topic == next.topic).map(|topic| {
+        let ranges = topic.iter().map(|it| match it.start < it.end {
+            true => format!("{}-{}", it.start, it.end.plus(-1)),
+            false => "none".to_owned(),
+        });
+        json!({"topic": topic[0].topic, "offsets_by_partition": Vec::from_iter(ranges).join(" ")})
+    });
+    Ok(format!("{basis}:\n{}", table(&["topic", "offsets_by_partition"], &Vec::from_iter(rows))?))
+}
+
+fn as_text(report: &RestoreReport) -> Result<String, Failure> {
     let (summary, target) = (&report.summary, printable(&report.target_cluster));
     let (source, contents) = match &report.tier {
         None => (format!("snapshot {}", summary.snapshot), contents(summary)),
+        Some(tier) if tier.at_ms.is_some() => {
+            let records = format!("{} to copy", bytes_for_people(tier.copied_bytes));
+            (format!("cluster {}", summary.source_cluster), contents_with(summary, &records))
+        }
         Some(tier) => {
             let mut records = format!("{} in the bucket", bytes_for_people(tier.attached_bytes));
             if tier.copied_bytes > 0 {
@@ -136,10 +210,11 @@ fn as_text(report: &RestoreReport) -> String {
     };
     let notes = report.tier.iter().flat_map(|tier| &tier.notes);
     let notes: String = notes.map(|note| format!("- {}\n", printable(note))).collect();
+    let statement = statement(report)?;
     if report.dry_run {
-        return format!(
-            "{source} can be restored into cluster {target}: {contents}\n{notes}nothing was changed\n"
-        );
+        return Ok(format!(
+            "{source} can be restored into cluster {target}: {contents}\n{notes}{statement}nothing was changed\n"
+        ));
     }
     let verb = if report.resumed { "resumed and restored" } else { "restored" };
     let mut text = format!("{verb} {source} into cluster {target}: {contents}\n{notes}");
@@ -147,5 +222,5 @@ fn as_text(report: &RestoreReport) -> String {
         let count = counted(report.aborted_transactions, "open transaction");
         text += &format!("aborted {count}, counted per partition\n");
     }
-    text
+    Ok(text + &statement)
 }

@@ -38,7 +38,7 @@ use futures::future::BoxFuture;
 use futures::future::join_all;
 use markers::Markers;
 use network::Enlistment;
-use std::collections::HashSet;
+use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
@@ -169,13 +169,15 @@ impl Transactions {
         }
     }
 
-    /// Holds back commits for a restore point. Returns whether those under way have completed.
+    /// Holds back commits for a restore point. Returns whether those under way have completed,
+    /// except for those that write to a `lagging` topic.
     pub async fn pause_commits(
         &self,
         point: u64,
         shards: &[(PartitionIndex, LeaderEpoch)],
+        lagging: &BTreeSet<String>,
     ) -> bool {
-        self.commits.pause(point, &self.runtime, shards).await
+        self.commits.pause(point, &self.runtime, shards, lagging).await
     }
 
     /// Returns whether commits were held back until now.

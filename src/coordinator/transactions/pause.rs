@@ -1,15 +1,17 @@
 //! Holds back commits while a restore point reads its offsets (decision 082).
 //!
 //! Invariant: if [`CommitGate::resume`] returns true, no transaction of the paused shards had a commit
-//! marker in only some of its partitions at any time since the pause returned.
+//! marker in only some of its partitions at any time since the pause returned, unless it writes to a
+//! topic that the point leaves out.
 
 use crate::coordinator::runtime::Runtime;
 use crate::coordinator::txn::record::State;
-use crate::coordinator::txn::{Filter, Request, Response, TxnShard};
+use crate::coordinator::txn::{Filter, Operation, Request, Response, TxnShard};
 use crate::env::spawn;
 use crate::env::sync::Mutex;
 use crate::limits::backup::{DRAIN_MS_MAX, PAUSE_MS_MAX};
 use crate::types::{LeaderEpoch, PartitionIndex};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{OwnedRwLockWriteGuard, RwLock, RwLockReadGuard};
@@ -34,11 +36,12 @@ impl CommitGate {
         id: u64,
         runtime: &Runtime<TxnShard>,
         shards: &[(PartitionIndex, LeaderEpoch)],
+        lagging: &BTreeSet<String>,
     ) -> bool {
         let closing = async {
             let guard = Arc::clone(&self.lock).write_owned().await;
             for (index, epoch) in shards {
-                drain(runtime, *index, *epoch).await?;
+                drain(runtime, *index, *epoch, lagging).await?;
             }
             Some(guard)
         };
@@ -64,6 +67,7 @@ async fn drain(
     runtime: &Runtime<TxnShard>,
     index: PartitionIndex,
     epoch: LeaderEpoch,
+    lagging: &BTreeSet<String>,
 ) -> Option<()> {
     let shard = runtime.loaded_shard(index).await.ok().filter(|it| it.epoch() == epoch)?;
     let filter = Arc::new(Filter {
@@ -71,11 +75,22 @@ async fn drain(
         producer_ids: Default::default(),
         older_than_ms: None,
     });
-    loop {
+    'listing: loop {
         let completed = shard.effect_done();
-        match shard.call(Request::List(Arc::clone(&filter))).await.ok()? {
-            Response::Listed(rows) if rows.is_empty() => return Some(()),
-            _ => completed.await,
+        let listed = shard.call(Request::List(Arc::clone(&filter))).await.ok()?;
+        let Response::Listed(rows) = listed else { return None };
+        for (id, ..) in rows {
+            let describe =
+                Request::Id { id, operation: Operation::Describe, fresh: None, sender: None };
+            let lags = !lagging.is_empty()
+                && matches!(shard.call(describe).await.ok()?, Response::Described(it)
+                    if it.state == State::PrepareCommit
+                        && it.partitions.iter().any(|it| lagging.contains(it.topic.as_str())));
+            if !lags {
+                completed.await;
+                continue 'listing;
+            }
         }
+        return Some(());
     }
 }

@@ -13,6 +13,7 @@ mod reads;
 mod retention;
 mod settings;
 mod site;
+mod undo;
 mod uploads;
 
 use purlin_torture::torture::s3;

@@ -19,11 +19,11 @@ use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 const TIERED: [(&str, &str); 1] = [("remote.storage.enable", "true")];
-const TABLE: &str = "cleanup.policy=compact purlin.remote.snapshot.enable=true segment.ms=20 \
+pub(super) const TABLE: &str = "cleanup.policy=compact purlin.remote.snapshot.enable=true segment.ms=20 \
     min.cleanable.dirty.ratio=0 delete.retention.ms=100";
 
 /// Waits for a point in which partition 0 of the topic has this end.
-fn wait_for_point(site: &Site, topic: &str, end: i64) {
+pub(super) fn wait_for_point(site: &Site, topic: &str, end: i64) {
     eventually(&format!("a point at {end}"), || {
         let is_there = |it: &Value| it["name"] == topic && it["partitions"][0]["cut"]["end"] == end;
         site.point()["topics"].as_object()?.values().any(is_there).then_some(())
@@ -201,17 +201,17 @@ fn every_point_has_whole_transactions_and_the_offsets_that_they_committed() {
     }
 }
 
-fn set(site: &Site, key: &str, value: Option<&str>) -> i64 {
+pub(super) fn set(site: &Site, key: &str, value: Option<&str>) -> i64 {
     site.send_to(0, audit::record(now_ms(), key, value).build()) + 1
 }
 
-fn records(site: &Site, topic: &str) -> Vec<Value> {
+pub(super) fn records(site: &Site, topic: &str) -> Vec<Value> {
     let text = site.cluster.output(&format!("consume {topic} --from-beginning -e -q -o jsonl"));
     text.lines().map(|line| serde_json::from_str(line).unwrap()).collect()
 }
 
 /// `key=value …`, without the key `filler`.
-fn table(site: &Site, topic: &str) -> String {
+pub(super) fn table(site: &Site, topic: &str) -> String {
     let latest: BTreeMap<_, _> = records(site, topic)
         .into_iter()
         .map(|it| (it["key"].as_str().unwrap().to_owned(), it["value"].clone()))
@@ -483,4 +483,126 @@ fn a_restore_does_not_resume_across_transactions_of_its_source() {
         "{}",
         refused.all()
     );
+}
+
+#[test]
+#[ignore = "tests/tier long"]
+fn a_leaderless_topic_holds_back_only_what_its_transactions_tie_to_it() {
+    let mut site = Site::start(3, "offsets.topic.num.partitions=1");
+    let keeper = site.cluster.controller().expect("a controller");
+    let lost = keeper % 3 + 1;
+    site.create(&[lost], TIERED_TOPIC);
+    for topic in ["tied", "free"] {
+        audit::create(&mut site.cluster, topic, &[keeper], TABLE);
+    }
+    let [mut one, mut other] = ["one", "other"].map(|it| Transactional::start(&site.cluster, it));
+    for topic in ["tied", "t"] {
+        one.write(&site.cluster, topic, "key", Some("both"));
+    }
+    wait_for_point(&site, "t", 1);
+    assert!(site.cluster.node(lost).terminate().success());
+    site.wait_for_leader(None);
+    // This commit gets only one of its markers.
+    one.end(&site.cluster, true);
+    eventually("the marker", || values(&site, "tied").pop());
+    site.cluster.output("group seek behind --topic tied --to 2");
+    site.cluster.output("group seek readers --topic free --to 0");
+    other.write(&site.cluster, "free", "key", Some("alone"));
+    other.end(&site.cluster, true);
+    wait_for_point(&site, "free", 2);
+    let all = |site: &Site| ["t", "tied", "free"].map(|it| values(site, it).concat());
+    let (restored, report) = site.restored("");
+    assert_eq!(all(&restored), ["", "", "alone"]);
+    let warnings = report["warnings"].to_string();
+    let parts = ["t-0 has no leader", "'tied'", "the groups 'behind'\""];
+    assert!(parts.iter().all(|it| warnings.contains(it)), "{warnings}");
+
+    site.cluster.restart(lost);
+    wait_for_point(&site, "t", 2);
+    let (restored, report) = site.restored("");
+    assert_eq!(all(&restored), ["both", "both", "alone"]);
+    assert!(!report["warnings"].to_string().contains("holds back"), "{report}");
+}
+
+#[test]
+#[ignore = "tests/tier long"]
+fn points_go_on_without_a_topic_whose_uploads_keep_failing() {
+    let mut site = Site::start(1, "purlin.remote.upload.interval.ms=1000");
+    site.create(&[1], TABLE);
+    site.cluster.create_topic("free", 1, 1, &TIERED);
+    wait_for_point(&site, "t", set(&site, "key", Some("old")));
+    site.when(|it| is_put(it, "/points/"), Action::Status(403));
+    let end = set(&site, "key", Some("new"));
+    site.cluster.produce("free", "line\n");
+    wait_for_point(&site, "free", 1);
+    assert_eq!(table(&site.restored("").0, "t"), "key=old");
+    site.heal();
+    wait_for_point(&site, "t", end);
+}
+
+#[test]
+fn a_group_that_is_newer_than_the_point_is_named() {
+    let mut site = Site::start(1, "offsets.topic.num.partitions=1");
+    site.create(&[1], TIERED_TOPIC);
+    site.write(0..3);
+    site.cluster.output("group seek old --topic t --to latest");
+    eventually("a point with the group", || site.point()["groups"][0].as_object().map(drop));
+    site.when(|it| is_put(it, ".data"), Action::Status(403));
+    site.write(3..4);
+    site.cluster.output("group seek new --topic t --to latest");
+    eventually("the group in the catalog", || {
+        site.objects("/catalog/")
+            .pop()
+            .filter(|it| String::from_utf8_lossy(&it.1).contains("\"new\""))
+    });
+    let (restored, report) = site.restored("");
+    assert!(report["warnings"].to_string().contains("set to latest: 'new';"), "{report}");
+    assert_eq!(report["tier"]["replaying_groups"], serde_json::json!(["new"]));
+    restored.cluster.output("group seek new --to latest");
+    assert_eq!(restored.cluster.output("consume t -g new -e -q"), "");
+}
+
+#[test]
+fn commits_write_nothing_without_a_saved_topic_and_points_do_not_repeat_the_schemas() {
+    const SCHEMA_BYTES: usize = 100_000;
+    let settings = "purlin.remote.delete.grace.ms offsets.topic.num.partitions=1";
+    let (mut site, dir) = (Site::start(1, settings), scratch("points-"));
+    let doc = "x".repeat(SCHEMA_BYTES);
+    let schema = serde_json::json!({"type": "record", "name": "R", "doc": doc, "fields": []});
+    let path = dir.path().join("large.avsc");
+    std::fs::write(&path, schema.to_string()).unwrap();
+    site.cluster.output(&format!("schema register large {}", path.display()));
+    site.create(&[1], "");
+    site.write(0..10);
+    let commit =
+        |offset| site.cluster.output(&format!("group seek readers --topic t --to {offset}"));
+    commit(0);
+    eventually("the group in the catalog", || {
+        site.objects("/catalog/")
+            .pop()
+            .filter(|it| String::from_utf8_lossy(&it.1).contains("readers"))
+    });
+    let puts = site.when(|it| is_put(it, "/catalog/") || is_put(it, "/points/"), Action::Serve);
+    for offset in 1..10 {
+        commit(offset);
+        std::thread::sleep(std::time::Duration::from_millis(100));
+    }
+    // The point that follows the topic's creation may be late.
+    assert!(puts.count() <= 1, "{} PUTs", puts.count());
+
+    site.alter("remote.storage.enable=true");
+    for end in 11..14 {
+        site.write(end - 1..end);
+        wait_for_point(&site, "t", end);
+    }
+    let large =
+        || Vec::from_iter(site.objects("").into_iter().filter(|it| it.1.len() > SCHEMA_BYTES));
+    assert_eq!(large().len(), 2, "the part and its spare");
+    site.s3.remove(&large()[0].0);
+    let (restored, report) = site.restored("");
+    assert_eq!(report["schemas"], 1);
+    assert_eq!(restored.cluster.output("consume t -g readers -e -q").lines().count(), 4);
+    site.s3.remove(&large()[0].0);
+    site.cluster.output("cluster verify");
+    eventually("both again", || (large().len() == 2).then_some(()));
 }

@@ -5,20 +5,33 @@
 
 use super::super::running::Services;
 use super::peers::{Call, Reply, call};
+use super::ties;
+use crate::backup::tier::lag::{Lag, Tie};
 use crate::coordinator::OFFSETS_TOPIC;
 use crate::coordinator::txn::TRANSACTIONS_TOPIC;
 use crate::metadata::Image;
 use crate::metadata::state::Topic;
 use crate::tiering::{Led, Surveyed};
-use crate::types::NodeId;
 use crate::types::positions::Positions;
+use crate::types::{NodeId, Offset};
 use futures::future::{join_all, try_join_all};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 type ByLeader = BTreeMap<NodeId, Vec<Led>>;
 
 pub(super) type Survey = BTreeMap<Led, (NodeId, Surveyed)>;
+
+/// By shard of `__transaction_state`.
+type Ends = BTreeMap<i32, Offset>;
+
+/// The offsets of one moment.
+#[derive(Default)]
+pub(super) struct Reading {
+    pub(super) groups: Positions,
+    pub(super) survey: Survey,
+    pub(super) transaction_ends: Ends,
+}
 
 /// Everyone that a cut asks. It counts only if they are the same afterwards.
 #[derive(PartialEq)]
@@ -26,6 +39,13 @@ pub(super) struct Leaders {
     partitions: ByLeader,
     transactions: ByLeader,
     groups: ByLeader,
+    /// Its topics are left out.
+    lag: Lag,
+}
+
+/// The topics whose records belong in a restore point.
+pub(super) fn saved_topics(image: &Image) -> impl Iterator<Item = &Topic> {
+    image.topics().filter(|it| image.uses_bucket(it) && image.running_restore(&it.name).is_none())
 }
 
 fn by_leader<'a>(topics: impl IntoIterator<Item = &'a Topic>) -> Result<ByLeader, String> {
@@ -45,15 +65,14 @@ fn by_leader<'a>(topics: impl IntoIterator<Item = &'a Topic>) -> Result<ByLeader
 }
 
 impl Leaders {
-    pub(super) fn of(image: &Image) -> Result<Self, String> {
-        let is_saved =
-            |it: &&Topic| image.uses_bucket(it) && image.running_restore(&it.name).is_none();
-        let partitions = by_leader(image.topics().filter(is_saved))?;
+    pub(super) fn of(image: &Image, lag: Lag) -> Result<Self, String> {
+        let partitions = by_leader(saved_topics(image).filter(|it| !lag.has_topic(it.id)))?;
         let shards = |name| by_leader(image.topic_by_name(name).filter(|_| !partitions.is_empty()));
         Ok(Self {
             transactions: shards(TRANSACTIONS_TOPIC)?,
             groups: shards(OFFSETS_TOPIC)?,
             partitions,
+            lag,
         })
     }
 
@@ -75,27 +94,68 @@ impl Leaders {
         Ok(try_join_all(asked).await?.into_iter().flatten().collect())
     }
 
-    /// The offsets of consumer groups, and those of the partitions.
-    pub(super) async fn cut(
-        &self,
-        services: &Arc<Services>,
-        point: u64,
-    ) -> Result<(Positions, Survey), String> {
-        if self.is_empty() {
-            return Ok(Default::default());
-        }
-        let read = async {
+    /// Waits for all responses, as [`tell`] does.
+    async fn pause(&self, services: &Arc<Services>, point: u64) -> Result<Ends, String> {
+        if !super::keeps_history(&services.metadata.image()) {
             let shards = |led: &[Led]| led.iter().map(|it| (it.index, it.epoch)).collect();
             tell(services, &self.transactions, |led, it| {
                 Call::PauseCommits(point, shards(led), it)
             })
             .await?;
+            return Ok(Ends::new());
+        }
+        let calls = self.transactions.iter().map(|(node, led)| {
+            call(services, *node, move |it| {
+                Call::PauseBeside(point, led.clone(), self.lag.topic_names(), it)
+            })
+        });
+        let ends: Vec<_> = join_all(calls).await.into_iter().collect::<Result<_, _>>()?;
+        let shards = self.transactions.values().flatten().map(|it| it.index.0);
+        Ok(shards.zip(ends.into_iter().flatten()).collect())
+    }
+
+    /// The transactions that committed between two cuts.
+    pub(super) async fn ties(
+        &self,
+        services: &Arc<Services>,
+        from: &Ends,
+        upto: &Ends,
+    ) -> Result<BTreeSet<Tie>, String> {
+        let reads = self.transactions.iter().map(async |(node, shards)| {
+            let mut found = BTreeSet::new();
+            for shard in shards {
+                let [start, end] =
+                    [from, upto].map(|it| it.get(&shard.index.0).copied().unwrap_or_default());
+                ties::read(services, *node, *shard, start..end, &mut found).await?;
+            }
+            Ok::<_, String>(found)
+        });
+        let found = try_join_all(reads).await.map_err(|cause| {
+            format!("{}, and their transactions cannot be read: {cause}", self.lag.describe())
+        })?;
+        Ok(found.into_iter().flatten().collect())
+    }
+
+    pub(super) async fn cut(
+        &self,
+        services: &Arc<Services>,
+        point: u64,
+    ) -> Result<Reading, String> {
+        if self.is_empty() {
+            return Ok(Default::default());
+        }
+        let read = async {
+            let transaction_ends = self.pause(services, point).await?;
             let groups = services
                 .coordinators
                 .export_offsets()
                 .await
                 .ok_or("a group coordinator is unavailable")?;
-            Ok((groups, self.survey(services, Some(point)).await?))
+            Ok(Reading {
+                groups,
+                survey: self.survey(services, Some(point)).await?,
+                transaction_ends,
+            })
         };
         let read: Result<_, String> = read.await;
         let resumed =
@@ -106,7 +166,7 @@ impl Leaders {
     /// Fails unless those who responded were the leaders throughout.
     pub(super) async fn confirm(&self, services: &Services) -> Result<(), String> {
         let image = super::current_image(services).await?;
-        (Self::of(&image)? == *self)
+        (Self::of(&image, self.lag.clone())? == *self)
             .then_some(())
             .ok_or_else(|| "leaders or topics keep changing".to_owned())
     }

@@ -8,10 +8,12 @@
 mod cut;
 mod describe;
 mod ends;
+mod laggards;
 mod peers;
 mod point;
 mod reach;
 mod sweep;
+mod ties;
 mod writer;
 
 pub(super) use ends::saved_ends;
@@ -28,6 +30,7 @@ use crate::limits::backup::{
 use crate::limits::remote::LOOK_MS;
 use crate::metadata::Image;
 use crate::types::tier::TierSettings;
+use crate::types::version::Feature;
 use peers::Call;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -96,6 +99,10 @@ fn duty(services: &Services) -> Option<TierSettings> {
         .then(|| image.tier_settings(node, &services.reconciler.statics()))
 }
 
+fn keeps_history(image: &Image) -> bool {
+    image.state().metadata_version().supports(Feature::PointHistory)
+}
+
 /// The metadata with all that was committed before the call.
 async fn current_image(services: &Services) -> Result<Arc<Image>, String> {
     let deadline = Instant::now() + Duration::from_millis(METADATA_PROPOSAL_TIMEOUT_MS);
@@ -106,7 +113,10 @@ async fn current_image(services: &Services) -> Result<Arc<Image>, String> {
 /// Has a restore point taken, and uploads this node's records. The caller bounds the wait.
 pub(super) async fn flush(services: &Arc<Services>) {
     if services.metadata.image().state().claims_bucket() {
-        tokio::join!(ask_for_point(services), services.tiering.flush());
+        let (is_taken, ()) = tokio::join!(ask_for_point(services), services.tiering.flush());
+        if !is_taken {
+            purlin_base::warn!("stopping without a new restore point of every topic");
+        }
     } else {
         // First, so that no offset is ahead of the records.
         flush_here(services).await;
@@ -125,19 +135,31 @@ async fn pass_doubt_on(services: &Arc<Services>) {
     }
 }
 
-/// The keeper may be changing, because another node has just stopped.
-async fn ask_for_point(services: &Arc<Services>) {
+/// Passes this node's requests for a restore point on to the keeper.
+async fn relay_requests(services: &Arc<Services>) {
+    loop {
+        let take = async {
+            let has_points = services.metadata.image().state().claims_bucket();
+            has_points && ask_for_point(services).await
+        };
+        services.tiering.points().serve_requests(take).await;
+    }
+}
+
+/// Returns whether a point has saved every topic. The keeper may be changing, because another node
+/// has just stopped.
+async fn ask_for_point(services: &Arc<Services>) -> bool {
     let begun = Instant::now();
     while begun.elapsed() < Duration::from_millis(FLUSH_RETRY_MS) {
         let keeper = services.metadata.image().bucket_keeper();
         if let Some(keeper) = keeper
             && peers::call(services, keeper, Call::Flush).await.is_ok()
         {
-            return;
+            return true;
         }
         sleep(Duration::from_millis(LOOK_MS / 5)).await;
     }
-    purlin_base::warn!("stopping without a new restore point");
+    false
 }
 
 /// Updates the catalog now. Returns false if that failed, or is not this node's duty.
@@ -157,6 +179,7 @@ pub(super) async fn maintain(services: Arc<Services>, stop: Shutdown) {
     tokio::select! {
         () = keep(Arc::clone(&services), stop) => {}
         () = reach::watch(&services) => {}
+        () = relay_requests(&services) => {}
     }
 }
 

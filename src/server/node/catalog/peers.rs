@@ -2,6 +2,7 @@
 
 use super::super::running::Services;
 use super::ends::{self, Wanted};
+use super::ties;
 use crate::env::spawn;
 use crate::limits::backup::BUCKET_CALL_MS;
 use crate::limits::remote::FLUSH_MS_MAX;
@@ -11,6 +12,8 @@ use crate::types::point::Saved;
 use crate::types::{LeaderEpoch, NodeId, Offset, PartitionIndex};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -31,6 +34,10 @@ pub(super) enum Call {
     /// With the milliseconds for which to refuse writes. Needs `Feature::SavedDeletions`.
     PrepareRemovals(Vec<Removal>, u32, Reply<Vec<Saving>>),
     SavedEnds(Wanted, Reply<Vec<Offset>>),
+    /// As `PauseCommits`, without waiting for commits to these lagging topics. Returns the shards'
+    /// ends. It needs `Feature::PointHistory`, as does `Ties`.
+    PauseBeside(u64, Vec<Led>, BTreeSet<String>, Reply<Vec<Offset>>),
+    Ties(Led, Range<Offset>, Reply<ties::Page>),
 }
 
 impl Message for Call {
@@ -76,14 +83,28 @@ pub(in crate::node) async fn serve_peer(
 }
 
 async fn respond(services: Arc<Services>, call: Call) -> Option<Payload> {
+    const STUCK: &str = "a transaction does not complete its commit";
     let (transactions, tiering) =
         (services.coordinators.transactions(), Arc::clone(&services.tiering));
     let unless = |is_done: bool, cause: &str| is_done.then_some(()).ok_or_else(|| cause.to_owned());
     Some(match call {
         Call::PauseCommits(point, shards, reply) => reply.with(&unless(
-            transactions.pause_commits(point, &shards).await,
-            "a transaction does not complete its commit",
+            transactions.pause_commits(point, &shards, &BTreeSet::new()).await,
+            STUCK,
         )),
+        Call::PauseBeside(point, led, lagging, reply) => {
+            let shards = Vec::from_iter(led.iter().map(|it| (it.index, it.epoch)));
+            let paused = unless(transactions.pause_commits(point, &shards, &lagging).await, STUCK);
+            let own = Arc::clone(&services);
+            let ends =
+                move || paused.and_then(|()| led.iter().map(|it| ties::end(&own, *it)).collect());
+            reply.with(&spawn::blocking("restore point", ends).await?)
+        }
+        Call::Ties(shard, offsets, reply) => {
+            let own = Arc::clone(&services);
+            let read = move || ties::page(&own, shard, offsets).map_err(|it| it.to_string());
+            reply.with(&spawn::blocking("restore point", read).await?)
+        }
         Call::ResumeCommits(point, reply) => reply.with(&unless(
             transactions.resume_commits(point),
             "reading the offsets takes longer than commits may wait",

@@ -1,9 +1,11 @@
 //! Takes restore points: decides when, cuts, and waits until the leaders have uploaded the cut.
 
 use super::super::running::Services;
-use super::cut::{Leaders, Survey};
+use super::cut::{Leaders, Reading, Survey};
+use super::laggards::Laggards;
 use super::peers::{Call, call};
 use crate::backup::tier::catalog::Catalog;
+use crate::backup::tier::lag::{Lag, Tie};
 use crate::backup::tier::point::Point;
 use crate::env::rng;
 use crate::limits::backup::{
@@ -12,9 +14,9 @@ use crate::limits::backup::{
 use crate::metadata::Image;
 use crate::metadata::state::bucket::Change;
 use crate::tiering::Order;
-use crate::types::NodeId;
+use crate::types::{ClusterId, NodeId};
 use futures::future::try_join_all;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -24,15 +26,17 @@ use tokio::time::Instant;
 pub(super) struct Look<'a> {
     pub(super) image: &'a Image,
     pub(super) has_all_groups: bool,
-    /// A node is stopping.
+    /// A node is stopping, or an undo waits.
     pub(super) is_asked: bool,
 }
+
+type Orders = BTreeMap<NodeId, Vec<Order>>;
 
 /// A cut whose records are on their way.
 struct Pending {
     point: Point,
     leaders: Leaders,
-    orders: BTreeMap<NodeId, Vec<Order>>,
+    orders: Orders,
     begun: Instant,
     /// Whether the last point is known to be of this history.
     continues: bool,
@@ -48,13 +52,70 @@ pub(super) struct Taker {
     overtaken: u32,
     /// A point was begun, and none has been completed since.
     is_owed: bool,
+    /// When a point was last taken before its time, because it needed no upload.
+    early: Option<Instant>,
+    laggards: Laggards,
+    /// What the next point has to leave out.
+    lag: Option<Lag>,
 }
 
-fn draft(id: u64, image: &Image, catalog: &Catalog, survey: &Survey) -> Point {
-    let cuts = survey.iter().map(|(led, (_, row))| (led.topic, row.cut));
-    Point::new(id, catalog, cuts, |id| {
-        image.topic_by_id(id).is_some_and(|it| image.has_snapshots(it))
-    })
+/// What the next point is made of, besides offsets.
+struct Basis<'a> {
+    services: &'a Arc<Services>,
+    image: &'a Image,
+    leaders: Leaders,
+    /// Unless it may be of another history, whose snapshots have other records at the same offsets.
+    last: Option<Point>,
+    lag: Option<Lag>,
+}
+
+impl Basis<'_> {
+    fn draft(&self, id: u64, catalog: &Catalog, survey: &Survey, ties: &BTreeSet<Tie>) -> Point {
+        let cuts = survey.iter().map(|(led, (_, row))| (led.topic, row.cut));
+        let mut point = Point::new(id, catalog, cuts, |id| {
+            self.image.topic_by_id(id).is_some_and(|it| self.image.has_snapshots(it))
+        });
+        if let Some((lag, last)) = self.lag.clone().zip(self.last.as_ref()) {
+            let shard_of = |group: &str| self.services.coordinators.partition_of(group);
+            point.hold_back(lag, last, catalog, ties, &shard_of);
+        }
+        point
+    }
+
+    /// Turns a cut that has just been read into a point, and the uploads that it needs.
+    async fn point(
+        &self,
+        id: u64,
+        catalog: &mut Catalog,
+        cut: Result<Reading, String>,
+    ) -> Result<(Point, Orders), String> {
+        let Self { services, leaders, last, .. } = self;
+        let cut_ms = services.reconciler.clock.now();
+        let Reading { groups, survey, transaction_ends } =
+            leaders.confirm(services).await.and(cut)?;
+        let mut ends = last.as_ref().map(|it| it.transaction_ends.clone()).unwrap_or_default();
+        let ties = match self.lag {
+            Some(_) => leaders.ties(services, &ends, &transaction_ends).await?,
+            None => BTreeSet::new(),
+        };
+        if !leaders.is_empty() {
+            catalog.set_consumer_groups(&groups);
+            ends = transaction_ends;
+        }
+        let mut point = self.draft(id, catalog, &survey, &ties);
+        point.cut_ms = super::keeps_history(self.image).then_some(cut_ms);
+        point.transaction_ends = ends;
+        let mut orders = Orders::new();
+        for (led, (node, row)) in &survey {
+            // A node without orders is called too, so that it compacts again.
+            let orders = orders.entry(*node).or_default();
+            let previous = last.as_ref().and_then(|it| it.saved(led.topic, led.index)?.snapshot);
+            if point.lag.as_ref().is_none_or(|it| !it.has_topic(led.topic)) {
+                orders.push(Order { led: *led, cut: row.cut, previous });
+            }
+        }
+        Ok((point, orders))
+    }
 }
 
 impl Taker {
@@ -71,6 +132,11 @@ impl Taker {
         self.failure.clone().or_else(|| self.is_pending().then(|| "its uploads go on".to_owned()))
     }
 
+    /// Why the points leave out some topics.
+    pub(super) fn lag(&self) -> Option<String> {
+        self.lag.as_ref().map(Lag::describe)
+    }
+
     /// Begins or continues a point, and puts a complete one into the catalog.
     pub(super) async fn step(
         &mut self,
@@ -84,6 +150,9 @@ impl Taker {
         {
             let begun = Instant::now();
             self.failure = self.begin(services, look, catalog).await.err();
+            if let Some(cause) = &self.failure {
+                self.laggards.note_failure(cause);
+            }
             *busy += if self.failure.is_none() && self.pending.is_none() {
                 begun.elapsed()
             } else {
@@ -93,10 +162,22 @@ impl Taker {
         let Some(pending) = self.pending.take() else { return };
         match self.complete(services, &pending).await {
             Ok(None) => self.pending = Some(pending),
-            Ok(Some(point)) => catalog.set_point(point, pending.continues),
+            Ok(Some(point)) => {
+                self.laggards.note_success(&point);
+                if let Some(last) = catalog.point.as_ref().filter(|_| point.cut_ms.is_some()) {
+                    catalog.history.push(
+                        ClusterId(rng::id_bytes()),
+                        last,
+                        &point,
+                        pending.continues,
+                    );
+                }
+                catalog.set_point(point, pending.continues);
+            }
             Err(cause) => {
                 pending.leaders.abandon(services, pending.point.id).await;
                 self.rest(pending.begun.elapsed());
+                self.laggards.note_failure(&cause);
                 self.failure = Some(cause);
             }
         }
@@ -114,24 +195,40 @@ impl Taker {
         catalog: &mut Catalog,
     ) -> Result<(), String> {
         let Look { image, has_all_groups, is_asked } = look;
-        let leaders = Leaders::of(image)?;
-        // The snapshots of another history's point may have other records at the same offsets.
+        let settings =
+            image.tier_settings(services.broker.node_id(), &services.reconciler.statics());
+        let interval = Duration::from_millis(settings.upload_interval_ms);
+        let longest_pause = interval.min(Duration::from_millis(CATALOG_PAUSE_MS_MAX));
+        self.laggards.retry_after(if is_asked { Duration::ZERO } else { longest_pause });
         let last = catalog.point.clone().filter(|it| it.id == image.state().bucket().point());
-        let survey = leaders.survey(services, None).await?;
-        if let Some(last) =
-            last.as_ref().filter(|_| !self.is_owed && !survey.values().any(|it| it.1.wants_check))
+        let lag = last
+            .as_ref()
+            .filter(|_| super::keeps_history(image))
+            .and_then(|it| self.laggards.lag(image, it));
+        self.lag.clone_from(&lag);
+        let leaders = Leaders::of(image, lag.clone().unwrap_or_default())?;
+        let basis = Basis { services, image, leaders, last, lag };
+        let (leaders, survey) = (&basis.leaders, basis.leaders.survey(services, None).await?);
+        if let Some(last) = basis
+            .last
+            .as_ref()
+            .filter(|_| !self.is_owed && !survey.values().any(|it| it.1.wants_check))
         {
-            let now = draft(0, image, catalog, &survey);
-            let interval_ms = image
-                .tier_settings(services.broker.node_id(), &services.reconciler.statics())
-                .upload_interval_ms;
-            let is_late = catalog.taken_ms.0.abs_diff(last.taken_ms.0) >= interval_ms;
+            let now = basis.draft(0, catalog, &survey, &BTreeSet::new());
+            let is_late =
+                catalog.taken_ms.0.abs_diff(last.taken_ms.0) >= settings.upload_interval_ms;
             let is_free = survey.values().all(|it| it.1.is_saved);
-            if now.has_same_offsets(last)
-                || !(is_asked || is_late || is_free || now.covers_old_records(last, catalog))
-            {
+            let is_due = is_asked
+                || is_late
+                || now.is_urgent(last, catalog)
+                || (is_free && !now.has_same_topics(last));
+            // Without this limit, a group that reads old records would cause a point at every look.
+            let is_early = is_free && self.early.is_none_or(|it| it.elapsed() >= interval);
+            if now.repeats(last) || !(is_due || is_early) {
+                self.laggards.note_success(&now);
                 return Ok(());
             }
+            self.early = if is_due { self.early } else { Some(Instant::now()) };
         }
         if !leaders.is_empty() && !has_all_groups {
             return Err("a group coordinator is unavailable".to_owned());
@@ -143,28 +240,12 @@ impl Taker {
             begun.elapsed().saturating_sub(Duration::from_millis(COMMIT_PAUSE_FREE_MS))
                 * COMMIT_PAUSE_FACTOR,
         );
-        let (groups, survey) = match leaders.confirm(services).await.and(cut) {
-            Ok(cut) => cut,
-            Err(cause) => {
-                leaders.abandon(services, id).await;
-                return Err(cause);
-            }
-        };
-        if !leaders.is_empty() {
-            catalog.set_consumer_groups(&groups);
+        let drafted = basis.point(id, catalog, cut).await;
+        if drafted.is_err() {
+            leaders.abandon(services, id).await;
         }
-        let mut orders = BTreeMap::<_, Vec<_>>::new();
-        for (led, (node, row)) in &survey {
-            let previous = last.as_ref().and_then(|it| it.saved(led.topic, led.index)?.snapshot);
-            orders.entry(*node).or_default().push(Order { led: *led, cut: row.cut, previous });
-        }
-        self.pending = Some(Pending {
-            point: draft(id, image, catalog, &survey),
-            leaders,
-            orders,
-            begun,
-            continues: last.is_some(),
-        });
+        let ((point, orders), continues) = (drafted?, basis.last.is_some());
+        self.pending = Some(Pending { point, leaders: basis.leaders, orders, begun, continues });
         Ok(())
     }
 

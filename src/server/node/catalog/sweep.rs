@@ -1,7 +1,10 @@
-//! Deletes the snapshots that the catalog no longer names.
+//! Deletes the snapshots and parts that neither the catalog nor a kept restore point names.
 
 use super::super::running::Services;
 use crate::backup::tier::catalog::Catalog;
+use crate::backup::tier::parts::{Parts, read_point};
+use crate::bucket::Bucket;
+use crate::client::bulk::concurrently;
 use crate::limits::backup::{CATALOG_STALE_MS, SNAPSHOT_REMOVALS_MAX, SUPERSEDED_SNAPSHOT_MS_MAX};
 use crate::remote::Store;
 use crate::types::ClusterId;
@@ -12,6 +15,12 @@ use tokio::time::Instant;
 pub(super) struct Sweeper {
     cluster: ClusterId,
     snapshots: Store,
+    bucket: Bucket,
+    /// What the catalog itself names.
+    roots: BTreeSet<ClusterId>,
+    /// The snapshots of each kept point.
+    kept: BTreeMap<ClusterId, Vec<ClusterId>>,
+    /// Both of those.
     named: BTreeSet<ClusterId>,
     /// Since when each is known to be unused. A restore or a copy of the bucket may still read it.
     /// With the longest that it waits: an unknown one may be named by a lost catalog.
@@ -22,10 +31,13 @@ pub(super) struct Sweeper {
 }
 
 impl Sweeper {
-    pub(super) fn new(cluster: ClusterId, snapshots: Store) -> Self {
+    pub(super) fn new(cluster: ClusterId, bucket: Bucket, snapshots: Store) -> Self {
         Self {
             cluster,
             snapshots,
+            bucket,
+            roots: BTreeSet::new(),
+            kept: BTreeMap::new(),
             named: BTreeSet::new(),
             unused: BTreeMap::new(),
             may_have_orphans: true,
@@ -38,16 +50,48 @@ impl Sweeper {
     }
 
     /// `stored` is in the bucket, and no point is being taken. Sends no request unless something is due.
-    pub(super) async fn sweep(&mut self, services: &Services, stored: &Catalog, grace_ms: u64) {
+    pub(super) async fn sweep(
+        &mut self,
+        services: &Services,
+        stored: &Catalog,
+        parts: &Parts,
+        grace_ms: u64,
+    ) {
         let Some(point) = &stored.point else { return };
-        let before = std::mem::replace(&mut self.named, stored.snapshots());
-        self.note(before, SUPERSEDED_SNAPSHOT_MS_MAX);
         if self.failed.is_none_or(|at| at.elapsed() > Duration::from_millis(CATALOG_STALE_MS)) {
-            let removed = self.remove(services, point.id, grace_ms).await;
+            let removed = match self.follow(stored, parts).await {
+                Ok(()) => self.remove(services, point.id, grace_ms).await,
+                failed => failed,
+            };
+            // The versions until the next attempt go unseen.
+            self.may_have_orphans |= removed.is_err();
             self.failed = removed.is_err().then(Instant::now);
 
             services.catalog.removals.end(removed.err());
         }
+    }
+
+    /// Brings `named` up to date. It reads each kept point once.
+    async fn follow(&mut self, stored: &Catalog, parts: &Parts) -> Result<(), String> {
+        let mut roots = stored.snapshots();
+        roots.extend(parts.ids().chain(stored.history.parts()));
+        if roots == self.roots {
+            return Ok(());
+        }
+        let (bucket, cluster) = (&self.bucket, self.cluster);
+        let new = stored.history.parts().filter(|it| !self.kept.contains_key(it));
+        let reads = new.map(|part| async move {
+            let point = read_point(bucket, cluster, part).await.map_err(|it| it.to_string())?;
+            Ok::<_, String>((part, Vec::from_iter(point.iter().flat_map(|it| it.snapshots()))))
+        });
+        let read = concurrently(reads).await?;
+        self.kept.extend(read);
+        self.kept.retain(|part, _| roots.contains(part));
+        let named = roots.iter().chain(self.kept.values().flatten()).copied().collect();
+        let before = std::mem::replace(&mut self.named, named);
+        self.note(before, SUPERSEDED_SNAPSHOT_MS_MAX);
+        self.roots = roots;
+        Ok(())
     }
 
     fn note(&mut self, found: impl IntoIterator<Item = ClusterId>, wait_ms_max: u64) {

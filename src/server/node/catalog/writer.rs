@@ -4,7 +4,8 @@ use super::super::running::Services;
 use super::describe::describe;
 use super::point::{Look, Taker};
 use super::sweep::Sweeper;
-use crate::backup::tier::catalog::{self, Catalog};
+use crate::backup::tier::catalog::{self, Catalog, Difference};
+use crate::backup::tier::parts::Parts;
 use crate::bucket::{Bucket, ConnectOptions};
 use crate::limits::backup::CATALOG_STALE_MS;
 use crate::limits::remote::RETRY_MS;
@@ -42,6 +43,7 @@ pub(super) struct Writer {
     /// When this writer replaced each version that has to stay.
     replaced: VecDeque<Instant>,
     sweeper: Sweeper,
+    parts: Parts,
 }
 
 impl Writer {
@@ -79,7 +81,7 @@ impl Writer {
         super::current_image(services).await?;
         let snapshots = Store::standalone(bucket.clone(), options).snapshots(cluster);
         Ok(Self {
-            bucket,
+            bucket: bucket.clone(),
             cluster,
             known,
             is_stored: false,
@@ -89,7 +91,8 @@ impl Writer {
             taker: Taker::default(),
             checked: Instant::now(),
             replaced: VecDeque::new(),
-            sweeper: Sweeper::new(cluster, snapshots.map_err(|it| it.to_string())?),
+            parts: Parts::default(),
+            sweeper: Sweeper::new(cluster, bucket, snapshots.map_err(|it| it.to_string())?),
         })
     }
 
@@ -121,7 +124,7 @@ impl Writer {
         if image.bucket_keeper() != Some(node) {
             return Ok(());
         }
-        let TierSettings { url, grace_ms, sweep_interval_ms, .. } =
+        let TierSettings { url, grace_ms, sweep_interval_ms, upload_interval_ms, .. } =
             image.tier_settings(node, &services.reconciler.statics());
         let known = &self.known;
         let mut next = describe(&image, node, &services.reconciler.statics());
@@ -129,34 +132,32 @@ impl Writer {
         let (schemas, reading) = schemas.unwrap_or_else(|| (known.schemas.clone(), Duration::ZERO));
         (next.schemas, next.taken_ms) = (schemas, now);
         next.partial_since_ms = unread.map(|_| known.partial_since_ms.unwrap_or(now));
-        next.deleted.clone_from(&known.deleted);
+        // An adopted catalog can list a topic that only another copy of the cluster has deleted.
+        next.deleted =
+            known.deleted.iter().filter(|id| !next.topics.contains_key(*id)).cloned().collect();
         let in_grace = || image.state().bucket().deleted().keys().map(ToString::to_string);
         next.deleted.extend(in_grace());
         *busy += groups.busy.max(reading) + begun.elapsed();
 
         if image.state().claims_bucket() {
-            next.keep_points(known, grace_ms, services.reconciler.clock.expiry_time(now));
             let look = Look { image: &image, has_all_groups: groups.is_complete(), is_asked };
-            services.catalog.points.begin();
-            self.taker.step(services, look, &mut next, busy).await;
-            if self.taker.has_failed() {
-                self.sweeper.expect_orphans();
-            }
-            services.catalog.points.end(self.taker.delay());
-            let is_reported = |age| {
-                known.point_failure.is_some()
-                    || (self.taker.has_failed()
-                        && (is_asked || age > Duration::from_millis(CATALOG_STALE_MS)))
-            };
-            let failure = services.catalog.points.get().filter(|it| is_reported(it.0));
-            next.point_failure = failure.map(|it| known.point_failure.clone().unwrap_or(it.1));
+            self.update_points(services, look, &mut next, grace_ms, busy).await;
         }
-        next.taken_ms = known.taken_ms;
+        next.taken_ms = self.known.taken_ms;
+        // Offsets wait for the next point, unless points fail.
+        let is_late = now.0.abs_diff(self.known.taken_ms.0) >= upload_interval_ms;
+        let least = match (is_asked, is_late, self.taker.has_failed()) {
+            (true, ..) | (_, true, true) => Difference::Offsets,
+            (_, true, false) => Difference::Groups,
+            (_, false, _) => Difference::Contents,
+        };
         let is_doubted = services.catalog.is_doubted.swap(false, Ordering::Relaxed);
         let checks = is_asked
             || is_doubted
             || self.checked.elapsed() >= Duration::from_millis(sweep_interval_ms);
-        let is_due = !self.is_stored || next != *known || (checks && self.is_lost().await?);
+        // Also before a new version, which would name the same lost parts.
+        let is_lost = if checks && self.is_stored { self.is_lost().await } else { Ok(false) };
+        let is_due = !self.is_stored || next.difference(&self.known) >= least || is_lost?;
 
         if is_due {
             next.taken_ms = now;
@@ -172,7 +173,8 @@ impl Writer {
                 self.sequence,
                 node,
             );
-            self.store(name, grace_ms, busy).await.map_err(|error| error.to_string())?;
+            let stored = self.store(name, super::keeps_history(&image), grace_ms, busy).await;
+            stored.inspect_err(|_| self.sweeper.expect_orphans()).map_err(|it| it.to_string())?;
         }
         let own_point = services.metadata.image().state().bucket().point();
         if let Some(point) = self.known.point.as_ref().filter(|it| it.id == own_point) {
@@ -181,9 +183,37 @@ impl Writer {
         let url = format!("{}/{}", url.unwrap_or_default(), self.cluster);
         services.catalog.last_copies.end(self.known.last_copies(&url));
         if self.taker.delay().is_none() {
-            self.sweeper.sweep(services, &self.known, grace_ms).await;
+            self.sweeper.sweep(services, &self.known, &self.parts, grace_ms).await;
         }
         unread.map_or(Ok(()), |cause| Err(cause.to_owned()))
+    }
+
+    /// Gives `next` the known restore points, and a new one if that is complete.
+    async fn update_points(
+        &mut self,
+        services: &Arc<Services>,
+        look: Look<'_>,
+        next: &mut Catalog,
+        grace_ms: u64,
+        busy: &mut Duration,
+    ) {
+        let (known, backlog) = (&self.known, &services.catalog.points);
+        let now = services.reconciler.clock.expiry_time(next.taken_ms);
+        next.keep_points(known, grace_ms, now);
+        backlog.begin();
+        self.taker.step(services, look, next, busy).await;
+        next.history.expire(grace_ms, now);
+        if self.taker.has_failed() {
+            self.sweeper.expect_orphans();
+        }
+        backlog.end(self.taker.delay().or_else(|| self.taker.lag()));
+        let is_lasting =
+            backlog.get().is_some_and(|(age, _)| age > Duration::from_millis(CATALOG_STALE_MS));
+        let is_reported = self.taker.has_failed() && (look.is_asked || is_lasting);
+        next.point_failure = self
+            .taker
+            .delay()
+            .and_then(|cause| known.point_failure.clone().or(is_reported.then_some(cause)));
     }
 
     async fn is_lost(&mut self) -> Result<bool, String> {
@@ -194,6 +224,7 @@ impl Writer {
         let is_lost = stored.is_none_or(|it| it.taken_ms != self.known.taken_ms);
         if is_lost {
             purlin_base::error!("the catalog is missing or corrupt; writing it again");
+            self.parts = Parts::default();
         }
         Ok(is_lost)
     }
@@ -209,10 +240,21 @@ impl Writer {
         next.deleted.extend(gone.cloned());
     }
 
-    async fn store(&mut self, name: String, grace_ms: u64, busy: &mut Duration) -> io::Result<()> {
+    async fn store(
+        &mut self,
+        name: String,
+        has_parts: bool,
+        grace_ms: u64,
+        busy: &mut Duration,
+    ) -> io::Result<()> {
         let (versions, begun) = (self.versions.take(), Instant::now());
-        let bytes = self.known.encode()?;
-        *busy += begun.elapsed();
+        let bytes = if has_parts {
+            let split = self.parts.split(&self.known)?;
+            *busy += begun.elapsed();
+            self.parts.store(&self.bucket, self.cluster, &mut self.known, split).await?
+        } else {
+            self.known.encode().inspect(|_| *busy += begun.elapsed())?
+        };
         self.bucket.put_private(&name, bytes).await?;
         self.is_stored = true;
         self.replaced.push_back(Instant::now());

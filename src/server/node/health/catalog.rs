@@ -11,7 +11,7 @@ pub(super) fn findings(services: &Services) -> Option<Finding> {
     let Some((age, cause)) = services.catalog.updates.get().filter(|(age, _)| *age > limit) else {
         let (age, cause) = services.catalog.points.get().filter(|(age, _)| *age > limit)?;
         let message = format!(
-            "no restore point has been completed for {} s, so a restore would lack later \
+            "no restore point has saved every topic for {} s, so a restore would lack later \
              transactions, group offsets and snapshots: {cause}; check the other findings",
             age.as_secs()
         );

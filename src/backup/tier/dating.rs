@@ -1,0 +1,68 @@
+//! Finds where a partition ended at a time between two restore points, from the timestamps of the
+//! batches that it got between them. Pure.
+
+use crate::protocol::records::BatchHeader;
+use crate::types::{Offset, TimestampMs};
+use std::ops::{Range, RangeInclusive};
+
+/// How far a timestamp may lie outside the two points, through a producer's clock or retries.
+const SKEW_MS_MAX: i64 = 30_000;
+
+#[derive(Debug)]
+pub(super) struct Dating {
+    at: TimestampMs,
+    plausible: RangeInclusive<i64>,
+    next: Offset,
+    compacted: Option<Range<Offset>>,
+}
+
+/// The first batch that is left out.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Stop {
+    Later(Offset),
+    /// Its timestamp is not the time of its write.
+    Undated(Offset),
+}
+
+impl Dating {
+    /// For the batches from `start` on, which were all written within `written`.
+    pub(super) fn new(at: TimestampMs, start: Offset, written: Range<TimestampMs>) -> Self {
+        let plausible = written.start.0 - SKEW_MS_MAX..=written.end.0 + SKEW_MS_MAX;
+        Self { at, plausible, next: start, compacted: None }
+    }
+
+    /// Passes over offsets that are missing for another reason than compaction.
+    pub(super) fn skip_to(&mut self, offset: Offset) {
+        self.next = self.next.max(offset);
+    }
+
+    pub(super) fn push(&mut self, batch: &BatchHeader) -> Option<Stop> {
+        let (base, end) = (batch.base_offset, batch.next_offset());
+        if end <= self.next {
+            return None;
+        }
+        if base > self.next {
+            self.note_compacted(base);
+        }
+        if batch.record_count > 0 && !self.plausible.contains(&batch.max_timestamp.0) {
+            return Some(Stop::Undated(base.max(self.next)));
+        }
+        if batch.max_timestamp > self.at {
+            return Some(Stop::Later(base.max(self.next)));
+        }
+        if i64::from(batch.record_count) < end.since(base) {
+            self.note_compacted(end);
+        }
+        self.next = end;
+        None
+    }
+
+    fn note_compacted(&mut self, end: Offset) {
+        self.compacted.get_or_insert(self.next..end).end = end;
+    }
+
+    /// From the first to the last offset so far that compaction removed before its upload.
+    pub(super) fn compacted(&self) -> Option<Range<Offset>> {
+        self.compacted.clone()
+    }
+}

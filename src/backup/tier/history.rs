@@ -1,0 +1,174 @@
+//! The replaced restore points that the bucket keeps for the grace period, thinned with age. Pure.
+//!
+//! Invariant: below [`POINTS_MAX`], thinning loses no record. It drops only a point whose snapshots
+//! the next one continues.
+
+use super::point::Point;
+use crate::types::{ClusterId, TimestampMs};
+use serde::{Deserialize, Serialize};
+use std::sync::Arc;
+
+/// More than a day's points at the default interval.
+const POINTS_MAX: usize = 512;
+
+/// Thinning leaves no gap longer than this fraction of its age.
+const GAPS_PER_AGE: i64 = 12;
+
+/// Points expire in so many batches per grace period, because each batch writes the catalog.
+const EXPIRIES_PER_GRACE: u64 = 24;
+
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+pub struct History {
+    /// Oldest first.
+    points: Vec<Kept>,
+    /// The points for earlier times have expired.
+    since_ms: Option<TimestampMs>,
+}
+
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub(super) struct Kept {
+    /// The id of the part that holds the point.
+    pub(super) part: ClusterId,
+    cut_ms: TimestampMs,
+    /// When the next point replaced it. Its grace period begins then.
+    until_ms: TimestampMs,
+    pub(super) ends: Ending,
+    /// The point, until its part is in the bucket.
+    #[serde(skip)]
+    pub(super) unstored: Option<Arc<Point>>,
+}
+
+/// What a point is the last to have, from the least to the most important.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum Ending {
+    Nothing,
+    Snapshot,
+    /// A topic, its configs, or records that its log has lost.
+    Topic,
+    /// The next point may be of another copy of the cluster.
+    History,
+}
+
+impl Ending {
+    fn between(point: &Point, next: &Point) -> Self {
+        let endings = point.saved_topics().map(|(id, topic)| match next.topics.get(id) {
+            Some(later)
+                if later.facts == topic.facts
+                    && !later.partitions.is_empty()
+                    && !later.partitions.iter().any(|it| it.follows_loss) =>
+            {
+                let goes_on = topic.facts.is_none() || topic.snapshots().eq(later.snapshots());
+                if goes_on { Self::Nothing } else { Self::Snapshot }
+            }
+            _ => Self::Topic,
+        });
+        endings.max().unwrap_or(Self::Nothing)
+    }
+}
+
+impl History {
+    pub(super) fn is_unused(&self) -> bool {
+        *self == Self::default()
+    }
+
+    pub(super) fn points(&self) -> &[Kept] {
+        &self.points
+    }
+
+    pub(super) fn points_mut(&mut self) -> &mut [Kept] {
+        &mut self.points
+    }
+
+    pub(super) fn has_expired(&self, time: TimestampMs) -> bool {
+        Some(time) < self.since_ms
+    }
+
+    /// The ids of the parts that hold the points.
+    pub fn parts(&self) -> impl Iterator<Item = ClusterId> {
+        self.points.iter().map(|it| it.part)
+    }
+
+    /// Keeps `point`, which `next` replaces, under the new id `part`.
+    pub fn push(&mut self, part: ClusterId, point: &Point, next: &Point, continues: bool) {
+        if point.saved_topics().next().is_some() {
+            self.add(Kept {
+                part,
+                cut_ms: point.moment().cut_ms,
+                until_ms: next.moment().cut_ms,
+                ends: if continues { Ending::between(point, next) } else { Ending::History },
+                unstored: Some(Arc::new(point.only_saved_topics())),
+            });
+        }
+    }
+
+    fn add(&mut self, point: Kept) {
+        let now = point.until_ms;
+        self.points.push(point);
+        loop {
+            // The point after an ending is the first to show it, and so is as important.
+            let costs = self.points.windows(2).zip(1..).map(|(pair, place)| {
+                let (before, point) = (&pair[0], &pair[1]);
+                let gap_ms = point.until_ms.since(before.cut_ms).0;
+                let excess_ms = gap_ms - now.since(point.cut_ms).0 / GAPS_PER_AGE;
+                ((before.ends.max(point.ends), excess_ms), place)
+            });
+            let is_full = self.points.len() > POINTS_MAX;
+            let cheapest = costs.min().filter(|(cost, _)| is_full || *cost < (Ending::Nothing, 0));
+            let Some((_, place)) = cheapest else { return };
+            let dropped = self.points.remove(place);
+            let before = &mut self.points[place - 1];
+            (before.until_ms, before.ends) = (dropped.until_ms, before.ends.max(dropped.ends));
+        }
+    }
+
+    /// `now` is `None` while this node's clock disagrees with the others.
+    pub fn expire(&mut self, grace_ms: u64, now: Option<TimestampMs>) {
+        let is_older = |point: &Kept, ms| {
+            ms == 0 || now.is_some_and(|now| now.0 >= point.until_ms.0.saturating_add_unsigned(ms))
+        };
+        let longest_ms = grace_ms.saturating_add(grace_ms / EXPIRIES_PER_GRACE);
+        if self.points.first().is_some_and(|it| is_older(it, longest_ms)) {
+            let count = self.points.iter().take_while(|it| is_older(it, grace_ms)).count();
+            self.since_ms = self.points.drain(..count).map(|it| it.until_ms).max();
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const INTERVAL_MS: i64 = 300_000;
+    const DAY_MS: i64 = 288 * INTERVAL_MS;
+
+    /// The numbers of the points that are left of `count`.
+    fn kept(count: i64, grace_ms: i64, ends: impl Fn(i64) -> Ending) -> Vec<i64> {
+        let mut history = History::default();
+        for number in 0..count {
+            let [cut_ms, until_ms] = [number, number + 1].map(|it| TimestampMs(it * INTERVAL_MS));
+            let (part, ends) = (ClusterId::ZERO, ends(number));
+            history.add(Kept { part, cut_ms, until_ms, ends, unstored: None });
+            history.expire(grace_ms as u64, Some(until_ms));
+            history.expire(1, None);
+            assert!(!history.has_expired(TimestampMs(until_ms.0 - grace_ms)));
+        }
+        history.points.iter().map(|it| it.cut_ms.0 / INTERVAL_MS).collect()
+    }
+
+    #[test]
+    fn points_thin_with_age_and_cover_the_grace_period() {
+        let left =
+            kept(600, DAY_MS, |it| if it == 333 { Ending::Snapshot } else { Ending::Nothing });
+        assert!(left.len() < 80 && (270..=312).contains(&left[0]), "{left:?}");
+        assert!((576..600).chain([333, 334]).all(|it| left.contains(&it)), "{left:?}");
+        assert!(left.windows(2).all(|it| it[1] - it[0] <= 1.max((600 - it[0]) / 12)), "{left:?}");
+    }
+
+    #[test]
+    fn a_full_history_keeps_the_last_point_of_a_topic() {
+        let left =
+            kept(700, 7 * DAY_MS, |it| if it == 5 { Ending::Topic } else { Ending::Snapshot });
+        assert!(left.len() == POINTS_MAX && left.contains(&5), "{left:?}");
+    }
+}

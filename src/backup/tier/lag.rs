@@ -1,0 +1,203 @@
+//! A topic that a restore point cannot save keeps its earlier cut, and so does all that transactions
+//! and groups tie to it (decision 082). Pure.
+//!
+//! Invariant: a transaction that committed since the last point is in all its topics and groups,
+//! or in none.
+
+use super::catalog::Catalog;
+use super::point::{Point, positions};
+use crate::backup::plan::listed;
+use crate::types::{PartitionIndex, TopicId};
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// What keeps its state of an earlier point. It only grows, until a point saves every topic.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+pub struct Lag {
+    cause: String,
+    /// Names by id.
+    topics: BTreeMap<String, String>,
+    groups: BTreeSet<String>,
+}
+
+/// What one transaction has committed to. It travels between nodes.
+#[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Tie {
+    pub topics: BTreeSet<String>,
+    /// Of `__consumer_offsets`. A transaction does not record its groups.
+    pub shards: BTreeSet<PartitionIndex>,
+}
+
+impl Lag {
+    pub fn add(&mut self, topic: TopicId, name: &str, cause: &str) {
+        self.topics.insert(topic.to_string(), name.to_owned());
+        cause.clone_into(&mut self.cause);
+    }
+
+    pub fn has_topic(&self, topic: TopicId) -> bool {
+        self.topics.contains_key(&topic.to_string())
+    }
+
+    pub(super) fn has_group(&self, group: &str) -> bool {
+        self.groups.contains(group)
+    }
+
+    pub fn topic_names(&self) -> BTreeSet<String> {
+        self.topics.values().cloned().collect()
+    }
+
+    /// The cause, and what it holds back.
+    pub fn describe(&self) -> String {
+        let topics = listed(&Vec::from_iter(self.topics.values().map(String::as_str)));
+        let groups = listed(&Vec::from_iter(self.groups.iter().map(String::as_str)));
+        let and = if groups.is_empty() { "" } else { ", and the groups " };
+        format!("{}, which holds back the topics {topics}{and}{groups}", self.cause)
+    }
+
+    /// Adds the topics and groups that cannot advance from `last` to `next` without those in it.
+    fn spread(
+        &mut self,
+        [last, next]: [&Point; 2],
+        catalog: &Catalog,
+        ties: &BTreeSet<Tie>,
+        shard_of: &dyn Fn(&str) -> Option<PartitionIndex>,
+    ) {
+        let before: BTreeSet<_> = positions(&last.groups, &[]).collect();
+        let moved = positions(&catalog.groups, &[]).filter(|it| !before.contains(it));
+        let moved: BTreeSet<_> = moved.map(|((group, topic, _), _)| (group, topic)).collect();
+        loop {
+            let (size, names) = (self.topics.len() + self.groups.len(), self.topic_names());
+            let shards: BTreeSet<_> = self.groups.iter().filter_map(|it| shard_of(it)).collect();
+            let mut tied = Tie::default();
+            for tie in ties {
+                if !(tie.topics.is_disjoint(&names) && tie.shards.is_disjoint(&shards)) {
+                    tied.topics.extend(tie.topics.iter().cloned());
+                    tied.shards.extend(&tie.shards);
+                }
+            }
+            let topics = next.saved_topics().filter(|(_, it)| tied.topics.contains(&it.name));
+            self.topics.extend(topics.map(|(id, it)| (id.clone(), it.name.clone())));
+            let groups = moved.iter().filter(|(group, topic)| {
+                names.contains(*topic)
+                    || shard_of(group).is_some_and(|it| tied.shards.contains(&it))
+            });
+            self.groups.extend(groups.map(|(group, _)| (*group).to_owned()));
+            if self.topics.len() + self.groups.len() == size {
+                return;
+            }
+        }
+    }
+}
+
+impl Point {
+    /// Gives what lags its state of `last`. `ties` are the transactions that committed since.
+    pub fn hold_back(
+        &mut self,
+        mut lag: Lag,
+        last: &Self,
+        catalog: &Catalog,
+        ties: &BTreeSet<Tie>,
+        shard_of: &dyn Fn(&str) -> Option<PartitionIndex>,
+    ) {
+        lag.spread([last, self], catalog, ties, shard_of);
+        lag.topics.retain(|id, _| catalog.topics.contains_key(id));
+        for id in lag.topics.keys() {
+            self.topics.remove(id);
+            if let Some(mut topic) = last.topics.get(id).cloned() {
+                topic.as_of = topic.as_of.or(Some(last.moment()));
+                topic.partitions.iter_mut().for_each(|it| it.follows_loss = false);
+                self.topics.insert(id.clone(), topic);
+            }
+        }
+        let same = self.saved_topics().filter(|(id, _)| last.topics.contains_key(*id));
+        let same: BTreeSet<_> = same.map(|(_, it)| &it.name).collect();
+        let (mut groups, mut shares) = (catalog.groups.clone(), catalog.share_groups.clone());
+        for group in groups.iter_mut().filter(|it| lag.has_group(&it.name)) {
+            let before = last.groups.iter().filter(|it| it.name == group.name);
+            let rows = before.flat_map(|it| &it.offsets).filter(|it| same.contains(&it.topic));
+            group.offsets = rows.cloned().collect();
+        }
+        // A share group takes part in no transaction, so its other topics go on.
+        let names = lag.topic_names();
+        for group in &mut shares {
+            let before = last.share_groups.iter().filter(|it| it.name == group.name);
+            let rows = before.flat_map(|it| &it.partitions).filter(|it| names.contains(&it.topic));
+            group.partitions.retain(|it| !names.contains(&it.topic));
+            group.partitions.extend(rows.cloned());
+        }
+        self.set_groups(groups, shares);
+        self.lag = Some(lag);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::catalog::CatalogTopic;
+    use super::*;
+    use crate::client::bulk::{Group, GroupOffset};
+    use crate::types::point::Cut;
+    use crate::types::tier::TopicFacts;
+    use crate::types::{Offset, TimestampMs};
+
+    const TOPICS: [&str; 4] = ["a", "b", "c", "d"];
+
+    fn id(name: &str) -> TopicId {
+        TopicId([name.as_bytes()[0]; 16])
+    }
+
+    fn shard(group: &str) -> PartitionIndex {
+        PartitionIndex(group.as_bytes()[0].into())
+    }
+
+    /// Each topic ends at `end`, and a group of its name has read it.
+    fn state(end: Offset) -> (Point, Catalog) {
+        let mut catalog = Catalog::default();
+        for name in TOPICS.map(str::to_owned) {
+            let facts = TopicFacts {
+                name: name.clone(),
+                created: TimestampMs(0),
+                partitions: 1,
+                replication_factor: 1,
+                configs: BTreeMap::new(),
+            };
+            let topic = CatalogTopic { facts, uploaded: Vec::new(), retired: BTreeMap::new() };
+            catalog.topics.insert(id(&name).to_string(), topic);
+            let row = GroupOffset {
+                topic: name.clone(),
+                partition: 0,
+                offset: end,
+                metadata: String::new(),
+            };
+            catalog.groups.push(Group { name, offsets: vec![row] });
+        }
+        let cuts = TOPICS.into_iter().map(|it| (id(it), Cut { end, ..Cut::default() }));
+        (Point::new(0, &catalog, cuts, |_| false), catalog)
+    }
+
+    /// The topics and groups that stay behind with `a`. A commit has letters for topics and groups.
+    fn held(commits: &[(&str, &str)]) -> [String; 2] {
+        let ((last, _), (mut next, catalog)) = (state(Offset(1)), state(Offset(2)));
+        let ties = commits.iter().map(|(topics, groups)| Tie {
+            topics: topics.chars().map(String::from).collect(),
+            shards: groups.chars().map(|it| shard(&it.to_string())).collect(),
+        });
+        let mut lag = Lag::default();
+        lag.add(id("a"), "a", "a-0 has no leader");
+        next.hold_back(lag, &last, &catalog, &ties.collect(), &|it| Some(shard(it)));
+        let topics = next.topics.values().filter(|it| it.partitions[0].cut.end == Offset(1));
+        let groups = next.groups.iter().filter(|it| it.offsets[0].offset == Offset(1));
+        let topics = BTreeSet::from_iter(topics.map(|it| &*it.name));
+        [topics.into_iter().collect(), groups.map(|it| &*it.name).collect()]
+    }
+
+    #[test]
+    fn a_lag_spreads_along_transactions_and_no_further() {
+        assert_eq!(held(&[("cd", "b")]), ["a", "a"]);
+        assert_eq!(held(&[("ab", ""), ("bc", "")]), ["abc", "abc"]);
+        // Pipelines that read the topic, and one that writes it.
+        assert_eq!(held(&[("b", "a"), ("c", "b")]), ["abc", "abc"]);
+        assert_eq!(held(&[("a", "d")]), ["a", "ad"]);
+        // `x` is not saved.
+        assert_eq!(held(&[("ax", ""), ("xb", "")]), ["a", "a"]);
+    }
+}

@@ -1,0 +1,116 @@
+//! Lists what `--at` can restore from a tier. It needs no cluster.
+
+use super::Tier;
+use super::catalog::Catalog;
+use super::past::Past;
+use crate::backup::{Error, Meter, TopicFilter};
+use crate::remote::heads;
+use crate::types::tier::TopicFacts;
+use crate::types::{TimestampMs, TopicId};
+use futures::future::LocalBoxFuture;
+use serde::Serialize;
+use std::collections::BTreeMap;
+
+#[derive(Debug, Serialize)]
+pub struct Listing {
+    pub source_cluster: String,
+    /// Oldest first.
+    pub points: Vec<ListedPoint>,
+    pub deleted_topics: Vec<DeletedTopic>,
+}
+
+#[derive(Debug, Serialize)]
+pub struct ListedPoint {
+    pub at_ms: TimestampMs,
+    /// The selected topics that it has saved.
+    pub topics: usize,
+    /// From the log start to the end, summed over their partitions.
+    pub offsets: i64,
+}
+
+#[derive(Debug, Serialize)]
+pub struct DeletedTopic {
+    pub name: String,
+    id: String,
+    /// Gives its last state, even if its name was used again.
+    pub at_ms: TimestampMs,
+    pub partitions: i32,
+    pub offsets: i64,
+}
+
+/// The restore points and the deleted topics of the tier's one cluster.
+pub fn list<'a>(
+    tier: &'a Tier,
+    filter: &'a TopicFilter,
+    meter: &'a Meter<'_>,
+) -> LocalBoxFuture<'a, Result<Listing, Error>> {
+    Box::pin(list_unboxed(tier, filter, meter))
+}
+
+async fn list_unboxed(
+    tier: &Tier,
+    filter: &TopicFilter,
+    meter: &Meter<'_>,
+) -> Result<Listing, Error> {
+    meter.begin("reading the bucket", 0);
+    let cluster = tier.only_source().await?;
+    let skipped = |name: &str| meter.warn(format!("{name} is corrupt, and was skipped"));
+    let catalog = Catalog::newest(tier.store.bucket(), cluster, skipped).await?.unwrap_or_default();
+    let mut heads = heads::all(&tier.store, cluster).await.map_err(|it| tier.failed(it))?;
+    let past = Past::read(tier, cluster, Some(&catalog), filter, meter).await?;
+    let retired = past.last_heads(&tier.store, &heads).await.map_err(|it| tier.failed(it))?;
+    heads.extend(retired);
+
+    let (mut points, mut topics) = (BTreeMap::new(), BTreeMap::new());
+    for ((id, _), head) in heads.iter().filter(|(_, it)| filter.includes(&it.topic.name)) {
+        let new = LastState { facts: &head.topic, at_ms: head.written, offsets: 0 };
+        let last = topics.entry(*id).or_insert(new);
+        last.offsets += head.pointer.end.since(head.start).max(0);
+        if head.written > last.at_ms {
+            (last.facts, last.at_ms) = (&head.topic, head.written);
+        }
+    }
+    for (id, stages) in past.topics() {
+        for stage in stages {
+            let (at_ms, cuts) = (stage.moment.cut_ms, stage.topic.partitions.iter());
+            let offsets: i64 = cuts.map(|it| it.cut.end.since(it.cut.start).max(0)).sum();
+            let point = points.entry(at_ms).or_insert(ListedPoint { at_ms, topics: 0, offsets: 0 });
+            point.topics += 1;
+            point.offsets += offsets;
+            if let Some(facts) = &stage.topic.facts
+                && topics.get(&id).is_none_or(|it| it.at_ms <= at_ms)
+            {
+                topics.insert(id, LastState { facts, at_ms, offsets });
+            }
+        }
+    }
+    Ok(Listing {
+        source_cluster: cluster.to_string(),
+        points: points.into_values().collect(),
+        deleted_topics: deleted(&catalog, &topics),
+    })
+}
+
+struct LastState<'a> {
+    facts: &'a TopicFacts,
+    at_ms: TimestampMs,
+    offsets: i64,
+}
+
+fn deleted(catalog: &Catalog, topics: &BTreeMap<TopicId, LastState<'_>>) -> Vec<DeletedTopic> {
+    let mut rows = Vec::new();
+    for (id, &LastState { facts, at_ms, offsets }) in topics {
+        let id = id.to_string();
+        if catalog.topics.contains_key(&id) || facts.created >= catalog.taken_ms {
+            continue;
+        }
+        let all =
+            topics.values().map(|it| it.facts).chain(catalog.topics.values().map(|it| &it.facts));
+        let successors = all.filter(|it| it.name == facts.name && it.created > facts.created);
+        let at_ms = successors.map(|it| TimestampMs(it.created.0 - 1)).fold(at_ms, Ord::min);
+        let (name, at_ms) = (facts.name.clone(), at_ms.max(facts.created));
+        rows.push(DeletedTopic { name, id, at_ms, partitions: facts.partitions, offsets });
+    }
+    rows.sort_by(|a, b| (&a.name, a.at_ms).cmp(&(&b.name, b.at_ms)));
+    rows
+}

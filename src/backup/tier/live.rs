@@ -1,0 +1,46 @@
+//! An undo in the cluster that writes the bucket. That cluster knows what the bucket lacks.
+
+use super::contents::Key;
+use crate::backup::{Error, Session, TopicFilter};
+use crate::client::bulk::{Bound, offset_of};
+use crate::protocol::messages::describe_cluster::DescribeClusterRequest;
+use crate::types::tags::RESTORE_POINT_TAG;
+use crate::types::{Offset, PartitionIndex};
+use bytes::Bytes;
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+/// The offsets of the source's partitions; `None` for one without a leader.
+pub(super) type Live = BTreeMap<Key, Option<Range<Offset>>>;
+
+/// Reads the offsets of the selected topics, and then has the cluster take a restore point.
+pub(super) async fn catch_up(session: &Session<'_>, filter: &TopicFilter) -> Result<Live, Error> {
+    let read = async || {
+        let (cluster, mut live) = (session.all_topics().await?, Live::new());
+        let mut led = BTreeMap::new();
+        for (name, topic) in cluster.topics.iter().filter(|(name, _)| filter.includes(name)) {
+            for index in (0..).take(topic.partitions.len()) {
+                let key = (topic.id, PartitionIndex(index));
+                live.insert(key, None);
+                led.extend(session.leader(name, index).ok().map(|_| ((name.as_str(), index), key)));
+            }
+        }
+        let starts = session.offsets(led.keys().copied(), Bound::Start).await?;
+        let ends = session.offsets(led.keys().copied(), Bound::HighWatermark).await?;
+        for ((name, index), key) in led {
+            live.insert(
+                key,
+                Some(offset_of(&starts, name, index)?..offset_of(&ends, name, index)?),
+            );
+        }
+        Ok(live)
+    };
+    let live = session.retrying(Some(&[]), read).await?;
+    let mut request = DescribeClusterRequest::default();
+    request.unknown_tagged_fields.push(RESTORE_POINT_TAG, Bytes::new());
+    if let Ok(connection) = session.cluster.any_connection().await {
+        // Without the point, the offsets show whether anything is missing.
+        let _ = connection.call(&request).await;
+    }
+    Ok(live)
+}

@@ -1,0 +1,144 @@
+//! *Parts* are immutable objects that a version of the catalog names: its large fields, and replaced
+//! restore points. They lie among the snapshots, and are deleted as those are.
+
+use super::catalog::Catalog;
+use super::point::Point;
+use crate::backup::Error;
+use crate::backup::format::{self, PARTS};
+use crate::bucket::Bucket;
+use crate::env::rng;
+use crate::limits::backup::MANIFEST_BYTES_MAX;
+use crate::types::ClusterId;
+use bytes::Bytes;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use serde_json::value::{RawValue, to_raw_value};
+use std::collections::BTreeMap;
+use std::io;
+use std::path::Path;
+
+/// A smaller field stays in the version, which saves requests and lets older releases read it.
+const INLINE_BYTES_MAX: usize = 64 * 1024;
+
+/// The fields that most versions leave unchanged.
+const STEADY_FIELDS: [&str; 4] = ["access", "configs", "schemas", "topics"];
+
+/// All versions share a field's part, so an older version is no fallback for it.
+const COPIES: [&str; 2] = ["part", "spare"];
+
+type Fields = BTreeMap<String, Box<RawValue>>;
+
+fn name(cluster: ClusterId, part: ClusterId, copy: &str) -> String {
+    format!("{cluster}/points/{part}/{copy}")
+}
+
+/// Fails if no reader would accept the size.
+pub(super) fn encode(value: &impl Serialize) -> io::Result<Bytes> {
+    let bytes = format::encode(value);
+    if bytes.len() as u64 > MANIFEST_BYTES_MAX {
+        return Err(io::ErrorKind::FileTooLarge.into());
+    }
+    Ok(bytes.into())
+}
+
+/// `None` if the object does not exist.
+async fn read<T: DeserializeOwned>(bucket: &Bucket, name: &str) -> Result<Option<T>, Error> {
+    let path = Path::new(name);
+    let found = bucket.get(name, MANIFEST_BYTES_MAX).await.map_err(Error::io(path))?;
+    found.map(|(bytes, _)| format::decode(&bytes, path)).transpose()
+}
+
+/// A replaced restore point, unless its part does not exist.
+pub async fn read_point(
+    bucket: &Bucket,
+    cluster: ClusterId,
+    part: ClusterId,
+) -> Result<Option<Point>, Error> {
+    read(bucket, &name(cluster, part, COPIES[0])).await
+}
+
+/// A version with all its fields. `None` if it or one of its parts does not exist.
+pub(super) async fn read_version(
+    bucket: &Bucket,
+    cluster: ClusterId,
+    version: &str,
+) -> Result<Option<Catalog>, Error> {
+    let invalid = |error: serde_json::Error| Error::corrupt(version.as_ref(), error.to_string());
+    let Some(mut fields) = read::<Fields>(bucket, version).await? else { return Ok(None) };
+    let parts = fields.get(PARTS).map_or("[]", |it| it.get());
+    let parts: Vec<ClusterId> = serde_json::from_str(parts).map_err(invalid)?;
+    for part in parts {
+        let [first, spare] = COPIES.map(|copy| name(cluster, part, copy));
+        let found: Option<Fields> = match read(bucket, &first).await {
+            Ok(None) | Err(Error::Corrupt { .. }) => read(bucket, &spare).await?,
+            found => found?,
+        };
+        let Some(found) = found else { return Ok(None) };
+        fields.extend(found);
+    }
+    serde_json::to_vec(&fields).and_then(|it| serde_json::from_slice(&it)).map_err(invalid)
+}
+
+/// The fields that one writer has stored as parts.
+#[derive(Debug, Default)]
+pub struct Parts {
+    stored: BTreeMap<&'static str, (ClusterId, Bytes)>,
+}
+
+/// An encoded version whose parts may not be stored yet.
+#[derive(Debug)]
+pub struct Split {
+    version: Bytes,
+    parts: Parts,
+}
+
+impl Parts {
+    pub fn ids(&self) -> impl Iterator<Item = ClusterId> {
+        self.stored.values().map(|(id, _)| *id)
+    }
+
+    /// Takes the large fields out of a version. An unchanged one keeps its id.
+    pub fn split(&self, catalog: &Catalog) -> io::Result<Split> {
+        let mut fields: Fields = serde_json::from_slice(&serde_json::to_vec(catalog)?)?;
+        let is_point_steady = catalog.point.iter().flat_map(Point::saved_topics).next().is_none();
+        let mut parts = Self::default();
+        for field in STEADY_FIELDS.into_iter().chain(is_point_steady.then_some("point")) {
+            if fields.get(field).is_some_and(|it| it.get().len() > INLINE_BYTES_MAX) {
+                let bytes = encode(&Fields::from_iter(fields.remove_entry(field)))?;
+                let same = self.stored.get(field).filter(|(_, stored)| *stored == bytes).cloned();
+                let part = same.unwrap_or_else(|| (ClusterId(rng::id_bytes()), bytes));
+                parts.stored.insert(field, part);
+            }
+        }
+        if !parts.stored.is_empty() {
+            fields.insert(PARTS.to_owned(), to_raw_value(&Vec::from_iter(parts.ids()))?);
+            fields.insert("requires".to_owned(), to_raw_value(&[PARTS])?);
+        }
+        Ok(Split { version: encode(&fields)?, parts })
+    }
+
+    /// Stores the new parts of `catalog`. Returns the version, which may be written then.
+    pub async fn store(
+        &mut self,
+        bucket: &Bucket,
+        cluster: ClusterId,
+        catalog: &mut Catalog,
+        Split { version, parts }: Split,
+    ) -> io::Result<Bytes> {
+        for kept in catalog.history.points_mut() {
+            if let Some(point) = &kept.unstored {
+                bucket.put(&name(cluster, kept.part, COPIES[0]), encode(&**point)?).await?;
+            }
+            kept.unstored = None;
+        }
+        for (id, bytes) in parts.stored.values() {
+            if self.ids().all(|stored| stored != *id) {
+                for copy in COPIES {
+                    bucket.put_private(&name(cluster, *id, copy), bytes.clone()).await?;
+                }
+            }
+        }
+        *self = parts;
+        Ok(version)
+    }
+}

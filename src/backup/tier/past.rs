@@ -1,0 +1,146 @@
+//! What the bucket knows of earlier times: its restore points and retired heads.
+
+use super::Tier;
+use super::catalog::Catalog;
+use super::contents::Key;
+use super::history::Ending;
+use super::parts::read_point;
+use super::point::{Moment, Point, PointTopic};
+use crate::backup::{Error, Meter, TopicFilter};
+use crate::client::bulk::{CONCURRENCY, concurrently};
+use crate::remote::heads::Retired;
+use crate::remote::{self, Store};
+use crate::types::tier::Head;
+use crate::types::{ClusterId, TimestampMs, TopicId};
+use futures::{StreamExt as _, stream};
+use std::collections::BTreeMap;
+
+/// Release 497593f dates a former snapshot by the end of the next point's uploads. This allows for them.
+const UPLOAD_MS: i64 = 120_000;
+
+/// One topic in one restore point.
+#[derive(Debug)]
+pub(super) struct Stage {
+    pub(super) moment: Moment,
+    pub(super) topic: PointTopic,
+    /// Later stages may have other records at the same offsets.
+    pub(super) ends_history: bool,
+}
+
+/// Every list is oldest first.
+#[derive(Debug, Default)]
+pub(super) struct Past {
+    stages: BTreeMap<TopicId, Vec<Stage>>,
+    retired: BTreeMap<Key, Vec<Retired>>,
+}
+
+impl Past {
+    /// Must follow the reading of the heads, so that it has every head that they have replaced.
+    pub(super) async fn read(
+        tier: &Tier,
+        cluster: ClusterId,
+        catalog: Option<&Catalog>,
+        filter: &TopicFilter,
+        meter: &Meter<'_>,
+    ) -> Result<Self, Error> {
+        let mut past = Self::default();
+        let retired = Retired::list(&tier.store, &format!("{cluster}/retired")).await;
+        for head in retired.map_err(|it| tier.failed(it))? {
+            past.retired.entry(head.place).or_default().push(head);
+        }
+        let Some(catalog) = catalog else { return Ok(past) };
+        let reads = stream::iter(catalog.history.points()).map(|kept| async move {
+            (kept, read_point(tier.store.bucket(), cluster, kept.part).await)
+        });
+        let mut reads = reads.buffered(CONCURRENCY);
+        while let Some((kept, read)) = reads.next().await {
+            match read {
+                Ok(Some(point)) => past.add(&point, filter),
+                Ok(None) | Err(Error::Corrupt { .. }) => meter.warn(format!(
+                    "the restore point in {cluster}/points/{} is missing or corrupt, and was skipped",
+                    kept.part
+                )),
+                Err(error) => return Err(error),
+            }
+            if kept.ends == Ending::History {
+                let last = past.stages.values_mut().filter_map(|it| it.last_mut());
+                last.for_each(|it| it.ends_history = it.topic.facts.is_some());
+            }
+        }
+        catalog.point.iter().for_each(|point| past.add(point, filter));
+        past.add_former(catalog, filter);
+        Ok(past)
+    }
+
+    fn add(&mut self, point: &Point, filter: &TopicFilter) {
+        for (id, topic) in point.saved_topics().filter(|(_, it)| filter.includes(&it.name)) {
+            let Some(id) = TopicId::parse(id) else { continue };
+            let moment = topic.as_of.unwrap_or(point.moment());
+            let stages = self.stages.entry(id).or_default();
+            if stages.last().is_none_or(|it| it.moment != moment) {
+                stages.push(Stage { moment, topic: topic.clone(), ends_history: false });
+            }
+        }
+    }
+
+    /// Adds the snapshots from before the cluster kept its points. Only their last moment is known.
+    fn add_former(&mut self, catalog: &Catalog, filter: &TopicFilter) {
+        for former in catalog.former.iter().rev().filter(|it| filter.includes(&it.topic.name)) {
+            let Some(id) = TopicId::parse(&former.id) else { continue };
+            let (stages, topic) = (self.stages.entry(id).or_default(), former.topic.clone());
+            let is_known = |it: &Stage| {
+                (&it.topic.facts, &it.topic.partitions) == (&topic.facts, &topic.partitions)
+                    || former.since_ms.since(it.moment.taken_ms).0 > UPLOAD_MS
+            };
+            if topic.as_of.is_some() || stages.iter().any(is_known) {
+                continue;
+            }
+            let mut ends_history = former.is_last_copy;
+            if let Some(next) = stages.first_mut() {
+                next.moment.cut_ms = next.moment.cut_ms.max(former.since_ms);
+                // Nothing else makes a snapshot a former one.
+                ends_history |= next.topic.facts == topic.facts;
+            }
+            let time = TimestampMs(former.since_ms.0 - 1);
+            let moment = Moment { taken_ms: time, cut_ms: time };
+            stages.insert(0, Stage { moment, topic, ends_history });
+        }
+    }
+
+    pub(super) fn topics(&self) -> impl Iterator<Item = (TopicId, &[Stage])> {
+        self.stages.iter().map(|(id, stages)| (*id, &stages[..]))
+    }
+
+    /// The topic's last stage up to `at` if there is one, and all later ones.
+    pub(super) fn stages_from(&self, topic: TopicId, at: TimestampMs) -> &[Stage] {
+        let all = self.stages.get(&topic).map_or(&[][..], Vec::as_slice);
+        &all[all.iter().rposition(|it| it.moment.cut_ms <= at).unwrap_or(0)..]
+    }
+
+    /// The same for a partition's retired heads.
+    pub(super) fn retired_from(&self, key: Key, at: TimestampMs) -> &[Retired] {
+        let all = self.retired.get(&key).map_or(&[][..], Vec::as_slice);
+        &all[all.iter().take_while(|it| it.since <= at).count().saturating_sub(1)..]
+    }
+
+    /// The last retired head of each partition that `heads` lacks.
+    pub(super) async fn last_heads(
+        &self,
+        store: &Store,
+        heads: &BTreeMap<Key, Head>,
+    ) -> Result<BTreeMap<Key, Head>, remote::Error> {
+        let last = self.retired.values().filter_map(|it| it.last());
+        let reads = last.filter(|it| !heads.contains_key(&it.place)).map(|it| async move {
+            Ok::<_, remote::Error>(unless_lost(it.read(store).await)?.map(|head| (it.place, head)))
+        });
+        Ok(concurrently(reads).await?.into_iter().flatten().collect())
+    }
+}
+
+/// For a retired head, which a live cluster deletes when its grace period ends.
+pub(super) fn unless_lost<T>(read: Result<T, remote::Error>) -> Result<Option<T>, remote::Error> {
+    match read {
+        Err(error) if error.is_loss() => Ok(None),
+        read => read.map(Some),
+    }
+}

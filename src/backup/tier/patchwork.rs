@@ -1,0 +1,121 @@
+//! Assembles a range of offsets from the heads and snapshots that each have some of it.
+
+use super::contents::uploaded;
+use super::extent::{Blocks, Extent, Source};
+use crate::backup::Meter;
+use crate::remote::{self, Home, Objects};
+use crate::types::Offset;
+use crate::types::point::Saved;
+use crate::types::tier::Head;
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+/// Each offset comes from the first head or snapshot that is added with it.
+pub(super) struct Patchwork<'a> {
+    source: Source<'a>,
+    meter: &'a Meter<'a>,
+    offsets: Range<Offset>,
+    /// Disjoint, and in order.
+    gaps: Vec<Range<Offset>>,
+    pieces: Vec<Blocks>,
+}
+
+fn overlap(one: &Range<Offset>, other: &Range<Offset>) -> Range<Offset> {
+    one.start.max(other.start)..one.end.min(other.end)
+}
+
+impl<'a> Patchwork<'a> {
+    pub(super) fn new(source: Source<'a>, meter: &'a Meter<'a>, offsets: Range<Offset>) -> Self {
+        Self { source, meter, gaps: vec![offsets.clone()], offsets, pieces: Vec::new() }
+    }
+
+    pub(super) fn gaps_in(&self, offsets: &Range<Offset>) -> Vec<Range<Offset>> {
+        self.gaps.iter().map(|it| overlap(it, offsets)).filter(|it| !it.is_empty()).collect()
+    }
+
+    /// In the order of their offsets.
+    pub(super) fn pieces(&self) -> &[Blocks] {
+        &self.pieces
+    }
+
+    fn fill(&mut self, offsets: &Range<Offset>, mut piece: Blocks) {
+        let around = [self.offsets.start..offsets.start, offsets.end..self.offsets.end];
+        self.gaps = around.iter().flat_map(|it| self.gaps_in(it)).collect();
+        piece.clip(offsets);
+        let start = |piece: &Blocks| piece.entries.first().map(|it| it.start);
+        let place = self.pieces.partition_point(|it| start(it) < start(&piece));
+        self.pieces.insert(place, piece);
+    }
+
+    /// A lost object leaves a gap, which another head or snapshot may fill.
+    fn pass_loss(&self, result: Result<(), remote::Error>) -> Result<(), remote::Error> {
+        match result {
+            Err(error) if error.is_loss() => self.meter.warn(error.to_string()),
+            result => result?,
+        }
+        Ok(())
+    }
+
+    /// Takes what the snapshot has from `from` on.
+    pub(super) async fn add_snapshot(
+        &mut self,
+        saved: &Saved,
+        from: Offset,
+    ) -> Result<(), remote::Error> {
+        let Some(snapshot) = &saved.snapshot else { return Ok(()) };
+        for gap in self.gaps_in(&(snapshot.pointer.first.0.max(from)..saved.cut.end)) {
+            let read = self.source.of_snapshot(snapshot, gap.clone()).await;
+            let filled = read.map(|piece| self.fill(&gap, piece));
+            self.pass_loss(filled)?;
+        }
+        Ok(())
+    }
+
+    pub(super) async fn add_head(&mut self, head: &Head) -> Result<(), remote::Error> {
+        for gap in self.gaps_in(&(head.pointer.first.0..head.pointer.end)) {
+            let filled = self.fill_from_head(gap, head).await;
+            self.pass_loss(filled)?;
+        }
+        Ok(())
+    }
+
+    async fn fill_from_head(
+        &mut self,
+        gap: Range<Offset>,
+        head: &Head,
+    ) -> Result<(), remote::Error> {
+        let (Source { store, key: (topic, index), .. }, pointer) = (self.source, head.pointer);
+        let objects = Objects { store, home: &Home::new(pointer.cluster, topic), index };
+        // DeleteRecords moves the log start before the head is retired.
+        let head = Head { start: pointer.first.0, ..head.clone() };
+        let Some(tier) = uploaded(objects, head, true).await? else { return Ok(()) };
+        let mut empty = self.source.of_tier(&tier, gap.clone()).await?;
+        let blocks = std::mem::take(&mut empty.entries);
+        let lost = objects.lost(&blocks, &BTreeMap::new()).await?;
+        for run in blocks.split(|it| lost.binary_search_by_key(&it.start, |it| it.start).is_ok()) {
+            let Some((first, last)) = run.first().zip(run.last()) else { continue };
+            let (offsets, mut piece) = (overlap(&gap, &(first.start..last.end)), empty.clone());
+            piece.entries = run.to_vec();
+            if offsets.end == pointer.end {
+                piece.markers = tier.markers();
+            }
+            self.fill(&offsets, piece);
+        }
+        lost.first().map_or(Ok(()), |it| Err(remote::Error::Missing(objects.name(it))))
+    }
+
+    /// The pieces below `end`, without a gap before the first or after the last.
+    pub(super) fn finish(mut self, end: Offset) -> Extent {
+        let mut offsets = self.offsets.start..end;
+        let mut gaps = self.gaps_in(&offsets);
+        if gaps.first().is_some_and(|it| it.start == offsets.start) {
+            offsets.start = gaps.remove(0).end;
+        }
+        offsets.end = gaps.pop_if(|it| it.end == end).map_or(end, |it| it.start);
+        self.pieces.iter_mut().for_each(|it| it.clip(&offsets));
+        self.pieces.retain(|it| !it.entries.is_empty());
+        let markers = self.pieces.last().map(|it| it.markers.clone()).unwrap_or_default();
+        let Range { start, end } = offsets;
+        Extent { start, end, copied: self.pieces, markers, gaps, ..Extent::default() }
+    }
+}

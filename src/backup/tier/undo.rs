@@ -1,0 +1,366 @@
+//! Chooses what `--at` copies of each partition, and accounts for every offset that it cannot.
+//!
+//! A compacted topic ends where it ended at that time, because later records would replace its values.
+//! Any other topic also gets all later records, so one restore has everything that was deleted since.
+//!
+//! Invariant: only a restore point or a head shows that a record was deleted before that time. The
+//! grace period shows nothing, because it may have changed.
+
+use super::catalog::Catalog;
+use super::contents::{Contents, Key};
+use super::dating::{Dating, Stop};
+use super::extent::{Extent, Source};
+use super::live::Live;
+use super::past::{Past, Stage, unless_lost};
+use super::patchwork::Patchwork;
+use crate::backup::plan::has_flag;
+use crate::backup::{Meter, TopicFilter};
+use crate::client::bulk::concurrently;
+use crate::protocol::records::BatchIter;
+use crate::remote;
+use crate::settings::{Only, topic};
+use crate::types::point::Saved;
+use crate::types::tier::{Head, TopicFacts};
+use crate::types::{Offset, PartitionIndex, TimestampMs, TopicId};
+use serde::Serialize;
+use std::collections::BTreeMap;
+use std::fmt;
+use std::ops::Range;
+
+const GONE: &str = "their grace period is over, or they were deleted before an upload, or are lost";
+const NOT_UPLOADED: &str = "they are not uploaded";
+
+/// Records that were asked for, and that the bucket lacks.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+pub(super) struct Missing {
+    topic: String,
+    partition: Option<i32>,
+    start: Option<Offset>,
+    /// Exclusive.
+    end: Option<Offset>,
+    cause: String,
+}
+
+impl Missing {
+    fn of_topic(topic: &str, cause: impl Into<String>) -> Self {
+        let (topic, cause) = (topic.to_owned(), cause.into());
+        Self { topic, partition: None, start: None, end: None, cause }
+    }
+}
+
+impl fmt::Display for Missing {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { topic, cause, .. } = self;
+        match (self.partition.zip(self.start), self.end) {
+            (None, _) => write!(f, "'{topic}' ({cause})"),
+            (Some((index, start)), None) => {
+                write!(f, "{topic}-{index} any offsets from {start} on ({cause})")
+            }
+            (Some((index, start)), Some(end)) => {
+                write!(f, "{topic}-{index} offsets {start} to {} ({cause})", end.plus(-1))
+            }
+        }
+    }
+}
+
+/// One request for the topics of an earlier time.
+pub(super) struct Undo<'a> {
+    pub(super) at: TimestampMs,
+    pub(super) past: &'a Past,
+    pub(super) live: &'a Live,
+    pub(super) contents: &'a Contents<'a>,
+    pub(super) meter: &'a Meter<'a>,
+}
+
+impl Undo<'_> {
+    pub(super) async fn extents(
+        &self,
+        filter: &TopicFilter,
+    ) -> Result<(BTreeMap<Key, Extent>, Vec<Missing>), remote::Error> {
+        let (mut jobs, mut missing) = (Vec::new(), self.absent_topics(filter));
+        for (id, facts) in &self.contents.topics {
+            let unsaved = self.catalog().and_then(|it| it.unsaved.get(&id.to_string()));
+            missing.extend(unsaved.map(|cause| {
+                let cause =
+                    format!("it was deleted before its last records were uploaded: {cause}");
+                Missing::of_topic(&facts.name, cause)
+            }));
+            if self.past.stages_from(*id, self.at).is_empty() && !uses_bucket(facts) {
+                missing.push(Missing::of_topic(&facts.name, "it has no tier and no snapshots"));
+                continue;
+            }
+            let keys = (0..facts.partitions).map(|index| (*id, PartitionIndex(index)));
+            jobs.extend(keys.map(|key| (key, facts)));
+        }
+        let jobs = jobs.into_iter().map(|(key, facts)| async move {
+            let mut one = Timeline::new(self, key, facts);
+            let extent = if one.is_table() { one.table().await? } else { one.log().await? };
+            Ok::<_, remote::Error>(((key, extent), one.missing))
+        });
+        let (extents, gaps): (_, Vec<_>) = concurrently(jobs).await?.into_iter().unzip();
+        missing.extend(gaps.into_iter().flatten());
+        missing.sort();
+        Ok((extents, missing))
+    }
+
+    /// The latest restore point up to the time that has one of the topics.
+    pub(super) fn point_ms(&self) -> Option<TimestampMs> {
+        let first = |id: &TopicId| Some(self.past.stages_from(*id, self.at).first()?.moment.cut_ms);
+        self.contents.topics.keys().filter_map(first).filter(|it| *it <= self.at).max()
+    }
+
+    fn catalog(&self) -> Option<&Catalog> {
+        self.contents.catalog.as_ref()
+    }
+
+    /// Deleted topics that a pattern would leave out unnoticed.
+    fn absent_topics(&self, filter: &TopicFilter) -> Vec<Missing> {
+        let mut missing = Vec::new();
+        if self.catalog().is_some_and(|it| it.history.has_expired(self.at)) {
+            let cause = "the time is older than the grace period, so deleted topics may be gone";
+            let patterns = filter.patterns().into_iter().filter(|it| it.contains(['*', '?', '[']));
+            missing.extend(patterns.map(|it| Missing::of_topic(&it, cause)));
+        }
+        for (_, stages) in self.past.topics() {
+            let Some((first, last)) = stages.first().zip(stages.last()) else { continue };
+            if (first.moment.cut_ms..=last.moment.cut_ms).contains(&self.at)
+                && last.topic.partitions.iter().any(|it| it.cut.end > Offset::ZERO)
+                && self.contents.topics.values().all(|it| it.name != last.topic.name)
+            {
+                missing.push(Missing::of_topic(&last.topic.name, "nothing of it is in the bucket"));
+            }
+        }
+        missing
+    }
+}
+
+fn uses_bucket(facts: &TopicFacts) -> bool {
+    has_flag(&facts.configs, topic::REMOTE_STORAGE_ENABLE)
+        || has_flag(&facts.configs, topic::REMOTE_SNAPSHOT_ENABLE)
+}
+
+fn saved(stage: &Stage, index: PartitionIndex) -> Saved {
+    stage.topic.partitions.get(index.0 as usize).copied().unwrap_or_default()
+}
+
+/// One partition's restore points around the time.
+struct Timeline<'a> {
+    undo: &'a Undo<'a>,
+    source: Source<'a>,
+    facts: &'a TopicFacts,
+    before: Option<&'a Stage>,
+    /// Up to the end of that history.
+    later: &'a [Stage],
+    /// The partition has since got other records at the same offsets.
+    is_forked: bool,
+    missing: Vec<Missing>,
+}
+
+impl<'a> Timeline<'a> {
+    fn new(undo: &'a Undo<'a>, key: Key, facts: &'a TopicFacts) -> Self {
+        let all = undo.past.stages_from(key.0, undo.at);
+        let goes_on =
+            |one: &Stage, next: &Stage| !one.ends_history && !saved(next, key.1).follows_loss;
+        let stages = all.chunk_by(goes_on).next().unwrap_or_default();
+        let before = stages.first().filter(|it| it.moment.cut_ms <= undo.at);
+        let (source, later) = (undo.contents.source(key), &stages[usize::from(before.is_some())..]);
+        let is_forked = stages.len() < all.len();
+        Self { undo, source, facts, before, later, is_forked, missing: Vec::new() }
+    }
+
+    fn saved(&self, stage: Option<&Stage>) -> Saved {
+        stage.map(|it| saved(it, self.source.key.1)).unwrap_or_default()
+    }
+
+    /// The place in `later` of the first point that has all that was written until the time.
+    fn first_after(&self) -> Option<usize> {
+        self.later.iter().position(|it| it.moment.taken_ms >= self.undo.at)
+    }
+
+    /// The policy may have changed on either side of the time.
+    fn is_table(&self) -> bool {
+        let around = self.before.into_iter().chain(self.later.first());
+        let mut facts = around.map_while(|it| it.topic.facts.as_ref());
+        facts.any(|it| topic::CLEANUP_POLICY.has(&Only(Some(&it.configs)), "compact"))
+    }
+
+    fn lacks(&mut self, start: Offset, end: Option<Offset>, cause: &str) {
+        if end.is_none_or(|end| start < end) {
+            let (partition, start) = (Some(self.source.key.1.0), Some(start));
+            let topic = Missing::of_topic(&self.facts.name, cause);
+            self.missing.push(Missing { partition, start, end, ..topic });
+        }
+    }
+
+    fn finish(&mut self, patchwork: Patchwork<'_>, needed: Range<Offset>) -> Extent {
+        for gap in patchwork.gaps_in(&needed) {
+            self.lacks(gap.start, Some(gap.end), GONE);
+        }
+        patchwork.finish(needed.end)
+    }
+
+    /// Accounts for records from `end` on, when no point shows where the partition ended at the time.
+    fn check_tail(&mut self, end: Offset) {
+        let (Undo { live, contents, .. }, key) = (self.undo, self.source.key);
+        let lag = contents.point().and_then(|it| it.lag.as_ref()).filter(|it| it.has_topic(key.0));
+        match (live.get(&key), lag) {
+            _ if self.is_forked => self.undo.meter.warn(format!(
+                "{}-{} ends at offset {end}, after which it lost records or another copy of the \
+                 cluster took over; a later --at gives what it has since",
+                self.facts.name, key.1
+            )),
+            (Some(Some(offsets)), _) => self.lacks(end, Some(offsets.end), NOT_UPLOADED),
+            (Some(None), _) => self.lacks(end, None, "it has no leader to upload them"),
+            (None, Some(lag)) => self.lacks(end, None, &lag.describe()),
+            (None, None) if contents.point().is_some_and(|it| it.saved(key.0, key.1).is_none()) => {
+                self.lacks(end, None, "the topic is no longer saved");
+            }
+            (None, None) => {}
+        }
+    }
+
+    /// The partition as it was at the time.
+    async fn table(&mut self) -> Result<Extent, remote::Error> {
+        let (base, meter) = (self.saved(self.before), self.undo.meter);
+        let is_exact = self.before.is_some_and(|it| it.moment.cut_ms == self.undo.at);
+        let count = self.first_after().map_or(self.later.len(), |place| place + 1);
+        let window = &self.later[..if is_exact { 0 } else { count }];
+        let all =
+            Vec::from_iter(self.before.into_iter().chain(window).map(|it| self.saved(Some(it))));
+        let Range { start, mut end } =
+            base.cut.start..self.saved(window.last()).cut.end.max(base.cut.end);
+
+        // A later snapshot must not stand in for a lost one: compaction may have changed it.
+        let (mut patchwork, mut from) = (Patchwork::new(self.source, meter, start..end), start);
+        for saved in &all {
+            patchwork.add_snapshot(saved, from).await?;
+            from = saved.cut.end;
+        }
+        let earliest = self.before.map_or(self.facts.created, |it| it.moment.taken_ms);
+        let latest = window.last().map_or(earliest, |it| it.moment.cut_ms);
+        let mut dating = Dating::new(self.undo.at, base.cut.end, earliest..latest);
+        let stop = find_stop(&patchwork, base.cut.end, &mut dating).await?;
+
+        let nearest = self.before.into_iter().chain(window.last());
+        let nearest = Vec::from_iter(nearest.map(|it| format!("--at {}", it.moment.cut_ms.0)));
+        let cause = |cause| format!("{cause}; {} gives a restore point", nearest.join(" or "));
+        if let Some(Stop::Undated(offset)) = stop {
+            self.lacks(
+                offset,
+                Some(end),
+                &cause("their timestamps do not tell when they were written"),
+            );
+        }
+        if let Some(Stop::Later(offset) | Stop::Undated(offset)) = stop {
+            end = offset;
+            if let Some(gap) = dating.compacted() {
+                self.lacks(
+                    gap.start,
+                    Some(gap.end),
+                    &cause("some were compacted before an upload"),
+                );
+            }
+        } else if dating.compacted().is_some() {
+            // The last snapshot has the values of that time, and an expired tombstone is in none.
+            patchwork = Patchwork::new(self.source, meter, start..end);
+            let mut upto = end;
+            for saved in all.iter().rev() {
+                let mut below = *saved;
+                (below.cut.end, upto) = (saved.cut.end.min(upto), saved.cut.start);
+                patchwork.add_snapshot(&below, saved.cut.start).await?;
+            }
+        }
+        if stop.is_none() && !is_exact && self.first_after().is_none() {
+            self.check_tail(end);
+        }
+        Ok(self.finish(patchwork, start..end))
+    }
+
+    /// The last head that was retired up to the time, and all later ones of that history.
+    async fn heads(&mut self) -> Result<Vec<Head>, remote::Error> {
+        let (Source { store, key, tier, .. }, at) = (self.source, self.undo.at);
+        let mut heads = Vec::new();
+        for retired in self.undo.past.retired_from(key, at) {
+            heads.extend(unless_lost(retired.read(store).await)?);
+        }
+        heads.extend(tier.map(|it| it.head.clone()));
+        heads.sort_by_key(|it| it.pointer.manifest.generation);
+        let is_truncated =
+            |pair: &[Head]| pair[0].written > at && pair[1].pointer.end < pair[0].pointer.end;
+        if let Some(place) = heads.windows(2).position(is_truncated) {
+            heads.truncate(place + 1);
+            (self.is_forked, self.later) = (true, &[]);
+        }
+        Ok(heads)
+    }
+
+    /// The records of that time, and all later ones.
+    async fn log(&mut self) -> Result<Extent, remote::Error> {
+        let (heads, at) = (self.heads().await?, self.undo.at);
+        let stages = self.before.into_iter().chain(self.later);
+        let all = Vec::from_iter(stages.map(|it| self.saved(Some(it))));
+        let earlier = heads.iter().filter(|it| it.written <= at).map(|it| it.start);
+        let start = earlier.fold(self.saved(self.before).cut.start, Offset::max);
+        // A head is retired just before its deletion. So its records are taken, but not required.
+        let needed_from = match &heads[..] {
+            [one, next, ..] if one.written <= at && self.has_retired_head_before() => {
+                one.pointer.end.min(next.pointer.first.0).max(start)
+            }
+            _ => start,
+        };
+        let live = self.undo.live.get(&self.source.key).filter(|_| !self.is_forked);
+        let end = all
+            .iter()
+            .map(|it| if it.snapshot.is_some() { it.cut.end } else { it.cut.start })
+            .chain(heads.last().map(|it| it.pointer.end))
+            .chain(live.cloned().flatten().map(|it| it.start))
+            .fold(needed_from, Offset::max);
+
+        let mut patchwork = Patchwork::new(self.source, self.undo.meter, start..end);
+        // The newest head has what was uploaded again, and the oldest snapshot is the least compacted.
+        for head in heads.iter().rev() {
+            patchwork.add_head(head).await?;
+        }
+        let id = |saved: &Saved| saved.snapshot.map(|it| it.pointer.cluster);
+        for saved in all.chunk_by(|one, next| id(one) == id(next)).filter_map(<[_]>::last) {
+            patchwork.add_snapshot(saved, start).await?;
+        }
+        // What a live topic has not uploaded is required only up to the time.
+        let after = self.first_after().map(|place| &self.later[place]);
+        let required = after.filter(|_| live.is_some()).or(self.later.last()).or(self.before);
+        let required = self.saved(required).cut.end;
+        self.lacks(end, Some(required), NOT_UPLOADED);
+        if after.is_none() || self.is_forked {
+            self.check_tail(end.max(required));
+        }
+        Ok(Extent { may_grow: true, ..self.finish(patchwork, needed_from..end) })
+    }
+
+    /// Retired heads expire in order, so then all later ones exist.
+    fn has_retired_head_before(&self) -> bool {
+        let Undo { past, at, .. } = self.undo;
+        past.retired_from(self.source.key, *at).first().is_some_and(|it| it.since <= *at)
+    }
+}
+
+/// Reads the batches from `from` on, up to the first that is left out.
+async fn find_stop(
+    patchwork: &Patchwork<'_>,
+    from: Offset,
+    dating: &mut Dating,
+) -> Result<Option<Stop>, remote::Error> {
+    for piece in patchwork.pieces() {
+        for block in piece.entries.iter().filter(|it| it.end > from) {
+            dating.skip_to(block.start);
+            let batches = piece.objects().batches(block).await?;
+            let stop = BatchIter::new(&batches)
+                .flatten()
+                .take_while(|(header, _)| header.base_offset < block.end)
+                .find_map(|(header, _)| dating.push(&header));
+            if stop.is_some() {
+                return Ok(stop);
+            }
+        }
+    }
+    Ok(None)
+}

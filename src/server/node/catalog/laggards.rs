@@ -1,0 +1,65 @@
+//! Decides which topics a restore point goes on without: those with a leaderless partition, and those
+//! whose uploads or snapshots keep failing.
+
+use super::cut::saved_topics;
+use crate::backup::tier::lag::Lag;
+use crate::backup::tier::point::Point;
+use crate::metadata::Image;
+use crate::tiering::Points;
+use std::collections::BTreeMap;
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// How long points fail before they go on without the topic at fault. A failover is shorter.
+const FAILING: Duration = Duration::from_secs(20);
+
+#[derive(Default)]
+pub(super) struct Laggards {
+    /// Since when no point has saved every topic, although one was tried.
+    failing_since: Option<Instant>,
+    /// Causes by topic name.
+    failed: BTreeMap<String, String>,
+    /// When a point first went on without those.
+    passed: Option<Instant>,
+}
+
+impl Laggards {
+    pub(super) fn note_failure(&mut self, cause: &str) {
+        if self.failing_since.get_or_insert_with(Instant::now).elapsed() >= FAILING
+            && let Some(topic) = Points::topic_at_fault(cause)
+        {
+            self.failed.insert(topic.to_owned(), cause.to_owned());
+        }
+    }
+
+    /// `point` is current.
+    pub(super) fn note_success(&mut self, point: &Point) {
+        if point.lag.is_none() {
+            *self = Self::default();
+        } else if !self.failed.is_empty() {
+            self.passed.get_or_insert_with(Instant::now);
+        }
+    }
+
+    /// Gives the failed topics another attempt, once they have been left out for this long.
+    pub(super) fn retry_after(&mut self, pause: Duration) {
+        if self.passed.take_if(|it| it.elapsed() >= pause).is_some() {
+            self.failed.clear();
+        }
+    }
+
+    /// `None` if the point after `last` should save every topic.
+    pub(super) fn lag(&self, image: &Image, last: &Point) -> Option<Lag> {
+        let mut lag: Option<Lag> = None;
+        for topic in saved_topics(image) {
+            let (name, mut partitions) = (topic.name.as_str(), topic.partitions());
+            let leaderless = partitions.find(|(_, it)| it.leader.is_none());
+            let cause = leaderless.map(|(index, _)| format!("{name}-{index} has no leader"));
+            if let Some(cause) = cause.as_ref().or(self.failed.get(name)) {
+                let lag = lag.get_or_insert_with(|| last.lag.clone().unwrap_or_default());
+                lag.add(topic.id, name, cause);
+            }
+        }
+        lag
+    }
+}

@@ -1,0 +1,92 @@
+//! Reads from the coordinators' logs which topics and groups were committed to together. The logs
+//! outlast the node whose loss makes a topic lag.
+
+use super::super::running::Services;
+use super::peers::{Call, call};
+use crate::backup::tier::lag::Tie;
+use crate::coordinator::OFFSETS_TOPIC;
+use crate::coordinator::txn::record::{Record, State};
+use crate::log::Queueing;
+use crate::partition::Partition;
+use crate::protocol::records::{BatchIter, decode_records};
+use crate::tiering::Led;
+use crate::types::{NodeId, Offset};
+use std::collections::BTreeSet;
+use std::error::Error;
+use std::ops::Range;
+use std::sync::Arc;
+
+/// Bytes that one call reads, and calls for one shard.
+const PAGE_BYTES: usize = 512 * 1024;
+const PAGES_MAX: usize = 1_024;
+
+/// Distinct ties that one point considers for each node.
+const TIES_MAX: usize = 100_000;
+
+/// Ties, and the offset at which the next page begins.
+pub(super) type Page = (BTreeSet<Tie>, Offset);
+
+fn partition(services: &Services, shard: Led) -> Result<Arc<Partition>, &'static str> {
+    services.table.by_id(shard.topic, shard.index).ok_or("a transaction coordinator has moved")
+}
+
+/// The high watermark of a shard that this node leads. May wait for the disk.
+pub(super) fn end(services: &Services, shard: Led) -> Result<Offset, String> {
+    let cut = partition(services, shard)?.cut(shard.epoch, false);
+    cut.map(|(cut, _)| cut.end).map_err(|error| format!("a transaction coordinator: {error}"))
+}
+
+/// The first commits among these offsets of a shard that this node leads. May wait for the disk.
+pub(super) fn page(
+    services: &Services,
+    shard: Led,
+    offsets: Range<Offset>,
+) -> Result<Page, Box<dyn Error>> {
+    const COMPACTED: &str = "their records are compacted";
+    let (partition, mut next) = (partition(services, shard)?, offsets.start);
+    let read = partition.uploads(shard.epoch).read(offsets.clone(), PAGE_BYTES, Queueing::Wait)?;
+    let (batches, mut ties) = (read.ok_or("other jobs hold the memory")?, BTreeSet::new());
+    for (header, batch) in BatchIter::new(&batches).map_while(Result::ok) {
+        if next.plus(header.record_count.into()) != header.next_offset() {
+            return Err(COMPACTED.into());
+        }
+        next = header.next_offset();
+        for record in decode_records(&batches.slice_ref(batch), PAGE_BYTES)? {
+            let record = record?;
+            let stored = Record::decode(record.key.unwrap_or_default(), record.value)?;
+            let decided =
+                stored.and_then(|it| it.value).filter(|it| it.state == State::PrepareCommit);
+            let Some(commit) = decided else { continue };
+            let mut tie = Tie::default();
+            for one in commit.partitions {
+                match one.topic.as_str() {
+                    OFFSETS_TOPIC => tie.shards.insert(one.partition),
+                    name => tie.topics.insert(name.to_owned()),
+                };
+            }
+            ties.insert(tie);
+        }
+    }
+    if next == offsets.start { Err(COMPACTED.into()) } else { Ok((ties, next)) }
+}
+
+/// Adds the commits among these offsets of a shard that `node` leads.
+pub(super) async fn read(
+    services: &Arc<Services>,
+    node: NodeId,
+    shard: Led,
+    mut offsets: Range<Offset>,
+    ties: &mut BTreeSet<Tie>,
+) -> Result<(), String> {
+    let mut pages = 0..PAGES_MAX;
+    while offsets.start != offsets.end {
+        if pages.next().is_none() || ties.len() > TIES_MAX {
+            return Err("they are too many".to_owned());
+        }
+        let (found, next) =
+            call(services, node, |it| Call::Ties(shard, offsets.clone(), it)).await?;
+        ties.extend(found);
+        offsets.start = next;
+    }
+    Ok(())
+}

@@ -1,0 +1,220 @@
+//! `cluster restore --at` and `--list`: what was asked for returns, or the command says what does not.
+
+use super::points::{TABLE, records, set, table, wait_for_point};
+use super::s3::Action;
+use super::site::{EARLIEST, PENDING, Site, TIERED_TOPIC, is_put};
+use crate::audit::{self, Transactional};
+use crate::common::commands::{finish, purlin_at};
+use crate::common::now_ms;
+use crate::common::wait::eventually;
+use serde_json::{Value, json};
+
+const RESTORE: &str = "cluster restore s3://bucket/prod";
+const GRACE: &str = "purlin.remote.delete.grace.ms";
+const DEFAULTS: &str = "purlin.remote.delete.grace.ms purlin.remote.upload.interval.ms";
+
+/// A time that nothing before or after the call shares.
+fn moment() -> i64 {
+    let after = |time| eventually("a later time", || Some(now_ms()).filter(|it| *it > time));
+    let time = after(now_ms());
+    after(time);
+    time
+}
+
+fn report(site: &Site, flags: &str) -> Value {
+    serde_json::from_str(&site.with_keys(&format!("{RESTORE} -o json {flags}"))).expect("JSON")
+}
+
+fn table_at(site: &Site, at: i64) -> String {
+    report(site, &format!("--at {at} -t t --as t{at} -c purlin.remote.snapshot.enable=false"));
+    table(site, &format!("t{at}"))
+}
+
+/// Returns the message.
+fn assert_refused(site: &Site, flags: &str, cause: &str) -> String {
+    let line = format!("{RESTORE} {flags}");
+    let mut command = purlin_at(&site.cluster.bootstrap(), &Vec::from_iter(line.split(' ')));
+    let ended = finish(command.envs(site.s3.variables("operator-key")));
+    assert!(ended.code == 1 && ended.all().contains(cause), "{}", ended.all());
+    ended.all()
+}
+
+/// A clean stop takes a point, and the next keeper knows only the bucket.
+fn restart(site: &mut Site) {
+    assert!(site.cluster.node(1).terminate().success());
+    site.cluster.restart(1);
+}
+
+fn compact_away(site: &Site, value: &str) {
+    eventually("compaction", || {
+        set(site, "filler", Some(""));
+        records(site, "t").iter().all(|it| it["value"] != value).then_some(())
+    });
+}
+
+#[test]
+fn a_table_returns_after_a_wrong_policy_that_was_reverted_between_two_points() {
+    let mut site = Site::start(1, DEFAULTS);
+    site.create(&[1], TABLE);
+    set(&site, "a", Some("1"));
+    let end = set(&site, "b", Some("2"));
+    restart(&mut site);
+    let last = site.point()["id"].clone();
+    let before = moment();
+    site.cluster.output("topic create other -p 1");
+    eventually("the next keeper's point", || (site.point()["id"] != last).then_some(()));
+    site.alter("cleanup.policy=delete retention.ms=1");
+    site.wait_for(EARLIEST, end);
+    site.alter("cleanup.policy=compact retention.ms=604800000");
+    set(&site, "c", Some("3"));
+    restart(&mut site);
+    assert_eq!(table_at(&site, before), "a=1 b=2");
+    assert_eq!(table_at(&site, moment()), "c=3");
+}
+
+#[test]
+fn one_restore_has_all_that_a_wrong_retention_removed_in_several_rounds() {
+    for configs in [TIERED_TOPIC, "purlin.remote.snapshot.enable=true"] {
+        let mut site = Site::start(1, GRACE);
+        site.create(&[1], configs);
+        let before = moment();
+        for end in [3, 6, 9] {
+            site.write(end - 3..end);
+            wait_for_point(&site, "t", end);
+            site.alter("retention.ms=1");
+            site.wait_for(EARLIEST, end);
+            site.alter("retention.ms=-1");
+        }
+        site.write(9..11);
+        let said = site.with_keys(&format!("{RESTORE} --at {before} -t t --as back"));
+        assert_eq!(site.numbers("back"), Vec::from_iter(0..11), "{configs}");
+        assert!(said.contains("restore point") && said.ends_with("back   0-10\n"), "{said}");
+    }
+}
+
+#[test]
+fn a_table_has_its_values_of_the_time_or_the_refusal_names_a_point_that_is_exact() {
+    let mut site = Site::start(1, &format!("{DEFAULTS} log.cleaner.backoff.ms=20"));
+    site.create(&[1], &format!("{TABLE} min.compaction.lag.ms=3600000"));
+    let times = ["good", "better", "bad"].map(|value| {
+        set(&site, "key", Some(value));
+        moment()
+    });
+    restart(&mut site);
+    assert_eq!(table_at(&site, times[0]), "key=good");
+    site.alter("min.compaction.lag.ms=0");
+    compact_away(&site, "better");
+    assert_eq!(table_at(&site, times[1]), "key=better");
+
+    // No point sees this value.
+    site.when(|it| is_put(it, ".data"), Action::Status(403));
+    set(&site, "key", Some("brief"));
+    let during = moment();
+    set(&site, "key", Some("last"));
+    compact_away(&site, "brief");
+    assert_refused(&site, &format!("--at {during} -t t --as no"), "they are not uploaded");
+    site.heal();
+    let refusal = assert_refused(&site, &format!("--at {during} -t t --as no"), "were compacted");
+    let advised = refusal.split_once("--at ").unwrap().1.split(' ').next().unwrap();
+    assert_eq!(table_at(&site, advised.parse().unwrap()), "key=bad");
+
+    // A release that processes old events again writes their times.
+    let before = moment();
+    site.send_to(0, audit::record(before - 3_600_000, "key", Some("replayed")).build());
+    assert_refused(&site, &format!("--at {before} -t t --as no"), "timestamps do not tell");
+    report(&site, &format!("--at {before} -t t --as rest --allow-missing"));
+    assert_eq!(table(&site, "rest"), "key=last");
+}
+
+#[test]
+fn a_time_before_the_grace_period_fails_and_names_the_offsets_although_the_period_was_raised() {
+    let mut site = Site::start(1, &format!("{GRACE}=500"));
+    site.create(&[1], TIERED_TOPIC);
+    site.write(0..12);
+    wait_for_point(&site, "t", 12);
+    let before = moment();
+    site.cluster.output("topic delete-records t --before 9");
+    eventually("the end of the grace period", || (site.stored().first() > Some(&0)).then_some(()));
+    site.cluster.output(&format!("cluster config set {GRACE}=1d"));
+
+    let flags = format!("--at {before} -t t --as back");
+    for dry_run in ["", " --dry-run"] {
+        assert_refused(&site, &format!("{flags}{dry_run}"), "missing: t-0 offsets 0 to 8 (");
+    }
+    let rest = report(&site, &format!("{flags} --allow-missing"));
+    assert_eq!(rest["tier"]["missing"][0]["end"], 9, "{rest}");
+    assert_eq!(rest["offsets"], json!([{"topic": "back", "partition": 0, "start": 9, "end": 12}]));
+    assert_eq!(site.numbers("back"), [9, 10, 11]);
+    // What was deleted before the time is not missing.
+    assert_eq!(report(&site, "--at now -t t --as today")["tier"]["missing"], json!([]));
+
+    site.cluster.output("topic create local -p 1");
+    assert_refused(&site, "--at now -t local --as no", "no tier and no snapshots");
+}
+
+#[test]
+fn a_lost_object_is_named_and_the_rest_shows_no_aborted_record() {
+    let mut site = Site::start(1, GRACE);
+    site.create(&[1], "purlin.remote.snapshot.enable=true");
+    let (before, mut producer) = (moment(), Transactional::start(&site.cluster, "writer"));
+    let remove_upto = |end| {
+        wait_for_point(&site, "t", end);
+        site.cluster.output(&format!("topic delete-records t --before {end}"));
+    };
+    producer.write(&site.cluster, "t", "key", Some("aborted"));
+    remove_upto(1);
+    let first = site.objects(".data");
+    producer.end(&site.cluster, false);
+    remove_upto(2);
+    let second = site.objects(".data").into_iter().filter(|it| !first.contains(it));
+    second.for_each(|(name, _)| site.s3.remove(&name));
+    producer.write(&site.cluster, "t", "key", Some("committed"));
+    producer.end(&site.cluster, true);
+    let flags = format!("--at {before} -t t --as back");
+    assert_refused(&site, &flags, "t-0 offsets 1 to 1");
+    report(&site, &format!("{flags} --allow-missing"));
+    assert_eq!(audit::committed(&site.cluster, "back"), "committed\n");
+}
+
+#[test]
+fn an_interrupted_undo_resumes_although_producers_went_on() {
+    let mut site = Site::start(1, GRACE);
+    site.create(&[1], "remote.storage.enable=true");
+    site.write(0..3);
+    let flags = format!("--at {} -t t --as back", moment());
+    site.when(|it| it.method == "GET" && it.key.ends_with(".data"), Action::Status(403));
+    assert_refused(&site, &flags, "run this command again");
+    site.heal();
+    site.write(3..6);
+    site.wait_for(PENDING, 6);
+    assert_eq!(report(&site, &flags)["resumed"], true);
+    assert_eq!(site.numbers("back"), Vec::from_iter(0..6));
+}
+
+#[test]
+fn the_listed_times_restore_each_point_and_each_deleted_topic_of_one_name() {
+    let mut site = Site::start(1, GRACE);
+    site.create(&[1], TIERED_TOPIC);
+    wait_for_point(&site, "t", set(&site, "tiered", Some("0")));
+    site.cluster.output("topic delete t");
+    site.create(&[1], TABLE);
+    set(&site, "a", Some("1"));
+    wait_for_point(&site, "t", set(&site, "b", Some("1")));
+    wait_for_point(&site, "t", set(&site, "b", Some("2")));
+    site.cluster.output("topic delete t");
+    site.create(&[1], TABLE);
+    let listed = eventually("both deletions", || {
+        Some(report(&site, "--list")).filter(|it| it["deleted_topics"][1].is_object())
+    });
+    let restore = |row: &Value| table_at(&site, row["at_ms"].as_i64().unwrap());
+    let deleted = listed["deleted_topics"].as_array().unwrap();
+    assert_eq!(Vec::from_iter(deleted.iter().map(restore)), ["tiered=0", "a=1 b=2"]);
+    let point = listed["points"].as_array().unwrap().iter().find(|it| it["offsets"] == 2);
+    assert_eq!(restore(point.expect("the earlier point")), "a=1 b=1");
+    site.cluster.node(1).kill_nine();
+    let mut list = crate::common::purlin();
+    list.envs(site.s3.variables("operator-key"))
+        .args(RESTORE.split(' '))
+        .args(["--list", "-t", "t"]);
+    assert!(finish(&mut list).all().contains("and 2 deleted topics"));
+}
