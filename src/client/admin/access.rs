@@ -244,7 +244,27 @@ impl Admin {
         self.alter_users(Vec::new(), deletions.collect()).await
     }
 
+    /// Changes all mechanisms at once where it can. Kafka with KRaft refuses a request that names a
+    /// user twice, so it gets one for each mechanism.
     async fn alter_users(
+        &self,
+        upsertions: Vec<ScramCredentialUpsertion>,
+        deletions: Vec<ScramCredentialDeletion>,
+    ) -> Result<(), Error> {
+        match self.alter_credentials(upsertions.clone(), deletions.clone()).await {
+            Err(error) if error.code() == Some(ErrorCode::DuplicateResource) => {}
+            outcome => return outcome,
+        }
+        for upsertion in upsertions {
+            self.alter_credentials(vec![upsertion], Vec::new()).await?;
+        }
+        for deletion in deletions {
+            self.alter_credentials(Vec::new(), vec![deletion]).await?;
+        }
+        Ok(())
+    }
+
+    async fn alter_credentials(
         &self,
         upsertions: Vec<ScramCredentialUpsertion>,
         deletions: Vec<ScramCredentialDeletion>,
