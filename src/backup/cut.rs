@@ -4,6 +4,7 @@
 //! offset lies within the saved records.
 
 use super::format::{Partition, Snapshot, Topic};
+use super::identity::saved_id;
 use super::inventory::{INVENTORY, Kind};
 use super::transactions::TRANSACTIONS_TOPIC;
 use super::{Error, Session, TopicFilter};
@@ -14,7 +15,7 @@ use crate::limits::backup::{CUT_ATTEMPTS, REDRIVE_PAUSE, REDRIVE_WAIT};
 use crate::settings::topic::names;
 use crate::settings::{self, Setting};
 use crate::types::TimestampMs;
-use crate::types::restore::RESTORE_CONFIG;
+use crate::types::restore::{RESTORE_CONFIG, may_be_same_topic};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Instant;
@@ -159,7 +160,10 @@ async fn read_bounds(
     now: TimestampMs,
 ) -> Result<Bounds, client::Error> {
     let exists = |info: &&Arc<TopicInfo>| {
-        session.cluster.topic(&info.name).is_some_and(|current| current.id == info.id)
+        session
+            .cluster
+            .topic(&info.name)
+            .is_some_and(|current| may_be_same_topic(current.id, info.id))
     };
     let infos: Vec<&Arc<TopicInfo>> = infos.iter().filter(exists).collect();
     let partitions: Vec<(&str, i32)> = infos
@@ -180,7 +184,7 @@ async fn read_bounds(
     let saved: BTreeMap<_, _> = topics.iter().map(|it| (it.id, it.partitions.len())).collect();
     let has_all_partitions = current
         .values()
-        .all(|it| !is_wanted(it, filter) || saved.get(&it.id) == Some(&it.partitions.len()));
+        .all(|it| !is_wanted(it, filter) || saved.get(&saved_id(it)) == Some(&it.partitions.len()));
     // A transaction may have written to a partition that is not saved.
     let atomic =
         between_commits && (has_all_partitions || !current.contains_key(TRANSACTIONS_TOPIC));
@@ -201,7 +205,7 @@ fn topic(
     let replicas = info.partitions.iter().map(|partition| partition.replicas.len()).min();
     Ok(Topic {
         name: info.name.clone(),
-        id: info.id,
+        id: saved_id(info),
         replication_factor: i16::try_from(replicas.unwrap_or(1)).unwrap_or(i16::MAX),
         configs: configs.own.clone(),
         retention_ms: configs.retention_ms,

@@ -26,7 +26,8 @@ impl Session<'_> {
         let change = |topic: &&Topic| {
             let ends = topic.partitions.iter().map(|partition| partition.end).collect();
             let inherited = topic.configs.get(LINEAGE_CONFIG).map_or("", String::as_str);
-            let value = Ancestor { id: topic.id, ends }.value(inherited, CONFIG_VALUE_BYTES_MAX);
+            let value =
+                Ancestor { id: topic.source_id(), ends }.value(inherited, CONFIG_VALUE_BYTES_MAX);
             let values = vec![(LINEAGE_CONFIG.to_owned(), Some(value))];
             Change { resource: Resource::Topic, name: topic.name.clone(), values }
         };

@@ -16,11 +16,13 @@ mod directory;
 mod error;
 mod format;
 mod gaps;
+mod identity;
 pub mod inventory;
 mod lineage;
 mod load;
 mod meter;
 mod plan;
+mod quota;
 mod remote;
 mod restore;
 mod rewrite;
@@ -53,6 +55,7 @@ pub use verify::verify;
 /// The rules that mirrors share with backups.
 pub mod copying {
     pub use super::copy::select;
+    pub use super::quota::{Quota, THROTTLED_MAX};
     pub use super::rewrite::Rewriter;
 }
 

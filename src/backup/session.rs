@@ -1,6 +1,7 @@
 //! One command's use of a cluster: its requests, its progress and its rate limit.
 
 use super::Meter;
+use super::quota::Quota;
 use crate::client::Cluster;
 use crate::client::bulk::{Bulk, CONCURRENCY};
 use crate::limits::backup::REQUEST_BYTES;
@@ -13,6 +14,7 @@ use tokio::time::Instant;
 pub struct Session<'a> {
     bulk: Bulk,
     pub(super) meter: &'a Meter<'a>,
+    pub(super) quota: Quota,
     /// Bytes per second.
     rate: Option<u64>,
     /// When the bytes so far are within the rate.
@@ -36,7 +38,7 @@ impl<'a> Session<'a> {
         rate: Option<u64>,
     ) -> Self {
         let bulk = Bulk::new(cluster, retry_timeout);
-        Self { bulk, meter, rate, paid_until: Cell::new(Instant::now()) }
+        Self { bulk, meter, quota: Quota::default(), rate, paid_until: Cell::new(Instant::now()) }
     }
 
     /// Record bytes per request: small enough to keep a limited rate smooth.

@@ -10,6 +10,7 @@ use crate::protocol::messages::offset_for_leader_epoch::{
 };
 use crate::protocol::{ErrorCode, Str};
 use crate::types::bounds::Horizon;
+use crate::types::restore::may_be_same_topic;
 use crate::types::tags::HORIZON_TAG;
 use crate::types::{LeaderEpoch, NodeId, Offset, PartitionIndex};
 use bytes::Bytes;
@@ -72,8 +73,12 @@ impl<'a> Source<'a> {
         max_bytes: usize,
     ) -> Result<Fetched, Error> {
         let (session, name) = (self.session, self.topic.name.as_str());
-        let fetch = async || self.try_fetch(tail, offset, max_bytes).await;
-        session.retrying(Some(&[name]), fetch).await
+        loop {
+            let fetch = async || self.try_fetch(tail, offset, max_bytes).await;
+            if let Some(fetched) = session.retrying(Some(&[name]), fetch).await? {
+                return Ok(fetched);
+            }
+        }
     }
 
     /// `None` if the topic was deleted.
@@ -99,7 +104,8 @@ impl<'a> Source<'a> {
     /// Fails while the topic is missing from too few metadata responses to be sure.
     fn is_deleted(&mut self) -> Result<bool, Error> {
         let current = self.session.cluster.topic(&self.topic.name);
-        let exists = current.is_some_and(|current| current.id == self.topic.id);
+        let exists =
+            current.is_some_and(|current| may_be_same_topic(current.id, self.topic.source_id()));
         self.misses = if exists { 0 } else { self.misses + 1 };
         if exists || self.misses >= TOPIC_MISSES {
             return Ok(!exists);
@@ -111,26 +117,27 @@ impl<'a> Source<'a> {
         format!("reading {}-{}", self.topic.name, self.index)
     }
 
+    /// `None` if a quota has withheld the records.
     async fn try_fetch(
         &mut self,
         tail: Option<Tail>,
         offset: Option<Offset>,
         max_bytes: usize,
-    ) -> Result<Fetched, Error> {
+    ) -> Result<Option<Fetched>, Error> {
         let name = self.topic.name.as_str();
         if self.is_deleted()? {
-            return Ok(Fetched::Deleted);
+            return Ok(Some(Fetched::Deleted));
         }
         let (node, epoch) = self.session.leader(name, self.index)?;
         if let Some(tail) = tail.filter(|_| self.validated != Some(epoch))
             && !self.continues(node, epoch, tail).await?
         {
-            return Ok(Fetched::Diverged);
+            return Ok(Some(Fetched::Diverged));
         }
         self.validated = Some(epoch);
         match offset {
             Some(offset) => self.read(node, epoch, offset, max_bytes).await,
-            None => Ok(Fetched::Unchanged),
+            None => Ok(Some(Fetched::Unchanged)),
         }
     }
 
@@ -164,25 +171,24 @@ impl<'a> Source<'a> {
         epoch: LeaderEpoch,
         offset: Offset,
         max_bytes: usize,
-    ) -> Result<Fetched, Error> {
+    ) -> Result<Option<Fetched>, Error> {
         let row = requests::fetch_row(self.index, epoch, offset, max_bytes);
-        let rows = [(&*self.topic.name, self.topic.id, row)];
+        let rows = [(&*self.topic.name, self.topic.source_id(), row)];
         let request = requests::fetch(rows, COLD_FETCH_WAIT_MS, 1, max_bytes);
-        let response = self.session.call(node, &request).await?;
-        check(response.error_code, None, || self.what())?;
-        let row = response.responses.into_iter().flat_map(|topic| topic.partitions).next();
-        let row = row.ok_or_else(|| omitted(self.what()))?;
+        let fetch = self.session.quota.fetch(self.session, node, request, || self.what());
+        let Some(row) = fetch.await? else { return Ok(None) };
         if row.error_code == ErrorCode::OffsetOutOfRange {
             let name = self.topic.name.as_str();
             let starts = self.session.offsets([(name, self.index)], Bound::Start).await?;
-            return offset_of(&starts, name, self.index).map(Fetched::OutOfRange);
+            return offset_of(&starts, name, self.index)
+                .map(|start| Some(Fetched::OutOfRange(start)));
         }
         check(row.error_code, None, || self.what())?;
         // No records is no gap: a new leader's high watermark may lag, or a download goes on.
         let high_watermark = row.high_watermark;
         let batches = row.records.filter(|bytes| !bytes.is_empty());
         batches
-            .map(|bytes| Fetched::Batches(Batches { bytes, epoch, high_watermark }))
+            .map(|bytes| Some(Fetched::Batches(Batches { bytes, epoch, high_watermark })))
             .ok_or_else(|| Error::refused(self.what(), ErrorCode::OffsetNotAvailable, None))
     }
 }

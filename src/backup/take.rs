@@ -3,7 +3,7 @@
 use super::copy::{Copied, Copier, diverged};
 use super::format::{Chunk, Index, Partition, Snapshot, Summary, Topic};
 use super::transactions::warn_unless_atomic;
-use super::{Error, Meter, Session, Store, TopicFilter, cut};
+use super::{Error, Meter, Session, Store, TopicFilter, cut, identity};
 use crate::client::bulk::concurrently;
 use crate::env::rng;
 use crate::limits::backup::{CHECKPOINT_MS, PASSES};
@@ -129,7 +129,8 @@ async fn backup_unboxed(
             plan.access = session.read_access().await?;
         }
         plan.note_extensions();
-        if let Some(base) = base.take() {
+        if let Some(mut base) = base.take() {
+            identity::drop_unproven(session, store, &plan, &mut base).await?;
             inherit(&mut plan, base, store, meter).await?;
         }
         store.prepare(&plan)?;

@@ -13,6 +13,22 @@ pub const RESTORED_PRODUCER_MIN: ProducerId = ProducerId(1 << 62);
 /// returns it only when asked for it, so a restored topic shows the configs of its original.
 pub const LINEAGE_CONFIG: &str = "purlin.restored.from";
 
+/// Takes the place of a topic's id where Kafka has none, as with an inter-broker protocol before 2.8.
+/// It is stored, so the hash (128-bit FNV-1a) is a format.
+pub fn stand_in_id(topic: &str) -> TopicId {
+    const BASIS: u128 = 0x6c62_272e_07bb_0142_62b8_2175_6295_c58d;
+    const PRIME: u128 = (1 << 88) + 0x13b;
+    let hash =
+        topic.bytes().fold(BASIS, |hash, byte| (hash ^ u128::from(byte)).wrapping_mul(PRIME));
+    TopicId(hash.to_be_bytes())
+}
+
+/// Whether two ids under one name can be those of one topic. Kafka's topics get their ids only when
+/// its protocol is raised, so a zero id proves nothing.
+pub fn may_be_same_topic(one: TopicId, other: TopicId) -> bool {
+    one == other || one.is_zero() || other.is_zero()
+}
+
 /// A topic from which another was restored. [`LINEAGE_CONFIG`] lists them, nearest first, as
 /// `ID:END,END;ID:END,END`.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -1,0 +1,68 @@
+//! Topics without ids, as Kafka has them with an inter-broker protocol before 2.8. A backup files
+//! each under a stand-in that is made from its name, so only its records show a re-creation.
+
+use super::chunk::ChunkReader;
+use super::format::{Partition, Snapshot, Topic};
+use super::source::{Fetched, Source};
+use super::{Error, Session, Store};
+use crate::client::cluster::TopicInfo;
+use crate::protocol::records::BatchHeader;
+use crate::types::restore::stand_in_id;
+use crate::types::{Offset, TopicId};
+
+/// The id under which a backup keeps the topic.
+pub(super) fn saved_id(topic: &TopicInfo) -> TopicId {
+    if topic.id.is_zero() { stand_in_id(&topic.name) } else { topic.id }
+}
+
+impl Topic {
+    /// The id that the topic had in its cluster, which may be zero.
+    pub(super) fn source_id(&self) -> TopicId {
+        if self.id == stand_in_id(&self.name) { TopicId::ZERO } else { self.id }
+    }
+}
+
+/// Drops the chunks of `base` that may belong to an earlier topic of the same name as one in `plan`.
+pub(super) async fn drop_unproven(
+    session: &Session<'_>,
+    store: &Store,
+    plan: &Snapshot,
+    base: &mut Snapshot,
+) -> Result<(), Error> {
+    for saved in base.topics.iter_mut().filter(|it| it.source_id().is_zero()) {
+        let Some(topic) = plan.topics.iter().find(|it| it.id == saved.id) else { continue };
+        for ((index, old), current) in (0..).zip(&mut saved.partitions).zip(&topic.partitions) {
+            let known = match late_batch(store, (topic.id, index), old, current.start).await {
+                Err(Error::Corrupt { .. }) => None,
+                known => known?,
+            };
+            let offset = known.as_ref().map(|it| it.base_offset).filter(|it| *it < current.end);
+            let found = match Source::new(session, topic, index).fetch(None, offset, 1).await {
+                Ok(Fetched::Batches(batches)) => BatchHeader::parse(&batches.bytes).ok(),
+                // The copy reports a failure that lasts.
+                _ => None,
+            };
+            if known.zip(found).is_none_or(|(known, found)| known.crc != found.crc) {
+                *old = Partition::new(current.start, current.end, current.read_ms);
+            }
+        }
+    }
+    Ok(())
+}
+
+/// The first batch of the last chunk that retention has left in a log which begins at `start`.
+async fn late_batch(
+    store: &Store,
+    (topic, index): (TopicId, i32),
+    saved: &Partition,
+    start: Offset,
+) -> Result<Option<BatchHeader>, Error> {
+    let Some(chunk) = saved.chunks.last() else { return Ok(None) };
+    let mut reader = ChunkReader::open(store, topic, index, chunk).await?;
+    while let Some((header, _)) = reader.next_batch().await? {
+        if header.base_offset >= start {
+            return Ok(Some(header));
+        }
+    }
+    Ok(None)
+}

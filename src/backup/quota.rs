@@ -1,0 +1,113 @@
+//! Reads single partitions from a cluster that may throttle its readers (KIP-219).
+//!
+//! A broker gives a reader that is over its quota no records, and mutes the connection for the time
+//! that it names. That is no failure, so it does not count against the time for retries.
+
+use crate::client::Error;
+use crate::client::bulk::{Bulk, check};
+use crate::client::cluster::Purpose;
+use crate::client::requests::FETCH_BY_NAME;
+use crate::env::sync::Mutex;
+use crate::protocol::ErrorCode;
+use crate::protocol::messages::fetch::{FetchRequest, PartitionData};
+use crate::types::NodeId;
+use bytes::Bytes;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::sleep;
+
+/// How long a reader waits while a quota lets nothing through.
+pub const THROTTLED_MAX: Duration = Duration::from_secs(600);
+
+/// The brokers that have throttled one reader.
+#[derive(Debug, Default)]
+pub struct Quota(Mutex<BTreeMap<NodeId, Arc<tokio::sync::Mutex<Turn>>>>);
+
+/// Fetches take turns at such a broker. Queued on a muted connection, they would time out.
+#[derive(Debug, Default)]
+struct Turn {
+    /// Responses in a row without records, and the delays that they named.
+    refusals: u32,
+    delayed: Duration,
+}
+
+impl Quota {
+    /// Whether any broker has throttled this reader.
+    pub fn is_felt(&self) -> bool {
+        !self.0.lock().is_empty()
+    }
+
+    /// Sends a fetch of one partition, and waits out the delay that the response names. `None` if
+    /// the quota has withheld the records; ask again then.
+    pub async fn fetch(
+        &self,
+        bulk: &Bulk,
+        node: NodeId,
+        mut request: FetchRequest,
+        what: impl Fn() -> String,
+    ) -> Result<Option<PartitionData>, Error> {
+        let known = self.0.lock().get(&node).cloned();
+        let mut turn = match known {
+            Some(turn) => Some(turn.lock_owned().await),
+            None => None,
+        };
+        // Kafka never sends a response that alone exceeds the quota of its whole window.
+        let halvings = turn.as_ref().map_or(0, |it| it.refusals.min(30));
+        request.max_bytes = (request.max_bytes >> halvings).max(1);
+        let (row, delay) = match send(bulk, node, &request, &what).await {
+            // It may have timed out behind the first throttled request.
+            Err(error)
+                if error.is_retriable() && turn.is_none() && self.0.lock().contains_key(&node) =>
+            {
+                return Ok(None);
+            }
+            response => response?,
+        };
+        if !delay.is_zero() {
+            self.0.lock().entry(node).or_default();
+            sleep(delay.min(THROTTLED_MAX)).await;
+        } else if row.is_none() {
+            return Err(Error::refused(what(), ErrorCode::LeaderNotAvailable, None));
+        }
+        let row = row.filter(|row| delay.is_zero() || !is_withheld(&request, row));
+        match turn.as_deref_mut() {
+            Some(turn) if row.is_some() => *turn = Turn::default(),
+            Some(turn) if turn.delayed > THROTTLED_MAX => {
+                let cause = "its quota lets no batch through; raise consumer_byte_rate";
+                return Err(Error::refused(what(), ErrorCode::PolicyViolation, Some(cause)));
+            }
+            Some(turn) => {
+                *turn = Turn { refusals: turn.refusals + 1, delayed: turn.delayed + delay }
+            }
+            None => {}
+        }
+        Ok(row)
+    }
+}
+
+async fn send(
+    bulk: &Bulk,
+    node: NodeId,
+    request: &FetchRequest,
+    what: impl Fn() -> String,
+) -> Result<(Option<PartitionData>, Duration), Error> {
+    let lacks_id = request.topics.iter().any(|it| it.topic_id.is_zero());
+    let timeout = Duration::from_millis(bulk.cluster.options().request_timeout_ms);
+    let connection = bulk.cluster.connection(node, Purpose::Fetch).await?;
+    let call =
+        connection.call_within(request, timeout, if lacks_id { FETCH_BY_NAME } else { i16::MAX });
+    let response = bulk.cluster.unless_gone(&connection, Vec::new, call).await?;
+    check(response.error_code, None, what)?;
+    let delay = Duration::from_millis(u64::try_from(response.throttle_time_ms).unwrap_or(0));
+    Ok((response.responses.into_iter().flat_map(|it| it.partitions).next(), delay))
+}
+
+/// Kafka leaves a throttled partition out of its response, but Purlin only its records.
+fn is_withheld(request: &FetchRequest, row: &PartitionData) -> bool {
+    let mut asked = request.topics.iter().flat_map(|it| &it.partitions);
+    request.min_bytes > 0
+        && row.error_code.is_ok()
+        && row.records.as_ref().is_none_or(Bytes::is_empty)
+        && asked.any(|it| it.fetch_offset < row.high_watermark)
+}
