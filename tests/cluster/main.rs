@@ -19,6 +19,7 @@ mod isolation;
 mod lifecycle;
 mod listeners;
 mod mirror;
+mod mirror_sites;
 mod nodes;
 mod operations;
 mod pipelining;

@@ -222,11 +222,12 @@ fn s12_s13_replicas_copy_afresh_and_stop_together() {
 
 #[test]
 fn s16_another_cluster_at_the_address_is_not_copied_and_nothing_expires() {
-    let (pair, [mut source, _target]) = single_nodes();
-    pair.run("a topic create t -p 1; put a old; mirror; same");
+    // The source checks its retention too rarely to delete the record.
+    let (mut source, target) = (Node::init(&SMALL[..3]), node(&[]));
+    let pair = Pair::new(source.bootstrap(), target.bootstrap(), "t");
+    pair.run("a topic create t -p 1 -c retention.ms=1; put a old; mirror; same");
     source.kill_nine();
     pair.run(r#"
-        b topic alter t -c retention.ms=1
         env -u PURLIN_BOOTSTRAP purlin node init --data-dir other --kafka $A --rpc 127.0.0.1:0 --admin 127.0.0.1:0 >/dev/null 2>&1 &
         soon a topic create t -p 1; put a new new
         soon says 'another cluster' m describe; fails 'another cluster' m verify; fails 'another cluster' m update --from $A; is old values b
@@ -361,7 +362,7 @@ fn s21_tiers_backups_and_sinks() {
         b cluster backup saved -t t; b cluster restore saved -t t --as restored; T=restored is '1 2 3 4' values b
         m promote; put b 5; {sink}; T=sunk is '1 2 3 4 5' values b; a mirror delete t; put a uploaded"#));
     evicted(0, 7);
-    pair.run("says '^t is copied afresh' m failback; a mirror verify t; is '1 2 3 4 5' values a");
+    pair.run("says 'saved 1 record' m failback; a mirror verify t; is '1 2 3 4 5' values a");
 }
 
 #[test]

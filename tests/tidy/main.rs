@@ -57,7 +57,7 @@ const ARROWS: &[(&str, &str)] = &[
     ("backup", "types env protocol security settings client schema bucket remote schema_client"),
     (
         "mirror",
-        "types env protocol security settings config rpc partition metadata coordinator client backup delivery registry schema_client handles",
+        "types env protocol security settings config rpc partition metadata coordinator client backup delivery registry schema_client handles tiering",
     ),
     ("bench", "types env protocol plot client"),
     ("schema_client", "types env protocol security schema client"),

@@ -4,8 +4,7 @@ use super::tier::{Pointer, Tier};
 use super::{LeaderEpoch, Offset};
 use serde::{Deserialize, Serialize};
 
-/// Decided once for all replicas, and stored in the metadata. Only a [`Rewind`] lowers the horizon,
-/// and nothing the log start.
+/// Decided once for all replicas, and stored in the metadata. Only a [`Rewind`] lowers them.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct LogBounds {
     /// Replicas hold no records below this. Unless the remote tier has them, they are deleted.
@@ -58,7 +57,7 @@ impl LogBounds {
     pub fn merged(self, other: Self) -> Self {
         let age = |tier: &Tier| (tier.generation, tier.start, tier.evicted_max_timestamp);
         Self {
-            log_start: self.log_start.max(other.log_start),
+            log_start: (self.rewind, self.log_start).max((other.rewind, other.log_start)).1,
             horizon: (self.rewind, self.horizon).max((other.rewind, other.horizon)).1,
             tier: self.tier.into_iter().chain(other.tier).max_by_key(age),
             commit: (self.rewind, self.commit).max((other.rewind, other.commit)).1,

@@ -104,6 +104,8 @@ pub enum Feature {
     JobIndex,
     /// Replaced restore points are kept, a topic may lag in a point, and the catalog has parts.
     PointHistory,
+    /// A failover fences its source, and a failback truncates remote tiers.
+    MirrorSites,
 }
 
 impl Feature {
@@ -147,6 +149,7 @@ impl Feature {
             | Self::ProvenDeletions
             | Self::PointHistory
             | Self::RisingEpochs
+            | Self::MirrorSites
             | Self::DivergedNodes => 10,
         })
     }

@@ -26,6 +26,7 @@ mod removal;
 mod snapshot;
 mod supervise;
 mod sweep;
+mod truncate;
 mod upload;
 mod verify;
 

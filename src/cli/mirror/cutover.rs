@@ -1,5 +1,6 @@
 //! `purlin mirror promote` and `failover`. The cluster finishes either without this command.
 
+use super::fence::{self, Fencing};
 use super::{Mirror, Named, POLL, WAIT_MAX, show, texts};
 use crate::cli::confirm::Confirm;
 use crate::cli::failure::{Failure, warn};
@@ -34,17 +35,13 @@ async fn chosen(mirror: &Mirror<'_>, patterns: &[glob::Pattern]) -> Result<Descr
 pub(super) async fn finish(
     mirror: &Mirror<'_>,
     patterns: &[glob::Pattern],
-    is_planned: bool,
+    failover: Option<Fencing>,
 ) -> Result<Description, Failure> {
-    mirror
-        .query::<()>(|| {
-            if is_planned {
-                Command::Promote(texts(patterns))
-            } else {
-                Command::Failover(texts(patterns))
-            }
-        })
-        .await?;
+    let is_planned = failover.is_none();
+    match failover {
+        None => mirror.query::<()>(|| Command::Promote(texts(patterns))).await?,
+        Some(fencing) => fencing.fail_over(mirror, &texts(patterns)).await?,
+    }
     let (line, mut advanced) = (StatusLine::new(), Instant::now());
     let outcome = loop {
         let found = chosen(mirror, patterns).await?;
@@ -78,7 +75,8 @@ pub(super) async fn finish(
     outcome
 }
 
-pub(super) async fn run(args: Args, is_planned: bool) -> Result<(), Failure> {
+pub(super) async fn run(args: Args, failover: Option<Fencing>) -> Result<(), Failure> {
+    let is_planned = failover.is_none();
     let (mirror, name) = (args.mirror.open_to_change().await?, &args.mirror.name);
     let before = chosen(&mirror, &args.topics).await?;
     let topics = counted(before.topics.len(), "topic");
@@ -87,7 +85,7 @@ pub(super) async fn run(args: Args, is_planned: bool) -> Result<(), Failure> {
 true => format!("Stop copying {topics} of mirror {name}, and accept writes here?"),
 false => format!("Fail over {topics} of mirror {name}? What the source got in the last {} s may be missing.", before.lag.lag_seconds),
 })?;
-    let mut after = finish(&mirror, &args.topics, is_planned).await?;
+    let mut after = finish(&mirror, &args.topics, failover).await?;
     let topics = counted(after.topics.len(), "topic");
     let mut text = format!("promoted {topics} of mirror {name}; point the clients here\n");
     if !is_planned || after.state == State::FailedOver {
@@ -97,6 +95,7 @@ false => format!("Fail over {topics} of mirror {name}? What the source got in th
             counted(after.lag.lag_records as usize, "record"),
             after.lag.lag_seconds
         );
+        text += &fence::outcome(&after);
     }
     for topic in &after.topics {
         for row in &topic.partitions {

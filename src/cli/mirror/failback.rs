@@ -1,6 +1,6 @@
 //! `purlin mirror failback`: turns a mirror around. An interrupted run can be repeated.
 
-use super::{Mirror, Named, addresses, login};
+use super::{Mirror, Named, addresses, failback_plan, login};
 use crate::backup::{self, BackupOptions, Meter, Session, Store, TopicFilter};
 use crate::bucket::{ConnectOptions, Location};
 use crate::cli::cluster::backup::{location, with_progress};
@@ -9,17 +9,20 @@ use crate::cli::failure::{Failure, warn};
 use crate::cli::output::printable;
 use crate::cli::text::counted;
 use crate::client::admin::SHARE;
+use crate::client::bulk::{Bound, Bulk};
 use crate::client::{Address, Admin, Cluster, ClusterOptions, Security};
 use crate::mirror::api::{self, Command, Description, Settings, State, TopicRow};
+use crate::mirror::site::{Split, TopicOffsets};
 use crate::types::{Offset, TopicId};
 use serde::Serialize;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 #[derive(Debug, clap::Args)]
 #[command(
     after_help = "Run it against the cluster that has the mirror. The old source then copies from there under the same name; promote it to return.\n\n\
     Examples:\n  \
+    purlin mirror failback main -b standby:9092 --dry-run\n  \
     purlin mirror failback main -b standby:9092 --save ./unmirrored\n  \
     purlin mirror promote main -b primary:9092  # after you stop the producers"
 )]
@@ -39,6 +42,9 @@ pub(in crate::cli) struct Args {
     /// Where to back up the records that only the old source has [default: ./failback-NAME-CLUSTER]
     #[arg(long, value_name = "DIR", value_parser = location())]
     save: Option<Location>,
+    /// Only make the checks, and show how much would be saved and copied
+    #[arg(long)]
+    dry_run: bool,
     #[command(flatten)]
     confirm: Confirm,
     #[command(flatten)]
@@ -52,6 +58,9 @@ struct Outcome {
     saved_to: Option<String>,
     saved_records: u64,
     copied_afresh: Vec<String>,
+    /// `None` if the sizes are unknown.
+    plan: Option<Vec<failback_plan::Row>>,
+    dry_run: bool,
 }
 
 pub(super) async fn run(args: Args) -> Result<(), Failure> {
@@ -93,18 +102,27 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
             && Some(it.source_cluster) == new.cluster.snapshot().cluster_id
             && it.topics.iter().any(|it| is_ours(&it.topic))
     });
+    let turn = Turn::new(&args, &mirror, [&old, &new])?;
+    let mut outcome = Outcome {
+        name: name.clone(),
+        bootstrap: from.clone(),
+        dry_run: args.dry_run,
+        ..Outcome::default()
+    };
     if !is_done {
         check_unused(&old, &mirror).await?;
+        outcome.plan = turn.preview().await?;
+    }
+    if args.dry_run {
+        return args.mirror.common.output.done(&outcome, "nothing was changed");
     }
     args.confirm.ask(&format!(
         "Make {} of {from} read-only, and move the records that only it has into a backup?",
         counted(mirror.topics.len(), "topic")
     ))?;
     let work = async |meter: &Meter<'_>| {
-        let mut outcome =
-            Outcome { name: name.clone(), bootstrap: from.clone(), ..Outcome::default() };
         if !is_done {
-            turn(&args, &mirror, [&old, &new], meter, &mut outcome).await?;
+            turn.carry_out(meter, &mut outcome).await?;
         }
         new.change::<()>(Command::Delete).await?;
         let began = std::time::Instant::now();
@@ -147,16 +165,20 @@ async fn check_unused(old: &Mirror<'_>, mirror: &Description) -> Result<(), Fail
             Some(SHARE) => admin.describe_share_group(&listed.group).await?,
             _ => admin.describe_group(&listed.group).await?,
         };
-        if let Some((topic, _)) =
-            group.members.iter().flat_map(|it| &it.partitions).find(|it| ours.contains(&it.0))
-        {
-            return Err(Failure::new(
-                printable(&format!(
-                    "group '{}' still reads '{topic}' at the old source",
-                    group.group
-                )),
-                "stop or move its members; nothing was changed",
-            ));
+        for member in &group.members {
+            if let Some((topic, _)) = member.partitions.iter().find(|(it, _)| ours.contains(it)) {
+                return Err(Failure::new(
+                    printable(&format!(
+                        "group '{}' still reads '{topic}' at the old source, with client '{}' on {}",
+                        group.group,
+                        member.client_id,
+                        member.host.trim_start_matches('/')
+                    )),
+                    "stop or move its members. One that has died counts until its session expires, \
+                     by default 45 s after its last heartbeat or the old source's start. Then run \
+                     this again; nothing was changed",
+                ));
+            }
         }
     }
     let selection = Settings { patterns: mirror.patterns.clone(), ..Settings::default() };
@@ -205,81 +227,149 @@ async fn starts_of(
     Ok(starts)
 }
 
-async fn turn(
-    args: &Args,
-    mirror: &Description,
-    [old, new]: [&Mirror<'_>; 2],
-    meter: &Meter<'_>,
-    outcome: &mut Outcome,
-) -> Result<(), Failure> {
-    let own = new.cluster.snapshot();
-    let cluster = own.cluster_id.unwrap_or_default();
-    let mut settings = Settings {
-        from: args.to.clone().unwrap_or_else(|| {
-            Vec::from_iter(own.brokers.values().map(|it| it.address.to_string())).join(",")
-        }),
-        login: login::read(args.to_config.as_deref())?,
-        patterns: mirror.patterns.clone(),
-        max_rate: mirror.max_rate,
-        without_access: mirror.without_access,
-        without_schemas: mirror.without_schemas,
-    };
-    let (mut starts, mut forks) = (BTreeMap::new(), Vec::new());
-    for topic in &mirror.topics {
-        if !settings.selects(&topic.topic) {
-            settings.patterns.push(topic.topic.clone());
+/// The steps that turn one mirror around.
+struct Turn<'a> {
+    args: &'a Args,
+    mirror: &'a Description,
+    old: &'a Mirror<'a>,
+    new: &'a Mirror<'a>,
+    /// The id of the cluster that becomes the source.
+    cluster: String,
+    /// Of the mirror that the old source gets.
+    settings: Settings,
+}
+
+fn source_id(topic: &TopicRow) -> TopicId {
+    TopicId::parse(&topic.source_topic_id).unwrap_or(TopicId::ZERO)
+}
+
+impl<'a> Turn<'a> {
+    fn new(
+        args: &'a Args,
+        mirror: &'a Description,
+        [old, new]: [&'a Mirror<'a>; 2],
+    ) -> Result<Self, Failure> {
+        let own = new.cluster.snapshot();
+        let mut settings = Settings {
+            from: args.to.clone().unwrap_or_else(|| {
+                Vec::from_iter(own.brokers.values().map(|it| it.address.to_string())).join(",")
+            }),
+            login: login::read(args.to_config.as_deref())?,
+            patterns: mirror.patterns.clone(),
+            max_rate: mirror.max_rate,
+            without_access: mirror.without_access,
+            without_schemas: mirror.without_schemas,
+        };
+        for topic in &mirror.topics {
+            if !settings.selects(&topic.topic) {
+                settings.patterns.push(topic.topic.clone());
+            }
         }
-        let offsets: Vec<Offset> =
-            topic.partitions.iter().map(|it| it.fork.unwrap_or_default()).collect();
-        forks.push((TopicId::parse(&topic.source_topic_id).unwrap_or(TopicId::ZERO), offsets));
+        Ok(Self { args, mirror, old, new, cluster: own.cluster_id.unwrap_or_default(), settings })
     }
-    let command = |forks, dry_run| Command::Failback {
-        settings: settings.clone(),
-        cluster: cluster.clone(),
-        forks,
-        dry_run,
-    };
-    meter.begin("checking", 0);
-    old.change::<Vec<String>>(command(forks.clone(), true)).await.map_err(
-        |failure| match failure {
+
+    fn command(&self, Split { forks, starts }: Split, dry_run: bool) -> Command {
+        let (settings, cluster) = (self.settings.clone(), self.cluster.clone());
+        Command::Failback { settings, cluster, forks, starts, dry_run }
+    }
+
+    /// `ends` are those of the old source.
+    async fn split(&self, ends: &TopicOffsets) -> Result<Split, Failure> {
+        let mut split = Split::default();
+        for topic in &self.mirror.topics {
+            let mut forks =
+                Vec::from_iter(topic.partitions.iter().map(|it| it.fork.unwrap_or_default()));
+            if let Some(ends) = ends.get(&topic.topic) {
+                let starts = starts_of(topic, &mut forks, ends, [self.old, self.new]).await?;
+                split.starts.insert(topic.topic.clone(), starts);
+            }
+            split.forks.push((source_id(topic), forks));
+        }
+        Ok(split)
+    }
+
+    /// The old source's ends, while it may still be written.
+    async fn present_ends(&self) -> Result<TopicOffsets, Failure> {
+        let bulk = Bulk::new(self.old.cluster.clone(), super::WAIT_MAX);
+        let listed = bulk.admin.all_topics().await?.topics;
+        let partitions: Vec<_> = (self.mirror.topics.iter())
+            .filter_map(|row| listed.get(&row.topic).filter(|it| it.id == source_id(row)))
+            .flat_map(|it| (0..).take(it.partitions.len()).map(|index| (&*it.name, index)))
+            .collect();
+        let mut ends = TopicOffsets::new();
+        for ((topic, _), end) in bulk.retry_offsets(&partitions, Bound::HighWatermark).await? {
+            ends.entry(topic).or_default().push(end);
+        }
+        Ok(ends)
+    }
+
+    /// Makes the old source's checks, and shows the plan. Changes nothing.
+    async fn preview(&self) -> Result<Option<Vec<failback_plan::Row>>, Failure> {
+        let split = self.split(&self.present_ends().await?).await?;
+        let checked = self.old.change::<Vec<String>>(self.command(split.clone(), true)).await;
+        let afresh = checked.map_err(|failure| match failure {
             Failure::Failed { cause, next: None } => Failure::new(
                 format!("the old source cannot mirror this cluster: {cause}"),
                 "fix that; --to and --to-config say how it reaches this cluster",
             ),
             other => other,
-        },
-    )?;
-
-    let ends: BTreeMap<String, Vec<Offset>> = old
-        .change(Command::Move {
-            topics: forks.iter().map(|it| it.0).collect(),
-            to: Some(cluster.clone()),
-        })
-        .await?;
-    for (topic, (_, forks)) in mirror.topics.iter().zip(&mut forks) {
-        let Some(ends) = ends.get(&topic.topic) else { continue };
-        let from = starts_of(topic, forks, ends, [old, new]).await?;
-        if from.iter().zip(ends).any(|(start, end)| start < end) {
-            starts.insert(topic.topic.clone(), from);
+        })?;
+        match failback_plan::read([self.old, self.new], &self.settings, &split).await {
+            // An older release cannot tell, which must not prevent the return.
+            Err(Failure::Failed { cause, .. }) => {
+                warn(&format!("the size of this failback is unknown: {cause}"));
+                afresh
+                    .iter()
+                    .for_each(|it| warn(&printable(&format!("all of {it} has to be copied"))));
+                Ok(None)
+            }
+            plan => {
+                let plan = plan?;
+                let output = &self.args.mirror.common.output;
+                failback_plan::as_text(&plan)?.lines().for_each(|line| output.step(line));
+                Ok(Some(plan))
+            }
         }
     }
-    if !starts.is_empty() {
+
+    async fn carry_out(&self, meter: &Meter<'_>, outcome: &mut Outcome) -> Result<(), Failure> {
+        meter.begin("checking", 0);
+        let topics = self.mirror.topics.iter().map(source_id).collect();
+        let to = Some(self.cluster.clone());
+        let ends: TopicOffsets = self.old.change(Command::Move { topics, to }).await?;
+        let split = self.split(&ends).await?;
+        let mut starts = split.starts.clone();
+        starts.retain(|topic, starts| {
+            starts.iter().zip(ends.get(topic).into_iter().flatten()).any(|(start, end)| start < end)
+        });
+        if !starts.is_empty() {
+            self.save(starts, meter, outcome).await?;
+        }
+        meter.begin("truncating", 0);
+        outcome.copied_afresh = self.old.change(self.command(split, false)).await?;
+        Ok(())
+    }
+
+    async fn save(
+        &self,
+        starts: TopicOffsets,
+        meter: &Meter<'_>,
+        outcome: &mut Outcome,
+    ) -> Result<(), Failure> {
+        let Description { name, source_cluster, without_schemas, .. } = self.mirror;
         let default = || {
-            Location::parse(
-                format!("failback-{}-{}", mirror.name, mirror.source_cluster.replace('/', "_"))
-                    .into(),
-            )
-            .map_err(|it| Failure::plain(it.to_string()))
+            Location::parse(format!("failback-{name}-{}", source_cluster.replace('/', "_")).into())
+                .map_err(|it| Failure::plain(it.to_string()))
         };
-        let place = args.save.clone().map_or_else(default, Ok)?;
-        let topics =
-            TopicFilter(starts.keys().filter_map(|it| glob::Pattern::new(it).ok()).collect());
+        let place = self.args.save.clone().map_or_else(default, Ok)?;
         let options = BackupOptions {
             full: true,
             keep: None,
-            topics,
+            topics: TopicFilter(
+                starts.keys().filter_map(|it| glob::Pattern::new(it).ok()).collect(),
+            ),
             without_access: true,
-            without_schemas: mirror.without_schemas,
+            without_schemas: *without_schemas,
             starts,
         };
         let mut store = Store::at(
@@ -287,22 +377,14 @@ async fn turn(
             ConnectOptions { instance_credentials: false, retry_timeout: super::WAIT_MAX },
         )?;
         store.open_for_writing().await?;
-        let report = backup::backup(
-            &Session::new(old.cluster.clone(), meter, super::WAIT_MAX, None),
-            &store,
-            &options,
-        )
-        .await;
+        let session = Session::new(self.old.cluster.clone(), meter, super::WAIT_MAX, None);
+        let report = backup::backup(&session, &store, &options).await;
         store.close().await;
-        (outcome.saved_records, outcome.saved_to) = (
-            report?.summary.records,
-            Some(match place {
-                Location::Directory(path) => path.display().to_string(),
-                Location::Bucket(url) => url.to_string(),
-            }),
-        );
+        outcome.saved_records = report?.summary.records;
+        outcome.saved_to = Some(match place {
+            Location::Directory(path) => path.display().to_string(),
+            Location::Bucket(url) => url.to_string(),
+        });
+        Ok(())
     }
-    meter.begin("truncating", 0);
-    outcome.copied_afresh = old.change(command(forks, false)).await?;
-    Ok(())
 }

@@ -2,6 +2,8 @@
 
 mod cutover;
 mod failback;
+mod failback_plan;
+mod fence;
 mod login;
 mod show;
 
@@ -58,8 +60,14 @@ pub(super) enum MirrorCommand {
     /// Make mirrored topics writable without the source; what is not copied yet is missing
     #[command(after_help = "Examples:\n  \
         purlin mirror failover main -b standby:9092\n  \
-        purlin mirror failover main -b standby:9092 --topic 'orders-*' --yes")]
-    Failover(cutover::Args),
+        purlin mirror failover main -b standby:9092 --topic 'orders-*' --yes\n  \
+        purlin mirror failover main -b standby:9092 --keep-source  # a rehearsal")]
+    Failover {
+        #[command(flatten)]
+        fencing: fence::Fencing,
+        #[command(flatten)]
+        args: cutover::Args,
+    },
     /// After a cut-over, make the old Purlin source a mirror of this cluster
     Failback(failback::Args),
 }
@@ -232,8 +240,8 @@ pub(super) fn run(command: MirrorCommand) -> Result<(), Failure> {
         }
         MirrorCommand::Delete(args) => block_on(delete(args)),
         MirrorCommand::Verify(args) => block_on(show::verify(args)),
-        MirrorCommand::Promote(args) => block_on(cutover::run(args, true)),
-        MirrorCommand::Failover(args) => block_on(cutover::run(args, false)),
+        MirrorCommand::Promote(args) => block_on(cutover::run(args, None)),
+        MirrorCommand::Failover { fencing, args } => block_on(cutover::run(args, Some(fencing))),
         MirrorCommand::Failback(args) => block_on(failback::run(args)),
     }
 }
@@ -272,7 +280,7 @@ async fn delete(DeleteArgs { confirm, mirror: args }: DeleteArgs) -> Result<(), 
         None => format!("Let the topics that mirror {name} moved away accept writes here again?"),
     })?;
     if found.as_ref().is_some_and(|it| !it.state.is_open()) {
-        cutover::finish(&mirror, &[], false).await?;
+        cutover::finish(&mirror, &[], Some(fence::Fencing::KEEP)).await?;
     }
     mirror.change::<()>(Command::Delete).await?;
     let text = match found {

@@ -138,7 +138,9 @@ fn as_text(mirror: &Description, by_partition: bool) -> Result<String, Failure> 
             ),
         ),
     ];
-    let head = facts.map(|(title, value)| format!("{title:8}{}\n", printable(&value))).concat();
+    let facts = facts.into_iter().chain(mirror.fences.iter().map(|it| ("fence", it.clone())));
+    let head: String =
+        facts.map(|(title, value)| format!("{title:8}{}\n", printable(&value))).collect();
     Ok(format!(
         "{head}\n{rows}{}{}",
         listed("problems", &mirror.problems),

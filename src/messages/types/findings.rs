@@ -84,8 +84,11 @@ table! {
     METADATA_STALLED = "metadata_stalled", Unready;
     METADATA_WRITE_BLOCKED = "metadata_write_blocked", Degraded;
     MIRROR_FAILING = "mirror_failing", Degraded;
+    MIRROR_FENCED = "mirror_fenced", Degraded;
     MIRROR_INCOMPLETE = "mirror_incomplete", Notice;
     MIRROR_LAGGING = "mirror_lagging", Notice;
+    MIRROR_SOURCE_OPEN = "mirror_source_open", Notice;
+    MIRROR_SOURCE_RETURNED = "mirror_source_returned", Degraded;
     MIRROR_SOURCE_WRITTEN = "mirror_source_written", Degraded;
     MIRROR_STOPPED = "mirror_stopped", Degraded;
     NO_CONTROLLER = "no_controller", Unready;

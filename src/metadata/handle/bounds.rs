@@ -7,7 +7,6 @@ use crate::metadata::controller::ControlCall;
 use crate::metadata::state::bounds::AdvanceBounds;
 use crate::metadata::state::bucket;
 use crate::metadata::state::mirror;
-use crate::types::version::Feature;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -18,7 +17,7 @@ impl Handle {
         self.image()
             .state()
             .metadata_version()
-            .require(Feature::Mirrors, "a mirror")
+            .require(change.feature(), "a mirror")
             .map_err(Error::Failed)?;
         self.commit(
             ControlCall::Mirror(change),

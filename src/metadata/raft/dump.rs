@@ -88,7 +88,7 @@ pub fn without_login(value: &[u8]) -> Option<Vec<u8>> {
         return None;
     };
     match &mut change.step {
-        Step::Create(mirror, _) => mirror.settings.login.0.clear(),
+        Step::Create(mirror, _) | Step::FailBack(mirror, ..) => mirror.settings.login.0.clear(),
         Step::Configure(settings) => settings.login.0.clear(),
         _ => return None,
     }

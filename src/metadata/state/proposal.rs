@@ -66,7 +66,7 @@ impl Proposal {
             Extension::AdvanceBounds(command) => command.feature(),
             Extension::MoveLeaders(_) => Feature::SelfHealing,
             Extension::Bucket(change) => change.feature(),
-            Extension::Mirror(_) => Feature::Mirrors,
+            Extension::Mirror(change) => change.feature(),
             Extension::Diverged(_) => Feature::DivergedNodes,
         })
     }

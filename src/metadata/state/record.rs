@@ -2,6 +2,7 @@
 //!
 //! ```text
 //! key                                value
+//! 'Y' topic id 16                    fence after a mirror's failover
 //! 'a' topic id 16                    pinned partitions, if there are any
 //! 'b' node id u32                    broker
 //! 'c' 0 name | 1 node id u32 | 2     configs of a topic, of a broker, of all brokers
@@ -562,7 +563,7 @@ impl Loader {
             b'z' if rest.is_empty() => {
                 self.state.diverged = codec::decode(VERSION, value).map_err(wrong)?;
             }
-            &(mirrors::MIRROR_KEY | mirrors::LINK_KEY) => {
+            &(mirrors::MIRROR_KEY | mirrors::LINK_KEY | mirrors::FENCE_KEY) => {
                 mirrors::load(&mut self.state.mirrors, key, value).map_err(wrong)?
             }
             &access::KEY => access::load(&mut self.state, key, value).map_err(wrong)?,

@@ -30,12 +30,18 @@ impl History {
         self.writers
     }
 
-    /// Where `log` has to end, if it still has records that a rewind has withdrawn.
-    fn withdrawn_from(&self, log: &Log) -> Option<Offset> {
+    /// Where `log` has to end, if a rewind has withdrawn some of its offsets. `epoch` is the
+    /// replica's leader epoch so far.
+    fn withdrawn_from(&self, log: &Log, epoch: LeaderEpoch) -> Option<Offset> {
         let rewind = self.bounds.rewind?;
-        let from = rewind.end.max(log.log_start_offset());
+        let (start, decided) = (log.log_start_offset(), self.bounds.log_start);
+        if start == log.log_end_offset() {
+            // Its records were evicted or deleted, and the rewind has lowered the log start.
+            return (decided < start && epoch < rewind.leader_epoch).then_some(decided);
+        }
+        let from = rewind.end.max(start);
         (from < log.log_end_offset() && log.epoch_for_offset(from)? < rewind.leader_epoch)
-            .then_some(from)
+            .then_some(if rewind.end < start { decided.min(start) } else { from })
     }
 
     pub(super) fn bounds(&self) -> &LogBounds {
@@ -114,10 +120,12 @@ impl Partition {
             log.producer_state_mut().forget_below(fork);
         }
         let log = inner.log.as_ref().filter(|_| inner.condition.failure().is_none());
-        let Some(end) = log.and_then(|log| inner.history.withdrawn_from(log)) else { return };
+        let epoch = inner.replica.leader_epoch();
+        let Some(end) = log.and_then(|log| inner.history.withdrawn_from(log, epoch)) else {
+            return;
+        };
         // The checkpoint first, or a power loss would look like a loss of records.
         inner.promise.announce_truncation(end);
-        let epoch = inner.replica.leader_epoch();
         inner.step(Input::Stand { epoch });
         inner.aftermath.recovery_point_lowered = true;
         self.release(inner);

@@ -53,6 +53,12 @@ pub enum Command {
     Verify(i32),
     Promote(Vec<String>),
     Failover(Vec<String>),
+    /// A failover that is told whether to fence the source, also for topics that have failed over.
+    FailoverWith {
+        patterns: Vec<String>,
+        fences_source: bool,
+    },
+    Site(super::site::Request),
     /// On a source: refuses writes, because the topics move `to` that cluster, or accepts them again.
     /// Replies with their ends.
     Move {
@@ -65,6 +71,9 @@ pub enum Command {
         settings: Settings,
         cluster: String,
         forks: Vec<(TopicId, Vec<Offset>)>,
+        /// By topic and partition, the offset from which readers may see other records at the two sites.
+        #[serde(default)]
+        starts: super::site::TopicOffsets,
         dry_run: bool,
     },
 }
@@ -113,6 +122,9 @@ pub struct Description {
     pub without_schemas: bool,
     #[serde(flatten)]
     pub lag: Lag,
+    /// Whether the source of topics that have failed over refuses writes.
+    #[serde(default)]
+    pub fences: Vec<String>,
     /// Why the last promotion changed nothing.
     pub refusal: Option<String>,
     pub problems: Vec<String>,

@@ -3,18 +3,20 @@
 use super::api::{Command, Lineage, Report, Request, Update};
 use super::peers::{self, Call};
 use super::source::Source;
-use super::topics::{self, Survey};
-use super::{Error, Node, Result, Task, compare, fail, on_thread, report, status, verify};
+use super::topics::Survey;
+use super::{
+    Error, Node, Result, Task, fail, failback, fence, on_thread, report, site, status, verify,
+};
 use crate::limits::mirror::{
     COMMAND_TIMEOUT, MIRRORS_MAX, NAME_BYTES_MAX, SETTINGS_BYTES_MAX, STALL_TIMEOUT,
 };
 use crate::metadata::Image;
-use crate::metadata::state::mirror::{Intake, Link, Mirror, Phase, Return, Settings, Step};
-use crate::metadata::state::{self, DeleteTopics, TopicSelector};
+use crate::metadata::state;
+use crate::metadata::state::mirror::{Intake, Link, Mirror, Phase, Settings, Step};
 use crate::protocol::ErrorCode;
 use crate::security::access::{Operation, Resource, Session, audit};
 use crate::types::version::Feature;
-use crate::types::{Offset, PartitionIndex, TopicId};
+use crate::types::{Offset, TopicId};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use serde_json::{Value, json};
@@ -66,7 +68,10 @@ async fn authorised(
         Command::Resume => (Operation::Alter, Some("ResumeMirror")),
         Command::Delete => (Operation::Alter, Some("DeleteMirror")),
         Command::Promote(_) => (Operation::Alter, Some("PromoteMirror")),
-        Command::Failover(_) => (Operation::Alter, Some("FailoverMirror")),
+        Command::Site(request) => (Operation::Alter, request.change()),
+        Command::Failover(_) | Command::FailoverWith { .. } => {
+            (Operation::Alter, Some("FailoverMirror"))
+        }
         Command::Move { .. } => (Operation::Alter, Some("FenceMirrorSource")),
         Command::Failback { .. } => (Operation::Alter, Some("FailbackMirror")),
     };
@@ -111,6 +116,10 @@ async fn run(task: &Task, command: Command, changes: bool) -> Result<Value> {
         task.node.ask_controller(async |it| it.alter_access(Vec::new()).await).await?;
     }
     let image = task.node.image();
+    let fences_source = match command {
+        Command::FailoverWith { fences_source, .. } => Some(fences_source),
+        _ => None,
+    };
     let step = match command {
         Command::List => return Ok(json!(status::describe_all(&task.node).await)),
         Command::Describe => return Ok(json!(status::describe(task).await?)),
@@ -148,12 +157,14 @@ async fn run(task: &Task, command: Command, changes: bool) -> Result<Value> {
             })
             .await;
         }
-        Command::Failback { settings, cluster, forks, dry_run } => {
+        Command::Failback { settings, cluster, forks, starts, dry_run } => {
             return with_source(task, settings, async move |task, source| {
-                Ok(json!(fail_back(task, &source.expecting(&cluster)?, forks, dry_run).await?))
+                let (source, split) = (source.expecting(&cluster)?, site::Split { forks, starts });
+                Ok(json!(Box::pin(failback::run(task, &source, &split, dry_run)).await?))
             })
             .await;
         }
+        Command::Site(request) => return site::serve(task, request).await,
         Command::Move { topics, to } => return Ok(json!(move_away(task, topics, to).await?)),
         Command::Update(update) => {
             Step::Configure(updated(task, task.mirror(&image)?, update).await?)
@@ -168,8 +179,9 @@ async fn run(task: &Task, command: Command, changes: bool) -> Result<Value> {
             return fail("the failback is not finished; see purlin mirror describe");
         }
         Command::Promote(patterns) => Step::Promote(chosen(task, &image, patterns)?),
-        Command::Failover(patterns) => {
+        Command::Failover(patterns) | Command::FailoverWith { patterns, .. } => {
             let topics = chosen(task, &image, patterns)?;
+            fence::order(task, topics.as_deref(), fences_source).await?;
             // The last known lag outlives the copiers.
             task.commit(status::gather(task).await.checkpoint()).await?;
             Step::Failover(topics)
@@ -215,7 +227,7 @@ async fn expected(task: &Task, mirror: &Mirror) -> Result<Value> {
     .await
 }
 
-async fn admit(task: &Task, source: &Source) -> Result<Survey> {
+pub(super) async fn admit(task: &Task, source: &Source) -> Result<Survey> {
     let (name, image) = (&task.name, task.node.image());
     if name.len() > NAME_BYTES_MAX || crate::types::TopicName::new(name).is_err() {
         return fail(format!(
@@ -240,14 +252,20 @@ async fn admit(task: &Task, source: &Source) -> Result<Survey> {
     }
 }
 
-async fn add(task: &Task, source: &Source, returns: Vec<Return>, inherited: Mirror) -> Result<()> {
+/// Commits the `step` that creates the mirror.
+pub(super) async fn add(
+    task: &Task,
+    source: &Source,
+    inherited: Mirror,
+    step: impl FnOnce(Box<Mirror>) -> Step,
+) -> Result<()> {
     let mirror = Mirror {
         settings: source.settings.clone(),
         source: source.id.clone(),
         created_at: task.now(),
         ..inherited
     };
-    task.commit(Step::Create(Box::new(mirror), returns)).await?;
+    task.commit(step(Box::new(mirror))).await?;
     if task.mirror(&task.node.image())?.settings == source.settings {
         Ok(())
     } else {
@@ -258,7 +276,7 @@ async fn add(task: &Task, source: &Source, returns: Vec<Return>, inherited: Mirr
 async fn create(task: &Task, source: &Source, dry_run: bool) -> Result<Report> {
     let report = Box::pin(report::write(task, source, &admit(task, source).await?)).await?;
     if !dry_run {
-        add(task, source, Vec::new(), Mirror::default()).await?;
+        add(task, source, Mirror::default(), |it| Step::Create(it, Vec::new())).await?;
     }
     Ok(report)
 }
@@ -353,7 +371,10 @@ async fn move_away(
 }
 
 /// Waits until each leader has taken up the metadata, and has committed its whole log.
-async fn settled_ends(task: &Task, ids: &[TopicId]) -> Result<BTreeMap<String, Vec<Offset>>> {
+pub(super) async fn settled_ends(
+    task: &Task,
+    ids: &[TopicId],
+) -> Result<BTreeMap<String, Vec<Offset>>> {
     let deadline = Instant::now() + STALL_TIMEOUT;
     loop {
         let topics: Vec<_> =
@@ -381,62 +402,4 @@ async fn settled_ends(task: &Task, ids: &[TopicId]) -> Result<BTreeMap<String, V
         }
         sleep(Duration::from_millis(50)).await;
     }
-}
-
-async fn fail_back(
-    task: &Task,
-    source: &Source,
-    forks: Vec<(TopicId, Vec<Offset>)>,
-    dry_run: bool,
-) -> Result<Vec<String>> {
-    let (survey, listed) = (admit(task, source).await?, source.topics(None).await?);
-    // With conflicting ids, the records that come back would be decoded wrongly.
-    super::schemas::plan(task, source).await?;
-    let (acls, users, group_configs) =
-        source.ask(&task.name, Command::Access).await?.unwrap_or_default();
-    let ends = if dry_run {
-        BTreeMap::new()
-    } else {
-        settled_ends(task, &Vec::from_iter(forks.iter().map(|it| it.0))).await?
-    };
-    let (image, mut returns, mut deleted, mut afresh) =
-        (task.node.image(), Vec::new(), Vec::new(), Vec::new());
-    for (id, mut forks) in forks {
-        let Some(topic) = image.topic_by_id(id) else { continue };
-        let (name, link) = (topic.name.to_string(), image.state().mirrors().link(id));
-        let Some(theirs) = listed.get(&name) else {
-            return fail(format!("topic '{name}' is hidden from the user that would copy it back"));
-        };
-        let moved = link.and_then(|it| it.moved.as_ref());
-        if image.state().mirrors().is_mirrored(id) || moved.map_or(!dry_run, |it| it.1 != source.id)
-        {
-            return fail(format!("topic '{name}' of the source belongs to another mirror"));
-        }
-        forks.resize(topic.partition_count(), Offset::ZERO);
-        if !topic.can_rewind(&forks) || theirs.partitions.len() < forks.len() {
-            deleted.push(TopicSelector::Id(id));
-            afresh.push(name);
-            continue;
-        }
-        // Records above the fork may have replaced some below it.
-        for ((index, fork), end) in (0..).zip(&mut forks).zip(
-            ends.get(&name)
-                .filter(|_| compare::tombstone_ms(&image, topic).is_some())
-                .into_iter()
-                .flatten(),
-        ) {
-            if *end > *fork {
-                *fork = topic.bounds(PartitionIndex(index)).log_start;
-                afresh.push(format!("{name}-{index}"));
-            }
-        }
-        returns.push(Return { origin: survey.origin(id, theirs), ends: forks });
-    }
-    if !dry_run {
-        topics::propose(task, state::Command::DeleteTopics(DeleteTopics { topics: deleted }))
-            .await?;
-        add(task, source, returns, Mirror { acls, users, group_configs, ..Mirror::default() })
-            .await?;
-    }
-    Ok(afresh)
 }

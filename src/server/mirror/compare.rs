@@ -5,7 +5,7 @@
 
 use super::batches::{self, Digest};
 use super::source::{Source, same_topic};
-use super::{Error, Result, Task, fail, logs};
+use super::{Error, Result, Task, fail, logs, pace};
 use crate::client::bulk::Bound;
 use crate::client::cluster::TopicInfo;
 use crate::client::requests::check;
@@ -47,7 +47,7 @@ pub(super) fn tombstone_ms(image: &Image, topic: &Topic) -> Option<i64> {
 #[derive(Clone, Copy)]
 enum Log<'a> {
     Copy(&'a Partition),
-    Source(&'a Source, &'a TopicInfo, i32),
+    Source(&'a Task, &'a Source, &'a TopicInfo, i32),
 }
 
 struct Bounds {
@@ -64,7 +64,7 @@ impl Log<'_> {
                 stable: it.last_stable,
                 end: it.high_watermark,
             })?),
-            Self::Source(source, topic, index) => {
+            Self::Source(_, source, topic, index) => {
                 let place = [(&*topic.name, index)];
                 let ends = source.session().retry_offsets(&place, Bound::HighWatermark).await?;
                 let row = source
@@ -93,11 +93,19 @@ impl Log<'_> {
                 Ok(Default::default())
             }
             Self::Copy(partition) => {
-                logs::read(partition, offset, BYTES, Isolation::ReadCommitted).await
+                let read = logs::read(partition, offset, BYTES, Isolation::ReadCommitted);
+                timeout(STALL_TIMEOUT, read).await.unwrap_or_else(|_| unreadable(offset))
             }
-            Self::Source(source, topic, index) => {
+            Self::Source(task, source, topic, index) => {
+                // Several comparisons run at once, and must leave the copy a part of the rate.
+                let bytes = (pace::rate(task) / 16).clamp(2, BYTES);
                 let row =
-                    source.read(topic, index, offset, BYTES, Isolation::ReadCommitted).await?;
+                    source.read(topic, index, offset, bytes, Isolation::ReadCommitted).await?;
+                if source.is_throttled() {
+                    pace::note_delay(task, Duration::ZERO);
+                }
+                pace::spend(task, row.records.as_ref().map_or(0, Bytes::len));
+                pace::wait(task).await;
                 Ok((
                     row.records.unwrap_or_default(),
                     row.aborted_transactions.map(|all| {
@@ -107,6 +115,10 @@ impl Log<'_> {
             }
         }
     }
+}
+
+fn unreadable<T>(offset: Offset) -> Result<T> {
+    fail(format!("offset {offset} cannot be read"))
 }
 
 struct Reader<'a> {
@@ -136,9 +148,7 @@ impl<'a> Reader<'a> {
                         .into_iter()
                         .filter(|it| self.offsets.contains(&it.offset)),
                 ),
-                None if self.fetched < self.offsets.end => timeout(STALL_TIMEOUT, self.fetch())
-                    .await
-                    .or_else(|_| fail(format!("offset {} cannot be read", self.fetched)))??,
+                None if self.fetched < self.offsets.end => self.fetch().await?,
                 None => break,
             }
         }
@@ -146,8 +156,11 @@ impl<'a> Reader<'a> {
     }
 
     async fn fetch(&mut self) -> Result<()> {
-        let from = self.fetched;
+        let (from, mut empty_since) = (self.fetched, None::<RunningInstant>);
         while self.fetched == from {
+            if empty_since.as_ref().is_some_and(|it| it.elapsed() > STALL_TIMEOUT) {
+                return unreadable(from);
+            }
             let (bytes, aborted) = self.log.read(from).await?;
             batches::first(&bytes)?;
             for (header, batch, is_visible) in
@@ -157,6 +170,7 @@ impl<'a> Reader<'a> {
                 self.batches.extend(is_visible.then(|| bytes.slice_ref(batch)));
             }
             if self.fetched == from {
+                empty_since.get_or_insert_with(RunningInstant::now);
                 // Retention has passed the reader, or a download goes on.
                 self.offsets.start = self.offsets.start.max(self.log.bounds().await?.start);
                 self.fetched = from.max(self.offsets.start);
@@ -186,7 +200,7 @@ pub(super) async fn partition(
     let topics = source.topics(Some(&[name])).await?;
     let logs = [
         Log::Copy(&partition),
-        Log::Source(source, same_topic(&topics, name, link.source_id)?, index.0),
+        Log::Source(task, source, same_topic(&topics, name, link.source_id)?, index.0),
     ];
     let (mut own, theirs) = (logs[0].bounds().await?, logs[1].bounds().await?);
     let (mut copy, mut moved) = (link.fork(index).unwrap_or(own.end), RunningInstant::now());
@@ -197,7 +211,7 @@ pub(super) async fn partition(
         if copy > theirs.end
             || !link.phase.copies()
             || task.mirror(&image)?.is_paused
-            || moved.elapsed() > STALL_TIMEOUT
+            || pace::has_stalled_here(task, moved.elapsed())
         {
             return Ok(Some(Difference::End { copy, theirs: theirs.end }));
         }

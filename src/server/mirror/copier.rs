@@ -4,20 +4,19 @@ use super::compare::{self, Difference};
 use super::fetcher::{self, Shared};
 use super::slot::Slot;
 use super::source::Source;
-use super::{Result, Task, on_thread};
+use super::{Result, Task, on_thread, pace, site};
 use crate::limits::mirror::{
     CHECKPOINT_INTERVAL, FETCH_BYTES_MAX, IDLE_CHECKPOINT_INTERVAL, RETRY_TIMEOUT,
 };
 use crate::metadata::Image;
 use crate::metadata::state::bounds::AdvanceBounds;
 use crate::metadata::state::mirror::{Checkpoint, Place, Step};
-use crate::partition::fetcher::Throttle;
 use crate::types::memory::Pool;
-use crate::types::{NodeId, TimestampMs};
+use crate::types::{NodeId, TimestampMs, TopicId};
 use futures::channel::mpsc;
 use futures::{FutureExt, SinkExt, StreamExt};
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -32,12 +31,7 @@ struct Copier {
 }
 
 pub(super) async fn run(task: Task) {
-    let shared = Shared {
-        task,
-        slots: RefCell::default(),
-        throttle: RefCell::default(),
-        fetch_bytes: Cell::new(1),
-    };
+    let shared = Shared { task, slots: RefCell::default(), fetch_bytes: Cell::new(1) };
     let copier = &Copier { shared, fetching: RefCell::default() };
     let (starts, started) = mpsc::channel(1);
     let fetchers =
@@ -56,22 +50,19 @@ pub(super) async fn run(task: Task) {
 
 impl Copier {
     async fn follow_metadata(&self) {
-        let Shared { task, slots, fetch_bytes, .. } = &self.shared;
-        let (mut adopted, mut rate) = (None, None);
+        let Shared { task, slots, fetch_bytes } = &self.shared;
+        let mut adopted = None;
         for tick in 0_u64.. {
             let image = task.node.image();
             // A replica can also be reopened without a change of the metadata.
             if adopted != Some(image.applied_count()) || tick % 50 == 0 {
                 adopted = self.adopt(&image).then_some(image.applied_count());
-                rate = self.limit_rate(&image);
             }
             // A response is in memory twice.
             let fetchers =
                 2 * (image.state().mirrors().all().count() * self.fetching.borrow().len()).max(1);
             let bytes = task.node.host.config.memory_budget().share(Pool::MIRRORS) / fetchers;
-            fetch_bytes.set(
-                bytes.min(rate.map_or(usize::MAX, |it| it as usize / 4)).clamp(1, FETCH_BYTES_MAX),
-            );
+            fetch_bytes.set(bytes.min(pace::rate(task) / 4).clamp(1, FETCH_BYTES_MAX));
             let progress =
                 slots.borrow().iter().map(|(place, it)| (*place, it.progress())).collect();
             task.board(|it| it.partitions = progress);
@@ -101,26 +92,6 @@ impl Copier {
             }
         }
         is_complete
-    }
-
-    /// The nodes that lead partitions of the mirror share its rate equally.
-    fn limit_rate(&self, image: &Image) -> Option<u64> {
-        let task = &self.shared.task;
-        let total = task.mirror(image).ok()?.settings.max_rate?;
-        let partitions = image
-            .state()
-            .mirrored(&task.name)
-            .filter(|it| it.1.phase.copies())
-            .flat_map(|it| it.0.partitions());
-        let leaders = BTreeSet::from_iter(partitions.filter_map(|it| it.1.leader)).len();
-        let (rate, now_ms) =
-            (total.div_ceil(leaders.max(1) as u64), task.node.host.clock.monotonic_ms());
-        self.shared
-            .throttle
-            .borrow_mut()
-            .get_or_insert_with(|| Throttle::new(rate, now_ms))
-            .set_rate(rate, now_ms);
-        Some(rate)
     }
 
     /// Looks up the source's leaders, and starts a fetcher for each.
@@ -169,7 +140,8 @@ impl Copier {
         loop {
             sleep(3 * TICK).await;
             let is_due = saved.elapsed() >= CHECKPOINT_INTERVAL;
-            match self.save_checkpoints(is_due).await.and(self.raise_log_starts().await) {
+            let outcome = self.save_checkpoints(is_due).await.and(self.raise_log_starts().await);
+            match outcome.and(self.save_source_ids().await) {
                 Ok(()) if is_due => saved = Instant::now(),
                 Ok(()) => {}
                 Err(error) => {
@@ -220,6 +192,26 @@ impl Copier {
             task.commit(step).await?;
         }
         Ok(())
+    }
+
+    /// Stores the ids that the source has given to its topics since their copies began.
+    async fn save_source_ids(&self) -> Result<()> {
+        let (task, image) = (&self.shared.task, self.shared.task.node.image());
+        let lacks_id = |topic| {
+            image
+                .state()
+                .mirrors()
+                .link(topic)
+                .is_some_and(|it| it.source_id == Some(TopicId::ZERO))
+        };
+        let found: BTreeMap<_, _> = (self.shared.slots.borrow().iter())
+            .filter(|((topic, _), _)| lacks_id(*topic))
+            .filter_map(|((topic, _), slot)| Some((*topic, slot.confirmed_id()?)))
+            .collect();
+        if found.is_empty() || !site::is_enabled(&image) {
+            return Ok(());
+        }
+        task.commit(Step::Identify(found.into_iter().collect())).await
     }
 
     async fn raise_log_starts(&self) -> Result<()> {

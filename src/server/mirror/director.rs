@@ -26,7 +26,8 @@ pub(super) async fn run(task: Task) {
         director.rounds(),
         director.schema_rounds(),
         director.promotions(),
-        director.endings()
+        director.endings(),
+        super::fence::pursue(&director.task)
     );
 }
 

@@ -4,20 +4,20 @@ use super::fetch_session::{FetchSession, Wanted};
 use super::follower::{Effect, Fetched, Follower};
 use super::slot::Slots;
 use super::source::Source;
-use super::{Result, Task, fail, logs};
+use super::{Result, Task, fail, logs, pace};
+use crate::backup::copying::THROTTLED_MAX;
 use crate::client::bulk::{Bound, Offsets};
 use crate::client::connection::Connection;
 use crate::client::requests::{FETCH_BY_NAME, check, metadata};
-use crate::limits::mirror::{FETCH_WAIT_MS, PARTITION_BYTES_MAX, STALL_TIMEOUT};
+use crate::limits::mirror::{FETCH_WAIT_MS, PARTITION_BYTES_MAX};
 use crate::metadata::state::mirror::Place;
 use crate::partition::Partition;
-use crate::partition::fetcher::Throttle;
 use crate::partition::{Appended, Isolation};
 use crate::protocol::ErrorCode;
 use crate::protocol::messages::fetch::{FetchRequest, PartitionData};
 use crate::types::{NodeId, Offset, TimestampMs, TopicId};
 use bytes::Bytes;
-use std::cell::{Cell, RefCell};
+use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -27,12 +27,12 @@ use tokio::time::{Instant, sleep};
 const COMMIT_WAIT: Duration = Duration::from_millis(50);
 /// The least time between small fetches, so that a trickle of records is appended in batches.
 const LINGER: Duration = Duration::from_millis(20);
+const HALVINGS_MAX: u32 = 16;
 
 /// What the fetchers of a mirror share on one node.
 pub(super) struct Shared {
     pub(super) task: Task,
     pub(super) slots: Slots,
-    pub(super) throttle: RefCell<Option<Throttle>>,
     pub(super) fetch_bytes: Cell<usize>,
 }
 
@@ -42,6 +42,11 @@ struct Fetcher<'a> {
     broker: NodeId,
     connection: Connection,
     session: FetchSession,
+    /// How often the size of a fetch is halved. Kafka refuses a response that exceeds what is left
+    /// of a quota, so smaller ones get through sooner.
+    halvings: u32,
+    /// A request before then could time out, because the broker has muted the connection.
+    muted_until: Option<Instant>,
     /// Of the last response.
     uncommitted: Vec<(Arc<Partition>, Appended)>,
 }
@@ -59,6 +64,8 @@ pub(super) async fn run(shared: &Shared, source: &Source, broker: NodeId) {
             broker,
             connection,
             session: FetchSession::default(),
+            halvings: 0,
+            muted_until: None,
             uncommitted: Vec::new(),
         };
         fetcher.confirm([].into_iter()).await?;
@@ -82,18 +89,18 @@ impl Fetcher<'_> {
         let names = Vec::from_iter(ids.keys().filter_map(|name| name.as_deref()));
         let response = self.connection.call(&metadata(Some(&names), false)).await?;
         if response.topics.iter().any(|it| ids.get(&it.name) != Some(&it.topic_id)) {
-            return fail("a topic of the source was deleted");
+            return fail("a topic of the source was deleted, or has got an id");
         }
         self.source.check_id(response.cluster_id.as_deref())
     }
 
     /// Returns whether there is more to do.
     async fn round(&mut self) -> Result<bool> {
-        let Shared { task, slots, throttle, fetch_bytes } = self.shared;
-        let clock = &task.node.host.clock;
-        while throttle.borrow_mut().as_mut().is_some_and(|it| !it.is_open(clock.monotonic_ms())) {
-            sleep(LINGER).await;
+        let Shared { task, slots, fetch_bytes } = self.shared;
+        if let Some(until) = self.muted_until.take() {
+            tokio::time::sleep_until(until).await;
         }
+        pace::wait(task).await;
         let (began, mut wanted, mut max_wait_ms, mut epochs) =
             (Instant::now(), BTreeMap::new(), FETCH_WAIT_MS, BTreeMap::new());
         for (place, slot) in
@@ -111,7 +118,7 @@ impl Fetcher<'_> {
         }
         let Some(mut rows) = self.fetch(wanted, max_wait_ms).await? else { return Ok(true) };
         let bytes = rows.values().filter_map(|it| it.records.as_ref()).map(Bytes::len).sum();
-        throttle.borrow_mut().iter_mut().for_each(|it| it.spend(bytes, clock.monotonic_ms()));
+        pace::spend(task, bytes);
         task.board(|it| it.bytes += bytes as u64);
         if task.mirror(&task.node.image())?.is_paused {
             return fail("the mirror is paused");
@@ -158,7 +165,8 @@ impl Fetcher<'_> {
             if wanted.values().any(|it| it.topic_id.is_zero()) { FETCH_BY_NAME } else { i16::MAX };
         let is_by_name =
             self.connection.version_of::<FetchRequest>(version_max) <= Some(FETCH_BY_NAME);
-        let request = self.session.request(wanted, max_wait_ms, self.shared.fetch_bytes.get());
+        let bytes_max = (self.shared.fetch_bytes.get() >> self.halvings).max(1);
+        let request = self.session.request(wanted, max_wait_ms, bytes_max);
         let call = self.connection.call_within(
             &request,
             Duration::from_millis(self.source.cluster.options().request_timeout_ms),
@@ -166,6 +174,7 @@ impl Fetcher<'_> {
         );
         let response = self.source.cluster.unless_gone(&self.connection, Vec::new, call).await?;
         let is_throttled = response.throttle_time_ms > 0 && response.responses.is_empty();
+        self.note_quota(response.throttle_time_ms, is_throttled);
         if is_throttled
             || matches!(
                 response.error_code,
@@ -173,11 +182,7 @@ impl Fetcher<'_> {
             )
         {
             self.session = FetchSession::default();
-            sleep(
-                Duration::from_millis(response.throttle_time_ms.unsigned_abs().into())
-                    .clamp(LINGER, STALL_TIMEOUT),
-            )
-            .await;
+            sleep(LINGER).await;
             return Ok(None);
         }
         check(response.error_code, "fetching from the source")?;
@@ -204,6 +209,18 @@ impl Fetcher<'_> {
             self.confirm(rows.keys().map(|place| &sent[place])).await?;
         }
         Ok(Some(rows))
+    }
+
+    fn note_quota(&mut self, delay_ms: i32, is_refused: bool) {
+        self.halvings = match is_refused {
+            true => (self.halvings + 2).min(HALVINGS_MAX),
+            false => self.halvings.saturating_sub(1),
+        };
+        if let Ok(delay_ms @ 1..) = u64::try_from(delay_ms) {
+            let delay = Duration::from_millis(delay_ms).min(THROTTLED_MAX);
+            pace::note_delay(&self.shared.task, delay);
+            self.muted_until = Some(Instant::now() + delay);
+        }
     }
 
     /// The log starts of the partitions that are out of range, which Kafka's response lacks.

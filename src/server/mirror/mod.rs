@@ -17,17 +17,22 @@ mod configs;
 mod copier;
 mod cutover;
 mod director;
+mod failback;
+mod fence;
 mod fetch_session;
 mod fetcher;
 mod follower;
 mod group_configs;
 mod groups;
 mod logs;
+mod pace;
 mod peers;
 mod promotion;
 mod redrives;
 mod report;
 mod schemas;
+pub mod site;
+mod sizes;
 mod slot;
 mod source;
 mod status;
@@ -35,6 +40,7 @@ mod topics;
 mod verify;
 
 pub(crate) use commands::serve;
+pub(crate) use fence::Fences;
 pub(crate) use peers::serve_peer;
 pub(crate) use status::{Overview, describe_all};
 
@@ -46,13 +52,14 @@ use crate::limits::mirror::JOBS_MAX;
 use crate::metadata::Image;
 use crate::metadata::state::mirror::Change;
 use crate::metadata::state::mirror::{Intake, Mirror, Phase, Settings, Step};
+use crate::tiering::Tiering;
 use crate::types::TimestampMs;
 use crate::{metadata, registry};
 use futures::FutureExt;
 use futures::future::LocalBoxFuture;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 use tokio::sync::{Semaphore, oneshot};
 use tokio::time::sleep;
@@ -81,6 +88,9 @@ pub(crate) struct Node {
     boards: Mutex<BTreeMap<String, status::Board>>,
     verifications: verify::Jobs,
     jobs: Semaphore,
+    paces: pace::Paces,
+    /// Set once the node has partitions.
+    tiering: OnceLock<Weak<Tiering>>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -97,7 +107,13 @@ impl Node {
             boards: Mutex::default(),
             verifications: Default::default(),
             jobs: Semaphore::new(JOBS_MAX),
+            paces: pace::Paces::default(),
+            tiering: OnceLock::new(),
         })
+    }
+
+    pub(crate) fn use_tiering(&self, tiering: &Arc<Tiering>) {
+        self.tiering.get_or_init(|| Arc::downgrade(tiering));
     }
 
     fn image(&self) -> Arc<Image> {
@@ -118,6 +134,7 @@ impl Node {
                 wanted.contains(key) && ended.try_recv() == Err(oneshot::error::TryRecvError::Empty)
             });
             self.boards().retain(|name, _| image.state().mirrors().get(name).is_some());
+            self.paces.forget_deleted(&image);
             for key in wanted {
                 if running.iter().any(|it| it.0 == key) {
                     continue;

@@ -2,13 +2,14 @@
 
 use super::api::Verification;
 use super::logs::{self, End};
-use super::{Node, Result, Task, director, fail, groups, status, verify};
+use super::site::Size;
+use super::{Node, Result, Task, director, fail, groups, pace, sizes, status, verify};
 use crate::env::spawn;
 use crate::limits::mirror::{COMMAND_TIMEOUT, RETRY_TIMEOUT, STALL_TIMEOUT};
 use crate::metadata::state::Topic;
 use crate::metadata::state::mirror::Place;
 use crate::rpc::{self, Declined, Message, Payload, Request, Service};
-use crate::types::{LeaderEpoch, NodeId};
+use crate::types::{LeaderEpoch, NodeId, Offset};
 use futures::future::join_all;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -20,9 +21,17 @@ use std::time::Duration;
 pub(super) enum Call {
     Status(Reply<status::Board>),
     Sync(Reply<Vec<String>>),
-    Ends { led: Vec<(Place, LeaderEpoch)>, aborts: bool, reply: Reply<Vec<(Place, End)>> },
+    Ends {
+        led: Vec<(Place, LeaderEpoch)>,
+        aborts: bool,
+        reply: Reply<Vec<(Place, End)>>,
+    },
     Group(groups::Copy, Reply<Option<String>>),
     Verify(i32, Vec<Place>, Reply<Verification>),
+    /// Needs `Feature::MirrorSites`.
+    Sizes(Vec<(Place, Offset)>, Reply<Vec<(Place, Size)>>),
+    /// Needs `Feature::MirrorSites`.
+    Held(Reply<bool>),
 }
 
 type Reply<T> = rpc::Reply<Result<T>>;
@@ -76,6 +85,9 @@ fn respond(task: Task, call: Call) -> futures::future::BoxFuture<'static, Option
                 };
                 reply.with(&Ok(spawn::blocking("mirror", read).await?))
             }
+            Call::Sizes(starts, reply) => reply
+                .with(&spawn::blocking("mirror", move || sizes::led(&task.node, starts)).await?),
+            Call::Held(reply) => reply.with(&Ok(pace::is_held(&task))),
             Call::Group(copy, reply) => reply.with(&groups::store(&task, copy).await),
             Call::Verify(id, places, reply) => reply.with(&verify::poll(&task, id, places)),
         })

@@ -7,7 +7,7 @@ use super::topics::Survey;
 use super::{Result, Task, access, cutover, fail, groups, peers, schemas, status};
 use crate::client::bulk::{Bound, Offsets};
 use crate::env::running::RunningInstant;
-use crate::limits::mirror::{STALL_TIMEOUT, STILLNESS};
+use crate::limits::mirror::STILLNESS;
 use crate::metadata::state::Topic;
 use crate::metadata::state::mirror::{Intake, Phase, Step};
 use crate::types::TopicId;
@@ -178,7 +178,7 @@ impl Promotion<'_> {
             if total > copied {
                 (copied, moved) = (total, RunningInstant::now());
             }
-            if moved.elapsed() > STALL_TIMEOUT {
+            if super::pace::has_stalled(self.task, moved.elapsed()).await {
                 return fail(if is_comparing {
                     "compacted partitions are still being compared with the source; try again later"
                         .to_owned()

@@ -87,10 +87,19 @@ impl Slot {
             .then(|| self.name.clone())
     }
 
+    /// The id of the source's topic, once it has one and is known to continue the copy.
+    pub(super) fn confirmed_id(&self) -> Option<TopicId> {
+        Some(self.source_id).filter(|id| !id.is_zero() && self.follower.is_current())
+    }
+
     pub(super) fn route(&mut self, topics: &Topics) {
-        match same_topic(topics, &self.name, Some(self.source_id))
-            .map(|it| it.partition(self.partition.topic_partition().partition.0))
+        let found = same_topic(topics, &self.name, Some(self.source_id));
+        if let Ok(topic) = &found
+            && self.source_id.is_zero()
         {
+            self.source_id = topic.id;
+        }
+        match found.map(|it| it.partition(self.partition.topic_partition().partition.0)) {
             Ok(Some(it)) if it.leader.is_some() => {
                 self.route = it.leader.zip(Some(it.leader_epoch))
             }

@@ -2,19 +2,20 @@
 
 use super::api::{self, Command, Lineage};
 use super::{Error, Result, Task, fail};
+use crate::backup::copying::Quota;
 use crate::client::bulk::{Bound, Bulk, Offsets};
-use crate::client::cluster::Purpose;
 use crate::client::cluster::TopicInfo;
-use crate::client::requests::{self, FETCH_BY_NAME, check};
+use crate::client::requests::{self, check};
 use crate::client::{self, Address, ClusterOptions, Security};
 use crate::client::{Admin, Cluster};
-use crate::limits::mirror::{FETCH_WAIT_MS, RETRY_TIMEOUT, STALL_TIMEOUT};
+use crate::limits::mirror::{FETCH_WAIT_MS, RETRY_TIMEOUT};
 use crate::metadata::state::INTERNAL_TOPICS;
 use crate::metadata::state::mirror::{Login, Settings};
 use crate::partition::Isolation;
 use crate::protocol::ErrorCode;
 use crate::protocol::messages::fetch::PartitionData;
 use crate::schema_client::{self, Outside, Registry};
+use crate::types::restore::may_be_same_topic;
 use crate::types::{Offset, TopicId};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -26,6 +27,7 @@ pub(super) struct Source {
     pub(super) admin: Admin,
     pub(super) id: String,
     pub(super) settings: Settings,
+    quota: Quota,
 }
 
 /// Refuses settings that would send a node's own files or variables to the source.
@@ -52,16 +54,21 @@ pub(super) fn is_denied(error: &client::Error) -> bool {
     error.code() == Some(ErrorCode::ClusterAuthorizationFailed)
 }
 
+/// The outer error is one of the settings.
+pub(super) async fn connect(settings: &Settings) -> Result<Result<Arc<Cluster>, client::Error>> {
+    let options = ClusterOptions {
+        bootstrap: Address::parse_list(&settings.from)?,
+        client_id: "purlin-mirror".to_owned(),
+        ..Default::default()
+    };
+    Ok(Cluster::connect_with(options, parse(&settings.login)?.0).await)
+}
+
 impl Source {
     /// Connects to whichever cluster is at the address.
     pub(super) async fn reach(settings: &Settings) -> Result<Self> {
-        let options = ClusterOptions {
-            bootstrap: Address::parse_list(&settings.from)?,
-            client_id: "purlin-mirror".to_owned(),
-            ..Default::default()
-        };
-        let cluster = Cluster::connect_with(options, parse(&settings.login)?.0)
-            .await
+        let cluster = connect(settings)
+            .await?
             .map_err(|error| Error(format!("cannot connect to the source: {error}")))?;
         Self::over(cluster, settings)
     }
@@ -75,6 +82,7 @@ impl Source {
             cluster,
             id,
             settings: settings.clone(),
+            quota: Quota::default(),
         })
     }
 
@@ -132,7 +140,7 @@ impl Source {
         Ok(Box::pin(self.session().retry_offsets(&all, bound)).await?)
     }
 
-    /// Batches of one partition; it waits for them if `bytes` exceeds 1.
+    /// Batches of one partition; it waits for them if `bytes` exceeds 1, and for the source's quota.
     /// The row has no error, unless the offset is out of range.
     pub(super) async fn read(
         &self,
@@ -142,33 +150,30 @@ impl Source {
         bytes: usize,
         isolation: Isolation,
     ) -> Result<PartitionData> {
+        let session = self.session();
         let read = async || {
-            let leaderless =
-                || client::Error::refused("the source", ErrorCode::LeaderNotAvailable, None);
-            let (node, epoch) = self.cluster.leader(&topic.name, index).ok_or_else(leaderless)?;
+            let (node, epoch) = session.leader(&topic.name, index)?;
             let row = requests::fetch_row(index, epoch, fetch_offset, bytes);
             let rows = [(&*topic.name, topic.id, row)];
-            let mut request = requests::fetch(rows, FETCH_WAIT_MS, (bytes > 1).into(), usize::MAX);
+            let mut request = requests::fetch(rows, FETCH_WAIT_MS, (bytes > 1).into(), bytes);
             request.isolation_level = i8::from(isolation == Isolation::ReadCommitted);
-            let version_max = if topic.id.is_zero() { FETCH_BY_NAME } else { i16::MAX };
-            let response = self
-                .cluster
-                .connection(node, Purpose::Fetch)
-                .await?
-                .call_within(&request, STALL_TIMEOUT, version_max)
-                .await?;
-            let row = response
-                .responses
-                .into_iter()
-                .flat_map(|it| it.partitions)
-                .next()
-                .ok_or_else(leaderless)?;
-            if row.error_code != ErrorCode::OffsetOutOfRange {
-                check(row.error_code, "reading the source")?;
+            let what = "reading the source";
+            let row = self.quota.fetch(&session, node, request, || what.to_owned()).await?;
+            match row.as_ref().map(|it| it.error_code) {
+                None | Some(ErrorCode::OffsetOutOfRange) => Ok(row),
+                Some(code) => check(code, what).map(|()| row),
             }
-            Ok(row)
         };
-        Ok(Box::pin(self.session().retrying(Some(&[&topic.name]), read)).await?)
+        loop {
+            if let Some(row) = Box::pin(session.retrying(Some(&[&topic.name]), &read)).await? {
+                return Ok(row);
+            }
+        }
+    }
+
+    /// Whether a quota has delayed any [`Self::read`].
+    pub(super) fn is_throttled(&self) -> bool {
+        self.quota.is_felt()
     }
 
     /// `None` unless the source is Purlin, and allows the command.
@@ -219,7 +224,7 @@ pub(super) fn same_topic<'a>(
     id: Option<TopicId>,
 ) -> Result<&'a Arc<TopicInfo>> {
     match topics.get(name) {
-        Some(topic) if Some(topic.id) == id => Ok(topic),
+        Some(topic) if id.is_some_and(|id| may_be_same_topic(id, topic.id)) => Ok(topic),
         Some(_) => fail(format!("the source's topic '{name}' was deleted and recreated")),
         None => fail(format!(
             "the source's topic '{name}' is deleted, or hidden from the mirror's user"

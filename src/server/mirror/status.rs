@@ -226,6 +226,7 @@ pub(super) async fn describe(task: &Task) -> Result<Description> {
         without_access,
         without_schemas,
         lag: topics.iter().map(|it| it.lag).fold(Lag::default(), Lag::and),
+        fences: super::fence::describe(&image, &task.name),
         refusal: mirror.refusal.clone(),
         problems: board
             .problems

@@ -43,10 +43,10 @@ impl Survey {
                 .and_then(|it| image.state().mirrors().link(it.id))
                 .filter(|it| it.mirror.as_ref() == Some(&task.name))
             {
-                return link.phase.copies() && link.source_id == Some(theirs.id);
+                return link.phase.copies() && link.is_of(theirs.id);
             }
             if !source.settings.selects(name)
-                || task.mirror(&image).is_ok_and(|it| it.retired.contains(&theirs.id))
+                || task.mirror(&image).is_ok_and(|it| it.has_retired(name, theirs.id))
             {
                 return false;
             }

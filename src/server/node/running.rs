@@ -57,6 +57,7 @@ impl Services {
         control: &super::services::ControlService,
     ) -> Self {
         let tiering = Tiering::new(Arc::clone(&reconciler.core), Arc::new(broker.metadata.clone()));
+        control.mirrors.use_tiering(&tiering);
         Self {
             tiering,
             catalog: Default::default(),

@@ -1,15 +1,14 @@
 //! Mirrors of Apache Kafka. The numbers are those of docs/contributing/TESTING.md.
 
 mod moving;
+mod protocol;
+mod zookeeper;
 
-use crate::common::broker::{apache_kafka_with, start_kafka};
+use crate::common::broker::apache_kafka_with;
 use crate::common::mirror::{self, Pair, QUICK_CLEANER};
-use crate::common::pipeline::java_in;
 use crate::common::pki::Authority;
 use crate::common::ports::Ports;
-use crate::common::{Node, msg, scratch};
-use aws_lc_rs::pbkdf2;
-use std::process::Stdio;
+use crate::common::{Node, scratch};
 
 const SMALL: &str = "offsets.topic.num.partitions=1\ntransaction.state.log.num.partitions=1\nshare.coordinator.state.topic.num.partitions=1\n";
 
@@ -28,24 +27,10 @@ fn target() -> Node {
 }
 
 fn s18_tls_and_scram(pair: &Pair, secure: &str, authority: &Authority) {
-    let (iterations, mut salted) = (std::num::NonZeroU32::new(4096).unwrap(), vec![0; 64]);
-    pbkdf2::derive(
-        pbkdf2::PBKDF2_HMAC_SHA512,
-        iterations,
-        b"salt",
-        b"secret-number-2",
-        &mut salted,
-    );
-    let upsertions = vec![msg!(alter_user_scram_credentials::ScramCredentialUpsertion {
-        name: "copier".into(),
-        mechanism: 2,
-        iterations: 4096,
-        salt: b"salt".to_vec().into(),
-        salted_password: salted.into()
-    })];
-    let request =
-        msg!(alter_user_scram_credentials::AlterUserScramCredentialsRequest { upsertions });
-    assert!(pair.clients()[0].call(&request, 0).results[0].error_code.is_ok());
+    pair.run(r#"
+        echo secret-number-2 >password
+        for user in copier gone; do a user create $user --password-file password; soon says "$user .*256.*512" a user list; done
+        a user set-password gone; a user delete gone; soon fails 'not exist' a user delete gone"#);
     let printed = pair.run(&format!(r#"
         exec 2>&1; cp {} ca.pem
         printf '%s\n' security.protocol=SASL_SSL sasl.mechanism=SCRAM-SHA-512 ssl.truststore.type=PEM ssl.truststore.location=ca.pem \
@@ -83,37 +68,11 @@ fn kafka_passes_the_shared_scenarios() {
 
 #[test]
 fn s15_kafka_2_8_is_copied_and_old_formats_are_named() {
-    let (ports, folder, target) = (Ports::reserve(), scratch("old-kafka-"), target());
-    let ([kafka, zookeeper, _], dir) = (ports.addresses("127.0.0.1"), folder.path().display());
-    let start = |class: &str, address: &str, settings: String| {
-        let (file, mut java) =
-            (folder.path().join(class), java_in("clients/mirror/old_kafka", "400m"));
-        std::fs::write(&file, settings).unwrap();
-        java.args([
-            "-Dzookeeper.admin.enableServer=false",
-            "-Dzookeeper.jmx.log4j.disable=true",
-            class,
-        ])
-        .arg(file);
-        start_kafka(java.stderr(Stdio::null()), address)
-    };
-    let _zookeeper = start(
-        "org.apache.zookeeper.server.ZooKeeperServerMain",
-        &zookeeper,
-        format!(
-            "dataDir={dir}/zookeeper\nclientPortAddress={}\n",
-            zookeeper.replace(':', "\nclientPort=")
-        ),
-    );
-    let _kafka = start(
-        "kafka.Kafka",
-        &kafka,
-        format!(
-            "{SMALL}zookeeper.connect={zookeeper}\nlisteners=PLAINTEXT://{kafka}\nlog.dirs={dir}/data\n\
-             offsets.topic.replication.factor=1\ntransaction.state.log.replication.factor=1\ntransaction.state.log.min.isr=1\n\
-             authorizer.class.name=kafka.security.authorizer.AclAuthorizer\nsuper.users=User:ANONYMOUS\n"
-        ),
-    );
+    let authorizer =
+        "authorizer.class.name=kafka.security.authorizer.AclAuthorizer\nsuper.users=User:ANONYMOUS";
+    let (old, target) =
+        (zookeeper::OldKafka::start("clients/mirror/old_kafka", authorizer), target());
+    let kafka = old.bootstrap();
     let pair = Pair::new(&kafka, target.bootstrap(), "t");
     pair.run(r#"
         soon a topic create t -p 1; put a 0 1 2

@@ -172,6 +172,10 @@ pub(super) async fn alter(
             let change = change?;
             match target {
                 Target::Standard(resource) => {
+                    let image = broker.context.metadata.image();
+                    if let Some(message) = image.state().mirror_config_refusal(&resource, &change) {
+                        return Err(Refused { code: ErrorCode::PolicyViolation, message });
+                    }
                     places.push(place);
                     resources.push(ConfigAlteration { resource, change });
                 }

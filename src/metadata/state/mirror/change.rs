@@ -1,14 +1,18 @@
 //! The commands of mirrors. One that no longer fits the state is skipped, so its proposer reads the
 //! outcome from the image.
 
-use super::{Checkpoint, Fork, Intake, Link, Mirror, Phase, Place, Settings};
+use super::truncation::truncated;
+use super::{Checkpoint, Fence, Fork, Intake, Link, Mirror, Phase, Place, Settings};
 use crate::metadata::state::configs::named::{self, NamedUpdate};
 use crate::metadata::state::{ConfigMap, Delta, State, Topic, sweep};
 use crate::security::access;
 use crate::types::bounds::{EPOCH_GAP, Rewind};
+use crate::types::restore::stand_in_id;
+use crate::types::tier::Pointer;
+use crate::types::version::Feature;
 use crate::types::{LeaderEpoch, Offset, PartitionIndex, TimestampMs, TopicId};
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// Links of deleted topics that are kept.
@@ -72,6 +76,31 @@ pub enum Step {
     Overrun(Vec<TopicId>),
     /// A group, the change of its configs, and which values are copied ones afterwards.
     GroupConfigs(Vec<(String, NamedUpdate, ConfigMap)>),
+    /// As `Create`, also below log starts and within tiers, for which it has shortened manifests.
+    /// It applies to all topics or to none.
+    FailBack(Box<Mirror>, Vec<Return>, BTreeMap<Place, Pointer>),
+    /// What a failover decides for the sources of these topics.
+    OrderFences(Vec<TopicId>, Fence),
+    /// A topic, the state that its fence must still be in, and the next one.
+    AdvanceFences(Vec<(TopicId, Fence, Option<Fence>)>),
+    /// On a source: the topics have failed over to this cluster.
+    Fenced(Vec<TopicId>, String),
+    /// A topic, and the id that its source has got meanwhile.
+    Identify(Vec<(TopicId, TopicId)>),
+}
+
+impl Change {
+    /// The feature that must be enabled before this is proposed.
+    pub(crate) fn feature(&self) -> Feature {
+        match self.step {
+            Step::FailBack(..)
+            | Step::OrderFences(..)
+            | Step::AdvanceFences(_)
+            | Step::Fenced(..)
+            | Step::Identify(_) => Feature::MirrorSites,
+            _ => Feature::Mirrors,
+        }
+    }
 }
 
 pub fn apply(state: &mut State, change: Change, delta: &mut Delta) {
@@ -89,6 +118,11 @@ impl Edit<'_> {
         use Phase::{Copying, Ending, Open, Promoting, Returning};
         match step {
             Step::Create(mirror, returns) => self.create(*mirror, returns),
+            Step::FailBack(mirror, returns, tiers) => self.fail_back(*mirror, returns, &tiers)?,
+            Step::OrderFences(topics, fence) => self.order_fences(topics, &fence),
+            Step::AdvanceFences(rows) => self.advance_fences(rows),
+            Step::Fenced(topics, by) => self.impose_fences(topics, &by),
+            Step::Identify(rows) => self.identify(rows),
             Step::Configure(settings) => self.mirror()?.settings = settings,
             Step::Pause => self.mirror()?.is_paused = true,
             Step::Resume => self.resume()?,
@@ -285,11 +319,7 @@ impl Edit<'_> {
         self.state.mirrors.by_name.insert_mut(self.name.to_owned(), mirror);
         for Return { origin, ends } in returns {
             let id = origin.local_id;
-            let is_sealed = self
-                .state
-                .mirrors
-                .link(id)
-                .is_some_and(|it| it.phase == Phase::Open && it.moved.is_some());
+            let is_sealed = self.is_sealed(id);
             let Some(topic) =
                 self.state.topic_by_id(id).filter(|it| is_sealed && it.can_rewind(&ends))
             else {
@@ -300,8 +330,76 @@ impl Edit<'_> {
             (link.phase, link.is_failback, link.source_epochs.start) =
                 (Phase::Returning, true, unused);
             self.state.mirrors.links.insert_mut(id, link);
+            self.state.mirrors.fences.remove_mut(&id);
             for (place, end) in self.places(id).into_iter().zip(ends) {
                 self.rewind(place, end);
+            }
+        }
+    }
+
+    fn is_sealed(&self, id: TopicId) -> bool {
+        self.state.mirrors.link(id).is_some_and(|it| it.phase == Phase::Open && it.moved.is_some())
+    }
+
+    fn fail_back(
+        &mut self,
+        mirror: Mirror,
+        returns: Vec<Return>,
+        tiers: &BTreeMap<Place, Pointer>,
+    ) -> Option<()> {
+        self.state.mirrors.get(self.name).is_none().then_some(())?;
+        let mut lowered = Vec::new();
+        for Return { origin, ends } in &returns {
+            let topic = self.state.topic_by_id(origin.local_id)?;
+            (self.is_sealed(topic.id) && ends.len() == topic.partition_count()).then_some(())?;
+            for ((index, _), end) in topic.partitions().zip(ends) {
+                let bounds = truncated(topic.bounds(index), *end, tiers.get(&(topic.id, index)))?;
+                lowered.push((topic.name.clone(), index, bounds));
+            }
+        }
+        for (name, index, bounds) in lowered {
+            self.state.topics.get_mut(&name)?.bounds.insert_mut(index, bounds);
+        }
+        self.create(mirror, returns);
+        Some(())
+    }
+
+    fn order_fences(&mut self, topics: Vec<TopicId>, fence: &Fence) {
+        for id in topics {
+            if self.own(id).is_some_and(|it| !it.is_source_fenced && it.moved.is_none()) {
+                self.state.mirrors.fences.insert_mut(id, fence.clone());
+            }
+        }
+    }
+
+    fn advance_fences(&mut self, rows: Vec<(TopicId, Fence, Option<Fence>)>) {
+        for (id, from, to) in rows {
+            let is_current = self.state.mirrors.fences.get(&id) == Some(&from);
+            let Some(link) = self.own(id).filter(|_| is_current) else { continue };
+            link.is_source_fenced = to == Some(Fence::Done);
+            match to {
+                Some(fence) => self.state.mirrors.fences.insert_mut(id, fence),
+                None => _ = self.state.mirrors.fences.remove_mut(&id),
+            }
+        }
+    }
+
+    fn impose_fences(&mut self, topics: Vec<TopicId>, by: &str) {
+        for id in topics {
+            // A late request must not touch a topic that a failback has turned into a copy.
+            if !self.state.mirrors.is_mirrored(id)
+                && !self.is_sealed(id)
+                && self.move_away(id, Some(by.to_owned())).is_some()
+            {
+                self.state.mirrors.fences.insert_mut(id, Fence::Imposed);
+            }
+        }
+    }
+
+    fn identify(&mut self, rows: Vec<(TopicId, TopicId)>) {
+        for (id, source_id) in rows {
+            if let Some(link) = self.own(id).filter(|it| it.source_id == Some(TopicId::ZERO)) {
+                link.source_id = Some(source_id);
             }
         }
     }
@@ -359,6 +457,9 @@ impl Edit<'_> {
         for id in self.all() {
             let link = self.own(id)?;
             (link.mirror, link.phase, link.checkpoints) = Default::default();
+            if link.moved.is_none() {
+                self.state.mirrors.fences.remove_mut(&id);
+            }
         }
         self.state.mirrors.by_name.remove_mut(self.name).then_some(())
     }
@@ -385,6 +486,7 @@ impl Edit<'_> {
             link.moved.as_ref().map_or(moved.is_some(), |it| moved.is_none() && it.0 == self.name);
         if fits {
             self.state.mirrors.links.insert_mut(id, Link { moved, ..link });
+            self.state.mirrors.fences.remove_mut(&id);
             self.next_epochs(id);
         }
         Some(())
@@ -422,12 +524,19 @@ pub(crate) fn note_added(state: &mut State, id: TopicId, first: usize, delta: &m
 }
 
 pub(crate) fn note_deleted(state: &mut State, topic: &Topic) {
+    state.mirrors.fences.remove_mut(&topic.id);
+    // The zero id would retire every topic of a source that has no ids.
+    let has_stand_ins = state.metadata_version().supports(Feature::MirrorSites);
+    let named = |id: TopicId| match id.is_zero() && has_stand_ins {
+        true => stand_in_id(topic.name.as_str()),
+        false => id,
+    };
     if let Some(link) = state.mirrors.links.get_mut(&topic.id) {
         if matches!(link.phase, Phase::Ending | Phase::Open)
             && let Some(mirror) =
                 link.mirror.as_ref().and_then(|name| state.mirrors.by_name.get_mut(name))
         {
-            mirror.retired.extend(link.source_id);
+            mirror.retired.extend(link.source_id.map(named));
         }
         *link = Link {
             was_deleted: true,

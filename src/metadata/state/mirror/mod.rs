@@ -12,14 +12,18 @@
 //! - A cut-over sets each partition's fork once.
 
 mod change;
+mod configs;
 pub(super) mod record;
+mod truncation;
 
 pub use change::{Change, Origin, Return, Step, apply};
 pub(super) use change::{note_added, note_deleted};
+pub use truncation::splits_tier;
 
 use super::{ConfigMap, State, Topic};
 use crate::security::access::Acl;
 use crate::types::bounds::Writers;
+use crate::types::restore::{may_be_same_topic, stand_in_id};
 use crate::types::{LeaderEpoch, Offset, PartitionIndex, TimestampMs, TopicId};
 use rpds::RedBlackTreeMapSync;
 use serde::{Deserialize, Serialize};
@@ -94,6 +98,13 @@ pub struct Mirror {
     pub group_configs: BTreeMap<String, ConfigMap>,
 }
 
+impl Mirror {
+    /// Whether the copy of this topic of the source was deleted here after its cut-over.
+    pub fn has_retired(&self, name: &str, id: TopicId) -> bool {
+        self.retired.contains(&id) || self.retired.contains(&stand_in_id(name))
+    }
+}
+
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Phase {
     /// A failback has truncated the logs, and the groups have yet to be fitted to them.
@@ -164,6 +175,11 @@ pub struct Link {
 }
 
 impl Link {
+    /// Whether the source's topic of the same name, which has this id, can be the copied one.
+    pub fn is_of(&self, id: TopicId) -> bool {
+        self.source_id.is_some_and(|known| may_be_same_topic(known, id))
+    }
+
     pub fn writers(&self) -> Writers {
         match (self.phase, &self.moved) {
             (Phase::Open, None) => Writers::All,
@@ -177,11 +193,27 @@ impl Link {
     }
 }
 
+/// Whether the source of a topic that has failed over refuses writes.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub enum Fence {
+    /// The source is left alone, as in a rehearsal.
+    Withheld,
+    /// The source is to be fenced once it can be reached.
+    Ordered,
+    /// The source is back, and cannot be fenced for this reason.
+    Failed(String),
+    Done,
+    /// On the source itself: a failover has moved the topic away.
+    Imposed,
+}
+
 /// Empty before `Feature::Mirrors`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
 pub struct Mirrors {
     by_name: RedBlackTreeMapSync<String, Mirror>,
     links: RedBlackTreeMapSync<TopicId, Link>,
+    /// Empty before `Feature::MirrorSites`.
+    fences: RedBlackTreeMapSync<TopicId, Fence>,
 }
 
 impl Mirrors {
@@ -199,6 +231,10 @@ impl Mirrors {
 
     pub fn link(&self, topic: TopicId) -> Option<&Link> {
         self.links.get(&topic)
+    }
+
+    pub fn fences(&self) -> impl Iterator<Item = (&TopicId, &Fence)> {
+        self.fences.iter()
     }
 
     pub fn is_mirrored(&self, topic: TopicId) -> bool {

@@ -8,10 +8,15 @@ use serde::Serialize;
 
 pub(crate) const MIRROR_KEY: u8 = b'v';
 pub(crate) const LINK_KEY: u8 = b'y';
+pub(crate) const FENCE_KEY: u8 = b'Y';
 
 pub(crate) fn changes(before: &Mirrors, after: &Mirrors) -> Vec<RecordChange> {
-    [diff(MIRROR_KEY, &before.by_name, &after.by_name), diff(LINK_KEY, &before.links, &after.links)]
-        .concat()
+    [
+        diff(MIRROR_KEY, &before.by_name, &after.by_name),
+        diff(LINK_KEY, &before.links, &after.links),
+        diff(FENCE_KEY, &before.fences, &after.fences),
+    ]
+    .concat()
 }
 
 fn diff<K: Ord + Serialize, V: Eq + Serialize>(
@@ -42,6 +47,8 @@ fn diff<K: Ord + Serialize, V: Eq + Serialize>(
 pub(crate) fn load(all: &mut Mirrors, key: &[u8], value: &[u8]) -> Result<(), CodecError> {
     if key.starts_with(&[MIRROR_KEY]) {
         all.by_name.insert_mut(codec::decode(MIRROR_KEY, key)?, codec::decode(VERSION, value)?);
+    } else if key.starts_with(&[FENCE_KEY]) {
+        all.fences.insert_mut(codec::decode(FENCE_KEY, key)?, codec::decode(VERSION, value)?);
     } else {
         all.links.insert_mut(codec::decode(LINK_KEY, key)?, codec::decode(VERSION, value)?);
     }

@@ -8,6 +8,7 @@ mod disk_state;
 pub(super) mod expiry;
 mod links;
 pub(super) mod metadata_check;
+mod mirror_sites;
 mod mirrors;
 pub(super) mod partitions;
 mod queues;
@@ -233,6 +234,7 @@ async fn assess(services: &Arc<Services>) -> (Vec<Finding>, Vec<String>) {
         all.extend(audit::findings(services));
         all.extend(queues::findings(services));
         all.extend(mirrors::findings(services));
+        all.extend(mirror_sites::findings(&services.metadata.image()));
         all.extend(super::memory::findings(services));
         all.extend(catalog::findings(services));
         all.extend(remote::findings(services));

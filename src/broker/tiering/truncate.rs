@@ -1,0 +1,48 @@
+//! Prepares the truncation of a tier, for a mirror's failback. Any node can do that.
+
+use super::fence::Intent;
+use super::{Error, Tiering};
+use crate::remote::heads::{self, Retired};
+use crate::remote::{Entry, Home};
+use crate::types::tier::{Head, ObjectId, Pointer};
+use crate::types::{Offset, PartitionIndex, TopicId};
+
+impl Tiering {
+    /// Writes a manifest of the next generation that ends at `end`. Unless the caller commits it
+    /// before the leader commits another, it is an orphan, which a sweep removes.
+    pub async fn write_truncated(
+        &self,
+        (id, index): (TopicId, PartitionIndex),
+        end: Offset,
+    ) -> Result<Pointer, Error> {
+        let (image, store) = (self.metadata.image(), self.store()?);
+        let home = Home::new(image.bucket_prefix(), id);
+        let topic = image.topic_by_id(id).ok_or(Error::Superseded)?;
+        let (bounds, decided) = (topic.bounds(index), topic.partition(index));
+        // The leader first takes over a manifest that an earlier cluster wrote.
+        let current = bounds.pointer().filter(|it| it.cluster == home.cluster);
+        let (current, decided) = current.zip(decided).ok_or(Error::Superseded)?;
+
+        let mut manifest = store.page(&home, index, &Entry::root(&current)).await?;
+        while let Some(place) = manifest.truncate(end) {
+            let page = store.page(&home, index, &manifest.entries()[place]).await?;
+            manifest.unfold(place, &page);
+        }
+        self.fence.permit(self, home.cluster, Intent::Write(Some(id))).await?;
+        if self.settings(&image).grace_ms > 0
+            && let Some(head) = heads::newest(&store, &home, index).await?
+        {
+            let head = Head { pointer: current, written: self.host.clock.now(), ..head };
+            Retired::write(&store, &home, index, &head).await?;
+        }
+        let object = ObjectId {
+            generation: bounds.generation() + 1,
+            // A rebuild then ignores the leader's own uploads for this generation.
+            leader_epoch: decided.leader_epoch.next(),
+            nonce: self.random(),
+        };
+        let (pointer, bytes) = manifest.seal(home.cluster, object);
+        store.put(&home.object(index, &Entry::root(&pointer)), vec![bytes]).await?;
+        Ok(pointer)
+    }
+}

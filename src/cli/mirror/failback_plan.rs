@@ -1,0 +1,83 @@
+//! What a failback will save and copy, as it is shown beforehand.
+
+use super::Mirror;
+use crate::cli::failure::{Failure, warn};
+use crate::cli::output::{printable, table};
+use crate::cli::text::{bytes_for_people, counted};
+use crate::client::Admin;
+use crate::mirror::api::{Command, Settings};
+use crate::mirror::site::{Request, Size, Split, TopicOffsets, Truncation};
+use serde::Serialize;
+use serde_json::json;
+use std::collections::BTreeMap;
+
+#[derive(Serialize)]
+pub(super) struct Row {
+    topic: String,
+    /// What only the old source has.
+    to_save: Size,
+    /// What the old source then fetches.
+    to_copy: Size,
+    /// Partitions that keep none of their records.
+    partitions_afresh: usize,
+}
+
+/// The topics with anything to save or to copy.
+pub(super) async fn read(
+    [old, new]: [&Mirror<'_>; 2],
+    settings: &Settings,
+    split: &Split,
+) -> Result<Vec<Row>, Failure> {
+    let truncations: Vec<Truncation> =
+        old.query(|| Command::Site(Request::Truncations(split.clone()))).await?;
+    for it in truncations.iter().filter(|it| it.is_replaced) {
+        warn(&printable(&format!(
+            "topic '{}' is replaced and copied afresh, without its tiering and durability configs; \
+             to keep it, first run purlin cluster upgrade finalize at the old source",
+            it.topic
+        )));
+    }
+    let existing = Admin::new(old.cluster.clone()).all_topics().await?.topics;
+    let added = (Admin::new(new.cluster.clone()).all_topics().await?.topics.into_iter())
+        .filter(|(name, it)| !it.internal && settings.selects(name) && !existing.contains_key(name))
+        .map(|(name, _)| (name, Vec::new()));
+    let copied = truncations.iter().map(|it| (it.topic.clone(), it.ends.clone())).chain(added);
+    let (saved, copied) = (sizes(old, &split.starts).await?, sizes(new, &copied.collect()).await?);
+    let afresh = BTreeMap::from_iter(truncations.iter().map(|it| (&it.topic, it.afresh.len())));
+    let rows = copied.into_iter().map(|(topic, to_copy)| Row {
+        to_save: saved.get(&topic).copied().unwrap_or_default(),
+        partitions_afresh: afresh.get(&topic).copied().unwrap_or(0),
+        to_copy,
+        topic,
+    });
+    Ok(rows.filter(|it| it.to_save.and(it.to_copy).records > 0).collect())
+}
+
+async fn sizes(
+    site: &Mirror<'_>,
+    starts: &TopicOffsets,
+) -> Result<BTreeMap<String, Size>, Failure> {
+    site.query(|| Command::Site(Request::Sizes(starts.clone()))).await
+}
+
+fn amount(size: Size) -> String {
+    format!("{} ({})", counted(size.records as usize, "record"), bytes_for_people(size.bytes))
+}
+
+pub(super) fn as_text(rows: &[Row]) -> Result<String, Failure> {
+    if rows.is_empty() {
+        return Ok("the old source has nothing to save, and nothing to copy".to_owned());
+    }
+    let cells = rows.iter().map(|it| {
+        let (to_save, to_copy, afresh) = (amount(it.to_save), amount(it.to_copy), it.partitions_afresh);
+        json!({ "topic": it.topic, "to_save": to_save, "to_copy": to_copy, "partitions_afresh": afresh })
+    });
+    let total =
+        |part: fn(&Row) -> Size| amount(rows.iter().map(part).fold(Size::default(), Size::and));
+    Ok(format!(
+        "{}the old source has {} to save, and {} to copy",
+        table(&["topic", "to_save", "to_copy", "partitions_afresh"], &Vec::from_iter(cells))?,
+        total(|it| it.to_save),
+        total(|it| it.to_copy)
+    ))
+}

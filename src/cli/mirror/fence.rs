@@ -1,0 +1,52 @@
+//! The flags of `purlin mirror failover` that say whether the source is fenced.
+
+use super::Mirror;
+use crate::cli::failure::Failure;
+use crate::cli::output::printable;
+use crate::mirror::api::{Command, Description};
+use crate::mirror::site::UNKNOWN_REQUEST;
+
+#[derive(Debug, Clone, Copy, clap::Args)]
+pub(in crate::cli) struct Fencing {
+    /// Never make the source refuse writes, as in a rehearsal [default: if the source works now]
+    #[arg(long, conflicts_with = "fence_source")]
+    keep_source: bool,
+    /// Make the source refuse writes once it can be reached [default: if the source is lost]
+    #[arg(long)]
+    fence_source: bool,
+}
+
+impl Fencing {
+    pub(super) const KEEP: Self = Self { keep_source: true, fence_source: false };
+
+    pub(super) async fn fail_over(
+        self,
+        mirror: &Mirror<'_>,
+        patterns: &[String],
+    ) -> Result<(), Failure> {
+        let fences_source = self.fence_source;
+        if fences_source || self.keep_source {
+            let command = || Command::FailoverWith { patterns: patterns.to_vec(), fences_source };
+            match mirror.query(command).await {
+                // Such a release never fences.
+                Err(Failure::Failed { cause, .. })
+                    if self.keep_source && cause.contains(UNKNOWN_REQUEST) => {}
+                outcome => return outcome,
+            }
+        }
+        mirror.query(|| Command::Failover(patterns.to_vec())).await
+    }
+}
+
+/// Tells what the failover has decided, and how to decide otherwise.
+pub(super) fn outcome(mirror: &Description) -> String {
+    if mirror.fences.is_empty() {
+        return String::new();
+    }
+    let mut text: String = mirror.fences.iter().map(|it| format!("{}\n", printable(it))).collect();
+    text += match mirror.topics.iter().any(|it| it.is_source_fenced) {
+        true => "to lift a fence, run purlin mirror delete against the source\n",
+        false => "to change that, run this again with --keep-source or --fence-source\n",
+    };
+    text
+}

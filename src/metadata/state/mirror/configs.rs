@@ -1,0 +1,39 @@
+//! Refuses changes of a topic's configs that its mirror would revert.
+
+use super::Phase;
+use crate::metadata::state::configs::ConfigResource;
+use crate::metadata::state::{ConfigChange, ConfigOpKind, State};
+
+impl State {
+    /// Why a mirror keeps clients from making this change. Setting a copied value again is allowed,
+    /// because provisioning tools do that.
+    #[doc(hidden)]
+    pub fn mirror_config_refusal(
+        &self,
+        resource: &ConfigResource,
+        change: &ConfigChange,
+    ) -> Option<String> {
+        let ConfigResource::Topic(topic) = resource else { return None };
+        let link = self.mirrors.link(self.topic_by_name(topic.as_str())?.id)?;
+        let mirror =
+            link.mirror.as_ref().filter(|_| !matches!(link.phase, Phase::Ending | Phase::Open))?;
+        let current = |key: &str| self.configs(resource)?.get(key);
+        let key = link.config_keys.iter().find(|key| alters(change, key, current(key)))?;
+        Some(format!(
+            "mirror '{mirror}' copies {key} of topic '{topic}'; change it at the source, or here \
+             after the cut-over"
+        ))
+    }
+}
+
+fn alters(change: &ConfigChange, key: &str, current: Option<&String>) -> bool {
+    match change {
+        ConfigChange::Incremental(ops) => ops.iter().any(|op| {
+            op.name == key && (op.kind != ConfigOpKind::Set || op.value.as_ref() != current)
+        }),
+        ConfigChange::Replace(all) => {
+            all.iter().find(|(name, _)| name == key).and_then(|(_, value)| value.as_ref())
+                != current
+        }
+    }
+}

@@ -1,0 +1,31 @@
+//! A partition's bounds after a failback has truncated both of its tiers.
+
+use crate::types::Offset;
+use crate::types::bounds::LogBounds;
+use crate::types::tier::{Pointer, Tier};
+
+/// Whether the remote tier has records on both sides of `end`, and so needs a shorter manifest.
+pub fn splits_tier(bounds: LogBounds, end: Offset) -> bool {
+    bounds.pointer().is_some_and(|it| bounds.start() < end && end < it.end)
+}
+
+/// `None` if the tier needs a `shorter` manifest, and that was not made from the current one.
+pub(super) fn truncated(
+    bounds: LogBounds,
+    end: Offset,
+    shorter: Option<&Pointer>,
+) -> Option<LogBounds> {
+    let generation = bounds.generation() + 1;
+    let tier = match bounds.tier {
+        Some(tier) if splits_tier(bounds, end) => {
+            let pointer =
+                shorter.filter(|it| (it.manifest.generation, it.end) == (generation, end))?;
+            Some(Tier { generation, pointer: Some(*pointer), ..tier })
+        }
+        Some(tier) if end < tier.start || tier.pointer.is_some_and(|it| end < it.end) => {
+            Some(Tier { generation, start: end, pointer: None, ..tier })
+        }
+        untouched => untouched,
+    };
+    Some(LogBounds { log_start: bounds.log_start.min(end), tier, ..bounds })
+}

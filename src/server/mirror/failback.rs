@@ -1,0 +1,250 @@
+//! The old source's part in a failback: it truncates its topics, and mirrors them back.
+
+use super::api::Command;
+use super::commands::{add, admit, settled_ends};
+use super::site::{self, Split, TopicOffsets, Truncation};
+use super::source::{Source, Topics};
+use super::{Error, Result, Task, compare, fail, peers, schemas, status, topics};
+use crate::client::bulk::concurrently;
+use crate::env::spawn;
+use crate::metadata::Image;
+use crate::metadata::state::mirror::{Mirror, Place, Return, Step, splits_tier};
+use crate::metadata::state::{self, DeleteTopics, Topic, TopicSelector};
+use crate::types::Offset;
+use crate::types::tier::Pointer;
+use std::collections::BTreeMap;
+use std::sync::Weak;
+use std::time::Duration;
+
+/// Uploads and expiry go on, and outdate the manifests that an attempt has written.
+const ATTEMPTS_MAX: usize = 10;
+const ATTEMPT_PAUSE: Duration = Duration::from_millis(500);
+
+/// One partition of the old source.
+#[derive(Debug, Clone, Copy, Default)]
+struct OldLog {
+    start: Offset,
+    end: Offset,
+    fork: Offset,
+    /// As in [`Split::starts`].
+    differs_from: Option<Offset>,
+    /// The end of its remote tier, if it is tiered.
+    uploaded: Option<Offset>,
+    is_compacted: bool,
+}
+
+impl OldLog {
+    /// The offset below which it has the same records as the other site.
+    fn kept_below(self) -> Offset {
+        // An uploaded block fixes the outcome of its transactions, so no later marker can abort one.
+        let end = match (self.uploaded, self.differs_from) {
+            (Some(_), Some(offset)) => offset.min(self.fork),
+            (Some(uploaded), None) if uploaded > self.fork => Offset::ZERO,
+            _ => self.fork,
+        };
+        if end < self.start {
+            Offset::ZERO
+        } else if self.is_compacted && self.end > self.fork {
+            // Records above the fork may have replaced some below it.
+            self.start
+        } else {
+            end
+        }
+    }
+}
+
+fn plan(image: &Image, split: &Split, log_ends: &TopicOffsets) -> Vec<Truncation> {
+    let plan_topic = |topic: &Topic, forks: &[Offset]| {
+        let (name, mut ends, mut afresh) = (topic.name.to_string(), Vec::new(), Vec::new());
+        let is_compacted = compare::tombstone_ms(image, topic).is_some();
+        for (at, (index, _)) in topic.partitions().enumerate() {
+            let (bounds, entry) =
+                (topic.bounds(index), |all: &TopicOffsets| all.get(&name)?.get(at).copied());
+            let uploaded = bounds.pointer().map(|it| it.end);
+            let log = OldLog {
+                start: bounds.start(),
+                end: entry(log_ends).unwrap_or(Offset::ZERO),
+                fork: forks.get(at).copied().unwrap_or(Offset::ZERO),
+                differs_from: entry(&split.starts),
+                uploaded: uploaded.or(image.is_tiered(topic).then_some(Offset::ZERO)),
+                is_compacted,
+            };
+            let end = log.kept_below();
+            afresh.extend((end < log.fork && end <= log.start).then_some(index.0));
+            ends.push(end);
+        }
+        let is_replaced = !site::is_enabled(image) && !topic.can_rewind(&ends);
+        if is_replaced {
+            ends.fill(Offset::ZERO);
+        }
+        Truncation { topic: name, id: topic.id, ends, afresh, is_replaced }
+    };
+    let forks = split.forks.iter();
+    forks.filter_map(|(id, forks)| Some(plan_topic(image.topic_by_id(*id)?, forks))).collect()
+}
+
+/// What [`run`] would do now, while the topics may still be written.
+pub(super) async fn preview(task: &Task, split: &Split) -> Vec<Truncation> {
+    let image = task.node.image();
+    let topics =
+        Vec::from_iter(split.forks.iter().filter_map(|(id, _)| image.topic_by_id(*id).cloned()));
+    let found = peers::ends(task, &topics, false).await;
+    let ends = topics.iter().map(|topic| {
+        // A leader that does not respond may have records beyond the fork.
+        let end = |index| found.get(&(topic.id, index)).map_or(Offset(i64::MAX), |it| it.committed);
+        (topic.name.to_string(), topic.partitions().map(|(index, _)| end(index)).collect())
+    });
+    plan(&image, split, &ends.collect())
+}
+
+fn check(
+    image: &Image,
+    source: &Source,
+    listed: &Topics,
+    planned: &Truncation,
+    dry_run: bool,
+) -> Result<()> {
+    let (name, count, mirrors) = (&planned.topic, planned.ends.len(), image.state().mirrors());
+    let moved = mirrors.link(planned.id).and_then(|it| it.moved.as_ref());
+    if mirrors.is_mirrored(planned.id) || moved.map_or(!dry_run, |(_, to)| *to != source.id) {
+        return fail(format!("topic '{name}' of the source belongs to another mirror"));
+    }
+    match listed.get(name) {
+        None => fail(format!("topic '{name}' is hidden from the user that would copy it back")),
+        Some(theirs) if theirs.partitions.len() < count => fail(format!(
+            "topic '{name}' has more partitions at the old source; add them here with \
+             `purlin topic alter {name} -p {count}`, or back the topic up there and delete it"
+        )),
+        Some(_) => Ok(()),
+    }
+}
+
+/// Returns the topics and partitions that are copied afresh.
+pub(super) async fn run(
+    task: &Task,
+    source: &Source,
+    split: &Split,
+    dry_run: bool,
+) -> Result<Vec<String>> {
+    let (survey, listed) = (admit(task, source).await?, source.topics(None).await?);
+    // With conflicting ids, the records that come back would be decoded wrongly.
+    schemas::plan(task, source).await?;
+    let (acls, users, group_configs) =
+        source.ask(&task.name, Command::Access).await?.unwrap_or_default();
+    let inherited = Mirror { acls, users, group_configs, ..Mirror::default() };
+    let truncations = if dry_run {
+        preview(task, split).await
+    } else {
+        let ids = Vec::from_iter(split.forks.iter().map(|(id, _)| *id));
+        let ends = settled_ends(task, &ids).await?;
+        plan(&task.node.image(), split, &ends)
+    };
+    let image = task.node.image();
+    let (mut returns, mut deleted, mut afresh) = (Vec::new(), Vec::new(), Vec::new());
+    for it in truncations {
+        check(&image, source, &listed, &it, dry_run)?;
+        if it.is_replaced {
+            deleted.push(TopicSelector::Id(it.id));
+            afresh.push(it.topic);
+        } else if let Some(theirs) = listed.get(&it.topic) {
+            afresh.extend(it.afresh.iter().map(|index| format!("{}-{index}", it.topic)));
+            returns.push(Return { origin: survey.origin(it.id, theirs), ends: it.ends });
+        }
+    }
+    if dry_run {
+        return Ok(afresh);
+    }
+    if site::is_enabled(&image) && deleted.is_empty() {
+        truncate(task, source, &inherited, &returns).await?;
+    } else {
+        let command = state::Command::DeleteTopics(DeleteTopics { topics: deleted });
+        topics::propose(task, command).await?;
+        add(task, source, inherited, |it| Step::Create(it, returns)).await?;
+    }
+    Ok(afresh)
+}
+
+async fn truncate(
+    task: &Task,
+    source: &Source,
+    inherited: &Mirror,
+    returns: &[Return],
+) -> Result<()> {
+    let (mut tiers, mut cause) = (BTreeMap::new(), None);
+    for _ in 0..ATTEMPTS_MAX {
+        cause = shorten_tiers(task, returns, &mut tiers).await.err();
+        if cause.is_none() {
+            let step = |mirror| Step::FailBack(mirror, returns.to_vec(), tiers.clone());
+            let added = add(task, source, inherited.clone(), step).await;
+            if task.mirror(&task.node.image()).is_ok() {
+                return added;
+            }
+        }
+        tokio::time::sleep(ATTEMPT_PAUSE).await;
+    }
+    let cause = cause.map_or("the controller does not commit the truncation".to_owned(), |it| it.0);
+    fail(format!("{cause}; see purlin cluster health at the old source, and run this again"))
+}
+
+/// Gives `tiers` a current manifest for each tier that is truncated in its middle.
+async fn shorten_tiers(
+    task: &Task,
+    returns: &[Return],
+    tiers: &mut BTreeMap<Place, Pointer>,
+) -> Result<()> {
+    let (image, mut wanted) = (task.node.image(), Vec::new());
+    for Return { origin, ends } in returns {
+        let Some(topic) = image.topic_by_id(origin.local_id) else { continue };
+        for ((index, _), end) in topic.partitions().zip(ends) {
+            let (place, bounds) = ((topic.id, index), topic.bounds(index));
+            let is_current = |it: &Pointer| it.manifest.generation > bounds.generation();
+            if splits_tier(bounds, *end) && !tiers.get(&place).is_some_and(is_current) {
+                wanted.push((place, *end));
+            }
+        }
+    }
+    let writes = wanted.into_iter().map(async |(place, end)| {
+        shorten_tier(task, place, end).await.map(|it| (place, it)).map_err(|Error(cause)| {
+            Error(format!(
+                "the tier of {} cannot be truncated: {cause}",
+                status::label(&image, place)
+            ))
+        })
+    });
+    tiers.extend(concurrently(writes).await?);
+    Ok(())
+}
+
+async fn shorten_tier(task: &Task, place: Place, end: Offset) -> Result<Pointer> {
+    let stopped = || Error("the node is starting or stopping".to_owned());
+    let tiering = task.node.tiering.get().and_then(Weak::upgrade).ok_or_else(stopped)?;
+    // Connections to the bucket must outlive this command's thread.
+    let (_, runtime) = task.node.host.table.remote().link()?;
+    let write = async move { tiering.write_truncated(place, end).await };
+    Ok(spawn::run_on(&runtime, "mirror", write).await.ok_or_else(stopped)??)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_log_keeps_only_what_both_sites_agree_on() {
+        let [start, aborted, fork, end] = [10, 80, 90, 100].map(Offset);
+        let plain = OldLog { start, end, fork, differs_from: Some(aborted), ..OldLog::default() };
+        let tiered = OldLog { uploaded: Some(end), ..plain };
+        for (log, expected) in [
+            (plain, fork),
+            (OldLog { start: end, ..plain }, Offset::ZERO),
+            (OldLog { fork: Offset::ZERO, ..tiered }, Offset::ZERO),
+            (OldLog { is_compacted: true, ..plain }, start),
+            (OldLog { is_compacted: true, end: fork, ..plain }, fork),
+            (tiered, aborted),
+            (OldLog { differs_from: Some(fork), ..tiered }, fork),
+            (OldLog { differs_from: None, ..tiered }, Offset::ZERO),
+            (OldLog { differs_from: None, uploaded: Some(fork), ..plain }, fork),
+        ] {
+            assert_eq!(log.kept_below(), expected, "{log:?}");
+        }
+    }
+}

@@ -1,0 +1,299 @@
+//! Makes a lost source refuse writes when it returns, so that two sites do not both take them.
+//!
+//! ```text
+//! failover --> Ordered <--> Failed
+//!     |           +--> Done <--+
+//!     +--> Withheld <---+  (lifted at the source)
+//! ```
+//!
+//! Invariant: a source that works at the failover is fenced only if the operator asks for that. It
+//! may be production, during a rehearsal.
+
+use super::api::Command;
+use super::source::{self, Source, same_topic};
+use super::{Error, Result, Task, fail, on_thread, site};
+use crate::limits::mirror::{RETRY_TIMEOUT, ROUND_INTERVAL};
+use crate::metadata::Image;
+use crate::metadata::state::Topic;
+use crate::metadata::state::mirror::{Fence, Link, Mirror, Phase, Step};
+use crate::types::TopicId;
+use futures::FutureExt;
+use serde::de::IgnoredAny;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+use tokio::time::{sleep, timeout};
+
+/// A source that has returned takes writes until the next attempt.
+const ATTEMPT_PAUSE: Duration = Duration::from_millis(250);
+const NAMED_TOPICS_MAX: usize = 3;
+
+/// What a look at the source shows of one topic.
+#[derive(Debug, Clone)]
+enum Seen {
+    Unreachable,
+    /// The topic is deleted, recreated or hidden.
+    Missing,
+    ReadOnly,
+    Writable,
+    Unfenceable(String),
+}
+
+/// `None` once there is nothing left to fence or to report.
+fn next(fence: &Fence, seen: Seen) -> Option<Fence> {
+    Some(match (fence, seen) {
+        (_, Seen::ReadOnly) => Fence::Done,
+        (Fence::Done, Seen::Missing) => return None,
+        // An operator has lifted the fence at the source, and has the last word.
+        (Fence::Done, Seen::Writable) => Fence::Withheld,
+        (Fence::Done, _) => Fence::Done,
+        (_, Seen::Unfenceable(cause)) => Fence::Failed(cause),
+        _ => Fence::Ordered,
+    })
+}
+
+fn is_cut_over(link: &Link) -> bool {
+    matches!(link.phase, Phase::Ending | Phase::Open)
+}
+
+/// Decides about the source of the `chosen` topics, or of all. Precedes their failover.
+pub(super) async fn order(
+    task: &Task,
+    chosen: Option<&[TopicId]>,
+    wish: Option<bool>,
+) -> Result<()> {
+    let (image, chosen) = (task.node.image(), chosen.map(BTreeSet::from_iter));
+    if wish == Some(true) {
+        site::require(&image, "--fence-source")?;
+    }
+    let topics: Vec<_> = (image.state().mirrored(&task.name))
+        .filter(|(_, link)| !link.is_promoted && (wish.is_some() || !is_cut_over(link)))
+        .map(|(topic, _)| topic.id)
+        .filter(|id| chosen.as_ref().is_none_or(|it| it.contains(id)))
+        .collect();
+    if topics.is_empty() || !site::is_enabled(&image) {
+        return Ok(());
+    }
+    let mirror = task.mirror(&image)?.clone();
+    let probe = move || {
+        async move { timeout(2 * RETRY_TIMEOUT, is_lost(&mirror)).await.unwrap_or(true) }
+            .boxed_local()
+    };
+    let fences = match wish {
+        Some(wish) => wish,
+        None => on_thread(probe).await?,
+    };
+    let fence = if fences { Fence::Ordered } else { Fence::Withheld };
+    task.commit(Step::OrderFences(topics, fence)).await
+}
+
+/// A source that refuses the login is not lost. One without a quorum is.
+async fn is_lost(mirror: &Mirror) -> bool {
+    match reach(mirror).await {
+        Ok(Some(source)) => {
+            let session = source.session();
+            session.retrying(Some(&[]), async || session.all_topics().await).await.is_err()
+        }
+        outcome => outcome.is_ok(),
+    }
+}
+
+/// `None` if nothing responds, or another cluster does.
+async fn reach(mirror: &Mirror) -> Result<Option<Source>> {
+    match source::connect(&mirror.settings).await? {
+        Ok(cluster) => Ok(Source::over(cluster, &mirror.settings)?.expecting(&mirror.source).ok()),
+        Err(error) if error.is_retriable() => Ok(None),
+        Err(error) => fail(format!("{error}; see purlin mirror update --from-config")),
+    }
+}
+
+/// A topic with a fence.
+struct Row<'a> {
+    mirror: &'a str,
+    topic: &'a Topic,
+    link: &'a Link,
+    fence: &'a Fence,
+}
+
+/// Leaves out the orders whose failover was never committed.
+fn rows(image: &Image) -> impl Iterator<Item = Row<'_>> {
+    let mirrors = image.state().mirrors();
+    mirrors.fences().filter_map(move |(id, fence)| {
+        let (topic, link) = image.topic_by_id(*id).zip(mirrors.link(*id))?;
+        let mirror = match (fence, &link.moved) {
+            (Fence::Imposed, Some((mirror, _))) => mirror,
+            _ => link.mirror.as_ref().filter(|_| is_cut_over(link) && !link.is_promoted)?,
+        };
+        Some(Row { mirror, topic, link, fence })
+    })
+}
+
+/// Carries out the mirror's orders, and follows what becomes of them. It runs on the controller.
+pub(super) async fn pursue(task: &Task) {
+    let mut connected = None;
+    loop {
+        let image = task.node.image();
+        let is_pursued = |row: &Row<'_>| {
+            row.mirror == task.name && !matches!(row.fence, Fence::Withheld | Fence::Imposed)
+        };
+        let rows = Vec::from_iter(rows(&image).filter(is_pursued));
+        let Some(mirror) = task.mirror(&image).ok().filter(|_| !rows.is_empty()) else {
+            connected = None;
+            task.node.changed(&image, ROUND_INTERVAL).await;
+            continue;
+        };
+        let reached = match connected.take() {
+            Some(source) => Ok(Some(source)),
+            None => reach(mirror).await,
+        };
+        let is_absent = matches!(reached, Ok(None));
+        let seen = match reached {
+            Ok(Some(source)) => {
+                let seen = Box::pin(visit(task, &source, &rows)).await;
+                connected = seen.is_ok().then_some(source);
+                seen.unwrap_or_default()
+            }
+            Ok(None) => vec![Seen::Unreachable; rows.len()],
+            Err(Error(cause)) => vec![Seen::Unfenceable(cause); rows.len()],
+        };
+        let is_urgent =
+            (is_absent || seen.is_empty()) && rows.iter().any(|it| *it.fence != Fence::Done);
+        let changes: Vec<_> = (rows.iter().zip(seen))
+            .map(|(row, seen)| (row.topic.id, row.fence.clone(), next(row.fence, seen)))
+            .filter(|(_, from, to)| to.as_ref() != Some(from))
+            .collect();
+        if !changes.is_empty() {
+            // If this fails, the next look finds the same.
+            let _ = task.commit(Step::AdvanceFences(changes)).await;
+        }
+        sleep(if is_urgent { ATTEMPT_PAUSE } else { ROUND_INTERVAL }).await;
+    }
+}
+
+/// Looks at each row's topic, and fences those that are due.
+async fn visit(task: &Task, source: &Source, rows: &[Row<'_>]) -> Result<Vec<Seen>> {
+    // A node without a quorum may not know of a fence.
+    source.session().all_topics().await?;
+    let (listed, lineages) = (source.topics(None).await?, source.lineages().await?);
+    // Reaching the source takes a while, in which the operator may have withdrawn an order.
+    let image = task.node.image();
+    let current = BTreeMap::from_iter(image.state().mirrors().fences());
+    let (mut seen, mut due) = (Vec::new(), BTreeMap::new());
+    for (at, Row { topic, link, .. }) in rows.iter().enumerate() {
+        seen.push(match same_topic(&listed, topic.name.as_str(), link.source_id) {
+            Err(_) => Seen::Missing,
+            Ok(theirs) if lineages.get(&theirs.id).is_some_and(|it| it.refusal.is_some()) => {
+                Seen::ReadOnly
+            }
+            Ok(theirs) => {
+                if matches!(current.get(&topic.id), Some(Fence::Ordered | Fence::Failed(_))) {
+                    due.insert(at, theirs.id);
+                }
+                Seen::Writable
+            }
+        });
+    }
+    if !due.is_empty() && task.node.directs(&image) {
+        let outcome = impose(task, source, due.values().copied().collect()).await?;
+        due.into_keys().for_each(|at| seen[at] = outcome.clone());
+    }
+    Ok(seen)
+}
+
+async fn impose(task: &Task, source: &Source, topics: Vec<TopicId>) -> Result<Seen> {
+    if !source.admin.is_purlin().await? {
+        let cause = "it is not Purlin; deny Write there with kafka-acls.sh, and delete the mirror";
+        return Ok(Seen::Unfenceable(cause.to_owned()));
+    }
+    let (count, to) = (topics.len(), task.node.image().cluster_id().to_string());
+    let request = site::Request::Fence { topics: topics.clone(), to: to.clone() };
+    let reply = match source.ask::<IgnoredAny>(&task.name, Command::Site(request)).await {
+        // That release refuses writes too, but does not report it.
+        Err(Error(cause)) if cause.contains(site::UNKNOWN_REQUEST) => {
+            source.ask(&task.name, Command::Move { topics, to: Some(to) }).await?
+        }
+        reply => reply?,
+    };
+    if reply.is_none() {
+        return Ok(Seen::Unfenceable("the mirror's user needs Alter on that cluster".to_owned()));
+    }
+    purlin_base::warn!(mirror = task.name, topics = count, "fenced the source after a failover");
+    Ok(Seen::ReadOnly)
+}
+
+/// One sentence for each mirror and state.
+fn sentences(image: &Image) -> Vec<(&str, &Fence, String)> {
+    let mut groups = BTreeMap::new();
+    for Row { mirror, topic, link, fence } in rows(image) {
+        let state = match fence {
+            Fence::Withheld => "the source is not fenced, and may accept writes".to_owned(),
+            Fence::Ordered => "the source will be fenced when it returns".to_owned(),
+            Fence::Failed(cause) => format!("the source is back, and cannot be fenced: {cause}"),
+            Fence::Done => "the source is back, and fenced".to_owned(),
+            Fence::Imposed => {
+                format!("failed over to cluster {}", link.moved.as_ref().map_or("?", |(_, to)| to))
+            }
+        };
+        let (_, names) = groups.entry((mirror, state)).or_insert((fence, BTreeSet::new()));
+        names.insert(topic.name.as_str());
+    }
+    let sentences = groups.into_iter().map(|((mirror, state), (fence, names))| {
+        let mut topics = Vec::from_iter(names.iter().copied().take(NAMED_TOPICS_MAX)).join(", ");
+        if names.len() > NAMED_TOPICS_MAX {
+            topics += &format!(" and {} more", names.len() - NAMED_TOPICS_MAX);
+        }
+        (mirror, fence, format!("{topics}: {state}"))
+    });
+    sentences.collect()
+}
+
+/// For the mirror's description.
+pub(super) fn describe(image: &Image, name: &str) -> Vec<String> {
+    let own = sentences(image).into_iter().filter(|(mirror, ..)| *mirror == name);
+    own.map(|(.., text)| text).collect()
+}
+
+/// Items of findings.
+#[derive(Default)]
+pub(crate) struct Fences {
+    pub(crate) imposed: Vec<String>,
+    pub(crate) returned: Vec<String>,
+    pub(crate) withheld: Vec<String>,
+}
+
+impl Fences {
+    pub(crate) fn of(image: &Image) -> Self {
+        let mut all = Self::default();
+        for (mirror, fence, text) in sentences(image) {
+            let list = match fence {
+                Fence::Imposed => &mut all.imposed,
+                Fence::Done | Fence::Failed(_) => &mut all.returned,
+                Fence::Withheld => &mut all.withheld,
+                Fence::Ordered => continue,
+            };
+            list.push(format!("mirror {mirror} ({text})"));
+        }
+        all
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_order_lasts_until_it_is_carried_out_and_is_never_repeated() {
+        let (denied, failed) = (Seen::Unfenceable("no".into()), Fence::Failed("no".into()));
+        for pending in [Fence::Ordered, failed.clone()] {
+            for seen in [Seen::Unreachable, Seen::Missing, Seen::Writable] {
+                assert_eq!(next(&pending, seen), Some(Fence::Ordered));
+            }
+            assert_eq!(next(&pending, denied.clone()), Some(failed.clone()));
+            assert_eq!(next(&pending, Seen::ReadOnly), Some(Fence::Done));
+        }
+        for seen in [Seen::Unreachable, Seen::ReadOnly, denied] {
+            assert_eq!(next(&Fence::Done, seen), Some(Fence::Done));
+        }
+        assert_eq!(next(&Fence::Done, Seen::Writable), Some(Fence::Withheld));
+        assert_eq!(next(&Fence::Done, Seen::Missing), None);
+    }
+}

@@ -1,0 +1,113 @@
+//! What holds back a mirror's reading on one node: its `--max-rate`, which copies and comparisons
+//! share, and the source's quota. Whoever waits for a copy allows for both.
+
+use super::peers::{self, Call};
+use super::{Task, site};
+use crate::backup::copying::THROTTLED_MAX;
+use crate::env::sync::Mutex;
+use crate::limits::mirror::STALL_TIMEOUT;
+use crate::metadata::Image;
+use crate::partition::fetcher::Throttle;
+use futures::future::join_all;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
+
+const POLL: Duration = Duration::from_millis(20);
+
+/// By mirror.
+#[derive(Debug, Default)]
+pub(super) struct Paces(Mutex<BTreeMap<String, Pace>>);
+
+#[derive(Debug, Default)]
+struct Pace {
+    /// The count of applied metadata entries for which `limit` holds.
+    applied: u64,
+    /// This node's bytes per second.
+    limit: Option<(u64, Throttle)>,
+    held_until: Option<Instant>,
+}
+
+impl Paces {
+    pub(super) fn forget_deleted(&self, image: &Image) {
+        self.0.lock().retain(|name, _| image.state().mirrors().get(name).is_some());
+    }
+}
+
+/// The nodes that lead partitions of the mirror share its rate equally. Topics that are cut over
+/// count only when all are, since they are then still compared.
+fn share(task: &Task, image: &Image) -> Option<u64> {
+    let total = task.mirror(image).ok()?.settings.max_rate?;
+    let topics = || image.state().mirrored(&task.name);
+    let copies = topics().any(|(_, link)| link.phase.copies());
+    let leaders = topics()
+        .filter(|(_, link)| link.phase.copies() == copies)
+        .flat_map(|(topic, _)| topic.partitions().filter_map(|(_, it)| it.leader));
+    Some(total.div_ceil(BTreeSet::from_iter(leaders).len().max(1) as u64))
+}
+
+/// `edit` also gets the monotonic time in milliseconds.
+fn with<T>(task: &Task, edit: impl FnOnce(&mut Pace, i64) -> T) -> T {
+    let (image, now_ms) = (task.node.image(), task.node.host.clock.monotonic_ms());
+    let mut paces = task.node.paces.0.lock();
+    let pace = paces.entry(task.name.clone()).or_default();
+    if pace.applied < image.applied_count() {
+        let before = pace.limit.take();
+        pace.applied = image.applied_count();
+        pace.limit = share(task, &image).map(|rate| {
+            let mut throttle = before.map_or_else(|| Throttle::new(rate, now_ms), |(_, it)| it);
+            throttle.set_rate(rate, now_ms);
+            (rate, throttle)
+        });
+    }
+    edit(pace, now_ms)
+}
+
+/// This node's bytes per second; `usize::MAX` without a limit.
+pub(super) fn rate(task: &Task) -> usize {
+    with(task, |pace, _| pace.limit.as_ref().map_or(usize::MAX, |(rate, _)| *rate as usize))
+}
+
+pub(super) fn spend(task: &Task, bytes: usize) {
+    with(task, |pace, now_ms| pace.limit.iter_mut().for_each(|(_, it)| it.spend(bytes, now_ms)));
+}
+
+/// Waits until the bytes so far are within the rate.
+pub(super) async fn wait(task: &Task) {
+    while with(task, |pace, now_ms| pace.limit.as_mut().is_some_and(|(_, it)| !it.is_open(now_ms)))
+    {
+        note_delay(task, POLL);
+        sleep(POLL).await;
+    }
+}
+
+/// Notes that reading is held back for `delay` from now.
+pub(super) fn note_delay(task: &Task, delay: Duration) {
+    with(task, |pace, _| pace.held_until = pace.held_until.max(Some(Instant::now() + delay)));
+}
+
+/// Whether reading was held back on this node so lately that a copy may not have advanced since.
+pub(super) fn is_held(task: &Task) -> bool {
+    with(task, |pace, _| pace.held_until.is_some_and(|it| it.elapsed() < STALL_TIMEOUT))
+}
+
+/// Whether to give up on a copy that has not advanced for `idle`.
+fn is_stall(idle: Duration, is_held: bool) -> bool {
+    idle > if is_held { THROTTLED_MAX } else { STALL_TIMEOUT }
+}
+
+/// For a partition that this node leads.
+pub(super) fn has_stalled_here(task: &Task, idle: Duration) -> bool {
+    is_stall(idle, is_held(task))
+}
+
+/// For partitions on any node.
+pub(super) async fn has_stalled(task: &Task, idle: Duration) -> bool {
+    let image = task.node.image();
+    if !has_stalled_here(task, idle) {
+        return false;
+    }
+    let nodes = image.brokers_alive().filter(|_| site::is_enabled(&image));
+    let held = join_all(nodes.map(|it| peers::call(task, it.id, Call::Held))).await;
+    is_stall(idle, held.contains(&Ok(true)))
+}

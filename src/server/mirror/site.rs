@@ -1,0 +1,100 @@
+//! The requests that concern the two sites of a mirror after a cut-over, and their replies.
+
+use super::{Error, Result, Task, fail, failback, sizes};
+use crate::limits::mirror::NAME_BYTES_MAX;
+use crate::metadata::Image;
+use crate::metadata::state::mirror::Step;
+use crate::types::version::Feature;
+use crate::types::{Offset, TopicId};
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
+
+/// Part of the reply of a release that does not know a request.
+pub const UNKNOWN_REQUEST: &str = "needs a later release";
+
+/// By topic name, an offset for each partition.
+pub type TopicOffsets = BTreeMap<String, Vec<Offset>>;
+
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Request {
+    /// On a former source: the [`Truncation`] of each topic in a failback.
+    Truncations(Split),
+    /// By topic, its [`Size`] from these offsets on. A partition without an offset counts in full.
+    Sizes(TopicOffsets),
+    /// On a source: refuses writes, because the topics have failed over `to` that cluster.
+    Fence { topics: Vec<TopicId>, to: String },
+}
+
+/// Where the histories of two sites part.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub struct Split {
+    /// By the topic's id at the old source, where each partition's copy ended.
+    pub forks: Vec<(TopicId, Vec<Offset>)>,
+    /// Where readers may begin to see other records: at the fork, or at a transaction that the
+    /// failover aborted. Older command lines send none.
+    pub starts: TopicOffsets,
+}
+
+/// What a failback does to one topic of the old source.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Truncation {
+    pub topic: String,
+    pub id: TopicId,
+    /// Where each partition is truncated, and its copy begins.
+    pub ends: Vec<Offset>,
+    /// The partitions that keep none of their records.
+    pub afresh: Vec<i32>,
+    /// The metadata version cannot truncate it, so it is deleted and created again.
+    pub is_replaced: bool,
+}
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Size {
+    /// Offsets, so it includes markers and what compaction removed.
+    pub records: u64,
+    /// Of one replica, in both tiers.
+    pub bytes: u64,
+}
+
+impl Size {
+    pub fn and(self, other: Self) -> Self {
+        Self {
+            records: self.records.saturating_add(other.records),
+            bytes: self.bytes.saturating_add(other.bytes),
+        }
+    }
+}
+
+impl Request {
+    /// Its name in the audit log, if it changes anything.
+    pub(super) fn change(&self) -> Option<&'static str> {
+        matches!(self, Self::Fence { .. }).then_some("FenceMirrorSource")
+    }
+}
+
+pub(super) fn is_enabled(image: &Image) -> bool {
+    image.state().metadata_version().supports(Feature::MirrorSites)
+}
+
+pub(super) fn require(image: &Image, what: &str) -> Result<()> {
+    image.state().metadata_version().require(Feature::MirrorSites, what).map_err(Error)
+}
+
+pub(super) async fn serve(task: &Task, request: Request) -> Result<Value> {
+    match request {
+        Request::Truncations(split) => Ok(json!(failback::preview(task, &split).await)),
+        Request::Sizes(starts) => Ok(json!(sizes::from(task, &starts).await?)),
+        Request::Fence { to, .. } if to.len().max(task.name.len()) > NAME_BYTES_MAX => {
+            fail("the name is too long")
+        }
+        Request::Fence { topics, to } => {
+            let step = match is_enabled(&task.node.image()) {
+                true => Step::Fenced(topics, to),
+                false => Step::Move(topics, Some(to)),
+            };
+            task.commit(step).await.map(|()| Value::Null)
+        }
+    }
+}

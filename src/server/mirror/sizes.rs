@@ -1,0 +1,60 @@
+//! How much of a topic lies beyond given offsets, for the plan of a failback.
+
+use super::peers::{self, Call};
+use super::site::{self, Size, TopicOffsets};
+use super::{Error, Node, Result, Task, fail};
+use crate::metadata::state::mirror::Place;
+use crate::types::Offset;
+use futures::future::join_all;
+use std::collections::BTreeMap;
+
+/// Asks the leaders. Topics that do not exist are left out.
+pub(super) async fn from(task: &Task, starts: &TopicOffsets) -> Result<BTreeMap<String, Size>> {
+    let (image, mut by_leader) = (task.node.image(), BTreeMap::<_, Vec<_>>::new());
+    site::require(&image, "measuring topics")?;
+    for (name, starts) in starts {
+        let Some(topic) = image.topic_by_name(name) else { continue };
+        for (at, (index, decided)) in topic.partitions().enumerate() {
+            let Some(leader) = decided.leader else {
+                return fail(format!("{name}-{index} has no leader"));
+            };
+            let start = starts.get(at).copied().unwrap_or(Offset::ZERO);
+            by_leader.entry(leader).or_default().push(((topic.id, index), start));
+        }
+    }
+    let calls = by_leader
+        .into_iter()
+        .map(|(node, led)| peers::call(task, node, move |reply| Call::Sizes(led, reply)));
+    let mut sizes = BTreeMap::<_, Size>::new();
+    for rows in join_all(calls).await {
+        for ((id, _), size) in rows? {
+            let Some(topic) = image.topic_by_id(id) else { continue };
+            let total = sizes.entry(topic.name.to_string()).or_default();
+            *total = total.and(size);
+        }
+    }
+    Ok(sizes)
+}
+
+/// For partitions that this node leads. May wait for the disk.
+pub(super) fn led(node: &Node, starts: Vec<(Place, Offset)>) -> Result<Vec<(Place, Size)>> {
+    starts.into_iter().map(|(place, start)| Ok((place, measure(node, place, start)?))).collect()
+}
+
+fn measure(node: &Node, (id, index): Place, start: Offset) -> Result<Size> {
+    let image = node.image();
+    let found = image.topic_by_id(id).zip(node.host.table.by_id(id, index));
+    let (topic, partition) = found.ok_or_else(|| Error("a partition has moved".to_owned()))?;
+    let offsets = partition.offsets()?;
+    let start = start.max(offsets.log_start).min(offsets.log_end);
+    let uploads = partition.uploads(offsets.leader_epoch);
+    let (local_start, mut bytes) = uploads.local_rest(start)?;
+    if let Some(pointer) = topic.bounds(index).pointer().filter(|_| start < local_start) {
+        // The metadata has only the size of the whole tier, so evicted records count with their mean.
+        let in_both = bytes.saturating_sub(uploads.local_rest(pointer.end)?.1);
+        let (first, _) = pointer.first;
+        let part = local_start.since(start) as f64 / local_start.since(first).max(1) as f64;
+        bytes += (pointer.bytes.saturating_sub(in_both) as f64 * part) as u64;
+    }
+    Ok(Size { records: offsets.log_end.since(start).unsigned_abs(), bytes })
+}
