@@ -36,6 +36,7 @@ pub(super) enum GroupRequest {
         group: Str,
         offsets: Vec<CommittedOffset>,
         mode: CopyMode,
+        group_type: Option<super::group::GroupType>,
     },
 }
 
@@ -108,8 +109,9 @@ impl Machine for Groups {
             GroupRequest::TxnOffsetCommit { version, producer_id, request } => {
                 self.handle_txn_commit(now, topics, ticket, version, producer_id, request).into()
             }
-            GroupRequest::Mirror { group, offsets, mode } => {
-                let (effects, code) = self.copy_offsets(now, topics, &group, offsets, mode);
+            GroupRequest::Mirror { group, offsets, mode, group_type } => {
+                let (effects, code) =
+                    self.copy_offsets(now, topics, &group, offsets, mode, group_type);
                 let mut output = Output::<Self>::from(effects);
                 output.responses.push((ticket, GroupResponse::Mirror(code)));
                 output

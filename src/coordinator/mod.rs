@@ -211,11 +211,12 @@ impl Coordinators {
         group: &str,
         offsets: Vec<CommittedOffset>,
         mode: group::CopyMode,
+        group_type: Option<group::GroupType>,
     ) -> Result<ErrorCode, Error> {
         if group.len() > GROUP_NAME_BYTES_MAX {
             return Err(Error::InvalidGroup);
         }
-        let request = GroupRequest::Mirror { group: group.into(), offsets, mode };
+        let request = GroupRequest::Mirror { group: group.into(), offsets, mode, group_type };
         match self.groups.shard_of(group).await?.call(request).await? {
             GroupResponse::Mirror(code) => Ok(code),
             _ => Err(Error::NotCoordinator),

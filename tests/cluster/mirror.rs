@@ -1,5 +1,8 @@
 //! Mirrors between Purlin clusters. The numbers are those of docs/contributing/TESTING.md.
 
+mod gaps;
+mod seeded;
+
 use crate::audit::expiry::{self, ShiftedClock};
 use crate::common::broker::Broker;
 use crate::common::cluster::Cluster;
@@ -253,7 +256,8 @@ fn s18_logins_rights_and_secrets() {
         b() { purlin "$@" -b $B --command-config $D/b/admin.properties; }
         echo secret-number-1 >password; a user create copier --password-file password --client-file login
         a topic create t -p 1; put a 0; a acl add --user copier --topic t --operation read
-        fails source mirror; mirror --from-config login; same; says DescribeConfigs m describe; says 'ACLs are not copied' m describe
+        fails source mirror; mirror --from-config login; fails DescribeConfigs m verify; says 'ACLs are not copied' m describe
+        m update --waive={topics,topic-config:t,groups,subjects,users,acls,quotas,settings}; same
         a acl remove --user copier --topic t --operation read; soon says hidden m describe; is 0 values b
         a acl add --user copier --topic t --operation read
         m pause; echo secret-number-2 >password; a user set-password copier --password-file password; put a 1; sleep 1; m resume
@@ -274,13 +278,12 @@ fn s18_logins_rights_and_secrets() {
 #[test]
 fn s19_schemas_keep_their_ids() {
     let [source, target, other] = [(); 3].map(|()| Site::start(&[]));
-    let register = r#"register() { echo "{\"type\":\"record\",\"name\":\"$2\",\"fields\":[{\"name\":\"$2\",\"type\":\"int\"}]}" | $1 schema register $2 -; }"#;
-    Pair::new(source.node.bootstrap(), target.node.bootstrap(), "t").run(&format!(r#"{register}
+    Pair::new(source.node.bootstrap(), target.node.bootstrap(), "t").run(r#"
         a topic create t -p 1; register a one; mirror; soon says one b schema list; fails . register b local; register b one
-        register a two; echo '{{"two":2}}' | a produce t -q --schema two; m promote
-        is '{{two:2}}' values b --decode; register b local
-        register a late; fails 'ids conflict' m failback"#));
-    Pair::new(source.node.bootstrap(), other.node.bootstrap(), "u").run(&format!(r#"{register}
+        register a two; echo '{"two":2}' | a produce t -q --schema two; m promote
+        is '{two:2}' values b --decode; register b local
+        register a late; fails 'ids conflict' m failback"#);
+    Pair::new(source.node.bootstrap(), other.node.bootstrap(), "u").run(&format!(r#"
         a topic create u -p 1; register b local; echo schema.registry.url={} >login
         says 'ids conflict' mirror --from-config login; fails 'ids conflict' m promote; m update --without-schemas; m promote"#, source.url()));
 }

@@ -106,6 +106,8 @@ pub enum Feature {
     PointHistory,
     /// A failover fences its source, and a failback truncates remote tiers.
     MirrorSites,
+    /// Mirrors store waivers and gaps, and nodes exchange their lists of items.
+    MirrorNotes,
 }
 
 impl Feature {
@@ -145,6 +147,7 @@ impl Feature {
             | Self::BucketDisputes
             | Self::Handover
             | Self::JobIndex
+            | Self::MirrorNotes
             | Self::CleanStops
             | Self::ProvenDeletions
             | Self::PointHistory

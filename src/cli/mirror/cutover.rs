@@ -7,7 +7,7 @@ use crate::cli::failure::{Failure, warn};
 use crate::cli::output::printable;
 use crate::cli::progress::StatusLine;
 use crate::cli::text::counted;
-use crate::mirror::api::{Command, Description, State};
+use crate::mirror::api::{Command, Description, Standing, State, check_waiver};
 use std::time::Instant;
 
 #[derive(Debug, clap::Args)]
@@ -19,6 +19,19 @@ pub(in crate::cli) struct Args {
     confirm: Confirm,
     #[command(flatten)]
     mirror: Named,
+}
+
+#[derive(Debug, clap::Args)]
+pub(in crate::cli) struct PromoteArgs {
+    /// Accept a gap from now on, as with `update --waive`; may be repeated
+    #[arg(long, value_name = "ITEM", value_parser = check_waiver)]
+    waive: Vec<String>,
+    #[command(flatten)]
+    args: Args,
+}
+
+pub(super) async fn promote(PromoteArgs { waive, args }: PromoteArgs) -> Result<(), Failure> {
+    run(args, None, waive).await
 }
 
 /// The mirror as if it had only the chosen topics.
@@ -56,7 +69,7 @@ pub(super) async fn finish(
             }
             (state, Some(cause)) if is_planned && state < State::Promoting => {
                 break Err(Failure::new(
-                    format!("nothing was promoted: {}", printable(cause)),
+                    format!("nothing was promoted: {}", show::refusal(cause)),
                     "fix that and run it again; mirroring goes on. If the source is lost: purlin mirror failover",
                 ));
             }
@@ -75,16 +88,36 @@ pub(super) async fn finish(
     outcome
 }
 
-pub(super) async fn run(args: Args, failover: Option<Fencing>) -> Result<(), Failure> {
+pub(super) async fn run(
+    args: Args,
+    failover: Option<Fencing>,
+    waive: Vec<String>,
+) -> Result<(), Failure> {
     let is_planned = failover.is_none();
     let (mirror, name) = (args.mirror.open_to_change().await?, &args.mirror.name);
     let before = chosen(&mirror, &args.topics).await?;
     let topics = counted(before.topics.len(), "topic");
-    before.problems.iter().for_each(|it| warn(&printable(it)));
+    // A promotion judges the gaps afresh, and names them itself.
+    let problems = if is_planned { show::other_problems(&before) } else { before.problems.clone() };
+    problems.iter().for_each(|it| warn(&printable(it)));
+    let noted = before.readiness.iter().flat_map(|it| it.with(Standing::Noted));
+    noted.filter(|it| it.kind() == "group").for_each(|it| warn(&printable(&it.to_string())));
+    if is_planned
+        && before.state == State::FailedOver
+        && before.topics.iter().all(|it| it.state == State::FailedOver)
+    {
+        let cause =
+            "nothing was promoted: these topics were failed over, and have not been copied since";
+        return Err(Failure::new(
+            cause,
+            format!("purlin mirror verify {name}, to see what they lack"),
+        ));
+    }
     args.confirm.ask(&match is_planned {
 true => format!("Stop copying {topics} of mirror {name}, and accept writes here?"),
 false => format!("Fail over {topics} of mirror {name}? What the source got in the last {} s may be missing.", before.lag.lag_seconds),
 })?;
+    mirror.waive(waive, Vec::new()).await?;
     let mut after = finish(&mirror, &args.topics, failover).await?;
     let topics = counted(after.topics.len(), "topic");
     let mut text = format!("promoted {topics} of mirror {name}; point the clients here\n");
@@ -116,5 +149,6 @@ false => format!("Fail over {topics} of mirror {name}? What the source got in th
             "the source may still accept writes, which are not copied; to refuse them:\n  kafka-acls.sh --bootstrap-server SOURCE --add --deny-principal 'User:*' --operation Write{unfenced}\n"
         );
     }
+    text += &show::accepted_gaps(&after);
     args.mirror.common.output.one(&after, |_| Ok(text))
 }

@@ -6,6 +6,7 @@ mod failback_plan;
 mod fence;
 mod login;
 mod show;
+mod verify;
 
 use super::confirm::Confirm;
 use super::connect::{ClusterArgs, block_on};
@@ -31,7 +32,7 @@ pub(super) enum MirrorCommand {
     Create(CreateArgs),
     /// List the mirrors, with their state and lag
     List(ClusterArgs),
-    /// Show a mirror's topics, lag and problems
+    /// Show a mirror's topics and lag, and whether it is ready for a cut-over
     Describe(show::DescribeArgs),
     /// Stop copying for now
     #[command(after_help = "Examples:\n  \
@@ -41,22 +42,23 @@ pub(super) enum MirrorCommand {
     #[command(after_help = "Examples:\n  \
         purlin mirror resume old")]
     Resume(Named),
-    /// Change a mirror's address, login, topics or rate
+    /// Change a mirror's address, login, topics, rate or waivers
     #[command(after_help = "Examples:\n  \
         purlin mirror update old --max-rate 50MB\n  \
+        purlin mirror update old --waive topic:scratch --waive 'group:test-*'\n  \
         purlin mirror update old --from kafka:9093 --from-config kafka.properties")]
     Update(UpdateArgs),
     /// End a mirror; its topics stay, and accept writes
     #[command(after_help = "Examples:\n  \
         purlin mirror delete old")]
     Delete(DeleteArgs),
-    /// Compare the records with the source's; exit code 1 if they differ
-    Verify(Named),
+    /// Compare records, groups, schemas, access and settings with the source's; exit code 1 for any gap
+    Verify(verify::Args),
     /// Make mirrored topics writable without losing a record; stop their producers first
     #[command(after_help = "Examples:\n  \
         purlin mirror promote old --topic 'orders-*'  # some topics first\n  \
         purlin mirror promote old                     # all the others")]
-    Promote(cutover::Args),
+    Promote(cutover::PromoteArgs),
     /// Make mirrored topics writable without the source; what is not copied yet is missing
     #[command(after_help = "Examples:\n  \
         purlin mirror failover main -b standby:9092\n  \
@@ -117,11 +119,17 @@ pub(super) struct CreateArgs {
 }
 
 #[derive(Debug, clap::Args)]
-#[command(group = clap::ArgGroup::new("change").required(true).multiple(true).args(["from", "from_config", "topics", "max_rate", "without_access", "without_schemas"]))]
+#[command(group = clap::ArgGroup::new("change").required(true).multiple(true).args(["from", "from_config", "topics", "max_rate", "without_access", "without_schemas", "waive", "unwaive"]))]
 pub(super) struct UpdateArgs {
     /// New addresses of the same source
     #[arg(long, value_name = "HOST:PORT,…", value_parser = addresses)]
     from: Option<String>,
+    /// Accept a gap, by the name that describe shows or a pattern such as 'group:test-*'; may be repeated
+    #[arg(long, value_name = "ITEM", value_parser = api::check_waiver)]
+    waive: Vec<String>,
+    /// Take a waiver back; may be repeated
+    #[arg(long, value_name = "ITEM")]
+    unwaive: Vec<String>,
     #[command(flatten)]
     choices: Choices,
     #[command(flatten)]
@@ -164,6 +172,13 @@ impl Mirror<'_> {
         api::ask(&self.cluster, self.name, command).await.map_err(explain)
     }
 
+    async fn waive(&self, add: Vec<String>, remove: Vec<String>) -> Result<(), Failure> {
+        if add.is_empty() && remove.is_empty() {
+            return Ok(());
+        }
+        self.change(Command::Waive { add, remove }).await
+    }
+
     async fn describe(&self) -> Result<Description, Failure> {
         self.query(|| Command::Describe).await
     }
@@ -188,7 +203,7 @@ pub(super) async fn refusal(cluster: &Cluster, topic: &str) -> Option<Failure> {
 
 fn explain(error: Error) -> Failure {
     match error {
-        Error::Refused { message: Some(cause), .. } => Failure::plain(printable(&cause)),
+        Error::Refused { message: Some(cause), .. } => Failure::plain(show::refusal(&cause)),
         other => Failure::of_change(other, "purlin mirror list"),
     }
 }
@@ -205,6 +220,10 @@ impl Named {
 
     async fn change(&self, command: Command, done: &str) -> Result<(), Failure> {
         self.open_to_change().await?.change::<()>(command).await?;
+        self.report(done)
+    }
+
+    fn report(&self, done: &str) -> Result<(), Failure> {
         self.common.output.done(
             &json!({ "name": self.name, done: true }),
             &format!("{done} mirror {}", self.name),
@@ -219,29 +238,13 @@ pub(super) fn run(command: MirrorCommand) -> Result<(), Failure> {
         MirrorCommand::Describe(args) => block_on(show::describe(args)),
         MirrorCommand::Pause(args) => block_on(args.change(Command::Pause, "paused")),
         MirrorCommand::Resume(args) => block_on(args.change(Command::Resume, "resumed")),
-        MirrorCommand::Update(UpdateArgs { from, choices, mirror }) => {
-            let Choices { from_config, topics, max_rate, without_access, without_schemas } =
-                choices;
-            let (login, patterns) = (
-                from_config.map(|it| login::read(Some(&it))).transpose()?,
-                Some(texts(&topics)).filter(|it| !it.is_empty()),
-            );
-            block_on(mirror.change(
-                Command::Update(Update {
-                    from,
-                    login,
-                    patterns,
-                    max_rate,
-                    without_access,
-                    without_schemas,
-                }),
-                "updated",
-            ))
-        }
+        MirrorCommand::Update(args) => block_on(update(args)),
         MirrorCommand::Delete(args) => block_on(delete(args)),
-        MirrorCommand::Verify(args) => block_on(show::verify(args)),
-        MirrorCommand::Promote(args) => block_on(cutover::run(args, None)),
-        MirrorCommand::Failover { fencing, args } => block_on(cutover::run(args, Some(fencing))),
+        MirrorCommand::Verify(args) => block_on(verify::run(args)),
+        MirrorCommand::Promote(args) => block_on(cutover::promote(args)),
+        MirrorCommand::Failover { fencing, args } => {
+            block_on(cutover::run(args, Some(fencing), Vec::new()))
+        }
         MirrorCommand::Failback(args) => block_on(failback::run(args)),
     }
 }
@@ -268,6 +271,19 @@ async fn create(
         warn("the topics are not created yet; see purlin mirror describe");
     }
     show::report(&args, &report?, dry_run)
+}
+
+async fn update(
+    UpdateArgs { from, waive, unwaive, choices, mirror: args }: UpdateArgs,
+) -> Result<(), Failure> {
+    let Choices { from_config, topics, max_rate, without_access, without_schemas } = choices;
+    let login = from_config.map(|it| login::read(Some(&it))).transpose()?;
+    let patterns = Some(texts(&topics)).filter(|it| !it.is_empty());
+    let update = Update { from, login, patterns, max_rate, without_access, without_schemas };
+    let mirror = args.open_to_change().await?;
+    mirror.change::<()>(Command::Update(update)).await?;
+    mirror.waive(waive, unwaive).await?;
+    args.report("updated")
 }
 
 async fn delete(DeleteArgs { confirm, mirror: args }: DeleteArgs) -> Result<(), Failure> {

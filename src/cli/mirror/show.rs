@@ -1,11 +1,11 @@
-//! The commands that only report: `list`, `describe`, `verify` and the migration report.
+//! The commands that only report: `list`, `describe` and the migration report.
 
 use super::{ClusterArgs, Mirror, Named, POLL};
 use crate::cli::failure::{Failure, warn};
 use crate::cli::output::{printable, table};
 use crate::cli::progress::StatusLine;
 use crate::cli::text::{bytes_for_people, counted};
-use crate::mirror::api::{Command, Description, Lineage, Report, State, Verification};
+use crate::mirror::api::{self, Command, Description, Lineage, Readiness, Report, Standing, State};
 use serde_json::json;
 
 #[derive(Debug, clap::Args)]
@@ -20,11 +20,50 @@ pub(in crate::cli) struct DescribeArgs {
     mirror: Named,
 }
 
-fn listed(title: &str, items: &[String]) -> String {
-    if items.is_empty() {
-        return String::new();
+pub(super) fn listed(title: &str, items: impl IntoIterator<Item = impl ToString>) -> String {
+    let lines: String =
+        items.into_iter().map(|it| format!("  {}\n", printable(&it.to_string()))).collect();
+    if lines.is_empty() { lines } else { format!("\n{title}:\n{lines}") }
+}
+
+/// A cause from the cluster, with each of its gaps on a line.
+pub(super) fn refusal(cause: &str) -> String {
+    Vec::from_iter(cause.split(api::GAP_SEPARATOR).map(printable)).join("\n")
+}
+
+/// The problems that are not on the list of items.
+pub(super) fn other_problems(mirror: &Description) -> Vec<String> {
+    let gaps =
+        Vec::from_iter(mirror.readiness.iter().flat_map(|it| &it.items).map(ToString::to_string));
+    mirror.problems.iter().filter(|it| !gaps.contains(it)).cloned().collect()
+}
+
+pub(super) fn accepted_gaps(mirror: &Description) -> String {
+    listed("missing at the failover", &mirror.failover_gaps) + &listed("waivers", &mirror.waivers)
+}
+
+fn readiness(name: &str, list: &Readiness) -> String {
+    let equal = list.equal.iter().filter(|(kind, _)| *kind != "setting");
+    let equal = Vec::from_iter(
+        equal.map(|(kind, count)| counted(*count, if kind == "acl" { "ACL" } else { kind })),
+    );
+    let mut text =
+        format!("\n{} for a cut-over", if list.is_ready { "ready" } else { "not ready" });
+    text += &if equal.is_empty() {
+        "\n".to_owned()
+    } else {
+        format!("; equal: {}\n", printable(&equal.join(", ")))
+    };
+    let advice = api::how_to_waive(name, list.with(Standing::LeftOut));
+    text +=
+        &listed("left out", list.with(Standing::LeftOut).map(ToString::to_string).chain(advice));
+    for (title, state) in
+        [("behind", Standing::Behind), ("waived", Standing::Waived), ("noted", Standing::Noted)]
+    {
+        text += &listed(title, list.with(state));
     }
-    items.iter().fold(format!("\n{title}:\n"), |text, it| text + "  " + &printable(it) + "\n")
+    text.extend((list.omitted > 0).then(|| format!("  and {} more\n", list.omitted)));
+    text
 }
 
 pub(super) async fn list(args: ClusterArgs) -> Result<(), Failure> {
@@ -141,69 +180,48 @@ fn as_text(mirror: &Description, by_partition: bool) -> Result<String, Failure> 
     let facts = facts.into_iter().chain(mirror.fences.iter().map(|it| ("fence", it.clone())));
     let head: String =
         facts.map(|(title, value)| format!("{title:8}{}\n", printable(&value))).collect();
+    let list = mirror.readiness.as_ref().filter(|_| !mirror.state.is_open());
     Ok(format!(
-        "{head}\n{rows}{}{}",
-        listed("problems", &mirror.problems),
-        listed("the last promotion changed nothing", mirror.refusal.as_slice())
+        "{head}\n{rows}{}{}{}{}",
+        listed("problems", other_problems(mirror)),
+        list.map(|it| readiness(&mirror.name, it)).unwrap_or_default(),
+        accepted_gaps(mirror),
+        listed(
+            "the last promotion changed nothing",
+            mirror.refusal.iter().flat_map(|it| it.split(api::GAP_SEPARATOR))
+        )
     ))
 }
 
 pub(super) fn report(args: &Named, report: &Report, dry_run: bool) -> Result<(), Failure> {
     let mut all = json!(report);
     (all["name"], all["dry_run"]) = (json!(args.name), json!(dry_run));
-    args.common.output.one(&all, |_| {
-let rows: Vec<_> = report.topics.iter().map(|it| { let mut row = json!(it); row["size"] = json!(it.bytes.map(bytes_for_people)); row }).collect();
-let counts = [(rows.len(), "topic"), (report.groups, "group"), (report.acls, "ACL"), (report.schemas, "schema")].map(|(count, noun)| counted(count, noun)).join(", ");
-let size = report.topics.iter().map(|it| it.bytes).sum::<Option<u64>>().map_or(String::new(), |it| format!("; {} per replica", bytes_for_people(it)));
-let (name, left) = (&args.name, listed("not carried over", &report.not_copied));
-Ok(match dry_run {
-true => format!("{}\nmirror {name} would copy {counts}{size}\n{left}", table(&["topic", "partitions", "records", "size"], &rows)?),
-false => format!("created mirror {name}: {counts}{size}\n{left}\nfollow it with: purlin mirror describe {name} --wait\n"),
-})
-})
+    args.common.output.one(&all, |_| report_as_text(&args.name, report, dry_run))
 }
 
-pub(super) async fn verify(args: Named) -> Result<(), Failure> {
-    let (mirror, id) = (args.open().await?, crate::env::rng::positive_i32());
-    let mut missing: std::collections::BTreeMap<String, usize> =
-        mirror.query(|| Command::Expected).await?;
-    let left_out: Vec<String> = mirror.query(|| Command::Sync).await?;
-    left_out.iter().for_each(|it| warn(&printable(it)));
-    let topics = mirror.describe().await?.topics;
-    missing.retain(|name, count| {
-        !topics
-            .binary_search_by(|it| it.topic.cmp(name))
-            .is_ok_and(|at| topics[at].partition_count >= *count)
-    });
-    let (total, line) =
-        (topics.iter().map(|it| it.partition_count).sum::<usize>(), StatusLine::new());
-    let outcome = loop {
-        match mirror.query::<Verification>(|| Command::Verify(id)).await {
-            Ok(it) if !it.is_done => line
-                .show(&format!("{} of {total} partitions, {} records", it.partitions, it.records)),
-            outcome => break outcome,
-        }
-        tokio::time::sleep(POLL).await;
-    };
-    line.finish();
-    let Verification { partitions, records, mut differences, .. } = outcome?;
-    differences.extend(missing.iter().map(|(name, count)| {
-        format!("{name}: the source has {}, and the copy fewer", counted(*count, "partition"))
-    }));
-    if differences.is_empty() && partitions < total {
-        return Err(Failure::new("leaders changed during the comparison", "run it again"));
+fn report_as_text(name: &str, report: &Report, dry_run: bool) -> Result<String, Failure> {
+    let counts = [
+        (report.topics.len(), "topic"),
+        (report.groups, "group"),
+        (report.acls, "ACL"),
+        (report.schemas, "schema"),
+    ];
+    let counts = counts.map(|(count, noun)| counted(count, noun)).join(", ");
+    let size = report.topics.iter().map(|it| it.bytes).sum::<Option<u64>>();
+    let size = size.map_or(String::new(), |it| format!("; {} per replica", bytes_for_people(it)));
+    let gaps = Vec::from_iter(report.gaps.iter().map(ToString::to_string));
+    let others = report.not_copied.iter().filter(|it| !gaps.contains(it));
+    let left =
+        listed("to fix or waive before a cut-over", &gaps) + &listed("not carried over", others);
+    if !dry_run {
+        let next = format!("follow it with: purlin mirror describe {name} --wait");
+        return Ok(format!("created mirror {name}: {counts}{size}\n{left}\n{next}\n"));
     }
-    let result = json!({ "name": args.name, "equal": differences.is_empty(), "partitions": partitions, "records": records, "differences": differences, "not_copied": left_out });
-    let verdict = if differences.is_empty() { "equal" } else { "compared" };
-    args.common.output.one(&result, |_| {
-        Ok(format!(
-            "{verdict}: {}, {}\n{}",
-            counted(partitions, "partition"),
-            counted(records as usize, "record"),
-            listed("differences", &differences)
-        ))
-    })?;
-    differences.first().map_or(Ok(()), |it| {
-        Err(Failure::new(printable(it), format!("purlin mirror describe {}", args.name)))
-    })
+    let rows = report.topics.iter().map(|it| {
+        let mut row = json!(it);
+        row["size"] = json!(it.bytes.map(bytes_for_people));
+        row
+    });
+    let rows = table(&["topic", "partitions", "records", "size"], &Vec::from_iter(rows))?;
+    Ok(format!("{rows}\nmirror {name} would copy {counts}{size}\n{left}"))
 }

@@ -60,7 +60,9 @@ impl ImportArgs {
     }
 }
 
-fn listed(problems: &[String]) -> String {
+fn listed(problems: &[impl ToString]) -> String {
+    let mut problems = Vec::from_iter(problems.iter().map(ToString::to_string));
+    problems.dedup();
     let mut text: String = problems.iter().take(LISTED_MAX).map(|one| format!("\n{one}")).collect();
     if problems.len() > LISTED_MAX {
         text.push_str(&format!("\nand {} more", problems.len() - LISTED_MAX));

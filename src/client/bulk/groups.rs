@@ -1,18 +1,33 @@
 //! Reading and committing the offsets of groups.
 
 use super::shares::is_share_group;
-use super::{Bulk, PARTITIONS_PER_REQUEST, check, concurrently};
+use super::{Bulk, PARTITIONS_PER_REQUEST, check, concurrently, omitted};
 use crate::client::admin::GroupListing;
+use crate::client::cluster::Purpose;
 use crate::client::group::coordinator::Coordinator;
 use crate::client::group::offsets::{commit_request, first_error};
 use crate::client::{Error, requests};
-use purlin_base::protocol::ErrorCode;
-use purlin_base::protocol::messages::offset_fetch::OffsetFetchResponse;
-use purlin_base::types::{LeaderEpoch, Offset, TopicId};
+use crate::limits::CLIENT_IN_FLIGHT_MAX;
+use futures::{StreamExt as _, stream};
+use purlin_base::protocol::messages::offset_fetch::{
+    OffsetFetchPartitionResult, OffsetFetchRequest, OffsetFetchResponse,
+};
+use purlin_base::protocol::{ErrorCode, Request, Str};
+use purlin_base::types::{LeaderEpoch, NodeId, Offset, TopicId};
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 const OFFSETS_TOPIC: &str = "__consumer_offsets";
+
+const GROUPS_PER_REQUEST: usize = 200;
+/// The first version of OffsetFetch with several groups, and the last that names topics.
+const BATCHED_SINCE: i16 = 8;
+const BY_NAME_UNTIL: i16 = 9;
+
+/// What was read of each group, by its name.
+pub(super) type Outcomes<T> = BTreeMap<String, Result<T, Error>>;
 
 /// The committed offsets of one group.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -30,6 +45,48 @@ pub struct GroupOffset {
     pub metadata: String,
 }
 
+fn reading(name: &str) -> String {
+    format!("reading the offsets of group '{name}'")
+}
+
+/// Before Kafka 3.0, a response has only the topics of the group `first`.
+fn parse(first: &str, response: &OffsetFetchResponse) -> Outcomes<Group> {
+    if response.groups.is_empty() {
+        let topics = response.topics.iter().map(|it| (&it.name, &it.partitions));
+        return [(first.to_owned(), parse_group(first, response.error_code, topics))].into();
+    }
+    let groups = response.groups.iter().map(|group| {
+        let topics = group.topics.iter().map(|it| (&it.name, &it.partitions));
+        (group.group_id.to_string(), parse_group(&group.group_id, group.error_code, topics))
+    });
+    groups.collect()
+}
+
+fn parse_group<'a>(
+    name: &str,
+    code: ErrorCode,
+    topics: impl Iterator<Item = (&'a Str, &'a Vec<OffsetFetchPartitionResult>)>,
+) -> Result<Group, Error> {
+    if code != ErrorCode::GroupIdNotFound {
+        check(code, None, || reading(name))?;
+    }
+    let mut offsets = Vec::new();
+    for (topic, rows) in topics {
+        for row in rows {
+            check(row.error_code, None, || reading(name))?;
+            if row.committed_offset >= Offset::ZERO {
+                offsets.push(GroupOffset {
+                    topic: topic.to_string(),
+                    partition: row.partition_index.0,
+                    offset: row.committed_offset,
+                    metadata: row.metadata.as_deref().unwrap_or_default().to_owned(),
+                });
+            }
+        }
+    }
+    Ok(Group { name: name.to_owned(), offsets })
+}
+
 impl Bulk {
     /// Every group.
     pub async fn list_groups(&self) -> Result<Vec<GroupListing>, Error> {
@@ -39,12 +96,68 @@ impl Bulk {
 
     /// The committed offsets of the consumer groups among `listed`, by name.
     pub async fn read_groups(&self, listed: &[GroupListing]) -> Result<Vec<Group>, Error> {
-        let jobs = listed.iter().filter(|listing| !is_share_group(listing)).map(|listing| {
-            self.retrying(Some(&[]), async move || self.read_group(&listing.group).await)
-        });
-        let mut groups = concurrently(jobs).await?;
-        groups.sort_by(|a, b| a.name.cmp(&b.name));
-        Ok(groups)
+        self.read_each_group(listed).await?.into_values().collect()
+    }
+
+    /// As [`Self::read_groups`], but a group that is refused does not fail the others.
+    pub async fn read_each_group(&self, listed: &[GroupListing]) -> Result<Outcomes<Group>, Error> {
+        let batch = async |node, names: &[&str]| {
+            let request = requests::offset_fetch(names);
+            Some(parse(names.first()?, &self.try_call(node, &request, BY_NAME_UNTIL).await?))
+        };
+        let connection =
+            self.retrying(Some(&[]), async || self.cluster.any_connection().await).await?;
+        let batches =
+            connection.version_of::<OffsetFetchRequest>(BY_NAME_UNTIL) >= Some(BATCHED_SINCE);
+        let listed = listed.iter().filter(|listing| !is_share_group(listing));
+        self.read_each(listed, batches, batch, async |name| self.read_group(name).await).await
+    }
+
+    /// Asks the brokers that listed the groups, without waiting between requests. A group that has moved
+    /// since, or did not fit a response, is then read `alone`. Fails if a coordinator stays unavailable.
+    pub(super) async fn read_each<T>(
+        &self,
+        listed: impl Iterator<Item = &GroupListing>,
+        batches: bool,
+        batch: impl AsyncFn(NodeId, &[&str]) -> Option<Outcomes<T>>,
+        alone: impl AsyncFn(&str) -> Result<T, Error>,
+    ) -> Result<Outcomes<T>, Error> {
+        let mut by_node = BTreeMap::<_, Vec<&str>>::new();
+        listed.for_each(|it| by_node.entry(it.coordinator).or_default().push(&it.group));
+        let (size, in_flight) = if batches {
+            (GROUPS_PER_REQUEST, super::CONCURRENCY)
+        } else {
+            (1, CLIENT_IN_FLIGHT_MAX)
+        };
+        let parts =
+            by_node.iter().flat_map(|(node, names)| names.chunks(size).map(|it| (*node, it)));
+        let asked = stream::iter(parts).map(|(node, names)| batch(node, names));
+        let responses: Vec<_> = asked.buffer_unordered(in_flight).collect().await;
+        let mut all: Outcomes<T> = responses.into_iter().flatten().flatten().collect();
+        let is_final = |error: &Error| error.code() == Some(ErrorCode::GroupAuthorizationFailed);
+        all.retain(|_, outcome| outcome.as_ref().err().is_none_or(is_final));
+
+        let again =
+            async |name: &&str| match self.retrying(Some(&[]), async || alone(name).await).await {
+                Err(error) if error.is_retriable() => Err(error),
+                outcome => Ok((name.to_string(), outcome)),
+            };
+        let missing = by_node.values().flatten().filter(|name| !all.contains_key(**name));
+        let rest = concurrently(missing.map(again)).await?;
+        all.extend(rest);
+        Ok(all)
+    }
+
+    pub(super) async fn try_call<R: Request>(
+        &self,
+        node: NodeId,
+        request: &R,
+        version_max: i16,
+    ) -> Option<R::Response> {
+        let connection = self.cluster.connection(node, Purpose::Control).await.ok()?;
+        let timeout = Duration::from_millis(self.cluster.options().request_timeout_ms);
+        let call = connection.call_within(request, timeout, version_max);
+        self.cluster.unless_gone(&connection, Vec::new, call).await.ok()
     }
 
     async fn read_group(&self, name: &str) -> Result<Group, Error> {
@@ -55,30 +168,7 @@ impl Bulk {
             response.groups.first().map_or(response.error_code, |group| group.error_code)
         };
         let response = coordinator.call("reading the offsets", &request, 2..=9, code).await?;
-        let what = || format!("reading the offsets of group '{name}'");
-        if code(&response) != ErrorCode::GroupIdNotFound {
-            check(code(&response), None, what)?;
-        }
-        // Before Kafka 3.0, a response has the topics of one group.
-        let topics =
-            response.groups.iter().flat_map(|it| &it.topics).map(|it| (&it.name, &it.partitions));
-        let mut offsets = Vec::new();
-        for (topic, rows) in
-            topics.chain(response.topics.iter().map(|it| (&it.name, &it.partitions)))
-        {
-            for row in rows {
-                check(row.error_code, None, what)?;
-                if row.committed_offset >= Offset::ZERO {
-                    offsets.push(GroupOffset {
-                        topic: topic.to_string(),
-                        partition: row.partition_index.0,
-                        offset: row.committed_offset,
-                        metadata: row.metadata.as_deref().unwrap_or_default().to_owned(),
-                    });
-                }
-            }
-        }
-        Ok(Group { name: name.to_owned(), offsets })
+        parse(name, &response).remove(name).unwrap_or_else(|| Err(omitted(reading(name))))
     }
 
     /// Commits offsets without leader epochs: those of the source mean nothing here, and would

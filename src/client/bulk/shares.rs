@@ -1,10 +1,16 @@
 //! Saving and restoring what share groups have finished.
 
-use super::{Bulk, concurrently};
+use super::groups::Outcomes;
+use super::{Bulk, check};
 use crate::client::admin::GroupListing;
 use crate::client::{Error, requests};
+use purlin_base::protocol::messages::describe_share_group_offsets::{
+    DescribeShareGroupOffsetsRequest, DescribeShareOffsetsGroup, DescribedShareOffsets,
+    DescribedSharePartition,
+};
 use purlin_base::types::Offset;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 
 /// One share group.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -42,16 +48,65 @@ pub fn is_share_group(listing: &GroupListing) -> bool {
     listing.kind.as_deref() == Some("share")
 }
 
+/// Further rows of a partition continue its ranges.
+fn assemble(
+    name: &str,
+    rows: impl IntoIterator<Item = (String, DescribedSharePartition)>,
+) -> ShareGroup {
+    let mut all = BTreeMap::new();
+    for (topic, row) in rows {
+        let (partition, start) = (row.partition_index.0, row.start_offset);
+        let entry = all.entry((topic.clone(), partition));
+        let known =
+            entry.or_insert(SharePartition { topic, partition, start, finished: Vec::new() });
+        known.finished.extend(row.finished.iter().map(|it| [it.first_offset, it.last_offset]));
+    }
+    let partitions = all.into_values().filter(|it| it.start >= Offset::ZERO).collect();
+    ShareGroup { name: name.to_owned(), partitions }
+}
+
+fn parse(group: DescribedShareOffsets) -> Result<ShareGroup, Error> {
+    let what = || format!("the start offsets of share group '{}'", group.group_id);
+    check(group.error_code, group.error_message.as_deref(), what)?;
+    let mut rows = Vec::new();
+    for topic in group.topics {
+        for row in topic.partitions {
+            check(row.error_code, row.error_message.as_deref(), what)?;
+            rows.push((topic.topic_name.to_string(), row));
+        }
+    }
+    Ok(assemble(&group.group_id, rows))
+}
+
 impl Bulk {
     /// The progress of the share groups among `listed`, by name.
     pub async fn read_share_groups(
         &self,
         listed: &[GroupListing],
     ) -> Result<Vec<ShareGroup>, Error> {
+        self.read_each_share_group(listed).await?.into_values().collect()
+    }
+
+    /// As [`Self::read_share_groups`], but a group that is refused does not fail the others.
+    pub async fn read_each_share_group(
+        &self,
+        listed: &[GroupListing],
+    ) -> Result<Outcomes<ShareGroup>, Error> {
+        let batch = async |node, names: &[&str]| {
+            let groups = names.iter().map(|name| DescribeShareOffsetsGroup {
+                group_id: (*name).into(),
+                topics: None,
+                include_finished: true,
+                ..Default::default()
+            });
+            let request =
+                DescribeShareGroupOffsetsRequest { groups: groups.collect(), ..Default::default() };
+            let groups = self.try_call(node, &request, i16::MAX).await?.groups;
+            Some(groups.into_iter().map(|it| (it.group_id.to_string(), parse(it))).collect())
+        };
         let shared = listed.iter().filter(|listing| is_share_group(listing));
-        let mut groups = concurrently(shared.map(|it| self.read_share_group(&it.group))).await?;
-        groups.sort_by(|a, b| a.name.cmp(&b.name));
-        Ok(groups)
+        self.read_each(shared, true, batch, async |name| self.try_read_share_group(name).await)
+            .await
     }
 
     /// Fails on a cluster without share groups.
@@ -61,15 +116,7 @@ impl Bulk {
 
     async fn try_read_share_group(&self, name: &str) -> Result<ShareGroup, Error> {
         let rows = requests::or_no_group(self.admin.share_partitions(name, true).await)?;
-        let mut partitions = Vec::new();
-        for ((topic, partition), row) in
-            rows.into_iter().filter(|(_, row)| row.start_offset >= Offset::ZERO)
-        {
-            let finished =
-                row.finished.iter().map(|it| [it.first_offset, it.last_offset]).collect();
-            partitions.push(SharePartition { topic, partition, start: row.start_offset, finished });
-        }
-        Ok(ShareGroup { name: name.to_owned(), partitions })
+        Ok(assemble(name, rows.into_iter().map(|((topic, _), row)| (topic, row))))
     }
 
     /// Replaces the group's progress in one partition, whose ranges alone can fill a request.

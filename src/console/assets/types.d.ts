@@ -205,5 +205,9 @@ export interface Plot {
 export type PlotClass = new (options: object, data: Maybe<number>[][], target: HTMLElement) => Plot
 
 interface MirrorProgress { state: string; lag_records: number; lag_seconds: number }
-export interface Mirror extends MirrorProgress { name: string; from: string; problems: string[] }
+export interface MirrorItem { name: string; state: string; cause: string }
+export interface Mirror extends MirrorProgress {
+  name: string; from: string; problems: string[]; failover_gaps: MirrorItem[]
+  readiness: { is_ready: boolean; equal: Record<string, number>; items: MirrorItem[] }
+}
 export interface MirroredTopic extends MirrorProgress { topic: string; mirror: string }

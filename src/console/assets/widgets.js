@@ -15,6 +15,7 @@ const TONES = {
   impaired: 'bad', offline: 'bad', down: 'bad', unreachable: 'bad', failed: 'bad', lost: 'bad',
   draining: 'info', ongoing: 'info', preparecommit: 'info', prepareabort: 'info', assigning: 'info', reconciling: 'info',
   mirroring: 'good', failing: 'warn', promoting: 'info', cutting_over: 'info', failing_back: 'info',
+  ready: 'good', not_ready: 'warn', left_out: 'warn', missing: 'warn', behind: 'info',
 }
 
 /** @param {string} state */

@@ -253,7 +253,9 @@ impl Handovers {
             }
             Request::SyncGroup(_) | Request::OffsetCommit(_) => return None,
             Request::JoinGroup(it) => {
-                super::classic::refused(&it.member_id, ErrorCode::CoordinatorLoadInProgress)
+                // After COORDINATOR_LOAD_IN_PROGRESS, kafkajs would stop joining, and go on reading its
+                // old partitions. Its first commit after the handover would then be refused.
+                super::classic::refused(&it.member_id, ErrorCode::NotCoordinator)
             }
             _ => refuse(ErrorCode::CoordinatorLoadInProgress),
         })
@@ -290,6 +292,7 @@ mod tests {
             &"g".into(),
             vec![offset(0), offset(1)],
             CopyMode::Follow,
+            None,
         );
         script.log.extend(effects.records);
         script
@@ -320,7 +323,7 @@ mod tests {
 
     fn defers_joins(script: &mut Script) -> bool {
         let request = JoinGroupRequest { group_id: "g".into(), ..Default::default() };
-        matches!(script.call(9, Request::JoinGroup(request)), Some(Response::JoinGroup(it)) if it.error_code == ErrorCode::CoordinatorLoadInProgress)
+        matches!(script.call(9, Request::JoinGroup(request)), Some(Response::JoinGroup(it)) if it.error_code == ErrorCode::NotCoordinator)
     }
 
     #[test]

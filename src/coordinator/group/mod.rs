@@ -43,7 +43,7 @@ mod timers;
 pub use api::{Call, Caller, FetchOffsets, Request, Response, Ticket};
 pub use config::GroupConfig;
 #[doc(hidden)]
-pub use offsets::CopyMode;
+pub use offsets::{CopyMode, GroupType};
 pub use record::OffsetKey as WhoseOffset;
 pub use step::{Effects, Now, Topic, Topics};
 

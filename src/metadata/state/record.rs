@@ -563,7 +563,10 @@ impl Loader {
             b'z' if rest.is_empty() => {
                 self.state.diverged = codec::decode(VERSION, value).map_err(wrong)?;
             }
-            &(mirrors::MIRROR_KEY | mirrors::LINK_KEY | mirrors::FENCE_KEY) => {
+            &(mirrors::MIRROR_KEY
+            | mirrors::LINK_KEY
+            | mirrors::FENCE_KEY
+            | mirrors::NOTES_KEY) => {
                 mirrors::load(&mut self.state.mirrors, key, value).map_err(wrong)?
             }
             &access::KEY => access::load(&mut self.state, key, value).map_err(wrong)?,

@@ -5,10 +5,12 @@
 //! client can take an id that is yet to come.
 
 use super::error::optional;
+use super::follow::{self, Ids, UNKNOWN, id_of};
 use super::{Config, Error, Mode, Registry, Version, beside, context};
 use crate::limits::schema_client::{IMPORT_BYTES_MAX, READS_MAX};
 use crate::schema::{Guid, Level, Policy};
-use futures::{StreamExt as _, TryStreamExt as _};
+use futures::StreamExt as _;
+use futures::future::{join, try_join};
 use purlin_schema::limits::schema::{REFERENCES_MAX, TEXT_BYTES_MAX};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
@@ -22,7 +24,33 @@ fn is_copied(key: &str, value: &Value) -> bool {
 }
 
 /// A subject and a version's number.
-type Place = (String, i32);
+pub(super) type Place = (String, i32);
+
+/// Why something is not copied.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Problem {
+    /// `None` if it concerns the whole registry.
+    pub subject: Option<String>,
+    /// The id means two schemas, which no deletion can repair.
+    pub is_about_id: bool,
+    text: String,
+}
+
+impl Problem {
+    fn of(subject: &str, text: String) -> Self {
+        Self { subject: Some(subject.to_owned()), is_about_id: false, text }
+    }
+
+    fn of_id(subject: &str, text: String) -> Self {
+        Self { is_about_id: true, ..Self::of(subject, text) }
+    }
+}
+
+impl std::fmt::Display for Problem {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(&self.text)
+    }
+}
 
 /// All that a registry holds.
 pub struct Contents {
@@ -31,44 +59,95 @@ pub struct Contents {
     /// `None` is the registry's own.
     configs: BTreeMap<Option<String>, Config>,
     subjects: usize,
+    /// What the registry refused to show, by subject.
+    unreadable: BTreeMap<Option<String>, Error>,
 }
 
 impl Contents {
     pub async fn read(registry: &Registry) -> Result<Self, Error> {
-        let mut configs = BTreeMap::from([(None, registry.config(None).await?)]);
+        let mut contents = Self::read_allowed(registry).await?;
+        contents.unreadable.pop_first().map_or(Ok(contents), |(_, error)| Err(error))
+    }
+
+    /// Goes on after a subject or config that is refused.
+    async fn read_allowed(registry: &Registry) -> Result<Self, Error> {
         let names = registry.subjects(true).await?;
         let mut contexts: BTreeSet<String> = names.iter().map(|name| beside(name, "")).collect();
         contexts.remove("");
-        for scope in contexts {
-            let config = registry.config(Some(&scope)).await?;
-            configs.insert(Some(scope), config);
-        }
         let mut contents = Self {
             registry: registry.clone(),
             versions: BTreeMap::new(),
-            configs,
+            configs: BTreeMap::new(),
             subjects: names.len(),
+            unreadable: BTreeMap::new(),
         };
+        for scope in contexts.into_iter().map(Some).chain([None]) {
+            let config = registry.config(scope.as_deref()).await;
+            contents.add_config(scope, config)?;
+        }
         let read = |subject: String| async move {
-            let versions = optional(registry.history(&subject).await)?.unwrap_or_default();
-            let config = registry.config(Some(&subject)).await?;
-            Ok::<_, Error>((subject, versions, config))
+            let (versions, config) =
+                join(registry.history(&subject), registry.config(Some(&subject))).await;
+            (Some(subject), optional(versions), config)
         };
-        let subjects = futures::stream::iter(names);
-        let mut subjects = subjects.map(read).buffer_unordered(READS_MAX);
+        let mut subjects = futures::stream::iter(names).map(read).buffer_unordered(READS_MAX);
         let mut bytes = 0;
-        while let Some((subject, versions, config)) = subjects.try_next().await? {
-            for version in versions {
+        while let Some((scope, versions, config)) = subjects.next().await {
+            for version in contents.allowed(&scope, versions)?.flatten().unwrap_or_default() {
                 bytes += version.source.text.len();
-                contents.versions.insert((subject.clone(), version.version), version);
+                contents
+                    .versions
+                    .insert((scope.clone().unwrap_or_default(), version.version), version);
             }
             if bytes > IMPORT_BYTES_MAX {
                 let limit = format!("its schemas exceed {} MiB", IMPORT_BYTES_MAX >> 20);
                 return Err(Error::Invalid(limit));
             }
-            contents.configs.insert(Some(subject), config);
+            contents.add_config(scope, config)?;
         }
         Ok(contents)
+    }
+
+    fn allowed<T>(
+        &mut self,
+        scope: &Option<String>,
+        read: Result<T, Error>,
+    ) -> Result<Option<T>, Error> {
+        match read {
+            Err(error @ Error::Refused { .. }) => {
+                self.unreadable.entry(scope.clone()).or_insert(error);
+                Ok(None)
+            }
+            read => read.map(Some),
+        }
+    }
+
+    fn add_config(
+        &mut self,
+        scope: Option<String>,
+        read: Result<Config, Error>,
+    ) -> Result<(), Error> {
+        let config = self.allowed(&scope, read)?;
+        self.configs.extend(config.map(|it| (scope, it)));
+        Ok(())
+    }
+
+    /// A list omits what the user may not describe. Without an export, an unused name tells whether it may
+    /// describe every subject.
+    async fn find_hidden(&mut self, ids: Option<&Ids>) -> Result<(), Error> {
+        let is_unlisted = |it: &Option<String>| {
+            !self.configs.contains_key(it) && !self.unreadable.contains_key(it)
+        };
+        let scopes: Vec<_> = match ids {
+            Some(ids) => ids.subjects.iter().cloned().map(Some).filter(is_unlisted).collect(),
+            None => vec![None],
+        };
+        for scope in scopes {
+            let subject = scope.as_deref().unwrap_or("any-other-subject");
+            let read = optional(self.registry.versions(subject, true).await);
+            self.allowed(&scope, read)?;
+        }
+        Ok(())
     }
 
     /// Ids above all listed ones, each with its context. Records may still name them.
@@ -106,11 +185,21 @@ pub struct Plan {
     /// Settings of the source that are not copied.
     pub skipped: Vec<String>,
     /// Ids and versions that mean something else in the target.
-    pub conflicts: Vec<String>,
+    pub conflicts: Vec<Problem>,
     /// Versions that are copied, but whose records Purlin cannot decode.
     pub unparsable: Vec<String>,
     /// Versions that exceed a limit. Only their ids are kept.
-    pub refused: Vec<String>,
+    pub refused: Vec<Problem>,
+    /// What the source does not show.
+    pub unreadable: Vec<Problem>,
+    /// The source's subjects.
+    pub subjects: BTreeSet<String>,
+    /// The subjects that are in use only in the target.
+    pub surplus: BTreeSet<String>,
+    /// Versions of the target that are deleted for good first, each before its references.
+    removals: Vec<Version>,
+    /// Subjects whose configs are dropped first.
+    resets: Vec<String>,
     /// Entries that keep ids from being given out.
     reservations: Vec<Value>,
     /// The GUID that each of `versions` gets.
@@ -118,7 +207,7 @@ pub struct Plan {
 }
 
 /// `None` if a registry lacks the route, or the user the right.
-fn unless_refused<T>(result: Result<T, Error>) -> Result<Option<T>, Error> {
+pub(super) fn unless_refused<T>(result: Result<T, Error>) -> Result<Option<T>, Error> {
     match result {
         Err(Error::Refused { .. }) => Ok(None),
         result => result.map(Some),
@@ -126,33 +215,9 @@ fn unless_refused<T>(result: Result<T, Error>) -> Result<Option<T>, Error> {
 }
 
 /// The entry of an export for an id without a schema.
-fn reservation(context: &str, id: i32, guid: Guid) -> Value {
+pub(super) fn reservation(context: &str, id: i32, guid: Guid) -> Value {
     let context = if context.is_empty() { String::new() } else { format!(".{context}") };
     json!({ "schema": { "context": context, "id": id, "guid": guid.to_string(), "content": null } })
-}
-
-/// The GUIDs of the ids that are deleted for good, by context and id. Only Purlin lists them.
-async fn retired_ids(target: &Registry) -> Result<BTreeMap<(String, i64), Value>, Error> {
-    let (mut retired, mut after) = (BTreeMap::new(), Some(0));
-    while let Some(start) = after
-        && let Some((entries, next)) = unless_refused(target.export(start).await)?
-    {
-        retired.extend(
-            entries.iter().map(|it| &it["schema"]).filter(|it| it["content"].is_null()).filter_map(
-                |it| {
-                    Some((
-                        (
-                            it["context"].as_str()?.trim_start_matches('.').to_owned(),
-                            it["id"].as_i64()?,
-                        ),
-                        it["guid"].clone(),
-                    ))
-                },
-            ),
-        );
-        after = next.filter(|next| *next > start);
-    }
-    Ok(retired)
 }
 
 fn owner(scope: &Option<String>) -> String {
@@ -164,43 +229,128 @@ fn named(version: &Version) -> String {
 }
 
 impl Plan {
+    /// Only adds to the target.
     pub async fn new(source: Contents, target: &Registry) -> Result<Self, Error> {
-        let held = Contents::read(target).await?;
-        let by_id: BTreeMap<(&str, i32), &Version> =
-            held.versions.values().map(|one| ((context(&one.subject), one.id), one)).collect();
-        let mut plan = Self::default();
-        let mut missing = BTreeSet::new();
-        let retired = retired_ids(target).await?;
-        for (name, id) in source.lost_ids().await? {
-            if !by_id.contains_key(&(&name, id))
-                && !retired.contains_key(&(name.clone(), id.into()))
-            {
-                plan.reservations.push(reservation(&name, id, Guid([0; 16])));
+        let (held, ids) = try_join(Contents::read(target), Ids::read(target)).await?;
+        let lost = source.lost_ids().await?.into_iter().map(|id| (id, UNKNOWN)).collect();
+        Self::between(source, held, &ids.unwrap_or_default(), lost).await
+    }
+
+    /// For a target that keeps following the source. Subjects fail one at a time, and those that the source
+    /// has replaced are replaced.
+    pub async fn following(source: &Registry, target: &Registry) -> Result<Self, Error> {
+        let (mut source, their_ids) =
+            try_join(Contents::read_allowed(source), Ids::read(source)).await?;
+        source.find_hidden(their_ids.as_ref()).await?;
+        let (mut held, ids) = try_join(Contents::read(target), Ids::read(target)).await?;
+        let lost = match &their_ids {
+            Some(theirs) => theirs.guids.clone(),
+            None => source.lost_ids().await?.into_iter().map(|id| (id, UNKNOWN)).collect(),
+        };
+        let (their_ids, mut ids) = (their_ids.unwrap_or_default(), ids.unwrap_or_default());
+        let replaced = follow::replaced([&source.versions, &held.versions], [&their_ids, &ids]);
+        let mut removals =
+            ordered(replaced.iter().filter_map(|it| held.versions.remove_entry(it)).collect());
+        removals.reverse();
+        // An id that was reserved for the source's schema is free for that schema.
+        ids.retired.retain(|id| their_ids.guids.get(id) != ids.guids.get(id));
+        let reused =
+            held.versions.values().filter(|it| their_ids.once_meant_another(&id_of(it), &ids));
+        let reused = Vec::from_iter(reused.map(|it| {
+            Problem::of_id(
+                &it.subject,
+                format!(
+                    "{} has id {} here, which once was another schema at the source",
+                    named(it),
+                    it.id
+                ),
+            )
+        }));
+
+        let has_more = |(scope, own): &(&Option<String>, &Config)| {
+            source
+                .configs
+                .get(*scope)
+                .is_some_and(|theirs| own.keys().any(|key| !theirs.contains_key(key)))
+        };
+        let resets: Vec<_> =
+            held.configs.iter().filter(has_more).filter_map(|(scope, _)| scope.clone()).collect();
+        held.configs
+            .retain(|scope, _| scope.as_ref().is_none_or(|it| resets.binary_search(it).is_err()));
+        let mut plan = Self { removals, resets, ..Self::between(source, held, &ids, lost).await? };
+        plan.conflicts.extend(reused);
+        plan.spare_conflicting();
+        Ok(plan)
+    }
+
+    /// Leaves the target's side of each conflict as it is. The source's ids are still kept from use.
+    fn spare_conflicting(&mut self) {
+        let spared =
+            BTreeSet::from_iter(self.conflicts.iter().filter_map(|it| it.subject.as_ref()));
+        self.deletions.retain(|it| !spared.contains(&it.subject));
+        self.removals.retain(|it| !spared.contains(&it.subject));
+        self.resets.retain(|it| !spared.contains(it));
+        self.configs.retain(|(scope, _)| scope.as_ref().is_none_or(|it| !spared.contains(it)));
+        let planned =
+            std::mem::take(&mut self.versions).into_iter().zip(std::mem::take(&mut self.guids));
+        for (version, guid) in planned {
+            if spared.contains(&version.subject) {
+                self.reservations.push(reservation(context(&version.subject), version.id, guid));
+            } else {
+                self.versions.push(version);
+                self.guids.push(guid);
             }
         }
+    }
+
+    /// Those of the source's `used` ids that none of its versions has are reserved.
+    async fn between(
+        source: Contents,
+        held: Contents,
+        ids: &Ids,
+        mut used: BTreeMap<follow::Id, Guid>,
+    ) -> Result<Self, Error> {
+        let (target, mut plan, mut missing) = (&held.registry, Self::default(), BTreeSet::new());
+        let by_id: BTreeMap<_, _> = held.versions.values().map(|one| (id_of(one), one)).collect();
         for (place, version) in &source.versions {
             let (name, id) = (named(version), version.id);
-            match (held.versions.get(place), by_id.get(&(context(&version.subject), id))) {
-                (Some(there), _) if there.id != id => {
-                    plan.conflicts.push(format!("{name} has id {id}, but id {} here", there.id));
+            used.remove(&id_of(version));
+            plan.subjects.insert(version.subject.clone());
+            match (held.versions.get(place), by_id.get(&id_of(version))) {
+                (Some(there), holder) if there.id != id => {
+                    let text = format!("{name} has id {id}, but id {} here", there.id);
+                    plan.conflicts.push(Problem::of(&version.subject, text));
+                    missing.extend(holder.is_none().then(|| place.clone()));
                 }
                 (_, Some(holder)) if !is_same(target, version, holder).await? => {
-                    let owner = named(holder);
-                    plan.conflicts
-                        .push(format!("{name} has id {id}, which is another schema here, {owner}"));
+                    let text = format!(
+                        "{name} has id {id}, which is another schema here, {}",
+                        named(holder)
+                    );
+                    plan.conflicts.push(Problem::of_id(&version.subject, text));
                 }
                 (Some(_), _) => plan.present += 1,
                 (None, _) => drop(missing.insert(place.clone())),
             }
         }
+        let live = held.versions.values().filter(|it| !it.is_deleted).map(|it| it.subject.clone());
+        plan.surplus = live.filter(|it| !plan.subjects.contains(it)).collect();
+        used.retain(|id, _| !by_id.contains_key(id) && !ids.guids.contains_key(id));
+        plan.reservations
+            .extend(used.iter().map(|((name, id), guid)| reservation(name, *id, *guid)));
+        let unreadable = source.unreadable.into_iter();
+        plan.unreadable.extend(unreadable.map(|(subject, error)| Problem {
+            subject,
+            is_about_id: false,
+            text: error.to_string(),
+        }));
         for version in ordered(source.versions) {
             let place = (version.subject.clone(), version.version);
             if version.is_deleted && held.versions.get(&place).is_none_or(|one| !one.is_deleted) {
                 plan.deletions.push(version.clone());
             }
             if missing.contains(&place) {
-                let former =
-                    retired.get(&(context(&version.subject).to_owned(), version.id.into()));
+                let former = ids.retired.get(&id_of(&version)).and_then(|id| ids.guids.get(id));
                 plan.add(version, &source.registry, former).await?;
             }
         }
@@ -225,7 +375,7 @@ impl Plan {
         &mut self,
         version: Version,
         source: &Registry,
-        former: Option<&Value>,
+        former: Option<&Guid>,
     ) -> Result<(), Error> {
         let (name, id, mut guid) = (named(&version), version.id, version.source.guid());
         let is_too_large = version.source.text.len() > TEXT_BYTES_MAX
@@ -234,13 +384,19 @@ impl Plan {
             Ok(schema) if schema.stored(true) == version.source => {}
             Ok(schema) => guid = schema.stored(false).guid(),
             Err(Error::Invalid(cause)) if is_too_large => {
-                self.refused.push(format!("{name}: {cause}"))
+                self.refused.push(Problem::of(&version.subject, format!("{name}: {cause}")))
             }
             Err(Error::Invalid(cause)) => self.unparsable.push(format!("{name}: {cause}")),
+            // The user may not read one of its references.
+            Err(error) if error.is_forbidden() => {
+                self.refused.push(Problem::of(&version.subject, format!("{name}: {error}")));
+                return Ok(());
+            }
             Err(error) => return Err(error),
         }
-        if former.is_some_and(|former| *former != guid.to_string()) {
-            self.conflicts.push(format!("{name} has id {id}, which once was another schema here"));
+        if former.is_some_and(|former| *former != guid) {
+            let text = format!("{name} has id {id}, which once was another schema here");
+            self.conflicts.push(Problem::of_id(&version.subject, text));
         } else if is_too_large {
             self.reservations.push(reservation(context(&version.subject), id, guid));
         } else {
@@ -269,14 +425,14 @@ impl Plan {
                 };
                 if mode != Mode::Import.name() && (gains_versions || mode != Mode::ReadWrite.name())
                 {
-                    self.conflicts.push(format!(
+                    let text = format!(
                         "'{scope}' has its own mode {mode} here; reset that with purlin schema mode"
-                    ));
+                    );
+                    self.conflicts.push(Problem::of(subject, text));
                 }
                 break;
             }
         }
-        self.conflicts.dedup();
         Ok(())
     }
 
@@ -286,17 +442,40 @@ impl Plan {
         &self,
         target: &Registry,
         report: &dyn Fn(usize),
-    ) -> Result<Vec<String>, Error> {
+    ) -> Result<Vec<Problem>, Error> {
         let (mut refusals, mut reservations) = (self.refused.clone(), self.reservations.clone());
-        let mut note = |what: String, result: Result<(), Error>| match result {
-            Err(error @ Error::Refused { .. }) if !error.is_forbidden() => {
-                refusals.push(format!("{what}: {error}"));
-                Ok(())
-            }
-            result => result,
-        };
+        let mut note =
+            |subject: Option<&String>, what: String, result: Result<(), Error>| match result {
+                Err(error @ Error::Refused { .. }) if !error.is_forbidden() => {
+                    refusals.push(Problem {
+                        subject: subject.cloned(),
+                        is_about_id: false,
+                        text: format!("{what}: {error}"),
+                    });
+                    Ok(())
+                }
+                result => result,
+            };
         if !self.versions.is_empty() {
             target.set_mode(None, Mode::Import, true).await?;
+        }
+        for version in &self.removals {
+            for permanent in [false, true] {
+                let deleted =
+                    target.delete(&version.subject, Some(version.version), permanent).await;
+                note(
+                    Some(&version.subject),
+                    format!("replacing {}", named(version)),
+                    optional(deleted).map(drop),
+                )?;
+            }
+        }
+        for subject in &self.resets {
+            note(
+                Some(subject),
+                format!("the config of '{subject}'"),
+                target.reset_config(Some(subject)).await,
+            )?;
         }
         for (done, version) in self.versions.iter().enumerate() {
             let registered = target.register_as_is(version).await.and_then(|id| {
@@ -311,21 +490,25 @@ impl Plan {
                     self.guids[done],
                 ));
             }
-            note(named(version), registered)?;
+            note(Some(&version.subject), named(version), registered)?;
             report(done + 1);
         }
         for version in &self.deletions {
             let deleted = target.delete(&version.subject, Some(version.version), false).await;
-            note(format!("deleting {}", named(version)), optional(deleted).map(drop))?;
+            note(
+                Some(&version.subject),
+                format!("deleting {}", named(version)),
+                optional(deleted).map(drop),
+            )?;
         }
         for (scope, config) in &self.configs {
             let set = target.set_config(scope.as_deref(), config).await;
-            note(format!("the config of {}", owner(scope)), set)?;
+            note(scope.as_ref(), format!("the config of {}", owner(scope)), set)?;
         }
         for entry in reservations {
             match target.import_entries(std::slice::from_ref(&entry), false).await {
                 Err(error @ Error::Refused { .. }) => {
-                    purlin_base::warn!("id {} cannot be reserved: {error}", entry["id"])
+                    purlin_base::warn!("id {} cannot be reserved: {error}", entry["schema"]["id"])
                 }
                 result => result?,
             }

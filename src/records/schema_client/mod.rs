@@ -7,6 +7,7 @@ mod api;
 mod cache;
 
 mod error;
+mod follow;
 mod http;
 pub mod import;
 mod kafka;

@@ -37,3 +37,5 @@ pub(crate) const DIFFERENCES_MAX: usize = 20;
 pub(crate) const FAILING_MS: i64 = 10_000;
 pub(crate) const LAGGING_MS: i64 = 60_000;
 pub(crate) const SKIP_REPORT_MS: i64 = 24 * 3_600_000;
+/// Items that a reply lists, beside the equal ones that it only counts.
+pub(crate) const ITEMS_MAX: usize = 1_000;

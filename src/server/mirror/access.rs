@@ -1,18 +1,24 @@
 //! Copies ACLs, and the users of a Purlin source. It changes only those that it has added.
+//!
+//! One that an earlier mirror or the operator added is named when the source revokes it, and not removed:
+//! its team may have moved here, and be cleaning up at the source.
 
+use super::items::Item;
 use super::source::{Source, Topics, is_denied};
-use super::{Result, Task};
+use super::{Result, Task, readiness, visibility};
+use crate::client;
 use crate::client::bulk::or_empty;
 use crate::limits::mirror::ROWS_MAX;
-use crate::metadata::state::mirror::{Phase, Step};
+use crate::metadata::state::mirror::{Mirror, Notes, Phase, Sheet, Step};
 use crate::security::access::{
     Acl, AclFilter, Change, DecoyKey, Operation, PatternType, Permission, Principal, ResourceType,
-    WILDCARD,
+    Rules, ScramCredential, ScramMechanism, WILDCARD,
 };
+use crate::types::text::shell_word;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Why an ACL of the source stays there.
-pub(super) fn exclusion(acl: &Acl) -> Option<&'static str> {
+fn exclusion(acl: &Acl) -> Option<&'static str> {
     use Operation::{Describe, DescribeConfigs, IdempotentWrite, Write};
     match (acl.resource_type, acl.permission, acl.operation) {
         _ if acl.check().is_err() => Some("it is not valid here"),
@@ -31,113 +37,260 @@ pub(super) fn exclusion(acl: &Acl) -> Option<&'static str> {
     }
 }
 
-pub(super) fn is_copied(acl: &Acl, source: &Source, topics: &Topics) -> bool {
-    let is_relevant = match acl.pattern_type {
-        _ if acl.resource_type != ResourceType::Topic || source.settings.patterns.is_empty() => {
-            true
-        }
-        PatternType::Literal => acl.name == WILDCARD || source.settings.selects(&acl.name),
-        PatternType::Prefixed => topics.keys().any(|it| it.starts_with(&acl.name)),
-    };
-    is_relevant && exclusion(acl).is_none()
+/// A user's credentials. Kafka tells only that they exist.
+type Credentials = BTreeMap<ScramMechanism, Option<ScramCredential>>;
+
+fn name_of(acl: &Acl) -> String {
+    let Acl { resource_type, name, principal, host, operation, permission, .. } = acl;
+    let prefix = if acl.pattern_type == PatternType::Prefixed { "Prefix" } else { "" };
+    let host = if host == WILDCARD { String::new() } else { format!("@{host}") };
+    format!("acl:{principal}:{permission}:{operation}:{resource_type}{prefix}:{name}{host}")
 }
 
-/// Returns what the mirror's user may not read.
-pub(super) async fn copy(task: &Task, source: &Source, topics: &Topics) -> Result<Vec<String>> {
-    if source.settings.without_access {
-        return Ok(Vec::new());
+/// Whether a topic's ACL names one of these topics, other than by the wildcard.
+fn covered(acl: &Acl, all: &BTreeSet<&str>) -> bool {
+    let first = all.range::<&str, _>(acl.name.as_str()..).next();
+    first.is_some_and(|topic| match acl.pattern_type {
+        PatternType::Literal => *topic == acl.name,
+        PatternType::Prefixed => topic.starts_with(&acl.name),
+    })
+}
+
+/// Decides the changes, and each item's state after them. Pure.
+struct Plan<'a> {
+    mirror: &'a Mirror,
+    rules: &'a Rules,
+    /// The items that both clusters have had.
+    shared: Notes,
+    changes: Vec<Change>,
+    items: Vec<Item>,
+}
+
+impl<'a> Plan<'a> {
+    fn new(mirror: &'a Mirror, rules: &'a Rules, shared: &Notes) -> Self {
+        let users = rules.credentials().map(|(user, ..)| format!("user:{user}"));
+        let present = users.chain(rules.acls().iter().map(|it| name_of(it)));
+        let shared =
+            present.filter(|it| shared.contains_key(it)).map(|it| (it, String::new())).collect();
+        Self { mirror, rules, shared, changes: Vec::new(), items: Vec::new() }
     }
-    let (acls, users) = (
-        source.admin.acls(&AclFilter::default()).await,
-        or_empty(source.admin.export_users().await),
-    );
-    source.confirm().await?;
-    let image = task.node.image();
-    let (mirror, rules) = (task.mirror(&image)?, image.state().access());
-    let (mut changes, mut denied) = (Vec::new(), Vec::new());
-    match acls {
-        Ok(acls) => {
-            let all = BTreeSet::from_iter(acls);
-            // Their team has moved, and may clean up or fence the source.
-            let opened: BTreeSet<_> = image
-                .state()
-                .mirrored(&task.name)
-                .filter(|it| matches!(it.1.phase, Phase::Ending | Phase::Open))
-                .map(|it| it.0.name.as_str())
-                .collect();
-            let follows = |acl: &&Acl| {
-                acl.resource_type != ResourceType::Topic
-                    || opened.range(acl.name.as_str()..).next().is_none_or(|topic| {
-                        match acl.pattern_type {
-                            PatternType::Literal => *topic != acl.name,
-                            PatternType::Prefixed => !topic.starts_with(&acl.name),
-                        }
-                    })
-            };
-            // Denials first, because a long list takes several entries.
-            let mut added: Vec<_> = all
-                .iter()
-                .filter(follows)
-                .filter(|it| !rules.acls().contains(it) && is_copied(it, source, topics))
-                .cloned()
-                .collect();
-            added.sort_by_key(|it| it.permission == Permission::Allow);
-            changes.extend(added.into_iter().map(Change::AddAcl).chain(
-                mirror.acls.difference(&all).filter(follows).cloned().map(Change::RemoveAcl),
-            ));
+
+    fn share(&mut self, item: Item) {
+        self.shared.insert(item.name.clone(), String::new());
+        self.items.push(item);
+    }
+
+    /// The teams of the `opened` topics have moved, and may clean up or fence the source.
+    fn acls(&mut self, theirs: &BTreeSet<Acl>, selected: &BTreeSet<&str>, opened: &BTreeSet<&str>) {
+        let (mirror, own) = (self.mirror, self.rules.acls());
+        let follows =
+            |acl: &&Acl| acl.resource_type != ResourceType::Topic || !covered(acl, opened);
+        let is_relevant = |acl: &&Acl| match acl.pattern_type {
+            _ if acl.resource_type != ResourceType::Topic
+                || mirror.settings.patterns.is_empty() =>
+            {
+                true
+            }
+            PatternType::Literal => acl.name == WILDCARD || mirror.settings.selects(&acl.name),
+            PatternType::Prefixed => covered(acl, selected),
+        };
+        // Denials first, because a long list takes several entries.
+        let mut wanted = Vec::from_iter(theirs.iter().filter(follows).filter(is_relevant));
+        wanted.sort_by_key(|it| it.permission == Permission::Allow);
+        for acl in wanted {
+            match exclusion(acl).filter(|_| !own.contains(acl)) {
+                Some(cause) if acl.check().is_err() => {
+                    self.items.push(Item::left_out(name_of(acl), cause))
+                }
+                Some(cause) => self.items.push(Item::noted(name_of(acl), cause)),
+                None if exclusion(acl).is_some() => self.items.push(Item::equal(name_of(acl))),
+                None => {
+                    self.changes.extend((!own.contains(acl)).then(|| Change::AddAcl(acl.clone())));
+                    self.share(Item::equal(name_of(acl)));
+                }
+            }
         }
-        Err(error) if is_denied(&error) => denied.push(
-            "ACLs are not copied: the mirror's user needs Describe on the source cluster"
-                .to_owned(),
-        ),
-        other => drop(or_empty(other)?),
+        self.changes
+            .extend(mirror.acls.difference(theirs).filter(follows).cloned().map(Change::RemoveAcl));
+        let kept = own
+            .iter()
+            .map(|it| &**it)
+            .filter(|it| !theirs.contains(*it) && !mirror.acls.contains(*it));
+        for name in kept.filter(follows).filter(is_relevant).map(name_of) {
+            let cause = "the source has removed it, but this mirror did not add it; remove it here with purlin acl remove";
+            self.items.extend(self.shared.contains_key(&name).then(|| Item::left_out(name, cause)));
+        }
     }
-    match users {
-        Err(error) if is_denied(&error) => denied.push(
-            "users are not copied: the mirror's user needs Alter on the source cluster".to_owned(),
-        ),
-        users => {
-            let theirs: BTreeMap<_, _> =
-                users?.into_iter().map(|it| ((it.user, it.mechanism), it.stored)).collect();
-            let (policy, known) = (
-                task.node.host.config.access_policy(),
-                BTreeSet::from_iter(rules.credentials().map(|it| it.0)),
-            );
-            let is_super =
-                |user: &str| policy.is_enabled() && !policy.restricts(&Principal::user(user));
-            let gone = rules.credentials().filter(|(user, by, _)| {
-                !is_super(user)
-                    && mirror.users.contains(*user)
-                    && !theirs.contains_key(&(user.to_string(), *by))
-            });
-            let gone: Vec<_> =
-                gone.map(|(user, mechanism, _)| (user.to_owned(), mechanism)).collect();
-            changes.extend(
-                gone.iter()
-                    .cloned()
-                    .map(|(user, mechanism)| Change::RemoveCredential { user, mechanism }),
-            );
-            for ((user, mechanism), stored) in theirs {
-                let is_own =
-                    (known.contains(&*user) && !mirror.users.contains(&user)) || is_super(&user);
-                // A removal gives up the user, and its other credential claims it again.
-                let is_due = rules.credential(&user, mechanism) != stored.as_ref()
-                    || gone.iter().any(|it| it.0 == user);
-                changes.extend(
-                    stored
-                        .filter(|it| !is_own && is_due && it.check(mechanism).is_ok())
-                        .map(|credential| Change::SetCredential { user, mechanism, credential }),
-                );
+
+    fn users(&mut self, theirs: &BTreeMap<String, Credentials>, is_super: impl Fn(&str) -> bool) {
+        let (mut own, none) = (BTreeMap::<_, Credentials>::new(), Credentials::new());
+        for (user, mechanism, stored) in self.rules.credentials() {
+            own.entry(user.to_owned()).or_default().insert(mechanism, Some(stored.clone()));
+        }
+        for user in BTreeSet::from_iter(own.keys().chain(theirs.keys())) {
+            let [own, theirs] = [&own, theirs].map(|it| it.get(user).unwrap_or(&none));
+            if !is_super(user) {
+                self.user(user, own, theirs);
+            } else if own.is_empty() {
+                let cause = "it is a super user here, so it is not copied; use purlin user create";
+                self.items.push(Item::noted(format!("user:{user}"), cause));
             }
         }
     }
-    if rules.decoy_key().is_none()
-        && changes.iter().any(|it| matches!(it, Change::SetCredential { .. }))
-    {
-        changes.insert(0, Change::SetDecoyKey(Some(DecoyKey::generate())));
+
+    fn user(&mut self, user: &str, own: &Credentials, theirs: &Credentials) {
+        let (name, word) = (format!("user:{user}"), shell_word(user));
+        let is_ours = own.is_empty() || self.mirror.users.contains(user);
+        let is_readable =
+            theirs.iter().all(|(by, it)| it.as_ref().is_some_and(|it| it.check(*by).is_ok()));
+        if is_ours && is_readable && own != theirs {
+            // A removal gives up the user, and its other credential claims it again.
+            let gone = own.keys().filter(|it| !theirs.contains_key(*it));
+            self.changes.extend(
+                gone.map(|by| Change::RemoveCredential { user: user.to_owned(), mechanism: *by }),
+            );
+            self.changes.extend(theirs.iter().filter_map(|(by, it)| {
+                Some(Change::SetCredential {
+                    user: user.to_owned(),
+                    mechanism: *by,
+                    credential: it.clone()?,
+                })
+            }));
+        }
+        // No application depends on the mirror's own login.
+        let gap = match visibility::is_login(&self.mirror.settings, user) {
+            true => Item::noted,
+            false => Item::left_out,
+        };
+        if theirs.is_empty() && !is_ours && !self.shared.contains_key(&name) {
+            self.items.push(Item::noted(name, "only this cluster has it"));
+        } else if theirs.is_empty() {
+            let cause = format!(
+                "the source has deleted it, but this mirror did not add it; run purlin user delete {word}"
+            );
+            self.items.extend((!is_ours).then(|| gap(name, cause)));
+        } else if !is_readable && own.is_empty() {
+            self.items.push(gap(
+                name,
+                format!(
+                    "the password of user '{user}' cannot be copied; run purlin user create {word}"
+                ),
+            ));
+        } else if is_readable && !is_ours && own != theirs {
+            self.share(gap(name, format!("it has a password of its own here; to take the source's, run purlin user delete {word}")));
+        } else {
+            self.share(Item::equal(name));
+        }
     }
-    for part in changes.chunks(ROWS_MAX) {
-        task.commit(Step::Access(part.to_vec())).await?;
+
+    fn unreadable(&mut self, plural: &str, advice: &str, error: &client::Error) {
+        self.items.push(match is_denied(error) {
+            true => Item::left_out(plural, advice),
+            false => Item::left_out(plural, error.to_string()).firm(),
+        });
     }
-    Ok(denied)
+}
+
+/// With a `preview` of a mirror that does not exist yet, it changes nothing.
+pub(super) async fn copy(
+    task: &Task,
+    source: &Source,
+    topics: &Topics,
+    preview: Option<&Mirror>,
+) -> Result<Vec<Item>> {
+    if source.settings.without_access {
+        return Ok(Vec::new());
+    }
+    let any = AclFilter::default();
+    let (acls, users) = futures::join!(source.admin.acls(&any), source.admin.export_users());
+    source.confirm().await?;
+    let (image, policy) = (task.node.image(), task.node.host.config.access_policy());
+    let shared = image.state().mirrors().rights_shared_with(&source.id);
+    let mut plan =
+        Plan::new(preview.map_or_else(|| task.mirror(&image), Ok)?, image.state().access(), shared);
+    match acls {
+        Ok(acls) => {
+            let opened = image
+                .state()
+                .mirrored(&task.name)
+                .filter(|(_, link)| matches!(link.phase, Phase::Ending | Phase::Open));
+            let opened = opened.map(|(topic, _)| topic.name.as_str()).collect();
+            plan.acls(
+                &acls.into_iter().collect(),
+                &topics.keys().map(String::as_str).collect(),
+                &opened,
+            );
+        }
+        Err(error) if client::bulk::is_missing(&error) => {}
+        Err(error) => plan.unreadable(
+            "acls",
+            "ACLs are not copied: the mirror's user needs Describe on the source cluster",
+            &error,
+        ),
+    }
+    match or_empty(users) {
+        Ok(users) => {
+            let mut theirs = BTreeMap::<_, Credentials>::new();
+            for row in users {
+                theirs.entry(row.user).or_default().insert(row.mechanism, row.stored);
+            }
+            plan.users(&theirs, |user| policy.is_enabled() && !policy.restricts(&Principal::user(user)));
+        }
+        Err(error) => plan.unreadable("users", "users are not copied: the mirror's user needs Alter on a Purlin source cluster, or Describe on Kafka", &error),
+    }
+    if preview.is_none() {
+        if plan.rules.decoy_key().is_none()
+            && plan.changes.iter().any(|it| matches!(it, Change::SetCredential { .. }))
+        {
+            plan.changes.insert(0, Change::SetDecoyKey(Some(DecoyKey::generate())));
+        }
+        for part in plan.changes.chunks(ROWS_MAX) {
+            task.commit(Step::Access(part.to_vec())).await?;
+        }
+        readiness::rewrite(task, Sheet::SharedRights, shared, &plan.shared).await?;
+    }
+    Ok(plan.items)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn password(byte: u8) -> Credentials {
+        let by = ScramMechanism::from_name("SCRAM-SHA-256").expect("known");
+        [(by, Some(ScramCredential::import(by, 4096, &[byte; 96]).expect("whole")))].into()
+    }
+
+    /// The numbers of changes and of gaps.
+    fn plan(
+        own: &Credentials,
+        theirs: &Credentials,
+        is_added: bool,
+        was_shared: bool,
+    ) -> [usize; 2] {
+        let mirror = Mirror {
+            users: is_added.then(|| "u".to_owned()).into_iter().collect(),
+            ..Mirror::default()
+        };
+        let rules = Rules::default();
+        let mut plan = Plan::new(&mirror, &rules, &Notes::new());
+        plan.shared.extend(was_shared.then(|| ("user:u".to_owned(), String::new())));
+        plan.user("u", own, theirs);
+        [plan.changes.len(), plan.items.iter().filter(|it| it.is_gap()).count()]
+    }
+
+    #[test]
+    fn a_user_follows_or_is_named() {
+        let (none, old, new) = (Credentials::new(), password(1), password(2));
+        let hidden = old.keys().map(|by| (*by, None)).collect();
+        assert_eq!(plan(&none, &new, false, false), [1, 0]);
+        assert_eq!(plan(&old, &new, true, true), [1, 0]);
+        assert_eq!(plan(&old, &none, true, true), [1, 0]);
+        assert_eq!(plan(&old, &old, false, true), [0, 0]);
+        assert_eq!(plan(&old, &none, false, true), [0, 1], "an earlier mirror's");
+        assert_eq!(plan(&old, &none, false, false), [0, 0], "this cluster's own");
+        assert_eq!(plan(&old, &new, false, false), [0, 1]);
+        assert_eq!(plan(&none, &hidden, false, false), [0, 1]);
+        assert_eq!(plan(&old, &hidden, false, false), [0, 0]);
+    }
 }

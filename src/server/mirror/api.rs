@@ -1,5 +1,8 @@
 //! The requests of `purlin mirror`, and their replies. They travel as JSON in DescribeCluster.
 
+pub use super::items::{
+    GAP_SEPARATOR, Item, Readiness, Scope, Standing, check_waiver, how_to_waive,
+};
 pub use crate::metadata::state::mirror::{Login, Settings};
 
 use super::batches;
@@ -17,6 +20,9 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
+
+/// The item that stands for all others while the source is not being read.
+pub const SOURCE_ITEM: &str = "source";
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct Request {
@@ -49,8 +55,16 @@ pub enum Command {
     Delete,
     /// Copies topics and groups now. Replies with what could not be copied.
     Sync,
-    /// Starts or continues the [`Verification`] with this id.
+    /// Starts or continues the [`Verification`] with this id. Items that are left out count as differences.
     Verify(i32),
+    /// The same, for only the records of the topics that match.
+    VerifyRecords(i32, Vec<String>),
+    /// A [`Readiness`]. The stored waivers count too.
+    Readiness(Scope),
+    Waive {
+        add: Vec<String>,
+        remove: Vec<String>,
+    },
     Promote(Vec<String>),
     Failover(Vec<String>),
     /// A failover that is told whether to fence the source, also for topics that have failed over.
@@ -129,6 +143,12 @@ pub struct Description {
     pub refusal: Option<String>,
     pub problems: Vec<String>,
     pub topics: Vec<TopicRow>,
+    /// Absent from older releases, like the two lists below.
+    pub readiness: Option<Readiness>,
+    #[serde(default)]
+    pub waivers: Vec<String>,
+    #[serde(default)]
+    pub failover_gaps: Vec<Item>,
 }
 
 #[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
@@ -196,6 +216,9 @@ pub struct Report {
     pub acls: usize,
     pub schemas: usize,
     pub not_copied: Vec<String>,
+    /// Those among them that hold up a cut-over.
+    #[serde(default)]
+    pub gaps: Vec<Item>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]

@@ -1,11 +1,12 @@
 //! Authorises and serves the requests of `purlin mirror`.
 
-use super::api::{Command, Lineage, Report, Request, Update};
+use super::api::{Command, Lineage, Report, Request, Standing, Update, Verification};
 use super::peers::{self, Call};
 use super::source::Source;
 use super::topics::Survey;
 use super::{
-    Error, Node, Result, Task, fail, failback, fence, on_thread, report, site, status, verify,
+    Error, Node, Result, Task, fail, failback, fence, on_thread, readiness, report, schemas, site,
+    status, verify,
 };
 use crate::limits::mirror::{
     COMMAND_TIMEOUT, MIRRORS_MAX, NAME_BYTES_MAX, SETTINGS_BYTES_MAX, STALL_TIMEOUT,
@@ -59,11 +60,13 @@ async fn authorised(
         }
         Command::Sync
         | Command::Verify(_)
+        | Command::VerifyRecords(..)
+        | Command::Readiness(_)
         | Command::Expected
         | Command::Create { dry_run: true, .. }
         | Command::Failback { dry_run: true, .. } => (Operation::Alter, None),
         Command::Create { .. } => (Operation::Alter, Some("CreateMirror")),
-        Command::Update(_) => (Operation::Alter, Some("UpdateMirror")),
+        Command::Update(_) | Command::Waive { .. } => (Operation::Alter, Some("UpdateMirror")),
         Command::Pause => (Operation::Alter, Some("PauseMirror")),
         Command::Resume => (Operation::Alter, Some("ResumeMirror")),
         Command::Delete => (Operation::Alter, Some("DeleteMirror")),
@@ -150,7 +153,18 @@ async fn run(task: &Task, command: Command, changes: bool) -> Result<Value> {
             return task.mirror(&image).map(|it| json!((&it.acls, &it.users, &it.group_configs)));
         }
         Command::Expected => return expected(task, task.mirror(&image)?).await,
-        Command::Verify(id) => return Ok(json!(verify::poll_all(task, id).await?)),
+        Command::Verify(id) => return Ok(json!(verify_with_gaps(task, id).await?)),
+        Command::VerifyRecords(id, patterns) => {
+            return Ok(json!(verify::poll_all(task, id, &patterns).await?));
+        }
+        Command::Readiness(asked) => {
+            let mut scope = readiness::scope(task, asked.topics);
+            scope.waivers.extend(asked.waivers);
+            return Ok(json!(status::describe_within(task, &scope).await?.readiness));
+        }
+        Command::Waive { add, remove } => {
+            return readiness::waive(task, add, remove).await.map(|()| Value::Null);
+        }
         Command::Create { settings, dry_run } => {
             return with_source(task, settings, async move |task, source| {
                 Ok(json!(create(task, &source, dry_run).await?))
@@ -178,9 +192,16 @@ async fn run(task: &Task, command: Command, changes: bool) -> Result<Value> {
         Command::Promote(_) if !task.topics_in(Phase::Returning).is_empty() => {
             return fail("the failback is not finished; see purlin mirror describe");
         }
-        Command::Promote(patterns) => Step::Promote(chosen(task, &image, patterns)?),
+        Command::Promote(patterns) => {
+            check_selection(task, task.mirror(&image)?, &patterns).await?;
+            Step::Promote(chosen(task, &task.node.image(), patterns)?)
+        }
         Command::Failover(patterns) | Command::FailoverWith { patterns, .. } => {
-            let topics = chosen(task, &image, patterns)?;
+            let topics = chosen(task, &image, patterns.clone())?;
+            readiness::record_failover(task, &patterns).await?;
+            if topics.is_none() {
+                schemas::prepare_release(task).await?;
+            }
             fence::order(task, topics.as_deref(), fences_source).await?;
             // The last known lag outlives the copiers.
             task.commit(status::gather(task).await.checkpoint()).await?;
@@ -188,6 +209,40 @@ async fn run(task: &Task, command: Command, changes: bool) -> Result<Value> {
         }
     };
     task.commit(step).await.map(|()| Value::Null)
+}
+
+/// For older command lines, which do not ask for the list of items.
+async fn verify_with_gaps(task: &Task, id: i32) -> Result<Verification> {
+    let mut found = verify::poll_all(task, id, &[]).await?;
+    if found.is_done {
+        let list = status::describe(task).await?.readiness.unwrap_or_default();
+        found.differences.extend(list.with(Standing::LeftOut).map(ToString::to_string));
+    }
+    Ok(found)
+}
+
+/// The director learns only which copies to promote. So this refuses patterns that also match a topic of the
+/// source without a copy.
+async fn check_selection(task: &Task, mirror: &Mirror, patterns: &[String]) -> Result<()> {
+    if patterns.is_empty() || mirror.intake == Intake::Closed {
+        return Ok(());
+    }
+    let (id, scope) = (mirror.source.clone(), readiness::scope(task, patterns.to_vec()));
+    let check = async move |task: &Task, source: Source| {
+        let survey = Box::pin(Survey::take(task, &source.expecting(&id)?)).await?;
+        if !survey.uncreated(&task.node.image()).is_empty() {
+            peers::call(
+                task,
+                task.node.image().controller().unwrap_or(task.node.host.node),
+                Call::Sync,
+            )
+            .await?;
+        }
+        let items = [survey.uncreated(&task.node.image()), survey.items].concat();
+        readiness::require(task, &items, &scope, Standing::LeftOut).map(|()| Value::Null)
+    };
+    let checked = with_source(task, mirror.settings.clone(), check).await;
+    checked.map(drop).map_err(|Error(cause)| Error(format!("nothing was promoted: {cause}")))
 }
 
 /// Checks the settings, and connects with them.

@@ -7,7 +7,8 @@ use crate::limits::mirror::ROWS_MAX;
 use crate::metadata::state::{ConfigMap, State};
 use crate::protocol::ErrorCode;
 use crate::settings::topic::names::{
-    CLEANUP_POLICY, MAX_MESSAGE_BYTES, RETENTION_BYTES, RETENTION_MS,
+    CLEANUP_POLICY, MAX_MESSAGE_BYTES, MESSAGE_TIMESTAMP_AFTER_MAX_MS,
+    MESSAGE_TIMESTAMP_BEFORE_MAX_MS, RETENTION_BYTES, RETENTION_MS,
 };
 use crate::settings::{self, Setting};
 use std::collections::BTreeMap;
@@ -17,6 +18,8 @@ pub(super) struct Configs {
     pub(super) copied: ConfigMap,
     /// Each as `KEY=VALUE`, with the reason.
     pub(super) left: Vec<String>,
+    /// The same for values that someone chose, and that are not valid here.
+    pub(super) refused: Vec<String>,
 }
 
 /// For a topic whose configs are unknown.
@@ -45,7 +48,18 @@ pub(super) async fn read(
     Ok(all)
 }
 
-fn sort(Described { own, of_broker, effective }: Described, state: &State) -> Configs {
+/// Before Kafka 3.6, one config bounds timestamps both ways. Until 4.0, it applies where the others have no limit.
+fn split_timestamp_bound(effective: &mut ConfigMap) {
+    let Some(both) = effective.remove("message.timestamp.difference.max.ms") else { return };
+    for key in [MESSAGE_TIMESTAMP_AFTER_MAX_MS, MESSAGE_TIMESTAMP_BEFORE_MAX_MS] {
+        if effective.get(key).is_none_or(|it| it.parse() == Ok(i64::MAX)) {
+            effective.insert(key.to_owned(), both.clone());
+        }
+    }
+}
+
+fn sort(Described { own, of_broker, mut effective }: Described, state: &State) -> Configs {
+    split_timestamp_bound(&mut effective);
     let mut configs = Configs::default();
     for (key, value) in effective.into_iter().filter(|(key, _)| {
         settings::topic(key).is_some_and(Setting::is_pinned)
@@ -55,7 +69,15 @@ fn sort(Described { own, of_broker, effective }: Described, state: &State) -> Co
         let reason = match () {
             () if settings::topic(&key).is_some_and(|it| it.is_local) => "this cluster decides it",
             () if (&*key, &*value) == (MAX_MESSAGE_BYTES, "0") => "it fences the source",
-            () if !state.accepts_topic_config(&key, &value) => "Purlin does not support it",
+            () if !state.accepts_topic_config(&key, &value) => {
+                if settings::topic(&key).is_some() {
+                    configs.refused.push(format!(
+                        "{key}={value}: Purlin does not support this value; change it at the source"
+                    ));
+                    continue;
+                }
+                "Purlin does not support it"
+            }
             () => {
                 configs.copied.insert(key, value);
                 continue;

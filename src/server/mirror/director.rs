@@ -1,11 +1,17 @@
 //! The controller's work for one mirror: rounds that copy all but the records, and cut-overs.
 
+use super::items::Item;
+use super::readiness::{or_gap, publish};
 use super::source::Source;
-use super::status::Duty;
-use super::{Result, Task, access, cutover, fail, groups, schemas, topics};
+use super::status::{self, Duty};
+use super::writers::Sightings;
+use super::{
+    Result, Task, access, broker_settings, cutover, fail, groups, quotas, schemas, topics,
+};
 use crate::backup::inventory::{INVENTORY, Kind};
 use crate::limits::mirror::{RETRY_TIMEOUT, ROUND_INTERVAL, ROWS_MAX};
 use crate::metadata::state::mirror::{Intake, Mirror, Phase};
+use std::cell::RefCell;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
@@ -17,13 +23,20 @@ pub(super) struct Director {
     pub(super) turn: tokio::sync::Mutex<()>,
     /// Held while schemas are copied.
     pub(super) registry: tokio::sync::Mutex<()>,
+    pub(super) sightings: RefCell<Sightings>,
 }
 
 pub(super) async fn run(task: Task) {
-    task.board(|it| it.problems.clear());
-    let director = Director { task, turn: Default::default(), registry: Default::default() };
+    task.board(|it| (it.problems, it.sections) = Default::default());
+    let director = Director {
+        task,
+        turn: Default::default(),
+        registry: Default::default(),
+        sightings: Default::default(),
+    };
     tokio::join!(
         director.rounds(),
+        director.watch_ends(),
         director.schema_rounds(),
         director.promotions(),
         director.endings(),
@@ -31,22 +44,40 @@ pub(super) async fn run(task: Task) {
     );
 }
 
-/// Waits for a whole round, and returns the topics that it could not copy.
+/// Waits for a whole round, and returns what it could not copy.
 pub(super) async fn sync_now(task: &Task) -> Result<Vec<String>> {
     let asked = task.board(|it| {
         it.asked += 1;
         it.asked
     });
-    while task.board(|it| it.served) < asked {
+    // A large registry takes longer than a command may. Its subjects are then listed as behind.
+    let began = Instant::now();
+    while task.board(|it| {
+        it.served < asked || (it.schemas_served < asked && began.elapsed() < RETRY_TIMEOUT)
+    }) {
         if !task.node.directs(&task.node.image()) {
             return fail("the controller has changed; try again");
         }
         sleep(POLL).await;
     }
-    task.board(|it| match it.problems.get(&Duty::Source) {
+    let mut problems = status::local(task).problems;
+    problems.retain(|duty, _| !matches!(duty, Duty::CutOver | Duty::Watch));
+    match problems.get(&Duty::Source) {
         Some(causes) => fail(causes.concat()),
-        None => Ok(it.problems.get(&Duty::Topics).cloned().unwrap_or_default()),
-    })
+        None => Ok(problems.into_values().flatten().collect()),
+    }
+}
+
+/// The kinds that a mirror only compares.
+pub(super) async fn compare(task: &Task, source: &Source) -> Result<Vec<Item>> {
+    let (settings, quotas) = futures::join!(
+        Box::pin(broker_settings::compare(task, source)),
+        Box::pin(quotas::compare(task, source))
+    );
+    // Some services that speak Kafka's protocol cannot tell these at all, so a failure can be waived.
+    let items =
+        [or_gap(source, "settings", settings).await?, or_gap(source, "quotas", quotas).await?];
+    Ok(items.concat().into_iter().map(|it| Item { is_waivable: true, ..it }).collect())
 }
 
 /// Rounds take at most a fifth of the time, unless that would make them rare.
@@ -109,56 +140,84 @@ impl Director {
     async fn round(&self, source: &Source, is_open: bool) -> Result<()> {
         let task = &self.task;
         source.cluster.forget_topics();
-        // After a cut-over, only positions follow the source.
-        let survey = if is_open { Some(topics::Survey::take(task, source).await?) } else { None };
-        for kind in INVENTORY {
-            match (kind, &survey) {
-                (Kind::Rights, Some(survey)) => {
-                    self.note(Duty::Access, access::copy(task, source, &survey.selected).await);
-                }
-                (Kind::Topics, Some(survey)) => {
-                    self.note(Duty::Configs, Ok(survey.unreadable()));
-                    let failed = survey.apply(task).await;
-                    self.note(
-                        Duty::Topics,
-                        failed.map(|it| [it, survey.conflicts.clone()].concat()),
-                    );
-                    cutover::release(task, source, &survey.lineages, Phase::Copying).await?;
-                }
-                (Kind::Rights | Kind::Topics, None) => {}
-                (Kind::Groups, _) => {
-                    if let Ok(written) = cutover::watch(task, source).await {
-                        self.note(Duty::Watch, Ok(written));
-                    }
-                    let groups = groups::copy(task, source, &[]).await;
-                    if is_open {
-                        self.note(Duty::Groups, groups);
-                    }
-                }
-                // Queues and groups' configs go with the groups, and schemas have their own rounds.
-                // The report lists the other settings, and the quotas, as not copied.
-                (Kind::Queues | Kind::Schemas | Kind::Settings | Kind::Quotas, _) => {}
-            }
+        if let Ok(written) = cutover::watch(task, source).await {
+            self.note(Duty::Watch, Ok(written));
         }
+        if !is_open {
+            // After a cut-over, only positions follow the source.
+            return groups::copy(task, source, &[]).await.map(drop);
+        }
+        let (survey, mut compared) =
+            futures::try_join!(topics::Survey::take(task, source), compare(task, source))?;
+        for kind in INVENTORY {
+            let (duty, plural, outcome) = match kind {
+                Kind::Rights => {
+                    (Duty::Access, "acls", access::copy(task, source, &survey.selected, None).await)
+                }
+                Kind::Settings => (Duty::Configs, "settings", Ok(std::mem::take(&mut compared))),
+                Kind::Topics => (Duty::Topics, "topics", survey.apply(task).await),
+                Kind::Groups => (Duty::Groups, "groups", groups::copy(task, source, &[]).await),
+                // Queues and groups' configs go with the groups, and quotas with the settings. Schemas have
+                // their own rounds.
+                Kind::Queues | Kind::Quotas | Kind::Schemas => continue,
+            };
+            publish(task, duty, or_gap(source, plural, outcome).await?).await?;
+        }
+        cutover::release(task, source, &survey.lineages, Phase::Copying).await?;
         source.confirm().await
     }
 
     async fn schema_rounds(&self) {
-        let mut connected = None;
-        while self
-            .is(|it| !it.is_paused && it.intake != Intake::Closed && !it.settings.without_schemas)
-        {
-            if connected.is_none() {
-                connected = Source::of(&self.task).await.ok();
+        let (task, mut connected) = (&self.task, None);
+        loop {
+            let (began, asked) = (Instant::now(), task.board(|it| it.asked));
+            if self.is(|it| !it.is_paused && it.intake != Intake::Closed)
+                && self.schema_round(&mut connected).await.is_err()
+            {
+                // The other rounds report a lost source.
+                task.board(|it| it.sections.remove(&Duty::Schemas));
             }
+            task.board(|it| it.schemas_served = asked);
+            let next = next_round(began);
+            while Instant::now() < next && task.board(|it| it.asked) == asked {
+                sleep(POLL).await;
+            }
+        }
+    }
+
+    async fn schema_round(&self, connected: &mut Option<Source>) -> Result<()> {
+        if self.is(|it| it.settings.without_schemas) {
+            return publish(&self.task, Duty::Schemas, Vec::new()).await;
+        }
+        let source = match connected.take() {
+            Some(source) => source,
+            None => Source::of(&self.task).await?,
+        };
+        self.copy_schemas(&source).await?;
+        *connected = Some(source);
+        Ok(())
+    }
+
+    pub(super) async fn copy_schemas(&self, source: &Source) -> Result<Vec<Item>> {
+        let _turn = self.registry.lock().await;
+        let (items, _) = schemas::copy(&self.task, source, false).await?;
+        publish(&self.task, Duty::Schemas, items.clone()).await.map(|()| items)
+    }
+
+    /// Notes when the source's topics are written, from what the copiers know anyway.
+    async fn watch_ends(&self) {
+        let task = &self.task;
+        while self.is(|it| !it.is_paused && it.intake != Intake::Closed) {
             let began = Instant::now();
-            if let Some(source) = connected.take() {
-                let _turn = self.registry.lock().await;
-                let outcome = schemas::copy(&self.task, &source).await;
-                connected = outcome.is_ok().then_some(source);
-                self.note(Duty::Schemas, outcome.map(|()| Vec::new()));
-            }
-            tokio::time::sleep_until(next_round(began)).await;
+            let (board, image) = (status::gather(task).await, task.node.image());
+            let ends = image.state().mirrored(&task.name).filter_map(|(topic, _)| {
+                let end = |index| board.partitions.get(&(topic.id, index))?.known.source_end;
+                let ends =
+                    topic.partitions().map(|(index, _)| end(index).map(|it| i128::from(it.0)));
+                Some((topic.name.to_string(), ends.sum::<Option<i128>>()?))
+            });
+            self.sightings.borrow_mut().note(task.node.host.clock.monotonic_ms(), ends.collect());
+            sleep((20 * began.elapsed()).clamp(ROUND_INTERVAL / 2, RETRY_TIMEOUT)).await;
         }
     }
 

@@ -4,7 +4,7 @@ use super::api::Command;
 use super::commands::{add, admit, settled_ends};
 use super::site::{self, Split, TopicOffsets, Truncation};
 use super::source::{Source, Topics};
-use super::{Error, Result, Task, compare, fail, peers, schemas, status, topics};
+use super::{Error, Result, Task, compare, fail, peers, readiness, report, status, topics};
 use crate::client::bulk::concurrently;
 use crate::env::spawn;
 use crate::metadata::Image;
@@ -127,8 +127,6 @@ pub(super) async fn run(
     dry_run: bool,
 ) -> Result<Vec<String>> {
     let (survey, listed) = (admit(task, source).await?, source.topics(None).await?);
-    // With conflicting ids, the records that come back would be decoded wrongly.
-    schemas::plan(task, source).await?;
     let (acls, users, group_configs) =
         source.ask(&task.name, Command::Access).await?.unwrap_or_default();
     let inherited = Mirror { acls, users, group_configs, ..Mirror::default() };
@@ -139,6 +137,8 @@ pub(super) async fn run(
         let ends = settled_ends(task, &ids).await?;
         plan(&task.node.image(), split, &ends)
     };
+    let returning = Vec::from_iter(truncations.iter().map(|it| it.topic.clone()));
+    let waivers = report::check_failback(task, source, &survey, &returning, &inherited).await?;
     let image = task.node.image();
     let (mut returns, mut deleted, mut afresh) = (Vec::new(), Vec::new(), Vec::new());
     for it in truncations {
@@ -160,6 +160,9 @@ pub(super) async fn run(
         let command = state::Command::DeleteTopics(DeleteTopics { topics: deleted });
         topics::propose(task, command).await?;
         add(task, source, inherited, |it| Step::Create(it, returns)).await?;
+    }
+    if readiness::has_notes(task) {
+        readiness::waive(task, waivers, Vec::new()).await?;
     }
     Ok(afresh)
 }

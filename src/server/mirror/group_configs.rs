@@ -2,33 +2,35 @@
 //!
 //! Invariant: a value that was set in this cluster stays.
 
+use super::groups::SourceGroups;
+use super::items::Item;
 use super::source::{Source, is_denied};
 use super::{Result, Task};
 use crate::client::bulk::{Resource, described};
 use crate::limits::mirror::ROWS_MAX;
 use crate::metadata::state::configs::named::{self, Named, NamedUpdate};
 use crate::metadata::state::configs::share::DEAD_LETTER_AUTHOR;
-use crate::metadata::state::mirror::{Intake, Step};
+use crate::metadata::state::mirror::{Intake, Mirror, Step};
 use crate::metadata::state::{ConfigChange, ConfigMap};
 use crate::protocol::ErrorCode;
 use crate::settings::Only;
 use crate::settings::group::{DEAD_LETTER_COPY, DEAD_LETTER_TOPIC};
-use crate::types::TopicId;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The topics in which each of the source's groups has a position.
 pub(super) type Readers<'a> = BTreeMap<&'a str, BTreeSet<&'a str>>;
 
-/// Returns what could not be copied. If topics are `required`, only their queues count.
+/// Returns what is not copied, of the groups that read the topics `copying`. With a `preview` of a mirror
+/// that does not exist yet, it changes nothing.
 pub(super) async fn copy(
     task: &Task,
     source: &Source,
-    consumers: &Readers<'_>,
-    queues: &Readers<'_>,
-    required: &[TopicId],
-) -> Result<Vec<String>> {
-    let image = task.node.image();
-    let mirror = task.mirror(&image)?;
+    groups: &SourceGroups,
+    copying: &BTreeSet<&str>,
+    preview: Option<&Mirror>,
+) -> Result<Vec<Item>> {
+    let (image, consumers, queues) = (task.node.image(), groups.consumers(), groups.queues());
+    let mirror = preview.map_or_else(|| task.mirror(&image), Ok)?;
     if mirror.intake == Intake::Closed {
         return Ok(Vec::new());
     }
@@ -39,13 +41,14 @@ pub(super) async fn copy(
         }
         configured => names.extend(configured?),
     }
-    let copying = image.state().mirrored(&task.name).filter(|it| it.1.phase.copies());
-    let copying = BTreeSet::from_iter(copying.map(|it| it.0.name.as_str()));
+    let topics_of =
+        |name: &str| queues.get(name).or(consumers.get(name)).filter(|it| !it.is_empty());
     names.retain(|name| {
-        let topics = queues.get(&**name).or(consumers.get(&**name)).filter(|it| !it.is_empty());
-        topics.map_or(mirror.settings.patterns.is_empty(), |it| !it.is_disjoint(&copying))
+        !groups.is_closed(name)
+            && topics_of(name)
+                .map_or(mirror.settings.patterns.is_empty(), |it| !it.is_disjoint(copying))
     });
-    let mut problems = Vec::new();
+    let (mut problems, mut items) = (Vec::new(), Vec::new());
     for names in Vec::from_iter(names.iter().map(String::as_str)).chunks(ROWS_MAX) {
         let mut response = source.cluster.ask_any(&Resource::Group.request(names, None)).await?;
         source.confirm().await?;
@@ -56,8 +59,20 @@ pub(super) async fn copy(
         problems.extend(denied.map(|it| (it.resource_name.to_string(), cause.to_owned())));
         let mut rows = Vec::new();
         for (group, theirs) in described(Resource::Group, response)? {
-            let (row, causes) = plan(task, &group, &theirs.own);
-            rows.extend(row);
+            let copied = mirror.group_configs.get(&group).cloned().unwrap_or_default();
+            let own = image.state().named_configs(&Named::Group(group.as_str().into()));
+            for (key, value) in own.into_iter().flatten() {
+                if copied.get(key) != Some(value)
+                    && theirs.own.get(key).is_some_and(|it| it != value)
+                {
+                    items.push(Item::noted(
+                        format!("group-config:{group}"),
+                        format!("{key} is set to {value} here"),
+                    ));
+                }
+            }
+            let (row, causes) = plan(task, &group, copied, &theirs.own);
+            rows.extend(row.filter(|_| preview.is_none()));
             problems.extend(causes.into_iter().map(|cause| (group.clone(), cause)));
         }
         if !rows.is_empty() {
@@ -67,13 +82,11 @@ pub(super) async fn copy(
         let cause = "too many groups have configs, or it was changed meanwhile";
         problems.extend(skipped.map(|(group, ..)| (group, cause.to_owned())));
     }
-    let is_required =
-        |topic: &&str| image.topic_by_name(topic).is_some_and(|it| required.contains(&it.id));
-    problems.retain(|(group, _)| {
-        required.is_empty() || queues.get(&**group).is_some_and(|it| it.iter().any(is_required))
-    });
-    let describe = |(group, cause)| format!("configs of group {group:?} are not copied: {cause}");
-    Ok(problems.into_iter().map(describe).collect())
+    items.extend(problems.into_iter().map(|(group, cause)| {
+        let item = Item::left_out(format!("group-config:{group}"), format!("not copied: {cause}"));
+        item.within(topics_of(&group).into_iter().flatten().copied())
+    }));
+    Ok(items)
 }
 
 fn copied(task: &Task, group: &str) -> ConfigMap {
@@ -85,12 +98,13 @@ fn copied(task: &Task, group: &str) -> ConfigMap {
 fn plan(
     task: &Task,
     group: &str,
+    copied: ConfigMap,
     theirs: &ConfigMap,
 ) -> (Option<(String, NamedUpdate, ConfigMap)>, Vec<String>) {
     let (image, host, resource) = (task.node.image(), &task.node.host, Named::Group(group.into()));
     let mut own = image.state().named_configs(&resource).cloned().unwrap_or_default();
     let has_author = own.remove(DEAD_LETTER_AUTHOR).is_some();
-    let before = Configs { own, copied: copied(task, group) };
+    let before = Configs { own, copied };
     let broker = image.config_layers(None, host.node, &host.statics);
     let validate = |values: &ConfigMap| {
         // A source does not tell with whose rights it writes letters. So the mirror directs no

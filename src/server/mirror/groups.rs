@@ -1,22 +1,27 @@
 //! Copies the positions of consumer groups and share groups, never beyond the copied records.
 
+use super::group_configs::Readers;
+use super::items::{Item, Standing};
 use super::peers::{self, Call};
 use super::redrives::{self, Redrives};
 use super::source::{Source, same_topic};
-use super::{Error, Result, Task, fail, group_configs};
+use super::{Error, Result, Task, fail, group_configs, group_items, readiness, visibility};
+use crate::client::admin::GroupListing;
+use crate::client::bulk::{Group, ShareGroup};
 use crate::client::requests::check;
 use crate::coordinator::OFFSETS_TOPIC;
-use crate::coordinator::group::CopyMode;
+use crate::coordinator::group::{CopyMode, GroupType};
 use crate::coordinator::share::{Refusal, Reset};
 use crate::limits::mirror::{RETRY_TIMEOUT, ROWS_MAX};
+use crate::metadata::Image;
 use crate::metadata::state::Topic;
-use crate::metadata::state::mirror::{Link, Phase};
+use crate::metadata::state::mirror::{Link, Phase, Place, Sheet};
 use crate::protocol::{ErrorCode, Str};
 use crate::types::positions::{CommittedOffset, Positions, SharePosition};
-use crate::types::{Offset, PartitionIndex, TopicId};
+use crate::types::{Offset, TopicId};
 use futures::StreamExt;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
 use std::time::Duration;
@@ -39,54 +44,150 @@ fn digest(rows: impl Iterator<Item = impl Hash>) -> u64 {
     hasher.finish()
 }
 
-/// Returns the groups that could not be stored. If topics are `required`, it copies only those, and
-/// fails unless all of their leaders respond.
-///
-/// In a promoted topic, only a group that is in use at the source gets new positions, so that one
-/// which is deleted here stays deleted.
-pub(super) async fn copy(
-    task: &Task,
-    source: &Source,
-    required: &[TopicId],
-) -> Result<Vec<String>> {
-    let session = source.session();
-    let listed = session.list_groups().await?;
-    let (groups, share_groups) =
-        (session.read_groups(&listed).await?, session.read_share_groups(&listed).await?);
-    let consumers = groups
-        .iter()
-        .map(|it| (&*it.name, it.offsets.iter().map(|it| &*it.topic).collect()))
-        .collect();
-    let queues = share_groups
-        .iter()
-        .map(|it| (&*it.name, it.partitions.iter().map(|it| &*it.topic).collect()))
-        .collect();
-    let unconfigured = Box::pin(group_configs::copy(task, source, &consumers, &queues, required))
-        .await
-        .unwrap_or_else(|error| vec![error.0]);
-    if listed.is_empty() {
-        task.board(|it| it.groups = Some(Arc::default()));
-        return Ok(unconfigured);
+/// The source's groups at one moment.
+#[derive(Default)]
+pub(super) struct SourceGroups {
+    listed: BTreeMap<String, GroupListing>,
+    groups: Vec<Group>,
+    shares: Vec<ShareGroup>,
+    /// Why the other listed groups cannot be read.
+    closed: BTreeMap<String, String>,
+    /// Present if the list may be incomplete.
+    unlisted: Option<Item>,
+}
+
+impl SourceGroups {
+    pub(super) async fn read(source: &Source) -> Result<Self> {
+        let session = source.session();
+        let (listed, unlisted) =
+            futures::join!(Box::pin(session.list_groups()), Box::pin(visibility::groups(source)));
+        let (listed, mut all) = (listed?, Self { unlisted: unlisted?, ..Self::default() });
+        let (groups, shares) = futures::try_join!(
+            Box::pin(session.read_each_group(&listed)),
+            Box::pin(session.read_each_share_group(&listed))
+        )?;
+        all.groups = groups.into_iter().filter_map(|(name, it)| all.open(name, it)).collect();
+        all.shares = shares.into_iter().filter_map(|(name, it)| all.open(name, it)).collect();
+        all.listed = listed.into_iter().map(|it| (it.group.clone(), it)).collect();
+        Ok(all)
     }
-    let digests: BTreeMap<_, _> = groups
-        .iter()
-        .map(|group| {
+
+    fn open<T>(&mut self, name: String, read: Result<T, crate::client::Error>) -> Option<T> {
+        let cause = match read {
+            Ok(group) => return Some(group),
+            Err(error) if error.code() == Some(ErrorCode::GroupAuthorizationFailed) => {
+                "the mirror's user needs Describe on the group".to_owned()
+            }
+            Err(error) => error.to_string(),
+        };
+        self.closed.insert(name, cause);
+        None
+    }
+
+    pub(super) fn count(&self) -> usize {
+        self.listed.len() - self.closed.len()
+    }
+
+    pub(super) fn is_closed(&self, group: &str) -> bool {
+        self.closed.contains_key(group)
+    }
+
+    /// Which topics these groups read is unknown, so they concern all.
+    pub(super) fn gaps(&self) -> Vec<Item> {
+        let gap = |(group, cause): (&String, _)| {
+            Item::left_out(group_items::name(group), format!("its offsets are not copied: {cause}"))
+        };
+        self.closed.iter().map(gap).chain(self.unlisted.clone()).collect()
+    }
+
+    pub(super) fn consumers(&self) -> Readers<'_> {
+        self.groups
+            .iter()
+            .map(|it| (&*it.name, it.offsets.iter().map(|it| &*it.topic).collect()))
+            .collect()
+    }
+
+    pub(super) fn queues(&self) -> Readers<'_> {
+        self.shares
+            .iter()
+            .map(|it| (&*it.name, it.partitions.iter().map(|it| &*it.topic).collect()))
+            .collect()
+    }
+
+    fn is_idle(&self, group: &str) -> bool {
+        self.listed.get(group).is_some_and(|it| it.state.as_deref() == Some("Empty"))
+    }
+
+    fn type_of(&self, group: &str) -> Option<GroupType> {
+        match self.listed.get(group)?.kind.as_deref()?.to_ascii_lowercase().as_str() {
+            "classic" => Some(GroupType::Classic),
+            "consumer" => Some(GroupType::Consumer),
+            "streams" => Some(GroupType::Streams),
+            _ => None,
+        }
+    }
+
+    fn digests(&self) -> BTreeMap<String, u64> {
+        let groups = self.groups.iter().map(|group| {
             (
                 group.name.clone(),
                 digest(group.offsets.iter().map(|it| (&it.topic, it.partition, it.offset))),
             )
-        })
-        .chain(share_groups.iter().map(|group| {
+        });
+        let shares = self.shares.iter().map(|group| {
             (
                 group.name.clone(),
                 digest(group.partitions.iter().map(|it| (&it.topic, it.partition, it.start))),
             )
-        }))
-        .collect();
-    let mut redrives = Redrives::among(&queues, &task.node.image(), required);
-    Box::pin(redrives.watch(task, source)).await?;
+        });
+        groups.chain(shares).collect()
+    }
+
+    /// The positions in the partitions that have a limit, lowered to it.
+    fn positions(&self, limits: &Limits) -> Positions {
+        let limit =
+            |topic: &str, index: i32| *limits.get(topic)?.get(usize::try_from(index).ok()?)?;
+        let mut positions = Positions::default();
+        for group in &self.groups {
+            let rows = group.offsets.iter().filter_map(|it| {
+                let ((topic_id, partition), end) = limit(&it.topic, it.partition)?;
+                let (topic, metadata) = (it.topic.clone(), it.metadata.clone());
+                Some(CommittedOffset {
+                    topic,
+                    topic_id,
+                    partition,
+                    offset: it.offset.min(end),
+                    metadata,
+                })
+            });
+            positions.offsets.insert(group.name.clone(), rows.collect());
+        }
+        for group in &self.shares {
+            let rows = group.partitions.iter().filter_map(|it| {
+                let ((topic_id, partition), end) = limit(&it.topic, it.partition)?;
+                let finished = it.finished.iter().copied().map(Into::into).collect();
+                Some(below(SharePosition { topic_id, partition, start: it.start, finished }, end))
+            });
+            positions.shares.insert(group.name.clone(), rows.collect());
+        }
+        positions
+    }
+}
+
+/// By topic and partition, the offset that no position may pass. `None` while it is unknown.
+type Limits = BTreeMap<String, Vec<Option<(Place, Offset)>>>;
+
+/// Why groups were not stored, by name.
+type Failures = BTreeMap<String, String>;
+
+async fn limits(
+    task: &Task,
+    source: &Source,
+    required: &[TopicId],
+    redrives: &Redrives,
+) -> Result<Limits> {
     let theirs = source.topics(None).await?;
-    let followed = || -> BTreeMap<String, Topic> {
+    let followed = || -> Vec<Topic> {
         let image = task.node.image();
         // Consumers may stay on the source for a while after a promotion.
         let is_followed = |(topic, link): &(&Topic, &Link)| {
@@ -100,10 +201,10 @@ pub(super) async fn copy(
             .state()
             .mirrored(&task.name)
             .filter(is_followed)
-            .map(|(topic, _)| (topic.name.to_string(), topic.clone()))
+            .map(|(topic, _)| topic.clone())
             .collect()
     };
-    let asked = Vec::from_iter(followed().into_values());
+    let asked = followed();
     let (ends, board) = (peers::ends(task, &asked, false).await, super::status::gather(task).await);
     if !required.is_empty()
         && ends.values().filter(|it| it.is_settled).count()
@@ -112,59 +213,56 @@ pub(super) async fn copy(
         return fail("a leader of this cluster has changed; try again");
     }
     let (topics, image) = (followed(), task.node.image());
-    let limit = |name: &str, index: i32| {
-        let place = (topics.get(name)?.id, PartitionIndex(index));
+    let limit = |place @ (id, index): Place| {
         // Offsets in a log that does not continue the copy mean other records.
         let is_current =
             !required.is_empty() || board.partitions.get(&place).is_some_and(|it| it.is_current);
-        Some((
-            place,
-            image
-                .state()
-                .mirrors()
-                .link(place.0)?
-                .fork(place.1)
-                .or(ends.get(&place).filter(|_| is_current).map(|it| it.committed))?,
-        ))
+        let copied = ends.get(&place).filter(|_| is_current).map(|it| it.committed);
+        Some((place, image.state().mirrors().link(id)?.fork(index).or(copied)?))
     };
-    let (mut positions, mut replaced) = (Positions::default(), Positions::default());
-    for group in groups {
-        let rows = group.offsets.into_iter().filter_map(|it| {
-            let ((topic_id, partition), end) = limit(&it.topic, it.partition)?;
-            Some(CommittedOffset {
-                topic: it.topic,
-                topic_id,
-                partition,
-                offset: it.offset.min(end),
-                metadata: it.metadata,
-            })
-        });
-        positions.offsets.insert(group.name, rows.collect());
-    }
-    for group in share_groups {
-        let rows = group.partitions.into_iter().filter_map(|it| {
-            let ((topic_id, partition), end) = limit(&it.topic, it.partition)?;
-            Some(below(
-                SharePosition {
-                    topic_id,
-                    partition,
-                    start: it.start,
-                    finished: it.finished.into_iter().map(Into::into).collect(),
-                },
-                end,
-            ))
-        });
-        if redrives.is_at_source(&image, &group.name) {
-            replaced.shares.insert(group.name, rows.collect());
-        } else if !redrives.is_overrun(&image, &group.name) {
-            positions.shares.insert(group.name, rows.collect());
-        }
-    }
+    let of_topic = |it: &Topic| {
+        (it.name.to_string(), it.partitions().map(|(index, _)| limit((it.id, index))).collect())
+    };
+    Ok(topics.iter().map(of_topic).collect())
+}
+
+/// Returns the groups of the topics that are not cut over. If topics are `required`, it copies only those,
+/// and fails unless all of their leaders respond.
+pub(super) async fn copy(task: &Task, source: &Source, required: &[TopicId]) -> Result<Vec<Item>> {
+    let (theirs, image) = (SourceGroups::read(source).await?, task.node.image());
+    let copying = image.state().mirrored(&task.name).filter(|(_, link)| link.phase.copies());
+    let copying = BTreeSet::from_iter(copying.map(|(topic, _)| topic.name.as_str()));
+    let configs = Box::pin(group_configs::copy(task, source, &theirs, &copying, None)).await;
+    let mut items =
+        [theirs.gaps(), readiness::or_gap(source, "group-configs", configs).await?].concat();
+    let mut redrives = Redrives::among(&theirs.queues(), &image, required);
+    Box::pin(redrives.watch(task, source)).await?;
+    let mut limits = limits(task, source, required, &redrives).await?;
+    let failed = Box::pin(write(task, &theirs, &limits, &redrives, required.is_empty())).await?;
+    limits.retain(|topic, _| copying.contains(topic.as_str()));
+    items.extend(read_back(task, &theirs, &limits, &failed).await?);
+    Ok(items)
+}
+
+/// In a promoted topic, only a group that is in use at the source gets new positions, so that one
+/// which is deleted here stays deleted.
+async fn write(
+    task: &Task,
+    theirs: &SourceGroups,
+    limits: &Limits,
+    redrives: &Redrives,
+    is_all: bool,
+) -> Result<Failures> {
+    let (image, mut positions, mut digests) =
+        (task.node.image(), theirs.positions(limits), theirs.digests());
+    let (mut replaced, mut dormant) = (Positions::default(), Positions::default());
+    (replaced.shares, positions.shares) =
+        positions.shares.into_iter().partition(|(group, _)| redrives.is_at_source(&image, group));
+    positions.shares.retain(|group, _| !redrives.is_overrun(&image, group));
     let is_open =
         |topic| image.state().mirrors().link(topic).is_some_and(|it| it.phase == Phase::Open);
-    let (mut dormant, before) = (Positions::default(), task.board(|it| it.groups.clone()));
-    for name in listed.iter().filter(|it| it.state.as_deref() == Some("Empty")).map(|it| &it.group)
-    {
+    let before = task.board(|it| it.groups.clone());
+    for name in theirs.listed.keys().filter(|it| theirs.is_idle(it)) {
         if before.as_ref().is_some_and(|before| before.get(name) != digests.get(name)) {
             continue;
         }
@@ -179,13 +277,106 @@ pub(super) async fn copy(
                 .insert(name.clone(), rows.extract_if(.., |it| is_open(it.topic_id)).collect());
         }
     }
-    let mut failed = send(task, positions, CopyMode::Follow).await?;
-    if failed.is_empty() && required.is_empty() {
+    let mut failed = send(task, positions, CopyMode::Follow, theirs).await?;
+    if is_all {
+        digests.retain(|group, _| !failed.contains_key(group));
         task.board(|it| it.groups = Some(Arc::new(digests)));
     }
-    failed.extend(send(task, replaced, CopyMode::Override).await?);
-    failed.extend(send(task, dormant, CopyMode::Refresh).await?);
-    Ok([failed, unconfigured].concat())
+    failed.extend(send(task, replaced, CopyMode::Override, theirs).await?);
+    failed.extend(send(task, dormant, CopyMode::Refresh, theirs).await?);
+    Ok(failed)
+}
+
+/// A group's positions in the partitions that have a limit. Those below a log's start mean that start.
+fn offsets_of<'a>(
+    image: &'a Image,
+    all: &Positions,
+    group: &str,
+    limits: &Limits,
+) -> group_items::Offsets<'a> {
+    let committed = all
+        .offsets
+        .get(group)
+        .into_iter()
+        .flatten()
+        .map(|it| (it.topic_id, it.partition, it.offset));
+    let started =
+        all.shares.get(group).into_iter().flatten().map(|it| (it.topic_id, it.partition, it.start));
+    let rows = committed.chain(started).filter_map(|(id, index, offset)| {
+        let topic = image.topic_by_id(id)?;
+        limits.get(topic.name.as_str())?.get(usize::try_from(index.0).ok()?)?.as_ref()?;
+        Some(((topic.name.as_str(), index), offset.max(topic.bounds(index).start())))
+    });
+    rows.collect()
+}
+
+/// This cluster's positions, unless a coordinator is unavailable.
+async fn export(task: &Task, with_shares: bool) -> Result<Option<Positions>> {
+    let coordinators = Arc::clone(&task.node.host.coordinators);
+    let export = async move {
+        Ok(if with_shares {
+            Some(coordinators.export().await).filter(|it| it.is_complete()).map(|it| it.positions)
+        } else {
+            coordinators.export_offsets().await
+        })
+    };
+    task.node.on_data(export).await
+}
+
+/// A coordinator keeps what clients have committed here, so only its positions tell which groups follow.
+async fn read_back(
+    task: &Task,
+    theirs: &SourceGroups,
+    limits: &Limits,
+    failed: &Failures,
+) -> Result<Vec<Item>> {
+    if limits.is_empty() {
+        return Ok(Vec::new());
+    }
+    let Some(stored) = export(task, !theirs.shares.is_empty()).await? else {
+        return Ok(vec![
+            Item::new(
+                Standing::Behind,
+                "groups",
+                "a group coordinator of this cluster is unavailable",
+            )
+            .firm(),
+        ]);
+    };
+    let (sent, image, mut items) = (theirs.positions(limits), task.node.image(), Vec::new());
+    let own = stored.offsets.keys().chain(stored.shares.keys()).filter(|it| !theirs.is_closed(it));
+    let mut readers: Readers<'_> = own.map(|it| (it.as_str(), BTreeSet::new())).collect();
+    readers.extend(theirs.consumers().into_iter().chain(theirs.queues()));
+    for (group, mut topics) in readers {
+        topics.retain(|it| limits.contains_key(*it));
+        let (name, count) = (group_items::name(group), items.len());
+        let item =
+            |state, cause: &str| Item::new(state, &name, cause).within(topics.iter().copied());
+        if let Some(cause) = failed.get(group) {
+            items.push(item(Standing::LeftOut, cause));
+        } else if !redrives::advances_unjoined(group) {
+            // Stopping the source's consumers for the cut-over must not close the gap.
+            let was_gap =
+                image.state().mirrors().notes(&task.name, Sheet::Gaps).contains_key(&name);
+            let [sent, stored] = [&sent, &stored].map(|it| offsets_of(&image, it, group, limits));
+            items.extend(group_items::diverged(
+                group,
+                &sent,
+                &stored,
+                was_gap || !theirs.is_idle(group),
+            ));
+        }
+        let waiting =
+            Vec::from_iter(topics.iter().copied().filter(|it| limits[*it].contains(&None)));
+        if !waiting.is_empty() {
+            items.push(
+                item(Standing::Behind, "it waits for the copy of its records").within(waiting),
+            );
+        } else if items.len() == count && !topics.is_empty() {
+            items.push(item(Standing::Equal, ""));
+        }
+    }
+    Ok(items)
 }
 
 fn below(position: SharePosition, end: Offset) -> SharePosition {
@@ -201,16 +392,8 @@ fn below(position: SharePosition, end: Offset) -> SharePosition {
 /// Lowers this cluster's groups to where the topics were last truncated. If it `reclaims` them, they
 /// follow the source again.
 pub(super) async fn fit(task: &Task, topics: &[Topic], reclaims: bool) -> Result<()> {
-    let coordinators = Arc::clone(&task.node.host.coordinators);
     // A share group cannot pass the end of a log, unless that is truncated.
-    let export = async move {
-        Ok(if reclaims {
-            Some(coordinators.export().await).filter(|it| it.is_complete()).map(|it| it.positions)
-        } else {
-            coordinators.export_offsets().await
-        })
-    };
-    let Some(mut positions) = task.node.on_data(export).await? else {
+    let Some(mut positions) = export(task, reclaims).await? else {
         return fail("a group coordinator is unavailable");
     };
     let topics: BTreeMap<_, _> = topics.iter().map(|it| (it.id, it)).collect();
@@ -229,10 +412,16 @@ pub(super) async fn fit(task: &Task, topics: &[Topic], reclaims: bool) -> Result
             .filter_map(|it| end(it.topic_id, it.partition).map(|end| below(it, end)))
             .collect();
     }
-    send(task, positions, CopyMode::Override).await?.pop().map_or(Ok(()), fail)
+    let mut failed = send(task, positions, CopyMode::Override, &SourceGroups::default()).await?;
+    failed.pop_first().map_or(Ok(()), |(group, cause)| fail(format!("group '{group}': {cause}")))
 }
 
-async fn send(task: &Task, positions: Positions, mode: CopyMode) -> Result<Vec<String>> {
+async fn send(
+    task: &Task,
+    positions: Positions,
+    mode: CopyMode,
+    theirs: &SourceGroups,
+) -> Result<Failures> {
     let mut copies = Vec::new();
     for (group, rows) in &positions.offsets {
         copies.extend(rows.chunks(ROWS_MAX).map(|rows| Copy {
@@ -261,14 +450,19 @@ async fn send(task: &Task, positions: Positions, mode: CopyMode) -> Result<Vec<S
         let leader = coordinators.partition_of(&copy.group).and_then(|index| {
             task.node.image().topic_by_name(OFFSETS_TOPIC)?.partition(index)?.leader
         });
+        let call = |reply| match theirs.type_of(&copy.group).filter(|_| readiness::has_notes(task))
+        {
+            Some(group_type) => Call::TypedGroup(copy.clone(), group_type, reply),
+            None => Call::Group(copy.clone(), reply),
+        };
         let outcome = match leader {
-            Some(node) => peers::call(task, node, |reply| Call::Group(copy.clone(), reply)).await,
+            Some(node) => peers::call(task, node, call).await,
             None => fail("its coordinator is unavailable"),
         };
         if outcome.is_ok() || Instant::now() >= deadline {
             return outcome
                 .unwrap_or_else(|error| Some(error.0))
-                .map(|cause| format!("group '{}' cannot be stored: {cause}", copy.group));
+                .map(|cause| (copy.group.clone(), format!("it cannot be stored: {cause}")));
         }
         sleep(Duration::from_millis(100)).await;
     };
@@ -278,12 +472,20 @@ async fn send(task: &Task, positions: Positions, mode: CopyMode) -> Result<Vec<S
 }
 
 /// On the group's coordinator. Returns a refusal that a retry would not change.
-pub(super) async fn store(task: &Task, copy: Copy) -> Result<Option<String>> {
+pub(super) async fn store(
+    task: &Task,
+    copy: Copy,
+    group_type: Option<GroupType>,
+) -> Result<Option<String>> {
     let mode = copy.mode;
     let outcome = match copy.shares.is_empty() {
-        true => {
-            task.node.host.coordinators.copy_offsets(&copy.group, copy.offsets, mode).await?.into()
-        }
+        true => task
+            .node
+            .host
+            .coordinators
+            .copy_offsets(&copy.group, copy.offsets, mode, group_type)
+            .await?
+            .into(),
         false => Box::pin(store_shares(task, copy)).await.err().unwrap_or(ErrorCode::None.into()),
     };
     match outcome.code {
@@ -292,6 +494,10 @@ pub(super) async fn store(task: &Task, copy: Copy) -> Result<Option<String>> {
         code if code.is_retriable() => {
             check(code, "its coordinator").map(|()| None).map_err(Error::from)
         }
+        ErrorCode::InconsistentGroupProtocol | ErrorCode::GroupIdNotFound => Ok(Some(
+            "a group of another type has its name here; remove that with purlin group delete"
+                .to_owned(),
+        )),
         _ => Ok(Some(outcome.message.to_string())),
     }
 }

@@ -6,11 +6,13 @@
 //!
 //! Invariants:
 //! - Records are appended, and the log start is raised, only while the source continues the copy.
+//! - A planned step succeeds only if each of the `items` is equal, noted or waived.
 //! - A source's login leaves the metadata only towards that source.
 
 mod access;
 pub mod api;
 mod batches;
+mod broker_settings;
 mod commands;
 mod compare;
 mod configs;
@@ -23,11 +25,15 @@ mod fetch_session;
 mod fetcher;
 mod follower;
 mod group_configs;
+mod group_items;
 mod groups;
+mod items;
 mod logs;
 mod pace;
 mod peers;
 mod promotion;
+mod quotas;
+mod readiness;
 mod redrives;
 mod report;
 mod schemas;
@@ -38,6 +44,8 @@ mod source;
 mod status;
 mod topics;
 mod verify;
+mod visibility;
+mod writers;
 
 pub(crate) use commands::serve;
 pub(crate) use fence::Fences;

@@ -1,9 +1,10 @@
 //! Calls between nodes about mirrors. They need `Feature::Mirrors`.
 
-use super::api::Verification;
+use super::api::{Readiness, Scope, Verification};
 use super::logs::{self, End};
 use super::site::Size;
-use super::{Node, Result, Task, director, fail, groups, pace, sizes, status, verify};
+use super::{Node, Result, Task, director, fail, groups, pace, readiness, sizes, status, verify};
+use crate::coordinator::group::GroupType;
 use crate::env::spawn;
 use crate::limits::mirror::{COMMAND_TIMEOUT, RETRY_TIMEOUT, STALL_TIMEOUT};
 use crate::metadata::state::Topic;
@@ -32,6 +33,9 @@ pub(super) enum Call {
     Sizes(Vec<(Place, Offset)>, Reply<Vec<(Place, Size)>>),
     /// Needs `Feature::MirrorSites`.
     Held(Reply<bool>),
+    /// Needs `Feature::MirrorNotes`, like the next one.
+    Items(Scope, Reply<Readiness>),
+    TypedGroup(groups::Copy, GroupType, Reply<Option<String>>),
 }
 
 type Reply<T> = rpc::Reply<Result<T>>;
@@ -46,8 +50,8 @@ impl Message for Named {
     fn limit(&self) -> Duration {
         match self.1 {
             Call::Sync(_) => COMMAND_TIMEOUT,
-            Call::Group(..) => STALL_TIMEOUT,
-            Call::Status(_) => Duration::from_secs(2),
+            Call::Group(..) | Call::TypedGroup(..) => STALL_TIMEOUT,
+            Call::Status(_) | Call::Items(..) => Duration::from_secs(2),
             _ => RETRY_TIMEOUT,
         }
     }
@@ -88,7 +92,11 @@ fn respond(task: Task, call: Call) -> futures::future::BoxFuture<'static, Option
             Call::Sizes(starts, reply) => reply
                 .with(&spawn::blocking("mirror", move || sizes::led(&task.node, starts)).await?),
             Call::Held(reply) => reply.with(&Ok(pace::is_held(&task))),
-            Call::Group(copy, reply) => reply.with(&groups::store(&task, copy).await),
+            Call::Group(copy, reply) => reply.with(&groups::store(&task, copy, None).await),
+            Call::TypedGroup(copy, group_type, reply) => {
+                reply.with(&groups::store(&task, copy, Some(group_type)).await)
+            }
+            Call::Items(scope, reply) => reply.with(&Ok(readiness::local(&task, &scope))),
             Call::Verify(id, places, reply) => reply.with(&verify::poll(&task, id, places)),
         })
     })

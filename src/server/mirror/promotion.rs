@@ -1,18 +1,23 @@
 //! Decides a planned cut-over. Until its last step, it changes nothing that clients of this cluster see.
 
 use super::api::Command;
-use super::director::Director;
+use super::director::{self, Director};
+use super::items::{Item, Names, Scope, Standing};
 use super::source::{Source, Topics, same_topic};
 use super::topics::Survey;
-use super::{Result, Task, access, cutover, fail, groups, peers, schemas, status};
+use super::{
+    Result, Task, access, cutover, fail, groups, peers, readiness, schemas, status, writers,
+};
 use crate::client::bulk::{Bound, Offsets};
 use crate::env::running::RunningInstant;
 use crate::limits::mirror::STILLNESS;
 use crate::metadata::state::Topic;
 use crate::metadata::state::mirror::{Intake, Phase, Step};
 use crate::types::TopicId;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use tokio::time::sleep;
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
 
 /// Fails only if its decision may not be committed.
 pub(super) async fn run(director: &Director) -> Result<()> {
@@ -38,23 +43,33 @@ async fn attempt(director: &Director, source: &Source) -> Result<Step> {
     let task = &director.task;
     let is_all = task.mirror(&task.node.image())?.intake == Intake::Closing;
     let turn = director.turn.lock().await;
-    let survey = Survey::take(task, source).await?;
-    if let Some(cause) = survey.apply(task).await?.pop().filter(|_| is_all) {
-        return fail(cause);
-    }
+    let (survey, compared) =
+        futures::try_join!(Survey::take(task, source), director::compare(task, source))?;
+    let rights = access::copy(task, source, &survey.selected, None).await?;
+    let known = [rights, survey.apply(task).await?, compared].concat();
     if is_all {
         task.commit(Step::Promote(None)).await?;
     }
-    let ids: Vec<_> = task.topics_in(Phase::Promoting).iter().map(|it| it.id).collect();
     drop(turn);
-    let mut promotion = Promotion { task, source, ids, ends: Offsets::new() };
-    promotion.ends =
-        source.offsets(&promotion.source_topics().await?, Bound::HighWatermark).await?;
-    promotion.catch_up().await?;
+    let chosen = task.topics_in(Phase::Promoting);
+    let scope = readiness::scope(
+        task,
+        chosen.iter().filter(|_| !is_all).map(|it| it.name.to_string()).collect(),
+    );
+    let ids = chosen.iter().map(|it| it.id).collect();
+    let mut promotion = Promotion { task, source, ids, scope, ends: Offsets::new() };
+    // With a firm gap, the topics cannot even be read.
+    if known.iter().any(|it| !it.is_waivable) {
+        promotion.require(&known, Standing::LeftOut)?;
+    }
+    let theirs = promotion.source_topics().await?;
+    promotion.ends = source.offsets(&theirs, Bound::HighWatermark).await?;
+    futures::try_join!(
+        Box::pin(promotion.catch_up()),
+        Box::pin(promotion.rehearse(director, &theirs, known))
+    )?;
 
-    let _turns = (director.turn.lock().await, director.registry.lock().await);
-    schemas::copy(task, source).await?;
-    access::copy(task, source, &survey.selected).await?;
+    let _turn = director.turn.lock().await;
     let (topics, to) = (
         promotion.source_topics().await?.values().map(|it| it.id).collect(),
         Some(task.node.image().cluster_id().to_string()),
@@ -63,19 +78,22 @@ async fn attempt(director: &Director, source: &Source) -> Result<Step> {
         .ask::<serde::de::IgnoredAny>(&task.name, Command::Move { topics, to })
         .await?
         .is_some();
-    if let Some(cause) = groups::copy(task, source, &promotion.ids).await?.pop() {
-        return fail(cause);
-    }
-    promotion.check_still().await?;
-    if is_all
-        && let Some(name) = Survey::take(task, source)
-            .await?
-            .selected
-            .keys()
-            .find(|it| !survey.selected.contains_key(*it))
+    let (groups, rights, subjects) = futures::try_join!(
+        Box::pin(groups::copy(task, source, &promotion.ids)),
+        Box::pin(access::copy(task, source, &survey.selected, None)),
+        Box::pin(director.copy_schemas(source)),
+    )?;
+    let (last, ()) = futures::try_join!(Survey::take(task, source), promotion.check_still())?;
+    if let Some(name) = last.selected.keys().find(|it| is_all && !survey.selected.contains_key(*it))
     {
         return fail(format!("topic '{name}' was created at the source meanwhile"));
     }
+    promotion
+        .require(&[groups, rights, subjects, last.apply(task).await?].concat(), Standing::Behind)?;
+    if is_all {
+        schemas::prepare_release(task).await?;
+    }
+    readiness::end_producer_waivers(task).await?;
     Ok(Step::Promoted { topics: promotion.ids, is_all, is_source_fenced })
 }
 
@@ -83,10 +101,66 @@ struct Promotion<'a> {
     task: &'a Task,
     source: &'a Source,
     ids: Vec<TopicId>,
+    scope: Scope,
     ends: Offsets,
 }
 
 impl Promotion<'_> {
+    fn require(&self, items: &[Item], mildest: Standing) -> Result<()> {
+        readiness::require(self.task, items, &self.scope, mildest)
+    }
+
+    /// Finds the gaps before the source is fenced, and waits until its producers are overdue.
+    async fn rehearse(
+        &self,
+        director: &Director,
+        theirs: &Topics,
+        mut items: Vec<Item>,
+    ) -> Result<()> {
+        let (task, source, began) = (self.task, self.source, Instant::now());
+        let (waivers, mut watched) = (Names::new(&self.scope.waivers), theirs.clone());
+        watched.retain(|name, _| {
+            !waivers.has(&format!("producer:{name}")) && !waivers.has("producers")
+        });
+        let groups = async {
+            let _turn = director.turn.lock().await;
+            groups::copy(task, source, &[]).await
+        };
+        let (groups, probed, is_purlin) = futures::join!(
+            groups,
+            writers::probe(source, &watched, task.now()),
+            source.admin.is_purlin()
+        );
+        items.extend(groups?);
+        // A large registry is slow to read, so it is read twice only if it had a gap.
+        let known = task.board(|it| it.sections.get(&status::Duty::Schemas).cloned());
+        if known.is_none_or(|it| self.require(&it, Standing::LeftOut).is_err()) {
+            items.extend(director.copy_schemas(source).await?);
+        }
+        let probed = probed.map_err(|error| items.push(Item::left_out("producers", error.0)));
+        let seen = watched
+            .keys()
+            .filter_map(|it| Some((it.clone(), director.sightings.borrow().rhythm(it)?)));
+        let mut rhythms = Vec::from_iter(probed.into_iter().flatten().chain(seen));
+        // A Purlin source is fenced, so a producer that was missed gets an error there.
+        if !is_purlin? {
+            rhythms.iter_mut().for_each(|(_, it)| it.assume_hidden_producer());
+        }
+        rhythms.sort_by_key(|(_, it)| it.wait_ms());
+        let wait_ms = rhythms.last().map_or(0, |(_, it)| it.wait_ms());
+        let alive = BTreeMap::from_iter(rhythms);
+        let alive = alive.iter().filter(|(_, it)| it.wait_ms() > writers::WAIT_MS_MAX);
+        items.extend(alive.map(|(topic, it)| it.item(topic)));
+        self.require(&items, Standing::LeftOut)?;
+
+        let wait = Duration::from_millis(wait_ms.unsigned_abs());
+        while wait > STILLNESS && began.elapsed() < wait {
+            sleep(wait.saturating_sub(began.elapsed()).min(STILLNESS)).await;
+            self.check_still().await?;
+        }
+        Ok(())
+    }
+
     fn topics(&self) -> Vec<Topic> {
         self.task
             .topics_in(Phase::Promoting)
@@ -117,12 +191,17 @@ impl Promotion<'_> {
 
     async fn check_still(&self) -> Result<()> {
         let ends = self.source.offsets(&self.source_topics().await?, Bound::HighWatermark).await?;
-        match ends.iter().find(|(place, end)| self.ends.get(place) != Some(end)) {
-            Some(((topic, index), _)) => fail(format!(
-                "the source is still being written: the end of {topic}-{index} has moved; stop its producers"
-            )),
-            None => Ok(()),
+        let mut topics = BTreeSet::new();
+        let moved = ends.iter().filter(|(place, end)| self.ends.get(place) != Some(end));
+        let moved = moved.filter(|((topic, _), _)| topics.insert(topic.clone()));
+        let moved = Vec::from_iter(moved.map(|((topic, index), _)| format!("{topic}-{index}")));
+        if moved.is_empty() {
+            return Ok(());
         }
+        let moved = super::report::some(&moved);
+        fail(format!(
+            "the source is still being written: the end of {moved} has moved; stop its producers"
+        ))
     }
 
     /// Waits until every partition has committed all of its source, whose ends do not move.

@@ -1,17 +1,21 @@
 //! The migration report: what a mirror would copy, and what it would leave behind.
 
-use super::api::{Report, TopicSize};
+use super::api::{Command, Description, Report, TopicSize};
+use super::groups::SourceGroups;
+use super::items::{Item, Readiness, Scope, Standing};
+use super::readiness::{self, or_gap};
 use super::source::Source;
 use super::topics::Survey;
-use super::{Result, Task, access, batches, schemas};
+use super::{Result, Task, access, batches, director, group_configs, schemas};
+use crate::backup::inventory::{INVENTORY, Kind};
 use crate::client::admin::{Resource, TransactionFilter};
 use crate::client::bulk::{self, Bound, Offsets, or_empty};
 use crate::limits::mirror::STALL_TIMEOUT;
+use crate::metadata::state::mirror::Mirror;
 use crate::protocol::records::BatchError;
-use crate::security::access::AclFilter;
 use futures::StreamExt;
 use futures::future::join_all;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use tokio::time::timeout;
 
 /// Broker settings that show a feature which Purlin lacks, if their value contains the text.
@@ -25,17 +29,82 @@ const FEATURES: [(&str, &str, &str); 7] = [
     ("metric.reporters", "", "metric reporters"),
 ];
 
+/// The list that a mirror would have after its first round. It fills in the report's counts.
+async fn preview(
+    task: &Task,
+    source: &Source,
+    survey: &Survey,
+    inherited: &Mirror,
+    report: &mut Report,
+) -> Result<Vec<Item>> {
+    let mirror = Mirror { settings: source.settings.clone(), ..inherited.clone() };
+    let mut items = Vec::new();
+    for kind in INVENTORY {
+        items.extend(match kind {
+            Kind::Rights => access::copy(task, source, &survey.selected, Some(&mirror)).await?,
+            Kind::Schemas => {
+                let subjects;
+                (subjects, report.schemas) = schemas::copy(task, source, true).await?;
+                subjects
+            }
+            Kind::Settings => director::compare(task, source).await?,
+            Kind::Topics => [survey.items.clone(), survey.create(task, true).await?].concat(),
+            Kind::Groups => {
+                let read = async {
+                    let groups = SourceGroups::read(source).await?;
+                    report.groups = groups.count();
+                    let topics = survey.selected.keys().map(String::as_str).collect();
+                    let configs =
+                        group_configs::copy(task, source, &groups, &topics, Some(&mirror)).await?;
+                    Ok([groups.gaps(), configs].concat())
+                };
+                or_gap(source, "groups", Box::pin(read).await).await?
+            }
+            // They are read with the groups, and with the settings.
+            Kind::Queues | Kind::Quotas => continue,
+        });
+    }
+    Ok(items)
+}
+
+/// Refuses to turn a mirror around while the new one would have a gap, other than the `returning` topics
+/// being here. Returns the waivers of the old one, which go on applying.
+pub(super) async fn check_failback(
+    task: &Task,
+    source: &Source,
+    survey: &Survey,
+    returning: &[String],
+    inherited: &Mirror,
+) -> Result<Vec<String>> {
+    let old: Option<Description> = source.ask(&task.name, Command::Describe).await?;
+    let scope = Scope { topics: Vec::new(), waivers: old.map(|it| it.waivers).unwrap_or_default() };
+    let mut items =
+        Box::pin(preview(task, source, survey, inherited, &mut Report::default())).await?;
+    items.retain(|item| {
+        item.kind() != "topic" || !item.topics.iter().any(|it| returning.contains(it))
+    });
+    // No client uses this cluster before its promotion, which checks these.
+    items.retain(|item| !item.name.starts_with("setting") && !item.name.starts_with("quota"));
+    // The operator's commands go to the live cluster, where the same advice would delete what is in use.
+    for item in &mut items {
+        let address = if item.cause.contains("run purlin ") {
+            " -b OLD_SOURCE, after a backup of it"
+        } else {
+            ""
+        };
+        item.cause = format!("as the old source sees it, {}{address}", item.cause);
+    }
+    readiness::require(task, &items, &scope, Standing::LeftOut).map(|()| scope.waivers)
+}
+
 pub(super) async fn write(task: &Task, source: &Source, survey: &Survey) -> Result<Report> {
-    let mut report = Report {
-        source_cluster: source.id.clone(),
-        not_copied: [
-            survey.conflicts.clone(),
-            survey.unreadable(),
-            survey.create(task, true).await?,
-        ]
-        .concat(),
-        ..Report::default()
-    };
+    let mut report = Report { source_cluster: source.id.clone(), ..Report::default() };
+    let items = Box::pin(preview(task, source, survey, &Mirror::default(), &mut report)).await?;
+    let list = Readiness::of(&items, &Scope::default());
+    report.acls = list.equal.get("acl").copied().unwrap_or_default();
+    report.gaps = list.with(Standing::LeftOut).cloned().collect();
+    report.not_copied = list.items.iter().map(Item::to_string).collect();
+    report.not_copied.extend((list.omitted > 0).then(|| format!("{} more items", list.omitted)));
     let listed = source.topics(None).await?;
     let unmatched = source.settings.patterns.iter().filter(|text| {
         glob::Pattern::new(text).is_ok_and(|it| !listed.keys().any(|name| it.matches(name)))
@@ -52,22 +121,9 @@ pub(super) async fn write(task: &Task, source: &Source, survey: &Survey) -> Resu
             .into_iter()
             .map(|(config, names)| format!("config {config} (topics {})", some(&names))),
     );
-    match schemas::plan(task, source).await {
-        Ok(Some(plan)) => {
-            report.schemas = plan.versions.len() + plan.present;
-            report.not_copied.extend(
-                plan.skipped.iter().chain(&plan.refused).map(|it| format!("schema registry: {it}")),
-            );
-        }
-        Ok(None) if listed.contains_key("_schemas") && !source.settings.without_schemas => report
-            .not_copied
-            .push("schemas: set schema.registry.url in the --from-config file".to_owned()),
-        outcome => report.not_copied.extend(outcome.err().map(|it| it.0)),
-    }
     let parts = [
         ("sizes and message formats", records(source, survey, &mut report).await),
-        ("groups", groups(source, &mut report).await),
-        ("users, ACLs and quotas", rights(task, source, survey, &mut report).await),
+        ("transactional ids", transactions(source, &mut report).await),
         ("broker settings", features(source, &mut report).await),
     ];
     report.not_copied.extend(parts.into_iter().filter_map(|(what, outcome)| {
@@ -76,7 +132,7 @@ pub(super) async fn write(task: &Task, source: &Source, survey: &Survey) -> Resu
     Ok(report)
 }
 
-fn some(names: &[String]) -> String {
+pub(super) fn some(names: &[String]) -> String {
     const LISTED_MAX: usize = 50;
     let more = names.len().saturating_sub(LISTED_MAX);
     names[..names.len() - more].join(", ")
@@ -156,14 +212,7 @@ async fn old_formats(
     Ok(())
 }
 
-async fn groups(source: &Source, report: &mut Report) -> Result<()> {
-    let session = source.session();
-    if session.is_restricted().await {
-        report
-            .not_copied
-            .push("topics and groups that the mirror's user may not describe".to_owned());
-    }
-    report.groups = session.list_groups().await?.len();
+async fn transactions(source: &Source, report: &mut Report) -> Result<()> {
     let ids: Vec<_> =
         or_empty(source.admin.list_transactions(&TransactionFilter::default()).await)?
             .into_iter()
@@ -174,35 +223,6 @@ async fn groups(source: &Source, report: &mut Report) -> Result<()> {
             .not_copied
             .push(format!("transactional ids, whose producers have to restart: {}", some(&ids)));
     }
-    Ok(())
-}
-
-async fn rights(task: &Task, source: &Source, survey: &Survey, report: &mut Report) -> Result<()> {
-    if source.settings.without_access {
-        return Ok(());
-    }
-    let acls = or_empty(source.admin.acls(&AclFilter::default()).await)?;
-    report.acls = acls.iter().filter(|it| access::is_copied(it, source, &survey.selected)).count();
-    report
-        .not_copied
-        .extend(acls.iter().filter_map(|it| Some(format!("ACL {it}: {}", access::exclusion(it)?))));
-    if report.acls > 0 && !task.node.host.config.access_policy().is_enabled() {
-        report
-            .not_copied
-            .push("this cluster has no authorizer, so the ACLs have no effect here".to_owned());
-    }
-    let users = or_empty(source.admin.export_users().await)?
-        .into_iter()
-        .filter(|it| it.stored.is_none())
-        .map(|it| it.user);
-    report.not_copied.extend(
-        BTreeSet::from_iter(users)
-            .iter()
-            .map(|user| format!("the password of user '{user}': use purlin user create")),
-    );
-    report.not_copied.extend(or_empty(source.admin.quotas().await)?.iter().map(|it| {
-        format!("quota {}={} of {}: use purlin quota set", it.kind.key(), it.rate.get(), it.entity)
-    }));
     Ok(())
 }
 

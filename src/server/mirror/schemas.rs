@@ -1,12 +1,18 @@
 //! Copies the source's schema registry. Until the mirror ends, this one assigns no ids of its own.
 
+use super::items::Item;
 use super::source::Source;
-use super::{Error, Result, Task, fail};
-use crate::metadata::state::mirror::{Intake, Mirror, Step};
-use crate::schema_client::import::{Contents, Plan};
+use super::{Error, Result, Task, readiness};
+use crate::metadata::state::mirror::{Intake, Mirror, Sheet, Step};
+use crate::schema_client::import::{Plan, Problem};
 use crate::schema_client::{Mode, Registry};
 use crate::types::registry::Reply;
+use crate::types::text::shell_word;
+use std::collections::BTreeSet;
 use std::sync::Arc;
+
+/// Ids that the source may have given out since its registry was last read.
+const UNSEEN_IDS: i32 = 100_000;
 
 fn local(task: &Task) -> Registry {
     let node = Arc::clone(&task.node);
@@ -26,33 +32,96 @@ fn explain(Error(cause): Error) -> Error {
     ))
 }
 
-/// `None` if the source has no registry.
-pub(super) async fn plan(task: &Task, source: &Source) -> Result<Option<Plan>> {
-    let plan = async {
-        let Some(registry) = source.registry().await? else { return Ok(None) };
-        let plan = Plan::new(Contents::read(&registry).await?, &local(task)).await?;
-        source.confirm().await?;
-        match plan.conflicts.first() {
-            Some(conflict) => fail(format!("ids conflict: {conflict}")),
-            None => Ok(Some(plan)),
-        }
+/// Each subject's state, once the plan is applied with these `refusals`.
+fn items(plan: &Plan, refusals: &[Problem]) -> Vec<Item> {
+    let name = |it: &Problem| {
+        it.subject.as_ref().map_or("subjects".to_owned(), |it| format!("subject:{it}"))
     };
-    Box::pin(plan).await.map_err(explain)
+    let conflicts = plan.conflicts.iter().map(|it| {
+        let subject = shell_word(it.subject.as_deref().unwrap_or_default());
+        let advice = match it.is_about_id {
+            true => {
+                "an id is never reused, so mirror into a cluster in which nothing was registered"
+                    .to_owned()
+            }
+            false => format!(
+                "to take the source's subject, run purlin schema delete --permanent {subject}"
+            ),
+        };
+        Item::left_out(name(it), format!("ids conflict: {it}; {advice}"))
+    });
+    let failed = plan.unreadable.iter().chain(refusals);
+    let mut items = Vec::from_iter(
+        conflicts.chain(failed.map(|it| Item::left_out(name(it), format!("not copied: {it}")))),
+    );
+    items.extend(plan.subjects.iter().map(|it| Item::equal(format!("subject:{it}"))));
+    items.extend(
+        plan.surplus
+            .iter()
+            .map(|it| Item::noted(format!("subject:{it}"), "only this cluster has it")),
+    );
+    // A subject's first cause stands for the others.
+    let mut seen = BTreeSet::new();
+    items.retain(|it| seen.insert(it.name.clone()));
+    items.extend(
+        plan.skipped
+            .iter()
+            .map(|it| Item::noted("subjects", format!("Purlin lacks the setting {it}"))),
+    );
+    items
 }
 
-pub(super) async fn copy(task: &Task, source: &Source) -> Result<()> {
-    let Some(plan) = plan(task, source).await? else { return Ok(()) };
-    let apply = async {
-        let target = local(task);
-        if !task.mirror(&task.node.image())?.holds_registry {
-            task.commit(Step::HoldRegistry(true)).await?;
+/// Returns the subjects, and the number of their versions. Fails only if the source is lost.
+pub(super) async fn copy(
+    task: &Task,
+    source: &Source,
+    dry_run: bool,
+) -> Result<(Vec<Item>, usize)> {
+    match Box::pin(try_copy(task, source, dry_run)).await {
+        Err(error) => Ok((readiness::or_gap(source, "subjects", Err(explain(error))).await?, 0)),
+        copied => copied,
+    }
+}
+
+async fn try_copy(task: &Task, source: &Source, dry_run: bool) -> Result<(Vec<Item>, usize)> {
+    const CONFLUENT_TOPIC: &str = "_schemas";
+    let Some(registry) = source.registry().await? else {
+        if !source.settings.without_schemas
+            && source.topics(Some(&[CONFLUENT_TOPIC])).await?.contains_key(CONFLUENT_TOPIC)
+        {
+            return super::fail("set schema.registry.url in the --from-config file");
         }
-        if target.mode(None).await?.as_deref() != Some(Mode::Import.name()) {
-            target.set_mode(None, Mode::Import, true).await?;
-        }
-        plan.apply(&target, &|_| ()).await?.pop().map_or(Ok(()), fail)
+        return Ok(Default::default());
     };
-    Box::pin(apply).await.map_err(explain)
+    let target = local(task);
+    let plan = Plan::following(&registry, &target).await?;
+    source.confirm().await?;
+    let versions = plan.versions.len() + plan.present;
+    if dry_run {
+        return Ok((items(&plan, &plan.refused), versions));
+    }
+    if !task.mirror(&task.node.image())?.holds_registry {
+        task.commit(Step::HoldRegistry(true)).await?;
+    }
+    if target.mode(None).await?.as_deref() != Some(Mode::Import.name()) {
+        target.set_mode(None, Mode::Import, true).await?;
+    }
+    Ok((items(&plan, &plan.apply(&target, &|_| ()).await?), versions))
+}
+
+fn has_gaps(task: &Task) -> bool {
+    readiness::notes(task, Sheet::Gaps).keys().any(|it| it.starts_with("subject"))
+}
+
+/// Call before the last cut-over, so that [`release`] also skips the ids of a registry that was never readable.
+pub(super) async fn prepare_release(task: &Task) -> Result<()> {
+    let is_unheld = task
+        .mirror(&task.node.image())
+        .is_ok_and(|it| !it.holds_registry && it.intake != Intake::Closed);
+    if is_unheld && has_gaps(task) {
+        task.commit(Step::HoldRegistry(true)).await?;
+    }
+    Ok(())
 }
 
 /// Ends the import mode once no mirror needs it.
@@ -64,6 +133,23 @@ pub(super) async fn release(task: &Task) -> Result<()> {
     let mirror = task.mirror(&image)?;
     if !mirror.holds_registry || needs(mirror) {
         return Ok(());
+    }
+    // Records are copied sooner than their schemas, and only a promotion reads the registry last.
+    let mut links = image.state().mirrored(&task.name).peekable();
+    let is_promoted = links.peek().is_some() && links.all(|(_, link)| link.is_promoted);
+    if !is_promoted || has_gaps(task) {
+        match local(task).skip_ids(UNSEEN_IDS).await {
+            // A full registry must not hold up a failover.
+            Err(error @ crate::schema_client::Error::Refused { .. }) => {
+                let gap = [(
+                    "subjects".to_owned(),
+                    format!("the source's ids could not be reserved: {error}"),
+                )];
+                readiness::rewrite(task, Sheet::FailoverGaps, &Default::default(), &gap.into())
+                    .await?;
+            }
+            skipped => skipped?,
+        }
     }
     if !image.state().mirrors().all().any(|it| needs(it.1)) {
         local(task).set_mode(None, Mode::ReadWrite, true).await?;

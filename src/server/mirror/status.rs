@@ -1,8 +1,8 @@
 //! What mirrors tell about themselves, for commands, the console, health and metrics.
 
-use super::api::{Description, Lag, PartitionRow, State, TopicRow};
+use super::api::{Description, Lag, PartitionRow, Scope, State, TopicRow};
 use super::peers::{self, Call};
-use super::{Node, Result, Task};
+use super::{Node, Result, Task, readiness};
 use crate::limits::mirror::{FAILING_MS, FETCH_WAIT_MS, LAGGING_MS, ROWS_MAX, SKIP_REPORT_MS};
 use crate::metadata::Image;
 use crate::metadata::state::Topic;
@@ -47,6 +47,11 @@ pub(super) struct Board {
     /// Requests for a round of the director, and how many of them are served.
     pub(super) asked: u64,
     pub(super) served: u64,
+    /// How many of the requests a round of schemas has served.
+    #[serde(skip)]
+    pub(super) schemas_served: u64,
+    #[serde(skip)]
+    pub(super) sections: readiness::Sections,
     /// A hash of each group's positions at the source, as of the last round that copied them all.
     #[serde(skip)]
     pub(super) groups: Option<Arc<BTreeMap<String, u64>>>,
@@ -77,6 +82,7 @@ pub(super) fn local(task: &Task) -> Board {
             .and_then(|topic| topic.partition(*index))
             .is_some_and(|decided| decided.leader_epoch == it.epoch)
     });
+    readiness::add_problems(task, &mut board);
     board.problems.retain(|_, _| task.node.directs(&image));
     board
 }
@@ -199,6 +205,13 @@ fn problems(topics: &[TopicRow]) -> impl Iterator<Item = String> {
 }
 
 pub(super) async fn describe(task: &Task) -> Result<Description> {
+    let mut found = describe_within(task, &readiness::scope(task, Vec::new())).await?;
+    found.readiness = found.readiness.map(super::items::Readiness::without_values);
+    Ok(found)
+}
+
+/// The scope applies to the list of items.
+pub(super) async fn describe_within(task: &Task, scope: &Scope) -> Result<Description> {
     task.mirror(&task.node.image())?;
     let (board, image) = (gather(task).await, task.node.image());
     let mirror = task.mirror(&image)?;
@@ -217,6 +230,9 @@ pub(super) async fn describe(task: &Task) -> Result<Description> {
     let Settings { from, patterns, max_rate, without_access, without_schemas, .. } =
         mirror.settings.clone();
     Ok(Description {
+        readiness: Some(readiness::gather(task, &board, &topics, scope).await?),
+        waivers: scope.waivers.clone(),
+        failover_gaps: readiness::failover_gaps(task),
         name: task.name.clone(),
         state: topics.iter().map(|it| it.state).fold(own, State::max),
         from,

@@ -2,19 +2,21 @@
 
 use super::api::Lineage;
 use super::configs::{self, Configs};
-use super::source::{Source, Topics};
-use super::{Result, Task, fail};
+use super::items::{Item, Standing};
+use super::source::{Source, Topics, same_topic};
+use super::{Result, Task, fail, readiness, visibility};
+use crate::client::bulk::Bound;
 use crate::client::cluster::TopicInfo;
 use crate::env::rng;
 use crate::limits::mirror::{RETRY_TIMEOUT, ROUND_INTERVAL, ROWS_MAX};
 use crate::metadata::Image;
 use crate::metadata::state::configs::ConfigResource;
-use crate::metadata::state::mirror::{Origin, Step};
+use crate::metadata::state::mirror::{Origin, Phase, Sheet, Step};
 use crate::metadata::state::{
     AlterConfigs, Command, ConfigAlteration, ConfigChange, ConfigMap, ConfigOp, ConfigOpKind,
-    CreatePartitions, CreateTopics, MorePartitions, NewTopic, Response,
+    CreatePartitions, CreateTopics, MorePartitions, NewTopic, Response, Topic,
 };
-use crate::types::{LeaderEpoch, TopicId};
+use crate::types::{LeaderEpoch, Offset, PartitionIndex, TopicId};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio::time::sleep;
@@ -26,17 +28,34 @@ pub(super) struct Survey {
     pub(super) selected: Topics,
     pub(super) configs: BTreeMap<String, Configs>,
     pub(super) lineages: BTreeMap<TopicId, Lineage>,
-    /// Why others that match are left out.
-    pub(super) conflicts: Vec<String>,
+    /// The topics and configs that cannot be copied.
+    pub(super) items: Vec<Item>,
     /// One that matches, and that the source copies from this cluster.
     pub(super) cycle: Option<String>,
 }
 
 impl Survey {
     pub(super) async fn take(task: &Task, source: &Source) -> Result<Self> {
-        let (mut selected, lineages, image) =
-            (source.topics(None).await?, source.lineages().await?, task.node.image());
-        let (own_id, mut conflicts, mut cycle) = (image.cluster_id().to_string(), Vec::new(), None);
+        let (survey, hidden) = futures::join!(
+            Box::pin(Self::read(task, source)),
+            Box::pin(visibility::topics(source))
+        );
+        let (mut survey, image) = (survey?, task.node.image());
+        let mut hidden = readiness::or_gap(source, "topics", hidden).await?;
+        // A hidden topic that has a copy is either cut over, or listed as lost.
+        hidden.retain(|it| {
+            !image.state().mirrored(&task.name).any(|(topic, _)| it.topics == [topic.name.as_str()])
+        });
+        survey.items.extend([hidden, survey.config_gaps()].concat());
+        Ok(survey)
+    }
+
+    async fn read(task: &Task, source: &Source) -> Result<Self> {
+        let (mut selected, lineages) = futures::try_join!(source.topics(None), source.lineages())?;
+        let image = task.node.image();
+        let (own_id, mut cycle) = (image.cluster_id().to_string(), None);
+        let mut items = unmatched(task, source, &image, &selected);
+        items.extend(outrun(task, source, &image, &selected).await);
         selected.retain(|name, theirs| {
             let local = image.topic_by_name(name);
             if let Some(link) = local
@@ -57,22 +76,32 @@ impl Survey {
                 cycle = Some(name.clone());
                 return false;
             }
-            conflicts.extend(
-                local.map(|_| {
-                    format!("topic '{name}' is not copied, because it already exists here")
-                }),
-            );
+            items.extend(local.map(|it| in_the_way(&image, it, &source.id)));
             local.is_none()
         });
         let configs = configs::read(source, &selected, image.state()).await?;
         // Configs are read by name, so they may be those of a recreated topic.
         let later = source.topics(None).await?;
         selected.retain(|name, it| later.get(name).is_some_and(|later| later.id == it.id));
-        Ok(Self { source: source.id.clone(), selected, configs, lineages, conflicts, cycle })
+        Ok(Self { source: source.id.clone(), selected, configs, lineages, items, cycle })
     }
 
-    pub(super) fn unreadable(&self) -> Vec<String> {
-        self.selected.keys().filter(|it| !self.configs.contains_key(*it)).map(|name| format!("the configs of topic '{name}' are not copied: the mirror's user needs DescribeConfigs on it")).collect()
+    pub(super) fn uncreated(&self, image: &Image) -> Vec<Item> {
+        let missing = self.selected.keys().filter(|it| image.topic_by_name(it).is_none());
+        missing.map(|it| gap(it, "it has no copy yet; see purlin mirror describe")).collect()
+    }
+
+    fn config_gaps(&self) -> Vec<Item> {
+        let denied =
+            ["its configs are not copied: the mirror's user needs DescribeConfigs on it"
+                .to_owned()];
+        let gaps = self.selected.keys().flat_map(|name| {
+            let causes = self.configs.get(name).map_or(&denied[..], |it| &it.refused);
+            causes
+                .iter()
+                .map(|cause| Item::of_topic(Standing::LeftOut, "topic-config", name, cause))
+        });
+        gaps.collect()
     }
 
     fn configs_of(&self, name: &str) -> ConfigMap {
@@ -94,16 +123,16 @@ impl Survey {
         }
     }
 
-    /// Returns what failed for single topics.
-    pub(super) async fn apply(&self, task: &Task) -> Result<Vec<String>> {
-        let mut failed = self.create(task, false).await?;
+    /// Returns the topics and configs that are not copied.
+    pub(super) async fn apply(&self, task: &Task) -> Result<Vec<Item>> {
+        let mut failed = [self.items.clone(), self.create(task, false).await?].concat();
         for part in Vec::from_iter(self.selected.values()).chunks(ROWS_MAX) {
             failed.extend(self.update(task, part).await?);
         }
         Ok(failed)
     }
 
-    pub(super) async fn create(&self, task: &Task, validate_only: bool) -> Result<Vec<String>> {
+    pub(super) async fn create(&self, task: &Task, validate_only: bool) -> Result<Vec<Item>> {
         let (image, config) = (task.node.image(), &task.node.host.config);
         let (mut new, mut failed, mut forgotten) = (Vec::new(), Vec::new(), None);
         for theirs in self.selected.values().filter(|it| image.topic_by_name(&it.name).is_none()) {
@@ -119,7 +148,7 @@ impl Survey {
             }
             match &forgotten {
                 Some(Err(error)) if was_here => {
-                    failed.push(format!("topic '{}' is not copied yet: {}", theirs.name, error.0))
+                    failed.push(gap(&theirs.name, format!("it is not copied yet: {}", error.0)))
                 }
                 _ => new.push((origin, theirs)),
             }
@@ -159,13 +188,13 @@ impl Survey {
             failed.extend(
                 refused
                     .into_iter()
-                    .map(|(name, cause)| format!("topic '{name}' cannot be created: {cause}")),
+                    .map(|(name, cause)| gap(&name, format!("it cannot be created: {cause}"))),
             );
         }
         Ok(failed)
     }
 
-    async fn update(&self, task: &Task, topics: &[&Arc<TopicInfo>]) -> Result<Vec<String>> {
+    async fn update(&self, task: &Task, topics: &[&Arc<TopicInfo>]) -> Result<Vec<Item>> {
         let (image, mut origins, mut grown, mut resources) =
             (task.node.image(), Vec::new(), Vec::new(), Vec::new());
         for theirs in topics {
@@ -244,9 +273,111 @@ impl Survey {
         }
         Ok(refused
             .into_iter()
-            .map(|(name, cause)| format!("{name} cannot follow its source: {cause}"))
+            .map(|(name, cause)| {
+                Item::of_topic(
+                    Standing::LeftOut,
+                    "topic-config",
+                    &name,
+                    format!("it cannot follow its source: {cause}"),
+                )
+            })
             .collect())
     }
+}
+
+fn gap(topic: &str, cause: impl Into<String>) -> Item {
+    Item::of_topic(Standing::LeftOut, "topic", topic, cause)
+}
+
+/// For a selected topic of the source whose name is taken here.
+fn in_the_way(image: &Image, topic: &Topic, source: &str) -> Item {
+    let (name, mirrors) = (topic.name.as_str(), image.state().mirrors());
+    let link =
+        mirrors.link(topic.id).filter(|it| it.phase.copies() || (it.is_promoted && !it.is_overrun));
+    let other = link.and_then(|it| it.mirror.as_ref());
+    match other.filter(|it| mirrors.get(it).is_some_and(|it| it.source == source)) {
+        Some(other) => {
+            Item::of_topic(Standing::Noted, "topic", name, format!("it belongs to mirror {other}"))
+        }
+        None if mirrors.link(topic.id).is_some_and(|it| !it.forks.is_empty()) => {
+            let advice = format!(
+                "waive it if it is in use, and only after a rehearsal run purlin topic delete {name}"
+            );
+            gap(
+                name,
+                format!(
+                    "it already exists here from an earlier cut-over, and may hold newer records; {advice}"
+                ),
+            )
+        }
+        None => gap(
+            name,
+            format!(
+                "it is not copied, because it already exists here; to replace it, run purlin topic delete {name}"
+            ),
+        ),
+    }
+}
+
+/// The topics that were cut over early, as in a rehearsal, and whose source has more records.
+async fn outrun(task: &Task, source: &Source, image: &Image, listed: &Topics) -> Vec<Item> {
+    let (mut links, mut theirs) = (BTreeMap::new(), Topics::new());
+    for (topic, link) in
+        image.state().mirrored(&task.name).filter(|(_, link)| link.phase == Phase::Open)
+    {
+        if let Ok(found) = same_topic(listed, topic.name.as_str(), link.source_id) {
+            links.insert(found.name.clone(), link);
+            theirs.insert(found.name.clone(), Arc::clone(found));
+        }
+    }
+    let cause = "the source has records from after its cut-over; send them again and waive it, or delete the copy and mirror it anew";
+    let mut ends = match source.offsets(&theirs, Bound::HighWatermark).await {
+        Ok(ends) => ends,
+        Err(super::Error(cause)) => return theirs.keys().map(|it| gap(it, &cause)).collect(),
+    };
+    ends.retain(|(topic, index), end| {
+        links
+            .get(topic)
+            .is_some_and(|it| it.fork(PartitionIndex(*index)).unwrap_or(Offset::ZERO) < *end)
+    });
+    let mut items = Vec::from_iter(ends.keys().map(|(topic, _)| gap(topic, cause)));
+    items.dedup();
+    items
+}
+
+/// The copies without a source, the sources whose copy was given up, and a selection of nothing.
+fn unmatched(task: &Task, source: &Source, image: &Image, listed: &Topics) -> Vec<Item> {
+    let (mut items, mirror, state) = (Vec::new(), &task.name, image.state());
+    for (topic, link) in state.mirrored(mirror).filter(|(_, link)| link.phase.copies()) {
+        let name = topic.name.as_str();
+        if let Err(super::Error(cause)) = same_topic(listed, name, link.source_id) {
+            let advice = format!(
+                "keep the copy with purlin mirror failover {mirror} --topic {name}, or delete it here"
+            );
+            items.push(gap(name, format!("{cause}; {advice}")).firm());
+        }
+    }
+    let failed_over = state.mirrors().notes(mirror, Sheet::FailoverGaps).keys();
+    for theirs in failed_over.filter_map(|it| listed.get(it.strip_prefix("topic:")?)) {
+        if task.mirror(image).is_ok_and(|it| it.has_retired(&theirs.name, theirs.id)) {
+            let cause = "it was failed over and then deleted here; to copy it again, create another mirror for it";
+            items.push(
+                image.topic_by_name(&theirs.name).map_or_else(
+                    || gap(&theirs.name, cause),
+                    |it| in_the_way(image, it, &source.id),
+                ),
+            );
+        }
+    }
+    let is_empty = state.mirrored(mirror).next().is_none()
+        && !listed.keys().any(|it| source.settings.selects(it));
+    if is_empty && !source.settings.patterns.is_empty() {
+        items.push(Item::left_out(
+            "topics",
+            "the mirror selects no topic of the source; correct its --topic",
+        ));
+    }
+    items
 }
 
 /// An id can be used again once every node has dropped all that it kept under it.
@@ -273,7 +404,11 @@ async fn await_deletions(task: &Task, image: &Image) -> Result<()> {
 /// The refused items, by name.
 pub(super) async fn propose(task: &Task, command: Command) -> Result<BTreeMap<String, String>> {
     let names: Vec<_> = if let Command::AlterConfigs(it) = &command {
-        it.resources.iter().map(|it| it.resource.to_string()).collect()
+        let name = |it: &ConfigAlteration| match &it.resource {
+            ConfigResource::Topic(name) => name.to_string(),
+            other => other.to_string(),
+        };
+        it.resources.iter().map(name).collect()
     } else {
         Vec::new()
     };

@@ -1,13 +1,14 @@
 //! `purlin mirror verify`: each node compares the partitions that it leads, for as long as it is asked.
 
 use super::api::Verification;
+use super::items::Names;
 use super::peers::{self, Call};
-use super::source::Source;
+use super::source::{Source, same_topic};
 use super::{Result, Task, compare, fail, on_thread, status};
 use crate::env::spawn;
 use crate::env::sync::{Mutex, MutexGuard};
 use crate::limits::mirror::{DIFFERENCES_MAX, JOBS_MAX, STALL_TIMEOUT};
-use crate::metadata::state::mirror::Place;
+use crate::metadata::state::mirror::{Phase, Place};
 use futures::future::join_all;
 use futures::{FutureExt, StreamExt};
 use std::cell::Cell;
@@ -38,10 +39,12 @@ impl Jobs {
 }
 
 /// The state of the verification over all nodes.
-pub(super) async fn poll_all(task: &Task, id: i32) -> Result<Verification> {
-    let image = task.node.image();
+pub(super) async fn poll_all(task: &Task, id: i32, patterns: &[String]) -> Result<Verification> {
+    let (image, chosen) = (task.node.image(), Names::new(patterns));
     let mut led = BTreeMap::<_, Vec<Place>>::new();
-    for (topic, _) in image.state().mirrored(&task.name) {
+    for (topic, _) in
+        image.state().mirrored(&task.name).filter(|(it, _)| chosen.selects(it.name.as_str()))
+    {
         for (index, decided) in topic.partitions() {
             let Some(leader) = decided.leader else {
                 return fail(format!("{}-{index} has no leader", topic.name));
@@ -94,8 +97,23 @@ pub(super) fn poll(task: &Task, id: i32, places: Vec<Place>) -> Result<Verificat
     Ok(Verification::default())
 }
 
-async fn run(task: &Task, places: Vec<Place>, report: &watch::Sender<Verification>) -> Result<()> {
+async fn run(
+    task: &Task,
+    mut places: Vec<Place>,
+    report: &watch::Sender<Verification>,
+) -> Result<()> {
     let (source, image, records) = (Source::of(task).await?, task.node.image(), Cell::new(0));
+    // A team that has moved may delete its old topic, which leaves nothing to compare.
+    let listed = source.topics(None).await?;
+    let is_cleaned_up = |(id, _): &mut Place| {
+        let found = image.topic_by_id(*id).zip(image.state().mirrors().link(*id));
+        found.is_some_and(|(topic, link)| {
+            link.phase == Phase::Open
+                && same_topic(&listed, topic.name.as_str(), link.source_id).is_err()
+        })
+    };
+    let skipped = places.extract_if(.., is_cleaned_up).count();
+    report.send_modify(|it| it.partitions = skipped);
     let progress = |more| {
         records.set(records.get() + more);
         if records.get() % 4096 == 0 {

@@ -37,7 +37,7 @@ fn s18_tls_and_scram(pair: &Pair, secure: &str, authority: &Authority) {
             'sasl.jaas.config=org.apache.kafka.common.security.scram.ScramLoginModule required username="copier" password="secret-number-2";' >login
         a topic create $T -p 1; put a 0; soon m create --from {secure} --from-config login --topic $T; m verify
         sed -i s/number-2/number-1/ login; fails AUTHENTICATION m update --from-config login; echo "$said"
-        rm login ca.pem; put a 1; m promote; m describe; is '0 1' values b"#, authority.file));
+        rm login ca.pem; put a 1; m promote; m describe; is '0 1' values b; add_user b copier"#, authority.file));
     assert!(!printed.contains("secret-number"));
 }
 
@@ -92,6 +92,8 @@ fn s15_kafka_2_8_is_copied_and_old_formats_are_named() {
         for line in 't0-0 has the old message format 0' 't1-0 has the old message format 1' "password of user 'alice'" 'fences the source'; do says "$line" mirror --dry-run; done
         mirror; for magic in 0 1; do soon says "t$magic-0: the record at offset 0 has message format $magic" m describe; done
         says alice b acl list; [[ $said != *[Dd]eny* ]]; fails 'message format' m promote
+        fails user:alice m promote --topic t; b user create alice --password-file password
+        says 'log.message.timestamp.after.max.ms=9223372036854775807' m verify -t t; says 'after.max.ms +9223372036854775807' b topic describe t
         says kafka-acls.sh m promote --topic t; is '0 1 2' values b; is 2 position b g
         a cluster backup saved -t t; b cluster restore saved -t t --as offline; T=offline is '0 1 2' values b"#);
     mirror::run_all(

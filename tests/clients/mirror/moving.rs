@@ -12,7 +12,8 @@ use crate::groups::members::{Group, KINDS, Place};
 use std::time::Duration;
 
 const PAGE: &str = include_str!("../../../docs/using/MIGRATING.md");
-const CLIENTS: [&str; 7] = [
+const CLIENTS: [&str; 8] = [
+    "kafkajs",
     "librdkafka-cooperative",
     "librdkafka-range",
     "librdkafka-consumer",
@@ -116,5 +117,12 @@ fn s06_s07_s21_the_migration_page_loses_and_repeats_nothing() {
     expect(&moved, &Vec::from_iter(1..=total), total.cast_signed());
     expect(&failed_over, &Vec::from_iter(1..=30), 25);
     pair.run(&format!("counts() {{ T=counts values b -K ' ' | sed -n 's/^load //p'; }}; soon is \"$(seq {total} | xargs)\" counts"));
+    // A member that went on reading without joining would have its next commit refused, and repeat these.
+    pair.run(&format!(
+        "for group in {}; do soon says \"$T-$group .*Stable\" b group list; done",
+        CLIENTS.join(" ")
+    ));
+    pair.run(&format!("seq -f 'load 0 %g ' {} {} | b produce $T -q", total + 1, total + 100));
+    expect(&moved, &Vec::from_iter(1..=total + 100), total.cast_signed() + 100);
     step();
 }

@@ -23,7 +23,7 @@ fn s23_s24_kafka_3_5_is_copied_through_a_raised_protocol_and_a_quota() {
         b cluster restore saved -t again; T=again is 'new1 new2' values b"#);
     pair.run(
         r#"
-        mirror; soon is 't 1' values b; m failover -t t-moved; b topic delete t-moved
+        mirror; soon is 't 1' values b; m failover -t t-moved; b topic delete t-moved; m update --waive topic:t-moved
         a topic create t-late -p 1; T=t-late put a late; T=t-late soon is late values b"#,
     );
 

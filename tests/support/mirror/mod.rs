@@ -89,6 +89,7 @@ pub fn s04_topics_follow_beside_local_ones(pair: &Pair) {
         mirror; fails 'already exists' mirror; says 123456789 b topic describe $T; says 5550555 b topic describe $T
         a topic alter $T -p 3 -c retention.ms=987654321 -d segment.ms; echo x | a produce $T -q -p 2
         a topic create $T-new; T=$T-new put a new
+        fails "topic:$T-own" m verify; m update --waive topic:$T-own
         soon says 987654321 b topic describe $T; same; [[ $(b topic describe $T) != *5550555* ]]
         T=$T-new is new values b; T=$T-own is mine values b; says "$T-own.*exists here" m describe
         m promote --topic $T-new; T=$T-new put b moved; put a still; soon says still values b; fails "mirror '$T'" put b early

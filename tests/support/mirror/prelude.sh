@@ -62,3 +62,7 @@ open_transaction() {
 }
 abort() { "$1" produce "$T" -q --transactional-id "$T$2" </dev/null; }
 commit() { printf '%s\n' "${@:2}" | "$1" produce "$T" -q --transactional-id "$T"; }
+
+# register CLUSTER SUBJECT [FIELD]
+register() { echo "{\"type\":\"record\",\"name\":\"$2\",\"fields\":[{\"name\":\"${3:-$2}\",\"type\":\"int\"}]}" | "$1" schema register "$2" -; }
+add_user() { echo long-password | "$1" user create "${@:2}" --password-file -; }

@@ -24,6 +24,14 @@ pub enum CopyMode {
     Refresh,
 }
 
+/// The protocol of a group that commits offsets.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum GroupType {
+    Classic,
+    Consumer,
+    Streams,
+}
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Author {
     Client,
@@ -112,6 +120,7 @@ impl Groups {
         group: &Str,
         offsets: Vec<CommittedOffset>,
         mode: CopyMode,
+        group_type: Option<GroupType>,
     ) -> (Effects, ErrorCode) {
         let overrides = mode == CopyMode::Override;
         let (mut step, store) = (Step::new(now, topics), &self.offsets.store);
@@ -122,8 +131,7 @@ impl Groups {
             _ if store.bytes() >= GROUP_OFFSETS_BYTES_MAX => ErrorCode::InvalidCommitOffsetSize,
             _ => ErrorCode::None,
         };
-        let is_idle = overrides
-            || matches!(self.groups.get(group), Some(Group::Classic(it)) if it.is_empty());
+        let is_idle = overrides || self.groups.get(group).is_some_and(Group::is_vacant);
         let moved: BTreeSet<_> = store
             .of_group(group, None)
             .filter(|it| !overrides && it.2.author() != Author::Mirror)
@@ -158,6 +166,31 @@ impl Groups {
             let key = OffsetKey { group: group.clone(), topic: topic.into(), partition };
             self.write(&mut step, &Record::Offset { key, value: Some(value) });
         }
+        if let Some(group_type) = group_type.filter(|_| moved.is_empty()) {
+            self.retype(&mut step, group, group_type);
+        }
         (step.into_effects(), code)
+    }
+
+    /// Gives a group without members the type that it has at the source, so that its tools find it.
+    fn retype(&mut self, step: &mut Step<'_>, name: &Str, wanted: GroupType) {
+        let present = match self.groups.get(name).filter(|it| it.is_vacant()) {
+            Some(Group::Classic(_)) => GroupType::Classic,
+            Some(Group::Consumer(_)) => GroupType::Consumer,
+            Some(Group::Streams(_)) => GroupType::Streams,
+            Some(Group::Share(_)) | None => return,
+        };
+        if present == wanted || !self.offsets.has_any(name) {
+            return;
+        }
+        self.forget_group(step, name);
+        match wanted {
+            GroupType::Classic => {}
+            GroupType::Consumer => {
+                let value = Some(Default::default());
+                self.write(step, &Record::ConsumerGroup { group: name.clone(), value });
+            }
+            GroupType::Streams => self.add_empty_streams_group(step, name),
+        }
     }
 }

@@ -37,7 +37,7 @@ mod sweep;
 pub(super) mod tests;
 
 pub(super) use claim::Claim;
-pub use mirrored::CopyMode;
+pub use mirrored::{CopyMode, GroupType};
 
 use super::record::{OffsetKey, OffsetValue};
 use super::{Group, Groups};

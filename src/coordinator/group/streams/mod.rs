@@ -129,6 +129,15 @@ impl Groups {
         (step.into_effects(), response)
     }
 
+    /// Its first member brings the topology.
+    pub(super) fn add_empty_streams_group(&mut self, step: &mut Step<'_>, name: &Str) {
+        self.groups.insert(name.detach(), Group::Streams(Box::default()));
+        self.edit_streams(step, name, |editor| {
+            editor.write_head(|it| it.epoch = 1);
+            editor.write_target_epoch();
+        });
+    }
+
     fn edit_streams<T>(
         &mut self,
         step: &mut Step<'_>,

@@ -2,7 +2,7 @@
 //! outcome from the image.
 
 use super::truncation::truncated;
-use super::{Checkpoint, Fence, Fork, Intake, Link, Mirror, Phase, Place, Settings};
+use super::{Checkpoint, Fence, Fork, Intake, Link, Mirror, Phase, Place, Settings, Sheet};
 use crate::metadata::state::configs::named::{self, NamedUpdate};
 use crate::metadata::state::{ConfigMap, Delta, State, Topic, sweep};
 use crate::security::access;
@@ -87,6 +87,8 @@ pub enum Step {
     Fenced(Vec<TopicId>, String),
     /// A topic, and the id that its source has got meanwhile.
     Identify(Vec<(TopicId, TopicId)>),
+    /// Sets or removes the notes of these items.
+    Note(Sheet, Vec<(String, Option<String>)>),
 }
 
 impl Change {
@@ -98,6 +100,7 @@ impl Change {
             | Step::AdvanceFences(_)
             | Step::Fenced(..)
             | Step::Identify(_) => Feature::MirrorSites,
+            Step::Note(..) => Feature::MirrorNotes,
             _ => Feature::Mirrors,
         }
     }
@@ -125,6 +128,7 @@ impl Edit<'_> {
             Step::Identify(rows) => self.identify(rows),
             Step::Configure(settings) => self.mirror()?.settings = settings,
             Step::Pause => self.mirror()?.is_paused = true,
+            Step::Note(sheet, rows) => self.state.mirrors.note(self.name, sheet, rows),
             Step::Resume => self.resume()?,
             Step::Delete => self.delete()?,
             Step::Link(origins, now) => {
@@ -461,6 +465,7 @@ impl Edit<'_> {
                 self.state.mirrors.fences.remove_mut(&id);
             }
         }
+        self.state.mirrors.forget_notes(self.name);
         self.state.mirrors.by_name.remove_mut(self.name).then_some(())
     }
 

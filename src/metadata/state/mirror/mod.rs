@@ -13,11 +13,13 @@
 
 mod change;
 mod configs;
+mod notes;
 pub(super) mod record;
 mod truncation;
 
 pub use change::{Change, Origin, Return, Step, apply};
 pub(super) use change::{note_added, note_deleted};
+pub use notes::{NOTES_MAX, Notes, Sheet};
 pub use truncation::splits_tier;
 
 use super::{ConfigMap, State, Topic};
@@ -211,6 +213,7 @@ pub enum Fence {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
 pub struct Mirrors {
     by_name: RedBlackTreeMapSync<String, Mirror>,
+    notes: RedBlackTreeMapSync<(Sheet, String), Notes>,
     links: RedBlackTreeMapSync<TopicId, Link>,
     /// Empty before `Feature::MirrorSites`.
     fences: RedBlackTreeMapSync<TopicId, Fence>,

@@ -9,12 +9,14 @@ use serde::Serialize;
 pub(crate) const MIRROR_KEY: u8 = b'v';
 pub(crate) const LINK_KEY: u8 = b'y';
 pub(crate) const FENCE_KEY: u8 = b'Y';
+pub(crate) const NOTES_KEY: u8 = b'N';
 
 pub(crate) fn changes(before: &Mirrors, after: &Mirrors) -> Vec<RecordChange> {
     [
         diff(MIRROR_KEY, &before.by_name, &after.by_name),
         diff(LINK_KEY, &before.links, &after.links),
         diff(FENCE_KEY, &before.fences, &after.fences),
+        diff(NOTES_KEY, &before.notes, &after.notes),
     ]
     .concat()
 }
@@ -49,6 +51,8 @@ pub(crate) fn load(all: &mut Mirrors, key: &[u8], value: &[u8]) -> Result<(), Co
         all.by_name.insert_mut(codec::decode(MIRROR_KEY, key)?, codec::decode(VERSION, value)?);
     } else if key.starts_with(&[FENCE_KEY]) {
         all.fences.insert_mut(codec::decode(FENCE_KEY, key)?, codec::decode(VERSION, value)?);
+    } else if key.starts_with(&[NOTES_KEY]) {
+        all.notes.insert_mut(codec::decode(NOTES_KEY, key)?, codec::decode(VERSION, value)?);
     } else {
         all.links.insert_mut(codec::decode(LINK_KEY, key)?, codec::decode(VERSION, value)?);
     }

@@ -1,0 +1,150 @@
+//! `purlin mirror verify`: compares the records, and then reads the list of all other items.
+
+use super::show::listed;
+use super::{Mirror, Named, POLL, WAIT_MAX, texts};
+use crate::cli::failure::Failure;
+use crate::cli::output::printable;
+use crate::cli::progress::StatusLine;
+use crate::cli::text::counted;
+use crate::mirror::api::{self, Command, Item, Readiness, Scope, Standing, Verification};
+use serde_json::json;
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+/// How long the cluster may take to read a large registry.
+const REGISTRY_WAIT_MAX: Duration = Duration::from_secs(900);
+
+#[derive(Debug, clap::Args)]
+pub(in crate::cli) struct Args {
+    /// Only the topics that match, and what their cut-over needs; may be repeated
+    #[arg(short = 't', long = "topic", value_name = "GLOB", value_delimiter = ',')]
+    topics: Vec<glob::Pattern>,
+    /// Accept a gap in this run only, by its name or a pattern; may be repeated
+    #[arg(long, value_name = "ITEM", value_parser = api::check_waiver)]
+    waive: Vec<String>,
+    #[command(flatten)]
+    mirror: Named,
+}
+
+/// The gaps, without the records that have arrived at the source since the comparison began.
+fn gaps(list: &Readiness) -> impl Iterator<Item = &Item> {
+    list.items
+        .iter()
+        .filter(|it| it.state == Standing::LeftOut || (it.is_gap() && it.kind() != "topic"))
+}
+
+/// Waits for the items that are behind, unless another one decides the outcome.
+async fn settled(
+    mirror: &Mirror<'_>,
+    scope: &Scope,
+    waits: bool,
+    line: &StatusLine,
+) -> Result<Readiness, Failure> {
+    let began = Instant::now();
+    loop {
+        let list: Readiness = mirror.query(|| Command::Readiness(scope.clone())).await?;
+        let limit = |it: &Item| if it.name == "subjects" { REGISTRY_WAIT_MAX } else { WAIT_MAX };
+        let first = gaps(&list).next().cloned();
+        match first
+            .filter(|it| waits && it.state == Standing::Behind && began.elapsed() < limit(it))
+        {
+            Some(item) => line.show(&printable(&item.to_string())),
+            None => return Ok(list),
+        }
+        tokio::time::sleep(POLL).await;
+    }
+}
+
+async fn compare(
+    args: &Args,
+    mirror: &Mirror<'_>,
+    line: &StatusLine,
+) -> Result<(Verification, Readiness), Failure> {
+    let scope = Scope { topics: texts(&args.topics), waivers: args.waive.clone() };
+    let mut expected: BTreeMap<String, usize> = mirror.query(|| Command::Expected).await?;
+    let left_out: Vec<String> = mirror.query(|| Command::Sync).await?;
+    let (mut found, id) = (mirror.describe().await?, crate::env::rng::positive_i32());
+    // An older cluster has no list, and refuses the request that the flags need.
+    let has_list = found.readiness.is_some() || !args.topics.is_empty() || !args.waive.is_empty();
+    found.topics.retain(|row| {
+        args.topics.is_empty() || args.topics.iter().any(|it| it.matches(&row.topic))
+    });
+    let total: usize = found.topics.iter().map(|it| it.partition_count).sum();
+    let poll = || {
+        if has_list {
+            Command::VerifyRecords(id, scope.topics.clone())
+        } else {
+            Command::Verify(id)
+        }
+    };
+    let mut records: Verification = mirror.query(poll).await?;
+    while !records.is_done {
+        line.show(&format!(
+            "{} of {total} partitions, {} records",
+            records.partitions, records.records
+        ));
+        tokio::time::sleep(POLL).await;
+        records = mirror.query(poll).await?;
+    }
+    if records.differences.is_empty() && records.partitions < total {
+        return Err(Failure::new("leaders changed during the comparison", "run it again"));
+    }
+    expected.retain(|name, count| {
+        let at = found.topics.binary_search_by(|it| it.topic.cmp(name));
+        at.map_or(!has_list, |at| found.topics[at].partition_count < *count)
+    });
+    records.differences.extend(expected.iter().map(|(name, count)| {
+        format!("{name}: the source has {}, and the copy fewer", counted(*count, "partition"))
+    }));
+    if !has_list {
+        records.differences.extend(left_out);
+        return Ok((records, Readiness::default()));
+    }
+    // Offsets never pass the copied records, so they can be whole only now.
+    mirror.query::<Vec<String>>(|| Command::Sync).await?;
+    let list = settled(mirror, &scope, records.differences.is_empty(), line).await?;
+    let known =
+        found.topics.iter().map(|it| &it.topic).chain(gaps(&list).flat_map(|it| &it.topics));
+    let known = Vec::from_iter(known.cloned());
+    if let Some(pattern) = args.topics.iter().find(|it| !known.iter().any(|name| it.matches(name)))
+    {
+        let cause = format!("mirror '{}' has no topic that matches '{pattern}'", mirror.name);
+        return Err(Failure::plain(printable(&cause)));
+    }
+    Ok((records, list))
+}
+
+pub(super) async fn run(args: Args) -> Result<(), Failure> {
+    let (mirror, line, name) = (args.mirror.open().await?, StatusLine::new(), &args.mirror.name);
+    let outcome = compare(&args, &mirror, &line).await;
+    line.finish();
+    let (Verification { partitions, records, mut differences, .. }, list) = outcome?;
+    differences.extend(gaps(&list).map(Item::to_string));
+    let not_copied =
+        Vec::from_iter(gaps(&list).chain(list.with(Standing::Waived)).map(Item::to_string));
+    let result = json!({
+        "name": name,
+        "equal": differences.is_empty(),
+        "partitions": partitions,
+        "records": records,
+        "differences": differences,
+        "not_copied": not_copied,
+        "items": list.items,
+    });
+    args.mirror.common.output.one(&result, |_| {
+        Ok(format!(
+            "{}: {}, {}\n{}{}{}",
+            if differences.is_empty() { "equal" } else { "compared" },
+            counted(partitions, "partition"),
+            counted(records as usize, "record"),
+            listed("differences", &differences),
+            listed("waived", list.with(Standing::Waived)),
+            listed("noted", list.with(Standing::Noted)),
+        ))
+    })?;
+    let next = match api::how_to_waive(name, gaps(&list)) {
+        Some(advice) => format!("fix that; or, {advice}"),
+        None => format!("purlin mirror describe {name}"),
+    };
+    differences.first().map_or(Ok(()), |it| Err(Failure::new(printable(it), printable(&next))))
+}

@@ -1,0 +1,139 @@
+//! What a registry that keeps following another needs beyond an import: the ids of both, as their
+//! exports list them, and the versions that the source has replaced.
+
+use super::import::{Place, reservation, unless_refused};
+use super::{Error, Registry, Version, context};
+use crate::schema::Guid;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The GUID of a reserved id whose schema is unknown.
+pub(super) const UNKNOWN: Guid = Guid([0; 16]);
+
+/// A context, and an id in it.
+pub(super) type Id = (String, i32);
+
+pub(super) fn id_of(version: &Version) -> Id {
+    (context(&version.subject).to_owned(), version.id)
+}
+
+/// All ids that a registry has ever given out. Only Purlin lists them.
+#[derive(Default)]
+pub(super) struct Ids {
+    pub(super) guids: BTreeMap<Id, Guid>,
+    /// Those that are deleted for good, or reserved.
+    pub(super) retired: BTreeSet<Id>,
+    /// Also those that the user may not describe.
+    pub(super) subjects: BTreeSet<String>,
+}
+
+impl Ids {
+    /// `None` if the registry has no export, or the user may not read it.
+    pub(super) async fn read(registry: &Registry) -> Result<Option<Self>, Error> {
+        let (mut all, mut after) = (Self::default(), Some(0));
+        while let Some(start) = after {
+            let (entries, next) = match unless_refused(registry.export(start).await) {
+                // Another product may respond to an unknown route with any page.
+                Ok(None) | Err(Error::Settings(_)) => return Ok(None),
+                page => page?.unwrap_or_default(),
+            };
+            for entry in &entries {
+                all.subjects.extend(entry["version"]["subject"].as_str().map(str::to_owned));
+                all.add(&entry["schema"]);
+            }
+            after = next.filter(|next| *next > start);
+        }
+        Ok(Some(all))
+    }
+
+    fn add(&mut self, schema: &serde_json::Value) -> Option<()> {
+        let context = schema["context"].as_str()?.trim_start_matches('.').to_owned();
+        let id = (context, schema["id"].as_i64()?.try_into().ok()?);
+        self.guids.insert(id.clone(), Guid::parse(schema["guid"].as_str()?)?);
+        self.retired.extend(schema["content"].is_null().then_some(id));
+        Some(())
+    }
+
+    pub(super) fn once_meant_another(&self, id: &Id, other: &Self) -> bool {
+        let former = self.guids.get(id).filter(|it| **it != UNKNOWN && self.retired.contains(id));
+        former.zip(other.guids.get(id)).is_some_and(|(former, present)| former != present)
+    }
+
+    /// The highest id of each context.
+    pub(super) fn highest(&self) -> BTreeMap<&str, i32> {
+        self.guids.keys().map(|(context, id)| (context.as_str(), *id)).collect()
+    }
+}
+
+/// What decides whether a version of the target makes way.
+#[derive(Clone, Copy)]
+struct Evidence {
+    /// The id and the soft deletion of the source's version with the same number.
+    theirs: Option<(i32, bool)>,
+    /// Its id means the same schema at the source, so it is not the target's own.
+    is_shared: bool,
+    /// The source has deleted its id for good, and still has the subject.
+    is_withdrawn: bool,
+}
+
+fn is_replaced(id: i32, is_deleted: bool, evidence: Evidence) -> bool {
+    match evidence.theirs {
+        // Only a new registration ends a soft deletion.
+        Some((their_id, is_deleted_there)) if their_id == id => is_deleted && !is_deleted_there,
+        Some(_) => evidence.is_shared,
+        None => evidence.is_shared && evidence.is_withdrawn,
+    }
+}
+
+/// The target's versions that have to go before it can have the source's. A subject that the source
+/// lacks altogether stays, because copied records may need it.
+pub(super) fn replaced(
+    [source, target]: [&BTreeMap<Place, Version>; 2],
+    [source_ids, target_ids]: [&Ids; 2],
+) -> Vec<Place> {
+    let subjects = BTreeSet::from_iter(source.keys().map(|(subject, _)| subject));
+    let goes = |(place, held): &(&Place, &Version)| {
+        let id = id_of(held);
+        let evidence = Evidence {
+            theirs: source.get(*place).map(|it| (it.id, it.is_deleted)),
+            is_shared: source_ids
+                .guids
+                .get(&id)
+                .is_some_and(|it| target_ids.guids.get(&id) == Some(it)),
+            is_withdrawn: source_ids.retired.contains(&id) && subjects.contains(&held.subject),
+        };
+        is_replaced(held.id, held.is_deleted, evidence)
+    };
+    target.iter().filter(goes).map(|(place, _)| place.clone()).collect()
+}
+
+impl Registry {
+    /// Leaves the next `count` ids of each context unused, because another registry may have given them out.
+    pub async fn skip_ids(&self, count: i32) -> Result<(), Error> {
+        let ids = Ids::read(self).await?.unwrap_or_default();
+        let mut highest = ids.highest();
+        highest.entry("").or_default();
+        for (context, id) in highest {
+            let Some(last) = id.checked_add(count) else { continue };
+            self.import_entries(&[reservation(context, last, UNKNOWN)], false).await?;
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_version_that_came_from_the_source_makes_way() {
+        let goes = |theirs, is_shared, is_withdrawn| {
+            is_replaced(1, false, Evidence { theirs, is_shared, is_withdrawn })
+        };
+        assert!(goes(Some((2, false)), true, true) && goes(None, true, true));
+        assert!(!goes(Some((2, false)), false, true), "the target's own schema");
+        assert!(!goes(None, true, false), "a missing version is no evidence");
+        assert!(!goes(Some((1, true)), true, false), "a soft deletion is copied as such");
+        let revived = Evidence { theirs: Some((1, false)), is_shared: false, is_withdrawn: false };
+        assert!(is_replaced(1, true, revived));
+    }
+}

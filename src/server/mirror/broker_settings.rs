@@ -1,0 +1,283 @@
+//! Compares the broker settings that applications depend on. They apply to a whole cluster, so a mirror
+//! names them and copies none.
+
+use super::items::{Item, Standing};
+use super::source::{Source, is_denied};
+use super::{Result, Task};
+use crate::client::{bulk, requests};
+use crate::settings::{self, Dynamic};
+use crate::types::NodeId;
+use crate::types::text::shell_word;
+use std::collections::BTreeMap;
+
+/// Kafka's numbers for the resource type of a broker, and for a config that nobody has set.
+const BROKER: i8 = 4;
+const DEFAULT: i8 = 5;
+
+const AUTHORIZER: &str = "authorizer.class.name";
+const ALLOW_EVERYONE: &str = "allow.everyone.if.no.acl.found";
+const RETENTION: &str = "log.retention.ms";
+/// Its older forms, with their milliseconds.
+const RETENTION_UNITS: [(&str, i64); 2] =
+    [("log.retention.minutes", 60_000), ("log.retention.hours", 3_600_000)];
+/// Before Kafka 3.6, this one setting is both bounds.
+const DIFFERENCE: &str = "log.message.timestamp.difference.max.ms";
+const BOUNDS: [&str; 2] =
+    ["log.message.timestamp.after.max.ms", "log.message.timestamp.before.max.ms"];
+
+/// Which value here serves every application of the source.
+#[derive(Clone, Copy)]
+enum Need {
+    /// A negative number stands for no limit.
+    AtLeast,
+    AtMost,
+    /// True, if it is true at the source.
+    Enabled,
+    Same,
+    /// Any, but applications can notice a difference.
+    Any,
+}
+
+/// Each setting, and what happens if the need is not met.
+const RULES: &[(&str, Need, &str)] = &[
+    (ALLOW_EVERYONE, Need::Same, "clients without ACLs get other rights"),
+    ("auto.create.topics.enable", Need::Enabled, "topics are not created on first use"),
+    ("compression.type", Need::Any, "new topics are compressed differently"),
+    ("connections.max.idle.ms", Need::Any, "idle connections last another time"),
+    ("delete.topic.enable", Need::Any, "the deletion of topics is handled differently"),
+    (
+        "errors.deadletterqueue.auto.create.topics.enable",
+        Need::Enabled,
+        "dead-letter topics are not created",
+    ),
+    ("errors.deadletterqueue.topic.name.prefix", Need::Same, "dead-letter topics are refused"),
+    ("group.consumer.max.size", Need::AtLeast, "large groups are refused"),
+    ("group.consumer.session.timeout.ms", Need::Any, "consumers expire after another time"),
+    ("group.max.session.timeout.ms", Need::AtLeast, "consumers with long sessions cannot join"),
+    ("group.max.size", Need::AtLeast, "large groups are refused"),
+    ("group.min.session.timeout.ms", Need::AtMost, "consumers with short sessions cannot join"),
+    ("group.share.delivery.count.limit", Need::AtLeast, "queues give up on a record sooner"),
+    ("group.share.max.size", Need::AtLeast, "large share groups are refused"),
+    ("group.share.record.lock.duration.ms", Need::AtLeast, "slow jobs are delivered again"),
+    (
+        "group.streams.num.standby.replicas",
+        Need::Any,
+        "Streams gets another number of standby tasks",
+    ),
+    ("log.cleaner.delete.retention.ms", Need::AtLeast, "new topics lose tombstones sooner"),
+    ("log.cleaner.min.compaction.lag.ms", Need::AtLeast, "new topics are compacted sooner"),
+    ("log.cleanup.policy", Need::Same, "new topics keep other records"),
+    (BOUNDS[0], Need::AtLeast, "new topics refuse records with late timestamps"),
+    (BOUNDS[1], Need::AtLeast, "new topics refuse records with old timestamps"),
+    ("log.message.timestamp.type", Need::Same, "new topics store other timestamps"),
+    ("log.retention.bytes", Need::AtLeast, "new topics keep fewer records"),
+    (RETENTION, Need::AtLeast, "new topics delete records sooner"),
+    ("message.max.bytes", Need::AtLeast, "new topics refuse large batches"),
+    ("num.partitions", Need::Any, "new topics get another number of partitions"),
+    ("offset.metadata.max.bytes", Need::AtLeast, "commits with much metadata are refused"),
+    ("offsets.retention.minutes", Need::AtLeast, "idle groups lose their offsets sooner"),
+    ("producer.id.expiration.ms", Need::AtLeast, "idle producers are forgotten sooner"),
+    ("socket.request.max.bytes", Need::AtLeast, "large requests are refused"),
+    (
+        "ssl.principal.mapping.rules",
+        Need::Same,
+        "certificates give other user names than the ACLs have",
+    ),
+    ("transaction.max.timeout.ms", Need::AtLeast, "producers with long transactions cannot start"),
+    ("transactional.id.expiration.ms", Need::AtLeast, "idle transactional ids expire sooner"),
+];
+
+#[derive(Clone)]
+struct Value {
+    text: String,
+    is_set: bool,
+    /// Kafka shows that its authoriser's settings are set, but not to what.
+    is_guessed: bool,
+}
+
+type Values = BTreeMap<String, Value>;
+
+impl Need {
+    fn is_met(self, own: &str, theirs: &str) -> bool {
+        let number = |text: &str| text.trim().parse::<i64>().ok();
+        let numbers = number(own).zip(number(theirs));
+        let limit = |it: i64| if it < 0 { i64::MAX } else { it };
+        own.eq_ignore_ascii_case(theirs)
+            || match self {
+                Self::AtLeast => numbers.is_some_and(|(own, theirs)| limit(own) >= limit(theirs)),
+                Self::AtMost => numbers.is_some_and(|(own, theirs)| own <= theirs),
+                Self::Enabled => own.eq_ignore_ascii_case("true"),
+                Self::Same | Self::Any => false,
+            }
+    }
+}
+
+/// Gives the values of older settings to those that replace them.
+fn modernised(mut values: Values) -> Values {
+    for (key, scale) in RETENTION_UNITS {
+        if let Some(old) = values.remove(key)
+            && let Ok(count) = old.text.parse::<i64>()
+        {
+            let text = count.saturating_mul(scale).max(-1).to_string();
+            values.entry(RETENTION.to_owned()).or_insert(Value { text, ..old });
+        }
+    }
+    if let Some(old) = values.remove(DIFFERENCE) {
+        for key in BOUNDS {
+            if values.get(key).is_none_or(|it| !it.is_set) {
+                values.insert(key.to_owned(), old.clone());
+            }
+        }
+    }
+    values
+}
+
+fn command(key: &str, value: &str) -> String {
+    let pair = shell_word(format!("{key}={value}"));
+    match settings::broker(key).map(|it| it.definition.dynamic) {
+        Some(Dynamic::ClusterWide) => format!("run purlin cluster config set {pair}"),
+        _ => format!(
+            "put it into each node's config file and restart, or use purlin node start --set {pair}"
+        ),
+    }
+}
+
+/// A difference between two products' defaults is only noted, since nobody has asked for either value.
+fn judge(own: Values, theirs: Values) -> Vec<Item> {
+    let (own, mut theirs) = (modernised(own), modernised(theirs));
+    let authorises =
+        [&own, &theirs].map(|it| it.get(AUTHORIZER).is_some_and(|it| !it.text.is_empty()));
+    // Kafka lists it only where it is set.
+    theirs.entry(ALLOW_EVERYONE.to_owned()).or_insert(Value {
+        text: "false".to_owned(),
+        is_set: false,
+        is_guessed: false,
+    });
+    let mut items = Vec::new();
+    if authorises[0] != authorises[1] {
+        let cause = match authorises[0] {
+            true => "only this cluster has an authorizer, so each application needs purlin acl add"
+                .to_owned(),
+            false => format!(
+                "this cluster has no authorizer, so the ACLs have no effect here; {}",
+                command(AUTHORIZER, "standard")
+            ),
+        };
+        items.push(Item::noted(format!("setting:{AUTHORIZER}"), cause));
+    }
+    for (key, need, effect) in RULES {
+        let Some((own, theirs)) = own.get(*key).zip(theirs.get(*key)) else { continue };
+        let name = format!("setting:{key}");
+        if need.is_met(&own.text, &theirs.text) || (*key == ALLOW_EVERYONE && !authorises[1]) {
+            items.push(Item::equal(name));
+            continue;
+        }
+        let is_moot = matches!(need, Need::Any) || (*key == ALLOW_EVERYONE && !authorises[0]);
+        let state = if !is_moot && (own.is_set || theirs.is_set) {
+            Standing::LeftOut
+        } else {
+            Standing::Noted
+        };
+        let (here, there, command) = (&own.text, &theirs.text, command(key, &theirs.text));
+        let cause = match theirs.is_guessed {
+            true => format!(
+                "Kafka hides its value, so look it up in server.properties; if it is {here}, as here, waive this item; only if it is {there}, {command}"
+            ),
+            false => format!("it is {there} at the source and {here} here, so {effect}; {command}"),
+        };
+        items.push(Item::new(state, name, cause));
+    }
+    items
+}
+
+pub(super) async fn compare(task: &Task, source: &Source) -> Result<Vec<Item>> {
+    let older = RETENTION_UNITS.iter().map(|(key, _)| *key).chain([DIFFERENCE, AUTHORIZER]);
+    let (keys, session) =
+        (Vec::from_iter(RULES.iter().map(|(key, ..)| *key).chain(older)), source.session());
+    let read = async || {
+        let what = || "the source's broker settings".to_owned();
+        let node = source.cluster.snapshot().brokers.into_keys().next().unwrap_or(NodeId::NONE);
+        let request = requests::describe_configs(BROKER, &[&node.to_string()], Some(&keys));
+        let result = session
+            .call(node, &request)
+            .await?
+            .results
+            .pop()
+            .ok_or_else(|| bulk::omitted(what()))?;
+        bulk::check(result.error_code, result.error_message.as_deref(), what)
+            .map(|()| result.configs)
+    };
+    let configs = match Box::pin(session.retrying(Some(&[]), read)).await {
+        Err(error) if is_denied(&error) => {
+            let cause = "broker settings are not compared: the mirror's user needs DescribeConfigs on the source cluster";
+            return Ok(vec![Item::left_out("settings", cause)]);
+        }
+        configs => configs?,
+    };
+    let theirs = configs.iter().filter_map(|it| {
+        let is_guessed = it.value.is_none() && it.name.as_str() == ALLOW_EVERYONE;
+        let text = it.value.as_deref().or(is_guessed.then_some("true"))?.to_owned();
+        Some((
+            it.name.to_string(),
+            Value { text, is_set: is_guessed || it.config_source != DEFAULT, is_guessed },
+        ))
+    });
+    let (image, host) = (task.node.image(), &task.node.host);
+    let layers = image.config_layers(None, host.node, &host.statics);
+    let own = keys.iter().filter_map(|key| {
+        let text = layers.broker_value(key)?;
+        let is_set = settings::broker(key)?.fixed_default().as_deref() != Some(&text);
+        Some((key.to_string(), Value { text, is_set, is_guessed: false }))
+    });
+    Ok(judge(own.collect(), theirs.collect()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A value in brackets is a default.
+    fn judged(own: &[(&str, &str)], theirs: &[(&str, &str)]) -> Item {
+        let value = |(key, text): &(&str, &str)| {
+            let is_set = !text.starts_with('(');
+            (
+                key.to_string(),
+                Value { text: text.replace(['(', ')'], ""), is_set, is_guessed: false },
+            )
+        };
+        judge(own.iter().map(value).collect(), theirs.iter().map(value).collect())
+            .pop()
+            .expect("an item")
+    }
+
+    #[test]
+    fn only_a_stricter_value_that_someone_chose_is_a_gap() {
+        assert!(RULES.iter().all(|(key, ..)| settings::broker(key).is_some()));
+        for (key, own, theirs, state) in [
+            ("transaction.max.timeout.ms", "(9)", "10", Standing::LeftOut),
+            ("transaction.max.timeout.ms", "(9)", "8", Standing::Equal),
+            ("group.min.session.timeout.ms", "9", "(8)", Standing::LeftOut),
+            ("log.retention.bytes", "9", "(-1)", Standing::LeftOut),
+            ("auto.create.topics.enable", "(true)", "false", Standing::Equal),
+            ("num.partitions", "(1)", "3", Standing::Noted),
+            (BOUNDS[0], "(9)", "(10)", Standing::Noted),
+            (ALLOW_EVERYONE, "(false)", "true", Standing::Equal),
+        ] {
+            assert_eq!(judged(&[(key, own)], &[(key, theirs)]).state, state, "{key}");
+        }
+        let secure = |allows| [(AUTHORIZER, "standard"), (ALLOW_EVERYONE, allows)];
+        assert!(judged(&secure("(false)"), &secure("true")).is_gap());
+    }
+
+    #[test]
+    fn older_settings_count_under_their_new_names() {
+        let hours = |count| [("log.retention.hours", count)];
+        assert!(
+            judged(&hours("(1)"), &hours("2"))
+                .cause
+                .ends_with("config set log.retention.ms=7200000")
+        );
+        assert!(!judged(&[(RETENTION, "-1"), hours("(1)")[0]], &hours("2")).is_gap());
+        assert!(judged(&[(BOUNDS[0], "(9)")], &[(DIFFERENCE, "10")]).is_gap());
+    }
+}

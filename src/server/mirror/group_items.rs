@@ -1,0 +1,70 @@
+//! Compares the positions that groups have here with those that the mirror has sent. Pure.
+
+use super::items::{Item, Standing};
+use crate::types::text::shell_word;
+use crate::types::{Offset, PartitionIndex};
+use std::collections::BTreeMap;
+
+/// One group's committed offsets or start offsets, by topic and partition.
+pub(super) type Offsets<'a> = BTreeMap<(&'a str, PartitionIndex), Offset>;
+
+pub(super) fn name(group: &str) -> String {
+    format!("group:{group}")
+}
+
+/// One item for each topic in which the group does not follow. A group that is ahead here has either moved
+/// early or was rehearsed. Only running at the source tells those apart.
+pub(super) fn diverged(
+    group: &str,
+    sent: &Offsets<'_>,
+    stored: &Offsets<'_>,
+    ran_at_source: bool,
+) -> Vec<Item> {
+    use Standing::{LeftOut, Noted};
+    let mut worst = BTreeMap::new();
+    for place @ (topic, _) in sent.keys().chain(stored.keys()) {
+        let verdict = match (stored.get(place), sent.get(place)) {
+            (own, theirs) if own == theirs => continue,
+            (_, None) => (Noted, "the source has no such position"),
+            (None, _) => (LeftOut, "it was used here, and lacks a position"),
+            (own, theirs) if own < theirs => {
+                (LeftOut, "it was used here, and would repeat records")
+            }
+            _ if ran_at_source => (LeftOut, "it was used here, and would skip records"),
+            _ => (Noted, "it is ahead here, and would skip records unless it has moved"),
+        };
+        let known = worst.entry(*topic).or_insert(verdict);
+        *known = verdict.min(*known);
+    }
+    let item = |(topic, (state, cause))| {
+        let command = format!("purlin group delete {} --topic {topic}", shell_word(group));
+        let cause = format!(
+            "in '{topic}', {cause}; to follow the source, stop its members here and run {command}"
+        );
+        Item::new(state, name(group), cause).within([topic])
+    };
+    worst.into_iter().map(item).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_group_that_has_moved_is_no_gap_but_a_rehearsed_one_is() {
+        let at = |offset: Option<i64>| {
+            Offsets::from_iter(offset.map(|it| (("t", PartitionIndex(0)), Offset(it))))
+        };
+        for (own, theirs, ran_at_source, state) in [
+            (Some(5), Some(5), true, None),
+            (Some(7), Some(5), false, Some(Standing::Noted)),
+            (Some(7), Some(5), true, Some(Standing::LeftOut)),
+            (Some(3), Some(5), false, Some(Standing::LeftOut)),
+            (None, Some(5), false, Some(Standing::LeftOut)),
+            (Some(5), None, false, Some(Standing::Noted)),
+        ] {
+            let item = diverged("g", &at(theirs), &at(own), ran_at_source).pop();
+            assert_eq!(item.map(|it| it.state), state, "{own:?} {theirs:?}");
+        }
+    }
+}

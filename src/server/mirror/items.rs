@@ -1,0 +1,312 @@
+//! The one list of what a mirror has to carry over, and the verdict on it. Pure.
+//!
+//! An item's name is `KIND:NAME`. A plural such as `groups` stands for all items of a kind that could
+//! not be listed.
+
+use super::api::{State, TopicRow};
+use crate::limits::mirror::{FAILING_MS, ITEMS_MAX};
+use crate::types::text::shell_word;
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+
+/// The lag from which a topic counts as behind.
+const BEHIND_SECONDS: f64 = 2.0;
+/// Gaps that a refusal spells out.
+const NAMED_MAX: usize = 10;
+
+/// Stands between the gaps of a refusal, which is stored and sent as one line.
+pub const GAP_SEPARATOR: &str = " | ";
+
+const KINDS: [&str; 10] = [
+    "topic",
+    "topic-config",
+    "producer",
+    "group",
+    "group-config",
+    "subject",
+    "user",
+    "acl",
+    "quota",
+    "setting",
+];
+
+/// In the order in which a list shows them.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Standing {
+    /// It stays a gap until the operator acts.
+    LeftOut,
+    /// The mirror closes this gap by itself.
+    Behind,
+    Waived,
+    /// It differs on purpose, and holds nothing up.
+    Noted,
+    Equal,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Item {
+    pub state: Standing,
+    pub name: String,
+    /// With the next step.
+    pub cause: String,
+    /// The topics whose cut-over it concerns. Without any, it concerns all.
+    pub topics: Vec<String>,
+    pub is_waivable: bool,
+}
+
+impl Item {
+    pub(super) fn new(state: Standing, name: impl Into<String>, cause: impl Into<String>) -> Self {
+        Self {
+            state,
+            name: name.into(),
+            cause: cause.into(),
+            topics: Vec::new(),
+            is_waivable: true,
+        }
+    }
+
+    pub(super) fn equal(name: impl Into<String>) -> Self {
+        Self::new(Standing::Equal, name, "")
+    }
+
+    pub(super) fn left_out(name: impl Into<String>, cause: impl Into<String>) -> Self {
+        Self::new(Standing::LeftOut, name, cause)
+    }
+
+    pub(super) fn noted(name: impl Into<String>, cause: impl Into<String>) -> Self {
+        Self::new(Standing::Noted, name, cause)
+    }
+
+    /// An item that has the name of its topic.
+    pub(super) fn of_topic(
+        state: Standing,
+        kind: &str,
+        topic: &str,
+        cause: impl Into<String>,
+    ) -> Self {
+        Self::new(state, format!("{kind}:{topic}"), cause).within([topic])
+    }
+
+    pub(super) fn within<'a>(self, topics: impl IntoIterator<Item = &'a str>) -> Self {
+        Self { topics: topics.into_iter().map(str::to_owned).collect(), ..self }
+    }
+
+    /// For a gap with which a promotion cannot work.
+    pub(super) fn firm(self) -> Self {
+        Self { is_waivable: false, ..self }
+    }
+
+    pub fn kind(&self) -> &str {
+        self.name.split(':').next().unwrap_or_default()
+    }
+
+    pub fn is_gap(&self) -> bool {
+        self.state <= Standing::Behind
+    }
+
+    /// The records of a topic that is not cut over.
+    pub(super) fn of_records(topic: &TopicRow) -> Self {
+        let problem = topic
+            .partitions
+            .iter()
+            .filter(|it| it.state == topic.state)
+            .find_map(|it| it.problem.clone());
+        let lags = topic.lag.lag_seconds >= BEHIND_SECONDS
+            || topic.partitions.iter().any(|it| !it.has_caught_up);
+        let lag = format!(
+            "its copy lags by {} records and {} s",
+            topic.lag.lag_records, topic.lag.lag_seconds
+        );
+        let (state, cause) = match topic.state {
+            State::Stopped => (Standing::LeftOut, problem.unwrap_or(lag)),
+            State::Failing if topic.lag.lag_seconds * 1000.0 >= FAILING_MS as f64 => {
+                let advice = "fix that, or deselect it with purlin mirror update --topic and delete its copy";
+                (Standing::LeftOut, format!("{}; {advice}", problem.unwrap_or(lag)))
+            }
+            _ if lags => (Standing::Behind, lag),
+            _ => (Standing::Equal, String::new()),
+        };
+        Self::of_topic(state, "topic", &topic.topic, cause).firm()
+    }
+}
+
+impl fmt::Display for Item {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}: {}", self.name, self.cause)
+    }
+}
+
+/// Refuses a waiver that can match no item, or that would match every kind.
+pub fn check_waiver(text: &str) -> Result<String, String> {
+    let kind = match text.split_once(':') {
+        Some((kind, _)) => Some(kind),
+        None => text.strip_suffix('s'),
+    };
+    match kind.is_some_and(|it| KINDS.contains(&it)) {
+        true => Ok(text.to_owned()),
+        false => Err(format!(
+            "an item is KIND:NAME or the plural of a kind, and the kinds are {}",
+            KINDS.join(", ")
+        )),
+    }
+}
+
+/// Names, each of which may also be a pattern.
+pub(super) struct Names {
+    exact: BTreeSet<String>,
+    patterns: Vec<glob::Pattern>,
+}
+
+impl Names {
+    pub(super) fn new(texts: &[String]) -> Self {
+        let patterns = texts.iter().filter(|it| it.contains(['*', '?', '[']));
+        Self {
+            exact: texts.iter().cloned().collect(),
+            patterns: patterns.filter_map(|it| glob::Pattern::new(it).ok()).collect(),
+        }
+    }
+
+    pub(super) fn has(&self, name: &str) -> bool {
+        self.exact.contains(name) || self.patterns.iter().any(|it| it.matches(name))
+    }
+
+    /// No names stand for all.
+    pub(super) fn selects(&self, name: &str) -> bool {
+        self.exact.is_empty() || self.has(name)
+    }
+}
+
+/// What a verdict is about.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub struct Scope {
+    /// Names or patterns. Without any, all topics.
+    pub topics: Vec<String>,
+    pub waivers: Vec<String>,
+}
+
+/// The list, as far as it concerns a [`Scope`].
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub struct Readiness {
+    /// No item is left out or behind.
+    pub is_ready: bool,
+    /// The number of equal items, by kind.
+    pub equal: BTreeMap<String, usize>,
+    /// The other items, gaps first.
+    pub items: Vec<Item>,
+    /// How many of those did not fit the list.
+    pub omitted: usize,
+}
+
+impl Readiness {
+    pub(super) fn of<'a>(items: impl IntoIterator<Item = &'a Item>, scope: &Scope) -> Self {
+        Self::default().and(items, scope)
+    }
+
+    pub(super) fn and<'a>(
+        mut self,
+        items: impl IntoIterator<Item = &'a Item>,
+        scope: &Scope,
+    ) -> Self {
+        let (topics, waivers) = (Names::new(&scope.topics), Names::new(&scope.waivers));
+        let is_within = |item: &&Item| {
+            item.topics.is_empty() || item.topics.iter().any(|it| topics.selects(it))
+        };
+        for item in items.into_iter().filter(is_within) {
+            if item.state == Standing::Equal {
+                *self.equal.entry(item.kind().to_owned()).or_default() += 1;
+            } else if item.is_gap() && item.is_waivable && waivers.has(&item.name) {
+                self.items.push(Item { state: Standing::Waived, ..item.clone() });
+            } else {
+                self.items.push(item.clone());
+            }
+        }
+        self.items.sort();
+        self.items.dedup();
+        self.omitted += self.items.len().saturating_sub(ITEMS_MAX);
+        self.items.truncate(ITEMS_MAX);
+        self.is_ready = !self.items.iter().any(Item::is_gap);
+        self
+    }
+
+    /// For those who may describe the cluster, but perhaps not its configs.
+    pub(super) fn without_values(mut self) -> Self {
+        for item in self.items.iter_mut().filter(|it| matches!(it.kind(), "setting" | "quota")) {
+            item.cause =
+                "it differs from the source's; purlin mirror verify shows how to set it".to_owned();
+        }
+        self
+    }
+
+    pub fn with(&self, state: Standing) -> impl Iterator<Item = &Item> {
+        self.items.iter().filter(move |it| it.state == state)
+    }
+
+    /// Why a planned step must not go on, if an item is in the state `mildest` or a worse one.
+    pub(super) fn refusal(&self, mirror: &str, mildest: Standing) -> Option<String> {
+        let gaps = Vec::from_iter(self.items.iter().filter(|it| it.state <= mildest));
+        let named = &gaps[..gaps.len().min(NAMED_MAX)];
+        let mut lines = Vec::from_iter(named.iter().map(ToString::to_string));
+        if gaps.len() > named.len() {
+            lines.push(format!(
+                "and {} more; see purlin mirror describe {mirror}",
+                gaps.len() - named.len()
+            ));
+        }
+        lines.extend(how_to_waive(mirror, named.iter().copied()));
+        (!gaps.is_empty()).then(|| lines.join(GAP_SEPARATOR))
+    }
+}
+
+/// The advice for the first of these gaps that can be waived.
+pub fn how_to_waive<'a>(mirror: &str, gaps: impl IntoIterator<Item = &'a Item>) -> Option<String> {
+    let name = shell_word(&gaps.into_iter().find(|it| it.is_waivable)?.name);
+    Some(format!("to go without an item: purlin mirror update {mirror} --waive {name}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn gaps(items: &[Item], topics: &[&str], waivers: &[&str]) -> Vec<String> {
+        let owned = |all: &[&str]| all.iter().map(ToString::to_string).collect();
+        let list = Readiness::of(items, &Scope { topics: owned(topics), waivers: owned(waivers) });
+        assert_eq!(list.is_ready, list.refusal("m", Standing::Behind).is_none());
+        list.items.into_iter().filter(Item::is_gap).map(|it| it.name).collect()
+    }
+
+    #[test]
+    fn a_gap_counts_within_its_topics_until_it_is_waived() {
+        let items = [
+            Item::left_out("group:[a", "").within(["a1", "b"]),
+            Item::left_out("groups", ""),
+            Item::of_topic(Standing::Behind, "topic", "c", "").firm(),
+            Item::noted("user:admin", ""),
+            Item::equal("user:bob"),
+        ];
+        assert_eq!(gaps(&items, &[], &[]), ["group:[a", "groups", "topic:c"]);
+        assert_eq!(gaps(&items, &["a*"], &["groups"]), ["group:[a"]);
+        assert_eq!(gaps(&items, &["d"], &[]), ["groups"]);
+        assert_eq!(gaps(&items, &[], &["group:*", "topic:c"]), ["groups", "topic:c"]);
+        assert!(gaps(&items, &["b"], &["group:[a", "groups"]).is_empty());
+    }
+
+    #[test]
+    fn a_long_list_drops_no_gap_for_a_waived_item() {
+        let mut items =
+            Vec::from_iter((0..2 * ITEMS_MAX).map(|it| Item::left_out(format!("acl:{it}"), "")));
+        items.push(Item::left_out("user:z", ""));
+        assert_eq!(gaps(&items, &[], &["acl:*"]), ["user:z"]);
+    }
+
+    #[test]
+    fn a_waiver_names_a_kind() {
+        assert!(
+            ["topic:a", "subject::.c:s", "groups", "user:*"]
+                .iter()
+                .all(|it| check_waiver(it).is_ok())
+        );
+        assert!(["*", "orders", "topics:a", "*:a", ""].iter().all(|it| check_waiver(it).is_err()));
+    }
+}

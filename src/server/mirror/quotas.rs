@@ -1,0 +1,76 @@
+//! Compares quotas. A mirror copies none, because a default would also throttle this cluster's own clients.
+
+use super::items::Item;
+use super::source::{Source, is_denied};
+use super::{Result, Task, visibility};
+use crate::client::bulk::or_empty;
+use crate::metadata::state::mirror::Settings;
+use crate::security::access::{Quota, QuotaKind};
+use crate::types::text::shell_word;
+
+pub(super) async fn compare(task: &Task, source: &Source) -> Result<Vec<Item>> {
+    if source.settings.without_access {
+        return Ok(Vec::new());
+    }
+    let quotas = match or_empty(source.admin.quotas().await) {
+        Err(error) if is_denied(&error) => {
+            let cause = "quotas are not compared: the mirror's user needs DescribeConfigs on the source cluster";
+            return Ok(vec![Item::left_out("quotas", cause)]);
+        }
+        quotas => quotas?,
+    };
+    let (image, client_id) = (task.node.image(), &source.cluster.options().client_id);
+    let own = |it: &Quota| image.state().access().quota(&it.entity, it.kind).map(|it| it.get());
+    Ok(quotas.iter().map(|it| judge(it, own(it), &source.settings, client_id)).collect())
+}
+
+fn judge(quota: &Quota, own: Option<f64>, settings: &Settings, client_id: &str) -> Item {
+    let (key, rate, parts) =
+        (quota.kind.key(), quota.rate.get(), Vec::from_iter(quota.entity.parts()));
+    let entity = parts.iter().map(|(kind, name)| format!("{kind}={}:", name.unwrap_or_default()));
+    let name = format!("quota:{}{key}", String::from_iter(entity));
+    let flags = parts.iter().map(|(kind, name)| match name {
+        Some(name) => format!(" --{kind}={}", shell_word(name)),
+        None => format!(" --default-{kind}"),
+    });
+    let command = format!("purlin quota set{} {key}={rate}", String::from_iter(flags));
+    let matches_mirror = parts.iter().all(|(kind, name)| match *kind {
+        "user" => name.is_none_or(|it| visibility::is_login(settings, it)),
+        _ => name.is_none_or(|it| it == client_id),
+    });
+    let is_for_mirror = matches_mirror
+        && (matches!(quota.kind, QuotaKind::Fetch | QuotaKind::Request)
+            || parts.iter().any(|(_, name)| name.is_some()));
+    match own {
+        Some(own) if own.total_cmp(&rate).is_eq() => Item::equal(name),
+        Some(own) => Item::noted(
+            name,
+            format!("it is set to {own} here; for the source's value, run {command}"),
+        ),
+        None if is_for_mirror => Item::noted(
+            name,
+            format!("it throttles the mirror; if it is also meant for others, run {command}"),
+        ),
+        None => Item::left_out(name, format!("quotas are not copied; run {command}")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::security::access::Entity;
+
+    #[test]
+    fn a_missing_quota_is_a_gap_unless_it_throttles_the_mirror() {
+        let is_gap = |part, kind: QuotaKind, own| {
+            let (entity, rate) =
+                (Entity::from_parts([part]).expect("valid"), kind.rate(5.0).expect("valid"));
+            judge(&Quota { entity, kind, rate }, own, &Settings::default(), "mirror").is_gap()
+        };
+        assert!(is_gap(("user", Some("bob")), QuotaKind::Fetch, None));
+        assert!(is_gap(("user", None), QuotaKind::Produce, None));
+        assert!(!is_gap(("user", Some("bob")), QuotaKind::Fetch, Some(9.0)));
+        assert!(!is_gap(("user", None), QuotaKind::Fetch, None));
+        assert!(!is_gap(("client-id", Some("mirror")), QuotaKind::Produce, None));
+    }
+}

@@ -1,0 +1,251 @@
+//! Keeps a mirror's list of items. The director has the current one in memory, and the metadata has the
+//! waivers and the gaps that have to outlast a controller.
+
+use super::api::{State, TopicRow};
+use super::items::{Item, Names, Readiness, Scope, Standing, check_waiver};
+use super::peers::{self, Call};
+use super::source::Source;
+use super::status::{self, Board, Duty};
+use super::{Error, Result, Task, fail};
+use crate::limits::mirror::{ROWS_MAX, SETTINGS_BYTES_MAX};
+use crate::metadata::state::mirror::{Intake, NOTES_MAX, Notes, Sheet, Step};
+use crate::types::version::Feature;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// The parts of the list, which the director replaces one at a time, and the kinds in each.
+const SECTIONS: [(Duty, &[&str]); 5] = [
+    (Duty::Topics, &["topic"]),
+    (Duty::Configs, &["setting", "quota"]),
+    (Duty::Groups, &["group"]),
+    (Duty::Access, &["user", "acl"]),
+    (Duty::Schemas, &["subject"]),
+];
+
+pub(super) type Sections = BTreeMap<Duty, Arc<[Item]>>;
+
+/// Turns the failure of a whole kind into an item, so that the other kinds go on. Fails if the source is lost.
+/// A waiver accepts what the login cannot see, so it does not cover such a failure.
+pub(super) async fn or_gap(
+    source: &Source,
+    plural: &str,
+    outcome: Result<Vec<Item>>,
+) -> Result<Vec<Item>> {
+    let Err(Error(cause)) = outcome else { return outcome };
+    source.confirm().await?;
+    Ok(vec![Item::left_out(plural, cause).firm()])
+}
+
+pub(super) fn has_notes(task: &Task) -> bool {
+    task.node.image().state().metadata_version().supports(Feature::MirrorNotes)
+}
+
+pub(super) fn notes(task: &Task, sheet: Sheet) -> Notes {
+    task.node.image().state().mirrors().notes(&task.name, sheet).clone()
+}
+
+/// Commits the difference between two states of a sheet, once the cluster can store it.
+pub(super) async fn rewrite(task: &Task, sheet: Sheet, old: &Notes, new: &Notes) -> Result<()> {
+    let removed = old.keys().filter(|it| !new.contains_key(*it)).map(|it| (it.clone(), None));
+    let changed = new.iter().filter(|(item, text)| old.get(*item) != Some(*text));
+    let changed = changed.take(NOTES_MAX.saturating_sub(old.len()));
+    let rows = Vec::from_iter(
+        removed.chain(changed.map(|(item, text)| (item.clone(), Some(text.clone())))),
+    );
+    if has_notes(task) {
+        for part in rows.chunks(ROWS_MAX) {
+            task.commit(Step::Note(sheet, part.to_vec())).await?;
+        }
+    }
+    Ok(())
+}
+
+/// These topics, with the stored waivers.
+pub(super) fn scope(task: &Task, topics: Vec<String>) -> Scope {
+    Scope { topics, waivers: notes(task, Sheet::Waivers).into_keys().collect() }
+}
+
+pub(super) async fn waive(task: &Task, add: Vec<String>, remove: Vec<String>) -> Result<()> {
+    let (image, old) = (task.node.image(), notes(task, Sheet::Waivers));
+    task.mirror(&image)?;
+    image.state().metadata_version().require(Feature::MirrorNotes, "a waiver").map_err(Error)?;
+    let mut new = old.clone();
+    if let Some(name) = remove.iter().find(|it| new.remove(*it).is_none()) {
+        return fail(format!("'{name}' is not waived; see purlin mirror describe"));
+    }
+    for name in add {
+        new.insert(check_waiver(&name).map_err(Error)?, String::new());
+    }
+    if new.len() > NOTES_MAX || new.keys().map(String::len).sum::<usize>() > SETTINGS_BYTES_MAX {
+        return fail("the mirror has too many waivers; use patterns, such as 'group:test-*'");
+    }
+    rewrite(task, Sheet::Waivers, &old, &new).await
+}
+
+/// That a producer has stopped says nothing about the next promotion.
+pub(super) async fn end_producer_waivers(task: &Task) -> Result<()> {
+    let old = notes(task, Sheet::Waivers);
+    let new = old.clone().into_iter().filter(|(name, _)| !name.starts_with("producer")).collect();
+    rewrite(task, Sheet::Waivers, &old, &new).await
+}
+
+/// Fails with the gaps that are in the state `mildest` or a worse one.
+pub(super) fn require(task: &Task, items: &[Item], scope: &Scope, mildest: Standing) -> Result<()> {
+    Readiness::of(items, scope).refusal(&task.name, mildest).map_or(Ok(()), fail)
+}
+
+fn stored_gaps(task: &Task, duty: Duty) -> Notes {
+    let kinds = SECTIONS.iter().filter(|(it, _)| *it == duty).flat_map(|(_, kinds)| *kinds);
+    let mut gaps = notes(task, Sheet::Gaps);
+    gaps.retain(|name, _| kinds.clone().any(|kind| name.starts_with(kind)));
+    gaps
+}
+
+/// Replaces a section of the director's list.
+pub(super) async fn publish(task: &Task, duty: Duty, items: Vec<Item>) -> Result<()> {
+    let (old, list) =
+        (stored_gaps(task, duty), Readiness::of(&items, &scope(task, Vec::new())).without_values());
+    let before = task.board(|it| it.sections.insert(duty, items.into()));
+    if before.is_none_or(|it| it.iter().all(|it| it.state != Standing::LeftOut))
+        && let Some(gap) = list.with(Standing::LeftOut).next()
+    {
+        purlin_base::warn!(mirror = task.name, cause = gap.to_string(), "a mirror is incomplete");
+    }
+    // A gap keeps its first cause, so that a changing figure in it costs no commits.
+    let gaps = list.with(Standing::LeftOut).chain(list.with(Standing::Waived));
+    let new =
+        gaps.map(|it| (it.name.clone(), old.get(&it.name).unwrap_or(&it.cause).clone())).collect();
+    rewrite(task, Sheet::Gaps, &old, &new).await
+}
+
+fn as_items(notes: Notes) -> impl Iterator<Item = Item> {
+    notes.into_iter().map(|(name, cause)| match name.split_once(':') {
+        Some((kind @ ("topic" | "topic-config"), topic)) => {
+            Item::of_topic(Standing::LeftOut, kind, topic, cause)
+        }
+        _ => Item::left_out(name, cause),
+    })
+}
+
+/// Adds the gaps to the board's problems, which health and older nodes read.
+pub(super) fn add_problems(task: &Task, board: &mut Board) {
+    let scope = scope(task, Vec::new());
+    for (duty, items) in &board.sections {
+        let list = Readiness::of(items.iter().filter(|it| it.is_gap()), &scope).without_values();
+        let gaps = Vec::from_iter(list.with(Standing::LeftOut).take(ROWS_MAX).map(Item::to_string));
+        board.problems.extend((!gaps.is_empty()).then_some((*duty, gaps)));
+    }
+}
+
+/// The list without the records. A section that this node has not compared is behind.
+pub(super) fn local(task: &Task, scope: &Scope) -> Readiness {
+    let (mut sections, awaits_schemas) =
+        task.board(|it| (it.sections.clone(), it.schemas_served < it.asked));
+    sections.retain(|_, _| task.node.directs(&task.node.image()));
+    let mut unknown = Vec::new();
+    for (duty, kinds) in SECTIONS {
+        let is_missing = !sections.contains_key(&duty);
+        if is_missing {
+            unknown.extend(as_items(stored_gaps(task, duty)));
+        }
+        if is_missing || (duty == Duty::Schemas && awaits_schemas) {
+            let pending =
+                |kind| Item::new(Standing::Behind, format!("{kind}s"), "not compared yet").firm();
+            unknown.extend(kinds.iter().map(pending));
+        }
+    }
+    Readiness::of(sections.values().flat_map(|it| it.iter()).chain(&unknown), scope)
+}
+
+async fn of_director(task: &Task, board: &Board, scope: &Scope) -> Readiness {
+    let Some(node) = task.node.image().controller().filter(|it| *it != task.node.host.node) else {
+        return local(task, scope);
+    };
+    if has_notes(task) {
+        let asked = peers::call(task, node, |reply| Call::Items(scope.clone(), reply)).await;
+        return asked.unwrap_or_else(|_| local(task, scope));
+    }
+    // During an upgrade, the controller may know only the older calls.
+    let problems = SECTIONS.iter().filter_map(|(duty, _)| board.problems.get(duty)).flatten();
+    let named =
+        problems.map(|it| it.split_once(": ").unwrap_or((it, "see purlin mirror describe")));
+    let gaps = as_items(named.map(|(name, cause)| (name.to_owned(), cause.to_owned())).collect());
+    Readiness::of(&Vec::from_iter(gaps), scope)
+}
+
+/// The whole list. `topics` are sorted by name.
+pub(super) async fn gather(
+    task: &Task,
+    board: &Board,
+    topics: &[TopicRow],
+    scope: &Scope,
+) -> Result<Readiness> {
+    let image = task.node.image();
+    let mirror = task.mirror(&image)?;
+    if mirror.intake == Intake::Closed {
+        // The records of a copy can still be compared themselves.
+        let has_copy =
+            |name: &str| topics.binary_search_by(|it| it.topic.as_str().cmp(name)).is_ok();
+        let mut gaps = failover_gaps(task);
+        for gap in &mut gaps {
+            gap.cause = "it was missing at the failover; see purlin mirror describe, and waive it once that is handled".to_owned();
+        }
+        return Ok(Readiness::of(
+            gaps.iter().filter(|it| !it.name.strip_prefix("topic:").is_some_and(has_copy)),
+            scope,
+        ));
+    }
+    let mut items =
+        Vec::from_iter(topics.iter().filter(|it| !it.state.is_open()).map(Item::of_records));
+    let paused = format!("the mirror is paused; run purlin mirror resume {}", task.name);
+    let outage = mirror
+        .is_paused
+        .then_some(paused)
+        .or(board.problems.get(&Duty::Source).map(|it| it.concat()));
+    if outage.is_some() {
+        // Every copy fails for that one cause.
+        let is_stopped =
+            |name: &String| topics.iter().any(|it| it.state == State::Stopped && it.topic == *name);
+        let failing = items
+            .iter_mut()
+            .filter(|it| it.state == Standing::LeftOut && !it.topics.iter().any(is_stopped));
+        failing.for_each(|it| {
+            (it.state, it.cause) = (Standing::Behind, "it waits for the source".to_owned())
+        });
+    }
+    items.extend(outage.map(|cause| Item::left_out(super::api::SOURCE_ITEM, cause).firm()));
+    Ok(of_director(task, board, scope).await.and(&items, scope))
+}
+
+pub(super) fn failover_gaps(task: &Task) -> Vec<Item> {
+    as_items(notes(task, Sheet::FailoverGaps)).collect()
+}
+
+/// Stores what a failover of these topics leaves behind.
+pub(super) async fn record_failover(task: &Task, patterns: &[String]) -> Result<()> {
+    let image = task.node.image();
+    let mirror = task.mirror(&image)?;
+    if mirror.intake == Intake::Closed {
+        return Ok(());
+    }
+    let found = status::describe_within(task, &scope(task, patterns.to_vec())).await?;
+    let (old, list) =
+        (notes(task, Sheet::FailoverGaps), found.readiness.unwrap_or_default().without_values());
+    let (mut new, chosen) = (old.clone(), Names::new(patterns));
+    for row in found.topics.iter().filter(|it| !it.state.is_open() && chosen.selects(&it.topic)) {
+        let cause = match row.lag.lag_records {
+            0 if patterns.is_empty() => continue,
+            0 => "what the source gets from then on is not copied".to_owned(),
+            lag => format!("at least {lag} of its records were not copied"),
+        };
+        new.insert(format!("topic:{}", row.topic), cause);
+    }
+    // While other topics are mirrored, the gaps that concern all of them can still be closed.
+    let stays = |it: &&Item| {
+        it.name != super::api::SOURCE_ITEM && (patterns.is_empty() || !it.topics.is_empty())
+    };
+    new.extend(
+        list.with(Standing::LeftOut).filter(stays).map(|it| (it.name.clone(), it.cause.clone())),
+    );
+    rewrite(task, Sheet::FailoverGaps, &old, &new).await
+}

@@ -1,0 +1,131 @@
+//! Finds out what the source hides from the mirror's login. Its lists omit such items without a word.
+
+use super::Result;
+use super::items::{Item, Standing};
+use super::source::{Source, is_denied};
+use crate::client::bulk::or_empty;
+use crate::client::requests;
+use crate::metadata::state::INTERNAL_TOPICS;
+use crate::metadata::state::mirror::Settings;
+use crate::protocol::ErrorCode;
+use crate::security::access::{
+    Acl, AclFilter, Operation, PatternType, Permission, ResourceType, WILDCARD,
+};
+use crate::types::TopicName;
+use std::collections::BTreeMap;
+
+/// Stands for the unknown part of a name.
+const ANY: &str = "purlin-mirror-probe";
+
+/// The ACLs that deny something on topics, or `None` if the login may not describe the cluster.
+async fn denials(source: &Source) -> Result<Option<Vec<Acl>>> {
+    let filter = AclFilter {
+        resource_type: Some(ResourceType::Topic),
+        permission: Some(Permission::Deny),
+        ..AclFilter::default()
+    };
+    match or_empty(source.admin.acls(&filter).await) {
+        Err(error) if is_denied(&error) => Ok(None),
+        acls => Ok(Some(acls?)),
+    }
+}
+
+/// Only a login that may describe the cluster is shown the groups that are closed to it.
+pub(super) async fn groups(source: &Source) -> Result<Option<Item>> {
+    let cause = "the source lists only the groups that the mirror's user may describe; allow it Describe on the source cluster";
+    Ok(denials(source).await?.is_none().then(|| Item::left_out("groups", cause)))
+}
+
+/// A name that the pattern matches.
+fn example(pattern: &str) -> String {
+    let (mut name, mut rest) = (String::new(), pattern.chars());
+    while let Some(next) = rest.next() {
+        match next {
+            '*' => name.push_str(ANY),
+            '?' => name.push('_'),
+            '[' => {
+                let class = String::from_iter(rest.by_ref().take_while(|it| *it != ']'));
+                name.push(class.chars().next().filter(|it| *it != '!').unwrap_or('_'));
+            }
+            plain => name.push(plain),
+        }
+    }
+    name
+}
+
+/// The names to ask the source for, each with the name or pattern that it stands for.
+fn probes(settings: &Settings, denials: &[Acl]) -> BTreeMap<String, String> {
+    let hiding =
+        denials.iter().filter(|it| matches!(it.operation, Operation::All | Operation::Describe));
+    let denied = hiding.map(|acl| match acl.pattern_type {
+        PatternType::Literal => acl.name.clone(),
+        PatternType::Prefixed => format!("{}*", acl.name),
+    });
+    let patterns = settings.patterns.iter().cloned().chain([WILDCARD.to_owned()]).chain(denied);
+    let is_wanted = |name: &str| {
+        settings.selects(name) && TopicName::new(name).is_ok() && !INTERNAL_TOPICS.contains(&name)
+    };
+    patterns.map(|it| (example(&it), it)).filter(|(name, _)| is_wanted(name)).collect()
+}
+
+/// The selected topics that the login may not describe, whether or not they exist.
+pub(super) async fn topics(source: &Source) -> Result<Vec<Item>> {
+    let probes = probes(&source.settings, &denials(source).await?.unwrap_or_default());
+    let names = Vec::from_iter(probes.keys().map(String::as_str));
+    let response = source.cluster.ask_any(&requests::metadata(Some(&names), false)).await?;
+    let denied =
+        response.topics.iter().filter(|it| it.error_code == ErrorCode::TopicAuthorizationFailed);
+    let hidden = denied.filter_map(|it| probes.get_key_value(it.name.as_deref()?));
+    let item = |(name, pattern): (&String, &String)| match name == pattern {
+        true => Item::of_topic(
+            Standing::LeftOut,
+            "topic",
+            name,
+            "it is hidden from the mirror's user; allow it Read on the topic",
+        ),
+        false => Item::left_out(
+            "topics",
+            format!(
+                "topics that match '{pattern}' can be hidden from the mirror's user; allow it Describe on all of them, or list the topics with --topic"
+            ),
+        ),
+    };
+    Ok(hidden.map(item).collect())
+}
+
+/// Whether the mirror logs in as this user.
+pub(super) fn is_login(settings: &Settings, user: &str) -> bool {
+    let names = |(key, value): &(String, String)| match key.as_str() {
+        "sasl.username" => value == user,
+        "sasl.jaas.config" => value.split_whitespace().any(|word| {
+            word.strip_prefix("username=")
+                .is_some_and(|it| it.trim_matches(['"', '\'', ';']) == user)
+        }),
+        _ => false,
+    };
+    let has_login = settings.login.0.iter().any(|(key, _)| key.starts_with("sasl."));
+    if has_login { settings.login.0.iter().any(names) } else { user == "ANONYMOUS" }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_pattern_and_each_denial_within_it_is_probed() {
+        let deny = |name: &str, operation| Acl {
+            resource_type: ResourceType::Topic,
+            name: name.to_owned(),
+            pattern_type: PatternType::Literal,
+            principal: "User:*".to_owned(),
+            host: WILDCARD.to_owned(),
+            operation,
+            permission: Permission::Deny,
+        };
+        let patterns = ["a*", "b[0-9]?", "c"].map(str::to_owned).into();
+        let denials =
+            [deny("a1", Operation::All), deny("a2", Operation::Write), deny("z", Operation::All)];
+        let found = probes(&Settings { patterns, ..Settings::default() }, &denials);
+        assert_eq!(Vec::from_iter(found.into_keys()), ["a1", &format!("a{ANY}"), "b0_", "c"]);
+    }
+}

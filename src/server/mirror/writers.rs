@@ -1,0 +1,251 @@
+//! Judges by a topic's recent writes whether a producer may still be running at the source.
+//!
+//! A topic is quiet once it has been silent for longer than its producers used to pause. The records'
+//! timestamps show those pauses. Producers choose the timestamps, so the director also watches the ends.
+
+use super::Result;
+use super::items::{Item, Standing};
+use super::source::{Source, Topics};
+use crate::client::bulk::{self, BROKER_TIMEOUT_MS, Bulk, PARTITIONS_PER_REQUEST};
+use crate::client::{self, requests};
+use crate::types::TimestampMs;
+use futures::future::try_join_all;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+/// Older writes say nothing about a running producer.
+const WINDOW_MS: i64 = 900_000;
+/// A single pause up to this long is waited out. Longer ones count only if they are the rule.
+const SHORT_MS: i64 = 12_000;
+/// The distance between the most recent probes, by which a pause can be underestimated.
+const STEP_MS: i64 = 1_000;
+const HIDDEN_PAUSE_MS: i64 = 4_600;
+const PAUSES_MAX: usize = 8;
+const REGULAR_PAUSES_MIN: usize = 4;
+/// A promotion waits this long for a topic to become quiet. Beyond that, it refuses.
+pub(super) const WAIT_MS_MAX: i64 = 20_000;
+
+/// What is known of one topic's writes. Each figure is a lower bound.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Rhythm {
+    /// The silences between writes, the latest first.
+    pauses_ms: VecDeque<i64>,
+    silence_ms: i64,
+}
+
+impl Rhythm {
+    /// `probes` go back in time. Each has its age, and the age of the first write since then.
+    fn from_probes(probes: impl Iterator<Item = (i64, Option<i64>)>) -> Self {
+        let (mut rhythm, mut later) = (Self::default(), None);
+        for (age, write) in probes {
+            let Some(write) = write else {
+                rhythm.silence_ms = if later.is_none() { age } else { rhythm.silence_ms };
+                continue;
+            };
+            // A silence is a pause only if an earlier write precedes it.
+            if let Some((later_age, later_write)) = later.replace((age, write))
+                && later_write != write
+            {
+                rhythm.pauses_ms.push_back(later_age - later_write);
+            }
+        }
+        rhythm.pauses_ms.truncate(PAUSES_MAX);
+        rhythm
+    }
+
+    fn pause_ms(&self) -> i64 {
+        let mut sorted = Vec::from(self.pauses_ms.clone());
+        sorted.sort_unstable();
+        let usual = (sorted.len() >= REGULAR_PAUSES_MIN).then(|| sorted[(sorted.len() - 1) / 2]);
+        sorted.into_iter().filter(|it| *it <= SHORT_MS).chain(usual).max().unwrap_or(0)
+    }
+
+    /// How much longer the topic has to stay silent.
+    pub(super) fn wait_ms(&self) -> i64 {
+        let needed = match self.pause_ms() {
+            pause if pause < STEP_MS / 4 => 0,
+            pause if pause <= SHORT_MS => (pause + STEP_MS) * 5 / 4,
+            pause => (2 * pause).min(WINDOW_MS),
+        };
+        (needed - self.silence_ms).max(0)
+    }
+
+    /// Writes that never paused may have hidden those of a slower producer, so this assumes one.
+    pub(super) fn assume_hidden_producer(&mut self) {
+        if self.pauses_ms.iter().filter(|it| **it < HIDDEN_PAUSE_MS).count() >= REGULAR_PAUSES_MIN {
+            self.pauses_ms.push_front(HIDDEN_PAUSE_MS);
+        }
+    }
+
+    pub(super) fn item(&self, topic: &str) -> Item {
+        let [pause, silence, wait] =
+            [self.pause_ms(), self.silence_ms, self.wait_ms()].map(|it| (it + 999) / 1000);
+        let cause = format!(
+            "a producer looks alive: '{topic}' was written about every {pause} s, and last about {silence} s ago; stop it, and wait {wait} s"
+        );
+        Item::of_topic(Standing::LeftOut, "producer", topic, cause)
+    }
+}
+
+#[derive(Debug)]
+struct Watched {
+    ends: i128,
+    moved_ms: Option<i64>,
+    rhythm: Rhythm,
+}
+
+/// When the director saw each topic's ends move, on its monotonic clock.
+#[derive(Debug, Default)]
+pub(super) struct Sightings(BTreeMap<String, Watched>);
+
+impl Sightings {
+    /// `ends` has the sum of each topic's ends.
+    pub(super) fn note(&mut self, now_ms: i64, ends: BTreeMap<String, i128>) {
+        self.0.retain(|topic, _| ends.contains_key(topic));
+        for (topic, ends) in ends {
+            let known = self.0.entry(topic).or_insert(Watched {
+                ends,
+                moved_ms: None,
+                rhythm: Rhythm::default(),
+            });
+            if known.ends < ends && known.moved_ms.replace(now_ms).is_some() {
+                known.rhythm.pauses_ms.push_front(known.rhythm.silence_ms);
+                known.rhythm.pauses_ms.truncate(PAUSES_MAX);
+                // As with timestamps, writes outside the window do not count.
+                if known.rhythm.silence_ms > WINDOW_MS {
+                    known.rhythm.pauses_ms.clear();
+                }
+            }
+            known.ends = known.ends.max(ends);
+            known.rhythm.silence_ms = known.moved_ms.map_or(0, |it| now_ms - it);
+        }
+    }
+
+    pub(super) fn rhythm(&self, topic: &str) -> Option<Rhythm> {
+        self.0.get(topic).map(|it| it.rhythm.clone())
+    }
+}
+
+/// The times to probe, as ages: each second at first, and then ever more coarsely.
+fn ages() -> impl Iterator<Item = i64> {
+    let next = |age: &i64| {
+        (*age < WINDOW_MS)
+            .then(|| if *age < SHORT_MS { age + STEP_MS } else { (age * 13 / 10).min(WINDOW_MS) })
+    };
+    std::iter::successors(Some(STEP_MS), next)
+}
+
+/// For each partition with a record at or after `time`, that record's timestamp.
+async fn first_writes(
+    session: &Bulk,
+    partitions: &[(&str, i32)],
+    time: i64,
+) -> Result<Vec<(String, i32, i64)>, client::Error> {
+    let mut by_leader = BTreeMap::<_, Vec<_>>::new();
+    for (topic, index) in partitions {
+        let (node, epoch) = session.leader(topic, *index)?;
+        by_leader.entry(node).or_default().push((*topic, *index, epoch));
+    }
+    let parts = by_leader
+        .iter()
+        .flat_map(|(node, rows)| rows.chunks(PARTITIONS_PER_REQUEST).map(|it| (*node, it)));
+    let ask = async |(node, rows)| {
+        session.call(node, &requests::list_offsets(rows, time, BROKER_TIMEOUT_MS)).await
+    };
+    let mut found = Vec::new();
+    for topic in try_join_all(parts.map(ask)).await?.into_iter().flat_map(|it| it.topics) {
+        for row in topic.partitions {
+            bulk::check(row.error_code, None, || format!("the recent writes of '{}'", topic.name))?;
+            if row.timestamp >= time {
+                found.push((topic.name.to_string(), row.partition_index.0, row.timestamp));
+            }
+        }
+    }
+    Ok(found)
+}
+
+/// The rhythm of each topic with recent timestamps. It reads no records, so no quota on bytes delays it.
+pub(super) async fn probe(
+    source: &Source,
+    topics: &Topics,
+    now: TimestampMs,
+) -> Result<BTreeMap<String, Rhythm>> {
+    let all = topics
+        .values()
+        .flat_map(|it| (0..).take(it.partitions.len()).map(|index| (it.name.as_str(), index)));
+    let (session, all) = (source.session(), Vec::from_iter(all));
+    let read = async || {
+        let active = first_writes(&session, &all, now.0 - WINDOW_MS).await?;
+        let active =
+            Vec::from_iter(active.iter().map(|(topic, index, _)| (topic.as_str(), *index)));
+        try_join_all(ages().map(|age| first_writes(&session, &active, now.0 - age))).await
+    };
+    let mut earliest = BTreeMap::new();
+    for (age, writes) in ages().zip(Box::pin(session.retrying(None, read)).await?) {
+        // A timestamp in the future does not tell when its record was written.
+        for (topic, _, time) in writes.into_iter().filter(|(.., time)| *time <= now.0 + STEP_MS) {
+            let known = earliest.entry((topic, age)).or_insert(time);
+            *known = time.min(*known);
+        }
+    }
+    let rhythm = |topic: &String| {
+        let probes =
+            ages().map(|age| (age, earliest.get(&(topic.clone(), age)).map(|time| now.0 - time)));
+        (topic.clone(), Rhythm::from_probes(probes))
+    };
+    Ok(BTreeSet::from_iter(earliest.keys().map(|(topic, _)| topic))
+        .into_iter()
+        .map(rhythm)
+        .collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::limits::mirror::STILLNESS;
+
+    /// For writes of these ages.
+    fn wait_ms(writes: impl IntoIterator<Item = i64>) -> i64 {
+        let writes = BTreeSet::from_iter(writes);
+        Rhythm::from_probes(ages().map(|age| (age, writes.range(..=age).last().copied()))).wait_ms()
+    }
+
+    #[test]
+    fn a_steady_producer_writes_again_within_the_wait() {
+        for period in [1_500, 2_000, 5_000, 9_000, 15_000, 30_000, 60_000, 120_000] {
+            for last in (0..20).map(|it| it * period / 20) {
+                let wait = wait_ms((0..100).map(|it| last + it * period))
+                    .max(STILLNESS.as_millis() as i64);
+                assert!(last + wait >= period, "every {period} ms, last {last} ms ago: {wait}");
+            }
+            assert_eq!(wait_ms((3..100).map(|it| it * period)), 0, "it has stopped: {period}");
+        }
+        assert!(wait_ms([100, 5_100]) >= 4_900, "two writes are enough");
+    }
+
+    #[test]
+    fn stopped_loads_and_rare_writes_hold_nothing_up() {
+        let busy = |from: i64, to| (from..to).step_by(20);
+        assert_eq!(wait_ms(busy(100, 200_000).chain(busy(400_000, 800_000))), 0);
+        assert_eq!(wait_ms([100]), 0);
+        assert_eq!(wait_ms([100, 70_000, 300_000]), 0);
+    }
+
+    #[test]
+    fn a_busy_producer_may_hide_a_slow_one() {
+        let mut busy = Rhythm::from_probes(ages().map(|age| (age, Some(age))));
+        let mut once = Rhythm::from_probes(ages().map(|age| (age, Some(100))));
+        busy.assume_hidden_producer();
+        once.assume_hidden_producer();
+        assert_eq!([busy.wait_ms(), once.wait_ms()], [7_000, 0]);
+    }
+
+    #[test]
+    fn moving_ends_show_a_producer_whatever_its_timestamps() {
+        let mut seen = Sightings::default();
+        for second in 0..40 {
+            seen.note(second * 1_000, [("t".to_owned(), i128::from(second.min(20) / 5))].into());
+            let waits = seen.rhythm("t").is_some_and(|it| it.wait_ms() > 0);
+            assert_eq!(waits, (10..27).contains(&second), "{second}");
+        }
+    }
+}
