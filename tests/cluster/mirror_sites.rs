@@ -66,7 +66,7 @@ fn a_failback_truncates_tiers_and_keeps_ids_and_configs() {
     pair.run(&format!(r#"{check}
         says '^t +1 record .* 2 records \([0-9]+ B\) +0' cat plan; says '^t-deleted .* 3 records .* 1' cat plan
         for key in remote.storage.enable local.retention.ms min.insync.replicas; do says $key a topic describe t; done
-        b cluster restore tail -t t --as saved; T=saved is ahead values b"#));
+        b cluster restore tail -t t --as saved -c remote.storage.enable=false; T=saved is ahead values b"#));
 
     // The tiers continue from the forks, and are read from the bucket after a crash.
     await_bound(pair, LOCAL_START, 20_002);
@@ -109,16 +109,20 @@ fn a_lost_site_is_fenced_when_it_returns_but_not_by_a_rehearsal() {
         for T in live kept deleted t; do a topic create $T -p 1; put a 0; mirror --without-schemas; m verify; done
         T=live m failover >live.out"#);
     main.kill_nine();
-    pair.run("T=kept m failover & m failover >lost.out; wait $!; T=deleted m delete; put b new");
-    pair.run("T=kept m failover --keep-source; says 'not fenced' cat live.out; says 'will be fenced' cat lost.out");
+    pair.run(
+        r#"
+        (T=kept; m failover; m failover --keep-source) & m failover >lost.out; wait
+        T=deleted m delete; put b new"#,
+    );
     standby.kill_nine();
     standby.restart();
     main.restart();
+    pair.run("soon fails 'has moved it' put a early; says 'not fenced' cat live.out; says 'will be fenced' cat lost.out");
     main.wait_for_code("mirror_fenced");
     standby.wait_for_code("mirror_source_returned");
     standby.wait_for_code("mirror_source_open");
     pair.run(r#"
-        fails 'has moved it' put a no; is 0 values a; says 'back, and fenced' m describe
+        says '^0' values a; says 'back, and fenced' m describe
         fails 'mirror failback' a cluster health; fails 'mirror failback' b cluster health
         T=live; put a still; m failover --fence-source; soon says 'back, and fenced' m describe; fails 'has moved it' put a no
         says '^live +1 record' m failback --dry-run
@@ -139,7 +143,9 @@ fn a_refused_failback_says_what_to_do() {
         a topic alter t -p 2; echo late | a produce t -q -p 1
         purlin consume t --from-beginning -q -b $A -g g >member &
         soon grep late member; kill -STOP $!; fails 'session expires' m failback; kill -CONT $!; kill $!; wait $! || true
-        fails 'topic alter t -p 2' m failback; b topic alter t -p 2; says 'saved 1 record' m failback; soon is 0 values a"#);
+        fails 'topic alter t -p 2' m failback; b topic alter t -p 2
+        fails 'not empty' m failback --save . --dry-run; fails 'not empty' m failback --save .; put a writable
+        says 'saved 2 records' m failback; soon is 0 values a"#);
 }
 
 #[test]
@@ -158,7 +164,13 @@ fn a_copied_config_changes_only_at_the_source() {
     let replaced =
         pair.clients()[1].call(&msg!(alter_configs::AlterConfigsRequest { resources }), 2);
     assert_eq!(replaced.responses[0].error_code, ErrorCode::PolicyViolation);
-    pair.run("m failover; b topic alter t -c retention.ms=-1");
+    // The advice must not cut the mirror's other topics over.
+    pair.run(
+        r#"
+        m failover -t t; b topic alter t -c retention.ms=-1
+        soon says 'failover t --topic TOPIC --fence-source' b cluster health; a topic delete t"#,
+    );
+    nodes[1].wait_for_no_code("mirror_source_open");
 }
 
 #[test]

@@ -12,7 +12,7 @@ use crate::client::admin::SHARE;
 use crate::client::bulk::{Bound, Bulk};
 use crate::client::{Address, Admin, Cluster, ClusterOptions, Security};
 use crate::mirror::api::{self, Command, Description, Settings, State, TopicRow};
-use crate::mirror::site::{Split, TopicOffsets};
+use crate::mirror::site::{self, Split, TopicOffsets};
 use crate::types::{Offset, TopicId};
 use serde::Serialize;
 use std::collections::BTreeSet;
@@ -114,7 +114,7 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
         outcome.plan = turn.preview().await?;
     }
     if args.dry_run {
-        return args.mirror.common.output.done(&outcome, "nothing was changed");
+        return args.mirror.common.output.done(&outcome, "neither cluster was changed");
     }
     args.confirm.ask(&format!(
         "Make {} of {from} read-only, and move the records that only it has into a backup?",
@@ -243,6 +243,22 @@ fn source_id(topic: &TopicRow) -> TopicId {
     TopicId::parse(&topic.source_topic_id).unwrap_or(TopicId::ZERO)
 }
 
+/// The starts of the topics that have records to save.
+fn unsaved(split: &Split, ends: &TopicOffsets) -> TopicOffsets {
+    let mut starts = split.starts.clone();
+    starts.retain(|topic, starts| {
+        starts.iter().zip(ends.get(topic).into_iter().flatten()).any(|(start, end)| start < end)
+    });
+    starts
+}
+
+async fn open_store(place: &Location) -> Result<Store, Failure> {
+    let options = ConnectOptions { instance_credentials: false, retry_timeout: super::WAIT_MAX };
+    let mut store = Store::at(place, options)?;
+    store.open_for_writing().await?;
+    Ok(store)
+}
+
 impl<'a> Turn<'a> {
     fn new(
         args: &'a Args,
@@ -305,18 +321,26 @@ impl<'a> Turn<'a> {
 
     /// Makes the old source's checks, and shows the plan. Changes nothing.
     async fn preview(&self) -> Result<Option<Vec<failback_plan::Row>>, Failure> {
-        let split = self.split(&self.present_ends().await?).await?;
+        let ends = self.present_ends().await?;
+        let split = self.split(&ends).await?;
         let checked = self.old.change::<Vec<String>>(self.command(split.clone(), true)).await;
         let afresh = checked.map_err(|failure| match failure {
             Failure::Failed { cause, next: None } => Failure::new(
                 format!("the old source cannot mirror this cluster: {cause}"),
-                "fix that; --to and --to-config say how it reaches this cluster",
+                printable(&format!(
+                    "fix that. The cause is in the old source's words, so its \"here\" and its \
+                     commands without an address mean -b {}. --to and --to-config say how it reaches this cluster",
+                    self.args.from.as_ref().unwrap_or(&self.mirror.from)
+                )),
             ),
             other => other,
         })?;
+        if !unsaved(&split, &ends).is_empty() {
+            self.check_store().await?;
+        }
         match failback_plan::read([self.old, self.new], &self.settings, &split).await {
             // An older release cannot tell, which must not prevent the return.
-            Err(Failure::Failed { cause, .. }) => {
+            Err(Failure::Failed { cause, .. }) if site::is_unsupported(&cause) => {
                 warn(&format!("the size of this failback is unknown: {cause}"));
                 afresh
                     .iter()
@@ -338,15 +362,27 @@ impl<'a> Turn<'a> {
         let to = Some(self.cluster.clone());
         let ends: TopicOffsets = self.old.change(Command::Move { topics, to }).await?;
         let split = self.split(&ends).await?;
-        let mut starts = split.starts.clone();
-        starts.retain(|topic, starts| {
-            starts.iter().zip(ends.get(topic).into_iter().flatten()).any(|(start, end)| start < end)
-        });
+        let starts = unsaved(&split, &ends);
         if !starts.is_empty() {
             self.save(starts, meter, outcome).await?;
         }
         meter.begin("truncating", 0);
         outcome.copied_afresh = self.old.change(self.command(split, false)).await?;
+        Ok(())
+    }
+
+    fn place(&self) -> Result<Location, Failure> {
+        let Description { name, source_cluster, .. } = self.mirror;
+        let default = || {
+            Location::parse(format!("failback-{name}-{}", source_cluster.replace('/', "_")).into())
+                .map_err(|it| Failure::plain(it.to_string()))
+        };
+        self.args.save.clone().map_or_else(default, Ok)
+    }
+
+    /// Leaves at most an empty directory with its lock file.
+    async fn check_store(&self) -> Result<(), Failure> {
+        open_store(&self.place()?).await?.close().await;
         Ok(())
     }
 
@@ -356,12 +392,7 @@ impl<'a> Turn<'a> {
         meter: &Meter<'_>,
         outcome: &mut Outcome,
     ) -> Result<(), Failure> {
-        let Description { name, source_cluster, without_schemas, .. } = self.mirror;
-        let default = || {
-            Location::parse(format!("failback-{name}-{}", source_cluster.replace('/', "_")).into())
-                .map_err(|it| Failure::plain(it.to_string()))
-        };
-        let place = self.args.save.clone().map_or_else(default, Ok)?;
+        let place = self.place()?;
         let options = BackupOptions {
             full: true,
             keep: None,
@@ -369,14 +400,10 @@ impl<'a> Turn<'a> {
                 starts.keys().filter_map(|it| glob::Pattern::new(it).ok()).collect(),
             ),
             without_access: true,
-            without_schemas: *without_schemas,
+            without_schemas: self.mirror.without_schemas,
             starts,
         };
-        let mut store = Store::at(
-            &place,
-            ConnectOptions { instance_credentials: false, retry_timeout: super::WAIT_MAX },
-        )?;
-        store.open_for_writing().await?;
+        let store = open_store(&place).await?;
         let session = Session::new(self.old.cluster.clone(), meter, super::WAIT_MAX, None);
         let report = backup::backup(&session, &store, &options).await;
         store.close().await;

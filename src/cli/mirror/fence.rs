@@ -3,7 +3,7 @@
 use super::Mirror;
 use crate::cli::failure::Failure;
 use crate::cli::output::printable;
-use crate::mirror::api::{Command, Description};
+use crate::mirror::api::{Command, Description, State};
 use crate::mirror::site::UNKNOWN_REQUEST;
 
 #[derive(Debug, Clone, Copy, clap::Args)]
@@ -41,7 +41,11 @@ impl Fencing {
 /// Tells what the failover has decided, and how to decide otherwise.
 pub(super) fn outcome(mirror: &Description) -> String {
     if mirror.fences.is_empty() {
-        return String::new();
+        // Before metadata version 10, a failover decides nothing.
+        let is_open = mirror.topics.iter().any(|it| it.state == State::FailedOver);
+        let text =
+            "the source is not fenced; --fence-source does that, from metadata version 10 on\n";
+        return if is_open { text.to_owned() } else { String::new() };
     }
     let mut text: String = mirror.fences.iter().map(|it| format!("{}\n", printable(it))).collect();
     text += match mirror.topics.iter().any(|it| it.is_source_fenced) {

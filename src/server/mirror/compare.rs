@@ -211,7 +211,7 @@ pub(super) async fn partition(
         if copy > theirs.end
             || !link.phase.copies()
             || task.mirror(&image)?.is_paused
-            || pace::has_stalled_here(task, moved.elapsed())
+            || pace::has_stalled_here(task, (id, index), moved.elapsed())
         {
             return Ok(Some(Difference::End { copy, theirs: theirs.end }));
         }

@@ -10,10 +10,11 @@ use crate::env::spawn;
 use crate::metadata::Image;
 use crate::metadata::state::mirror::{Mirror, Place, Return, Step, splits_tier};
 use crate::metadata::state::{self, DeleteTopics, Topic, TopicSelector};
+use crate::tiering::{self, Tiering};
 use crate::types::Offset;
 use crate::types::tier::Pointer;
 use std::collections::BTreeMap;
-use std::sync::Weak;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 /// Uploads and expiry go on, and outdate the manifests that an attempt has written.
@@ -112,8 +113,10 @@ fn check(
     match listed.get(name) {
         None => fail(format!("topic '{name}' is hidden from the user that would copy it back")),
         Some(theirs) if theirs.partitions.len() < count => fail(format!(
-            "topic '{name}' has more partitions at the old source; add them here with \
-             `purlin topic alter {name} -p {count}`, or back the topic up there and delete it"
+            "topic '{name}' has more partitions at the old source; add them with \
+             `purlin topic alter {name} -p {count} -b {}`, or back the topic up at the old source \
+             and delete it there",
+            source.settings.from
         )),
         Some(_) => Ok(()),
     }
@@ -152,6 +155,11 @@ pub(super) async fn run(
         }
     }
     if dry_run {
+        if !split_tiers(&image, &returns).is_empty() {
+            let probed = in_bucket(task, |it| async move { it.probe().await }).await;
+            probed
+                .map_err(|Error(cause)| Error(format!("it cannot write to its bucket: {cause}")))?;
+        }
         return Ok(afresh);
     }
     if site::is_enabled(&image) && deleted.is_empty() {
@@ -182,11 +190,31 @@ async fn truncate(
             if task.mirror(&task.node.image()).is_ok() {
                 return added;
             }
+            cause = added.err();
         }
         tokio::time::sleep(ATTEMPT_PAUSE).await;
     }
-    let cause = cause.map_or("the controller does not commit the truncation".to_owned(), |it| it.0);
-    fail(format!("{cause}; see purlin cluster health at the old source, and run this again"))
+    let cause = cause.map(|it| it.0).unwrap_or_default();
+    fail(format!(
+        "nothing was truncated ({cause}); check the old source's health, and run this again"
+    ))
+}
+
+/// The tiers that are truncated in their middle, each with its new end and its present generation.
+fn split_tiers(image: &Image, returns: &[Return]) -> Vec<(Place, Offset, u64)> {
+    let mut all = Vec::new();
+    for Return { origin, ends } in returns {
+        let Some(topic) = image.topic_by_id(origin.local_id) else { continue };
+        for ((index, _), end) in topic.partitions().zip(ends) {
+            let bounds = topic.bounds(index);
+            all.extend(splits_tier(bounds, *end).then_some((
+                (topic.id, index),
+                *end,
+                bounds.generation(),
+            )));
+        }
+    }
+    all
 }
 
 /// Gives `tiers` a current manifest for each tier that is truncated in its middle.
@@ -195,19 +223,14 @@ async fn shorten_tiers(
     returns: &[Return],
     tiers: &mut BTreeMap<Place, Pointer>,
 ) -> Result<()> {
-    let (image, mut wanted) = (task.node.image(), Vec::new());
-    for Return { origin, ends } in returns {
-        let Some(topic) = image.topic_by_id(origin.local_id) else { continue };
-        for ((index, _), end) in topic.partitions().zip(ends) {
-            let (place, bounds) = ((topic.id, index), topic.bounds(index));
-            let is_current = |it: &Pointer| it.manifest.generation > bounds.generation();
-            if splits_tier(bounds, *end) && !tiers.get(&place).is_some_and(is_current) {
-                wanted.push((place, *end));
-            }
-        }
-    }
-    let writes = wanted.into_iter().map(async |(place, end)| {
-        shorten_tier(task, place, end).await.map(|it| (place, it)).map_err(|Error(cause)| {
+    let image = task.node.image();
+    let mut wanted = split_tiers(&image, returns);
+    wanted.retain(|(place, _, generation)| {
+        tiers.get(place).is_none_or(|it| it.manifest.generation <= *generation)
+    });
+    let writes = wanted.into_iter().map(async |(place, end, _)| {
+        let written = in_bucket(task, |it| async move { it.write_truncated(place, end).await });
+        written.await.map(|it| (place, it)).map_err(|Error(cause)| {
             Error(format!(
                 "the tier of {} cannot be truncated: {cause}",
                 status::label(&image, place)
@@ -218,13 +241,18 @@ async fn shorten_tiers(
     Ok(())
 }
 
-async fn shorten_tier(task: &Task, place: Place, end: Offset) -> Result<Pointer> {
+async fn in_bucket<T: Send + 'static, F>(
+    task: &Task,
+    work: impl FnOnce(Arc<Tiering>) -> F,
+) -> Result<T>
+where
+    F: Future<Output = Result<T, tiering::Error>> + Send + 'static,
+{
     let stopped = || Error("the node is starting or stopping".to_owned());
     let tiering = task.node.tiering.get().and_then(Weak::upgrade).ok_or_else(stopped)?;
     // Connections to the bucket must outlive this command's thread.
     let (_, runtime) = task.node.host.table.remote().link()?;
-    let write = async move { tiering.write_truncated(place, end).await };
-    Ok(spawn::run_on(&runtime, "mirror", write).await.ok_or_else(stopped)??)
+    Ok(spawn::run_on(&runtime, "mirror", work(tiering)).await.ok_or_else(stopped)??)
 }
 
 #[cfg(test)]

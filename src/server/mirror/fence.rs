@@ -12,27 +12,29 @@
 use super::api::Command;
 use super::source::{self, Source, same_topic};
 use super::{Error, Result, Task, fail, on_thread, site};
-use crate::limits::mirror::{RETRY_TIMEOUT, ROUND_INTERVAL};
+use crate::limits::mirror::{RETRY_TIMEOUT, ROUND_INTERVAL, STALL_TIMEOUT};
 use crate::metadata::Image;
 use crate::metadata::state::Topic;
-use crate::metadata::state::mirror::{Fence, Link, Mirror, Phase, Step};
+use crate::metadata::state::mirror::{Fence, Intake, Link, Mirror, Phase, Step};
 use crate::types::TopicId;
 use futures::FutureExt;
 use serde::de::IgnoredAny;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 /// A source that has returned takes writes until the next attempt.
 const ATTEMPT_PAUSE: Duration = Duration::from_millis(250);
+const MISSING: &str = "the topic is deleted there, or hidden from the mirror's user";
 const NAMED_TOPICS_MAX: usize = 3;
 
 /// What a look at the source shows of one topic.
 #[derive(Debug, Clone)]
 enum Seen {
     Unreachable,
-    /// The topic is deleted, recreated or hidden.
+    /// The topic is deleted or hidden.
     Missing,
+    Recreated,
     ReadOnly,
     Writable,
     Unfenceable(String),
@@ -41,12 +43,14 @@ enum Seen {
 /// `None` once there is nothing left to fence or to report.
 fn next(fence: &Fence, seen: Seen) -> Option<Fence> {
     Some(match (fence, seen) {
+        (_, Seen::Recreated) | (Fence::Done | Fence::Withheld, Seen::Missing) => return None,
+        (Fence::Withheld, _) => Fence::Withheld,
         (_, Seen::ReadOnly) => Fence::Done,
-        (Fence::Done, Seen::Missing) => return None,
         // An operator has lifted the fence at the source, and has the last word.
         (Fence::Done, Seen::Writable) => Fence::Withheld,
         (Fence::Done, _) => Fence::Done,
         (_, Seen::Unfenceable(cause)) => Fence::Failed(cause),
+        (_, Seen::Missing) => Fence::Failed(MISSING.to_owned()),
         _ => Fence::Ordered,
     })
 }
@@ -129,12 +133,10 @@ fn rows(image: &Image) -> impl Iterator<Item = Row<'_>> {
 
 /// Carries out the mirror's orders, and follows what becomes of them. It runs on the controller.
 pub(super) async fn pursue(task: &Task) {
-    let mut connected = None;
+    let (mut connected, mut failing_since) = (None, None);
     loop {
         let image = task.node.image();
-        let is_pursued = |row: &Row<'_>| {
-            row.mirror == task.name && !matches!(row.fence, Fence::Withheld | Fence::Imposed)
-        };
+        let is_pursued = |row: &Row<'_>| row.mirror == task.name && *row.fence != Fence::Imposed;
         let rows = Vec::from_iter(rows(&image).filter(is_pursued));
         let Some(mirror) = task.mirror(&image).ok().filter(|_| !rows.is_empty()) else {
             connected = None;
@@ -146,17 +148,25 @@ pub(super) async fn pursue(task: &Task) {
             None => reach(mirror).await,
         };
         let is_absent = matches!(reached, Ok(None));
+        let since = failing_since.take().unwrap_or_else(Instant::now);
         let seen = match reached {
-            Ok(Some(source)) => {
-                let seen = Box::pin(visit(task, &source, &rows)).await;
-                connected = seen.is_ok().then_some(source);
-                seen.unwrap_or_default()
-            }
+            Ok(Some(source)) => match Box::pin(visit(task, &source, &rows)).await {
+                Ok(seen) => {
+                    connected = Some(source);
+                    seen
+                }
+                Err(Error(cause)) => {
+                    failing_since = Some(since);
+                    // A source that is starting fails for a while.
+                    let count = if since.elapsed() > STALL_TIMEOUT { rows.len() } else { 0 };
+                    vec![Seen::Unfenceable(cause); count]
+                }
+            },
             Ok(None) => vec![Seen::Unreachable; rows.len()],
             Err(Error(cause)) => vec![Seen::Unfenceable(cause); rows.len()],
         };
         let is_urgent =
-            (is_absent || seen.is_empty()) && rows.iter().any(|it| *it.fence != Fence::Done);
+            (is_absent || seen.is_empty()) && rows.iter().any(|it| *it.fence == Fence::Ordered);
         let changes: Vec<_> = (rows.iter().zip(seen))
             .map(|(row, seen)| (row.topic.id, row.fence.clone(), next(row.fence, seen)))
             .filter(|(_, from, to)| to.as_ref() != Some(from))
@@ -180,6 +190,7 @@ async fn visit(task: &Task, source: &Source, rows: &[Row<'_>]) -> Result<Vec<See
     let (mut seen, mut due) = (Vec::new(), BTreeMap::new());
     for (at, Row { topic, link, .. }) in rows.iter().enumerate() {
         seen.push(match same_topic(&listed, topic.name.as_str(), link.source_id) {
+            Err(_) if listed.contains_key(topic.name.as_str()) => Seen::Recreated,
             Err(_) => Seen::Missing,
             Ok(theirs) if lineages.get(&theirs.id).is_some_and(|it| it.refusal.is_some()) => {
                 Seen::ReadOnly
@@ -201,7 +212,7 @@ async fn visit(task: &Task, source: &Source, rows: &[Row<'_>]) -> Result<Vec<See
 
 async fn impose(task: &Task, source: &Source, topics: Vec<TopicId>) -> Result<Seen> {
     if !source.admin.is_purlin().await? {
-        let cause = "it is not Purlin; deny Write there with kafka-acls.sh, and delete the mirror";
+        let cause = "it is not Purlin, so deny Write there with kafka-acls.sh";
         return Ok(Seen::Unfenceable(cause.to_owned()));
     }
     let (count, to) = (topics.len(), task.node.image().cluster_id().to_string());
@@ -226,7 +237,9 @@ fn sentences(image: &Image) -> Vec<(&str, &Fence, String)> {
     for Row { mirror, topic, link, fence } in rows(image) {
         let state = match fence {
             Fence::Withheld => "the source is not fenced, and may accept writes".to_owned(),
-            Fence::Ordered => "the source will be fenced when it returns".to_owned(),
+            Fence::Ordered => {
+                "the source will be fenced when it returns, if it is Purlin".to_owned()
+            }
             Fence::Failed(cause) => format!("the source is back, and cannot be fenced: {cause}"),
             Fence::Done => "the source is back, and fenced".to_owned(),
             Fence::Imposed => {
@@ -252,12 +265,34 @@ pub(super) fn describe(image: &Image, name: &str) -> Vec<String> {
     own.map(|(.., text)| text).collect()
 }
 
+/// While a mirror still copies other topics, a command without `--topic` would cut those over too.
+fn advice(name: &str, fence: &Fence, is_cut_over: bool) -> String {
+    let failover =
+        format!("purlin mirror failover {name}{}", if is_cut_over { "" } else { " --topic TOPIC" });
+    match fence {
+        Fence::Withheld if is_cut_over => {
+            format!("after a rehearsal, delete the mirror; to stop those writes, run {failover} --fence-source")
+        }
+        Fence::Withheld => format!("to stop those writes, run {failover} --fence-source"),
+        Fence::Ordered => format!("after a rehearsal, cancel that with {failover} --keep-source"),
+        Fence::Failed(_) => format!("to stop trying, run {failover} --keep-source"),
+        Fence::Done if is_cut_over => {
+            format!("run purlin mirror failback {name}, or delete the mirror to give that site up")
+        }
+        Fence::Done => "back those topics up at the source and delete them there, or fail back once all are cut over".to_owned(),
+        Fence::Imposed => format!(
+            "run purlin mirror failback {name} against that cluster, or purlin mirror delete {name} \
+             here to accept writes again"
+        ),
+    }
+}
+
 /// Items of findings.
 #[derive(Default)]
 pub(crate) struct Fences {
     pub(crate) imposed: Vec<String>,
     pub(crate) returned: Vec<String>,
-    pub(crate) withheld: Vec<String>,
+    pub(crate) open: Vec<String>,
 }
 
 impl Fences {
@@ -267,10 +302,11 @@ impl Fences {
             let list = match fence {
                 Fence::Imposed => &mut all.imposed,
                 Fence::Done | Fence::Failed(_) => &mut all.returned,
-                Fence::Withheld => &mut all.withheld,
-                Fence::Ordered => continue,
+                Fence::Withheld | Fence::Ordered => &mut all.open,
             };
-            list.push(format!("mirror {mirror} ({text})"));
+            let found = image.state().mirrors().get(mirror);
+            let next = advice(mirror, fence, found.is_some_and(|it| it.intake == Intake::Closed));
+            list.push(format!("mirror {mirror} ({text}; {next})"));
         }
         all
     }
@@ -284,13 +320,16 @@ mod tests {
     fn an_order_lasts_until_it_is_carried_out_and_is_never_repeated() {
         let (denied, failed) = (Seen::Unfenceable("no".into()), Fence::Failed("no".into()));
         for pending in [Fence::Ordered, failed.clone()] {
-            for seen in [Seen::Unreachable, Seen::Missing, Seen::Writable] {
+            for seen in [Seen::Unreachable, Seen::Writable] {
                 assert_eq!(next(&pending, seen), Some(Fence::Ordered));
             }
             assert_eq!(next(&pending, denied.clone()), Some(failed.clone()));
+            assert_eq!(next(&pending, Seen::Missing), Some(Fence::Failed(MISSING.into())));
+            assert_eq!(next(&pending, Seen::Recreated), None);
             assert_eq!(next(&pending, Seen::ReadOnly), Some(Fence::Done));
         }
         for seen in [Seen::Unreachable, Seen::ReadOnly, denied] {
+            assert_eq!(next(&Fence::Withheld, seen.clone()), Some(Fence::Withheld));
             assert_eq!(next(&Fence::Done, seen), Some(Fence::Done));
         }
         assert_eq!(next(&Fence::Done, Seen::Writable), Some(Fence::Withheld));

@@ -88,7 +88,10 @@ impl Fetcher<'_> {
         let ids: BTreeMap<_, _> = topics.map(|it| (Some(it.topic.clone()), it.topic_id)).collect();
         let names = Vec::from_iter(ids.keys().filter_map(|name| name.as_deref()));
         let response = self.connection.call(&metadata(Some(&names), false)).await?;
-        if response.topics.iter().any(|it| ids.get(&it.name) != Some(&it.topic_id)) {
+        // While the source's protocol is being raised, this broker may not know an id yet.
+        let mut telling =
+            response.topics.iter().filter(|it| !it.topic_id.is_zero() || !it.error_code.is_ok());
+        if telling.any(|it| ids.get(&it.name) != Some(&it.topic_id)) {
             return fail("a topic of the source was deleted, or has got an id");
         }
         self.source.check_id(response.cluster_id.as_deref())

@@ -7,6 +7,7 @@ use crate::backup::copying::THROTTLED_MAX;
 use crate::env::sync::Mutex;
 use crate::limits::mirror::STALL_TIMEOUT;
 use crate::metadata::Image;
+use crate::metadata::state::mirror::Place;
 use crate::partition::fetcher::Throttle;
 use futures::future::join_all;
 use std::collections::{BTreeMap, BTreeSet};
@@ -96,17 +97,19 @@ fn is_stall(idle: Duration, is_held: bool) -> bool {
     idle > if is_held { THROTTLED_MAX } else { STALL_TIMEOUT }
 }
 
-/// For a partition that this node leads.
-pub(super) fn has_stalled_here(task: &Task, idle: Duration) -> bool {
-    is_stall(idle, is_held(task))
+/// For a partition that this node leads. One that fails waits for no rate or quota.
+pub(super) fn has_stalled_here(task: &Task, place: Place, idle: Duration) -> bool {
+    let is_working =
+        task.board(|it| it.partitions.get(&place).is_some_and(|it| it.problem.is_none()));
+    is_stall(idle, is_working && is_held(task))
 }
 
-/// For partitions on any node.
-pub(super) async fn has_stalled(task: &Task, idle: Duration) -> bool {
-    let image = task.node.image();
-    if !has_stalled_here(task, idle) {
-        return false;
+/// For partitions on any node. `is_failing` if one of them has a problem, or no copier.
+pub(super) async fn has_stalled(task: &Task, idle: Duration, is_failing: bool) -> bool {
+    if is_failing || is_held(task) || idle <= STALL_TIMEOUT {
+        return is_stall(idle, !is_failing);
     }
+    let image = task.node.image();
     let nodes = image.brokers_alive().filter(|_| site::is_enabled(&image));
     let held = join_all(nodes.map(|it| peers::call(task, it.id, Call::Held))).await;
     is_stall(idle, held.contains(&Ok(true)))

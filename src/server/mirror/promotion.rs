@@ -213,7 +213,7 @@ impl Promotion<'_> {
             let topics = self.topics();
             let (board, ends) =
                 (status::gather(self.task).await, peers::ends(self.task, &topics, false).await);
-            let (mut behind, mut is_comparing) = (None, false);
+            let (mut behind, mut is_comparing, mut is_failing) = (None, false, false);
             for topic in &topics {
                 for (index, _) in topic.partitions() {
                     let (name, place) = (&topic.name, (topic.id, index));
@@ -224,6 +224,7 @@ impl Promotion<'_> {
                     if let Some(cause) = progress.and_then(|it| it.known.stopped.as_ref()) {
                         return fail(format!("{name}-{index} is stopped: {cause}"));
                     }
+                    is_failing |= progress.is_none_or(|it| it.problem.is_some());
                     is_comparing |= progress.is_some_and(|it| it.is_current && it.known.is_doubted);
                     let is_whole = progress.is_some_and(|it| {
                         it.is_current && !it.known.is_doubted && Some(it.known.copied) == wanted
@@ -257,7 +258,7 @@ impl Promotion<'_> {
             if total > copied {
                 (copied, moved) = (total, RunningInstant::now());
             }
-            if super::pace::has_stalled(self.task, moved.elapsed()).await {
+            if super::pace::has_stalled(self.task, moved.elapsed(), is_failing).await {
                 return fail(if is_comparing {
                     "compacted partitions are still being compared with the source; try again later"
                         .to_owned()

@@ -74,6 +74,11 @@ impl Request {
     }
 }
 
+/// Whether a request was refused because of the cluster's release or metadata version.
+pub fn is_unsupported(cause: &str) -> bool {
+    cause.contains(UNKNOWN_REQUEST) || cause.contains("needs metadata version")
+}
+
 pub(super) fn is_enabled(image: &Image) -> bool {
     image.state().metadata_version().supports(Feature::MirrorSites)
 }

@@ -28,6 +28,8 @@ pub(super) struct Slot {
     pub(super) must_copy_afresh: bool,
     name: Str,
     source_id: TopicId,
+    /// Zero while the source lists no id, as some brokers do while its protocol is being raised.
+    listed_id: TopicId,
     /// The source's leader.
     route: Option<(NodeId, LeaderEpoch)>,
     problem: Option<String>,
@@ -62,6 +64,7 @@ impl Slot {
             epoch: offsets.leader_epoch,
             must_copy_afresh: false,
             source_id: link.source_id.unwrap_or(TopicId::ZERO),
+            listed_id: TopicId::ZERO,
             route: None,
             problem: None,
             retry_at: Instant::now(),
@@ -94,10 +97,11 @@ impl Slot {
 
     pub(super) fn route(&mut self, topics: &Topics) {
         let found = same_topic(topics, &self.name, Some(self.source_id));
-        if let Ok(topic) = &found
-            && self.source_id.is_zero()
-        {
-            self.source_id = topic.id;
+        if let Ok(topic) = &found {
+            self.listed_id = topic.id;
+            if self.source_id.is_zero() {
+                self.source_id = topic.id;
+            }
         }
         match found.map(|it| it.partition(self.partition.topic_partition().partition.0)) {
             Ok(Some(it)) if it.leader.is_some() => {
@@ -140,7 +144,7 @@ impl Slot {
         if last_epoch <= current_leader_epoch {
             row.last_fetched_epoch = last_epoch;
         }
-        Some(Wanted { topic: self.name.clone(), topic_id: self.source_id, row })
+        Some(Wanted { topic: self.name.clone(), topic_id: self.listed_id, row })
     }
 
     /// Gives the follower an input, and carries out its effect.

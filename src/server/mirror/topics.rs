@@ -119,7 +119,13 @@ impl Survey {
                 .iter()
                 .map(|it| it.leader_epoch)
                 .fold(LeaderEpoch::ZERO, Ord::max),
-            config_keys: self.configs_of(&theirs.name).into_keys().collect(),
+            // The placeholders of unreadable configs are not copied ones, so clients may change them.
+            config_keys: self
+                .configs
+                .get(&theirs.name)
+                .iter()
+                .flat_map(|it| it.copied.keys().cloned())
+                .collect(),
         }
     }
 
@@ -216,6 +222,8 @@ impl Survey {
                 });
             }
             match self.configs.get(&theirs.name) {
+                // Earlier releases listed the placeholders.
+                None if link.config_keys.iter().eq(configs::keep_everything().keys()) => {}
                 None => origin.config_keys.clone_from(&link.config_keys),
                 Some(Configs { copied, .. }) => {
                     let resource = ConfigResource::Topic(topic.name.clone());

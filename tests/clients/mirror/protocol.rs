@@ -32,7 +32,7 @@ fn s23_s24_kafka_3_5_is_copied_through_a_raised_protocol_and_a_quota() {
         soon a topic describe t; put a 2; soon is 't 1 2' values b
         has_ids() { says source_topic_id m describe -o json && [[ $said != *AAAAAAAAAAAAAAAAAAAAAA* ]]; }
         soon has_ids; a topic alter t -c retention.ms=987654321; soon says 987654321 b topic describe t
-        fails 'not exist' b topic describe t-moved
+        fails 'not exist' b topic describe t-moved; a topic delete t-moved
         a cluster backup saved; b cluster restore saved -t t --as restored; T=restored is 't 1 2' values b"#);
 
     // Each reader needs more than the quota allows in its window of 10 s.

@@ -103,7 +103,8 @@ pub struct Mirror {
 impl Mirror {
     /// Whether the copy of this topic of the source was deleted here after its cut-over.
     pub fn has_retired(&self, name: &str, id: TopicId) -> bool {
-        self.retired.contains(&id) || self.retired.contains(&stand_in_id(name))
+        // Before `Feature::MirrorSites`, the zero id was stored too, which names no topic.
+        (!id.is_zero() && self.retired.contains(&id)) || self.retired.contains(&stand_in_id(name))
     }
 }
 
