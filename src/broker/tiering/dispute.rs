@@ -1,10 +1,10 @@
 //! Keeps a copy that has taken the bucket from deleting what its original needs (decision 081).
 //!
 //! A copy of an idle cluster looks like a restart. So the keeper *watches* the claim, and a running
-//! node that loses it writes a *dispute*. Each claim states the *notice* that its cluster needs for that.
+//! node that loses it writes a *dispute*. The bucket states the *notice* that its holder needs for that.
 //!
-//! Invariant: a node deletes no records from the bucket until the notice of the claim that it
-//! replaced has passed, or while the bucket has another history's dispute.
+//! Invariant: a node deletes no records from the bucket until the notice that it found at its
+//! start has passed, or while the bucket has another history's dispute.
 
 use super::fence::Intent;
 use super::{Error, Tiering};
@@ -34,6 +34,8 @@ struct Known {
     is_disputed: bool,
     /// When the dispute was last looked for.
     read: Option<Instant>,
+    /// The notice in the bucket, as this node last saw it.
+    stated_ms: u64,
     /// The number in this node's own dispute.
     own: Option<u64>,
 }
@@ -46,7 +48,7 @@ impl Rivals {
         known.notice_ends = known.notice_ends.max(Some(ends));
     }
 
-    pub(super) fn notice_left_ms(&self) -> u64 {
+    fn notice_left_ms(&self) -> u64 {
         let left = |ends: Instant| ends.saturating_duration_since(Instant::now()).as_millis();
         self.0.lock().notice_ends.map_or(0, left) as u64
     }
@@ -76,8 +78,32 @@ pub(super) fn name(prefix: ClusterId) -> String {
 
 impl Tiering {
     /// The notice that this cluster asks of a copy.
-    pub(super) fn notice_ms(&self) -> u64 {
-        (self.settings(&self.metadata.image()).grace_ms / 2).min(NOTICE_MS_MAX)
+    fn notice_ms(&self) -> u64 {
+        self.settings(&self.metadata.image()).grace_ms.div_ceil(2).min(NOTICE_MS_MAX)
+    }
+
+    /// Returns the notice that the bucket states, and raises it to this cluster's.
+    pub(super) async fn exchange_notice(
+        &self,
+        store: &Store,
+        prefix: ClusterId,
+    ) -> Result<u64, Error> {
+        if !is_enabled(&self.metadata.image()) {
+            return Ok(0);
+        }
+        let found = store.get(&format!("{prefix}/notice")).await?;
+        let found_ms = found.map_or(0, |bytes| format::unseal(&bytes).unwrap_or(NOTICE_MS_MAX));
+        self.rivals.0.lock().stated_ms = found_ms;
+        self.state_notice(store, prefix, found_ms.max(self.notice_ms())).await?;
+        Ok(found_ms)
+    }
+
+    async fn state_notice(&self, store: &Store, prefix: ClusterId, ms: u64) -> Result<(), Error> {
+        if is_enabled(&self.metadata.image()) && self.rivals.0.lock().stated_ms != ms {
+            store.put(&format!("{prefix}/notice"), vec![format::seal(&ms)]).await?;
+            self.rivals.0.lock().stated_ms = ms;
+        }
+        Ok(())
     }
 
     /// Whether the claim, last read at this time, should be read again.
@@ -173,7 +199,12 @@ impl Tiering {
             last = Instant::now();
             let read = async {
                 self.fence.permit(self, prefix, Intent::Watch).await?;
-                self.read_dispute(store, prefix).await
+                self.read_dispute(store, prefix).await?;
+                // Nodes of this cluster that start later owe the earlier notice too.
+                if self.rivals.hold_deletions() {
+                    return Ok(());
+                }
+                self.state_notice(store, prefix, self.notice_ms()).await
             };
             let failure = read.await.err().filter(Error::is_unavailable).map(|it| it.to_string());
             let is_repeated = std::mem::replace(&mut has_failed, failure.is_some());

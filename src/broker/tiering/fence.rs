@@ -26,8 +26,6 @@ pub(super) struct Fence(Mutex<Option<Proof>>);
 #[derive(Debug)]
 struct Proof {
     claimed: Instant,
-    /// The notice that the claim asks for.
-    notice_ms: u64,
     /// The metadata before that claim.
     image: Arc<Image>,
     checked: Instant,
@@ -48,14 +46,6 @@ pub(super) enum Intent {
     Watch,
     /// Only to learn whether this node can write.
     Probe,
-}
-
-/// A claim in the bucket.
-#[derive(Clone, Copy)]
-struct Claim {
-    number: u64,
-    /// How long a node that replaces it at its start must delete nothing.
-    notice_ms: u64,
 }
 
 fn is_older(time: Instant, ms: u64) -> bool {
@@ -83,10 +73,13 @@ impl Fence {
             }
         }
         let found = own_claim(tiering, store, prefix).await?;
-        let has_records = image.topics().any(|it| it.has_tier() || image.has_snapshots(it));
-        let notice_ms = found.filter(|_| has_records).map_or(0, |it| it.notice_ms);
-        *proof = Some(claim(tiering, store, prefix, found, notice_ms).await?);
-        tiering.rivals.give_notice(notice_ms);
+        let notice_ms = tiering.exchange_notice(store, prefix).await?;
+        *proof = Some(claim(tiering, store, prefix, found).await?);
+        let has_records = !image.state().bucket().deleted().is_empty()
+            || image.topics().any(|it| it.has_tier() || image.has_snapshots(it));
+        if has_records {
+            tiering.rivals.give_notice(notice_ms);
+        }
         Ok(())
     }
 
@@ -108,9 +101,8 @@ impl Fence {
             return Err(error.clone().into());
         }
         let renews = match intent {
-            Intent::Read | Intent::Evict => false,
+            Intent::Read | Intent::Evict | Intent::Watch => false,
             Intent::Probe => true,
-            Intent::Watch => proof.notice_ms < tiering.notice_ms(),
             // A copy that lacks the topic must lack a claim too: it cannot judge the topic's heads.
             Intent::Write(Some(topic)) if proof.image.topic_by_id(topic).is_none() => true,
             Intent::Write(_) | Intent::Wait => is_older(proof.claimed, CLAIM_RENEW_MS),
@@ -126,8 +118,7 @@ impl Fence {
         let begun = Instant::now();
         let result = match own_claim(tiering, &store, prefix).await {
             Ok(found) if renews => {
-                let owed_ms = tiering.rivals.notice_left_ms();
-                claim(tiering, &store, prefix, found, owed_ms).await.map(|new| *proof = new)
+                claim(tiering, &store, prefix, found).await.map(|new| *proof = new)
             }
             found => found.map(|_| proof.checked = begun),
         };
@@ -140,29 +131,25 @@ impl Fence {
     }
 }
 
-async fn read_claim(store: &Store, prefix: ClusterId) -> Result<Option<Claim>, remote::Error> {
+async fn read_claim(store: &Store, prefix: ClusterId) -> Result<Option<u64>, remote::Error> {
     let name = format!("{prefix}/claim");
     // No loss: nothing can rebuild a claim, and the download may be at fault.
     let corrupt =
         || remote::Error::Unavailable(format!("{name} is corrupt; if that lasts, delete it"));
-    let Some(bytes) = store.get(&name).await? else { return Ok(None) };
-    let without_notice = || Some((format::unseal(&bytes)?, 0));
-    let (number, notice_ms) = format::unseal(&bytes).or_else(without_notice).ok_or_else(corrupt)?;
-    Ok(Some(Claim { number, notice_ms }))
+    store.get(&name).await?.map(|bytes| format::unseal(&bytes).ok_or_else(corrupt)).transpose()
 }
 
 async fn own_claim(
     tiering: &Tiering,
     store: &Store,
     prefix: ClusterId,
-) -> Result<Option<Claim>, Error> {
+) -> Result<Option<u64>, Error> {
     let found = read_claim(store, prefix).await?;
     if found.is_none() && store.get(&format!("{prefix}/owner")).await?.is_none() {
         let cause = format!("the bucket has lost this cluster's marker {prefix}/owner");
         return Err(remote::Error::Unavailable(cause).into());
     }
-    let is_own =
-        || found.is_none_or(|it| tiering.metadata.image().state().bucket().made(it.number));
+    let is_own = || found.is_none_or(|it| tiering.metadata.image().state().bucket().made(it));
     if !is_own() {
         tiering.commits.submit(Vec::new()).await?;
     }
@@ -171,30 +158,22 @@ async fn own_claim(
         .ok_or_else(|| Error::Fenced("another copy of this cluster has claimed it".to_owned()))
 }
 
-/// Passes on `owed_ms` of an earlier claim's notice, for the nodes that start later.
 async fn claim(
     tiering: &Tiering,
     store: &Store,
     prefix: ClusterId,
-    found: Option<Claim>,
-    owed_ms: u64,
+    found: Option<u64>,
 ) -> Result<Proof, Error> {
     let (image, now) = (tiering.metadata.image(), Instant::now());
     if image.bucket_prefix() != prefix {
         return Err(Error::Superseded);
     }
-    let notice_ms = tiering.notice_ms().max(owed_ms);
     if image.state().claims_bucket() {
         let new = tiering.random();
-        tiering.decide(Change::Claim { found: found.map(|it| it.number), new }).await?;
-        let sealed = if dispute::is_enabled(&image) {
-            format::seal(&(new, notice_ms))
-        } else {
-            format::seal(&new)
-        };
-        store.put(&format!("{prefix}/claim"), vec![sealed]).await?;
+        tiering.decide(Change::Claim { found, new }).await?;
+        store.put(&format!("{prefix}/claim"), vec![format::seal(&new)]).await?;
     }
-    Ok(Proof { claimed: now, notice_ms, image, checked: now, failure: None })
+    Ok(Proof { claimed: now, image, checked: now, failure: None })
 }
 
 /// Carries out an operator's choice, and returns its effects.
@@ -222,7 +201,7 @@ pub async fn resolve(
     let is_disputed = tiering.read_dispute(&store, prefix).await?;
     let is_own = adoptions.is_empty()
         && unfit.is_empty()
-        && found.is_none_or(|it| image.state().bucket().made(it.number));
+        && found.is_none_or(|it| image.state().bucket().made(it));
     if is_own && !is_disputed {
         return Err(Error::Refused("the bucket is not ahead of this cluster".to_owned()));
     }
@@ -265,11 +244,15 @@ pub async fn resolve(
     effects
         .sentences
         .push("any other running copy of this cluster stops using the bucket".to_owned());
+    if dispute::is_enabled(&image) {
+        let sentence = "such a copy objects, so repeat this once it is stopped or has left";
+        effects.sentences.push(sentence.to_owned());
+    }
     if !is_dry_run {
         for batch in adoptions.chunks(ADOPTIONS_MAX) {
             tiering.decide(Change::Adopt(batch.to_vec())).await?;
         }
-        claim(tiering, &store, prefix, found, 0).await?;
+        claim(tiering, &store, prefix, found).await?;
         if dispute::is_enabled(&image) {
             overrule(tiering, &store, prefix, false).await?;
         }

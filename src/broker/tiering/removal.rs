@@ -77,6 +77,11 @@ impl Tiering {
         let (Removal { topic: id, index, upto }, image) = (removal, self.metadata.image());
         let (topic, partition) = (image.topic_by_id(id)?, self.host.table.by_id(id, index)?);
         let epoch = topic.partition(index)?.leader_epoch;
+        let config = image.tier_config(topic, self.host.node, &self.host.statics());
+        let is_fenced = matches!(self.store(), Err(Error::Fenced(_)));
+        // Nothing can be uploaded then, and the user may yet keep the topic.
+        let closed_ms =
+            if is_fenced || config.is_some_and(|it| it.copy_disabled) { 0 } else { closed_ms };
         let end = upto.or_else(|| partition.close_for_deletion(epoch, closed_ms).ok())?;
         let offsets = partition.led_offsets(epoch).ok()?;
         let is_committed = topic.bounds(index).pointer().is_some_and(|it| it.end >= end);
@@ -84,13 +89,13 @@ impl Tiering {
         if end <= offsets.log_start || (is_committed && upto.is_some()) {
             return Some(Saving::Done);
         }
-        if matches!(self.store(), Err(Error::Fenced(_))) {
+        if is_fenced {
             return Some(Saving::Blocked(Obstacle::BucketAhead));
         }
         if offsets.high_watermark < end {
             return Some(Saving::Blocked(Obstacle::Upload));
         }
-        let Some(config) = image.tier_config(topic, self.host.node, &self.host.statics()) else {
+        let Some(config) = config else {
             return Some(Saving::NeedsPoint(end));
         };
         if config.copy_disabled && !is_committed {

@@ -9,7 +9,7 @@ use futures::future::{BoxFuture, join_all};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::time::{Instant, sleep, timeout_at};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 /// The pause between two rounds doubles up to the longer one.
 const PAUSE_MIN: Duration = Duration::from_millis(20);
@@ -34,7 +34,10 @@ impl Saver for Services {
             let states = removals.into_iter().map(|it| (it, Saving::Blocked(Obstacle::NoLeader)));
             let mut job =
                 Job { services: self, deadline, states: states.collect(), ends: SavedEnds::new() };
-            let _ = timeout_at(deadline, job.run()).await;
+            if timeout_at(deadline, job.run()).await.is_err() {
+                // Tiers may have finished while the keeper took its time.
+                let _ = timeout(PAUSE_MAX, job.ask_leaders()).await;
+            }
             job.unsaved()
         })
     }
@@ -143,6 +146,10 @@ pub(super) async fn retention_limits(services: &Arc<Services>) -> Option<SavedEn
     for topic in image.topics().filter(|topic| image.has_snapshots(topic)) {
         let led = topic.partitions().filter(|(_, state)| state.leader == Some(services.node));
         wanted.extend(led.map(|(index, _)| (topic.id, index, Offset::ZERO)));
+    }
+    if !wanted.is_empty() && services.vitals.conditions.is_disk_full() {
+        purlin_base::warn!("the disk is full, so retention does not wait for restore points");
+        return None;
     }
     Some(ends_in_point(services, wanted).await)
 }

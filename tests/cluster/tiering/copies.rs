@@ -198,6 +198,10 @@ fn a_clone_of_an_idle_cluster_deletes_nothing_and_both_say_so() {
         .wait_for(18);
     assert_eq!(site.stored(), Vec::from_iter(0..9));
 
+    // The clone objects in turn, for as long as it runs on this prefix.
+    site.cluster.output("cluster bucket adopt --yes");
+    staging.wait_for_code("remote_ahead");
+    site.cluster.wait_for_code("remote_disputed");
     staging.output("cluster bucket leave --yes");
     site.cluster.output("cluster bucket adopt --yes");
     staging.wait_healthy();
@@ -223,7 +227,7 @@ fn a_restart_causes_no_dispute_and_adopting_ends_that_of_a_stopped_copy() {
     site.cluster.wait_for_code("remote_disputed");
     site.write(3..6);
     site.cluster.output("topic delete-records t --before 6");
-    site.when(|it| it.method == "LIST" && it.key.contains("/retired/"), Action::Serve).wait_for(7);
+    site.when(|it| is_get(it, "/dispute"), Action::Serve).wait_for(8);
     assert_eq!(site.stored(), [3, 4, 5]);
     site.cluster.output("cluster bucket adopt --yes");
     eventually("the second deletion", || site.stored().is_empty().then_some(()));

@@ -28,6 +28,13 @@ pub(super) fn describe(image: &Image, node: NodeId, statics: &StaticConfigs) -> 
             Kind::Schemas | Kind::Groups | Kind::Queues => {}
         }
     }
+    // In a topic that lives on, the offsets show what is missing.
+    let gone = image
+        .state()
+        .unsaved_deletions()
+        .iter()
+        .filter(|(id, _)| image.topic_by_id(**id).is_none());
+    catalog.unsaved = gone.map(|(id, cause)| (id.to_string(), cause.to_string())).collect();
     catalog
 }
 

@@ -6,24 +6,38 @@ use crate::backup::tier::point::Point;
 use crate::env::sync::Mutex;
 use crate::types::{Offset, PartitionIndex, TopicId};
 use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::{Instant, sleep_until};
+
+/// The rest after a point that a deletion has caused. Each pauses commits and uploads every partition.
+const REST: Duration = Duration::from_secs(1);
 
 /// Partitions, each with an offset that the point should reach.
 pub(super) type Wanted = Vec<(TopicId, PartitionIndex, Offset)>;
 
 /// The last point that this node knew to be in the bucket.
 #[derive(Debug, Default)]
-pub(super) struct StoredPoint(Mutex<Option<Point>>);
+pub(super) struct StoredPoint {
+    point: Mutex<Option<Point>>,
+    /// Held while a deletion has a point taken, so that concurrent ones share the next.
+    rests_until: tokio::sync::Mutex<Option<Instant>>,
+}
 
 impl StoredPoint {
     pub(super) fn set(&self, point: &Point) {
-        let mut stored = self.0.lock();
+        let mut stored = self.point.lock();
         if stored.as_ref().is_none_or(|it| it.id != point.id) {
             *stored = Some(point.clone());
         }
     }
 
+    /// The next term as keeper may be under another prefix.
+    pub(super) fn clear(&self) {
+        *self.point.lock() = None;
+    }
+
     fn ends(&self, wanted: &Wanted) -> Vec<Offset> {
-        let stored = self.0.lock();
+        let stored = self.point.lock();
         let end = |topic, index| Some(stored.as_ref()?.saved(topic, index)?.cut.end);
         wanted.iter().map(|&(topic, index, _)| end(topic, index).unwrap_or_default()).collect()
     }
@@ -40,8 +54,15 @@ pub(in crate::node) async fn saved_ends(
 
 pub(super) async fn serve(services: &Services, wanted: &Wanted) -> Vec<Offset> {
     let stored = &services.catalog.stored;
-    if stored.ends(wanted).iter().zip(wanted).any(|(end, (.., wanted))| end < wanted) {
-        super::flush_here(services).await;
+    let falls_short =
+        || stored.ends(wanted).iter().zip(wanted).any(|(end, (.., wanted))| end < wanted);
+    if falls_short() {
+        let mut rests_until = stored.rests_until.lock().await;
+        if falls_short() {
+            sleep_until(rests_until.unwrap_or_else(Instant::now)).await;
+            super::flush_here(services).await;
+            *rests_until = Some(Instant::now() + REST);
+        }
     }
     stored.ends(wanted)
 }

@@ -210,6 +210,7 @@ async fn keep(services: Arc<Services>, mut stop: Shutdown) {
         services.catalog.updates.end(None);
         services.catalog.points.end(None);
         services.catalog.removals.end(None);
+        services.catalog.stored.clear();
         services.catalog.last_copies.end(None);
     }
 }

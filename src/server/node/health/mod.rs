@@ -69,6 +69,10 @@ impl Conditions {
         self.lock().usable_bytes
     }
 
+    pub(super) fn is_disk_full(&self) -> bool {
+        matches!(self.lock().disk, Some(DiskFault::Full))
+    }
+
     /// Whether taking a partition lock may block indefinitely.
     pub(super) fn is_disk_hung(&self) -> bool {
         self.lock().disk == Some(DiskFault::Hung)

@@ -31,6 +31,17 @@ pub(super) fn findings(services: &Services) -> Vec<Finding> {
     all
 }
 
+/// What to add to a finding about late restore points.
+pub(super) fn held_retention(services: &Services) -> &'static str {
+    let image = services.metadata.image();
+    if !services.tiering.saves_deletions(&image)
+        || !image.topics().any(|it| image.has_snapshots(it))
+    {
+        return "";
+    }
+    "; retention in topics with snapshots waits meanwhile, but `purlin topic delete-records` works"
+}
+
 fn of_status(status: &Status) -> Vec<Finding> {
     // An idle cluster has no upload that would report it.
     let is_quiet = status.partitions.iter().all(|it| it.problem.is_none());
@@ -48,7 +59,8 @@ fn of_status(status: &Status) -> Vec<Finding> {
         let message = format!(
             "{} is ahead of this cluster, so it uploads, evicts and deletes nothing: {cause}; \
              `purlin cluster bucket leave` keeps this cluster's records, and \
-             `purlin cluster bucket adopt` takes the bucket's",
+             `purlin cluster bucket adopt` takes the bucket's; until then, the other copy can delete \
+             this cluster's records after its grace period, unless it reports remote_disputed",
             status.url.as_deref().unwrap_or("the bucket")
         );
         codes::REMOTE_AHEAD.finding(message)
@@ -56,8 +68,8 @@ fn of_status(status: &Status) -> Vec<Finding> {
     let disputed = (status.is_disputed && fenced.is_none()).then(|| {
         codes::REMOTE_DISPUTED.finding(format!(
             "this cluster has taken {} from another running copy of itself, so it deletes nothing \
-             there; if this one is a clone, run `purlin cluster bucket leave`; otherwise stop the \
-             other, and run `purlin cluster bucket adopt`",
+             there; if this one is a clone, run `purlin cluster bucket leave`; otherwise run \
+             `purlin cluster bucket adopt` once the other is stopped or has left",
             status.url.as_deref().unwrap_or("the bucket")
         ))
     });
@@ -103,8 +115,13 @@ fn of_status(status: &Status) -> Vec<Finding> {
 }
 
 fn unsaved_deletions(state: &State) -> Option<Finding> {
-    let all = state.unsaved_deletions();
-    let latest = all.values().max_by_key(|deletion| deletion.at)?;
+    // The record precedes a topic's deletion, which can still fail.
+    let done = state
+        .unsaved_deletions()
+        .iter()
+        .filter(|(id, deletion)| !deletion.deletes_topic || state.topic_by_id(**id).is_none());
+    let all = Vec::from_iter(done.map(|(_, deletion)| deletion));
+    let latest = all.iter().max_by_key(|deletion| deletion.at)?;
     let others = match all.len() - 1 {
         0 => String::new(),
         count => format!(", and likewise for {count} more"),

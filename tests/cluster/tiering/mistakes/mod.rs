@@ -13,6 +13,7 @@ use crate::common::now_ms;
 use judge::{Moment, Written};
 use purlin::env::rng::Seeded;
 use purlin_torture::torture::model::Write;
+use std::collections::BTreeSet;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
@@ -50,8 +51,8 @@ struct Run {
     moments: Vec<Moment>,
     /// The configs that would revert the mistakes in force.
     reverts: Vec<&'static str>,
-    /// Something has happened after which the bucket may lack records.
-    may_lack: bool,
+    /// The incarnations of which the bucket may lack records.
+    lossy: BTreeSet<usize>,
     last_id: u64,
 }
 
@@ -76,7 +77,7 @@ impl Run {
             incarnations,
             moments,
             reverts,
-            may_lack: false,
+            lossy: BTreeSet::new(),
             last_id: 0,
         };
         run.create();
@@ -131,12 +132,16 @@ impl Run {
 
     fn misconfigure(&mut self) {
         let (wrong, reverts): (_, &[_]) = match (self.kind, self.random.below(5)) {
+            (Kind::Table, 0) => (
+                "cleanup.policy=compact,delete -c retention.ms=1",
+                &["cleanup.policy=compact", "retention.ms=-1"],
+            ),
             (Kind::Table, _) => (
                 "cleanup.policy=delete -c retention.ms=1",
                 &["cleanup.policy=compact", "retention.ms=-1"],
             ),
             (Kind::Tiered, 0) => {
-                self.may_lack = true;
+                self.lossy.insert(self.incarnations.len() - 1);
                 (
                     "remote.storage.enable=false -c remote.log.delete.on.disable=true",
                     &["remote.storage.enable=true"],
@@ -153,8 +158,9 @@ impl Run {
 
     /// The mistakes that the bucket cannot make up for.
     fn lose_records(&mut self) {
-        self.may_lack = true;
+        self.lossy.insert(self.incarnations.len() - 1);
         if self.random.chance(50) {
+            self.lossy.extend(0..self.incarnations.len());
             self.command("cluster config set purlin.remote.delete.grace.ms=1");
             sleep(Duration::from_millis(1_500));
             return self.command("cluster config set purlin.remote.delete.grace.ms=1d");
@@ -192,8 +198,7 @@ impl Run {
         for _ in 0..=self.random.below(8) {
             let ((write, value), index) =
                 (self.next_write(None), self.random.below(PARTITIONS.len() as u64) as i32);
-            let mut batch =
-                audit::record(write.timestamp, &write.key.to_string(), value.as_deref());
+            let batch = audit::record(write.timestamp, &write.key.to_string(), value.as_deref());
             let offset = self.site.send_to(index, batch.build());
             self.note(index, offset, write, false);
         }
@@ -236,7 +241,8 @@ impl Run {
             println!("refused: {refusal}");
             // Compaction does not wait for uploads.
             assert!(
-                self.may_lack || (self.kind == Kind::Table && refusal.contains("compact")),
+                self.lossy.contains(&moment.incarnation)
+                    || (self.kind == Kind::Table && refusal.contains("compact")),
                 "the bucket should have everything"
             );
             assert!(refusal.contains("records are missing") || refusal.contains("has no topic"));
@@ -244,7 +250,10 @@ impl Run {
         });
         let report: serde_json::Value = match report {
             Ok(json) => serde_json::from_str(&json).expect("JSON"),
-            Err(refusal) => return assert!(refusal.contains("has no topic"), "{refusal}"),
+            Err(refusal) => {
+                let is_deleted = moment.incarnation + 1 < self.incarnations.len();
+                return assert!(is_deleted && refusal.contains("has no topic"), "{refusal}");
+            }
         };
         assert!(strict.is_err() || report["tier"]["missing"][0].is_null(), "{report}");
         let read = format!(
