@@ -65,8 +65,10 @@ impl Read {
         let (mut batches, mut places, mut at) = (Vec::new(), Vec::new(), 0);
         for batch in self.iter() {
             let (header, bytes, is_deliverable) = batch?;
-            batches
-                .push(Batch { offsets: header.base_offset..header.next_offset(), is_deliverable });
+            // A batch that compaction has emptied counts as a gap.
+            let first =
+                if header.record_count == 0 { header.next_offset() } else { header.base_offset };
+            batches.push(Batch { offsets: first..header.next_offset(), is_deliverable });
             places.push(at..at + bytes.len());
             at += bytes.len();
         }
@@ -117,6 +119,18 @@ impl Read {
         Ok((scan, remarks))
     }
 
+    /// The first batch in whose bytes the name of the delay header appears. Compression may hide it.
+    pub(super) fn first_with_delay_header(&self) -> Option<Offset> {
+        let mut place = find_delay_header(&self.bytes)?;
+        for (header, bytes) in BatchIter::new(&self.bytes).flatten() {
+            let Some(rest) = place.checked_sub(bytes.len()) else {
+                return Some(header.base_offset);
+            };
+            place = rest;
+        }
+        None
+    }
+
     /// Whether compaction has removed records from within a batch.
     pub(super) fn has_holes(&self) -> bool {
         let mut headers = BatchIter::new(&self.bytes).flatten().map(|(header, _)| header);
@@ -127,6 +141,28 @@ impl Read {
         let mut headers = BatchIter::new(&self.bytes).flatten();
         headers.any(|(header, _)| header.compression() != Ok(Compression::None))
     }
+}
+
+/// The place of the header's name, by Horspool's search, which skips most bytes.
+fn find_delay_header(bytes: &[u8]) -> Option<usize> {
+    const NAME: &[u8] = DELIVER_AT.as_bytes();
+    const LAST: usize = NAME.len() - 1;
+    static SHIFTS: [u8; 256] = {
+        let (mut shifts, mut at) = ([NAME.len() as u8; 256], 0);
+        while at < LAST {
+            shifts[NAME[at] as usize] = (LAST - at) as u8;
+            at += 1;
+        }
+        shifts
+    };
+    let mut end = LAST;
+    while end < bytes.len() {
+        if bytes[end] == NAME[LAST] && bytes[..=end].ends_with(NAME) {
+            return Some(end - LAST);
+        }
+        end += usize::from(SHIFTS[usize::from(bytes[end])]);
+    }
+    None
 }
 
 /// SipHash-2-4. The hashes are stored, so they must be the same in every build.
@@ -167,6 +203,15 @@ fn parse_time(value: &[u8]) -> Option<TimestampMs> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_header_is_found_at_any_place() {
+        let noise = "purlin-deliver-a_urlin-deliver-at...";
+        assert_eq!(find_delay_header(noise.as_bytes()), None);
+        for at in 0..noise.len() {
+            assert_eq!(find_delay_header([&noise[..at], DELIVER_AT].concat().as_bytes()), Some(at));
+        }
+    }
 
     #[test]
     fn the_stored_hash_matches_the_published_vector() {

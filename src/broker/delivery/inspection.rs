@@ -1,13 +1,18 @@
 //! What a leader reads of a queue's log without a fetch, a bounded amount at each refresh.
 
 use super::Error;
+use super::memory::WaitingMemory;
 use super::queue::{Inner, Queue};
+use super::read::Reader;
 use super::state::{Round, Scan, Take};
 use crate::limits::delivery::{FIRST_READ_BYTES, REFRESH_MS};
 use crate::partition::Isolation;
 use crate::types::Offset;
 use std::ops::Range;
 use std::time::Duration;
+
+/// Bytes that a node reads in one refresh, for all of its queues.
+const BYTES_MAX: usize = 8 << 20;
 
 /// How far the search for ignored delays may fall behind the log's end. A busier queue is only sampled.
 const SAMPLE_LAG_MAX: i64 = 10_000;
@@ -16,73 +21,107 @@ fn unread_ahead(inner: &Inner, _: &Take) -> Option<Range<Offset>> {
     inner.state.unread_ahead().filter(|offsets| offsets.start < inner.readable_end())
 }
 
-impl Queue {
+/// One refresh of a node's queues.
+pub(super) struct Inspection<'a> {
+    memory: &'a WaitingMemory,
+    bytes: usize,
+}
+
+impl<'a> Inspection<'a> {
+    pub(super) fn new(memory: &'a WaitingMemory) -> Self {
+        Self { memory, bytes: 0 }
+    }
+
+    pub(super) fn is_spent(&self) -> bool {
+        self.bytes >= BYTES_MAX
+    }
+
     /// Ignores failed reads, which a fetch reports.
-    pub(super) async fn inspect(&self, is_compacted: bool) {
-        let _ = self.look_ahead().await;
-        let _ = self.find_ignored_delay().await;
-        if is_compacted {
-            let _ = self.verify(Round::Blocking).await;
-            let _ = self.verify(Round::All).await;
+    pub(super) async fn inspect(&mut self, queue: &Queue, is_compacted: bool) {
+        if !self.is_spent() {
+            let _ = self.look_ahead(queue).await;
+            let _ = self.find_ignored_delay(queue).await;
+            if is_compacted {
+                let _ = self.verify(queue, Round::Blocking).await;
+                let _ = self.verify(queue, Round::All).await;
+            }
         }
-        let mut inner = self.lock();
+        let mut inner = queue.lock();
         inner.state.refresh_index();
         if inner.state.needs_write() {
-            self.work.notify_one();
+            queue.work.notify_one();
         }
     }
 
     /// Learns of delayed jobs while the members are busy or away.
-    async fn look_ahead(&self) -> Result<(), Error> {
-        let (offsets, follows_retention) = {
-            let inner = self.lock();
-            let Some(offsets) = unread_ahead(&inner, &Take::probe()) else { return Ok(()) };
-            (offsets, inner.state.totals().expired > 0)
-        };
-        // An abandoned group would download every block on its way out.
-        if follows_retention && self.partition.tiered().is_remote(offsets.start) {
+    async fn look_ahead(&mut self, queue: &Queue) -> Result<(), Error> {
+        let Ok(mut reader) = queue.turn.try_lock() else { return Ok(()) };
+        let Reader { sizes, ahead, .. } = &mut *reader;
+        if ahead.is_spent() || !self.memory.has_spare() {
             return Ok(());
         }
-        let Ok(mut reader) = self.turn.try_lock() else { return Ok(()) };
-        let result = self.scan(&Take::probe(), unread_ahead, None, &mut reader.sizes).await;
-        // A job may be due before the store's task would wake.
-        self.work.notify_one();
+        let before = self.bytes;
+        let admit = |scan: &mut Scan, bytes: usize| {
+            ahead.admit(scan, bytes, queue.clock.now());
+            self.bytes += bytes;
+            !ahead.is_spent() && !self.is_spent() && self.memory.has_spare()
+        };
+        let result = queue.scan(&Take::probe(), unread_ahead, None, sizes, admit).await;
+        if self.bytes > before {
+            // A job may be due before the store's task would wake.
+            queue.work.notify_one();
+        }
         result.map(drop)
     }
 
-    async fn sample(&self, from: Offset) -> Result<Scan, Error> {
+    async fn sample(&mut self, queue: &Queue, from: Offset) -> Result<Scan, Error> {
         let read =
-            self.read(from, FIRST_READ_BYTES, true, Isolation::ReadUncommitted, None).await?;
-        let (scan, _) = self.unpack(read.is_compressed(), move || read.scan(from, None)).await?;
+            queue.read(from, FIRST_READ_BYTES, true, Isolation::ReadUncommitted, None).await?;
+        self.bytes += read.bytes.len();
+        let (scan, _) = queue.unpack(read.is_compressed(), move || read.scan(from, None)).await?;
         Ok(scan)
     }
 
     /// Looks for a delayed job in a group without the config, whose fetches do not open batches.
-    async fn find_ignored_delay(&self) -> Result<(), Error> {
-        let (from, end) = {
-            let mut inner = self.lock();
-            let end = inner.offsets.high_watermark;
-            if inner.settings.delays || inner.settings.has_delay_config {
-                inner.hazards.set_ignored_delay(None, self.clock.monotonic_ms());
+    async fn find_ignored_delay(&mut self, queue: &Queue) -> Result<(), Error> {
+        let (end, from, read_at) = {
+            let mut inner = queue.lock();
+            let (end, suspect) = (inner.offsets.high_watermark, inner.suspect.take());
+            if !inner.ignores_delays() {
+                inner.hazards.set_ignored_delay(None, queue.clock.monotonic_ms());
                 inner.sampled = inner.state.start();
                 return Ok(());
             }
             // Records that cannot be read are not tried again.
-            let from = std::mem::replace(&mut inner.sampled, end);
-            (from.max(inner.offsets.log_start).max(end.plus(-SAMPLE_LAG_MAX)), end)
+            let next = std::mem::replace(&mut inner.sampled, end).max(end.plus(-SAMPLE_LAG_MAX));
+            let (from, read_at) = suspect.unwrap_or((next, queue.clock.now()));
+            (end, from.max(inner.offsets.log_start), read_at)
         };
-        if from >= end || self.partition.tiered().is_remote(from) {
+        if from >= end || queue.partition.tiered().is_remote(from) {
             return Ok(());
         }
-        let (scan, now) = (self.sample(from).await?, self.clock.now());
-        let mut inner = self.lock();
+        let scan = self.sample(queue, from).await?;
+        let mut inner = queue.lock();
         inner.sampled = scan.offsets.end;
-        if let Some(job) = scan.records.iter().find(|job| job.deliver_at > Some(now)) {
-            inner.hazards.set_ignored_delay(Some(job.offset), self.clock.monotonic_ms());
+        if let Some(job) = scan.records.iter().find(|job| job.deliver_at > Some(read_at)) {
+            inner.hazards.set_ignored_delay(Some(job.offset), queue.clock.monotonic_ms());
         }
         Ok(())
     }
 
+    /// Looks for a few waiting jobs in a compacted log. A removed one is counted, and frees its key.
+    async fn verify(&mut self, queue: &Queue, round: Round) -> Result<(), Error> {
+        let compactions = queue.partition.compaction().runs();
+        let Some(offset) = queue.lock().state.next_to_verify(round, compactions) else {
+            return Ok(());
+        };
+        let scan = self.sample(queue, offset).await?;
+        queue.current()?.state.verify(round, &scan);
+        Ok(())
+    }
+}
+
+impl Queue {
     /// Follows the downloads that fetches begin and do not wait for, so that health knows of a
     /// failure while the members work on other jobs. Never returns.
     pub(super) async fn watch_downloads(&self) {
@@ -105,13 +144,5 @@ impl Queue {
             Error::Storage(cause) => Some(format!("offset {offset}: {cause}")),
             _ => None,
         }
-    }
-
-    /// Looks for a few waiting jobs in a compacted log. A removed one is counted, and frees its key.
-    async fn verify(&self, round: Round) -> Result<(), Error> {
-        let Some(offset) = self.lock().state.next_to_verify(round) else { return Ok(()) };
-        let scan = self.sample(offset).await?;
-        self.current()?.state.verify(round, &scan);
-        Ok(())
     }
 }

@@ -22,6 +22,11 @@ impl WaitingMemory {
         self.records.load(Ordering::Relaxed) as usize * WAITING_RECORD_BYTES
     }
 
+    /// Whether jobs that no fetch has asked for may be read. Most of the memory is kept for fetches.
+    pub(super) fn has_spare(&self) -> bool {
+        self.records.load(Ordering::Relaxed) < self.records_max / 4
+    }
+
     pub(super) fn account(self: &Arc<Self>) -> Account {
         Account { memory: Arc::clone(self), records: 0 }
     }
@@ -65,7 +70,9 @@ mod tests {
         let (mut first, second) = (memory.account(), memory.account());
         first.set(first.records_max());
         assert_eq!([first.records_max(), second.records_max()], [300_000, 75_000]);
+        assert!(!memory.has_spare());
         drop(first);
+        assert!(memory.has_spare());
         assert_eq!((second.records_max(), memory.bytes()), (300_000, 0));
     }
 }

@@ -12,6 +12,7 @@
 //!   leader cannot deliver what its successor has confirmed as accepted.
 //! - No lock that another layer takes is acquired under a queue's lock.
 
+mod ahead;
 pub(crate) mod author;
 mod batches;
 mod dead_letters;
@@ -85,6 +86,8 @@ pub struct Delivery {
     retired: Arc<Mutex<Retired>>,
     /// When the store last refused something for lack of space, on the monotonic clock.
     store_full_at_ms: Mutex<Option<i64>>,
+    /// The same for pages of a job index.
+    index_full_at_ms: Mutex<Option<i64>>,
     /// Bounds the memory of decompressed batches.
     decoders: Arc<Semaphore>,
     waiting_memory: Arc<memory::WaitingMemory>,
@@ -122,6 +125,7 @@ impl Delivery {
             waiting_memory: memory::WaitingMemory::new(budget.share(Pool::WAITING_JOBS)),
             batch_memory: Arc::new(Semaphore::new(budget.share(Pool::JOB_BATCHES))),
             store_full_at_ms: Mutex::default(),
+            index_full_at_ms: Mutex::default(),
             decoders: Arc::new(Semaphore::new(decoders)),
             deposits: (0..DEAD_LETTER_LOCKS).map(|_| tokio::sync::Mutex::default()).collect(),
         })

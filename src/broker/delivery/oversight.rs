@@ -2,6 +2,7 @@
 //! that their dead letters get written, and keeping the figures current.
 
 use super::hazards::Backlog;
+use super::inspection::Inspection;
 use super::queue::{Queue, is_being_copied};
 use super::state::Totals;
 use super::{Delivery, Error, is_over};
@@ -36,14 +37,21 @@ impl Delivery {
             }
         };
         let refreshing = async {
+            let mut first = 0_usize;
             loop {
                 sleep(Duration::from_millis(REFRESH_MS)).await;
                 self.queues.lock().retain(|_, slot| !is_over(slot));
                 self.forget_retired();
-                for queue in self.all() {
+                let (mut queues, mut inspection) =
+                    (self.all(), Inspection::new(&self.waiting_memory));
+                // Those that the last inspection had no bytes left for come first.
+                first = first.checked_rem(queues.len()).unwrap_or(0);
+                queues.rotate_left(first);
+                for queue in queues {
+                    first += usize::from(!inspection.is_spent());
                     // A queue that is no longer led closes itself here.
                     let _ = queue.refresh().await;
-                    self.assess(&queue).await;
+                    self.assess(&queue, &mut inspection).await;
                     if let Ok(mut reader) = queue.turn.try_lock() {
                         reader.recent.expire(self.host.clock.monotonic_ms());
                     }
@@ -106,13 +114,13 @@ impl Delivery {
     }
 
     /// Inspects a queue's log, and finds out what retention has taken from it, or is about to.
-    async fn assess(&self, queue: &Queue) {
+    async fn assess(&self, queue: &Queue, inspection: &mut Inspection<'_>) {
         let (host, image) = (&self.host, self.host.metadata.image());
         let Some(topic) = image.topic_by_id(queue.key.topic) else { return };
         let has_jobs = queue.lock().oldest.is_some();
         let config = has_jobs.then(|| image.topic_config(topic, host.node, &host.statics()));
         if !is_being_copied(&image, &queue.partition) {
-            queue.inspect(config.as_ref().is_some_and(|it| it.compact)).await;
+            inspection.inspect(queue, config.as_ref().is_some_and(|it| it.compact)).await;
         }
         let (oldest, offsets, records) = {
             let mut inner = queue.lock();
@@ -170,6 +178,12 @@ impl Delivery {
     pub fn is_store_full(&self) -> bool {
         let now_ms = self.host.clock.monotonic_ms();
         self.store_full_at_ms.lock().is_some_and(|at_ms| now_ms - at_ms < STORE_FULL_REPORT_MS)
+    }
+
+    /// The same for pages of a job index.
+    pub fn is_index_full(&self) -> bool {
+        let now_ms = self.host.clock.monotonic_ms();
+        self.index_full_at_ms.lock().is_some_and(|at_ms| now_ms - at_ms < STORE_FULL_REPORT_MS)
     }
 
     /// Whether further share-partitions are refused.

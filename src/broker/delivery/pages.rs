@@ -1,7 +1,7 @@
 //! The bytes of a page of the job index. FORMAT.md has the layout.
 
 use super::batches::KeySeed;
-use super::state::{Contents, KeyHash, Page, Seen};
+use super::state::{Contents, KeyHash, PAGE_JOBS_MAX, Page, Seen};
 use crate::coordinator::share::IndexPage;
 use crate::types::{LeaderEpoch, Offset, TimestampMs};
 
@@ -80,6 +80,11 @@ pub(super) fn encode(page: &Page, stamp: &Stamp) -> IndexPage {
         }
     }
     IndexPage { first: page.first, bytes: out.into() }
+}
+
+/// An upper bound of the page's jobs.
+pub(super) fn jobs_max(stored: &IndexPage) -> i64 {
+    stored.bytes.len().min(PAGE_JOBS_MAX) as i64
 }
 
 pub(super) fn stamp_of(stored: &IndexPage) -> Option<Stamp> {

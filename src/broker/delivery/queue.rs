@@ -1,5 +1,6 @@
 //! One loaded share-partition: its state machine behind a lock, and those who wait for it.
 
+use super::ahead::Ahead;
 use super::batches::KeySeed;
 use super::hazards::Hazards;
 use super::memory::Account;
@@ -75,10 +76,17 @@ pub(super) struct Inner {
     pub(super) hazards: Hazards,
     /// Where the search for delays that the group ignores goes on.
     pub(super) sampled: Offset,
+    /// A batch that seems to have such a delay, and when a fetch read it.
+    pub(super) suspect: Option<(Offset, TimestampMs)>,
     memory: Account,
 }
 
 impl Inner {
+    /// Whether the group delivers delayed jobs at once, without having chosen to.
+    pub(super) fn ignores_delays(&self) -> bool {
+        !self.settings.delays && !self.settings.has_delay_config
+    }
+
     pub(super) fn isolation(&self) -> Isolation {
         isolation(&self.settings)
     }
@@ -206,12 +214,15 @@ impl Queue {
                 .await?;
         }
         let offsets = partition.led_offsets(epoch)?;
-        let mut memory = delivery.waiting_memory.account();
-        let policy = policy(&settings, &memory, host.metadata.image().state().metadata_version());
-        let index = match policy.stores_index {
+        let version = host.metadata.image().state().metadata_version();
+        let index = match version.supports(Feature::JobIndex) {
             true => host.coordinators.shares().read_index(&key, token).await?,
             false => Vec::new(),
         };
+        let mut memory = delivery.waiting_memory.account();
+        let policy = policy(&settings, &memory, version);
+        // Loads that run side by side must not count on the same free memory.
+        memory.set(policy.tracked_max.min(index.iter().map(pages::jobs_max).sum()));
         let stamps = || index.iter().filter_map(pages::stamp_of);
         let seed = stamps().next().map_or_else(rng::id_bytes, |stamp| stamp.seed);
         let delays = stamps().filter_map(|stamp| stamp.longest_delay);
@@ -231,6 +242,7 @@ impl Queue {
             memory,
             hazards: Hazards::new(expired, longest_delay),
             sampled: start,
+            suspect: None,
             settings,
             applied_count: None,
             offsets,
@@ -257,6 +269,7 @@ impl Queue {
             was_idle: AtomicBool::new(true),
             turn: tokio::sync::Mutex::new(read::Reader {
                 sizes: read::Sizes::default(),
+                ahead: Ahead::default(),
                 recent: Recent::new(Arc::clone(&delivery.batch_memory)),
             }),
             waiters: Arc::default(),

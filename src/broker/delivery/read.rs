@@ -1,8 +1,9 @@
 //! Reads the log for a fetch, and offers the batches to the state machine.
 
+use super::ahead::Ahead;
 use super::batches::{Parsed, Read};
 use super::queue::{Inner, Queue};
-use super::state::{Acquired, Batch, Owner, Take};
+use super::state::{Acquired, Batch, Owner, Scan, Take};
 use super::unpacked::{self, Recent, Unpacked};
 use super::{Error, decode};
 use crate::limits::delivery::{
@@ -52,6 +53,7 @@ pub(crate) struct Taken {
 pub(super) struct Reader {
     pub(super) sizes: Sizes,
     pub(super) recent: Recent,
+    pub(super) ahead: Ahead,
 }
 
 /// The sizes in the last read, so that the next one is not much larger than needed.
@@ -159,6 +161,7 @@ impl Queue {
     /// Acquires records for a member. The caller has confirmed the queue since its request came.
     pub(crate) async fn take(&self, owner: Owner, limits: Limits<'_>) -> Result<Taken, Error> {
         let mut reader = self.turn.lock().await;
+        reader.ahead = Ahead::default();
         let mut take = Take::new(owner, limits.records_max, limits.is_exact, limits.is_first);
         self.current()?.state.begin(&mut take);
         let mut chunks = Vec::new();
@@ -207,7 +210,8 @@ impl Queue {
         chunks: &mut Vec<Bytes>,
     ) -> Result<bool, Error> {
         // Records that are ready do not wait for later ones that cannot be read.
-        let scanned = self.scan(take, unread, Some(limits.batch), &mut reader.sizes).await;
+        let scanned =
+            self.scan(take, unread, Some(limits.batch), &mut reader.sizes, |_, _| true).await;
         let mut has_more = true;
         for _ in 0..READS_PER_TURN_MAX {
             has_more = match self.take_more(take, limits, reader, chunks).await {
@@ -249,13 +253,15 @@ impl Queue {
         })
     }
 
-    /// Reads keys and delivery times for as long as `unread` names offsets. Returns whether its turn ended first.
+    /// Reads keys and delivery times for as long as `unread` names offsets. `admit` sees each scan
+    /// and its bytes first, and says whether to go on. Returns whether its turn ended first.
     pub(super) async fn scan(
         &self,
         take: &Take,
         unread: fn(&Inner, &Take) -> Option<Range<Offset>>,
         limit: Option<&Arc<BatchLimit>>,
         sizes: &mut Sizes,
+        mut admit: impl FnMut(&mut Scan, usize) -> bool,
     ) -> Result<bool, Error> {
         for _ in 0..READS_PER_TURN_MAX {
             let (offsets, isolation, with_keys) = {
@@ -269,10 +275,11 @@ impl Queue {
                 return self.check_missing(offsets.start).map(|()| false);
             }
             sizes.learn(read.bytes.len(), &read.parse()?.batches);
-            let is_large = read.bytes.len() > FIRST_READ_BYTES;
+            let bytes = read.bytes.len();
             let seed = with_keys.then_some(self.seed);
-            let (scan, remarks) =
+            let (mut scan, remarks) =
                 self.unpack(read.is_compressed(), move || read.scan(offsets.start, seed)).await?;
+            let goes_on = admit(&mut scan, bytes);
             {
                 let mut inner = self.current()?;
                 if inner.settings.key_order == with_keys {
@@ -282,7 +289,10 @@ impl Queue {
                     inner.hazards.note(&remarks, self.clock.monotonic_ms());
                 }
             }
-            if is_large {
+            if !goes_on {
+                break;
+            }
+            if bytes > FIRST_READ_BYTES {
                 tokio::task::yield_now().await;
             }
         }
@@ -315,10 +325,10 @@ impl Queue {
         reader: &mut Reader,
         chunks: &mut Vec<Bytes>,
     ) -> Result<bool, Error> {
-        let (offsets, isolation) = {
+        let (offsets, isolation, seeks_delays) = {
             let inner = self.lock();
             let Some(offsets) = wanted(&inner, take) else { return Ok(false) };
-            (offsets, inner.isolation())
+            (offsets, inner.isolation(), inner.ignores_delays() && inner.suspect.is_none())
         };
         let bytes_left = limits.bytes_max.saturating_sub(chunks.iter().map(Bytes::len).sum());
         let may_exceed = limits.is_first && chunks.is_empty();
@@ -346,9 +356,13 @@ impl Queue {
         let Parsed { batches, places } = read.parse()?;
         reader.sizes.learn(places.last().map_or(0, |place| place.end), &batches);
 
+        let suspect = seeks_delays.then(|| read.first_with_delay_header()).flatten();
         let (used, has_more) = {
             let mut inner = self.current()?;
             inner.oldest_downloaded_at_ms = None;
+            if let Some(offset) = suspect {
+                inner.suspect = Some((offset, self.clock.now()));
+            }
             let used =
                 inner.state.acquire(take, offsets.start, &batches, self.clock.monotonic_ms());
             (used, wanted(&inner, take).is_some())
@@ -378,8 +392,9 @@ impl Queue {
         if !self.lock().state.has_passed(from) || !read.has_holes() {
             return Ok(());
         }
-        // All of the first batch, since it may be kept for later fetches.
-        let (from, read) = (BatchHeader::parse(&read.bytes)?.base_offset, read.clone());
+        // All of the first batch, since it may be kept for later fetches. Aborted records count as present.
+        let (from, read) =
+            (BatchHeader::parse(&read.bytes)?.base_offset, Read::new(read.bytes.clone(), None));
         let (scan, _) = self.unpack(read.is_compressed(), move || read.scan(from, None)).await?;
         self.current()?.state.drop_absent(&scan);
         Ok(())

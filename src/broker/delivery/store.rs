@@ -33,7 +33,6 @@ impl Queue {
     pub(super) async fn keep_stored(&self, delivery: &Delivery) -> Error {
         // The load may have written the first.
         let mut sequence = 1;
-        let mut has_warned = false;
         let mut called_at = Instant::now();
         loop {
             let now = Instant::now();
@@ -55,10 +54,9 @@ impl Queue {
                         changes.pages.iter().map(|it| pages::encode(it, &changes.stamp)),
                     );
                     let had_space = self.shares.write(write, changes.expired, pages).await;
-                    if had_space == Ok(false) && !std::mem::replace(&mut has_warned, true) {
-                        let (group, partition) =
-                            (&*self.key.group, self.partition.topic_partition());
-                        purlin_base::warn!(?group, %partition, "the job index is full, so the next leader will read waiting jobs from the log");
+                    if had_space == Ok(false) {
+                        self.lock().state.postpone_index();
+                        *delivery.index_full_at_ms.lock() = Some(self.clock.monotonic_ms());
                     }
                     had_space.map(drop)
                 }

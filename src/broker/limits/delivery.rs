@@ -25,6 +25,9 @@ pub(crate) const SCAN_RECORDS_MAX: usize = 32_768;
 /// It needs space for this many, so that a large batch is not decoded for every record.
 pub(crate) const SCAN_RECORDS_MIN: i64 = 2_000;
 
+/// Jobs without a delay that a leader reads past, in search of delayed ones, before a fetch asks.
+pub(crate) const AHEAD_RECORDS_MAX: usize = 2_000;
+
 /// Waiting records that a share-partition checks against a compacted log, per refresh.
 pub(crate) const VERIFIED_RECORDS_MAX: usize = 4_096;
 

@@ -115,7 +115,7 @@ fn warn_of_skipped(group: &str, report: &Report, is_for_good: bool) {
     };
     let copies = format!(
         "--discard-skipped gives up such letters, and purlin group alter {group} -c \
-         errors.deadletterqueue.copy.record.enable=true keeps copies"
+         errors.deadletterqueue.copy.record.enable=true keeps copies of jobs that fail before their removal"
     );
     say(report.total(|row| row.missing), "whose record is gone from its topic", &copies);
     let force = "--force sends such records, and --discard-skipped gives them up";

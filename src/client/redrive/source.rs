@@ -62,16 +62,10 @@ impl Sources {
         }
     }
 
-    /// The topics that `topic` was restored from, nearest first. Empty without the right to know.
+    /// The topics that `topic` was restored from, nearest first.
     async fn ancestors(&self, topic: &str) -> Result<Vec<Ancestor>, Error> {
         let request = bulk::Resource::Topic.request(&[topic], Some(&[LINEAGE_CONFIG]));
-        let all =
-            match bulk::described(bulk::Resource::Topic, self.cluster.ask_any(&request).await?) {
-                Err(error) if error.code() == Some(ErrorCode::TopicAuthorizationFailed) => {
-                    BTreeMap::new()
-                }
-                all => all?,
-            };
+        let all = bulk::described(bulk::Resource::Topic, self.cluster.ask_any(&request).await?)?;
         let lineage = all.get(topic).and_then(|it| it.effective.get(LINEAGE_CONFIG));
         Ok(lineage.map_or_else(Vec::new, |it| Ancestor::parse_all(it)))
     }
@@ -84,8 +78,12 @@ impl Sources {
     ) -> Result<Vec<Result<Stored, Skip>>, Error> {
         let id = self.cluster.require_topic(&target.0).await?.id.to_string();
         let has_id = |letter: &Letter| letter.source_id.as_ref().is_none_or(|it| *it == id);
-        let ancestors =
-            if letters.iter().all(has_id) { Vec::new() } else { self.ancestors(&target.0).await? };
+        // Without the right to read the lineage the run fails, since intact jobs would pass for missing.
+        let ancestors = if letters.iter().all(|it| has_id(it) || it.has_copy()) {
+            Vec::new()
+        } else {
+            self.ancestors(&target.0).await?
+        };
         let is_compacted =
             self.config(&target.0, "cleanup.policy").await?.map(|it| it.contains("compact"));
         let mut wanted: BTreeSet<_> = letters.iter().map(|it| it.source_offset).collect();
@@ -105,7 +103,7 @@ impl Sources {
             let is_it = |(found, _): &&Stored| {
                 let is_copy =
                     (&found.key, &found.value) == (&letter.record.key, &letter.record.value);
-                is_same_topic && letter.source == *target && (is_copy || !letter.has_copy())
+                letter.source == *target && if letter.has_copy() { is_copy } else { is_same_topic }
             };
             let found = committed.get(&at).or(uncommitted.get(&at)).filter(is_it);
             let doubt = match found {

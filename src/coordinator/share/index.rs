@@ -42,7 +42,8 @@ impl Indexes {
 
     /// Applies a change, and returns its record; `None` if there is no space for it.
     pub(super) fn write(&mut self, key: &Key, page: IndexPage) -> Option<Encoded> {
-        if !page.bytes.is_empty() && self.bytes + page.size() > BYTES_MAX {
+        let replaced = self.pages.get(&(key.clone(), page.first)).map_or(0, IndexPage::size);
+        if !page.bytes.is_empty() && self.bytes - replaced + page.size() > BYTES_MAX {
             return None;
         }
         self.set(key, page.first, &page.bytes);

@@ -5,6 +5,7 @@ use crate::log::compact::{self, Allowance, CompactTarget, Compacted, Dirtiness, 
 use crate::log::{self, Log};
 use crate::types::Offset;
 use crate::types::mutant::Planted;
+use std::sync::atomic::Ordering;
 
 /// The dirty ratio that is enough while the disk is nearly full.
 const URGENT_RATIO: f64 = 0.1;
@@ -95,11 +96,18 @@ impl Compaction<'_> {
             Expiry::Below(limit) if !self.0.lock().may_expire_below(limit) => Expiry::Deferred,
             other => other,
         };
-        match compact::compact_with(&Target(self.0, expiry), &allowance, expiry, pace) {
+        let result = compact::compact_with(&Target(self.0, expiry), &allowance, expiry, pace);
+        self.0.compactions.fetch_add(1, Ordering::Release);
+        match result {
             Ok(done) => Ok(done),
             Err(log::Error::Moved | log::Error::CalledOff) => Ok(None),
             Err(error) => Err(self.failed(error)),
         }
+    }
+
+    /// The runs that have ended since the replica was opened. Even a failed one may have removed records.
+    pub fn runs(&self) -> u64 {
+        self.0.compactions.load(Ordering::Acquire)
     }
 
     /// Draws the consequences: damage is for the replicas to repair, and a log that failed stops its

@@ -145,6 +145,7 @@ impl Partition {
             tiers: Default::default(),
             point: Default::default(),
             settled: Default::default(),
+            compactions: Default::default(),
             flusher: options.flusher,
             clock: options.clock,
             notices: options.notices,

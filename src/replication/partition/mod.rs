@@ -82,6 +82,7 @@ use crate::types::version::Feature;
 use crate::types::{LeaderEpoch, NodeId, Offset, TopicId, TopicPartition};
 use std::fmt;
 use std::io;
+use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex, MutexGuard, Weak};
 use std::task::Poll;
 use waiters::{Outcome, Sessions, Waiters, Watchers};
@@ -132,6 +133,8 @@ pub struct Partition {
     pub point: point::Point,
     #[doc(hidden)]
     pub settled: share::Settled,
+    /// The runs of the cleaner.
+    compactions: AtomicU64,
     flusher: Flusher,
     clock: Arc<dyn Clock>,
     notices: Arc<dyn Notices>,

@@ -46,6 +46,13 @@ fn the_command_and_health_name_a_group_that_ignores_a_delay() {
     assert!(warnings("unread").contains("no share group reads topic 'unread'"));
     jobs.cluster.output("group alter unstarted -c purlin.share.delay.enable=true");
     assert_eq!(warnings("unread"), "");
+
+    // In a backlog that is too long to be sampled.
+    jobs.queue.fill(1, 11_000);
+    jobs.cluster.output("group seek busy --share -t jobs --to 0");
+    jobs.queue.group = "busy".into();
+    Jobs::work(&mut jobs.member(1), 2, ACCEPT);
+    jobs.expect_finding("group busy on jobs-0 (offset 1)");
 }
 
 #[test]

@@ -215,18 +215,19 @@ impl SharePartition {
             0
         };
         self.ready_records(take.readable_from, take.passes_repeats) + waiting
-            < take.records_left.min(self.capacity().locks)
+            < take.records_left.min(self.capacity(take).locks)
     }
 
     /// By default, the lock limit bounds the span of offsets, as in Kafka. Where records can wait,
-    /// it bounds the locks, so that they do not stop the others. Dead letters count for neither.
-    fn capacity(&self) -> Capacity {
+    /// it bounds the locks, so that they do not stop the others. Dead letters count for neither,
+    /// and nor do the records that `take` cannot read.
+    fn capacity(&self, take: &Take) -> Capacity {
         let (mut busy, mut active, mut first) = (0, 0, self.runs.end());
         for run in self.runs.iter() {
             active += run.len();
             let is_busy = run.lock().is_some();
             busy += if is_busy { run.len() } else { 0 };
-            if is_busy || is_ready(run) {
+            if is_busy || (is_ready(run) && run.offsets.end > take.readable_from) {
                 first = first.min(run.offsets.start);
             }
         }
@@ -259,7 +260,7 @@ impl SharePartition {
 
     /// The offsets to read next for `take`. They may lie beyond the end of the log.
     pub(crate) fn wanted(&self, take: &Take) -> Option<Range<Offset>> {
-        let capacity = self.capacity();
+        let capacity = self.capacity(take);
         let mut left = take.records_left.min(capacity.locks);
         if left <= 0 {
             return None;
@@ -291,7 +292,7 @@ impl SharePartition {
         batches: &[Batch],
         now_ms: i64,
     ) -> Vec<usize> {
-        let mut capacity = self.capacity();
+        let mut capacity = self.capacity(take);
         let (mut picks, mut used) = (Vec::new(), Vec::new());
         let mut at = from;
         for (place, batch) in batches.iter().enumerate() {
@@ -303,7 +304,8 @@ impl SharePartition {
                 break;
             }
             let first = if batch.is_deliverable { batch.offsets.start } else { batch.offsets.end };
-            self.skip(at..first);
+            self.skip(at..batch.offsets.start, true);
+            self.skip(at.max(batch.offsets.start)..first, false);
             at = at.max(first);
             if batch.is_deliverable {
                 if take.records_left <= 0 || capacity.locks <= 0 {
@@ -324,14 +326,16 @@ impl SharePartition {
     }
 
     /// Finishes offsets without a deliverable record. A member that holds one reports it itself.
-    fn skip(&mut self, offsets: Range<Offset>) {
+    /// Only a gap has lost jobs, and an aborted batch has not.
+    fn skip(&mut self, offsets: Range<Offset>, is_gap: bool) {
         if offsets.is_empty() {
             return;
         }
         self.runs.extend_gone(offsets.end);
         self.runs.update(&[(offsets, ())], |run, ()| {
             if matches!(run.state, State::Available { .. }) && run.undo.is_none() {
-                run.turn = self.policy.absent(run.turn, run.deliveries);
+                run.turn =
+                    if is_gap { self.policy.absent(run.turn, run.deliveries) } else { Turn::Gone };
                 self.totals.expired += self.policy.discard(run, self.log_start);
             }
         });

@@ -6,15 +6,16 @@
 //! - A page states only facts about the log, so one that is stale or overlaps another does no harm.
 //! - A missing entry proves nothing. From the first unfinished offset without one, the log is scanned.
 
-use super::runs::{Run, State, Turn};
+use super::runs::{Cause, Run, State, Turn};
 use super::scan::Seen;
 use super::waiting::Class;
 use super::{Policy, SharePartition, overlap};
 use crate::types::Offset;
+use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem::take;
 
-const PAGE_JOBS_MAX: usize = 4_096;
+pub(crate) const PAGE_JOBS_MAX: usize = 4_096;
 
 /// A last page with fewer jobs is rewritten with the next ones, so that a trickle makes few pages.
 const PAGE_JOBS_MIN: usize = 128;
@@ -22,6 +23,9 @@ const PAGE_JOBS_MIN: usize = 128;
 /// Jobs, and deletions of pages, in one write. Acknowledgements wait for the same write.
 const WRITE_JOBS_MAX: usize = 4 * PAGE_JOBS_MAX;
 const WRITE_DELETIONS_MAX: usize = 256;
+
+/// Refreshes to skip after the store had no space for a page.
+const REFUSAL_REFRESHES: u8 = 30;
 
 /// The facts that the group's settings made a leader collect.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -64,6 +68,8 @@ pub(super) struct Index {
     /// The unfinished jobs below it are listed. `None` to start at the oldest.
     end: Option<Offset>,
     is_due: bool,
+    /// Refreshes that are still to be skipped.
+    pause: u8,
     /// Of the write in flight: the offset from which it lists jobs, and the pages that it deletes.
     writing: Option<(Offset, Vec<Offset>)>,
 }
@@ -133,13 +139,19 @@ impl<P: Iterator<Item = Page>> Recall<P> {
         }
     }
 
-    pub(super) fn take(&mut self, offset: Offset) -> Option<Seen> {
+    /// A dead letter may have been left out, because its key was no longer known or needed.
+    pub(super) fn take(&mut self, offset: Offset, is_letter: bool) -> Option<Seen> {
         loop {
-            self.jobs = match self.jobs.as_mut()?.find(|job| job.offset >= offset) {
-                Some(job) if job.offset == offset => return Some(job),
-                Some(_) => None,
-                None => self.next_page().map(|page| page.jobs.into_iter()),
-            };
+            let jobs = self.jobs.as_mut()?;
+            match jobs.as_slice().first().map(|job| job.offset.cmp(&offset)) {
+                Some(Ordering::Less) => _ = jobs.next(),
+                Some(Ordering::Equal) => return jobs.next(),
+                Some(Ordering::Greater) if is_letter => {
+                    return Some(Seen { offset, key: None, deliver_at: None });
+                }
+                Some(Ordering::Greater) => self.jobs = None,
+                None => self.jobs = self.next_page().map(|page| page.jobs.into_iter()),
+            }
         }
     }
 
@@ -171,11 +183,10 @@ impl Policy {
     /// Whether all that a successor needs to know of an unfinished run is known.
     fn can_list(&self, run: &Run) -> bool {
         match (run.state, run.turn) {
-            (State::Finished, _) => false,
-            (State::Archiving(_), _) if run.undo.is_none() => true,
-            (_, Turn::Unread | Turn::Gone) => false,
-            // It may have left the log before its key was read.
-            (_, Turn::Removed) => run.key.is_some() || !self.is_ordered,
+            (State::Finished | State::Archiving(Cause::Removed), _)
+            | (_, Turn::Unread | Turn::Gone) => false,
+            // A letter forgets its key, and a job may have left the log before its key was read.
+            (State::Archiving(_), _) | (_, Turn::Removed) => run.key.is_some() || !self.is_ordered,
             (_, Turn::Free | Turn::Next | Turn::Behind) => true,
         }
     }
@@ -186,7 +197,8 @@ impl SharePartition {
     /// and go between two calls cost nothing.
     pub(crate) fn refresh_index(&mut self) {
         let index = &mut self.index;
-        if !self.policy.stores_index || index.is_due || index.writing.is_some() {
+        index.pause = index.pause.saturating_sub(1);
+        if !self.policy.stores_index || index.pause > 0 || index.is_due || index.writing.is_some() {
             return;
         }
         let unfinished = self.waiting.len() + self.runs.iter().map(Run::len).sum::<i64>();
@@ -199,6 +211,12 @@ impl SharePartition {
         index.is_due = is_stale
             || !index.obsolete.is_empty()
             || unlisted.any(|job| !matches!(job.class(), Class::Fetch | Class::Repeat));
+    }
+
+    /// Notes that the store had no space for the pages of the write in flight.
+    pub(crate) fn postpone_index(&mut self) {
+        self.index.end_write(false);
+        (self.index.is_due, self.index.pause) = (false, REFUSAL_REFRESHES);
     }
 
     /// The pages for the write that has just begun, deletions first.

@@ -35,7 +35,7 @@ mod waiting;
 pub(crate) use acknowledge::{Ack, AckError, AckKind};
 pub(crate) use acquire::{Acquired, Batch, Take};
 pub(crate) use dead_letters::{DeadLetter, Mark, Route, is_missing};
-pub(crate) use index::{Contents, Page};
+pub(crate) use index::{Contents, PAGE_JOBS_MAX, Page};
 pub(crate) use keys::KeyHash;
 pub(crate) use persist::{Stored, StoredRange, StoredState};
 pub(crate) use runs::{Cause, Owner};
@@ -187,6 +187,8 @@ pub(crate) struct SharePartition {
     scanned: Offset,
     /// Where [`Self::next_to_verify`] goes on, in each [`Round`].
     verified: [Offset; 2],
+    /// The cleaner's runs before the last [`Round::All`] began.
+    verified_compactions: Option<u64>,
     /// Fetches in a row that got only repeats.
     repeat_fetches: u8,
     now: Time,

@@ -59,6 +59,7 @@ impl SharePartition {
             scanned: Offset::ZERO,
             index: Index::default(),
             verified: [Offset::ZERO; 2],
+            verified_compactions: None,
             repeat_fetches: 0,
             now: Time { monotonic_ms: now_ms, wall_ms: 0 },
             log_start: Offset::ZERO,
@@ -109,7 +110,8 @@ impl SharePartition {
     fn restore_indexed(&mut self, run: &mut Run, recall: &mut Recall<impl Iterator<Item = Page>>) {
         while !run.offsets.is_empty()
             && self.waiting.len() < self.policy.tracked_max
-            && let Some(Seen { offset, key, deliver_at }) = recall.take(run.offsets.start)
+            && let Some(Seen { offset, key, deliver_at }) =
+                recall.take(run.offsets.start, matches!(run.state, State::Archiving(_)))
         {
             let turn = key.map_or(Turn::Free, |key| self.keys.push(key, offset));
             let state = match (run.state, deliver_at) {

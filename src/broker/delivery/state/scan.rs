@@ -7,20 +7,18 @@ use super::runs::{AT_ONCE, Run, State, Turn};
 use super::waiting::{Class, Job, Wait};
 use super::{SharePartition, Take};
 use crate::limits::delivery::{
-    READ_GAP_RECORDS_MAX, SCAN_RECORDS_MAX, SCAN_RECORDS_MIN, TRACKED_RECORDS_MIN,
+    AHEAD_RECORDS_MAX, READ_GAP_RECORDS_MAX, SCAN_RECORDS_MAX, SCAN_RECORDS_MIN,
     VERIFIED_RECORDS_MAX,
 };
 use crate::types::{Offset, TimestampMs};
 use std::ops::Range;
-
-/// Jobs without a delay that a leader scans past, in search of delayed ones, before a fetch asks.
-const AHEAD_RECORDS_MAX: i64 = 10_000;
 
 /// The waiting jobs that a leader looks for in a compacted log.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Round {
     /// The delayed ones that hold back another. They do not wait for a round through all.
     Blocking,
+    /// All of them, once after a load and after each run of the cleaner.
     All,
 }
 
@@ -79,9 +77,8 @@ impl SharePartition {
 
     /// The same without a fetch, so that delayed jobs are known while no member asks for any.
     pub(crate) fn unread_ahead(&self) -> Option<Range<Offset>> {
-        let has_memory = self.policy.tracked_max > TRACKED_RECORDS_MIN;
         let undelayed = self.waiting.total(&[Class::Key, Class::Repeat, Class::Fetch]);
-        (self.policy.has_delays && has_memory && undelayed < AHEAD_RECORDS_MAX)
+        (self.policy.has_delays && undelayed < AHEAD_RECORDS_MAX as i64)
             .then(|| self.next_scan())?
     }
 
@@ -177,10 +174,16 @@ impl SharePartition {
         self.tidy();
     }
 
-    /// The next waiting job to look for in a compacted log.
-    pub(crate) fn next_to_verify(&mut self, round: Round) -> Option<Offset> {
+    /// The next waiting job to look for in a log on which the cleaner has had so many runs.
+    pub(crate) fn next_to_verify(&mut self, round: Round, compactions: u64) -> Option<Offset> {
         let cursor = &mut self.verified[round as usize];
         let from = std::mem::replace(cursor, Offset::ZERO);
+        if matches!(round, Round::All)
+            && from == Offset::ZERO
+            && self.verified_compactions.replace(compactions) == Some(compactions)
+        {
+            return None;
+        }
         for job in self.waiting.within(from..self.runs.end()).take(VERIFIED_RECORDS_MAX) {
             let offset = job.offset;
             *cursor = offset.next();

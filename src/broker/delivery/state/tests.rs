@@ -620,3 +620,60 @@ fn a_job_that_is_removed_during_its_lock_gets_a_letter_only_if_it_fails() {
         (vec![letter], 1)
     );
 }
+
+#[test]
+fn a_letter_that_has_forgotten_its_key_is_scanned_again_only_after_a_seek() {
+    let policy = Policy { has_dead_letters: true, ..DELAYED };
+    let mut it = Fixture::new(policy, 2, 2);
+    it.key_of = |_| Some(1);
+    it.fetch(ANN, 1);
+    it.ack(ANN, 0..1, Reject);
+    it.wait(LETTER_KEY_WAIT_MS);
+    it.store_index();
+    let letter =
+        StoredRange { offsets: offsets(0..1), state: StoredState::Archiving, deliveries: 1 };
+    let stored = Stored { start: Offset(0), ranges: [letter], mark: None };
+    let successor = SharePartition::load(stored, it.pages.values().cloned(), policy, Offset(2), 0);
+    assert_eq!(successor.first_unknown(), Offset(2));
+    assert_eq!((it.fail_over(policy), it.fetch(ANN, 9)), (0, vec![(0..1, 1)]));
+}
+
+#[test]
+fn an_unreadable_record_does_not_close_the_window() {
+    let mut it = Fixture::new(Policy { locks_max: 10, ..KAFKA }, 20, 10);
+    it.fetch(ANN, 10);
+    it.ack(ANN, 0..1, Release);
+    it.ack(ANN, 1..10, Accept);
+    let mut take = Take::new(ANN, 10, true, true);
+    it.state.pass_over(&mut take, Offset(10));
+    assert_eq!((it.take(take), it.fetch(BOB, 9)), (vec![(10..20, 1)], vec![(0..1, 2)]));
+}
+
+#[test]
+fn a_job_that_turns_out_to_be_aborted_is_no_loss() {
+    let mut it = delayed(Policy { has_dead_letters: true, ..DELAYED }, 2);
+    it.wait(2);
+    let aborted = Batch { offsets: offsets(0..2), is_deliverable: false };
+    it.state.acquire(&mut Take::probe(), Offset(0), &[aborted], 2);
+    it.write(true);
+    assert_eq!((it.state.start(), it.state.totals().expired), (Offset(2), 0));
+}
+
+#[test]
+fn waiting_jobs_are_looked_for_once_after_each_compaction() {
+    let mut it = delayed(DELAYED, 1);
+    let reads =
+        [0, 0, 0, 0, 1, 1, 1].map(|runs| it.state.next_to_verify(Round::All, runs).is_some());
+    assert_eq!(reads, [true, false, false, false, true, false, false]);
+}
+
+#[test]
+fn pages_that_had_no_space_are_written_again_after_a_pause() {
+    let mut it = delayed(DELAYED, 5);
+    it.state.refresh_index();
+    it.state.begin_write();
+    it.state.take_pages();
+    it.state.postpone_index();
+    it.state.end_write(true);
+    assert_eq!((0..99).position(|_| it.store_index() == 5), Some(29));
+}

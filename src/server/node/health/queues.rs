@@ -81,7 +81,16 @@ codes::SHARE_PARTITIONS_EXHAUSTED.with_impact(Impact::Notice).finding(message) }
         let message = "a coordinator cannot store more delivery state; delete unused share groups";
         codes::SHARE_STATE_FULL.finding(message)
     });
-    of_jobs.into_iter().chain([full, unstored, unchecked(services)]).flatten().collect()
+    let unindexed = services.delivery.is_index_full().then(|| {
+        let message = "a coordinator cannot store more due times and keys, so a new leader will read \
+                       waiting jobs from the log; delete unused share groups";
+        codes::SHARE_STATE_FULL.with_impact(Impact::Notice).finding(message)
+    });
+    of_jobs
+        .into_iter()
+        .chain([full, unstored.or(unindexed), unchecked(services)])
+        .flatten()
+        .collect()
 }
 
 /// On the controller: the groups whose dead letters were set up before ACLs applied to that.

@@ -1,0 +1,63 @@
+//! How far a leader reads ahead of a group's fetches, in search of delayed jobs. Pure.
+//!
+//! Delayed jobs are read once, and then stored in the index. Other records use up an allowance that
+//! only a fetch renews, so the backlog of a stopped group costs little.
+
+use super::state::Scan;
+use crate::limits::delivery::AHEAD_RECORDS_MAX;
+use crate::types::TimestampMs;
+
+const BYTES_MAX: usize = 4 << 20;
+
+/// The records without a delay that were read ahead since the last fetch.
+#[derive(Debug, Default)]
+pub(super) struct Ahead {
+    records: usize,
+    bytes: usize,
+}
+
+impl Ahead {
+    pub(super) fn is_spent(&self) -> bool {
+        self.records >= AHEAD_RECORDS_MAX || self.bytes >= BYTES_MAX
+    }
+
+    /// Charges a scan of `bytes`, and truncates it to the allowance.
+    pub(super) fn admit(&mut self, scan: &mut Scan, bytes: usize, now: TimestampMs) {
+        let (count, mut delayed) = (scan.records.len(), 0);
+        for (place, job) in scan.records.iter().enumerate() {
+            if job.deliver_at > Some(now) {
+                delayed += 1;
+            } else if self.records < AHEAD_RECORDS_MAX {
+                self.records += 1;
+            } else {
+                scan.offsets.end = job.offset;
+                scan.records.truncate(place);
+                break;
+            }
+        }
+        self.bytes += bytes - bytes * delayed / count.max(1);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::state::Seen;
+    use super::*;
+    use crate::types::Offset;
+
+    #[test]
+    fn only_jobs_that_are_due_use_up_the_allowance() {
+        let admit = |count, bytes, due| {
+            let seen =
+                |at| Seen { offset: Offset(at), key: None, deliver_at: Some(TimestampMs(due)) };
+            let mut scan =
+                Scan { offsets: Offset(0)..Offset(count), records: (0..count).map(seen).collect() };
+            let mut ahead = Ahead::default();
+            ahead.admit(&mut scan, bytes, TimestampMs(0));
+            (scan.offsets.end.0, ahead.is_spent())
+        };
+        assert_eq!(admit(9_000, BYTES_MAX, 1), (9_000, false));
+        assert_eq!(admit(9_000, 100, 0), (2_000, true));
+        assert_eq!([admit(1, 100, 0), admit(1, BYTES_MAX, 0)], [(1, false), (1, true)]);
+    }
+}
