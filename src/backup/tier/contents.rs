@@ -6,7 +6,7 @@ use super::catalog::Catalog;
 use super::extent::{Departure, Extent, Source};
 use super::live::Live;
 use super::past::Past;
-use super::point::Point;
+use super::point::{Point, Replaying};
 use super::undo::{Missing, Undo};
 use crate::backup::cut::THROTTLE_KEYS;
 use crate::backup::format::{Partition, Snapshot, Topic};
@@ -259,7 +259,7 @@ impl<'a> Contents<'a> {
                 ..contents
             });
         };
-        let undo = Undo { at, past: &past, live, contents: &contents, meter };
+        let undo = Undo { at, later: options.later, past: &past, live, contents: &contents, meter };
         let (extents, missing) =
             undo.extents(&options.topics).await.map_err(|it| tier.failed(it))?;
         Ok(Self { extents, missing, point_ms: undo.point_ms(), ..contents })
@@ -332,10 +332,7 @@ impl<'a> Contents<'a> {
 
     /// A snapshot without chunks, whose groups are ahead of no partition. Also returns the groups
     /// that begin at a log start, because the point has no position for them.
-    pub(super) fn snapshot(
-        &self,
-        meter: &Meter<'_>,
-    ) -> Result<(Snapshot, BTreeSet<String>), Error> {
+    pub(super) fn snapshot(&self, meter: &Meter<'_>) -> Result<(Snapshot, Replaying), Error> {
         let is_marked = |it: &&TopicFacts| it.configs.get(RESTORE_CONFIG) > Some(&String::new());
         let marked: Vec<&str> =
             self.topics.values().filter(is_marked).map(|it| &*it.name).collect();

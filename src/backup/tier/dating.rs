@@ -14,6 +14,7 @@ pub(super) struct Dating {
     plausible: RangeInclusive<i64>,
     next: Offset,
     compacted: Option<Range<Offset>>,
+    trusts_producers: bool,
 }
 
 /// The first batch that is left out.
@@ -28,7 +29,7 @@ impl Dating {
     /// For the batches from `start` on, which were all written within `written`.
     pub(super) fn new(at: TimestampMs, start: Offset, written: Range<TimestampMs>) -> Self {
         let plausible = written.start.0 - SKEW_MS_MAX..=written.end.0 + SKEW_MS_MAX;
-        Self { at, plausible, next: start, compacted: None }
+        Self { at, plausible, next: start, compacted: None, trusts_producers: false }
     }
 
     /// Passes over offsets that are missing for another reason than compaction.
@@ -53,8 +54,16 @@ impl Dating {
         if i64::from(batch.record_count) < end.since(base) {
             self.note_compacted(end);
         }
+        // A transaction counts only with its marker, which has a node's time.
+        self.trusts_producers |=
+            !batch.is_transactional() && batch.attributes & BatchHeader::LOG_APPEND_TIME_BIT == 0;
         self.next = end;
         None
+    }
+
+    /// Whether a batch was taken by a time that its producer had chosen.
+    pub(super) fn trusts_producers(&self) -> bool {
+        self.trusts_producers
     }
 
     fn note_compacted(&mut self, end: Offset) {

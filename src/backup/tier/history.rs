@@ -44,6 +44,8 @@ pub(super) struct Kept {
 pub(super) enum Ending {
     Nothing,
     Snapshot,
+    /// A snapshot with records that were deleted.
+    Records,
     /// A topic, its configs, or records that its log has lost.
     Topic,
     /// The next point may be of another copy of the cluster.
@@ -59,7 +61,15 @@ impl Ending {
                     && !later.partitions.iter().any(|it| it.follows_loss) =>
             {
                 let goes_on = topic.facts.is_none() || topic.snapshots().eq(later.snapshots());
-                if goes_on { Self::Nothing } else { Self::Snapshot }
+                let mut pairs = topic.partitions.iter().zip(&later.partitions);
+                // Kafka Streams deletes the records of such a topic as soon as it has processed them.
+                let has_deleted = !topic.name.ends_with("-repartition")
+                    && pairs.any(|(one, next)| next.cut.start > one.cut.start);
+                match (goes_on, has_deleted) {
+                    (true, _) => Self::Nothing,
+                    (false, false) => Self::Snapshot,
+                    (false, true) => Self::Records,
+                }
             }
             _ => Self::Topic,
         });

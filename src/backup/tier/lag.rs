@@ -11,13 +11,15 @@ use crate::types::{PartitionIndex, TopicId};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// What keeps its state of an earlier point. It only grows, until a point saves every topic.
+/// What keeps its state of an earlier point.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct Lag {
     cause: String,
     /// Names by id.
     topics: BTreeMap<String, String>,
     groups: BTreeSet<String>,
+    /// The transactions that are held back. The next point decides about them again.
+    ties: BTreeSet<Tie>,
 }
 
 /// What one transaction has committed to. It travels between nodes.
@@ -46,6 +48,10 @@ impl Lag {
         self.topics.values().cloned().collect()
     }
 
+    pub fn tie_count(&self) -> usize {
+        self.ties.len()
+    }
+
     /// The cause, and what it holds back.
     pub fn describe(&self) -> String {
         let topics = listed(&Vec::from_iter(self.topics.values().map(String::as_str)));
@@ -69,10 +75,11 @@ impl Lag {
             let (size, names) = (self.topics.len() + self.groups.len(), self.topic_names());
             let shards: BTreeSet<_> = self.groups.iter().filter_map(|it| shard_of(it)).collect();
             let mut tied = Tie::default();
-            for tie in ties {
+            for tie in ties.iter().chain(last.lag.iter().flat_map(|it| &it.ties)) {
                 if !(tie.topics.is_disjoint(&names) && tie.shards.is_disjoint(&shards)) {
                     tied.topics.extend(tie.topics.iter().cloned());
                     tied.shards.extend(&tie.shards);
+                    self.ties.insert(tie.clone());
                 }
             }
             let topics = next.saved_topics().filter(|(_, it)| tied.topics.contains(&it.name));
@@ -188,6 +195,24 @@ mod tests {
         let groups = next.groups.iter().filter(|it| it.offsets[0].offset == Offset(1));
         let topics = BTreeSet::from_iter(topics.map(|it| &*it.name));
         [topics.into_iter().collect(), groups.map(|it| &*it.name).collect()]
+    }
+
+    #[test]
+    fn a_topic_that_recovers_catches_up_with_its_ties_although_another_still_lags() {
+        let tie =
+            |topics: [&str; 2]| Tie { topics: topics.map(String::from).into(), ..Tie::default() };
+        let (mut last, mut ties) =
+            (state(Offset(1)).0, BTreeSet::from([tie(["a", "b"]), tie(["c", "d"])]));
+        for (end, at_fault) in [(2, &["a", "c"][..]), (3, &["a"])] {
+            let ((mut next, catalog), mut lag) = (state(Offset(end)), Lag::default());
+            at_fault.iter().for_each(|it| lag.add(id(it), it, "no leader"));
+            next.hold_back(lag, &last, &catalog, &std::mem::take(&mut ties), &|it| Some(shard(it)));
+            last = next;
+        }
+        assert_eq!(
+            TOPICS.map(|it| last.topics[&id(it).to_string()].partitions[0].cut.end.0),
+            [1, 1, 3, 3]
+        );
     }
 
     #[test]

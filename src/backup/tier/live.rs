@@ -38,9 +38,21 @@ pub(super) async fn catch_up(session: &Session<'_>, filter: &TopicFilter) -> Res
     let live = session.retrying(Some(&[]), read).await?;
     let mut request = DescribeClusterRequest::default();
     request.unknown_tagged_fields.push(RESTORE_POINT_TAG, Bytes::new());
-    if let Ok(connection) = session.cluster.any_connection().await {
-        // Without the point, the offsets show whether anything is missing.
-        let _ = connection.call(&request).await;
+    let response = async { session.cluster.any_connection().await?.call(&request).await }.await;
+    let failure = response.map_or_else(
+        |error| Some(error.to_string()),
+        |it| {
+            let has_failed = it
+                .unknown_tagged_fields
+                .get(RESTORE_POINT_TAG)
+                .is_some_and(|it| it[..] == *b"false");
+            let refusal = it.error_message.as_deref().filter(|_| !it.error_code.is_ok());
+            refusal.or(has_failed.then_some("it failed, or its uploads go on")).map(str::to_owned)
+        },
+    );
+    if let Some(cause) = failure {
+        // The offsets show whether anything is missing.
+        session.meter.warn(format!("the cluster has taken no new restore point: {cause}"));
     }
     Ok(live)
 }

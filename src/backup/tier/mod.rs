@@ -160,6 +160,12 @@ fn check_options(options: &RestoreOptions) -> Result<(), Error> {
         let cause = "a tier has no snapshots, only the restore points that --list shows";
         return Err(Error::refused(cause, "this command without --snapshot"));
     }
+    if options.at.is_some() && options.later == super::Later::None {
+        return Err(Error::refused(
+            "--later none does not go with --at",
+            "this command without --later",
+        ));
+    }
     if options.at.is_none()
         && options
             .topic_configs

@@ -17,8 +17,11 @@ use std::collections::BTreeMap;
 use std::io;
 use std::path::Path;
 
-/// A smaller field stays in the version, which saves requests and lets older releases read it.
-const INLINE_BYTES_MAX: usize = 64 * 1024;
+/// A smaller version stays whole, so that older releases read it. A day's points then write 75 MB.
+const WHOLE_BYTES_MAX: usize = 256 * 1024;
+
+/// A smaller field is not worth its requests.
+const INLINE_BYTES_MAX: usize = 16 * 1024;
 
 /// The fields that most versions leave unchanged.
 const STEADY_FIELDS: [&str; 4] = ["access", "configs", "schemas", "topics"];
@@ -82,7 +85,7 @@ pub(super) async fn read_version(
 /// The fields that one writer has stored as parts.
 #[derive(Debug, Default)]
 pub struct Parts {
-    stored: BTreeMap<&'static str, (ClusterId, Bytes)>,
+    stored: BTreeMap<String, (ClusterId, Bytes)>,
 }
 
 /// An encoded version whose parts may not be stored yet.
@@ -93,13 +96,36 @@ pub struct Split {
 }
 
 impl Parts {
+    /// The parts of a predecessor's version of which both copies are intact.
+    pub async fn of_version(bucket: &Bucket, cluster: ClusterId, version: &str) -> Self {
+        let read = async |name: &str| read::<Fields>(bucket, name).await.ok().flatten();
+        let listed = read(version)
+            .await
+            .and_then(|it| serde_json::from_str::<Vec<ClusterId>>(it.get(PARTS)?.get()).ok());
+        let mut parts = Self::default();
+        for id in listed.into_iter().flatten() {
+            let [first, spare] = COPIES.map(|copy| name(cluster, id, copy));
+            if let Some(fields) = read(&first).await.and(read(&spare).await)
+                && let Ok(bytes) = encode(&fields)
+            {
+                parts.stored.extend(fields.into_keys().next().map(|field| (field, (id, bytes))));
+            }
+        }
+        parts
+    }
+
     pub fn ids(&self) -> impl Iterator<Item = ClusterId> {
         self.stored.values().map(|(id, _)| *id)
     }
 
     /// Takes the large fields out of a version. An unchanged one keeps its id.
     pub fn split(&self, catalog: &Catalog) -> io::Result<Split> {
-        let mut fields: Fields = serde_json::from_slice(&serde_json::to_vec(catalog)?)?;
+        let version = encode(catalog)?;
+        if version.len() <= WHOLE_BYTES_MAX {
+            return Ok(Split { version, parts: Self::default() });
+        }
+        let mut fields: Fields =
+            format::decode(&version, Path::new("catalog")).map_err(io::Error::other)?;
         let is_point_steady = catalog.point.iter().flat_map(Point::saved_topics).next().is_none();
         let mut parts = Self::default();
         for field in STEADY_FIELDS.into_iter().chain(is_point_steady.then_some("point")) {
@@ -107,7 +133,7 @@ impl Parts {
                 let bytes = encode(&Fields::from_iter(fields.remove_entry(field)))?;
                 let same = self.stored.get(field).filter(|(_, stored)| *stored == bytes).cloned();
                 let part = same.unwrap_or_else(|| (ClusterId(rng::id_bytes()), bytes));
-                parts.stored.insert(field, part);
+                parts.stored.insert(field.to_owned(), part);
             }
         }
         if !parts.stored.is_empty() {

@@ -111,9 +111,13 @@ impl Past {
         self.stages.iter().map(|(id, stages)| (*id, &stages[..]))
     }
 
+    pub(super) fn stages(&self, topic: TopicId) -> &[Stage] {
+        self.stages.get(&topic).map_or(&[], Vec::as_slice)
+    }
+
     /// The topic's last stage up to `at` if there is one, and all later ones.
     pub(super) fn stages_from(&self, topic: TopicId, at: TimestampMs) -> &[Stage] {
-        let all = self.stages.get(&topic).map_or(&[][..], Vec::as_slice);
+        let all = self.stages(topic);
         &all[all.iter().rposition(|it| it.moment.cut_ms <= at).unwrap_or(0)..]
     }
 

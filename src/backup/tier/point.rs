@@ -10,7 +10,10 @@ use crate::types::restore::LINEAGE_CONFIG;
 use crate::types::tier::TopicFacts;
 use crate::types::{ClusterId, Offset, PartitionIndex, TimestampMs, TopicId};
 use serde::{Deserialize, Serialize};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
+
+/// By group and topic, the partitions in which a point has no position.
+pub(super) type Replaying = BTreeMap<String, BTreeMap<String, Vec<i32>>>;
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct Point {
@@ -166,7 +169,8 @@ impl Point {
         let is_restored = |id| {
             catalog.topics.get(id).is_some_and(|it| it.facts.configs.contains_key(LINEAGE_CONFIG))
         };
-        (last.lag.is_some() && self.lag.is_none())
+        let lagging = |point: &Self| point.lag.as_ref().map(Lag::topic_names).unwrap_or_default();
+        !lagging(last).is_subset(&lagging(self))
             || self.saved_topics().any(|(id, topic)| match last.topics.get(id) {
                 Some(before) => before.partitions.is_empty() || before.facts != topic.facts,
                 None => {
@@ -215,9 +219,9 @@ impl Point {
     }
 
     /// Sets the groups back to this point. One that had no position then begins at the log start,
-    /// because its output is not restored. Returns the names of those.
-    pub(super) fn rewind(&self, snapshot: &mut Snapshot) -> BTreeSet<String> {
-        let mut replaying = BTreeSet::new();
+    /// because its output is not restored. Returns those positions.
+    pub(super) fn rewind(&self, snapshot: &mut Snapshot) -> Replaying {
+        let mut replaying = Replaying::new();
         // The offsets of each partition, and whether the point knows this very topic.
         let mut places = BTreeMap::new();
         for topic in
@@ -246,7 +250,12 @@ impl Point {
                 let then =
                     offsets.get(&(&group.name, &row.topic, row.partition)).filter(|_| is_known);
                 if then.is_none() && start < end {
-                    replaying.insert(group.name.clone());
+                    replaying
+                        .entry(group.name.clone())
+                        .or_default()
+                        .entry(row.topic.clone())
+                        .or_default()
+                        .push(row.partition);
                 }
                 let (offset, metadata) =
                     then.map_or((start, String::new()), |it| (it.offset, it.metadata.clone()));
@@ -269,7 +278,12 @@ impl Point {
                 let then =
                     shares.get(&(&group.name, &row.topic, row.partition)).filter(|_| is_known);
                 if then.is_none() && start < end {
-                    replaying.insert(group.name.clone());
+                    replaying
+                        .entry(group.name.clone())
+                        .or_default()
+                        .entry(row.topic.clone())
+                        .or_default()
+                        .push(row.partition);
                 }
                 (row.start, row.finished) =
                     then.map_or((start, Vec::new()), |it| (it.start, it.finished.clone()));

@@ -2,16 +2,17 @@
 
 use super::contents::Contents;
 use super::extent::Departure;
+use super::point::Replaying;
 use super::undo::Missing;
 use crate::backup::format::Topic;
 use crate::backup::plan::{Job, listed};
 use crate::env::clock::{Clock as _, SystemClock};
 use crate::limits::backup::SOURCE_SILENCE_MS;
 use crate::settings::topic::RETENTION_MS;
+use crate::types::text::shell_word;
 use crate::types::tier::Head;
 use crate::types::{PartitionIndex, TimestampMs};
 use serde::Serialize;
-use std::collections::BTreeSet;
 use std::mem::discriminant;
 
 const NOT_RESTORED: &str = "not restored: records that were not uploaded, producer and \
@@ -34,7 +35,7 @@ pub struct TierReport {
     pub at_ms: Option<TimestampMs>,
     missing: Vec<Missing>,
     /// Groups that begin at a log start, because the point has no position for them.
-    replaying_groups: BTreeSet<String>,
+    replaying_groups: Replaying,
     /// Offsets that were uploaded after it, and are not restored.
     left_out_offsets: i64,
     /// Of snapshots, and of other records that do not stay in the bucket.
@@ -78,7 +79,7 @@ impl TierReport {
     pub(super) fn new(
         job: &Job<'_>,
         contents: &Contents<'_>,
-        mut replaying_groups: BTreeSet<String>,
+        mut replaying_groups: Replaying,
         is_own: bool,
     ) -> Self {
         if job.snapshot.groups.is_empty() && job.snapshot.share_groups.is_empty() {
@@ -180,12 +181,7 @@ fn left_out(contents: &Contents<'_>) -> i64 {
 }
 
 /// Says what is newer than the restore point.
-fn warn_of_point(
-    job: &Job<'_>,
-    contents: &Contents<'_>,
-    replaying: &BTreeSet<String>,
-    is_own: bool,
-) {
+fn warn_of_point(job: &Job<'_>, contents: &Contents<'_>, replaying: &Replaying, is_own: bool) {
     let (meter, Some(point)) = (job.session.meter, contents.point()) else { return };
     if let Some(at) = job.options.at {
         if !is_own && at > point.moment().cut_ms {
@@ -205,12 +201,15 @@ fn warn_of_point(
             lag.describe()
         ));
     }
-    if !replaying.is_empty() {
-        let names = Vec::from_iter(replaying.iter().map(|it| format!("'{it}'")));
+    for (group, topics) in replaying {
+        let flags = Vec::from_iter(topics.iter().map(|(topic, partitions)| {
+            let partitions = Vec::from_iter(partitions.iter().map(i32::to_string));
+            format!("--topic {topic}:{}", partitions.join(","))
+        }));
         meter.warn(format!(
-            "these groups had no offset at the restore point, so they read from the log start even \
-             if they are set to latest: {}; to skip those records: purlin group seek GROUP --to latest",
-            names.join(", ")
+            "group '{group}' reads from the log start where it had no offset at the restore point, \
+             even if it is set to latest; to skip those records: purlin group seek {} {} --to latest",
+            shell_word(group), flags.join(" ")
         ));
     }
 }

@@ -14,7 +14,7 @@ use super::live::Live;
 use super::past::{Past, Stage, unless_lost};
 use super::patchwork::Patchwork;
 use crate::backup::plan::has_flag;
-use crate::backup::{Meter, TopicFilter};
+use crate::backup::{Later, Meter, TopicFilter};
 use crate::client::bulk::concurrently;
 use crate::protocol::records::BatchIter;
 use crate::remote;
@@ -23,7 +23,7 @@ use crate::types::point::Saved;
 use crate::types::tier::{Head, TopicFacts};
 use crate::types::{Offset, PartitionIndex, TimestampMs, TopicId};
 use serde::Serialize;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::ops::Range;
 
@@ -66,6 +66,7 @@ impl fmt::Display for Missing {
 /// One request for the topics of an earlier time.
 pub(super) struct Undo<'a> {
     pub(super) at: TimestampMs,
+    pub(super) later: Later,
     pub(super) past: &'a Past,
     pub(super) live: &'a Live,
     pub(super) contents: &'a Contents<'a>,
@@ -79,12 +80,6 @@ impl Undo<'_> {
     ) -> Result<(BTreeMap<Key, Extent>, Vec<Missing>), remote::Error> {
         let (mut jobs, mut missing) = (Vec::new(), self.absent_topics(filter));
         for (id, facts) in &self.contents.topics {
-            let unsaved = self.catalog().and_then(|it| it.unsaved.get(&id.to_string()));
-            missing.extend(unsaved.map(|cause| {
-                let cause =
-                    format!("it was deleted before its last records were uploaded: {cause}");
-                Missing::of_topic(&facts.name, cause)
-            }));
             if self.past.stages_from(*id, self.at).is_empty() && !uses_bucket(facts) {
                 missing.push(Missing::of_topic(&facts.name, "it has no tier and no snapshots"));
                 continue;
@@ -94,12 +89,22 @@ impl Undo<'_> {
         }
         let jobs = jobs.into_iter().map(|(key, facts)| async move {
             let mut one = Timeline::new(self, key, facts);
-            let extent = if one.is_table() { one.table().await? } else { one.log().await? };
-            Ok::<_, remote::Error>(((key, extent), one.missing))
+            let extent = if one.is_table() && self.later != Later::All {
+                one.table().await?
+            } else {
+                one.log().await?
+            };
+            Ok::<_, remote::Error>((key, extent, one))
         });
-        let (extents, gaps): (_, Vec<_>) = concurrently(jobs).await?.into_iter().unzip();
-        missing.extend(gaps.into_iter().flatten());
+        let (mut extents, mut warnings) = (BTreeMap::new(), BTreeSet::new());
+        for (key, extent, one) in concurrently(jobs).await? {
+            extents.insert(key, extent);
+            missing.extend(one.missing);
+            warnings.extend(one.warnings);
+        }
+        warnings.into_iter().for_each(|it| self.meter.warn(it));
         missing.sort();
+        missing.dedup();
         Ok((extents, missing))
     }
 
@@ -116,8 +121,16 @@ impl Undo<'_> {
     /// Deleted topics that a pattern would leave out unnoticed.
     fn absent_topics(&self, filter: &TopicFilter) -> Vec<Missing> {
         let mut missing = Vec::new();
-        if self.catalog().is_some_and(|it| it.history.has_expired(self.at)) {
-            let cause = "the time is older than the grace period, so deleted topics may be gone";
+        let mut unsaved = self.catalog().into_iter().flat_map(|it| it.unsaved.keys());
+        let is_taken = |id| self.contents.topics.contains_key(&id);
+        let cause = if self.catalog().is_some_and(|it| it.history.has_expired(self.at)) {
+            Some("the time is older than the grace period, so deleted topics may be gone")
+        } else {
+            // The bucket may lack even the name of such a topic.
+            let is_unknown = unsaved.any(|id| !TopicId::parse(id).is_some_and(is_taken));
+            is_unknown.then_some("a deletion was not uploaded, so deleted topics may be gone")
+        };
+        if let Some(cause) = cause {
             let patterns = filter.patterns().into_iter().filter(|it| it.contains(['*', '?', '[']));
             missing.extend(patterns.map(|it| Missing::of_topic(&it, cause)));
         }
@@ -154,6 +167,8 @@ struct Timeline<'a> {
     /// The partition has since got other records at the same offsets.
     is_forked: bool,
     missing: Vec<Missing>,
+    /// Those that all partitions of a topic share.
+    warnings: Vec<String>,
 }
 
 impl<'a> Timeline<'a> {
@@ -165,7 +180,16 @@ impl<'a> Timeline<'a> {
         let before = stages.first().filter(|it| it.moment.cut_ms <= undo.at);
         let (source, later) = (undo.contents.source(key), &stages[usize::from(before.is_some())..]);
         let is_forked = stages.len() < all.len();
-        Self { undo, source, facts, before, later, is_forked, missing: Vec::new() }
+        Self {
+            undo,
+            source,
+            facts,
+            before,
+            later,
+            is_forked,
+            missing: Vec::new(),
+            warnings: Vec::new(),
+        }
     }
 
     fn saved(&self, stage: Option<&Stage>) -> Saved {
@@ -177,11 +201,42 @@ impl<'a> Timeline<'a> {
         self.later.iter().position(|it| it.moment.taken_ms >= self.undo.at)
     }
 
-    /// The policy may have changed on either side of the time.
+    /// The policy can change and change back between two points, so any kept point counts.
     fn is_table(&self) -> bool {
-        let around = self.before.into_iter().chain(self.later.first());
-        let mut facts = around.map_while(|it| it.topic.facts.as_ref());
-        facts.any(|it| topic::CLEANUP_POLICY.has(&Only(Some(&it.configs)), "compact"))
+        let has_snapshots =
+            self.before.or(self.later.first()).is_some_and(|it| it.topic.facts.is_some());
+        let mut facts =
+            self.undo.past.stages(self.source.key.0).iter().flat_map(|it| &it.topic.facts);
+        has_snapshots
+            && facts.any(|it| topic::CLEANUP_POLICY.has(&Only(Some(&it.configs)), "compact"))
+    }
+
+    /// The partition's offsets in the running source, unless those are of another history.
+    fn live(&self) -> Option<Range<Offset>> {
+        self.undo.live.get(&self.source.key).filter(|_| !self.is_forked)?.clone()
+    }
+
+    /// Accounts for the last records of a deleted topic.
+    fn check_deletion(&mut self) {
+        let id = self.source.key.0.to_string();
+        if let Some(cause) = self.undo.catalog().and_then(|it| it.unsaved.get(&id)) {
+            let cause = format!("it was deleted before its last records were uploaded: {cause}");
+            self.missing.push(Missing::of_topic(&self.facts.name, cause));
+        }
+    }
+
+    /// For a table that ends at `end`. `points` are the flags for the nearest restore points.
+    fn warn_of_table(&mut self, end: Offset, dating: &Dating, points: &str) {
+        let name = &self.facts.name;
+        if dating.trusts_producers() {
+            self.warnings.push(format!(
+                "'{name}' ends by its producers' timestamps; if those are not the times of writing, \
+                 {points} gives a restore point"));
+        }
+        let start = self.live().map_or(self.saved(self.later.last()).cut.start, |it| it.start);
+        if start > end {
+            self.warnings.push(format!("'{name}' has also lost records that were written after that time; --later all restores them"));
+        }
     }
 
     fn lacks(&mut self, start: Offset, end: Option<Offset>, cause: &str) {
@@ -272,7 +327,9 @@ impl<'a> Timeline<'a> {
         }
         if stop.is_none() && !is_exact && self.first_after().is_none() {
             self.check_tail(end);
+            self.check_deletion();
         }
+        self.warn_of_table(end, &dating, &nearest.join(" or "));
         Ok(self.finish(patchwork, start..end))
     }
 
@@ -308,12 +365,12 @@ impl<'a> Timeline<'a> {
             }
             _ => start,
         };
-        let live = self.undo.live.get(&self.source.key).filter(|_| !self.is_forked);
+        let live = self.live();
         let end = all
             .iter()
             .map(|it| if it.snapshot.is_some() { it.cut.end } else { it.cut.start })
             .chain(heads.last().map(|it| it.pointer.end))
-            .chain(live.cloned().flatten().map(|it| it.start))
+            .chain(live.as_ref().map(|it| it.start))
             .fold(needed_from, Offset::max);
 
         let mut patchwork = Patchwork::new(self.source, self.undo.meter, start..end);
@@ -332,7 +389,11 @@ impl<'a> Timeline<'a> {
         self.lacks(end, Some(required), NOT_UPLOADED);
         if after.is_none() || self.is_forked {
             self.check_tail(end.max(required));
+        } else if let Some(live) = live.filter(|it| it.end > end.max(required)) {
+            let (name, index) = (&self.facts.name, self.source.key.1);
+            self.undo.meter.warn(format!("{name}-{index} has the later offsets {end} to {}, which are not uploaded, and so are left out", live.end.plus(-1)));
         }
+        self.check_deletion();
         Ok(Extent { may_grow: true, ..self.finish(patchwork, needed_from..end) })
     }
 

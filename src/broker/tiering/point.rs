@@ -112,7 +112,7 @@ impl Points {
         index.parse::<u32>().is_ok().then_some(topic)
     }
 
-    /// Has the cluster take a restore point. Returns whether one has saved every topic in time.
+    /// Has the cluster take a restore point. Returns whether that succeeded in time.
     pub async fn take_now(&self) -> bool {
         self.requested.send_modify(|count| *count += 1);
         let (ticket, mut served) = (*self.requested.borrow(), self.served.subscribe());

@@ -31,9 +31,14 @@ pub(in crate::cli) struct RestoreArgs {
     /// Restore nothing; list a tier's restore points and deleted topics, with the times for --at
     #[arg(long, conflicts_with_all = ["snapshot", "at", "later", "rename", "configs", "replication_factor", "dry_run"])]
     list: bool,
-    /// Which records to take that a tier got after its restore point
-    #[arg(long, value_name = "WHICH", default_value = "plain", conflicts_with_all = ["snapshot", "at"],
-          help_heading = "What to copy")]
+    /// Which records to take that a tier got after its restore point; with --at, `all` gives a compacted topic its later records too
+    #[arg(
+        long,
+        value_name = "WHICH",
+        default_value = "plain",
+        conflicts_with = "snapshot",
+        help_heading = "What to copy"
+    )]
     later: Later,
     /// Replicas of every topic [default: as in the backup, at most one per broker]
     #[arg(short = 'r', long, value_name = "N", value_parser = clap::value_parser!(i16).range(1..),

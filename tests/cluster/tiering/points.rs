@@ -545,27 +545,32 @@ fn a_group_that_is_newer_than_the_point_is_named() {
     let mut site = Site::start(1, "offsets.topic.num.partitions=1");
     site.create(&[1], TIERED_TOPIC);
     site.write(0..3);
+    site.cluster.create_topic("known", 1, 1, &TIERED);
+    site.cluster.produce("known", "unread\n");
+    site.cluster.output("group seek new --topic known --to 0");
     site.cluster.output("group seek old --topic t --to latest");
-    eventually("a point with the group", || site.point()["groups"][0].as_object().map(drop));
+    eventually("a point with the groups", || site.point()["groups"][1].as_object().map(drop));
     site.when(|it| is_put(it, ".data"), Action::Status(403));
     site.write(3..4);
     site.cluster.output("group seek new --topic t --to latest");
     eventually("the group in the catalog", || {
         site.objects("/catalog/")
             .pop()
-            .filter(|it| String::from_utf8_lossy(&it.1).contains("\"new\""))
+            .filter(|it| String::from_utf8_lossy(&it.1).contains("\"offset\":4"))
     });
     let (restored, report) = site.restored("");
-    assert!(report["warnings"].to_string().contains("set to latest: 'new';"), "{report}");
-    assert_eq!(report["tier"]["replaying_groups"], serde_json::json!(["new"]));
-    restored.cluster.output("group seek new --to latest");
+    let advice = "group seek new --topic t:0 --to latest";
+    assert!(report["warnings"].to_string().contains(advice), "{report}");
+    assert_eq!(report["tier"]["replaying_groups"], serde_json::json!({"new": {"t": [0]}}));
+    restored.cluster.output(advice);
     assert_eq!(restored.cluster.output("consume t -g new -e -q"), "");
 }
 
 #[test]
 fn commits_write_nothing_without_a_saved_topic_and_points_do_not_repeat_the_schemas() {
-    const SCHEMA_BYTES: usize = 100_000;
-    let settings = "purlin.remote.delete.grace.ms offsets.topic.num.partitions=1";
+    const SCHEMA_BYTES: usize = 300_000;
+    let settings = "purlin.remote.delete.grace.ms offsets.topic.num.partitions=1 \
+        purlin.schema.registry.listener=127.0.0.1:0";
     let (mut site, dir) = (Site::start(1, settings), scratch("points-"));
     let doc = "x".repeat(SCHEMA_BYTES);
     let schema = serde_json::json!({"type": "record", "name": "R", "doc": doc, "fields": []});
@@ -591,6 +596,7 @@ fn commits_write_nothing_without_a_saved_topic_and_points_do_not_repeat_the_sche
     assert!(puts.count() <= 1, "{} PUTs", puts.count());
 
     site.alter("remote.storage.enable=true");
+    site.crash_and_restart(1);
     for end in 11..14 {
         site.write(end - 1..end);
         wait_for_point(&site, "t", end);

@@ -181,6 +181,7 @@ fn an_interrupted_undo_resumes_although_producers_went_on() {
     let mut site = Site::start(1, GRACE);
     site.create(&[1], "remote.storage.enable=true");
     site.write(0..3);
+    wait_for_point(&site, "t", 3);
     let flags = format!("--at {} -t t --as back", moment());
     site.when(|it| it.method == "GET" && it.key.ends_with(".data"), Action::Status(403));
     assert_refused(&site, &flags, "run this command again");
@@ -217,4 +218,29 @@ fn the_listed_times_restore_each_point_and_each_deleted_topic_of_one_name() {
         .args(RESTORE.split(' '))
         .args(["--list", "-t", "t"]);
     assert!(finish(&mut list).all().contains("and 2 deleted topics"));
+}
+
+#[test]
+fn a_crash_before_a_point_is_written_hides_nothing_and_later_all_adds_what_was_removed_since() {
+    let mut site = Site::start(1, GRACE);
+    site.create(&[1], &TABLE.replace("=compact", "=compact,delete"));
+    wait_for_point(&site, "t", set(&site, "a", Some("1")));
+    let refused = site.when(|it| is_put(it, "/catalog/"), Action::Status(403));
+    set(&site, "b", Some("2"));
+    refused.wait_for(1);
+    site.cluster.node(1).kill_nine();
+    let before = moment();
+    site.heal();
+    site.cluster.restart(1);
+    let end = set(&site, "c", Some("3"));
+    wait_for_point(&site, "t", end);
+    site.cluster.output(&format!("topic delete-records t --before {end}"));
+    let warnings = report(&site, &format!("--at {before} -t t --as then"))["warnings"].to_string();
+    assert_eq!(table(&site, "then"), "a=1 b=2");
+    assert!(
+        warnings.contains("producers' timestamps") && warnings.contains("--later all"),
+        "{warnings}"
+    );
+    report(&site, &format!("--at {before} -t t --as all --later all"));
+    assert_eq!(table(&site, "all"), "a=1 b=2 c=3");
 }

@@ -48,16 +48,15 @@ impl Laggards {
         }
     }
 
-    /// `None` if the point after `last` should save every topic.
-    pub(super) fn lag(&self, image: &Image, last: &Point) -> Option<Lag> {
+    /// The topics at fault. `None` if the next point should save every topic.
+    pub(super) fn lag(&self, image: &Image) -> Option<Lag> {
         let mut lag: Option<Lag> = None;
         for topic in saved_topics(image) {
             let (name, mut partitions) = (topic.name.as_str(), topic.partitions());
             let leaderless = partitions.find(|(_, it)| it.leader.is_none());
             let cause = leaderless.map(|(index, _)| format!("{name}-{index} has no leader"));
             if let Some(cause) = cause.as_ref().or(self.failed.get(name)) {
-                let lag = lag.get_or_insert_with(|| last.lag.clone().unwrap_or_default());
-                lag.add(topic.id, name, cause);
+                lag.get_or_insert_default().add(topic.id, name, cause);
             }
         }
         lag

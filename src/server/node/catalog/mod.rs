@@ -115,7 +115,7 @@ pub(super) async fn flush(services: &Arc<Services>) {
     if services.metadata.image().state().claims_bucket() {
         let (is_taken, ()) = tokio::join!(ask_for_point(services), services.tiering.flush());
         if !is_taken {
-            purlin_base::warn!("stopping without a new restore point of every topic");
+            purlin_base::warn!("stopping without a new restore point");
         }
     } else {
         // First, so that no offset is ahead of the records.
@@ -146,7 +146,7 @@ async fn relay_requests(services: &Arc<Services>) {
     }
 }
 
-/// Returns whether a point has saved every topic. The keeper may be changing, because another node
+/// Returns whether the point is current. The keeper may be changing, because another node
 /// has just stopped.
 async fn ask_for_point(services: &Arc<Services>) -> bool {
     let begun = Instant::now();
@@ -224,7 +224,7 @@ async fn relieved(services: &Services, settings: &TierSettings) {
 }
 
 async fn serve(services: &Arc<Services>) {
-    let Shared { updates, points, asked, done, .. } = &services.catalog;
+    let Shared { updates, asked, done, .. } = &services.catalog;
     let (mut writer, mut ticket, mut asked) = (None, 0, asked.subscribe());
     let is_taking_point =
         |writer: &Option<Writer>| writer.as_ref().is_some_and(Writer::is_taking_point);
@@ -245,7 +245,8 @@ async fn serve(services: &Arc<Services>) {
         };
         updates.end(update.await.err());
         if !is_taking_point(&writer) {
-            done.send_replace((ticket, updates.get().or(points.get()).is_none()));
+            let has_point = writer.as_ref().is_some_and(|it| !it.has_point_failed());
+            done.send_replace((ticket, has_point && updates.get().is_none()));
         }
         let interval = Duration::from_millis(CATALOG_LOOK_MS.min(settings.upload_interval_ms));
         let longest = Duration::from_millis(CATALOG_PAUSE_MS_MAX);

@@ -55,8 +55,22 @@ pub(super) struct Taker {
     /// When a point was last taken before its time, because it needed no upload.
     early: Option<Instant>,
     laggards: Laggards,
+    /// The id of the last point that is known to be in the bucket.
+    stored: u64,
     /// What the next point has to leave out.
     lag: Option<Lag>,
+}
+
+/// A point's id is committed before the point is written, so the bucket can be behind the metadata.
+/// The upper half of an id therefore repeats the lower half of the stored point that it continues.
+fn new_id(last: Option<&Point>, stored: u64) -> u64 {
+    let random = u128::from_be_bytes(rng::id_bytes()) as u64;
+    let link = last.map_or(random, |it| if it.id == stored { it.id } else { it.id >> 32 });
+    (link << 32) | (random >> 32)
+}
+
+fn is_of_history(point: &Point, committed: u64) -> bool {
+    point.id == committed || point.id as u32 == (committed >> 32) as u32
 }
 
 /// What the next point is made of, besides offsets.
@@ -103,6 +117,9 @@ impl Basis<'_> {
             ends = transaction_ends;
         }
         let mut point = self.draft(id, catalog, &survey, &ties);
+        if let Some(lag) = point.lag.as_ref().filter(|it| it.tie_count() > super::ties::TIES_MAX) {
+            return Err(format!("{}, and too many transactions", lag.describe()));
+        }
         point.cut_ms = super::keeps_history(self.image).then_some(cut_ms);
         point.transaction_ends = ends;
         let mut orders = Orders::new();
@@ -119,6 +136,10 @@ impl Basis<'_> {
 }
 
 impl Taker {
+    pub(super) fn note_stored(&mut self, catalog: &Catalog) {
+        self.stored = catalog.point.as_ref().map_or(0, |it| it.id);
+    }
+
     pub(super) fn is_pending(&self) -> bool {
         self.pending.is_some()
     }
@@ -164,6 +185,7 @@ impl Taker {
             Ok(None) => self.pending = Some(pending),
             Ok(Some(point)) => {
                 self.laggards.note_success(&point);
+                self.lag.clone_from(&point.lag);
                 if let Some(last) = catalog.point.as_ref().filter(|_| point.cut_ms.is_some()) {
                     catalog.history.push(
                         ClusterId(rng::id_bytes()),
@@ -200,40 +222,43 @@ impl Taker {
         let interval = Duration::from_millis(settings.upload_interval_ms);
         let longest_pause = interval.min(Duration::from_millis(CATALOG_PAUSE_MS_MAX));
         self.laggards.retry_after(if is_asked { Duration::ZERO } else { longest_pause });
-        let last = catalog.point.clone().filter(|it| it.id == image.state().bucket().point());
+        let committed = image.state().bucket().point();
+        let last = catalog.point.clone().filter(|it| is_of_history(it, committed));
         let lag = last
             .as_ref()
             .filter(|_| super::keeps_history(image))
-            .and_then(|it| self.laggards.lag(image, it));
-        self.lag.clone_from(&lag);
+            .and_then(|_| self.laggards.lag(image));
+
         let leaders = Leaders::of(image, lag.clone().unwrap_or_default())?;
         let basis = Basis { services, image, leaders, last, lag };
         let (leaders, survey) = (&basis.leaders, basis.leaders.survey(services, None).await?);
-        if let Some(last) = basis
-            .last
-            .as_ref()
-            .filter(|_| !self.is_owed && !survey.values().any(|it| it.1.wants_check))
-        {
+        if let Some(last) = basis.last.as_ref().filter(|it| !self.is_owed && it.id == committed) {
             let now = basis.draft(0, catalog, &survey, &BTreeSet::new());
+            self.lag.clone_from(&now.lag);
+            let lags = |topic| now.lag.as_ref().is_some_and(|it| it.has_topic(topic));
+            let rows = Vec::from_iter(
+                survey.iter().filter(|(led, _)| !lags(led.topic)).map(|(_, (_, row))| row),
+            );
+            let wants_check = rows.iter().any(|it| it.wants_check);
             let is_late =
                 catalog.taken_ms.0.abs_diff(last.taken_ms.0) >= settings.upload_interval_ms;
-            let is_free = survey.values().all(|it| it.1.is_saved);
+            let is_free = rows.iter().all(|it| it.is_saved);
             let is_due = is_asked
                 || is_late
                 || now.is_urgent(last, catalog)
                 || (is_free && !now.has_same_topics(last));
             // Without this limit, a group that reads old records would cause a point at every look.
             let is_early = is_free && self.early.is_none_or(|it| it.elapsed() >= interval);
-            if now.repeats(last) || !(is_due || is_early) {
+            if !wants_check && (now.repeats(last) || !(is_due || is_early)) {
                 self.laggards.note_success(&now);
                 return Ok(());
             }
-            self.early = if is_due { self.early } else { Some(Instant::now()) };
+            self.early = if is_due || wants_check { self.early } else { Some(Instant::now()) };
         }
         if !leaders.is_empty() && !has_all_groups {
             return Err("a group coordinator is unavailable".to_owned());
         }
-        let (id, begun) = (u128::from_be_bytes(rng::id_bytes()) as u64, Instant::now());
+        let (id, begun) = (new_id(basis.last.as_ref(), self.stored), Instant::now());
         self.is_owed = true;
         let cut = leaders.cut(services, id).await;
         self.rest(

@@ -1,6 +1,7 @@
 //! Deletes the snapshots and parts that neither the catalog nor a kept restore point names.
 
 use super::super::running::Services;
+use crate::backup::Error;
 use crate::backup::tier::catalog::Catalog;
 use crate::backup::tier::parts::{Parts, read_point};
 use crate::bucket::Bucket;
@@ -81,15 +82,19 @@ impl Sweeper {
         let (bucket, cluster) = (&self.bucket, self.cluster);
         let new = stored.history.parts().filter(|it| !self.kept.contains_key(it));
         let reads = new.map(|part| async move {
-            let point = read_point(bucket, cluster, part).await.map_err(|it| it.to_string())?;
-            Ok::<_, String>((part, Vec::from_iter(point.iter().flat_map(|it| it.snapshots()))))
+            match read_point(bucket, cluster, part).await {
+                Err(Error::Corrupt { .. }) => Ok((part, None)),
+                read => read.map(|point| (part, point.map(|it| Vec::from_iter(it.snapshots())))),
+            }
         });
-        let read = concurrently(reads).await?;
-        self.kept.extend(read);
+        let read = concurrently(reads).await.map_err(|it| it.to_string())?;
+        // The download may be at fault, so what an unreadable point may name waits for the grace period.
+        let is_whole = read.iter().all(|(_, snapshots)| snapshots.is_some());
+        self.kept.extend(read.into_iter().map(|(part, it)| (part, it.unwrap_or_default())));
         self.kept.retain(|part, _| roots.contains(part));
         let named = roots.iter().chain(self.kept.values().flatten()).copied().collect();
         let before = std::mem::replace(&mut self.named, named);
-        self.note(before, SUPERSEDED_SNAPSHOT_MS_MAX);
+        self.note(before, if is_whole { SUPERSEDED_SNAPSHOT_MS_MAX } else { u64::MAX });
         self.roots = roots;
         Ok(())
     }

@@ -20,8 +20,8 @@ use std::sync::Arc;
 const PAGE_BYTES: usize = 512 * 1024;
 const PAGES_MAX: usize = 1_024;
 
-/// Distinct ties that one point considers for each node.
-const TIES_MAX: usize = 100_000;
+/// Distinct ties that one point considers for each node, and holds back.
+pub(super) const TIES_MAX: usize = 100_000;
 
 /// Ties, and the offset at which the next page begins.
 pub(super) type Page = (BTreeSet<Tie>, Offset);

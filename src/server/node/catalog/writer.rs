@@ -77,6 +77,12 @@ impl Writer {
         let versions =
             catalog::versions(&bucket, cluster).await.map_err(|error| error.to_string())?;
         let position_min = versions.last().map_or(0, |it| catalog::position(it).saturating_add(1));
+        let parts = match versions.last() {
+            Some(newest) => Parts::of_version(&bucket, cluster, newest).await,
+            None => Parts::default(),
+        };
+        let mut taker = Taker::default();
+        taker.note_stored(&known);
         // This puts its names beyond every predecessor's.
         super::current_image(services).await?;
         let snapshots = Store::standalone(bucket.clone(), options).snapshots(cluster);
@@ -88,16 +94,20 @@ impl Writer {
             sequence: 0,
             versions: Some(versions),
             position_min,
-            taker: Taker::default(),
+            taker,
             checked: Instant::now(),
             replaced: VecDeque::new(),
-            parts: Parts::default(),
+            parts,
             sweeper: Sweeper::new(cluster, bucket, snapshots.map_err(|it| it.to_string())?),
         })
     }
 
     pub(super) fn is_taking_point(&self) -> bool {
         self.taker.is_pending()
+    }
+
+    pub(super) fn has_point_failed(&self) -> bool {
+        self.taker.has_failed()
     }
 
     /// Stores what has changed, and fails if that is not all. Adds its working time to `busy`.
@@ -257,6 +267,7 @@ impl Writer {
         };
         self.bucket.put_private(&name, bytes).await?;
         self.is_stored = true;
+        self.taker.note_stored(&self.known);
         self.replaced.push_back(Instant::now());
         self.replaced
             .retain(|at| at.elapsed() < Duration::from_millis(grace_ms.min(REPLACED_MS_MAX)));
