@@ -44,7 +44,8 @@ async fn settled(
     loop {
         let list: Readiness = mirror.query(|| Command::Readiness(scope.clone())).await?;
         let limit = |it: &Item| if it.name == "subjects" { REGISTRY_WAIT_MAX } else { WAIT_MAX };
-        let first = gaps(&list).next().cloned();
+        // While the registry is being read, the states of its subjects are those of an earlier round.
+        let first = gaps(&list).find(|it| it.kind() != "subject").cloned();
         match first
             .filter(|it| waits && it.state == Standing::Behind && began.elapsed() < limit(it))
         {

@@ -52,10 +52,14 @@ pub(super) async fn sync_now(task: &Task) -> Result<Vec<String>> {
     });
     // A large registry takes longer than a command may. Its subjects are then listed as behind.
     let began = Instant::now();
+    let mut directed = began;
     while task.board(|it| {
         it.served < asked || (it.schemas_served < asked && began.elapsed() < RETRY_TIMEOUT)
     }) {
-        if !task.node.directs(&task.node.image()) {
+        // A busy controller can lose its lease for a moment, and then directs again.
+        if task.node.directs(&task.node.image()) {
+            directed = Instant::now();
+        } else if directed.elapsed() > ROUND_INTERVAL {
             return fail("the controller has changed; try again");
         }
         sleep(POLL).await;

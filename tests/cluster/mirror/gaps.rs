@@ -8,6 +8,7 @@ use purlin::protocol::ErrorCode;
 use purlin::types::Offset;
 use std::time::Duration;
 
+pub(super) const REGISTRY: &str = "--schema-registry=127.0.0.1:0";
 pub(super) const AUTHORIZER: [&str; 2] =
     ["--set=authorizer.class.name=standard", "--set=super.users=User:ANONYMOUS"];
 
@@ -50,7 +51,8 @@ fn s25_a_failover_records_the_gaps_that_an_earlier_controller_saw() {
 
 #[test]
 fn s26_a_replaced_subject_stops_no_other_and_no_id_is_reused() {
-    let (pair, _nodes) = single_nodes();
+    let nodes = [(); 2].map(|()| node(&[REGISTRY]));
+    let pair = Pair::new(nodes[0].bootstrap(), nodes[1].bootstrap(), "t");
     pair.run(r#"
         a topic create t; register a scratch one; mirror; soon says scratch b schema list
         m pause; a schema delete scratch --permanent; register a scratch two; register a orders three; m resume
@@ -122,6 +124,7 @@ fn s31_a_team_that_has_moved_may_delete_its_old_topic() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn s32_unrelated_groups_are_read_in_batches() {
     let (ports, folder, mut links) = (Ports::reserve(), scratch("mirror-"), Links::default());
     let direct = ports.addresses("127.0.0.1")[0].clone();

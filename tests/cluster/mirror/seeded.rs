@@ -1,7 +1,7 @@
 //! Changes, denies, deletes and pre-creates every kind of item on either side, in a seeded order. An
 //! administrator's listings of both clusters, which share no code with the mirror's list, judge its verdicts.
 
-use super::gaps::AUTHORIZER;
+use super::gaps::{AUTHORIZER, REGISTRY};
 use super::{SMALL, node};
 use crate::common::mirror::Pair;
 use crate::common::{Node, Place, scratch};
@@ -177,10 +177,10 @@ fn s34_success_means_that_every_difference_was_waived() {
     let data = folder.path().join("a");
     let source = Node::start_at(
         Place::loopback(&data),
-        &["init", "--secure"],
+        &["init", "--secure", REGISTRY],
         SMALL.map(str::to_owned).into(),
     );
-    let target = node(&AUTHORIZER);
+    let target = node(&[&AUTHORIZER[..], &[REGISTRY]].concat());
     let mut pair = Pair::new(source.bootstrap(), target.bootstrap(), "t");
     pair.shell = pair.shell.with("D", data.display().to_string());
     run(&pair, SET_UP);

@@ -172,6 +172,7 @@ fn standby(jobs: &Jobs) -> (Pair, Node) {
         "--set=offsets.topic.num.partitions=1",
         "--set=transaction.state.log.num.partitions=1",
         "--set=share.coordinator.state.topic.num.partitions=1",
+        "--set=group.share.record.lock.duration.ms=60000",
     ]);
     (Pair::new(&jobs.cluster.bootstrap(), node.bootstrap(), "jobs"), node)
 }

@@ -125,7 +125,8 @@ impl Run {
         let promote = async {
             let (standby, until) =
                 (standby.ok_or("the standby did not start")?, Instant::now() + within);
-            standby.mirror_until("promote", &[], until).await?;
+            // Faults give the first cluster's nodes other settings.
+            standby.mirror_until("promote", &["--waive", "setting:*"], until).await?;
             standby.mirror("verify", &[]).await?;
             let read = || self.read_standby(&standby, Source::Final);
             patiently(until, Duration::from_millis(200), read).await?;
