@@ -105,8 +105,14 @@ func (s *store) put(w http.ResponseWriter, r *http.Request, key string, discards
 }
 
 func (s *store) get(w http.ResponseWriter, r *http.Request, key string) {
-	var data []byte
-	s.locked(func() { data = s.objects[key].data })
+	var stored object
+	s.locked(func() { stored = s.objects[key] })
+	// A node that missed a discarded object before an eviction would upload it again.
+	if r.Method == http.MethodHead && stored.size > 0 {
+		w.Header().Set("Content-Length", strconv.Itoa(stored.size))
+		return
+	}
+	data := stored.data
 	if data == nil {
 		http.NotFound(w, r)
 		return
