@@ -26,7 +26,7 @@ pub(super) fn findings(services: &Services) -> Vec<Finding> {
     all.extend(services.catalog.last_copies.get().map(|(_, advice)| {
         codes::SNAPSHOT_LAST_COPY.finding(format!("until its grace period ends, {advice}"))
     }));
-    all.extend(unsaved_deletions(services.metadata.image().state()));
+    all.extend(unsaved_deletions(services));
     all.extend(differing_urls(services.metadata.image().state()));
     all
 }
@@ -114,13 +114,20 @@ fn of_status(status: &Status) -> Vec<Finding> {
     uploads.into_iter().chain([disputed, unreadable, uncollected]).flatten().collect()
 }
 
-fn unsaved_deletions(state: &State) -> Option<Finding> {
+fn unsaved_deletions(services: &Services) -> Option<Finding> {
+    let (image, now) = (services.metadata.image(), services.reconciler.clock.now());
+    let (state, grace_ms) = (
+        image.state(),
+        image.tier_settings(services.node, &services.reconciler.statics()).grace_ms,
+    );
     // The record precedes a topic's deletion, which can still fail.
     let done = state
         .unsaved_deletions()
         .iter()
         .filter(|(id, deletion)| !deletion.deletes_topic || state.topic_by_id(**id).is_none());
-    let all = Vec::from_iter(done.map(|(_, deletion)| deletion));
+    let mut all = Vec::from_iter(done.map(|(_, deletion)| deletion));
+    // For restores, the record stays as long as the objects do.
+    all.retain(|deletion| now.0 < deletion.at.0.saturating_add_unsigned(grace_ms));
     let latest = all.iter().max_by_key(|deletion| deletion.at)?;
     let others = match all.len() - 1 {
         0 => String::new(),
