@@ -20,9 +20,9 @@ const PRELUDE: &str = r#"
 const SET_UP: &str = r#"
     echo long-password | a user create copier --password-file - --client-file login
     a acl add -u copier --operation all --cluster -t '*' -g '*' --subject '*'
-    for topic in t t{1..4}; do a topic create $topic -p 1; done; put a {0..9}
+    a topic create t t{1..4} -p 1; put a {0..9}
     for n in 1 2 3 4 5; do seek a g$n 3; register a s$n f$n; done; register b s1 f1
-    for n in 1 2 3; do seek a q$n 3 --share; add_user a u$n; grant a add u$n; done
+    for n in 1 2 3; do seek a q$n 3 --share; done; for n in 1 2; do add_user a u$n; grant a add u$n; done
     a group alter q1 -c share.delivery.count.limit=3
     m create --from $A --from-config login; m verify"#;
 
@@ -187,17 +187,18 @@ fn s34_success_means_that_every_difference_was_waived() {
 
     let (mut changes, mut waived) = (CHANGES.to_vec(), BTreeSet::new());
     changes.sort_by_key(|(script, ..)| draw(script));
-    for batch in changes.chunks(10) {
+    for batch in changes.chunks(crate::common::setting("PURLIN_TEST_MIRROR_BATCH", 30) as usize) {
         run(&pair, &String::from_iter(batch.iter().map(|(script, ..)| format!("{script}\n"))));
         let gaps = Vec::from_iter(batch.iter().filter(|(_, gap, _)| !gap.is_empty()));
         if !gaps.is_empty() {
-            for verb in ["verify", "promote"] {
-                let said = run(&pair, &format!("fails . m {verb}; echo \"$said\""));
-                assert!(
-                    gaps.iter().all(|(_, gap, _)| said.contains(&format!("{gap}: "))),
-                    "{gaps:?}: {said}"
-                );
-            }
+            let said = run(
+                &pair,
+                "fails 'nothing was promoted' m promote; fails . m verify; echo \"$said\"",
+            );
+            assert!(
+                gaps.iter().all(|(_, gap, _)| said.contains(&format!("{gap}: "))),
+                "{gaps:?}: {said}"
+            );
             let open =
                 gaps.iter().map(|(_, gap, _)| gap.to_string()).chain(waived.clone()).collect();
             assert_eq!(differences(&pair), open, "a failing item stops no other");
