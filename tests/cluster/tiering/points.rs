@@ -567,6 +567,7 @@ fn a_group_that_is_newer_than_the_point_is_named() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn commits_write_nothing_without_a_saved_topic_and_points_do_not_repeat_the_schemas() {
     const SCHEMA_BYTES: usize = 300_000;
     let settings = "purlin.remote.delete.grace.ms offsets.topic.num.partitions=1 \

@@ -73,6 +73,7 @@ fn a_table_returns_after_a_wrong_policy_that_was_reverted_between_two_points() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn one_restore_has_all_that_a_wrong_retention_removed_in_several_rounds() {
     for configs in [TIERED_TOPIC, "purlin.remote.snapshot.enable=true"] {
         let mut site = Site::start(1, GRACE);
@@ -93,6 +94,7 @@ fn one_restore_has_all_that_a_wrong_retention_removed_in_several_rounds() {
 }
 
 #[test]
+#[ignore = "tests/tier long"]
 fn a_table_has_its_values_of_the_time_or_the_refusal_names_a_point_that_is_exact() {
     let mut site = Site::start(1, &format!("{DEFAULTS} log.cleaner.backoff.ms=20"));
     site.create(&[1], &format!("{TABLE} min.compaction.lag.ms=3600000"));
@@ -130,8 +132,11 @@ fn a_table_has_its_values_of_the_time_or_the_refusal_names_a_point_that_is_exact
 fn a_time_before_the_grace_period_fails_and_names_the_offsets_although_the_period_was_raised() {
     let mut site = Site::start(1, &format!("{GRACE}=500"));
     site.create(&[1], TIERED_TOPIC);
-    site.write(0..12);
-    wait_for_point(&site, "t", 12);
+    // No object has records from both sides of the deletion.
+    for (start, end) in [(0, 9), (9, 12)] {
+        site.write(start..end);
+        wait_for_point(&site, "t", end);
+    }
     let before = moment();
     site.cluster.output("topic delete-records t --before 9");
     eventually("the end of the grace period", || (site.stored().first() > Some(&0)).then_some(()));
