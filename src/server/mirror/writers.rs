@@ -56,7 +56,9 @@ impl Rhythm {
         let mut sorted = Vec::from(self.pauses_ms.clone());
         sorted.sort_unstable();
         let usual = (sorted.len() >= REGULAR_PAUSES_MIN).then(|| sorted[(sorted.len() - 1) / 2]);
-        sorted.into_iter().filter(|it| *it <= SHORT_MS).chain(usual).max().unwrap_or(0)
+        // Probes underestimate most pauses, so the longest counts, unless it is an outlier.
+        let longest = usual.map_or(0, |it| 4 * it).max(SHORT_MS);
+        sorted.into_iter().filter(|it| *it <= longest).max().unwrap_or(0)
     }
 
     /// How much longer the topic has to stay silent.
@@ -64,7 +66,7 @@ impl Rhythm {
         let needed = match self.pause_ms() {
             pause if pause < STEP_MS / 4 => 0,
             pause if pause <= SHORT_MS => (pause + STEP_MS) * 5 / 4,
-            pause => (2 * pause).min(WINDOW_MS),
+            pause => (pause * 3 / 2).min(WINDOW_MS),
         };
         (needed - self.silence_ms).max(0)
     }
@@ -129,7 +131,7 @@ impl Sightings {
 fn ages() -> impl Iterator<Item = i64> {
     let next = |age: &i64| {
         (*age < WINDOW_MS)
-            .then(|| if *age < SHORT_MS { age + STEP_MS } else { (age * 13 / 10).min(WINDOW_MS) })
+            .then(|| if *age < 2 * SHORT_MS { age + STEP_MS } else { (age * 6 / 5).min(WINDOW_MS) })
     };
     std::iter::successors(Some(STEP_MS), next)
 }
@@ -211,7 +213,7 @@ mod tests {
 
     #[test]
     fn a_steady_producer_writes_again_within_the_wait() {
-        for period in [1_500, 2_000, 5_000, 9_000, 15_000, 30_000, 60_000, 120_000] {
+        for period in (1_500..=120_000).step_by(500) {
             for last in (0..20).map(|it| it * period / 20) {
                 let wait = wait_ms((0..100).map(|it| last + it * period))
                     .max(STILLNESS.as_millis() as i64);
