@@ -130,6 +130,7 @@ fn a_snapshot_that_is_put_back_deletes_nothing_and_adopts_the_bucket() {
 fn a_copy_that_lacks_only_a_topic_is_fenced_by_the_claim() {
     let mut site = Site::with_topic(1, &[1]);
     site.write(0..3);
+    site.wait_tiered(3);
     site.wait_for_exactly(0..3);
     let node = site.cluster.node(1);
     node.signal(Signal::STOP);
