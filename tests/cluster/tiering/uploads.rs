@@ -213,7 +213,7 @@ fn a_clean_stop_waits_for_the_first_check_of_the_bucket() {
 
 #[test]
 fn a_trickle_is_uploaded_once_per_interval() {
-    const INTERVAL_MS: u128 = 1_000;
+    const INTERVAL_MS: u128 = 3_000;
     let settings =
         format!("purlin.remote.delete.grace.ms purlin.remote.upload.interval.ms={INTERVAL_MS}");
     let mut site = Site::start(1, &settings);
@@ -229,7 +229,7 @@ fn a_trickle_is_uploaded_once_per_interval() {
     };
     trickle_until(2);
     let (begun, before) = (Instant::now(), uploads.count());
-    trickle_until(before + 6);
-    // The first and the last may each be an interval off. A slow machine only adds time.
-    assert!(begun.elapsed().as_millis() >= 4 * INTERVAL_MS, "{:?}", begun.elapsed());
+    trickle_until(before + 4);
+    // The first may have been an interval late. A slow machine only adds time.
+    assert!(begun.elapsed().as_millis() >= 3 * INTERVAL_MS, "{:?}", begun.elapsed());
 }
