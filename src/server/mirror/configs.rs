@@ -11,6 +11,7 @@ use crate::settings::topic::names::{
     MESSAGE_TIMESTAMP_BEFORE_MAX_MS, RETENTION_BYTES, RETENTION_MS,
 };
 use crate::settings::{self, Setting};
+use crate::types::restore::LINEAGE_CONFIG;
 use std::collections::BTreeMap;
 
 #[derive(Default)]
@@ -37,15 +38,32 @@ pub(super) async fn read(
 ) -> Result<BTreeMap<String, Configs>> {
     let mut all = BTreeMap::new();
     for names in Vec::from_iter(topics.keys().map(String::as_str)).chunks(ROWS_MAX) {
-        let mut response = source.cluster.ask_any(&Resource::Topic.request(names, None)).await?;
-        response.results.retain(|it| it.error_code != ErrorCode::TopicAuthorizationFailed);
-        all.extend(
-            described(Resource::Topic, response)?
-                .into_iter()
-                .map(|(name, it)| (name, sort(it, state))),
-        );
+        let (listed, lineages) = futures::try_join!(
+            describe(source, names, None),
+            describe(source, names, Some(&[LINEAGE_CONFIG]))
+        )?;
+        for (name, found) in listed {
+            let mut configs = sort(found, state);
+            // Offsets are kept, so dead letters and sinks' positions from before a restore hold for the copy too.
+            let lineage = lineages.get(&name).and_then(|it| it.own.get(LINEAGE_CONFIG));
+            if let Some(value) = lineage.filter(|it| state.accepts_topic_config(LINEAGE_CONFIG, it))
+            {
+                configs.copied.insert(LINEAGE_CONFIG.to_owned(), value.clone());
+            }
+            all.insert(name, configs);
+        }
     }
     Ok(all)
+}
+
+async fn describe(
+    source: &Source,
+    names: &[&str],
+    keys: Option<&[&'static str]>,
+) -> Result<BTreeMap<String, Described>> {
+    let mut response = source.cluster.ask_any(&Resource::Topic.request(names, keys)).await?;
+    response.results.retain(|it| it.error_code != ErrorCode::TopicAuthorizationFailed);
+    Ok(described(Resource::Topic, response)?)
 }
 
 /// Before Kafka 3.6, one config bounds timestamps both ways. Until 4.0, it applies where the others have no limit.

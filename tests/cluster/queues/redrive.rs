@@ -334,6 +334,17 @@ fn a_letter_names_a_job_of_a_restored_topic_but_not_of_a_recreated_one() {
 }
 
 #[test]
+fn a_letter_from_before_a_restore_names_its_job_on_a_mirror_too() {
+    let mut jobs = Jobs::start(1, &[], &LETTERS[..1]);
+    jobs.add("k", b"job");
+    jobs.reject(1);
+    let ((pair, restored), (_, copy)) = (standby(&jobs), standby(&jobs));
+    pair.run(RESTORE);
+    Pair::new(restored.bootstrap(), copy.bootstrap(), "jobs")
+        .run("mirror --topic dlq.jobs; m promote; b group redrive workers; is 'job job' values b");
+}
+
+#[test]
 fn an_aborted_record_goes_back_only_by_force_even_after_retention() {
     let mut jobs = Jobs::start(1, &[], &LETTERS);
     transact(&jobs, true);
