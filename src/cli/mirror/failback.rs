@@ -324,14 +324,19 @@ impl<'a> Turn<'a> {
         let ends = self.present_ends().await?;
         let split = self.split(&ends).await?;
         let checked = self.old.change::<Vec<String>>(self.command(split.clone(), true)).await;
+        let flag =
+            printable(&format!("-b {}", self.args.from.as_ref().unwrap_or(&self.mirror.from)));
         let afresh = checked.map_err(|failure| match failure {
             Failure::Failed { cause, next: None } => Failure::new(
-                format!("the old source cannot mirror this cluster: {cause}"),
-                printable(&format!(
+                format!(
+                    "the old source cannot mirror this cluster: {}",
+                    cause.replace(api::OLD_SOURCE_FLAG, &flag)
+                ),
+                format!(
                     "fix that. The cause is in the old source's words, so its \"here\" and its \
-                     commands without an address mean -b {}. --to and --to-config say how it reaches this cluster",
-                    self.args.from.as_ref().unwrap_or(&self.mirror.from)
-                )),
+                     commands without an address mean {flag}. Only purlin mirror update --waive \
+                     goes to this cluster. --to and --to-config say how the old source reaches it"
+                ),
             ),
             other => other,
         })?;

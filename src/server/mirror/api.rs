@@ -24,6 +24,9 @@ use std::time::Duration;
 /// The item that stands for all others while the source is not being read.
 pub const SOURCE_ITEM: &str = "source";
 
+/// In a failback's refusal, stands for the flag with the address that only the command line knows.
+pub const OLD_SOURCE_FLAG: &str = "-b OLD_SOURCE";
+
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct Request {
     pub(super) mirror: String,

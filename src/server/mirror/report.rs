@@ -1,9 +1,9 @@
 //! The migration report: what a mirror would copy, and what it would leave behind.
 
-use super::api::{Command, Description, Report, TopicSize};
+use super::api::{Command, Description, OLD_SOURCE_FLAG, Report, TopicSize};
 use super::groups::SourceGroups;
 use super::items::{Item, Readiness, Scope, Standing};
-use super::readiness::{self, or_gap};
+use super::readiness::or_gap;
 use super::source::Source;
 use super::topics::Survey;
 use super::{Result, Task, access, batches, director, group_configs, schemas};
@@ -87,14 +87,13 @@ pub(super) async fn check_failback(
     items.retain(|item| !item.name.starts_with("setting") && !item.name.starts_with("quota"));
     // The operator's commands go to the live cluster, where the same advice would delete what is in use.
     for item in &mut items {
-        let address = if item.cause.contains("run purlin ") {
-            " -b OLD_SOURCE, after a backup of it"
-        } else {
-            ""
-        };
-        item.cause = format!("as the old source sees it, {}{address}", item.cause);
+        if item.cause.contains("run purlin ") {
+            item.cause += &format!(" {OLD_SOURCE_FLAG}, after a backup of it");
+        }
+        item.cause = format!("as the old source sees it, {}", item.cause);
     }
-    readiness::require(task, &items, &scope, Standing::LeftOut).map(|()| scope.waivers)
+    let refusal = Readiness::of(&items, &scope).refusal(&task.name, Standing::LeftOut);
+    refusal.map_or(Ok(scope.waivers), super::fail)
 }
 
 pub(super) async fn write(task: &Task, source: &Source, survey: &Survey) -> Result<Report> {
