@@ -7,7 +7,7 @@ use crate::cli::failure::{Failure, warn};
 use crate::cli::output::printable;
 use crate::cli::progress::StatusLine;
 use crate::cli::text::counted;
-use crate::mirror::api::{Command, Description, Standing, State, check_waiver};
+use crate::mirror::api::{Command, Description, Readiness, Scope, Standing, State, check_waiver};
 use std::time::Instant;
 
 #[derive(Debug, clap::Args)]
@@ -100,8 +100,16 @@ pub(super) async fn run(
     // A promotion judges the gaps afresh, and names them itself.
     let problems = if is_planned { show::other_problems(&before) } else { before.problems.clone() };
     problems.iter().for_each(|it| warn(&printable(it)));
-    let noted = before.readiness.iter().flat_map(|it| it.with(Standing::Noted));
-    noted.filter(|it| it.kind() == "group").for_each(|it| warn(&printable(&it.to_string())));
+    let mut list = before.readiness.clone();
+    if is_planned && list.is_some() {
+        // Unlike a description, this list has the values and the commands that set them.
+        let scope = Scope { topics: texts(&args.topics), waivers: Vec::new() };
+        list = mirror.query::<Readiness>(|| Command::Readiness(scope.clone())).await.ok().or(list);
+    }
+    let noted = list.iter().flat_map(|it| it.with(Standing::Noted));
+    noted
+        .filter(|it| matches!(it.kind(), "group" | "setting" | "quota" | "user"))
+        .for_each(|it| warn(&printable(&it.to_string())));
     if is_planned
         && before.state == State::FailedOver
         && before.topics.iter().all(|it| it.state == State::FailedOver)

@@ -37,6 +37,14 @@ fn exclusion(acl: &Acl) -> Option<&'static str> {
     }
 }
 
+/// Whether the source may have ACLs other than its administrators' and its fences.
+pub(super) async fn has_acls(source: &Source) -> Result<bool> {
+    match or_empty(source.admin.acls(&AclFilter::default()).await) {
+        Err(error) if is_denied(&error) => Ok(true),
+        acls => Ok(acls?.iter().any(|it| it.check().is_err() || exclusion(it).is_none())),
+    }
+}
+
 /// A user's credentials. Kafka tells only that they exist.
 type Credentials = BTreeMap<ScramMechanism, Option<ScramCredential>>;
 

@@ -1,9 +1,9 @@
 //! Compares the broker settings that applications depend on. They apply to a whole cluster, so a mirror
 //! names them and copies none.
 
-use super::items::{Item, Standing};
+use super::items::{AUTHORIZER_ITEM, Item, Standing};
 use super::source::{Source, is_denied};
-use super::{Result, Task};
+use super::{Result, Task, access};
 use crate::client::{bulk, requests};
 use crate::settings::{self, Dynamic};
 use crate::types::NodeId;
@@ -142,11 +142,20 @@ fn command(key: &str, value: &str) -> String {
     }
 }
 
+fn has_authorizer(values: &Values) -> bool {
+    values.get(AUTHORIZER).is_some_and(|it| !it.text.is_empty())
+}
+
+fn may_deny_by_default(values: &Values) -> bool {
+    values
+        .get(ALLOW_EVERYONE)
+        .is_none_or(|it| it.is_guessed || !it.text.eq_ignore_ascii_case("true"))
+}
+
 /// A difference between two products' defaults is only noted, since nobody has asked for either value.
-fn judge(own: Values, theirs: Values) -> Vec<Item> {
+fn judge(own: Values, theirs: Values, opens_data: bool) -> Vec<Item> {
     let (own, mut theirs) = (modernised(own), modernised(theirs));
-    let authorises =
-        [&own, &theirs].map(|it| it.get(AUTHORIZER).is_some_and(|it| !it.text.is_empty()));
+    let authorises = [&own, &theirs].map(has_authorizer);
     // Kafka lists it only where it is set.
     theirs.entry(ALLOW_EVERYONE.to_owned()).or_insert(Value {
         text: "false".to_owned(),
@@ -159,11 +168,12 @@ fn judge(own: Values, theirs: Values) -> Vec<Item> {
             true => "only this cluster has an authorizer, so each application needs purlin acl add"
                 .to_owned(),
             false => format!(
-                "this cluster has no authorizer, so the ACLs have no effect here; {}",
+                "this cluster has no authorizer, so every client may read and write everything here; {}",
                 command(AUTHORIZER, "standard")
             ),
         };
-        items.push(Item::noted(format!("setting:{AUTHORIZER}"), cause));
+        let state = if opens_data { Standing::LeftOut } else { Standing::Noted };
+        items.push(Item::new(state, AUTHORIZER_ITEM, cause));
     }
     for (key, need, effect) in RULES {
         let Some((own, theirs)) = own.get(*key).zip(theirs.get(*key)) else { continue };
@@ -229,7 +239,12 @@ pub(super) async fn compare(task: &Task, source: &Source) -> Result<Vec<Item>> {
         let is_set = settings::broker(key)?.fixed_default().as_deref() != Some(&text);
         Some((key.to_string(), Value { text, is_set, is_guessed: false }))
     });
-    Ok(judge(own.collect(), theirs.collect()))
+    let (own, theirs): (Values, Values) = (own.collect(), theirs.collect());
+    let opens_data = !source.settings.without_access
+        && has_authorizer(&theirs)
+        && !has_authorizer(&own)
+        && (may_deny_by_default(&theirs) || Box::pin(access::has_acls(source)).await?);
+    Ok(judge(own, theirs, opens_data))
 }
 
 #[cfg(test)]
@@ -245,7 +260,7 @@ mod tests {
                 Value { text: text.replace(['(', ')'], ""), is_set, is_guessed: false },
             )
         };
-        judge(own.iter().map(value).collect(), theirs.iter().map(value).collect())
+        judge(own.iter().map(value).collect(), theirs.iter().map(value).collect(), false)
             .pop()
             .expect("an item")
     }

@@ -18,6 +18,9 @@ const NAMED_MAX: usize = 10;
 /// Stands between the gaps of a refusal, which is stored and sent as one line.
 pub const GAP_SEPARATOR: &str = " | ";
 
+/// Its cause holds no value: whoever may list ACLs can tell whether there is an authorizer.
+pub(super) const AUTHORIZER_ITEM: &str = "setting:authorizer.class.name";
+
 const KINDS: [&str; 10] = [
     "topic",
     "topic-config",
@@ -232,7 +235,8 @@ impl Readiness {
 
     /// For those who may describe the cluster, but perhaps not its configs.
     pub(super) fn without_values(mut self) -> Self {
-        for item in self.items.iter_mut().filter(|it| matches!(it.kind(), "setting" | "quota")) {
+        let valued = self.items.iter_mut().filter(|it| matches!(it.kind(), "setting" | "quota"));
+        for item in valued.filter(|it| it.name != AUTHORIZER_ITEM) {
             item.cause =
                 "it differs from the source's; purlin mirror verify shows how to set it".to_owned();
         }

@@ -1,6 +1,6 @@
 //! Compares quotas. A mirror copies none, because a default would also throttle this cluster's own clients.
 
-use super::items::Item;
+use super::items::{Item, Standing};
 use super::source::{Source, is_denied};
 use super::{Result, Task, visibility};
 use crate::client::bulk::or_empty;
@@ -43,7 +43,8 @@ fn judge(quota: &Quota, own: Option<f64>, settings: &Settings, client_id: &str) 
             || parts.iter().any(|(_, name)| name.is_some()));
     match own {
         Some(own) if own.total_cmp(&rate).is_eq() => Item::equal(name),
-        Some(own) => Item::noted(
+        Some(own) => Item::new(
+            if is_for_mirror { Standing::Noted } else { Standing::LeftOut },
             name,
             format!("it is set to {own} here; for the source's value, run {command}"),
         ),
@@ -61,7 +62,7 @@ mod tests {
     use crate::security::access::Entity;
 
     #[test]
-    fn a_missing_quota_is_a_gap_unless_it_throttles_the_mirror() {
+    fn a_missing_or_different_quota_is_a_gap_unless_it_throttles_the_mirror() {
         let is_gap = |part, kind: QuotaKind, own| {
             let (entity, rate) =
                 (Entity::from_parts([part]).expect("valid"), kind.rate(5.0).expect("valid"));
@@ -69,7 +70,9 @@ mod tests {
         };
         assert!(is_gap(("user", Some("bob")), QuotaKind::Fetch, None));
         assert!(is_gap(("user", None), QuotaKind::Produce, None));
-        assert!(!is_gap(("user", Some("bob")), QuotaKind::Fetch, Some(9.0)));
+        assert!(is_gap(("user", Some("bob")), QuotaKind::Fetch, Some(9.0)));
+        assert!(!is_gap(("user", Some("bob")), QuotaKind::Fetch, Some(5.0)));
+        assert!(!is_gap(("user", None), QuotaKind::Fetch, Some(9.0)));
         assert!(!is_gap(("user", None), QuotaKind::Fetch, None));
         assert!(!is_gap(("client-id", Some("mirror")), QuotaKind::Produce, None));
     }
