@@ -180,11 +180,18 @@ fn as_text(mirror: &Description, by_partition: bool) -> Result<String, Failure> 
     let facts = facts.into_iter().chain(mirror.fences.iter().map(|it| ("fence", it.clone())));
     let head: String =
         facts.map(|(title, value)| format!("{title:8}{}\n", printable(&value))).collect();
-    let list = mirror.readiness.as_ref().filter(|_| !mirror.state.is_open());
+    let list = mirror.readiness.as_ref().map(|list| match mirror.state.is_open() {
+        true => {
+            let is_news = |name: &str| mirror.failover_gaps.iter().all(|it| it.name != name);
+            listed("left out", list.with(Standing::LeftOut).filter(|it| is_news(&it.name)))
+                + &listed("noted", list.with(Standing::Noted))
+        }
+        false => readiness(&mirror.name, list),
+    });
     Ok(format!(
         "{head}\n{rows}{}{}{}{}",
         listed("problems", other_problems(mirror)),
-        list.map(|it| readiness(&mirror.name, it)).unwrap_or_default(),
+        list.unwrap_or_default(),
         accepted_gaps(mirror),
         listed(
             "the last promotion changed nothing",

@@ -148,6 +148,8 @@ impl Director {
             self.note(Duty::Watch, Ok(written));
         }
         if !is_open {
+            let late = Box::pin(topics::latecomers(task, source)).await?;
+            task.board(|it| it.sections.insert(Duty::Watch, late.into()));
             // After a cut-over, only positions follow the source.
             return groups::copy(task, source, &[]).await.map(drop);
         }

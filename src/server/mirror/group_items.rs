@@ -1,9 +1,10 @@
 //! Compares the positions that groups have here with those that the mirror has sent. Pure.
 
 use super::items::{Item, Standing};
+use crate::metadata::state::mirror::Notes;
 use crate::types::text::shell_word;
 use crate::types::{Offset, PartitionIndex};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// One group's committed offsets or start offsets, by topic and partition.
 pub(super) type Offsets<'a> = BTreeMap<(&'a str, PartitionIndex), Offset>;
@@ -46,9 +47,33 @@ pub(super) fn diverged(
     worst.into_iter().map(item).collect()
 }
 
+/// The stored gaps of the groups that a round could not compare. Only they tell that a group was rehearsed.
+pub(super) fn unjudged(stored: &Notes, items: &[Item]) -> Notes {
+    let pending = items.iter().filter(|it| it.state == Standing::Behind || !it.is_waivable);
+    let pending = BTreeSet::from_iter(pending.map(|it| it.name.as_str()));
+    let mut kept = stored.clone();
+    kept.retain(|name, _| {
+        name.starts_with("group:")
+            && (pending.contains("groups") || pending.contains(name.as_str()))
+    });
+    kept
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_gap_outlasts_a_round_that_cannot_compare_its_group() {
+        let stored = Notes::from([(name("g"), String::new())]);
+        let keeps = |item: Item| unjudged(&stored, &[item]) == stored;
+        assert!(keeps(Item::new(Standing::Behind, "group:g", "")));
+        assert!(keeps(Item::new(Standing::Behind, "groups", "")));
+        assert!(keeps(Item::left_out("groups", "").firm()));
+        assert!(!keeps(Item::left_out("groups", "")));
+        assert!(!keeps(Item::new(Standing::Behind, "group:other", "")));
+        assert!(!keeps(Item::equal("group:g")));
+    }
 
     #[test]
     fn a_group_that_has_moved_is_no_gap_but_a_rehearsed_one_is() {

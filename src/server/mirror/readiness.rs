@@ -2,11 +2,11 @@
 //! waivers and the gaps that have to outlast a controller.
 
 use super::api::{State, TopicRow};
-use super::items::{Item, Names, Readiness, Scope, Standing, check_waiver};
+use super::items::{GAP_SEPARATOR, Item, Names, Readiness, Scope, Standing, check_waiver};
 use super::peers::{self, Call};
 use super::source::Source;
 use super::status::{self, Board, Duty};
-use super::{Error, Result, Task, fail};
+use super::{Error, Result, Task, fail, group_items};
 use crate::limits::mirror::{ROWS_MAX, SETTINGS_BYTES_MAX};
 use crate::metadata::state::mirror::{Intake, NOTES_MAX, Notes, Sheet, Step};
 use crate::types::version::Feature;
@@ -22,6 +22,7 @@ const SECTIONS: [(Duty, &[&str]); 5] = [
     (Duty::Schemas, &["subject"]),
 ];
 
+/// Once the whole mirror is cut over, only the section `Duty::Watch` is kept current.
 pub(super) type Sections = BTreeMap<Duty, Arc<[Item]>>;
 
 /// Turns the failure of a whole kind into an item, so that the other kinds go on. Fails if the source is lost.
@@ -65,10 +66,19 @@ pub(super) fn scope(task: &Task, topics: Vec<String>) -> Scope {
     Scope { topics, waivers: notes(task, Sheet::Waivers).into_keys().collect() }
 }
 
+fn check_waivers(task: &Task) -> Result<()> {
+    task.node
+        .image()
+        .state()
+        .metadata_version()
+        .require(Feature::MirrorNotes, "a waiver")
+        .map_err(Error)
+}
+
 pub(super) async fn waive(task: &Task, add: Vec<String>, remove: Vec<String>) -> Result<()> {
     let (image, old) = (task.node.image(), notes(task, Sheet::Waivers));
     task.mirror(&image)?;
-    image.state().metadata_version().require(Feature::MirrorNotes, "a waiver").map_err(Error)?;
+    check_waivers(task)?;
     let mut new = old.clone();
     if let Some(name) = remove.iter().find(|it| new.remove(*it).is_none()) {
         return fail(format!("'{name}' is not waived; see purlin mirror describe"));
@@ -89,9 +99,16 @@ pub(super) async fn end_producer_waivers(task: &Task) -> Result<()> {
     rewrite(task, Sheet::Waivers, &old, &new).await
 }
 
-/// Fails with the gaps that are in the state `mildest` or a worse one.
+/// Fails with the gaps that are in the state `mildest` or a worse one. A refusal is stored, and shown
+/// to all who may describe the mirror.
 pub(super) fn require(task: &Task, items: &[Item], scope: &Scope, mildest: Standing) -> Result<()> {
-    Readiness::of(items, scope).refusal(&task.name, mildest).map_or(Ok(()), fail)
+    let list = Readiness::of(items, scope).without_values();
+    let Some(refusal) = list.refusal(&task.name, mildest) else { return Ok(()) };
+    let is_waivable = list.items.iter().any(|it| it.state <= mildest && it.is_waivable);
+    match check_waivers(task) {
+        Err(Error(cause)) if is_waivable => fail(format!("{refusal}{GAP_SEPARATOR}{cause}")),
+        _ => fail(refusal),
+    }
 }
 
 fn stored_gaps(task: &Task, duty: Duty) -> Notes {
@@ -105,6 +122,7 @@ fn stored_gaps(task: &Task, duty: Duty) -> Notes {
 pub(super) async fn publish(task: &Task, duty: Duty, items: Vec<Item>) -> Result<()> {
     let (old, list) =
         (stored_gaps(task, duty), Readiness::of(&items, &scope(task, Vec::new())).without_values());
+    let mut new = group_items::unjudged(&old, &items);
     let before = task.board(|it| it.sections.insert(duty, items.into()));
     if before.is_none_or(|it| it.iter().all(|it| it.state != Standing::LeftOut))
         && let Some(gap) = list.with(Standing::LeftOut).next()
@@ -113,8 +131,7 @@ pub(super) async fn publish(task: &Task, duty: Duty, items: Vec<Item>) -> Result
     }
     // A gap keeps its first cause, so that a changing figure in it costs no commits.
     let gaps = list.with(Standing::LeftOut).chain(list.with(Standing::Waived));
-    let new =
-        gaps.map(|it| (it.name.clone(), old.get(&it.name).unwrap_or(&it.cause).clone())).collect();
+    new.extend(gaps.map(|it| (it.name.clone(), old.get(&it.name).unwrap_or(&it.cause).clone())));
     rewrite(task, Sheet::Gaps, &old, &new).await
 }
 
@@ -133,8 +150,14 @@ pub(super) fn add_problems(task: &Task, board: &mut Board) {
     for (duty, items) in &board.sections {
         let list = Readiness::of(items.iter().filter(|it| it.is_gap()), &scope).without_values();
         let gaps = Vec::from_iter(list.with(Standing::LeftOut).take(ROWS_MAX).map(Item::to_string));
-        board.problems.extend((!gaps.is_empty()).then_some((*duty, gaps)));
+        if !gaps.is_empty() {
+            board.problems.entry(*duty).or_default().extend(gaps);
+        }
     }
+}
+
+fn is_closed(task: &Task) -> bool {
+    task.mirror(&task.node.image()).is_ok_and(|it| it.intake == Intake::Closed)
 }
 
 /// The list without the records. A section that this node has not compared is behind.
@@ -142,6 +165,10 @@ pub(super) fn local(task: &Task, scope: &Scope) -> Readiness {
     let (mut sections, awaits_schemas) =
         task.board(|it| (it.sections.clone(), it.schemas_served < it.asked));
     sections.retain(|_, _| task.node.directs(&task.node.image()));
+    let late = sections.remove(&Duty::Watch);
+    if is_closed(task) {
+        return Readiness::of(late.iter().flat_map(|it| it.iter()), scope);
+    }
     let mut unknown = Vec::new();
     for (duty, kinds) in SECTIONS {
         let is_missing = !sections.contains_key(&duty);
@@ -166,6 +193,9 @@ async fn of_director(task: &Task, board: &Board, scope: &Scope) -> Readiness {
         return asked.unwrap_or_else(|_| local(task, scope));
     }
     // During an upgrade, the controller may know only the older calls.
+    if is_closed(task) {
+        return local(task, scope);
+    }
     let problems = SECTIONS.iter().filter_map(|(duty, _)| board.problems.get(duty)).flatten();
     let named =
         problems.map(|it| it.split_once(": ").unwrap_or((it, "see purlin mirror describe")));
@@ -190,7 +220,7 @@ pub(super) async fn gather(
         for gap in &mut gaps {
             gap.cause = "it was missing at the failover; see purlin mirror describe, and waive it once that is handled".to_owned();
         }
-        return Ok(Readiness::of(
+        return Ok(of_director(task, board, scope).await.and(
             gaps.iter().filter(|it| !it.name.strip_prefix("topic:").is_some_and(has_copy)),
             scope,
         ));

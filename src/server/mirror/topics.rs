@@ -56,6 +56,9 @@ impl Survey {
         let (own_id, mut cycle) = (image.cluster_id().to_string(), None);
         let mut items = unmatched(task, source, &image, &selected);
         items.extend(outrun(task, source, &image, &selected).await);
+        let suspects =
+            [recreated(task, &image, &selected), retired_by_name(task, &image, &selected)];
+        items.extend(with_records(source, &selected, suspects.concat()).await);
         selected.retain(|name, theirs| {
             let local = image.topic_by_name(name);
             if let Some(link) = local
@@ -338,7 +341,6 @@ async fn outrun(task: &Task, source: &Source, image: &Image, listed: &Topics) ->
             theirs.insert(found.name.clone(), Arc::clone(found));
         }
     }
-    let cause = "the source has records from after its cut-over; send them again and waive it, or delete the copy and mirror it anew";
     let mut ends = match source.offsets(&theirs, Bound::HighWatermark).await {
         Ok(ends) => ends,
         Err(super::Error(cause)) => return theirs.keys().map(|it| gap(it, &cause)).collect(),
@@ -348,9 +350,71 @@ async fn outrun(task: &Task, source: &Source, image: &Image, listed: &Topics) ->
             .get(topic)
             .is_some_and(|it| it.fork(PartitionIndex(*index)).unwrap_or(Offset::ZERO) < *end)
     });
-    let mut items = Vec::from_iter(ends.keys().map(|(topic, _)| gap(topic, cause)));
+    let cause = "the source has records from after its cut-over; send them again and waive it";
+    let mut items = Vec::from_iter(ends.keys().map(|(topic, _)| match links[topic].is_promoted {
+        true => gap(topic, cause),
+        false => gap(
+            topic,
+            format!("{cause}, or, only after a rehearsal, delete the copy and mirror it anew"),
+        ),
+    }));
     items.dedup();
     items
+}
+
+/// The topics that were cut over, and whose name has another id at the source now.
+fn recreated(task: &Task, image: &Image, listed: &Topics) -> Vec<Item> {
+    let cause = "the source has a new topic of this name, whose records are not copied; move its producers, send those records again and waive it";
+    let found = image.state().mirrored(&task.name).filter(|(topic, link)| {
+        link.phase == Phase::Open
+            && listed.get(topic.name.as_str()).is_some_and(|it| !link.is_of(it.id))
+    });
+    found.map(|(topic, _)| gap(topic.name.as_str(), cause)).collect()
+}
+
+/// A topic that had no id is retired by its name, which a new topic can have too.
+fn retired_by_name(task: &Task, image: &Image, listed: &Topics) -> Vec<Item> {
+    let cause = "its copy was deleted here after the cut-over, and the source may have a new topic of this name; waive it if its records are not needed, or create another mirror for it";
+    let Ok(mirror) = task.mirror(image) else { return Vec::new() };
+    let has_mirror = |name: &str| {
+        let link = image.topic_by_name(name).and_then(|it| image.state().mirrors().link(it.id));
+        link.is_some_and(|it| it.mirror.is_some())
+    };
+    let found = listed.keys().filter(|it| {
+        mirror.has_retired(it, TopicId::ZERO) && mirror.settings.selects(it) && !has_mirror(it)
+    });
+    found.map(|it| gap(it, cause)).collect()
+}
+
+/// Drops the items whose topics are known to be empty at the source. A consumer can create such a topic.
+async fn with_records(source: &Source, listed: &Topics, mut items: Vec<Item>) -> Vec<Item> {
+    let names = items.iter().flat_map(|it| &it.topics);
+    let theirs: Topics =
+        names.filter_map(|it| Some((it.clone(), Arc::clone(listed.get(it)?)))).collect();
+    if !theirs.is_empty()
+        && let Ok(starts) = source.offsets(&theirs, Bound::Start).await
+        && let Ok(mut ends) = source.offsets(&theirs, Bound::HighWatermark).await
+    {
+        ends.retain(|place, end| starts.get(place) != Some(&*end));
+        items.retain(|it| ends.keys().any(|(topic, _)| it.topics.contains(topic)));
+    }
+    items
+}
+
+/// The topics that have appeared at the source of a mirror that is cut over as a whole.
+pub(super) async fn latecomers(task: &Task, source: &Source) -> Result<Vec<Item>> {
+    let (listed, image) = (source.topics(None).await?, task.node.image());
+    let mut items = with_records(source, &listed, recreated(task, &image, &listed)).await;
+    let mirror = task.mirror(&image)?;
+    let new = listed.values().filter(|it| {
+        mirror.settings.selects(&it.name)
+            && image.topic_by_name(&it.name).is_none()
+            && !mirror.has_retired(&it.name, it.id)
+    });
+    let cause =
+        "only the source has it, and this mirror is cut over; to copy it, create another mirror";
+    items.extend(new.map(|it| Item::of_topic(Standing::Noted, "topic", &it.name, cause)));
+    Ok(items)
 }
 
 /// The copies without a source, the sources whose copy was given up, and a selection of nothing.
