@@ -46,15 +46,18 @@ fn s25_a_failover_records_the_gaps_that_an_earlier_controller_saw() {
         "soon m failover; says 'missing at the failover' m describe; [[ $said == *topic:t2* ]]",
     );
     source.restart();
-    pair.run("soon fails topic:t2 m verify; fails 'topic delete t2 -b OLD_SOURCE' m failback; m update --waive topic:t2; m failback; a mirror verify t");
+    pair.run(r#"
+        soon fails topic:t2 m verify; fails "topic delete t2 -b $A," m failback; [[ $said == *'--waive goes to this cluster'* ]]
+        m update --waive topic:t2; m failback; a mirror verify t"#);
 }
 
 #[test]
 fn s26_a_replaced_subject_stops_no_other_and_no_id_is_reused() {
-    let nodes = [(); 2].map(|()| node(&[REGISTRY]));
+    let nodes = [node(&[&AUTHORIZER[..], &[REGISTRY]].concat()), node(&[REGISTRY])];
     let pair = Pair::new(nodes[0].bootstrap(), nodes[1].bootstrap(), "t");
     pair.run(r#"
         a topic create t; register a scratch one; mirror; soon says scratch b schema list
+        fails 'setting:authorizer.class.name: .*every client may' m promote; m update --waive setting:authorizer.class.name
         m pause; a schema delete scratch --permanent; register a scratch two; register a orders three; m resume
         m verify; says two b schema show scratch; says three b schema show orders
         m pause; says 'id 4 ' register a payments charge
@@ -78,10 +81,11 @@ fn s28_closed_groups_are_named_and_the_others_follow() {
     Pair::new(nodes[0].bootstrap(), nodes[1].bootstrap(), "t").run(r#"
         a topic create t -p 1; a topic create other; put a 0 1; a group seek open -t t --to 1; a group seek closed -t other --to 0
         deny() { a acl $1 -u ANONYMOUS --deny --operation describe "${@:2}"; }
-        deny add -g closed; mirror --without-access --without-schemas
+        opens_data() { mirror --dry-run --without-schemas | sed -n '/^to fix/,/^$/p' | { grep -c setting:authorizer || true; }; }
+        is 0 opens_data; deny add -g closed; is 1 opens_data; mirror --without-access --without-schemas
         fails group:closed m verify; soon is 1 position b open; fails group:closed m promote
         a acl add -u ANONYMOUS --cluster --operation all; deny add -g '*'; deny add --cluster
-        fails 'groups: .*Describe on the source cluster' m promote; m promote --waive groups"#);
+        fails 'groups: .*Describe on the source cluster' m promote; says 'warning: setting:authorizer' m promote --waive groups; is 0 echo $code"#);
 }
 
 #[test]
@@ -109,6 +113,7 @@ fn s30_stricter_broker_settings_are_named_with_their_commands() {
         a topic create t; a cluster config set log.message.timestamp.after.max.ms=1d message.max.bytes=100000
         for flag in {}; do says "${{flag/=/ }}" mirror --dry-run; done
         mirror; fails setting:transaction.max.timeout.ms m promote --waive 'setting:allow.*'
+        says 'changed nothing' m describe; [[ $said != *3600000* ]]; fails 3600000 m verify
         $(grep -o 'purlin cluster config set [^ ]*' <<<"$said"); m promote --waive setting:transaction.max.timeout.ms"#, lax.join(" ")));
 }
 
@@ -117,10 +122,14 @@ fn s31_a_team_that_has_moved_may_delete_its_old_topic() {
     let (pair, _nodes) = single_nodes();
     pair.run(r#"
         for topic in t t-moved t-lost t-drill; do a topic create $topic -p 1; done; put a 0; mirror
-        m promote -t t-moved; a topic delete t-moved; m verify
+        m promote -t t-moved; a mirror delete t; T=t-moved put a late; fails 'topic:t-moved: .*waive it$' m verify; [[ $said != *anew* ]]
+        a topic delete t-moved; m verify; a topic create t-moved -p 1; m verify
+        T=t-moved put a forgotten; fails 'topic:t-moved: .*new topic' m promote; m verify --waive topic:t-moved; a topic delete t-moved
         a topic delete t-lost; fails 'failover t --topic t-lost' m verify; says 'equal: 1 partition, 1 record' m verify -t t
         m failover -t t-lost,t-drill; m verify; fails 'failed over' m promote -t t-drill
-        T=t-drill put a later; fails topic:t-drill m promote; a topic delete t-drill; m promote; m verify"#);
+        T=t-drill put a later; fails 'topic:t-drill: .*only after a rehearsal' m promote; a topic delete t-drill; m promote
+        a topic create t-new t-moved -p 1; m verify; says 'topic:t-new: only the source' m describe
+        T=t-moved put a forgotten; fails 'topic:t-moved: .*new topic' m verify"#);
 }
 
 #[test]
@@ -182,7 +191,11 @@ fn s33_a_copied_group_keeps_its_type() {
         warmup_tasks: Some(Vec::new())
     });
     assert_eq!(pair.clients()[0].call(&join, 0).error_code, ErrorCode::None);
-    pair.run("mirror; m promote; m delete");
+    // Only its stored gap tells this rehearsed group from one that has moved.
+    pair.run("mirror; m verify; b group seek drill -t t --to 1; a group seek drill -t t --to 2; fails group:drill m verify; a group seek drill -t t --to 0");
+    target.kill_nine();
+    target.restart();
+    pair.run("soon fails 'group:drill.*used here, and would skip' m verify; m promote --waive group:drill; m delete");
     target.kill_nine();
     target.restart();
     pair.run("says 'app +streams' b group list; says 'plain +consumer' b group list; is 1 position b app; is 1 b consume t -g plain -eq");

@@ -23,7 +23,9 @@ const SET_UP: &str = r#"
     a topic create t t{1..4} -p 1; put a {0..9}
     for n in 1 2 3 4 5; do seek a g$n 3; register a s$n f$n; done; register b s1 f1
     for n in 1 2 3; do seek a q$n 3 --share; done; for n in 1 2; do add_user a u$n; grant a add u$n; done
-    a group alter q1 -c share.delivery.count.limit=3
+    echo '{"type":"record","name":"s1","fields":[{"name":"f1","type":"int"}]}' | b schema register taken -
+    for side in a b; do for n in 4 5 6; do $side quota set -u u$n producer_byte_rate=5000; done; done
+    seek a idle 3; a group alter q1 -c share.delivery.count.limit=3
     m create --from $A --from-config login; m verify"#;
 
 /// A script, the gap that it opens, and what closes that. Without a gap, the mirror has to follow by itself.
@@ -75,6 +77,7 @@ const CHANGES: &[(&str, &str, &str)] = &[
         "subject:fixed",
         "b schema mode fixed --reset",
     ),
+    ("register a taken", "subject:taken", "b schema delete --permanent taken"),
     ("a user delete u1; b user delete u2; add_user a new", "", ""),
     ("add_user b taken --iterations 4097; add_user a taken", "user:taken", "b user delete taken"),
     ("grant a remove u1; grant b remove u2; grant a add new", "", ""),
@@ -83,6 +86,17 @@ const CHANGES: &[(&str, &str, &str)] = &[
         "a quota set -u u3 producer_byte_rate=5000",
         "quota:user=u3:producer_byte_rate",
         "b quota set --user=u3 producer_byte_rate=5000",
+    ),
+    ("a quota remove -u u4", "", ""),
+    (
+        "b quota remove -u u5",
+        "quota:user=u5:producer_byte_rate",
+        "b quota set --user=u5 producer_byte_rate=5000",
+    ),
+    (
+        "a quota set -u u6 producer_byte_rate=6000",
+        "quota:user=u6:producer_byte_rate",
+        "b quota set --user=u6 producer_byte_rate=6000",
     ),
     (
         "a cluster config set message.max.bytes=2000000",
@@ -95,6 +109,17 @@ const CHANGES: &[(&str, &str, &str)] = &[
         "b cluster config unset log.retention.bytes",
     ),
 ];
+
+/// These denials would hide the other changes, so they follow them. No waiver covers unread records.
+const DENIALS: &str = r#"
+    deny all --cluster; add_user a unseen; grant a add unseen
+    for verb in promote verify; do
+        fails . m $verb; refusal=$said
+        for kind in users acls quotas settings; do says "\b$kind: " echo "$refusal"; done
+    done
+    allow all --cluster; m pause; deny read -t t; put a unread; m resume
+    fails 't-0|topic:t:' m verify &
+    fails 't-0|topic:t:' m promote; wait $!; allow read -t t"#;
 
 fn run(pair: &Pair, script: &str) -> String {
     pair.run(&format!("{PRELUDE}{script}"))
@@ -129,6 +154,12 @@ fn facts(pair: &Pair, side: &str) -> BTreeSet<(String, String)> {
             all.extend(
                 partitions.map(|it| (format!("{kind}:{name}"), format!("{} {it}", row["id"]))),
             );
+            if kind == "topic" && list("partitions").iter().any(|it| it["log_end_offset"] != 0) {
+                all.insert((
+                    format!("topic:{name}"),
+                    run(pair, &format!("T={name} records {side}")),
+                ));
+            }
             let own =
                 list("configs").into_iter().filter(|it| kind == "group" || it["source"] == "topic");
             all.extend(own.map(|it| {
@@ -166,6 +197,25 @@ fn differences(pair: &Pair) -> BTreeSet<String> {
     theirs.difference(&own).chain(granted).map(|(name, _)| name.clone()).collect()
 }
 
+/// A refusal spells out only some gaps, so those are waived until it has named all.
+fn assert_promote_names(pair: &Pair, mut gaps: Vec<&str>) {
+    let flags =
+        |flag, names: &[&str]| String::from_iter(names.iter().map(|it| format!(" --{flag} {it}")));
+    let (mut named, mut waived) = (Vec::new(), 0);
+    while !gaps.is_empty() {
+        waived = named.len();
+        let waivers = flags("waive", &named);
+        let said =
+            run(pair, &format!("fails 'nothing was promoted' m promote{waivers}; echo \"$said\""));
+        let (_, refusal) = said.split_once("nothing was promoted").unwrap();
+        named.extend(gaps.extract_if(.., |it| refusal.contains(&format!("{it}: "))));
+        assert!(named.len() > waived, "{gaps:?}: {said}");
+    }
+    if waived > 0 {
+        run(pair, &format!("m update{}", flags("unwaive", &named[..waived])));
+    }
+}
+
 #[test]
 #[ignore = "tests/tier long"]
 fn s34_success_means_that_every_difference_was_waived() {
@@ -187,14 +237,12 @@ fn s34_success_means_that_every_difference_was_waived() {
 
     let (mut changes, mut waived) = (CHANGES.to_vec(), BTreeSet::new());
     changes.sort_by_key(|(script, ..)| draw(script));
-    for batch in changes.chunks(crate::common::setting("PURLIN_TEST_MIRROR_BATCH", 30) as usize) {
+    for batch in changes.chunks(crate::common::setting("PURLIN_TEST_MIRROR_BATCH", 40) as usize) {
         run(&pair, &String::from_iter(batch.iter().map(|(script, ..)| format!("{script}\n"))));
         let gaps = Vec::from_iter(batch.iter().filter(|(_, gap, _)| !gap.is_empty()));
         if !gaps.is_empty() {
-            let said = run(
-                &pair,
-                "fails 'nothing was promoted' m promote; fails . m verify; echo \"$said\"",
-            );
+            assert_promote_names(&pair, gaps.iter().map(|(_, gap, _)| *gap).collect());
+            let said = run(&pair, "fails . m verify; echo \"$said\"");
             assert!(
                 gaps.iter().all(|(_, gap, _)| said.contains(&format!("{gap}: "))),
                 "{gaps:?}: {said}"
@@ -214,9 +262,14 @@ fn s34_success_means_that_every_difference_was_waived() {
         run(&pair, "m verify >&2");
         assert_eq!(differences(&pair), waived);
     }
-    run(
+    // Consumers that moved first look the same as this group, so it is only a warning.
+    run(&pair, "seek b idle 8");
+    run(&pair, DENIALS);
+    let said = run(
         &pair,
-        "put a last; seek a last 11; register a last last; add_user a last; a topic create last; m promote",
+        "soon m verify; put a last; seek a last 11; register a last last; add_user a last; a topic create last; m promote 2>&1",
     );
+    assert!(said.contains("warning: group:idle: "), "{said}");
+    waived.insert("group:idle".to_owned());
     assert_eq!(differences(&pair), waived);
 }
