@@ -114,7 +114,7 @@ fn s30_stricter_broker_settings_are_named_with_their_commands() {
         for flag in {}; do says "${{flag/=/ }}" mirror --dry-run; done
         mirror; fails setting:transaction.max.timeout.ms m promote --waive 'setting:allow.*'
         says 'changed nothing' m describe; [[ $said != *3600000* ]]; fails 3600000 m verify
-        $(grep -o 'purlin cluster config set [^ ]*' <<<"$said"); m promote --waive setting:transaction.max.timeout.ms"#, lax.join(" ")));
+        $(grep -om1 'purlin cluster config set [^ ]*' <<<"$said"); m promote --waive setting:transaction.max.timeout.ms"#, lax.join(" ")));
 }
 
 #[test]

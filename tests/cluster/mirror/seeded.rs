@@ -14,19 +14,31 @@ const PRELUDE: &str = r#"
     deny() { a acl add -u copier --deny --operation "$@"; }
     allow() { a acl remove -u copier --deny --operation "$@"; }
     seek() { $1 group seek $2 -t t --to "${@:3}"; }
+    # In a context, so that the target's own ids collide with no others.
+    plain() { echo "{\"type\":\"array\",\"items\":\"$3\"}" | $1 schema register :.c:$2 - --type avro; }
     grant() { $1 acl $2 -u $3 -t t --operation read; }
 "#;
 
-const SET_UP: &str = r#"
+/// These denials would hide the other changes. They come first, while the clusters are cheap to compare.
+const DENIALS: &str = r#"
     echo long-password | a user create copier --password-file - --client-file login
     a acl add -u copier --operation all --cluster -t '*' -g '*' --subject '*'
+    T=denied; a topic create $T -p 1; put a unread; deny read -t $T; deny all --cluster
+    mirror --from-config login --without-schemas; fails 'nothing was promoted' m promote; refusal=$said
+    for kind in users acls quotas settings; do says "\b$kind: " echo "$refusal"; done
+    allow all --cluster
+    fails 'denied-0|topic:denied' m verify &
+    fails 'denied-0|topic:denied' m promote; wait $!
+    m delete; b topic delete $T; a topic delete $T"#;
+
+const SET_UP: &str = r#"
     a topic create t t{1..4} -p 1; put a {0..9}
     for n in 1 2 3 4 5; do seek a g$n 3; register a s$n f$n; done; register b s1 f1
     for n in 1 2 3; do seek a q$n 3 --share; done; for n in 1 2; do add_user a u$n; grant a add u$n; done
-    echo '{"type":"record","name":"s1","fields":[{"name":"f1","type":"int"}]}' | b schema register taken -
+    plain b first int; plain b taken long
     for side in a b; do for n in 4 5 6; do $side quota set -u u$n producer_byte_rate=5000; done; done
     seek a idle 3; a group alter q1 -c share.delivery.count.limit=3
-    m create --from $A --from-config login; m verify"#;
+    m create --from $A --from-config login; m verify; seek b idle 8"#;
 
 /// A script, the gap that it opens, and what closes that. Without a gap, the mirror has to follow by itself.
 const CHANGES: &[(&str, &str, &str)] = &[
@@ -77,7 +89,7 @@ const CHANGES: &[(&str, &str, &str)] = &[
         "subject:fixed",
         "b schema mode fixed --reset",
     ),
-    ("register a taken", "subject:taken", "b schema delete --permanent taken"),
+    ("plain a taken int", "subject::.c:taken", "b schema delete --permanent :.c:taken"),
     ("a user delete u1; b user delete u2; add_user a new", "", ""),
     ("add_user b taken --iterations 4097; add_user a taken", "user:taken", "b user delete taken"),
     ("grant a remove u1; grant b remove u2; grant a add new", "", ""),
@@ -109,17 +121,6 @@ const CHANGES: &[(&str, &str, &str)] = &[
         "b cluster config unset log.retention.bytes",
     ),
 ];
-
-/// These denials would hide the other changes, so they follow them. No waiver covers unread records.
-const DENIALS: &str = r#"
-    deny all --cluster; add_user a unseen; grant a add unseen
-    for verb in promote verify; do
-        fails . m $verb; refusal=$said
-        for kind in users acls quotas settings; do says "\b$kind: " echo "$refusal"; done
-    done
-    allow all --cluster; m pause; deny read -t t; put a unread; m resume
-    fails 't-0|topic:t:' m verify &
-    fails 't-0|topic:t:' m promote; wait $!; allow read -t t"#;
 
 fn run(pair: &Pair, script: &str) -> String {
     pair.run(&format!("{PRELUDE}{script}"))
@@ -233,9 +234,11 @@ fn s34_success_means_that_every_difference_was_waived() {
     let target = node(&[&AUTHORIZER[..], &[REGISTRY]].concat());
     let mut pair = Pair::new(source.bootstrap(), target.bootstrap(), "t");
     pair.shell = pair.shell.with("D", data.display().to_string());
+    run(&pair, DENIALS);
     run(&pair, SET_UP);
 
-    let (mut changes, mut waived) = (CHANGES.to_vec(), BTreeSet::new());
+    // Consumers that moved first look the same as `idle`, so a warning takes the place of its waiver.
+    let (mut changes, mut waived) = (CHANGES.to_vec(), BTreeSet::from(["group:idle".to_owned()]));
     changes.sort_by_key(|(script, ..)| draw(script));
     for batch in changes.chunks(crate::common::setting("PURLIN_TEST_MIRROR_BATCH", 40) as usize) {
         run(&pair, &String::from_iter(batch.iter().map(|(script, ..)| format!("{script}\n"))));
@@ -262,14 +265,10 @@ fn s34_success_means_that_every_difference_was_waived() {
         run(&pair, "m verify >&2");
         assert_eq!(differences(&pair), waived);
     }
-    // Consumers that moved first look the same as this group, so it is only a warning.
-    run(&pair, "seek b idle 8");
-    run(&pair, DENIALS);
     let said = run(
         &pair,
-        "soon m verify; put a last; seek a last 11; register a last last; add_user a last; a topic create last; m promote 2>&1",
+        "put a last; seek a last 11; register a last last; add_user a last; a topic create last; m promote 2>&1",
     );
     assert!(said.contains("warning: group:idle: "), "{said}");
-    waived.insert("group:idle".to_owned());
     assert_eq!(differences(&pair), waived);
 }
