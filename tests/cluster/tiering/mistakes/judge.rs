@@ -7,6 +7,8 @@ use purlin_torture::torture::model::{
 };
 use serde_json::Value;
 
+pub const LEFT_IN_TOPIC: &str = "has the later offsets";
+
 /// An acknowledged record.
 #[derive(Debug, Clone, Copy)]
 pub struct Written {
@@ -54,7 +56,9 @@ pub fn anomalies(
         model.deletion_sent(&partition, start_then, moment.at);
         let written = Vec::from_iter(written.iter().filter(|it| it.index == index));
         for one in &written {
-            tell(&mut model, &partition, one, is_named_missing(report, one));
+            let is_excused = is_named_missing(report, one)
+                || (one.write.sent > moment.at && is_left_in_topic(report, one));
+            tell(&mut model, &partition, one, is_excused);
         }
         let given = rows(&report["offsets"]).find(|it| it["partition"] == index);
         let [start, end] =
@@ -105,6 +109,16 @@ fn is_named_missing(report: &Value, one: &Written) -> bool {
             && gap["start"].as_i64().is_none_or(|start| start <= last)
             && gap["end"].as_i64().is_none_or(|end| one.offset < end)
     })
+}
+
+/// Whether a warning says that the topic still has the record, and has not uploaded it.
+fn is_left_in_topic(report: &Value, one: &Written) -> bool {
+    let offsets = |warning: &Value| {
+        let rest = warning.as_str()?.strip_prefix(&format!("t-{} {LEFT_IN_TOPIC} ", one.index))?;
+        let (first, last) = rest.split_once(',')?.0.split_once(" to ")?;
+        Some(first.parse::<i64>().ok()?..=last.parse().ok()?)
+    };
+    rows(&report["warnings"]).filter_map(offsets).any(|it| it.contains(&one.offset))
 }
 
 fn seen(record: &Value, written: &[&Written]) -> Seen {

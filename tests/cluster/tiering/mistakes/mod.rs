@@ -256,6 +256,8 @@ impl Run {
             }
         };
         assert!(strict.is_err() || report["tier"]["missing"][0].is_null(), "{report}");
+        let is_complete = !report["warnings"].to_string().contains(judge::LEFT_IN_TOPIC);
+        assert!(is_complete || self.lossy.contains(&moment.incarnation), "{report}");
         let read = format!(
             "consume {name} --from-beginning -e -q -o jsonl --isolation-level read_committed"
         );
