@@ -128,8 +128,12 @@ false => format!("Fail over {topics} of mirror {name}? What the source got in th
     mirror.waive(waive, Vec::new()).await?;
     let mut after = finish(&mirror, &args.topics, failover).await?;
     let topics = counted(after.topics.len(), "topic");
-    let mut text = format!("promoted {topics} of mirror {name}; point the clients here\n");
-    if !is_planned || after.state == State::FailedOver {
+    // A failover can overtake a promotion. An earlier one of other topics has not.
+    let [earlier, now] = [&before, &after]
+        .map(|it| it.topics.iter().filter(|topic| topic.state == State::FailedOver).count());
+    let promoted = counted(after.topics.len() - now, "topic");
+    let mut text = format!("promoted {promoted} of mirror {name}; point the clients here\n");
+    if !is_planned || now > earlier {
         after.lag.lag_seconds = before.lag.lag_seconds;
         text = format!(
             "failed over {topics} of mirror {name}; the last known lag was {} and {} s\n",

@@ -127,7 +127,7 @@ fn s31_a_team_that_has_moved_may_delete_its_old_topic() {
         T=t-moved put a forgotten; fails 'topic:t-moved: .*new topic' m promote; m verify --waive topic:t-moved; a topic delete t-moved
         a topic delete t-lost; fails 'failover t --topic t-lost' m verify; says 'equal: 1 partition, 1 record' m verify -t t
         m failover -t t-lost,t-drill; m verify; fails 'failed over' m promote -t t-drill
-        T=t-drill put a later; fails 'topic:t-drill: .*only after a rehearsal' m promote; a topic delete t-drill; m promote
+        T=t-drill put a later; fails 'topic:t-drill: .*only after a rehearsal' m promote; a topic delete t-drill; says '^promoted' m promote
         a topic create t-new t-moved -p 1; m verify; says 'topic:t-new: only the source' m describe
         T=t-moved put a forgotten; fails 'topic:t-moved: .*new topic' m verify"#);
 }
