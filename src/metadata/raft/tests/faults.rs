@@ -237,7 +237,7 @@ fn a_witness_that_was_only_cut_off_yields_although_it_has_the_later_term() {
     let test = async {
         tokio::time::pause();
         let cut_off = async |group: &mut Group| group.mesh.isolate(NodeId(2), &group.ids(), true);
-        let mut group = fork_with(true, cut_off).await;
+        let group = fork_with(true, cut_off).await;
         sleep(Duration::from_secs(10)).await;
         group.mesh.isolate(NodeId(2), &group.ids(), false);
         goes_on_without_node_2(group).await;
