@@ -32,6 +32,12 @@ impl Dating {
         Self { at, plausible, next: start, compacted: None, trusts_producers: false }
     }
 
+    /// Takes every batch from `start` on, to find those that were compacted.
+    pub(super) fn endless(start: Offset) -> Self {
+        let (at, plausible) = (TimestampMs(i64::MAX), i64::MIN..=i64::MAX);
+        Self { at, plausible, next: start, compacted: None, trusts_producers: false }
+    }
+
     /// Passes over offsets that are missing for another reason than compaction.
     pub(super) fn skip_to(&mut self, offset: Offset) {
         self.next = self.next.max(offset);

@@ -87,13 +87,18 @@ impl Undo<'_> {
             let keys = (0..facts.partitions).map(|index| (*id, PartitionIndex(index)));
             jobs.extend(keys.map(|key| (key, facts)));
         }
+        // All partitions of a topic have to end at the same time.
+        let checks =
+            jobs.iter().filter(|_| self.later != Later::All).map(|&(key, facts)| async move {
+                Ok::<_, remote::Error>(
+                    Timeline::new(self, key, facts).is_table().await?.then_some(key.0),
+                )
+            });
+        let tables = &BTreeSet::from_iter(concurrently(checks).await?.into_iter().flatten());
         let jobs = jobs.into_iter().map(|(key, facts)| async move {
             let mut one = Timeline::new(self, key, facts);
-            let extent = if one.is_table() && self.later != Later::All {
-                one.table().await?
-            } else {
-                one.log().await?
-            };
+            let extent =
+                if tables.contains(&key.0) { one.table().await? } else { one.log().await? };
             Ok::<_, remote::Error>((key, extent, one))
         });
         let (mut extents, mut warnings) = (BTreeMap::new(), BTreeSet::new());
@@ -156,6 +161,11 @@ fn saved(stage: &Stage, index: PartitionIndex) -> Saved {
     stage.topic.partitions.get(index.0 as usize).copied().unwrap_or_default()
 }
 
+fn last_of_each_snapshot(all: &[Saved]) -> impl Iterator<Item = &Saved> {
+    let id = |saved: &Saved| saved.snapshot.map(|it| it.pointer.cluster);
+    all.chunk_by(move |one, next| id(one) == id(next)).filter_map(<[_]>::last)
+}
+
 /// One partition's restore points around the time.
 struct Timeline<'a> {
     undo: &'a Undo<'a>,
@@ -201,14 +211,30 @@ impl<'a> Timeline<'a> {
         self.later.iter().position(|it| it.moment.taken_ms >= self.undo.at)
     }
 
-    /// The policy can change and change back between two points, so any kept point counts.
-    fn is_table(&self) -> bool {
+    /// The policy can change and change back between two points, so any kept point counts, and so do
+    /// the gaps that compaction has left.
+    async fn is_table(&self) -> Result<bool, remote::Error> {
         let has_snapshots =
             self.before.or(self.later.first()).is_some_and(|it| it.topic.facts.is_some());
         let mut facts =
             self.undo.past.stages(self.source.key.0).iter().flat_map(|it| &it.topic.facts);
-        has_snapshots
-            && facts.any(|it| topic::CLEANUP_POLICY.has(&Only(Some(&it.configs)), "compact"))
+        let has_policy =
+            facts.any(|it| topic::CLEANUP_POLICY.has(&Only(Some(&it.configs)), "compact"));
+        Ok(has_snapshots && (has_policy || self.has_later_gaps().await?))
+    }
+
+    /// Whether records were compacted between the point before the time and their upload.
+    async fn has_later_gaps(&self) -> Result<bool, remote::Error> {
+        let from = self.saved(self.before).cut.end;
+        let end = self.saved(self.later.last()).cut.end.max(from);
+        let mut patchwork = Patchwork::new(self.source, self.undo.meter, from..end);
+        let all = Vec::from_iter(self.later.iter().map(|it| self.saved(Some(it))));
+        for saved in last_of_each_snapshot(&all) {
+            patchwork.add_snapshot(saved, from).await?;
+        }
+        let mut dating = Dating::endless(from);
+        find_stop(&patchwork, from, &mut dating).await?;
+        Ok(dating.compacted().is_some())
     }
 
     /// The partition's offsets in the running source, unless those are of another history.
@@ -378,8 +404,7 @@ impl<'a> Timeline<'a> {
         for head in heads.iter().rev() {
             patchwork.add_head(head).await?;
         }
-        let id = |saved: &Saved| saved.snapshot.map(|it| it.pointer.cluster);
-        for saved in all.chunk_by(|one, next| id(one) == id(next)).filter_map(<[_]>::last) {
+        for saved in last_of_each_snapshot(&all) {
             patchwork.add_snapshot(saved, start).await?;
         }
         // What a live topic has not uploaded is required only up to the time.

@@ -74,6 +74,22 @@ fn a_table_returns_after_a_wrong_policy_that_was_reverted_between_two_points() {
 
 #[test]
 #[ignore = "tests/tier long"]
+fn compaction_that_no_point_saw_is_not_passed_off_as_a_whole_log() {
+    let site = Site::start(1, &format!("{DEFAULTS} log.cleaner.backoff.ms=20"));
+    site.create(&[1], &TABLE.replace("policy=compact", "policy=delete"));
+    site.when(|it| is_put(it, ".data"), Action::Status(403));
+    set(&site, "key", Some("first"));
+    let before = moment();
+    set(&site, "key", Some("second"));
+    site.alter("cleanup.policy=compact");
+    compact_away(&site, "first");
+    site.alter("cleanup.policy=delete");
+    site.heal();
+    assert_refused(&site, &format!("--at {before} -t t --as no"), "records are missing");
+}
+
+#[test]
+#[ignore = "tests/tier long"]
 fn one_restore_has_all_that_a_wrong_retention_removed_in_several_rounds() {
     for configs in [TIERED_TOPIC, "purlin.remote.snapshot.enable=true"] {
         let mut site = Site::start(1, GRACE);

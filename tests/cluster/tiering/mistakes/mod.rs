@@ -53,6 +53,8 @@ struct Run {
     reverts: Vec<&'static str>,
     /// The incarnations of which the bucket may lack records.
     lossy: BTreeSet<usize>,
+    /// The tables that have had `cleanup.policy=delete`.
+    were_logs: BTreeSet<usize>,
     last_id: u64,
 }
 
@@ -78,6 +80,7 @@ impl Run {
             moments,
             reverts,
             lossy: BTreeSet::new(),
+            were_logs: BTreeSet::new(),
             last_id: 0,
         };
         run.create();
@@ -151,6 +154,9 @@ impl Run {
             _ => ("retention.ms=1", &["retention.ms=-1"]),
         };
         self.command(&format!("topic alter t -c {wrong}"));
+        if wrong.starts_with("cleanup.policy=delete") {
+            self.were_logs.insert(self.incarnations.len() - 1);
+        }
         self.reverts.retain(|config| !reverts.contains(config));
         self.reverts.extend(reverts);
         sleep(Duration::from_millis(self.random.below(800)));
@@ -264,7 +270,10 @@ impl Run {
         let (records, written) =
             (self.site.cluster.output(&read), &self.incarnations[moment.incarnation]);
         let anomalies = judge::anomalies(self.kind, moment, written, &report, &records);
-        assert!(anomalies.is_empty(), "{anomalies:#?}\n{report}");
+        // A policy that no restore point has seen, and that has removed nothing, leaves no trace.
+        let is_whole_log = self.were_logs.contains(&moment.incarnation)
+            && judge::anomalies(Kind::SavedLog, moment, written, &report, &records).is_empty();
+        assert!(anomalies.is_empty() || is_whole_log, "{anomalies:#?}\n{report}");
     }
 }
 
