@@ -55,6 +55,9 @@ pub struct Catalog {
     /// By id, why the last records of a deleted topic did not reach the bucket.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub unsaved: BTreeMap<String, String>,
+    /// The ids of topics that were deleted after their tiering or snapshots were turned off.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub untiered: Vec<String>,
 }
 
 /// How a version differs from the stored one, from the least to the most urgent.

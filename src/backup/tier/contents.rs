@@ -358,6 +358,7 @@ impl<'a> Contents<'a> {
             former: _,
             history: _,
             unsaved: _,
+            untiered: _,
         } = self.catalog.clone().unwrap_or_default();
         let mut snapshot = Snapshot {
             cluster: self.cluster.to_string(),

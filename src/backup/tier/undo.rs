@@ -245,6 +245,11 @@ impl<'a> Timeline<'a> {
     /// Accounts for the last records of a deleted topic.
     fn check_deletion(&mut self) {
         let id = self.source.key.0.to_string();
+        if self.undo.catalog().is_some_and(|it| it.untiered.contains(&id)) {
+            let cause =
+                "it was no longer saved when it was deleted, so its last records may be gone";
+            self.missing.push(Missing::of_topic(&self.facts.name, cause));
+        }
         if let Some(cause) = self.undo.catalog().and_then(|it| it.unsaved.get(&id)) {
             let cause = format!("it was deleted before its last records were uploaded: {cause}");
             self.missing.push(Missing::of_topic(&self.facts.name, cause));

@@ -33,6 +33,8 @@ pub enum Obstacle {
     OpenTransaction,
     CopyDisabled,
     BucketAhead,
+    /// Its earlier tier may still be in the bucket. Only restores report this.
+    TieringOff,
 }
 
 impl Obstacle {
@@ -52,6 +54,7 @@ impl fmt::Display for Unsaved {
             Obstacle::OpenTransaction => "had an open transaction",
             Obstacle::CopyDisabled => "had remote.log.copy.disable=true",
             Obstacle::BucketAhead => "could not be uploaded to a bucket that is ahead",
+            Obstacle::TieringOff => "was no longer tiered",
         };
         write!(out, "the bucket may lack the last records of '{name}': partition {index} {cause}")
     }

@@ -75,7 +75,7 @@ fn a_table_returns_after_a_wrong_policy_that_was_reverted_between_two_points() {
 #[test]
 #[ignore = "tests/tier long"]
 fn compaction_that_no_point_saw_is_not_passed_off_as_a_whole_log() {
-    let site = Site::start(1, &format!("{DEFAULTS} log.cleaner.backoff.ms=20"));
+    let mut site = Site::start(1, &format!("{DEFAULTS} log.cleaner.backoff.ms=20"));
     site.create(&[1], &TABLE.replace("policy=compact", "policy=delete"));
     site.when(|it| is_put(it, ".data"), Action::Status(403));
     set(&site, "key", Some("first"));
@@ -86,6 +86,22 @@ fn compaction_that_no_point_saw_is_not_passed_off_as_a_whole_log() {
     site.alter("cleanup.policy=delete");
     site.heal();
     assert_refused(&site, &format!("--at {before} -t t --as no"), "records are missing");
+}
+
+#[test]
+fn an_earlier_tier_is_not_passed_off_as_all_of_a_deleted_topic() {
+    let mut site = Site::start(1, GRACE);
+    site.create(&[1], TIERED_TOPIC);
+    let before = moment();
+    site.write(0..3);
+    wait_for_point(&site, "t", 3);
+    site.alter("remote.storage.enable=false remote.log.delete.on.disable=true");
+    site.write(3..4);
+    site.cluster.output("topic delete t");
+    assert!(!site.cluster.output("cluster health -o json").contains("remote_deletion_unsaved"));
+    assert_refused(&site, &format!("--at {before} -t t --as back"), "no longer saved");
+    report(&site, &format!("--at {before} -t t --as back --allow-missing"));
+    assert_eq!(site.numbers("back"), [0, 1, 2]);
 }
 
 #[test]

@@ -7,6 +7,7 @@ use crate::metadata::Image;
 use crate::metadata::state::configs::named::Named;
 use crate::metadata::state::configs::share::DEAD_LETTER_AUTHOR;
 use crate::metadata::state::configs::{ConfigLayers, ConfigResource, StaticConfigs};
+use crate::metadata::state::unsaved::Obstacle;
 use crate::metadata::state::{ConfigMap, INTERNAL_TOPICS, Topic};
 use crate::settings;
 use crate::settings::topic::CLEANUP_POLICY;
@@ -34,7 +35,10 @@ pub(super) fn describe(image: &Image, node: NodeId, statics: &StaticConfigs) -> 
         .unsaved_deletions()
         .iter()
         .filter(|(id, _)| image.topic_by_id(**id).is_none());
-    catalog.unsaved = gone.map(|(id, cause)| (id.to_string(), cause.to_string())).collect();
+    let (untiered, gone): (Vec<_>, Vec<_>) =
+        gone.partition(|(_, cause)| cause.obstacle == Obstacle::TieringOff);
+    catalog.untiered = untiered.iter().map(|(id, _)| id.to_string()).collect();
+    catalog.unsaved = gone.iter().map(|(id, cause)| (id.to_string(), cause.to_string())).collect();
     catalog
 }
 

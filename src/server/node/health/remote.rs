@@ -7,6 +7,7 @@ use super::partitions::listing;
 use crate::metadata::state::State;
 use crate::metadata::state::configs::defaults::Difference;
 use crate::metadata::state::configs::remote_url;
+use crate::metadata::state::unsaved::Obstacle;
 use crate::settings::broker::REMOTE_URL;
 use crate::tiering::{PartitionStatus, Status};
 use crate::types::findings as codes;
@@ -126,6 +127,7 @@ fn unsaved_deletions(services: &Services) -> Option<Finding> {
         .iter()
         .filter(|(id, deletion)| !deletion.deletes_topic || state.topic_by_id(**id).is_none());
     let mut all = Vec::from_iter(done.map(|(_, deletion)| deletion));
+    all.retain(|deletion| deletion.obstacle != Obstacle::TieringOff);
     // For restores, the record stays as long as the objects do.
     all.retain(|deletion| now.0 < deletion.at.0.saturating_add_unsigned(grace_ms));
     let latest = all.iter().max_by_key(|deletion| deletion.at)?;
