@@ -27,6 +27,13 @@ pub(super) struct Stage {
     pub(super) ends_history: bool,
 }
 
+impl Stage {
+    /// Whether all that it shows, deletions included, had happened by `at`.
+    pub(super) fn precedes(&self, at: TimestampMs) -> bool {
+        self.moment.cut_ms <= at && self.topic.raised_ms.is_none_or(|it| it <= at)
+    }
+}
+
 /// Every list is oldest first.
 #[derive(Debug, Default)]
 pub(super) struct Past {
@@ -118,7 +125,7 @@ impl Past {
     /// The topic's last stage up to `at` if there is one, and all later ones.
     pub(super) fn stages_from(&self, topic: TopicId, at: TimestampMs) -> &[Stage] {
         let all = self.stages(topic);
-        &all[all.iter().rposition(|it| it.moment.cut_ms <= at).unwrap_or(0)..]
+        &all[all.iter().rposition(|it| it.precedes(at)).unwrap_or(0)..]
     }
 
     /// The same for a partition's retired heads.
@@ -146,5 +153,34 @@ pub(super) fn unless_lost<T>(read: Result<T, remote::Error>) -> Result<Option<T>
     match read {
         Err(error) if error.is_loss() => Ok(None),
         read => read.map(Some),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::types::point::Saved;
+    use crate::types::{Offset, PartitionIndex};
+
+    #[test]
+    fn a_deletion_during_a_points_uploads_is_not_dated_to_its_cut() {
+        let (id, mut past) = (TopicId([1; 16]), Past::default());
+        for (ms, start) in [(100, 0), (200, 0), (300, 7)] {
+            let (name, mut saved) = ("t".to_owned(), Saved::default());
+            let topic = PointTopic {
+                name,
+                facts: None,
+                partitions: vec![saved],
+                as_of: None,
+                raised_ms: None,
+            };
+            let topics = [(id.to_string(), topic)].into();
+            let mut point = Point { cut_ms: Some(TimestampMs(ms)), topics, ..Point::default() };
+            saved.cut.start = Offset(start);
+            point.set_saved(id, PartitionIndex(0), saved, TimestampMs(ms + 50));
+            past.add(&point, &TopicFilter::default());
+        }
+        let base = |at| past.stages_from(id, TimestampMs(at))[0].moment.cut_ms.0;
+        assert_eq!([210, 310, 350].map(base), [200, 200, 300]);
     }
 }

@@ -51,6 +51,9 @@ pub(super) struct PointTopic {
     /// The earlier point whose cut a lagging topic keeps.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) as_of: Option<Moment>,
+    /// A deletion has raised a partition's start between the cut and this time.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) raised_ms: Option<TimestampMs>,
 }
 
 impl PointTopic {
@@ -81,6 +84,7 @@ impl Point {
                     facts,
                     partitions: saved.remove(&id).unwrap_or_default(),
                     as_of: None,
+                    raised_ms: None,
                 },
             ))
         });
@@ -133,12 +137,19 @@ impl Point {
             .then(|| partitions.get(index.0 as usize).copied().unwrap_or_default())
     }
 
-    pub fn set_saved(&mut self, topic: TopicId, index: PartitionIndex, saved: Saved) {
-        if let Some(slot) = self
-            .topics
-            .get_mut(&topic.to_string())
-            .and_then(|it| it.partitions.get_mut(index.0 as usize))
+    pub fn set_saved(
+        &mut self,
+        topic: TopicId,
+        index: PartitionIndex,
+        saved: Saved,
+        now: TimestampMs,
+    ) {
+        if let Some(topic) = self.topics.get_mut(&topic.to_string())
+            && let Some(slot) = topic.partitions.get_mut(index.0 as usize)
         {
+            if saved.cut.start > slot.cut.start && self.cut_ms.is_some() {
+                topic.raised_ms = Some(now);
+            }
             *slot = saved;
         }
     }

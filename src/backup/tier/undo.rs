@@ -187,7 +187,7 @@ impl<'a> Timeline<'a> {
         let goes_on =
             |one: &Stage, next: &Stage| !one.ends_history && !saved(next, key.1).follows_loss;
         let stages = all.chunk_by(goes_on).next().unwrap_or_default();
-        let before = stages.first().filter(|it| it.moment.cut_ms <= undo.at);
+        let before = stages.first().filter(|it| it.precedes(undo.at));
         let (source, later) = (undo.contents.source(key), &stages[usize::from(before.is_some())..]);
         let is_forked = stages.len() < all.len();
         Self {

@@ -3,6 +3,7 @@
 use crate::kafka::dispatch::Broker;
 use crate::kafka::errors;
 use crate::metadata::state::bucket::Change;
+use crate::metadata::state::configs::ConfigResource;
 use crate::metadata::state::unsaved::{Obstacle, Unsaved, UnsavedDeletions};
 use crate::protocol::ErrorCode;
 use crate::settings::topic::names::REMOTE_SNAPSHOT_ENABLE;
@@ -75,8 +76,9 @@ fn untiered(broker: &Broker, removals: &[Removal]) -> UnsavedDeletions {
     let is_stored = image.state().metadata_version().supports(Feature::SavedDeletions);
     let record = |&Removal { topic: id, index, upto }: &Removal| {
         let topic = image.topic_by_id(id).filter(|_| is_stored && upto.is_none())?;
+        let configs = image.state().configs(&ConfigResource::Topic(topic.name.clone()));
         let was_saved = topic.bounds(index).generation() > 0
-            || topic.configs.contains_key(REMOTE_SNAPSHOT_ENABLE);
+            || configs.is_some_and(|it| it.contains_key(REMOTE_SNAPSHOT_ENABLE));
         (was_saved && !image.uses_bucket(topic)).then(|| {
             let (name, obstacle) = (topic.name.clone(), Obstacle::TieringOff);
             (id, Unsaved { name, index, obstacle, deletes_topic: true, at })

@@ -286,8 +286,9 @@ impl Taker {
         let Some(saved) = try_join_all(calls).await?.into_iter().collect::<Option<Vec<_>>>() else {
             return Ok(None);
         };
+        let now = services.reconciler.clock.now();
         for (order, saved) in pending.orders.values().flatten().zip(saved.into_iter().flatten()) {
-            point.set_saved(order.led.topic, order.led.index, saved);
+            point.set_saved(order.led.topic, order.led.index, saved, now);
         }
         // A group that retention keeps overtaking must not prevent all points.
         if point.overtaken_groups() > pending.point.overtaken_groups()
