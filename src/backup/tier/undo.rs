@@ -84,6 +84,10 @@ impl Undo<'_> {
                 missing.push(Missing::of_topic(&facts.name, "it has no tier and no snapshots"));
                 continue;
             }
+            if self.may_be_superseded(*id, &facts.name) {
+                let cause = "another topic of this name was deleted before any upload, and may be the one of that time";
+                missing.push(Missing::of_topic(&facts.name, cause));
+            }
             let keys = (0..facts.partitions).map(|index| (*id, PartitionIndex(index)));
             jobs.extend(keys.map(|key| (key, facts)));
         }
@@ -121,6 +125,20 @@ impl Undo<'_> {
 
     fn catalog(&self) -> Option<&Catalog> {
         self.contents.catalog.as_ref()
+    }
+
+    /// Whether a topic of which the bucket has nothing may have had this one's name at the time.
+    fn may_be_superseded(&self, id: TopicId, name: &str) -> bool {
+        let Some(catalog) = self.catalog() else { return false };
+        let has_lasted = catalog.topics.contains_key(&id.to_string())
+            || self.past.stages(id).last().is_some_and(|it| it.moment.cut_ms >= self.at);
+        let is_unknown = |other| other != id && self.past.stages(other).is_empty();
+        // The cause quotes its topic's name, which cannot contain a quote.
+        let quoted = format!("'{name}'");
+        !has_lasted
+            && catalog.unsaved.iter().any(|(other, cause)| {
+                cause.contains(&quoted) && TopicId::parse(other).is_some_and(is_unknown)
+            })
     }
 
     /// Deleted topics that a pattern would leave out unnoticed.

@@ -105,6 +105,23 @@ fn an_earlier_tier_is_not_passed_off_as_all_of_a_deleted_topic() {
 }
 
 #[test]
+fn an_earlier_topic_is_not_passed_off_as_one_that_was_never_uploaded() {
+    let mut site = Site::start(1, DEFAULTS);
+    site.create(&[1], TABLE);
+    set(&site, "key", Some("earlier"));
+    let earlier = moment();
+    site.cluster.output("topic delete t");
+    site.when(|it| is_put(it, ""), Action::Status(403));
+    site.create(&[1], TABLE);
+    set(&site, "key", Some("later"));
+    let later = moment();
+    super::deletions::delete_within(&site, 1_000);
+    site.heal();
+    assert_refused(&site, &format!("--at {later} -t t --as no"), "records are missing");
+    assert_eq!(table_at(&site, earlier), "key=earlier");
+}
+
+#[test]
 #[ignore = "tests/tier long"]
 fn one_restore_has_all_that_a_wrong_retention_removed_in_several_rounds() {
     for configs in [TIERED_TOPIC, "purlin.remote.snapshot.enable=true"] {

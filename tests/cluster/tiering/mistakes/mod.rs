@@ -243,6 +243,9 @@ impl Run {
         );
         println!("{} {line}: {moment:?}", now_ms());
         let strict = self.site.try_with_keys(&line);
+        if strict.as_ref().is_err_and(|it| it.contains("another topic of this name")) {
+            return assert!(self.incarnations.len() > 2 && !self.lossy.is_empty(), "{strict:?}");
+        }
         let report = strict.clone().or_else(|refusal| {
             println!("refused: {refusal}");
             // Compaction does not wait for uploads.
