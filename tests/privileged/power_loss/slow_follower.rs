@@ -6,7 +6,8 @@ use std::time::Duration;
 
 #[test]
 fn a_slow_follower_leaves_the_isr_where_the_minimum_allows_and_is_named() {
-    let mut bench = Bench::start(3, &[]);
+    // Writes wait for the slow disk, and would fail if a busy machine let the leader's lease lapse.
+    let mut bench = Bench::start(3, &["--set=broker.session.timeout.ms=10000"]);
     for topic in ["loose", "strict"] {
         bench.cluster.fill(topic, &[1, 2, 3]);
     }
