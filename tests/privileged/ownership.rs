@@ -1,16 +1,22 @@
 //! Commands that root runs on the directory of a service's user.
 
+use crate::common::cluster::Cluster;
 use crate::common::commands::{well, well_text};
-use crate::common::{Node, purlin, scratch};
+use crate::common::{purlin, scratch};
 use std::os::unix::fs::{MetadataExt as _, symlink};
 use std::process::Command;
 
 #[test]
 fn a_recovery_by_root_leaves_the_files_to_their_owner() {
     let folder = scratch("ownership-");
-    let [data, linked, pointed_at] = ["data", "linked", "target"].map(|it| folder.path().join(it));
-    let mut node = Node::init_in(&data);
-    node.terminate();
+    let [linked, pointed_at] = ["linked", "target"].map(|it| folder.path().join(it));
+    let mut cluster = Cluster::start(3);
+    cluster.wait_for_voters();
+    cluster.create_topic("t", 1, 3, &[]);
+    for node in cluster.nodes_mut() {
+        node.kill_nine();
+    }
+    let data = cluster.node(1).data().to_owned();
     well(Command::new("chown").args(["-R", "4711:4711"]).arg(&data));
     for outside in [&linked, &pointed_at] {
         std::fs::write(outside, "root's").expect("written");
