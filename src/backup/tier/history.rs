@@ -1,6 +1,6 @@
 //! The replaced restore points that the bucket keeps for the grace period, thinned with age. Pure.
 //!
-//! Invariant: below [`POINTS_MAX`], thinning loses no record. It drops only a point whose snapshots
+//! Invariant: below `POINTS_MAX`, thinning loses no record. It drops only a point whose snapshots
 //! the next one continues.
 
 use super::point::Point;
