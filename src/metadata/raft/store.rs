@@ -264,6 +264,8 @@ impl StoreWriter {
 
     /// Waits until everything sent before is written down, as well as sled can.
     pub(super) async fn flush(&self) {
+        #[cfg(test)]
+        let _held = super::tests::hold_clock();
         let (done, wait) = oneshot::channel();
         self.send(Job::Flush(done)).await;
         // An error means that the thread is gone: there is nothing to wait for.
@@ -272,6 +274,8 @@ impl StoreWriter {
 
     async fn send(&self, job: Job) {
         if let Some(sender) = &self.0 {
+            #[cfg(test)]
+            let _held = (sender.capacity() == 0).then(super::tests::hold_clock);
             // The store has failed; it says so itself, and the next start makes it anew.
             let _ = sender.send(job).await;
         }

@@ -156,8 +156,9 @@ async fn a_group_over_loopback_survives_the_death_of_its_leaders() {
             assert!(given.insert(block), "no block twice");
         }
         let at = group.iter().position(|running| running.node.id == leader).expect("there");
-        let began = Instant::now();
         group[at].kill(round).await;
+        // Only now, because the victim's state store syncs to the real disk as it ends.
+        let began = Instant::now();
         let witness = usize::from(at == 0);
         let (witness_node, killed) = (&group[witness].node, &group[at].node);
         let block = propose_on(witness_node, witness_node.handle()).await;

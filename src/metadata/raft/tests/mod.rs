@@ -40,7 +40,7 @@ fn options(disk: Arc<dyn Disk>, state_dir: &Path) -> MetadataOptions {
     }
 }
 
-/// Keeps a paused clock from jumping while the writer works, until the result is called or dropped.
+/// Keeps a paused clock from jumping while a thread writes, until the result is called or dropped.
 pub(super) fn hold_clock() -> Box<dyn FnOnce() + Send> {
     let (release, released) = std::sync::mpsc::sync_channel::<()>(0);
     // Tokio advances no clock while a blocking task runs.
