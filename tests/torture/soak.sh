@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Hours of `purlin torture` over all faults and workloads: the build must have nothing that can be found.
+# Hours of `purlin torture` over the plans below, which must find nothing.
 # Prints what was done as a table, keeps the results of runs that found something, and fails then.
 #
 #     sudo tests/torture/soak.sh [BINARY]
