@@ -213,6 +213,9 @@ fn a_node_that_restarts_alone_serves_reads_and_waits_for_its_quorum() {
     node.wait_for_code("not_serving");
     assert_eq!(node.admin_get("/livez").0, 200);
     assert!(node.admin_get("/readyz").1.contains("waiting for the quorum"));
+    eventually("the voters' names", || {
+        node.admin_get("/readyz").1.contains("voters (node 1, node 2, node 3)").then_some(())
+    });
     let mut client = Direct::connect(node.bootstrap(), Duration::from_millis(500)).expect("bound");
     assert!(client.call(&MetadataRequest::default(), 12).is_err(), "reads are turned off");
     terminate(&mut process);

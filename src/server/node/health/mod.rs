@@ -111,9 +111,15 @@ fn no_quorum(services: &Services) -> String {
              this lasts, check their disks and the network, and start any that are down"
         );
     }
+    // `node list` cannot name them, because it asks the controller.
+    let voters: Vec<_> =
+        services.metadata.status().voters.iter().map(|id| format!("node {id}")).collect();
+    let voters =
+        if voters.is_empty() { String::new() } else { format!(" ({})", voters.join(", ")) };
     format!(
-        "no controller responds{tried}; waiting for the quorum: start a majority of the voters and \
-         check the network between them, or run `purlin node recover` if they are lost for good"
+        "no controller responds{tried}; waiting for the quorum: start a majority of the \
+         voters{voters} and check the network between them, or run `purlin node recover` if they \
+         are lost for good"
     )
 }
 
