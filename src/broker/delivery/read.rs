@@ -56,6 +56,15 @@ pub(super) struct Reader {
     pub(super) ahead: Ahead,
 }
 
+/// One fetch's turn at the log.
+struct Fetch<'a> {
+    take: Take,
+    limits: Limits<'a>,
+    reader: &'a mut Reader,
+    /// The batches that hold the records acquired so far.
+    chunks: Vec<Bytes>,
+}
+
 /// The sizes in the last read, so that the next one is not much larger than needed.
 #[derive(Debug, Default)]
 pub(super) struct Sizes {
@@ -164,20 +173,21 @@ impl Queue {
         reader.ahead = Ahead::default();
         let mut take = Take::new(owner, limits.records_max, limits.is_exact, limits.is_first);
         self.current()?.state.begin(&mut take);
-        let mut chunks = Vec::new();
-        let mut has_more = self.gather(&mut take, &limits, &mut reader, &mut chunks).await;
-        if chunks.is_empty() {
+        let mut fetch = Fetch { take, limits, reader: &mut reader, chunks: Vec::new() };
+        let mut has_more = self.gather(&mut fetch).await;
+        if fetch.chunks.is_empty() {
             self.downloads.notify_one();
         }
-        if chunks.is_empty()
+        if fetch.chunks.is_empty()
             && has_more != Ok(true)
             && limits.batch.refused().is_none()
-            && let Some(local_start) = self.end_of_remote_jobs(&take).await
+            && let Some(local_start) = self.end_of_remote_jobs(&fetch.take).await
         {
             // Only health reports the bucket's error, since a member would give up on the partition.
-            self.lock().state.pass_over(&mut take, local_start);
-            has_more = self.gather(&mut take, &limits, &mut reader, &mut chunks).await;
+            self.lock().state.pass_over(&mut fetch.take, local_start);
+            has_more = self.gather(&mut fetch).await;
         }
+        let Fetch { take, mut chunks, .. } = fetch;
         let locks_stored = {
             let mut inner = self.lock();
             // The store's task sleeps no longer than its checks are apart.
@@ -202,21 +212,16 @@ impl Queue {
     }
 
     /// One turn of scans and reads. Returns whether another may bring more. Fails only without records.
-    async fn gather(
-        &self,
-        take: &mut Take,
-        limits: &Limits<'_>,
-        reader: &mut Reader,
-        chunks: &mut Vec<Bytes>,
-    ) -> Result<bool, Error> {
+    async fn gather(&self, fetch: &mut Fetch<'_>) -> Result<bool, Error> {
+        let Fetch { take, limits, reader, .. } = fetch;
         // Records that are ready do not wait for later ones that cannot be read.
         let scanned =
             self.scan(take, unread, Some(limits.batch), &mut reader.sizes, |_, _| true).await;
         let mut has_more = true;
         for _ in 0..READS_PER_TURN_MAX {
-            has_more = match self.take_more(take, limits, reader, chunks).await {
-                Ok(has_more) => has_more || take.try_again(),
-                Err(error) if chunks.is_empty() => return Err(error),
+            has_more = match self.take_more(fetch).await {
+                Ok(has_more) => has_more || fetch.take.try_again(),
+                Err(error) if fetch.chunks.is_empty() => return Err(error),
                 // The records that are locked already must reach their owner.
                 Err(_) => false,
             };
@@ -224,7 +229,7 @@ impl Queue {
                 break;
             }
         }
-        if chunks.is_empty() {
+        if fetch.chunks.is_empty() {
             has_more |= scanned?;
         }
         Ok(has_more)
@@ -318,13 +323,8 @@ impl Queue {
     }
 
     /// One read. Returns whether another may bring more.
-    async fn take_more(
-        &self,
-        take: &mut Take,
-        limits: &Limits<'_>,
-        reader: &mut Reader,
-        chunks: &mut Vec<Bytes>,
-    ) -> Result<bool, Error> {
+    async fn take_more(&self, fetch: &mut Fetch<'_>) -> Result<bool, Error> {
+        let Fetch { take, limits, reader, chunks } = fetch;
         let (offsets, isolation, seeks_delays) = {
             let inner = self.lock();
             let Some(offsets) = wanted(&inner, take) else { return Ok(false) };
