@@ -1,7 +1,8 @@
 //! Keeps a copy that has taken the bucket from deleting what its original needs (decision 081).
 //!
-//! A copy of an idle cluster looks like a restart. So the keeper *watches* the claim, and a running
-//! node that loses it writes a *dispute*. The bucket states the *notice* that its holder needs for that.
+//! A copy of an idle or stopped cluster looks like a restart, and its original then looks like an
+//! outdated copy. So the keeper *watches* the claim, and every fenced node writes a *dispute*. The
+//! bucket states the *notice* that its holder needs for that.
 //!
 //! Invariant: a node deletes no records from the bucket until the notice that it found at its
 //! start has passed, or while the bucket has another history's dispute.
@@ -15,6 +16,7 @@ use crate::metadata::state::bucket::Change;
 use crate::remote::{Store, format};
 use crate::types::ClusterId;
 use crate::types::version::Feature;
+use serde::{Deserialize, Serialize};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
@@ -23,6 +25,24 @@ const NOTICE_MS_MAX: u64 = 240_000;
 
 /// Readings of the claim within one notice, so that some may fail.
 const WATCHES_PER_NOTICE: u64 = 4;
+
+/// The stored objection of a history that does not have the bucket.
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+struct Dispute {
+    /// Committed as a claim, so that its history knows the dispute for its own.
+    number: u64,
+    /// It stays when its history leaves the prefix: that history lost the bucket while it ran, and
+    /// is likely the original, or it has overwritten the dispute of a third.
+    is_lasting: bool,
+}
+
+/// Whose dispute the bucket has.
+enum Found {
+    None,
+    Own(Dispute),
+    /// An unreadable dispute counts too.
+    Foreign,
+}
 
 /// What this node knows of other copies that need the bucket.
 #[derive(Debug, Default)]
@@ -36,7 +56,7 @@ struct Known {
     read: Option<Instant>,
     /// The notice in the bucket, as this node last saw it.
     stated_ms: u64,
-    /// The number in this node's own dispute.
+    /// The number in this history's dispute, as this node last wrote or saw it.
     own: Option<u64>,
 }
 
@@ -125,25 +145,35 @@ impl Tiering {
         Ok(!self.rivals.hold_deletions())
     }
 
+    async fn find_dispute(&self, store: &Store, prefix: ClusterId) -> Result<Found, Error> {
+        if !is_enabled(&self.metadata.image()) {
+            return Ok(Found::None);
+        }
+        let Some(bytes) = store.get(&name(prefix)).await? else { return Ok(Found::None) };
+        let Some(dispute) = format::unseal::<Dispute>(&bytes) else { return Ok(Found::Foreign) };
+        let is_own = || self.metadata.image().state().bucket().made(dispute.number);
+        if !is_own() && !self.rivals.is_disputed() {
+            // Another node of this cluster may have just committed the number.
+            self.commits.submit(Vec::new()).await?;
+        }
+        Ok(if is_own() { Found::Own(dispute) } else { Found::Foreign })
+    }
+
     /// Whether another history disputes the bucket.
     pub(super) async fn read_dispute(
         &self,
         store: &Store,
         prefix: ClusterId,
     ) -> Result<bool, Error> {
-        if !is_enabled(&self.metadata.image()) {
-            return Ok(false);
-        }
-        let (begun, found) = (Instant::now(), store.get(&name(prefix)).await?);
-        let number = found.as_ref().and_then(|bytes| format::unseal(bytes));
-        let is_own = number.is_some_and(|it| self.metadata.image().state().bucket().made(it));
-        let is_disputed = found.is_some() && !is_own;
+        let begun = Instant::now();
+        let is_disputed = matches!(self.find_dispute(store, prefix).await?, Found::Foreign);
+        let stated_ms = self.rivals.0.lock().stated_ms;
         match (self.rivals.is_disputed(), is_disputed) {
             (false, true) => purlin_base::error!(
                 "another copy of this cluster needs the bucket; see `purlin cluster health`"
             ),
             // If that copy still runs, it objects again.
-            (true, false) => self.rivals.give_notice(self.notice_ms()),
+            (true, false) => self.rivals.give_notice(stated_ms.max(self.notice_ms())),
             _ => {}
         }
         let mut known = self.rivals.0.lock();
@@ -151,38 +181,62 @@ impl Tiering {
         Ok(is_disputed)
     }
 
-    /// Objects to the claim that has fenced this node while it ran.
-    pub(super) async fn dispute(&self, store: &Store, prefix: ClusterId) -> Result<(), Error> {
+    /// Objects to the history that has fenced this node. `is_ousted` if that happened while it ran.
+    pub(super) async fn dispute(
+        &self,
+        store: &Store,
+        prefix: ClusterId,
+        is_ousted: bool,
+    ) -> Result<(), Error> {
+        let is_lasting = match self.find_dispute(store, prefix).await? {
+            Found::Own(dispute) if dispute.is_lasting || !is_ousted => {
+                self.rivals.0.lock().own = Some(dispute.number);
+                return Ok(());
+            }
+            Found::Own(_) | Found::Foreign => true,
+            Found::None => is_ousted,
+        };
         let image = self.metadata.image();
-        if !is_enabled(&image) {
-            return Ok(());
-        }
-        let found = store.get(&name(prefix)).await?.and_then(|bytes| format::unseal(&bytes));
-        if found.is_some_and(|it| image.state().bucket().made(it)) {
+        if !is_enabled(&image) || image.bucket_prefix() != prefix {
             return Ok(());
         }
         let own = self.rivals.0.lock().own.filter(|it| image.state().bucket().made(*it));
-        let new = own.unwrap_or_else(|| self.random());
+        let number = own.unwrap_or_else(|| self.random());
         if own.is_none() {
-            // Committed as a claim, so that this history knows the dispute for its own.
-            self.decide(Change::Claim { found: None, new }).await?;
-            self.rivals.0.lock().own = Some(new);
+            self.decide(Change::Claim { found: None, new: number }).await?;
+            self.rivals.0.lock().own = Some(number);
         }
-        Ok(store.put(&name(prefix), vec![format::seal(&new)]).await?)
+        Ok(store.put(&name(prefix), vec![format::seal(&Dispute { number, is_lasting })]).await?)
     }
 
-    /// Removes this node's dispute, once its cluster has the bucket again.
+    /// Removes this history's dispute, once it has the bucket again. A later copy would take that
+    /// dispute for its own, and ignore it.
     pub(super) async fn withdraw_dispute(
         &self,
         store: &Store,
         prefix: ClusterId,
     ) -> Result<(), Error> {
-        let has_disputed = self.rivals.0.lock().own.is_some();
-        if has_disputed && !self.read_dispute(store, prefix).await? {
+        if let Found::Own(_) = self.find_dispute(store, prefix).await? {
             store.remove(&[name(prefix)]).await?;
         }
         self.rivals.0.lock().own = None;
         Ok(())
+    }
+
+    /// Lets the holder of a prefix that this cluster has left delete again. After a failure, the
+    /// holder's health says how to go on.
+    pub(super) async fn concede(&self, store: &Store, left: ClusterId) {
+        let Some(own) = self.rivals.0.lock().own else { return };
+        let removal = async {
+            let found = store.get(&name(left)).await?.and_then(|bytes| format::unseal(&bytes));
+            if found.is_some_and(|it: Dispute| it.number == own && !it.is_lasting) {
+                store.remove(&[name(left)]).await?;
+            }
+            Ok::<_, Error>(())
+        };
+        if let Err(error) = removal.await {
+            purlin_base::warn!(%error, "cannot withdraw the objection under the former prefix");
+        }
     }
 
     /// Reads the claim and the dispute now and then, also while the cluster is idle.
@@ -191,9 +245,12 @@ impl Tiering {
         loop {
             sleep(Duration::from_millis(if has_failed { BACKOFF_MS_MAX } else { LOOK_MS })).await;
             let is_keeper = self.metadata.image().bucket_keeper() == Some(self.host.node);
-            if !(has_failed
-                || ((is_keeper || self.rivals.is_disputed()) && self.is_watch_due(last)))
-            {
+            let is_disputed = self.rivals.is_disputed();
+            // The end of a dispute should show in every node's health soon.
+            let is_due = has_failed
+                || ((is_keeper || is_disputed) && self.is_watch_due(last))
+                || (is_disputed && last.elapsed() >= Duration::from_millis(BACKOFF_MS_MAX));
+            if !is_due {
                 continue;
             }
             last = Instant::now();

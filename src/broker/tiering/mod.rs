@@ -7,7 +7,7 @@
 //! Invariants:
 //! - Only records below the last stable offset are uploaded.
 //! - The local start passes only what the newest head in the bucket covers.
-//! - Nothing is written, evicted or deleted while the bucket is ahead of the metadata.
+//! - While the bucket is ahead of the metadata, only a dispute is written, and nothing is evicted or deleted.
 //! - No records are deleted in the bucket while another copy of the cluster disputes it.
 //! - Requests run on threads of their own, and nothing but remote reads waits for them.
 
@@ -107,7 +107,7 @@ pub struct Status {
     pub problem: Option<String>,
     /// What shows that the bucket is ahead of the metadata.
     pub fenced: Option<String>,
-    /// Another copy of the cluster has lost the bucket to this one.
+    /// Another copy of the cluster needs the bucket that this one holds.
     pub is_disputed: bool,
     /// Why the keeper cannot read the claim.
     pub unwatched: Option<String>,

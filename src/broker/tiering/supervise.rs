@@ -218,11 +218,14 @@ impl Tiering {
     /// Waits until this node may write to the bucket, and returns the [`scope`] of that. `held` is the
     /// prefix that it last wrote under.
     async fn prove(&self, store: &Store, held: Option<ClusterId>) -> Scope {
-        let mut pause_ms = LOOK_MS / 5;
+        let (mut pause_ms, mut tried) = (LOOK_MS / 5, held);
         loop {
             let before = self.metadata.image();
             let prefix = before.bucket_prefix();
-            if held != Some(prefix) {
+            if tried != Some(prefix) {
+                if let Some(left) = tried.replace(prefix) {
+                    self.concede(store, left).await;
+                }
                 self.rivals.forget();
             }
             let proven = async {
@@ -234,15 +237,7 @@ impl Tiering {
                 Ok(()) => return scope(&before),
                 Err(Error::Fenced(cause)) => {
                     self.set_fenced(&cause);
-                    // A copy that was outdated at its start writes nothing at all.
-                    let (is_ousted, since) = (held == Some(prefix), Instant::now());
-                    let has_failed = is_ousted && self.dispute(store, prefix).await.is_err();
-                    let is_due = || {
-                        self.metadata.image().state().bucket() != before.state().bucket()
-                            || (is_ousted && self.is_watch_due(since))
-                    };
-                    let retry_ms = if has_failed { BACKOFF_MS_MAX } else { FENCED_RETRY_MS };
-                    let _ = timeout(Duration::from_millis(retry_ms), until(is_due)).await;
+                    self.stay_fenced(store, &before, held == Some(prefix)).await;
                     pause_ms = LOOK_MS / 5;
                 }
                 // A missing quorum has its own finding.
@@ -253,6 +248,26 @@ impl Tiering {
             }
             sleep(Duration::from_millis(pause_ms)).await;
             pause_ms = (2 * pause_ms).min(BACKOFF_MS_MAX);
+        }
+    }
+
+    /// Keeps a dispute in the bucket, until it is time to compare that with the metadata again.
+    async fn stay_fenced(&self, store: &Store, before: &Image, is_ousted: bool) {
+        let ends = Instant::now() + Duration::from_millis(FENCED_RETRY_MS);
+        let is_over = || {
+            Instant::now() >= ends
+                || self.metadata.image().state().bucket() != before.state().bucket()
+        };
+        loop {
+            let since = Instant::now();
+            let has_failed = self.dispute(store, before.bucket_prefix(), is_ousted).await.is_err();
+            let retry_ms = if has_failed { BACKOFF_MS_MAX } else { FENCED_RETRY_MS };
+            sleep(Duration::from_millis(LOOK_MS / 5)).await;
+            let due = until(|| is_over() || self.is_watch_due(since));
+            let _ = timeout(Duration::from_millis(retry_ms), due).await;
+            if is_over() {
+                return;
+            }
         }
     }
 

@@ -37,6 +37,10 @@ fn start_clone(site: &Site, copy: &Path) -> Cluster {
     Cluster::of(vec![Node::start_on(&binary(), Ports::reserve(), place, &["start"], vec![])])
 }
 
+fn wait_for_dispute(site: &Site) {
+    eventually("a dispute", || site.objects("/dispute").pop());
+}
+
 fn add_later_topic(site: &mut Site) {
     audit::create(&mut site.cluster, "later", &[1], TIERED_TOPIC);
     site.cluster.produce("later", "<<00000077>>\n");
@@ -46,7 +50,7 @@ fn add_later_topic(site: &mut Site) {
 }
 
 #[test]
-fn a_staging_copy_writes_nothing_until_it_leaves_the_bucket() {
+fn a_staging_copy_only_objects_until_it_leaves_the_bucket() {
     let site = Site::with_topic(1, &[1]);
     let copy = outdated_copies(&site).remove(0);
     let prefix = site.objects("/owner").remove(0).0.replace("owner", "");
@@ -54,22 +58,21 @@ fn a_staging_copy_writes_nothing_until_it_leaves_the_bucket() {
         move |it| {
             it.access_key == "staging-key"
                 && it.key.starts_with(&prefix)
+                && !it.key.ends_with("/dispute")
                 && ["PUT", "DELETE"].contains(&it.method)
         },
         Action::Serve,
     );
+    let refusal = site.cluster.command(&["cluster", "bucket", "leave", "--yes"]).unwrap_err();
+    assert!(refusal.contains("not ahead"), "{refusal}");
     let mut staging = start_clone(&site, &copy);
     staging.expect_finding(1, "remote_ahead", true);
     staging.produce("t", "staged\n");
-    assert!(
-        site.cluster
-            .command(&["cluster", "bucket", "leave", "--yes"])
-            .unwrap_err()
-            .contains("not ahead")
-    );
+    wait_for_dispute(&site);
 
     staging.output("cluster bucket leave --yes");
     staging.wait_healthy();
+    assert!(site.objects("/dispute").is_empty());
     let read = audit::committed(&staging, "t");
     assert!(read.lines().count() == 10 && read.ends_with("staged\n"), "{read}");
     eventually("its own head", || (site.objects("/heads/").len() == 2).then_some(()));
@@ -91,6 +94,7 @@ fn a_staging_copy_writes_nothing_until_it_leaves_the_bucket() {
     site.wait_for_exactly(0..21);
     site.assert_log(0..21);
     assert_eq!(writes.count(), 0);
+    site.cluster.wait_healthy();
 }
 
 #[test]
@@ -110,7 +114,9 @@ fn a_snapshot_that_is_put_back_deletes_nothing_and_adopts_the_bucket() {
         plan.contains("t-0 takes the offsets below 18") && plan.contains("--topic later"),
         "{plan}"
     );
-    assert!(site.s3.objects() == before && site.offset(LOCAL) == 6);
+    let mut after = site.s3.objects();
+    after.retain(|name, _| !name.ends_with("/dispute"));
+    assert!(after == before && site.offset(LOCAL) == 6);
 
     let refusal = site.cluster.command(&["cluster", "bucket", "adopt", "--yes"]).unwrap_err();
     assert!(refusal.contains("this cluster's offsets 9 to 9"), "{refusal}");
@@ -124,6 +130,7 @@ fn a_snapshot_that_is_put_back_deletes_nothing_and_adopts_the_bucket() {
     site.with_keys("cluster restore s3://bucket/prod --at now --topic later");
     assert_eq!(site.numbers("later"), [77]);
     site.cluster.wait_healthy();
+    assert!(site.objects("/dispute").is_empty());
 }
 
 #[test]
@@ -142,6 +149,13 @@ fn a_copy_that_lacks_only_a_topic_is_fenced_by_the_claim() {
     site.cluster.restart(1);
     site.wait_for_finding("another copy of this cluster has claimed it");
     assert_eq!(site.stored(), [0, 1, 2, 77]);
+
+    // Its own objection does not hold up a cluster that was rolled back.
+    wait_for_dispute(&site);
+    site.cluster.output("cluster bucket adopt --yes");
+    site.cluster.wait_healthy();
+    site.cluster.output("topic delete-records t --before 3");
+    eventually("the deletion", || (site.stored() == [77]).then_some(()));
 }
 
 #[test]
@@ -204,13 +218,49 @@ fn a_clone_of_an_idle_cluster_deletes_nothing_and_both_say_so() {
     staging.wait_for_code("remote_ahead");
     site.cluster.wait_for_code("remote_disputed");
     staging.output("cluster bucket leave --yes");
-    site.cluster.output("cluster bucket adopt --yes");
     staging.wait_healthy();
+    assert_eq!(site.objects("/dispute").len(), 1, "it lost the bucket while it ran");
+    site.cluster.output("cluster bucket adopt --yes");
     site.cluster.wait_healthy();
     site.write(9..12);
     site.wait_tiered(12);
     site.assert_log(0..12);
     assert!(site.objects("/dispute").is_empty());
+}
+
+#[test]
+fn an_original_that_was_stopped_during_the_takeover_objects() {
+    let mut site = Site::start(1, "purlin.remote.delete.grace.ms=2000");
+    site.create(&[1], TIERED_TOPIC);
+    site.write(0..9);
+    site.wait_tiered(9);
+    site.cluster.node(1).kill_nine();
+    let (copy, claim) = (snapshot(site.cluster.node(1)), site.objects("/claim"));
+    let staging = start_clone(&site, &copy);
+    eventually("the takeover", || (site.objects("/claim") != claim).then_some(()));
+    site.cluster.restart(1);
+    site.cluster.wait_for_code("remote_ahead");
+    staging.wait_for_code("remote_disputed");
+
+    // It objects again for as long as it runs, and the objection outlasts it.
+    staging.output("cluster bucket adopt --yes");
+    wait_for_dispute(&site);
+    site.cluster.node(1).kill_nine();
+    staging.wait_for_code("remote_disputed");
+    staging.output("topic delete t");
+    // It looks twice a second, so these outlast the grace period.
+    site.when(|it| is_get(it, "/dispute"), Action::Serve).wait_for(8);
+    assert_eq!(site.stored(), Vec::from_iter(0..9));
+
+    site.cluster.restart(1);
+    site.cluster.wait_for_code("remote_ahead");
+    staging.output("cluster bucket leave --yes");
+    staging.wait_healthy();
+    site.cluster.output("cluster bucket adopt --yes");
+    site.cluster.wait_healthy();
+    site.assert_log(0..9);
+    site.cluster.output("topic delete-records t --before 9");
+    eventually("the deletion", || site.stored().is_empty().then_some(()));
 }
 
 #[test]

@@ -60,17 +60,18 @@ fn of_status(status: &Status) -> Vec<Finding> {
         let message = format!(
             "{} is ahead of this cluster, so it uploads, evicts and deletes nothing: {cause}; \
              `purlin cluster bucket leave` keeps this cluster's records, and \
-             `purlin cluster bucket adopt` takes the bucket's; until then, the other copy can delete \
-             this cluster's records after its grace period, unless it reports remote_disputed",
+             `purlin cluster bucket adopt` takes the bucket's; if this is the original, first stop \
+             the other copy or let it leave, because it can delete this cluster's records whenever it \
+             does not report remote_disputed",
             status.url.as_deref().unwrap_or("the bucket")
         );
         codes::REMOTE_AHEAD.finding(message)
     });
     let disputed = (status.is_disputed && fenced.is_none()).then(|| {
         codes::REMOTE_DISPUTED.finding(format!(
-            "this cluster has taken {} from another running copy of itself, so it deletes nothing \
-             there; if this one is a clone, run `purlin cluster bucket leave`; otherwise run \
-             `purlin cluster bucket adopt` once the other is stopped or has left",
+            "another copy of this cluster needs {} too, so this one deletes nothing \
+             there; run `purlin cluster bucket leave` on the one that is a clone; if the other has \
+             left or is gone for good, run `purlin cluster bucket adopt` on this one",
             status.url.as_deref().unwrap_or("the bucket")
         ))
     });

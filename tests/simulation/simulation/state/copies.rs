@@ -1,6 +1,6 @@
 //! A finale in which an older copy of the whole cluster starts on the bucket.
 //!
-//! The copy must be fenced, and change nothing. Then it either adopts the bucket, as a snapshot that
+//! The copy must be fenced, and only object. Then it either adopts the bucket, as a snapshot that
 //! was put back, or leaves it, as a clone for staging, after which the original returns. Either way,
 //! the model expects every record of the original.
 
@@ -149,7 +149,9 @@ impl Sim {
     pub(super) fn review_copy(&mut self, mut copy: Copy) {
         let (world, elapsed_ms) = (self.world(), self.now_ms - copy.since_ms);
         let has_adopted = copy.choice == Resolution::Adopt && copy.operator.is_some();
-        if !has_adopted && world.store.objects() != copy.objects {
+        let mut objects = world.store.objects();
+        objects.retain(|name, _| !name.ends_with("/dispute"));
+        if !has_adopted && objects != copy.objects {
             return self.fail(
                 Invariant::ConsistentRead,
                 "CopyWrote: an older copy has changed its original's objects".to_owned(),
