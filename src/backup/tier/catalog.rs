@@ -52,12 +52,22 @@ pub struct Catalog {
     /// From metadata version 10 on, as is the next field.
     #[serde(default, skip_serializing_if = "History::is_unused")]
     pub history: History,
-    /// By id, why the last records of a deleted topic did not reach the bucket.
+    /// By id, the deleted topics that are within their grace period.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub unsaved: BTreeMap<String, String>,
-    /// The ids of topics that were deleted after their tiering or snapshots were turned off.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub untiered: Vec<String>,
+    pub receipts: BTreeMap<String, CatalogReceipt>,
+}
+
+/// How a topic ended.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct CatalogReceipt {
+    pub name: String,
+    pub created_ms: TimestampMs,
+    pub deleted_ms: TimestampMs,
+    /// Whether its heads or restore points reach the ends of its partitions.
+    pub is_saved: bool,
+    /// Why they do not, if an upload was tried.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub failure: Option<String>,
 }
 
 /// How a version differs from the stored one, from the least to the most urgent.

@@ -202,7 +202,7 @@ impl<'a> Contents<'a> {
         tier: &'a Tier,
         cluster: ClusterId,
         options: &RestoreOptions,
-        live: &Live,
+        live: Option<&Live>,
         meter: &Meter<'_>,
     ) -> Result<Self, Error> {
         let skipped = |name: &str| meter.warn(format!("{name} is corrupt, and was skipped"));
@@ -357,8 +357,7 @@ impl<'a> Contents<'a> {
             point_failure: _,
             former: _,
             history: _,
-            unsaved: _,
-            untiered: _,
+            receipts: _,
         } = self.catalog.clone().unwrap_or_default();
         let mut snapshot = Snapshot {
             cluster: self.cluster.to_string(),

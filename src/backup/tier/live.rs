@@ -5,30 +5,37 @@ use crate::backup::{Error, Session, TopicFilter};
 use crate::client::bulk::{Bound, offset_of};
 use crate::protocol::messages::describe_cluster::DescribeClusterRequest;
 use crate::types::tags::RESTORE_POINT_TAG;
-use crate::types::{Offset, PartitionIndex};
+use crate::types::{Offset, PartitionIndex, TopicId};
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-/// The offsets of the source's partitions; `None` for one without a leader.
-pub(super) type Live = BTreeMap<Key, Option<Range<Offset>>>;
+/// The selected topics of the running source.
+#[derive(Default)]
+pub(super) struct Live {
+    /// Without the internal topics.
+    pub(super) names: BTreeMap<TopicId, String>,
+    /// `None` for a partition without a leader.
+    pub(super) offsets: BTreeMap<Key, Option<Range<Offset>>>,
+}
 
 /// Reads the offsets of the selected topics, and then has the cluster take a restore point.
 pub(super) async fn catch_up(session: &Session<'_>, filter: &TopicFilter) -> Result<Live, Error> {
     let read = async || {
-        let (cluster, mut live) = (session.all_topics().await?, Live::new());
+        let (cluster, mut live) = (session.all_topics().await?, Live::default());
         let mut led = BTreeMap::new();
         for (name, topic) in cluster.topics.iter().filter(|(name, _)| filter.includes(name)) {
+            live.names.extend((!topic.internal).then(|| (topic.id, name.clone())));
             for index in (0..).take(topic.partitions.len()) {
                 let key = (topic.id, PartitionIndex(index));
-                live.insert(key, None);
+                live.offsets.insert(key, None);
                 led.extend(session.leader(name, index).ok().map(|_| ((name.as_str(), index), key)));
             }
         }
         let starts = session.offsets(led.keys().copied(), Bound::Start).await?;
         let ends = session.offsets(led.keys().copied(), Bound::HighWatermark).await?;
         for ((name, index), key) in led {
-            live.insert(
+            live.offsets.insert(
                 key,
                 Some(offset_of(&starts, name, index)?..offset_of(&ends, name, index)?),
             );

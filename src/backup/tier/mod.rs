@@ -5,6 +5,7 @@
 //!
 //! Invariant: a restore writes nothing to the bucket.
 
+mod absence;
 mod attach;
 pub mod catalog;
 mod contents;
@@ -69,9 +70,8 @@ async fn restore_unboxed(
         session.require_bucket("a restore from a tier", NEEDS_BUCKET).await?;
     }
     let is_own = source.to_string() == target;
-    let live =
-        if is_own { live::catch_up(session, &options.topics).await? } else { Default::default() };
-    let contents = Contents::read(tier, source, options, &live, session.meter).await?;
+    let live = if is_own { Some(live::catch_up(session, &options.topics).await?) } else { None };
+    let contents = Contents::read(tier, source, options, live.as_ref(), session.meter).await?;
     if options.later == super::Later::None && contents.point().is_none() {
         return Err(Error::refused(
             format!("cluster {source} has no restore point"),

@@ -24,7 +24,7 @@ const WHOLE_BYTES_MAX: usize = 256 * 1024;
 const INLINE_BYTES_MAX: usize = 16 * 1024;
 
 /// The fields that most versions leave unchanged.
-const STEADY_FIELDS: [&str; 4] = ["access", "configs", "schemas", "topics"];
+const STEADY_FIELDS: [&str; 5] = ["access", "configs", "receipts", "schemas", "topics"];
 
 /// All versions share a field's part, so an older version is no fallback for it.
 const COPIES: [&str; 2] = ["part", "spare"];

@@ -25,6 +25,8 @@ pub(super) struct Stage {
     pub(super) topic: PointTopic,
     /// Later stages may have other records at the same offsets.
     pub(super) ends_history: bool,
+    /// From before metadata version 10, which added receipts and `gaps_ms`.
+    pub(super) is_legacy: bool,
 }
 
 impl Stage {
@@ -85,7 +87,12 @@ impl Past {
             let moment = topic.as_of.unwrap_or(point.moment());
             let stages = self.stages.entry(id).or_default();
             if stages.last().is_none_or(|it| it.moment != moment) {
-                stages.push(Stage { moment, topic: topic.clone(), ends_history: false });
+                stages.push(Stage {
+                    moment,
+                    topic: topic.clone(),
+                    ends_history: false,
+                    is_legacy: point.cut_ms.is_none(),
+                });
             }
         }
     }
@@ -110,7 +117,7 @@ impl Past {
             }
             let time = TimestampMs(former.since_ms.0 - 1);
             let moment = Moment { taken_ms: time, cut_ms: time };
-            stages.insert(0, Stage { moment, topic, ends_history });
+            stages.insert(0, Stage { moment, topic, ends_history, is_legacy: true });
         }
     }
 

@@ -6,7 +6,7 @@
 //! Invariant: only a restore point or a head shows that a record was deleted before that time. The
 //! grace period shows nothing, because it may have changed.
 
-use super::catalog::Catalog;
+use super::absence;
 use super::contents::{Contents, Key};
 use super::dating::{Dating, Stop};
 use super::extent::{Extent, Source};
@@ -42,7 +42,7 @@ pub(super) struct Missing {
 }
 
 impl Missing {
-    fn of_topic(topic: &str, cause: impl Into<String>) -> Self {
+    pub(super) fn of_topic(topic: &str, cause: impl Into<String>) -> Self {
         let (topic, cause) = (topic.to_owned(), cause.into());
         Self { topic, partition: None, start: None, end: None, cause }
     }
@@ -68,7 +68,8 @@ pub(super) struct Undo<'a> {
     pub(super) at: TimestampMs,
     pub(super) later: Later,
     pub(super) past: &'a Past,
-    pub(super) live: &'a Live,
+    /// `None` if the source is another cluster.
+    pub(super) live: Option<&'a Live>,
     pub(super) contents: &'a Contents<'a>,
     pub(super) meter: &'a Meter<'a>,
 }
@@ -78,15 +79,11 @@ impl Undo<'_> {
         &self,
         filter: &TopicFilter,
     ) -> Result<(BTreeMap<Key, Extent>, Vec<Missing>), remote::Error> {
-        let (mut jobs, mut missing) = (Vec::new(), self.absent_topics(filter));
+        let (mut jobs, mut missing) = (Vec::new(), absence::topics(self, filter));
         for (id, facts) in &self.contents.topics {
             if self.past.stages_from(*id, self.at).is_empty() && !uses_bucket(facts) {
                 missing.push(Missing::of_topic(&facts.name, "it has no tier and no snapshots"));
                 continue;
-            }
-            if self.may_be_superseded(*id, &facts.name) {
-                let cause = "another topic of this name was deleted before any upload, and may be the one of that time";
-                missing.push(Missing::of_topic(&facts.name, cause));
             }
             let keys = (0..facts.partitions).map(|index| (*id, PartitionIndex(index)));
             jobs.extend(keys.map(|key| (key, facts)));
@@ -121,52 +118,6 @@ impl Undo<'_> {
     pub(super) fn point_ms(&self) -> Option<TimestampMs> {
         let first = |id: &TopicId| Some(self.past.stages_from(*id, self.at).first()?.moment.cut_ms);
         self.contents.topics.keys().filter_map(first).filter(|it| *it <= self.at).max()
-    }
-
-    fn catalog(&self) -> Option<&Catalog> {
-        self.contents.catalog.as_ref()
-    }
-
-    /// Whether a topic of which the bucket has nothing may have had this one's name at the time.
-    fn may_be_superseded(&self, id: TopicId, name: &str) -> bool {
-        let Some(catalog) = self.catalog() else { return false };
-        let has_lasted = catalog.topics.contains_key(&id.to_string())
-            || self.past.stages(id).last().is_some_and(|it| it.moment.cut_ms >= self.at);
-        let is_unknown = |other| other != id && self.past.stages(other).is_empty();
-        // The cause quotes its topic's name, which cannot contain a quote.
-        let quoted = format!("'{name}'");
-        !has_lasted
-            && catalog.unsaved.iter().any(|(other, cause)| {
-                cause.contains(&quoted) && TopicId::parse(other).is_some_and(is_unknown)
-            })
-    }
-
-    /// Deleted topics that a pattern would leave out unnoticed.
-    fn absent_topics(&self, filter: &TopicFilter) -> Vec<Missing> {
-        let mut missing = Vec::new();
-        let mut unsaved = self.catalog().into_iter().flat_map(|it| it.unsaved.keys());
-        let is_taken = |id| self.contents.topics.contains_key(&id);
-        let cause = if self.catalog().is_some_and(|it| it.history.has_expired(self.at)) {
-            Some("the time is older than the grace period, so deleted topics may be gone")
-        } else {
-            // The bucket may lack even the name of such a topic.
-            let is_unknown = unsaved.any(|id| !TopicId::parse(id).is_some_and(is_taken));
-            is_unknown.then_some("a deletion was not uploaded, so deleted topics may be gone")
-        };
-        if let Some(cause) = cause {
-            let patterns = filter.patterns().into_iter().filter(|it| it.contains(['*', '?', '[']));
-            missing.extend(patterns.map(|it| Missing::of_topic(&it, cause)));
-        }
-        for (_, stages) in self.past.topics() {
-            let Some((first, last)) = stages.first().zip(stages.last()) else { continue };
-            if (first.moment.cut_ms..=last.moment.cut_ms).contains(&self.at)
-                && last.topic.partitions.iter().any(|it| it.cut.end > Offset::ZERO)
-                && self.contents.topics.values().all(|it| it.name != last.topic.name)
-            {
-                missing.push(Missing::of_topic(&last.topic.name, "nothing of it is in the bucket"));
-            }
-        }
-        missing
     }
 }
 
@@ -257,21 +208,13 @@ impl<'a> Timeline<'a> {
 
     /// The partition's offsets in the running source, unless those are of another history.
     fn live(&self) -> Option<Range<Offset>> {
-        self.undo.live.get(&self.source.key).filter(|_| !self.is_forked)?.clone()
+        self.undo.live?.offsets.get(&self.source.key).filter(|_| !self.is_forked)?.clone()
     }
 
     /// Accounts for the last records of a deleted topic.
     fn check_deletion(&mut self) {
-        let id = self.source.key.0.to_string();
-        if self.undo.catalog().is_some_and(|it| it.untiered.contains(&id)) {
-            let cause =
-                "it was no longer saved when it was deleted, so its last records may be gone";
-            self.missing.push(Missing::of_topic(&self.facts.name, cause));
-        }
-        if let Some(cause) = self.undo.catalog().and_then(|it| it.unsaved.get(&id)) {
-            let cause = format!("it was deleted before its last records were uploaded: {cause}");
-            self.missing.push(Missing::of_topic(&self.facts.name, cause));
-        }
+        let cause = absence::unsaved_end(self.undo, self.source.key.0, self.facts);
+        self.missing.extend(cause.map(|it| Missing::of_topic(&self.facts.name, it)));
     }
 
     /// For a table that ends at `end`. `points` are the flags for the nearest restore points.
@@ -307,7 +250,7 @@ impl<'a> Timeline<'a> {
     fn check_tail(&mut self, end: Offset) {
         let (Undo { live, contents, .. }, key) = (self.undo, self.source.key);
         let lag = contents.point().and_then(|it| it.lag.as_ref()).filter(|it| it.has_topic(key.0));
-        match (live.get(&key), lag) {
+        match (live.and_then(|it| it.offsets.get(&key)), lag) {
             _ if self.is_forked => self.undo.meter.warn(format!(
                 "{}-{} ends at offset {end}, after which it lost records or another copy of the \
                  cluster took over; a later --at gives what it has since",

@@ -62,11 +62,13 @@ impl Collector {
         if !new.is_empty() {
             tiering.decide(Change::BeginGrace(new, clock.now())).await?;
         }
-        let unsaved = image.state().unsaved_deletions().iter().filter(|(id, deletion)| {
-            is_keeper && grace.is_over(deletion.at) && !bucket.deleted().contains_key(id)
-        });
-        if let Some(time) = unsaved.map(|(_, deletion)| deletion.at).max() {
-            tiering.decide(Change::ForgetUnsaved(time)).await?;
+        // While a topic has objects, a restore needs its receipt and those of its successors.
+        let receipts = image.state().receipts().iter().filter(|_| is_keeper);
+        let needed = receipts.clone().filter(|(id, _)| bucket.deleted().contains_key(id));
+        let needed_from = needed.map(|(_, receipt)| receipt.at).min();
+        let times = receipts.map(|(_, receipt)| receipt.at).filter(|at| grace.is_over(*at));
+        if let Some(time) = times.filter(|at| needed_from.is_none_or(|from| *at < from)).max() {
+            tiering.decide(Change::ForgetReceipts(time)).await?;
         }
         self.cleared.retain(|id, _| due.contains(id));
         for id in due {

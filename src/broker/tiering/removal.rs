@@ -4,7 +4,7 @@
 use super::{Error, Tiering};
 use crate::metadata::Image;
 use crate::metadata::state::Topic;
-use crate::metadata::state::unsaved::{Obstacle, UnsavedDeletions};
+use crate::metadata::state::receipts::{Obstacle, Receipts};
 use crate::types::version::Feature;
 use crate::types::{Offset, PartitionIndex, TopicId};
 use futures::future::BoxFuture;
@@ -18,12 +18,12 @@ const PURGED_SUFFIX: &str = "-repartition";
 
 /// Puts records into the bucket, whichever nodes lead them.
 pub trait Saver: std::fmt::Debug + Send + Sync {
-    /// Returns the topics for which that failed.
+    /// Returns the receipts to store before the deletion.
     fn save(
         self: Arc<Self>,
         removals: Vec<Removal>,
         within: Duration,
-    ) -> BoxFuture<'static, UnsavedDeletions>;
+    ) -> BoxFuture<'static, Receipts>;
 }
 
 /// What a deletion takes from one partition.
@@ -61,10 +61,13 @@ pub enum Saving {
 impl Tiering {
     /// Whether deletions wait for uploads. Without a grace period, nothing could be undone anyway.
     pub fn saves_deletions(&self, image: &Image) -> bool {
-        let settings = self.settings(image);
+        self.keeps_receipts(image) && self.settings(image).grace_ms > 0
+    }
+
+    /// Even without a grace period, since that can be raised before the objects are gone.
+    pub fn keeps_receipts(&self, image: &Image) -> bool {
         image.state().metadata_version().supports(Feature::SavedDeletions)
-            && settings.url.is_some()
-            && settings.grace_ms > 0
+            && self.settings(image).url.is_some()
     }
 
     /// Starts the upload unless it runs. If the topic is to be deleted, the partition refuses
@@ -85,8 +88,9 @@ impl Tiering {
         let end = upto.or_else(|| partition.close_for_deletion(epoch, closed_ms).ok())?;
         let offsets = partition.led_offsets(epoch).ok()?;
         let is_committed = topic.bounds(index).pointer().is_some_and(|it| it.end >= end);
+        let is_gone = end <= offsets.log_start;
         // A partition that lives on can write its head later.
-        if end <= offsets.log_start || (is_committed && upto.is_some()) {
+        if end == Offset::ZERO || (upto.is_some() && (is_gone || is_committed)) {
             return Some(Saving::Done);
         }
         if is_fenced {
@@ -95,7 +99,8 @@ impl Tiering {
         if offsets.high_watermark < end {
             return Some(Saving::Blocked(Obstacle::Upload));
         }
-        let Some(config) = config else {
+        // An emptied log may have lost records unsaved. Only its end in a point tells a restore so.
+        let Some(config) = config.filter(|_| !is_gone) else {
             return Some(Saving::NeedsPoint(end));
         };
         if config.copy_disabled && !is_committed {

@@ -4,8 +4,8 @@
 use super::configs::{ConfigResource, tier};
 use super::delta::Delta;
 use super::model::{State, Topic};
+use super::receipts::{self, Receipts};
 use super::sweep;
-use super::unsaved::{self, UnsavedDeletions};
 use crate::limits::storage::{BUCKET_CLAIMS_KEPT, DELETED_TIERS_MAX};
 use crate::types::bounds::LogBounds;
 use crate::types::tier::{Effects, Head, Pointer, Tier};
@@ -67,15 +67,15 @@ pub enum Change {
     Point(u64),
     CutOff(NodeId, bool),
     /// Precedes these deletions.
-    Unsaved(UnsavedDeletions),
-    /// The grace period of the unsaved deletions up to this time is over.
-    ForgetUnsaved(TimestampMs),
+    Receipts(Receipts),
+    /// The grace period of the deletions up to this time is over.
+    ForgetReceipts(TimestampMs),
 }
 
 impl Change {
     pub(super) fn feature(&self) -> Feature {
         match self {
-            Self::Unsaved(_) | Self::ForgetUnsaved(_) => Feature::SavedDeletions,
+            Self::Receipts(_) | Self::ForgetReceipts(_) => Feature::SavedDeletions,
             _ => Feature::BucketClaims,
         }
     }
@@ -201,8 +201,8 @@ pub fn apply(state: &mut State, change: Change, delta: &mut Delta) {
             bucket.claims.drain(..bucket.claims.len().saturating_sub(BUCKET_CLAIMS_KEPT));
         }
         Change::Point(id) => bucket.point = id,
-        Change::Unsaved(deletions) => unsaved::note(state, deletions),
-        Change::ForgetUnsaved(time) => unsaved::forget_until(state, time),
+        Change::Receipts(deletions) => receipts::note(state, deletions),
+        Change::ForgetReceipts(time) => receipts::forget_until(state, time),
         Change::CutOff(node, is_cut_off) => {
             bucket.cut_off.retain(|it| *it != node && state.nodes.contains_key(it));
             bucket.cut_off.extend(is_cut_off.then_some(node));

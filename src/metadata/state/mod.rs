@@ -40,12 +40,12 @@ mod producer_ids;
 pub(crate) mod proposal;
 mod reassignments;
 pub mod rebalance;
+pub mod receipts;
 pub mod record;
 pub mod recovery;
 mod response;
 mod sweep;
 mod topics;
-pub mod unsaved;
 pub(crate) mod validated;
 
 pub use capacity::INTERNAL_TOPICS;

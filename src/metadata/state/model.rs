@@ -51,7 +51,7 @@ pub struct State {
     pub(super) first_epochs: super::first_epochs::FirstEpochs,
     /// Empty before `Feature::DivergedNodes`.
     pub(super) diverged: BTreeSet<NodeId>,
-    pub(super) unsaved: Arc<super::unsaved::UnsavedDeletions>,
+    pub(super) receipts: Arc<super::receipts::Receipts>,
     pub(super) access: Arc<Rules>,
     pub(super) mirrors: super::mirror::Mirrors,
     /// Partitions of all topics together. Follows from `topics`.
@@ -78,7 +78,7 @@ impl Default for State {
             deletions: Default::default(),
             first_epochs: Default::default(),
             diverged: BTreeSet::new(),
-            unsaved: Arc::default(),
+            receipts: Arc::default(),
             access: Arc::default(),
             mirrors: Default::default(),
             partition_count: 0,

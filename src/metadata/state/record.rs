@@ -24,7 +24,7 @@
 //! 's' node id u32                    latest broker epoch that was unfenced
 //! 't' topic id 16                    name, creation time, number of partitions
 //! 'u'                                decisions about the bucket, unless it is all defaults
-//! 'u' 0                              deletions that the bucket has missed, if there are any
+//! 'u' 0                              the receipts of deletions, if there are any
 //! 'v' name                           mirror
 //! 'w' topic id 16                    replication factor to restore after a forced recovery
 //! 'x' item                           an ACL, a SCRAM credential or a quota
@@ -46,8 +46,8 @@ use super::delta::{Delta, TopicChange};
 use super::mirror::record as mirrors;
 use super::model::{Broker, ConfigMap, Node, Partition, State, Topic};
 use super::rebalance::{Healing, Pins, Rebalancing};
+use super::receipts::Receipts;
 use super::recovery::RiskyElection;
-use super::unsaved::UnsavedDeletions;
 use super::{access, deletions, first_epochs, topics};
 use crate::types::bounds::LogBounds;
 use crate::types::{
@@ -131,12 +131,12 @@ fn stored_bucket(state: &State) -> Option<&BucketState> {
     Some(&*state.bucket).filter(|stored| **stored != BucketState::default())
 }
 
-fn unsaved_key() -> Vec<u8> {
+fn receipts_key() -> Vec<u8> {
     b"u\0".to_vec()
 }
 
-fn stored_unsaved(state: &State) -> Option<&UnsavedDeletions> {
-    Some(&*state.unsaved).filter(|all| !all.is_empty())
+fn stored_receipts(state: &State) -> Option<&Receipts> {
+    Some(&*state.receipts).filter(|all| !all.is_empty())
 }
 
 fn diverged_key() -> Vec<u8> {
@@ -275,8 +275,8 @@ pub fn visit(state: &State, mut each: impl FnMut(Vec<u8>, Vec<u8>)) {
     if let Some(bucket) = stored_bucket(state) {
         each(bucket_key(), codec::encode(VERSION, bucket));
     }
-    if let Some(deletions) = stored_unsaved(state) {
-        each(unsaved_key(), codec::encode(VERSION, deletions));
+    if let Some(deletions) = stored_receipts(state) {
+        each(receipts_key(), codec::encode(VERSION, deletions));
     }
     if let Some(nodes) = stored_diverged(state) {
         each(diverged_key(), codec::encode(VERSION, nodes));
@@ -358,8 +358,8 @@ pub fn changes(before: &State, after: &State, delta: &Delta) -> Vec<RecordChange
     if !Arc::ptr_eq(&before.bucket, &after.bucket) {
         push(bucket_key(), value(stored_bucket(before)), value(stored_bucket(after)));
     }
-    if !Arc::ptr_eq(&before.unsaved, &after.unsaved) {
-        push(unsaved_key(), value(stored_unsaved(before)), value(stored_unsaved(after)));
+    if !Arc::ptr_eq(&before.receipts, &after.receipts) {
+        push(receipts_key(), value(stored_receipts(before)), value(stored_receipts(after)));
     }
     push(diverged_key(), value(stored_diverged(before)), value(stored_diverged(after)));
     for id in &delta.nodes {
@@ -554,7 +554,7 @@ impl Loader {
                 self.state.bucket = Arc::new(codec::decode(VERSION, value).map_err(wrong)?);
             }
             b'u' if rest == [0] => {
-                self.state.unsaved = Arc::new(codec::decode(VERSION, value).map_err(wrong)?);
+                self.state.receipts = Arc::new(codec::decode(VERSION, value).map_err(wrong)?);
             }
             b'w' => {
                 let id = TopicId(rest.try_into().map_err(|_| unknown())?);

@@ -2,11 +2,12 @@
 
 use super::catalog::{prepare_removals, saved_ends};
 use super::running::Services;
-use crate::metadata::state::unsaved::{Obstacle, Unsaved, UnsavedDeletions};
+use crate::metadata::Image;
+use crate::metadata::state::receipts::{Coverage, Obstacle, Receipt, Receipts};
 use crate::tiering::{Removal, Saver, Saving};
 use crate::types::{NodeId, Offset, PartitionIndex, TopicId};
 use futures::future::{BoxFuture, join_all};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
@@ -26,9 +27,14 @@ impl Saver for Services {
         self: Arc<Self>,
         mut removals: Vec<Removal>,
         within: Duration,
-    ) -> BoxFuture<'static, UnsavedDeletions> {
+    ) -> BoxFuture<'static, Receipts> {
         let (image, deadline) = (self.metadata.image(), Instant::now() + within);
         let is_enabled = self.tiering.saves_deletions(&image);
+        let deleted = if self.tiering.keeps_receipts(&image) {
+            topics_with_traces(&image, &removals)
+        } else {
+            BTreeSet::new()
+        };
         removals.retain(|removal| is_enabled && removal.is_undoable(&image));
         Box::pin(async move {
             let states = removals.into_iter().map(|it| (it, Saving::Blocked(Obstacle::NoLeader)));
@@ -38,9 +44,23 @@ impl Saver for Services {
                 // Tiers may have finished while the keeper took its time.
                 let _ = timeout(PAUSE_MAX, job.ask_leaders()).await;
             }
-            job.unsaved()
+            job.receipts(&deleted)
         })
     }
+}
+
+/// The topics to be deleted whose name a restore may find in the bucket. Snapshots that were turned
+/// off leave no trace here, so a restore trusts those only with a receipt.
+fn topics_with_traces(image: &Image, removals: &[Removal]) -> BTreeSet<TopicId> {
+    let names = BTreeSet::from_iter(image.state().receipts().values().map(|it| it.name.as_str()));
+    let found = removals.iter().filter(|removal| removal.upto.is_none()).filter(|removal| {
+        image.topic_by_id(removal.topic).is_some_and(|topic| {
+            image.uses_bucket(topic)
+                || topic.bounds(removal.index).generation() > 0
+                || names.contains(topic.name.as_str())
+        })
+    });
+    found.map(|removal| removal.topic).collect()
 }
 
 /// The removals of one request.
@@ -112,14 +132,22 @@ impl Job {
         })
     }
 
-    fn unsaved(&self) -> UnsavedDeletions {
+    /// For the `deleted` topics, and for all whose records were not saved.
+    fn receipts(&self, deleted: &BTreeSet<TopicId>) -> Receipts {
         let (image, at) = (self.services.metadata.image(), self.services.reconciler.clock.now());
-        let mut all = UnsavedDeletions::new();
-        for (Removal { topic, index, upto }, obstacle) in self.obstacles() {
-            if let Some(name) = image.topic_by_id(topic).map(|it| it.name.clone()) {
-                let deletes_topic = upto.is_none();
-                all.entry(topic).or_insert(Unsaved { name, index, obstacle, deletes_topic, at });
-            }
+        let awaited = BTreeSet::from_iter(self.states.keys().map(|it| it.topic));
+        let unsaved = self
+            .obstacles()
+            .map(|(it, obstacle)| (it.topic, Coverage::Unsaved(it.index, obstacle)));
+        let others = deleted.iter().map(|id| {
+            (*id, if awaited.contains(id) { Coverage::Saved } else { Coverage::Skipped })
+        });
+        let mut all = Receipts::new();
+        for (id, coverage) in unsaved.chain(others) {
+            let Some(topic) = image.topic_by_id(id) else { continue };
+            let (name, created, deletes_topic) =
+                (topic.name.clone(), topic.created_at, deleted.contains(&id));
+            all.entry(id).or_insert(Receipt { name, created, coverage, deletes_topic, at });
         }
         all
     }

@@ -11,6 +11,10 @@ use serde_json::{Value, json};
 
 const RESTORE: &str = "cluster restore s3://bucket/prod";
 const GRACE: &str = "purlin.remote.delete.grace.ms";
+const SAVED: &str = "purlin.remote.snapshot.enable=true";
+pub(super) const SNAPSHOTS_UNSET: &str = "-d purlin.remote.snapshot.enable";
+pub(super) const TIER_OFF: &str =
+    "-c remote.storage.enable=false -c remote.log.delete.on.disable=true";
 const DEFAULTS: &str = "purlin.remote.delete.grace.ms purlin.remote.upload.interval.ms";
 
 /// A time that nothing before or after the call shares.
@@ -88,20 +92,72 @@ fn compaction_that_no_point_saw_is_not_passed_off_as_a_whole_log() {
     assert_refused(&site, &format!("--at {before} -t t --as no"), "records are missing");
 }
 
-#[test]
-fn an_earlier_tier_is_not_passed_off_as_all_of_a_deleted_topic() {
-    let mut site = Site::start(1, GRACE);
-    site.create(&[1], TIERED_TOPIC);
+/// Uploads three records to a new `t`, and writes a fourth after `topic alter` with these flags.
+/// Returns the flags of a restore into `back`.
+fn write_past_the_bucket(site: &mut Site, configs: &str, flags: &str) -> String {
+    site.create(&[1], configs);
     let before = moment();
     site.write(0..3);
-    wait_for_point(&site, "t", 3);
-    site.alter("remote.storage.enable=false remote.log.delete.on.disable=true");
+    wait_for_point(site, "t", 3);
+    site.cluster.output(&format!("topic alter t {flags}"));
     site.write(3..4);
+    format!("--at {before} -t t --as back")
+}
+
+#[test]
+fn an_earlier_tier_or_snapshot_is_not_passed_off_as_all_of_a_deleted_topic() {
+    for (configs, off) in [(TIERED_TOPIC, TIER_OFF), (SAVED, SNAPSHOTS_UNSET)] {
+        let mut site = Site::start(1, GRACE);
+        let flags = write_past_the_bucket(&mut site, configs, off);
+        site.cluster.output("topic delete t");
+        assert!(!site.cluster.output("cluster health -o json").contains("remote_deletion_unsaved"));
+        assert_refused(&site, &flags, "no longer saved");
+        report(&site, &format!("{flags} --allow-missing"));
+        assert_eq!(site.numbers("back"), [0, 1, 2]);
+    }
+}
+
+#[test]
+fn a_topic_that_was_emptied_unsaved_and_then_deleted_names_its_last_offsets() {
+    let mut site = Site::start(1, DEFAULTS);
+    site.create(&[1], SAVED);
+    let before = moment();
+    site.write(0..3);
+    site.cluster.output("topic delete-records t --before 3");
+    site.cluster.output(&format!("topic alter t {SNAPSHOTS_UNSET}"));
+    site.write(3..4);
+    site.cluster.output("topic delete-records t --before 4");
+    site.alter(SAVED);
     site.cluster.output("topic delete t");
-    assert!(!site.cluster.output("cluster health -o json").contains("remote_deletion_unsaved"));
-    assert_refused(&site, &format!("--at {before} -t t --as back"), "no longer saved");
-    report(&site, &format!("--at {before} -t t --as back --allow-missing"));
-    assert_eq!(site.numbers("back"), [0, 1, 2]);
+    assert_refused(&site, &format!("--at {before} -t t --as no"), "t-0 offsets 3 to 3");
+}
+
+#[test]
+fn an_undo_during_an_outage_does_not_trust_the_outdated_catalog() {
+    let mut site = Site::start(1, GRACE);
+    let flags = write_past_the_bucket(&mut site, TIERED_TOPIC, "-c remote.copy.lag.ms=3600000");
+    site.when(|it| is_put(it, ""), Action::Status(403));
+    site.write(4..5);
+    super::deletions::delete_within(&site, 1_000);
+    site.create(&[1], TIERED_TOPIC);
+    let refusal = assert_refused(&site, "--at now -t t --as no", "its deletion yet");
+    assert!(refusal.contains("its creation yet"), "{refusal}");
+    site.heal();
+    assert_refused(&site, &flags, "before its last records were uploaded");
+}
+
+#[test]
+fn a_topic_that_a_client_recreated_hides_the_deleted_one_only_in_its_own_time() {
+    let mut site = Site::start(1, DEFAULTS);
+    site.create(&[1], TABLE);
+    set(&site, "key", Some("earlier"));
+    site.cluster.output("topic delete t");
+    site.create(&[1], "");
+    set(&site, "key", Some("later"));
+    let during = moment();
+    site.cluster.output("topic delete t");
+    assert_refused(&site, &format!("--at {during} -t t --as no"), "another topic of this name");
+    assert_eq!(table_at(&site, moment()), "key=earlier");
 }
 
 #[test]
@@ -124,7 +180,7 @@ fn an_earlier_topic_is_not_passed_off_as_one_that_was_never_uploaded() {
 #[test]
 #[ignore = "tests/tier long"]
 fn one_restore_has_all_that_a_wrong_retention_removed_in_several_rounds() {
-    for configs in [TIERED_TOPIC, "purlin.remote.snapshot.enable=true"] {
+    for configs in [TIERED_TOPIC, SAVED] {
         let mut site = Site::start(1, GRACE);
         site.create(&[1], configs);
         let before = moment();
@@ -209,7 +265,7 @@ fn a_time_before_the_grace_period_fails_and_names_the_offsets_although_the_perio
 #[test]
 fn a_lost_object_is_named_and_the_rest_shows_no_aborted_record() {
     let mut site = Site::start(1, GRACE);
-    site.create(&[1], "purlin.remote.snapshot.enable=true");
+    site.create(&[1], SAVED);
     let (before, mut producer) = (moment(), Transactional::start(&site.cluster, "writer"));
     let remove_upto = |end| {
         wait_for_point(&site, "t", end);

@@ -117,7 +117,10 @@ async fn save_and_delete(
             Some(successor) if successor.id != *id => {
                 Some((ErrorCode::UnknownTopicOrPartition, "it was deleted meanwhile".to_owned()))
             }
-            _ => shortfall.refusal(*id).zip(shortfall.text(*id)),
+            _ => shortfall.refusal(*id).map(|code| {
+                let unrecorded = || "the controller has not recorded the deletion".to_owned();
+                (code, shortfall.text(*id).unwrap_or_else(unrecorded))
+            }),
         };
         let Some((code, message)) = refusal else { return true };
         let topic = DeleteTopicState { topic_id: *id, ..Default::default() };

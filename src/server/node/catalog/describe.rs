@@ -1,13 +1,13 @@
 //! The part of the catalog that the metadata has.
 
 use crate::backup::inventory::{INVENTORY, Kind};
-use crate::backup::tier::catalog::{Catalog, CatalogTopic};
+use crate::backup::tier::catalog::{Catalog, CatalogReceipt, CatalogTopic};
 use crate::client::bulk::Resource;
 use crate::metadata::Image;
 use crate::metadata::state::configs::named::Named;
 use crate::metadata::state::configs::share::DEAD_LETTER_AUTHOR;
 use crate::metadata::state::configs::{ConfigLayers, ConfigResource, StaticConfigs};
-use crate::metadata::state::unsaved::Obstacle;
+use crate::metadata::state::receipts::Coverage;
 use crate::metadata::state::{ConfigMap, INTERNAL_TOPICS, Topic};
 use crate::settings;
 use crate::settings::topic::CLEANUP_POLICY;
@@ -30,15 +30,17 @@ pub(super) fn describe(image: &Image, node: NodeId, statics: &StaticConfigs) -> 
         }
     }
     // In a topic that lives on, the offsets show what is missing.
-    let gone = image
-        .state()
-        .unsaved_deletions()
-        .iter()
-        .filter(|(id, _)| image.topic_by_id(**id).is_none());
-    let (untiered, gone): (Vec<_>, Vec<_>) =
-        gone.partition(|(_, cause)| cause.obstacle == Obstacle::TieringOff);
-    catalog.untiered = untiered.iter().map(|(id, _)| id.to_string()).collect();
-    catalog.unsaved = gone.iter().map(|(id, cause)| (id.to_string(), cause.to_string())).collect();
+    let gone = image.state().receipts().iter().filter(|(id, _)| image.topic_by_id(**id).is_none());
+    for (id, receipt) in gone {
+        let row = CatalogReceipt {
+            name: receipt.name.to_string(),
+            created_ms: receipt.created,
+            deleted_ms: receipt.at,
+            is_saved: receipt.coverage == Coverage::Saved,
+            failure: receipt.lack(),
+        };
+        catalog.receipts.insert(id.to_string(), row);
+    }
     catalog
 }
 

@@ -7,7 +7,7 @@ use super::partitions::listing;
 use crate::metadata::state::State;
 use crate::metadata::state::configs::defaults::Difference;
 use crate::metadata::state::configs::remote_url;
-use crate::metadata::state::unsaved::Obstacle;
+use crate::metadata::state::receipts::Coverage;
 use crate::settings::broker::REMOTE_URL;
 use crate::tiering::{PartitionStatus, Status};
 use crate::types::findings as codes;
@@ -124,14 +124,14 @@ fn unsaved_deletions(services: &Services) -> Option<Finding> {
     );
     // The record precedes a topic's deletion, which can still fail.
     let done = state
-        .unsaved_deletions()
+        .receipts()
         .iter()
         .filter(|(id, deletion)| !deletion.deletes_topic || state.topic_by_id(**id).is_none());
     let mut all = Vec::from_iter(done.map(|(_, deletion)| deletion));
-    all.retain(|deletion| deletion.obstacle != Obstacle::TieringOff);
+    all.retain(|deletion| matches!(deletion.coverage, Coverage::Unsaved(..)));
     // For restores, the record stays as long as the objects do.
     all.retain(|deletion| now.0 < deletion.at.0.saturating_add_unsigned(grace_ms));
-    let latest = all.iter().max_by_key(|deletion| deletion.at)?;
+    let latest = all.iter().max_by_key(|deletion| deletion.at)?.lack()?;
     let others = match all.len() - 1 {
         0 => String::new(),
         count => format!(", and likewise for {count} more"),

@@ -8,6 +8,7 @@ mod judge;
 use super::deletions::delete_within;
 use super::s3::Action;
 use super::site::{EARLIEST, Site, TIERED_TOPIC, is_put};
+use super::undo::{SNAPSHOTS_UNSET, TIER_OFF};
 use crate::audit::{self, Transactional};
 use crate::common::now_ms;
 use judge::{Moment, Written};
@@ -136,25 +137,25 @@ impl Run {
     fn misconfigure(&mut self) {
         let (wrong, reverts): (_, &[_]) = match (self.kind, self.random.below(5)) {
             (Kind::Table, 0) => (
-                "cleanup.policy=compact,delete -c retention.ms=1",
+                "-c cleanup.policy=compact,delete -c retention.ms=1",
                 &["cleanup.policy=compact", "retention.ms=-1"],
             ),
-            (Kind::Table, _) => (
-                "cleanup.policy=delete -c retention.ms=1",
-                &["cleanup.policy=compact", "retention.ms=-1"],
-            ),
-            (Kind::Tiered, 0) => {
-                self.lossy.insert(self.incarnations.len() - 1);
-                (
-                    "remote.storage.enable=false -c remote.log.delete.on.disable=true",
-                    &["remote.storage.enable=true"],
-                )
+            (Kind::SavedLog, 0) | (Kind::Table, 1) => {
+                (SNAPSHOTS_UNSET, &["purlin.remote.snapshot.enable=true"])
             }
-            (_, 1 | 2) => ("retention.bytes=1", &["retention.bytes=-1"]),
-            _ => ("retention.ms=1", &["retention.ms=-1"]),
+            (Kind::Table, _) => (
+                "-c cleanup.policy=delete -c retention.ms=1",
+                &["cleanup.policy=compact", "retention.ms=-1"],
+            ),
+            (Kind::Tiered, 0) => (TIER_OFF, &["remote.storage.enable=true"]),
+            (_, 1 | 2) => ("-c retention.bytes=1", &["retention.bytes=-1"]),
+            _ => ("-c retention.ms=1", &["retention.ms=-1"]),
         };
-        self.command(&format!("topic alter t -c {wrong}"));
-        if wrong.starts_with("cleanup.policy=delete") {
+        self.command(&format!("topic alter t {wrong}"));
+        if [SNAPSHOTS_UNSET, TIER_OFF].contains(&wrong) {
+            self.lossy.insert(self.incarnations.len() - 1);
+        }
+        if wrong.starts_with("-c cleanup.policy=delete") {
             self.were_logs.insert(self.incarnations.len() - 1);
         }
         self.reverts.retain(|config| !reverts.contains(config));
@@ -244,7 +245,10 @@ impl Run {
         println!("{} {line}: {moment:?}", now_ms());
         let strict = self.site.try_with_keys(&line);
         if strict.as_ref().is_err_and(|it| it.contains("another topic of this name")) {
-            return assert!(self.incarnations.len() > 2 && !self.lossy.is_empty(), "{strict:?}");
+            return assert!(
+                moment.incarnation > 0 && self.lossy.contains(&moment.incarnation),
+                "{strict:?}"
+            );
         }
         let report = strict.clone().or_else(|refusal| {
             println!("refused: {refusal}");

@@ -1,27 +1,37 @@
-//! Deletions that went ahead although their records were not all in the bucket. They are stored
-//! from `Feature::SavedDeletions` on, so the order of fields and variants is a format.
+//! Whether the records that a deletion removed had reached the bucket. Receipts are stored from
+//! `Feature::SavedDeletions` on, so the order of fields and variants is a format.
 
 use super::model::State;
 use crate::types::{PartitionIndex, TimestampMs, TopicId, TopicName};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
-use std::fmt;
 use std::sync::Arc;
 
 /// Beyond so many topics, the oldest entry is dropped.
 const TOPICS_MAX: usize = 10_000;
 
-/// The latest such deletion in each topic.
-pub type UnsavedDeletions = BTreeMap<TopicId, Unsaved>;
+/// The latest receipt of each topic.
+pub type Receipts = BTreeMap<TopicId, Receipt>;
 
+/// It precedes its deletion, which can still fail.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct Unsaved {
+pub struct Receipt {
     pub name: TopicName,
-    /// The first partition that was not saved.
-    pub index: PartitionIndex,
-    pub obstacle: Obstacle,
+    /// Tells topics of one name apart in time.
+    pub created: TimestampMs,
+    pub coverage: Coverage,
     pub deletes_topic: bool,
     pub at: TimestampMs,
+}
+
+/// What the bucket has of the deleted records.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub enum Coverage {
+    Saved,
+    /// With the first partition that was not saved.
+    Unsaved(PartitionIndex, Obstacle),
+    /// The configs asked for no upload. Earlier records may still be in the bucket.
+    Skipped,
 }
 
 /// What keeps a partition's records from the bucket.
@@ -33,8 +43,6 @@ pub enum Obstacle {
     OpenTransaction,
     CopyDisabled,
     BucketAhead,
-    /// Its earlier tier may still be in the bucket. Only restores report this.
-    TieringOff,
 }
 
 impl Obstacle {
@@ -44,9 +52,12 @@ impl Obstacle {
     }
 }
 
-impl fmt::Display for Unsaved {
-    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { name, index, obstacle, .. } = self;
+impl Receipt {
+    /// What to tell the user, if an upload has failed.
+    pub fn lack(&self) -> Option<String> {
+        let Self { name, coverage: Coverage::Unsaved(index, obstacle), .. } = self else {
+            return None;
+        };
         let cause = match obstacle {
             Obstacle::NoLeader => "had no working leader",
             Obstacle::Upload => "was not uploaded in time",
@@ -54,22 +65,23 @@ impl fmt::Display for Unsaved {
             Obstacle::OpenTransaction => "had an open transaction",
             Obstacle::CopyDisabled => "had remote.log.copy.disable=true",
             Obstacle::BucketAhead => "could not be uploaded to a bucket that is ahead",
-            Obstacle::TieringOff => "was no longer tiered",
         };
-        write!(out, "the bucket may lack the last records of '{name}': partition {index} {cause}")
+        Some(format!("the bucket may lack the last records of '{name}': partition {index} {cause}"))
     }
 }
 
 impl State {
     /// Those within their grace period.
     #[doc(hidden)]
-    pub fn unsaved_deletions(&self) -> &UnsavedDeletions {
-        &self.unsaved
+    pub fn receipts(&self) -> &Receipts {
+        &self.receipts
     }
 }
 
-pub(super) fn note(state: &mut State, deletions: UnsavedDeletions) {
-    let all = Arc::make_mut(&mut state.unsaved);
+pub(super) fn note(state: &mut State, mut deletions: Receipts) {
+    // A repeated request must not replace the receipt of the one that deleted the topic.
+    deletions.retain(|id, _| state.topic_by_id(*id).is_some());
+    let all = Arc::make_mut(&mut state.receipts);
     all.extend(deletions);
     let mut by_age = Vec::from_iter(all.iter().map(|(id, deletion)| (deletion.at, *id)));
     by_age.sort_unstable();
@@ -79,5 +91,5 @@ pub(super) fn note(state: &mut State, deletions: UnsavedDeletions) {
 }
 
 pub(super) fn forget_until(state: &mut State, time: TimestampMs) {
-    Arc::make_mut(&mut state.unsaved).retain(|_, deletion| deletion.at > time);
+    Arc::make_mut(&mut state.receipts).retain(|_, deletion| deletion.at > time);
 }

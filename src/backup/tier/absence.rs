@@ -1,0 +1,94 @@
+//! What `--at` lacks although no offset shows it: whole topics, and the last records of deleted ones.
+
+use super::catalog::{Catalog, CatalogReceipt};
+use super::undo::{Missing, Undo};
+use crate::backup::TopicFilter;
+use crate::types::tier::TopicFacts;
+use crate::types::{Offset, TopicId};
+
+const SKIPPED: &str = "it was no longer saved when it was deleted, or its grace period is over, so its last records may be gone";
+const ABSENT: &str = "nothing of it is in the bucket";
+const SUPERSEDED: &str = "the bucket has only another topic of this name, which was deleted before";
+
+/// The catalog, unless its cluster is too old to keep receipts, and to update it for an undo.
+fn recent_catalog<'a>(undo: &Undo<'a>) -> Option<&'a Catalog> {
+    undo.contents
+        .catalog
+        .as_ref()
+        .filter(|it| it.point.as_ref().is_some_and(|point| point.cut_ms.is_some()))
+}
+
+/// Why the topic may have had later records than the bucket shows, if it is deleted.
+pub(super) fn unsaved_end(undo: &Undo<'_>, id: TopicId, facts: &TopicFacts) -> Option<String> {
+    let key = id.to_string();
+    if let Some(receipt) = undo.contents.catalog.as_ref()?.receipts.get(&key) {
+        return match &receipt.failure {
+            Some(cause) => {
+                Some(format!("it was deleted before its last records were uploaded: {cause}"))
+            }
+            None => (!receipt.is_saved).then(|| SKIPPED.to_owned()),
+        };
+    }
+    let catalog = recent_catalog(undo)?;
+    if catalog.topics.contains_key(&key) || facts.created >= catalog.taken_ms {
+        let is_gone = !undo.live?.names.contains_key(&id);
+        return is_gone.then(|| {
+            "the catalog does not have its deletion yet, so its last records may be gone".to_owned()
+        });
+    }
+    // A tier keeps its receipt for as long as its objects. Snapshots can outlast theirs, or get none.
+    let stages = undo.past.stages(id);
+    let last = stages.iter().rfind(|it| it.topic.facts.is_some())?;
+    // A topic of another copy of the cluster was never deleted.
+    (!last.is_legacy && !last.ends_history).then(|| SKIPPED.to_owned())
+}
+
+/// The selected topics that would be left out unnoticed, or be replaced by an earlier one of their name.
+pub(super) fn topics(undo: &Undo<'_>, filter: &TopicFilter) -> Vec<Missing> {
+    let Undo { at, contents, past, live, .. } = *undo;
+    let mut missing = Vec::new();
+    if let Some(catalog) = &contents.catalog {
+        if catalog.history.has_expired(at) {
+            let cause = "the time is older than the grace period, so deleted topics may be gone";
+            let patterns = filter.patterns().into_iter().filter(|it| it.contains(['*', '?', '[']));
+            missing.extend(patterns.map(|it| Missing::of_topic(&it, cause)));
+        }
+        let receipts =
+            catalog.receipts.values().filter(|it| it.created_ms <= at && filter.includes(&it.name));
+        missing.extend(receipts.filter_map(|it| deleted_topic(undo, it)));
+    }
+    if let Some((catalog, live)) = recent_catalog(undo).filter(|it| it.taken_ms < at).zip(live) {
+        let new = live.names.iter().filter(|(id, _)| {
+            !catalog.topics.contains_key(&id.to_string()) && !contents.topics.contains_key(id)
+        });
+        missing.extend(new.map(|(_, name)| {
+            Missing::of_topic(name, "the catalog does not have its creation yet")
+        }));
+    }
+    for (_, stages) in past.topics() {
+        let Some((first, last)) = stages.first().zip(stages.last()) else { continue };
+        if (first.moment.cut_ms..=last.moment.cut_ms).contains(&at)
+            && last.topic.partitions.iter().any(|it| it.cut.end > Offset::ZERO)
+            && contents.topics.values().all(|it| it.name != last.topic.name)
+        {
+            missing.push(Missing::of_topic(&last.topic.name, ABSENT));
+        }
+    }
+    missing
+}
+
+/// For a topic that was created by the time.
+fn deleted_topic(undo: &Undo<'_>, receipt: &CatalogReceipt) -> Option<Missing> {
+    let name = &receipt.name;
+    let is_meant = undo.at <= receipt.deleted_ms || receipt.failure.is_some();
+    match undo.contents.topics.values().find(|it| it.name == *name) {
+        Some(chosen) if chosen.created >= receipt.created_ms => None,
+        Some(_) if is_meant => Some(Missing::of_topic(name, SUPERSEDED)),
+        // Clients often recreate a deleted topic, and the operator deletes that one for the restore.
+        Some(_) => {
+            undo.meter.warn(format!("'{name}' was created and deleted again without an upload; this is the earlier topic"));
+            None
+        }
+        None => (is_meant && !receipt.is_saved).then(|| Missing::of_topic(name, ABSENT)),
+    }
+}
