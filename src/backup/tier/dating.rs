@@ -54,20 +54,20 @@ impl Dating {
         if batch.record_count > 0 && !self.plausible.contains(&batch.max_timestamp.0) {
             return Some(Stop::Undated(base.max(self.next)));
         }
+        // A transaction counts only with its marker, which has a node's time.
+        self.trusts_producers |=
+            !batch.is_transactional() && batch.attributes & BatchHeader::LOG_APPEND_TIME_BIT == 0;
         if batch.max_timestamp > self.at {
             return Some(Stop::Later(base.max(self.next)));
         }
         if i64::from(batch.record_count) < end.since(base) {
             self.note_compacted(end);
         }
-        // A transaction counts only with its marker, which has a node's time.
-        self.trusts_producers |=
-            !batch.is_transactional() && batch.attributes & BatchHeader::LOG_APPEND_TIME_BIT == 0;
         self.next = end;
         None
     }
 
-    /// Whether a batch was taken by a time that its producer had chosen.
+    /// Whether a batch was taken or left out by a time that its producer had chosen.
     pub(super) fn trusts_producers(&self) -> bool {
         self.trusts_producers
     }

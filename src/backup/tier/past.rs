@@ -174,13 +174,7 @@ mod tests {
         let (id, mut past) = (TopicId([1; 16]), Past::default());
         for (ms, start) in [(100, 0), (200, 0), (300, 7)] {
             let (name, mut saved) = ("t".to_owned(), Saved::default());
-            let topic = PointTopic {
-                name,
-                facts: None,
-                partitions: vec![saved],
-                as_of: None,
-                raised_ms: None,
-            };
+            let topic = PointTopic { name, partitions: vec![saved], ..PointTopic::default() };
             let topics = [(id.to_string(), topic)].into();
             let mut point = Point { cut_ms: Some(TimestampMs(ms)), topics, ..Point::default() };
             saved.cut.start = Offset(start);

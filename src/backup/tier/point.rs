@@ -41,7 +41,7 @@ pub(super) struct Moment {
     pub(super) cut_ms: TimestampMs,
 }
 
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub(super) struct PointTopic {
     pub(super) name: String,
     /// For a topic that has snapshots, and so no heads to describe it.
@@ -54,6 +54,9 @@ pub(super) struct PointTopic {
     /// A deletion has raised a partition's start between the cut and this time.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) raised_ms: Option<TimestampMs>,
+    /// The cut of the latest point that has uploaded compacted records of it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) gaps_ms: Option<TimestampMs>,
 }
 
 impl PointTopic {
@@ -83,8 +86,7 @@ impl Point {
                     name: it.facts.name.clone(),
                     facts,
                     partitions: saved.remove(&id).unwrap_or_default(),
-                    as_of: None,
-                    raised_ms: None,
+                    ..PointTopic::default()
                 },
             ))
         });
@@ -151,6 +153,18 @@ impl Point {
                 topic.raised_ms = Some(now);
             }
             *slot = saved;
+        }
+    }
+
+    /// Records that compaction had left gaps in what this point uploaded of the topic.
+    pub fn note_gaps(&mut self, topic: TopicId) {
+        self.topics.entry(topic.to_string()).and_modify(|it| it.gaps_ms = self.cut_ms);
+    }
+
+    /// Repeats what `last` knows of gaps, because thinning may drop that point.
+    pub fn inherit_gaps(&mut self, last: &Self) {
+        for (id, topic) in &mut self.topics {
+            topic.gaps_ms = last.topics.get(id).and_then(|it| it.gaps_ms);
         }
     }
 

@@ -28,6 +28,7 @@ use std::fmt;
 use std::ops::Range;
 
 const GONE: &str = "their grace period is over, or they were deleted before an upload, or are lost";
+const COMPACTED: &str = "some were compacted before an upload";
 const NOT_UPLOADED: &str = "they are not uploaded";
 
 /// Records that were asked for, and that the bucket lacks.
@@ -126,6 +127,10 @@ fn uses_bucket(facts: &TopicFacts) -> bool {
         || has_flag(&facts.configs, topic::REMOTE_SNAPSHOT_ENABLE)
 }
 
+fn is_compacted(facts: &TopicFacts) -> bool {
+    topic::CLEANUP_POLICY.has(&Only(Some(&facts.configs)), "compact")
+}
+
 fn saved(stage: &Stage, index: PartitionIndex) -> Saved {
     stage.topic.partitions.get(index.0 as usize).copied().unwrap_or_default()
 }
@@ -180,20 +185,32 @@ impl<'a> Timeline<'a> {
         self.later.iter().position(|it| it.moment.taken_ms >= self.undo.at)
     }
 
+    /// The configs of the time, if the topic had snapshots.
+    fn facts_then(&self) -> Option<&TopicFacts> {
+        self.before.or(self.later.first())?.topic.facts.as_ref()
+    }
+
+    /// Whether every record counted at the time, so that later compaction is a loss.
+    fn was_log(&self) -> bool {
+        self.facts_then().is_some_and(|it| !is_compacted(it))
+    }
+
     /// The policy can change and change back between two points, so any kept point counts, and so do
     /// the gaps that compaction has left.
     async fn is_table(&self) -> Result<bool, remote::Error> {
-        let has_snapshots =
-            self.before.or(self.later.first()).is_some_and(|it| it.topic.facts.is_some());
         let mut facts =
             self.undo.past.stages(self.source.key.0).iter().flat_map(|it| &it.topic.facts);
-        let has_policy =
-            facts.any(|it| topic::CLEANUP_POLICY.has(&Only(Some(&it.configs)), "compact"));
-        Ok(has_snapshots && (has_policy || self.has_later_gaps().await?))
+        Ok(self.facts_then().is_some()
+            && (facts.any(is_compacted) || self.later_gaps().await?.is_some()))
     }
 
-    /// Whether records were compacted between the point before the time and their upload.
-    async fn has_later_gaps(&self) -> Result<bool, remote::Error> {
+    /// The offsets after the point before the time, among which records were compacted before their
+    /// upload. It downloads them only if a point has seen gaps since.
+    async fn later_gaps(&self) -> Result<Option<Range<Offset>>, remote::Error> {
+        let known = self.before.and_then(|it| it.topic.gaps_ms);
+        if self.later.iter().all(|it| !it.is_legacy && it.topic.gaps_ms == known) {
+            return Ok(None);
+        }
         let from = self.saved(self.before).cut.end;
         let end = self.saved(self.later.last()).cut.end.max(from);
         let mut patchwork = Patchwork::new(self.source, self.undo.meter, from..end);
@@ -203,7 +220,7 @@ impl<'a> Timeline<'a> {
         }
         let mut dating = Dating::endless(from);
         find_stop(&patchwork, from, &mut dating).await?;
-        Ok(dating.compacted().is_some())
+        Ok(dating.compacted())
     }
 
     /// The partition's offsets in the running source, unless those are of another history.
@@ -225,7 +242,11 @@ impl<'a> Timeline<'a> {
                 "'{name}' ends by its producers' timestamps; if those are not the times of writing, \
                  {points} gives a restore point"));
         }
-        let start = self.live().map_or(self.saved(self.later.last()).cut.start, |it| it.start);
+        let last = self.saved(self.later.last()).cut;
+        let Range { start, end: last_end } = self.live().unwrap_or(last.start..last.end);
+        if self.was_log() && last_end > end {
+            self.warnings.push(format!("'{name}' has been compacted, so it ends at that time; --later all adds its later records"));
+        }
         if start > end {
             self.warnings.push(format!("'{name}' has also lost records that were written after that time; --later all restores them"));
         }
@@ -300,13 +321,9 @@ impl<'a> Timeline<'a> {
         }
         if let Some(Stop::Later(offset) | Stop::Undated(offset)) = stop {
             end = offset;
-            if let Some(gap) = dating.compacted() {
-                self.lacks(
-                    gap.start,
-                    Some(gap.end),
-                    &cause("some were compacted before an upload"),
-                );
-            }
+        }
+        if let Some(gap) = dating.compacted().filter(|_| stop.is_some() || self.was_log()) {
+            self.lacks(gap.start, Some(gap.end), &cause(COMPACTED));
         } else if dating.compacted().is_some() {
             // The last snapshot has the values of that time, and an expired tombstone is in none.
             patchwork = Patchwork::new(self.source, meter, start..end);
@@ -383,6 +400,13 @@ impl<'a> Timeline<'a> {
         } else if let Some(live) = live.filter(|it| it.end > end.max(required)) {
             let (name, index) = (&self.facts.name, self.source.key.1);
             self.undo.meter.warn(format!("{name}-{index} has the later offsets {end} to {}, which are not uploaded, and so are left out", live.end.plus(-1)));
+        }
+        // Otherwise such gaps would have made it a table.
+        if self.undo.later == Later::All
+            && self.was_log()
+            && let Some(gap) = self.later_gaps().await?
+        {
+            self.lacks(gap.start, Some(gap.end), COMPACTED);
         }
         self.check_deletion();
         Ok(Extent { may_grow: true, ..self.finish(patchwork, needed_from..end) })

@@ -93,7 +93,7 @@ impl<'a> Target<'a> {
     pub(super) fn change(&self, mut manifest: Manifest) -> Change<'_> {
         manifest.track_transactions(self.tiering.metadata.image().state().claims_bucket());
         let generation = self.bounds.generation() + 1;
-        Change { target: self, generation, manifest, garbage: Vec::new() }
+        Change { target: self, generation, manifest, has_gaps: false, garbage: Vec::new() }
     }
 }
 
@@ -101,6 +101,8 @@ pub(super) struct Change<'a> {
     pub(super) target: &'a Target<'a>,
     pub(super) generation: u64,
     pub(super) manifest: Manifest,
+    /// Whether some offset that it has uploaded has no record.
+    pub(super) has_gaps: bool,
     /// One entry for each object that the draft no longer needs.
     garbage: Vec<Entry>,
 }

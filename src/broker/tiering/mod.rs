@@ -31,7 +31,7 @@ mod upload;
 mod verify;
 
 pub use fence::resolve;
-pub use point::{Led, Order, Points, Surveyed};
+pub use point::{Copied, Led, Order, Points, Surveyed};
 pub use quorum::{Proposal, Quorum};
 pub use removal::{Removal, Saver, Saving};
 pub use verify::verify;

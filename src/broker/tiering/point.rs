@@ -46,8 +46,22 @@ pub struct Order {
     pub previous: Option<Snapshot>,
 }
 
+/// A fulfilled [`Order`].
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+pub struct Copied {
+    pub saved: Saved,
+    /// Whether compaction had left gaps in the records that its snapshot gained.
+    pub has_gaps: bool,
+}
+
+impl From<Saved> for Copied {
+    fn from(saved: Saved) -> Self {
+        Self { saved, has_gaps: false }
+    }
+}
+
 /// `None` until it ends.
-type Progress = Option<Result<Vec<Saved>, String>>;
+type Progress = Option<Result<Vec<Copied>, String>>;
 
 /// The restore point that is being taken, and this node's latest snapshots.
 #[derive(Debug, Default)]
@@ -206,7 +220,7 @@ impl Points {
         tiering: &Arc<Tiering>,
         point: u64,
         orders: Vec<Order>,
-    ) -> Result<Option<Vec<Saved>>, String> {
+    ) -> Result<Option<Vec<Copied>>, String> {
         let mut progress = {
             let (_, runtime) = tiering.host.table.remote().link().map_err(|it| it.to_string())?;
             let mut current = self.current.lock();
@@ -248,7 +262,7 @@ async fn save_all(
     tiering: &Tiering,
     orders: Vec<Order>,
     mut holds: BTreeMap<Led, Hold>,
-) -> Result<Vec<Saved>, String> {
+) -> Result<Vec<Copied>, String> {
     let sweep_ms = tiering.settings(&tiering.metadata.image()).sweep_interval_ms;
     let settled = Instant::now() + Duration::from_millis(OPEN_TRANSACTION_WAIT_MS);
     let jobs = stream::iter(orders).map(|order| {
@@ -260,13 +274,13 @@ async fn save_all(
     });
     let copied: Vec<_> = jobs.buffered(SNAPSHOTS_MAX).try_collect().await?;
     let mut all = Vec::new();
-    for (led, (mut saved, upto)) in copied {
+    for (led, (Copied { mut saved, has_gaps }, upto)) in copied {
         if let Some(end) = upto {
             let start =
                 uploaded(tiering, led, end).await.map_err(|it| explain(tiering, led, &it))?;
             saved.cut.start = saved.cut.start.max(start);
         }
-        all.push(saved);
+        all.push(Copied { saved, has_gaps });
     }
     Ok(all)
 }
@@ -278,13 +292,13 @@ async fn copy(
     hold: Option<Hold>,
     settled: Instant,
     sweep_ms: u64,
-) -> Result<(Saved, Option<Offset>), Error> {
+) -> Result<(Copied, Option<Offset>), Error> {
     let Order { led, mut cut, previous } = order;
     let (partition, way) = find(tiering, led)?;
     let target = || Target::new(tiering, &partition, led.epoch, Default::default());
     match way {
         _ if hold.is_some() != (way == Way::Snapshot) => Err(Error::Superseded),
-        Way::Delayed => Ok((Saved { cut, ..Saved::default() }, None)),
+        Way::Delayed => Ok((Saved { cut, ..Saved::default() }.into(), None)),
         Way::Snapshot => {
             let (points, target) = (&tiering.points, target()?);
             let follows_loss = previous
@@ -300,13 +314,14 @@ async fn copy(
             );
             let is_damaged = points.snapshots.lock().get(&led).is_some_and(|it| it.is_damaged);
             let known = points.checked(led, sweep_ms).filter(|it| it.saved.snapshot == previous);
-            let snapshot = snapshot::take(
+            let taken = snapshot::take(
                 &target,
                 cut.start..cut.end,
                 previous.filter(|_| !is_damaged),
                 known.is_none(),
             )
             .await?;
+            let snapshot = taken.map(|it| it.snapshot);
             partition.point.set_snapshot(led.epoch, target.home.cluster, snapshot);
             cut.start = snapshot.map_or(cut.end, |it| it.pointer.first.0.max(cut.start));
             let (saved, checked) = (
@@ -314,7 +329,7 @@ async fn copy(
                 known.map_or_else(Instant::now, |it| it.checked),
             );
             points.snapshots.lock().insert(led, Known { saved, checked, is_damaged: false });
-            Ok((saved, None))
+            Ok((Copied { saved, has_gaps: taken.is_some_and(|it| it.has_gaps) }, None))
         }
         Way::Tier => {
             let is_open = || partition.led_offsets(led.epoch).map(|it| it.last_stable < cut.end);
@@ -322,12 +337,14 @@ async fn copy(
                 sleep(Duration::from_millis(LOOK_MS / 10)).await;
             }
             let snapshot = match is_open()? {
-                true => snapshot::take(&target()?, cut.stable..cut.end, previous, true).await?,
+                true => snapshot::take(&target()?, cut.stable..cut.end, previous, true)
+                    .await?
+                    .map(|it| it.snapshot),
                 false => None,
             };
             let upto = snapshot.map_or(cut.end, |it| it.pointer.first.0.max(cut.stable));
             flush(tiering, led, upto)?;
-            Ok((Saved { cut, snapshot, follows_loss: false }, Some(upto)))
+            Ok((Saved { cut, snapshot, follows_loss: false }.into(), Some(upto)))
         }
     }
 }

@@ -15,6 +15,13 @@ use crate::types::{ClusterId, Offset};
 use std::collections::BTreeMap;
 use std::ops::Range;
 
+#[derive(Clone, Copy)]
+pub(super) struct Taken {
+    pub(super) snapshot: Snapshot,
+    /// Whether compaction had removed some of the records that were to be added.
+    pub(super) has_gaps: bool,
+}
+
 /// A snapshot of the offsets that are still local; `None` if there are none. With `checks`, it
 /// first looks for the objects of `previous`.
 pub(super) async fn take(
@@ -22,7 +29,7 @@ pub(super) async fn take(
     offsets: Range<Offset>,
     previous: Option<Snapshot>,
     checks: bool,
-) -> Result<Option<Snapshot>, Error> {
+) -> Result<Option<Taken>, Error> {
     let Target { tiering, partition, epoch, .. } = *target;
     let (start, bytes) = spawn::in_place(|| partition.uploads(epoch).local_rest(offsets.start))?;
     if start >= offsets.end {
@@ -94,7 +101,7 @@ async fn extend(
     previous: Snapshot,
     end: Offset,
     checks: bool,
-) -> Result<Snapshot, Error> {
+) -> Result<Taken, Error> {
     let (objects, pointer) = (target.objects(), &previous.pointer);
     if checks {
         let blocks = objects.inventory(pointer).await?.blocks;
@@ -103,13 +110,12 @@ async fn extend(
         }
     }
     if pointer.end == end {
-        return Ok(previous);
+        return Ok(Taken { snapshot: previous, has_gaps: false });
     }
     let manifest = target.page(&Entry::root(pointer)).await?;
-    Ok(Snapshot {
-        begun: previous.begun,
-        ..add(target, manifest, pointer.manifest.generation + 1, end).await?
-    })
+    let mut taken = add(target, manifest, pointer.manifest.generation + 1, end).await?;
+    taken.snapshot.begun = previous.begun;
+    Ok(taken)
 }
 
 async fn add(
@@ -117,7 +123,7 @@ async fn add(
     manifest: Manifest,
     generation: u64,
     end: Offset,
-) -> Result<Snapshot, Error> {
+) -> Result<Taken, Error> {
     let (begun, mut change) = (target.tiering.host.clock.now(), target.change(manifest));
     change.generation = generation;
     while change.manifest.end() < end {
@@ -132,5 +138,6 @@ async fn add(
             break;
         }
     }
-    Ok(Snapshot { pointer: change.store().await?, begun })
+    let has_gaps = change.has_gaps;
+    Ok(Taken { snapshot: Snapshot { pointer: change.store().await?, begun }, has_gaps })
 }

@@ -2,7 +2,7 @@
 
 use super::points::{TABLE, records, set, table, wait_for_point};
 use super::s3::Action;
-use super::site::{EARLIEST, PENDING, Site, TIERED_TOPIC, is_put};
+use super::site::{EARLIEST, PENDING, Site, TIERED_TOPIC, is_get, is_put};
 use crate::audit::{self, Transactional};
 use crate::common::commands::{finish, purlin_at};
 use crate::common::now_ms;
@@ -88,8 +88,24 @@ fn compaction_that_no_point_saw_is_not_passed_off_as_a_whole_log() {
     site.alter("cleanup.policy=compact");
     compact_away(&site, "first");
     site.alter("cleanup.policy=delete");
+    let after = moment();
     site.heal();
-    assert_refused(&site, &format!("--at {before} -t t --as no"), "records are missing");
+    for time in [format!("{before}"), format!("{before} --later all"), format!("{after}")] {
+        assert_refused(&site, &format!("--at {time} -t t --as no"), "were compacted");
+    }
+}
+
+#[test]
+fn an_undo_downloads_a_saved_log_once() {
+    let mut site = Site::start(1, DEFAULTS);
+    site.create(&[1], SAVED);
+    let before = moment();
+    site.write(0..3);
+    site.cluster.output("topic delete t");
+    let objects = site.objects(".data").len();
+    let downloads = site.when(|it| is_get(it, ".data"), Action::Serve);
+    report(&site, &format!("--at {before} -t t --as back"));
+    assert_eq!((downloads.count(), site.numbers("back")), (objects, vec![0, 1, 2]));
 }
 
 /// Uploads three records to a new `t`, and writes a fourth after `topic alter` with these flags.

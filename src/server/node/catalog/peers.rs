@@ -7,7 +7,7 @@ use crate::env::spawn;
 use crate::limits::backup::BUCKET_CALL_MS;
 use crate::limits::remote::FLUSH_MS_MAX;
 use crate::rpc::{self, Declined, Message, Payload, Request, Service};
-use crate::tiering::{Led, Order, Removal, Saving, Surveyed};
+use crate::tiering::{Copied, Led, Order, Removal, Saving, Surveyed};
 use crate::types::point::Saved;
 use crate::types::{LeaderEpoch, NodeId, Offset, PartitionIndex};
 use serde::de::DeserializeOwned;
@@ -35,9 +35,11 @@ pub(super) enum Call {
     PrepareRemovals(Vec<Removal>, u32, Reply<Vec<Saving>>),
     SavedEnds(Wanted, Reply<Vec<Offset>>),
     /// As `PauseCommits`, without waiting for commits to these lagging topics. Returns the shards'
-    /// ends. It needs `Feature::PointHistory`, as does `Ties`.
+    /// ends. It needs `Feature::PointHistory`, as do the later calls.
     PauseBeside(u64, Vec<Led>, BTreeSet<String>, Reply<Vec<Offset>>),
     Ties(Led, Range<Offset>, Reply<ties::Page>),
+    /// As `Save`, and also reports gaps.
+    Copy(u64, Vec<Order>, Reply<Option<Vec<Copied>>>),
 }
 
 impl Message for Call {
@@ -114,6 +116,10 @@ async fn respond(services: Arc<Services>, call: Call) -> Option<Payload> {
             reply.with(&spawn::blocking("restore point", survey).await?)
         }
         Call::Save(point, orders, reply) => {
+            let copied = tiering.points().save(&tiering, point, orders).await;
+            reply.with(&copied.map(|all| Some(all?.iter().map(|it| it.saved).collect())))
+        }
+        Call::Copy(point, orders, reply) => {
             reply.with(&tiering.points().save(&tiering, point, orders).await)
         }
         Call::PrepareRemovals(removals, closed_ms, reply) => {

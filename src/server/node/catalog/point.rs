@@ -13,7 +13,7 @@ use crate::limits::backup::{
 };
 use crate::metadata::Image;
 use crate::metadata::state::bucket::Change;
-use crate::tiering::Order;
+use crate::tiering::{Copied, Order};
 use crate::types::{ClusterId, NodeId};
 use futures::future::try_join_all;
 use std::collections::{BTreeMap, BTreeSet};
@@ -73,6 +73,20 @@ fn is_of_history(point: &Point, committed: u64) -> bool {
     point.id == committed || point.id as u32 == (committed >> 32) as u32
 }
 
+/// Has a leader upload its part of the point. `None` while that goes on.
+async fn copy(
+    services: &Arc<Services>,
+    node: NodeId,
+    point: &Point,
+    orders: Vec<Order>,
+) -> Result<Option<Vec<Copied>>, String> {
+    if point.cut_ms.is_some() {
+        return call(services, node, |reply| Call::Copy(point.id, orders, reply)).await;
+    }
+    let saved = call(services, node, |reply| Call::Save(point.id, orders, reply)).await?;
+    Ok(saved.map(|all| all.into_iter().map(Copied::from).collect()))
+}
+
 /// What the next point is made of, besides offsets.
 struct Basis<'a> {
     services: &'a Arc<Services>,
@@ -122,6 +136,7 @@ impl Basis<'_> {
         }
         point.cut_ms = super::keeps_history(self.image).then_some(cut_ms);
         point.transaction_ends = ends;
+        last.iter().for_each(|last| point.inherit_gaps(last));
         let mut orders = Orders::new();
         for (led, (node, row)) in &survey {
             // A node without orders is called too, so that it compacts again.
@@ -280,15 +295,21 @@ impl Taker {
         pending: &Pending,
     ) -> Result<Option<Point>, String> {
         let mut point = pending.point.clone();
-        let calls = pending.orders.iter().map(|(node, orders)| {
-            call(services, *node, |reply| Call::Save(point.id, orders.clone(), reply))
-        });
+        let calls = pending
+            .orders
+            .iter()
+            .map(|(node, orders)| copy(services, *node, &pending.point, orders.clone()));
         let Some(saved) = try_join_all(calls).await?.into_iter().collect::<Option<Vec<_>>>() else {
             return Ok(None);
         };
         let now = services.reconciler.clock.now();
-        for (order, saved) in pending.orders.values().flatten().zip(saved.into_iter().flatten()) {
+        for (order, Copied { saved, has_gaps }) in
+            pending.orders.values().flatten().zip(saved.into_iter().flatten())
+        {
             point.set_saved(order.led.topic, order.led.index, saved, now);
+            if has_gaps {
+                point.note_gaps(order.led.topic);
+            }
         }
         // A group that retention keeps overtaking must not prevent all points.
         if point.overtaken_groups() > pending.point.overtaken_groups()
