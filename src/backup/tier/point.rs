@@ -11,6 +11,7 @@ use crate::types::tier::TopicFacts;
 use crate::types::{ClusterId, Offset, PartitionIndex, TimestampMs, TopicId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
+use std::ops::Range;
 
 /// By group and topic, the partitions in which a point has no position.
 pub(super) type Replaying = BTreeMap<String, BTreeMap<String, Vec<i32>>>;
@@ -246,42 +247,21 @@ impl Point {
     /// Sets the groups back to this point. One that had no position then begins at the log start,
     /// because its output is not restored. Returns those positions.
     pub(super) fn rewind(&self, snapshot: &mut Snapshot) -> Replaying {
-        let mut replaying = Replaying::new();
-        // The offsets of each partition, and whether the point knows this very topic.
-        let mut places = BTreeMap::new();
-        for topic in
-            snapshot.topics.iter().filter(|it| self.saved(it.id, PartitionIndex(0)).is_some())
-        {
-            let is_known = self.topics.contains_key(&topic.id.to_string());
-            places.extend(
-                (0..)
-                    .zip(&topic.partitions)
-                    .map(|(index, it)| ((topic.name.clone(), index), (it.start, it.end, is_known))),
-            );
-        }
+        let mut rewind = Rewind::new(self, snapshot);
         let offsets: BTreeMap<_, _> = self
             .groups
             .iter()
             .flat_map(|group| {
-                group.offsets.iter().map(|it| ((&group.name, &it.topic, it.partition), it))
+                group.offsets.iter().map(|it| ((&*group.name, &*it.topic, it.partition), it))
             })
             .collect();
         for group in &mut snapshot.groups {
             for row in &mut group.offsets {
-                let Some(&(start, end, is_known)) = places.get(&(row.topic.clone(), row.partition))
+                let Some((start, then)) =
+                    rewind.find(&offsets, (&group.name, &row.topic, row.partition))
                 else {
                     continue;
                 };
-                let then =
-                    offsets.get(&(&group.name, &row.topic, row.partition)).filter(|_| is_known);
-                if then.is_none() && start < end {
-                    replaying
-                        .entry(group.name.clone())
-                        .or_default()
-                        .entry(row.topic.clone())
-                        .or_default()
-                        .push(row.partition);
-                }
                 let (offset, metadata) =
                     then.map_or((start, String::new()), |it| (it.offset, it.metadata.clone()));
                 (row.offset, row.metadata) = (offset.max(start), metadata);
@@ -291,30 +271,60 @@ impl Point {
             .share_groups
             .iter()
             .flat_map(|group| {
-                group.partitions.iter().map(|it| ((&group.name, &it.topic, it.partition), it))
+                group.partitions.iter().map(|it| ((&*group.name, &*it.topic, it.partition), it))
             })
             .collect();
         for group in &mut snapshot.share_groups {
             for row in &mut group.partitions {
-                let Some(&(start, end, is_known)) = places.get(&(row.topic.clone(), row.partition))
+                let Some((start, then)) =
+                    rewind.find(&shares, (&group.name, &row.topic, row.partition))
                 else {
                     continue;
                 };
-                let then =
-                    shares.get(&(&group.name, &row.topic, row.partition)).filter(|_| is_known);
-                if then.is_none() && start < end {
-                    replaying
-                        .entry(group.name.clone())
-                        .or_default()
-                        .entry(row.topic.clone())
-                        .or_default()
-                        .push(row.partition);
-                }
                 (row.start, row.finished) =
                     then.map_or((start, Vec::new()), |it| (it.start, it.finished.clone()));
             }
         }
-        replaying
+        rewind.replaying
+    }
+}
+
+/// A group, a topic and a partition.
+type Place<'a> = (&'a str, &'a str, i32);
+
+/// Looks up the positions of a point, and notes those that it lacks.
+struct Rewind {
+    /// By name, the restored offsets of each partition, and whether the point knows this very topic.
+    topics: BTreeMap<String, (Vec<Range<Offset>>, bool)>,
+    replaying: Replaying,
+}
+
+impl Rewind {
+    fn new(point: &Point, snapshot: &Snapshot) -> Self {
+        let saved =
+            snapshot.topics.iter().filter(|it| point.saved(it.id, PartitionIndex(0)).is_some());
+        let topics = saved.map(|topic| {
+            let offsets = topic.partitions.iter().map(|it| it.start..it.end).collect();
+            (topic.name.clone(), (offsets, point.topics.contains_key(&topic.id.to_string())))
+        });
+        Self { topics: topics.collect(), replaying: Replaying::new() }
+    }
+
+    /// The log start, and the row of that time if there was one. `None` if the topic is not saved.
+    fn find<'a, Row: Copy>(
+        &mut self,
+        rows: &BTreeMap<Place<'a>, Row>,
+        place: Place<'a>,
+    ) -> Option<(Offset, Option<Row>)> {
+        let (group, topic, index) = place;
+        let (partitions, is_known) = self.topics.get(topic)?;
+        let offsets = partitions.get(index as usize)?;
+        let then = rows.get(&place).copied().filter(|_| *is_known);
+        if then.is_none() && !offsets.is_empty() {
+            let topics = self.replaying.entry(group.to_owned()).or_default();
+            topics.entry(topic.to_owned()).or_default().push(index);
+        }
+        Some((offsets.start, then))
     }
 }
 
@@ -331,7 +341,7 @@ fn by_name(topics: &BTreeMap<String, PointTopic>) -> BTreeMap<&str, &[Saved]> {
 pub(super) fn positions<'a>(
     groups: &'a [Group],
     shares: &'a [ShareGroup],
-) -> impl Iterator<Item = ((&'a str, &'a str, i32), Offset)> {
+) -> impl Iterator<Item = (Place<'a>, Offset)> {
     let offsets = groups.iter().flat_map(|group| {
         group.offsets.iter().map(|it| ((&*group.name, &*it.topic, it.partition), it.offset))
     });
