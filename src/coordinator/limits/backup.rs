@@ -9,8 +9,8 @@ pub(crate) const CATALOG_LOAD_WAIT_MS: u64 = 20;
 /// Bytes of offsets that it reads under a shard's lock at a time.
 pub(crate) const CATALOG_PAGE_BYTES: usize = 256 * 1024;
 
-/// How long a restore point waits for the commits that are under way.
-pub(crate) const DRAIN_MS_MAX: u64 = 1_000;
+/// How long a restore point waits for the commits that are under way. Its call ends after 3 s.
+pub(crate) const DRAIN_MS_MAX: u64 = 2_500;
 
-/// How long it can then hold back new ones.
-pub(crate) const PAUSE_MS_MAX: u64 = 3_000;
+/// How long it can hold back new ones, including that wait.
+pub(crate) const PAUSE_MS_MAX: u64 = 4_000;

@@ -10,12 +10,15 @@ use crate::coordinator::txn::{Filter, Operation, Request, Response, TxnShard};
 use crate::env::spawn;
 use crate::env::sync::Mutex;
 use crate::limits::backup::{DRAIN_MS_MAX, PAUSE_MS_MAX};
-use crate::types::{LeaderEpoch, PartitionIndex};
+use crate::types::{LeaderEpoch, PartitionIndex, ProducerId, TimestampMs};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{OwnedRwLockWriteGuard, RwLock, RwLockReadGuard};
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep_until, timeout};
+
+/// A producer, and the time of its decision.
+type Commit = (ProducerId, TimestampMs);
 
 /// Every decision to commit passes it.
 #[derive(Debug, Default)]
@@ -23,6 +26,8 @@ pub(super) struct CommitGate {
     lock: Arc<RwLock<()>>,
     /// With the id of the restore point.
     closed: Mutex<Option<(u64, OwnedRwLockWriteGuard<()>)>>,
+    /// The commit that the last pause waited for last. If it is still there, it is stuck, not slow.
+    awaited: Mutex<Option<Commit>>,
 }
 
 impl CommitGate {
@@ -38,10 +43,16 @@ impl CommitGate {
         shards: &[(PartitionIndex, LeaderEpoch)],
         lagging: &BTreeSet<String>,
     ) -> bool {
+        let (stuck, end) =
+            (self.awaited.lock().take(), Instant::now() + Duration::from_millis(PAUSE_MS_MAX));
+        let may_await = |commit: Commit| {
+            *self.awaited.lock() = Some(commit);
+            Some(commit) != stuck
+        };
         let closing = async {
             let guard = Arc::clone(&self.lock).write_owned().await;
             for (index, epoch) in shards {
-                drain(runtime, *index, *epoch, lagging).await?;
+                drain(runtime, *index, *epoch, lagging, &may_await).await?;
             }
             Some(guard)
         };
@@ -51,7 +62,7 @@ impl CommitGate {
         *self.closed.lock() = Some((id, guard));
         let gate = Arc::clone(self);
         spawn::spawn("commit pause", async move {
-            sleep(Duration::from_millis(PAUSE_MS_MAX)).await;
+            sleep_until(end).await;
             gate.resume(id);
         });
         true
@@ -68,6 +79,7 @@ async fn drain(
     index: PartitionIndex,
     epoch: LeaderEpoch,
     lagging: &BTreeSet<String>,
+    may_await: &(dyn Fn(Commit) -> bool + Sync),
 ) -> Option<()> {
     let shard = runtime.loaded_shard(index).await.ok().filter(|it| it.epoch() == epoch)?;
     let filter = Arc::new(Filter {
@@ -82,11 +94,10 @@ async fn drain(
         for (id, ..) in rows {
             let describe =
                 Request::Id { id, operation: Operation::Describe, fresh: None, sender: None };
-            let lags = !lagging.is_empty()
-                && matches!(shard.call(describe).await.ok()?, Response::Described(it)
-                    if it.state == State::PrepareCommit
-                        && it.partitions.iter().any(|it| lagging.contains(it.topic.as_str())));
-            if !lags {
+            let Response::Described(commit) = shard.call(describe).await.ok()? else { return None };
+            let lags = commit.partitions.iter().any(|it| lagging.contains(it.topic.as_str()));
+            if commit.state == State::PrepareCommit && !lags {
+                may_await((commit.producer_id, commit.updated)).then_some(())?;
                 completed.await;
                 continue 'listing;
             }

@@ -21,6 +21,9 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
+/// A rest repays this fraction of what commits are owed, so one slow cut does not stop the points.
+const INSTALMENTS: u32 = 4;
+
 /// What a new version of the catalog is based on.
 #[derive(Clone, Copy)]
 pub(super) struct Look<'a> {
@@ -47,6 +50,8 @@ pub(super) struct Taker {
     pending: Option<Pending>,
     /// Commits and the cleaner get their turn between two attempts.
     rests_until: Option<Instant>,
+    /// When commits will have had their share of the time for all pauses so far.
+    repaid: Option<Instant>,
     /// Why the last attempt failed.
     failure: Option<String>,
     overtaken: u32,
@@ -225,6 +230,15 @@ impl Taker {
         self.rests_until = self.rests_until.max(Some(until));
     }
 
+    fn rest_after_pause(&mut self, pause: Duration) {
+        let (now, longest) = (Instant::now(), Duration::from_millis(CATALOG_PAUSE_MS_MAX));
+        let earlier = self.repaid.map_or(Duration::ZERO, |it| it.saturating_duration_since(now));
+        let excess = pause.saturating_sub(Duration::from_millis(COMMIT_PAUSE_FREE_MS));
+        let owed = (earlier + excess * COMMIT_PAUSE_FACTOR).min(longest * INSTALMENTS);
+        self.repaid = Some(now + owed);
+        self.rest(owed / INSTALMENTS);
+    }
+
     async fn begin(
         &mut self,
         services: &Arc<Services>,
@@ -276,10 +290,7 @@ impl Taker {
         let (id, begun) = (new_id(basis.last.as_ref(), self.stored), Instant::now());
         self.is_owed = true;
         let cut = leaders.cut(services, id).await;
-        self.rest(
-            begun.elapsed().saturating_sub(Duration::from_millis(COMMIT_PAUSE_FREE_MS))
-                * COMMIT_PAUSE_FACTOR,
-        );
+        self.rest_after_pause(begun.elapsed());
         let drafted = basis.point(id, catalog, cut).await;
         if drafted.is_err() {
             leaders.abandon(services, id).await;
