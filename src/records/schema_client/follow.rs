@@ -69,7 +69,7 @@ impl Ids {
 struct Evidence {
     /// The id and the soft deletion of the source's version with the same number.
     theirs: Option<(i32, bool)>,
-    /// Its id means the same schema at the source, so it is not the target's own.
+    /// Its subject is a copy, and its id means the same schema at the source.
     is_shared: bool,
     /// The source has deleted its id for good, and still has the subject.
     is_withdrawn: bool,
@@ -84,21 +84,36 @@ fn is_replaced(id: i32, is_deleted: bool, evidence: Evidence) -> bool {
     }
 }
 
+/// The subjects that are `known` to be copies, and those of which the target has only the source's versions.
+/// Equal ids do not prove a copy: two registries that one tool has filled have them too.
+pub(super) fn copies(
+    [source, target]: [&BTreeMap<Place, Version>; 2],
+    known: &BTreeSet<String>,
+) -> BTreeSet<String> {
+    let differing =
+        target.iter().filter(|(place, held)| source.get(*place).is_none_or(|it| it.id != held.id));
+    let differing = BTreeSet::from_iter(differing.map(|((subject, _), _)| subject));
+    let all = source.keys().chain(target.keys()).map(|(subject, _)| subject);
+    all.filter(|it| known.contains(*it) || !differing.contains(it)).cloned().collect()
+}
+
 /// The target's versions that have to go before it can have the source's. A subject that the source
 /// lacks altogether stays, because copied records may need it.
 pub(super) fn replaced(
     [source, target]: [&BTreeMap<Place, Version>; 2],
     [source_ids, target_ids]: [&Ids; 2],
+    copies: &BTreeSet<String>,
 ) -> Vec<Place> {
     let subjects = BTreeSet::from_iter(source.keys().map(|(subject, _)| subject));
     let goes = |(place, held): &(&Place, &Version)| {
         let id = id_of(held);
         let evidence = Evidence {
             theirs: source.get(*place).map(|it| (it.id, it.is_deleted)),
-            is_shared: source_ids
-                .guids
-                .get(&id)
-                .is_some_and(|it| target_ids.guids.get(&id) == Some(it)),
+            is_shared: copies.contains(&held.subject)
+                && source_ids
+                    .guids
+                    .get(&id)
+                    .is_some_and(|it| target_ids.guids.get(&id) == Some(it)),
             is_withdrawn: source_ids.retired.contains(&id) && subjects.contains(&held.subject),
         };
         is_replaced(held.id, held.is_deleted, evidence)

@@ -196,6 +196,8 @@ pub struct Plan {
     pub subjects: BTreeSet<String>,
     /// The subjects that are in use only in the target.
     pub surplus: BTreeSet<String>,
+    /// The subjects in which the target has no version of its own.
+    pub copies: BTreeSet<String>,
     /// Versions of the target that are deleted for good first, each before its references.
     removals: Vec<Version>,
     /// Subjects whose configs are dropped first.
@@ -237,8 +239,12 @@ impl Plan {
     }
 
     /// For a target that keeps following the source. Subjects fail one at a time, and those that the source
-    /// has replaced are replaced.
-    pub async fn following(source: &Registry, target: &Registry) -> Result<Self, Error> {
+    /// has replaced are replaced if they are among the previous plan's `copies`.
+    pub async fn following(
+        source: &Registry,
+        target: &Registry,
+        copies: &BTreeSet<String>,
+    ) -> Result<Self, Error> {
         let (mut source, their_ids) =
             try_join(Contents::read_allowed(source), Ids::read(source)).await?;
         source.find_hidden(their_ids.as_ref()).await?;
@@ -248,7 +254,9 @@ impl Plan {
             None => source.lost_ids().await?.into_iter().map(|id| (id, UNKNOWN)).collect(),
         };
         let (their_ids, mut ids) = (their_ids.unwrap_or_default(), ids.unwrap_or_default());
-        let replaced = follow::replaced([&source.versions, &held.versions], [&their_ids, &ids]);
+        let versions = [&source.versions, &held.versions];
+        let copies = follow::copies(versions, copies);
+        let replaced = follow::replaced(versions, [&their_ids, &ids], &copies);
         let mut removals =
             ordered(replaced.iter().filter_map(|it| held.versions.remove_entry(it)).collect());
         removals.reverse();
@@ -277,7 +285,8 @@ impl Plan {
             held.configs.iter().filter(has_more).filter_map(|(scope, _)| scope.clone()).collect();
         held.configs
             .retain(|scope, _| scope.as_ref().is_none_or(|it| resets.binary_search(it).is_err()));
-        let mut plan = Self { removals, resets, ..Self::between(source, held, &ids, lost).await? };
+        let mut plan =
+            Self { copies, removals, resets, ..Self::between(source, held, &ids, lost).await? };
         plan.conflicts.extend(reused);
         plan.spare_conflicting();
         Ok(plan)

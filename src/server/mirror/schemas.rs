@@ -94,12 +94,18 @@ async fn try_copy(task: &Task, source: &Source, dry_run: bool) -> Result<(Vec<It
         return Ok(Default::default());
     };
     let target = local(task);
-    let plan = Plan::following(&registry, &target).await?;
+    let noted = readiness::notes(task, Sheet::CopiedSubjects);
+    // While the registry was open, clients may have added versions to the copies.
+    let is_held = task.mirror(&task.node.image()).is_ok_and(|it| it.holds_registry);
+    let known = noted.keys().filter(|_| is_held).cloned().collect();
+    let plan = Plan::following(&registry, &target, &known).await?;
     source.confirm().await?;
     let versions = plan.versions.len() + plan.present;
     if dry_run {
         return Ok((items(&plan, &plan.refused), versions));
     }
+    let copies = plan.copies.iter().map(|it| (it.clone(), String::new())).collect();
+    readiness::rewrite(task, Sheet::CopiedSubjects, &noted, &copies).await?;
     if !task.mirror(&task.node.image())?.holds_registry {
         task.commit(Step::HoldRegistry(true)).await?;
     }

@@ -65,6 +65,19 @@ fn s26_a_replaced_subject_stops_no_other_and_no_id_is_reused() {
 }
 
 #[test]
+fn s26_a_subject_of_the_target_is_named_and_not_replaced() {
+    let nodes = [(); 2].map(|()| node(&[REGISTRY]));
+    Pair::new(nodes[0].bootstrap(), nodes[1].bootstrap(), "t").run(r#"
+        for side in a b; do register $side early one; register $side late two; done
+        b topic create own -p 1; echo '{"one":1}' | b produce own -q --schema early
+        for subject in early late; do a schema delete $subject --permanent; done; register a early three
+        a topic create t; mirror; fails 'subject:early: .*schema delete --permanent early' m verify
+        register a late four; fails subject:late m verify
+        T=own is '{one:1}' values b --decode; says two b schema show late
+        for subject in early late; do b schema delete $subject --permanent; done; m verify; says three b schema show early"#);
+}
+
+#[test]
 fn s27_revocations_are_named_after_a_mirror_was_made_again() {
     let nodes = [(); 2].map(|()| node(&AUTHORIZER));
     Pair::new(nodes[0].bootstrap(), nodes[1].bootstrap(), "t").run(r#"

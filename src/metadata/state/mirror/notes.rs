@@ -21,6 +21,8 @@ pub enum Sheet {
     /// The users and ACLs that both clusters have had. All mirrors of a source share this sheet, and it
     /// outlives them.
     SharedRights,
+    /// The subjects whose versions all came from the source. Only those may be replaced.
+    CopiedSubjects,
 }
 
 impl Mirrors {
@@ -60,7 +62,7 @@ impl Mirrors {
     }
 
     pub(super) fn forget_notes(&mut self, mirror: &str) {
-        for sheet in [Sheet::Waivers, Sheet::Gaps, Sheet::FailoverGaps] {
+        for sheet in [Sheet::Waivers, Sheet::Gaps, Sheet::FailoverGaps, Sheet::CopiedSubjects] {
             self.notes.remove_mut(&(sheet, mirror.to_owned()));
         }
     }
