@@ -22,7 +22,10 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-const recordBytes = 100
+const (
+	recordBytes = 100
+	retryPause  = 100 * time.Millisecond
+)
 
 var (
 	bootstrap = flag.String("bootstrap", "", "HOST:PORT,...")
@@ -40,6 +43,8 @@ var (
 )
 
 func connect(options ...kgo.Opt) *kgo.Client {
+	// By default, the client's own pauses would make up most of a failover: up to 5 s between two looks at the metadata.
+	options = append(options, kgo.MetadataMinAge(retryPause), kgo.RetryBackoffFn(func(int) time.Duration { return retryPause }))
 	client, err := kgo.NewClient(append(options, kgo.SeedBrokers(strings.Split(*bootstrap, ",")...))...)
 	if err != nil {
 		log.Fatal(err)
@@ -79,7 +84,7 @@ func write(count int64, perSecond int) {
 func join() (clients []*kgo.Client) {
 	for range *members {
 		clients = append(clients, connect(kgo.ShareGroup(*group), kgo.ConsumeTopics(*topic),
-			kgo.FetchMaxWait(100*time.Millisecond), kgo.MetadataMinAge(100*time.Millisecond),
+			kgo.FetchMaxWait(100*time.Millisecond),
 			kgo.ShareAckCallback(func(_ *kgo.Client, results kgo.ShareAckResults) {
 				if !results.Ok() {
 					failedAcks.Add(1)
