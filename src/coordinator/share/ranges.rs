@@ -92,8 +92,13 @@ impl Block {
             }
             next = range.last.next();
         }
+        Self::of_packed(ranges, &bytes)
+    }
+
+    /// `bytes` are the packed `ranges`.
+    fn of_packed(ranges: &[Range], bytes: &[u8]) -> Self {
         Self {
-            last: next.plus(-1),
+            last: ranges.last().map_or(Offset::NONE, |it| it.last),
             len: ranges.len(),
             finished: ranges.iter().filter(|it| it.state.is_finished()).map(Range::len).sum(),
             has_archiving: ranges.iter().any(|it| it.state.needs_letter()),
@@ -212,7 +217,8 @@ impl Ranges {
         let (mut all, mut ranges) = (Self::default(), Vec::new());
         while !bytes.is_empty() {
             let length = usize::try_from(take_varint(&mut bytes)?).ok()?;
-            let (mut block, mut next) = (bytes.split_off(..length)?, 0);
+            let packed = bytes.split_off(..length)?;
+            let (mut block, mut next) = (packed, 0);
             ranges.clear();
             while !block.is_empty() {
                 ranges.push(take_range(&mut block, &mut next)?);
@@ -220,7 +226,9 @@ impl Ranges {
             if all.blocks.last().map(|it| it.last) >= Some(ranges.first()?.first) {
                 return None;
             }
-            all.replace(all.blocks.len()..all.blocks.len(), &ranges);
+            all.len += ranges.len();
+            all.bytes += packed.len();
+            all.blocks.push(Block::of_packed(&ranges, packed));
         }
         Some(all)
     }

@@ -311,7 +311,11 @@ impl Store {
         let token = Token(self.last_token + 1);
         let claimed =
             Claimed { token, start: old.start, ranges: old.ranges.clone(), mark: old.mark };
-        self.snapshot(key, Stored { token, leader_epoch, sequence: 0, ..old }, batch)?;
+        let mut new = Stored { token, leader_epoch, sequence: 0, ..old };
+        self.check_capacity(key, &new, RANGES_MAX)?;
+        // Deliveries wait for this record, and a snapshot may have megabytes.
+        batch.push(new.record(key, &[], false));
+        self.put(key, new);
         self.last_token = token.0;
         self.write_last_token(batch);
         Ok(claimed)

@@ -228,6 +228,19 @@ fn an_update_is_packed_unless_an_older_release_may_read_it() {
 }
 
 #[test]
+fn a_claim_does_not_write_the_ranges_again() {
+    let mut shard = Shard::default();
+    shard.initialize();
+    let token = shard.claim(0, 0).unwrap().token;
+    shard.write(token, 1, (1..1_000).map(|at| accepted(2 * at, 2 * at)).collect()).unwrap();
+    let before = shard.log.len();
+    assert_eq!(shard.claim(0, 1).unwrap().ranges.len(), 999);
+    assert!(shard.log[before..].iter().all(|it| it.value.as_ref().unwrap().len() < 100));
+    assert_eq!(shard.write(token, 2, Vec::new()), Err(StateError::Fenced));
+    shard.assert_replays();
+}
+
+#[test]
 fn pages_are_read_in_parts_never_fail_a_write_and_go_with_their_group() {
     let mut shard = Shard::default();
     shard.initialize();
