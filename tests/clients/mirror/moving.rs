@@ -22,6 +22,8 @@ const CLIENTS: [&str; 8] = [
     "franz-go-classic",
     "franz-go-consumer",
 ];
+/// On a busy machine, the JVMs take minutes to start.
+const PATIENCE: Wait = Wait::up_to(Duration::from_secs(240)).every_ms(200);
 
 fn groups(pair: &Pair, bootstrap: &str, topic: &str) -> Vec<Group> {
     let place = Place {
@@ -42,20 +44,24 @@ fn groups(pair: &Pair, bootstrap: &str, topic: &str) -> Vec<Group> {
 
 /// Waits until each group has committed up to `end`, and handled these numbers: each once, unless a failover has dropped some.
 fn expect(groups: &[Group], numbers: &[u64], end: i64) {
-    let deadline = Wait::up_to(Duration::from_secs(120)).start();
+    let deadline = PATIENCE.start();
     for group in groups {
-        while !group
-            .journal
-            .state()
-            .lines
-            .iter()
-            .any(|it| matches!(it.event, Event::Committed { offset, .. } if offset == end))
-        {
-            deadline.pause(|| group.report());
-        }
-        let mut handled = Vec::from_iter(group.journal.state().lines.iter().filter_map(|it| {
-            if let Event::Handled { number, .. } = it.event { Some(number) } else { None }
-        }));
+        let mut handled = loop {
+            let (mut handled, mut has_committed) = (Vec::new(), false);
+            for line in &group.journal.state().lines {
+                match line.event {
+                    Event::Handled { number, .. } => handled.push(number),
+                    Event::Committed { offset, .. } => has_committed |= offset == end,
+                    _ => {}
+                }
+            }
+            // After a failover, kafkajs may commit `end` before its group is moved back to the fork.
+            let missing = numbers.iter().find(|it| !handled.contains(it));
+            if has_committed && missing.is_none() {
+                break handled;
+            }
+            deadline.pause(|| format!("missing {missing:?} in {}", group.report()));
+        };
         if usize::try_from(end).unwrap() < numbers.len() {
             handled.sort_unstable();
             handled.dedup();
@@ -64,13 +70,35 @@ fn expect(groups: &[Group], numbers: &[u64], end: i64) {
     }
 }
 
+/// Repeats a script until it succeeds, for as long as it fails with one of the `causes`.
+#[track_caller]
+fn repeat(pair: &Pair, script: &str, causes: &[&str]) {
+    let deadline = PATIENCE.every_ms(1_000).start();
+    loop {
+        let output = pair.shell.output(&format!("source prelude.sh; trap - EXIT\n{script}"));
+        if output.success {
+            return;
+        }
+        let said = output.all();
+        assert!(causes.iter().any(|it| said.contains(it)), "{script}\n{said}");
+        deadline.pause(|| &said);
+    }
+}
+
+/// Waits until the Streams application has counted each of `total` records once.
+#[track_caller]
+fn expect_counts(pair: &Pair, side: &str, total: u64) {
+    let counts = format!("counts() {{ T=counts values {side} -K ' ' | sed -n 's/^load //p'; }}");
+    repeat(pair, &format!("{counts}; is \"$(seq {total} | xargs)\" counts"), &["failed: "]);
+}
+
 #[test]
 fn s06_s07_s21_the_migration_page_loses_and_repeats_nothing() {
     let (mut kafka, purlin) = (apache_kafka_with(SMALL), target());
     let (old, new) = (kafka.bootstrap().to_owned(), purlin.bootstrap());
     let [pair, lagging] = ["orders", "lagging"].map(|name| Pair::new(&old, new, name));
     let mut blocks = PAGE.split("```").filter_map(|it| it.strip_prefix("sh\n"));
-    let mut step = || pair.run(&format!("KAFKA=$A\n{}", blocks.next().unwrap()));
+    let mut block = || format!("KAFKA=$A\n{}", blocks.next().unwrap());
     let streams = |bootstrap: &str| {
         let (mut java, folder) =
             (java_in("clients/transactions/streams", "192m"), pair.shell.folder.path());
@@ -81,22 +109,25 @@ fn s06_s07_s21_the_migration_page_loses_and_repeats_nothing() {
             "counts",
             "statestore.cache.max.bytes=0",
             "commit.interval.ms=200",
+            "transaction.timeout.ms=60000",
             &format!("state.dir={}/state", folder.display()),
         ]);
         Guard(java.env("ROCKSDB_SHAREDLIB_DIR", folder).spawn().unwrap())
     };
-    pair.run("for topic in orders counts lagging; do a topic create $topic -p 1; done");
+    pair.run("for topic in orders counts lagging; do a topic create $topic -p 1; done; put a 'load 0 1 '");
     let (mut counter, moved, failed_over) =
         (streams(&old), groups(&pair, &old, "orders"), groups(&pair, &old, "lagging"));
     lagging.run("seq -f 'load 0 %g ' 10 | a produce $T -q; mirror");
     expect(&failed_over, &Vec::from_iter(1..=10), 10);
-    lagging.run(&format!("for group in {}; do soon is 10 position b $T-$group; done; m pause; seq -f 'load 0 %g ' 11 15 | a produce $T -q", CLIENTS.join(" ")));
+    lagging.run(&format!("m verify; for group in {}; do soon is 10 position b $T-$group; done; m pause; seq -f 'load 0 %g ' 11 15 | a produce $T -q", CLIENTS.join(" ")));
     expect(&failed_over, &Vec::from_iter(1..=15), 15);
 
-    let mut producer = Guard(pair.shell.command("(n=0; until [[ -e stop || ! -e prelude.sh ]]; do echo \"load 0 $((++n)) \"; sleep 0.02; done; echo $n >count) | purlin produce orders -q -b $A").spawn().unwrap());
-    pair.run("T=counts soon says . values a");
-    assert!(step().contains("transactional ids"));
-    step();
+    // The steady load would starve the clients that are still starting.
+    expect(&moved, &[1], 1);
+    expect_counts(&pair, "a", 1);
+    let mut producer = Guard(pair.shell.command("(n=1; until [[ -e stop || ! -e prelude.sh ]]; do echo \"load 0 $((++n)) \"; sleep 0.02; done; echo $n >count) | purlin produce orders -q -b $A").spawn().unwrap());
+    assert!(pair.run(&block()).contains("transactional ids"));
+    pair.run(&block());
     // Before the producer, so that it has input left.
     send_signal(counter.0.id(), rustix::process::Signal::TERM);
     counter.0.wait().unwrap();
@@ -104,7 +135,8 @@ fn s06_s07_s21_the_migration_page_loses_and_repeats_nothing() {
     assert!(producer.0.wait().unwrap().success());
     let count: u64 = pair.run("cat count").trim().parse().unwrap();
     expect(&moved, &Vec::from_iter(1..=count), count.cast_signed());
-    step();
+    // A starved Streams application looks like a rare producer, and Kafka writes its last markers after it has exited.
+    repeat(&pair, &block(), &["looks alive", "still being written", "has an open transaction"]);
     lagging.run("m failover; seq -f 'load 0 %g ' 16 30 | b produce $T -q");
     // Already there when the members arrive, so that they fetch before they join.
     let total = count + 50;
@@ -116,7 +148,7 @@ fn s06_s07_s21_the_migration_page_loses_and_repeats_nothing() {
     let _counter = streams(new);
     expect(&moved, &Vec::from_iter(1..=total), total.cast_signed());
     expect(&failed_over, &Vec::from_iter(1..=30), 25);
-    pair.run(&format!("counts() {{ T=counts values b -K ' ' | sed -n 's/^load //p'; }}; soon is \"$(seq {total} | xargs)\" counts"));
+    expect_counts(&pair, "b", total);
     // A member that went on reading without joining would have its next commit refused, and repeat these.
     pair.run(&format!(
         "for group in {}; do soon says \"$T-$group .*Stable\" b group list; done",
@@ -124,5 +156,5 @@ fn s06_s07_s21_the_migration_page_loses_and_repeats_nothing() {
     ));
     pair.run(&format!("seq -f 'load 0 %g ' {} {} | b produce $T -q", total + 1, total + 100));
     expect(&moved, &Vec::from_iter(1..=total + 100), total.cast_signed() + 100);
-    step();
+    pair.run(&block());
 }

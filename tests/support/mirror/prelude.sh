@@ -10,9 +10,9 @@ b() { purlin "$@" -b "$B"; }
 m() { b mirror "$1" "$T" "${@:2}"; }
 mirror() { m create --from "$A" --topic "$T*" "$@"; }
 
-# soon COMMAND... repeats it until it succeeds.
+# soon COMMAND... repeats it until it succeeds. On a busy machine, a mirror's rounds are 30 s apart.
 soon() {
-    local until=$((SECONDS + 45))
+    local until=$((SECONDS + 90))
     until "$@" >/dev/null 2>&1; do
         ((SECONDS < until)) || { "$@"; return; }
         sleep 0.2
