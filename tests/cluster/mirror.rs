@@ -1,6 +1,7 @@
 //! Mirrors between Purlin clusters. The numbers are those of docs/contributing/TESTING.md.
 
 mod gaps;
+mod repointed;
 mod seeded;
 
 use crate::audit::expiry::{self, ShiftedClock};

@@ -115,6 +115,10 @@ pub(super) async fn watch(task: &Task, source: &Source) -> Result<Vec<String>> {
         ));
         overrun.extend((!link.is_overrun).then_some(*id));
     }
+    if !problems.is_empty() {
+        // The source's host names may have just been pointed at this cluster, whose ends are beyond the forks.
+        source.confirm().await?;
+    }
     overrun.dedup();
     if !overrun.is_empty() {
         task.commit(Step::Overrun(overrun)).await?;
