@@ -526,6 +526,36 @@ fn a_leaderless_topic_holds_back_only_what_its_transactions_tie_to_it() {
 
 #[test]
 #[ignore = "tests/tier long"]
+fn points_go_on_beside_a_commit_that_waits_for_a_topic_that_is_not_saved() {
+    let mut site = Site::start(3, "offsets.topic.num.partitions=1");
+    let keeper = site.cluster.controller().expect("a controller");
+    let lost = keeper % 3 + 1;
+    site.create(&[lost], "");
+    for topic in ["tied", "free"] {
+        audit::create(&mut site.cluster, topic, &[keeper], TABLE);
+    }
+    let mut producer = Transactional::start(&site.cluster, "id");
+    for topic in ["tied", "t"] {
+        producer.write(&site.cluster, topic, "key", Some("both"));
+    }
+    wait_for_point(&site, "tied", 1);
+    assert!(site.cluster.node(lost).terminate().success());
+    site.wait_for_leader(None);
+    producer.end(&site.cluster, true);
+    eventually("the marker", || values(&site, "tied").pop());
+    let mut other = Transactional::start(&site.cluster, "other");
+    other.write(&site.cluster, "free", "key", Some("alone"));
+    other.end(&site.cluster, true);
+    // An undo asks for a point, which ends the rest after the failed cut.
+    let undo = "cluster restore s3://bucket/prod --at now -t free --as copy --dry-run";
+    eventually("a point", || site.try_with_keys(undo).ok());
+    wait_for_point(&site, "free", 2);
+    let (restored, _) = site.restored("");
+    assert_eq!(["tied", "free"].map(|it| values(&restored, it).concat()), ["", "alone"]);
+}
+
+#[test]
+#[ignore = "tests/tier long"]
 fn points_go_on_without_a_topic_whose_uploads_keep_failing() {
     let mut site = Site::start(1, "purlin.remote.upload.interval.ms=1000");
     site.create(&[1], TABLE);

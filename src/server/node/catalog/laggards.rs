@@ -1,10 +1,12 @@
 //! Decides which topics a restore point goes on without: those with a leaderless partition, and those
-//! whose uploads or snapshots keep failing.
+//! whose uploads or snapshots keep failing. A topic that is not saved counts once a commit is stuck.
 
 use super::cut::saved_topics;
+use super::peers::STUCK;
 use crate::backup::tier::lag::Lag;
 use crate::backup::tier::point::Point;
 use crate::metadata::Image;
+use crate::metadata::state::INTERNAL_TOPICS;
 use crate::tiering::Points;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -21,10 +23,13 @@ pub(super) struct Laggards {
     failed: BTreeMap<String, String>,
     /// When a point first went on without those.
     passed: Option<Instant>,
+    /// A commit may wait for the leader of any topic.
+    has_stuck_commit: bool,
 }
 
 impl Laggards {
     pub(super) fn note_failure(&mut self, cause: &str) {
+        self.has_stuck_commit |= cause == STUCK;
         if self.failing_since.get_or_insert_with(Instant::now).elapsed() >= FAILING
             && let Some(topic) = Points::topic_at_fault(cause)
         {
@@ -51,11 +56,18 @@ impl Laggards {
     /// The topics at fault. `None` if the next point should save every topic.
     pub(super) fn lag(&self, image: &Image) -> Option<Lag> {
         let mut lag: Option<Lag> = None;
-        for topic in saved_topics(image) {
+        let others = image.topics().filter(|it| {
+            self.has_stuck_commit
+                && !image.uses_bucket(it)
+                && !INTERNAL_TOPICS.contains(&it.name.as_str())
+        });
+        for topic in saved_topics(image).chain(others) {
             let (name, mut partitions) = (topic.name.as_str(), topic.partitions());
             let leaderless = partitions.find(|(_, it)| it.leader.is_none());
             let cause = leaderless.map(|(index, _)| format!("{name}-{index} has no leader"));
-            if let Some(cause) = cause.as_ref().or(self.failed.get(name)) {
+            if let Some(cause) =
+                cause.as_ref().or(self.failed.get(name).filter(|_| image.uses_bucket(topic)))
+            {
                 lag.get_or_insert_default().add(topic.id, name, cause);
             }
         }

@@ -17,6 +17,8 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
+pub(super) const STUCK: &str = "a transaction does not complete its commit";
+
 pub(super) type Reply<T = ()> = rpc::Reply<Result<T, String>>;
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -85,7 +87,6 @@ pub(in crate::node) async fn serve_peer(
 }
 
 async fn respond(services: Arc<Services>, call: Call) -> Option<Payload> {
-    const STUCK: &str = "a transaction does not complete its commit";
     let (transactions, tiering) =
         (services.coordinators.transactions(), Arc::clone(&services.tiering));
     let unless = |is_done: bool, cause: &str| is_done.then_some(()).ok_or_else(|| cause.to_owned());
