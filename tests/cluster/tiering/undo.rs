@@ -149,6 +149,25 @@ fn a_topic_that_was_emptied_unsaved_and_then_deleted_names_its_last_offsets() {
 }
 
 #[test]
+fn a_snapshot_that_outlasts_the_record_of_an_unsaved_deletion_is_not_passed_off_as_whole() {
+    let mut site = Site::start(1, DEFAULTS);
+    site.create(&[1], SAVED);
+    site.write(0..3);
+    site.cluster.output("topic delete-records t --before 1");
+    // Without a new point, the last one cannot expire.
+    site.when(|it| is_put(it, ".data"), Action::Status(403));
+    audit::create(&mut site.cluster, "other", &[1], SAVED);
+    site.cluster.produce("other", "line\n");
+    site.write(3..4);
+    super::deletions::delete_within(&site, 1_000);
+    site.cluster.output(&format!("cluster config set {GRACE}=1"));
+    eventually("the end of the grace period", || {
+        let refusal = assert_refused(&site, "--at now -t t --as no", "records are missing");
+        refusal.contains("its grace period is over").then_some(())
+    });
+}
+
+#[test]
 fn an_undo_during_an_outage_does_not_trust_the_outdated_catalog() {
     let mut site = Site::start(1, GRACE);
     let flags = write_past_the_bucket(&mut site, TIERED_TOPIC, "-c remote.copy.lag.ms=3600000");
