@@ -9,7 +9,6 @@ use crate::limits::remote::{
 };
 use crate::log::Queueing;
 use crate::partition::{LocalLog, Partition};
-use crate::protocol::records::BatchIter;
 use crate::remote::{BlockBuilder, Summary};
 use crate::types::mutant::Planted;
 use crate::types::tier::{ObjectId, Pointer};
@@ -27,7 +26,6 @@ struct Object {
     blocks: Vec<Summary>,
     chunks: Vec<Bytes>,
     length: u32,
-    has_gaps: bool,
 }
 
 /// Reads one object from the log. May wait for the disk.
@@ -40,8 +38,6 @@ struct Packer {
     plan: Upload,
     /// Whether the last read found no memory for its batch.
     lacks_memory: bool,
-    /// Whether some offset that it has read has no record.
-    has_gaps: bool,
 }
 
 impl Packer {
@@ -63,7 +59,7 @@ impl Packer {
         if let Some(last) = object.blocks.last_mut() {
             last.entry.ends_object = true;
         }
-        Ok(Object { has_gaps: self.has_gaps, ..object })
+        Ok(object)
     }
 
     fn block(&mut self, position: u32) -> Result<Option<(Summary, Vec<Bytes>)>, Error> {
@@ -77,12 +73,7 @@ impl Packer {
             let read = self.partition.uploads(self.epoch).read(rest, bytes_max, queueing)?;
             self.lacks_memory = read.is_none();
             let Some(batches) = read.filter(|batches| !batches.is_empty()) else { break };
-            let counts = BatchIter::new(&batches)
-                .map_while(Result::ok)
-                .map(|(header, _)| i64::from(header.record_count));
-            let gapless_end = block.end().plus(counts.sum());
             block.push(batches);
-            self.has_gaps |= block.end() > gapless_end;
         }
         if block.bytes() == 0 {
             return Ok(None);
@@ -111,15 +102,8 @@ impl<'a> Target<'a> {
         let memory = self.tiering.upload_memory.acquire_many(bytes as u32).await;
         let memory = memory.map_err(|_| Error::Superseded)?;
         let (partition, now) = (Arc::clone(self.partition), self.tiering.host.clock.now());
-        let mut packer = Packer {
-            partition,
-            epoch: self.epoch,
-            id,
-            now,
-            plan,
-            lacks_memory: false,
-            has_gaps: false,
-        };
+        let mut packer =
+            Packer { partition, epoch: self.epoch, id, now, plan, lacks_memory: false };
         for _ in 0..MEMORY_ATTEMPTS_MAX {
             let pack = move || packer.object().map(|object| (object, packer));
             let object;
@@ -150,13 +134,14 @@ impl Change<'_> {
         let puts = packed.take(ROUND_OBJECTS_MAX).map(|packed| async move {
             let (object, _memory) = packed?;
             target.put(&object.blocks[0].entry, object.chunks).await?;
-            Ok::<_, Error>((object.blocks, object.has_gaps))
+            Ok::<_, Error>(object.blocks)
         });
         let mut uploaded = puts.buffered(PARTITION_UPLOADS_MAX).boxed();
-        while let Some(object) = uploaded.next().await {
-            let (blocks, has_gaps) = object?;
-            self.has_gaps |= has_gaps;
-            blocks.into_iter().for_each(|block| self.manifest.push(block));
+        while let Some(blocks) = uploaded.next().await {
+            for block in blocks? {
+                self.has_gaps |= block.has_gaps;
+                self.manifest.push(block);
+            }
         }
         Ok(())
     }

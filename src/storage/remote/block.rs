@@ -18,12 +18,15 @@ pub struct BlockBuilder {
     /// The epoch of each producer whose last batch is transactional; `None` after a marker.
     transactions: BTreeMap<ProducerId, Option<ProducerEpoch>>,
     transactions_end: Offset,
+    records: i64,
 }
 
 /// What a manifest learns from a new block.
 #[derive(Debug, Clone)]
 pub struct Summary {
     pub entry: Entry,
+    /// Whether some of its offsets have no record.
+    pub has_gaps: bool,
     pub(super) epochs: Vec<(LeaderEpoch, Offset)>,
     pub(super) transactions: BTreeMap<ProducerId, Option<Unfinished>>,
     /// After the last transactional batch; zero without one.
@@ -53,6 +56,7 @@ impl BlockBuilder {
             epochs: Vec::new(),
             transactions: BTreeMap::new(),
             transactions_end: Offset::ZERO,
+            records: 0,
         }
     }
 
@@ -81,6 +85,7 @@ impl BlockBuilder {
             }
             entry.newest = entry.newest.max(header.max_timestamp);
             entry.end = header.next_offset();
+            self.records += i64::from(header.record_count);
         }
         entry.bytes += batches.len() as u64;
         self.add(batches);
@@ -95,7 +100,7 @@ impl BlockBuilder {
     /// The block's bytes. Without timestamps, its age counts from `now`.
     pub fn finish(mut self, aborted: &[Aborted], now: TimestampMs) -> (Summary, Vec<Bytes>) {
         self.add(format::seal(&aborted));
-        let Self { mut entry, chunks, epochs, transactions, transactions_end } = self;
+        let Self { mut entry, chunks, epochs, transactions, transactions_end, records } = self;
         if entry.newest <= TimestampMs::NONE {
             entry.newest = now;
         }
@@ -107,7 +112,9 @@ impl BlockBuilder {
                 |producer_epoch| Unfinished { producer_id, producer_epoch, is_aborted };
             (producer_id, open.map(unfinished))
         });
-        (Summary { entry, epochs, transactions: transactions.collect(), transactions_end }, chunks)
+        let (has_gaps, transactions) =
+            (records < entry.end.since(entry.start), transactions.collect());
+        (Summary { entry, has_gaps, epochs, transactions, transactions_end }, chunks)
     }
 }
 
