@@ -277,7 +277,10 @@ impl<'a> Timeline<'a> {
                  cluster took over; a later --at gives what it has since",
                 self.facts.name, key.1
             )),
-            (Some(Some(offsets)), _) => self.lacks(end, Some(offsets.end), NOT_UPLOADED),
+            (Some(Some(offsets)), _) => {
+                self.lacks(end, Some(offsets.start), GONE);
+                self.lacks(end.max(offsets.start), Some(offsets.end), NOT_UPLOADED);
+            }
             (Some(None), _) => self.lacks(end, None, "it has no leader to upload them"),
             (None, Some(lag)) => self.lacks(end, None, &lag.describe()),
             (None, None) if contents.point().is_some_and(|it| it.saved(key.0, key.1).is_none()) => {

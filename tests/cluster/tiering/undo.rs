@@ -136,16 +136,18 @@ fn an_earlier_tier_or_snapshot_is_not_passed_off_as_all_of_a_deleted_topic() {
 #[test]
 fn a_topic_that_was_emptied_unsaved_and_then_deleted_names_its_last_offsets() {
     let mut site = Site::start(1, DEFAULTS);
-    site.create(&[1], SAVED);
-    let before = moment();
+    site.create(&[1], &format!("{SAVED} cleanup.policy=compact,delete"));
     site.write(0..3);
     site.cluster.output("topic delete-records t --before 3");
     site.cluster.output(&format!("topic alter t {SNAPSHOTS_UNSET}"));
     site.write(3..4);
+    let (flags, gone) =
+        (format!("--at {} -t t --as no", moment()), "t-0 offsets 3 to 3 (their grace");
     site.cluster.output("topic delete-records t --before 4");
+    assert_refused(&site, &flags, gone);
     site.alter(SAVED);
     site.cluster.output("topic delete t");
-    assert_refused(&site, &format!("--at {before} -t t --as no"), "t-0 offsets 3 to 3");
+    assert_refused(&site, &flags, gone);
 }
 
 #[test]
