@@ -47,6 +47,8 @@ struct Run {
     site: Site,
     random: Seeded,
     kind: Kind,
+    /// Only in half of the runs, since little can be restored afterwards.
+    unsets_snapshots: bool,
     /// The records of each topic that has had the name.
     incarnations: Vec<Vec<Written>>,
     moments: Vec<Moment>,
@@ -77,6 +79,7 @@ impl Run {
             site,
             random,
             kind,
+            unsets_snapshots: seed % 2 == 1,
             incarnations,
             moments,
             reverts,
@@ -140,7 +143,7 @@ impl Run {
                 "-c cleanup.policy=compact,delete -c retention.ms=1",
                 &["cleanup.policy=compact", "retention.ms=-1"],
             ),
-            (Kind::SavedLog, 0) | (Kind::Table, 1) => {
+            (Kind::SavedLog, 0) | (Kind::Table, 1) if self.unsets_snapshots => {
                 (SNAPSHOTS_UNSET, &["purlin.remote.snapshot.enable=true"])
             }
             (Kind::Table, _) => (
