@@ -2,7 +2,7 @@
 
 use super::*;
 
-fn sized(bytes: usize) -> Bytes {
+pub(super) fn sized(bytes: usize) -> Bytes {
     builder(1, &"x".repeat(bytes)).build()
 }
 
