@@ -20,6 +20,9 @@ pub struct Lag {
     groups: BTreeSet<String>,
     /// The transactions that are held back. The next point decides about them again.
     ties: BTreeSet<Tie>,
+    /// The names of the topics that matter only to their transactions, because they are not saved.
+    #[serde(skip)]
+    unsaved: BTreeSet<String>,
 }
 
 /// What one transaction has committed to. It travels between nodes.
@@ -34,6 +37,15 @@ impl Lag {
     pub fn add(&mut self, topic: TopicId, name: &str, cause: &str) {
         self.topics.insert(topic.to_string(), name.to_owned());
         cause.clone_into(&mut self.cause);
+    }
+
+    /// Adds a topic that is not saved, but that a commit may be waiting for.
+    pub fn add_unsaved(&mut self, topic: TopicId, name: &str, cause: &str) {
+        self.topics.insert(topic.to_string(), name.to_owned());
+        self.unsaved.insert(name.to_owned());
+        if self.cause.is_empty() {
+            cause.clone_into(&mut self.cause);
+        }
     }
 
     pub fn has_topic(&self, topic: TopicId) -> bool {
@@ -85,7 +97,7 @@ impl Lag {
             let topics = next.saved_topics().filter(|(_, it)| tied.topics.contains(&it.name));
             self.topics.extend(topics.map(|(id, it)| (id.clone(), it.name.clone())));
             let groups = moved.iter().filter(|(group, topic)| {
-                names.contains(*topic)
+                (names.contains(*topic) && !self.unsaved.contains(*topic))
                     || shard_of(group).is_some_and(|it| tied.shards.contains(&it))
             });
             self.groups.extend(groups.map(|(group, _)| (*group).to_owned()));
@@ -107,6 +119,12 @@ impl Point {
         shard_of: &dyn Fn(&str) -> Option<PartitionIndex>,
     ) {
         lag.spread([last, self], catalog, ties, shard_of);
+        let mut untied = std::mem::take(&mut lag.unsaved);
+        untied.retain(|name| !lag.ties.iter().any(|tie| tie.topics.contains(name)));
+        lag.topics.retain(|_, name| !untied.contains(name));
+        if lag.topics.is_empty() {
+            return;
+        }
         lag.topics.retain(|id, _| catalog.topics.contains_key(id));
         for id in lag.topics.keys() {
             self.topics.remove(id);
@@ -213,6 +231,26 @@ mod tests {
             TOPICS.map(|it| last.topics[&id(it).to_string()].partitions[0].cut.end.0),
             [1, 1, 3, 3]
         );
+    }
+
+    #[test]
+    fn a_topic_that_is_not_saved_holds_back_its_transactions_but_not_its_readers() {
+        let lag_with = |written: &[&str]| {
+            let ((last, _), (mut next, mut catalog)) = (state(Offset(1)), state(Offset(2)));
+            let row = GroupOffset { topic: "x".into(), ..catalog.groups[0].offsets[0].clone() };
+            catalog.groups[0].offsets.push(row);
+            let tie = |topics: &[&str], groups: &[&str]| Tie {
+                topics: topics.iter().map(|it| (*it).to_owned()).collect(),
+                shards: groups.iter().map(|it| shard(it)).collect(),
+            };
+            let ties = BTreeSet::from([tie(&["b"], &["a"]), tie(written, &[])]);
+            let mut lag = Lag::default();
+            lag.add_unsaved(id("x"), "x", "x-0 has no leader");
+            next.hold_back(lag, &last, &catalog, &ties, &|it| Some(shard(it)));
+            next.lag.map(|it| String::from_iter(it.topic_names()))
+        };
+        assert_eq!(lag_with(&["c"]), None);
+        assert_eq!(lag_with(&["c", "x"]).as_deref(), Some("c"));
     }
 
     #[test]

@@ -65,9 +65,11 @@ impl Laggards {
             let (name, mut partitions) = (topic.name.as_str(), topic.partitions());
             let leaderless = partitions.find(|(_, it)| it.leader.is_none());
             let cause = leaderless.map(|(index, _)| format!("{name}-{index} has no leader"));
-            if let Some(cause) =
-                cause.as_ref().or(self.failed.get(name).filter(|_| image.uses_bucket(topic)))
-            {
+            if !image.uses_bucket(topic) {
+                if let Some(cause) = &cause {
+                    lag.get_or_insert_default().add_unsaved(topic.id, name, cause);
+                }
+            } else if let Some(cause) = cause.as_ref().or(self.failed.get(name)) {
                 lag.get_or_insert_default().add(topic.id, name, cause);
             }
         }
