@@ -6,7 +6,7 @@ use crate::backup::TopicFilter;
 use crate::types::tier::TopicFacts;
 use crate::types::{Offset, TopicId};
 
-const SKIPPED: &str = "it was no longer saved when it was deleted, or its grace period is over, so its last records may be gone";
+const SKIPPED: &str = "it was no longer saved when it was deleted, or its grace period is over, so its last records may be gone, as may a later topic of its name";
 const ABSENT: &str = "nothing of it is in the bucket";
 const SUPERSEDED: &str = "the bucket has only another topic of this name, which was deleted before";
 
