@@ -212,12 +212,20 @@ pub async fn resolve(
             tiering.decide(Change::Leave(new)).await?;
             place = format!("{url}/{new}");
         }
-        let sentences = vec![
+        let mut sentences = vec![
             format!("this cluster writes under {place}"),
             format!(
                 "it reads its older records from {url}/{prefix}, until their owner deletes them"
             ),
         ];
+        if is_own {
+            let warning = "this cluster holds the bucket, and should leave only if it is the clone";
+            sentences.insert(0, warning.to_owned());
+        } else if dispute::is_enabled(&image) {
+            let warning = "it no longer objects to such deletions; if this is the original, the \
+                           other copy must leave too, or never start again";
+            sentences.push(warning.to_owned());
+        }
         return Ok(Effects { sentences, ..Effects::default() });
     }
     if is_own {

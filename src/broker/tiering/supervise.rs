@@ -258,9 +258,14 @@ impl Tiering {
             Instant::now() >= ends
                 || self.metadata.image().state().bucket() != before.state().bucket()
         };
+        let mut has_failed = false;
         loop {
             let since = Instant::now();
-            let has_failed = self.dispute(store, before.bucket_prefix(), is_ousted).await.is_err();
+            let failure = self.dispute(store, before.bucket_prefix(), is_ousted).await.err();
+            if let Some(error) = failure.as_ref().filter(|_| !has_failed) {
+                purlin_base::warn!(%error, "cannot object in the bucket, so the other copy of this cluster may delete records there");
+            }
+            has_failed = failure.is_some();
             let retry_ms = if has_failed { BACKOFF_MS_MAX } else { FENCED_RETRY_MS };
             sleep(Duration::from_millis(LOOK_MS / 5)).await;
             let due = until(|| is_over() || self.is_watch_due(since));

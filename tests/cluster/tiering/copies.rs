@@ -69,6 +69,8 @@ fn a_staging_copy_only_objects_until_it_leaves_the_bucket() {
     staging.expect_finding(1, "remote_ahead", true);
     staging.produce("t", "staged\n");
     wait_for_dispute(&site);
+    let plan = site.cluster.output("cluster bucket leave");
+    assert!(plan.contains("only if it is the clone"), "{plan}");
 
     staging.output("cluster bucket leave --yes");
     staging.wait_healthy();

@@ -60,8 +60,8 @@ fn of_status(status: &Status) -> Vec<Finding> {
         let message = format!(
             "{} is ahead of this cluster, so it uploads, evicts and deletes nothing: {cause}; \
              `purlin cluster bucket leave` keeps this cluster's records, and \
-             `purlin cluster bucket adopt` takes the bucket's; if this is the original, first stop \
-             the other copy or let it leave, because it can delete this cluster's records whenever it \
+             `purlin cluster bucket adopt` takes the bucket's; if this is the original, first let \
+             the other copy leave or discard it, because it can delete this cluster's records whenever it \
              does not report remote_disputed",
             status.url.as_deref().unwrap_or("the bucket")
         );
