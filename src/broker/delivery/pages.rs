@@ -94,7 +94,8 @@ pub(super) fn stamp_of(stored: &IndexPage) -> Option<Stamp> {
 fn parse(stored: &IndexPage) -> Option<(Page, Stamp)> {
     let bytes = &mut &*stored.bytes;
     let (contents, stamp) = take_header(bytes)?;
-    let (mut jobs, mut next, mut time_ms) = (Vec::new(), stored.first.0, 0_i64);
+    let mut jobs = Vec::with_capacity(bytes.len().min(PAGE_JOBS_MAX));
+    let (mut next, mut time_ms) = (stored.first.0, 0_i64);
     while !bytes.is_empty() {
         let head = take_varint(bytes)?;
         let offset = next.checked_add_unsigned(head >> FLAG_BITS)?;

@@ -265,7 +265,7 @@ impl<'de> Deserialize<'de> for Ranges {
 
 /// Both inputs are sorted and disjoint.
 fn merge(below: impl Iterator<Item = Range>, above: &[Range], start: Offset) -> Vec<Range> {
-    let mut merged = Merged { ranges: Vec::new(), next: start };
+    let mut merged = Merged { ranges: Vec::with_capacity(above.len()), next: start };
     let mut below = below.peekable();
     for range in above {
         while let Some(old) = below.next_if(|old| old.last < range.first) {

@@ -24,6 +24,9 @@ const PAGE_JOBS_MIN: usize = 128;
 const WRITE_JOBS_MAX: usize = 4 * PAGE_JOBS_MAX;
 const WRITE_DELETIONS_MAX: usize = 256;
 
+/// Jobs whose keys a load prefetches together.
+const PREFETCH_JOBS: usize = 128;
+
 /// Refreshes to skip after the store had no space for a page.
 const REFUSAL_REFRESHES: u8 = 30;
 
@@ -155,6 +158,14 @@ impl<P: Iterator<Item = Page>> Recall<P> {
         }
     }
 
+    /// The next few jobs, once for each such group; otherwise none.
+    pub(super) fn upcoming(&self) -> &[Seen] {
+        let rest = self.jobs.as_ref().map(std::vec::IntoIter::as_slice).unwrap_or_default();
+        rest.get(..PREFETCH_JOBS)
+            .filter(|_| rest.len().is_multiple_of(PREFETCH_JOBS))
+            .unwrap_or_default()
+    }
+
     fn next_page(&mut self) -> Option<Page> {
         for page in &mut self.pages {
             if !page.jobs.is_empty() && page.contents == self.contents && page.end() <= self.log_end
@@ -178,6 +189,12 @@ impl<P: Iterator<Item = Page>> Recall<P> {
 impl Policy {
     pub(super) fn contents(&self) -> Contents {
         Contents { has_keys: self.is_ordered, has_times: self.has_delays }
+    }
+
+    /// The most keys that a load can learn from so many pages.
+    pub(super) fn keys_max(&self, pages: usize) -> usize {
+        let tracked = usize::try_from(self.tracked_max).unwrap_or(0);
+        if self.is_ordered { tracked.min(pages * PAGE_JOBS_MAX) } else { 0 }
     }
 
     /// Whether all that a successor needs to know of an unfinished run is known.

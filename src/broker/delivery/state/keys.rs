@@ -42,6 +42,25 @@ pub(super) struct Keys {
 }
 
 impl Keys {
+    /// With space for so many keys, until [`Self::shrink`] is called.
+    pub(super) fn with_capacity(keys: usize) -> Self {
+        let mut this = Self::default();
+        this.present.resize(keys);
+        this
+    }
+
+    pub(super) fn shrink(&mut self) {
+        self.present.shrink();
+    }
+
+    /// Reads the slots of keys that are about to be added, so that their cache misses overlap.
+    pub(super) fn prefetch(&self, keys: impl Iterator<Item = KeyHash>) {
+        let slots = keys.map(|key| self.present.home(key));
+        let found =
+            slots.filter_map(|at| self.present.pages.get(at / PAGE_SLOTS)?.get(at % PAGE_SLOTS));
+        std::hint::black_box(found.fold(0, |all, slot| all ^ slot.map_or(0, KeyHash::get)));
+    }
+
     /// Adds the next record of the log.
     pub(super) fn push(&mut self, key: KeyHash, offset: Offset) -> Turn {
         if self.present.insert(key) {
@@ -100,7 +119,7 @@ impl KeySet {
     /// Returns whether the key is new.
     fn insert(&mut self, key: KeyHash) -> bool {
         if 4 * (self.len + 1) > 3 * self.slots {
-            self.resize();
+            self.resize(self.len);
         }
         let is_new = self.put(key);
         self.len += usize::from(is_new);
@@ -117,14 +136,18 @@ impl KeySet {
             let Some(other) = self.slot(at).take() else { break };
             self.put(other);
         }
+        self.shrink();
+    }
+
+    fn shrink(&mut self) {
         if self.slots > SLOTS_MIN && 8 * self.len < 3 * self.slots {
-            self.resize();
+            self.resize(self.len);
         }
     }
 
     /// Keeps the order of the keys, so it empties the old pages while it fills the new ones.
-    fn resize(&mut self) {
-        self.slots = SLOTS_MIN.max(2 * self.len);
+    fn resize(&mut self, keys: usize) {
+        self.slots = SLOTS_MIN.max(2 * keys);
         let pages = vec![Vec::new(); self.slots.div_ceil(PAGE_SLOTS)];
         for mut page in std::mem::replace(&mut self.pages, pages) {
             for key in page.drain(..).flatten() {
@@ -150,10 +173,15 @@ impl KeySet {
         &mut page[within]
     }
 
+    /// The slot at which a search for the key begins.
+    fn home(&self, key: KeyHash) -> usize {
+        let spread = key.get().wrapping_mul(0x9e37_79b9_7f4a_7c15);
+        ((u128::from(spread) * self.slots as u128) >> 64) as usize
+    }
+
     /// The slot that has the key, or else the free one for it.
     fn place(&mut self, key: KeyHash) -> usize {
-        let spread = key.get().wrapping_mul(0x9e37_79b9_7f4a_7c15);
-        let mut at = ((u128::from(spread) * self.slots as u128) >> 64) as usize;
+        let mut at = self.home(key);
         while self.slot(at).is_some_and(|other| other != key) {
             at = self.next(at);
         }
@@ -169,6 +197,16 @@ impl KeySet {
 mod tests {
     use super::*;
     use std::collections::BTreeSet;
+
+    #[test]
+    fn space_for_keys_that_never_came_is_given_back() {
+        let (mut keys, few) = (Keys::with_capacity(100_000), || (1..=100).filter_map(KeyHash::new));
+        keys.prefetch(few());
+        assert!(few().all(|key| keys.push(key, Offset(0)) == Turn::Free));
+        keys.shrink();
+        assert_eq!(keys.present.slots, 200);
+        assert!(few().all(|key| keys.push(key, Offset(1)) == Turn::Behind));
+    }
 
     #[test]
     fn it_matches_a_b_tree_while_it_grows_and_shrinks() {

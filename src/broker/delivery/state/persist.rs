@@ -51,11 +51,12 @@ impl SharePartition {
         log_end: Offset,
         now_ms: i64,
     ) -> Self {
+        let pages = pages.into_iter();
         let mut this = Self {
             policy,
             runs: Runs::new(stored.start.min(log_end)),
             waiting: Waiting::default(),
-            keys: Keys::default(),
+            keys: Keys::with_capacity(policy.keys_max(pages.size_hint().0)),
             scanned: Offset::ZERO,
             index: Index::default(),
             verified: [Offset::ZERO; 2],
@@ -68,7 +69,7 @@ impl SharePartition {
             has_mark_moved: false,
             totals: Totals::default(),
         };
-        let mut recall = Recall::new(pages.into_iter(), policy.contents(), log_end);
+        let mut recall = Recall::new(pages, policy.contents(), log_end);
         for range in stored.ranges {
             let offsets = overlap(&range.offsets, &(this.runs.end()..log_end));
             if offsets.is_empty() {
@@ -102,6 +103,7 @@ impl SharePartition {
         this.restore_indexed(&mut Run::fresh(this.runs.end()..log_end), &mut recall);
         this.scanned = if policy.scans() { this.first_unread() } else { Offset::ZERO };
         this.index = recall.into_index(this.scanned);
+        this.keys.shrink();
         this.tidy();
         this
     }
@@ -113,6 +115,7 @@ impl SharePartition {
             && let Some(Seen { offset, key, deliver_at }) =
                 recall.take(run.offsets.start, matches!(run.state, State::Archiving(_)))
         {
+            self.keys.prefetch(recall.upcoming().iter().filter_map(|job| job.key));
             let turn = key.map_or(Turn::Free, |key| self.keys.push(key, offset));
             let state = match (run.state, deliver_at) {
                 // A page keeps the time of a job that has been delivered since.
