@@ -1,4 +1,4 @@
-//! Reading whole batches: from the tail cache, or with one `pread` and every checksum checked. The
+//! Reading whole batches: from the tail cache, or from a file with every checksum checked. The
 //! leader epoch, which no checksum covers, is stamped anew where the log knows better.
 
 use super::column::find_written;
@@ -94,6 +94,9 @@ pub struct ReadPlan {
 
 /// Read at a time while looking for the batch that holds the offset: an index entry is seldom further away.
 const LOOK_BYTES: usize = 8 * 1024;
+
+/// Copying a smaller batch in vain costs less than the further reads that would avoid it.
+const LARGE_BATCH_BYTES: usize = 256 * 1024;
 
 impl Log {
     /// Plans to read whole batches: from the one that holds `from` on, as long as they end before
@@ -342,7 +345,7 @@ impl ReadPlan {
             have.resize(want, 0);
         }
         // Else what it had before is overwritten, or cut off.
-        let read = file.read_at(&mut have[..want], at)?;
+        let read = read_fitting(file, &mut have[..want], at, need)?;
         let Some(whole) = self.whole_batches(&mut have[..read], at, first, view) else {
             return Ok(None);
         };
@@ -407,6 +410,30 @@ impl ReadPlan {
             taken += header.total_bytes();
         }
         Some(taken)
+    }
+}
+
+/// As [`DiskFile::read_at`], where a batch of `first_bytes` begins. Batches that take much of the buffer are read
+/// one by one, each with the next header, so that one that does not fit is not copied in part.
+fn read_fitting(
+    file: &dyn DiskFile,
+    buffer: &mut [u8],
+    at: u64,
+    first_bytes: usize,
+) -> io::Result<usize> {
+    let large = LARGE_BATCH_BYTES.max(buffer.len() / 4);
+    let (mut read, mut batch) = (0, 0..first_bytes);
+    loop {
+        let upto = if batch.len() < large { usize::MAX } else { batch.end + BatchHeader::SIZE };
+        let upto = upto.min(buffer.len());
+        read += file.read_at(&mut buffer[read..upto], at + read as u64)?;
+        if read < upto || read == buffer.len() {
+            return Ok(read);
+        }
+        match BatchHeader::parse(&buffer[batch.end..read]).map(|next| next.total_bytes()) {
+            Ok(bytes) if bytes <= buffer.len() - batch.end => batch = batch.end..batch.end + bytes,
+            _ => return Ok(read),
+        }
     }
 }
 
@@ -503,5 +530,42 @@ impl Segments {
     pub fn has_txn_index_from(&self, from: Offset) -> bool {
         let mut later = self.range(self.place_of(from)..);
         later.any(|segment| segment.has_txn_index || segment.files.is_txn_index_suspect())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::env::disk::{Disk as _, OpenMode};
+    use crate::env::disk_memory::MemoryDisk;
+    use std::path::Path;
+
+    const KIB: usize = 1024;
+
+    /// How much a read of 1 MiB copies from a file with batches of these sizes.
+    fn copied(batches_kib: &[usize]) -> usize {
+        let batch = |kib: &usize| {
+            // 2 is also the format version.
+            let mut batch = vec![2u8; kib * KIB];
+            let length = u32::try_from(batch.len() - BatchHeader::LENGTH_PREFIX).expect("small");
+            batch[8..12].copy_from_slice(&length.to_be_bytes());
+            batch
+        };
+        let stored = batches_kib.iter().map(batch).collect::<Vec<_>>().concat();
+        let file = MemoryDisk::new().open(Path::new("/l"), OpenMode::CreateNew).expect("open");
+        file.write_all_at(&stored, 7).expect("write");
+        let mut buffer = vec![0; 1024 * KIB];
+        let read = read_fitting(&*file, &mut buffer, 7, batches_kib[0] * KIB).expect("read");
+        assert!(stored.starts_with(&buffer[..read]));
+        read
+    }
+
+    #[test]
+    fn of_a_large_batch_that_does_not_fit_only_the_header_is_read() {
+        assert_eq!(copied(&[600, 600]), 600 * KIB + BatchHeader::SIZE);
+        assert_eq!(copied(&[400, 400, 400]), 800 * KIB + BatchHeader::SIZE);
+        assert_eq!(copied(&[512, 512, 512]), 1024 * KIB);
+        assert_eq!(copied(&[400, 400]), 800 * KIB, "the file ends");
+        assert_eq!(copied(&[600, 16, 600]), 1024 * KIB, "small batches are read together");
     }
 }

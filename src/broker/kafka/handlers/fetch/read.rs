@@ -36,6 +36,9 @@ const NEARBY_SINCE: i16 = 11;
 /// First version whose answer says who leads instead (KIP-951).
 const LEADER_HINTS_SINCE: i16 = 16;
 
+/// A response is nearly full once it holds this many times what it has room for.
+const NEARLY_FULL_RATIO: usize = 16;
+
 /// What an answer may hold.
 pub(super) struct Limits {
     /// Bytes of records.
@@ -52,6 +55,25 @@ struct Room {
     /// Bytes on their way from the bucket. No download starts for much more than one response holds.
     loading: usize,
     at_least_one: bool,
+    taken: usize,
+}
+
+impl Room {
+    fn new(left: usize, at_least_one: bool) -> Self {
+        Self { left, loading: 0, at_least_one, taken: 0 }
+    }
+
+    fn take(&mut self, bytes: usize) {
+        self.at_least_one &= bytes == 0;
+        self.left = self.left.saturating_sub(bytes);
+        self.taken += bytes;
+    }
+
+    /// Whether a partition with this byte limit is worth a read from its files. Whole batches seldom fill
+    /// a response exactly, and every further partition would be searched for one that fits the rest.
+    fn allows_disk(&self, limit: usize) -> bool {
+        self.left >= limit.min(self.taken / NEARLY_FULL_RATIO)
+    }
 }
 
 /// One partition's data, and the offset after its records if it has any.
@@ -125,7 +147,7 @@ impl Reader<'_> {
         if lease.is_none() {
             // A reader that is nearly caught up does not queue behind those with a backlog.
             let left = limits.bytes_max.min(limits::quorum::SMALL_RESPONSE_BYTES);
-            Box::pin(self.fill(wanted, rows, Room { left, loading: 0, at_least_one: false })).await;
+            Box::pin(self.fill(wanted, rows, Room::new(left, false))).await;
             rows.iter().flatten().find(|row| row.backlog.is_some())?;
             rows.iter_mut().for_each(|slot| drop(slot.take_if(|row| !row.is_idle())));
             lease = timeout_at(limits.memory_deadline, budget.take(0, least)).await.ok();
@@ -136,7 +158,7 @@ impl Reader<'_> {
             // Without memory nothing is read; with little, less than was asked for.
             let paid = lease.as_ref().map_or(0, Lease::bytes);
             let at_least_one = lease.is_some() && takes_any;
-            let room = Room { left: limits.bytes_max.min(paid), loading: 0, at_least_one };
+            let room = Room::new(limits.bytes_max.min(paid), at_least_one);
             self.batch_limit.allow(paid.max(least));
             let total = self.fill(wanted, rows, room).await;
             let Some(larger) = self.batch_limit.refused() else { break total };
@@ -165,17 +187,12 @@ impl Reader<'_> {
     ) -> usize {
         let image = self.broker.context.metadata.image();
         let mode = Mode::of(self.broker, self.call);
-        let mut total = 0;
         for ((key, wanted), slot) in wanted.iter().zip(rows).filter(|(_, row)| row.is_none()) {
             let row = self.read_partition(&image, mode.as_ref(), key, wanted, &mut room).await;
-            let bytes = row.record_bytes();
-            room.at_least_one &= bytes == 0;
-            room.left = room.left.saturating_sub(bytes);
-
-            total += bytes;
+            room.take(row.record_bytes());
             *slot = Some(row);
         }
-        total
+        room.taken
     }
 
     async fn read_partition(
@@ -217,7 +234,8 @@ impl Reader<'_> {
             }
             _ => {
                 let elsewhere = self.preferred(image, &name, &partition, wanted);
-                self.read_hosted(&partition, key, wanted, request, elsewhere).await
+                let allows_disk = room.allows_disk(limit);
+                self.read_hosted(&partition, key, wanted, request, elsewhere, allows_disk).await
             }
         };
         match read {
@@ -282,6 +300,7 @@ impl Reader<'_> {
         wanted: &Wanted,
         mut request: ReadRequest,
         elsewhere: Option<NodeId>,
+        allows_disk: bool,
     ) -> Result<Found, ErrorCode> {
         let code = |error: Error| errors::fetch_code(&error, self.version);
         let diverging = self.diverging_epoch(partition, wanted).map_err(code)?;
@@ -335,7 +354,7 @@ impl Reader<'_> {
             }
             Err(error) => return Err(code(error)),
         };
-        if without_records {
+        if without_records || (!allows_disk && matches!(answer.records, Records::Cold(_))) {
             answer.records = Records::Ready(Bytes::new());
         }
         let (mut data, next) = self.load(partition, answer).await?;
@@ -500,6 +519,17 @@ fn has_zstd(mut batches: &[u8]) -> bool {
 mod tests {
     use super::*;
     use crate::kafka::testing::{Cluster, partition};
+
+    #[test]
+    fn files_are_read_until_the_response_is_nearly_full() {
+        assert!(Room::new(0, true).allows_disk(100), "the first batch exceeds any limit");
+        let mut room = Room::new(1_000, true);
+        room.take(900);
+        assert!(room.allows_disk(500));
+        room.take(90);
+        assert!(!room.allows_disk(500));
+        assert!(room.allows_disk(10), "all that the partition may add fits");
+    }
 
     #[test]
     fn trap_5_rack_clients_are_sent_to_live_replicas_only() {
