@@ -41,6 +41,7 @@ pub struct FetchRequest {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FetchPartition {
     /// The topic.
+    #[serde(with = "whole_id")]
     pub topic_id: TopicId,
     /// The partition.
     pub partition: PartitionIndex,
@@ -79,6 +80,7 @@ pub struct FetchResponse {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FetchedPartition {
     /// The topic.
+    #[serde(with = "whole_id")]
     pub topic_id: TopicId,
     /// The partition.
     pub partition: PartitionIndex,
@@ -121,6 +123,7 @@ pub struct Report {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReportPartition {
     /// The topic.
+    #[serde(with = "whole_id")]
     pub topic_id: TopicId,
     /// The partition.
     pub partition: PartitionIndex,
@@ -292,16 +295,38 @@ impl FetchResponse {
         let mut fetched = self.partitions.iter().flat_map(|it| &it.outcome);
         let has_large = fetched.any(|it| it.record_bytes > CACHED_RECORD_BYTES_MAX);
         let mut pieces = Pieces { rest: self.records.into_iter(), current: Bytes::new() };
-        let give = |partition: FetchedPartition| {
+        let mut partitions = Vec::with_capacity(self.partitions.len());
+        for partition in self.partitions {
             let wanted = partition.outcome.as_ref().map_or(0, |f| f.record_bytes) as usize;
             let bytes = pieces.take(wanted).ok_or_else(|| {
                 Error::Malformed("fewer record bytes than the partitions name".to_owned())
             })?;
             let few = bytes.len() <= RPC_COPIED_RECORD_BYTES_MAX && bytes.len() * 8 < frame_bytes;
             let few = few || (has_large && bytes.len() * 2 <= frame_bytes);
-            Ok((partition, if few { Bytes::copy_from_slice(&bytes) } else { bytes }))
-        };
-        self.partitions.into_iter().map(give).collect()
+            partitions.push((partition, if few { Bytes::copy_from_slice(&bytes) } else { bytes }));
+        }
+        Ok(partitions)
+    }
+}
+
+/// A topic id as one little-endian number. In a [`Payload`] that gives the same bytes as the array, which
+/// serde handles byte by byte.
+mod whole_id {
+    use crate::types::TopicId;
+    use serde::{Deserialize as _, Deserializer, Serialize as _, Serializer};
+
+    pub(super) fn serialize<S: Serializer>(id: &TopicId, to: S) -> Result<S::Ok, S::Error> {
+        if to.is_human_readable() {
+            return id.serialize(to);
+        }
+        to.serialize_u128(u128::from_le_bytes(id.0))
+    }
+
+    pub(super) fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<TopicId, D::Error> {
+        if from.is_human_readable() {
+            return TopicId::deserialize(from);
+        }
+        u128::deserialize(from).map(|id| TopicId(id.to_le_bytes()))
     }
 }
 
@@ -332,5 +357,20 @@ impl Pieces {
             }
             self.current = self.rest.next()?;
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_topic_id_travels_as_its_bytes_in_order() {
+        let id = *b"0123456789abcdef";
+        let (partition, outcome) = (PartitionIndex(3), Err(ReplicaError::Busy));
+        let row = FetchedPartition { topic_id: TopicId(id), partition, outcome };
+        let plain = Payload::encode(&(id, partition, &row.outcome));
+        assert_eq!(Payload::encode(&row), plain);
+        assert_eq!(plain.decode::<FetchedPartition>().expect("decodes"), row);
     }
 }

@@ -154,8 +154,14 @@ impl CommitWait {
     /// Fails as [`Partition::committed`] does.
     pub async fn until(self, deadline: Instant) -> Result<(), Error> {
         let Some(mut registration) = self.0? else { return Ok(()) };
-        let outcome = tokio::time::timeout_at(deadline, &mut registration.outcome).await;
-        let outcome = outcome.map_err(|_| Error::Timeout)?;
+        // A request's partitions commit together, so most need no timer.
+        let outcome = match registration.outcome.try_recv() {
+            Err(oneshot::error::TryRecvError::Empty) => {
+                let outcome = tokio::time::timeout_at(deadline, &mut registration.outcome).await;
+                outcome.map_err(|_| Error::Timeout)?.ok()
+            }
+            known => known.ok(),
+        };
         // The waiter is gone already.
         registration.partition = Weak::new();
         // Without an outcome, the partition was closed or deleted.

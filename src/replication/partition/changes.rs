@@ -35,6 +35,9 @@ impl Changes {
         let watchers = {
             let mut watching = self.watching.lock();
             self.count.fetch_add(1, Ordering::Release);
+            if watching.by_id.is_empty() {
+                return;
+            }
             std::mem::take(&mut watching.by_id)
         };
         watchers.values().for_each(|watcher| watcher.changed());

@@ -147,7 +147,7 @@ struct Inner {
     log: Option<Log>,
     replica: replica::State,
     handover: replica::Handover,
-    /// Empty between steps, which reuse its memory.
+    /// Those of the current step. The steps reuse its memory.
     effects: Vec<Effect>,
     /// Empty while the lock is free: [`Partition::release`] takes it.
     aftermath: Aftermath,
@@ -331,7 +331,7 @@ impl Partition {
             self.watchers.wake_all();
         }
         if aftermath.wake || aftermath.followers {
-            self.sessions.tell(aftermath.followers, self.monotonic_ms());
+            self.sessions.tell(aftermath.followers, &*self.clock);
         }
         if let Some(report) = aftermath.report {
             self.notices.flushed_as_follower(&self.name, self.topic_id, report);
@@ -361,19 +361,20 @@ impl Inner {
         {
             self.replica.note_markers(end, log.home().supports(Feature::SyncedMarkers));
         }
-        let mut effects = std::mem::take(&mut self.effects);
-        replica::step_into(&mut self.replica, input, &mut effects);
+        // A failed assertion or a panic leaves effects that must not be carried out.
+        self.effects.clear();
+        replica::step_into(&mut self.replica, input, &mut self.effects);
         self.progress.mark(&self.replica, &*self.clock);
-        match self.check_step(&effects) {
-            Ok(()) => self.apply(effects),
+        match self.check_step(&self.effects) {
+            Ok(()) => self.apply(),
             Err(what) => self.halt(&format!("assertion failed: {what}")),
         }
     }
 
-    fn apply(&mut self, mut effects: Vec<Effect>) {
+    fn apply(&mut self) {
         let aftermath = &mut self.aftermath;
         aftermath.commit_withheld |= self.replica.withheld().is_some();
-        for effect in effects.drain(..) {
+        for effect in self.effects.drain(..) {
             match effect {
                 Effect::RecordEpoch { epoch, start } => {
                     if let Some(log) = &mut self.log {
@@ -420,7 +421,6 @@ impl Inner {
                 }
             }
         }
-        self.effects = effects;
     }
 
     fn start_raised(&mut self, start: Offset) {

@@ -2,6 +2,7 @@
 
 use super::serve::{Index, Ready};
 use super::{Error, Partition};
+use crate::env::clock::Clock;
 use crate::env::sync::Mutex;
 use crate::limits::{COMMIT_WAITERS_PER_PARTITION_MAX, WATCHERS_PER_PARTITION_MAX};
 use crate::types::Offset;
@@ -142,9 +143,9 @@ impl Drop for WatchGuard {
 
 impl Sessions {
     /// Tells all of them that there is something new: at once, or when something else is.
-    pub(super) fn tell(&self, at_once: bool, now_ms: i64) {
+    pub(super) fn tell(&self, at_once: bool, clock: &dyn Clock) {
         for (ready, index) in self.0.lock().1.values() {
-            ready.push(*index, at_once, now_ms);
+            ready.push(*index, at_once, || clock.monotonic_ms());
         }
     }
 }

@@ -63,11 +63,19 @@ impl Isr {
 
     /// The decided members, and the proposed ones. A node may come twice.
     pub(super) fn maximal(&self) -> impl Iterator<Item = NodeId> {
+        self.counted_sets().into_iter().flatten().flatten().copied()
+    }
+
+    /// Whether `node` is in [`Self::maximal`].
+    pub(super) fn counts(&self, node: NodeId) -> bool {
+        self.counted_sets().iter().any(|set| set.is_some_and(|set| set.contains(&node)))
+    }
+
+    fn counted_sets(&self) -> [Option<&BTreeSet<NodeId>>; 2] {
         let proposed = self.proposed.as_ref();
         let proposed = proposed.filter(|_| !Mutant::HighWatermarkOverDecidedIsr.is_active());
         let is_replaced = proposed.is_some() && Mutant::HighWatermarkOverProposedIsr.is_active();
-        let decided = self.decided.iter().filter(move |_| !is_replaced);
-        decided.chain(proposed.into_iter().flatten()).copied()
+        [(!is_replaced).then_some(&self.decided), proposed]
     }
 }
 
@@ -187,9 +195,9 @@ impl Leader {
 
     /// Whether a replica that may be elected, or that is in sync, lacks what was committed.
     fn has_lost(&self, follower: NodeId, high_watermark: Offset) -> bool {
-        let may_lead = self.isr.decided.contains(&follower) || self.isr.elr.contains(&follower);
         let end = self.followers.get(&follower).and_then(|progress| progress.end);
-        may_lead && end.is_some_and(|end| end < high_watermark)
+        end.is_some_and(|end| end < high_watermark)
+            && (self.isr.decided.contains(&follower) || self.isr.elr.contains(&follower))
     }
 
     /// The followers that could join, and that have no reason to fetch and thereby ask for it: they

@@ -81,7 +81,7 @@ impl Leader {
 
     /// Whether `node` is in [`Self::isr_maximal`].
     pub(crate) fn waits_for(&self, node: NodeId) -> bool {
-        self.isr.maximal().any(|member| member == node)
+        self.isr.counts(node)
     }
 
     /// Where a follower's log ends for this leader, if it is known and the follower may not be
@@ -90,7 +90,7 @@ impl Leader {
     #[must_use]
     pub fn spares_above(&self, follower: NodeId) -> Option<Offset> {
         let counts = self.waits_for(follower) || self.isr.elr.contains(&follower);
-        self.followers.get(&follower)?.end.filter(|_| !counts)
+        if counts { None } else { self.followers.get(&follower)?.end }
     }
 
     /// The version of replicas and ISR.

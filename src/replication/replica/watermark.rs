@@ -47,6 +47,10 @@ pub(super) fn advance(state: &mut State, effects: &mut Vec<Effect>) {
         .followers()
         .filter(|(_, progress)| progress.chase.is_awaited() && progress.broker_epoch.is_some());
     for node in leader.isr.maximal().chain(joining.map(|(node, _)| node)) {
+        // The other members can only lower it, and there is nothing to withhold.
+        if least <= state.high_watermark && state.barrier.unrecorded.is_empty() {
+            return;
+        }
         if node == state.node {
             continue;
         }

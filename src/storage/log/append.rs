@@ -126,7 +126,7 @@ impl Log {
         let at = 0..bytes.len();
         let (base_offset, last_offset) = (header.base_offset, header.last_offset());
         let route = Route { may_queue, is_follower: false };
-        self.write(&bytes, &[Planned { header, marker, at }], route)?;
+        self.write(&bytes, &[Planned { header, marker, at }], route, now)?;
         Ok(Appended {
             base_offset,
             last_offset,
@@ -164,7 +164,8 @@ impl Log {
             let run = &mut planned[from..until];
             run.iter_mut()
                 .for_each(|batch| batch.at = batch.at.start - shift..batch.at.end - shift);
-            self.write(&bytes, run, Route { may_queue: true, is_follower: true })?;
+            let now = self.dir.clock.now();
+            self.write(&bytes, run, Route { may_queue: true, is_follower: true }, now)?;
             from = until;
         }
         Ok(Appended {
@@ -231,8 +232,8 @@ impl Log {
 
     /// How many of the batches go into one segment with one write.
     fn run_length(&self, planned: &[Planned]) -> usize {
-        let Some(first) = planned.first() else {
-            return 0;
+        let [first, _, ..] = planned else {
+            return planned.len();
         };
         let limit = u64::from(self.config.segment_bytes).min(SEGMENT_SPAN_MAX.unsigned_abs());
         // The rest of this segment, if the first fits there; else a new one.
@@ -277,7 +278,13 @@ impl Log {
     }
 
     /// Stores a run of batches in one segment, and keeps the books.
-    fn write(&mut self, bytes: &Bytes, run: &[Planned], route: Route) -> Result<(), AppendError> {
+    fn write(
+        &mut self,
+        bytes: &Bytes,
+        run: &[Planned],
+        route: Route,
+        now: TimestampMs,
+    ) -> Result<(), AppendError> {
         let Some(first) = run.first() else {
             return Ok(());
         };
@@ -304,7 +311,6 @@ impl Log {
         self.store(bytes, route).map_err(|error| self.refused("appending", error))?;
         self.unsynced.note_append(bytes.len());
         let interval = u64::from(self.config.index_interval_bytes);
-        let now = self.dir.clock.now();
         let (mut gap_rows, mut begun) = (Vec::new(), Vec::new());
         for batch in run {
             let header = &batch.header;

@@ -13,6 +13,7 @@ use crate::rpc::replica::{FetchResponse, RangeRequest, Report, ReportResponse};
 use crate::rpc::{self, Pool};
 use crate::types::{BrokerEpoch, LeaderEpoch, NodeId, PartitionIndex, TopicId};
 use futures::future::BoxFuture;
+use rustc_hash::FxHashMap;
 use std::collections::BTreeMap;
 use std::future::poll_fn;
 use std::pin::pin;
@@ -67,7 +68,7 @@ struct Worker {
     state: Mutex<WorkerState>,
     /// What was flushed since the last report. Under a lock of its own, so that the flusher never
     /// waits for an answer that is being worked on. One entry a partition.
-    flushed: Mutex<BTreeMap<(TopicId, PartitionIndex), FlushReport>>,
+    flushed: Mutex<FxHashMap<(TopicId, PartitionIndex), FlushReport>>,
     wake: Notify,
     appends: spawn::Handover,
 }
@@ -264,7 +265,8 @@ impl std::task::Wake for Worker {
 
 impl Worker {
     async fn run(self: Arc<Self>) {
-        let (mut calls, mut alarm, mut flushed) = (Calls::new(), Alarm::default(), BTreeMap::new());
+        let (mut calls, mut alarm, mut flushed) =
+            (Calls::new(), Alarm::default(), FxHashMap::default());
         // One report at a time: what is flushed meanwhile goes with the next.
         let mut reporting = false;
         loop {
@@ -274,9 +276,10 @@ impl Worker {
                     return;
                 }
                 std::mem::swap(&mut flushed, &mut *lock(&self.flushed));
-                while let Some(((topic_id, partition), report)) = flushed.pop_first() {
+                for (&(topic_id, partition), &report) in &flushed {
                     state.core.flushed(topic_id, partition, report);
                 }
+                flushed.clear();
                 let now_ms = self.clock.monotonic_ms();
                 while let Some(sent) = state.core.next_request(now_ms) {
                     calls.push(self.fetch(&state.address, sent));

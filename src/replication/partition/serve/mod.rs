@@ -374,13 +374,15 @@ impl Gathered {
     /// Puts the answer together, once cold records are read.
     fn finish(self) -> FetchResponse {
         let mut records = Vec::new();
-        let mut partitions = Vec::with_capacity(self.parts.len());
+        let count = self.parts.len();
+        let mut partitions = Vec::with_capacity(count);
         for part in self.parts {
             let (topic_id, partition) = part.key;
             let outcome = part.finish().map(|(fetched, chunks)| {
                 if records.is_empty() {
                     records = chunks;
                 } else {
+                    records.reserve(count - partitions.len());
                     records.extend(chunks);
                 }
                 fetched

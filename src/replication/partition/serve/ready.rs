@@ -56,8 +56,13 @@ impl Wake for Ready {
 }
 
 impl Ready {
-    /// A partition has news.
-    pub(crate) fn push(self: &Arc<Self>, index: Index, at_once: bool, now_ms: i64) {
+    /// A partition has news. Only the first that can wait needs the time.
+    pub(crate) fn push(
+        self: &Arc<Self>,
+        index: Index,
+        at_once: bool,
+        now_ms: impl FnOnce() -> i64,
+    ) {
         let first = {
             let mut queue = self.queue.lock();
             if !queue.raise(index, if at_once { News::Urgent } else { News::Quiet }) {
@@ -67,7 +72,7 @@ impl Ready {
                 queue.urgent.len() == 1
             } else {
                 queue.quiet.push(index);
-                queue.quiet_since_ms.get_or_insert(now_ms);
+                queue.quiet_since_ms.get_or_insert_with(now_ms);
                 queue.quiet.len() == 1
             }
         };
@@ -126,15 +131,15 @@ mod tests {
     #[test]
     fn a_moved_watermark_waits_for_company_or_a_little_while() {
         let ready = Arc::new(Ready::default());
-        ready.push(1, false, 100);
+        ready.push(1, false, || 100);
         assert!(take(&ready, 100, false).is_empty());
         assert_eq!(ready.due_at_ms(), Some(100 + REPLICA_WATERMARK_DELAY_MS));
-        ready.push(2, true, 101);
+        ready.push(2, true, || 101);
         assert_eq!(take(&ready, 101, false), [2, 1]);
         assert_eq!(ready.due_at_ms(), None);
-        ready.push(1, false, 200);
+        ready.push(1, false, || 200);
         assert_eq!(take(&ready, 200 + REPLICA_WATERMARK_DELAY_MS, false), [1]);
-        ready.push(1, false, 300);
+        ready.push(1, false, || 300);
         assert_eq!(take(&ready, 300, true), [1], "at the deadline");
     }
 
@@ -142,12 +147,12 @@ mod tests {
     fn each_is_in_once_and_what_was_put_back_goes_first() {
         let ready = Arc::new(Ready::default());
         for _ in 0..3 {
-            ready.push(1, true, 0);
-            ready.push(2, true, 0);
-            ready.push(1, false, 0);
+            ready.push(1, true, || 0);
+            ready.push(2, true, || 0);
+            ready.push(1, false, || 0);
         }
         assert_eq!(take(&ready, 0, true), [1, 2]);
-        ready.push(3, true, 0);
+        ready.push(3, true, || 0);
         ready.put_back(vec![1, 2]);
         assert_eq!(take(&ready, 0, false), [1, 2, 3]);
     }

@@ -150,7 +150,7 @@ impl Session {
         let known = self.indexes.get(&key).copied();
         if let Some(index) = known.filter(|_| is_pipelined(self.id)) {
             self.partitions[index].acknowledge(asked);
-            return self.ready.push(index, true, now_ms);
+            return self.ready.push(index, true, || now_ms);
         }
         // The follower would ignore what an older request brings for this position.
         self.waiting.clear();
@@ -185,7 +185,7 @@ impl Session {
                 })
             }
         };
-        self.ready.push(index, true, now_ms);
+        self.ready.push(index, true, || now_ms);
     }
 
     /// Collects what there is for the follower, within the bounds: first from partitions whose
@@ -290,7 +290,7 @@ impl Session {
                 return Look::Nothing;
             } else if is_acknowledged {
                 // The high watermark that this follower has moved can travel with the next records.
-                self.ready.push(index, false, now_ms);
+                self.ready.push(index, false, || now_ms);
                 return Look::Nothing;
             }
             held.told = told;
