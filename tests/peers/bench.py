@@ -4,10 +4,12 @@ import contextlib
 import json
 import os
 import pathlib
+import select
 import subprocess
 import tempfile
 import time
 
+import method
 from cluster import HUNG_S, START_S_MAX
 
 #: How long all nodes have to be there before several that stood still are measured.
@@ -18,6 +20,9 @@ CALM_S, SYNC_S_MAX = 1, 0.005
 CALM_S_MAX = 20
 #: How long it may take to write a backlog, or to read it.
 BACKLOG_S_MAX = 600
+#: What `purlin bench` says when its measurement ends.
+MEASURED = b"waiting for requests in flight"
+SAMPLE_S = 0.05
 
 
 class Bench:
@@ -77,12 +82,12 @@ class Bench:
         cluster.clients.append(process)
         return process, pathlib.Path(folder), command
 
-    def end(self, running):
+    def end(self, running, said_before=""):
         """What it measured."""
         process, folder, command = running
-        _, said = process.communicate(timeout=int(command[command.index("--time") + 1]) + HUNG_S)
+        _, said = process.communicate(timeout=timeout_s(command))
         if not (folder / "outcome.json").exists():
-            raise RuntimeError(f"{' '.join(command)}: {said}")
+            raise RuntimeError(f"{' '.join(command)}: {said_before}{said}")
         outcome = json.loads((folder / "outcome.json").read_text())
         repeated = outcome["repeated"] if outcome["acks"] < 0 else 0
         if outcome["interrupted"] or outcome["reading_error"]:
@@ -105,8 +110,17 @@ class Bench:
             running[0].kill()
 
     def run(self, cluster, words):
-        """Both."""
-        return self.end(self.begin(cluster, words))
+        """Both, with the conditions of the measurement. The CPU per GB leaves a JVM's compilers out."""
+        meter = method.Meter(cluster.pids)
+        process, _, command = running = self.begin(cluster, words)
+        samples, said = sample(process, meter, timeout_s(command))
+        outcome = self.end(running, said)
+        began = samples[-1].seconds - outcome["seconds"]
+        usage = samples[-1] - min(samples[:-1], key=lambda it: abs(it.seconds - began))
+        for key in ("broker_cpu_seconds_per_gb_written", "broker_cpu_seconds_per_gb_read"):
+            if outcome.get(key):
+                outcome[key] *= 1 - usage.compiling_share
+        return outcome | usage.conditions
 
     def words(self, cluster, row):
         """What `purlin bench` is told for a row."""
@@ -123,6 +137,25 @@ class Bench:
         if row.name == "W3":
             self.peaks[cluster.title] = outcome["written"]["records_per_second"]
         return {"policy": row.policy_of(cluster), **outcome}
+
+
+def timeout_s(command: list[str]) -> int:
+    return int(command[command.index("--time") + 1]) + HUNG_S
+
+
+def sample(client: subprocess.Popen[str], meter: method.Meter, limit_s: int) -> tuple[list[method.Usage], str]:
+    """Readings up to the end of the client's measurement, whose start is known only afterwards, and what it said."""
+    samples, said = [meter.read()], b""
+    while MEASURED not in said:
+        if samples[-1].seconds > limit_s:
+            raise subprocess.TimeoutExpired(client.args, limit_s)
+        has_spoken = select.select([client.stderr], [], [], SAMPLE_S)[0]
+        samples.append(meter.read())
+        if has_spoken:
+            if not (more := os.read(client.stderr.fileno(), 4096)):
+                break
+            said += more
+    return samples, said.decode(errors="replace")
 
 
 def until_stored(cluster, running, wanted):

@@ -10,6 +10,7 @@ import subprocess
 import time
 
 import machine
+import method
 
 START_S_MAX = 120
 TIDY_S_MAX = 60
@@ -55,8 +56,8 @@ class Cluster:
         self.processes = {}
         #: Clients and relays that were started for it.
         self.clients = []
-        #: Whether it has had load since it began, and since a node last ended by itself.
-        self.is_warm = False
+        #: The loads that it has warmed up on since it began, and since a node last ended by itself.
+        self.warm_loads = set()
 
     def command(self, node):
         """The words that start a node."""
@@ -137,7 +138,7 @@ class Cluster:
         """Starts nodes again that ended by themselves. That fails one measurement, and not all that follow."""
         ended = {node: process.returncode for node, process in self.processes.items() if process.poll() is not None}
         for node in ended:
-            self.is_warm = False
+            self.warm_loads.clear()
             self.launch(node)
             self.wait(node)
         if ended:
@@ -195,8 +196,4 @@ class Cluster:
 
     def cpu_s(self):
         """CPU time of all nodes since they started."""
-        ticks = 0
-        for pid in self.pids:
-            fields = pathlib.Path(f"/proc/{pid}/stat").read_text().rsplit(") ", 1)[1].split()
-            ticks += int(fields[11]) + int(fields[12])
-        return ticks / TICKS
+        return method.cpu_s(pathlib.Path(f"/proc/{pid}/stat") for pid in self.pids)

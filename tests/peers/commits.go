@@ -1,5 +1,6 @@
 // The client of tests/peers/transactions: producers that commit small transactions back to back.
-// It is built with the franz-go that tests/clients/groups/franz pins, and prints one JSON object.
+// It is built with the franz-go that tests/clients/groups/franz pins. It prints "start" and "end" around
+// its measurement, and then one JSON object.
 package main
 
 import (
@@ -112,6 +113,14 @@ func main() {
 
 	start := time.Now().Add(*warmUp)
 	end := start.Add(*length)
+	announced := make(chan struct{})
+	go func() {
+		time.Sleep(time.Until(start))
+		fmt.Println("start")
+		time.Sleep(time.Until(end))
+		fmt.Println("end")
+		close(announced)
+	}()
 	samples := make([][]sample, *producers)
 	inParallel(func(producer int) {
 		defer clients[producer].Close()
@@ -119,6 +128,7 @@ func main() {
 			samples[producer] = append(samples[producer], transact(ctx, clients[producer], producer))
 		}
 	})
+	<-announced
 
 	var commits, transactions []time.Duration
 	total := *producers

@@ -2,7 +2,7 @@
 
 import statistics
 
-import report
+import comparison
 
 
 def compare(bench, trial, against, repeat):
@@ -13,8 +13,5 @@ def compare(bench, trial, against, repeat):
         for build in sorted(builds, reverse=turn % 2 == 1):
             bench.binary = builds[build]
             results[build].append(trial(f"{build}{turn}"))
-    rows = []
-    for metric in results["new"][0]:
-        new, old = (statistics.median(result[metric] for result in results[build]) for build in builds)
-        rows.append([metric, f"{new:,.1f}", f"{old:,.1f}", f"{new / old:.2f}"])
-    return report.table(["metric", "--binary", "--against", "ratio"], rows)
+    medians = [{key: statistics.median(it[key] for it in own) for key in own[0]} for own in results.values()]
+    return comparison.table_of(["--binary", "--against"], {"a backlog": medians})

@@ -10,10 +10,12 @@ import subprocess
 import sys
 import time
 import urllib.request
+from collections.abc import Iterator
 
 import machine
+import method
 from brokers import kafka
-from cluster import HUNG_S, TICKS, free_ports
+from cluster import HUNG_S, free_ports
 
 POLL_S = 0.05
 
@@ -44,13 +46,17 @@ def check_alive(process):
         sys.exit(f"{process.log.stem} has ended:\n{process.log.read_text()[-3000:]}")
 
 
-def usage(pid):
-    """Peak resident bytes and CPU seconds of a process and its children."""
-    about = pathlib.Path(f"/proc/{pid}")
-    peak = int(re.search(r"VmHWM:\s*(\d+)", (about / "status").read_text())[1]) * 1024
-    seconds = sum(map(int, (about / "stat").read_text().rsplit(") ", 1)[1].split()[11:13])) / TICKS
+def family(pid: int) -> list[int]:
+    """A process and its descendants."""
     children = subprocess.run(["ps", "-o", "pid=", "--ppid", str(pid)], capture_output=True, text=True, check=False)
-    return tuple(map(sum, zip((peak, seconds), *map(usage, children.stdout.split()))))
+    return [pid, *(member for child in children.stdout.split() for member in family(int(child)))]
+
+
+def costs(pid: int, usage: method.Usage, records: int) -> dict[str, float]:
+    """What a connector's processes took for so many records."""
+    statuses = (pathlib.Path(f"/proc/{member}/status").read_text() for member in family(pid))
+    peak_kib = sum(int(re.search(r"VmHWM:\s*(\d+)", status)[1]) for status in statuses)
+    return {"peak memory, MB": peak_kib * 1024 / 1e6, "CPU, µs/record": usage.cpu_s * 1e6 / records, **usage.conditions}
 
 
 def jars(pom_file):
@@ -70,8 +76,8 @@ def jars(pom_file):
     return f"{folder}/jars/*"
 
 
-def start(stack, log, bootstrap, class_path, converter, connector):
-    """Starts a worker with the JVM flags of Kafka's scripts and with large producer batches, and one connector in it."""
+def start(stack, log, bootstrap, class_path, converter):
+    """Starts a worker with the JVM flags of Kafka's scripts and with large producer batches."""
     [port] = free_ports(1)
     worker = {
         "bootstrap.servers": bootstrap, "group.id": "connect", "listeners": f"http://127.0.0.1:{port}",
@@ -88,16 +94,22 @@ def start(stack, log, bootstrap, class_path, converter, connector):
     command = ["java", *flags, "-Dorg.slf4j.simpleLogger.defaultLogLevel=warn", "-cp", class_path,
                "org.apache.kafka.connect.cli.ConnectDistributed", file]
     process = stack.enter_context(running(command, log))
-    connector = {"exactly.once.support": "required", "transaction.boundary": "interval", **connector}
-    request = urllib.request.Request(f"http://127.0.0.1:{port}/connectors/{log.stem}/config", method="PUT",
-                                     data=json.dumps(connector).encode(), headers={"Content-Type": "application/json"})
+    process.url = f"http://127.0.0.1:{port}"
+    return process
 
-    def is_created():
-        check_alive(process)
+
+@contextlib.contextmanager
+def connector(worker: subprocess.Popen[bytes], name: str, settings: dict[str, object]) -> Iterator[subprocess.Popen[bytes]]:
+    """Runs a connector until the block ends. The worker, which it yields, stays warm for the next one."""
+    def is_accepted(verb: str, path: str, body: bytes | None = None) -> bool:
+        check_alive(worker)
+        request = urllib.request.Request(f"{worker.url}/connectors/{path}", body, {"Content-Type": "application/json"}, method=verb)
         with contextlib.suppress(OSError), urllib.request.build_opener(urllib.request.ProxyHandler({})).open(request):
             return True
         time.sleep(0.5)
         return False
 
-    poll("Connect accepts the connector", is_created)
-    return process
+    settings = {"exactly.once.support": "required", "transaction.boundary": "interval", **settings}
+    poll("Connect accepts the connector", lambda: is_accepted("PUT", f"{name}/config", json.dumps(settings).encode()))
+    yield worker
+    poll("Connect deletes the connector", lambda: is_accepted("DELETE", name))

@@ -6,13 +6,22 @@ import errno
 import mmap
 import os
 import pathlib
+import shutil
 import subprocess
 import tempfile
+import threading
 import time
+from collections.abc import Iterator
 
 import machine
 
 LOOP_BYTES = 3_000_000_000
+CLOUD_BYTES_PER_S = 125_000_000
+#: Flags of tools/slowdisk.
+VOLUMES = {"slow": ["-sync=2ms"], "cloud": ["-sync=1ms", f"-bytes={CLOUD_BYTES_PER_S}", "-operations=3000"]}
+#: New bytes that start a round of writeback. Each round rewrites indexes and the journal, so it must not be small.
+WRITEBACK_BYTES = 32 << 20
+MOUNT_S_MAX = 120
 #: Of the disk's own rate: files that are written at once, and the bytes between two syncs of one.
 WRITERS, SYNCED_BYTES = 4, 4 << 20
 
@@ -26,6 +35,36 @@ def device(folder):
 def writes(folder):
     """Write requests that the folder's device has completed."""
     return int((device(folder) / "stat").read_text().split()[4])
+
+
+def written_bytes(folder: pathlib.Path) -> int:
+    """Bytes that the folder's device has written."""
+    return int((device(folder) / "stat").read_text().split()[6]) * 512
+
+
+def sync(folder: pathlib.Path) -> None:
+    subprocess.run(["sync", "--file-system", folder], check=True)
+
+
+@contextlib.contextmanager
+def writing_back(folder: pathlib.Path) -> Iterator[None]:
+    """Keeps writeback going, as the kernel does only once gigabytes are dirty."""
+    is_over = threading.Event()
+
+    def write_back() -> None:
+        synced = shutil.disk_usage(folder).used
+        while not is_over.wait(0.02):
+            if abs((used := shutil.disk_usage(folder).used) - synced) >= WRITEBACK_BYTES:
+                synced = used
+                sync(folder)
+
+    with concurrent.futures.ThreadPoolExecutor(1) as pool:
+        job = pool.submit(write_back)
+        try:
+            yield
+        finally:
+            is_over.set()
+        job.result()
 
 
 def synced_mb_per_s(folder: pathlib.Path, seconds: float) -> float:
@@ -90,18 +129,19 @@ def journaled(scratch):
 
 
 @contextlib.contextmanager
-def slow(scratch, server):
-    """A loop device whose cache flush takes 2 ms."""
-    backing = scratch / "slow-backing"
+def volume(scratch: pathlib.Path, kind: str, size: int = LOOP_BYTES) -> Iterator[pathlib.Path]:
+    """A loop device in memory that behaves as one of `VOLUMES`."""
+    backing = scratch / f"{kind}-backing"
     backing.mkdir()
-    process = subprocess.Popen([server, backing, str(LOOP_BYTES)])
+    # Ctrl-C must not end it before its file system is unmounted.
+    process = subprocess.Popen([machine.go_tool("slowdisk"), *VOLUMES[kind], backing, str(size)], start_new_session=True)
     try:
-        end = time.monotonic() + 10
+        end = time.monotonic() + MOUNT_S_MAX
         while not (backing / "disk").exists():
             if process.poll() is not None or time.monotonic() > end:
-                raise RuntimeError("the slow disk does not mount; it needs /dev/fuse")
+                raise RuntimeError(f"the {kind} disk does not mount; it needs /dev/fuse, and {size / 1e9:.0f} GB of memory")
             time.sleep(0.05)
-        with mounted(backing / "disk", scratch / "slow") as folder:
+        with mounted(backing / "disk", scratch / kind) as folder:
             yield folder
     finally:
         subprocess.run(["umount", "--lazy", backing], check=False)

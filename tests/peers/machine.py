@@ -20,13 +20,17 @@ TARGET = pathlib.Path(os.environ.get("CARGO_TARGET_DIR", ROOT / "target")).resol
 def need(program, package):
     """Installs a program from Debian's packages, if it is missing."""
     if not shutil.which(program):
-        if os.geteuid() != 0 or not shutil.which("apt-get"):
-            sys.exit(f"{program} is missing: install it (Debian's package is {package})")
-        install = ["apt-get", "install", "-y", "--no-install-recommends", package]
-        if subprocess.run(install, check=False, stdout=subprocess.DEVNULL).returncode != 0:
-            # A new machine does not know any packages yet.
-            subprocess.run(["apt-get", "update"], check=True, stdout=subprocess.DEVNULL)
-            subprocess.run(install, check=True, stdout=subprocess.DEVNULL)
+        install(program, package)
+
+
+def install(what: str, package: str) -> None:
+    if os.geteuid() != 0 or not shutil.which("apt-get"):
+        sys.exit(f"{what} is missing: install it (Debian's package is {package})")
+    command = ["apt-get", "install", "-y", "--no-install-recommends", package]
+    if subprocess.run(command, check=False, stdout=subprocess.DEVNULL).returncode != 0:
+        # A new machine does not know any packages yet.
+        subprocess.run(["apt-get", "update"], check=True, stdout=subprocess.DEVNULL)
+        subprocess.run(command, check=True, stdout=subprocess.DEVNULL)
 
 
 def touch_memory():

@@ -3,6 +3,7 @@
 import statistics
 
 import drawing
+import method
 from limits import CHECKSUM, COPY, DISK, LOOPBACK, MANY
 from workloads import ROWS
 
@@ -18,6 +19,8 @@ COLUMNS = [
     ("ack p99.9, ms", "acknowledged.p999_ms", 2),
     ("end-to-end p99, ms", "arrived.p99_ms", 2),
     ("MB from the disk", "from_disk_mb", 0),
+    ("compilers, % of CPU (left out)", method.COMPILING, 0),
+    ("machine idle, %", method.IDLE, 0),
 ]
 
 
@@ -69,15 +72,30 @@ def memory_mb(outcomes):
     return f"{statistics.median(sums):,.0f}" if sums else ""
 
 
+def is_comparable(brokers: dict[str, list[method.Outcome]], path: str) -> bool:
+    """Latencies are not, if one of several brokers left the machine too little room."""
+    idle = [percent for outcomes in brokers.values() if (percent := median(outcomes, method.IDLE)) is not None]
+    return len(brokers) < 2 or not method.is_latency(path) or min(idle, default=100) >= method.IDLE_PERCENT_MIN
+
+
+def figure(brokers: dict[str, list[method.Outcome]], title: str, path: str, digits: int) -> str:
+    """One broker's median in a row, with a mark if it cannot be set against Purlin's as it is."""
+    value, ours = median(brokers[title], path), median(brokers.get("Purlin", ()), path)
+    if value is None:
+        return ""
+    if not is_comparable(brokers, path):
+        return f"{value:,.{digits}f} ({method.BUSY})"
+    is_far = value and ours and path not in method.CONDITIONS.values() and method.needs_explaining(ours / value)
+    return f"{value:,.{digits}f}" + (f" {method.LARGE}" if is_far else "")
+
+
 def measured(results):
     """Medians of each row and broker."""
     rows = []
     what = {row.name: row.what for row in ROWS}
     for name in sorted(what, key=lambda name: name.split()[0]):
         for title, outcomes in sorted(results.get(name, {}).items(), reverse=True):
-            values = [median(outcomes, path) for _, path, _ in COLUMNS]
-            cells = ["" if value is None else f"{value:,.{digits}f}"
-                     for value, (_, _, digits) in zip(values, COLUMNS)]
+            cells = [figure(results[name], title, path, digits) for _, path, digits in COLUMNS]
             policy = outcomes[0].get("policy", "")
             cells += [memory_mb(outcomes), client_cores(outcomes), bound(outcomes)]
             rows.append([name, what[name], title, policy, len(outcomes), *cells])
@@ -101,6 +119,7 @@ WORDS = {
     "read_mb_per_second": "read, MB/s",
     "broker_cpu_seconds_per_gb_written": "broker CPU s/GB written",
     "broker_cpu_seconds_per_gb_read": "broker CPU s/GB read",
+    method.COMPILING: "compilers, % of CPU (left out)",
 }
 
 
@@ -131,13 +150,16 @@ def values_of(results, titles):
 
 def others(results):
     """The same as a table: median, and range."""
-    def cell(values):
+    def cell(values, first):
+        if not values:
+            return ""
         spread = f" ({min(values):,.2f} to {max(values):,.2f})" if len(values) > 1 else ""
-        return f"{statistics.median(values):,.2f}{spread}" if values else ""
+        value, ours = statistics.median(values), statistics.median(first or [0])
+        return f"{value:,.2f}{spread}" + (f" {method.LARGE}" if value and ours and method.needs_explaining(ours / value) else "")
 
     results = peculiar(results)
     titles = names_of(results)
-    rows = [[name, what, *map(cell, values)] for name, what, values in values_of(results, titles)]
+    rows = [[name, what, *(cell(own, values[0]) for own in values)] for name, what, values in values_of(results, titles)]
     # All of these are measured with the defaults of each broker.
     policies = {title: outcomes[0]["policy"] for brokers in results.values() for title, outcomes in brokers.items()}
     return table(["row", "what", *(f"{title} (before acks: {policies[title]})" for title in titles)], rows) if rows else ""
@@ -166,7 +188,8 @@ def all_tables(machine, results, failures):
     """Those that have something to say, one by one."""
     parts = (table(["this machine", ""], machine.items()), distances(machine, results), measured(results),
              others(results), failed(failures))
-    return [part for part in parts if part]
+    marks = method.marks_in("".join(parts))
+    return [part for part in (*parts, marks and table(["mark", "meaning"], marks)) if part]
 
 
 #: File, heading, path in an outcome.
@@ -182,7 +205,7 @@ def pictures(results, folder):
     titles, known = names_of(results), [row.name for row in ROWS]
     for file, heading, path in PICTURES:
         rows = [(name, [median(results[name].get(title, []), path) for title in titles])
-                for name in known if name in results]
+                for name in known if name in results and is_comparable(results[name], path)]
         rows = [(name, values) for name, values in rows if any(values)]
         if rows:
             drawing.keep(folder, file, bars(heading, titles, rows))

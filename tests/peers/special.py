@@ -9,6 +9,7 @@ import struct
 import subprocess
 import time
 
+import method
 from brokers import kafka
 from cluster import HUNG_S, START_S_MAX
 
@@ -127,9 +128,9 @@ def footprint(bench, cluster, outcome):
     outcome["first_ack_s"] = first_ack(bench, cluster, "first", begun)
     time.sleep(5)
     outcome["idle_mb"] = cluster.resident_mb()
-    before = cluster.cpu_s()
+    meter = method.Meter(cluster.pids)
     time.sleep(5)
-    outcome["idle_cpu_percent"] = (cluster.cpu_s() - before) / 5 * 100
+    outcome["idle_cpu_percent"] = meter.read().cpu_s / 5 * 100
 
     begun = time.monotonic()
     bench.purlin(cluster, "topic", "create", "many-0", "-p", "1000")
@@ -152,28 +153,30 @@ def tool(name, words):
 
 def read_by_tool(cluster, topic, records):
     """`kafka-consumer-perf-test`, from the beginning of a topic."""
-    before = cluster.cpu_s()
+    meter = method.Meter(cluster.pids)
     said = tool("ConsumerPerformance",
                 f"--topic {topic} --num-records {records} --bootstrap-server {cluster.address} --timeout 60000")
-    cpu = cluster.cpu_s() - before
+    usage = meter.read()
     found = dict(zip(*(line.split(", ") for line in said.strip().splitlines()[-2:])))
     return {
         "read_mb_per_second": float(found["fetch.MB.sec"]) * MB_PER_MIB,
-        "broker_cpu_seconds_per_gb_read": cpu / (float(found["data.consumed.in.MB"]) * MB_PER_MIB / 1e3),
+        "broker_cpu_seconds_per_gb_read": usage.cpu_s / (float(found["data.consumed.in.MB"]) * MB_PER_MIB / 1e3),
+        **usage.conditions,
     }
 
 
 def by_tools(bench, cluster, partitions, value_bytes, batch_bytes, records):
     """`kafka-producer-perf-test`, and then the consumer."""
     bench.purlin(cluster, "topic", "create", "tools", "-p", str(partitions), "-r", str(cluster.count))
-    before = cluster.cpu_s()
+    meter = method.Meter(cluster.pids)
     said = tool("ProducerPerformance",
                 f"--topic tools --throughput -1 --num-records {records} --record-size {value_bytes} --producer-props"
                 f" acks=all linger.ms=5 batch.size={batch_bytes} bootstrap.servers={cluster.address}")
     outcome = {
         "write_mb_per_second": float(re.findall(r"\(([\d.]+) MB/sec\)", said)[-1]) * MB_PER_MIB,
-        "broker_cpu_seconds_per_gb_written": (cluster.cpu_s() - before) / (records * value_bytes / 1e9),
+        "broker_cpu_seconds_per_gb_written": meter.read().cpu_s / (records * value_bytes / 1e9),
         **read_by_tool(cluster, "tools", records),
+        **meter.read().conditions,
     }
     bench.purlin(cluster, "topic", "delete", "tools")
     return outcome
@@ -181,7 +184,9 @@ def by_tools(bench, cluster, partitions, value_bytes, batch_bytes, records):
 
 def catch_up_by_tool(bench, cluster):
     """The consumer on a backlog; not to its very end, since files hold more than values. It stays for W10."""
-    bench.fill(cluster, "log")
+    # A warm-up repeats this, and must not make the log grow.
+    if cluster.stored_bytes() < bench.backlog or bench.try_purlin(cluster, "topic", "describe", "log").returncode:
+        bench.fill(cluster, "log")
     # Else one that does not sync is read while it still writes back.
     os.sync()
     return read_by_tool(cluster, "log", bench.backlog * 9 // 10 // 1024)

@@ -11,6 +11,7 @@ import subprocess
 import sys
 
 import machine
+import method
 from cluster import Cluster, free_ports
 
 VERSION = "4.4.0"
@@ -18,7 +19,7 @@ CLUSTER = "cGxhbmtzLWFuZC1iZWFtcw"
 JVM = (
     "-Xmx1G -Xms1G -server -XX:+UseG1GC -XX:MaxGCPauseMillis=20 -XX:InitiatingHeapOccupancyPercent=35"
     " -XX:+ExplicitGCInvokesConcurrent -XX:MaxInlineLevel=15 -Djava.awt.headless=true"
-).split()
+).split() + [method.KEEP_COMPILERS]
 
 
 def jars():

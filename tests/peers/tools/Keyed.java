@@ -1,22 +1,27 @@
-// The Java client of tests/peers/run: an unthrottled producer of keyed 1 KiB records, with its default settings.
-// One JVM serves all trials, so that none is spent on compiling. Each line of input asks for a trial, with the
-// flags of keyed/main.go, and is answered as by that program.
+// The Java client of tests/peers/run: an unthrottled producer of keyed 1 KiB records, or a consumer of a backlog,
+// with default settings. One JVM serves all trials, so that none is spent on compiling. Each line of input asks
+// for a trial, with the flags of keyed/main.go, and is answered as by that program. -write is measured too.
 
 import java.io.BufferedReader;
 import java.io.InputStreamReader;
 import java.nio.charset.StandardCharsets;
+import java.time.Duration;
 import java.util.HashMap;
 import java.util.Locale;
 import java.util.Map;
 import java.util.Random;
 import java.util.concurrent.atomic.AtomicLong;
+import org.apache.kafka.clients.consumer.KafkaConsumer;
 import org.apache.kafka.clients.producer.Callback;
 import org.apache.kafka.clients.producer.KafkaProducer;
 import org.apache.kafka.clients.producer.ProducerRecord;
+import org.apache.kafka.common.TopicPartition;
+import org.apache.kafka.common.serialization.ByteArrayDeserializer;
 import org.apache.kafka.common.serialization.ByteArraySerializer;
 
 public final class Keyed {
     private static final int RECORD_BYTES = 1024;
+    private static final long TIMEOUT_SECONDS = 600;
 
     private final AtomicLong acknowledged = new AtomicLong();
     private final Callback count = (metadata, error) -> {
@@ -37,29 +42,67 @@ public final class Keyed {
         new Random(1).nextBytes(value);
     }
 
-    private void produce(long seconds) {
-        for (long end = System.nanoTime() + seconds * 1_000_000_000; System.nanoTime() < end; sent++) {
+    private void produce(long seconds, long records) {
+        for (long end = System.nanoTime() + seconds * 1_000_000_000; records > 0 && System.nanoTime() < end; records--, sent++) {
             byte[] key = Long.toString(sent).getBytes(StandardCharsets.US_ASCII);
             producer.send(new ProducerRecord<>(topic, key, value), count);
         }
     }
 
-    private String measure(long warmUpSeconds, long seconds) {
+    private String measure(long warmUpSeconds, long seconds, long wanted) {
         // A new topic's leaders may not be ready yet.
         for (var partition : producer.partitionsFor(topic)) {
             producer.send(new ProducerRecord<>(topic, partition.partition(), null, value), count);
         }
         producer.flush();
-        produce(warmUpSeconds);
+        produce(wanted > 0 ? 0 : warmUpSeconds, Long.MAX_VALUE);
         System.out.println("start");
         long began = System.nanoTime(), before = acknowledged.get();
-        produce(seconds);
-        long records = acknowledged.get() - before, nanos = System.nanoTime() - began;
+        if (wanted > 0) {
+            produce(TIMEOUT_SECONDS, wanted);
+            producer.flush();
+        } else {
+            produce(seconds, Long.MAX_VALUE);
+        }
+        return end(began, acknowledged.get() - before, sent);
+    }
+
+    private static String read(KafkaConsumer<byte[], byte[]> consumer, String topic, long wanted) {
+        var partitions = consumer.partitionsFor(topic).stream().map(it -> new TopicPartition(topic, it.partition())).toList();
+        consumer.assign(partitions);
+        consumer.seekToBeginning(partitions);
+        System.out.println("start");
+        long began = System.nanoTime(), records = 0;
+        while (records < wanted) {
+            int count = consumer.poll(Duration.ofMinutes(1)).count();
+            if (count == 0) {
+                throw new IllegalStateException("read " + records + " of " + wanted + " records");
+            }
+            records += count;
+        }
+        return end(began, records, 0);
+    }
+
+    private static String end(long began, long records, long sent) {
+        double rate = records * RECORD_BYTES * 1e3 / (System.nanoTime() - began);
         System.out.println("end");
         if (records == 0) {
             throw new IllegalStateException("nothing was acknowledged during the measurement");
         }
-        return String.format(Locale.ROOT, "{\"records\": %d, \"mb_per_s\": %f}", records, records * RECORD_BYTES * 1e3 / nanos);
+        return String.format(Locale.ROOT, "{\"records\": %d, \"mb_per_s\": %f, \"sent\": %d}", records, rate, sent);
+    }
+
+    private static String trial(Map<String, String> flags) {
+        Map<String, Object> settings = Map.of("bootstrap.servers", flags.get("-bootstrap"));
+        if (flags.containsKey("-read")) {
+            try (var consumer = new KafkaConsumer<>(settings, new ByteArrayDeserializer(), new ByteArrayDeserializer())) {
+                return read(consumer, flags.get("-topic"), Long.parseLong(flags.get("-read")));
+            }
+        }
+        try (var producer = new KafkaProducer<>(settings, new ByteArraySerializer(), new ByteArraySerializer())) {
+            long wanted = Long.parseLong(flags.getOrDefault("-write", "0"));
+            return new Keyed(producer, flags.get("-topic")).measure(seconds(flags.get("-warm-up")), seconds(flags.get("-time")), wanted);
+        }
     }
 
     private static long seconds(String flag) {
@@ -74,12 +117,7 @@ public final class Keyed {
                 String[] pair = word.split("=", 2);
                 flags.put(pair[0], pair[1]);
             }
-            Map<String, Object> settings = Map.of("bootstrap.servers", flags.get("-bootstrap"));
-            String outcome;
-            try (var producer = new KafkaProducer<>(settings, new ByteArraySerializer(), new ByteArraySerializer())) {
-                outcome = new Keyed(producer, flags.get("-topic")).measure(seconds(flags.get("-warm-up")), seconds(flags.get("-time")));
-            }
-            System.out.println(outcome);
+            System.out.println(trial(flags));
         }
     }
 }

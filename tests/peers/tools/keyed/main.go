@@ -167,8 +167,8 @@ func p99Ms(latencies []time.Duration) float64 {
 }
 
 // produce returns the ack latencies of the records that were acknowledged during the measurement.
-// At a fixed rate, latency counts from when a record was due. It also returns how many records it stamped.
-func produce(ctx context.Context) (latencies []time.Duration, stamped int) {
+// At a fixed rate, latency counts from when a record was due. It also returns how many records it stamped and sent.
+func produce(ctx context.Context) (latencies []time.Duration, stamped, sent int) {
 	client := connect(kgo.DefaultProduceTopic(*topic), kgo.ProducerLinger(*linger),
 		kgo.ProducerBatchCompression(codecs[*codec]),
 		kgo.MaxBufferedRecords(bufferBytes/recordBytes), kgo.MetadataMinAge(100*time.Millisecond))
@@ -183,7 +183,7 @@ func produce(ctx context.Context) (latencies []time.Duration, stamped int) {
 	time.AfterFunc(*warmUp, func() { fmt.Println("start") })
 	ended := make(chan struct{})
 	time.AfterFunc(*warmUp+*length, func() { fmt.Println("end"); close(ended) })
-	for sent := 0; ; sent++ {
+	for ; ; sent++ {
 		due := time.Now()
 		if *rate > 0 {
 			due = began.Add(time.Duration(sent) * time.Second / time.Duration(*rate))
@@ -211,7 +211,7 @@ func produce(ctx context.Context) (latencies []time.Duration, stamped int) {
 	if *write == 0 {
 		<-ended
 	}
-	return latencies, stamped
+	return latencies, stamped, sent
 }
 
 func main() {
@@ -240,7 +240,7 @@ func main() {
 			log.Fatal("a consumer did not start reading")
 		}
 	}
-	latencies, stamped := produce(ctx)
+	latencies, stamped, sent := produce(ctx)
 	if *write > 0 {
 		return
 	}
@@ -251,6 +251,7 @@ func main() {
 		"records":  float64(len(latencies)),
 		"mb_per_s": float64(len(latencies)*recordBytes) / 1e6 / length.Seconds(),
 		"p99_ms":   p99Ms(latencies),
+		"sent":     float64(sent),
 	}
 	if len(readers) > 0 {
 		for range readers {
