@@ -4,13 +4,6 @@
 /// as a sync.
 pub(crate) const WAL_ENTRY_BYTES_MAX: u64 = 128 * 1024;
 
-/// A smaller flush is no part of a stream: a segment's sync alone writes this much.
-pub(crate) const STREAM_FLUSH_BYTES_MIN: u64 = 8 * 1024;
-
-/// More streams than this share the write-ahead log. Their syncs would queue for the flusher's
-/// threads, which slows a fast disk.
-pub(crate) const STREAMS_MAX: usize = 16;
-
 /// A request of at most this size appends to all its partitions before it asks for a flush.
 pub(crate) const FLUSH_BATCH_BYTES_MAX: usize = 512 * 1024;
 

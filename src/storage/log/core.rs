@@ -7,7 +7,6 @@ use super::config::{ActiveProducer, LogConfig};
 use super::dir::LogDir;
 use super::epochs::Epochs;
 use super::error::Error;
-use super::flush_route::FlushRoute;
 use super::ledger::Ledger;
 use super::moves::Moves;
 use super::page_window::Readers;
@@ -87,7 +86,6 @@ pub struct Log {
     /// Who reads from the files.
     pub(super) readers: Arc<Readers>,
     pub(super) unsynced: Unsynced,
-    pub(super) flush_route: FlushRoute,
 
     // What only faults, recovery and background work change.
     pub(super) moves: Moves,

@@ -3,7 +3,7 @@
 //! [`super::Log::start_flush`] collects, under the log's lock, what has to be synced;
 //! [`FlushJob::run`] syncs without the lock; [`super::Log::finish_flush`] moves the flushed
 //! offset. [`Flusher`] does that for many logs on a few threads. A small flush writes an entry to
-//! the node's write-ahead log instead of syncing the segment, unless it is part of a stream.
+//! the node's write-ahead log instead of syncing the segment.
 //!
 //! Invariants:
 //! - The flushed offset moves only after a sync that began after the bytes were written.
@@ -138,9 +138,6 @@ impl Log {
 
     fn job(&mut self, files: Vec<Arc<dyn DiskFile>>) -> FlushJob {
         let taken = self.unsynced.begin_flush(self.segments.end());
-        if let Some(wal) = self.dir.shared.wal.get() {
-            self.flush_route.note_flush(taken.bytes, || wal.number_stream_flush());
-        }
         FlushJob {
             files,
             dir: taken.names.then(|| (Arc::clone(&self.dir.disk), self.dir.to_path_buf())),

@@ -13,7 +13,7 @@ impl Log {
     }
 
     /// The entry for the next flush. `None` unless a few bytes at the end of the active segment are
-    /// all that changed: replay restores nothing else. A stream gets none either.
+    /// all that changed: replay restores nothing else.
     pub(super) fn wal_entry(&self) -> Option<Entry> {
         let wal = self.wal()?;
         let mut newest_first = self.segments.iter().rev();
@@ -21,7 +21,7 @@ impl Log {
         let bytes = self.unsynced.only_appends()?;
         let is_small_append = (1..=wal.bounds.entry_bytes_max).contains(&bytes)
             && newest_first.all(|sealed| !sealed.dirty);
-        if !is_small_append || wal.is_full() || self.flush_route.prefers_segment(bytes) {
+        if !is_small_append || wal.is_full() {
             return None;
         }
         let batches =

@@ -41,7 +41,6 @@ mod files;
 pub mod flush;
 mod flush_batch;
 mod flush_delay;
-mod flush_route;
 mod flusher;
 mod gap_index;
 mod history;

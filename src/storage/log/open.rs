@@ -148,7 +148,6 @@ impl Log {
             readers: Arc::default(),
             moves: Default::default(),
             unsynced: Default::default(),
-            flush_route: Default::default(),
             departs_at: None,
             checkpoints: Default::default(),
             damage,

@@ -44,27 +44,6 @@ fn unsynced_segments_are_restored_and_a_failing_write_ahead_log_is_bypassed() {
     });
 }
 
-/// The large records become a stream, which syncs the segment. The small ones between and after
-/// them go to the write-ahead log.
-#[test]
-fn a_partition_that_changes_between_stream_and_trickle_loses_nothing() {
-    let mut bench = Bench::start(1, &[]);
-    bench.create_topic("t", 1, &[]);
-    let (bootstrap, start) = (bench.cluster.bootstrap(), Start::now());
-    let small = Plan { rate: 20, ..Plan::native("t", 1) };
-    let large = Plan { producer: 1, rate: 30, value_bytes: 60_000, ..Plan::native("t", 1) };
-    let trickle = Load::start(&bootstrap, small, start);
-    let stream = Load::start(&bootstrap, large, start);
-    stream.wait_for_more(30, PATIENCE);
-    let mut sent = stream.stop();
-    trickle.wait_for_more(3, PATIENCE);
-    sent.extend(trickle.stop());
-    bench.power_cycle(|_| Cut::Everything);
-    bench.cluster.wait_in_sync(PATIENCE);
-    let end = read_all(&bootstrap, "t", 1);
-    History { sent, end, ..History::default() }.assert_faultless("stream and trickle");
-}
-
 /// Only the segments fail, so a background sync is the first to notice.
 #[test]
 fn a_failed_background_sync_takes_the_replica_offline_and_loses_nothing() {

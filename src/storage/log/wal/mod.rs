@@ -120,7 +120,6 @@ pub(super) struct Wal {
     /// The previous run's entries that are not in their segments yet. `None` until they are read.
     unreplayed: Mutex<Option<BTreeMap<String, scan::Stream>>>,
     next_generation: AtomicU64,
-    stream_flushes: AtomicU64,
     /// Set while no file has space, until the next reclaim.
     is_full: AtomicBool,
     is_reclaiming: AtomicBool,
@@ -152,7 +151,6 @@ impl Wal {
             reclaim: Mutex::default(),
             unreplayed: Mutex::default(),
             next_generation: AtomicU64::new(1),
-            stream_flushes: AtomicU64::new(0),
             is_full: AtomicBool::new(false),
             is_reclaiming: AtomicBool::new(false),
             is_unread: AtomicBool::new(true),
@@ -173,11 +171,6 @@ impl Wal {
 
     pub(super) fn is_full(&self) -> bool {
         self.is_full.load(Ordering::Relaxed)
-    }
-
-    /// Counts a flush of one of the node's streams, whichever route it takes.
-    pub(super) fn number_stream_flush(&self) -> u64 {
-        self.stream_flushes.fetch_add(1, Ordering::Relaxed)
     }
 
     fn new_generation(&self) -> u64 {

@@ -2,7 +2,7 @@
 
 use super::*;
 
-pub(super) fn sized(bytes: usize) -> Bytes {
+fn sized(bytes: usize) -> Bytes {
     builder(1, &"x".repeat(bytes)).build()
 }
 

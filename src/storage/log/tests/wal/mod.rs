@@ -3,7 +3,6 @@
 mod gaps;
 mod random;
 mod staged;
-mod streams;
 
 use super::compacting::{contents, keyed, round};
 use super::flush::{FlushTarget, Flusher};

@@ -27,7 +27,7 @@ fn queued_bytes(node: &Node) -> u64 {
     node.shared.wal.get().expect("there is one").stage.bytes()
 }
 
-pub(super) fn large_node(is_threaded: bool) -> Node {
+fn large_node(is_threaded: bool) -> Node {
     let bounds = WalBounds { is_threaded, ..WalBounds::NODE };
     let mut node = Node::with(MetadataVersion::LATEST, bounds);
     node.room.config.segment_bytes = 1 << 30;
