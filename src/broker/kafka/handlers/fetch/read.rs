@@ -56,11 +56,13 @@ struct Room {
     loading: usize,
     at_least_one: bool,
     taken: usize,
+    /// Whether a nearly full response may leave records that would fit.
+    may_end_early: bool,
 }
 
 impl Room {
     fn new(left: usize, at_least_one: bool) -> Self {
-        Self { left, loading: 0, at_least_one, taken: 0 }
+        Self { left, loading: 0, at_least_one, taken: 0, may_end_early: true }
     }
 
     fn take(&mut self, bytes: usize) {
@@ -72,7 +74,7 @@ impl Room {
     /// Whether a partition with this byte limit is worth a read from its files. Whole batches seldom fill
     /// a response exactly, and every further partition would be searched for one that fits the rest.
     fn allows_disk(&self, limit: usize) -> bool {
-        self.left >= limit.min(self.taken / NEARLY_FULL_RATIO)
+        !self.may_end_early || self.left >= limit.min(self.taken / NEARLY_FULL_RATIO)
     }
 }
 
@@ -147,7 +149,8 @@ impl Reader<'_> {
         if lease.is_none() {
             // A reader that is nearly caught up does not queue behind those with a backlog.
             let left = limits.bytes_max.min(limits::quorum::SMALL_RESPONSE_BYTES);
-            Box::pin(self.fill(wanted, rows, Room::new(left, false))).await;
+            let room = Room { may_end_early: false, ..Room::new(left, false) };
+            Box::pin(self.fill(wanted, rows, room)).await;
             rows.iter().flatten().find(|row| row.backlog.is_some())?;
             rows.iter_mut().for_each(|slot| drop(slot.take_if(|row| !row.is_idle())));
             lease = timeout_at(limits.memory_deadline, budget.take(0, least)).await.ok();
@@ -529,6 +532,7 @@ mod tests {
         room.take(90);
         assert!(!room.allows_disk(500));
         assert!(room.allows_disk(10), "all that the partition may add fits");
+        assert!(Room { may_end_early: false, ..room }.allows_disk(500));
     }
 
     #[test]
