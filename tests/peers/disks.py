@@ -17,8 +17,8 @@ import machine
 
 LOOP_BYTES = 3_000_000_000
 CLOUD_BYTES_PER_S = 125_000_000
-#: Flags of tools/slowdisk.
-VOLUMES = {"slow": ["-sync=2ms"], "cloud": ["-sync=1ms", f"-bytes={CLOUD_BYTES_PER_S}", "-operations=3000"]}
+#: Flags of tools/slowdisk. The cloud volume delays writes, not flushes: a loop device serves nothing during a flush.
+VOLUMES = {"slow": ["-sync=2ms"], "cloud": ["-latency=1ms", f"-bytes={CLOUD_BYTES_PER_S}", "-operations=3000"]}
 #: New bytes that start a round of writeback. Each round rewrites indexes and the journal, so it must not be small.
 WRITEBACK_BYTES = 32 << 20
 MOUNT_S_MAX = 120
@@ -133,15 +133,22 @@ def volume(scratch: pathlib.Path, kind: str, size: int = LOOP_BYTES) -> Iterator
     """A loop device in memory that behaves as one of `VOLUMES`."""
     backing = scratch / f"{kind}-backing"
     backing.mkdir()
+    # A real disk does not wait for a core.
+    command = ["nice", "-n", "-20", machine.go_tool("slowdisk"), *VOLUMES[kind], backing, str(size)]
     # Ctrl-C must not end it before its file system is unmounted.
-    process = subprocess.Popen([machine.go_tool("slowdisk"), *VOLUMES[kind], backing, str(size)], start_new_session=True)
+    process = subprocess.Popen(command, start_new_session=True)
     try:
+        # Where sessions are scheduled as groups, only the group's priority counts.
+        with contextlib.suppress(OSError):
+            pathlib.Path(f"/proc/{process.pid}/autogroup").write_text("-20")
         end = time.monotonic() + MOUNT_S_MAX
         while not (backing / "disk").exists():
             if process.poll() is not None or time.monotonic() > end:
                 raise RuntimeError(f"the {kind} disk does not mount; it needs /dev/fuse, and {size / 1e9:.0f} GB of memory")
             time.sleep(0.05)
         with mounted(backing / "disk", scratch / kind) as folder:
+            # Else the loop device sends one request at a time.
+            subprocess.run(["losetup", "--direct-io=on", f"/dev/{device(folder).name}"], check=True)
             yield folder
     finally:
         subprocess.run(["umount", "--lazy", backing], check=False)

@@ -1,4 +1,4 @@
-// A FUSE mount with one file, "disk", that is held in memory, is slow to sync, and may cap its throughput. Behind
+// A FUSE mount with one file, "disk", that is held in memory, is slow to respond, and may cap its throughput. Behind
 // a loop device it models a network volume. Usage: slowdisk [FLAGS] MOUNTPOINT BYTES. It exits when unmounted.
 package main
 
@@ -16,14 +16,20 @@ import (
 )
 
 var (
-	syncTime      = flag.Duration("sync", 2*time.Millisecond, "time of a sync")
+	syncTime      = flag.Duration("sync", 0, "time of a cache flush; 0 is a disk without a volatile cache")
+	latency       = flag.Duration("latency", 0, "least time of a read or write; concurrent ones overlap")
 	byteRate      = flag.Int("bytes", 0, "bytes per second; 0 is unlimited")
 	operationRate = flag.Int("operations", 0, "reads and writes per second; 0 is unlimited")
 )
 
-// Unused capacity is kept for this long. The loop device sends one request at a time, so the gaps between
-// requests would otherwise lower the caps.
+// Unused capacity is kept for this long. Late wake-ups would otherwise lower the caps.
 const burst = 50 * time.Millisecond
+
+// What the loop device, FUSE and the timer's slack add to each request.
+const overhead = 150 * time.Microsecond
+
+// That of a loop device.
+const queueDepth = 128
 
 // A token bucket, kept as the time at which all that was taken is paid for.
 type bucket struct {
@@ -59,7 +65,7 @@ type disk struct {
 }
 
 func (d *disk) throttle(bytes int) {
-	sleep(max(d.bytes.take(bytes, *byteRate), d.operations.take(1, *operationRate)))
+	sleep(max(*latency-overhead, d.bytes.take(bytes, *byteRate), d.operations.take(1, *operationRate)))
 }
 
 func (d *disk) Getattr(_ context.Context, _ fs.FileHandle, out *fuse.AttrOut) syscall.Errno {
@@ -68,7 +74,7 @@ func (d *disk) Getattr(_ context.Context, _ fs.FileHandle, out *fuse.AttrOut) sy
 }
 
 func (d *disk) Open(context.Context, uint32) (fs.FileHandle, uint32, syscall.Errno) {
-	return nil, fuse.FOPEN_DIRECT_IO, 0
+	return nil, fuse.FOPEN_DIRECT_IO | fuse.FOPEN_PARALLEL_DIRECT_WRITES, 0
 }
 
 func (d *disk) Read(_ context.Context, _ fs.FileHandle, into []byte, at int64) (fuse.ReadResult, syscall.Errno) {
@@ -85,6 +91,10 @@ func (d *disk) Write(_ context.Context, _ fs.FileHandle, data []byte, at int64) 
 }
 
 func (d *disk) Fsync(context.Context, fs.FileHandle, uint32) syscall.Errno {
+	if *syncTime == 0 {
+		// The kernel takes this for success, and does not ask again.
+		return syscall.ENOSYS
+	}
 	sleep(*syncTime)
 	return 0
 }
@@ -101,7 +111,9 @@ func main() {
 		log.Fatal(err)
 	}
 	root := &fs.Inode{}
-	options := &fs.Options{MountOptions: fuse.MountOptions{DirectMount: true, MaxWrite: 1 << 20}}
+	options := &fs.Options{MountOptions: fuse.MountOptions{
+		DirectMount: true, MaxWrite: 1 << 20, MaxBackground: queueDepth, ExtraCapabilities: fuse.CAP_ASYNC_DIO,
+	}}
 	options.OnAdd = func(ctx context.Context) {
 		file := root.NewPersistentInode(ctx, &disk{data: data}, fs.StableAttr{})
 		root.AddChild("disk", file, false)
