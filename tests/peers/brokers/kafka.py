@@ -83,7 +83,9 @@ class Broker(Cluster):
                 "transaction.state.log.replication.factor": replicas,
                 "share.coordinator.state.topic.replication.factor": replicas,
                 # Else the logs of deleted topics fill the disk for a minute each.
-                "log.segment.delete.delay.ms": 1000,
+                "log.segment.delete.delay.ms": 200,
+                # Else nothing is deleted in the first 30 s, and the first warm-up is spent waiting for that.
+                "log.initial.task.delay.ms": 1000,
                 **self.settings,
             }
             if is_relayed:
