@@ -223,6 +223,24 @@ impl Tiering {
         Ok(())
     }
 
+    /// Tells the operator what [`Self::concede`] will do about the holder's deletions.
+    pub(super) async fn describe_concession(
+        &self,
+        store: &Store,
+        prefix: ClusterId,
+    ) -> Result<&'static str, Error> {
+        Ok(match self.find_dispute(store, prefix).await? {
+            Found::None => "the bucket has no objection to such deletions so far",
+            Found::Own(Dispute { is_lasting: false, .. }) => {
+                "it no longer objects to such deletions"
+            }
+            Found::Own(_) | Found::Foreign => {
+                "the objection to such deletions stays, until the owner runs \
+                 `purlin cluster bucket adopt --yes`"
+            }
+        })
+    }
+
     /// Lets the holder of a prefix that this cluster has left delete again. After a failure, the
     /// holder's health says how to go on.
     pub(super) async fn concede(&self, store: &Store, left: ClusterId) {

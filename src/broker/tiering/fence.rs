@@ -206,6 +206,7 @@ pub async fn resolve(
         return Err(Error::Refused("the bucket is not ahead of this cluster".to_owned()));
     }
     if choice == Resolution::Leave {
+        let objection = tiering.describe_concession(&store, prefix).await?;
         let mut place = "a new prefix".to_owned();
         if !is_dry_run {
             let new = ClusterId(tiering.metadata.random_id());
@@ -222,9 +223,9 @@ pub async fn resolve(
             let warning = "this cluster holds the bucket, and should leave only if it is the clone";
             sentences.insert(0, warning.to_owned());
         } else if dispute::is_enabled(&image) {
-            let warning = "it no longer objects to such deletions; if this is the original, the \
-                           other copy must leave too, or never start again";
-            sentences.push(warning.to_owned());
+            let warning =
+                "if this is the original, the other copy must leave too, or never start again";
+            sentences.extend([objection, warning].map(str::to_owned));
         }
         return Ok(Effects { sentences, ..Effects::default() });
     }

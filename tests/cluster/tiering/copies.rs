@@ -72,6 +72,8 @@ fn a_staging_copy_only_objects_until_it_leaves_the_bucket() {
     let plan = site.cluster.output("cluster bucket leave");
     assert!(plan.contains("only if it is the clone"), "{plan}");
 
+    let plan = staging.output("cluster bucket leave");
+    assert!(plan.contains("no longer objects"), "{plan}");
     staging.output("cluster bucket leave --yes");
     staging.wait_healthy();
     assert!(site.objects("/dispute").is_empty());
@@ -219,6 +221,8 @@ fn a_clone_of_an_idle_cluster_deletes_nothing_and_both_say_so() {
     site.cluster.output("cluster bucket adopt --yes");
     staging.wait_for_code("remote_ahead");
     site.cluster.wait_for_code("remote_disputed");
+    let plan = staging.output("cluster bucket leave");
+    assert!(plan.contains("the objection to such deletions stays"), "{plan}");
     staging.output("cluster bucket leave --yes");
     staging.wait_healthy();
     assert_eq!(site.objects("/dispute").len(), 1, "it lost the bucket while it ran");
