@@ -3,6 +3,7 @@
 use super::machine::Machine;
 use super::runtime::Runtime;
 use super::topics::change;
+use crate::env::pulse;
 use crate::env::shutdown::Shutdown;
 use crate::limits::GROUP_OVERSIGHT_MS;
 use std::time::Duration;
@@ -26,7 +27,7 @@ impl<M: Machine> Runtime<M> {
                     }
                 }
                 // The partitions follow the metadata a little later.
-                () = tokio::time::sleep(interval) => {}
+                () = pulse::sleep(interval) => {}
             }
             self.follow_leaderships();
             // Without a quorum this would wait for long, and everything here with it.

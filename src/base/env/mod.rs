@@ -28,6 +28,7 @@ pub mod owner;
 pub mod page_cache;
 pub mod platform;
 pub mod process;
+pub mod pulse;
 pub mod repoll;
 pub mod rng;
 pub mod running;

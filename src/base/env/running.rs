@@ -104,9 +104,14 @@ impl Add<Duration> for RunningInstant {
     }
 }
 
+/// When [`watch_for_pauses`] was first called.
+pub(super) fn origin() -> Option<Instant> {
+    ORIGIN.get().copied()
+}
+
 /// The monotonic time less all pauses, if they are watched for.
 pub(super) fn watched_now() -> Option<Instant> {
-    let origin = *ORIGIN.get()?;
+    let origin = origin()?;
     Some(origin + Duration::from_nanos(TICKS.running_ns(|| ns_since(origin))))
 }
 

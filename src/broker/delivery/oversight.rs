@@ -6,6 +6,7 @@ use super::inspection::Inspection;
 use super::queue::{Queue, is_being_copied};
 use super::state::Totals;
 use super::{Delivery, Error, is_over};
+use crate::env::pulse;
 use crate::limits::delivery::{
     AGE_DOWNLOAD_MS, DISCOVERY_LOADS_MAX, DISCOVERY_MS, DISCOVERY_ROUNDS_PER_TURN, REFRESH_MS,
     SHARE_PARTITIONS_MAX, STORE_FULL_REPORT_MS,
@@ -39,7 +40,7 @@ impl Delivery {
         let refreshing = async {
             let mut first = 0_usize;
             loop {
-                sleep(Duration::from_millis(REFRESH_MS)).await;
+                pulse::sleep(Duration::from_millis(REFRESH_MS)).await;
                 self.queues.lock().retain(|_, slot| !is_over(slot));
                 self.forget_retired();
                 let (mut queues, mut inspection) =

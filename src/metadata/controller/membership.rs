@@ -10,6 +10,7 @@
 use super::super::proposer::Proposer;
 use super::super::raft::{Peer, raft_id};
 use super::super::state::State;
+use crate::env::pulse;
 use crate::limits::quorum::REMOVAL_NOTICE_MS_MAX;
 use crate::limits::{MEMBERSHIP_CHANGE_MS_MAX, MEMBERSHIP_CHECK_MS, MEMBERSHIP_LAG_ENTRIES_MAX};
 use crate::types::NodeId;
@@ -229,7 +230,7 @@ pub(super) async fn keep(proposer: &Proposer, target: usize) {
             Some(change) => carry_out(proposer, change).await,
             None => {
                 drop(turn);
-                tokio::time::sleep(Duration::from_millis(MEMBERSHIP_CHECK_MS)).await;
+                pulse::sleep(Duration::from_millis(MEMBERSHIP_CHECK_MS)).await;
             }
         }
     }

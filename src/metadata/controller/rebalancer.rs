@@ -12,8 +12,8 @@ use super::super::state::{AlterReassignments, Command, Response, State};
 use super::super::{Error, Handle, Image, wire};
 use super::messages::{ControlAnswer, ControlCall, ReplicaSizes};
 use crate::env::running::RunningInstant;
-use crate::env::spawn;
 use crate::env::sync::Mutex;
+use crate::env::{pulse, spawn};
 use crate::limits::rebalance::STEP_MS;
 use crate::limits::{CONTROL_CALL_MS_MAX, METADATA_PROPOSAL_TIMEOUT_MS};
 use crate::metadata::state::configs::{StaticConfigs, defaults};
@@ -24,7 +24,7 @@ use crate::types::{BrokerEpoch, NodeId, Offset, TopicPartition};
 use std::fmt;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 
 const CALL_TIMEOUT: Duration = Duration::from_millis(CONTROL_CALL_MS_MAX);
 const PROPOSAL_TIMEOUT: Duration = Duration::from_millis(METADATA_PROPOSAL_TIMEOUT_MS);
@@ -82,7 +82,7 @@ impl Rebalancer {
         let (began, mut driver) = (RunningInstant::now(), Driver::default());
         let mut pause = LinkPause::default();
         loop {
-            sleep(Duration::from_millis(STEP_MS)).await;
+            pulse::sleep(Duration::from_millis(STEP_MS)).await;
             // The node's own settings are not known yet.
             if self.node.get().is_none() {
                 continue;

@@ -12,8 +12,8 @@ use super::super::{Error, Handle};
 use super::messages::ControlCall;
 use crate::env::clock::Clock;
 use crate::env::running::RunningInstant;
-use crate::env::spawn;
 use crate::env::sync::Mutex;
+use crate::env::{pulse, spawn};
 use crate::limits::recovery::REPEAT_MS;
 use crate::limits::{CONTROL_CALL_MS_MAX, CONTROL_RETRY_MS, METADATA_PROPOSAL_TIMEOUT_MS};
 use crate::rpc::Alive;
@@ -157,7 +157,10 @@ impl Elector {
             let image = self.proposer.publisher.image();
             let due = self.recovery.lock().due(self.now_ms(), image.state(), self.clock.now());
             let Some(due) = due else {
-                let _ = tokio::time::timeout(REPEAT, self.reported.notified()).await;
+                tokio::select! {
+                    () = self.reported.notified() => {}
+                    () = pulse::sleep(REPEAT) => {}
+                }
                 continue;
             };
             if let Err(error) = self.propose(due).await {
@@ -170,7 +173,7 @@ impl Elector {
     /// Finds nodes that are still opening their logs: they send no heartbeats yet.
     async fn probe_fenced(&self, peers: &dyn Peers) {
         loop {
-            sleep(REPEAT).await;
+            pulse::sleep(REPEAT).await;
             if self.recovery.lock().is_idle() {
                 continue;
             }

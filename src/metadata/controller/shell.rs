@@ -29,7 +29,7 @@ use super::messages::{Heartbeat, HeartbeatAnswer};
 use super::rebalancer::Rebalancer;
 use super::roll_call::RollCall;
 use crate::env::running::RunningInstant;
-use crate::env::spawn;
+use crate::env::{pulse, spawn};
 use crate::limits::{
     CONTROL_CALL_MS_MAX, CONTROL_RETRY_MS, CONTROLLER_QUEUE_MAX, LEADER_REBALANCE_PARTITIONS_MAX,
     METADATA_QUORUM_LOOK_MS,
@@ -108,7 +108,7 @@ impl Shell {
                     None => return,
                 },
                 // A quorum that answers again changes nothing that anybody is told.
-                () = tokio::time::sleep(Duration::from_millis(METADATA_QUORUM_LOOK_MS)) => {}
+                () = pulse::sleep(Duration::from_millis(METADATA_QUORUM_LOOK_MS)) => {}
             }
         }
     }
@@ -146,8 +146,7 @@ impl Shell {
         let mut changes = self.proposer.publisher.subscribe();
         let Some((image, _)) = changes.next().await else { return End::Engine };
         let mut work = Work::new(self, &image);
-        let mut ticks = tokio::time::interval(Duration::from_millis(self.options.heartbeat_ms));
-        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut ticks = pulse::interval(Duration::from_millis(self.options.heartbeat_ms));
         // Without a way to others, silence means nothing.
         let hears = self.peers.disconnections().is_some();
         let every = Duration::from_secs(self.options.rebalance_interval_s.max(1));

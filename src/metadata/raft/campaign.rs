@@ -6,6 +6,7 @@
 
 use super::rules::{self, Candidate, Survey, Verdict};
 use super::voter::Voter;
+use crate::env::pulse;
 use crate::env::rng;
 use crate::limits::quorum::{
     BUSY_LEADER_LEASES, DEFERRALS_MAX, ELECTION_DOUBLINGS_MAX, SURVEY_PAUSE_MS,
@@ -46,7 +47,8 @@ impl Voter {
                 attempts = Attempts::default();
             }
             // Short enough to notice a disconnection before the lease ends.
-            sleep(left.unwrap_or(Duration::MAX).min(self.timing().lease() / 4)).await;
+            let look = self.timing().lease() / 4;
+            left.filter(|left| *left <= look).map_or_else(|| pulse::sleep(look), sleep).await;
         }
     }
 

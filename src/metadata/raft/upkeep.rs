@@ -1,6 +1,7 @@
 //! Periodic reactions to the state of this member's storage and links.
 
 use super::voter::Voter;
+use crate::env::pulse;
 use crate::limits::METADATA_QUORUM_LOOK_MS;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -27,7 +28,7 @@ impl Voter {
                 self.record_voters().await;
                 self.skip_unreadable().await;
             }
-            tokio::time::sleep(Duration::from_millis(METADATA_QUORUM_LOOK_MS)).await;
+            pulse::sleep(Duration::from_millis(METADATA_QUORUM_LOOK_MS)).await;
         }
     }
 

@@ -103,6 +103,12 @@ impl Table {
         found
     }
 
+    /// False only if [`Self::active`] is empty.
+    #[doc(hidden)]
+    pub fn has_active(&self) -> bool {
+        !self.active.keys().is_empty()
+    }
+
     /// [`Self::active`], and a few of the others in turn: for faults that readers only flag.
     #[doc(hidden)]
     pub fn sweep(&self, sweep: &mut Sweep) -> Vec<Arc<Partition>> {

@@ -7,6 +7,7 @@ use super::Error;
 use super::peers::PoolPeers;
 use super::seeds::SeedCheck;
 use crate::env::clock::Clock;
+use crate::env::pulse;
 use crate::env::shutdown::Shutdown;
 use crate::limits::LEAVE_MS_MAX;
 use crate::metadata::state::{RefusalKind, RegisterBroker};
@@ -283,7 +284,7 @@ impl Broker {
             }
             tokio::select! {
                 () = shutdown.wait() => return,
-                () = tokio::time::sleep(interval) => {}
+                () = pulse::sleep(interval) => {}
                 () = self.soon.notified() => {}
             }
         }

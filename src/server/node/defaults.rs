@@ -2,6 +2,7 @@
 
 use super::reconcile::{Fetchers, Reconciler};
 use super::running::Services;
+use crate::env::pulse;
 use crate::env::shutdown::Shutdown;
 use crate::limits::CONTROL_RETRY_MS;
 use crate::limits::audit::DEFAULTS_CHECK_MS;
@@ -44,7 +45,7 @@ pub(super) async fn maintain(services: Arc<Services>, mut shutdown: Shutdown) {
             {
                 purlin_base::debug!(%error, "cannot publish the condition of the storage; retrying");
             }
-            sleep(Duration::from_millis(DEFAULTS_CHECK_MS)).await;
+            pulse::sleep(Duration::from_millis(DEFAULTS_CHECK_MS)).await;
             publish(reconciler, metadata).await;
         }
     };

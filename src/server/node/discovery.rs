@@ -3,6 +3,7 @@
 
 use super::broker::{Broker, Gone};
 use crate::config::HostPort;
+use crate::env::pulse;
 use crate::env::shutdown::Shutdown;
 use crate::limits::recovery::DISCOVERY_MS;
 use crate::types::ClusterId;
@@ -23,7 +24,7 @@ pub(super) async fn run(broker: Arc<Broker>, seeds: Vec<HostPort>, mut shutdown:
             if !unfenced || broker.metadata.is_isolated() {
                 join_all(seeds.iter().map(|seed| ask(&broker, seed))).await;
             }
-            tokio::time::sleep(Duration::from_millis(DISCOVERY_MS)).await;
+            pulse::sleep(Duration::from_millis(DISCOVERY_MS)).await;
         }
     };
     tokio::select! {

@@ -6,7 +6,7 @@ use super::petitions::Petitions;
 use super::reconcile::Reconciler;
 use super::running::Services;
 use crate::env::shutdown::Shutdown;
-use crate::env::spawn;
+use crate::env::{pulse, spawn};
 use crate::limits;
 use crate::log::Shared;
 use crate::metadata;
@@ -132,7 +132,7 @@ pub(super) async fn checkpoint(
 async fn flushed(bytes: u64, logs: &Shared) {
     let before = logs.flushed_bytes();
     while logs.flushed_bytes() - before < bytes {
-        tokio::time::sleep(FLUSHED_LOOK_INTERVAL).await;
+        pulse::sleep(FLUSHED_LOOK_INTERVAL).await;
     }
 }
 
@@ -167,6 +167,14 @@ pub(super) async fn sleep(span: Duration, shutdown: &mut Shutdown) -> bool {
     tokio::select! {
         () = shutdown.wait() => false,
         () = tokio::time::sleep(span) => true,
+    }
+}
+
+/// As [`sleep`], for a loop that may wake a little early to share the wake-up.
+pub(super) async fn next_round(period: Duration, shutdown: &mut Shutdown) -> bool {
+    tokio::select! {
+        () = shutdown.wait() => false,
+        () = pulse::sleep(period) => true,
     }
 }
 

@@ -4,7 +4,7 @@
 use super::reconcile::WatermarkFile;
 use super::running::Services;
 use crate::env::shutdown::Shutdown;
-use crate::env::spawn;
+use crate::env::{pulse, spawn};
 use crate::kafka::{Outage, ReadOnly};
 use crate::limits::links::LEASELESS_WAIT_MS_MAX;
 use crate::metadata::Peers as _;
@@ -23,7 +23,7 @@ use tokio::time::sleep;
 /// Milliseconds between two probes of the other nodes while no controller responds.
 const PROBE_INTERVAL_MS: u64 = 500;
 
-/// Milliseconds between two records of the high watermarks, at least.
+/// The shortest period, in milliseconds, in which the high watermarks are recorded.
 const WATERMARKS_MS_MIN: u64 = 100;
 
 /// The pause between two records is at least this multiple of the time that collecting them took.
@@ -73,7 +73,7 @@ impl Services {
     /// Waits until this node is without a quorum.
     pub(super) async fn quorum_lost(&self) {
         while !self.is_without_quorum() {
-            sleep(Duration::from_millis(CHECK_MS)).await;
+            pulse::sleep(Duration::from_millis(CHECK_MS)).await;
         }
     }
 
@@ -128,7 +128,7 @@ async fn probe(services: &Services) {
     let session_ms = services.reconciler.config.session_timeout_ms();
     loop {
         if services.outage.silent_ms.load(Ordering::Relaxed) < session_ms {
-            sleep(Duration::from_millis(CHECK_MS)).await;
+            pulse::sleep(Duration::from_millis(CHECK_MS)).await;
             continue;
         }
         let image = services.metadata.image();
@@ -151,7 +151,7 @@ async fn switch(services: &Services) {
     let (state, mut was_lost) = (&services.outage, false);
     let mut seen_alive = BTreeSet::new();
     loop {
-        sleep(Duration::from_millis(CHECK_MS)).await;
+        pulse::sleep(Duration::from_millis(CHECK_MS)).await;
         let is_lost = services.is_without_quorum();
         match (std::mem::replace(&mut was_lost, is_lost), is_lost) {
             (false, true) => purlin_base::warn!("no controller responds; waiting for the quorum"),
@@ -192,7 +192,7 @@ async fn switch(services: &Services) {
 /// for its followers would then last until their own timeout.
 async fn release_waiting(services: &Services) {
     loop {
-        sleep(Duration::from_millis(CHECK_MS)).await;
+        pulse::sleep(Duration::from_millis(CHECK_MS)).await;
         if services.metadata.may_be_fenced() && services.metadata.has_caught_up() {
             let (table, began) = (Arc::clone(&services.reconciler.table), Instant::now());
             let release = move || {
@@ -222,9 +222,13 @@ fn outage(services: &Services) -> Option<Outage> {
 pub(super) async fn record_watermarks(services: Arc<Services>, mut shutdown: Shutdown) {
     let pause_min = Duration::from_millis(WATERMARKS_MS_MIN);
     let (mut file, mut pause, mut was_lost) = (WatermarkFile::default(), pause_min, false);
-    while super::maintenance::sleep(pause, &mut shutdown).await {
+    while super::maintenance::next_round(pause, &mut shutdown).await {
         let is_lost = services.is_without_quorum();
         let checkpoint = !std::mem::replace(&mut was_lost, is_lost) && is_lost;
+        if !checkpoint && file.is_current(&services.reconciler) {
+            pause = pause_min;
+            continue;
+        }
         let reconciler = Arc::clone(&services.reconciler);
         let record = move || {
             let began = Instant::now();

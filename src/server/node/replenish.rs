@@ -1,5 +1,6 @@
 //! Restores the replication factors that a forced recovery reduced. The controller's node does it.
 
+use crate::env::pulse;
 use crate::env::shutdown::Shutdown;
 use crate::limits::recovery::{BATCH_PARTITIONS_MAX, REPLENISH_MS};
 use crate::metadata::state::{AlterReassignments, forced};
@@ -10,7 +11,7 @@ use std::time::Duration;
 pub(super) async fn run(node: NodeId, metadata: metadata::Handle, mut shutdown: Shutdown) {
     let replenishing = async {
         loop {
-            tokio::time::sleep(Duration::from_millis(REPLENISH_MS)).await;
+            pulse::sleep(Duration::from_millis(REPLENISH_MS)).await;
             let image = metadata.image();
             if image.controller() != Some(node) {
                 continue;

@@ -5,7 +5,7 @@ use super::super::super::state::rebalance::{Change, Disk, Heal, Healer, Sizes};
 use super::super::super::{Error, Handle};
 use super::Rebalancer;
 use crate::env::running::RunningInstant;
-use crate::env::spawn;
+use crate::env::{pulse, spawn};
 use crate::limits::rebalance::{HEAL_STEP_MS, SIZES_AGE_MS_MAX};
 use crate::settings::Only;
 use crate::settings::broker::REBALANCE_NODE_TIMEOUT_MS;
@@ -13,7 +13,6 @@ use crate::types::NodeId;
 use crate::types::rebalance::{DownNode, DownState, HealingStatus};
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::time::sleep;
 
 const SIZES_AGE_MAX: Duration = Duration::from_millis(SIZES_AGE_MS_MAX);
 
@@ -27,7 +26,7 @@ impl Rebalancer {
         // When the metadata was last found to need nothing, and its applied count.
         let mut idle: Option<(RunningInstant, u64)> = None;
         loop {
-            sleep(Duration::from_millis(HEAL_STEP_MS)).await;
+            pulse::sleep(Duration::from_millis(HEAL_STEP_MS)).await;
             // The node's own settings are not known yet.
             if self.node.get().is_none() {
                 continue;

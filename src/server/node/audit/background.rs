@@ -2,6 +2,7 @@
 
 use super::compare::Pace;
 use super::{Auditor, Place};
+use crate::env::pulse;
 use crate::env::rng;
 use crate::env::shutdown::Shutdown;
 use crate::limits::audit::{PARTITION_COST_BYTES, SETTINGS_CHECK_MS};
@@ -18,7 +19,7 @@ impl Auditor {
         let passes = async {
             let mut last_pass = Instant::now();
             loop {
-                sleep(Duration::from_millis(SETTINGS_CHECK_MS)).await;
+                pulse::sleep(Duration::from_millis(SETTINGS_CHECK_MS)).await;
                 self.sessions.expire();
                 self.marks();
                 let interval = Duration::from_millis(self.setting(AUDIT_INTERVAL_MS));

@@ -30,6 +30,11 @@ pub(in crate::node) struct WatermarkFile {
 }
 
 impl WatermarkFile {
+    /// Whether [`Self::refresh`] has nothing to look at. Takes no partition's lock.
+    pub(in crate::node) fn is_current<F: Fetchers>(&self, node: &Reconciler<F>) -> bool {
+        self.rows.is_some() && !self.is_outdated && !node.table.has_active()
+    }
+
     /// The file's next content, if it has to be written and the metadata version allows that.
     pub(in crate::node) fn refresh<F: Fetchers>(
         &mut self,

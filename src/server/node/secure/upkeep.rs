@@ -2,8 +2,8 @@
 //! the CA. Also responds to `node token` and `node ca`.
 
 use crate::env::shutdown::Shutdown;
-use crate::env::spawn;
 use crate::env::sync::Mutex;
+use crate::env::{pulse, spawn};
 use crate::limits::trust::{
     CA_WARNING_S, RETIRE_DELAY_MS, TOKEN_LIFETIME_S_MAX, UPKEEP_MS, WARNING_INTERVAL_MS,
 };
@@ -50,7 +50,7 @@ impl Upkeep {
                 if let Some(keyring) = self.trust.keyring() {
                     self.spread(&keyring).await;
                 }
-                sleep(PERIOD).await;
+                pulse::sleep(PERIOD).await;
             }
         };
         tokio::select! {
@@ -80,7 +80,7 @@ impl Upkeep {
                 purlin_base::warn!("{problem}");
                 warned = Some((Instant::now(), problem));
             }
-            sleep(PERIOD).await;
+            pulse::sleep(PERIOD).await;
         }
     }
 
@@ -98,7 +98,7 @@ impl Upkeep {
                     self.pool.forget(node);
                 }
             }
-            sleep(PERIOD).await;
+            pulse::sleep(PERIOD).await;
         }
     }
 

@@ -1,0 +1,57 @@
+//! Timer coalescing: periodic tasks share their wake-ups, which cost an idle node more than the work.
+//!
+//! A wait is shortened to end on a grid that the process shares. The grid's step divides the period,
+//! so a loop keeps its rate. Without a node in the process, as in a simulation, waits are exact.
+//!
+//! Must never: time a wait that has to last, or a loop that measures time by counting its rounds.
+
+use super::running;
+use std::time::Duration;
+use tokio::time::{Instant, Interval, MissedTickBehavior, Sleep};
+
+/// A period uses the first step that divides it, if any.
+const STEPS: [Duration; 2] = [Duration::from_millis(100), Duration::from_millis(50)];
+
+/// By how much a wait is shortened that begins at this `age` of the grid.
+fn advance(age: Duration, period: Duration) -> Duration {
+    let mut steps_ns = STEPS.iter().filter(|step| **step <= period).map(Duration::as_nanos);
+    let step_ns = steps_ns.find(|it| period.as_nanos().is_multiple_of(*it));
+    Duration::from_nanos(step_ns.map_or(0, |it| (age.as_nanos() % it) as u64))
+}
+
+/// The last point of the period's grid.
+fn last(period: Duration) -> Instant {
+    let now = Instant::now();
+    let age = running::origin().map(|it| now.into_std().saturating_duration_since(it));
+    now - advance(age.unwrap_or_default(), period)
+}
+
+/// Waits for `period`, or up to 100 ms less.
+pub fn sleep(period: Duration) -> Sleep {
+    let end = last(period).checked_add(period);
+    end.map_or_else(|| tokio::time::sleep(period), tokio::time::sleep_until)
+}
+
+/// Ticks at once, and then in every `period`. Missed ticks are skipped.
+#[must_use]
+pub fn interval(period: Duration) -> Interval {
+    let mut ticks = tokio::time::interval_at(last(period), period);
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
+    ticks
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn waits_end_together_and_loops_keep_their_rate() {
+        let end = |age_ms, period_ms| {
+            let [age, period] = [age_ms, period_ms].map(Duration::from_millis);
+            (age + period).as_millis() - advance(age, period).as_millis()
+        };
+        assert_eq!([end(900, 100), end(999, 100), end(760, 250), end(42, 1000)], [1000; 4]);
+        assert_eq!([end(1001, 100), end(1001, 250), end(1251, 250)], [1100, 1250, 1500]);
+        assert_eq!([end(77, 0), end(77, 20), end(77, 130)], [77, 97, 207], "on no grid");
+    }
+}
