@@ -4,6 +4,7 @@
 //! ends that are read later include that output.
 
 use super::super::running::Services;
+use super::failure::Failure;
 use super::peers::{Call, Reply, call};
 use super::ties;
 use crate::backup::tier::lag::{Lag, Tie};
@@ -95,7 +96,7 @@ impl Leaders {
     }
 
     /// Waits for all responses, as [`tell`] does.
-    async fn pause(&self, services: &Arc<Services>, point: u64) -> Result<Ends, String> {
+    async fn pause(&self, services: &Arc<Services>, point: u64) -> Result<Ends, Failure> {
         if !super::keeps_history(&services.metadata.image()) {
             let shards = |led: &[Led]| led.iter().map(|it| (it.index, it.epoch)).collect();
             tell(services, &self.transactions, |led, it| {
@@ -109,7 +110,9 @@ impl Leaders {
                 Call::PauseBeside(point, led.clone(), self.lag.topic_names(), it)
             })
         });
-        let ends: Vec<_> = join_all(calls).await.into_iter().collect::<Result<_, _>>()?;
+        let ends: Option<Vec<_>> =
+            join_all(calls).await.into_iter().collect::<Result<_, String>>()?;
+        let ends = ends.ok_or(Failure::StuckCommit)?;
         let shards = self.transactions.values().flatten().map(|it| it.index.0);
         Ok(shards.zip(ends.into_iter().flatten()).collect())
     }
@@ -140,7 +143,7 @@ impl Leaders {
         &self,
         services: &Arc<Services>,
         point: u64,
-    ) -> Result<Reading, String> {
+    ) -> Result<Reading, Failure> {
         if self.is_empty() {
             return Ok(Default::default());
         }
@@ -150,17 +153,17 @@ impl Leaders {
                 .coordinators
                 .export_offsets()
                 .await
-                .ok_or("a group coordinator is unavailable")?;
+                .ok_or_else(|| "a group coordinator is unavailable".to_owned())?;
             Ok(Reading {
                 groups,
                 survey: self.survey(services, Some(point)).await?,
                 transaction_ends,
             })
         };
-        let read: Result<_, String> = read.await;
+        let read: Result<_, Failure> = read.await;
         let resumed =
             tell(services, &self.transactions, |_, it| Call::ResumeCommits(point, it)).await;
-        read.and_then(|read| resumed.map(|()| read))
+        read.and_then(|read| resumed.map(|()| read).map_err(Failure::Other))
     }
 
     /// Fails unless those who responded were the leaders throughout.

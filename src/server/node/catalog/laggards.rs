@@ -2,7 +2,7 @@
 //! whose uploads or snapshots keep failing. A topic that is not saved counts once a commit is stuck.
 
 use super::cut::saved_topics;
-use super::peers::STUCK;
+use super::failure::Failure;
 use crate::backup::tier::lag::Lag;
 use crate::backup::tier::point::Point;
 use crate::metadata::Image;
@@ -28,12 +28,13 @@ pub(super) struct Laggards {
 }
 
 impl Laggards {
-    pub(super) fn note_failure(&mut self, cause: &str) {
-        self.has_stuck_commit |= cause == STUCK;
+    pub(super) fn note_failure(&mut self, failure: &Failure) {
+        self.has_stuck_commit |= matches!(failure, Failure::StuckCommit);
         if self.failing_since.get_or_insert_with(Instant::now).elapsed() >= FAILING
+            && let Failure::Other(cause) = failure
             && let Some(topic) = Points::topic_at_fault(cause)
         {
-            self.failed.insert(topic.to_owned(), cause.to_owned());
+            self.failed.insert(topic.to_owned(), cause.clone());
         }
     }
 

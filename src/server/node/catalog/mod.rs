@@ -8,6 +8,7 @@
 mod cut;
 mod describe;
 mod ends;
+mod failure;
 mod laggards;
 mod peers;
 mod point;
@@ -184,7 +185,7 @@ pub(super) async fn maintain(services: Arc<Services>, stop: Shutdown) {
 }
 
 async fn keep(services: Arc<Services>, mut stop: Shutdown) {
-    while super::maintenance::sleep(Duration::from_millis(LOOK_MS), &mut stop).await {
+    while super::maintenance::next_round(Duration::from_millis(LOOK_MS), &mut stop).await {
         let Some(settings) = duty(&services) else {
             if services.catalog.is_doubted.swap(false, Ordering::Relaxed) {
                 pass_doubt_on(&services).await;

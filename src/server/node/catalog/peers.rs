@@ -2,6 +2,7 @@
 
 use super::super::running::Services;
 use super::ends::{self, Wanted};
+use super::failure::Failure;
 use super::ties;
 use crate::env::spawn;
 use crate::limits::backup::BUCKET_CALL_MS;
@@ -16,8 +17,6 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
-
-pub(super) const STUCK: &str = "a transaction does not complete its commit";
 
 pub(super) type Reply<T = ()> = rpc::Reply<Result<T, String>>;
 
@@ -37,8 +36,8 @@ pub(super) enum Call {
     PrepareRemovals(Vec<Removal>, u32, Reply<Vec<Saving>>),
     SavedEnds(Wanted, Reply<Vec<Offset>>),
     /// As `PauseCommits`, without waiting for commits to these lagging topics. Returns the shards'
-    /// ends. It needs `Feature::PointHistory`, as do the later calls.
-    PauseBeside(u64, Vec<Led>, BTreeSet<String>, Reply<Vec<Offset>>),
+    /// ends, or `None` if a commit is stuck. It needs `Feature::PointHistory`, as do the later calls.
+    PauseBeside(u64, Vec<Led>, BTreeSet<String>, Reply<Option<Vec<Offset>>>),
     Ties(Led, Range<Offset>, Reply<ties::Page>),
     /// As `Save`, and also reports gaps.
     Copy(u64, Vec<Order>, Reply<Option<Vec<Copied>>>),
@@ -90,18 +89,20 @@ async fn respond(services: Arc<Services>, call: Call) -> Option<Payload> {
     let (transactions, tiering) =
         (services.coordinators.transactions(), Arc::clone(&services.tiering));
     let unless = |is_done: bool, cause: &str| is_done.then_some(()).ok_or_else(|| cause.to_owned());
+    let copy = |point, orders| tiering.points().save(&tiering, point, orders);
     Some(match call {
         Call::PauseCommits(point, shards, reply) => reply.with(&unless(
             transactions.pause_commits(point, &shards, &BTreeSet::new()).await,
-            STUCK,
+            &Failure::StuckCommit.to_string(),
         )),
         Call::PauseBeside(point, led, lagging, reply) => {
             let shards = Vec::from_iter(led.iter().map(|it| (it.index, it.epoch)));
-            let paused = unless(transactions.pause_commits(point, &shards, &lagging).await, STUCK);
+            if !transactions.pause_commits(point, &shards, &lagging).await {
+                return Some(reply.with(&Ok(None)));
+            }
             let own = Arc::clone(&services);
-            let ends =
-                move || paused.and_then(|()| led.iter().map(|it| ties::end(&own, *it)).collect());
-            reply.with(&spawn::blocking("restore point", ends).await?)
+            let ends = move || led.iter().map(|it| ties::end(&own, *it)).collect::<Result<_, _>>();
+            reply.with(&spawn::blocking("restore point", ends).await?.map(Some))
         }
         Call::Ties(shard, offsets, reply) => {
             let own = Arc::clone(&services);
@@ -117,12 +118,10 @@ async fn respond(services: Arc<Services>, call: Call) -> Option<Payload> {
             reply.with(&spawn::blocking("restore point", survey).await?)
         }
         Call::Save(point, orders, reply) => {
-            let copied = tiering.points().save(&tiering, point, orders).await;
+            let copied = copy(point, orders).await;
             reply.with(&copied.map(|all| Some(all?.iter().map(|it| it.saved).collect())))
         }
-        Call::Copy(point, orders, reply) => {
-            reply.with(&tiering.points().save(&tiering, point, orders).await)
-        }
+        Call::Copy(point, orders, reply) => reply.with(&copy(point, orders).await),
         Call::PrepareRemovals(removals, closed_ms, reply) => {
             let prepare = move || {
                 removals.into_iter().map(|it| tiering.prepare_removal(it, closed_ms)).collect()

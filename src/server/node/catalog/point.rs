@@ -2,6 +2,7 @@
 
 use super::super::running::Services;
 use super::cut::{Leaders, Reading, Survey};
+use super::failure::Failure;
 use super::laggards::Laggards;
 use super::peers::{Call, call};
 use crate::backup::tier::catalog::Catalog;
@@ -53,7 +54,7 @@ pub(super) struct Taker {
     /// When commits will have had their share of the time for all pauses so far.
     repaid: Option<Instant>,
     /// Why the last attempt failed.
-    failure: Option<String>,
+    failure: Option<Failure>,
     overtaken: u32,
     /// A point was begun, and none has been completed since.
     is_owed: bool,
@@ -120,12 +121,12 @@ impl Basis<'_> {
         &self,
         id: u64,
         catalog: &mut Catalog,
-        cut: Result<Reading, String>,
-    ) -> Result<(Point, Orders), String> {
+        cut: Result<Reading, Failure>,
+    ) -> Result<(Point, Orders), Failure> {
         let Self { services, leaders, last, .. } = self;
         let cut_ms = services.reconciler.clock.now();
-        let Reading { groups, survey, transaction_ends } =
-            leaders.confirm(services).await.and(cut)?;
+        leaders.confirm(services).await?;
+        let Reading { groups, survey, transaction_ends } = cut?;
         let mut ends = last.as_ref().map(|it| it.transaction_ends.clone()).unwrap_or_default();
         let ties = match self.lag {
             Some(_) => leaders.ties(services, &ends, &transaction_ends).await?,
@@ -137,7 +138,7 @@ impl Basis<'_> {
         }
         let mut point = self.draft(id, catalog, &survey, &ties);
         if let Some(lag) = point.lag.as_ref().filter(|it| it.tie_count() > super::ties::TIES_MAX) {
-            return Err(format!("{}, and too many transactions", lag.describe()));
+            return Err(format!("{}, and too many transactions", lag.describe()).into());
         }
         point.cut_ms = super::keeps_history(self.image).then_some(cut_ms);
         point.transaction_ends = ends;
@@ -170,7 +171,8 @@ impl Taker {
 
     /// Why the point that is due is not there yet.
     pub(super) fn delay(&self) -> Option<String> {
-        self.failure.clone().or_else(|| self.is_pending().then(|| "its uploads go on".to_owned()))
+        let failure = self.failure.as_ref().map(Failure::to_string);
+        failure.or_else(|| self.is_pending().then(|| "its uploads go on".to_owned()))
     }
 
     /// Why the points leave out some topics.
@@ -201,7 +203,7 @@ impl Taker {
             };
         }
         let Some(pending) = self.pending.take() else { return };
-        match self.complete(services, &pending).await {
+        match self.complete(services, &pending).await.map_err(Failure::Other) {
             Ok(None) => self.pending = Some(pending),
             Ok(Some(point)) => {
                 self.laggards.note_success(&point);
@@ -244,7 +246,7 @@ impl Taker {
         services: &Arc<Services>,
         look: Look<'_>,
         catalog: &mut Catalog,
-    ) -> Result<(), String> {
+    ) -> Result<(), Failure> {
         let Look { image, has_all_groups, is_asked } = look;
         let settings =
             image.tier_settings(services.broker.node_id(), &services.reconciler.statics());
@@ -285,7 +287,7 @@ impl Taker {
             self.early = if is_due || wants_check { self.early } else { Some(Instant::now()) };
         }
         if !leaders.is_empty() && !has_all_groups {
-            return Err("a group coordinator is unavailable".to_owned());
+            return Err("a group coordinator is unavailable".to_owned().into());
         }
         let (id, begun) = (new_id(basis.last.as_ref(), self.stored), Instant::now());
         self.is_owed = true;

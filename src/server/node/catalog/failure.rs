@@ -1,0 +1,16 @@
+//! Why an attempt at a restore point failed.
+
+#[derive(Debug, thiserror::Error)]
+pub(super) enum Failure {
+    #[error("a transaction does not complete its commit")]
+    StuckCommit,
+    /// Released calls report their causes only as text.
+    #[error("{0}")]
+    Other(String),
+}
+
+impl From<String> for Failure {
+    fn from(cause: String) -> Self {
+        Self::Other(cause)
+    }
+}
