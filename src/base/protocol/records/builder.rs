@@ -178,7 +178,7 @@ impl BatchBuilder {
             record_count: self.count,
         };
         bytes[..BatchHeader::SIZE].copy_from_slice(&header.encode());
-        let crc = crc32c::crc32c(&bytes[BatchHeader::CRC_COVERS_FROM..]);
+        let crc = super::checksum::of(&bytes[BatchHeader::CRC_COVERS_FROM..]);
         bytes[17..21].copy_from_slice(&crc.to_be_bytes());
         Bytes::from(bytes)
     }

@@ -221,7 +221,7 @@ impl BatchHeader {
         let Some(batch) = bytes.get(..header.total_bytes()) else {
             return Err(BatchError::Truncated { need: header.total_bytes(), have: bytes.len() });
         };
-        let computed = crc32c::crc32c(&batch[Self::CRC_COVERS_FROM..]);
+        let computed = super::checksum::of(&batch[Self::CRC_COVERS_FROM..]);
         if computed != header.crc {
             return Err(BatchError::Crc { stored: header.crc, computed });
         }
@@ -361,7 +361,7 @@ impl BatchHeader {
     /// When `batch` is not exactly one batch: the caller has parsed it before.
     pub fn stamp_max_timestamp(batch: &mut [u8], max: TimestampMs) {
         batch[35..43].copy_from_slice(&max.0.to_be_bytes());
-        let crc = crc32c::crc32c(&batch[Self::CRC_COVERS_FROM..]);
+        let crc = super::checksum::of(&batch[Self::CRC_COVERS_FROM..]);
         batch[17..21].copy_from_slice(&crc.to_be_bytes());
     }
 

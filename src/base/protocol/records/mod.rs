@@ -11,6 +11,7 @@
 
 mod batches;
 mod builder;
+mod checksum;
 pub mod codec;
 mod control;
 mod decode;

@@ -125,7 +125,7 @@ pub fn pack_records(header: &BatchHeader, records: &[u8]) -> Result<Vec<u8>, Bat
     let mut bytes = Vec::with_capacity(BatchHeader::SIZE + packed.len());
     bytes.extend_from_slice(&BatchHeader { batch_length, ..header.clone() }.encode());
     bytes.extend_from_slice(&packed);
-    let crc = crc32c::crc32c(&bytes[BatchHeader::CRC_COVERS_FROM..]);
+    let crc = super::checksum::of(&bytes[BatchHeader::CRC_COVERS_FROM..]);
     bytes[17..21].copy_from_slice(&crc.to_be_bytes());
     Ok(bytes)
 }

@@ -1,0 +1,28 @@
+//! The CRC-32C of a batch, by the library that is faster at its size.
+
+/// `crc-fast` takes a fifth longer at 1 KiB, and two fifths less from 8 KiB on.
+const LARGE_BYTES: usize = 2048;
+
+pub(super) fn of(covered: &[u8]) -> u32 {
+    if covered.len() < LARGE_BYTES {
+        crc32c::crc32c(covered)
+    } else {
+        crc_fast::crc32_iscsi(covered)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_libraries_agree_at_every_alignment() {
+        let bytes: Vec<u8> = (0..=250).cycle().take(100_000).collect();
+        for start in 0..64 {
+            for length in (LARGE_BYTES - 1..LARGE_BYTES + 512).chain([99_000]) {
+                let covered = &bytes[start..start + length];
+                assert_eq!(of(covered), crc32c::crc32c(covered), "{length} bytes at {start}");
+            }
+        }
+    }
+}
