@@ -22,6 +22,10 @@ pub const CONFIRMATION: (&str, &str) = ("PURLIN_MUTANT_CONFIRM", "lose-data");
 /// The variable that, set to 1, makes a development build use the fallbacks for systems other than Linux.
 pub const PORTABLE_VARIABLE: &str = "PURLIN_PORTABLE";
 
+/// The variable that makes a node's flushes alternate between their two routes, whatever the load.
+/// It only costs speed, and `purlin torture` sets it, so every build has it.
+pub const ALTERNATE_FLUSHES_VARIABLE: &str = "PURLIN_ALTERNATE_FLUSHES";
+
 /// As `assert!`, but only in a development build.
 #[macro_export]
 macro_rules! dev_assert {

@@ -391,6 +391,10 @@ fn site_plan(options: &Options, extras: &Extras, own: &Own) -> Result<site::Plan
     let usual = usual.chain(of_tiers.into_iter().flatten());
     let settings = usual.chain(of_state.into_iter().flatten()).chain(own.settings.iter().cloned());
     let mutant = own.mutant.iter().flat_map(|name| purlin_base::development::bug_variables(name));
+    // The workloads are too light to count as streams. Another binary may not know the variable.
+    let alternates = options.seed % 2 == 1 && own.mutant.is_none() && extras.binary.is_none();
+    let variable = purlin_base::development::ALTERNATE_FLUSHES_VARIABLE;
+    let routes = alternates.then(|| (variable.to_owned(), "1".to_owned()));
     Ok(site::Plan {
         binary: extras.binary.clone().map_or_else(std::env::current_exe, Ok)?,
         is_direct: extras.routine.is_some(),
@@ -399,7 +403,7 @@ fn site_plan(options: &Options, extras: &Extras, own: &Own) -> Result<site::Plan
         folder: options.folder.clone(),
         nodes: own.nodes,
         settings: settings.flat_map(|one| ["--set".to_owned(), one]).collect(),
-        variables: mutant.collect(),
+        variables: mutant.chain(routes).collect(),
         secrets: extras.is_secure.then(site::Secrets::generate),
         is_apart: own.is_apart,
         // Inside of namespaces only: elsewhere a mount would outlive a run that is killed.

@@ -235,6 +235,16 @@ pub trait DiskFile: Send + Sync + fmt::Debug {
         let _ = bytes;
     }
 
+    /// The first half of [`Self::sync_data`], where the system can do it alone: hands the written
+    /// bytes to the device, and waits for that. Nothing is durable yet.
+    ///
+    /// # Errors
+    /// An error counts as a failed sync, because no later sync reports it again.
+    #[doc(hidden)]
+    fn write_back(&self) -> io::Result<()> {
+        Ok(())
+    }
+
     /// Makes the bytes and the length durable.
     ///
     /// # Errors
@@ -401,6 +411,11 @@ impl DiskFile for RealFile {
             // Where the file system can't, the pages stay until the memory is needed.
             let _ = super::page_cache::release(&self.0, bytes.start, Some(length));
         }
+    }
+
+    #[cfg(target_os = "linux")]
+    fn write_back(&self) -> io::Result<()> {
+        super::disk_linux::write_back(&self.0)
     }
 
     fn sync_data(&self) -> io::Result<()> {

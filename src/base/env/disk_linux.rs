@@ -89,6 +89,21 @@ pub(super) fn has_direct_writes(file: &fs::File) -> bool {
             .is_ok_and(|it| (1..=4096).contains(&it.stx_dio_offset_align))
 }
 
+#[expect(unsafe_code, reason = "neither std nor rustix has `sync_file_range`")]
+pub(super) fn write_back(file: &fs::File) -> io::Result<()> {
+    let flags = libc::SYNC_FILE_RANGE_WAIT_BEFORE
+        | libc::SYNC_FILE_RANGE_WRITE
+        | libc::SYNC_FILE_RANGE_WAIT_AFTER;
+    // SAFETY: the descriptor is open, and the call touches no memory.
+    if !is_linux() || unsafe { libc::sync_file_range(file.as_raw_fd(), 0, 0, flags) } == 0 {
+        return Ok(());
+    }
+    let error = io::Error::last_os_error();
+    // Some sandboxes lack or forbid the call. The sync then does all the work.
+    let is_refused = matches!(error.raw_os_error(), Some(libc::ENOSYS | libc::EPERM));
+    if is_refused { Ok(()) } else { Err(error) }
+}
+
 /// A descriptor of its own: `O_DIRECT` on the shared one would break unaligned reads.
 pub(super) fn open_direct(file: &fs::File) -> Option<fs::File> {
     let path = is_linux().then(|| format!("/proc/self/fd/{}", file.as_raw_fd()))?;

@@ -159,6 +159,10 @@ impl DiskFile for Watched<dyn DiskFile> {
         self.activity.track(|| Ok(self.inner.reserve(bytes)))?
     }
 
+    fn write_back(&self) -> io::Result<()> {
+        self.activity.track(|| self.inner.write_back())
+    }
+
     fn sync_data(&self) -> io::Result<()> {
         self.activity.sync("file", || self.inner.sync_data())
     }

@@ -96,6 +96,14 @@ impl RunningInstant {
     }
 }
 
+impl std::ops::Sub for RunningInstant {
+    type Output = Duration;
+
+    fn sub(self, earlier: Self) -> Duration {
+        self.0.saturating_duration_since(earlier.0)
+    }
+}
+
 impl Add<Duration> for RunningInstant {
     type Output = Self;
 

@@ -3,7 +3,9 @@
 use super::layer::{Layer, Origin, Problems, Setting, excerpt, misspelled, nearest};
 use super::listener_security::listener_key_of_variable;
 use super::{Error, kafka_names, suggestion_text};
-use purlin_base::development::{BUG_VARIABLE, CONFIRMATION, HAS_BUGS, IS_ON, PORTABLE_VARIABLE};
+use purlin_base::development::{
+    ALTERNATE_FLUSHES_VARIABLE, BUG_VARIABLE, CONFIRMATION, HAS_BUGS, IS_ON, PORTABLE_VARIABLE,
+};
 use std::collections::BTreeMap;
 
 const PREFIX: &str = "PURLIN_";
@@ -110,6 +112,7 @@ pub(super) fn read(
 /// Kubernetes sets in every pod for a service that is called `purlin` or `purlin-…`.
 fn is_foreign(name: &str) -> bool {
     (HAS_BUGS && [BUG_VARIABLE, CONFIRMATION.0].contains(&name))
+        || name == ALTERNATE_FLUSHES_VARIABLE
         || (IS_ON && name == PORTABLE_VARIABLE)
         || OTHER_VARIABLES.contains(&name)
         || SECURITY_VARIABLES.contains(&name)

@@ -172,6 +172,8 @@ struct Inner {
 #[must_use]
 struct Aftermath {
     flush: bool,
+    /// The size of that flush, if it is known.
+    flush_bytes: u64,
     /// The commit needs the followers' flushes too, so this one is not urgent.
     flush_can_wait: bool,
     wake: bool,
@@ -311,6 +313,21 @@ impl Partition {
         result
     }
 
+    fn start_flush_by(&self, start: fn(&mut Log) -> Option<FlushJob>) -> Option<FlushJob> {
+        let mut inner = self.lock();
+        if inner.condition.is_ending() {
+            return None;
+        }
+        let log = inner.log.as_mut()?;
+        if let Some(job) = start(log) {
+            return Some(job);
+        }
+        // Nothing to flush, or the log found that it cannot be flushed at all.
+        inner.fail_if_log_did();
+        self.release(inner);
+        None
+    }
+
     /// Milliseconds on a clock that never goes back.
     fn monotonic_ms(&self) -> i64 {
         self.clock.monotonic_ms()
@@ -324,7 +341,7 @@ impl Partition {
         if aftermath.flush
             && let Some(myself) = self.myself.upgrade()
         {
-            self.flusher.ask(myself, aftermath.flush_can_wait);
+            self.flusher.ask(myself, aftermath.flush_bytes, aftermath.flush_can_wait);
         }
         if aftermath.wake {
             self.changes.announce();
@@ -384,7 +401,10 @@ impl Inner {
                     aftermath.wake = true;
                     aftermath.followers = true;
                 }
-                Effect::RequestFlush => aftermath.flush = true,
+                Effect::RequestFlush => {
+                    aftermath.flush = true;
+                    aftermath.flush_bytes = self.log.as_ref().map_or(0, Log::unflushed_bytes);
+                }
                 Effect::AdvanceHighWatermark(high_watermark) => {
                     let outcome = if self.replica.has_enough_replicas() {
                         Outcome::Committed
@@ -492,18 +512,11 @@ impl Inner {
 
 impl FlushTarget for Partition {
     fn start_flush(&self) -> Option<FlushJob> {
-        let mut inner = self.lock();
-        if inner.condition.is_ending() {
-            return None;
-        }
-        let log = inner.log.as_mut()?;
-        if let Some(job) = log.start_flush() {
-            return Some(job);
-        }
-        // Nothing to flush, or the log found that it cannot be flushed at all.
-        inner.fail_if_log_did();
-        self.release(inner);
-        None
+        self.start_flush_by(Log::start_flush)
+    }
+
+    fn start_segment_flush(&self) -> Option<FlushJob> {
+        self.start_flush_by(Log::start_segment_flush)
     }
 
     fn start_small_flush(&self) -> Poll<Option<FlushJob>> {

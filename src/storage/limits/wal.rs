@@ -1,14 +1,44 @@
 //! Limits of the write-ahead log and of recovery checkpoints.
 
+use std::ops::RangeInclusive;
+use std::time::Duration;
+
 /// A larger flush of one log syncs its segment instead. Writing this much twice costs about as much
 /// as a sync.
 pub(crate) const WAL_ENTRY_BYTES_MAX: u64 = 128 * 1024;
+
+/// The sizes of a stream's flushes. A segment's sync alone writes as much as a smaller one, and a
+/// larger one would hold up its group.
+pub(crate) const STREAM_FLUSH_BYTES: RangeInclusive<u64> = 8 * 1024..=256 * 1024;
+
+/// Bytes per second of such flushes from which a node tries to write them once. Below it, no common
+/// disk is short of bandwidth, and the write-ahead log acknowledges sooner.
+pub(crate) const STREAM_RATE_MIN: f64 = 24e6;
+
+/// The logs of one group. A request of 1 MiB has no more full batches of the Java producer.
+pub(crate) const STREAMS_MAX: usize = 64;
+
+/// Threads that sync a group's segments. They are started as they are needed.
+pub(crate) const STREAM_THREADS_MAX: usize = 16;
+
+/// How often the groups are judged.
+pub(crate) const STREAM_PERIOD: Duration = Duration::from_millis(250);
+
+/// The pause after repeated trials that did not pay.
+pub(crate) const STREAM_BACKOFF: RangeInclusive<Duration> =
+    Duration::from_secs(1)..=Duration::from_secs(60);
+
+/// The longest wait of a group for the rest of its producers' requests.
+pub(crate) const STREAM_GATHER_WAIT: Duration = Duration::from_millis(3);
+
+/// How long streams wait for one whose file or lock is stuck.
+pub(crate) const STREAM_STRAGGLER_WAIT: Duration = Duration::from_millis(20);
 
 /// A request of at most this size appends to all its partitions before it asks for a flush.
 pub(crate) const FLUSH_BATCH_BYTES_MAX: usize = 512 * 1024;
 
 /// How long a leader's flush may wait to share a sync. A shorter wait is not worth its timer.
-pub(crate) const FLUSH_DELAY_MICROS: std::ops::RangeInclusive<u64> = 100..=2_000;
+pub(crate) const FLUSH_DELAY_MICROS: RangeInclusive<u64> = 100..=2_000;
 
 /// The steps of that delay. With their ratio, at most one sync in five delays a commit in vain.
 pub(crate) const FLUSH_DELAY_GROWTH_MICROS: u64 = 30;

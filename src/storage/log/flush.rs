@@ -3,7 +3,7 @@
 //! [`super::Log::start_flush`] collects, under the log's lock, what has to be synced;
 //! [`FlushJob::run`] syncs without the lock; [`super::Log::finish_flush`] moves the flushed
 //! offset. [`Flusher`] does that for many logs on a few threads. A small flush writes an entry to
-//! the node's write-ahead log instead of syncing the segment.
+//! the node's write-ahead log instead of syncing the segment, unless it is a stream's.
 //!
 //! Invariants:
 //! - The flushed offset moves only after a sync that began after the bytes were written.
@@ -16,6 +16,7 @@ use super::core::Log;
 use super::durable::DurableUpdate;
 use super::epoch_starts::EpochStarts;
 use super::error::{Error, is_postponed};
+use super::streams::Seat;
 use super::wal::{Entry, Member};
 use crate::env::disk::{Disk, DiskFile};
 use crate::types::Offset;
@@ -35,7 +36,7 @@ pub struct FlushJob {
     /// The log's directory, if names have changed.
     dir: Option<(Arc<dyn Disk>, PathBuf)>,
     upto: Offset,
-    bytes: u64,
+    pub(super) bytes: u64,
     /// `None` unless the log may use the write-ahead log.
     pub(super) member: Option<Arc<Member>>,
     /// For a small flush. Syncing the segment is then only the fallback.
@@ -65,6 +66,11 @@ impl FlushJob {
     /// # Errors
     /// Those of the disk. Do not run the job again: give the error to the log.
     pub fn run(&self) -> io::Result<()> {
+        self.run_with(None)
+    }
+
+    /// As [`Self::run`]. With a `seat`, the sync begins along with those of its row.
+    pub(super) fn run_with(&self, seat: Option<Seat>) -> io::Result<()> {
         self.epochs.iter().try_for_each(|file| file.sync()).map_err(io::Error::other)?;
         if let Some(entry) = &self.entry
             && entry.member.wal().is_some_and(|wal| wal.append(&[entry]))
@@ -72,7 +78,7 @@ impl FlushJob {
             return Ok(());
         }
         match &self.member {
-            Some(member) => member.sync_with(&self.files)?,
+            Some(member) => member.sync_with(&self.files, seat)?,
             None => self.files.iter().try_for_each(|file| file.sync_data())?,
         }
         self.dir.as_ref().map_or(Ok(()), |(disk, dir)| disk.sync_dir(dir))
@@ -89,6 +95,12 @@ impl Log {
         self.start_small_flush().or_else(|| self.start_sync())
     }
 
+    /// As [`Self::start_flush`], without the write-ahead log.
+    #[doc(hidden)]
+    pub fn start_segment_flush(&mut self) -> Option<FlushJob> {
+        (self.can_flush() && self.needs_flush()).then(|| self.start_sync())?
+    }
+
     /// As [`Self::start_flush`], if the write-ahead log can take the flush. Never waits for the disk.
     #[doc(hidden)]
     pub fn start_small_flush(&mut self) -> Option<FlushJob> {
@@ -102,6 +114,12 @@ impl Log {
     #[doc(hidden)]
     pub fn is_flushed(&self) -> bool {
         !self.needs_flush() && self.failure().is_none() && !self.has_failed_in_background()
+    }
+
+    /// The bytes that were appended since the last flush began.
+    #[doc(hidden)]
+    pub fn unflushed_bytes(&self) -> u64 {
+        self.unsynced.bytes()
     }
 
     fn can_flush(&mut self) -> bool {

@@ -13,6 +13,7 @@ use std::sync::Arc;
 struct Request {
     flusher: Flusher,
     target: Arc<dyn FlushTarget>,
+    bytes: u64,
     can_wait: bool,
 }
 
@@ -29,7 +30,7 @@ impl Drop for Release {
         let held = HELD.take().unwrap_or_default();
         for run in held.chunk_by(|one, next| one.flusher.is(&next.flusher)) {
             let can_wait = run.iter().all(|it| it.can_wait);
-            run[0].flusher.enqueue(run.iter().map(|it| &it.target), can_wait);
+            run[0].flusher.enqueue(run.iter().map(|it| (&it.target, it.bytes)), can_wait);
         }
     }
 }
@@ -49,8 +50,14 @@ pub fn batch_flushes<T>(bytes: usize, append: impl FnOnce() -> T) -> T {
 }
 
 /// Takes the request if this thread is in a batch.
-pub(super) fn hold(flusher: &Flusher, target: &Arc<dyn FlushTarget>, can_wait: bool) -> bool {
-    let request = || Request { flusher: flusher.clone(), target: Arc::clone(target), can_wait };
+pub(super) fn hold(
+    flusher: &Flusher,
+    target: &Arc<dyn FlushTarget>,
+    bytes: u64,
+    can_wait: bool,
+) -> bool {
+    let request =
+        || Request { flusher: flusher.clone(), target: Arc::clone(target), bytes, can_wait };
     HELD.with_borrow_mut(|held| held.as_mut().map(|held| held.push(request())).is_some())
 }
 

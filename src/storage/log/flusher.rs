@@ -2,12 +2,13 @@
 //!
 //! One thread at a time collects the requests. It writes all small flushes to the write-ahead log
 //! with one sync, and leaves the rest to other threads. It never waits for a log's lock, whose
-//! holder may be stuck in a write.
+//! holder may be stuck in a write. [Streams](super::streams) have threads of their own.
 
 use super::durable::DurableUpdate;
 use super::flush::{FlushJob, Group};
 use super::flush_batch;
 use super::flush_delay::FlushDelay;
+use super::streams::{Lane, Next, Turn};
 use super::sync_costs::SyncCosts;
 use crate::env::disk::Disk;
 use crate::env::running::RunningInstant;
@@ -37,6 +38,12 @@ pub trait FlushTarget: Send + Sync {
         Poll::Pending
     }
 
+    /// As [`Self::start_flush`], for a stream, which does not use the write-ahead log.
+    #[doc(hidden)]
+    fn start_segment_flush(&self) -> Option<FlushJob> {
+        self.start_flush()
+    }
+
     /// Whether taking the lock would wait.
     fn is_busy(&self) -> bool {
         false
@@ -49,8 +56,8 @@ type Target = Arc<dyn FlushTarget>;
 enum Phase {
     Queued,
     Running,
-    /// Asked for again while running.
-    RunningAgain,
+    /// Asked for again while running, with so many bytes.
+    RunningAgain(u64),
 }
 
 /// What a thread does next.
@@ -83,6 +90,7 @@ struct Queue {
     /// For the other threads: requests, and the rest of small flushes.
     waiting: VecDeque<(RunningInstant, Target)>,
     handed_over: VecDeque<(RunningInstant, Step)>,
+    streams: Lane<(RunningInstant, Target)>,
     prefers_requests: bool,
     is_collecting: bool,
     /// Threads that work on `waiting` and `handed_over`.
@@ -115,25 +123,18 @@ impl Queue {
     fn set(&mut self, target: &Target, phase: Phase) {
         self.phases.insert(identity(target), phase);
     }
-
-    /// Ends a target's flush, and queues the next if it was asked for.
-    fn done(&mut self, target: &Target) {
-        if self.phases.remove(&identity(target)) == Some(Phase::RunningAgain) {
-            self.set(target, Phase::Queued);
-            self.requested.push_back((RunningInstant::now(), Arc::clone(target)));
-            self.due = None;
-        }
-    }
 }
 
 struct Work {
     started: RunningInstant,
     /// How many may sync segments at once.
     threads: usize,
+    is_threaded: bool,
     disk: Arc<dyn Disk>,
     data_dir: PathBuf,
     queue: Mutex<Queue>,
     more: Condvar,
+    more_streams: Condvar,
     delay: FlushDelay,
     /// Ends the collecting thread's wait for `due`.
     urgent: Condvar,
@@ -146,6 +147,7 @@ impl Drop for Handle {
     fn drop(&mut self) {
         self.0.queue.lock().stopped = true;
         self.0.more.notify_all();
+        self.0.more_streams.notify_all();
     }
 }
 
@@ -182,8 +184,11 @@ impl Flusher {
     pub fn start(disk: Arc<dyn Disk>, data_dir: &Path, threads: usize) -> io::Result<Self> {
         let data_dir = data_dir.to_owned();
         disk.watch_file_system(&data_dir)?;
-        let work = Arc::new(Work::new(disk, data_dir, threads.max(1)));
+        let work = Arc::new(Work::new(disk, data_dir, threads));
         let flusher = Self(Arc::new(Handle(Arc::clone(&work))));
+        if std::env::var_os(purlin_base::development::ALTERNATE_FLUSHES_VARIABLE).is_some() {
+            flusher.alternate_routes();
+        }
         for _ in 0..threads + usize::from(threads > 0) {
             let work = Arc::clone(&work);
             spawn::thread("flusher", move || work.serve())?;
@@ -195,14 +200,20 @@ impl Flusher {
     /// simulations and tests, which decide when a flush happens.
     #[must_use]
     pub fn manual(disk: Arc<dyn Disk>, data_dir: &Path) -> Self {
-        Self(Arc::new(Handle(Arc::new(Work::new(disk, data_dir.to_owned(), 1)))))
+        Self(Arc::new(Handle(Arc::new(Work::new(disk, data_dir.to_owned(), 0)))))
+    }
+
+    /// Makes all logs change between the write-ahead log and their segments, four times a second.
+    pub(super) fn alternate_routes(&self) {
+        self.0.0.queue.lock().streams.alternate();
     }
 
     /// How many logs wait to be flushed.
     #[must_use]
     pub fn waiting_count(&self) -> usize {
         let queue = self.0.0.queue.lock();
-        queue.requested.len() + queue.started.len() + queue.waiting.len() + queue.handed_over.len()
+        let small = queue.requested.len() + queue.started.len();
+        small + queue.waiting.len() + queue.handed_over.len() + queue.streams.waiting().count()
     }
 
     /// How long the oldest request has waited for a thread.
@@ -210,6 +221,7 @@ impl Flusher {
     pub fn longest_wait(&self) -> Duration {
         let queue = self.0.0.queue.lock();
         let requests = queue.requested.front().into_iter().chain(queue.waiting.front());
+        let requests = requests.chain(queue.streams.waiting().next());
         let times =
             requests.map(|first| first.0).chain(queue.handed_over.front().map(|first| first.0));
         times.min().map(|since| since.elapsed()).unwrap_or_default()
@@ -218,15 +230,15 @@ impl Flusher {
     /// Asks for a flush of all that `target` has appended so far. Asking again before it has
     /// begun costs nothing.
     pub fn request(&self, target: Arc<dyn FlushTarget>) {
-        self.ask(target, false);
+        self.ask(target, 0, false);
     }
 
-    /// As [`Self::request`]. A small flush that `can_wait`, because its commit needs followers too,
-    /// may be delayed to share a sync.
+    /// As [`Self::request`], for `bytes` in all. A small flush that `can_wait`, because its commit
+    /// needs followers too, may be delayed to share a sync.
     #[doc(hidden)]
-    pub fn ask(&self, target: Arc<dyn FlushTarget>, can_wait: bool) {
-        if !flush_batch::hold(self, &target, can_wait) {
-            self.enqueue([&target].into_iter(), false);
+    pub fn ask(&self, target: Arc<dyn FlushTarget>, bytes: u64, can_wait: bool) {
+        if !flush_batch::hold(self, &target, bytes, can_wait) {
+            self.enqueue([(&target, bytes)].into_iter(), false);
         }
     }
 
@@ -236,7 +248,11 @@ impl Flusher {
         self.0.0.delay.note_leader(was_last);
     }
 
-    pub(super) fn enqueue<'a>(&self, targets: impl Iterator<Item = &'a Target>, can_wait: bool) {
+    pub(super) fn enqueue<'a>(
+        &self,
+        targets: impl Iterator<Item = (&'a Target, u64)>,
+        can_wait: bool,
+    ) {
         let (work, now) = (&self.0.0, RunningInstant::now());
         let mut queue = work.queue.lock();
         // Otherwise a thread is on its way, or will look again when it is done.
@@ -244,14 +260,11 @@ impl Flusher {
         if !can_wait || queue.requested.is_empty() {
             queue.due = work.delay.get().filter(|_| can_wait).map(|delay| now + delay);
         }
-        for target in targets {
-            match queue.phases.get(&identity(target)) {
-                Some(Phase::Queued | Phase::RunningAgain) => {}
-                Some(Phase::Running) => queue.set(target, Phase::RunningAgain),
-                None => {
-                    queue.set(target, Phase::Queued);
-                    queue.requested.push_back((now, Arc::clone(target)));
-                }
+        for (target, bytes) in targets {
+            match queue.phases.get_mut(&identity(target)) {
+                Some(Phase::Queued) => queue.streams.grow(identity(target), bytes),
+                Some(phase) => *phase = Phase::RunningAgain(bytes),
+                None => _ = work.route(&mut queue, target, bytes, now),
             }
         }
         let wakes = was_idle && queue.can_collect();
@@ -280,15 +293,56 @@ impl Flusher {
 
 impl Work {
     fn new(disk: Arc<dyn Disk>, data_dir: PathBuf, threads: usize) -> Self {
-        let (queue, more, delay, urgent) = Default::default();
-        Self { started: RunningInstant::now(), threads, disk, data_dir, queue, more, delay, urgent }
+        Self {
+            started: RunningInstant::now(),
+            threads: threads.max(1),
+            is_threaded: threads > 0,
+            disk,
+            data_dir,
+            queue: Mutex::default(),
+            more: Condvar::new(),
+            more_streams: Condvar::new(),
+            delay: FlushDelay::default(),
+            urgent: Condvar::new(),
+        }
+    }
+
+    /// Queues a flush. Returns whether it is for the collecting thread, and not a stream's.
+    fn route(
+        self: &Arc<Self>,
+        queue: &mut Queue,
+        target: &Target,
+        bytes: u64,
+        now: RunningInstant,
+    ) -> bool {
+        queue.set(target, Phase::Queued);
+        let add_thread = || {
+            let work = Arc::clone(self);
+            self.is_threaded
+                && spawn::thread("stream-flusher", move || work.serve_streams()).is_ok()
+        };
+        let request = (now, Arc::clone(target));
+        // Once the flusher has stopped, their threads may be gone.
+        let bytes = if queue.stopped { 0 } else { bytes };
+        let refused =
+            queue.streams.offer((identity(target), request), bytes, now - self.started, add_thread);
+        refused.map(|request| queue.requested.push_back(request)).is_some()
+    }
+
+    /// Ends a target's flush, and queues the next if it was asked for.
+    fn done(self: &Arc<Self>, queue: &mut Queue, target: &Target) {
+        if let Some(Phase::RunningAgain(bytes)) = queue.phases.remove(&identity(target))
+            && self.route(queue, target, bytes, RunningInstant::now())
+        {
+            queue.due = None;
+        }
     }
 
     fn now_ms(&self) -> u64 {
         u64::try_from(self.started.elapsed().as_millis()).unwrap_or(u64::MAX)
     }
 
-    fn serve(&self) {
+    fn serve(self: &Arc<Self>) {
         let mut queue = self.queue.lock();
         loop {
             queue = self.wait_until_due(queue);
@@ -308,10 +362,61 @@ impl Work {
         }
     }
 
-    /// Also ends the collecting thread's delay, if something urgent was queued.
-    fn unlock(&self, queue: MutexGuard<'_, Queue>) {
-        let is_urgent = queue.is_delaying && queue.due().is_none();
+    fn serve_streams(self: &Arc<Self>) {
+        let mut queue = self.queue.lock();
+        loop {
+            let now = self.started.elapsed();
+            queue = match queue.streams.next(now) {
+                Next::Flush(turn) => {
+                    queue.set(&turn.log.1, Phase::Running);
+                    self.unlock(queue);
+                    self.flush_stream(turn);
+                    self.queue.lock()
+                }
+                Next::WaitUntil(due) => {
+                    let waited = self.more_streams.wait_timeout(queue, due.saturating_sub(now));
+                    waited.unwrap_or_else(PoisonError::into_inner).0
+                }
+                Next::Idle if queue.stopped => break,
+                Next::Idle => self.more_streams.wait(queue).unwrap_or_else(PoisonError::into_inner),
+            };
+        }
         drop(queue);
+        // The other threads may have ended before a stream's last flush was queued for them.
+        self.serve();
+    }
+
+    fn flush_stream(self: &Arc<Self>, turn: Turn<(RunningInstant, Target)>) {
+        let Turn { log: (_, target), group, seat } = turn;
+        let sync = || target.start_segment_flush().map(|job| (job.run_with(Some(seat)), job));
+        let synced = guarded(sync).flatten();
+        let mut bytes = synced.as_ref().map_or(0, |(_, job)| job.bytes);
+        let mut queue = self.queue.lock();
+        if let Some(Phase::RunningAgain(more)) = queue.phases.get(&identity(&target)) {
+            bytes += more;
+        }
+        queue.streams.note_synced(group, bytes, self.started.elapsed());
+        drop(queue);
+        if let Some((result, job)) = synced {
+            guarded(|| target.finish_flush(job, result));
+        }
+        let mut queue = self.queue.lock();
+        queue.streams.leave();
+        self.done(&mut queue, &target);
+        let can_collect = queue.can_collect();
+        self.unlock(queue);
+        if can_collect {
+            self.more.notify_one();
+        }
+    }
+
+    /// Also wakes the threads that streams need, and ends the collecting thread's delay if something
+    /// urgent was queued.
+    fn unlock(&self, mut queue: MutexGuard<'_, Queue>) {
+        let is_urgent = queue.is_delaying && queue.due().is_none();
+        let wake_ups = queue.streams.take_wake_ups();
+        drop(queue);
+        (0..wake_ups).for_each(|_| self.more_streams.notify_one());
         if is_urgent {
             self.urgent.notify_one();
         }
@@ -363,7 +468,7 @@ impl Work {
     }
 
     /// Wakes nobody for the work that it leaves in the queue: the caller looks there next.
-    fn run(&self, step: Step) {
+    fn run(self: &Arc<Self>, step: Step) {
         let is_all = matches!(step, Step::FlushAll(_));
         let done = match step {
             Step::Collect(requested, started) => return self.collect(requested, started),
@@ -388,13 +493,13 @@ impl Work {
         let mut queue = self.queue.lock();
         queue.syncing -= 1;
         queue.syncing_all &= !is_all;
-        done.iter().for_each(|target| queue.done(target));
+        done.iter().for_each(|target| self.done(&mut queue, target));
         // Before the targets: one may hold the last handle, whose drop takes the lock.
         self.unlock(queue);
     }
 
     fn collect(
-        &self,
+        self: &Arc<Self>,
         mut requested: VecDeque<(RunningInstant, Target)>,
         mut small: Vec<(Target, FlushJob)>,
     ) {
@@ -416,6 +521,7 @@ impl Work {
             }
         }
         let is_durable = guarded(|| commit(&mut small)) == Some(true);
+        let sizes: Group<_> = small.iter().map(|(_, job)| job.bytes).collect();
         let mut rest = Vec::new();
         wakeups::together(|| {
             for (target, mut job) in small.drain(..) {
@@ -432,11 +538,12 @@ impl Work {
         });
         self.delay.end_group();
         let mut queue = self.queue.lock();
+        queue.streams.note_logged(&sizes, self.started.elapsed());
         queue.handed_over.extend(rest.into_iter().map(|step| (RunningInstant::now(), step)));
-        done.iter().for_each(|target| queue.done(target));
+        done.iter().for_each(|target| self.done(&mut queue, target));
         queue.is_collecting = false;
         (queue.spare_requested, queue.spare_started) = (requested, small);
-        drop(queue);
+        self.unlock(queue);
     }
 
     fn sync(&self, target: Target, job: FlushJob) -> Target {

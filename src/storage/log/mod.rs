@@ -81,6 +81,7 @@ mod space;
 mod spliced;
 mod stage;
 mod staged;
+mod streams;
 mod survey;
 mod sync_costs;
 mod tail;

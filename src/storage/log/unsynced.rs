@@ -56,6 +56,10 @@ impl Unsynced {
         self.files.clear();
     }
 
+    pub(super) fn bytes(&self) -> u64 {
+        self.bytes
+    }
+
     pub(super) fn has_names(&self) -> bool {
         self.names
     }

@@ -23,6 +23,16 @@ pub(crate) struct Bench {
 impl Bench {
     /// Starts a cluster whose nodes get these arguments.
     pub(crate) fn start(nodes: usize, extra: &[&str]) -> Self {
+        Self::start_within(nodes, extra, &[])
+    }
+
+    /// Starts nodes whose flushes alternate between the write-ahead log and the segments.
+    pub(crate) fn alternating(nodes: usize) -> Self {
+        let variable = purlin_base::development::ALTERNATE_FLUSHES_VARIABLE;
+        Self::start_within(nodes, &[], &["env".to_owned(), format!("{variable}=1")])
+    }
+
+    fn start_within(nodes: usize, extra: &[&str], within: &[String]) -> Self {
         let turn = ONE_AT_A_TIME.lock().unwrap_or_else(PoisonError::into_inner);
         let folder = scratch("power-");
         let disk = |number: usize| {
@@ -34,7 +44,10 @@ impl Bench {
             PowerDisk::mount(&below("store"), &below("disk")).unwrap_or_else(|e| panic!("{e}"))
         };
         let disks: Vec<PowerDisk> = (1..=nodes).map(disk).collect();
-        let place = |disk: &PowerDisk| Place::loopback(&disk.path().join("data"));
+        let place = |disk: &PowerDisk| Place {
+            within: within.to_vec(),
+            ..Place::loopback(&disk.path().join("data"))
+        };
         let places = disks.iter().map(place).collect();
         let direct =
             (setting("PURLIN_POWER_DIRECT", 0) > 0).then_some("--set=purlin.direct.writes=all");

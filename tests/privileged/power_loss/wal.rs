@@ -44,6 +44,15 @@ fn unsynced_segments_are_restored_and_a_failing_write_ahead_log_is_bypassed() {
     });
 }
 
+#[test]
+fn partitions_that_change_between_the_two_routes_lose_nothing() {
+    let mut bench = Bench::alternating(1);
+    // Long enough for two changes.
+    let run = |_: &mut Bench| std::thread::sleep(std::time::Duration::from_millis(500));
+    cut_after_load(&mut bench, "everything", Cut::Everything, run);
+    cut_after_load(&mut bench, "torn", Cut::Seeded(crate::seed::get(1)), run);
+}
+
 /// Only the segments fail, so a background sync is the first to notice.
 #[test]
 fn a_failed_background_sync_takes_the_replica_offline_and_loses_nothing() {

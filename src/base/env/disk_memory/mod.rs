@@ -282,6 +282,10 @@ impl DiskFile for MemoryFile {
         }
     }
 
+    fn write_back(&self) -> io::Result<()> {
+        self.state()?.write_back(self.inode, &self.path)
+    }
+
     fn sync_data(&self) -> io::Result<()> {
         self.state()?.sync_data(self.inode, &self.path)
     }

@@ -538,11 +538,15 @@ impl State {
     }
 
     pub(super) fn sync_data(&mut self, inode: u64, path: &Path) -> io::Result<()> {
+        self.write_back(inode, path)?;
+        self.inode(inode).sync();
+        Ok(())
+    }
+
+    /// Meets the faults of a sync, and makes nothing durable.
+    pub(super) fn write_back(&mut self, inode: u64, path: &Path) -> io::Result<()> {
         match self.judge(OpKind::SyncData, path)? {
-            Verdict::Go => {
-                self.inode(inode).sync();
-                Ok(())
-            }
+            Verdict::Go => Ok(()),
             Verdict::GoDark => Err(power_cut()),
             Verdict::Fail(error) => {
                 self.inode(inode).sync_failed();

@@ -227,6 +227,11 @@ impl DiskFile for Handle {
         self.change(|file| file.set_len(length))
     }
 
+    /// Leaves it to the sync to report a file that cannot be reopened.
+    fn write_back(&self) -> io::Result<()> {
+        self.with(|file| Ok(file.write_back())).unwrap_or(Ok(()))
+    }
+
     /// Reopens a closed file, because another handle may have written to it since.
     fn sync_data(&self) -> io::Result<()> {
         let synced = self.with(|file| Ok(self.entry.sync(file)));

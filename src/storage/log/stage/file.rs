@@ -132,6 +132,15 @@ impl StagedFile {
         }
     }
 
+    fn write_for_sync(&self) -> io::Result<()> {
+        if Planted::StagedNotSynced.is_active() {
+            return Ok(());
+        }
+        self.write_queue(true).map_err(|error| {
+            if is_full(&error) { io::Error::new(error.kind(), Unwritten(error)) } else { error }
+        })
+    }
+
     fn refund(&self, bytes: u64) {
         self.stage.iter().for_each(|stage| stage.refund(bytes));
     }
@@ -317,12 +326,13 @@ impl DiskFile for StagedFile {
         self.file.release_pages(bytes);
     }
 
+    fn write_back(&self) -> io::Result<()> {
+        self.write_for_sync()?;
+        self.file.write_back()
+    }
+
     fn sync_data(&self) -> io::Result<()> {
-        if !Planted::StagedNotSynced.is_active() {
-            self.write_queue(true).map_err(|error| {
-                if is_full(&error) { io::Error::new(error.kind(), Unwritten(error)) } else { error }
-            })?;
-        }
+        self.write_for_sync()?;
         self.file.sync_data()
     }
 }

@@ -5,6 +5,7 @@ use super::entry::{Entry, Place};
 use crate::env::disk::DiskFile;
 use crate::env::sync::Mutex;
 use crate::log::error::{Error, is_postponed};
+use crate::log::streams::Seat;
 use crate::log::tail::Batches;
 use crate::types::mutant::{Mutant, Planted};
 use crate::types::{Offset, TopicId};
@@ -128,17 +129,29 @@ impl Member {
     }
 
     pub(super) fn sync_segment(&self) -> io::Result<()> {
-        self.sync_with(&[])
+        self.sync_with(&[], None)
     }
 
-    /// Syncs `files` of the log, and the segment that has entries.
-    pub(in crate::log) fn sync_with(&self, files: &[Arc<dyn DiskFile>]) -> io::Result<()> {
+    /// Syncs `files` of the log, and the segment that has entries. With a `seat`, that begins once the
+    /// whole row has written its bytes, so that one commit of the file system's journal serves all.
+    pub(in crate::log) fn sync_with(
+        &self,
+        files: &[Arc<dyn DiskFile>],
+        seat: Option<Seat>,
+    ) -> io::Result<()> {
         let _alone = self.syncs.lock();
         let unsynced = self.state.lock().unsynced.clone();
         let segment = unsynced.as_ref().map(|unsynced| &unsynced.file);
         let segment = segment.filter(|one| !files.iter().any(|file| Arc::ptr_eq(file, one)));
         self.check()?;
-        let result = segment.into_iter().chain(files).try_for_each(|file| file.sync_data());
+        let mut files = segment.into_iter().chain(files);
+        let written = match seat.filter(|seat| !seat.is_alone()) {
+            Some(seat) => {
+                files.clone().try_for_each(|file| file.write_back()).map(|()| seat.wait())
+            }
+            None => Ok(()),
+        };
+        let result = written.and_then(|()| files.try_for_each(|file| file.sync_data()));
         self.note_sync(unsynced, result)
     }
 

@@ -3,6 +3,7 @@
 mod gaps;
 mod random;
 mod staged;
+mod streams;
 
 use super::compacting::{contents, keyed, round};
 use super::flush::{FlushTarget, Flusher};
@@ -123,6 +124,10 @@ impl FlushTarget for Target {
 
     fn finish_flush(&self, job: FlushJob, result: io::Result<()>) {
         let _ = self.0.lock().expect("lock").finish_flush(job, result);
+    }
+
+    fn start_segment_flush(&self) -> Option<FlushJob> {
+        self.0.lock().expect("lock").start_segment_flush()
     }
 
     fn start_small_flush(&self) -> Poll<Option<FlushJob>> {

@@ -1,0 +1,130 @@
+//! When the waiting flushes of streams start, as one commit group.
+//!
+//! A producer has a few requests in flight, and sends the next ones when those are acknowledged. A
+//! sync that began for the first would make the others wait for a second one. So a group waits
+//! briefly for as many bytes as were unacknowledged when the last one ended.
+//!
+//! Pure: times count from the flusher's start.
+
+use crate::limits::wal::{STREAM_GATHER_WAIT, STREAM_STRAGGLER_WAIT, WAL_ENTRY_BYTES_MAX};
+use std::time::Duration;
+
+struct Waiting<T> {
+    id: usize,
+    bytes: u64,
+    log: T,
+}
+
+pub(super) struct Gathering<T> {
+    waiting: Vec<Waiting<T>>,
+    /// The last group's number, and how many of its flushes are still syncing.
+    group: u64,
+    unfinished: usize,
+    began: Duration,
+    expected_bytes: u64,
+    /// When the next group starts at the latest.
+    deadline: Duration,
+}
+
+impl<T> Default for Gathering<T> {
+    fn default() -> Self {
+        let (waiting, began, deadline) = Default::default();
+        Self { waiting, group: 0, unfinished: 0, began, expected_bytes: 0, deadline }
+    }
+}
+
+impl<T> Gathering<T> {
+    pub(super) fn logs(&self) -> impl ExactSizeIterator<Item = &T> {
+        self.waiting.iter().map(|it| &it.log)
+    }
+
+    pub(super) fn bytes(&self) -> u64 {
+        self.waiting.iter().map(|it| it.bytes).sum()
+    }
+
+    pub(super) fn push(&mut self, id: usize, bytes: u64, log: T) {
+        self.waiting.push(Waiting { id, bytes, log });
+    }
+
+    /// Notes that a log, if it waits here, now has `bytes` to flush.
+    pub(super) fn grow(&mut self, id: usize, bytes: u64) {
+        if let Some(known) = self.waiting.iter_mut().find(|it| it.id == id) {
+            known.bytes = known.bytes.max(bytes);
+        }
+    }
+
+    /// When the next group starts. `None` if no flush waits.
+    pub(super) fn due(&self) -> Option<Duration> {
+        let logs = Some(self.waiting.len() as u64).filter(|count| *count > 0)?;
+        // Batches vary in size, and a large flush gains little by waiting.
+        let enough = (self.expected_bytes * 9 / 10).min(logs * WAL_ENTRY_BYTES_MAX);
+        let is_complete = self.unfinished == 0 && self.bytes() >= enough;
+        Some(if is_complete { Duration::ZERO } else { self.deadline })
+    }
+
+    /// Returns the group's number and logs.
+    pub(super) fn start(&mut self, now: Duration) -> (u64, Vec<T>) {
+        self.group += 1;
+        (self.unfinished, self.expected_bytes) = (self.waiting.len(), 0);
+        (self.began, self.deadline) = (now, now + STREAM_STRAGGLER_WAIT);
+        (self.group, self.waiting.drain(..).map(|it| it.log).collect())
+    }
+
+    /// Notes that a sync of `group` has ended, before its log acknowledges any of its `bytes`.
+    pub(super) fn finish(&mut self, group: u64, bytes: u64, now: Duration) {
+        if group != self.group {
+            return;
+        }
+        // What arrives after the first acknowledgement only replaces bytes that are counted.
+        if self.expected_bytes == 0 {
+            self.expected_bytes = self.bytes();
+        }
+        self.expected_bytes += bytes;
+        self.unfinished -= 1;
+        if self.unfinished == 0 {
+            self.deadline = now + (2 * now.saturating_sub(self.began)).min(STREAM_GATHER_WAIT);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const BATCH: u64 = 16_000;
+    const AT_ONCE: Option<Duration> = Some(Duration::ZERO);
+    const SYNC: Duration = Duration::from_millis(4);
+
+    #[test]
+    fn a_group_waits_only_for_what_the_producer_had_in_flight() {
+        for in_flight in [1, 5] {
+            let mut gathering = Gathering::default();
+            gathering.push(0, BATCH, ());
+            assert_eq!(gathering.due(), AT_ONCE);
+            let (group, _) = gathering.start(Duration::ZERO);
+            gathering.finish(group, in_flight * BATCH, SYNC);
+            assert_eq!(gathering.due(), None);
+            gathering.push(0, BATCH, ());
+            for batches in 2..=in_flight {
+                assert_eq!(gathering.due(), Some(SYNC + STREAM_GATHER_WAIT));
+                gathering.grow(0, batches * BATCH);
+            }
+            assert_eq!(gathering.due(), AT_ONCE);
+        }
+    }
+
+    #[test]
+    fn a_hung_sync_delays_one_group() {
+        let mut gathering = Gathering::default();
+        gathering.push(0, BATCH, ());
+        let (hung, _) = gathering.start(Duration::ZERO);
+        gathering.push(1, BATCH, ());
+        assert_eq!(gathering.due(), Some(STREAM_STRAGGLER_WAIT));
+        let (next, _) = gathering.start(STREAM_STRAGGLER_WAIT);
+        gathering.finish(next, BATCH, STREAM_STRAGGLER_WAIT + SYNC);
+        gathering.push(1, BATCH, ());
+        assert_eq!(gathering.due(), AT_ONCE);
+        gathering.finish(hung, 5 * BATCH, 100 * SYNC);
+        assert_eq!(gathering.due(), AT_ONCE);
+    }
+}

@@ -1,0 +1,126 @@
+//! The flusher's queue for streams. It tells the threads that serve it what to do next.
+
+use super::barrier::Seat;
+use super::gathering::Gathering;
+use super::policy::StreamPolicy;
+use crate::limits::wal::{STREAM_THREADS_MAX, STREAMS_MAX};
+use std::collections::VecDeque;
+use std::time::Duration;
+
+/// One log's part in a commit group.
+pub(in crate::log) struct Turn<T> {
+    pub(in crate::log) log: T,
+    pub(in crate::log) group: u64,
+    pub(in crate::log) seat: Seat,
+}
+
+/// What a thread does next.
+pub(in crate::log) enum Next<T> {
+    Flush(Turn<T>),
+    /// Sleep until then, unless it is woken.
+    WaitUntil(Duration),
+    Idle,
+}
+
+/// Times count from the flusher's start.
+pub(in crate::log) struct Lane<T> {
+    policy: StreamPolicy,
+    gathering: Gathering<T>,
+    turns: VecDeque<Turn<T>>,
+    /// Logs that wait or sync here.
+    logs: usize,
+    threads: usize,
+    /// By when some thread will ask for its next step.
+    alarm: Option<Duration>,
+    /// Turns for which no thread was woken yet.
+    unannounced: usize,
+}
+
+impl<T> Default for Lane<T> {
+    fn default() -> Self {
+        let (policy, gathering, turns) = Default::default();
+        Self { policy, gathering, turns, logs: 0, threads: 0, alarm: None, unannounced: 0 }
+    }
+}
+
+impl<T> Lane<T> {
+    /// See [`StreamPolicy::alternating`].
+    pub(in crate::log) fn alternate(&mut self) {
+        self.policy = StreamPolicy::alternating();
+    }
+
+    pub(in crate::log) fn note_logged(&mut self, sizes: &[u64], now: Duration) {
+        self.policy.note_logged(sizes, now);
+    }
+
+    /// Oldest first.
+    pub(in crate::log) fn waiting(&self) -> impl Iterator<Item = &T> {
+        self.turns.iter().map(|turn| &turn.log).chain(self.gathering.logs())
+    }
+
+    /// Takes a log with `bytes` to flush, or gives it back. `add_thread` returns whether it could.
+    pub(in crate::log) fn offer(
+        &mut self,
+        (id, log): (usize, T),
+        bytes: u64,
+        now: Duration,
+        add_thread: impl FnOnce() -> bool,
+    ) -> Option<T> {
+        if !self.policy.admits(bytes, now) || self.logs >= STREAMS_MAX {
+            return Some(log);
+        }
+        if self.threads <= self.logs && self.threads < STREAM_THREADS_MAX {
+            if !add_thread() {
+                return Some(log);
+            }
+            self.threads += 1;
+        }
+        self.logs += 1;
+        self.gathering.push(id, bytes, log);
+        None
+    }
+
+    pub(in crate::log) fn grow(&mut self, id: usize, bytes: u64) {
+        self.gathering.grow(id, bytes);
+    }
+
+    pub(in crate::log) fn next(&mut self, now: Duration) -> Next<T> {
+        self.alarm = None;
+        if self.turns.is_empty() {
+            match self.gathering.due() {
+                None => return Next::Idle,
+                Some(due) if due > now => return Next::WaitUntil(*self.alarm.insert(due)),
+                Some(_) => self.start_group(now),
+            }
+        }
+        self.turns.pop_front().map_or(Next::Idle, Next::Flush)
+    }
+
+    fn start_group(&mut self, now: Duration) {
+        self.policy.note_group(self.gathering.logs().len(), self.gathering.bytes(), now);
+        let (group, logs) = self.gathering.start(now);
+        // A barrier must not count on threads that are stuck in an earlier group.
+        let free = self.threads.saturating_sub(self.logs - logs.len()).max(1);
+        self.unannounced = free.min(logs.len()) - 1;
+        let rows: Vec<_> = logs.chunks(free).map(|row| Seat::row(row.len())).collect();
+        let seated = logs.into_iter().zip(rows.into_iter().flatten());
+        self.turns.extend(seated.map(|(log, seat)| Turn { log, group, seat }));
+    }
+
+    /// See [`Gathering::finish`].
+    pub(in crate::log) fn note_synced(&mut self, group: u64, bytes: u64, now: Duration) {
+        self.gathering.finish(group, bytes, now);
+    }
+
+    /// Ends a turn.
+    pub(in crate::log) fn leave(&mut self) {
+        self.logs -= 1;
+    }
+
+    /// How many sleeping threads the caller has to wake.
+    pub(in crate::log) fn take_wake_ups(&mut self) -> usize {
+        let sooner = self.gathering.due().filter(|due| self.alarm.is_none_or(|it| *due < it));
+        self.alarm = sooner.or(self.alarm);
+        std::mem::take(&mut self.unannounced) + usize::from(sooner.is_some())
+    }
+}
