@@ -213,8 +213,7 @@ impl ReplicaServer {
         let (session_id, session_epoch) = (session.id, fetching.turn);
         let (place, late) = (session.place_of(fetching.turn), now_ms >= fetching.deadline_ms);
         let parts = match place {
-            // The follower's flushed offsets may commit many partitions.
-            Some(0) => wakeups::together(|| session.gather(now_ms, fetching.bytes_max, late)),
+            Some(0) => session.gather(now_ms, fetching.bytes_max, late),
             _ => Vec::new(),
         };
         if place.is_some() && !late && parts.is_empty() {

@@ -23,6 +23,8 @@ pub(crate) type Index = usize;
 struct Queue {
     /// In order of their turn.
     urgent: VecDeque<Index>,
+    /// Whether `urgent` has more than acknowledgements, which need no response.
+    has_response: bool,
     /// Only a watermark moved: worth no answer of its own for a little while. Those that have
     /// become urgent since are skipped.
     quiet: Vec<Index>,
@@ -65,6 +67,7 @@ impl Ready {
     ) {
         let first = {
             let mut queue = self.queue.lock();
+            queue.has_response |= at_once;
             if !queue.raise(index, if at_once { News::Urgent } else { News::Quiet }) {
                 false
             } else if at_once {
@@ -81,9 +84,21 @@ impl Ready {
         }
     }
 
+    /// The follower has acknowledged records. The caller wakes the session's requests.
+    pub(super) fn push_acknowledged(&self, index: Index) {
+        let mut queue = self.queue.lock();
+        if queue.raise(index, News::Urgent) {
+            queue.urgent.push_back(index);
+        }
+    }
+
     /// Puts partitions back that had to wait, before all others.
     pub(super) fn put_back(&self, indexes: Vec<Index>) {
+        if indexes.is_empty() {
+            return;
+        }
         let mut queue = self.queue.lock();
+        queue.has_response = true;
         for index in indexes.into_iter().rev() {
             if queue.raise(index, News::Urgent) {
                 queue.urgent.push_front(index);
@@ -92,17 +107,25 @@ impl Ready {
     }
 
     /// Takes what has news at `now_ms`, in the order of its turn. Moved watermarks come along with
-    /// other news, and alone once they have waited long enough, or if they must not wait.
+    /// a response, and alone once they have waited long enough, or if they must not wait.
     pub(super) fn take(&self, now_ms: i64, quiet_too: bool, taken: &mut Vec<Index>) {
         let mut queue = self.queue.lock();
         let due = queue
             .quiet_since_ms
             .is_some_and(|since| now_ms.saturating_sub(since) >= REPLICA_WATERMARK_DELAY_MS);
-        let Queue { urgent, quiet, quiet_since_ms, by_index } = &mut *queue;
-        if !urgent.is_empty() || due || quiet_too {
-            let is_new =
-                |at: &Index| std::mem::replace(&mut by_index[*at], News::None) != News::None;
-            taken.extend(urgent.drain(..).chain(quiet.drain(..)).filter(is_new));
+        let Queue { urgent, has_response, quiet, quiet_since_ms, by_index } = &mut *queue;
+        let mut is_new =
+            |at: &Index| std::mem::replace(&mut by_index[*at], News::None) != News::None;
+        let has_urgent = !urgent.is_empty();
+        if has_urgent {
+            taken.extend(urgent.drain(..).filter(&mut is_new));
+        }
+        if std::mem::take(has_response) || due || quiet_too {
+            taken.extend(quiet.drain(..).filter(is_new));
+        } else if has_urgent {
+            quiet.retain(|at| by_index[*at] == News::Quiet);
+        }
+        if quiet.is_empty() {
             *quiet_since_ms = None;
         }
     }
@@ -141,6 +164,22 @@ mod tests {
         assert_eq!(take(&ready, 200 + REPLICA_WATERMARK_DELAY_MS, false), [1]);
         ready.push(1, false, || 300);
         assert_eq!(take(&ready, 300, true), [1], "at the deadline");
+    }
+
+    #[test]
+    fn an_acknowledgement_neither_sends_nor_delays_the_watermarks_of_others() {
+        let ready = Arc::new(Ready::default());
+        ready.push(1, false, || 100);
+        ready.push(2, false, || 100);
+        ready.push_acknowledged(2);
+        assert_eq!(take(&ready, 101, false), [2]);
+        assert_eq!(take(&ready, 100 + REPLICA_WATERMARK_DELAY_MS, false), [1]);
+
+        ready.push(1, false, || 200);
+        ready.push_acknowledged(2);
+        ready.push(2, true, || 200);
+        assert_eq!(take(&ready, 200, false), [2, 1], "it has records too");
+        assert!(!ready.has_news());
     }
 
     #[test]

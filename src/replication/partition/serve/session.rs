@@ -1,6 +1,7 @@
 //! The fetch session of one follower: what it asked for, and what it was told.
 
 use super::{Index, Key, Ready};
+use crate::env::wakeups;
 use crate::limits::{
     REPLICA_CATCH_UP_BYTES_MAX, REPLICA_PARTITION_BYTES_MAX, REPLICA_PIPELINE_DEPTH,
 };
@@ -150,7 +151,7 @@ impl Session {
         let known = self.indexes.get(&key).copied();
         if let Some(index) = known.filter(|_| is_pipelined(self.id)) {
             self.partitions[index].acknowledge(asked);
-            return self.ready.push(index, true, || now_ms);
+            return self.ready.push_acknowledged(index);
         }
         // The follower would ignore what an older request brings for this position.
         self.waiting.clear();
@@ -192,9 +193,17 @@ impl Session {
     /// producers may wait for it, then from those in which it is behind.
     pub(super) fn gather(&mut self, now_ms: i64, bytes_max: usize, quiet_too: bool) -> Vec<Part> {
         let mut parts = std::mem::take(&mut self.missing);
+        self.ready.take(now_ms, quiet_too || !parts.is_empty(), &mut self.due);
+        if !self.due.is_empty() {
+            // The follower's flushed offsets may commit many partitions.
+            wakeups::together(|| self.look_at_due(now_ms, bytes_max, &mut parts));
+        }
+        parts
+    }
+
+    fn look_at_due(&mut self, now_ms: i64, bytes_max: usize, parts: &mut Vec<Part>) {
         let (mut due, mut behind, mut left) =
             (std::mem::take(&mut self.due), Vec::new(), Vec::new());
-        self.ready.take(now_ms, quiet_too || !parts.is_empty(), &mut due);
         due.retain(|index| {
             let Some(held) = self.partitions.get(*index) else { return false };
             // A follower stops acknowledging once it is behind.
@@ -219,7 +228,6 @@ impl Session {
             left.extend(parts.iter().filter_map(|part| self.move_cursor(part)));
         }
         self.ready.put_back(left);
-        parts
     }
 
     /// Lets a partition continue after `part`. Returns its index if it has more records already.
