@@ -7,6 +7,7 @@ use crate::rpc::replica::{ReplicaError, ReportPartition};
 use crate::types::version::Feature;
 use crate::types::{BrokerEpoch, LeaderEpoch, NodeId, Offset};
 use bytes::Bytes;
+use smallvec::SmallVec;
 use std::collections::BTreeMap;
 
 /// One follower's fetch.
@@ -65,6 +66,48 @@ pub enum ReplicaRecords {
     Cold(ReadPlan),
 }
 
+/// A [`ReplicaAnswer`] that is small enough to move cheaply, and holds one batch without an allocation.
+#[derive(Debug)]
+pub(super) enum Supply {
+    Records {
+        high_watermark: Offset,
+        log_start: Offset,
+        log_end: Offset,
+        spared_above: Option<Offset>,
+        records: Supplied,
+    },
+    Diverging {
+        high_watermark: Offset,
+        log_start: Offset,
+        epoch: LeaderEpoch,
+        end: Offset,
+    },
+}
+
+/// The [`ReplicaRecords`] of a [`Supply`].
+#[derive(Debug)]
+pub(super) enum Supplied {
+    Ready(SmallVec<[Bytes; 1]>),
+    Cold(Box<ReadPlan>),
+}
+
+impl Supply {
+    fn into_answer(self) -> ReplicaAnswer {
+        match self {
+            Self::Records { high_watermark, log_start, log_end, spared_above, records } => {
+                let records = match records {
+                    Supplied::Ready(batches) => ReplicaRecords::Ready(batches.into_vec()),
+                    Supplied::Cold(plan) => ReplicaRecords::Cold(*plan),
+                };
+                ReplicaAnswer::Records { high_watermark, log_start, log_end, spared_above, records }
+            }
+            Self::Diverging { high_watermark, log_start, epoch, end } => {
+                ReplicaAnswer::Diverging { high_watermark, log_start, epoch, end }
+            }
+        }
+    }
+}
+
 /// Where the followers' logs start, as told in which leader epoch.
 #[derive(Debug, Default)]
 pub(super) struct FollowerStarts(BTreeMap<NodeId, (LeaderEpoch, Offset)>);
@@ -99,7 +142,7 @@ impl Partition {
     /// # Errors
     /// What the follower is told; nothing was counted then.
     pub fn fetch_as_replica(&self, fetch: &ReplicaFetch) -> Result<ReplicaAnswer, ReplicaError> {
-        self.fetch_from(fetch, Some(fetch.claim.end), self.monotonic_ms())
+        self.fetch_from(fetch, Some(fetch.claim.end), self.monotonic_ms()).map(Supply::into_answer)
     }
 
     /// As [`Self::fetch_as_replica`], with the records from `from` on, or with none.
@@ -108,12 +151,12 @@ impl Partition {
         fetch: &ReplicaFetch,
         from: Option<Offset>,
         now_ms: i64,
-    ) -> Result<ReplicaAnswer, ReplicaError> {
-        self.change(|inner| {
-            let answer = inner.fetch_as_replica(fetch, from, now_ms)?;
-            inner.aftermath.wake |= fetch.fresh && inner.follower_starts.note(fetch);
-            Ok(answer)
-        })
+    ) -> Result<Supply, ReplicaError> {
+        let mut inner = self.lock();
+        let supply = inner.fetch_as_replica(fetch, from, now_ms);
+        inner.aftermath.wake |= fetch.fresh && supply.is_ok() && inner.follower_starts.note(fetch);
+        self.release(inner);
+        supply
     }
 
     /// The least log start offset of this leader and of these followers, as far as they told it in
@@ -197,7 +240,7 @@ impl Inner {
         fetch: &ReplicaFetch,
         from: Option<Offset>,
         now_ms: i64,
-    ) -> Result<ReplicaAnswer, ReplicaError> {
+    ) -> Result<Supply, ReplicaError> {
         let claim = &fetch.claim;
         let verdict = self.judge(claim)?;
         if matches!(verdict, Verdict::Serve | Verdict::Diverging { .. })
@@ -231,8 +274,7 @@ impl Inner {
             }),
             Verdict::Diverging { epoch, end } => {
                 let high_watermark = self.replica.high_watermark();
-                let answer =
-                    ReplicaAnswer::Diverging { high_watermark, log_start: log.start, epoch, end };
+                let answer = Supply::Diverging { high_watermark, log_start: log.start, epoch, end };
                 return Ok(answer);
             }
             Verdict::OutOfRange => {
@@ -243,19 +285,15 @@ impl Inner {
         self.supply(fetch, from)
     }
 
-    fn supply(
-        &self,
-        fetch: &ReplicaFetch,
-        from: Option<Offset>,
-    ) -> Result<ReplicaAnswer, ReplicaError> {
+    fn supply(&self, fetch: &ReplicaFetch, from: Option<Offset>) -> Result<Supply, ReplicaError> {
         let log = self.log.as_ref().ok_or(ReplicaError::NotLeader)?;
         let end = log.log_end_offset();
         let records = match from.filter(|from| *from != end) {
             Some(from) => read(log, from, fetch)?,
-            None => ReplicaRecords::Ready(Vec::new()),
+            None => Supplied::Ready(SmallVec::new()),
         };
         let leader = self.replica.leader();
-        Ok(ReplicaAnswer::Records {
+        Ok(Supply::Records {
             high_watermark: self.replica.high_watermark(),
             log_start: log.log_start_offset(),
             log_end: end,
@@ -275,15 +313,12 @@ fn refusal(verdict: Verdict) -> ReplicaError {
     }
 }
 
-fn read(
-    log: &log::Log,
-    from: Offset,
-    fetch: &ReplicaFetch,
-) -> Result<ReplicaRecords, ReplicaError> {
+fn read(log: &log::Log, from: Offset, fetch: &ReplicaFetch) -> Result<Supplied, ReplicaError> {
+    if let Some(batches) = log.read_cached(from, fetch.bytes_max, fetch.at_least_one) {
+        return Ok(Supplied::Ready(batches));
+    }
     match log.read(from, log.log_end_offset(), fetch.bytes_max, fetch.at_least_one) {
-        Ok(plan) => {
-            Ok(plan.chunks_if_cached().map_or(ReplicaRecords::Cold(plan), ReplicaRecords::Ready))
-        }
+        Ok(plan) => Ok(Supplied::Cold(Box::new(plan))),
         Err(log::Error::OutOfRange { start, end, .. }) => {
             Err(ReplicaError::OffsetOutOfRange { start, end })
         }

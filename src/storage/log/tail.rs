@@ -7,6 +7,7 @@
 //!
 //! Invariant: a queue holds a gapless run of batches up to the end of its log, or nothing.
 
+use super::core::Log;
 use crate::env::sync::Mutex;
 use crate::types::Offset;
 use bytes::Bytes;
@@ -42,7 +43,11 @@ impl Tail {
         at_least_one: bool,
     ) -> Option<Batches> {
         let chunks = self.0.lock();
-        if chunks.front().is_none_or(|first| first.base > from) {
+        let last = chunks.back()?;
+        if last.base == from && last.last < upto && last.bytes.len() <= bytes_max {
+            return Some(Batches::from_buf([last.bytes.clone()]));
+        }
+        if chunks.front()?.base > from {
             return None;
         }
         // Most reads want the last few batches, and a binary search would miss the CPU cache each step.
@@ -91,6 +96,22 @@ impl Tail {
             chunks.pop_front();
         }
         shrink(&mut chunks);
+    }
+}
+
+impl Log {
+    /// The batches of [`Self::read`] up to the log end, if there are any and the tail cache holds them.
+    #[doc(hidden)]
+    pub fn read_cached(
+        &self,
+        from: Offset,
+        bytes_max: usize,
+        at_least_one: bool,
+    ) -> Option<Batches> {
+        let offsets = self.segments.start()..self.segments.end();
+        offsets
+            .contains(&from)
+            .then(|| self.tail.read(from, offsets.end, bytes_max, at_least_one))?
     }
 }
 

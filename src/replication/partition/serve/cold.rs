@@ -7,7 +7,7 @@ use super::session::Part;
 use crate::env::budget::Budget;
 use crate::env::spawn;
 use crate::limits::{REPLICA_FETCH_WAIT_MS, REPLICA_PARTITION_BYTES_MAX};
-use crate::partition::{ReplicaAnswer, ReplicaRecords};
+use crate::partition::supply::{Supplied, Supply};
 use crate::rpc::replica::ReplicaError;
 use crate::types::memory::{MemoryBudget, Pool};
 use bytes::Bytes;
@@ -71,12 +71,12 @@ impl Part {
         allowed: usize,
         wrap: impl FnOnce(Bytes) -> Bytes,
     ) -> Result<(), usize> {
-        let Ok(ReplicaAnswer::Records { records, .. }) = &mut self.outcome else { return Ok(()) };
-        let (ReplicaRecords::Cold(plan), Some(partition)) = (&mut *records, &self.partition) else {
+        let Ok(Supply::Records { records, .. }) = &mut self.outcome else { return Ok(()) };
+        let (Supplied::Cold(plan), Some(partition)) = (&mut *records, &self.partition) else {
             return Ok(());
         };
         match plan.execute_within(allowed, |plan| partition.read_for_replica(plan))? {
-            Ok(batches) => *records = ReplicaRecords::Ready(vec![wrap(batches)]),
+            Ok(batches) => *records = Supplied::Ready([wrap(batches)].into()),
             Err(error) => self.outcome = Err(error),
         }
         Ok(())

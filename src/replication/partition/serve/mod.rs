@@ -24,13 +24,14 @@ use crate::limits::{
     REPLICA_CALL_MS_MAX, REPLICA_FETCH_BYTES_MAX, REPLICA_FETCH_WAIT_MS_MAX,
     REPLICA_SESSION_PARTITIONS_MAX, REPLICA_SESSIONS_MAX,
 };
-use crate::partition::{ReplicaAnswer, ReplicaRecords, Table};
+use crate::partition::Table;
+use crate::partition::supply::{Supplied, Supply};
 use crate::rpc::replica::{
     FetchRequest, FetchResponse, Fetched, FetchedPartition, RangeRequest, ReplicaError, Report,
     ReportPartition, ReportResponse,
 };
 use crate::types::memory::MemoryBudget;
-use crate::types::{NodeId, PartitionIndex, TopicId};
+use crate::types::{LeaderEpoch, NodeId, PartitionIndex, TopicId};
 use bytes::Bytes;
 use cold::ColdReads;
 use futures::future::{BoxFuture, OptionFuture};
@@ -371,21 +372,12 @@ impl Sessions {
 
 impl Gathered {
     /// Puts the answer together, once cold records are read.
-    fn finish(self) -> FetchResponse {
-        let mut records = Vec::new();
-        let count = self.parts.len();
-        let mut partitions = Vec::with_capacity(count);
-        for part in self.parts {
+    fn finish(mut self) -> FetchResponse {
+        let mut records = Vec::with_capacity(self.parts.len());
+        let mut partitions = Vec::with_capacity(self.parts.len());
+        for part in &mut self.parts {
             let (topic_id, partition) = part.key;
-            let outcome = part.finish().map(|(fetched, chunks)| {
-                if records.is_empty() {
-                    records = chunks;
-                } else {
-                    records.reserve(count - partitions.len());
-                    records.extend(chunks);
-                }
-                fetched
-            });
+            let outcome = part.finish(&mut records);
             partitions.push(FetchedPartition { topic_id, partition, outcome });
         }
         let (session_id, session_epoch) = (self.session_id, self.session_epoch);
@@ -394,34 +386,32 @@ impl Gathered {
 }
 
 impl Part {
-    fn finish(self) -> Result<(Fetched, Vec<Bytes>), ReplicaError> {
-        let answer = match self.outcome {
+    /// Its row of the response. Its bytes move to the end of `raw`.
+    fn finish(&mut self, raw: &mut Vec<Bytes>) -> Result<Fetched, ReplicaError> {
+        let seed = self.seed.as_mut_slice();
+        let (high_watermark, log_start, diverging, spared_above, chunks) = match self.outcome {
+            Ok(Supply::Records {
+                high_watermark,
+                log_start,
+                spared_above,
+                ref mut records,
+                ..
+            }) => {
+                let Supplied::Ready(chunks) = records else { return Err(ReplicaError::Busy) };
+                (high_watermark, log_start, None, spared_above, chunks.as_mut_slice())
+            }
+            Ok(Supply::Diverging { high_watermark, log_start, epoch, end }) => {
+                (high_watermark, log_start, Some((epoch, end)), None, seed)
+            }
             // An error has no place for the seed.
-            Err(ReplicaError::OffsetOutOfRange { start, end }) if self.seed.is_some() => {
-                let epoch = crate::types::LeaderEpoch::NONE;
-                ReplicaAnswer::Diverging { high_watermark: start, log_start: start, epoch, end }
+            Err(ReplicaError::OffsetOutOfRange { start, end }) if !seed.is_empty() => {
+                (start, start, Some((LeaderEpoch::NONE, end)), None, seed)
             }
-            outcome => outcome?,
+            Err(error) => return Err(error),
         };
-        match answer {
-            ReplicaAnswer::Diverging { high_watermark, log_start, epoch, end } => {
-                let diverging = Some((epoch, end));
-                let bytes = self.seed.as_ref().map_or(0, Bytes::len);
-                let record_bytes = u32::try_from(bytes).map_err(|_| ReplicaError::Busy)?;
-                let spared_above = None;
-                let fetched =
-                    Fetched { high_watermark, log_start, record_bytes, diverging, spared_above };
-                Ok((fetched, Vec::from_iter(self.seed)))
-            }
-            ReplicaAnswer::Records { high_watermark, log_start, records, spared_above, .. } => {
-                let ReplicaRecords::Ready(chunks) = records else { return Err(ReplicaError::Busy) };
-                let bytes: usize = chunks.iter().map(Bytes::len).sum();
-                let record_bytes = u32::try_from(bytes).map_err(|_| ReplicaError::Busy)?;
-                let diverging = None;
-                let fetched =
-                    Fetched { high_watermark, log_start, record_bytes, diverging, spared_above };
-                Ok((fetched, chunks))
-            }
-        }
+        let bytes: usize = chunks.iter().map(Bytes::len).sum();
+        let record_bytes = u32::try_from(bytes).map_err(|_| ReplicaError::Busy)?;
+        raw.extend(chunks.iter_mut().map(std::mem::take));
+        Ok(Fetched { high_watermark, log_start, record_bytes, diverging, spared_above })
     }
 }

@@ -6,10 +6,9 @@ use crate::limits::{
     REPLICA_CATCH_UP_BYTES_MAX, REPLICA_PARTITION_BYTES_MAX, REPLICA_PIPELINE_DEPTH,
 };
 use crate::partition::pipeline::is_pipelined;
+use crate::partition::supply::{Supplied, Supply};
 use crate::partition::waiters::WatchGuard;
-use crate::partition::{
-    Partition, ReplicaAnswer, ReplicaFetch, ReplicaRecords, Table, next_offset,
-};
+use crate::partition::{Partition, ReplicaFetch, Table, next_offset};
 use crate::replica::FetchClaim;
 use crate::rpc::replica::{FetchPartition, ReplicaError};
 use crate::types::{BrokerEpoch, NodeId, Offset};
@@ -54,16 +53,21 @@ impl Held {
 pub(super) struct Part {
     pub(super) key: Key,
     index: Option<Index>,
+    /// Only for cold records.
     pub(super) partition: Option<Arc<Partition>>,
-    pub(super) outcome: Result<ReplicaAnswer, ReplicaError>,
+    pub(super) outcome: Result<Supply, ReplicaError>,
     /// For a follower that may have to restart at the local start.
     pub(super) seed: Option<bytes::Bytes>,
 }
 
 impl Part {
     pub(super) fn is_cold(&self) -> bool {
-        matches!(self.outcome, Ok(ReplicaAnswer::Records { records: ReplicaRecords::Cold(_), .. }))
+        is_cold(&self.outcome)
     }
+}
+
+fn is_cold(outcome: &Result<Supply, ReplicaError>) -> bool {
+    matches!(outcome, Ok(Supply::Records { records: Supplied::Cold(_), .. }))
 }
 
 /// One follower's session.
@@ -208,7 +212,9 @@ impl Session {
             let Some(held) = self.partitions.get(*index) else { return false };
             // A follower stops acknowledging once it is behind.
             let is_live = held.cursor.is_some() || held.partition.counts_replica(self.replica);
-            behind.extend((!is_live).then_some((*index, true)));
+            if !is_live {
+                behind.push((*index, true));
+            }
             is_live
         });
         let (mut room, count) = (Room::new(bytes_max), due.len().min(PARTS_AHEAD_MAX));
@@ -232,8 +238,7 @@ impl Session {
 
     /// Lets a partition continue after `part`. Returns its index if it has more records already.
     fn move_cursor(&mut self, part: &Part) -> Option<Index> {
-        let Ok(ReplicaAnswer::Records { records: ReplicaRecords::Ready(chunks), log_end, .. }) =
-            &part.outcome
+        let Ok(Supply::Records { records: Supplied::Ready(chunks), log_end, .. }) = &part.outcome
         else {
             return None;
         };
@@ -272,7 +277,7 @@ impl Session {
             held.counted = true;
         }
         let seed = match outcome {
-            Ok(ReplicaAnswer::Diverging { log_start, .. }) => held.partition.seed(log_start),
+            Ok(Supply::Diverging { log_start, .. }) => held.partition.seed(log_start),
             Err(ReplicaError::OffsetOutOfRange { start, .. }) if fetch.claim.end < start => {
                 held.partition.seed(start)
             }
@@ -284,9 +289,7 @@ impl Session {
             }
             room.take(seed.len(), is_behind);
         }
-        if let Ok(ReplicaAnswer::Records { high_watermark, log_start, log_end, records, .. }) =
-            &outcome
-        {
+        if let Ok(Supply::Records { high_watermark, log_start, log_end, records, .. }) = &outcome {
             let Some(from) = from else { return Look::Nothing };
             let (bytes, told) = (records.bytes_max(room_here), (*high_watermark, *log_start));
             if bytes > 0 {
@@ -305,13 +308,13 @@ impl Session {
         } else {
             held.answered = true;
         }
-        let (key, partition) =
-            ((asked.topic_id, asked.partition), Some(Arc::clone(&held.partition)));
+        let key = (asked.topic_id, asked.partition);
+        let partition = is_cold(&outcome).then(|| Arc::clone(&held.partition));
         Look::Part(Part { key, index: Some(index), partition, outcome, seed })
     }
 }
 
-impl ReplicaRecords {
+impl Supplied {
     /// How many bytes these are at most, before they are read.
     fn bytes_max(&self, asked: usize) -> usize {
         match self {
@@ -321,7 +324,6 @@ impl ReplicaRecords {
     }
 }
 
-#[expect(clippy::large_enum_variant, reason = "a box would cost each part an allocation")]
 enum Look {
     Nothing,
     /// There is something, and no room for it in this answer.
