@@ -4,16 +4,17 @@
 //!
 //! Invariant: nothing is held while the thread waits in [`super::spawn::in_place`].
 
-use smallvec::SmallVec;
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
+use std::collections::VecDeque;
 use std::task::Waker;
 
 /// More distinct wakers than this are woken at once, which bounds the search for duplicates.
 const HELD_MAX: usize = 64;
 
 thread_local! {
-    /// `Some` during [`together`].
-    static HELD: RefCell<Option<SmallVec<[Waker; 4]>>> = const { RefCell::new(None) };
+    /// True during [`together`].
+    static IS_HOLDING: Cell<bool> = const { Cell::new(false) };
+    static HELD: RefCell<VecDeque<Waker>> = const { RefCell::new(VecDeque::new()) };
 }
 
 /// Wakes what is held, after a panic too.
@@ -21,40 +22,35 @@ struct Release;
 
 impl Drop for Release {
     fn drop(&mut self) {
-        HELD.take().into_iter().flatten().for_each(Waker::wake);
+        IS_HOLDING.set(false);
+        while let Some(waker) = HELD.with_borrow_mut(VecDeque::pop_front) {
+            waker.wake();
+        }
     }
 }
 
 /// Runs `work`, and then wakes each waker that it passed to [`wake`], once.
 pub fn together<T>(work: impl FnOnce() -> T) -> T {
-    let _release = HELD.with_borrow(Option::is_none).then(|| {
-        HELD.set(Some(SmallVec::new()));
-        Release
-    });
+    let _release = if IS_HOLDING.replace(true) { None } else { Some(Release) };
     work()
 }
 
 /// Runs `work`, which may wait for long, with nothing held.
 pub(super) fn suspended<T>(work: impl FnOnce() -> T) -> T {
-    let was_holding = HELD.with_borrow(Option::is_some);
+    let was_holding = IS_HOLDING.get();
     drop(Release);
     let output = work();
-    HELD.set(was_holding.then(SmallVec::new));
+    IS_HOLDING.set(was_holding);
     output
 }
 
 /// Wakes now, or at the end of the enclosing [`together`].
 pub fn wake(waker: Waker) {
-    let is_held = HELD.with_borrow_mut(|held| match held {
-        Some(held) if held.iter().any(|known| known.data() == waker.data()) => true,
-        Some(held) if held.len() < HELD_MAX => {
-            held.push(waker.clone());
-            true
-        }
-        _ => false,
-    });
-    if !is_held {
-        waker.wake();
+    if !IS_HOLDING.get() || HELD.with_borrow(VecDeque::len) >= HELD_MAX {
+        return waker.wake();
+    }
+    if HELD.with_borrow(|held| held.iter().all(|known| known.data() != waker.data())) {
+        HELD.with_borrow_mut(|held| held.push_back(waker));
     }
 }
 

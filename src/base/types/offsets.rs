@@ -21,12 +21,14 @@ impl Offset {
     /// On overflow, which a 64-bit count of real records never reaches; offsets from the wire
     /// are checked before they get here.
     #[must_use]
+    #[inline]
     pub fn plus(self, count: i64) -> Self {
         Self(self.0.checked_add(count).expect("invariant: offsets stay far below i64::MAX"))
     }
 
     /// The next offset.
     #[must_use]
+    #[inline]
     pub fn next(self) -> Self {
         self.plus(1)
     }
@@ -34,6 +36,7 @@ impl Offset {
     /// How many offsets lie from `earlier` (inclusive) to this one (exclusive); negative when
     /// `earlier` is later.
     #[must_use]
+    #[inline]
     pub fn since(self, earlier: Self) -> i64 {
         self.0.saturating_sub(earlier.0)
     }

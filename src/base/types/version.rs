@@ -172,6 +172,7 @@ impl MetadataVersion {
 
     /// Whether the feature is enabled at this version.
     #[must_use]
+    #[inline]
     pub fn supports(self, feature: Feature) -> bool {
         self >= feature.since()
     }

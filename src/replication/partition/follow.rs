@@ -212,9 +212,12 @@ impl Inner {
             }];
         }
         let mut took = Took::Stale;
-        for order in orders {
-            let obey = || self.obey(order, leader_epoch, &records);
-            match spawn::in_place_if(order != Order::Append, obey)? {
+        for &order in &orders {
+            let done = match order {
+                Order::Append => self.append_answered(leader_epoch, &records),
+                _ => spawn::in_place(|| self.obey(order, leader_epoch, &records)),
+            };
+            match done? {
                 Took::Stale => {}
                 done => took = done,
             }

@@ -179,7 +179,8 @@ struct Aftermath {
     wake: bool,
     /// There is something that followers wait for: records, another leadership or ISR.
     followers: bool,
-    isr: Option<IsrProposal>,
+    /// Boxed, because every release of the lock moves this struct.
+    isr: Option<Box<IsrProposal>>,
     failed: Option<String>,
     report: Option<FlushReport>,
     /// The log was cut, or is about to be, below what the last checkpoint says is on disk.
@@ -357,7 +358,7 @@ impl Partition {
             self.notices.commit_withheld(&self.name, self.topic_id);
         }
         if let Some(proposal) = aftermath.isr {
-            self.notices.isr_wanted(&self.name, self.topic_id, proposal);
+            self.notices.isr_wanted(&self.name, self.topic_id, *proposal);
         }
         if let Some(reason) = aftermath.failed {
             purlin_base::error!(partition = %self.name, reason, "storage failed; the replica is stopped");
@@ -416,7 +417,7 @@ impl Inner {
                     self.waiters.reached(high_watermark, outcome);
                     aftermath.wake = true;
                 }
-                Effect::ProposeIsr(proposal) => aftermath.isr = Some(proposal),
+                Effect::ProposeIsr(proposal) => aftermath.isr = Some(Box::new(proposal)),
                 Effect::LeadershipLost => {
                     self.writers = late::Writers::default();
                     self.waiters.fail_all(Outcome::NotLeader);

@@ -85,9 +85,9 @@ impl Waiters {
     }
 }
 
-/// Under a lock of its own, so that a guard can be dropped anywhere.
+/// Under a lock of its own, so that a guard can be dropped anywhere. Sorted by id.
 #[derive(Debug)]
-pub(super) struct Listeners<T>(Mutex<(u64, BTreeMap<u64, T>)>);
+pub(super) struct Listeners<T>(Mutex<(u64, Vec<(u64, T)>)>);
 
 /// Fetches that watch.
 pub(super) type Watchers = Listeners<Arc<Notify>>;
@@ -101,24 +101,27 @@ impl<T> Listeners<T> {
     }
 
     fn add(&self, listener: T, count_max: usize) -> Option<u64> {
-        // A panic under this lock leaves the map whole: it only inserts, removes and walks.
+        // A panic under this lock leaves the list whole: it only inserts, removes and walks.
         let (last_id, listeners) = &mut *self.0.lock();
         if listeners.len() >= count_max {
             return None;
         }
         *last_id += 1;
-        listeners.insert(*last_id, listener);
+        listeners.push((*last_id, listener));
         Some(*last_id)
     }
 
     fn remove(&self, id: u64) {
-        self.0.lock().1.remove(&id);
+        let (_, listeners) = &mut *self.0.lock();
+        if let Ok(place) = listeners.binary_search_by_key(&id, |(id, _)| *id) {
+            listeners.remove(place);
+        }
     }
 }
 
 impl Watchers {
     pub(super) fn wake_all(&self) {
-        for wake in self.0.lock().1.values() {
+        for (_, wake) in &self.0.lock().1 {
             // Leaves a permit when nobody waits just now, so that no news is lost.
             wake.notify_one();
         }
@@ -144,7 +147,7 @@ impl Drop for WatchGuard {
 impl Sessions {
     /// Tells all of them that there is something new: at once, or when something else is.
     pub(super) fn tell(&self, at_once: bool, clock: &dyn Clock) {
-        for (ready, index) in self.0.lock().1.values() {
+        for (_, (ready, index)) in &self.0.lock().1 {
             ready.push(*index, at_once, || clock.monotonic_ms());
         }
     }

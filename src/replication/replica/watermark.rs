@@ -1,8 +1,8 @@
 //! The high watermark: how far the partition is committed.
 
 use super::{Effect, Role, State};
-use crate::types::Offset;
 use crate::types::mutant::Mutant;
+use crate::types::{NodeId, Offset};
 use std::ops::Range;
 
 /// Records of old epochs. The high watermark may pass them together with a newer record, but stops
@@ -41,29 +41,32 @@ pub(super) fn advance(state: &mut State, effects: &mut Vec<Effect>) {
     }
     let (counting, log) = (state.counting(), state.log);
     let own = counting.counted(Some(log.end), Some(log.flushed)).unwrap_or(log.flushed);
-    let mut least = if Mutant::AckBeforeFlush.is_active() { log.end } else { own };
+    let least = if Mutant::AckBeforeFlush.is_active() { log.end } else { own };
+    // The other members can only lower it, and there is nothing to withhold.
+    let is_stuck =
+        |least: Offset| least <= state.high_watermark && state.barrier.unrecorded.is_empty();
+    if is_stuck(least) {
+        return;
+    }
     let counts_appended = Mutant::FollowerCountedBeforeFlush.is_active();
     let joining = leader
         .followers()
         .filter(|(_, progress)| progress.chase.is_awaited() && progress.broker_epoch.is_some());
-    for node in leader.isr.maximal().chain(joining.map(|(node, _)| node)) {
-        // The other members can only lower it, and there is nothing to withhold.
-        if least <= state.high_watermark && state.barrier.unrecorded.is_empty() {
-            return;
-        }
+    let lower = |least: Offset, node: NodeId| {
         if node == state.node {
-            continue;
+            return Some(least);
         }
         let counted = leader.followers.get(&node).and_then(|it| {
             if counts_appended { it.end } else { counting.counted(it.end, it.flushed) }
         });
         if counted.is_none() && Mutant::UnreportedMemberCounted.is_active() {
-            continue;
+            return Some(least);
         }
         // A member that has not reported in this epoch holds everything back.
-        let Some(counted) = counted else { return };
-        least = least.min(counted);
-    }
+        Some(least.min(counted?)).filter(|least| !is_stuck(*least))
+    };
+    let mut members = leader.isr.maximal().chain(joining.map(|(node, _)| node));
+    let Some(least) = members.try_fold(least, lower) else { return };
     // Unflushed records may be lost, whatever the metadata says.
     let least = if counting.is_cached { least } else { state.barrier.limit(least) };
     set(state, least, effects);

@@ -192,6 +192,7 @@ impl Log {
     /// which the next began, or the log end for the newest (KIP-101, KIP-279). Both
     /// [`LeaderEpoch::NONE`] and [`Offset::NONE`] when the epoch is unknown or newer than all.
     #[must_use]
+    #[inline]
     pub fn epoch_end_offset(&self, epoch: LeaderEpoch) -> (LeaderEpoch, Offset) {
         self.epochs.end_offset(epoch, self.segments.end())
     }

@@ -35,6 +35,7 @@ pub struct Damage {
 impl Log {
     /// The first offset of the first batch that is known to be damaged.
     #[must_use]
+    #[inline]
     pub fn damaged_from(&self) -> Option<Offset> {
         let first_hole = self.holes().next().map(|hole| hole.from);
         first_hole.into_iter().chain(self.damage.reported()).min()
@@ -111,6 +112,7 @@ impl Log {
 
     /// Whether it has neither damage nor a missing tail.
     #[doc(hidden)]
+    #[inline]
     pub fn is_whole(&self) -> bool {
         self.damaged_from().is_none() && self.missing_tail().is_none()
     }

@@ -181,6 +181,7 @@ impl BatchHeader {
     ///
     /// # Errors
     /// [`BatchError::Truncated`], [`BatchError::Magic`] or [`BatchError::Length`].
+    #[inline]
     pub fn parse(bytes: &[u8]) -> Result<Self, BatchError> {
         // A batch of an older format is shorter than our header, so look at the magic first.
         if let Some(magic) = bytes.get(16)
@@ -230,6 +231,7 @@ impl BatchHeader {
 
     /// Bytes of the whole batch, this header included.
     #[must_use]
+    #[inline]
     pub fn total_bytes(&self) -> usize {
         // `parse` refuses negative lengths.
         self.batch_length.max(0) as usize + Self::LENGTH_PREFIX
@@ -237,12 +239,14 @@ impl BatchHeader {
 
     /// Offset of the last record that the batch ever held.
     #[must_use]
+    #[inline]
     pub fn last_offset(&self) -> Offset {
         Offset(self.base_offset.0.saturating_add(i64::from(self.last_offset_delta)))
     }
 
     /// Offset after the batch.
     #[must_use]
+    #[inline]
     pub fn next_offset(&self) -> Offset {
         Offset(self.last_offset().0.saturating_add(1))
     }
@@ -387,6 +391,7 @@ impl BatchHeader {
 }
 
 /// The `N` bytes at `at`. In range for every field of the table above.
+#[inline]
 fn field<const N: usize>(header: &[u8; BatchHeader::SIZE], at: usize) -> [u8; N] {
     let mut out = [0u8; N];
     out.copy_from_slice(&header[at..at + N]);

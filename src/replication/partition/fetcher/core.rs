@@ -319,8 +319,9 @@ impl Core {
                 let is_small = Pairing::delays(bytes);
                 for (partition, records) in partitions {
                     let target = self.take(now_ms, id, &partition, records, is_small);
-                    awaited
-                        .extend(target.map(|end| ((partition.topic_id, partition.partition), end)));
+                    if let Some(end) = target {
+                        awaited.insert((partition.topic_id, partition.partition), end);
+                    }
                 }
                 if let Some(pairing) = &mut self.pairing {
                     pairing.begin(now_ms, bytes, awaited, pipeline::is_pipelined(self.session_id));

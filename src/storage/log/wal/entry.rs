@@ -105,19 +105,23 @@ impl<'a> Header<'a> {
     }
 
     pub(super) fn encode(&self, salt: u64, out: &mut Vec<u8>) {
-        let start = out.len();
-        out.put_u64_le(salt);
+        // Writing to an array checks no capacity for each field.
+        let mut fixed = [0; FIXED_BYTES];
+        let mut rest = &mut fixed[..];
+        rest.put_u64_le(salt);
         for number in [0, self.number, self.synced, self.length, self.crc] {
-            out.put_u32_le(number);
+            rest.put_u32_le(number);
         }
-        out.put_u64_le(self.generation);
-        out.put_slice(&self.topic_id.0);
-        out.put_i32_le(self.place.epoch.0);
+        rest.put_u64_le(self.generation);
+        rest.put_slice(&self.topic_id.0);
+        rest.put_i32_le(self.place.epoch.0);
         for offset in [self.place.from, self.place.upto, self.place.segment] {
-            out.put_i64_le(offset.0);
+            rest.put_i64_le(offset.0);
         }
-        out.put_u64_le(self.place.position);
-        out.put_u8(self.name.len().try_into().expect("invariant: a file name fits 255 bytes"));
+        rest.put_u64_le(self.place.position);
+        rest.put_u8(self.name.len().try_into().expect("invariant: a file name fits 255 bytes"));
+        let start = out.len();
+        out.put_slice(&fixed);
         out.put_slice(self.name.as_bytes());
         let crc = crc32c::crc32c(&out[start + CHECKED_FROM..]);
         out[start + 8..start + CHECKED_FROM].copy_from_slice(&crc.to_le_bytes());
