@@ -6,6 +6,7 @@ use crate::env::clock::Clock;
 use crate::env::sync::Mutex;
 use crate::limits::{COMMIT_WAITERS_PER_PARTITION_MAX, WATCHERS_PER_PARTITION_MAX};
 use crate::types::Offset;
+use slab::Slab;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 use tokio::sync::{Notify, oneshot};
@@ -85,9 +86,9 @@ impl Waiters {
     }
 }
 
-/// Under a lock of its own, so that a guard can be dropped anywhere. Sorted by id.
+/// Under a lock of its own, so that a guard can be dropped anywhere.
 #[derive(Debug)]
-pub(super) struct Listeners<T>(Mutex<(u64, Vec<(u64, T)>)>);
+pub(super) struct Listeners<T>(Mutex<Slab<T>>);
 
 /// Fetches that watch.
 pub(super) type Watchers = Listeners<Arc<Notify>>;
@@ -100,28 +101,25 @@ impl<T> Listeners<T> {
         Self(Mutex::default())
     }
 
-    fn add(&self, listener: T, count_max: usize) -> Option<u64> {
+    fn add(&self, listener: T, count_max: usize) -> Option<usize> {
         // A panic under this lock leaves the list whole: it only inserts, removes and walks.
-        let (last_id, listeners) = &mut *self.0.lock();
-        if listeners.len() >= count_max {
-            return None;
-        }
-        *last_id += 1;
-        listeners.push((*last_id, listener));
-        Some(*last_id)
+        let mut listeners = self.0.lock();
+        (listeners.len() < count_max).then(|| listeners.insert(listener))
     }
 
-    fn remove(&self, id: u64) {
-        let (_, listeners) = &mut *self.0.lock();
-        if let Ok(place) = listeners.binary_search_by_key(&id, |(id, _)| *id) {
-            listeners.remove(place);
+    fn remove(&self, id: usize) {
+        let mut listeners = self.0.lock();
+        listeners.remove(id);
+        // A walk also visits the places that a burst has left vacant.
+        if listeners.is_empty() {
+            *listeners = Slab::new();
         }
     }
 }
 
 impl Watchers {
     pub(super) fn wake_all(&self) {
-        for (_, wake) in &self.0.lock().1 {
+        for (_, wake) in &*self.0.lock() {
             // Leaves a permit when nobody waits just now, so that no news is lost.
             wake.notify_one();
         }
@@ -132,8 +130,8 @@ impl Watchers {
 #[derive(Debug)]
 pub struct WatchGuard {
     partition: Weak<Partition>,
-    id: u64,
-    remove: fn(&Partition, u64),
+    id: usize,
+    remove: fn(&Partition, usize),
 }
 
 impl Drop for WatchGuard {
@@ -147,7 +145,7 @@ impl Drop for WatchGuard {
 impl Sessions {
     /// Tells all of them that there is something new: at once, or when something else is.
     pub(super) fn tell(&self, at_once: bool, clock: &dyn Clock) {
-        for (_, (ready, index)) in &self.0.lock().1 {
+        for (_, (ready, index)) in &*self.0.lock() {
             ready.push(*index, at_once, || clock.monotonic_ms());
         }
     }
