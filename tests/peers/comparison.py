@@ -46,6 +46,12 @@ def in_turn(clusters: Sequence[Cluster], turn: int) -> list[Cluster]:
     return order[::-1] if turn % 2 else order
 
 
+def log_trial(what: str, outcome: method.Outcome) -> None:
+    """So that a run that fails later has not lost it."""
+    figures = {key: round(value, 2) for key, value in outcome.items() if isinstance(value, int | float)}
+    print(f"{what}: {figures}", file=sys.stderr, flush=True)
+
+
 def measure(name: str, trial: Callable[[Cluster], method.Outcome], clusters: Sequence[Cluster],
             given: argparse.Namespace) -> dict[str, list[method.Outcome]]:
     """Warms each cluster up on one load, and then has them take turns. Returns the outcomes by title."""
@@ -54,8 +60,8 @@ def measure(name: str, trial: Callable[[Cluster], method.Outcome], clusters: Seq
     outcomes: dict[str, list[method.Outcome]] = {cluster.title: [] for cluster in clusters}
     for turn in range(given.repeat):
         for cluster in in_turn(clusters, turn):
-            print(f"trial {turn + 1}: {name}, {cluster.title}", file=sys.stderr, flush=True)
-            outcomes[cluster.title].append(trial(cluster))
+            outcomes[cluster.title].append(outcome := trial(cluster))
+            log_trial(f"{name}, {cluster.title}", outcome)
     return outcomes
 
 

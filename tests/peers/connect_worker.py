@@ -10,14 +10,14 @@ import subprocess
 import sys
 import time
 import urllib.request
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 
 import machine
 import method
 from brokers import kafka
 from cluster import HUNG_S, free_ports
 
-POLL_S = 0.05
+POLL_S, POLL_S_MAX = 0.05, 0.5
 
 
 def poll(what, probe):
@@ -28,6 +28,27 @@ def poll(what, probe):
             sys.exit(f"timed out: {what}")
         time.sleep(POLL_S)
     return result
+
+
+def follow(what: str, position: Callable[[], int], first: int, last: int) -> None:
+    """Until a position reaches `last`. Each look takes CPU from the connector, so they are frequent only near the end."""
+    began = time.monotonic()
+
+    def has_arrived() -> bool:
+        if first < (now := position()) < last:
+            left_s = (time.monotonic() - began) * (last - now) / (now - first)
+            time.sleep(min(left_s / 4, (time.monotonic() - began) / 4, POLL_S_MAX))
+        return now == last
+
+    poll(what, has_arrived)
+
+
+def output(command: list[str]) -> str:
+    """Shows stderr only after a failure: every look at a topic would warn of the open transaction."""
+    done = subprocess.run(command, check=False, capture_output=True, text=True)
+    if done.returncode:
+        sys.exit(f"{command} failed:\n{done.stderr}")
+    return done.stdout
 
 
 @contextlib.contextmanager

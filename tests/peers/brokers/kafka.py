@@ -51,6 +51,8 @@ class Broker(Cluster):
     is_jvm = True
     #: Settings of every node, beside those that it takes to run at all.
     settings = {}
+    #: A trial waits until its topic is gone. By default that takes a minute, and begins 30 s after the start.
+    prompt_deletion = {"log.segment.delete.delay.ms": 200, "log.initial.task.delay.ms": 1000}
     jvm = JVM
 
     @classmethod
@@ -82,10 +84,7 @@ class Broker(Cluster):
                 "offsets.topic.replication.factor": replicas,
                 "transaction.state.log.replication.factor": replicas,
                 "share.coordinator.state.topic.replication.factor": replicas,
-                # Else the logs of deleted topics fill the disk for a minute each.
-                "log.segment.delete.delay.ms": 200,
-                # Else nothing is deleted in the first 30 s, and the first warm-up is spent waiting for that.
-                "log.initial.task.delay.ms": 1000,
+                **self.prompt_deletion,
                 **self.settings,
             }
             if is_relayed:

@@ -60,6 +60,7 @@ class Kafka(kafka.Broker):
         "group.share.assignor.offload.enable": "false",
         "group.streams.assignor.offload.enable": "false",
     }
+    prompt_deletion = {}
 
     def prepare(self) -> None:
         super().prepare()
