@@ -65,8 +65,8 @@ pub(super) fn advance(state: &mut State, effects: &mut Vec<Effect>) {
         // A member that has not reported in this epoch holds everything back.
         Some(least.min(counted?)).filter(|least| !is_stuck(*least))
     };
-    let mut members = leader.isr.maximal().chain(joining.map(|(node, _)| node));
-    let Some(least) = members.try_fold(least, lower) else { return };
+    let joining = joining.map(|(node, _)| node);
+    let Some(least) = leader.isr.maximal().chain(joining).try_fold(least, lower) else { return };
     // Unflushed records may be lost, whatever the metadata says.
     let least = if counting.is_cached { least } else { state.barrier.limit(least) };
     set(state, least, effects);
