@@ -200,7 +200,10 @@ impl Segment {
         }
         let max = self.max.get().copied().filter(|max| max.timestamp >= timestamp);
         let max = max.unwrap_or(TimeEntry { timestamp, offset: last });
-        self.max = OnceLock::from(max);
+        match self.max.get_mut() {
+            Some(known) => *known = max,
+            None => self.max = OnceLock::from(max),
+        }
         if self.bytes_since_entry > interval {
             self.positions.append(&self.files, PositionEntry { offset: last, position });
             self.note_time(max);

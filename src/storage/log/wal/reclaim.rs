@@ -96,12 +96,14 @@ impl Wal {
             return Err(Error::io(&self.dir)(io::Error::other(why.clone())));
         }
         self.replay_all()?;
-        let (count, bytes, members) = {
+        let (count, bytes, mut members) = {
             let writer = self.writer.lock();
             let members = writer.live.values().filter_map(|live| live.member.clone());
             (writer.sealed.len(), writer.bytes(), members.collect::<Vec<_>>())
         };
         if count > 0 && !Planted::WalReleasedEarly.is_active() {
+            // A simulation must repeat the order of its syncs.
+            members.sort_unstable_by(|one, other| one.name.cmp(&other.name));
             self.sync_segments(&members, is_busy)?;
         }
         let reuses = reuses && self.has_space_for(bytes);

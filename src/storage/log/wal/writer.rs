@@ -11,13 +11,16 @@ use crate::log::flush::Group;
 use crate::types::TopicId;
 use crate::types::mutant::Planted;
 use bytes::Bytes;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{HashMap, VecDeque};
 use std::io;
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::sync::{Arc, LazyLock};
 
 /// Writes like the last one that preallocated zeros must hold to be worth writing.
 const WRITES_AHEAD_MIN: u64 = 4;
+
+/// Shared, so that no buffer is cleared each time that a file grows.
+static ZEROS: LazyLock<Vec<u8>> = LazyLock::new(|| vec![0; WAL_PREALLOCATED_BYTES_MAX as usize]);
 
 /// A file of the write-ahead log.
 #[derive(Debug, Clone, Copy)]
@@ -52,7 +55,7 @@ pub(super) struct Writer {
     pub(super) sealed: VecDeque<File>,
     /// Empty files, in the order of their sequence numbers.
     pub(super) spare: VecDeque<File>,
-    pub(super) live: BTreeMap<String, Live>,
+    pub(super) live: HashMap<String, Live>,
     /// The highest sequence number that was given to a file, and that was written to.
     pub(super) last_named: u64,
     pub(super) last_used: u64,
@@ -271,7 +274,7 @@ impl Current {
         buffer.resize(buffer.len().next_multiple_of(block), 0);
         self.write_out(buffer, buffer.len())?;
         if self.position > self.file.length {
-            self.preallocate(self.position - start, buffer)?;
+            self.preallocate(self.position - start)?;
         }
         if Planted::WalNotSynced.is_active() { Ok(()) } else { self.handle.sync_data() }
     }
@@ -284,12 +287,11 @@ impl Current {
     }
 
     /// Extends a file that has just grown by zeros: as many as it has bytes, up to a limit.
-    fn preallocate(&mut self, written: u64, buffer: &mut Vec<u8>) -> io::Result<()> {
+    fn preallocate(&mut self, written: u64) -> io::Result<()> {
         self.file.length = self.position;
         let ahead = self.position.min(WAL_PREALLOCATED_BYTES_MAX);
         if ahead >= WRITES_AHEAD_MIN * written {
-            buffer.resize(ahead as usize, 0);
-            self.handle.write_all_at(buffer, self.position)?;
+            self.handle.write_all_at(&ZEROS[..ahead as usize], self.position)?;
             self.file.length += ahead;
         }
         Ok(())
