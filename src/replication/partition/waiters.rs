@@ -86,6 +86,9 @@ impl Waiters {
     }
 }
 
+/// Fewer places for listeners are not worth freeing.
+const LISTENER_PLACES_KEPT: usize = 64;
+
 /// Under a lock of its own, so that a guard can be dropped anywhere.
 #[derive(Debug)]
 pub(super) struct Listeners<T>(Mutex<Slab<T>>);
@@ -111,8 +114,8 @@ impl<T> Listeners<T> {
         let mut listeners = self.0.lock();
         listeners.remove(id);
         // A walk also visits the places that a burst has left vacant.
-        if listeners.is_empty() {
-            *listeners = Slab::new();
+        if listeners.capacity() > LISTENER_PLACES_KEPT.max(4 * listeners.len()) {
+            listeners.shrink_to_fit();
         }
     }
 }
