@@ -95,13 +95,13 @@ pub(super) fn write_back(file: &fs::File) -> io::Result<()> {
         | libc::SYNC_FILE_RANGE_WRITE
         | libc::SYNC_FILE_RANGE_WAIT_AFTER;
     // SAFETY: the descriptor is open, and the call touches no memory.
-    if !is_linux() || unsafe { libc::sync_file_range(file.as_raw_fd(), 0, 0, flags) } == 0 {
+    let succeeds = |flags| unsafe { libc::sync_file_range(file.as_raw_fd(), 0, 0, flags) } == 0;
+    if !is_linux() || succeeds(flags) {
         return Ok(());
     }
     let error = io::Error::last_os_error();
-    // Some sandboxes lack or forbid the call. The sync then does all the work.
-    let is_refused = matches!(error.raw_os_error(), Some(libc::ENOSYS | libc::EPERM));
-    if is_refused { Ok(()) } else { Err(error) }
+    // Without flags, it fails only where a sandbox lacks or forbids it. The sync then does all the work.
+    if succeeds(0) { Err(error) } else { Ok(()) }
 }
 
 /// A descriptor of its own: `O_DIRECT` on the shared one would break unaligned reads.

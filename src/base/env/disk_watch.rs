@@ -16,7 +16,7 @@ pub struct Activity(Mutex<Operations>, Option<Arc<dyn SyncObserver>>);
 
 /// Learns how long each sync took.
 pub trait SyncObserver: std::fmt::Debug + Send + Sync {
-    /// `scope` is `file`, `directory` or `file_system`.
+    /// `scope` is `file`, `directory`, `file_system` or `write_back`.
     fn observe(&self, scope: &'static str, elapsed: Duration);
 }
 
@@ -160,7 +160,7 @@ impl DiskFile for Watched<dyn DiskFile> {
     }
 
     fn write_back(&self) -> io::Result<()> {
-        self.activity.track(|| self.inner.write_back())
+        self.activity.sync("write_back", || self.inner.write_back())
     }
 
     fn sync_data(&self) -> io::Result<()> {

@@ -215,7 +215,7 @@ fn a_flush_that_can_wait_happens_with_or_without_another() {
         let asked = &targets[..1 + round % 2];
         for (target, can_wait) in asked.iter().zip([true, false]) {
             append(&mut target.0.lock().expect("lock"), plain(1));
-            crate::log::batch_flushes(1, || flusher.ask(Arc::clone(target) as _, can_wait));
+            crate::log::batch_flushes(1, || flusher.ask(Arc::clone(target) as _, 0, can_wait));
         }
         let is_flushed = |_| {
             std::thread::sleep(std::time::Duration::from_millis(1));
