@@ -2,7 +2,6 @@
 
 mod access;
 mod audit;
-mod backlog;
 mod backup;
 mod cli;
 mod connect;

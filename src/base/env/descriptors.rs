@@ -14,9 +14,6 @@ const ADMIN_CONNECTIONS_MAX: usize = 64;
 /// Descriptors kept for the metadata, segment rolls, checkpoints and new partitions.
 const WORKING_DESCRIPTORS_MAX: usize = 1_024;
 
-/// Pipes of 1 MiB for spliced records: half of what `fs.pipe-user-pages-soft` allows a user by default.
-const PIPES_MAX: usize = 32;
-
 /// macOS reports no hard limit, but may refuse a soft one above this.
 const OPEN_MAX: u64 = 10_240;
 
@@ -90,11 +87,6 @@ impl Shares {
             rpc: (limit / 16).clamp(16, RPC_CONNECTIONS_MAX),
             admin: (limit / 64).clamp(4, ADMIN_CONNECTIONS_MAX),
         }
-    }
-
-    /// Pipes for spliced records. They come out of the working descriptors.
-    pub(super) fn pipes(self) -> usize {
-        (self.limit / 128).min(PIPES_MAX)
     }
 
     /// What log files and client connections share. Files use what the connections leave.

@@ -14,7 +14,6 @@
 //!   succeeds proves nothing. Callers must give the file up.
 
 use super::platform::is_linux;
-use super::splice::Pages;
 use std::fmt;
 use std::fs;
 use std::io;
@@ -222,13 +221,6 @@ pub trait DiskFile: Send + Sync + fmt::Debug {
         Err(io::ErrorKind::Unsupported.into())
     }
 
-    /// Pins all of these bytes in the page cache, for a socket. `None` if they have to be copied.
-    #[doc(hidden)]
-    fn pin_pages(&self, bytes: Range<u64>) -> Option<Pages> {
-        let _ = bytes;
-        None
-    }
-
     /// Says that nobody will want these bytes soon, so that the system need not keep them in memory.
     /// A hint: none is lost, synced or not.
     fn release_pages(&self, bytes: Range<u64>) {
@@ -400,10 +392,6 @@ impl DiskFile for RealFile {
             None => {}
         }
         self.write_all_at(bytes, position)
-    }
-
-    fn pin_pages(&self, bytes: Range<u64>) -> Option<Pages> {
-        Pages::pin(&self.0, bytes)
     }
 
     fn release_pages(&self, bytes: Range<u64>) {

@@ -2,7 +2,7 @@
 
 use super::platform::{is_linux, kernel_text};
 use super::sync::Mutex;
-use rustix::fs::{AtFlags, FallocateFlags, Mode, OFlags, StatxFlags, fallocate, statx};
+use rustix::fs::{FallocateFlags, Mode, OFlags, fallocate};
 use std::ops::Range;
 use std::os::fd::AsRawFd as _;
 use std::path::{Path, PathBuf};
@@ -78,15 +78,6 @@ pub(super) fn reserve(file: &fs::File, bytes: Range<u64>) -> io::Result<()> {
         return Err(io::ErrorKind::Unsupported.into());
     }
     allocate(file, bytes)
-}
-
-/// Whether a direct write is known to bypass the page cache. Some file systems only accept the flag.
-pub(super) fn has_direct_writes(file: &fs::File) -> bool {
-    let is_known = |kind| FILE_SYSTEMS_WITH_SYNCFS.iter().any(|known| i64::from(*known) == kind);
-    // Linux tells from 6.1 on. The alignment is 0 with `data=journal`, for example.
-    rustix::fs::fstatfs(file).is_ok_and(|it| is_known(it.f_type))
-        && statx(file, "", AtFlags::EMPTY_PATH, StatxFlags::DIOALIGN)
-            .is_ok_and(|it| (1..=4096).contains(&it.stx_dio_offset_align))
 }
 
 #[expect(unsafe_code, reason = "neither std nor rustix has `sync_file_range`")]

@@ -2,7 +2,6 @@
 
 use super::disk::{DirEntry, Disk, DiskFile, DiskSpace, FileIdentity, OpenMode};
 use super::running::RunningInstant;
-use super::splice::Pages;
 use super::sync::Mutex;
 use std::io;
 use std::ops::Range;
@@ -193,10 +192,6 @@ impl DiskFile for Watched<dyn DiskFile> {
 
     fn set_aside(&self, bytes: Range<u64>) {
         self.inner.set_aside(bytes);
-    }
-
-    fn pin_pages(&self, bytes: Range<u64>) -> Option<Pages> {
-        self.activity.track(|| Ok(self.inner.pin_pages(bytes))).ok()?
     }
 
     fn release_pages(&self, bytes: Range<u64>) {

@@ -34,7 +34,6 @@ pub mod rng;
 pub mod running;
 pub mod shutdown;
 pub mod spawn;
-pub mod splice;
 pub mod sync;
 pub mod turns;
 pub mod usage;

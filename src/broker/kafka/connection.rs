@@ -18,22 +18,22 @@
 
 use super::Pools;
 use super::frame::Leases;
-use super::output::{Output, WRITE_SLICES_MAX};
 use super::responses::Watch;
 use crate::limits::quorum::FRAME_STEP_MS_MAX;
+use std::collections::VecDeque;
 use std::future::poll_fn;
-use std::io;
+use std::io::{self, IoSlice};
 use std::net::SocketAddr;
-use std::pin::pin;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
 
-use bytes::Bytes;
+use bytes::{Buf as _, Bytes};
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use smallvec::SmallVec;
-use tokio::io::{AsyncRead, AsyncWriteExt as _};
+use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::tcp::OwnedWriteHalf;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
@@ -42,24 +42,24 @@ use super::budget::{Budget, Lease};
 use super::frame::{FrameBudgets, FrameError, FrameOptions, FrameReader};
 
 use crate::env::shutdown::Shutdown;
-use crate::env::splice::Pages;
 use crate::limits;
-use crate::security::tls::{Stream, WriteHalf};
+use crate::security::tls::Stream;
+
+/// Slices that one write takes at most (the kernel's own bound is 1,024).
+const WRITE_SLICES_MAX: usize = 64;
 
 /// The bytes of one answer, its length in front.
 #[derive(Debug, Default)]
 pub(super) struct Answer {
     /// Written one after the other; record bytes are shared, not copied.
     pub(super) chunks: Vec<Bytes>,
-    /// Records that take the places of the empty chunks, in order.
-    pub(super) spliced: Vec<Pages>,
     /// What the answer was paid with, if it is large. Held until it is written.
     pub(super) lease: Option<Lease>,
 }
 
 impl Answer {
     fn bytes(&self) -> usize {
-        self.chunks.iter().map(Bytes::len).chain(self.spliced.iter().map(Pages::remaining)).sum()
+        self.chunks.iter().map(Bytes::len).sum()
     }
 }
 
@@ -148,20 +148,20 @@ enum QueuedOutcome {
 /// The responses of one write. The next write reuses its memory.
 #[derive(Default)]
 struct Outbox {
-    chunks: Output,
+    chunks: VecDeque<Bytes>,
     /// Each request, and the lease of its records.
     paid: SmallVec<[(Queued, Option<Lease>); 1]>,
 }
 
 impl Outbox {
     fn push(&mut self, answer: Answer, request: Queued) {
-        self.chunks.push(answer.chunks, answer.spliced);
+        self.chunks.extend(answer.chunks.into_iter().filter(|chunk| !chunk.is_empty()));
         self.paid.push((request, answer.lease));
     }
 
     fn clear(&mut self) {
         self.paid = SmallVec::new();
-        self.chunks.shrink();
+        self.chunks.shrink_to(limits::CONNECTION_ROWS_KEPT);
     }
 }
 
@@ -294,7 +294,7 @@ async fn read_requests(
 
 /// Writes answers in order until the queue is closed and empty.
 async fn write_answers(
-    mut socket: WriteHalf,
+    mut socket: impl AsyncWrite + Unpin,
     mut queue: mpsc::Receiver<Queued>,
     options: &ConnectionOptions,
     backlog: &Backlog,
@@ -311,7 +311,7 @@ async fn write_answers(
             };
             outbox.push(answer, queued);
         }
-        let left = AtomicUsize::new(outbox.chunks.bytes());
+        let left = AtomicUsize::new(outbox.chunks.iter().map(Bytes::len).sum());
         let watch = options.pools.responses.watch(outbox.paid.iter().flat_map(|it| &it.1));
         // No request is read behind a large batch, so these are all that the connection holds.
         let holds_requests =
@@ -386,19 +386,31 @@ async fn eviction(
 
 /// Writes all chunks, many to a call.
 async fn write_all(
-    socket: &mut WriteHalf,
-    chunks: &mut Output,
+    socket: &mut (impl AsyncWrite + Unpin),
+    chunks: &mut VecDeque<Bytes>,
     left: &AtomicUsize,
     stall_max: Duration,
 ) -> io::Result<()> {
     let stalled = |_| io::Error::new(io::ErrorKind::TimedOut, "the client stopped reading");
     while !chunks.is_empty() {
-        let write = poll_fn(|context| chunks.poll_write(socket, context));
-        let written = timeout(stall_max, write).await.map_err(stalled)??;
+        let write = poll_fn(|context| {
+            let slices = chunks.iter().take(WRITE_SLICES_MAX).map(|chunk| IoSlice::new(chunk));
+            let slices = SmallVec::<[_; WRITE_SLICES_MAX]>::from_iter(slices);
+            Pin::new(&mut *socket).poll_write_vectored(context, &slices)
+        });
+        let mut written = timeout(stall_max, write).await.map_err(stalled)??;
         if written == 0 {
             return Err(io::ErrorKind::WriteZero.into());
         }
         left.fetch_sub(written, Relaxed);
+        while let Some(front) = chunks.front_mut() {
+            if written < front.len() {
+                front.advance(written);
+                break;
+            }
+            written -= front.len();
+            chunks.pop_front();
+        }
     }
     timeout(stall_max, socket.flush()).await.map_err(stalled)?
 }

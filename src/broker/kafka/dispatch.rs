@@ -26,14 +26,12 @@ use super::tap::TappedConnection;
 use super::throttle::{self, Mute, Quotas};
 use crate::env::shutdown::Shutdown;
 use crate::env::spawn::Handover;
-use crate::env::splice::Pages;
 use crate::partition::late;
 use crate::protocol::messages::served;
 use crate::protocol::{
     ApiKey, DecodeError, Message as _, Reader, Request, RequestHeader, ResponseHeader, Str, Writer,
 };
 use crate::security::access::{Meters, Policy, Principal, Session};
-use crate::security::tls::Stream;
 use crate::{delivery, metrics};
 
 /// What all connections share.
@@ -107,8 +105,6 @@ pub(super) struct Call {
     /// Whether the client can be asked to repeat a transactional request. KafkaJS passes such an
     /// error to the application.
     pub(super) can_repeat: bool,
-    /// Whether records may go from the page cache straight to the socket.
-    pub(super) may_splice: bool,
     /// The principal, address and listener.
     pub(super) session: Arc<Session>,
     pub(super) access: Access,
@@ -146,23 +142,12 @@ impl Call {
         response: &R::Response,
         lease: Option<Lease>,
     ) -> Answer {
-        self.spliced_answer::<R>(response, Vec::new(), lease)
-    }
-
-    /// As [`Self::paid_answer`]. `spliced` has the contents of the response's null records, in order.
-    pub(super) fn spliced_answer<R: Request>(
-        &self,
-        response: &R::Response,
-        spliced: Vec<Pages>,
-        lease: Option<Lease>,
-    ) -> Answer {
         let mut writer = Writer::framed();
-        writer.leave_gaps(spliced.iter().map(Pages::remaining));
         ResponseHeader::new(self.correlation_id).encode(&mut writer, R::KEY, self.version);
         response.encode(&mut writer, self.version);
         writer.errors().iter().for_each(|code| metrics::request_error(R::KEY, *code));
         metrics::request(R::KEY, self.received_at.elapsed());
-        Answer { chunks: writer.into_chunks(), spliced, lease }
+        Answer { chunks: writer.into_chunks(), lease }
     }
 }
 
@@ -176,7 +161,6 @@ pub(super) struct Requests {
     targets: Arc<handlers::produce::Targets>,
     connection: Arc<late::Connection>,
     is_flexible: AtomicBool,
-    is_plaintext: bool,
     /// Set by the first Produce.
     as_producer: OnceLock<Arc<()>>,
     /// The session until [`Self::authenticate`] is called.
@@ -197,7 +181,6 @@ impl Requests {
             targets: Arc::default(),
             connection: Arc::default(),
             is_flexible: AtomicBool::new(false),
-            is_plaintext: false,
             as_producer: OnceLock::new(),
             broker,
             unauthenticated: Arc::new(Session {
@@ -209,12 +192,6 @@ impl Requests {
             mute: Arc::default(),
             tap: None,
         }
-    }
-
-    /// Notes whether the connection is encrypted.
-    pub(super) fn over(mut self, stream: &Stream) -> Self {
-        self.is_plaintext = matches!(stream, Stream::Plain(_));
-        self
     }
 
     /// Connects the node's tap, if it has one.
@@ -359,7 +336,6 @@ impl Requests {
             targets: Arc::clone(&self.targets),
             connection: Arc::clone(&self.connection),
             can_repeat,
-            may_splice: self.is_plaintext && self.tap.is_none(),
             session: Arc::clone(session),
             access,
             quotas,

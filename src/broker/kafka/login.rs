@@ -117,7 +117,6 @@ impl Port {
             }
         };
         let requests = Requests::new(Arc::clone(&broker), peer.ip(), Arc::clone(&listener.name))
-            .over(&stream)
             .tapped(&self.shutdown);
         if listener.sasl.is_none() {
             requests.authenticate(principal);

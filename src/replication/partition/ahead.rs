@@ -11,8 +11,9 @@ use super::Partition;
 use crate::env::spawn;
 use crate::env::sync::Mutex;
 use crate::limits;
-use crate::log::{Loaded, Piece, ReadPlan};
+use crate::log::{Piece, ReadPlan};
 use crate::types::Offset;
+use bytes::Bytes;
 use std::time::Duration;
 use tokio::sync::oneshot;
 
@@ -36,9 +37,9 @@ struct Expected {
 
 impl Ahead {
     /// What was read ahead for this plan, once it is there.
-    pub(super) async fn take(&self, plan: &ReadPlan) -> Option<Loaded> {
+    pub(super) async fn take(&self, plan: &ReadPlan) -> Option<Bytes> {
         let expected = self.0.lock().expected.take_if(|one| one.from == plan.from())?;
-        plan.take_loaded(expected.piece.await.ok()?)
+        plan.take(expected.piece.await.ok()?)
     }
 
     /// Notes where a read began and ended. Says whether it went on where the one before had ended.

@@ -3,7 +3,7 @@
 use super::{Error, Inner, Partition};
 use crate::env::spawn;
 use crate::log::compact::occupied::{Occupied, occupied};
-use crate::log::{self, Loaded, Log, ReadPlan};
+use crate::log::{self, Log, ReadPlan};
 use crate::protocol::records::BatchIter;
 use crate::types::mutant::Mutant;
 use crate::types::{LeaderEpoch, NodeId, Offset, ProducerId};
@@ -160,38 +160,23 @@ impl Partition {
     /// [`Error::Corrupt`] for damaged bytes, which are never served; [`Error::Storage`] when the
     /// disk does not read.
     pub async fn load(&self, records: Records) -> Result<Bytes, Error> {
-        let loaded = self.load_as(records, false).await?;
-        Ok(loaded.copied().expect("invariant: splicing was not allowed"))
-    }
-
-    /// As [`Self::load`]. With `may_splice`, the batches may stay in the page cache.
-    #[doc(hidden)]
-    pub async fn load_as(&self, records: Records, may_splice: bool) -> Result<Loaded, Error> {
         let mut plan = match records {
-            Records::Ready(bytes) => return Ok(Loaded::Copied(bytes)),
+            Records::Ready(bytes) => return Ok(bytes),
             Records::Cold(plan) => plan,
         };
-        plan.set_may_splice(may_splice);
         let mut without_records = Bytes::new();
         loop {
-            let (done, loaded) = match self.ahead.take(&plan).await {
-                Some(loaded) => (plan, loaded),
+            let (done, bytes) = match self.ahead.take(&plan).await {
+                Some(bytes) => (plan, bytes),
                 None => self.load_cold(plan).await?,
-            };
-            let bytes = match loaded {
-                Loaded::Copied(bytes) => bytes,
-                Loaded::Spliced { next, .. } => {
-                    self.read_ahead(&done, next);
-                    return Ok(loaded);
-                }
             };
             let (bytes, next) = match occupied(&bytes) {
                 Occupied::None { last, next } => (last, next),
                 Occupied::Some { batches, next } => {
                     self.read_ahead(&done, next);
-                    return Ok(Loaded::Copied(batches));
+                    return Ok(batches);
                 }
-                Occupied::Nothing => return Ok(Loaded::Copied(without_records)),
+                Occupied::Nothing => return Ok(without_records),
             };
             let further = {
                 let inner = self.lock();
@@ -200,23 +185,23 @@ impl Partition {
             };
             match further {
                 Some(further) => (plan, without_records) = (further, bytes),
-                None => return Ok(Loaded::Copied(bytes)),
+                None => return Ok(bytes),
             }
         }
     }
 
     /// The batches of a plan, and the plan again.
-    async fn load_cold(&self, plan: ReadPlan) -> Result<(ReadPlan, Loaded), Error> {
+    async fn load_cold(&self, plan: ReadPlan) -> Result<(ReadPlan, Bytes), Error> {
         let read = move || {
-            let result = plan.load();
+            let result = plan.execute();
             (plan, result)
         };
         let Some((plan, result)) = spawn::blocking("cold read", read).await else {
             return Err(Error::NotLeader);
         };
         match result {
-            Ok(loaded) => Ok((plan, loaded)),
-            Err(log::Error::Moved) => Ok((plan, Loaded::Copied(Bytes::new()))),
+            Ok(bytes) => Ok((plan, bytes)),
+            Err(log::Error::Moved) => Ok((plan, Bytes::new())),
             Err(error) => {
                 self.read_failed(&error);
                 Err(error.into())

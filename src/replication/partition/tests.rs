@@ -443,7 +443,7 @@ async fn whoever_reads_old_records_in_order_finds_the_next_piece_read() {
     assert!(partition.ahead.take(&plan(1, bytes_max)).await.is_none(), "one read is no habit");
     load(1).await.expect("loads");
     let ahead = partition.ahead.take(&plan(2, bytes_max)).await.expect("read ahead");
-    assert_eq!(ahead.copied(), Some(load(2).await.expect("loads")), "the same as from the disk");
+    assert_eq!(ahead, load(2).await.expect("loads"), "the same as from the disk");
     assert!(partition.ahead.take(&plan(3, bytes_max - 1)).await.is_none(), "more than is wanted");
     assert_eq!(BatchIter::new(&load(3).await.expect("loads")).count(), 1);
 }

@@ -209,11 +209,6 @@ impl AsyncWrite for Stream {
 }
 
 impl WriteHalf {
-    /// The TCP stream, unless writes have to be encrypted.
-    pub fn plain(&self) -> Option<&TcpStream> {
-        self.tls.is_none().then(|| (*self.socket).as_ref())
-    }
-
     /// The TCP socket, for closing it from elsewhere.
     pub fn socket(&self) -> &Arc<OwnedWriteHalf> {
         &self.socket

@@ -7,7 +7,6 @@
 use super::core::Log;
 use super::moves::MoveWatch;
 use super::read::ReadPlan;
-use super::spliced::Loaded;
 use crate::protocol::records::BatchIter;
 use crate::types::Offset;
 use bytes::Bytes;
@@ -24,7 +23,7 @@ pub struct AheadPlan {
 /// Batches that somebody will ask for, probably.
 #[derive(Debug)]
 pub struct Piece {
-    batches: Loaded,
+    bytes: Bytes,
     /// The offset behind the last batch.
     next: Offset,
     /// As in the plan.
@@ -49,18 +48,10 @@ impl ReadPlan {
     /// The batches of a piece, if this plan would read them too, or some of them and others.
     #[must_use]
     pub fn take(&self, piece: Piece) -> Option<Bytes> {
-        self.take_loaded(piece)?.copied()
-    }
-
-    /// As [`Self::take`], also if the piece is spliced and this plan allows that.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn take_loaded(&self, piece: Piece) -> Option<Loaded> {
         let fits = piece.moves.agrees_with(&self.moves)
             && piece.next <= self.upto
-            && piece.batches.size() <= self.bytes_max
-            && (self.may_splice || matches!(piece.batches, Loaded::Copied(_)));
-        fits.then_some(piece.batches)
+            && piece.bytes.len() <= self.bytes_max;
+        fits.then_some(piece.bytes)
     }
 }
 
@@ -68,13 +59,9 @@ impl AheadPlan {
     /// Reads the piece, as [`ReadPlan::execute`] does. `None` if that fails: whoever asks will meet the same.
     #[must_use]
     pub fn execute(self) -> Option<Piece> {
-        let batches = self.plan.load().ok()?;
-        let next = match &batches {
-            Loaded::Copied(bytes) => {
-                BatchIter::new(bytes).map_while(Result::ok).last()?.0.next_offset()
-            }
-            Loaded::Spliced { next, .. } => *next,
-        };
-        Some(Piece { batches, next, moves: self.plan.moves, _room: self.room })
+        let bytes = self.plan.execute().ok()?;
+        let last = BatchIter::new(&bytes).map_while(Result::ok).last()?;
+        let next = last.0.next_offset();
+        Some(Piece { bytes, next, moves: self.plan.moves, _room: self.room })
     }
 }

@@ -14,7 +14,6 @@ use super::page_window::{Access, Readers};
 use super::placeholder::is_placeholder;
 use super::segment_files::SegmentFiles;
 use super::segments::Segments;
-use super::spliced::{Loaded, SPLICED_BYTES_MIN, Verifier};
 use super::tail::Batches;
 use super::txn_index;
 use super::walk::{Extent, Item, Walker};
@@ -91,7 +90,6 @@ pub struct ReadPlan {
     pub(super) moves: MoveWatch,
     buffers: Arc<Buffers>,
     has_peers: bool,
-    pub(super) may_splice: bool,
 }
 
 /// Read at a time while looking for the batch that holds the offset: an index entry is seldom further away.
@@ -145,7 +143,6 @@ impl Log {
             moves: self.moves.watch(),
             buffers: Arc::clone(&self.dir.shared.buffers),
             has_peers: self.dir.has_peers,
-            may_splice: false,
         })
     }
 
@@ -186,18 +183,12 @@ impl ReadPlan {
             return None;
         }
         let plan = log.read(from, self.upto, self.bytes_max, self.at_least_one).ok()?;
-        Some(Self { limit: self.limit.clone(), may_splice: self.may_splice, ..plan })
+        Some(Self { limit: self.limit.clone(), ..plan })
     }
 
     #[doc(hidden)]
     pub fn set_limit(&mut self, limit: &Arc<BatchLimit>) {
         self.limit = Some(Arc::clone(limit));
-    }
-
-    /// Whether `load` may leave the batches in the page cache.
-    #[doc(hidden)]
-    pub fn set_may_splice(&mut self, may_splice: bool) {
-        self.may_splice = may_splice;
     }
 
     /// The result of `execute`. If the first batch exceeds `allowed`, it is left unread, and its size
@@ -250,21 +241,11 @@ impl ReadPlan {
     /// # Errors
     /// [`Error::Moved`], [`Error::Corrupt`], and those of the disk.
     pub fn execute(&self) -> Result<Bytes, Error> {
-        Ok(self.load_as(false)?.copied().expect("invariant: splicing was not allowed"))
-    }
-
-    /// As [`Self::execute`], spliced if that is allowed and possible.
-    #[doc(hidden)]
-    pub fn load(&self) -> Result<Loaded, Error> {
-        self.load_as(self.may_splice)
-    }
-
-    fn load_as(&self, may_splice: bool) -> Result<Loaded, Error> {
         let views = match &self.source {
-            Source::Cached(chunks) => return Ok(Loaded::Copied(join(chunks))),
+            Source::Cached(chunks) => return Ok(join(chunks)),
             Source::Disk { views, .. } => views,
         };
-        let result = self.read_views(views, may_splice);
+        let result = self.read_views(views);
         if self.moves.has_moved() {
             return Err(Error::Moved);
         }
@@ -276,16 +257,16 @@ impl ReadPlan {
         }
     }
 
-    fn read_views(&self, views: &[View], may_splice: bool) -> Result<Loaded, Error> {
+    fn read_views(&self, views: &[View]) -> Result<Bytes, Error> {
         for view in views {
             let entry = view.hint.or_else(|| {
                 find_written(&view.files, FileKind::Index, |entry: PositionEntry| {
                     entry.offset <= self.from
                 })
             });
-            match self.read_view(view, entry, may_splice) {
+            match self.read_view(view, entry) {
                 Ok(None) => {}
-                Ok(Some(loaded)) => return Ok(loaded),
+                Ok(Some(bytes)) => return Ok(bytes),
                 Err(Error::Io { path, source })
                     if source.kind() == io::ErrorKind::NotFound
                         && !view.files.is_leaving.load(Ordering::Acquire) =>
@@ -300,16 +281,11 @@ impl ReadPlan {
                 Err(error) => return Err(error),
             }
         }
-        Ok(Loaded::Copied(Bytes::new()))
+        Ok(Bytes::new())
     }
 
     /// The batches of one segment; `None` when all of it lies before the offset.
-    fn read_view(
-        &self,
-        view: &View,
-        entry: Option<PositionEntry>,
-        may_splice: bool,
-    ) -> Result<Option<Loaded>, Error> {
+    fn read_view(&self, view: &View, entry: Option<PositionEntry>) -> Result<Option<Bytes>, Error> {
         let path = || view.files.path(FileKind::Log);
         let io = |source| Error::Io { path: path(), source };
         let corrupt = |offset, what| Error::Corrupt { offset, path: path(), what };
@@ -326,13 +302,9 @@ impl ReadPlan {
         }
         if let Some((at, first)) = window.seek_contiguous(start, self.from).map_err(io)?
             && !is_foreign(self.required_epochs(), &first)
+            && let Some(bytes) = self.read_batches(view, &*file, at, &first).map_err(io)?
         {
-            if may_splice && let Some(spliced) = self.splice_batches(view, &*file, at, &first) {
-                return Ok(Some(spliced));
-            }
-            if let Some(bytes) = self.read_batches(view, &*file, at, &first).map_err(io)? {
-                return Ok(Some(Loaded::Copied(bytes)));
-            }
+            return Ok(Some(bytes));
         }
         // A gap from compaction, or corruption: unverified headers must not decide what is skipped.
         let mut walker = Walker::resume(&*file, view.extent, start)
@@ -342,7 +314,7 @@ impl ReadPlan {
             Some(Item::Batch { position, header }) => {
                 let bytes = self.read_batches(view, &*file, position, &header).map_err(io)?;
                 bytes
-                    .map(|bytes| Some(Loaded::Copied(bytes)))
+                    .map(Some)
                     .ok_or_else(|| corrupt(header.base_offset, "two reads differ".to_owned()))
             }
             Some(Item::Hole(hole)) if !hole.offsets.is_empty() => {
@@ -368,46 +340,17 @@ impl ReadPlan {
         }
         let want = need.max(self.bytes_max);
         let want = want.min(usize::try_from(view.extent.size - at).unwrap_or(usize::MAX));
-        let mut have = self.buffer(want);
+        let mut have = self.buffers.take(want).unwrap_or_else(|| vec![0; want]);
+        if have.len() < want {
+            have.resize(want, 0);
+        }
+        // Else what it had before is overwritten, or cut off.
         let read = read_fitting(file, &mut have[..want], at, need)?;
         let Some(whole) = self.whole_batches(&mut have[..read], at, first, view) else {
             return Ok(None);
         };
         view.files.passed(at..at + whole as u64, Access::Read, &self.readers);
         Ok(Some(self.buffers.lend(have).slice(..whole)))
-    }
-
-    /// As [`Self::read_batches`], but the batches stay in the page cache. `None` if they have to be copied.
-    fn splice_batches(
-        &self,
-        view: &View,
-        file: &dyn DiskFile,
-        at: u64,
-        first: &BatchHeader,
-    ) -> Option<Loaded> {
-        let Source::Disk { epochs, .. } = &self.source else { return None };
-        let want = self.bytes_max.min(usize::try_from(view.extent.size - at).ok()?);
-        if want < first.total_bytes().max(SPLICED_BYTES_MIN) || view.files.has_gap_index() {
-            return None;
-        }
-        // Pinned first, so that the pages that are verified are those that are sent.
-        let mut pages = file.pin_pages(at..at + want as u64)?;
-        let mut buffer = self.buffer(want);
-        let verified =
-            Verifier::new(file, at, &mut buffer[..want]).run(first.base_offset..self.upto, epochs);
-        self.buffers.give_back(buffer);
-        let (size, next) = verified?;
-        pages.truncate(size);
-        view.files.note_spliced(at + size as u64);
-        view.files.passed(at..at + size as u64, Access::Read, &self.readers);
-        Some(Loaded::Spliced { pages, next })
-    }
-
-    /// At least `size` bytes, with any contents.
-    fn buffer(&self, size: usize) -> Vec<u8> {
-        let mut buffer = self.buffers.take(size).unwrap_or_else(|| vec![0; size]);
-        buffer.resize(size.max(buffer.len()), 0);
-        buffer
     }
 
     /// The leader epoch that a batch must have, if that is known.

@@ -1,7 +1,6 @@
 //! Read-only files whose bytes differ from those that are stored.
 
 use crate::env::disk::DiskFile;
-use crate::env::splice::Pages;
 use std::fmt;
 use std::io;
 use std::ops::Range;
@@ -12,10 +11,6 @@ pub(super) trait View: Send + Sync + fmt::Debug {
     fn len(&self) -> io::Result<u64>;
     /// The underlying file, if it could be opened.
     fn stored(&self) -> Option<&dyn DiskFile>;
-    /// Only for bytes that read as they are stored.
-    fn pin_pages(&self, _bytes: Range<u64>) -> Option<Pages> {
-        None
-    }
 }
 
 /// A view as a file that refuses changes.
@@ -37,10 +32,6 @@ impl<T: View> DiskFile for ReadOnly<T> {
 
     fn has_name(&self) -> io::Result<bool> {
         self.0.stored().map_or(Ok(true), DiskFile::has_name)
-    }
-
-    fn pin_pages(&self, bytes: Range<u64>) -> Option<Pages> {
-        self.0.pin_pages(bytes)
     }
 
     fn release_pages(&self, bytes: Range<u64>) {

@@ -9,7 +9,6 @@
 
 use crate::env::chores::Chores;
 use crate::env::disk::{Disk, DiskFile, OpenMode};
-use crate::env::splice::FOLIO_BYTES_MAX;
 use crate::limits::{REMOVED_FILES_WAITING_MAX, REMOVED_PIECE_BYTES, REMOVED_PIECE_PAUSE_MS};
 use std::io;
 use std::path::Path;
@@ -43,8 +42,7 @@ fn shorten(file: &dyn DiskFile) {
     }
     let mut left = file.len().unwrap_or(0);
     while left > REMOVED_PIECE_BYTES {
-        // A cut within a folio would zero the rest of it, which a socket may still hold.
-        left = (left - REMOVED_PIECE_BYTES) / FOLIO_BYTES_MAX * FOLIO_BYTES_MAX;
+        left -= REMOVED_PIECE_BYTES;
         if file.set_len(left).is_err() {
             return;
         }

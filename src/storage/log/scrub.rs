@@ -304,9 +304,6 @@ impl Editor<'_> {
         let segment = &mut self.segments[place];
         let file = segment.files.log_for_writing().map_err(segment.io())?;
         let header = placeholder(from..upto, bytes.end - bytes.start);
-        for position in [bytes.start, bytes.start + HEADER_BYTES - 1] {
-            segment.files.unshare(position).map_err(segment.io())?;
-        }
         file.write_all_at(&header, bytes.start).map_err(segment.io())?;
         if file.len().map_err(segment.io())? < bytes.end {
             file.set_len(bytes.end).map_err(segment.io())?;

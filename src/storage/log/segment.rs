@@ -394,7 +394,6 @@ impl Segment {
     /// Cuts the log file at a position, durably, and the offset and time indexes with it.
     pub(super) fn cut(&mut self, position: u64, end: Offset) -> Result<(), Error> {
         let file = self.files.log_for_writing().map_err(self.io())?;
-        self.files.unshare(position).map_err(self.io())?;
         file.set_len(position).map_err(self.io())?;
         // Not left to the next flush: what is appended next would lie where old bytes lay, and a
         // power cut could then leave a mixture that never was.

@@ -8,7 +8,6 @@ use super::stage::StagedFile;
 use super::unreadable::BadBlocks;
 use crate::env::disk::{Disk, DiskFile, OpenMode};
 use crate::env::spawn;
-use crate::env::splice::{self, FOLIO_BYTES_MAX};
 use crate::env::sync::Mutex;
 use crate::limits::wal::SCRUB_KEEPS_CACHE_MS;
 use crate::types::{Offset, TimestampMs};
@@ -17,6 +16,9 @@ use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
+
+/// The pages that Linux handles as one are this large at most, on the machines that we know.
+const FOLIO_BYTES_MAX: u64 = 2 * 1024 * 1024;
 
 /// Where the files of a segment are, and those that are open.
 #[derive(Debug)]
@@ -44,8 +46,6 @@ pub(super) struct SegmentFiles {
     /// Whether it was written or read since [`Self::is_cold`] last looked, and when that last saw so.
     was_used: AtomicBool,
     used_ms: AtomicI64,
-    /// Sockets may hold pages of the log file below this position.
-    spliced_end: Mutex<u64>,
 }
 
 impl Drop for SegmentFiles {
@@ -81,7 +81,6 @@ impl SegmentFiles {
             suspect: AtomicBool::new(false),
             was_used: AtomicBool::new(false),
             used_ms: AtomicI64::new(i64::MIN),
-            spliced_end: Mutex::new(0),
         }
     }
 
@@ -118,21 +117,6 @@ impl SegmentFiles {
                 spawn::in_place(|| file.release_pages(bytes));
             }
         }
-    }
-
-    /// Must precede the reader's check for moves, so that a change either fails the read or sees this.
-    pub(super) fn note_spliced(&self, end: u64) {
-        let mut spliced_end = self.spliced_end.lock();
-        *spliced_end = end.max(*spliced_end);
-    }
-
-    /// Keeps a truncation or write at `position` from changing batches that are on their way to a
-    /// consumer. The move must have been announced.
-    pub(super) fn unshare(&self, position: u64) -> io::Result<()> {
-        if position >= *self.spliced_end.lock() {
-            return Ok(());
-        }
-        splice::unshare(&*self.log_for_writing()?, position)
     }
 
     /// Whether readers are unlikely to miss its pages.

@@ -8,7 +8,6 @@
 use super::error::is_shortage;
 use super::read_only::{ReadOnly, View};
 use crate::env::disk::DiskFile;
-use crate::env::splice::Pages;
 use crate::env::sync::Mutex;
 use crate::limits::storage::{BAD_BLOCK_BYTES, BAD_RANGES_MAX, READ_ERROR_LOGS_MAX};
 use std::collections::BTreeSet;
@@ -169,10 +168,6 @@ impl View for Tolerant {
 
     fn len(&self) -> io::Result<u64> {
         self.file()?.len()
-    }
-
-    fn pin_pages(&self, bytes: Range<u64>) -> Option<Pages> {
-        self.file.as_ref().filter(|_| !self.bad.overlaps(&bytes))?.pin_pages(bytes)
     }
 
     fn stored(&self) -> Option<&dyn DiskFile> {

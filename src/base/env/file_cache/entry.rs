@@ -2,7 +2,6 @@
 
 use super::{FileCache, lock, sort_key};
 use crate::env::disk::{Disk, DiskFile, FileIdentity, OpenMode};
-use crate::env::splice::Pages;
 use std::io;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -270,10 +269,6 @@ impl DiskFile for Handle {
             file.set_aside(bytes);
             Ok(())
         });
-    }
-
-    fn pin_pages(&self, bytes: Range<u64>) -> Option<Pages> {
-        self.with(|file| Ok(file.pin_pages(bytes))).ok()?
     }
 
     fn release_pages(&self, bytes: Range<u64>) {

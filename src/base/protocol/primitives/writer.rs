@@ -38,8 +38,6 @@ pub struct Writer {
     before: usize,
     framed: bool,
     errors: Vec<ErrorCode>,
-    /// Sizes of the gaps to come, the next one last.
-    gaps: Vec<usize>,
 }
 
 impl Writer {
@@ -58,13 +56,6 @@ impl Writer {
         writer.put(&[0; 4]);
         writer.framed = true;
         writer
-    }
-
-    /// Turns the next null byte fields into gaps of these sizes, whose contents the caller sends.
-    /// Each becomes an empty chunk.
-    #[doc(hidden)]
-    pub fn leave_gaps(&mut self, sizes: impl DoubleEndedIterator<Item = usize>) {
-        self.gaps = sizes.rev().collect();
     }
 
     /// Notes an error code that is being written.
@@ -104,15 +95,11 @@ impl Writer {
             self.put(bytes);
             return;
         }
-        self.push_shared(bytes.clone(), bytes.len());
-    }
-
-    fn push_shared(&mut self, bytes: Bytes, size: usize) {
         // The next piece continues in the same allocation.
         let own = self.current.split();
         self.push_own(own);
-        self.before += size;
-        self.pieces.push(Piece::Shared(bytes));
+        self.before += bytes.len();
+        self.pieces.push(Piece::Shared(bytes.clone()));
     }
 
     /// Appends all that another writer collected.
@@ -165,12 +152,6 @@ impl Writer {
 
     /// Bytes (or record batches), or null.
     pub fn put_bytes(&mut self, bytes: Option<&Bytes>, flexible: bool) {
-        if bytes.is_none()
-            && let Some(size) = self.gaps.pop()
-        {
-            self.put_count(Some(size), flexible);
-            return self.push_shared(Bytes::new(), size);
-        }
         self.put_count(bytes.map(Bytes::len), flexible);
         if let Some(bytes) = bytes {
             self.put_shared(bytes);
@@ -206,7 +187,7 @@ impl Writer {
         self.append(content);
     }
 
-    /// The pieces, in order; only gaps are empty.
+    /// The pieces, in order; none of them is empty.
     #[must_use]
     pub fn into_chunks(mut self) -> Vec<Bytes> {
         if self.framed {
@@ -265,24 +246,6 @@ mod tests {
         assert_eq!(chunks[0][..6], [0, 0, 0x13, 0x96, 11, 2], "the length, then the small ones");
         assert_eq!(chunks[1].as_ptr(), large.as_ptr());
         assert_eq!(chunks[2], [9].as_slice());
-    }
-
-    #[test]
-    fn filled_gaps_give_the_same_frame() {
-        let fields = [vec![1; 300], vec![], vec![2; 5]].map(Bytes::from);
-        for flexible in [false, true] {
-            let (mut whole, mut gapped) = (Writer::framed(), Writer::framed());
-            gapped.leave_gaps([300, 5].into_iter());
-            for field in &fields {
-                whole.put_bytes(Some(field), flexible);
-                gapped.put_bytes(field.is_empty().then_some(field), flexible);
-            }
-            let mut chunks = gapped.into_chunks();
-            for (gap, field) in chunks.iter_mut().filter(|it| it.is_empty()).zip([0, 2]) {
-                *gap = fields[field].clone();
-            }
-            assert_eq!(whole.into_bytes(), chunks.concat());
-        }
     }
 
     #[test]

@@ -204,7 +204,6 @@ mod tests {
             shares: Default::default(),
             targets: Default::default(),
             connection: Default::default(),
-            may_splice: false,
             can_repeat: false,
             session: std::sync::Arc::new(crate::security::access::Session {
                 principal: crate::security::access::Principal::anonymous(),

@@ -11,7 +11,6 @@ use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
 
 use super::common;
-use crate::env::splice::Pages;
 use crate::kafka::budget::Lease;
 use crate::kafka::connection::Outcome;
 use crate::kafka::dispatch::{Broker, Call};
@@ -72,8 +71,8 @@ pub(in crate::kafka) async fn handle(
     } else {
         fetch(broker, call, &request, &mut plan).await
     };
-    let (response, spliced) = respond(broker, call, plan, rows);
-    Outcome::Answer(call.spliced_answer::<FetchRequest>(&response, spliced, lease))
+    let response = respond(broker, call, plan, rows);
+    Outcome::Answer(call.paid_answer::<FetchRequest>(&response, lease))
 }
 
 /// Lets the session tell a deleted topic from one that it never knew, as Kafka's does.
@@ -96,8 +95,6 @@ fn note_names(broker: &Broker, request: &FetchRequest, plan: &Plan) {
 /// One partition of an answer.
 struct Row {
     data: PartitionData,
-    /// The records, if and only if those of `data` are null.
-    spliced: Option<Pages>,
     /// Where the client should go instead.
     endpoint: Option<NodeAddress>,
     /// The partition's byte limit, if it has more readable records than were returned.
@@ -125,12 +122,11 @@ impl Row {
             aborted_transactions: is_unread.then(Vec::new),
             ..Default::default()
         };
-        Self { data, spliced: None, endpoint: None, backlog: None, is_loading: false, source: None }
+        Self { data, endpoint: None, backlog: None, is_loading: false, source: None }
     }
 
     fn record_bytes(&self) -> usize {
         self.data.records.as_ref().map_or(0, bytes::Bytes::len)
-            + self.spliced.as_ref().map_or(0, Pages::remaining)
     }
 
     fn diverges(&self) -> bool {
@@ -280,12 +276,11 @@ fn respond(
     call: &Call,
     plan: Plan,
     rows: Vec<(PartitionKey, Row)>,
-) -> (FetchResponse, Vec<Pages>) {
+) -> FetchResponse {
     let Answered { session_id, error, partitions } = broker.sessions.finish(plan, rows, Row::seen);
     let mut responses: Vec<FetchableTopicResponse> = Vec::new();
     let mut node_endpoints: Vec<NodeEndpoint> = Vec::new();
     let mut record_bytes = 0;
-    let mut spliced = Vec::new();
     let mut rows = partitions.into_iter();
     while let Some(((topic, _), _)) = rows.as_slice().first() {
         let same = rows.as_slice().iter().take_while(|(key, _)| key.0 == *topic);
@@ -307,22 +302,20 @@ fn respond(
                 });
             }
             response.partitions.push(row.data);
-            spliced.extend(row.spliced);
         }
         responses.push(response);
     }
     Metrics::add(&broker.context.metrics.fetch_bytes, record_bytes as u64);
     Metrics::set(&broker.context.metrics.fetch_sessions, broker.sessions.len() as u64);
     call.quotas.charge(QuotaKind::Fetch, record_bytes);
-    let response = FetchResponse {
+    FetchResponse {
         throttle_time_ms: call.quotas.throttle_time_ms(),
         error_code: error.map_or(ErrorCode::None, errors::session_code),
         session_id,
         responses,
         node_endpoints,
         ..Default::default()
-    };
-    (response, spliced)
+    }
 }
 
 fn count_fetched(broker: &Broker, topic: &TopicRef, bytes: usize) {

@@ -3,7 +3,6 @@
 use super::Stage;
 use crate::env::disk::{DiskFile, FileIdentity};
 use crate::env::spawn;
-use crate::env::splice::Pages;
 use crate::env::sync::Mutex;
 use crate::limits::wal::{
     CACHED_WRITE_BYTES_MAX, DIRECT_ALIGNMENT_BYTES, DIRECT_WRITE_BYTES_MIN, RESERVED_BYTES_MIN,
@@ -314,12 +313,6 @@ impl DiskFile for StagedFile {
             Err(error) => queue.cannot_reserve = !is_full(error) && !is_descriptor_shortage(error),
         }
         result
-    }
-
-    fn pin_pages(&self, bytes: Range<u64>) -> Option<Pages> {
-        let queued = self.queue.lock().bytes.clone();
-        let is_written = queued.is_empty() || bytes.end <= queued.start;
-        is_written.then(|| self.file.pin_pages(bytes))?
     }
 
     fn release_pages(&self, bytes: Range<u64>) {

@@ -23,7 +23,6 @@ mod flushing;
 mod headers;
 mod lookups;
 mod salvage;
-mod splicing;
 mod wal;
 
 const NOW: i64 = 1_700_000_000_000;

@@ -1,6 +1,6 @@
 //! Reads the partitions of a fetch, within its limits.
 
-use crate::log::{BatchLimit, Loaded};
+use crate::log::BatchLimit;
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
@@ -8,7 +8,6 @@ use tokio::time::{Instant, timeout_at};
 
 use super::super::common;
 use super::Row;
-use crate::env::splice::Pages;
 use crate::kafka::budget::Lease;
 use crate::kafka::dispatch::{Broker, Call};
 use crate::kafka::errors;
@@ -26,7 +25,7 @@ use crate::protocol::ErrorCode;
 use crate::protocol::messages::fetch::{
     AbortedTransaction, EpochEndOffset, LeaderIdAndEpoch, PartitionData,
 };
-use crate::protocol::records::{BatchHeader, Compression};
+use crate::protocol::records::{BatchHeader, BatchIter, Compression};
 use crate::security::access::{Operation, Resource};
 use crate::types::{NodeId, Offset, TopicPartition};
 
@@ -79,8 +78,8 @@ impl Room {
     }
 }
 
-/// One partition's data, its spliced records, and the offset after its records if it has any.
-type Found = (PartitionData, Option<Pages>, Option<Offset>);
+/// One partition's data, and the offset after its records if it has any.
+type Found = (PartitionData, Option<Offset>);
 
 /// Reads for one fetch.
 pub(super) struct Reader<'a> {
@@ -243,7 +242,7 @@ impl Reader<'_> {
             }
         };
         match read {
-            Ok((data, spliced, next)) => {
+            Ok((data, next)) => {
                 let has_more = next.unwrap_or(wanted.fetch_offset) < self.readable_end(&data);
                 let backlog = has_more.then_some(limit);
                 let is_loading =
@@ -254,14 +253,7 @@ impl Reader<'_> {
                             .min(partition.tiered().missing_bytes(request.offset).unwrap_or(0)
                                 as usize);
                 }
-                Row {
-                    data,
-                    spliced,
-                    endpoint: None,
-                    backlog,
-                    is_loading,
-                    source: Some((partition, seen)),
-                }
+                Row { data, endpoint: None, backlog, is_loading, source: Some((partition, seen)) }
             }
             Err(code) => self.failed(image, key, &name, code),
         }
@@ -344,7 +336,7 @@ impl Reader<'_> {
                     diverging_epoch: diverging.unwrap_or_default(),
                     ..Default::default()
                 };
-                return Ok((data, None, None));
+                return Ok((data, None));
             }
             // A consumer that comes from the source may be ahead of the copy.
             Err(Error::OffsetOutOfRange { asked, end, .. })
@@ -368,26 +360,25 @@ impl Reader<'_> {
         if without_records || (!allows_disk && matches!(answer.records, Records::Cold(_))) {
             answer.records = Records::Ready(Bytes::new());
         }
-        let (mut data, spliced, next) = self.load(partition, answer).await?;
+        let (mut data, next) = self.load(partition, answer).await?;
         data.diverging_epoch = diverging.unwrap_or_default();
         data.preferred_read_replica = elsewhere.unwrap_or(NodeId::NONE);
-        Ok((data, spliced, next))
+        Ok((data, next))
     }
 
     async fn load(&self, partition: &Partition, answer: ReadAnswer) -> Result<Found, ErrorCode> {
-        let knows_zstd = self.version >= ZSTD_SINCE;
-        let records = answer.records.within(&self.batch_limit);
-        let loaded = partition.load_as(records, self.call.may_splice && knows_zstd).await;
-        let loaded = loaded.map_err(|error| errors::fetch_code(&error, self.version))?;
-        let (next, records, spliced) = match loaded {
-            Loaded::Copied(bytes) if !knows_zstd && has_zstd(&bytes) => {
-                return Err(ErrorCode::UnsupportedCompressionType);
+        let records = partition.load(answer.records.within(&self.batch_limit)).await;
+        let records = records.map_err(|error| errors::fetch_code(&error, self.version))?;
+        if self.version < ZSTD_SINCE && has_zstd(&records) {
+            return Err(ErrorCode::UnsupportedCompressionType);
+        }
+        let next = next_offset(&records);
+        let aborted = answer.aborted.map(|mut aborted| {
+            // The list reaches to the last stable offset, which may be far beyond these records.
+            if !aborted.is_empty() {
+                let last = BatchIter::new(&records).flatten().last();
+                aborted.retain(|one| last.as_ref().is_some_and(|it| one.1 <= it.0.last_offset()));
             }
-            Loaded::Copied(bytes) => (next_offset(&bytes), Some(bytes), None),
-            Loaded::Spliced { pages, next } => (Some(next), None, Some(pages)),
-        };
-        // The list reaches to the last stable offset, which may be far beyond these records.
-        let aborted = answer.aborted.map(|aborted| {
             let row = |(producer_id, first_offset)| AbortedTransaction {
                 producer_id,
                 first_offset,
@@ -401,10 +392,10 @@ impl Reader<'_> {
             last_stable_offset: answer.last_stable_offset,
             log_start_offset: answer.log_start_offset,
             aborted_transactions: aborted,
-            records,
+            records: Some(records),
             ..Default::default()
         };
-        Ok((data, spliced, next))
+        Ok((data, next))
     }
 
     /// The follower that this client should read from: the one in its rack that is furthest ahead,
