@@ -19,6 +19,9 @@ const WRITE_BYTES_MIN: u64 = DOUBLE_WRITE_RATE as u64 / 3_000;
 /// The share of a rate that the segments must reach.
 const TOLERANCE: f64 = 0.8;
 
+/// A trial's first groups also sync what only the write-ahead log held, so they are not judged.
+const SETTLING_GROUPS: u32 = 16;
+
 /// The groups of one period.
 #[derive(Debug, Default)]
 struct Period {
@@ -32,6 +35,7 @@ pub(super) struct StreamPolicy {
     /// The rate that the segments must reach in this period. `None` while they are not in use.
     rate_min: Option<f64>,
     period: Period,
+    unjudged_groups: u32,
     next_trial: Duration,
     backoff: Duration,
     alternates: bool,
@@ -66,12 +70,17 @@ impl StreamPolicy {
         {
             // The write-ahead log may look faster than that, until its second write falls due.
             self.rate_min = Some(rate.min(DOUBLE_WRITE_RATE) * TOLERANCE);
+            self.unjudged_groups = SETTLING_GROUPS;
         }
     }
 
     /// Takes a group that syncs the segments of `logs`.
     pub(super) fn note_group(&mut self, logs: usize, bytes: u64, now: Duration) {
         let Some(rate_min) = self.rate_min else { return };
+        if let Some(left) = self.unjudged_groups.checked_sub(1) {
+            (self.unjudged_groups, self.period.began) = (left, now);
+            return;
+        }
         self.period.bytes += bytes;
         // The group shares a write to the file system's journal.
         self.period.writes += logs as u64 + 1;
@@ -130,6 +139,14 @@ mod tests {
         ] {
             assert_eq!(percent_once(logs, logged, synced), expected, "{case}");
         }
+    }
+
+    #[test]
+    fn a_trial_is_not_blamed_for_the_backlog_of_the_write_ahead_log() {
+        let (mut policy, at) = (StreamPolicy::default(), Duration::from_millis);
+        (0..100).for_each(|ms| policy.note_logged(&[100_000], at(ms)));
+        [100].into_iter().chain(1_100..2_000).for_each(|ms| policy.note_group(1, 78_000, at(ms)));
+        assert!(policy.admits(16_000, at(2_000)));
     }
 
     #[test]
