@@ -67,7 +67,7 @@ impl Recorder {
         }
     }
 
-    /// A sync of a `file`, `directory` or `file_system` took so long. The disk calls this from any thread.
+    /// A sync of that `scope` took so long. The disk calls this from any thread.
     pub(crate) fn synced(&self, scope: &'static str, elapsed: std::time::Duration) {
         if self.is_detailed {
             self.syncs.get_or_create(&[("scope", scope)]).observe(elapsed.as_secs_f64());

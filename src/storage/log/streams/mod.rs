@@ -1,5 +1,5 @@
 //! Streams: logs that are flushed so often and so heavily that their bytes should be written once,
-//! to their segments, and not to the write-ahead log first (decision 041).
+//! to their segments, and not to the write-ahead log first (decision 046).
 //!
 //! [`policy`] decides when a node treats flushes so. [`gathering`] forms their commit groups,
 //! and a [`barrier`] lets the syncs of one group share a commit of the file system's journal.
