@@ -77,7 +77,8 @@ def ratio(path: str, mine: Sequence[method.Outcome], others: Sequence[method.Out
         return method.BUSY
     median = statistics.median(ratios)
     spread = f" ({min(ratios):.2f} to {max(ratios):.2f})" if len(ratios) > 1 else ""
-    return f"{median:.2f}{spread}" + f" {method.LARGE}" * method.needs_explaining(median)
+    is_cold = (report.median(others, method.COMPILING) or 0) >= method.COMPILING_PERCENT_MAX
+    return f"{median:.2f}{spread}" + f" {method.COLD}" * is_cold + f" {method.LARGE}" * method.needs_explaining(median)
 
 
 def table(titles: Sequence[str], loads: Iterable[Load]) -> str:

@@ -26,8 +26,9 @@ COMPILING, CLIENT_COMPILING, IDLE = "compiling_percent", "client_compiling_perce
 CONDITIONS = {"compilers, % of CPU (left out)": COMPILING, "client's compilers, % of its CPU": CLIENT_COMPILING,
               "machine idle, %": IDLE}
 #: Marks in tables.
-BUSY, LARGE = "too busy", "(!)"
+BUSY, COLD, LARGE = "too busy", "(not warm)", "(!)"
 MARKS = {BUSY: f"latencies are compared only where both systems leave {IDLE_PERCENT_MIN} % of the machine idle",
+         COLD: f"the peer's compilers took at least {COMPILING_PERCENT_MAX} % of its CPU, so this understates it",
          LARGE: f"a factor of more than {RATIO_MAX}; find its cause before you quote it"}
 
 Outcome = Mapping[str, float]
