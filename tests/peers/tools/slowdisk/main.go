@@ -113,6 +113,8 @@ func main() {
 	root := &fs.Inode{}
 	options := &fs.Options{MountOptions: fuse.MountOptions{
 		DirectMount: true, MaxWrite: 1 << 20, MaxBackground: queueDepth, ExtraCapabilities: fuse.CAP_ASYNC_DIO,
+		// A read of that size does not fit a pipe, and each attempt would be logged.
+		DisableSplice: true,
 	}}
 	options.OnAdd = func(ctx context.Context) {
 		file := root.NewPersistentInode(ctx, &disk{data: data}, fs.StableAttr{})
