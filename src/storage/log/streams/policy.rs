@@ -22,6 +22,12 @@ const TOLERANCE: f64 = 0.8;
 /// A trial's first groups also sync what only the write-ahead log held, so they are not judged.
 const SETTLING_GROUPS: u32 = 16;
 
+/// Fewer groups are a burst, as when producers catch up after a stall.
+const SUSTAINED_GROUPS: u64 = 16;
+
+/// A period that lasts this long has no stream.
+const PERIOD_MAX: Duration = Duration::from_secs(5);
+
 /// The groups of one period.
 #[derive(Debug, Default)]
 struct Period {
@@ -57,14 +63,17 @@ impl StreamPolicy {
 
     /// Takes the sizes of flushes that shared a sync of the write-ahead log.
     pub(super) fn note_logged(&mut self, sizes: &[u64], now: Duration) {
-        if self.rate_min.is_some() {
-            return;
+        if now > self.period.began + PERIOD_MAX {
+            (self.rate_min, self.period) = (None, Period { began: now, ..Period::default() });
         }
         let large = sizes.iter().filter(|bytes| STREAM_FLUSH_BYTES.contains(bytes));
-        if large.clone().count() <= STREAMS_MAX {
-            self.period.bytes += large.sum::<u64>();
+        if self.rate_min.is_some() || !(1..=STREAMS_MAX).contains(&large.clone().count()) {
+            return;
         }
-        if let Some((_, rate)) = self.end_period(STREAM_PERIOD / 4, now)
+        self.period.bytes += large.sum::<u64>();
+        self.period.writes += 1;
+        if self.period.writes >= SUSTAINED_GROUPS
+            && let Some((_, rate)) = self.end_period(STREAM_PERIOD / 4, now)
             && rate >= STREAM_RATE_MIN
             && now >= self.next_trial
         {
@@ -150,13 +159,29 @@ mod tests {
     }
 
     #[test]
+    fn trickles_that_catch_up_after_a_stall_are_no_stream() {
+        let at = Duration::from_millis;
+        for follows_a_stream in [false, true] {
+            let mut policy = StreamPolicy::default();
+            if follows_a_stream {
+                (0..100).for_each(|ms| policy.note_logged(&[100_000], at(ms)));
+            }
+            for ms in (100..20_000).step_by(5) {
+                let is_catching_up = (10_000..10_020).contains(&ms);
+                policy.note_logged(&[if is_catching_up { 20_000 } else { 1_000 }; 50], at(ms));
+                assert!(ms < 10_000 || !policy.admits(20_000, at(ms)), "at {ms} ms");
+            }
+        }
+    }
+
+    #[test]
     fn a_stream_that_slows_down_returns_to_the_write_ahead_log_until_it_is_fast_again() {
         let (mut policy, at) = (StreamPolicy::default(), Duration::from_millis);
         for began in [0, 1_000, 2_000] {
             (began..began + 150).for_each(|ms| policy.note_logged(&[50_000], at(ms)));
             (began + 150..began + 600).for_each(|ms| policy.note_group(1, 78_000, at(ms)));
             assert!(policy.admits(16_000, at(began + 600)));
-            [650, 999].into_iter().for_each(|ms| policy.note_group(1, 78_000, at(began + ms)));
+            [700, 999].into_iter().for_each(|ms| policy.note_group(1, 78_000, at(began + ms)));
             assert!(!policy.admits(16_000, at(began + 999)));
         }
     }
