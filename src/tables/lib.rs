@@ -1,0 +1,3 @@
+//! The Parquet and Iceberg sinks.
+//!
+//! A part of Purlin that promises no API: use `purlin` or `purlin-client`.
