@@ -34,7 +34,7 @@ pub(super) struct Part {
 }
 
 /// The batches of one partition in one answer.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(super) struct Fetched {
     pub(super) topic: Arc<str>,
     pub(super) partition: i32,
@@ -46,6 +46,8 @@ pub(super) struct Fetched {
     /// The end as the isolation sees it.
     pub(super) end: Offset,
     pub(super) bytes: usize,
+    /// Limits each batch after decompression.
+    pub(super) decompressed_bytes_max: usize,
     rest: Bytes,
     /// Aborted transactions, by first offset, that are still to come. None without isolation.
     aborted: Option<Vec<AbortedTransaction>>,
@@ -55,7 +57,7 @@ pub(super) struct Fetched {
 
 /// Errors of a fetch that fresh metadata or a little time may cure, besides those that every
 /// request has.
-pub(in crate::client) fn may_pass(code: ErrorCode) -> bool {
+pub fn may_pass(code: ErrorCode) -> bool {
     matches!(
         code,
         ErrorCode::FencedLeaderEpoch
@@ -146,7 +148,11 @@ fn topic_key(by_id: bool, name: &str, id: TopicId) -> (&str, TopicId) {
     if by_id { ("", id) } else { (name, TopicId::ZERO) }
 }
 
-fn fetched(one: &Asked, data: PartitionData, isolation: Isolation) -> Result<Fetched, Error> {
+pub(super) fn fetched(
+    one: &Asked,
+    data: PartitionData,
+    isolation: Isolation,
+) -> Result<Fetched, Error> {
     if data.error_code != ErrorCode::None {
         let what = format!("reading {}-{} at offset {}", one.topic, one.partition, one.offset);
         return Err(Error::refused(what, data.error_code, None));
@@ -190,6 +196,7 @@ fn fetched(one: &Asked, data: PartitionData, isolation: Isolation) -> Result<Fet
         fork: Some(data.diverging_epoch.end_offset).filter(|it| *it >= Offset::ZERO),
         end,
         bytes: rest.len(),
+        decompressed_bytes_max: limits::DECOMPRESSED_BYTES_MAX,
         rest,
         aborted,
         aborting: BTreeSet::new(),
@@ -254,7 +261,7 @@ impl Fetched {
             header,
             from,
             upto: position.stop_at,
-            records: decode_records(&bytes, limits::DECOMPRESSED_BYTES_MAX)?,
+            records: decode_records(&bytes, self.decompressed_bytes_max)?,
         }))
     }
 

@@ -9,9 +9,12 @@ pub(super) mod fetch;
 pub(super) mod offsets;
 mod partition;
 mod reset;
+mod slice;
 
+pub use fetch::may_pass;
 pub use offsets::Lookup;
 pub use offsets::{OffsetQuery, list_offsets};
+pub use slice::Slice;
 
 use super::cluster::Cluster;
 use super::{Error, cluster::Backoff};

@@ -182,7 +182,7 @@ impl Lookup<'_> {
     }
 
     /// The offset at which to begin in each partition.
-    pub(super) async fn resolve(
+    pub async fn resolve(
         self,
         partitions: &[i32],
         start: StartAt,

@@ -6,7 +6,7 @@ use std::fmt::Display;
 use std::time::Duration;
 use tokio::time::Instant;
 
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(super) struct Position {
     /// The incarnation of the topic that is meant; none for whichever has the name.
     pub(super) topic_id: Option<TopicId>,

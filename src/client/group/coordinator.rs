@@ -61,7 +61,7 @@ impl Coordinator {
     }
 
     /// The coordinator, as far as known.
-    pub(crate) async fn node(&self) -> Result<NodeId, Error> {
+    pub async fn node(&self) -> Result<NodeId, Error> {
         let known = *self.node.lock().expect("invariant: nothing panics under this lock");
         match known {
             Some(node) => Ok(node),

@@ -11,6 +11,7 @@
 //!
 //! Must never: hold a lock across an await.
 
+mod assignee;
 mod commits;
 pub mod coordinator;
 mod ending;
@@ -19,7 +20,8 @@ pub(super) mod offsets;
 mod start;
 mod tasks;
 
-pub use offsets::Committed;
+pub use assignee::Assignee;
+pub use offsets::{Committed, commit_request, first_error};
 
 use super::cluster::Cluster;
 use super::consumer::{Batch, Consumer, ConsumerOptions};

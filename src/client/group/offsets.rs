@@ -141,7 +141,7 @@ fn topics_to_fetch(places: &[Place]) -> Vec<OffsetFetchGroupTopic> {
 }
 
 /// A commit from outside the group. Each row ends with the metadata to store.
-pub(crate) fn commit_request<'a>(
+pub fn commit_request<'a>(
     coordinator: &Coordinator,
     rows: impl Iterator<Item = (&'a str, TopicId, i32, Offset, LeaderEpoch, &'a str)>,
 ) -> OffsetCommitRequest {
@@ -165,7 +165,7 @@ pub(crate) fn commit_request<'a>(
     OffsetCommitRequest { group_id: coordinator.group.clone(), topics, ..Default::default() }
 }
 
-pub(crate) fn first_error(response: &OffsetCommitResponse) -> ErrorCode {
+pub fn first_error(response: &OffsetCommitResponse) -> ErrorCode {
     let rows = response.topics.iter().flat_map(|topic| &topic.partitions);
     rows.map(|row| row.error_code).find(|code| code.is_err()).unwrap_or(ErrorCode::None)
 }

@@ -151,7 +151,7 @@ impl Registry {
     }
 
     /// The schema that a record names.
-    pub(crate) async fn schema(&self, id: SchemaId) -> Result<Schema, Error> {
+    pub async fn schema(&self, id: SchemaId) -> Result<Schema, Error> {
         if let Some(cached) = self.cache.get(id) {
             return cached;
         }

@@ -90,16 +90,22 @@ pub struct Decoder {
     registry: Option<Registry>,
     formats: NumberFormats,
     bytes_max: usize,
+    is_standard: bool,
 }
 
 impl Decoder {
     pub fn new(registry: Option<Registry>, formats: NumberFormats) -> Self {
-        Self { registry, formats, bytes_max: usize::MAX }
+        Self { registry, formats, bytes_max: usize::MAX, is_standard: false }
     }
 
     /// Refuses a part that takes more memory than `bytes_max` to decode.
     pub fn within(self, bytes_max: usize) -> Self {
         Self { bytes_max, ..self }
+    }
+
+    /// Prints Avro in its specification's JSON encoding.
+    pub fn standard(self) -> Self {
+        Self { is_standard: true, ..self }
     }
 
     /// Whether the part has a format, or seems to name a schema.
@@ -151,9 +157,10 @@ impl Decoder {
             }
             Err(error) => return Err(error),
         };
-        let json = framed
-            .body(schema.format())
-            .and_then(|body| schema.decode_within(&body, self.bytes_max));
+        let json = framed.body(schema.format()).and_then(|body| match self.is_standard {
+            true => schema.decode_standard(&body, self.bytes_max),
+            false => schema.decode_within(&body, self.bytes_max),
+        });
         let json = json.map_err(|error| {
             if let crate::schema::Error::TooLarge(cause) = error {
                 return Error::Invalid(cause);

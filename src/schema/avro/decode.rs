@@ -24,8 +24,20 @@ pub(super) fn decode(
     json: Option<&mut Json>,
     allowance: &Allowance<'_>,
 ) -> Result<(), Mismatch> {
+    decode_as(avro, payload, json, Notation::Natural, allowance)
+}
+
+/// As [`decode`], in the natural or the standard notation.
+pub(super) fn decode_as(
+    avro: &Avro,
+    payload: &[u8],
+    json: Option<&mut Json>,
+    notation: Notation,
+    allowance: &Allowance<'_>,
+) -> Result<(), Mismatch> {
     let values_left = VALUES_FREE + payload.len() * VALUES_PER_BYTE;
-    let mut decoder = Decoder { avro, rest: payload, json, values_left, allowance };
+    let is_standard = notation == Notation::Standard;
+    let mut decoder = Decoder { avro, rest: payload, json, is_standard, values_left, allowance };
     decoder.value(avro.root, 0)?;
     match decoder.rest.len() {
         0 => Ok(()),
@@ -37,6 +49,7 @@ struct Decoder<'a> {
     avro: &'a Avro,
     rest: &'a [u8],
     json: Option<&'a mut Json>,
+    is_standard: bool,
     values_left: usize,
     allowance: &'a Allowance<'a>,
 }
@@ -148,10 +161,15 @@ impl<'a> Decoder<'a> {
         // Printing looks at the other branches.
         let cost = if self.json.is_some() { branches.len() / VALUES_PER_BYTE } else { 0 };
         self.values_left = self.values_left.saturating_sub(cost);
-        let avro = self.avro;
+        let (avro, is_standard) = (self.avro, self.is_standard);
         self.print(|json| {
-            if is_ambiguous(avro, branches, position, &json[start..]) {
-                json.wrap(start, avro.types[branches[position]].label());
+            let branch = &avro.types[branches[position]];
+            let needs_name = match is_standard {
+                true => !matches!(branch, Type::Null),
+                false => is_ambiguous(avro, branches, position, &json[start..]),
+            };
+            if needs_name {
+                json.wrap(start, branch.label());
             }
         });
         Ok(())
@@ -169,7 +187,8 @@ impl<'a> Decoder<'a> {
                 if matches!(kind, Type::Int(_)) && i32::try_from(value).is_err() {
                     return Err(Mismatch::new(format!("{value} is too large for an int")));
                 }
-                self.print(|json| write_integer(json, value, *temporal));
+                let temporal = temporal.filter(|_| !self.is_standard);
+                self.print(|json| write_integer(json, value, temporal));
             }
             Type::Float => {
                 let value = f32::from_le_bytes(self.array()?);
@@ -201,6 +220,11 @@ impl<'a> Decoder<'a> {
     }
 
     fn binary(&mut self, bytes: &[u8], meaning: Binary) -> Result<(), Mismatch> {
+        if self.is_standard {
+            let text: String = bytes.iter().copied().map(char::from).collect();
+            self.print(|json| write_string(json, &text));
+            return Ok(());
+        }
         let decimal = match meaning {
             Binary::Decimal { scale, .. } => Decimal::from_bytes(bytes, scale as i64),
             Binary::BigDecimal => {

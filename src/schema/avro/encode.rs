@@ -22,6 +22,8 @@ pub(super) enum Notation {
     Default,
     /// The same, checked as loosely as Java does: any string is bytes, a fixed or a symbol.
     DefaultShape,
+    /// The specification's JSON encoding: as for defaults, but a union names its branch.
+    Standard,
 }
 
 /// Writes one datum.
@@ -70,7 +72,10 @@ impl<'a> Encoder<'a> {
         self.spend(1 + node.as_str().map_or(node.members().len(), |text| text.len() / 16))?;
         let kind = &self.avro.types[id];
         if let Type::Union(branches) = kind {
-            return self.union(branches, node, notation).map(drop);
+            return match notation {
+                Notation::Standard => self.named_branch(branches, node),
+                _ => self.union(branches, node, notation).map(drop),
+            };
         }
         if self.depth > DEPTH_MAX {
             return Err(Mismatch::limit(format!("values are nested more than {DEPTH_MAX} deep")));
@@ -98,11 +103,12 @@ impl<'a> Encoder<'a> {
         notation: Notation,
     ) -> Result<(), Mismatch> {
         self.spend(fields.len())?;
+        let is_input = matches!(notation, Notation::Natural | Notation::Standard);
         let mut given = vec![None; fields.len()];
         for (key, value) in members {
             match index.get(key) {
                 Some(&position) => given[position] = Some(value),
-                None if notation == Notation::Natural => return Err(unknown_field(key, fields)),
+                None if is_input => return Err(unknown_field(key, fields)),
                 None => {}
             }
         }
@@ -115,7 +121,7 @@ impl<'a> Encoder<'a> {
                 (None, Some(default)) => self.value(
                     field.kind,
                     default,
-                    if natural { Notation::Default } else { notation },
+                    if is_input { Notation::Default } else { notation },
                 ),
                 (None, None) if natural && self.is_nullable(field.kind) => {
                     self.value(field.kind, &Value::Null.into(), notation)
@@ -161,6 +167,24 @@ impl<'a> Encoder<'a> {
         }
         self.out.push(0);
         Ok(())
+    }
+
+    /// Appends `null`, or the value of `{"TYPE": value}`.
+    fn named_branch(&mut self, branches: &[TypeId], node: &Node) -> Result<(), Mismatch> {
+        self.spend(branches.len())?;
+        let named = match (&node.value, node.members()) {
+            (Value::Null, _) => self.avro.branch_named(branches, "null").zip(Some(node)),
+            (_, [(key, inner)]) => self.avro.branch_named(branches, key).zip(Some(inner)),
+            _ => None,
+        };
+        let (at, value) = named.ok_or_else(|| {
+            let (labels, found) = (self.avro.labels(branches), node.describe());
+            Mismatch::new(format!(
+                "expected {{\"TYPE\": value}} with one of {labels}, found {found}"
+            ))
+        })?;
+        write_zigzag(&mut self.out, at as i64);
+        self.value(branches[at], value, Notation::Standard)
     }
 
     /// Appends `node` as the branch that it names, or else as the best one that it fits. Returns
@@ -342,9 +366,8 @@ fn float<F: std::str::FromStr + Into<f64> + std::fmt::Debug + Copy>(
     text: &str,
     notation: Notation,
 ) -> Result<F, String> {
-    parse_float(text).or_else(|expected| {
-        text.parse().ok().filter(|_| notation != Notation::Natural).ok_or(expected)
-    })
+    let is_default = matches!(notation, Notation::Default | Notation::DefaultShape);
+    parse_float(text).or_else(|expected| text.parse().ok().filter(|_| is_default).ok_or(expected))
 }
 
 /// JavaScript writes large integers as strings, and data frames write `1.0`, so both are accepted.

@@ -11,6 +11,7 @@ mod model;
 mod parse;
 mod print;
 mod resolution;
+mod standard;
 
 pub(super) use logical::Decimal;
 pub(super) use model::Avro;
