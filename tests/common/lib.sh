@@ -186,3 +186,13 @@ start_node() {
         sleep 0.1
     done
 }
+
+# pytest_suite DIRECTORY ARGUMENT... installs the suite's requirements, and runs it unless the argument is `install`.
+pytest_suite() {
+    python_with_venv
+    python_packages "$1/requirements.txt"
+    [[ ${2:-} != install ]] || return 0
+    PURLIN_TEST_BINARY=$(realpath -e "${PURLIN_TEST_BINARY:-$target/debug/purlin}") || fail "run \`cargo build\` first"
+    export PURLIN_TEST_BINARY PYTHONPATH=$PWD/tests/common PYTHONDONTWRITEBYTECODE=1 PYTEST_DISABLE_PLUGIN_AUTOLOAD=1
+    PATH=$prefix/bin:$PATH exec python -m pytest -c tests/common/pytest.ini --rootdir . "$@"
+}

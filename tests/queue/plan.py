@@ -87,6 +87,8 @@ class Plan:
             install("deploy-tools"),
             install("console-tools"),
             install("downloads", needs=("clients-tools",)),
+            install("http-tools"),
+            install("tables-tools"),
             install("lint"),
             install("deny"),
             install("queue"),
@@ -108,6 +110,8 @@ class Plan:
             script("tour", needs=("build",)),
             script("deploy", needs=("build", "deploy-tools")),
             script("console", needs=("build", "console-tools"), load=BUSY_LOAD, group="busy"),
+            script("http", needs=("build", "http-tools")),
+            script("tables", needs=("build", "tables-tools")),
             step("runbooks", needs=("build",), after=("test",), root=True, limit=1200),
             step("footprint", needs=("build",), after=("test",)),
             # It writes gigabytes, which would slow the syncs of tests.

@@ -1,0 +1,10 @@
+"""The node that the tests of tables share."""
+
+import pytest
+from purlin_cluster import Cluster
+
+
+@pytest.fixture(scope="session")
+def single(tmp_path_factory):
+    with Cluster(tmp_path_factory.mktemp("single"), http=False) as cluster:
+        yield cluster
