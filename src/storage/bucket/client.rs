@@ -1,6 +1,6 @@
 //! A store's client, which is built again when a key file changes or the store demands checksums.
 
-use super::credentials::{ConnectOptions, Settings};
+use super::credentials::{CloudStore, ConnectOptions, Settings};
 use super::{BucketUrl, redacted};
 use crate::limits::bucket::KEY_FILES_CHECK_MS;
 use object_store::ObjectStore;
@@ -15,6 +15,7 @@ pub(super) struct Client {
 }
 
 struct Source {
+    store: Arc<dyn CloudStore>,
     url: BucketUrl,
     options: ConnectOptions,
     settings: Settings,
@@ -33,7 +34,13 @@ impl Client {
     ) -> Result<Self, String> {
         let secrets = settings.secrets();
         let store = settings.build(url, options).map_err(|cause| redacted(cause, &secrets))?;
-        let source = Source { url: url.clone(), options, settings, checked: Instant::now() };
+        let source = Source {
+            store: Arc::clone(&store),
+            url: url.clone(),
+            options,
+            settings,
+            checked: Instant::now(),
+        };
         Ok(Self { store, secrets, source: Some(source) })
     }
 
@@ -41,12 +48,22 @@ impl Client {
         &self.secrets
     }
 
-    pub(super) fn store(&mut self) -> Arc<dyn ObjectStore> {
+    fn reread_keys(&mut self) {
         let interval = Duration::from_millis(KEY_FILES_CHECK_MS);
         if self.source.as_ref().is_some_and(|it| it.checked.elapsed() >= interval) {
             self.change(Settings::reread_files);
         }
+    }
+
+    pub(super) fn store(&mut self) -> Arc<dyn ObjectStore> {
+        self.reread_keys();
         Arc::clone(&self.store)
+    }
+
+    /// `None` for a directory.
+    pub(super) fn cloud(&mut self) -> Option<Arc<dyn CloudStore>> {
+        self.reread_keys();
+        self.source.as_ref().map(|source| Arc::clone(&source.store))
     }
 
     /// Keeps the client as it is if the new settings are unusable.

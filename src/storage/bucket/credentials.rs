@@ -4,9 +4,10 @@
 
 use super::location::{BucketUrl, Provider};
 use crate::limits::bucket::{BACKOFF_MS_MAX, CONNECT_MS, REQUEST_MS, SECRET_FILE_BYTES_MAX};
-use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey};
+use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey, AwsCredentialProvider};
 use object_store::azure::{AzureConfigKey, MicrosoftAzureBuilder};
 use object_store::gcp::{GoogleCloudStorageBuilder, GoogleConfigKey};
+use object_store::multipart::MultipartStore;
 use object_store::{BackoffConfig, ClientOptions, ObjectStore, RetryConfig};
 use std::collections::BTreeMap;
 use std::io::{self, Read as _};
@@ -30,6 +31,24 @@ pub struct ConnectOptions {
     pub instance_credentials: bool,
     /// How long a failing request is retried.
     pub retry_timeout: Duration,
+}
+
+/// A store whose multipart uploads have ids, so that another client can continue them.
+pub(super) trait CloudStore: ObjectStore + MultipartStore {}
+
+impl<T: ObjectStore + MultipartStore> CloudStore for T {}
+
+/// The environment's AWS credentials and region, to sign requests to other services than S3.
+pub fn aws_credentials(
+    instance_credentials: bool,
+) -> Result<(AwsCredentialProvider, Option<String>), String> {
+    let settings = Settings::from_environment(Provider::S3)?;
+    settings.check(instance_credentials)?;
+    let builder = settings.s3_builder(ClientOptions::new())?.with_bucket_name("unused");
+    let region = builder.get_config_value(&AmazonS3ConfigKey::Region);
+    let store =
+        builder.build().map_err(|it| super::redacted(it.to_string(), &settings.secrets()))?;
+    Ok((Arc::clone(store.credentials()), region))
 }
 
 /// One provider's variables, by name.
@@ -65,6 +84,32 @@ fn is_usable(key: &str, value: &str) -> bool {
 }
 
 impl Settings {
+    pub(super) fn from_environment(provider: Provider) -> Result<Self, String> {
+        let variables = std::env::vars_os().filter_map(|(name, value)| {
+            Some((name.into_string().ok()?, value.into_string().ok()?))
+        });
+        Self::read(provider, variables)
+    }
+
+    /// Adds the variables that a catalog has handed out. Its credentials replace the operator's.
+    /// The operator's endpoint stays, because the catalog may know the store by another address.
+    pub(super) fn with_vended(mut self, vended: &[(String, String)]) -> Result<Self, String> {
+        let mut vended = Self::read(self.provider, vended.iter().cloned())?;
+        if vended.check(false).is_ok() {
+            let words =
+                ["KEY", "SECRET", "TOKEN", "CREDENTIAL", "ROLE", "CLIENT", "SERVICE_ACCOUNT"];
+            let stays =
+                |name: &str| name.contains("SSE") || !words.iter().any(|it| name.contains(it));
+            self.values.retain(|name, _| stays(name));
+            self.files.retain(|name, _| stays(name));
+        }
+        if self.values.keys().any(|name| name.contains("ENDPOINT")) {
+            vended.values.retain(|name, _| !name.contains("ENDPOINT"));
+        }
+        self.values.extend(vended.values);
+        Ok(self)
+    }
+
     /// `NAME_FILE` names a file with the value of `NAME`. An empty variable counts as unset.
     pub(super) fn read(
         provider: Provider,
@@ -220,7 +265,7 @@ impl Settings {
         &self,
         url: &BucketUrl,
         options: ConnectOptions,
-    ) -> Result<Arc<dyn ObjectStore>, String> {
+    ) -> Result<Arc<dyn CloudStore>, String> {
         self.check(options.instance_credentials)?;
         let client = ClientOptions::new()
             .with_allow_http(self.has_plain_endpoint()?)
@@ -232,7 +277,7 @@ impl Settings {
             max_retries: 1_000,
             retry_timeout: options.retry_timeout,
         };
-        let built: object_store::Result<Arc<dyn ObjectStore>> = match self.provider {
+        let built: object_store::Result<Arc<dyn CloudStore>> = match self.provider {
             Provider::S3 => {
                 let builder = self.s3_builder(client)?.with_retry(retry);
                 builder.with_bucket_name(&url.bucket).build().map(|it| Arc::new(it) as _)

@@ -10,15 +10,17 @@ mod credentials;
 pub mod faulty;
 mod lease;
 mod location;
+mod multipart;
 #[cfg(test)]
 mod tests;
 pub mod waits;
 
-pub use credentials::ConnectOptions;
+pub use credentials::{ConnectOptions, aws_credentials};
 pub use lease::Lease;
 pub(crate) use location::BucketUrl;
 pub use location::Location;
 pub use location::url_scheme;
+pub use multipart::Multipart;
 
 use crate::env::sync::{Mutex, MutexGuard};
 use crate::limits::bucket::{ERROR_CHARS_MAX, HEDGE_BYTES_PER_MS, HEDGE_MS};
@@ -69,10 +71,17 @@ impl fmt::Debug for Bucket {
 impl Bucket {
     /// Takes its credentials from the environment. Sends no request.
     pub fn connect(url: &BucketUrl, options: ConnectOptions) -> Result<Self, String> {
-        let variables = std::env::vars_os().filter_map(|(name, value)| {
-            Some((name.into_string().ok()?, value.into_string().ok()?))
-        });
-        let settings = credentials::Settings::read(url.provider, variables)?;
+        Self::connect_with(url, options, &[])
+    }
+
+    /// As [`Self::connect`], with settings from a catalog, under the names of their variables.
+    pub fn connect_with(
+        url: &BucketUrl,
+        options: ConnectOptions,
+        vended: &[(String, String)],
+    ) -> Result<Self, String> {
+        let settings =
+            credentials::Settings::from_environment(url.provider)?.with_vended(vended)?;
         Ok(Self::new(Client::new(url, options, settings)?, url.prefix.clone()))
     }
 
@@ -174,7 +183,7 @@ impl Bucket {
     }
 
     /// As [`Self::put`], without joining the content first.
-    pub(crate) async fn put_chunks(&self, name: &str, chunks: Vec<Bytes>) -> io::Result<()> {
+    pub async fn put_chunks(&self, name: &str, chunks: Vec<Bytes>) -> io::Result<()> {
         let result =
             self.send(&self.key(name)?, chunks.into_iter().collect(), PutMode::Overwrite).await;
         result.map(drop).map_err(|it| self.explain(it))
@@ -284,6 +293,20 @@ impl Bucket {
             waits::noted(self.store().list_with_delimiter(Some(&self.key(directory)?))).await;
         let found = listed.map_err(|it| self.explain(it))?.common_prefixes;
         Ok(found.iter().filter_map(Key::filename).map(str::to_owned).collect())
+    }
+
+    /// The names of the objects in `directory`, without those in its subdirectories.
+    pub async fn files(&self, directory: &str) -> io::Result<Vec<String>> {
+        let listed =
+            waits::noted(self.store().list_with_delimiter(Some(&self.key(directory)?))).await;
+        let found = listed.map_err(|it| self.explain(it))?.objects;
+        Ok(found.iter().filter_map(|it| it.location.filename()).map(str::to_owned).collect())
+    }
+
+    /// Replaces `to` atomically.
+    pub async fn copy(&self, from: &str, to: &str) -> io::Result<()> {
+        let (from, to) = (self.key(from)?, self.key(to)?);
+        waits::noted(self.store().copy(&from, &to)).await.map_err(|it| self.explain(it))
     }
 
     /// An object that is already gone is no error.

@@ -1,0 +1,124 @@
+//! Uploads in parts, and the remains of uploads that were interrupted.
+
+use super::{Bucket, Key, waits};
+use crate::env::spawn;
+use bytes::Bytes;
+use object_store::multipart::PartId;
+use object_store::{MultipartId, MultipartUpload, ObjectStoreExt as _};
+use std::io::{self, ErrorKind};
+use std::path::PathBuf;
+
+/// An object that appears once it is complete.
+///
+/// Each step takes the bucket, because an upload can outlast the credentials that began it.
+#[derive(Debug)]
+pub struct Multipart {
+    key: Key,
+    parts: Parts,
+}
+
+#[derive(Debug)]
+enum Parts {
+    Cloud(MultipartId, Vec<PartId>),
+    Local(Box<dyn MultipartUpload>),
+}
+
+const SAME_STORE: &str = "invariant: an upload continues in the store where it began";
+
+impl Multipart {
+    pub async fn begin(bucket: &Bucket, name: &str) -> io::Result<Self> {
+        let key = bucket.key(name)?;
+        let cloud = bucket.client().cloud();
+        let parts = match cloud {
+            Some(cloud) => waits::noted(cloud.create_multipart(&key))
+                .await
+                .map(|id| Parts::Cloud(id, Vec::new())),
+            None => bucket.store().put_multipart(&key).await.map(Parts::Local),
+        };
+        Ok(Self { key, parts: parts.map_err(|it| bucket.explain(it))? })
+    }
+
+    /// All parts but the last must have one size, of at least 5 MiB.
+    pub async fn add(&mut self, bucket: &Bucket, chunks: Vec<Bytes>) -> io::Result<()> {
+        let body = chunks.into_iter().collect();
+        let result = match &mut self.parts {
+            Parts::Cloud(id, parts) => {
+                let cloud = bucket.client().cloud().expect(SAME_STORE);
+                let sent = waits::noted(cloud.put_part(&self.key, id, parts.len(), body)).await;
+                sent.map(|part| parts.push(part))
+            }
+            Parts::Local(upload) => upload.put_part(body).await,
+        };
+        result.map_err(|it| bucket.explain(it))
+    }
+
+    pub async fn complete(&mut self, bucket: &Bucket) -> io::Result<()> {
+        let result = match &mut self.parts {
+            Parts::Cloud(id, parts) => {
+                let cloud = bucket.client().cloud().expect(SAME_STORE);
+                waits::noted(cloud.complete_multipart(&self.key, id, parts.clone())).await
+            }
+            Parts::Local(upload) => upload.complete().await,
+        };
+        result.map(drop).map_err(|it| bucket.explain(it))
+    }
+
+    /// Discards the parts. An object that was completed stays.
+    pub async fn abort(self, bucket: &Bucket) -> io::Result<()> {
+        let result = match self.parts {
+            Parts::Cloud(id, _) => {
+                let cloud = bucket.client().cloud().expect(SAME_STORE);
+                cloud.abort_multipart(&self.key, &id).await
+            }
+            Parts::Local(mut upload) => upload.abort().await,
+        };
+        result.map_err(|it| bucket.explain(it))
+    }
+}
+
+impl Bucket {
+    /// Deletes the partial files that killed processes left below a local `directory`. No listing
+    /// shows them. `is_dead` gets the file name that each would have had.
+    pub async fn remove_unfinished(
+        &self,
+        directory: &str,
+        is_dead: &(dyn Fn(&str) -> bool + Sync),
+    ) -> io::Result<()> {
+        let Some(root) = self.directory.as_ref().map(|it| it.join(directory)) else {
+            return Ok(());
+        };
+        let found = spawn::blocking("unfinished files", move || unfinished(root)).await;
+        for (path, name) in found.ok_or(ErrorKind::Interrupted)?? {
+            if is_dead(&name)
+                && let Err(error) = std::fs::remove_file(path)
+                && error.kind() != ErrorKind::NotFound
+            {
+                return Err(error);
+            }
+        }
+        Ok(())
+    }
+}
+
+/// The library writes to `NAME#1`, and renames that file.
+fn unfinished(root: PathBuf) -> io::Result<Vec<(PathBuf, String)>> {
+    let (mut directories, mut found) = (vec![root], Vec::new());
+    while let Some(directory) = directories.pop() {
+        let entries = match std::fs::read_dir(directory) {
+            Err(error) if error.kind() == ErrorKind::NotFound => continue,
+            entries => entries?,
+        };
+        for entry in entries {
+            let entry = entry?;
+            if entry.file_type()?.is_dir() {
+                directories.push(entry.path());
+            } else if let Some((name, number)) =
+                entry.file_name().to_string_lossy().rsplit_once('#')
+                && number.parse::<u32>().is_ok()
+            {
+                found.push((entry.path(), name.to_owned()));
+            }
+        }
+    }
+    Ok(found)
+}
