@@ -24,6 +24,7 @@ pub mod error;
 pub mod group;
 pub mod partitioner;
 pub mod producer;
+pub mod receipts;
 #[doc(hidden)]
 pub mod redrive;
 pub mod requests;

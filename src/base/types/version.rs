@@ -108,6 +108,8 @@ pub enum Feature {
     MirrorSites,
     /// Mirrors store waivers and gaps, and nodes exchange their lists of items.
     MirrorNotes,
+    /// Share groups store locks that belong to a receipt.
+    Receipts,
 }
 
 impl Feature {
@@ -147,6 +149,7 @@ impl Feature {
             | Self::BucketDisputes
             | Self::Handover
             | Self::JobIndex
+            | Self::Receipts
             | Self::MirrorNotes
             | Self::CleanStops
             | Self::ProvenDeletions

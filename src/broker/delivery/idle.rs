@@ -4,6 +4,7 @@
 use super::queue::Queue;
 use super::{Delivery, Error};
 use crate::limits::delivery::{BUDGET_BYTES_PER_IDLE_QUEUE, SHARE_PARTITIONS_MAX};
+use crate::types::receipts::MEMBER_SESSION_MS;
 
 impl Delivery {
     /// The number of loaded queues from which idle ones make way.
@@ -32,12 +33,18 @@ impl Delivery {
 }
 
 impl Queue {
-    /// Whether retention threatens it, and its backlog. `None` while it has locks, dead letters,
+    /// Whether retention threatens it, and its backlog. `None` while it has readers, locks, dead letters,
     /// acknowledgements or unwritten state to see to.
     fn importance_if_idle(&self) -> Option<(bool, u64)> {
         let inner = self.lock();
+        if inner
+            .polled_at
+            .is_some_and(|at| at.elapsed().as_millis() < u128::from(MEMBER_SESSION_MS))
+        {
+            return None;
+        }
         let counts = inner.state.counts(inner.offsets.high_watermark);
-        let is_stored = inner.receipts.is_empty() && !inner.state.needs_write();
+        let is_stored = inner.tickets.is_empty() && !inner.state.needs_write();
         (counts.acquired == 0 && counts.archiving == 0 && is_stored)
             .then_some((inner.hazards.is_at_risk(), counts.backlog))
     }

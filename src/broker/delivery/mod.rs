@@ -7,7 +7,7 @@
 //!
 //! Invariants:
 //! - A queue lasts for one unbroken leadership and one token of the store.
-//! - An acknowledgement is confirmed only once it is stored. With key order, so is a lock.
+//! - An acknowledgement is confirmed only once it is stored. With key order or a receipt, so is a lock.
 //! - A fetch gets records only if the store accepted the token after the fetch arrived. So a deposed
 //!   leader cannot deliver what its successor has confirmed as accepted.
 //! - No lock that another layer takes is acquired under a queue's lock.

@@ -4,7 +4,7 @@ use super::ahead::Ahead;
 use super::batches::KeySeed;
 use super::hazards::Hazards;
 use super::memory::Account;
-use super::state::{Ack, Owner, Policy, SharePartition, Stored};
+use super::state::{Ack, Owner, Policy, ReceiptAck, Redemption, SharePartition, Stored};
 use super::unpacked::Recent;
 use super::waiters::{Waiters, Waiting};
 use super::{Delivery, Error, Retired, pages, read, stored};
@@ -24,7 +24,7 @@ use std::time::{Duration, Instant};
 use tokio::sync::{Notify, Semaphore, oneshot};
 
 /// Gets the outcome of the next call to the store.
-pub(super) type Receipt = oneshot::Sender<Result<(), Error>>;
+pub(super) type Ticket = oneshot::Sender<Result<(), Error>>;
 
 /// One group's delivery from one partition, while this node leads it without a break.
 #[derive(Debug)]
@@ -63,9 +63,11 @@ pub(super) struct Inner {
     /// As of the last [`Queue::current`].
     pub(super) offsets: Offsets,
     /// At most one per client connection.
-    pub(super) receipts: Vec<Receipt>,
+    pub(super) tickets: Vec<Ticket>,
     /// When the latest successful call to the store began.
     pub(super) confirmed_at: Instant,
+    /// When a reader without a session last asked.
+    pub(super) polled_at: Option<Instant>,
     pub(super) closed: Option<Error>,
     /// The oldest unfinished offset when it was last read, and its batch's timestamp.
     pub(super) oldest: Option<(Offset, TimestampMs)>,
@@ -100,14 +102,14 @@ impl Inner {
         }
     }
 
-    pub(super) fn receipt(&mut self) -> oneshot::Receiver<Result<(), Error>> {
+    pub(super) fn ticket(&mut self) -> oneshot::Receiver<Result<(), Error>> {
         // Clients that left while the store was down.
-        if self.receipts.len() == self.receipts.capacity() {
-            self.receipts.retain(|receipt| !receipt.is_closed());
+        if self.tickets.len() == self.tickets.capacity() {
+            self.tickets.retain(|ticket| !ticket.is_closed());
         }
         let (sender, receiver) = oneshot::channel();
         if self.closed.is_none() {
-            self.receipts.push(sender);
+            self.tickets.push(sender);
         }
         receiver
     }
@@ -246,8 +248,9 @@ impl Queue {
             settings,
             applied_count: None,
             offsets,
-            receipts: Vec::new(),
+            tickets: Vec::new(),
             confirmed_at: began,
+            polled_at: None,
             closed: None,
             oldest: None,
             oldest_downloaded_at_ms: None,
@@ -308,8 +311,8 @@ impl Queue {
         if !self.is_closed.swap(true, Ordering::AcqRel) {
             self.retired.lock().entry(self.labels()).or_default().add(inner.state.totals());
         }
-        for receipt in inner.receipts.drain(..) {
-            drop(receipt.send(Err(error.clone())));
+        for ticket in inner.tickets.drain(..) {
+            drop(ticket.send(Err(error.clone())));
         }
         self.work.notify_one();
         self.waiters.wake_all();
@@ -378,37 +381,61 @@ impl Queue {
 
     /// Applies acknowledgements, and waits until they are stored. After an error they are undone.
     pub(crate) async fn acknowledge(&self, owner: Owner, acks: &[Ack]) -> Result<(), Error> {
-        let receipt = {
+        let ticket = {
             let mut inner = self.current()?;
             let needs_write = inner.state.acknowledge(owner, acks, self.clock.monotonic_ms())?;
-            needs_write.then(|| inner.receipt())
+            needs_write.then(|| inner.ticket())
         };
-        match receipt {
-            Some(receipt) => self.outcome(receipt).await,
+        match ticket {
+            Some(ticket) => self.outcome(ticket).await,
             None => Ok(()),
         }
+    }
+
+    /// Applies acknowledgements by receipt, and waits until each is stored or lost. It always calls
+    /// the store, because a deposed leader does not know its successor's receipts.
+    pub(crate) async fn redeem(&self, acks: &[ReceiptAck]) -> Result<Vec<Redemption>, Error> {
+        let mut results = vec![Redemption::Undecided; acks.len()];
+        while results.contains(&Redemption::Undecided) {
+            let ticket = {
+                let all = acks.iter().cloned().zip(&mut results);
+                let (open, places): (Vec<_>, Vec<_>) =
+                    all.filter(|(_, result)| **result == Redemption::Undecided).unzip();
+                let mut inner = self.current()?;
+                let found = inner.state.redeem(&open, self.clock.monotonic_ms())?;
+                places.into_iter().zip(found).for_each(|(place, result)| *place = result);
+                inner.ticket()
+            };
+            self.outcome(ticket).await?;
+        }
+        Ok(results)
+    }
+
+    /// Notes a reader that has no session.
+    pub(crate) fn note_poll(&self) {
+        self.lock().polled_at = Some(Instant::now());
     }
 
     /// Makes sure that this queue was still the valid one at some time after `since`. The write of
     /// any member's acknowledgements proves that too.
     pub(crate) async fn confirm(&self, since: Instant) -> Result<(), Error> {
-        let receipt = {
+        let ticket = {
             let mut inner = self.lock();
             match &inner.closed {
                 Some(error) => return Err(error.clone()),
                 None if inner.confirmed_at >= since => return Ok(()),
-                None => inner.receipt(),
+                None => inner.ticket(),
             }
         };
-        self.outcome(receipt).await
+        self.outcome(ticket).await
     }
 
     pub(super) async fn outcome(
         &self,
-        receipt: oneshot::Receiver<Result<(), Error>>,
+        ticket: oneshot::Receiver<Result<(), Error>>,
     ) -> Result<(), Error> {
         self.work.notify_one();
-        receipt.await.unwrap_or(Err(Error::NotLeader))
+        ticket.await.unwrap_or(Err(Error::NotLeader))
     }
 
     pub(super) fn release_all(&self, owner: Owner) {

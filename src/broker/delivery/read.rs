@@ -199,7 +199,7 @@ impl Queue {
             {
                 self.work.notify_one();
             }
-            must_wait.then(|| inner.receipt())
+            must_wait.then(|| inner.ticket())
         };
         Ok(Taken {
             batches: if chunks.len() == 1 { chunks.remove(0) } else { chunks.concat().into() },
@@ -247,11 +247,11 @@ impl Queue {
         (next < start && start <= fresh).then_some(start)
     }
 
-    /// Waits until the locks that key order rests on are stored. After an error, the records are
+    /// Waits until the locks of key order and of receipts are stored. After an error, the records are
     /// free again and must not be sent.
     pub(crate) async fn hand_over(&self, owner: Owner, taken: &mut Taken) -> Result<(), Error> {
-        let Some(receipt) = taken.locks_stored.take() else { return Ok(()) };
-        let result = timeout(Duration::from_millis(STORE_WAIT_MS), self.outcome(receipt)).await;
+        let Some(ticket) = taken.locks_stored.take() else { return Ok(()) };
+        let result = timeout(Duration::from_millis(STORE_WAIT_MS), self.outcome(ticket)).await;
         result.unwrap_or(Err(Error::Unavailable)).inspect_err(|_| {
             self.lock().state.revoke(owner, &taken.acquired);
             self.work.notify_one();

@@ -4,6 +4,7 @@ use super::Delivery;
 use super::state::Owner;
 use crate::limits::delivery::SESSION_PARTITIONS_MAX;
 use crate::types::hash::fnv1a;
+use crate::types::receipts::{FetchMode, Holder};
 use crate::types::{PartitionIndex, TopicId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
@@ -48,6 +49,28 @@ pub(crate) struct Member {
     pub(crate) is_closing: bool,
     /// The partitions to fetch, each with whether it is new to the session. Their order rotates.
     pub(crate) partitions: Vec<(PartitionId, bool)>,
+}
+
+impl Member {
+    /// The sender of a request with receipts, which has no session.
+    pub(crate) fn with_receipts(group: &str, mode: FetchMode, partitions: &[PartitionId]) -> Self {
+        let (holder, is_take) = match mode {
+            FetchMode::Take { holder, .. } => (holder, true),
+            FetchMode::Watch => (Holder(0), false),
+        };
+        let mut partitions: Vec<_> = partitions.iter().map(|id| (*id, is_take)).collect();
+        // Holders are random, so each partition gets its turn.
+        let first = (holder.0 as usize).checked_rem(partitions.len()).unwrap_or(0);
+        partitions.rotate_left(first);
+        Self {
+            group: group.into(),
+            name: Arc::default(),
+            owner: Owner::receipt(holder),
+            session_id: 0,
+            is_closing: false,
+            partitions,
+        }
+    }
 }
 
 #[derive(Debug)]
@@ -189,6 +212,9 @@ impl Delivery {
 
     /// Whether the member's session was neither closed nor replaced.
     pub(crate) fn is_current(&self, member: &Member) -> bool {
+        if member.owner.is_receipt() {
+            return true;
+        }
         let name = (Arc::clone(&member.group), Arc::clone(&member.name));
         self.sessions.lock().by_name.get(&name).is_some_and(|it| it.id == member.session_id)
     }

@@ -4,7 +4,7 @@
 //! of a busy partition share their writes.
 
 use super::pages::{self, Stamp};
-use super::queue::{Queue, Receipt};
+use super::queue::{Queue, Ticket};
 use super::state::{Page, Stored};
 use super::{Delivery, Error, stored};
 use crate::coordinator::share::Expired;
@@ -23,7 +23,7 @@ enum Step {
     /// A write, or without changes a check of the token.
     Call {
         changes: Option<Box<Changes>>,
-        receipts: Vec<Receipt>,
+        tickets: Vec<Ticket>,
     },
     Sleep(Duration),
 }
@@ -36,8 +36,8 @@ impl Queue {
         let mut called_at = Instant::now();
         loop {
             let now = Instant::now();
-            let (changes, receipts) = match self.next_step(now - called_at) {
-                Ok(Step::Call { changes, receipts }) => (changes, receipts),
+            let (changes, tickets) = match self.next_step(now - called_at) {
+                Ok(Step::Call { changes, tickets }) => (changes, tickets),
                 Ok(Step::Sleep(duration)) => {
                     let _ = timeout(duration, self.work.notified()).await;
                     continue;
@@ -65,8 +65,8 @@ impl Queue {
             let result = result.map_err(Error::from);
             delivery.note(result.as_ref().err());
             self.end_call(changes.is_some(), &result, called_at);
-            for receipt in receipts {
-                drop(receipt.send(result.clone()));
+            for ticket in tickets {
+                drop(ticket.send(result.clone()));
             }
             if result.is_err() && !self.is_closed() {
                 sleep(Duration::from_millis(RETRY_MS)).await;
@@ -94,8 +94,8 @@ impl Queue {
             // A reload of the node's settings does not show in the metadata.
             inner.applied_count = None;
         }
-        if changes.is_some() || !inner.receipts.is_empty() || check_in.is_zero() {
-            return Ok(Step::Call { changes, receipts: std::mem::take(&mut inner.receipts) });
+        if changes.is_some() || !inner.tickets.is_empty() || check_in.is_zero() {
+            return Ok(Step::Call { changes, tickets: std::mem::take(&mut inner.tickets) });
         }
         let due_in = inner.state.due_at_ms().map_or(check_in, |due_at_ms| {
             let wait_ms = due_at_ms.saturating_sub(self.clock.monotonic_ms());

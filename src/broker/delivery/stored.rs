@@ -3,6 +3,7 @@
 use super::state::{Mark, Stored, StoredRange, StoredState};
 use crate::coordinator::share::{Claimed, DeadLetterMark, Key, Range, RecordState, Token, Write};
 use crate::types::Offset;
+use crate::types::receipts::Holder;
 
 pub(super) fn of_claim(
     claimed: &Claimed,
@@ -15,6 +16,7 @@ pub(super) fn of_claim(
             RecordState::Archiving => StoredState::Archiving,
             RecordState::Removed => StoredState::Removed,
             RecordState::Acquired(id) => StoredState::Acquired { member: u64::from_be_bytes(id) },
+            RecordState::Held(id) => StoredState::Held(Holder(u64::from_be_bytes(id))),
             RecordState::Acknowledged | RecordState::Archived => StoredState::Finished,
         },
         deliveries: range.deliveries,
@@ -37,6 +39,7 @@ pub(super) fn to_write(stored: &Stored, key: Key, token: Token, sequence: u64) -
             StoredState::Archiving => RecordState::Archiving,
             StoredState::Removed => RecordState::Removed,
             StoredState::Acquired { member } => RecordState::Acquired(member.to_be_bytes()),
+            StoredState::Held(holder) => RecordState::Held(holder.0.to_be_bytes()),
             StoredState::Finished => RecordState::Acknowledged,
         },
         deliveries: range.deliveries,

@@ -106,6 +106,9 @@ pub(crate) const DISCOVERY_ROUNDS_PER_TURN: usize = 60;
 /// Pause after a failed call to the store, or a read that found nothing.
 pub(crate) const RETRY_MS: u64 = 100;
 
+/// How long a watch that found jobs keeps its turn, so that its take is not always behind other members.
+pub(crate) const WATCH_TURN_MS: u64 = 20;
+
 /// How long health reports that the store was full.
 pub(crate) const STORE_FULL_REPORT_MS: i64 = 60_000;
 

@@ -14,6 +14,7 @@ use crate::protocol::messages::share_group_heartbeat::{
     ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse,
 };
 use crate::protocol::{ErrorCode, Str};
+use crate::types::tags::RECEIPT_TAG;
 use crate::types::{NodeId, Offset, PartitionIndex, TopicId};
 use futures::future::join_all;
 use futures::{StreamExt as _, stream};
@@ -122,6 +123,10 @@ impl Shares {
         let group = request.group_id.clone();
         if group.trim().is_empty() {
             return Err(Refusal::new(ErrorCode::InvalidRequest, "the group id is empty"));
+        }
+        if request.unknown_tagged_fields.get(RECEIPT_TAG).is_some() {
+            self.check_receipts()
+                .map_err(|why| Refusal::new(ErrorCode::UnsupportedVersion, why))?;
         }
         let settings = self.settings(&group);
         let limits = MemberLimits {

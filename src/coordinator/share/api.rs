@@ -37,6 +37,8 @@ pub enum RecordState {
     Acquired([u8; 8]),
     /// Like `Archiving`, for a job that left the log while it waited. Needs `Feature::JobIndex`.
     Removed,
+    /// Locked to the receipts with this holder. Needs `Feature::Receipts`.
+    Held([u8; 8]),
 }
 
 impl RecordState {
@@ -49,6 +51,7 @@ impl RecordState {
             Self::Archiving => 3,
             Self::Archived => 4,
             Self::Removed => 5,
+            Self::Held(_) => 6,
         }
     }
 
@@ -60,6 +63,7 @@ impl RecordState {
             3 => Self::Archiving,
             4 => Self::Archived,
             5 => Self::Removed,
+            6 => Self::Held(member()?),
             _ => return None,
         })
     }

@@ -96,6 +96,12 @@ impl Shares {
         version.require(Feature::ShareGroups, "a share group")
     }
 
+    /// The same for locks that belong to receipts.
+    pub fn check_receipts(&self) -> Result<(), String> {
+        let version = self.runtime.local.metadata.image().state().metadata_version();
+        version.require(Feature::Receipts, "a queue over HTTP")
+    }
+
     /// Whether the metadata version enables `Feature::WaitingJobs`.
     pub fn has_waiting_jobs(&self) -> bool {
         self.runtime

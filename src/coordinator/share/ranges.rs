@@ -87,7 +87,7 @@ impl Block {
             if range.deliveries >= MANY_DELIVERIES {
                 put_varint(&mut bytes, range.deliveries.into());
             }
-            if let RecordState::Acquired(member) = range.state {
+            if let RecordState::Acquired(member) | RecordState::Held(member) = range.state {
                 bytes.extend(member);
             }
             next = range.last.next();

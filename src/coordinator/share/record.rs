@@ -81,7 +81,7 @@ schema! {
         state: i8, 0..;
         /// The delivery count.
         deliveries: u16, 0..;
-        /// The hash of the member that has acquired it.
+        /// The hash of the member that has acquired it, or the holder of its receipts.
         member: i64, 0.., tag 0;
     }
 
@@ -140,7 +140,7 @@ pub(super) fn read_value<M: Message>(bytes: Bytes) -> Result<M, DecodeError> {
 impl From<Range> for RangeLayout {
     fn from(Range { first, last, state, deliveries }: Range) -> Self {
         let member = match state {
-            RecordState::Acquired(member) => i64::from_be_bytes(member),
+            RecordState::Acquired(member) | RecordState::Held(member) => i64::from_be_bytes(member),
             _ => 0,
         };
         Self {

@@ -14,13 +14,14 @@ use proptest::prelude::*;
 use std::collections::BTreeMap;
 
 const TOPIC: TopicId = TopicId([7; 16]);
-const STATES: [RecordState; 6] = [
+const STATES: [RecordState; 7] = [
     RecordState::Available,
     RecordState::Acknowledged,
     RecordState::Archiving,
     RecordState::Archived,
     RecordState::Acquired([9; 8]),
     RecordState::Removed,
+    RecordState::Held([9; 8]),
 ];
 
 struct OneTopic(MetadataVersion);

@@ -6,6 +6,7 @@ pub mod health;
 pub mod positions;
 pub mod queues;
 pub mod rebalance;
+pub mod receipts;
 pub mod redrive;
 pub mod registry;
 pub mod tags;

@@ -100,7 +100,7 @@ fn owner(member: usize) -> Owner {
 }
 
 /// A request that waits for a call to the store.
-enum Receipt {
+enum Ticket {
     Locks { member: usize, asked_in: u64, until_ms: i64, take: Take },
     Fetch { member: usize, asked_in: u64 },
     Acks { member: usize, acks: Vec<(i64, AckKind)>, now_ms: i64 },
@@ -109,14 +109,14 @@ enum Receipt {
 struct Call {
     id: u64,
     is_write: bool,
-    receipts: Vec<Receipt>,
+    tickets: Vec<Ticket>,
 }
 
 struct Leader {
     state: SharePartition,
     token: Token,
     sequence: u64,
-    receipts: Vec<Receipt>,
+    tickets: Vec<Ticket>,
     call: Option<Call>,
     /// The dead-letter topic in its metadata, which may be stale.
     destination: TopicId,
@@ -270,7 +270,7 @@ impl World {
         match self.below(100) {
             0..10 => {
                 let asked_in = self.step;
-                self.leader(id).receipts.push(Receipt::Fetch { member, asked_in });
+                self.leader(id).tickets.push(Ticket::Fetch { member, asked_in });
             }
             10..22 => self.take(id)?,
             22..40 => self.acknowledge(id, member),
@@ -323,7 +323,7 @@ impl World {
             state,
             token: claimed.token,
             sequence: 0,
-            receipts: Vec::new(),
+            tickets: Vec::new(),
             call: None,
             destination: self.destination,
             deposit: None,
@@ -410,11 +410,11 @@ impl World {
                 let lists = leader
                     .call
                     .iter_mut()
-                    .map(|call| &mut call.receipts)
-                    .chain([&mut leader.receipts]);
+                    .map(|call| &mut call.tickets)
+                    .chain([&mut leader.tickets]);
                 lists.for_each(|all| {
                     all.retain(
-                        |it| !matches!(it, Receipt::Locks { member: to, .. } if *to == member),
+                        |it| !matches!(it, Ticket::Locks { member: to, .. } if *to == member),
                     )
                 });
                 self.judge.disconnect(id, member);
@@ -508,11 +508,11 @@ impl World {
         let last = take.acquired().iter().filter(|it| it.deliveries >= self.policy.delivery_limit);
         self.judge.given_up.extend(last.flat_map(|it| it.offsets.start.0..it.offsets.end.0));
         let must_wait = self.leader(id).state.end(&take);
-        let receipt = Receipt::Locks { member, asked_in, until_ms, take };
+        let ticket = Ticket::Locks { member, asked_in, until_ms, take };
         if must_wait {
-            self.leader(id).receipts.push(receipt);
+            self.leader(id).tickets.push(ticket);
         } else {
-            self.respond(id, receipt, true);
+            self.respond(id, ticket, true);
         }
         Ok(())
     }
@@ -520,9 +520,8 @@ impl World {
     fn acknowledge(&mut self, id: usize, member: usize) {
         // A connection has one request in flight.
         let leader = self.leader(id);
-        let mut receipts =
-            leader.call.iter().flat_map(|call| &call.receipts).chain(&leader.receipts);
-        if receipts.any(|it| matches!(it, Receipt::Locks { member: to, .. } if *to == member)) {
+        let mut tickets = leader.call.iter().flat_map(|call| &call.tickets).chain(&leader.tickets);
+        if tickets.any(|it| matches!(it, Ticket::Locks { member: to, .. } if *to == member)) {
             return;
         }
         let mut acks = Vec::new();
@@ -558,11 +557,11 @@ impl World {
             }
         }
 
-        let receipt = Receipt::Acks { member, acks, now_ms };
+        let ticket = Ticket::Acks { member, acks, now_ms };
         if needs_write {
-            self.leader(id).receipts.push(receipt);
+            self.leader(id).tickets.push(ticket);
         } else {
-            self.respond(id, receipt, true);
+            self.respond(id, ticket, true);
         }
     }
 
@@ -584,11 +583,11 @@ impl World {
                     leader.state.take_pages().into_iter().map(|it| pages::encode(&it, &STAMP));
                 Operation::WriteIndex(write, Expired::default(), pages.collect())
             }
-            None if leader.receipts.is_empty() => return,
+            None if leader.tickets.is_empty() => return,
             None => Operation::Check { key: key(), token: leader.token },
         };
-        let receipts = std::mem::take(&mut leader.receipts);
-        leader.call = Some(Call { id: call, is_write: changes.is_some(), receipts });
+        let tickets = std::mem::take(&mut leader.tickets);
+        leader.call = Some(Call { id: call, is_write: changes.is_some(), tickets });
         self.network.push((id, call, Message::Store(operation)));
     }
 
@@ -598,8 +597,8 @@ impl World {
         if call.is_write {
             leader.state.end_write(result.is_ok());
         }
-        for receipt in call.receipts {
-            self.respond(id, receipt, result.is_ok());
+        for ticket in call.tickets {
+            self.respond(id, ticket, result.is_ok());
         }
         if result == Err(StateError::Fenced) {
             self.leaders.remove(&id);
@@ -607,13 +606,13 @@ impl World {
         }
     }
 
-    fn respond(&mut self, id: usize, receipt: Receipt, is_ok: bool) {
-        match receipt {
-            Receipt::Fetch { member, asked_in } if is_ok => {
+    fn respond(&mut self, id: usize, ticket: Ticket, is_ok: bool) {
+        match ticket {
+            Ticket::Fetch { member, asked_in } if is_ok => {
                 self.leader(id).confirmed.push((member, asked_in));
             }
-            Receipt::Fetch { .. } => {}
-            Receipt::Locks { member, asked_in, until_ms, take }
+            Ticket::Fetch { .. } => {}
+            Ticket::Locks { member, asked_in, until_ms, take }
                 if is_ok && until_ms > self.now_ms =>
             {
                 let (step, now_ms) = (self.step, self.now_ms);
@@ -629,11 +628,11 @@ impl World {
                     until_ms,
                 }));
             }
-            Receipt::Locks { member, take, .. } => {
+            Ticket::Locks { member, take, .. } => {
                 self.leader(id).state.revoke(owner(member), take.acquired());
                 self.reach("a lock is taken back");
             }
-            Receipt::Acks { member, acks, now_ms } => {
+            Ticket::Acks { member, acks, now_ms } => {
                 for (offset, kind) in acks {
                     if kind == AckKind::Renew {
                         if is_ok {

@@ -41,6 +41,13 @@ impl SharePartition {
     ) -> Result<bool, AckError> {
         let start = self.start();
         acks.iter().try_for_each(|ack| self.check(owner, start, ack))?;
+        let needs_write = self.apply(owner, acks, now_ms);
+        self.tidy();
+        Ok(needs_write)
+    }
+
+    /// Changes the records that `owner` has. Returns whether that needs a call to the store.
+    pub(super) fn apply(&mut self, owner: Owner, acks: &[Ack], now_ms: i64) -> bool {
         let policy = self.policy;
         let mut needs_write = false;
         self.runs.update(acks, |run, kind| {
@@ -50,8 +57,7 @@ impl SharePartition {
                     let until_ms = now_ms.saturating_add(policy.lock_ms);
                     run.state = State::Acquired(Lock { until_ms, ..lock });
                     // A successor's copy of the lock must not have started before the renewal.
-                    needs_write |=
-                        policy.stores_locks && (run.key.is_some() || lock.is_inherited());
+                    needs_write |= policy.stores_lock(run);
                     return;
                 }
                 AckKind::Accept if Planted::ShareAcceptNotStored.is_active() => {
@@ -69,8 +75,7 @@ impl SharePartition {
             run.undo = Some(Undo { lock, is_accept: kind == AckKind::Accept });
             needs_write = true;
         });
-        self.tidy();
-        Ok(needs_write)
+        needs_write
     }
 
     fn check(&self, owner: Owner, start: Offset, (offsets, kind): &Ack) -> Result<(), AckError> {

@@ -159,8 +159,7 @@ impl SharePartition {
         self.repeat_fetches =
             if take.has_fresh { 0 } else { self.repeat_fetches.saturating_add(1) };
         let mut runs = take.acquired.iter().flat_map(|it| self.runs.overlapping(&it.offsets));
-        self.policy.stores_locks
-            && runs.any(|run| run.key.is_some() && run.durability != Durability::Stored)
+        runs.any(|run| self.policy.stores_lock(run) && run.durability != Durability::Stored)
     }
 
     /// Takes back records that were not sent. That uses up no delivery.
@@ -168,9 +167,8 @@ impl SharePartition {
         let ranges: Vec<_> =
             acquired.iter().map(|it| (it.offsets.clone(), it.deliveries)).collect();
         self.runs.update(&ranges, |run, deliveries| {
-            if run.lock_of(owner).is_some() && run.deliveries == deliveries {
-                run.deliveries -= 1;
-                run.change(State::Available { at_ms: AT_ONCE });
+            if run.deliveries == deliveries {
+                run.revoke(owner);
             }
         });
     }
@@ -410,16 +408,15 @@ impl SharePartition {
     fn lock(&mut self, take: &Take, picks: &[(Range<Offset>, ())], now_ms: i64) {
         let lock = Lock { owner: take.owner, until_ms: now_ms.saturating_add(self.policy.lock_ms) };
         let among = u16::try_from(take.records()).unwrap_or(u16::MAX);
-        let (totals, stores_locks) = (&mut self.totals, self.policy.stores_locks);
+        let (totals, policy) = (&mut self.totals, self.policy);
         self.runs.update(picks, |run, ()| {
             if run.deliveries > 0 {
                 totals.redelivered += run.len().unsigned_abs();
             }
-            // Other locks are not stored, as in Kafka.
-            if stores_locks && run.key.is_some() {
+            run.state = State::Acquired(lock);
+            if policy.stores_lock(run) {
                 run.durability = Durability::Unwritten;
             }
-            run.state = State::Acquired(lock);
             run.deliveries = run.deliveries.saturating_add(1);
             run.delivered_among = among;
         });

@@ -13,6 +13,7 @@
 //! - An offset has at most one owner.
 //! - An acknowledgement has no effect on delivery until it is stored, and is undone if that fails.
 //!   With stored locks, one that finishes a record is written again instead.
+//! - A receipt's lock is stored before it is handed out, so it binds every later leader.
 //! - The start offset moves only over records stored as finished.
 //! - The next record of a key follows only one that is stored as finished or given up.
 //! - A record that needs a dead letter is finished only once the letter is replicated.
@@ -26,6 +27,7 @@ mod dead_letters;
 mod index;
 mod keys;
 mod persist;
+mod receipts;
 mod runs;
 mod scan;
 #[cfg(test)]
@@ -38,6 +40,7 @@ pub(crate) use dead_letters::{DeadLetter, Mark, Route, is_missing};
 pub(crate) use index::{Contents, PAGE_JOBS_MAX, Page};
 pub(crate) use keys::KeyHash;
 pub(crate) use persist::{Stored, StoredRange, StoredState};
+pub(crate) use receipts::{ReceiptAck, Redemption};
 pub(crate) use runs::{Cause, Owner};
 pub(crate) use scan::{Round, Scan, Seen};
 
@@ -100,10 +103,18 @@ impl Policy {
         len(&(run.offsets.start..end)).unsigned_abs()
     }
 
-    /// Ends a lock without a result. An inherited one never gives its record up, because clients
+    /// Whether the run has a lock that outlives its leader. Others are not stored, as in Kafka.
+    fn stores_lock(&self, run: &Run) -> bool {
+        run.lock().is_some_and(|lock| {
+            lock.owner.is_receipt()
+                || (self.stores_locks && (run.key.is_some() || lock.is_inherited()))
+        })
+    }
+
+    /// Ends a lock without a result. A member's inherited one never gives its record up, because members
     /// cannot acknowledge across a change of leader.
     fn unlock(&self, run: &mut Run, retry_at_ms: i64) {
-        if run.lock().is_some_and(|lock| lock.is_inherited()) {
+        if run.lock().is_some_and(|lock| lock.is_inherited() && !lock.owner.is_receipt()) {
             run.deliveries = run.deliveries.min(self.delivery_limit.saturating_sub(1));
         }
         run.change(self.released(run.deliveries, retry_at_ms));

@@ -9,6 +9,7 @@ use super::waiting::{Job, Time, Waiting};
 use super::{Policy, SharePartition, Totals, overlap};
 use crate::types::Offset;
 use crate::types::mutant::Planted;
+use crate::types::receipts::Holder;
 use std::ops::Range;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -17,6 +18,8 @@ pub(crate) enum StoredState {
     Acquired {
         member: u64,
     },
+    /// Locked to a receipt.
+    Held(Holder),
     Archiving,
     /// Archiving, because the job left the log.
     Removed,
@@ -87,6 +90,10 @@ impl SharePartition {
                 }
                 StoredState::Acquired { member } => State::Acquired(Lock {
                     owner: Owner { member, session: 0 },
+                    until_ms: now_ms.saturating_add(policy.lock_ms),
+                }),
+                StoredState::Held(holder) => State::Acquired(Lock {
+                    owner: Owner::inherited_receipt(holder),
                     until_ms: now_ms.saturating_add(policy.lock_ms),
                 }),
                 StoredState::Removed => State::Archiving(Cause::Removed),
@@ -179,9 +186,10 @@ impl SharePartition {
                 State::Delayed { .. } | State::Available { .. } => {
                     (StoredState::Available, run.deliveries)
                 }
-                State::Acquired(lock)
-                    if self.policy.stores_locks && (run.key.is_some() || lock.is_inherited()) =>
-                {
+                State::Acquired(lock) if lock.owner.is_receipt() => {
+                    (StoredState::Held(Holder(lock.owner.member)), run.deliveries)
+                }
+                State::Acquired(lock) if self.policy.stores_lock(run) => {
                     (StoredState::Acquired { member: lock.owner.member }, run.deliveries)
                 }
                 State::Acquired(_) => (StoredState::Available, run.deliveries.saturating_sub(1)),

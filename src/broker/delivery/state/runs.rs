@@ -1,19 +1,38 @@
 //! The active records, as ranges of records in the same state.
 
 use super::keys::KeyHash;
+use crate::types::receipts::Holder;
 use crate::types::{Offset, TimestampMs};
 use std::ops::Range;
 
 /// The retry time of a record that need not wait.
 pub(super) const AT_ONCE: i64 = i64::MIN;
 
-/// A member, for as long as it has a session on this node.
+/// The sessions of a receipt's lock, if this leader granted it and if an earlier one did.
+const RECEIPT: u64 = u64::MAX;
+const INHERITED_RECEIPT: u64 = u64::MAX - 1;
+
+/// A member, for as long as it has a session on this node, or the holder of receipts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Owner {
     /// A hash of its id, which is the same on every node.
     pub(crate) member: u64,
-    /// 0 in a lock that an earlier leader granted.
+    /// 0 in a member's lock that an earlier leader granted.
     pub(crate) session: u64,
+}
+
+impl Owner {
+    pub(crate) fn receipt(holder: Holder) -> Self {
+        Self { member: holder.0, session: RECEIPT }
+    }
+
+    pub(super) fn inherited_receipt(holder: Holder) -> Self {
+        Self { member: holder.0, session: INHERITED_RECEIPT }
+    }
+
+    pub(crate) fn is_receipt(self) -> bool {
+        matches!(self.session, RECEIPT | INHERITED_RECEIPT)
+    }
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -24,11 +43,14 @@ pub(super) struct Lock {
 
 impl Lock {
     pub(super) fn is_inherited(&self) -> bool {
-        self.owner.session == 0
+        matches!(self.owner.session, 0 | INHERITED_RECEIPT)
     }
 
     pub(super) fn is_of(&self, owner: Owner) -> bool {
-        self.owner == owner || (self.is_inherited() && self.owner.member == owner.member)
+        self.owner == owner
+            || (self.is_inherited()
+                && self.owner.member == owner.member
+                && self.owner.is_receipt() == owner.is_receipt())
     }
 }
 
@@ -141,6 +163,14 @@ impl Run {
         match self.state {
             State::Acquired(lock) if lock.is_of(owner) => Some(lock),
             _ => None,
+        }
+    }
+
+    /// Ends a lock of `owner` as if it had never been granted.
+    pub(super) fn revoke(&mut self, owner: Owner) {
+        if self.lock_of(owner).is_some() {
+            self.deliveries = self.deliveries.saturating_sub(1);
+            self.change(State::Available { at_ms: AT_ONCE });
         }
     }
 

@@ -1,13 +1,15 @@
 //! ShareAcknowledge: accepts, releases, rejects or renews acquired records (KIP-932, KIP-1222).
 
+use super::share_fetch::receipts;
 use super::share_fetch::request::{Acks, Refusal, Scope, admit};
-use crate::delivery::SessionRequest;
+use crate::delivery::{Member, SessionRequest};
 use crate::kafka::connection::Outcome;
 use crate::kafka::dispatch::{Broker, Call};
 use crate::protocol::messages::share_acknowledge::{
     ShareAcknowledgeRequest, ShareAcknowledgeResponse, ShareAcknowledgedPartition,
     ShareAcknowledgedTopic,
 };
+use crate::types::tags::RECEIPT_TAG;
 
 pub(in crate::kafka) async fn handle(
     broker: &Broker,
@@ -37,8 +39,17 @@ async fn acknowledge(
     let (delivery, group, member) =
         admit(broker, call, request.group_id.as_ref(), request.member_id.as_ref(), &acks)?;
     let session = SessionRequest { group, member, epoch: request.share_session_epoch, fetch: None };
-    let scope = Scope { broker, call, delivery, member: delivery.begin(&call.shares, &session)? };
-    let mut failures = scope.acknowledge(&acks, request.is_renew_ack).await;
+    let member = match receipts::mode(broker, &request.unknown_tagged_fields)? {
+        Some(mode) => Member::with_receipts(group, mode, &[]),
+        None => delivery.begin(&call.shares, &session)?,
+    };
+    let scope = Scope { broker, call, delivery, member };
+    let mut results = if scope.member.owner.is_receipt() {
+        receipts::redeem(&scope, &acks).await
+    } else {
+        let failures = scope.acknowledge(&acks, request.is_renew_ack).await;
+        failures.into_iter().map(|(id, refusal)| (id, Err(refusal))).collect()
+    };
     delivery.end(&scope.member);
 
     let acquisition_lock_timeout_ms = scope.lock_duration_ms();
@@ -46,10 +57,14 @@ async fn acknowledge(
         ShareAcknowledgeResponse { acquisition_lock_timeout_ms, ..Default::default() };
     for id in acks.into_keys() {
         let mut row = ShareAcknowledgedPartition { partition_index: id.1, ..Default::default() };
-        if let Some(Refusal { code, message }) = failures.remove(&id) {
-            let leader = scope.leader_after(id, code, &mut response.node_endpoints);
-            (row.error_code, row.error_message) = (code, message);
-            row.current_leader = leader.unwrap_or_default();
+        match results.remove(&id) {
+            None => {}
+            Some(Ok(lost)) => row.unknown_tagged_fields.push(RECEIPT_TAG, lost),
+            Some(Err(Refusal { code, message })) => {
+                let leader = scope.leader_after(id, code, &mut response.node_endpoints);
+                (row.error_code, row.error_message) = (code, message);
+                row.current_leader = leader.unwrap_or_default();
+            }
         }
         match response.responses.last_mut() {
             Some(topic) if topic.topic_id == id.0 => topic.partitions.push(row),

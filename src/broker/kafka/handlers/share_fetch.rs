@@ -7,7 +7,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep_until};
 
 use crate::delivery::state::Acquired;
-use crate::delivery::{PartitionId, SessionError, SessionRequest, Taken};
+use crate::delivery::{Member, PartitionId, SessionError, SessionRequest, Taken};
 use crate::kafka::budget::Lease;
 use crate::kafka::connection::Outcome;
 use crate::kafka::dispatch::{Broker, Call};
@@ -18,8 +18,10 @@ use crate::protocol::messages::share_fetch::{
     ShareFetchedTopic,
 };
 use crate::security::access::QuotaKind;
+use crate::types::receipts::FetchMode;
 
 mod acquire;
+pub(super) mod receipts;
 pub(super) mod request;
 
 use acquire::{Wish, acquire};
@@ -76,9 +78,17 @@ async fn fetch(
     for topic in &request.forgotten_topics_data {
         forgotten.extend(topic.partitions.iter().map(|index| (topic.topic_id, *index)));
     }
-    let fetch = Some((acks.keys().copied().collect(), forgotten));
-    let session = SessionRequest { group, member, epoch: request.share_session_epoch, fetch };
-    let member = delivery.begin(&call.shares, &session);
+    let named: Vec<_> = acks.keys().copied().collect();
+    let mode = receipts::mode(broker, &request.unknown_tagged_fields)?;
+    let member = if let Some(mode) = mode {
+        if std::mem::take(&mut acks).values().any(|batches| !batches.is_empty()) {
+            return Err(Refusal::invalid("a fetch with receipts cannot acknowledge records"));
+        }
+        Ok(Member::with_receipts(group, mode, &named))
+    } else {
+        let (epoch, fetch) = (request.share_session_epoch, Some((named, forgotten)));
+        delivery.begin(&call.shares, &SessionRequest { group, member, epoch, fetch })
+    };
     if let Err(SessionError::LimitReached(_)) = member {
         // Clients retry at once.
         sleep_until(deadline).await;
@@ -97,6 +107,8 @@ async fn fetch(
         bytes_max,
         // The member should learn of a failed acknowledgement without delay.
         deadline: if failures.is_empty() { deadline } else { Instant::now() },
+        is_first: !matches!(mode, Some(FetchMode::Take { is_first: false, .. })),
+        is_watch: mode == Some(FetchMode::Watch),
     };
     let (slots, lease) = if wish.records_max > 0 && quota_bytes > 0 {
         acquire(&scope, &wish).await

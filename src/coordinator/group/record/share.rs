@@ -43,6 +43,8 @@ schema! {
         topics: Vec<Str>, 0..;
         /// Purlin's extension: the session timeout that it gets after a failover.
         session_timeout_ms: i32, 0.., tag 10_400, default 45_000;
+        /// Purlin's extension: it hands out receipts for all partitions, and the assignor ignores it.
+        has_receipts: bool, 0.., tag 10_402;
     }
 
     /// `ShareGroupCurrentMemberAssignmentValue`.

@@ -21,8 +21,10 @@ use crate::protocol::messages::share_group_heartbeat::{
     ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse,
 };
 use crate::protocol::{ErrorCode, Str};
-use crate::types::TopicId;
 use crate::types::hash::fnv1a;
+use crate::types::receipts::MEMBER_SESSION_MS;
+use crate::types::tags::RECEIPT_TAG;
+use crate::types::{PartitionIndex, TopicId};
 use std::collections::{BTreeMap, BTreeSet};
 
 const EPOCH_JOIN: i32 = 0;
@@ -57,14 +59,18 @@ impl Groups {
         }
 
         let old = group.members.get(&id).and_then(|member| member.metadata.as_ref());
-        let new = metadata(old, caller, request, limits);
+        let mut new = metadata(old, caller, request, limits);
+        if request.unknown_tagged_fields.get(RECEIPT_TAG).is_some() {
+            new = with_receipts(old, new, step.topics);
+        }
+        let session_ms = i64::from(new.session_timeout_ms);
         let is_resubscribed = old.is_none_or(|old| old.topics != new.topics);
         if old != Some(&new) {
             self.check_share_capacity(group, old, &new, limits)?;
             self.write_share(step, &name, &ShareRecord::Member(id.clone(), Some(new)));
         }
         let timer = Timer::Session { group: name.clone(), member: id.clone() };
-        self.timers.set(timer, step.now.monotonic_ms + i64::from(limits.session_timeout_ms));
+        self.timers.set(timer, step.now.monotonic_ms + session_ms);
         self.raise_share_epoch(step, &name, is_resubscribed);
         let due_in_ms = self.reassign(step, &name, limits);
         let (mut response, topics) =
@@ -174,6 +180,12 @@ impl Groups {
         let ids: BTreeSet<_> = subscribed.iter().map(|it| it.id).collect();
         let mut assigned: Assignment =
             member.target.iter().filter(|(id, _)| ids.contains(id)).copied().collect();
+        if member.has_receipts() {
+            for topic in &subscribed {
+                assigned
+                    .extend((0..topic.partition_count).map(|it| (topic.id, PartitionIndex(it))));
+            }
+        }
         let may_help = super::helpers::widen(&mut assigned, &subscribed, backlogs, step.topics);
         let topics = by_topic(&assigned);
         let is_reassigned = assigned != member.assigned;
@@ -231,6 +243,8 @@ impl ShareGroup {
                 let message = "the group's offsets are being changed; try again";
                 Err((ErrorCode::CoordinatorLoadInProgress, message.to_owned()))
             }
+            // Each of its callers sends heartbeats, and none follows the epoch.
+            Some(member) if member.has_receipts() => Ok(()),
             // The previous epoch means that a response was lost (KAFKA-19233).
             Some(member)
                 if epoch > 0 && epoch != member.epoch && epoch != member.previous_epoch =>
@@ -255,6 +269,10 @@ impl ShareGroup {
     fn targets(&self, topics: &dyn Topics) -> Vec<Assignment> {
         let mut subscribers: BTreeMap<&Str, Vec<usize>> = BTreeMap::new();
         for (position, member) in self.members.values().enumerate() {
+            // It may ask rarely, so no partition may depend on it.
+            if member.has_receipts() {
+                continue;
+            }
             for topic in member.metadata.iter().flat_map(|metadata| &metadata.topics) {
                 subscribers.entry(topic).or_default().push(position);
             }
@@ -288,6 +306,23 @@ fn metadata(
         session_timeout_ms: limits.session_timeout_ms,
         ..Default::default()
     }
+}
+
+/// The metadata of a node's member. A heartbeat names only the topic of one caller, who may have no
+/// right to the others, so the subscription grows for as long as it fits.
+fn with_receipts(
+    old: Option<&ShareMemberValue>,
+    new: ShareMemberValue,
+    topics: &dyn Topics,
+) -> ShareMemberValue {
+    let session_timeout_ms = MEMBER_SESSION_MS.into();
+    let new = ShareMemberValue { has_receipts: true, session_timeout_ms, ..new };
+    let Some(mut joint) = old.filter(|old| old.has_receipts).cloned() else { return new };
+    joint.topics.retain(|name| topics.by_name(name).is_some());
+    joint.topics.extend(new.topics.iter().cloned());
+    joint.topics.sort_unstable();
+    joint.topics.dedup();
+    if member_bytes(&joint) <= MEMBER_BYTES_MAX { joint } else { new }
 }
 
 /// The rules that need no group.

@@ -66,6 +66,12 @@ fn from_stored(topics: &[TopicPartitions]) -> Assignment {
     topics.iter().flat_map(|it| it.partitions.iter().map(|index| (it.topic, *index))).collect()
 }
 
+impl Member {
+    pub(super) fn has_receipts(&self) -> bool {
+        self.metadata.as_ref().is_some_and(|metadata| metadata.has_receipts)
+    }
+}
+
 impl ShareGroup {
     pub(in crate::coordinator::group) fn state_name(&self) -> &'static str {
         if self.members.is_empty() { "Empty" } else { "Stable" }

@@ -6,13 +6,14 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use tokio::sync::Notify;
-use tokio::time::{Instant, timeout, timeout_at};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::request::{Refusal, Scope};
 use crate::delivery::{Error, Limits, PartitionId, Queue, Taken, Waiting};
+use crate::env::spawn;
 use crate::kafka::budget::Lease;
 use crate::limits::BATCH_BYTES_MAX_DEFAULT;
-use crate::limits::delivery::{MEMORY_WAIT_MS, RETRY_MS, STORE_WAIT_MS};
+use crate::limits::delivery::{MEMORY_WAIT_MS, RETRY_MS, STORE_WAIT_MS, WATCH_TURN_MS};
 
 /// What a fetch asks for.
 pub(super) struct Wish {
@@ -21,6 +22,10 @@ pub(super) struct Wish {
     pub(super) bytes_min: usize,
     pub(super) bytes_max: usize,
     pub(super) deadline: Instant,
+    /// Whether the worker gets no records from elsewhere with these.
+    pub(super) is_first: bool,
+    /// It only asks which partitions have records.
+    pub(super) is_watch: bool,
 }
 
 /// One partition of a fetch.
@@ -75,12 +80,16 @@ impl Slot {
             }
             None => {
                 let queue = scope.queue(self.id).await?;
+                if scope.member.owner.is_receipt() {
+                    queue.note_poll();
+                }
                 self.queue = Some((Arc::clone(&queue), queue.wait_with(wake)));
                 queue
             }
         };
         let has_records = queue.has_records()?;
-        if has_records || self.is_new {
+        // A watch delivers nothing, and each take with receipts is new.
+        if self.is_new || (has_records && !scope.member.owner.is_receipt()) {
             queue.confirm(scope.call.received_at).await?;
             self.is_new = false;
         }
@@ -88,9 +97,11 @@ impl Slot {
     }
 
     /// Clients take a coordinator's error in a fetch for fatal, so the fetch tries again itself.
+    /// With receipts, an empty response must mean that there are no jobs.
     fn fail(&mut self, scope: &Scope<'_>, error: Error) {
         match error {
-            Error::Unavailable | Error::Downloading => self.needs_poll = true,
+            Error::Unavailable if !scope.member.owner.is_receipt() => self.needs_poll = true,
+            Error::Downloading => self.needs_poll = true,
             error => self.outcome = Some(Err(scope.refusal(self.id, error))),
         }
     }
@@ -126,7 +137,10 @@ pub(super) async fn acquire(scope: &Scope<'_>, wish: &Wish) -> (Vec<Slot>, Optio
         }
         let has_failed = slots.iter().any(|slot| slot.outcome.is_some());
         let is_last = has_failed || Instant::now() >= wish.deadline;
-        if slots.iter().any(|slot| slot.has_records) && (is_last || has_enough(&slots, wish)) {
+        if wish.is_watch {
+            announce(&mut slots);
+        } else if slots.iter().any(|slot| slot.has_records) && (is_last || has_enough(&slots, wish))
+        {
             // A batch that is larger than all limits is returned alone, so one batch is paid for.
             let mut least = BATCH_BYTES_MAX_DEFAULT as usize;
             lease = loop {
@@ -154,6 +168,21 @@ pub(super) async fn acquire(scope: &Scope<'_>, wish: &Wish) -> (Vec<Slot>, Optio
         }
     }
     (slots, lease)
+}
+
+/// Lists the partitions that have records, and wakes their next fetches only a moment later.
+fn announce(slots: &mut [Slot]) {
+    let mut turns = Vec::new();
+    for slot in slots.iter_mut().filter(|slot| slot.has_records) {
+        slot.outcome = Some(Ok(Taken::default()));
+        turns.extend(slot.queue.take());
+    }
+    if !turns.is_empty() {
+        drop(spawn::spawn("share watch", async move {
+            sleep(Duration::from_millis(WATCH_TURN_MS)).await;
+            drop(turns);
+        }));
+    }
 }
 
 fn has_enough(slots: &[Slot], wish: &Wish) -> bool {
@@ -184,7 +213,7 @@ async fn take(
         records_max: wish.records_max,
         is_exact: wish.is_exact,
         bytes_max: wish.bytes_max.min(lease.bytes()),
-        is_first: true,
+        is_first: wish.is_first,
     };
     let mut total = 0;
     for slot in &mut *slots {

@@ -1,0 +1,75 @@
+//! Acknowledgements of locks that belong to a receipt. Each applies on its own, and may be repeated.
+
+use super::runs::{Owner, State};
+use super::{AckError, AckKind, SharePartition};
+use crate::types::Offset;
+use crate::types::receipts::{Holder, Verb};
+use std::ops::Range;
+
+/// Applies to those of the offsets that the holder still has.
+#[derive(Debug, Clone)]
+pub(crate) struct ReceiptAck {
+    pub(crate) holder: Holder,
+    pub(crate) offsets: Range<Offset>,
+    pub(crate) verb: Verb,
+}
+
+/// The result for an acknowledgement's first offset. It holds once the next call to the store succeeds.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Redemption {
+    Done,
+    Lost,
+    /// An earlier change may still be undone. Ask again after that call.
+    Undecided,
+}
+
+impl SharePartition {
+    /// Applies `acks` in order. After an error, none is applied.
+    pub(crate) fn redeem(
+        &mut self,
+        acks: &[ReceiptAck],
+        now_ms: i64,
+    ) -> Result<Vec<Redemption>, AckError> {
+        if !self.policy.may_renew && acks.iter().any(|ack| ack.verb == Verb::Renew) {
+            return Err(AckError::RenewDisabled);
+        }
+        let results = acks.iter().map(|ack| self.redeem_one(ack, now_ms)).collect();
+        self.tidy();
+        Ok(results)
+    }
+
+    fn redeem_one(&mut self, ack: &ReceiptAck, now_ms: i64) -> Redemption {
+        let (owner, result) = (Owner::receipt(ack.holder), self.result_of(ack));
+        let kind = match ack.verb {
+            Verb::Gap => AckKind::Gap,
+            Verb::Accept => AckKind::Accept,
+            Verb::Release => AckKind::Release,
+            Verb::Reject => AckKind::Reject,
+            Verb::Renew => AckKind::Renew,
+            Verb::Revoke => {
+                self.runs.update(&[(ack.offsets.clone(), ())], |run, ()| run.revoke(owner));
+                return Redemption::Done;
+            }
+        };
+        self.apply(owner, &[(ack.offsets.clone(), kind)], now_ms);
+        result
+    }
+
+    fn result_of(&self, ack: &ReceiptAck) -> Redemption {
+        let (owner, offset) = (Owner::receipt(ack.holder), ack.offsets.start);
+        let is_accept = ack.verb == Verb::Accept;
+        let Some(run) = self.runs.overlapping(&(offset..offset.next())).first() else {
+            let is_settled = offset < self.runs.end() && self.waiting.get(offset).is_none();
+            return if is_accept && is_settled { Redemption::Done } else { Redemption::Lost };
+        };
+        if run.lock_of(owner).is_some() {
+            Redemption::Done
+        } else if run.undo.is_some_and(|undo| undo.lock.is_of(owner))
+            || (is_accept && run.state == State::Finished)
+        {
+            Redemption::Undecided
+        } else {
+            Redemption::Lost
+        }
+    }
+}

@@ -1,0 +1,73 @@
+//! The parts of ShareFetch and ShareAcknowledge that only requests with receipts have.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::future::join_all;
+use tokio::time::timeout;
+
+use super::request::{Acks, Refusal, Scope};
+use crate::delivery::state::{ReceiptAck, Redemption};
+use crate::delivery::{Error, PartitionId};
+use crate::kafka::dispatch::Broker;
+use crate::limits::delivery::STORE_WAIT_MS;
+use crate::protocol::messages::share_fetch::AcknowledgementBatch;
+use crate::protocol::{ErrorCode, TaggedFields};
+use crate::types::receipts::{FetchMode, Holder, RECEIPTS_MAX, Verb};
+use crate::types::tags::RECEIPT_TAG;
+
+/// `None` for a request in a share session. The tag of a ShareAcknowledge is empty.
+pub(in crate::kafka::handlers) fn mode(
+    broker: &Broker,
+    tags: &TaggedFields,
+) -> Result<Option<FetchMode>, Refusal> {
+    let Some(tag) = tags.get(RECEIPT_TAG) else { return Ok(None) };
+    let enabled = broker.context.coordinators.shares().check_receipts();
+    enabled.map_err(|why| Refusal::new(ErrorCode::UnsupportedVersion, why))?;
+    FetchMode::decode(tag).map(Some).ok_or_else(|| Refusal::invalid("the receipt tag is malformed"))
+}
+
+fn parse(batch: &AcknowledgementBatch) -> Option<ReceiptAck> {
+    let (first, last) = (batch.first_offset, batch.last_offset);
+    let [number] = batch.acknowledge_types[..] else { return None };
+    let verb = Verb::of_number(number)?;
+    let holder = Holder::decode(batch.unknown_tagged_fields.get(RECEIPT_TAG)?)?;
+    (first.0 >= 0 && first <= last && last.0 < i64::MAX).then(|| ReceiptAck {
+        holder,
+        offsets: first..last.next(),
+        verb,
+    })
+}
+
+/// Applies and stores all acknowledgements. Returns a byte for each, which is 1 if it is lost.
+pub(in crate::kafka::handlers) async fn redeem(
+    scope: &Scope<'_>,
+    acks: &Acks,
+) -> BTreeMap<PartitionId, Result<Bytes, Refusal>> {
+    let mut all = Vec::new();
+    for (id, batches) in acks {
+        all.push(redeem_in(scope, *id, batches));
+    }
+    let results = join_all(all).await;
+    acks.keys().copied().zip(results).collect()
+}
+
+async fn redeem_in(
+    scope: &Scope<'_>,
+    id: PartitionId,
+    batches: &[AcknowledgementBatch],
+) -> Result<Bytes, Refusal> {
+    scope.resolve(id)?;
+    let acks: Option<Vec<_>> = batches.iter().map(parse).collect();
+    let acks = acks.filter(|acks| acks.len() <= RECEIPTS_MAX);
+    let acks = acks.ok_or_else(|| Refusal::invalid("the receipts are malformed, or too many"))?;
+    let stored = async { scope.queue(id).await?.redeem(&acks).await };
+    let result = timeout(Duration::from_millis(STORE_WAIT_MS), stored).await;
+    match result.unwrap_or(Err(Error::Unavailable)) {
+        Ok(results) => Ok(results.iter().map(|it| u8::from(*it == Redemption::Lost)).collect()),
+        // The group was deleted, and its locks with it.
+        Err(Error::NoState) => Ok(vec![1; acks.len()].into()),
+        Err(error) => Err(scope.refusal(id, error)),
+    }
+}

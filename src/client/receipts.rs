@@ -1,0 +1,175 @@
+//! Purlin's share requests without a session, whose locks belong to receipts. Each call is one attempt.
+
+use super::connection::Connection;
+use super::consumer::ConsumerRecord;
+use super::group::coordinator::Coordinator;
+use super::share::acquired::take_batch;
+use super::{Error, bulk};
+use bytes::Bytes;
+use purlin_base::protocol::messages::share_acknowledge::{
+    ShareAcknowledgePartition, ShareAcknowledgeRequest, ShareAcknowledgeTopic,
+};
+use purlin_base::protocol::messages::share_fetch::{
+    AcknowledgementBatch, ShareFetchPartition, ShareFetchRequest, ShareFetchResponse,
+    ShareFetchTopic, ShareFetchedPartition,
+};
+use purlin_base::protocol::messages::share_group_heartbeat::ShareGroupHeartbeatRequest;
+use purlin_base::protocol::{ErrorCode, Str, TaggedFields};
+use purlin_base::types::{Offset, PartitionIndex, TopicId};
+use purlin_messages::types::receipts::{FetchMode, Holder, Verb};
+use purlin_messages::types::tags::RECEIPT_TAG;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// A broker that ignores the tag finds no such session, and refuses.
+const MEMBER: &str = "receipts";
+const SESSION_EPOCH: i32 = 1;
+
+/// One group's view of one incarnation of a topic.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Source {
+    pub group: Arc<str>,
+    pub topic: Arc<str>,
+    pub topic_id: TopicId,
+}
+
+/// Applies to those of the offsets from `first` to `last` that the holder has.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Ack {
+    pub holder: Holder,
+    pub first: Offset,
+    pub last: Offset,
+    pub verb: Verb,
+}
+
+/// What a fetch asks for.
+#[derive(Debug, Clone, Copy)]
+pub struct Fetch {
+    pub mode: FetchMode,
+    pub records_max: usize,
+    pub bytes_max: usize,
+    pub wait: Duration,
+}
+
+fn tagged(content: Bytes) -> TaggedFields {
+    let mut tags = TaggedFields::default();
+    tags.push(RECEIPT_TAG, content);
+    tags
+}
+
+impl Source {
+    /// Joins the group or stays in it, and adds the topic to the member's subscription.
+    pub async fn heartbeat(
+        &self,
+        coordinator: &Coordinator,
+        member: &str,
+        joins: bool,
+        timeout: Duration,
+    ) -> Result<(), Error> {
+        let request = ShareGroupHeartbeatRequest {
+            group_id: Str::from(&*self.group),
+            member_id: Str::from(member),
+            member_epoch: i32::from(!joins),
+            subscribed_topic_names: Some(vec![Str::from(&*self.topic)]),
+            unknown_tagged_fields: tagged(Bytes::new()),
+            ..Default::default()
+        };
+        let response = coordinator.ask(&request, 1..=i16::MAX, timeout, |it| it.error_code).await?;
+        self.check(None, response.error_code, response.error_message.as_deref())
+    }
+
+    /// Pass each row of the response to [`Self::check`].
+    pub async fn fetch(
+        &self,
+        leader: &Connection,
+        partitions: &[i32],
+        fetch: Fetch,
+    ) -> Result<ShareFetchResponse, Error> {
+        let row = |index: &i32| ShareFetchPartition {
+            partition_index: PartitionIndex(*index),
+            ..Default::default()
+        };
+        let (topic_id, partitions) = (self.topic_id, partitions.iter().map(row).collect());
+        let request = ShareFetchRequest {
+            group_id: Some(Str::from(&*self.group)),
+            member_id: Some(Str::from(MEMBER)),
+            share_session_epoch: SESSION_EPOCH,
+            max_wait_ms: fetch.wait.as_millis().try_into().unwrap_or(i32::MAX),
+            max_bytes: fetch.bytes_max.try_into().unwrap_or(i32::MAX),
+            max_records: fetch.records_max.try_into().unwrap_or(i32::MAX),
+            share_acquire_mode: 1,
+            topics: vec![ShareFetchTopic { topic_id, partitions, ..Default::default() }],
+            unknown_tagged_fields: tagged(fetch.mode.encode()),
+            ..Default::default()
+        };
+        let response = leader.call(&request).await?;
+        self.check(None, response.error_code, response.error_message.as_deref())?;
+        Ok(response)
+    }
+
+    /// Removes the first batch of a row, and returns its records from an offset on.
+    pub fn take_batch(
+        &self,
+        row: &mut ShareFetchedPartition,
+        from: Offset,
+    ) -> Result<Vec<ConsumerRecord>, Error> {
+        take_batch(&mut row.records, &self.topic, row.partition_index.0, from)
+    }
+
+    /// Returns, for each partition and each of its acknowledgements, whether that is lost.
+    pub async fn acknowledge(
+        &self,
+        leader: &Connection,
+        acks: &BTreeMap<i32, Vec<Ack>>,
+    ) -> Result<BTreeMap<i32, Result<Vec<bool>, Error>>, Error> {
+        let batch = |ack: &Ack| AcknowledgementBatch {
+            first_offset: ack.first,
+            last_offset: ack.last,
+            acknowledge_types: vec![ack.verb as i8],
+            unknown_tagged_fields: tagged(ack.holder.encode()),
+        };
+        let row = |(index, acks): (&i32, &Vec<Ack>)| ShareAcknowledgePartition {
+            partition_index: PartitionIndex(*index),
+            acknowledgement_batches: acks.iter().map(batch).collect(),
+            ..Default::default()
+        };
+        let (topic_id, partitions) = (self.topic_id, acks.iter().map(row).collect());
+        let request = ShareAcknowledgeRequest {
+            group_id: Some(Str::from(&*self.group)),
+            member_id: Some(Str::from(MEMBER)),
+            share_session_epoch: SESSION_EPOCH,
+            topics: vec![ShareAcknowledgeTopic { topic_id, partitions, ..Default::default() }],
+            unknown_tagged_fields: tagged(Bytes::new()),
+            ..Default::default()
+        };
+        let response = leader.call(&request).await?;
+        self.check(None, response.error_code, response.error_message.as_deref())?;
+        let rows = response.responses.iter().flat_map(|topic| &topic.partitions);
+        let rows: BTreeMap<_, _> = rows.map(|row| (row.partition_index.0, row)).collect();
+        let incomplete = || Error::Protocol {
+            address: leader.address().clone(),
+            cause: "its response lacks the result of a receipt".to_owned(),
+        };
+        let result = |index: i32, count: usize| -> Result<Vec<bool>, Error> {
+            let row = rows.get(&index).ok_or_else(incomplete)?;
+            self.check(Some(index), row.error_code, row.error_message.as_deref())?;
+            let lost = row.unknown_tagged_fields.get(RECEIPT_TAG).filter(|it| it.len() == count);
+            Ok(lost.ok_or_else(incomplete)?.iter().map(|byte| *byte != 0).collect())
+        };
+        Ok(acks.iter().map(|(index, acks)| (*index, result(*index, acks.len()))).collect())
+    }
+
+    /// Turns the code of a response, or of one of its partitions, into a result.
+    pub fn check(
+        &self,
+        partition: Option<i32>,
+        code: ErrorCode,
+        message: Option<&str>,
+    ) -> Result<(), Error> {
+        bulk::check(code, message, || match partition {
+            Some(index) => format!("share group '{}' in {}-{index}", self.group, self.topic),
+            None => format!("share group '{}'", self.group),
+        })
+    }
+}

@@ -1,0 +1,72 @@
+//! Share requests without a session, whose locks belong to receipts. They carry `RECEIPT_TAG`.
+
+use bytes::Bytes;
+
+/// Jobs that one request takes, and receipts that it acknowledges in one partition.
+pub const RECEIPTS_MAX: usize = 1_000;
+
+/// How long a member that hands out receipts stays in its group without a heartbeat.
+pub const MEMBER_SESSION_MS: u16 = 10_000;
+
+/// Names one delivery. The taker chooses it at random, so that it can revoke a take whose
+/// response is lost.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Holder(pub u64);
+
+impl Holder {
+    pub fn encode(self) -> Bytes {
+        Bytes::copy_from_slice(&self.0.to_be_bytes())
+    }
+
+    pub fn decode(bytes: &[u8]) -> Option<Self> {
+        Some(Self(u64::from_be_bytes(bytes.try_into().ok()?)))
+    }
+}
+
+/// What a ShareFetch does.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum FetchMode {
+    /// Acquires nothing. The response lists the partitions that may have jobs.
+    Watch,
+    Take {
+        holder: Holder,
+        /// False if the worker gets jobs of another leader too, which rules out a last attempt.
+        is_first: bool,
+    },
+}
+
+impl FetchMode {
+    pub fn encode(self) -> Bytes {
+        match self {
+            Self::Watch => Bytes::new(),
+            Self::Take { holder, is_first } => {
+                holder.encode().into_iter().chain([u8::from(is_first)]).collect()
+            }
+        }
+    }
+
+    pub fn decode(bytes: &[u8]) -> Option<Self> {
+        let Some((is_first, holder)) = bytes.split_last() else { return Some(Self::Watch) };
+        Some(Self::Take { holder: Holder::decode(holder)?, is_first: *is_first != 0 })
+    }
+}
+
+/// The acknowledgement types. Up to `Renew`, the numbers are Kafka's.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Verb {
+    Gap = 0,
+    Accept = 1,
+    Release = 2,
+    Reject = 3,
+    Renew = 4,
+    /// No worker has seen the job, so its delivery does not count.
+    Revoke = 5,
+}
+
+impl Verb {
+    pub fn of_number(number: i8) -> Option<Self> {
+        [Self::Gap, Self::Accept, Self::Release, Self::Reject, Self::Renew, Self::Revoke]
+            .into_iter()
+            .find(|verb| *verb as i8 == number)
+    }
+}
