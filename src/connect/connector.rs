@@ -4,20 +4,23 @@
 //! or [`SinkConnector`], and has a row in `registry`. The runner owns topics, transforms, retries
 //! and dead letters.
 //!
-//! After any error but [`WriteError::Rejected`], the runner drops the [`Source`] or [`Sink`]. It
+//! After an error that names no record, the runner drops the [`Source`] or [`Sink`]. It
 //! opens a new one if the error is [`Error::Outage`].
 
 use super::error::Error;
 use super::record::Record;
 use super::report::Report;
+use crate::limits::connect as limits;
+use crate::schema_client::Registry;
 use crate::types::{Offset, TopicId};
 use futures::future::BoxFuture;
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::sync::watch;
 
 /// The result of a connector's asynchronous method.
-pub(crate) type Reply<'a, T> = BoxFuture<'a, Result<T, Error>>;
+pub type Reply<'a, T> = BoxFuture<'a, Result<T, Error>>;
 
 /// How far a source has been read, under keys of its own choice. `describe` shows them.
 pub(crate) type Positions = BTreeMap<String, serde_json::Value>;
@@ -27,21 +30,32 @@ pub(crate) type PositionChanges = BTreeMap<String, Option<serde_json::Value>>;
 
 /// What a connector knows of its pipeline.
 #[derive(Debug, Clone)]
-pub(crate) struct Context {
+pub struct Context {
     /// The pipeline's name: ASCII letters, digits, `.`, `_` and `-`.
-    pub(crate) pipeline: String,
+    pub pipeline: String,
     /// The runner rejects larger records. A source need not hold more of one.
-    pub(crate) record_bytes_max: usize,
+    pub record_bytes_max: usize,
     /// Whether the sink's topic is named after each record's table.
     pub(crate) has_topic_per_table: bool,
     /// Without a dead-letter topic, a bad record stops the pipeline.
-    pub(crate) has_dead_letters: bool,
+    pub has_dead_letters: bool,
     /// Whether an encoder gets the cells of a source's rows as they were read.
     pub(crate) types_cells: bool,
     /// During a check, takes the records that a source can read without any effect.
     pub(crate) preview: Option<tokio::sync::mpsc::Sender<Vec<Record>>>,
     /// Lag and other gauges, for `describe` and the metrics.
-    pub(crate) report: Arc<Report>,
+    pub report: Arc<Report>,
+    /// The topics that are read.
+    pub topics: Vec<String>,
+    /// Whether `[decode]` turns values with a schema into JSON.
+    pub decodes: bool,
+    /// Whether jq replaces the values, which then have no schema.
+    pub transforms: bool,
+    /// The pipeline's schema registry, when a sink is checked or opened. If the cluster has none,
+    /// its requests fail.
+    pub registry: Option<Registry>,
+    /// During the check of a typed sink: the first records, as [`Sink::write`] would get them.
+    pub sample: Vec<Record>,
 }
 
 /// The parsed settings of a source.
@@ -117,14 +131,49 @@ pub(crate) enum Rest {
 /// See [`Batch::positions_before`].
 pub(crate) type PositionsBefore = Box<dyn Fn(&Record) -> PositionChanges + Send + Sync>;
 
+/// The default and the range of a pipeline's `commit_interval`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct CommitInterval {
+    pub(super) default: Duration,
+    pub(super) min: Duration,
+    pub(super) max: Duration,
+}
+
+impl CommitInterval {
+    /// For a sink whose commits are cheap.
+    pub const SHORT: Self = Self {
+        default: Duration::from_millis(limits::COMMIT_INTERVAL_MS_DEFAULT),
+        min: Duration::from_millis(1),
+        max: Duration::from_millis(limits::COMMIT_INTERVAL_MS_MAX),
+    };
+
+    /// For a table, in which every commit leaves files.
+    pub const TABLE: Self = Self {
+        default: Duration::from_secs(60),
+        min: Duration::from_millis(100),
+        max: Duration::from_secs(3600),
+    };
+}
+
 /// The parsed settings of a sink.
-pub(crate) trait SinkConnector: Send + Sync {
+pub trait SinkConnector: Send + Sync {
     /// One line for `list`, without secrets.
     fn summary(&self) -> String;
 
     /// Whether all instances see the same stored offsets, so that a consumer group can divide the
-    /// partitions among them. Otherwise each instance reads every partition.
+    /// partitions among them. Otherwise each instance reads every partition. A shared sink
+    /// must want a commit after each write, because a partition may move at any time.
     fn is_shared(&self) -> bool;
+
+    /// What `commit_interval` may be.
+    fn commit_interval(&self) -> CommitInterval {
+        CommitInterval::SHORT
+    }
+
+    /// Whether it gives values types, and so uses [`Context::registry`] and [`Context::sample`].
+    fn is_typed(&self) -> bool {
+        false
+    }
 
     /// Tests connections and permissions, and changes nothing. Returns one line for each finding.
     fn check<'a>(&'a self, context: &'a Context) -> Reply<'a, Vec<String>>;
@@ -140,53 +189,71 @@ pub(crate) trait SinkConnector: Send + Sync {
 }
 
 /// The ids of topics, with their names if those are stored.
-pub(crate) type StoredTopics = BTreeMap<TopicId, Option<String>>;
+pub type StoredTopics = BTreeMap<TopicId, Option<String>>;
 
-/// An open sink.
-pub(crate) trait Sink: Send {
+/// An open sink. A method's future is dropped only together with the sink.
+pub trait Sink: Send {
     /// The topics for which it has offsets.
     fn topics(&mut self) -> Reply<'_, StoredTopics>;
 
     /// The stored offset of the next record. Called whenever this instance gains the partition.
     fn offset<'a>(&'a mut self, partition: &'a Partition) -> Reply<'a, Option<Offset>>;
 
-    /// Stores the records and the new offsets atomically and durably. `records` may be empty.
-    /// Returns [`Error::Outage`] if a stored offset is not [`Advance::from`].
+    /// Adds records to the next commit. `records` may be empty. `advances` is what a commit right
+    /// after this write would get, for a sink that locks its offsets first.
     fn write<'a>(
         &'a mut self,
         records: &'a [Record],
         advances: &'a [Advance],
     ) -> BoxFuture<'a, Result<(), WriteError>>;
+
+    /// Whether to commit now, without waiting for `commit_interval`. A sink that always says so
+    /// gets one write for each commit.
+    fn wants_commit(&self) -> bool;
+
+    /// Stores the written records and the new offsets atomically and durably. `advances` is never
+    /// empty. Returns [`Error::Outage`] if a stored offset is not [`Advance::from`].
+    fn commit<'a>(&'a mut self, advances: &'a [Advance]) -> Reply<'a, ()>;
+
+    /// Does a bounded amount of maintenance, and returns whether more remains. It is called only
+    /// while all that was written is committed: after commits, every few seconds while idle, and
+    /// until nothing remains before a run to the end ends.
+    fn upkeep(&mut self) -> Reply<'_, bool> {
+        Box::pin(async { Ok(false) })
+    }
 }
 
 /// A partition of one incarnation of a topic. Offsets are stored by id, because names are reused.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Partition {
+pub struct Partition {
     /// The topic's name.
-    pub(crate) topic: Arc<str>,
+    pub topic: Arc<str>,
     /// The topic's id.
-    pub(crate) topic_id: TopicId,
+    pub topic_id: TopicId,
     /// The partition's number.
-    pub(crate) index: i32,
+    pub index: i32,
 }
 
 /// A conditional update of a partition's stored offset.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Advance {
+pub struct Advance {
     /// The partition.
-    pub(crate) partition: Partition,
+    pub partition: Partition,
     /// The stored offset; `None` if there is none yet.
-    pub(crate) from: Option<Offset>,
+    pub from: Option<Offset>,
     /// The offset of the next record to read.
-    pub(crate) to: Offset,
+    pub to: Offset,
 }
 
 /// A failed [`Sink::write`].
 #[derive(Debug)]
-pub(crate) enum WriteError {
-    /// These records are bad, by index and cause; there may be more. Nothing was stored, and the
-    /// runner writes again without them.
+pub enum WriteError {
+    /// These records are bad, by index and cause; there may be more. This write added nothing,
+    /// and the runner writes again without them.
     Rejected(Vec<(usize, String)>),
+    /// The pipeline cannot pass the record at this index, although that is not bad. This write added
+    /// nothing. The runner writes and commits the records before it, and ends with the error.
+    Stopped(usize, Error),
     /// No record is at fault.
     Failed(Error),
 }

@@ -30,6 +30,12 @@ pub struct Summary {
     pub lag: Option<u64>,
     /// `records` or `bytes`.
     pub lag_unit: &'static str,
+    /// When records were last committed, also by an earlier run.
+    pub last_commit_ms: Option<i64>,
+    /// The latest timestamp among those records, unless the sink is a topic.
+    pub newest_record_ms: Option<i64>,
+    /// Records that the sink holds for its next commit.
+    pub uncommitted: u64,
     /// The last outage or failure.
     pub last_error: Option<String>,
     /// When that was, in milliseconds since 1970.
@@ -99,6 +105,7 @@ async fn summarize(cluster: &Arc<Cluster>, name: String, stored: Stored) -> Desc
     let alive = || statuses.iter().filter(|status| status.state.is_alive());
     let written = alive().map(|status| status.counts.written).reduce(u64::saturating_add);
     let last_failed = statuses.iter().max_by_key(|status| status.last_error_ms).unwrap_or(latest);
+    let freshest = statuses.iter().max_by_key(|status| status.last_commit_ms).unwrap_or(latest);
     // A topic's lag grows while the pipeline is down, so it is measured now.
     let partitions = partition_lags(cluster, &name, &latest.topics).await;
     let summary = Summary {
@@ -109,6 +116,9 @@ async fn summarize(cluster: &Arc<Cluster>, name: String, stored: Stored) -> Desc
         records: written.unwrap_or(latest.counts.written),
         lag: partitions.as_deref().map(total_lag).or(latest.lag),
         lag_unit: latest.lag_unit(),
+        last_commit_ms: freshest.last_commit_ms,
+        newest_record_ms: freshest.newest_record_ms,
+        uncommitted: alive().map(|status| status.uncommitted).fold(0, u64::saturating_add),
         last_error: last_failed.last_error.clone(),
         last_error_ms: last_failed.last_error_ms,
         updated_ms: latest.updated_ms,

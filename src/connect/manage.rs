@@ -6,13 +6,14 @@ use super::inspect;
 use super::pipeline::{Pipeline, Route, TABLE_PLACEHOLDER};
 use super::record::Record;
 use super::report::shorten;
-use super::run::{self, writer};
+use super::run::{self, sample, writer};
 use super::steps::Steps;
 use super::store::{self, Entry, STATE_TOPIC, View};
 use super::topics;
 use crate::client::admin::NewTopic;
 use crate::client::{Admin, Cluster};
 use crate::protocol::ErrorCode;
+use crate::schema_client::Registry;
 use serde::Serialize;
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -57,7 +58,7 @@ pub struct Deleted {
 
 /// Tests every part of a pipeline, and changes nothing.
 pub async fn check(cluster: &Arc<Cluster>, pipeline: &Pipeline) -> Vec<Finding> {
-    let context = run::context(pipeline);
+    let mut context = run::context(pipeline);
     let mut findings = Vec::new();
     let mut add = |part, result: Result<Vec<String>, Error>| match result {
         Ok(lines) => {
@@ -81,7 +82,15 @@ pub async fn check(cluster: &Arc<Cluster>, pipeline: &Pipeline) -> Vec<Finding> 
         add("source", found.map(|info| exists(topic, info.partitions.len())));
     }
     match &pipeline.route {
-        Route::Export(_, sink) => add("sink", sink.check(&context).await),
+        Route::Export(source, sink) => {
+            context.registry =
+                Some(steps.as_ref().map_or_else(|_| Registry::through(cluster), Steps::registry));
+            if let (true, Ok(steps)) = (sink.is_typed(), &mut steps) {
+                let sample = sample::take(cluster, &source.topics, steps).await;
+                add("source", sample.map(|records| sample::sort_out(records, &mut context.sample)));
+            }
+            add("sink", sink.check(&context).await);
+        }
         Route::Import(_, sink) if sink.topic.contains(TABLE_PLACEHOLDER) => {
             add("sink", Ok(vec![format!("topics {} are created as needed", sink.topic)]));
         }

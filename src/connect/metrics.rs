@@ -38,6 +38,25 @@ fn page(pipeline: &str, report: &Report) -> String {
     };
     let is_running = status.state == State::Running;
     gauge("running", "1 unless the pipeline is starting or retrying", u64::from(is_running));
+    gauge(
+        "sink_failing",
+        "1 from a failure of the sink until it recovers",
+        status.sink_failing.into(),
+    );
+    gauge(
+        "uncommitted_records",
+        "Records that wait for the sink's next commit",
+        status.uncommitted,
+    );
+    for (name, help, ms) in [
+        ("last_commit", "When records were last committed", status.last_commit_ms),
+        ("newest_record", "The latest timestamp in that commit", status.newest_record_ms),
+        ("last_error", "When the last outage or failure was", status.last_error_ms),
+    ] {
+        if let Some(seconds) = ms.and_then(|ms| u64::try_from(ms / 1000).ok()) {
+            gauge(&format!("{name}_timestamp_seconds"), help, seconds);
+        }
+    }
     if let Some(lag) = status.lag {
         gauge(&format!("lag_{}", status.lag_unit()), "Input that is not read yet", lag);
     }

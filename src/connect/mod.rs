@@ -1,4 +1,4 @@
-//! Connectors: pipelines between topics, files and PostgreSQL, run as a client.
+//! Connectors: pipelines between topics, files, PostgreSQL and webhooks, run as a client.
 //!
 //! `pipeline` parses a pipeline file, and `run` executes it. `connector` is the interface of a source
 //! or sink. Apart from the cluster's own schema registry, only standard Kafka APIs are used, so any
@@ -6,7 +6,9 @@
 
 mod connector;
 mod error;
+pub mod events;
 mod file;
+pub mod http_client;
 mod inspect;
 mod jq;
 mod manage;
@@ -25,6 +27,10 @@ mod steps;
 mod store;
 mod topics;
 
+pub use connector::{
+    Advance, CommitInterval, Context, Partition, Reply, Sink, SinkConnector, StoredTopics,
+    WriteError,
+};
 pub use error::Error;
 pub use inspect::Description;
 pub use inspect::describe;
@@ -37,8 +43,12 @@ pub use manage::delete;
 pub use metrics::serve as serve_metrics;
 pub use pipeline::Pipeline;
 pub use pipeline::check_name;
+pub use record::{Origin, Record, WriterSchema};
+pub use registry::{Parse, Sinks};
+pub use report::Report;
 pub use report::State;
 pub use report::Status;
 pub use run::Options;
 pub use run::Runner;
+pub use settings::{Secret, Settings};
 pub use store::STATE_TOPIC;

@@ -1,9 +1,9 @@
 //! The pipeline file: one source, an optional transform, and one sink.
 
-use super::connector::{SinkConnector, SourceConnector};
+use super::connector::{CommitInterval, SinkConnector, SourceConnector};
 use super::error::Error;
 use super::jq;
-use super::registry::{self, Parse};
+use super::registry::{self, Parse, Sinks};
 use super::schemas::Schemas;
 use super::settings::{self, Settings};
 use super::store::STATE_TOPIC;
@@ -55,16 +55,16 @@ enum End<T, C: ?Sized> {
 }
 
 impl Pipeline {
-    /// Reads a pipeline file, with the secrets that it refers to.
-    pub fn load(path: &Path) -> Result<Self, Error> {
+    /// Reads a pipeline file, with the secrets that it refers to. `sinks` are those of other crates.
+    pub fn load(path: &Path, sinks: Sinks) -> Result<Self, Error> {
         let file = path.display().to_string();
         let text = settings::read_text(path).map_err(|error| {
             Error::Settings(format!("cannot read the pipeline file {file}: {error}"))
         })?;
-        Self::parse(&file, &text.replace("\r\n", "\n").replace('\r', "\n"))
+        Self::parse(&file, &text.replace("\r\n", "\n").replace('\r', "\n"), sinks)
     }
 
-    fn parse(file: &str, text: &str) -> Result<Self, Error> {
+    fn parse(file: &str, text: &str, sinks: Sinks) -> Result<Self, Error> {
         let mut top = Settings::parse(file, text)?;
         let name = top.string("name")?;
         let record_bytes_max =
@@ -77,22 +77,25 @@ impl Pipeline {
         top.finish()?;
         let name = name.ok_or_else(|| top.missing("name", "name = \"errors\", before [source]"))?;
         check_name(&name).map_err(|cause| top.invalid("name", cause))?;
-        let commit_interval =
-            commit_interval.unwrap_or(Duration::from_millis(limits::COMMIT_INTERVAL_MS_DEFAULT));
-        if !(1..=limits::COMMIT_INTERVAL_MS_MAX.into()).contains(&commit_interval.as_millis()) {
-            let cause = format!("must be from 1ms to {}ms", limits::COMMIT_INTERVAL_MS_MAX);
-            return Err(top.invalid("commit_interval", cause));
-        }
         let mut source = source.ok_or_else(|| top.missing("source", "[source]"))?;
         let mut sink = sink.ok_or_else(|| top.missing("sink", "[sink]"))?;
-        let route = parse_route(&mut source, &mut sink)?;
+        let route = parse_route(&mut source, &mut sink, sinks)?;
+        let connector = if let Route::Export(_, sink) = &route { Some(&**sink) } else { None };
+        let CommitInterval { default, min, max } =
+            connector.map_or(CommitInterval::SHORT, SinkConnector::commit_interval);
+        let commit_interval = commit_interval.unwrap_or(default);
+        if !(min.as_millis()..=max.as_millis()).contains(&commit_interval.as_millis()) {
+            let cause = format!("must be from {}ms to {}ms", min.as_millis(), max.as_millis());
+            return Err(top.invalid("commit_interval", cause));
+        }
         if encode.is_some() && route.topic_sink().is_none() {
             return Err(top.invalid("encode", "needs a topic as the sink"));
         }
         if decode.is_some() && route.topics().is_empty() {
             return Err(top.invalid("decode", "needs a topic as the source"));
         }
-        let mut schemas = Schemas::parse(decode, encode, schema_registry)?;
+        let is_typed = connector.is_some_and(SinkConnector::is_typed);
+        let mut schemas = Schemas::parse(decode, encode, schema_registry, is_typed)?;
         let csv = if let Route::Import(source, _) = &route { source.csv() } else { None };
         let transform = transform
             .map(|table| jq::Program::parse(table, schemas.encodes_key(), csv.is_some()))
@@ -164,9 +167,13 @@ pub(super) fn is_name_char(character: char) -> bool {
     character.is_ascii_alphanumeric() || matches!(character, '.' | '_' | '-')
 }
 
-fn parse_route(source: &mut Settings<'_>, sink: &mut Settings<'_>) -> Result<Route, Error> {
+fn parse_route(
+    source: &mut Settings<'_>,
+    sink: &mut Settings<'_>,
+    sinks: Sinks,
+) -> Result<Route, Error> {
     let from = parse_end(source, registry::SOURCES, parse_topic_source)?;
-    let to = parse_end(sink, registry::SINKS, parse_topic_sink)?;
+    let to = parse_end(sink, &[registry::SINKS, sinks].concat(), parse_topic_sink)?;
     if let End::Topic(to) = &to
         && to.topic.contains(TABLE_PLACEHOLDER)
         && source.string("type")?.is_some_and(|kind| kind == "file" || kind == "topic")
@@ -264,11 +271,11 @@ mod tests {
              url = 'http://h:1/p'\nuser_info = 'u:hunter2'\n",
         ];
         for sample in samples {
-            assert_eq!(Pipeline::parse("p.toml", sample).err(), None);
+            assert_eq!(Pipeline::parse("p.toml", sample, &[]).err(), None);
         }
         for data in mutations::of(&samples, 10_000) {
             let text = String::from_utf8_lossy(&data);
-            if let Err(error) = Pipeline::parse("p.toml", &text) {
+            if let Err(error) = Pipeline::parse("p.toml", &text, &[]) {
                 let error = error.to_string();
                 assert!(
                     error.starts_with("p.toml") && !error.contains("hunter2"),

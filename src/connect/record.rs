@@ -3,52 +3,76 @@
 use super::error::Error;
 use super::report::shorten;
 use crate::protocol::records::Header;
+use crate::schema::SchemaId;
 use bytes::Bytes;
 use std::fmt;
 use std::sync::Arc;
 
 /// One record.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Record {
+pub struct Record {
     /// The key.
-    pub(crate) key: Option<Bytes>,
+    pub key: Option<Bytes>,
     /// The value; `None` is a tombstone.
-    pub(crate) value: Option<Bytes>,
+    pub value: Option<Bytes>,
     /// Where the value has fields that its schema declares numeric, and JSON shows as strings.
-    pub(crate) numbers: Vec<u32>,
+    pub numbers: Vec<u32>,
+    /// The schema that the value was decoded with, unless jq has replaced the value.
+    pub value_schema: Option<Arc<WriterSchema>>,
+    /// The same for the key.
+    pub key_schema: Option<Arc<WriterSchema>>,
     /// The headers, in order.
-    pub(crate) headers: Vec<Header>,
+    pub headers: Vec<Header>,
     /// Milliseconds since 1970; the time of writing if `None`.
-    pub(crate) timestamp_ms: Option<i64>,
+    pub timestamp_ms: Option<i64>,
     /// Where it was read.
-    pub(crate) origin: Origin,
+    pub origin: Origin,
+    /// Its number among jq's results for that origin, from 0.
+    pub result: u32,
     /// Why it is a bad record. The value then holds as much as is available.
-    pub(crate) fault: Option<Box<str>>,
+    pub fault: Option<Box<str>>,
     /// Whether it goes to every partition of the topic, as an event about all keys must.
-    pub(crate) broadcast: bool,
+    pub broadcast: bool,
+}
+
+/// The schema that a key or value was written with.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct WriterSchema {
+    /// Its id in the pipeline's registry.
+    pub id: SchemaId,
+    /// The indexes that lead to the Protobuf message. Empty for the first, and for other formats.
+    pub message: Vec<u32>,
 }
 
 impl Record {
     /// A record without headers or timestamp.
-    pub(crate) fn new(key: Option<Bytes>, value: Option<Bytes>, origin: Origin) -> Self {
+    pub fn new(key: Option<Bytes>, value: Option<Bytes>, origin: Origin) -> Self {
         let headers = Vec::new();
         Self {
             key,
             value,
             numbers: Vec::new(),
+            value_schema: None,
+            key_schema: None,
             headers,
             timestamp_ms: None,
             origin,
+            result: 0,
             fault: None,
             broadcast: false,
         }
     }
 
     /// The size of its key, value and headers.
-    pub(crate) fn bytes(&self) -> usize {
+    pub fn bytes(&self) -> usize {
         let size = |part: &Option<Bytes>| part.as_ref().map_or(0, Bytes::len);
         let headers = self.headers.iter().map(|header| header.key.len() + size(&header.value));
         size(&self.key) + size(&self.value) + headers.sum::<usize>()
+    }
+
+    /// The memory that it takes.
+    pub(super) fn memory(&self) -> usize {
+        self.bytes() + size_of::<Self>()
     }
 
     /// Sets the fault of a record that is larger than `max_record_bytes`.
@@ -79,7 +103,7 @@ pub enum Origin {
 
 impl Origin {
     /// The topic and the partition, if it is from one.
-    pub(super) fn partition(&self) -> Option<(&Arc<str>, i32)> {
+    pub fn partition(&self) -> Option<(&Arc<str>, i32)> {
         match self {
             Self::Topic { topic, partition, .. } => Some((topic, *partition)),
             Self::File { .. } | Self::Table { .. } => None,

@@ -5,7 +5,10 @@ use super::error::Error;
 use super::settings::Settings;
 
 /// Parses the settings of a connector.
-pub(super) type Parse<C> = fn(&mut Settings<'_>) -> Result<Box<C>, Error>;
+pub type Parse<C> = fn(&mut Settings<'_>) -> Result<Box<C>, Error>;
+
+/// Sinks by their `type`.
+pub type Sinks = &'static [(&'static str, Parse<dyn SinkConnector>)];
 
 /// The sources besides `topic`.
 pub(super) const SOURCES: &[(&str, Parse<dyn SourceConnector>)] = &[
@@ -14,8 +17,8 @@ pub(super) const SOURCES: &[(&str, Parse<dyn SourceConnector>)] = &[
     ("file", super::file::source),
 ];
 
-/// The sinks besides `topic`.
-pub(super) const SINKS: &[(&str, Parse<dyn SinkConnector>)] = &[
+/// This crate's sinks that store their own offsets.
+pub(super) const SINKS: Sinks = &[
     // One row for each connector.
     ("postgres", super::postgres::sink),
     ("file", super::file::sink),

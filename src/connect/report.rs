@@ -1,5 +1,7 @@
 //! What a running instance tells about itself: to the terminal, the metrics and the state topic.
 
+use super::error::Error;
+use super::record::Record;
 use crate::env::clock::{Clock as _, SystemClock};
 use crate::env::sync::Mutex;
 use crate::limits::connect::CAUSE_CHARS_MAX;
@@ -59,6 +61,21 @@ pub struct Counts {
     pub dead_letters: u64,
 }
 
+/// What a commit to a sink adds to the status.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(super) struct Work {
+    pub(super) counts: Counts,
+    newest_ms: Option<i64>,
+}
+
+impl Work {
+    pub(super) fn add_written(&mut self, record: &Record) {
+        self.counts.written += 1;
+        self.counts.written_bytes += record.bytes() as u64;
+        self.newest_ms = self.newest_ms.max(record.timestamp_ms);
+    }
+}
+
 /// The status of one instance, as it is stored.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -85,6 +102,14 @@ pub struct Status {
     pub lag: Option<u64>,
     /// The connector's own numbers.
     pub gauges: BTreeMap<String, u64>,
+    /// When records were last committed, also by an earlier run.
+    pub last_commit_ms: Option<i64>,
+    /// The latest timestamp among those records, unless the sink is a topic.
+    pub newest_record_ms: Option<i64>,
+    /// Records that the sink holds for its next commit.
+    pub uncommitted: u64,
+    /// Whether the sink has failed, and has not recovered since.
+    pub sink_failing: bool,
     /// The last outage or failure.
     pub last_error: Option<String>,
     /// When that was, in milliseconds since 1970.
@@ -115,7 +140,7 @@ impl Report {
     }
 
     /// A number for `describe`, and the metric `purlin_connect_<name>`.
-    pub(crate) fn set_gauge(&self, name: &'static str, help: &'static str, value: u64) {
+    pub fn set_gauge(&self, name: &'static str, help: &'static str, value: u64) {
         self.help.lock().insert(name, help);
         self.update(|status| {
             status.gauges.insert(name.to_owned(), value);
@@ -123,7 +148,7 @@ impl Report {
     }
 
     /// Adds to a gauge, which starts at 0.
-    pub(crate) fn raise_gauge(&self, name: &'static str, help: &'static str, by: u64) {
+    pub fn raise_gauge(&self, name: &'static str, help: &'static str, by: u64) {
         self.help.lock().insert(name, help);
         self.update(|status| *status.gauges.entry(name.to_owned()).or_default() += by);
     }
@@ -153,6 +178,9 @@ impl Report {
     pub(super) fn committed(&self, counts: Counts) {
         self.update(|status| {
             status.commits += 1;
+            if counts.read > 0 || counts.written > 0 {
+                status.last_commit_ms = Some(SystemClock.now().0);
+            }
             status.counts.read += counts.read;
             status.counts.written += counts.written;
             status.counts.written_bytes += counts.written_bytes;
@@ -160,16 +188,31 @@ impl Report {
         });
     }
 
+    /// A commit to a sink other than a topic.
+    pub(super) fn exported(&self, work: Work) {
+        self.committed(work.counts);
+        self.update(|status| {
+            status.newest_record_ms = work.newest_ms.or(status.newest_record_ms);
+            status.uncommitted = 0;
+        });
+    }
+
+    /// Notes that `error` came from the sink.
+    pub(super) fn blame_sink(&self, error: Error) -> Error {
+        self.update(|status| status.sink_failing = true);
+        error
+    }
+
     pub(super) fn failed(&self, state: State, cause: &str) {
         self.update(|status| {
-            status.state = state;
+            (status.state, status.uncommitted) = (state, 0);
             status.retries += u64::from(state == State::Retrying);
         });
         self.set_last_error(cause);
     }
 
     /// Readers of the status may have no access to the records, so `cause` quotes none.
-    pub(crate) fn set_last_error(&self, cause: &str) {
+    pub fn set_last_error(&self, cause: &str) {
         self.update(|status| {
             status.last_error = Some(shorten(cause));
             status.last_error_ms = Some(SystemClock.now().0);

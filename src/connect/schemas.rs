@@ -5,12 +5,13 @@
 
 use super::error::Error;
 use super::jq::Program;
-use super::record::Record;
+use super::record::{Record, WriterSchema};
 use super::settings::Settings;
 use crate::client::Cluster;
-use crate::schema::{Allowance, CellFormat, Input, SchemaId};
+use crate::protocol::records::Header;
+use crate::schema::{Allowance, CellFormat, Format, Framed, Input, SchemaId};
 use crate::schema_client::{self as schemas, Outside, Registry, Selector};
-use crate::typed::{Decoder, Encoder, NumberFormats, Part, csv};
+use crate::typed::{Decoder, Encoder, NumberFormats, Part, Written, csv};
 use bytes::Bytes;
 use std::sync::{Arc, Once};
 
@@ -58,6 +59,7 @@ impl Schemas {
         decode: Option<Settings<'_>>,
         encode: Option<Settings<'_>>,
         registry: Option<Settings<'_>>,
+        has_typed_sink: bool,
     ) -> Result<Self, Error> {
         let mut schemas = Self::default();
         if let Some(mut settings) = decode {
@@ -88,7 +90,7 @@ impl Schemas {
         }
         if let Some(mut settings) = registry {
             schemas.outside = Some(parse_outside(&mut settings)?);
-            if !schemas.decodes() && !schemas.encodes() {
+            if !schemas.decodes() && !schemas.encodes() && !has_typed_sink {
                 return Err(settings.invalid("url", "has no effect without [decode] or [encode]"));
             }
         }
@@ -98,6 +100,11 @@ impl Schemas {
     /// Whether there is a `[decode]`.
     pub(super) fn decodes(&self) -> bool {
         !self.decoded.is_empty()
+    }
+
+    /// Whether `[decode]` reads values by their schemas.
+    pub(super) fn decodes_values(&self) -> bool {
+        self.decoded.contains(&Part::Value) && self.decoded_formats.value.is_none()
     }
 
     /// Whether there is an `[encode]`.
@@ -133,19 +140,25 @@ impl Schemas {
             || self.decoded.iter().any(|part| self.decoded_formats.of(*part).is_none())
     }
 
-    /// Reaches the registry, and fetches the schemas to encode with. `None` if none is used.
-    pub(super) async fn open(&self, cluster: &Arc<Cluster>) -> Result<Option<Codec<'_>>, Error> {
-        let registry = match &self.outside {
-            _ if !self.decodes() && !self.encodes() => return Ok(None),
+    /// Fails if `[decode]` or `[encode]` needs the cluster's registry, and there is none.
+    pub(super) async fn registry(&self, cluster: &Arc<Cluster>) -> Result<Registry, Error> {
+        Ok(match &self.outside {
             Some(outside) => Registry::outside(outside)?,
             None if !self.uses_registry() => Registry::through(cluster),
             None => Registry::of_cluster(cluster).await?,
-        };
+        })
+    }
+
+    /// Fetches the schemas to encode with. `None` if nothing is decoded or encoded.
+    pub(super) async fn open(&self, registry: &Registry) -> Result<Option<Codec<'_>>, Error> {
+        if !self.decodes() && !self.encodes() {
+            return Ok(None);
+        }
         let with_format = |part| Some((part, Encoder::from(self.encoded_formats.of(part)?)));
         let mut encoders: Vec<_> =
             [Part::Key, Part::Value].into_iter().filter_map(with_format).collect();
         for Target { part, subject, version, message } in &self.encoded {
-            let encoder = Encoder::new(&registry, subject, *version, message.as_deref()).await;
+            let encoder = Encoder::new(registry, subject, *version, message.as_deref()).await;
             let encoder = encoder.map_err(|error| match error {
                 _ if error.is_not_found() => Error::Fatal(format!(
                     "the schema registry has no version {version} of the subject {subject:?}; \
@@ -160,9 +173,10 @@ impl Schemas {
         }
         Ok(Some(Codec {
             schemas: self,
-            decoder: Decoder::new(Some(registry), self.decoded_formats),
+            decoder: Decoder::new(Some(registry.clone()), self.decoded_formats),
             encoders,
             warned: Once::new(),
+            last_written: [None, None],
         }))
     }
 
@@ -256,17 +270,34 @@ pub(super) struct Codec<'a> {
     decoder: Decoder,
     encoders: Vec<(Part, Encoder)>,
     warned: Once,
+    /// The schemas of the last key and value, which the next ones most likely share.
+    last_written: [Option<Arc<WriterSchema>>; 2],
 }
 
 impl Codec<'_> {
     /// Replaces the parts that `[decode]` names with their JSON, or sets the record's fault.
-    pub(super) async fn decode(&self, record: &mut Record, bytes_max: usize) -> Result<(), Error> {
-        let mut results = Vec::new();
+    pub(super) async fn decode(
+        &mut self,
+        record: &mut Record,
+        bytes_max: usize,
+    ) -> Result<(), Error> {
+        let mut results = [None, None];
         for &part in &self.schemas.decoded {
             let Some(bytes) = usable(record, part) else { continue };
             let cause = match self.decoder.decode_bytes(part, bytes, &record.headers).await {
                 Ok(Some(decoded)) if decoded.json.len() <= bytes_max => {
-                    results.push((part, decoded.json));
+                    let slot = part.pick(0, 1);
+                    results[slot] = Some((part, decoded.json));
+                    if let Written::Schema(id, format) = decoded.written {
+                        let message = message_path(part, format, bytes, &record.headers);
+                        let schema = WriterSchema { id, message: message.unwrap_or_default() };
+                        let last = &mut self.last_written[slot];
+                        if last.as_deref() != Some(&schema) {
+                            *last = Some(Arc::new(schema));
+                        }
+                        part.pick(&mut record.key_schema, &mut record.value_schema)
+                            .clone_from(last);
+                    }
                     if part == Part::Value {
                         record.numbers = decoded.numbers;
                     }
@@ -283,7 +314,7 @@ impl Codec<'_> {
             record.fault = Some(format!("cannot decode the {}: {cause}", part.name()).into());
             return Ok(());
         }
-        replace(record, results);
+        replace(record, results.into_iter().flatten());
         Ok(())
     }
 
@@ -320,13 +351,23 @@ impl Codec<'_> {
     }
 }
 
+/// Which message of its schema a Protobuf key or value is, unless it is the first.
+fn message_path(part: Part, format: Format, bytes: &[u8], headers: &[Header]) -> Option<Vec<u32>> {
+    if format != Format::Protobuf {
+        return None;
+    }
+    let header = headers.iter().rfind(|header| part.is_named_by(header));
+    let framed = Framed::parse(header.and_then(|header| header.value.as_deref()), bytes).ok()?;
+    Some(framed.body(format).ok()?.path).filter(|path| path[..] != [0])
+}
+
 /// The key or value, unless it is null or the record is bad already.
 fn usable(record: &Record, part: Part) -> Option<&[u8]> {
     let bytes = if part == Part::Key { &record.key } else { &record.value };
     bytes.as_deref().filter(|_| record.fault.is_none())
 }
 
-fn replace(record: &mut Record, parts: Vec<(Part, Bytes)>) {
+fn replace(record: &mut Record, parts: impl IntoIterator<Item = (Part, Bytes)>) {
     for (part, bytes) in parts {
         // Readers prefer a header to the prefix, so one that names the former schema must go.
         record.headers.retain(|header| !part.is_named_by(header));
@@ -338,7 +379,6 @@ fn replace(record: &mut Record, parts: Vec<(Part, Bytes)>) {
 mod tests {
     use super::*;
     use crate::connect::record::Origin;
-    use crate::protocol::records::Header;
 
     #[test]
     fn a_replaced_part_loses_only_its_own_schema_header() {

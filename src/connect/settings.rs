@@ -4,6 +4,7 @@
 
 use super::error::Error;
 use crate::limits::connect::FILE_BYTES_MAX;
+use std::collections::BTreeMap;
 use std::fmt;
 use std::io::{self, Read as _};
 use std::ops::RangeInclusive;
@@ -12,10 +13,10 @@ use std::time::Duration;
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
-pub(crate) use crate::security::tls::Secret;
+pub use crate::security::tls::Secret;
 
 /// One table. Each getter returns `None` for an absent key, and marks the key as known.
-pub(crate) struct Settings<'a> {
+pub struct Settings<'a> {
     file: &'a str,
     text: &'a str,
     /// `[source]`, or empty at the top level.
@@ -28,7 +29,7 @@ pub(crate) struct Settings<'a> {
 
 impl<'a> Settings<'a> {
     /// The top level of `text`. `file` is its name in messages.
-    pub(super) fn parse(file: &'a str, text: &'a str) -> Result<Self, Error> {
+    pub fn parse(file: &'a str, text: &'a str) -> Result<Self, Error> {
         let table = DeTable::parse(text).map_err(|error| {
             let at = error.span().map_or(0, |span| span.start);
             let line = line_at(text, at);
@@ -51,12 +52,12 @@ impl<'a> Settings<'a> {
     }
 
     /// A string that is not empty.
-    pub(crate) fn string(&mut self, key: &'static str) -> Result<Option<String>, Error> {
+    pub fn string(&mut self, key: &'static str) -> Result<Option<String>, Error> {
         self.typed(key, "a string in quotes, and not empty", text_of)
     }
 
     /// A list of strings that is not empty. One string counts as a list.
-    pub(crate) fn strings(&mut self, key: &'static str) -> Result<Option<Vec<String>>, Error> {
+    pub fn strings(&mut self, key: &'static str) -> Result<Option<Vec<String>>, Error> {
         self.typed(
             key,
             "a list of one or more strings, such as [\"a\", \"b\"]",
@@ -68,13 +69,25 @@ impl<'a> Settings<'a> {
         )
     }
 
+    /// A table of strings, in the file's order. The parts of a dotted key are joined, and a number
+    /// or a boolean counts as its text.
+    pub fn pairs(&mut self, key: &'static str) -> Result<Option<Vec<(String, String)>>, Error> {
+        self.typed(key, "a table of strings with distinct names, such as { a = \"b\" }", |value| {
+            let mut found = BTreeMap::new();
+            flatten(value.as_table()?, "", &mut found)?;
+            let mut found = Vec::from_iter(found);
+            found.sort_by_key(|(_, (at, _))| *at);
+            Some(found.into_iter().map(|(name, (_, text))| (name, text)).collect())
+        })
+    }
+
     /// `true` or `false`.
-    pub(crate) fn boolean(&mut self, key: &'static str) -> Result<Option<bool>, Error> {
+    pub fn boolean(&mut self, key: &'static str) -> Result<Option<bool>, Error> {
         self.typed(key, "true or false, without quotes", |value| value.as_bool())
     }
 
     /// A whole number within `range`.
-    pub(crate) fn integer(
+    pub fn integer(
         &mut self,
         key: &'static str,
         range: RangeInclusive<u64>,
@@ -88,7 +101,7 @@ impl<'a> Settings<'a> {
     }
 
     /// A time span with its unit, of at most a week.
-    pub(crate) fn duration(&mut self, key: &'static str) -> Result<Option<Duration>, Error> {
+    pub fn duration(&mut self, key: &'static str) -> Result<Option<Duration>, Error> {
         let wanted = "a time span with its unit, such as \"250ms\" or \"10s\", of at most a week";
         self.typed(key, wanted, |value| {
             let span: jiff::SignedDuration = value.as_str()?.trim().parse().ok()?;
@@ -97,7 +110,7 @@ impl<'a> Settings<'a> {
     }
 
     /// One of `choices`, by name.
-    pub(crate) fn choice<T: Copy>(
+    pub fn choice<T: Copy>(
         &mut self,
         key: &'static str,
         choices: &[(&str, T)],
@@ -110,14 +123,14 @@ impl<'a> Settings<'a> {
     }
 
     /// A path. A relative one starts at the working directory.
-    pub(crate) fn path(&mut self, key: &'static str) -> Result<Option<PathBuf>, Error> {
+    pub fn path(&mut self, key: &'static str) -> Result<Option<PathBuf>, Error> {
         let Some(path) = self.string(key)? else { return Ok(None) };
         self.check_path(key, &path)?;
         Ok(Some(PathBuf::from(path)))
     }
 
     /// A string that `parse` reads. Its error continues a sentence that starts with the key.
-    pub(crate) fn parsed<T>(
+    pub fn parsed<T>(
         &mut self,
         key: &'static str,
         parse: fn(&str) -> Result<T, &'static str>,
@@ -128,7 +141,7 @@ impl<'a> Settings<'a> {
     }
 
     /// Rejects a path that was written for a shell, or for another machine.
-    pub(crate) fn check_path(&self, key: &str, path: &str) -> Result<(), Error> {
+    pub fn check_path(&self, key: &str, path: &str) -> Result<(), Error> {
         if path.starts_with("~/") || path.starts_with('$') || path.contains("${") {
             return Err(self.invalid(key, "must be spelled out: ~ and $NAME are not expanded"));
         }
@@ -146,36 +159,47 @@ impl<'a> Settings<'a> {
     }
 
     /// A string, `{ env = "NAME" }` or `{ file = "PATH" }`. A file's final newline is dropped.
-    pub(crate) fn secret(&mut self, key: &'static str) -> Result<Option<Secret>, Error> {
-        let wanted = "a string, { env = \"NAME\" } or { file = \"PATH\" }";
-        let found = self.typed(key, wanted, |value| match value.as_table() {
-            Some(table) if table.len() == 1 => {
-                let (kind, name) = table.iter().next()?;
-                let kind = ["env", "file"].into_iter().find(|known| **kind.get_ref() == **known)?;
-                Some((kind, text_of(name.get_ref())?))
-            }
-            _ => Some(("text", text_of(value)?)),
-        })?;
-        let value = match found {
-            None => return Ok(None),
-            Some(("env", name)) => std::env::var(&name).map_err(|_| {
-                self.invalid(key, format!("needs the environment variable {name}; set it"))
-            })?,
-            Some(("file", path)) => {
-                let unreadable = |error| self.invalid(key, format!("needs its file: {error}"));
-                return Secret::read(Path::new(&path)).map(Some).map_err(unreadable);
-            }
-            Some((_, text)) if text.starts_with("${") && text.ends_with('}') => {
-                let cause = "does not expand ${NAME}; write { env = \"NAME\" }, without quotes";
-                return Err(self.invalid(key, cause));
-            }
-            Some((_, text)) => text,
+    pub fn secret(&mut self, key: &'static str) -> Result<Option<Secret>, Error> {
+        self.get(key).map(|value| self.resolve(key, value.get_ref())).transpose()
+    }
+
+    /// A table whose values are as for [`Self::secret`].
+    pub(crate) fn secrets(&mut self, key: &'static str) -> Result<Vec<(String, Secret)>, Error> {
+        let table =
+            self.typed(key, "a table, such as { a = \"b\" }", |it| it.as_table().cloned())?;
+        let mut secrets = Vec::new();
+        for (name, value) in table.iter().flat_map(|table| table.iter()) {
+            secrets.push((name.get_ref().to_string(), self.resolve(key, value.get_ref())?));
+        }
+        Ok(secrets)
+    }
+
+    fn resolve(&self, key: &str, value: &DeValue<'_>) -> Result<Secret, Error> {
+        let found = match value.as_table().filter(|table| table.len() == 1) {
+            Some(table) => table
+                .iter()
+                .next()
+                .and_then(|(kind, name)| Some((Some(&**kind.get_ref()), text_of(name.get_ref())?))),
+            None => text_of(value).map(|text| (None, text)),
         };
-        Ok(Some(Secret::new(value)))
+        let secret = match found {
+            Some((Some("env"), name)) => std::env::var(&name)
+                .map(Secret::new)
+                .map_err(|_| format!("needs the environment variable {name}; set it")),
+            Some((Some("file"), path)) => {
+                Secret::read(Path::new(&path)).map_err(|error| format!("needs its file: {error}"))
+            }
+            Some((None, text)) if text.starts_with("${") && text.ends_with('}') => {
+                Err("does not expand ${NAME}; write { env = \"NAME\" }, without quotes".to_owned())
+            }
+            Some((None, text)) => Ok(Secret::new(text)),
+            _ => Err("must be a string, { env = \"NAME\" } or { file = \"PATH\" }".to_owned()),
+        };
+        secret.map_err(|cause| self.invalid(key, cause))
     }
 
     /// The error for an absent key that is required.
-    pub(crate) fn missing(&self, key: &str, example: &str) -> Error {
+    pub fn missing(&self, key: &str, example: &str) -> Error {
         match self.unknown().find(|found| is_alike(found, key)) {
             Some(found) => self.invalid(found, format!("is unknown; did you mean `{key}`?")),
             None => {
@@ -186,7 +210,7 @@ impl<'a> Settings<'a> {
     }
 
     /// The error for a bad value. `cause` continues a sentence that starts with the key.
-    pub(crate) fn invalid(&self, key: &str, cause: impl fmt::Display) -> Error {
+    pub fn invalid(&self, key: &str, cause: impl fmt::Display) -> Error {
         let at = self.table.iter().find(|(name, _)| **name.get_ref() == *key);
         let at = at.map(|(name, _)| name.span().start).or(self.start);
         let shown: String = key.chars().take(100).flat_map(char::escape_debug).collect();
@@ -196,12 +220,12 @@ impl<'a> Settings<'a> {
     }
 
     /// How many of the keys that were asked for are present.
-    pub(crate) fn used(&self) -> usize {
+    pub fn used(&self) -> usize {
         self.table.len() - self.unknown().count()
     }
 
     /// Rejects any key that nobody has asked for.
-    pub(super) fn finish(&self) -> Result<(), Error> {
+    pub fn finish(&self) -> Result<(), Error> {
         let Some(key) = self.unknown().next() else { return Ok(()) };
         Err(match self.known.iter().find(|known| is_alike(key, known)) {
             Some(known) => self.invalid(key, format!("is unknown; did you mean `{known}`?")),
@@ -262,6 +286,33 @@ fn foreign_path(path: &str) -> Option<&'static str> {
         Some((host, _)) if host.contains('@') => Some("names another host"),
         _ => None,
     }
+}
+
+/// Adds each value under its dotted name, with its position in the file.
+fn flatten(
+    table: &DeTable<'_>,
+    prefix: &str,
+    into: &mut BTreeMap<String, (usize, String)>,
+) -> Option<()> {
+    for (key, value) in table {
+        let name = format!("{prefix}{}", key.get_ref());
+        let text = match value.get_ref() {
+            DeValue::Table(nested) if !nested.is_empty() => {
+                flatten(nested, &format!("{name}."), into)?;
+                continue;
+            }
+            DeValue::Integer(digits) => {
+                i64::from_str_radix(digits.as_str(), digits.radix()).ok()?.to_string()
+            }
+            DeValue::Float(number) => number.as_str().to_owned(),
+            DeValue::Boolean(flag) => flag.to_string(),
+            other => other.as_str()?.to_owned(),
+        };
+        if into.insert(name, (value.span().start, text)).is_some() {
+            return None;
+        }
+    }
+    Some(())
 }
 
 fn text_of(value: &DeValue<'_>) -> Option<String> {

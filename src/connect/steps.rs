@@ -7,6 +7,7 @@ use super::record::Record;
 use super::schemas::Codec;
 use crate::client::Cluster;
 use crate::limits::connect as limits;
+use crate::schema_client::Registry;
 use std::collections::VecDeque;
 use std::sync::Arc;
 
@@ -14,6 +15,7 @@ use std::sync::Arc;
 pub(super) struct Steps<'a> {
     bytes_max: usize,
     transform: Option<Transform>,
+    registry: Registry,
     codec: Option<Codec<'a>>,
     /// Records at the front of the input that are decoded, but not yet transformed.
     decoded: usize,
@@ -27,7 +29,14 @@ impl<'a> Steps<'a> {
     ) -> Result<Self, Error> {
         let bytes_max = pipeline.record_bytes_max;
         let transform = pipeline.transform.clone().map(|jq| Transform::new(jq, bytes_max));
-        Ok(Self { bytes_max, transform, codec: pipeline.schemas.open(cluster).await?, decoded: 0 })
+        let registry = pipeline.schemas.registry(cluster).await?;
+        let codec = pipeline.schemas.open(&registry).await?;
+        Ok(Self { bytes_max, transform, registry, codec, decoded: 0 })
+    }
+
+    /// The registry, with the schemas that decoding has cached.
+    pub(super) fn registry(&self) -> Registry {
+        self.registry.clone()
     }
 
     /// Takes records from the front of `input`, and returns their results. A bad record is returned
@@ -37,7 +46,7 @@ impl<'a> Steps<'a> {
         input: &mut VecDeque<Record>,
     ) -> Result<Vec<Record>, Error> {
         let bytes_max = self.bytes_max;
-        let Some(codec) = &self.codec else { return self.transform(input).await };
+        let Some(codec) = &mut self.codec else { return self.transform(input).await };
         // JSON can be much larger than its encoding, so only one batch is decoded at a time.
         if self.decoded == 0 {
             let mut bytes = 0;

@@ -92,8 +92,12 @@ impl From<connect::Error> for Failure {
     }
 }
 
+fn load(file: &Path) -> Result<Pipeline, connect::Error> {
+    Pipeline::load(file, &[])
+}
+
 async fn check(args: CheckArgs) -> Result<(), Failure> {
-    let pipeline = Pipeline::load(&args.file)?;
+    let pipeline = load(&args.file)?;
     let mut findings = vec![connect::Finding::valid(&pipeline)];
     if !args.offline {
         findings.extend(connect::check(&args.cluster.connect.cluster().await?, &pipeline).await);
@@ -137,7 +141,7 @@ async fn delete(args: DeleteArgs) -> Result<(), Failure> {
 /// An argument with a slash, or that ends in `.toml`, is a file.
 fn resolve(argument: &str) -> Result<(String, Option<Pipeline>), Failure> {
     if argument.contains('/') || argument.ends_with(".toml") {
-        let pipeline = Pipeline::load(Path::new(argument))?;
+        let pipeline = load(Path::new(argument))?;
         return Ok((pipeline.name.clone(), Some(pipeline)));
     }
     connect::check_name(argument)

@@ -8,7 +8,7 @@ use crate::cli::progress::{StatusLine, note};
 use crate::cli::text::{bytes_for_people, counted};
 use crate::cli::topic::tell;
 use crate::client::Cluster;
-use crate::connect::{self, Pipeline, Runner, State, Status};
+use crate::connect::{self, Runner, State, Status};
 use crate::env::{shutdown, spawn};
 use std::path::PathBuf;
 use std::pin::pin;
@@ -27,7 +27,7 @@ const DRAW_EVERY: Duration = Duration::from_millis(100);
     [transform]                    # optional\n  \
     jq = 'select(.level == \"error\")'\n  \
     [sink]\n  \
-    type = \"topic\"                 # topic, file or postgres\n  \
+    type = \"topic\"                 # topic, file, postgres, http, iceberg or parquet\n  \
     topic = \"errors\"\n\n\
     Examples:\n  \
     purlin connect run errors.toml\n  \
@@ -50,7 +50,7 @@ pub(in crate::cli) struct RunArgs {
 }
 
 pub(super) async fn run(args: RunArgs) -> Result<(), Failure> {
-    let pipeline = Pipeline::load(&args.file)?;
+    let pipeline = super::load(&args.file)?;
     let name = pipeline.name.clone();
     if let Some(Err(cause)) = args.instance.as_deref().map(connect::check_name) {
         return Err(Failure::Usage(format!("--instance {cause}")));
@@ -120,6 +120,9 @@ fn progress(status: &Status, started: Instant) -> String {
     );
     if counts.dead_letters > 0 {
         text.push_str(&format!(", {}", counted(counts.dead_letters as usize, "dead letter")));
+    }
+    if status.uncommitted > 0 {
+        text.push_str(&format!(", {} uncommitted", status.uncommitted));
     }
     if let Some(lag) = status.lag {
         text.push_str(&format!(", lag {lag} {}", status.lag_unit()));

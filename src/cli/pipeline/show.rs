@@ -2,6 +2,7 @@
 
 use crate::cli::failure::Failure;
 use crate::cli::output::{printable, table};
+use crate::cli::text::counted;
 use crate::connect::{Deleted, Description, Status};
 use serde_json::json;
 
@@ -16,6 +17,11 @@ pub(super) fn description(description: &Description) -> Result<String, Failure> 
     field("source", &summary.source);
     field("sink", &summary.sink);
     field("lag", &summary.lag.map_or("-".to_owned(), |lag| format!("{lag} {}", summary.lag_unit)));
+    summary.last_commit_ms.iter().for_each(|ms| field("last commit", &time(*ms)));
+    summary.newest_record_ms.iter().for_each(|ms| field("newest record", &time(*ms)));
+    if summary.uncommitted > 0 {
+        field("uncommitted", &counted(summary.uncommitted as usize, "record"));
+    }
     if let Some(latest) = statuses.first() {
         latest.external_state.iter().for_each(|state| field("also stores", state));
         for (name, value) in &latest.gauges {

@@ -95,7 +95,8 @@ impl SinkConnector for FileSink {
             let lock = sink.lock()?;
             let (file, state) = sink.recover(&pipeline, sink.load(&pipeline)?)?;
             let output = Output { sink, file, state, _lock: lock };
-            Ok(Box::new(Appender(Arc::new(Mutex::new(output)))) as Box<dyn Sink>)
+            Ok(Box::new(Appender { output: Arc::new(Mutex::new(output)), lines: Vec::new() })
+                as Box<dyn Sink>)
         }))
     }
 
@@ -294,34 +295,45 @@ fn key_of(partition: &Partition) -> String {
 }
 
 /// The lock makes it the only writer, so [`Advance::from`] needs no check.
-struct Appender(Arc<Mutex<Output>>);
+struct Appender {
+    output: Arc<Mutex<Output>>,
+    /// For the next commit.
+    lines: Vec<u8>,
+}
 
 impl Sink for Appender {
     fn topics(&mut self) -> Reply<'_, StoredTopics> {
         let topic = |key: &String| Some((TopicId::parse(key.split_once('/')?.0)?, None));
-        let topics = self.0.lock().state.offsets.keys().filter_map(topic).collect();
+        let topics = self.output.lock().state.offsets.keys().filter_map(topic).collect();
         Box::pin(std::future::ready(Ok(topics)))
     }
 
     fn offset<'a>(&'a mut self, partition: &'a Partition) -> Reply<'a, Option<Offset>> {
-        let stored = self.0.lock().state.offsets.get(&key_of(partition)).copied();
+        let stored = self.output.lock().state.offsets.get(&key_of(partition)).copied();
         Box::pin(std::future::ready(Ok(stored.map(Offset))))
     }
 
     fn write<'a>(
         &'a mut self,
         records: &'a [Record],
-        advances: &'a [Advance],
+        _advances: &'a [Advance],
     ) -> BoxFuture<'a, Result<(), WriteError>> {
         let values = || records.iter().map(|record| record.value.as_deref().unwrap_or_default());
-        let mut lines = Vec::with_capacity(values().map(|value| value.len() + 1).sum());
+        self.lines.reserve(values().map(|value| value.len() + 1).sum());
         for value in values() {
-            lines.extend_from_slice(value);
-            lines.push(b'\n');
+            self.lines.extend_from_slice(value);
+            self.lines.push(b'\n');
         }
-        let (output, advances) = (self.0.clone(), advances.to_vec());
-        Box::pin(
-            async move { Ok(blocking(move || output.lock().append(&lines, &advances)).await?) },
-        )
+        Box::pin(std::future::ready(Ok(())))
+    }
+
+    fn wants_commit(&self) -> bool {
+        true
+    }
+
+    fn commit<'a>(&'a mut self, advances: &'a [Advance]) -> Reply<'a, ()> {
+        let (output, advances) = (self.output.clone(), advances.to_vec());
+        let lines = std::mem::take(&mut self.lines);
+        Box::pin(blocking(move || output.lock().append(&lines, &advances)))
     }
 }

@@ -122,7 +122,7 @@ impl Transform {
             }
         };
         self.suspects = self.suspects.saturating_sub(1);
-        decode(frame::Fields::new(response), input)
+        decode(frame::Fields::new(response), input, &self.program)
             .ok_or_else(|| Error::Fatal("the jq process sent a malformed response".to_owned()))
     }
 }
@@ -145,14 +145,22 @@ fn encode(input: &VecDeque<Record>, count_max: usize) -> (Vec<u8>, usize) {
     (request, count)
 }
 
-fn decode(mut response: frame::Fields, input: &mut VecDeque<Record>) -> Option<Vec<Record>> {
+fn decode(
+    mut response: frame::Fields,
+    input: &mut VecDeque<Record>,
+    program: &Program,
+) -> Option<Vec<Record>> {
     let mut output = Vec::new();
     while let Some(tag) = response.tag() {
         match tag {
             worker::RESULT => {
                 let (key, value) = (response.field()?, response.field()?);
-                input.front_mut()?.numbers.clear();
-                output.push(Record { key, value, ..input.front()?.clone() });
+                let source = input.front_mut()?;
+                source.numbers.clear();
+                source.value_schema.take_if(|_| program.sets_value());
+                source.key_schema.take_if(|_| program.sets_key());
+                output.push(Record { key, value, ..source.clone() });
+                source.result += 1;
             }
             worker::DONE => drop(input.pop_front()?),
             worker::UNCHANGED => output.push(input.pop_front()?),

@@ -36,7 +36,7 @@ pub(crate) const TOPICS_MAX: usize = 10_000;
 /// How long records are collected for one commit, unless `commit_interval` is set.
 pub(crate) const COMMIT_INTERVAL_MS_DEFAULT: u64 = 100;
 
-/// The longest `commit_interval`.
+/// The longest `commit_interval`, unless the sink has its own.
 pub(crate) const COMMIT_INTERVAL_MS_MAX: u64 = 10_000;
 
 /// After this time, the coordinator aborts the transaction of a dead instance.

@@ -15,14 +15,6 @@ use super::connector::{SinkConnector, SourceConnector};
 use super::error::Error;
 use super::settings::Settings;
 
-/// The header with `schema.table` on the source's records. Tombstones, and the results of a
-/// transform, have no other sign of their table.
-const TABLE_HEADER: &str = "purlin.table";
-
-/// The header of an event that contains the stand-in for an unchanged value. It lists the columns in
-/// which that is not the real value, as JSON, and outlasts a transform.
-const UNCHANGED_HEADER: &str = "purlin.unchanged";
-
 /// Parses a `[source]` table.
 pub(super) fn source(settings: &mut Settings) -> Result<Box<dyn SourceConnector>, Error> {
     Ok(Box::new(source::Connector::parse(settings)?))

@@ -1,16 +1,13 @@
 //! Conversions between PostgreSQL's text form of a value and JSON. No number passes through a float.
 
+use crate::connect::events::string;
 use crate::limits::postgres::ARRAY_DIMENSIONS_MAX;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
-use serde::Deserialize;
 use serde_json::value::RawValue;
 use std::borrow::Cow;
 use std::fmt::Write as _;
 use tokio_postgres::types::Type;
-
-/// Debezium's stand-in for a large value that an update left unchanged, and the WAL omits.
-pub(super) const UNCHANGED: &str = "__debezium_unavailable_value";
 
 /// How a column's values appear in JSON.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -251,15 +248,6 @@ impl Kind {
 pub(super) fn write_string(text: &[u8], out: &mut Vec<u8>) {
     let text = str::from_utf8(text).map_or_else(|_| String::from_utf8_lossy(text), Cow::Borrowed);
     serde_json::to_writer(out, &text).expect("invariant: writing to memory cannot fail");
-}
-
-/// A JSON string that is copied only if it has escapes.
-#[derive(Deserialize)]
-pub(super) struct Text<'a>(#[serde(borrow)] pub(super) Cow<'a, str>);
-
-/// The content of a JSON string.
-pub(super) fn string(json: &RawValue) -> Option<Cow<'_, str>> {
-    serde_json::from_str(json.get()).ok().map(|Text(text)| text)
 }
 
 #[cfg(test)]

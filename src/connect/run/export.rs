@@ -1,31 +1,46 @@
 //! From topics to a sink. The sink stores the offsets with the data, and they decide where to read.
 //!
-//! Dead letters are committed before the sink is, so a crash between the two repeats them.
+//! Records are gathered and written in rounds. A commit follows when the sink wants one, when the
+//! first of its records is `commit_interval` old, and when the attempt ends.
 
+use super::dead_letters::{DeadLetters, Sent};
 use super::lineage::{Forebear, Lineage};
 use super::reader::{self, Mode, Offsets, Reader};
-use super::writer::Writer;
-use super::{Attempt, stop_at_fault};
-use crate::connect::connector::{Advance, Partition, Sink, SinkConnector, WriteError};
+use super::{Attempt, stop_at, stop_at_fault};
+use crate::connect::connector::{Advance, Context, Partition, Sink, SinkConnector, WriteError};
 use crate::connect::error::Error;
 use crate::connect::pipeline::TopicSource;
 use crate::connect::record::Record;
-use crate::connect::report::Counts;
+use crate::connect::report::{Report, Work};
 use crate::limits::connect as limits;
 use crate::types::Offset;
 use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
 use tokio::time::Instant;
+
+/// How soon a round notices a shutdown, or the end of the source.
+const SLICE: Duration = Duration::from_millis(100);
+
+/// The longest round of a sink that takes several writes for one commit.
+const ROUND_MAX: Duration = Duration::from_secs(1);
+
+/// How often an idle sink gets its upkeep.
+const IDLE_UPKEEP: Duration = Duration::from_secs(10);
+
+/// So many dead letters force a commit, since they are remembered until then.
+const UNCOMMITTED_DEAD_LETTERS_MAX: u64 = 100_000;
 
 pub(super) async fn run(
     attempt: Attempt<'_>,
     source: &TopicSource,
     connector: &dyn SinkConnector,
+    sent: &mut Sent,
 ) -> Result<(), Error> {
-    let mut sink = connector.open(&attempt.runner.context).await?;
-    let dead_letters = match attempt.runner.pipeline.dead_letter {
-        Some(_) => Some(Writer::open(&attempt, attempt.client_id()).await?),
-        None => None,
-    };
+    let context =
+        Context { registry: Some(attempt.steps.registry()), ..attempt.runner.context.clone() };
+    let report = &*context.report;
+    let mut sink = connector.open(&context).await.map_err(|error| report.blame_sink(error))?;
+    let dead_letters = DeadLetters::open(&attempt, sent).await?;
     let mode = if connector.is_shared() { Mode::Shared } else { Mode::Alone };
     let reader = Reader::open(&attempt, source, mode).await?;
     let lineage = Lineage::load(attempt.cluster, &mut *sink, &reader.topic_ids()).await;
@@ -37,11 +52,23 @@ pub(super) async fn run(
             return result;
         }
     };
-    let claims = BTreeMap::new();
-    let mut export = Export { attempt, reader, sink, lineage, dead_letters, claims, epoch: None };
+    let mut export = Export {
+        attempt,
+        report,
+        reader,
+        sink,
+        lineage,
+        dead_letters,
+        claims: BTreeMap::new(),
+        epoch: None,
+        pending: None,
+        upkeep_due: Instant::now(),
+    };
     let result = export.pump().await;
-    if let Some(writer) = export.dead_letters {
-        writer.close().await;
+    // Also after a failure of the source, which may not have these records next time.
+    let result = export.commit().await.and(result);
+    if let Some(dead_letters) = export.dead_letters {
+        dead_letters.close().await;
     }
     export.reader.close(&result).await;
     result
@@ -52,47 +79,112 @@ struct Claim {
     partition: Partition,
     /// The offset in the sink.
     stored: Option<Offset>,
+    /// The offset of the first uncommitted record.
+    committed: Offset,
     /// The offset of the next record to write.
     next: Offset,
     forebears: Vec<Forebear>,
 }
 
+/// The writes since the last commit.
+struct Pending {
+    advances: Vec<Advance>,
+    work: Work,
+}
+
 struct Export<'a> {
     attempt: Attempt<'a>,
+    report: &'a Report,
     reader: Reader,
     sink: Box<dyn Sink>,
     lineage: Lineage,
-    dead_letters: Option<Writer>,
+    dead_letters: Option<DeadLetters<'a>>,
     claims: BTreeMap<(String, i32), Claim>,
     /// The group's epoch when the claims were made.
     epoch: Option<i32>,
+    pending: Option<Pending>,
+    upkeep_due: Instant,
 }
 
 impl Export<'_> {
     async fn pump(&mut self) -> Result<(), Error> {
         let runner = self.attempt.runner;
         let mut input = VecDeque::new();
+        let mut due = Instant::now();
         self.claim().await?;
         while !runner.options.shutdown.has_begun() {
-            let due = Instant::now() + runner.pipeline.commit_interval;
-            self.reader.gather(&mut input, limits::WRITE_BYTES, due).await?;
+            if self.pending.is_none() {
+                let (now, interval) = (Instant::now(), runner.pipeline.commit_interval);
+                // Records arrive during the upkeep too, so it counts towards the interval.
+                due = now + interval;
+                if now >= self.upkeep_due && !self.upkeep(Some(now + interval / 2)).await? {
+                    break;
+                }
+                due = due.max(Instant::now() + interval / 2);
+            }
+            self.gather(&mut input, due).await?;
             let positions = self.reader.positions();
             if !self.follows_claims(&positions, &input) {
                 input.clear();
+                self.commit().await?;
                 self.claim().await?;
                 continue;
             }
             let result = self.deliver(&mut input, &positions).await;
-            if matches!(result, Ok(()) | Err(Error::Record { .. })) {
+            if result.is_ok() && (Instant::now() >= due || self.reader.is_at_end()) {
+                self.commit().await?;
+            }
+            if self.pending.is_none() && matches!(result, Ok(()) | Err(Error::Record { .. })) {
                 self.reader.put_back(&input);
                 self.reader.done();
+                self.report.update(|status| status.sink_failing = false);
             }
             result?;
             if self.reader.tend().await? {
+                self.commit().await?;
+                self.upkeep(None).await?;
                 break;
             }
         }
         Ok(())
+    }
+
+    /// Reads the records of one round.
+    async fn gather(&mut self, input: &mut VecDeque<Record>, due: Instant) -> Result<(), Error> {
+        let end = if self.sink.wants_commit() { due } else { due.min(Instant::now() + ROUND_MAX) };
+        let mut free = limits::WRITE_BYTES;
+        while free > 0 {
+            let (slice_end, known) = (end.min(Instant::now() + SLICE), input.len());
+            let is_revoking = self.reader.gather(input, free, slice_end).await?;
+            if is_revoking
+                || !(slice_end..end).contains(&Instant::now())
+                || self.attempt.runner.options.shutdown.has_begun()
+                || self.reader.is_at_end()
+            {
+                break;
+            }
+            free = free.saturating_sub(input.range(known..).map(Record::memory).sum());
+        }
+        Ok(())
+    }
+
+    /// Lets the sink maintain itself until it is done, or until `deadline`. Returns false if a
+    /// shutdown has interrupted it; the sink must not be used then.
+    async fn upkeep(&mut self, deadline: Option<Instant>) -> Result<bool, Error> {
+        let mut shutdown = self.attempt.runner.options.shutdown.clone();
+        loop {
+            let has_more = tokio::select! {
+                biased;
+                () = shutdown.wait() => return Ok(false),
+                result = self.sink.upkeep() => result.map_err(|error| self.report.blame_sink(error))?,
+            };
+            if !has_more {
+                self.upkeep_due = Instant::now() + IDLE_UPKEEP;
+            }
+            if !has_more || deadline.is_some_and(|deadline| Instant::now() >= deadline) {
+                return Ok(true);
+            }
+        }
     }
 
     /// False after a rebalance: a partition that was gained starts at the group's offset, not the sink's.
@@ -120,7 +212,8 @@ impl Export<'_> {
                 None => reader::find_start(self.attempt.cluster, &partition).await?,
             };
             self.reader.seek(&place, next);
-            self.claims.insert(place, Claim { partition, stored, next, forebears });
+            self.claims
+                .insert(place, Claim { partition, stored, committed: next, next, forebears });
         }
         // Without a membership there are no positions, so none was corrected.
         if self.epoch.is_some() && self.reader.epoch() == self.epoch {
@@ -140,7 +233,7 @@ impl Export<'_> {
             let (mut output, mut bytes) = (Vec::new(), 0);
             while !input.is_empty() && bytes < limits::WRITE_BYTES {
                 let part = self.attempt.steps.process(input).await?;
-                bytes += part.iter().map(|one| one.bytes() + size_of::<Record>()).sum::<usize>();
+                bytes += part.iter().map(Record::memory).sum::<usize>();
                 if output.is_empty() { output = part } else { output.extend(part) }
             }
             self.write(output, input, positions, before).await?;
@@ -150,7 +243,7 @@ impl Export<'_> {
         }
     }
 
-    /// Writes `output`, and moves the stored offsets up to the records that remain in `input`.
+    /// Writes `output`, and moves the claims up to the records that remain in `input`.
     async fn write(
         &mut self,
         mut output: Vec<Record>,
@@ -158,24 +251,31 @@ impl Export<'_> {
         positions: &Offsets,
         input_before: usize,
     ) -> Result<(), Error> {
-        let (mut counts, mut stop) = (Counts::default(), None);
+        let mut work = self.pending.as_ref().map_or_else(Work::default, |pending| pending.work);
+        let mut stop = None;
         let advances = loop {
-            if let Some(writer) = &mut self.dead_letters {
+            if let Some(dead_letters) = &mut self.dead_letters {
                 let bad: Vec<Record> = output.extract_if(.., |one| one.fault.is_some()).collect();
-                for record in bad {
-                    writer.send_dead_letter(record).await?;
-                }
-                counts.dead_letters += writer.commit().await?.dead_letters;
+                work.counts.dead_letters += bad.len() as u64;
+                dead_letters.send(bad, &self.reader).await?;
             } else {
                 stop = stop_at_fault(&mut output, input).or(stop);
             }
             let advances = self.advances(positions, input);
-            if advances.is_empty() {
+            if advances[..] == *self.pending.as_ref().map_or(&[][..], |pending| &pending.advances) {
                 return stop.map_or(Ok(()), Err);
             }
             match self.sink.write(&output, &advances).await {
                 Ok(()) => break advances,
-                Err(WriteError::Failed(error)) => return Err(error),
+                Err(WriteError::Failed(error)) => {
+                    // The sink may hold a part of this write, so it must not commit.
+                    self.pending = None;
+                    return Err(self.report.blame_sink(error));
+                }
+                Err(WriteError::Stopped(index, error)) => {
+                    stop_at(index, &mut output, input);
+                    stop = Some(error);
+                }
                 Err(WriteError::Rejected(rejected)) => {
                     assert!(!rejected.is_empty(), "a sink names the records that it rejects");
                     for (index, cause) in rejected {
@@ -184,19 +284,41 @@ impl Export<'_> {
                 }
             }
         };
-        for Advance { partition, to, .. } in advances {
+        for Advance { partition, to, .. } in &advances {
             let place = (partition.topic.to_string(), partition.index);
-            let claim = self.claims.get_mut(&place).filter(|claim| claim.partition == partition);
+            let claim = self.claims.get_mut(&place).filter(|claim| claim.partition == *partition);
             if let Some(claim) = claim {
-                (claim.stored, claim.next) = (Some(to), to);
-                claim.forebears.iter_mut().for_each(|forebear| forebear.advanced(to));
+                claim.next = *to;
             }
         }
-        counts.read = input_before.saturating_sub(input.len()) as u64;
-        counts.written = output.len() as u64;
-        counts.written_bytes = output.iter().map(|record| record.bytes() as u64).sum();
-        self.attempt.runner.context.report.committed(counts);
+        work.counts.read += input_before.saturating_sub(input.len()) as u64;
+        output.into_iter().for_each(|record| work.add_written(&record));
+        self.pending = Some(Pending { advances, work });
+        if self.sink.wants_commit() || work.counts.dead_letters >= UNCOMMITTED_DEAD_LETTERS_MAX {
+            self.commit().await?;
+        } else {
+            self.report.update(|status| status.uncommitted = work.counts.written);
+        }
         stop.map_or(Ok(()), Err)
+    }
+
+    /// Commits the pending writes, if there are any.
+    async fn commit(&mut self) -> Result<(), Error> {
+        let Some(Pending { advances, work }) = self.pending.take() else { return Ok(()) };
+        self.sink.commit(&advances).await.map_err(|error| self.report.blame_sink(error))?;
+        for claim in self.claims.values_mut().filter(|claim| claim.next > claim.committed) {
+            (claim.stored, claim.committed) = (Some(claim.next), claim.next);
+            claim.forebears.iter_mut().for_each(|forebear| forebear.advanced(claim.next));
+        }
+        let offsets: Offsets =
+            self.claims.iter().map(|(place, claim)| (place.clone(), claim.next)).collect();
+        if let Some(dead_letters) = &mut self.dead_letters {
+            dead_letters.committed(&offsets, &self.reader);
+        }
+        self.reader.committed(offsets);
+        self.report.exported(work);
+        self.upkeep_due = Instant::now();
+        Ok(())
     }
 
     fn advances(&self, positions: &Offsets, unwritten: &VecDeque<Record>) -> Vec<Advance> {
@@ -204,7 +326,7 @@ impl Export<'_> {
         let mut advances = Vec::new();
         for (place, claim) in &self.claims {
             let to = unwritten.get(place).or(positions.get(place));
-            if let Some(&to) = to.filter(|to| **to > claim.next) {
+            if let Some(&to) = to.filter(|to| **to > claim.committed) {
                 advances.push(Advance {
                     partition: claim.partition.clone(),
                     from: claim.stored,

@@ -6,16 +6,19 @@
 //! - A bad record is never skipped: it is a dead letter, or the position stays before it.
 
 mod copy;
+mod dead_letters;
 mod export;
 mod import;
 mod instance;
 mod lineage;
 mod reader;
+pub(super) mod sample;
 mod status;
 pub(super) mod writer;
 
 use super::connector::Context;
 use super::error::Error;
+use super::jq::Program;
 use super::pipeline::{Pipeline, Route, TABLE_PLACEHOLDER};
 use super::record::Record;
 use super::report::{Report, State};
@@ -72,6 +75,11 @@ pub(super) fn context(pipeline: &Pipeline) -> Context {
         types_cells: pipeline.schemas.types_cells(),
         preview: None,
         report: Arc::default(),
+        topics: pipeline.route.topics().to_vec(),
+        decodes: pipeline.schemas.decodes_values(),
+        transforms: pipeline.transform.as_ref().is_some_and(Program::sets_value),
+        registry: None,
+        sample: Vec::new(),
     };
     let external_state = match &pipeline.route {
         Route::Import(source, _) => source.external_state(&context),
@@ -149,10 +157,11 @@ impl Runner {
     async fn retry(&self, reporter: &mut Option<Reporter>) -> Result<(), Error> {
         let report = &self.context.report;
         let mut ownership = import::Ownership::new();
+        let mut sent = dead_letters::Sent::default();
         let (mut backoff_ms, mut commits) = (limits::BACKOFF_MS_MIN, 0);
         loop {
             let started = tokio::time::Instant::now();
-            let cause = match self.attempt(reporter, &mut ownership).await {
+            let cause = match self.attempt(reporter, &mut ownership, &mut sent).await {
                 Err(Error::Outage(cause)) => cause,
                 result => return result,
             };
@@ -173,6 +182,7 @@ impl Runner {
         &self,
         reporter: &mut Option<Reporter>,
         ownership: &mut import::Ownership,
+        sent: &mut dead_letters::Sent,
     ) -> Result<(), Error> {
         let cluster = match self.cluster.get_or_try_init(&self.options.connect).await {
             // A run that is meant to end does not wait for a cluster that was never there.
@@ -188,7 +198,7 @@ impl Runner {
         match &self.pipeline.route {
             Route::Import(from, to) => import::run(attempt, &**from, to, ownership).await,
             Route::Copy(from, to) => copy::run(attempt, from, to).await,
-            Route::Export(from, to) => export::run(attempt, from, &**to).await,
+            Route::Export(from, to) => export::run(attempt, from, &**to, sent).await,
         }
     }
 }
@@ -211,14 +221,19 @@ impl Attempt<'_> {
     }
 }
 
-/// Moves the first bad record of `output` back to `input`, with everything after it and the other
-/// results of the same input record. Returns its error.
+/// Stops before the first bad record of `output`, and returns its error.
 fn stop_at_fault(output: &mut Vec<Record>, input: &mut VecDeque<Record>) -> Option<Error> {
-    let bad = output.iter().find(|record| record.fault.is_some())?;
-    let error = bad.to_error();
-    let first = output.iter().position(|record| record.origin == bad.origin)?;
-    output.drain(first..).rev().for_each(|record| input.push_front(record));
+    let bad = output.iter().position(|record| record.fault.is_some())?;
+    let error = output[bad].to_error();
+    stop_at(bad, output, input);
     Some(error)
+}
+
+/// Moves a record of `output` back to `input`, with everything after it and the other results of
+/// the same input record.
+fn stop_at(index: usize, output: &mut Vec<Record>, input: &mut VecDeque<Record>) {
+    let first = output.iter().position(|record| record.origin == output[index].origin);
+    output.drain(first.unwrap_or(index)..).rev().for_each(|record| input.push_front(record));
 }
 
 /// Runs a step whose failure is harmless, for a limited time.

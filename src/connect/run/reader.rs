@@ -171,9 +171,16 @@ impl Reader {
         self.topics.iter().map(|(name, (id, _))| (name.clone(), *id)).collect()
     }
 
+    pub(super) fn topic_id(&self, topic: &str) -> TopicId {
+        self.topics.get(topic).map_or(TopicId::ZERO, |(id, _)| *id)
+    }
+
     pub(super) fn partition(&self, (topic, index): &(String, i32)) -> Partition {
-        let topic_id = self.topics.get(topic).map_or(TopicId::ZERO, |(id, _)| *id);
-        Partition { topic: Arc::from(topic.as_str()), topic_id, index: *index }
+        Partition {
+            topic: Arc::from(topic.as_str()),
+            topic_id: self.topic_id(topic),
+            index: *index,
+        }
     }
 
     pub(super) fn seek(&mut self, (topic, partition): &(String, i32), offset: Offset) {
@@ -207,6 +214,21 @@ impl Reader {
         }
     }
 
+    /// A sink has committed up to `offsets`, although more may have been gathered. A group's member
+    /// tells that only with [`Self::done`].
+    pub(super) fn committed(&mut self, offsets: Offsets) {
+        if matches!(self.input, Input::Alone(_)) {
+            self.unpublished = Some(offsets);
+        }
+    }
+
+    /// Whether a run to the end has gathered all of this instance's partitions.
+    pub(super) fn is_at_end(&self) -> bool {
+        self.ends.as_ref().is_some_and(|ends| {
+            self.positions().iter().all(|(place, at)| ends.get(place).is_none_or(|end| at >= end))
+        })
+    }
+
     /// Periodic work between commits. Returns whether the end was reached.
     pub(super) async fn tend(&mut self) -> Result<bool, Error> {
         if Instant::now() >= self.refresh_due {
@@ -215,11 +237,8 @@ impl Reader {
             best_effort(self.cluster.refresh(Some(&names))).await;
             self.refresh_due = Instant::now() + Duration::from_millis(limits::STATUS_MS);
         }
-        let Some(ends) = &self.ends else { return Ok(false) };
+        let Some(ends) = self.ends.as_ref().filter(|_| self.is_at_end()) else { return Ok(false) };
         let positions = self.positions();
-        if positions.iter().any(|(place, at)| ends.get(place).is_some_and(|end| at < end)) {
-            return Ok(false);
-        }
         let mut others =
             ends.iter().filter(|(place, _)| !positions.contains_key(*place)).peekable();
         if others.peek().is_none() {
@@ -259,9 +278,11 @@ impl Reader {
 
 /// The offset of the first of `records` in each partition.
 pub(super) fn first_offsets(records: &VecDeque<Record>) -> Offsets {
-    let mut first = BTreeMap::new();
+    let (mut first, mut previous) = (BTreeMap::new(), None);
     for record in records {
-        if let Origin::Topic { topic, partition, offset } = &record.origin {
+        if let Origin::Topic { topic, partition, offset } = &record.origin
+            && previous.replace((topic, partition)) != Some((topic, partition))
+        {
             first.entry((&**topic, *partition)).or_insert(Offset(*offset));
         }
     }
@@ -277,7 +298,11 @@ pub(super) async fn find_start(cluster: &Cluster, partition: &Partition) -> Resu
 }
 
 /// The high watermarks: a transaction that has just committed may not have its markers yet.
-async fn find_ends(cluster: &Cluster, topic: &str, count: usize) -> Result<Offsets, Error> {
+pub(super) async fn find_ends(
+    cluster: &Cluster,
+    topic: &str,
+    count: usize,
+) -> Result<Offsets, Error> {
     let all = Vec::from_iter(0..count as i32);
     let find = |query| list_offsets(cluster, topic, &all, query, Isolation::ReadUncommitted);
     let starts = find(OffsetQuery::Earliest).await?;
@@ -287,7 +312,7 @@ async fn find_ends(cluster: &Cluster, topic: &str, count: usize) -> Result<Offse
 }
 
 /// Returns the memory that the records take.
-fn append(into: &mut VecDeque<Record>, batch: Batch) -> Result<usize, Error> {
+pub(super) fn append(into: &mut VecDeque<Record>, batch: Batch) -> Result<usize, Error> {
     let mut bytes = 0;
     for read in batch {
         let read = read?;
@@ -296,7 +321,7 @@ fn append(into: &mut VecDeque<Record>, batch: Batch) -> Result<usize, Error> {
             Record::new(read.key, read.value, Origin::Topic { topic, partition, offset });
         record.headers = read.headers;
         record.timestamp_ms = Some(read.timestamp.0).filter(|ms| *ms >= 0);
-        bytes += record.bytes() + size_of::<Record>();
+        bytes += record.memory();
         into.push_back(record);
     }
     Ok(bytes)

@@ -84,11 +84,17 @@ impl Shared {
             .await
     }
 
-    /// Keeps the last error of this instance's previous run, and removes old instances.
+    /// Keeps the pipeline's last commit and this instance's last error, and removes old instances.
     async fn inherit(&self) -> Result<(), Error> {
         let Context { pipeline, report, .. } = &self.context;
         let own = report.status();
         for (name, old) in store::load(&self.cluster, pipeline, View::Statuses).await?.statuses {
+            report.update(|status| {
+                if old.sink == status.sink && old.last_commit_ms > status.last_commit_ms {
+                    status.last_commit_ms = old.last_commit_ms;
+                    status.newest_record_ms = old.newest_record_ms;
+                }
+            });
             if name == own.instance {
                 report.update(|status| {
                     if status.last_error.is_none() {

@@ -142,6 +142,7 @@ export interface Hanging {
 export interface Connector {
   name: string; source: string; sink: string; state: string; instances: number; records: number
   lag: Maybe<number>; lag_unit: string; last_error: Maybe<string>; last_error_ms: Maybe<number>; updated_ms: number
+  last_commit_ms: Maybe<number>; newest_record_ms: Maybe<number>; uncommitted: number
 }
 
 export interface Column<T> { title: Child; cell: (row: T) => Child; class?: string; sort?: string }

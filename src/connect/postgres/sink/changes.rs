@@ -3,15 +3,12 @@
 //! Names in a record only select among the configured tables and their columns.
 
 use super::debezium::Producer;
-use super::stand_in::{self, StandIns};
-use crate::connect::postgres::TABLE_HEADER;
+use crate::connect::events::{self, Event, Key, Name, Object, Place, StandIns};
 use crate::connect::postgres::catalog::{Table, list};
-use crate::connect::postgres::values::{self, Documents, Text};
+use crate::connect::postgres::values::Documents;
 use crate::connect::record::{Origin, Record};
-use serde::de::{Deserialize, Deserializer, MapAccess, Visitor};
 use serde_json::value::RawValue;
 use std::borrow::Cow;
-use std::fmt;
 
 /// How rows are written.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -52,15 +49,6 @@ pub(super) enum Action {
     Replace,
     /// Gives the row with the key in `before` the key in `cells`.
     Move,
-}
-
-/// An event's place in the stream of Purlin's source.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Place<'a> {
-    /// Sequences of different generations do not compare.
-    pub(super) generation: Cow<'a, str>,
-    /// The commit's LSN, and the count within the transaction.
-    pub(super) sequence: (u64, i64),
 }
 
 /// One record, understood.
@@ -138,11 +126,9 @@ impl Decoder {
         let value = record.value.as_deref().map(Object::parse).transpose();
         let value = value.map_err(|error| format!("the value is not a JSON object: {error}"))?;
         let mut event = value.as_ref().map(Event::of).transpose()?.flatten();
-        let action = match (&value, &event) {
-            (None, _) => Action::Delete,
-            (_, Some(event)) if matches!(event.action, Action::Delete | Action::Truncate) => {
-                event.action
-            }
+        let action = match (&value, event.as_ref().map(|event| event.action)) {
+            (None, _) | (_, Some(events::Action::Delete)) => Action::Delete,
+            (_, Some(events::Action::Truncate)) => Action::Truncate,
             _ if self.mode == Mode::Insert => Action::Insert,
             _ => Action::Upsert,
         };
@@ -228,10 +214,7 @@ impl Decoder {
             if !stand_ins.omits(name, json, self.mode == Mode::Insert)? {
                 fields.push(field);
             } else if self.mode == Mode::Insert || keyless_event.is_some() {
-                return Err(format!(
-                    "column {name} lacks its unchanged value; {}",
-                    stand_in::REMEDY
-                ));
+                return Err(format!("column {name} lacks its unchanged value; {}", events::REMEDY));
             } else {
                 change.is_partial = true;
             }
@@ -329,46 +312,14 @@ impl Decoder {
     }
 }
 
-/// The source table of a record.
-struct Name<'a> {
-    schema: Cow<'a, str>,
-    table: Cow<'a, str>,
-}
-
-impl<'a> Name<'a> {
-    fn in_event(event: &Event<'a>) -> Option<Self> {
-        let schema = event.source.string("schema").unwrap_or_default();
-        Some(Self { schema, table: event.source.string("table")? })
-    }
-
-    fn in_header(record: &'a Record) -> Option<Self> {
-        let header = record.headers.iter().find(|header| header.key == TABLE_HEADER)?;
-        let (schema, table) = str::from_utf8(header.value.as_deref()?).ok()?.split_once('.')?;
-        Some(Self { schema: schema.into(), table: table.into() })
-    }
-
-    fn is(&self, label: &str) -> bool {
-        let rest = label.strip_prefix(&*self.schema).and_then(|rest| rest.strip_prefix('.'));
-        rest == Some(&*self.table)
-    }
-}
-
-impl fmt::Display for Name<'_> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}.{}", self.schema, self.table)
-    }
-}
-
 /// Fails if a key that names its columns has others than the table's: rows would merge, or linger.
 fn check_key(table: &Table, key: Option<&[u8]>) -> Result<(), String> {
-    let Some(Object(fields)) = key.and_then(|key| Object::parse(key).ok()) else { return Ok(()) };
-    let has = |name: &str| fields.iter().any(|(field, _)| field == name);
-    if fields.len() == table.key.len() && table.key_columns().all(|column| has(&column.name)) {
+    let columns = table.key_columns().map(|column| &*column.name);
+    let Some(found) = key.and_then(|key| Key::parse(key).other_columns(columns)) else {
         return Ok(());
-    }
+    };
     Err(format!(
-        "the record's key is ({}), but that of table {} is ({}); give both tables the same key",
-        list(fields.iter().map(|(name, _)| name.to_string())),
+        "the record's key is ({found}), but that of table {} is ({}); give both tables the same key",
         table.label(),
         list(table.key_columns().map(|column| column.name.clone())),
     ))
@@ -419,8 +370,8 @@ fn fill_from_key<'a>(
     producer: Producer,
     cells: &mut [Cell<'a>],
 ) -> Result<(), String> {
-    let Some(key) = key else { return Ok(()) };
-    if let Ok(object) = Object::parse(key) {
+    let Some(key) = key.map(Key::parse) else { return Ok(()) };
+    if let Key::Columns(object) = &key {
         let mut found = vec![Cell::Absent; cells.len()];
         fill(table, object.0.iter(), Documents::Quoted, producer, true, &mut found)?;
         for (cell, found) in cells.iter_mut().zip(found) {
@@ -429,113 +380,10 @@ fn fill_from_key<'a>(
             }
         }
     } else if let [column] = table.key[..] {
-        let text = str::from_utf8(key).map_err(|_| "the key is not UTF-8")?;
-        let unquoted = serde_json::from_str(text).map(|Text(text)| text);
-        cells[column] = Cell::Text(unquoted.unwrap_or(text.into()));
+        let Key::Single(text) = key else { return Err("the key is not UTF-8".to_owned()) };
+        cells[column] = Cell::Text(text);
     }
     Ok(())
-}
-
-/// A change event in Debezium's envelope.
-struct Event<'a> {
-    op: Cow<'a, str>,
-    action: Action,
-    before: Option<&'a RawValue>,
-    /// `before` for a delete, and otherwise `after`.
-    row: Object<'a>,
-    source: Object<'a>,
-    place: Option<Place<'a>>,
-    stand_ins: StandIns<'a>,
-}
-
-impl<'a> Event<'a> {
-    /// `None` if `value` is a plain row.
-    fn of(value: &Object<'a>) -> Result<Option<Self>, String> {
-        let (Some(op), Some(source)) = (value.string("op"), value.object("source")) else {
-            return Ok(None);
-        };
-        if op != "t" && value.get("before").or(value.get("after")).is_none() {
-            return Ok(None);
-        }
-        let (action, row) = match &*op {
-            "c" | "r" | "u" => {
-                (Action::Upsert, value.object("after").ok_or("the event has no `after` row")?)
-            }
-            "d" => (Action::Delete, value.object("before").unwrap_or_default()),
-            "t" => (Action::Truncate, Object::default()),
-            _ => return Err("the event's `op` is not one of c, r, u, d and t".to_owned()),
-        };
-        let place = source.string("generation").and_then(|generation| {
-            let sequence = source.string("sequence")?;
-            let [commit, change]: [&str; 2] = serde_json::from_str(&sequence).ok()?;
-            Some(Place { generation, sequence: (commit.parse().ok()?, change.parse().ok()?) })
-        });
-        let unchanged = place.is_some().then(|| {
-            let list = source.get("unchanged");
-            list.and_then(|list| serde_json::from_str(list.get()).ok()).unwrap_or_default()
-        });
-        let stand_ins = unchanged.map_or(StandIns::Unlisted, StandIns::Listed);
-        Ok(Some(Self { op, action, before: value.get("before"), row, source, place, stand_ins }))
-    }
-
-    fn is_keyless(&self) -> bool {
-        self.source.get("keyless").is_some_and(|flag| flag.get() == "true")
-    }
-
-    /// See [`Change::is_followed_by_rows`].
-    fn is_followed_by_rows(&self) -> bool {
-        match self.action {
-            Action::Delete => self.source.get("rekeyed").is_some_and(|flag| flag.get() == "true"),
-            Action::Truncate => self.source.string("snapshot").is_some_and(|flag| flag == "true"),
-            _ => false,
-        }
-    }
-}
-
-/// A JSON object whose values are still text.
-#[derive(Default)]
-struct Object<'a>(Vec<(Cow<'a, str>, &'a RawValue)>);
-
-impl<'a> Object<'a> {
-    fn parse(json: &'a [u8]) -> Result<Self, serde_json::Error> {
-        serde_json::from_slice(crate::typed::text::without_bom(json))
-    }
-
-    fn get(&self, name: &str) -> Option<&'a RawValue> {
-        self.0.iter().find(|(key, _)| key == name).map(|(_, json)| *json)
-    }
-
-    fn string(&self, name: &str) -> Option<Cow<'a, str>> {
-        values::string(self.get(name)?)
-    }
-
-    fn object(&self, name: &str) -> Option<Self> {
-        serde_json::from_str(self.get(name)?.get()).ok()
-    }
-}
-
-impl<'a> Deserialize<'a> for Object<'a> {
-    fn deserialize<D: Deserializer<'a>>(deserializer: D) -> Result<Self, D::Error> {
-        struct Fields;
-
-        impl<'a> Visitor<'a> for Fields {
-            type Value = Object<'a>;
-
-            fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-                f.write_str("an object")
-            }
-
-            fn visit_map<M: MapAccess<'a>>(self, mut map: M) -> Result<Object<'a>, M::Error> {
-                let mut fields = Vec::with_capacity(16);
-                while let Some((Text(name), json)) = map.next_entry()? {
-                    fields.push((name, json));
-                }
-                Ok(Object(fields))
-            }
-        }
-
-        deserializer.deserialize_map(Fields)
-    }
 }
 
 #[cfg(test)]

@@ -4,7 +4,6 @@ mod changes;
 mod debezium;
 mod plan;
 mod rules;
-mod stand_in;
 mod state;
 
 use super::catalog::{self, Table};
@@ -13,6 +12,7 @@ use crate::connect::connector::{
     Advance, Context, Partition, Reply, Sink, SinkConnector, StoredTopics, WriteError,
 };
 use crate::connect::error::Error;
+use crate::connect::events;
 use crate::connect::record::Record;
 use crate::connect::settings::Settings;
 use crate::limits::postgres as limits;
@@ -205,9 +205,21 @@ impl Sink for Writer {
             result
         })
     }
+
+    fn wants_commit(&self) -> bool {
+        true
+    }
+
+    fn commit<'a>(&'a mut self, _advances: &'a [Advance]) -> Reply<'a, ()> {
+        Box::pin(async move {
+            self.connection.batch_execute("COMMIT").await.or_cannot("write to the database")
+        })
+    }
 }
 
 impl Writer {
+    /// Leaves its transaction open if it succeeds. The offsets go first, so that an instance which
+    /// has lost a partition blames no record for its successor's rows.
     async fn try_write(
         &mut self,
         records: &[Record],
@@ -239,9 +251,11 @@ impl Writer {
         }
         self.state.drop_obsolete(&self.connection, tables, &mut changes).await.or_cannot(action)?;
         let rejected = self.apply_or_isolate(&changes).await.or_cannot(action)?;
-        let end = if rejected.is_empty() { "COMMIT" } else { "ROLLBACK" };
-        self.connection.batch_execute(end).await.or_cannot(action)?;
-        if rejected.is_empty() { Ok(()) } else { Err(WriteError::Rejected(rejected)) }
+        if rejected.is_empty() {
+            return Ok(());
+        }
+        self.connection.batch_execute("ROLLBACK").await.or_cannot(action)?;
+        Err(WriteError::Rejected(rejected))
     }
 
     /// Prepares the changes for the triggers and foreign keys that they will meet. Returns the
@@ -323,7 +337,7 @@ impl Writer {
             Some(refusal) => refusal.message().to_owned(),
             None if change.is_partial => format!(
                 "it lacks an unchanged value, and table {table} has no row to keep that from; {}",
-                stand_in::REMEDY
+                events::REMEDY
             ),
             None => format!("table {table} lacks the row that it changes"),
         };

@@ -7,6 +7,7 @@
 use super::changes::{Action, Change};
 use crate::connect::connector::{Advance, Partition, StoredTopics};
 use crate::connect::error::Error;
+use crate::connect::events::Truncations;
 use crate::connect::postgres::catalog::Table;
 use crate::connect::postgres::database::OrCannot;
 use crate::types::{Offset, TopicId};
@@ -204,22 +205,17 @@ impl State {
         } else {
             client.execute(&self.share_truncations, &[&self.pipeline]).await?;
         }
-        let mut last: Vec<HashMap<String, (u64, i64)>> = vec![HashMap::new(); tables.len()];
+        let mut last = vec![Truncations::default(); tables.len()];
         for row in client.query(&self.read_truncations, &[&self.pipeline]).await? {
             if let Some(table) =
                 tables.iter().position(|table| table.sql() == row.get::<_, &str>(0))
             {
-                last[table].insert(row.get(1), (row.get::<_, PgLsn>(2).into(), row.get(3)));
+                last[table].0.insert(row.get(1), (row.get::<_, PgLsn>(2).into(), row.get(3)));
             }
         }
         changes.retain(|change| {
             let Some(place) = &change.place else { return true };
-            let last = &mut last[change.table];
-            let is_current = last.get(&*place.generation).is_none_or(|last| place.sequence > *last);
-            if is_current && change.action == Action::Truncate {
-                last.insert(place.generation.to_string(), place.sequence);
-            }
-            is_current
+            last[change.table].admit(place, change.action == Action::Truncate)
         });
         for change in changes.iter().filter(|change| change.action == Action::Truncate) {
             let Some(place) = &change.place else { continue };

@@ -1,8 +1,8 @@
 //! Change events in Debezium's JSON envelope, without schemas.
 
 use super::position::Sequence;
-use crate::connect::postgres::values::{self, Format, Kind, UNCHANGED};
-use crate::connect::postgres::{TABLE_HEADER, UNCHANGED_HEADER};
+use crate::connect::events::{TABLE_HEADER, UNCHANGED, UNCHANGED_HEADER};
+use crate::connect::postgres::values::{self, Format, Kind};
 use crate::connect::record::{Origin, Record};
 use crate::protocol::records::Header;
 use bytes::Bytes;

@@ -5,6 +5,13 @@ import { h, update } from '../dom.js'
 import { ago, bytes, count, printable } from '../format.js'
 import { card, empty, name, pagedTable, passed, searchBox, status, table } from '../widgets.js'
 
+/** @param {Connector} one */
+const freshness = (one) => [
+  ago(one.last_commit_ms),
+  one.newest_record_ms !== null && h('small', {}, 'newest record ', ago(one.newest_record_ms)),
+  one.uncommitted > 0 && h('small', {}, count(one.uncommitted), ' uncommitted'),
+]
+
 /**
  * @param {View} view
  * @returns {Page}
@@ -26,6 +33,7 @@ export function connectorsPage(view) {
         { title: 'Instances', class: 'number', cell: (one) => count(one.instances) },
         { title: 'Records', class: 'number', cell: (one) => count(one.records) },
         { title: 'Lag', class: 'number', cell: (one) => (one.lag_unit === 'bytes' ? bytes : count)(one.lag) },
+        { title: 'Last commit', class: 'number', cell: freshness },
         { title: 'Updated', class: 'number', cell: (one) => ago(one.updated_ms) },
       ], empty('No pipelines yet', ['Start one with ', h('code', {}, 'purlin connect run FILE')])))
       const failed = connectors.items.filter((one) => one.last_error !== null)

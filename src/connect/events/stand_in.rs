@@ -1,7 +1,6 @@
 //! Tells the stand-in for an unchanged large value from a real value, also after a transform.
 
-use crate::connect::postgres::UNCHANGED_HEADER;
-use crate::connect::postgres::values::{Text, UNCHANGED};
+use super::{Text, UNCHANGED, UNCHANGED_HEADER};
 use crate::connect::record::Record;
 use serde_json::value::RawValue;
 
@@ -10,11 +9,10 @@ const OTHER_FORMS: [&str; 2] =
     ["\"X19kZWJleml1bV91bmF2YWlsYWJsZV92YWx1ZQ==\"", "[\"__debezium_unavailable_value\"]"];
 
 /// The next step after any refusal here.
-pub(super) const REMEDY: &str =
-    "give the source table REPLICA IDENTITY FULL, or leave that column out";
+pub const REMEDY: &str = "give the source table REPLICA IDENTITY FULL, or leave that column out";
 
 /// What a record says about its stand-ins.
-pub(super) enum StandIns<'a> {
+pub enum StandIns<'a> {
     /// These columns of the event had one.
     Listed(Vec<Text<'a>>),
     /// An event of Debezium, which has no list.
@@ -25,7 +23,7 @@ pub(super) enum StandIns<'a> {
 
 impl<'a> StandIns<'a> {
     /// Of a record that is not an event.
-    pub(super) fn of_row(record: &'a Record) -> Self {
+    pub fn of_row(record: &'a Record) -> Self {
         let header = record.headers.iter().find(|header| header.key == UNCHANGED_HEADER);
         let list = header.and_then(|header| serde_json::from_slice(header.value.as_deref()?).ok());
         list.map_or(Self::Unknown, Self::Listed)
@@ -33,12 +31,7 @@ impl<'a> StandIns<'a> {
 
     /// Whether a field stands for the column's present value. An error if its meaning is in doubt.
     /// A row that is only added may keep an event as a document, with its stand-ins.
-    pub(super) fn omits(
-        &self,
-        name: &str,
-        json: &RawValue,
-        is_added: bool,
-    ) -> Result<bool, String> {
+    pub fn omits(&self, name: &str, json: &RawValue, is_added: bool) -> Result<bool, String> {
         let json = json.get();
         let is_stand_in =
             json.strip_prefix('"').and_then(|it| it.strip_suffix('"')) == Some(UNCHANGED);

@@ -1,0 +1,180 @@
+//! How sinks read change events, their keys and their truncations.
+//!
+//! A record without a value is a tombstone, which deletes the row of its [`Key`]. A value is an
+//! [`Event`], or else a plain row.
+
+mod object;
+mod stand_in;
+
+pub use object::{Object, Text, string};
+pub use stand_in::{REMEDY, StandIns};
+
+use super::record::Record;
+use serde::{Deserialize, Serialize};
+use serde_json::value::RawValue;
+use std::borrow::Cow;
+use std::collections::BTreeMap;
+use std::fmt;
+
+/// The header with `schema.table` on the source's records. Tombstones, and the results of a
+/// transform, have no other sign of their table.
+pub(super) const TABLE_HEADER: &str = "purlin.table";
+
+/// The header of an event that contains the stand-in for an unchanged value. It lists the columns in
+/// which that is not the real value, as JSON, and outlasts a transform.
+pub(super) const UNCHANGED_HEADER: &str = "purlin.unchanged";
+
+/// Debezium's stand-in for a large value that an update left unchanged, and the WAL omits.
+pub(super) const UNCHANGED: &str = "__debezium_unavailable_value";
+
+/// What an event does to its table.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Action {
+    Upsert,
+    Delete,
+    Truncate,
+}
+
+/// A change event in Debezium's envelope.
+pub struct Event<'a> {
+    pub op: Cow<'a, str>,
+    pub action: Action,
+    pub before: Option<&'a RawValue>,
+    /// `before` for a delete, and otherwise `after`.
+    pub row: Object<'a>,
+    pub source: Object<'a>,
+    pub place: Option<Place<'a>>,
+    pub stand_ins: StandIns<'a>,
+}
+
+impl<'a> Event<'a> {
+    /// `None` if `value` is a plain row.
+    pub fn of(value: &Object<'a>) -> Result<Option<Self>, String> {
+        let (Some(op), Some(source)) = (value.string("op"), value.object("source")) else {
+            return Ok(None);
+        };
+        if op != "t" && value.get("before").or(value.get("after")).is_none() {
+            return Ok(None);
+        }
+        let (action, row) = match &*op {
+            "c" | "r" | "u" => {
+                (Action::Upsert, value.object("after").ok_or("the event has no `after` row")?)
+            }
+            "d" => (Action::Delete, value.object("before").unwrap_or_default()),
+            "t" => (Action::Truncate, Object::default()),
+            _ => return Err("the event's `op` is not one of c, r, u, d and t".to_owned()),
+        };
+        let place = source.string("generation").and_then(|generation| {
+            let sequence = source.string("sequence")?;
+            let [commit, change]: [&str; 2] = serde_json::from_str(&sequence).ok()?;
+            Some(Place { generation, sequence: (commit.parse().ok()?, change.parse().ok()?) })
+        });
+        let unchanged = place.is_some().then(|| {
+            let list = source.get("unchanged");
+            list.and_then(|list| serde_json::from_str(list.get()).ok()).unwrap_or_default()
+        });
+        let stand_ins = unchanged.map_or(StandIns::Unlisted, StandIns::Listed);
+        Ok(Some(Self { op, action, before: value.get("before"), row, source, place, stand_ins }))
+    }
+
+    pub fn is_keyless(&self) -> bool {
+        self.source.get("keyless").is_some_and(|flag| flag.get() == "true")
+    }
+
+    /// Whether it removes rows that later events bring back: with a new key, or in a new snapshot.
+    pub fn is_followed_by_rows(&self) -> bool {
+        match self.action {
+            Action::Delete => self.source.get("rekeyed").is_some_and(|flag| flag.get() == "true"),
+            Action::Truncate => self.source.string("snapshot").is_some_and(|flag| flag == "true"),
+            Action::Upsert => false,
+        }
+    }
+}
+
+/// An event's place in the stream of Purlin's source.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Place<'a> {
+    /// Sequences of different generations do not compare.
+    pub generation: Cow<'a, str>,
+    /// The commit's LSN, and the count within the transaction.
+    pub sequence: (u64, i64),
+}
+
+/// The sequence of a table's last truncation, by generation.
+///
+/// A truncation is in every partition, and partitions are read in any order. So its first copy is
+/// applied, and the other copies and all earlier events are dropped.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Truncations(pub BTreeMap<String, (u64, i64)>);
+
+impl Truncations {
+    /// Whether the event at `place` is to be applied. Remembers it if it is a truncation.
+    pub fn admit(&mut self, place: &Place<'_>, is_truncation: bool) -> bool {
+        let is_current = self.0.get(&*place.generation).is_none_or(|last| place.sequence > *last);
+        if is_current && is_truncation {
+            self.0.insert(place.generation.to_string(), place.sequence);
+        }
+        is_current
+    }
+}
+
+/// A record's key, which gives the key columns that its value lacks.
+pub enum Key<'a> {
+    /// A JSON object.
+    Columns(Object<'a>),
+    /// The text of a single column, without the quotes of a JSON string.
+    Single(Cow<'a, str>),
+    /// It is not UTF-8.
+    Binary,
+}
+
+impl<'a> Key<'a> {
+    pub fn parse(key: &'a [u8]) -> Self {
+        match (Object::parse(key), str::from_utf8(key)) {
+            (Ok(columns), _) => Self::Columns(columns),
+            (_, Ok(text)) => {
+                Self::Single(serde_json::from_str(text).map_or(text.into(), |Text(text)| text))
+            }
+            _ => Self::Binary,
+        }
+    }
+
+    /// The columns that it names, as a list, if they are not `columns`. Rows would then merge, or
+    /// linger.
+    pub fn other_columns<'b>(&self, columns: impl Iterator<Item = &'b str>) -> Option<String> {
+        let Self::Columns(own) = self else { return None };
+        let found: Option<usize> = columns.map(|name| own.get(name).map(|_| 1)).sum();
+        (found != Some(own.0.len()))
+            .then(|| own.0.iter().map(|(name, _)| &**name).collect::<Vec<_>>().join(", "))
+    }
+}
+
+/// The source table of a record.
+pub struct Name<'a> {
+    pub schema: Cow<'a, str>,
+    pub table: Cow<'a, str>,
+}
+
+impl<'a> Name<'a> {
+    pub fn in_event(event: &Event<'a>) -> Option<Self> {
+        let schema = event.source.string("schema").unwrap_or_default();
+        Some(Self { schema, table: event.source.string("table")? })
+    }
+
+    pub fn in_header(record: &'a Record) -> Option<Self> {
+        let header = record.headers.iter().find(|header| header.key == TABLE_HEADER)?;
+        let (schema, table) = str::from_utf8(header.value.as_deref()?).ok()?.split_once('.')?;
+        Some(Self { schema: schema.into(), table: table.into() })
+    }
+
+    pub fn is(&self, label: &str) -> bool {
+        let rest = label.strip_prefix(&*self.schema).and_then(|rest| rest.strip_prefix('.'));
+        rest == Some(&*self.table)
+    }
+}
+
+impl fmt::Display for Name<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}.{}", self.schema, self.table)
+    }
+}

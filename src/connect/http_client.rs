@@ -1,0 +1,80 @@
+//! The HTTP client of webhooks and catalogs.
+
+use super::error::Error;
+use crate::security::tls::{self, Anchor, TrustStore};
+use reqwest::{Client, Response, redirect};
+use rustls::ClientConfig;
+use rustls::pki_types::CertificateDer;
+use rustls::pki_types::pem::PemObject as _;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Below the five seconds after which many servers close an idle connection.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(4);
+
+/// A client that trusts the certificates in `ca_file`, or else the system's. `timeout` covers a
+/// request with its response's body. It follows no redirect, which would pass secrets on.
+pub fn build(ca_file: Option<&Path>, timeout: Duration) -> Result<Client, Error> {
+    let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
+    let config = ClientConfig::builder_with_provider(provider)
+        .with_safe_default_protocol_versions()
+        .map_err(|error| Error::Fatal(format!("cannot set up TLS: {error}")))?
+        .dangerous()
+        .with_custom_certificate_verifier(tls::verifier(Anchor::Trusted(roots(ca_file)?), true))
+        .with_no_client_auth();
+    Client::builder()
+        .tls_backend_preconfigured(config)
+        .redirect(redirect::Policy::none())
+        .user_agent(concat!("purlin/", env!("CARGO_PKG_VERSION")))
+        .connect_timeout(CONNECT_TIMEOUT)
+        .pool_idle_timeout(IDLE_TIMEOUT)
+        .timeout(timeout)
+        .build()
+        .map_err(|error| Error::Fatal(format!("cannot set up HTTP: {}", cause(error))))
+}
+
+/// The system's store may be empty, since plain HTTP needs none.
+fn roots(ca_file: Option<&Path>) -> Result<TrustStore, Error> {
+    let Some(path) = ca_file else {
+        return Ok(TrustStore::new(rustls_native_certs::load_native_certs().certs));
+    };
+    let read = CertificateDer::pem_file_iter(path).and_then(Iterator::collect);
+    let cause = match read.map(TrustStore::new) {
+        Ok(roots) if !roots.is_empty() => return Ok(roots),
+        Ok(_) => "it has no certificate in PEM format".to_owned(),
+        Err(error) => error.to_string(),
+    };
+    Err(Error::Fatal(format!("cannot read ca_file {}: {cause}", path.display())))
+}
+
+/// Why a request failed, without its URL, which may hold a secret.
+pub fn cause(error: reqwest::Error) -> String {
+    if error.is_timeout() {
+        return "the request timed out".to_owned();
+    }
+    let error = error.without_url();
+    let mut root: &dyn std::error::Error = &error;
+    while let Some(source) = root.source() {
+        root = source;
+    }
+    match root.to_string() {
+        text if text.contains("UnknownIssuer") => {
+            format!("{text}; set ca_file to the PEM file of the server's CA")
+        }
+        text => text,
+    }
+}
+
+/// The first `bytes_max` bytes of a response's body.
+pub async fn body(mut response: Response, bytes_max: usize) -> Result<Vec<u8>, reqwest::Error> {
+    let mut body = Vec::new();
+    while body.len() < bytes_max
+        && let Some(chunk) = response.chunk().await?
+    {
+        body.extend_from_slice(&chunk[..chunk.len().min(bytes_max - body.len())]);
+    }
+    Ok(body)
+}

@@ -1,0 +1,78 @@
+//! The dead letters of a sink that is not a topic.
+//!
+//! They are committed before the sink is. An instance remembers them until then, so only a crash
+//! between the two commits repeats them, and an outage does not.
+
+use super::Attempt;
+use super::reader::{Offsets, Reader};
+use super::writer::Writer;
+use crate::connect::error::Error;
+use crate::connect::record::{Origin, Record};
+use crate::types::TopicId;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The offset and result number of each dead letter that the sink's commits have not passed.
+///
+/// A highest offset would not do: a record may be good in one attempt, and bad in the next.
+#[derive(Default)]
+pub(super) struct Sent(BTreeMap<(TopicId, i32), BTreeSet<(i64, u32)>>);
+
+pub(super) struct DeadLetters<'a> {
+    writer: Writer,
+    sent: &'a mut Sent,
+}
+
+impl<'a> DeadLetters<'a> {
+    /// `None` without a dead-letter topic.
+    pub(super) async fn open(
+        attempt: &Attempt<'_>,
+        sent: &'a mut Sent,
+    ) -> Result<Option<Self>, Error> {
+        if attempt.runner.pipeline.dead_letter.is_none() {
+            return Ok(None);
+        }
+        Ok(Some(Self { writer: Writer::open(attempt, attempt.client_id()).await?, sent }))
+    }
+
+    /// Commits those of the bad records that no earlier attempt has.
+    pub(super) async fn send(
+        &mut self,
+        records: Vec<Record>,
+        reader: &Reader,
+    ) -> Result<(), Error> {
+        let mut new = Vec::new();
+        for record in records {
+            if let Origin::Topic { topic, partition, offset } = &record.origin
+                // Without ids, a recreated topic would pass for its predecessor.
+                && let Some(id) = Some(reader.topic_id(topic)).filter(|id| !id.is_zero())
+            {
+                let (place, letter) = ((id, *partition), (*offset, record.result));
+                if self.sent.0.get(&place).is_some_and(|sent| sent.contains(&letter)) {
+                    continue;
+                }
+                new.push((place, letter));
+            }
+            self.writer.send_dead_letter(record).await?;
+        }
+        self.writer.commit().await?;
+        for (place, letter) in new {
+            self.sent.0.entry(place).or_default().insert(letter);
+        }
+        Ok(())
+    }
+
+    /// Forgets what this instance will not read again, given the offsets of all its partitions.
+    pub(super) fn committed(&mut self, offsets: &Offsets, reader: &Reader) {
+        let mut before = std::mem::take(&mut self.sent.0);
+        for ((topic, partition), offset) in offsets {
+            let place = (reader.topic_id(topic), *partition);
+            if let Some(sent) = before.get_mut(&place) {
+                self.sent.0.insert(place, sent.split_off(&(offset.0, 0)));
+            }
+        }
+    }
+
+    pub(super) async fn close(self) {
+        self.writer.close().await;
+    }
+}
