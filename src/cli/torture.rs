@@ -148,6 +148,9 @@ pub(super) struct TortureArgs {
     /// Mirror the workload `state` to a second cluster, whose nodes are killed too, and promote it
     #[arg(long, conflicts_with = "cluster", help_heading = "Cluster")]
     mirror: bool,
+    /// Add writers and readers on the HTTP port, and workers with `share` or `--faults routine`
+    #[arg(long, conflicts_with = "cluster", help_heading = "Load")]
+    http: bool,
     /// The workloads [default: all but state, share and pipelined]
     #[arg(long, value_name = "WORKLOAD,…", value_delimiter = ',', value_parser = workload_names(),
           help_heading = "Load")]
@@ -433,6 +436,7 @@ impl TortureArgs {
             ("--file-system", self.file_system.is_some()),
             ("--tiered", self.tiered),
             ("--mirror", self.mirror),
+            ("--http", self.http),
             #[cfg(feature = "librdkafka")]
             ("--librdkafka", self.librdkafka),
         ];
@@ -561,9 +565,10 @@ impl TortureArgs {
         Ok(Extras {
             scenarios: self.possible(scenarios, Scenario::name, lacks)?,
             has_txn: has_txn && routine.is_none(),
+            has_share: has_share || self.http && routine.is_some(),
+            has_http: self.http,
             routine,
             has_state,
-            has_share,
             has_pipelined,
             binary: self.binary.as_ref().map(resolve).transpose()?,
             is_secure: self.secure || rotates,

@@ -54,6 +54,7 @@ use std::io::{self, BufWriter, Write as _};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
+use workload::http::{self, Http};
 use workload::share::{self, Share};
 use workload::state::{self, State, Swarm, Tools};
 use workload::tier::Tiering;
@@ -160,6 +161,8 @@ pub struct Extras {
     pub has_state: bool,
     /// The same for the workload `share`.
     pub has_share: bool,
+    /// Whether the run's own nodes have an HTTP port, with writers, readers and workers.
+    pub has_http: bool,
     /// The program that the nodes run, instead of this one.
     pub binary: Option<PathBuf>,
     /// How clients connect to a standing cluster.
@@ -241,7 +244,9 @@ async fn run_unboxed(
     share.iter().flat_map(|share| share.describe()).for_each(|line| tell(&line));
     let tiering = extras.is_tiered.then(|| Tiering::draw(options.seed));
     tiering.iter().for_each(|tiering| tell(&format!("{tiering:?}")));
+    let urls = site.as_ref().filter(|_| extras.has_http).map(Site::http_urls);
     let load = Load {
+        http: urls.map(|urls| Http::new(http::Client::new(urls, &security))),
         tiering,
         state,
         share,
@@ -398,6 +403,7 @@ fn site_plan(options: &Options, extras: &Extras, own: &Own) -> Result<site::Plan
     Ok(site::Plan {
         binary: extras.binary.clone().map_or_else(std::env::current_exe, Ok)?,
         is_direct: extras.routine.is_some(),
+        has_http: extras.has_http,
         has_bucket: extras.is_tiered,
         has_delays: extras.scenarios.contains(&Scenario::Latency),
         folder: options.folder.clone(),

@@ -73,7 +73,7 @@ pub(super) struct Relays {
 /// What a node is reached for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Port {
-    Kafka,
+    Clients,
     Rpc,
 }
 
@@ -86,8 +86,8 @@ impl Relays {
         let mut failure = io::Error::other("there is no address");
         for _ in 0..BLOCKS_TRIED {
             let [block, high, low, ..] = rng::id_bytes();
-            let steps = usize::from(u16::from_be_bytes([high, low])) % (PORTS.len() / 3);
-            let first_port = PORTS.start + 3 * u16::try_from(steps).unwrap_or_default();
+            let steps = usize::from(u16::from_be_bytes([high, low])) % (PORTS.len() / 4);
+            let first_port = PORTS.start + 4 * u16::try_from(steps).unwrap_or_default();
             let relays =
                 Self { block, first_port, links: Arc::new(watch::Sender::new(Links::default())) };
             match relays.listen(count).await {
@@ -108,15 +108,17 @@ impl Relays {
         format!("127.78.{}.{node}", self.block)
     }
 
-    /// The ports that a node listens on: kafka, rpc, admin. The first two are also its relay's.
-    pub(super) fn ports(&self) -> [u16; 3] {
-        [self.first_port, self.first_port + 1, self.first_port + 2]
+    /// The ports that a node listens on: kafka, rpc, admin, http. Its relay has all but admin.
+    pub(super) fn ports(&self) -> [u16; 4] {
+        [0, 1, 2, 3].map(|step| self.first_port + step)
     }
 
     async fn listen(&self, count: usize) -> io::Result<()> {
         let mut listeners = Vec::new();
+        let [kafka, rpc, _, http] = self.ports();
         for node in 1..=count {
-            for (port, number) in [Port::Kafka, Port::Rpc].into_iter().zip(self.ports()) {
+            for (port, number) in [(Port::Clients, kafka), (Port::Rpc, rpc), (Port::Clients, http)]
+            {
                 let listener = TcpListener::bind((self.address(node), number)).await?;
                 listeners.push((node, port, number, listener));
             }
@@ -234,7 +236,7 @@ impl Relay {
     async fn join(self, mut caller: TcpStream, links: watch::Receiver<Links>) -> io::Result<()> {
         caller.set_nodelay(true)?;
         let (from, first) = match self.port {
-            Port::Kafka => (CLIENTS, Vec::new()),
+            Port::Clients => (CLIENTS, Vec::new()),
             Port::Rpc if begins(&caller, is_relayed).await? => {
                 let (ticket, rpc) = read_preface(&mut caller).await?;
                 (self.caller(&rpc), preface(&ticket, &rpc))

@@ -34,6 +34,7 @@ plans=(
     "node removal|--workload queue --faults node-removal --nodes 4"
     "pipelined|--workload pipelined --faults moves,drain,kill --nodes 4 --interval 1"
     "share|--workload share --nodes 3"
+    "http|--http --workload txn,share --nodes 3"
     "share, composed|--workload share --faults swarm --nodes 3"
     "state|--workload state --faults swarm --nodes 3"
     "state, composed|--workload state --faults composed --nodes 4"

@@ -39,6 +39,8 @@ pub(in crate::torture) enum Event {
     Error { role: String, retriable: bool, text: String },
     /// A client passed on an error that it could have retried.
     PassedOn { role: String, text: String },
+    /// An HTTP client has got nothing done for so long.
+    Waited { role: String, waited: Duration },
     /// Health reported a finding.
     Finding { node: i64, code: String, message: String },
     /// A node logged a warning or an error.
@@ -100,6 +102,8 @@ struct Judge<'a> {
     /// The latest chore.
     chore: &'a str,
     stall_max: Duration,
+    /// The time of the last [`Event::Open`].
+    opened_ns: u64,
     /// When each flow last advanced. Empty while none has to.
     latest: BTreeMap<Flow, &'a Op>,
     /// Each cause is reported once for each chore.
@@ -148,6 +152,7 @@ impl<'a> Judge<'a> {
         match event {
             Event::Open { keys, stall_ms_max } => {
                 self.stall_max = Duration::from_millis(stall_ms_max);
+                self.opened_ns = op.time_ns;
                 self.latest = Flow::all(keys).map(|flow| (flow, op)).collect();
             }
             Event::Closed => {
@@ -169,6 +174,13 @@ impl<'a> Judge<'a> {
             Event::Logged { file, message } => {
                 if let Some(alarm) = alarm_in(&message) {
                     self.report("warning", &alarm, ops, &format!("{file} says: {alarm}"));
+                }
+            }
+            Event::Waited { role, waited } => {
+                let open = Duration::from_nanos(op.time_ns.saturating_sub(self.opened_ns));
+                if !self.latest.is_empty() && waited.min(open) > self.stall_max {
+                    let text = format!("the {role} waited for {} ms", waited.as_millis());
+                    self.report("stall", &role, ops, &text);
                 }
             }
             Event::Stuck(text) => self.report("stuck", &text, ops, &text),
@@ -274,6 +286,17 @@ mod tests {
         };
         assert!(until(40).is_empty());
         assert!(until(41)[0].contains("key 0 accepted no writes for 11000 ms"));
+    }
+
+    #[test]
+    fn an_http_client_may_wait_up_to_the_bound_while_a_majority_runs() {
+        let fails = |(second, seconds)| {
+            let wait = Event::Waited { role: "r".into(), waited: Duration::from_secs(seconds) };
+            let entries = [minute(Flow::Commits, 0, 0), vec![(second, mark(&wait))]];
+            !findings(entries.concat()).is_empty()
+        };
+        let waits = [(30, 10), (30, 11), (10, 40), (61, 40)];
+        assert_eq!(waits.map(fails), [false, true, false, false]);
     }
 
     #[test]

@@ -15,6 +15,16 @@ pub(in crate::torture) enum Links {
 }
 
 impl Links {
+    /// A node's host, its ports (Kafka, RPC, admin, HTTP), and the host of its relay.
+    pub(super) fn place(&self, node: usize, is_direct: bool) -> (String, [u16; 4], Option<String>) {
+        match self {
+            Self::Apart(_) => (Network::address(node), [9092, 9192, 9644, 8082], None),
+            Self::Relayed(relays) => {
+                (relays.home(node), relays.ports(), (!is_direct).then(|| relays.address(node)))
+            }
+        }
+    }
+
     /// Nothing of `from` reaches `to` any more.
     pub(in crate::torture) fn drop_packets(&self, from: usize, to: usize) -> io::Result<()> {
         match self {

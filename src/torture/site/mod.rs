@@ -58,6 +58,7 @@ pub(super) struct Plan {
     pub(super) is_direct: bool,
     /// Whether the nodes get a bucket. It is on loopback, so that takes relays too.
     pub(super) has_bucket: bool,
+    pub(super) has_http: bool,
     /// Arguments of every node.
     pub(super) settings: Vec<String>,
     /// Variables of every node.
@@ -194,6 +195,16 @@ impl Site {
     /// `HOST:PORT` of every node, for clients.
     pub(super) fn addresses(&self) -> Vec<String> {
         self.nodes.iter().map(|node| node.kafka().to_owned()).collect()
+    }
+
+    /// The HTTP port of every place, including the spare one.
+    pub(super) fn http_urls(&self) -> Vec<String> {
+        let scheme = if self.plan.secrets.is_some() { "https" } else { "http" };
+        let url = |number| {
+            let (home, [.., port], relay) = self.links.place(number, self.plan.is_direct);
+            format!("{scheme}://{}:{port}", relay.unwrap_or(home))
+        };
+        (1..=self.plan.nodes + 1).map(url).collect()
     }
 
     /// The numbers of all nodes.

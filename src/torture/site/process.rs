@@ -45,8 +45,9 @@ pub(in crate::torture) struct Node {
     is_apart: bool,
     /// Whether it uses the run's bucket, and must reach no other.
     has_bucket: bool,
-    /// Listeners: kafka, rpc, admin.
-    listeners: [String; 3],
+    has_http: bool,
+    /// Listeners: kafka, rpc, admin, http.
+    listeners: [String; 4],
     /// What clients and other nodes are told instead, if there are relays.
     relays: Option<[String; 2]>,
     folder: PathBuf,
@@ -62,15 +63,8 @@ pub(in crate::torture) struct Node {
 
 impl Node {
     pub(super) fn new(number: usize, plan: &Plan, data: PathBuf, links: &Links) -> Self {
-        let (home, ports, relay) = match links {
-            Links::Apart(_) => (Network::address(number), [9092, 9192, 9644], None),
-            Links::Relayed(relays) => (
-                relays.home(number),
-                relays.ports(),
-                (!plan.is_direct).then(|| relays.address(number)),
-            ),
-        };
-        let [kafka, rpc, _] = ports;
+        let (home, ports, relay) = links.place(number, plan.is_direct);
+        let [kafka, rpc, ..] = ports;
         Self {
             number,
             id: 0,
@@ -78,6 +72,7 @@ impl Node {
             data,
             is_apart: matches!(links, Links::Apart(_)),
             has_bucket: plan.has_bucket,
+            has_http: plan.has_http,
             listeners: ports.map(|port| format!("{home}:{port}")),
             relays: relay.map(|host| [kafka, rpc].map(|port| format!("{host}:{port}"))),
             folder: plan.folder.clone(),
@@ -132,7 +127,7 @@ impl Node {
         }
         command.envs(self.variables.iter().map(|(name, value)| (name, value)));
         let log = OpenOptions::new().create(true).append(true).open(self.log())?;
-        let [kafka, rpc, admin] = &self.listeners;
+        let [kafka, rpc, admin, http] = &self.listeners;
         command
             .arg("node")
             .args(how)
@@ -143,6 +138,9 @@ impl Node {
             .args(self.overridden.iter().flat_map(|setting| ["--set", setting.as_str()]));
         if let Some([kafka, rpc]) = &self.relays {
             command.args(["--advertise", kafka, "--advertise-rpc", rpc]);
+        }
+        if self.has_http {
+            command.args(["--http", http]);
         }
         let child = command
             // Ctrl-C is for the run, not for the nodes.

@@ -8,6 +8,7 @@
 //! | `queue` | records are sent and read, by readers that choose their partitions |
 //! | `idempotent` | batches are sent again that were stored before |
 //! | `pipelined` | several batches are in flight, with librdkafka's reactions to errors |
+//! | `http` | records are posted and read through the HTTP port of any node |
 //! | `applications` | the well-behaved clients of a routine run |
 //! | `canary` | records that only a wrong clock or a changed default expires |
 //! | `driver` | the client that `queue` uses: ours, or librdkafka |
@@ -33,6 +34,7 @@ mod compact;
 mod driver;
 mod end;
 mod groups;
+pub(super) mod http;
 mod idempotent;
 mod metadata;
 pub(super) mod minority;
@@ -118,6 +120,8 @@ pub(super) struct Load {
     pub(super) state: Option<Arc<state::State>>,
     /// Set if the workload `share` runs too.
     pub(super) share: Option<Arc<share::Share>>,
+    /// Set if the nodes have an HTTP port.
+    pub(super) http: Option<Arc<http::Http>>,
     /// Set if topics are tiered.
     pub(super) tiering: Option<tier::Tiering>,
     /// Records a second, all senders together.
@@ -249,6 +253,7 @@ impl World {
     }
 
     pub(super) fn set_security(&self, security: Security) {
+        self.load.http.iter().for_each(|http| http.client.trust(&security));
         *self.security.lock() = security;
     }
 
@@ -268,6 +273,7 @@ impl World {
         let names = names.chain(self.load.has_txn.then(|| "Txn".to_owned()));
         let names = names.chain(self.load.has_pipelined.then(|| "Pipelined".to_owned()));
         let names = names.chain(self.load.share.is_some().then(|| "Share".to_owned()));
+        let names = names.chain(self.load.http.is_some().then(|| "Http".to_owned()));
         let names = names.chain(self.load.is_routine.then(|| "Applications".to_owned()));
         names.chain(self.load.state.is_some().then(|| "State".to_owned())).collect()
     }
@@ -483,6 +489,7 @@ impl World {
         }
         running.extend(state::Run::of(self).iter().flat_map(state::Run::start));
         running.extend(share::Run::all(self).iter().flat_map(share::Run::start));
+        running.extend(self.load.http.iter().flat_map(|http| http.start(self)));
         running
     }
 }
@@ -533,6 +540,8 @@ pub(super) fn idle(world: &Arc<World>) -> Vec<String> {
     let names = names.chain(is_state_idle.then(|| "State".to_owned()));
     let is_share_idle = world.load.share.as_ref().is_some_and(|share| !share.has_accepted());
     let names = names.chain(is_share_idle.then(|| "Share".to_owned()));
+    let is_http_idle = world.load.http.as_ref().is_some_and(|http| !http.has_written());
+    let names = names.chain(is_http_idle.then(|| "Http".to_owned()));
     names.map(|name| format!("the workload {name} got nothing done")).collect()
 }
 

@@ -1,0 +1,104 @@
+//! An HTTP client behind a load balancer that gives each request to the next node.
+
+use crate::client::Security;
+use crate::env::sync::Mutex;
+use reqwest::{Certificate, Method, RequestBuilder, Response, StatusCode};
+use serde_json::Value;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+
+const CONNECT_MAX: Duration = Duration::from_secs(2);
+
+/// For a whole response. It also cuts streams at an arbitrary byte.
+const RESPONSE_MAX: Duration = Duration::from_secs(5);
+
+#[derive(Debug, Clone, thiserror::Error)]
+pub(in crate::torture) enum Failure {
+    /// No response, 429 or 503. The request may have taken effect.
+    #[error("{0}")]
+    Retriable(String),
+    /// Any other status than 200, with its body.
+    #[error("status {0}: {1}")]
+    Refused(u16, String),
+}
+
+impl From<reqwest::Error> for Failure {
+    fn from(error: reqwest::Error) -> Self {
+        Self::Retriable(error.to_string())
+    }
+}
+
+#[derive(Debug)]
+pub(in crate::torture) struct Client {
+    urls: Vec<String>,
+    turn: AtomicUsize,
+    login: Option<(String, String)>,
+    connections: Mutex<reqwest::Client>,
+}
+
+impl Client {
+    pub(in crate::torture) fn new(urls: Vec<String>, security: &Security) -> Self {
+        let login = property(security, "sasl.username").zip(property(security, "sasl.password"));
+        Self { urls, turn: AtomicUsize::new(0), login, connections: Mutex::new(pool(security)) }
+    }
+
+    /// Adopts the CAs of a rotation.
+    pub(in crate::torture) fn trust(&self, security: &Security) {
+        *self.connections.lock() = pool(security);
+    }
+
+    /// Sends a request to `/v1/PATH` at the next node that accepts a connection.
+    pub(in crate::torture) async fn open(
+        &self,
+        method: Method,
+        path: &str,
+        complete: &(dyn Fn(RequestBuilder) -> RequestBuilder + Sync),
+    ) -> Result<Response, Failure> {
+        let first = self.turn.fetch_add(1, Ordering::Relaxed);
+        for turn in first..first + self.urls.len() {
+            let url = format!("{}/v1/{path}", self.urls[turn % self.urls.len()]);
+            let mut request = self.connections.lock().request(method.clone(), url);
+            if let Some((user, password)) = &self.login {
+                request = request.basic_auth(user, Some(password));
+            }
+            let response = match complete(request).send().await {
+                Err(error) if error.is_connect() => continue,
+                result => result?,
+            };
+            return match response.status() {
+                StatusCode::OK => Ok(response),
+                StatusCode::TOO_MANY_REQUESTS | StatusCode::SERVICE_UNAVAILABLE => {
+                    Err(Failure::Retriable(response.text().await?))
+                }
+                status => Err(Failure::Refused(status.as_u16(), response.text().await?)),
+            };
+        }
+        Err(Failure::Retriable("no node accepts a connection".to_owned()))
+    }
+
+    /// As [`Self::open`], for a response in JSON.
+    pub(in crate::torture) async fn call(
+        &self,
+        method: Method,
+        path: &str,
+        complete: &(dyn Fn(RequestBuilder) -> RequestBuilder + Sync),
+    ) -> Result<Value, Failure> {
+        parse(&self.open(method, path, complete).await?.text().await?)
+    }
+}
+
+pub(super) fn parse(text: &str) -> Result<Value, Failure> {
+    serde_json::from_str(text).map_err(|_| Failure::Refused(200, text.to_owned()))
+}
+
+fn property(security: &Security, key: &str) -> Option<String> {
+    security.properties().find(|(name, _)| *name == key).map(|(_, value)| value.to_owned())
+}
+
+fn pool(security: &Security) -> reqwest::Client {
+    let pem = property(security, "ssl.ca.location").and_then(|path| std::fs::read(path).ok());
+    let roots = pem.and_then(|pem| Certificate::from_pem_bundle(&pem).ok()).unwrap_or_default();
+    let builder = reqwest::Client::builder().no_proxy().tls_certs_only(roots);
+    let built = builder.connect_timeout(CONNECT_MAX).timeout(RESPONSE_MAX).build();
+    built.expect("invariant: the Kafka client has accepted these certificates")
+}

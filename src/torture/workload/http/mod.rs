@@ -1,0 +1,69 @@
+//! Writers and readers on the HTTP port. They share the keys and the checks of `queue`.
+
+mod client;
+mod reader;
+mod writer;
+
+pub(in crate::torture) use client::{Client, Failure};
+
+use super::{REST, World};
+use crate::env::spawn;
+use crate::env::sync::Mutex;
+use crate::torture::check::routine::Event;
+use crate::torture::history::{Key, LogOffset};
+use reader::{Mode, Reader};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use tokio::task::JoinHandle;
+
+/// Shorter waits are left out of the history.
+const WAIT_NOTED: Duration = Duration::from_secs(1);
+
+/// What the HTTP processes of a run share.
+#[derive(Debug)]
+pub(in crate::torture) struct Http {
+    pub(super) client: Client,
+    /// The highest offset that a writer was told, which every reader must reach.
+    written: Mutex<BTreeMap<Key, LogOffset>>,
+}
+
+impl Http {
+    pub(in crate::torture) fn new(client: Client) -> Arc<Self> {
+        Arc::new(Self { client, written: Mutex::default() })
+    }
+
+    pub(super) fn has_written(&self) -> bool {
+        !self.written.lock().is_empty()
+    }
+
+    pub(super) fn start(self: &Arc<Self>, world: &Arc<World>) -> Vec<JoinHandle<Option<()>>> {
+        let mut running = Vec::new();
+        for keys in world.keys().chunks(world.load.partitions as usize) {
+            for mode in [Mode::Pages, Mode::Events] {
+                let writing = writer::live(world.clone(), self.clone(), keys.to_vec());
+                let reader = Reader::new(world.clone(), self.clone(), keys.to_vec(), mode);
+                running.push(spawn::spawn("torture http writer", writing));
+                running.push(spawn::spawn("torture http reader", reader.live()));
+            }
+        }
+        running
+    }
+}
+
+/// Rests after a failure. Every request of a run is valid, so a refusal is an anomaly.
+pub(super) async fn rest_after(world: &World, role: &str, failure: &Failure) {
+    if let Failure::Refused(..) = failure {
+        let (role, text) = (role.to_owned(), failure.to_string());
+        world.observe(&Event::Error { role, retriable: false, text });
+    }
+    tokio::time::sleep(REST).await;
+}
+
+/// Tells the judge of a routine run since when a process has got nothing done.
+pub(super) fn note_wait(world: &World, role: &str, since: Instant) {
+    let waited = since.elapsed();
+    if world.load.is_routine && waited > WAIT_NOTED {
+        world.observe(&Event::Waited { role: role.to_owned(), waited });
+    }
+}
