@@ -260,6 +260,10 @@ fn bad_requests_are_explained_and_nothing_can_be_changed() {
 
 /// A TLS connection from a chosen loopback address.
 pub fn connect_from(node: &Node, from: [u8; 4]) -> impl Read + Write + use<> {
+    connect_securely(node, from, &node.ready().admin)
+}
+
+pub fn connect_securely(node: &Node, from: [u8; 4], to: &str) -> impl Read + Write + use<> {
     let mut roots = rustls::RootCertStore::empty();
     let certificates = CertificateDer::pem_file_iter(node.data().join("tls/ca.pem")).unwrap();
     roots.add_parsable_certificates(certificates.map(Result::unwrap));
@@ -272,7 +276,7 @@ pub fn connect_from(node: &Node, from: [u8; 4]) -> impl Read + Write + use<> {
     let tls = rustls::ClientConnection::new(Arc::new(config), "localhost".try_into().unwrap());
     let socket = socket2::Socket::new(socket2::Domain::IPV4, socket2::Type::STREAM, None).unwrap();
     socket.bind(&SocketAddr::from((from, 0)).into()).unwrap();
-    socket.connect(&node.ready().admin.parse::<SocketAddr>().unwrap().into()).unwrap();
+    socket.connect(&to.parse::<SocketAddr>().unwrap().into()).unwrap();
     socket.set_read_timeout(Some(LIMIT)).unwrap();
     rustls::StreamOwned::new(tls.unwrap(), TcpStream::from(socket))
 }

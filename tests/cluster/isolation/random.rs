@@ -4,10 +4,13 @@ use super::site::{GROUP, Site, TOPIC, set};
 use crate::common::data::Chance;
 use crate::common::fuzz::{Visitor, visit};
 use crate::common::neighbours::registry;
+use crate::common::ports::Ports;
 use crate::common::rest::{answer_in, simple, tunnelled};
 use crate::common::share::{OK, Queue};
 use crate::common::wire::{Client, batch, create_request, idempotent, patched};
 use crate::common::{msg, seed, setting};
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use purlin::protocol::Request;
 use purlin::protocol::messages::all_served;
@@ -33,6 +36,28 @@ const REGISTRY_ROUTES: &str = "/ /schemas/types /v1/metadata/id /v1/metadata/ver
 const CONSOLE_ROUTES: &str = "info permissions health nodes nodes/1/configs replicas topics topics/@ topics/@/configs \
     topics/@/records topics/@/groups groups group?id=@ share-groups share-group?id=@ dead-letters?id=@ subjects subject?name=@ transactions \
     transactions/hanging connectors users acls quotas";
+
+/// `@` is a name, and `%` is her group or theirs. CURSOR and RECEIPT were issued to the others.
+const HTTP_REQUESTS: &str = r#"POST /v1/topics/@/records hers
+POST /v1/topics/@/records?input=jsonl {"topic":"@","key":"k","value":null}
+POST /v1/topics/eve-a/records?schema=@ {}
+GET /v1/topics/@/records?offset=earliest&decode=true
+GET /v1/topics/@/records?after=CURSOR
+POST /v1/queues/%/receive?topic=@
+POST /v1/queues/%/ack {"accept":["RECEIPT"]}
+POST /v1/queues/%/ack {"reject":["RECEIPT"]}
+GET /topics
+GET /topics/@
+GET /topics/@/partitions/0/offsets
+POST /topics/@ {"records":[{"value":"aGVycw=="}]}
+POST /consumers/% {"name":"i","auto.offset.reset":"earliest"}
+POST /consumers/%/instances/i/assignments {"partitions":[{"topic":"@","partition":0}]}
+GET /consumers/%/instances/i/records?timeout=100
+POST /consumers/%/instances/i/offsets {"offsets":[{"topic":"@","partition":0,"offset":1}]}
+DELETE /consumers/%/instances/i"#;
+
+const BINARY_RECORDS: &str = "Content-Type: application/vnd.kafka.binary.v2+json";
+const CONSUMER_JSON: &str = "Content-Type: application/vnd.kafka.v2+json";
 
 fn words(text: &str) -> Vec<String> {
     text.split(' ').map(str::to_owned).collect()
@@ -225,6 +250,28 @@ impl Tenant<'_> {
         }
     }
 
+    /// Returns how many requests succeeded.
+    fn call_http(&mut self, address: &str, requests: &str) -> usize {
+        let group = self.pick("eve-h eve-h theirs their-q");
+        let succeeded = requests.lines().filter(|request| {
+            let (first, second) = (self.pick(NAMES), self.pick(NAMES));
+            let request =
+                request.replacen('@', &first, 1).replace('@', &second).replace('%', &group);
+            let parts = words(&request);
+            let header = match parts[1].split('/').nth(1) {
+                Some("topics") => BINARY_RECORDS.to_owned(),
+                Some("consumers") => CONSUMER_JSON.to_owned(),
+                _ => format!("Idempotency-Key: {}", self.chance.below(20)),
+            };
+            let (line, body) = (parts[..2].join(" "), parts[2..].concat());
+            let (status, text) = self.site.call(address, "eve", &line, &header, &body);
+            let leaks = text.contains(SECRET) || text.contains(&STANDARD.encode(SECRET));
+            assert!(status != 500 && !leaks, "{request}: {status} {text}");
+            status == 200
+        });
+        succeeded.count()
+    }
+
     fn call_console(&mut self) {
         let pages = CONSOLE_ROUTES.split(' ').map(|it| format!("/api/v1/{it}"));
         for route in pages.chain(words("/ /metrics /healthz /readyz")) {
@@ -277,7 +324,9 @@ impl Visitor for Call<'_, '_> {
 #[test]
 #[ignore = "tests/tier long"]
 fn random_requests_of_a_tenant_change_nothing_that_belongs_to_others() {
-    let site = Site::start(&[]);
+    let ports = Ports::reserve();
+    let [http, ..] = ports.addresses("127.0.0.1");
+    let site = Site::start(&[&format!("purlin.http.listener={http}")]);
     let mut root = site.login("root");
     site.feed(
         "produce theirs --create --transactional-id theirs",
@@ -293,6 +342,15 @@ fn random_requests_of_a_tenant_change_nothing_that_belongs_to_others() {
     jobs.seek(0);
     jobs.produce(batch(&[SECRET]));
     jobs.expect_progress(0, 1);
+    let issued = |line: &str, pointer: &str| {
+        let (_, text) = site.call(&http, "root", line, "Accept: */*", "");
+        let body: Value = serde_json::from_str(&text).unwrap();
+        body.pointer(pointer).and_then(Value::as_str).expect(&text).to_owned()
+    };
+    let cursor = issued("GET /v1/topics/theirs/records?offset=earliest&limit=1&wait=30s", "/after");
+    let receive = "POST /v1/queues/their-q/receive?topic=their-q&wait=30s";
+    let receipt = issued(receive, "/records/0/receipt");
+    let http_requests = HTTP_REQUESTS.replace("CURSOR", &cursor).replace("RECEIPT", &receipt);
     let schema = registry(&mut root, "POST /subjects/theirs/versions", &simple(SECRET)).ok();
     assert_eq!(site.status_with("healthy"), "healthy");
     let before = others(&site);
@@ -314,13 +372,14 @@ fn random_requests_of_a_tenant_change_nothing_that_belongs_to_others() {
         config_names,
     };
     let (mut responded, mut configured) = (std::collections::BTreeSet::new(), 0);
-    let mut had_group = false;
+    let (mut had_group, mut served) = (false, 0);
     for _ in 0..setting("PURLIN_TEST_TENANT_ROUNDS", 8) {
         for name in ["eve-a", "eve-b", "eve-q"] {
             eve.client.call(&create_request(name, 1, &[]), 7);
         }
         configured += eve.configure();
         assert_eq!(site.status_with("status"), "healthy", "{}", site.run("cluster health"));
+        served += (0..3).map(|_| eve.call_http(&http, &http_requests)).sum::<usize>();
         let vocabulary = eve.vocabulary(&mut root);
         for (number, api) in all_served().enumerate() {
             for version in api.versions.clone().cycle().take(20) {
@@ -340,7 +399,7 @@ fn random_requests_of_a_tenant_change_nothing_that_belongs_to_others() {
         assert_eq!(site.status_with("status"), "healthy", "{}", site.run("cluster health"));
     }
     assert_eq!(responded.len(), all_served().count());
-    assert!(configured > 0 && had_group, "her own resources change");
+    assert!(configured > 0 && had_group && served > 0, "her own resources change");
     let after = others(&site);
     assert_eq!(before.iter().zip(&after).find(|it| it.0 != it.1), None);
     assert_eq!(before.len(), after.len());

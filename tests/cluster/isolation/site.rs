@@ -4,10 +4,10 @@ use crate::common::commands::{finish, purlin_at, well_text};
 use crate::common::neighbours::{REGISTRY, connect};
 use crate::common::wire::Client;
 use crate::common::{Node, Place, msg, scratch};
-use crate::console::{connect_from, exchange, login_headers, posts, with_input};
+use crate::console::{connect_from, connect_securely, exchange, login_headers, posts, with_input};
 use purlin::protocol::{ErrorCode, Str};
 use serde_json::Value;
-use std::io::{BufRead, BufReader, Write as _};
+use std::io::{BufRead, BufReader, Read as _, Write as _};
 use std::process::Command;
 
 const PASSWORD: &str = "correct horse";
@@ -90,6 +90,25 @@ impl Site {
         let (status, _, body) =
             exchange(connect_from(&self.node, LOOPBACK), &format!("GET {path}"), &headers);
         (status, body)
+    }
+
+    /// Sends `METHOD PATH` to the HTTP port at `address`. Returns the status and the body.
+    pub fn call(
+        &self,
+        address: &str,
+        user: &str,
+        line: &str,
+        header: &str,
+        body: &str,
+    ) -> (u16, String) {
+        let (login, length) = (login_headers(&format!("{user}:{PASSWORD}")), body.len());
+        let head = format!("{line} HTTP/1.0\r\n{login}\r\n{header}\r\nContent-Length: {length}");
+        let (mut stream, mut text) =
+            (connect_securely(&self.node, LOOPBACK, address), String::new());
+        stream.write_all(format!("{head}\r\n\r\n{body}").as_bytes()).unwrap();
+        // TLS may end without its closing message.
+        _ = stream.read_to_string(&mut text);
+        (text[9..12].parse().unwrap(), text.split_once("\r\n\r\n").unwrap().1.to_owned())
     }
 
     /// The status, and the rest of the response.
