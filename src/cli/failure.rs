@@ -1,5 +1,7 @@
 //! How a command fails: the cause, the next thing to try, the exit code.
 
+pub(super) use purlin_records::spelling::{did_you_mean, nearest};
+
 use super::output::printable;
 use crate::client::Error;
 use crate::client::connection::LOGIN;
@@ -224,21 +226,6 @@ fn next_step_for(code: ErrorCode) -> Option<&'static str> {
         | ErrorCode::KafkaStorageError => "purlin cluster health",
         _ => return None,
     })
-}
-
-/// The name that a mistyped one most likely meant.
-pub(super) fn nearest<'a>(wrong: &str, known: impl Iterator<Item = &'a str>) -> Option<&'a str> {
-    known
-        .map(|name| (strsim::jaro_winkler(wrong, name), name))
-        .filter(|(likeness, _)| *likeness > 0.8)
-        .max_by(|(a, _), (b, _)| a.total_cmp(b))
-        .map(|(_, name)| name)
-}
-
-/// The end of a message that suggests the [`nearest`] name; empty if none is close.
-pub(super) fn did_you_mean<'a>(wrong: &str, known: impl Iterator<Item = &'a str>) -> String {
-    let near = nearest(wrong, known);
-    near.map(|near| format!("; did you mean '{}'?", printable(near))).unwrap_or_default()
 }
 
 #[cfg(test)]

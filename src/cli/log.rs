@@ -7,13 +7,13 @@ mod missing;
 pub(super) use check::hold_stopped;
 
 use super::failure::Failure;
-use super::json_record::text_of;
 use super::output::{Format, Output};
 use crate::env::disk::RealDisk;
 use crate::limits;
 use crate::log::dump::{BatchEntry, Entries, Entry, ProducerEntry, RecordEntry, dump, kind_of};
 use crate::metadata::{describe_entry, describe_file, without_login};
 use bytes::Bytes;
+use purlin_records::json_record::text_of;
 use serde_json::{Map, Value};
 use std::io::{self, BufWriter, Write};
 use std::path::{Path, PathBuf};

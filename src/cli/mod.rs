@@ -28,7 +28,6 @@ mod formats;
 mod framing;
 mod group;
 mod interrupt;
-mod json_record;
 mod layout;
 mod log;
 mod logging;

@@ -49,6 +49,9 @@ const ARROWS: &[(&str, &str)] = &[
         "types env protocol metrics security config log schema http rpc metadata coordinator kafka handles",
     ),
     ("typed", "env protocol client schema schema_client"),
+    ("spelling", "types"),
+    ("time", "types config client"),
+    ("json_record", "types protocol client schema typed spelling time"),
     ("jq", "types env protocol client schema typed"),
     (
         "connect",

@@ -1,11 +1,11 @@
 //! `consume --decode` and the number formats: keys and values become JSON before they are filtered and printed.
 
 use crate::cli::failure::{Failure, warn};
-use crate::cli::json_record::Schemas;
 use crate::cli::text::counted;
 use crate::client::consumer::ConsumerRecord;
 use crate::schema_client::{Error, Registry};
 use crate::typed::{Decoder, NumberFormats, Numbers, Part};
+use purlin_records::json_record::Schemas;
 
 pub(super) struct Decoding {
     decoder: Decoder,

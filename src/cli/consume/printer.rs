@@ -1,9 +1,9 @@
 //! How `consume` prints records.
 
 use crate::cli::framing::{Framing, write_counted};
-use crate::cli::json_record::{self, Schemas};
 use crate::cli::template::Template;
 use crate::client::consumer::ConsumerRecord;
+use purlin_records::json_record::{self, Schemas};
 use std::io::{self, Write};
 
 /// How a record is printed.

@@ -3,7 +3,6 @@
 use super::missing;
 use crate::cli::connect::{Connect, block_on};
 use crate::cli::failure::Failure;
-use crate::cli::json_record::{self, Schemas};
 use crate::cli::text::counted;
 use crate::client::consumer::ConsumerRecord;
 use crate::env::disk::RealDisk;
@@ -14,6 +13,7 @@ use crate::protocol::records::{BatchHeader, decode_records};
 use crate::types::{Offset, TopicPartition};
 use bytes::Bytes;
 use purlin_base::limits::DECOMPRESSED_BYTES_MAX;
+use purlin_records::json_record::{self, Schemas};
 use std::io::{self, BufWriter, Write};
 use std::path::PathBuf;
 use std::sync::Arc;

@@ -11,6 +11,7 @@ use crate::limits::{
     CLI_CHECK_THREADS_MAX, CLI_HANDOVERS_MAX, CLI_LARGE_RECORD_BYTES, CLIENT_RECORD_BYTES_MAX,
 };
 use crate::protocol::records::{BatchBuilder, Compression};
+use crate::schema::Allowance;
 use crate::types::TimestampMs;
 use std::sync::atomic::{AtomicBool, AtomicI32, Ordering::Relaxed};
 use std::sync::mpsc::sync_channel;
@@ -185,7 +186,10 @@ pub(super) fn files(
 
 fn check_chunk(chunk: Chunk, shape: &Shape, acceptance: &Acceptance) -> Result<(), Failure> {
     chunk.records.into_iter().try_for_each(|(place, mut record)| {
-        let encoded = shape.encoders.apply(&mut record, shape.csv.as_ref()).map_err(Failure::plain);
+        let encoded = shape
+            .encoders
+            .apply(&mut record, shape.csv.as_ref(), &Allowance::unlimited())
+            .map_err(Failure::plain);
         encoded.and_then(|_| acceptance.check(&record)).map_err(|failure| place.locate(failure))
     })
 }

@@ -4,15 +4,11 @@
 use crate::cli::connect::Connect;
 use crate::cli::failure::{Failure, warn};
 use crate::cli::formats::FormatArgs;
-use crate::cli::json_record::Typed;
 use crate::cli::registry::{RegistryFlag, explain};
-use crate::client::{Cluster, ProducerRecord};
+use crate::client::Cluster;
 use crate::limits::CLI_SUBJECT_LOOKUP_MS;
-use crate::schema::{Allowance, Encoded, Input};
 use crate::schema_client::{Registry, Selector};
-use crate::typed::{Encoder, Part};
-
-use serde::de::IgnoredAny;
+use crate::typed::{Encoder, Encoders, Part};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -111,92 +107,4 @@ impl SchemaArgs {
                 .or(value),
         })
     }
-}
-
-#[derive(Debug, Default)]
-pub(super) struct Encoders {
-    key: Option<Encoder>,
-    value: Option<Encoder>,
-}
-
-impl Encoders {
-    pub(super) fn has_value(&self) -> bool {
-        self.value.is_some()
-    }
-
-    pub(super) fn has_any(&self) -> bool {
-        self.key.is_some() || self.has_value()
-    }
-
-    pub(super) fn typed(&self) -> Typed {
-        Typed { key: self.key.is_some(), value: self.value.is_some() }
-    }
-
-    /// The bytes of a JSON key at the start of a line. They may contain the key delimiter.
-    pub(super) fn key_length(&self, line: &[u8]) -> usize {
-        if self.key.is_none() || !matches!(line.trim_ascii_start(), [b'{' | b'[' | b'"', ..]) {
-            return 0;
-        }
-        let mut values = serde_json::Deserializer::from_slice(line).into_iter::<IgnoredAny>();
-        if matches!(values.next(), Some(Ok(_))) { values.byte_offset() } else { 0 }
-    }
-
-    /// Encodes the key and the value, unless they are null. Returns a warning about them.
-    pub(super) fn apply(
-        &self,
-        record: &mut ProducerRecord,
-        csv: Option<&crate::typed::csv::Options>,
-    ) -> Result<Option<String>, String> {
-        let (mut warning, key_column) = (None, csv.and_then(|csv| csv.key_column.as_deref()));
-        let parts = [
-            (Part::Key, &self.key, &mut record.key),
-            (Part::Value, &self.value, &mut record.value),
-        ];
-        for (part, encoder, bytes) in parts {
-            if let (Some(encoder), Some(json)) = (encoder, bytes) {
-                let input = match (part, key_column, csv.map(|csv| &csv.format)) {
-                    (Part::Key, Some(name), Some(format)) => {
-                        Input::Cell { name, text: &String::from_utf8_lossy(json), format }
-                    }
-                    (Part::Value, _, Some(format)) => Input::Row { json, key_column, format },
-                    _ => Input::Json(json),
-                };
-                let encoded = encode(encoder, part, input)?;
-                (*json, warning) = (encoded.bytes.into(), warning.or(encoded.warning));
-                // Readers would prefer such a header to the new prefix.
-                record.headers.retain(|header| !part.is_named_by(header));
-            }
-        }
-        Ok(warning)
-    }
-}
-
-fn encode(encoder: &Encoder, part: Part, input: Input<'_>) -> Result<Encoded, String> {
-    let target = if encoder.has_schema() { "schema" } else { "format" };
-    let unfit = |cause| format!("the {} does not fit the {target}: {cause}", part.name());
-    let (cause, json) = match (encoder.encode(part, input, &Allowance::unlimited()), input) {
-        (Err(cause), Input::Json(json))
-            if encoder.has_schema() && (part == Part::Value || json.starts_with(b"{")) =>
-        {
-            (cause, json)
-        }
-        (result, _) => return result.map_err(unfit),
-    };
-    Err(match serde_json::from_slice::<IgnoredAny>(json) {
-        Err(error) => format!("the {} is not JSON: {}", part.name(), syntax_error(json, &error)),
-        Ok(_) if json.trim_ascii_start().starts_with(b"[") => {
-            format!("{}; for a list of records, try jq -c '.[]'", unfit(cause))
-        }
-        Ok(_) => unfit(cause),
-    })
-}
-
-fn syntax_error(json: &[u8], error: &serde_json::Error) -> String {
-    let hint = match json.trim_ascii() {
-        [b'[', ..] if error.is_eof() => "; write one record per line (try jq -c '.[]')",
-        _ if error.is_eof() => "; write one record per line (try jq -c .)",
-        text if text.contains(&b'\r') => "; convert the line ends to LF or CRLF",
-        _ => "",
-    };
-    format!("{}{hint}", error.to_string().replace("at line 1 column", "at column"))
 }

@@ -4,17 +4,17 @@ mod lines;
 mod rows;
 
 use super::check::Acceptance;
-use super::encode::Encoders;
 use crate::cli::failure::{Failure, warn};
 use crate::cli::framing::{Frame, Frames, Framing};
-use crate::cli::json_record;
 use crate::client::ProducerRecord;
 use crate::limits;
 use crate::protocol::records::Header;
-use crate::typed::Part;
+use crate::schema::Allowance;
 use crate::typed::csv::Reader;
+use crate::typed::{Encoders, Part};
 use bytes::Bytes;
 use lines::Lines;
+use purlin_records::json_record;
 use std::fmt;
 use std::fs::File;
 use std::io::{self, Read, Seek as _, SeekFrom};
@@ -285,7 +285,8 @@ impl<'a> Pass<'a> {
         lines.check_timestamp(number, &record);
         lines.check_quotes(number, &record);
         if self.acceptance.is_none()
-            && let Some(warning) = shape.encoders.apply(&mut record, shape.csv.as_ref())?
+            && let Some(warning) =
+                shape.encoders.apply(&mut record, shape.csv.as_ref(), &Allowance::unlimited())?
         {
             lines.doubts_field(number, &warning);
         }

@@ -1,13 +1,14 @@
 //! `--delay` and `--at`: the time before which a share group does not deliver a record.
 
 use crate::cli::failure::{Failure, warn};
-use crate::cli::text::{absolute_time, span_ms, unit_mistaken_for_ms};
+use crate::cli::text::{absolute_time, unit_mistaken_for_ms};
 use crate::client::admin::Resource;
 use crate::client::bulk::{self, Bulk};
 use crate::client::{Admin, Cluster, Error};
 use crate::env::clock::{Clock as _, SystemClock};
 use crate::protocol::records::Header;
 use crate::types::queues::{DELIVER_AT, REDRIVE_PREFIX};
+use purlin_records::time::delay;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,14 +27,6 @@ pub(super) struct Schedule {
     /// The same for a point in time: milliseconds since 1970, or a date, in UTC unless it has a zone
     #[arg(long, value_name = "TIME", value_parser = time, help_heading = "Records")]
     at: Option<i64>,
-}
-
-fn delay(text: &str) -> Result<i64, &'static str> {
-    match text.trim().parse::<f64>() {
-        Ok(number) => (number == 0.0).then_some(0),
-        Err(_) => span_ms(text),
-    }
-    .ok_or("write a duration with its unit, such as 500ms, 30s, 10m, 2h or 1d")
 }
 
 fn time(text: &str) -> Result<i64, String> {

@@ -3,13 +3,13 @@
 use super::file::{FileFlags, describe};
 use super::{Common, about, subject_name};
 use crate::cli::failure::Failure;
-use crate::cli::json_record::id_value;
 use crate::cli::output::printable;
 use crate::cli::progress::note;
 use crate::limits::schema_client::READS_MAX;
 use crate::schema::{self, Change, Guid, SchemaId, Source};
 use crate::schema_client::{Error, Registry, Selector, Version, optional};
 use futures::{StreamExt as _, TryStreamExt as _};
+use purlin_records::json_record::id_value;
 use serde_json::{Value, json};
 use std::path::PathBuf;
 

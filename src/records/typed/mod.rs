@@ -7,9 +7,11 @@
 pub mod csv;
 mod decode;
 mod encode;
+mod encoders;
 mod number;
 pub mod text;
 
 pub use decode::{Decoded, Decoder, Numbers, Part, Written};
 pub use encode::Encoder;
+pub use encoders::{Encoders, Typed};
 pub use number::{NumberFormat, NumberFormats};

@@ -1,4 +1,5 @@
-//! A record as JSON: what `consume -o jsonl` prints, and `produce -i jsonl` reads.
+//! A record as JSON: what `consume -o jsonl` prints, and `produce -i jsonl` reads. The HTTP port
+//! has the same format.
 //!
 //! ```text
 //! {"topic":"t","partition":0,"offset":7,"timestamp":1700000000000,"key":"k","value":"v",
@@ -9,11 +10,13 @@
 //! `"value_encoding":"base64"`. A decoded key or value is JSON itself, and its neighbour names the
 //! schema or the format: `"value_schema_id":7`, `"value_format":"long"`.
 
-use super::text::absolute_time;
 use crate::client::consumer::ConsumerRecord;
 use crate::protocol::records::{Header, TimestampKind};
 use crate::schema::SchemaId;
-use crate::typed::{NumberFormat, Written};
+use crate::spelling::{did_you_mean, nearest};
+use crate::time::absolute_time;
+use crate::typed::{NumberFormat, Typed, Written};
+use crate::types::text::printable;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
@@ -27,9 +30,9 @@ use std::io::{self, Write};
 
 /// The schemas or formats by which a record's key and value were decoded.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(super) struct Schemas {
-    pub(super) key: Option<Written>,
-    pub(super) value: Option<Written>,
+pub struct Schemas {
+    pub key: Option<Written>,
+    pub value: Option<Written>,
 }
 
 #[derive(Serialize)]
@@ -75,7 +78,7 @@ struct JsonHeader<'a> {
 }
 
 /// The bytes as text, and how they had to be encoded if they are none.
-pub(super) fn text_of(bytes: &[u8]) -> (Cow<'_, str>, Option<&'static str>) {
+pub fn text_of(bytes: &[u8]) -> (Cow<'_, str>, Option<&'static str>) {
     match std::str::from_utf8(bytes) {
         Ok(text) => (Cow::Borrowed(text), None),
         Err(_) => (Cow::Owned(STANDARD.encode(bytes)), Some("base64")),
@@ -104,7 +107,7 @@ fn content(
 }
 
 /// A number, or a GUID's text.
-pub(super) fn id_value(id: SchemaId) -> Value {
+pub fn id_value(id: SchemaId) -> Value {
     match id {
         SchemaId::Id(number) => number.into(),
         SchemaId::Guid(guid) => guid.to_string().into(),
@@ -112,11 +115,7 @@ pub(super) fn id_value(id: SchemaId) -> Value {
 }
 
 /// Writes a record as one line of JSON, without the line's end.
-pub(super) fn write(
-    record: &ConsumerRecord,
-    schemas: Schemas,
-    out: &mut impl Write,
-) -> io::Result<()> {
+pub fn write(record: &ConsumerRecord, schemas: Schemas, out: &mut impl Write) -> io::Result<()> {
     let (key, key_encoding) = content(record.key.as_ref(), schemas.key)?;
     let (value, value_encoding) = content(record.value.as_ref(), schemas.value)?;
     let header = |header: &'_ Header| -> JsonHeader<'static> {
@@ -157,12 +156,12 @@ pub(super) fn write(
 
 /// A record that was read from JSON.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Read {
-    pub(super) partition: Option<i32>,
-    pub(super) timestamp_ms: Option<i64>,
-    pub(super) key: Option<Bytes>,
-    pub(super) value: Option<Bytes>,
-    pub(super) headers: Vec<Header>,
+pub struct Read {
+    pub partition: Option<i32>,
+    pub timestamp_ms: Option<i64>,
+    pub key: Option<Bytes>,
+    pub value: Option<Bytes>,
+    pub headers: Vec<Header>,
 }
 
 /// Fields that a record may have. Topic and offset are given anew, and read over.
@@ -202,18 +201,11 @@ struct ReadHeader {
 
 const HEADER_FIELDS: [&str; 4] = ["key", "key_encoding", "value", "value_encoding"];
 
-/// Which parts are read as JSON text, to be encoded by a schema.
-#[derive(Debug, Clone, Copy, Default)]
-pub(super) struct Typed {
-    pub(super) key: bool,
-    pub(super) value: bool,
-}
-
 /// Reads one record.
 ///
 /// # Errors
 /// Says what is wrong, in words that fit after "line 7: ".
-pub(super) fn read(line: &[u8], typed: Typed) -> Result<Read, String> {
+pub fn read(line: &[u8], typed: Typed) -> Result<Read, String> {
     let fields = fields(line)?;
     let partition = integer(&fields, "partition")?
         .map(|number| i32::try_from(number).map_err(|_| format!("partition {number} is too large")))
@@ -291,7 +283,7 @@ fn unknown(field: &str) -> String {
         // kcat -J
         "payload" => Some("value"),
         "ts" => Some("timestamp"),
-        lower => super::failure::nearest(lower, FIELDS.into_iter()),
+        lower => nearest(lower, FIELDS.into_iter()),
     };
     let hint = near.map_or_else(
         || "to send whole lines as values, leave out -i jsonl".to_owned(),
@@ -301,7 +293,7 @@ fn unknown(field: &str) -> String {
 }
 
 fn excerpt(text: &str) -> String {
-    super::output::printable(&text.chars().take(40).collect::<String>())
+    printable(&text.chars().take(40).collect::<String>())
 }
 
 fn headers(text: &str) -> Result<Vec<Header>, String> {
@@ -313,8 +305,7 @@ fn headers(text: &str) -> Result<Vec<Header>, String> {
     })?;
     let header = |header: ReadHeader| {
         if let Some(field) = header.unknown.keys().next() {
-            let hint =
-                super::failure::did_you_mean(&field.to_lowercase(), HEADER_FIELDS.into_iter());
+            let hint = did_you_mean(&field.to_lowercase(), HEADER_FIELDS.into_iter());
             let hint = if hint.is_empty() { "; a header has 'key' and 'value'" } else { &hint };
             return Err(format!("unknown field '{}' in a header{hint}", excerpt(field)));
         }

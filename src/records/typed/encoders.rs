@@ -1,0 +1,108 @@
+//! The encoders of a record's key and value, applied together.
+
+use super::{Encoder, Part};
+use crate::client::ProducerRecord;
+use crate::schema::{Allowance, Encoded, Input};
+use serde::de::IgnoredAny;
+
+/// Which parts are read as JSON text, to be encoded by a schema.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Typed {
+    pub key: bool,
+    pub value: bool,
+}
+
+/// A part without an encoder stays as it is.
+#[derive(Debug, Default)]
+pub struct Encoders {
+    pub key: Option<Encoder>,
+    pub value: Option<Encoder>,
+}
+
+impl Encoders {
+    pub fn has_value(&self) -> bool {
+        self.value.is_some()
+    }
+
+    pub fn has_any(&self) -> bool {
+        self.key.is_some() || self.has_value()
+    }
+
+    pub fn typed(&self) -> Typed {
+        Typed { key: self.key.is_some(), value: self.value.is_some() }
+    }
+
+    /// The bytes of a JSON key at the start of a line. They may contain the key delimiter.
+    pub fn key_length(&self, line: &[u8]) -> usize {
+        if self.key.is_none() || !matches!(line.trim_ascii_start(), [b'{' | b'[' | b'"', ..]) {
+            return 0;
+        }
+        let mut values = serde_json::Deserializer::from_slice(line).into_iter::<IgnoredAny>();
+        if matches!(values.next(), Some(Ok(_))) { values.byte_offset() } else { 0 }
+    }
+
+    /// Encodes the key and the value, unless they are null. Returns a warning about them.
+    pub fn apply(
+        &self,
+        record: &mut ProducerRecord,
+        csv: Option<&crate::typed::csv::Options>,
+        allowance: &Allowance<'_>,
+    ) -> Result<Option<String>, String> {
+        let (mut warning, key_column) = (None, csv.and_then(|csv| csv.key_column.as_deref()));
+        let parts = [
+            (Part::Key, &self.key, &mut record.key),
+            (Part::Value, &self.value, &mut record.value),
+        ];
+        for (part, encoder, bytes) in parts {
+            if let (Some(encoder), Some(json)) = (encoder, bytes) {
+                let input = match (part, key_column, csv.map(|csv| &csv.format)) {
+                    (Part::Key, Some(name), Some(format)) => {
+                        Input::Cell { name, text: &String::from_utf8_lossy(json), format }
+                    }
+                    (Part::Value, _, Some(format)) => Input::Row { json, key_column, format },
+                    _ => Input::Json(json),
+                };
+                let encoded = encode(encoder, part, input, allowance)?;
+                (*json, warning) = (encoded.bytes.into(), warning.or(encoded.warning));
+                // Readers would prefer such a header to the new prefix.
+                record.headers.retain(|header| !part.is_named_by(header));
+            }
+        }
+        Ok(warning)
+    }
+}
+
+fn encode(
+    encoder: &Encoder,
+    part: Part,
+    input: Input<'_>,
+    allowance: &Allowance<'_>,
+) -> Result<Encoded, String> {
+    let target = if encoder.has_schema() { "schema" } else { "format" };
+    let unfit = |cause| format!("the {} does not fit the {target}: {cause}", part.name());
+    let (cause, json) = match (encoder.encode(part, input, allowance), input) {
+        (Err(cause), Input::Json(json))
+            if encoder.has_schema() && (part == Part::Value || json.starts_with(b"{")) =>
+        {
+            (cause, json)
+        }
+        (result, _) => return result.map_err(unfit),
+    };
+    Err(match serde_json::from_slice::<IgnoredAny>(json) {
+        Err(error) => format!("the {} is not JSON: {}", part.name(), syntax_error(json, &error)),
+        Ok(_) if json.trim_ascii_start().starts_with(b"[") => {
+            format!("{}; for a list of records, try jq -c '.[]'", unfit(cause))
+        }
+        Ok(_) => unfit(cause),
+    })
+}
+
+fn syntax_error(json: &[u8], error: &serde_json::Error) -> String {
+    let hint = match json.trim_ascii() {
+        [b'[', ..] if error.is_eof() => "; write one record per line (try jq -c '.[]')",
+        _ if error.is_eof() => "; write one record per line (try jq -c .)",
+        text if text.contains(&b'\r') => "; convert the line ends to LF or CRLF",
+        _ => "",
+    };
+    format!("{}{hint}", error.to_string().replace("at line 1 column", "at column"))
+}
