@@ -1,6 +1,6 @@
 //! A node's memory budget, and its division among the pools.
 //!
-//! The shares add up to 61/64. The rest is for replication, the quorum, partitions and connections.
+//! The shares add up to 62/64. The rest is for replication, the quorum, partitions and connections.
 
 /// The smallest budget.
 pub const BYTES_MIN: u64 = 128 * MIB;
@@ -31,6 +31,7 @@ impl Pool {
     pub const AUDIT: Self = Self::new("audit", 1, 80);
     pub const COORDINATORS: Self = Self::new("coordinators", 4, u64::MAX);
     pub const PRODUCERS: Self = Self::new("producers", 3, u64::MAX);
+    pub const IDEMPOTENCY_KEYS: Self = Self::new("idempotency_keys", 1, u64::MAX);
     pub const WAITING_JOBS: Self = Self::new("waiting_jobs", 4, u64::MAX);
     pub const JOB_BATCHES: Self = Self::new("job_batches", 1, 64);
     /// Responses of the sources of mirrors.

@@ -12,6 +12,7 @@ pub mod direct_writes;
 mod epochs;
 mod generation;
 pub mod hash;
+pub mod idempotency;
 mod ids;
 pub mod invariant;
 pub mod memory;

@@ -104,6 +104,8 @@ pub enum Feature {
     JobIndex,
     /// Replaced restore points are kept, a topic may lag in a point, and the catalog has parts.
     PointHistory,
+    /// Logs keep the idempotency keys of HTTP writes, and topics record when they grew.
+    IdempotencyKeys,
     /// A failover fences its source, and a failback truncates remote tiers.
     MirrorSites,
     /// Mirrors store waivers and gaps, and nodes exchange their lists of items.
@@ -152,6 +154,7 @@ impl Feature {
             | Self::Receipts
             | Self::MirrorNotes
             | Self::CleanStops
+            | Self::IdempotencyKeys
             | Self::ProvenDeletions
             | Self::PointHistory
             | Self::RisingEpochs

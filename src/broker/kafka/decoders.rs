@@ -82,11 +82,7 @@ impl Decoder<'_> {
     }
 
     /// Runs `work` with an allowance of bytes, and with a larger one if it `needs_more`.
-    pub(crate) async fn run<T>(
-        self,
-        mut work: impl FnMut(usize) -> T,
-        needs_more: fn(&T) -> bool,
-    ) -> T {
+    pub async fn run<T>(self, mut work: impl FnMut(usize) -> T, needs_more: fn(&T) -> bool) -> T {
         let first = self.lanes.small.run(self.owner, &mut work).await;
         if needs_more(&first) { self.lanes.large.run(self.owner, work).await } else { first }
     }

@@ -12,6 +12,7 @@ use crate::metadata;
 use crate::metadata::state::RefusalKind;
 use crate::partition;
 use crate::protocol::ErrorCode;
+use crate::types::idempotency::TOO_MANY_KEYS;
 
 /// Why a batch was not taken, as Produce reports it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -66,6 +67,7 @@ fn append_code(error: &AppendError) -> ErrorCode {
         E::UnsupportedCodec(_) => ErrorCode::UnsupportedCompressionType,
         // Only a leader takes client batches, and those have no offsets yet.
         E::UnexpectedOffset { .. } => ErrorCode::NotLeaderOrFollower,
+        E::DiskFull(reason) if reason == TOO_MANY_KEYS => ErrorCode::ThrottlingQuotaExceeded,
         E::DiskFull(_) | E::Failed(_) => ErrorCode::KafkaStorageError,
     }
 }

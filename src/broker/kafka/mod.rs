@@ -47,7 +47,7 @@ mod trust;
 mod view;
 
 pub use context::Context;
-pub(crate) use decoders::Decoder;
+pub use decoders::Decoder;
 pub use decoders::decoder_threads;
 pub use errors::partition_code;
 pub use hooks::ClientSockets;
@@ -60,7 +60,7 @@ pub use metrics::Metrics;
 pub use pools::Pools;
 pub use read_only::Outage;
 pub use read_only::ReadOnly;
-pub(crate) use registry::{Registry, Rejection};
+pub use registry::{Registry, Rejection};
 pub use tap::{Interest, Tap, TappedConnection};
 
 use crate::env::budget;

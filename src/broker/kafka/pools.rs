@@ -35,6 +35,11 @@ impl Default for Pools {
 }
 
 impl Pools {
+    /// The turns of `owner` at work that takes much memory or time, such as validation.
+    pub fn decoder<'a>(&'a self, owner: &'a str) -> super::Decoder<'a> {
+        self.decoders.of(owner)
+    }
+
     pub fn new(budget: MemoryBudget) -> Self {
         Self {
             requests: Budget::new(budget.share(Pool::REQUESTS)),

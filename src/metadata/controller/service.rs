@@ -109,7 +109,9 @@ impl Service {
                     Command::ElectLeaders(elect) if elect.kind == ElectionKind::Unclean => {
                         self.elector.force(elect).await?
                     }
-                    command => self.validator.propose(&self.proposer, command).await?,
+                    command => {
+                        self.validator.propose(&self.proposer, command, self.clock.now()).await?
+                    }
                 };
                 let (response, applied_count) = (written.response, written.applied_count);
                 Ok(ControlAnswer::Proposed { response, applied_count })

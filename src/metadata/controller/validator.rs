@@ -3,12 +3,12 @@
 use super::super::proposer::{Proposer, Written};
 use super::super::state::configs::defaults;
 use super::super::state::{
-    self, Command, Delta, Refusal, RefusalKind, Response, features, validated,
+    self, Command, Delta, Refusal, RefusalKind, Response, features, growth, validated,
 };
 use super::super::{Error, Image};
 use super::membership;
 use crate::limits::{CONTROL_RETRY_MS, METADATA_PROPOSAL_TIMEOUT_MS};
-use crate::types::NodeId;
+use crate::types::{NodeId, TimestampMs};
 use std::time::Duration;
 use tokio::sync::Mutex;
 use tokio::time::timeout;
@@ -24,6 +24,7 @@ impl Validator {
         &self,
         proposer: &Proposer,
         command: Command,
+        now: TimestampMs,
     ) -> Result<Written, Error> {
         let validates =
             matches!(command, Command::UpdateFeatures(_) | Command::UnregisterBroker(_))
@@ -31,7 +32,7 @@ impl Validator {
         if !validates {
             return proposer.write(command, TIMEOUT).await;
         }
-        let written = timeout(TIMEOUT, self.validate_and_write(proposer, command)).await;
+        let written = timeout(TIMEOUT, self.validate_and_write(proposer, command, now)).await;
         written.map_err(|_| Error::Timeout(METADATA_PROPOSAL_TIMEOUT_MS))?
     }
 
@@ -39,6 +40,7 @@ impl Validator {
         &self,
         proposer: &Proposer,
         command: Command,
+        now: TimestampMs,
     ) -> Result<Written, Error> {
         let _turn = while_leading(proposer, self.0.lock()).await?;
         // A new leader's state lags its log.
@@ -53,9 +55,9 @@ impl Validator {
             return Ok(Written { response, applied_count: image.applied_count() });
         }
         if let Command::UnregisterBroker(removal) = &command {
-            return unregister(proposer, &image, log_end, removal.node_id, command).await;
+            return unregister(proposer, &image, log_end, removal.node_id, command, now).await;
         }
-        write_validated(proposer, image.state(), &command).await
+        write_validated(proposer, image.state(), &command, now).await
     }
 }
 
@@ -66,6 +68,7 @@ async fn unregister(
     log_end: u64,
     node: NodeId,
     command: Command,
+    now: TimestampMs,
 ) -> Result<Written, Error> {
     let mut after = image.state().clone();
     let response = state::apply(&mut after, log_end, command.clone(), &mut Delta::default());
@@ -83,7 +86,7 @@ async fn unregister(
         return Ok(Written { response, applied_count: image.applied_count() });
     };
     if let Some(retention) = defaults::retention(image.state(), &after) {
-        let written = write_validated(proposer, image.state(), &retention).await?;
+        let written = write_validated(proposer, image.state(), &retention, now).await?;
         if let Response::AlterConfigs(outcomes) = &written.response
             && let Some(refused) = outcomes.iter().find(|outcome| outcome.is_err())
         {
@@ -103,10 +106,11 @@ async fn write_validated(
     proposer: &Proposer,
     state: &state::State,
     command: &Command,
+    now: TimestampMs,
 ) -> Result<Written, Error> {
     // An entry without accepted items is committed too: it proves that the state was current.
     let (entry, response) = validated::validate(state, command);
-    let written = proposer.write(entry, TIMEOUT).await?;
+    let written = proposer.write(growth::dated(entry, state, now), TIMEOUT).await?;
     Ok(Written { response: validated::with_conflicts(response, written.response), ..written })
 }
 

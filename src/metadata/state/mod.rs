@@ -27,6 +27,7 @@ mod elections;
 pub mod features;
 mod first_epochs;
 pub mod forced;
+pub mod growth;
 pub mod handover;
 mod isr;
 pub(crate) mod links;

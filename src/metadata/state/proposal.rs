@@ -12,9 +12,9 @@ use super::recovery::{self, ElectRecovered};
 use super::validated::{self, AddedPartitions, AddedTopic, ConfigUpdate, WithPins, unpinned};
 use super::{Command, Delta, Response, State};
 use crate::security::access::Change;
-use crate::types::NodeId;
 use crate::types::mutant::Planted;
 use crate::types::version::Feature;
+use crate::types::{NodeId, TimestampMs};
 use serde::de::value::{EnumAccessDeserializer, U32Deserializer};
 use serde::de::{DeserializeSeed, EnumAccess, VariantAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
@@ -46,6 +46,7 @@ pub(crate) enum Extension {
     Bucket(bucket::Change),
     Mirror(super::mirror::Change),
     Diverged(NodeId),
+    AddPartitionsAt(TimestampMs, WithPins<AddedPartitions>),
 }
 
 impl Proposal {
@@ -68,6 +69,7 @@ impl Proposal {
             Extension::Bucket(change) => change.feature(),
             Extension::Mirror(change) => change.feature(),
             Extension::Diverged(_) => Feature::DivergedNodes,
+            Extension::AddPartitionsAt(..) => Feature::IdempotencyKeys,
         })
     }
 
@@ -87,6 +89,9 @@ impl Proposal {
             }
             Extension::AddPartitionsWithPins(topics) => {
                 validated::add_partitions(state, &topics, delta)
+            }
+            Extension::AddPartitionsAt(at, topics) => {
+                super::growth::add_partitions(state, at, &topics, delta)
             }
             Extension::Rebalance(change) => return rebalance::apply(state, change, delta),
             Extension::SetConfigs(updates) => super::configs::set(state, &updates, delta),

@@ -25,8 +25,8 @@ pub(crate) struct AddedTopic {
 /// New partitions of a topic, numbered from `first`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct AddedPartitions {
-    topic: TopicId,
-    first: usize,
+    pub(super) topic: TopicId,
+    pub(super) first: usize,
     replicas: Vec<Vec<NodeId>>,
 }
 
@@ -162,6 +162,7 @@ pub(super) fn add_topics(
                 id,
                 created_at,
                 first_epoch,
+                growths: Vec::new(),
                 partitions,
                 risky_elections,
                 replenish_to,

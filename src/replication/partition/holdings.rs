@@ -20,6 +20,12 @@ impl Partition {
         }
     }
 
+    /// Expires idempotency keys. Returns how many are left, and whether new ones were being refused.
+    #[doc(hidden)]
+    pub fn expire_keys(&self, lifetime_ms: i64) -> (usize, bool) {
+        self.lock().log.as_mut().map_or((0, false), |log| log.expire_keys(lifetime_ms))
+    }
+
     /// Expires the producers that have been idle for `idle_ms`.
     #[doc(hidden)]
     pub fn forget_producers(&self, idle_ms: i64) {

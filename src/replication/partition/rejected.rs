@@ -9,6 +9,7 @@
 use super::{Inner, Partition};
 use crate::env::sync::{Mutex, MutexGuard};
 use crate::limits::PRODUCER_BATCHES_KEPT;
+use crate::log::Keys;
 use crate::protocol::ErrorCode;
 use crate::protocol::records::BatchHeader;
 use crate::types::mutant::Planted;
@@ -47,9 +48,9 @@ pub struct Sent {
 }
 
 impl Sent {
-    /// `None` for a batch without a producer.
+    /// `None` for a batch without a producer, or with an idempotency key: no other follows that.
     pub fn of(topic: &Topic, index: PartitionIndex, header: &BatchHeader) -> Option<Self> {
-        header.has_producer().then_some(())?;
+        (header.has_producer() && !Keys::is_key(header)).then_some(())?;
         let key = (header.producer_id, header.producer_epoch, index, topic.clone());
         Some(Self { key, first: header.base_sequence, last: header.last_sequence() })
     }

@@ -9,7 +9,7 @@ use super::core::Log;
 use super::durable::Key;
 use super::error::{AppendError, Error, is_descriptor_shortage};
 use super::page_window::{Access, whole_steps};
-use super::producers;
+use super::producers::{self, Keys};
 use super::segment::Segment;
 use super::segments::Segments;
 use super::staged::Route;
@@ -18,6 +18,7 @@ use super::{gap_index, records, txn_index};
 use crate::env::spawn;
 use crate::limits;
 use crate::protocol::records::{BatchHeader, BatchIter, ControlRecord, TimestampKind};
+use crate::types::idempotency::TOO_MANY_KEYS;
 use crate::types::mutant::Mutant;
 use crate::types::version::Feature;
 use crate::types::{LeaderEpoch, Offset, TimestampMs};
@@ -75,6 +76,9 @@ impl Log {
             "appending in epoch {epoch} after {:?}",
             self.epochs.latest()
         );
+        if let Some(header) = incoming.header().ok().filter(|header| Keys::is_probe(header)) {
+            return self.probe(header);
+        }
         let now = self.dir.clock.now();
         let checked = incoming.checked.take();
         let check = |time| validate::check(&incoming, &self.config, origin, time);
@@ -94,7 +98,10 @@ impl Log {
             }
             return Ok(self.duplicate(seen));
         }
-        if origin == Origin::Client
+        let is_key = Keys::is_key(&header);
+        if is_key {
+            self.admit_key()?;
+        } else if origin == Origin::Client
             && self.producers.is_surplus(&header, self.dir.shared.producers_max())
         {
             return Err(AppendError::DiskFull(super::error::TOO_MANY_PRODUCERS.to_owned()));
@@ -127,6 +134,9 @@ impl Log {
         let (base_offset, last_offset) = (header.base_offset, header.last_offset());
         let route = Route { may_queue, is_follower: false };
         self.write(&bytes, &[Planned { header, marker, at }], route, now)?;
+        if is_key {
+            self.producers.keys.claim_newest();
+        }
         Ok(Appended {
             base_offset,
             last_offset,
@@ -189,6 +199,30 @@ impl Log {
 
     fn check_open(&self) -> Result<(), AppendError> {
         self.failure().map_or(Ok(()), |why| Err(AppendError::Failed(why.to_owned())))
+    }
+
+    fn admit_key(&self) -> Result<(), AppendError> {
+        self.dir.shared.note_key_use();
+        if self.producers.keys.is_full(self.dir.shared.keys_max()) {
+            return Err(AppendError::DiskFull(TOO_MANY_KEYS.to_owned()));
+        }
+        Ok(())
+    }
+
+    /// Responds as to a batch with this idempotency key, but appends nothing. A new key has no offset.
+    fn probe(&self, header: &BatchHeader) -> Result<Appended, AppendError> {
+        if let Some(seen) = self.producers.keys.check(header)? {
+            return Ok(self.duplicate(seen));
+        }
+        self.admit_key()?;
+        Ok(Appended {
+            base_offset: Offset::NONE,
+            last_offset: Offset::NONE,
+            append_time: None,
+            log_start_offset: self.segments.start(),
+            duplicate: true,
+            bytes: Bytes::new(),
+        })
     }
 
     fn duplicate(&self, seen: producers::Seen) -> Appended {
@@ -322,6 +356,9 @@ impl Log {
             active.note(header, interval);
             self.epochs.assign(header.leader_epoch, header.base_offset);
             self.segments.set_end(header.next_offset());
+            if Keys::is_key(header) {
+                self.dir.shared.note_key_use();
+            }
             let completed = self.producers.apply(header, batch.marker, now);
             if let Some(completed) = completed.filter(|completed| completed.aborted) {
                 spawn::in_place(|| self.note_aborted(&completed))?;

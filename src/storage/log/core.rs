@@ -239,6 +239,19 @@ impl Log {
         self.epochs.between(self.segments.start(), self.segments.end())
     }
 
+    /// Expires idempotency keys. Returns how many are left, and whether new ones were being refused.
+    #[doc(hidden)]
+    pub fn expire_keys(&mut self, lifetime_ms: i64) -> (usize, bool) {
+        let (keys, count_max) = (&mut self.producers.keys, self.dir.shared.keys_max());
+        let was_full = keys.is_full(count_max);
+        if keys.count() > 0
+            && let Some(now) = self.dir.clock.expiry_time(self.dir.clock.now())
+        {
+            keys.expire(now, lifetime_ms, count_max);
+        }
+        (keys.count(), was_full)
+    }
+
     /// Expires the producers that have been idle for `idle_ms`, ahead of their usual time.
     #[doc(hidden)]
     pub fn forget_producers(&mut self, idle_ms: i64, high_watermark: Offset) {

@@ -9,7 +9,7 @@ use super::core::Log;
 use super::error::Error;
 use super::index::TimeEntry;
 use super::open::Recovery;
-use super::producers::{Producers, Stored};
+use super::producers::{Keys, Producers, Stored};
 use super::scan::{Scanner, Step};
 use super::txn_index;
 use crate::env::disk::{Disk, OpenMode};
@@ -89,7 +89,9 @@ fn aborted_before(
 impl Log {
     /// The file's next content, if enough was appended. The indexes must be written.
     pub(super) fn next_resume(&mut self) -> Option<Vec<u8>> {
-        let interval = self.wal()?.bounds.resume_interval_bytes;
+        // The file holds every idempotency key, and should cost less than the records that it covers.
+        let key_bytes = (self.producers.keys.count() * Keys::BYTES_EACH) as u64;
+        let interval = self.wal()?.bounds.resume_interval_bytes.max(key_bytes);
         self.derived().note_txn_indexes();
         let active = self.segments.back()?;
         let is_due = active.size >= self.checkpoints.resume_position(active.base()) + interval;

@@ -24,7 +24,7 @@ use crate::types::memory::{MemoryBudget, Pool};
 use crate::types::version::{Feature, VersionGate};
 use crate::types::{PartitionIndex, TopicId};
 use std::path::Path;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use tokio::sync::Semaphore;
 
@@ -92,6 +92,8 @@ pub struct Shared {
     ahead_bytes_max: usize,
     pub(super) job_memory: JobMemory,
     producers_max: AtomicU64,
+    keys_max: AtomicUsize,
+    were_keys_used: AtomicBool,
     pub(super) durable: Slots<Durable>,
     pub(super) epoch_starts: Arc<EpochStarts>,
     pub(super) quarantine: Quarantine,
@@ -146,6 +148,8 @@ impl Shared {
             ahead_bytes_max,
             job_memory: JobMemory::new(budget),
             producers_max: AtomicU64::new(u64::MAX),
+            keys_max: AtomicUsize::new(usize::MAX),
+            were_keys_used: AtomicBool::new(false),
             segments: AtomicU64::new(0),
             flushed_bytes: AtomicU64::new(0),
         })
@@ -177,6 +181,26 @@ impl Shared {
 
     pub(super) fn producers_max(&self) -> usize {
         self.producers_max.load(Ordering::Relaxed) as usize
+    }
+
+    /// Makes the logs that know this many idempotency keys refuse new ones.
+    #[doc(hidden)]
+    pub fn limit_keys(&self, count: usize) {
+        self.keys_max.store(count, Ordering::Relaxed);
+    }
+
+    pub(super) fn keys_max(&self) -> usize {
+        self.keys_max.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn note_key_use(&self) {
+        self.were_keys_used.store(true, Ordering::Relaxed);
+    }
+
+    /// Whether a log was given an idempotency key since the last call.
+    #[doc(hidden)]
+    pub fn take_key_use(&self) -> bool {
+        self.were_keys_used.swap(false, Ordering::Relaxed)
     }
 
     /// All that was appended to any of the logs, and flushed, since the start.

@@ -12,7 +12,7 @@ mod verify;
 
 pub(in crate::kafka) use targets::Targets;
 
-use crate::log::Incoming;
+use crate::log::{Incoming, Keys};
 use std::future::poll_fn;
 use std::pin::pin;
 use std::sync::Arc;
@@ -241,11 +241,12 @@ async fn append(
     let is_replicated = || image.partition(name).is_some_and(|it| it.replicas.len() > 1);
     broker.hooks.pools.batch_sizes.check(batch.bytes(), is_replicated, decoder).await?;
     let guard = verified.guard(&partition, one_batch(&batch, call.version)?, batch.bytes())?;
+    let has_records = !batch.header().is_ok_and(Keys::is_probe);
     // These are boxed, so that the usual request's future stays small.
-    if let Some(rules) = target.validation {
+    if let Some(rules) = target.validation.filter(|_| has_records) {
         Box::pin(schemas::validate(broker, rules, name, &batch.share(), decoder)).await?;
     }
-    if let Some(job) = target.storing.job(&batch) {
+    if let Some(job) = target.storing.job(&batch).filter(|_| has_records) {
         batch = Box::pin(job.apply(&batch.share(), decoder)).await?.into();
     }
     // The log decompresses it.

@@ -121,7 +121,10 @@ impl Filter {
             now,
             expiry,
             delete_retention_ms,
-            producers: producers.iter().map(|(id, producer)| (id, active(&producer))).collect(),
+            producers: producers
+                .iter_with_keys()
+                .map(|(id, producer)| (id, active(&producer)))
+                .collect(),
             aborted,
             in_transaction: HashSet::new(),
             last_epoch: None,

@@ -6,13 +6,17 @@
 //! - The last five batches of each producer are recognised when they come again.
 //! - Producers are forgotten by the time that they were last heard, never by the timestamps that
 //!   they send.
+//!
+//! Idempotency keys have rules of their own, in `keys`. Only files and compaction see them as producers.
 
 mod fencing;
+mod keys;
 mod packed;
 mod snapshot;
 mod stored;
 mod table;
 
+pub use keys::Keys;
 pub(super) use snapshot::{decode, encode};
 pub(super) use stored::Stored;
 
@@ -127,6 +131,7 @@ pub(super) struct Completed {
 #[derive(Debug, Clone, Default)]
 pub struct Producers {
     by_id: table::Table,
+    pub(super) keys: Keys,
     /// Open transactions by first offset.
     open: BTreeMap<Offset, ProducerId>,
     /// Ended transactions, first offset by marker, until the high watermark has passed the marker.
@@ -152,6 +157,9 @@ impl Producers {
         marker: Option<ControlRecord>,
         origin: Origin,
     ) -> Result<Option<Seen>, AppendError> {
+        if Keys::is_key(header) {
+            return self.keys.check(header);
+        }
         let id = header.producer_id;
         let Some(producer) = self.by_id.get(&id).filter(|_| header.has_producer()) else {
             return Ok(None);
@@ -207,6 +215,11 @@ impl Producers {
         now: TimestampMs,
     ) -> Option<Completed> {
         if !header.has_producer() {
+            return None;
+        }
+        if Keys::is_key(header) {
+            let batch = seen(header, header.max_timestamp);
+            self.keys.insert(header.producer_id, header.producer_epoch, batch, now);
             return None;
         }
         self.make_room(header.producer_id);
@@ -402,6 +415,10 @@ impl Producers {
         self.by_id.iter()
     }
 
+    pub(super) fn iter_with_keys(&self) -> impl Iterator<Item = (ProducerId, Cow<'_, Producer>)> {
+        self.iter().chain(self.keys.as_producers().map(|(id, key)| (id, Cow::Owned(key))))
+    }
+
     pub(super) fn shows_markers(&self) -> bool {
         self.by_id.iter().any(|(_, producer)| producer.coordinator_epoch >= 0)
     }
@@ -409,7 +426,8 @@ impl Producers {
     /// The rows of a snapshot or a recovery checkpoint.
     fn rows(&self) -> impl Iterator<Item = (ProducerId, Cow<'_, Producer>)> {
         static NOBODY: Producer = Producer::new(ProducerEpoch::NONE, TimestampMs::NONE);
-        self.iter().chain(self.had_markers.then_some((ProducerId::NONE, Cow::Borrowed(&NOBODY))))
+        self.iter_with_keys()
+            .chain(self.had_markers.then_some((ProducerId::NONE, Cow::Borrowed(&NOBODY))))
     }
 
     /// Adds a producer that a snapshot remembers.
@@ -432,7 +450,9 @@ impl Producers {
         if let Some(first) = row.transaction_start {
             self.open.insert(first, row.id);
         }
-        self.by_id.get_or_insert(row.id, producer);
+        if !self.keys.adopt(row.id, &producer) {
+            self.by_id.get_or_insert(row.id, producer);
+        }
     }
 
     pub(super) fn has_markers(&self) -> bool {

@@ -10,12 +10,16 @@
 
 use super::{Producers, Seen};
 use crate::limits::remote::SEED_BATCHES_MAX;
+use crate::types::idempotency::KEY_PRODUCER_MIN;
 use crate::types::{Offset, ProducerEpoch, ProducerId, Sequence, TimestampMs};
 use bytes::Buf as _;
 
 const VERSION: i16 = 1;
 const HEAD_BYTES: usize = 6;
 const ROW_BYTES: usize = 46;
+
+/// Idempotency keys that a leader describes to a new replica. They have to fit an RPC frame.
+const SEED_KEYS_MAX: usize = 100_000;
 
 /// One producer of a snapshot.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -51,7 +55,7 @@ impl Producers {
     /// What a replica that copies from `start` on cannot learn: the latest remembered batches below
     /// it, one to a row. `None` without any. It has no transactions: their later batches open them again.
     pub fn snapshot_below(&self, start: Offset) -> Option<Vec<u8>> {
-        let rows = self.iter().flat_map(|(id, producer)| {
+        let rows = self.iter_with_keys().flat_map(|(id, producer)| {
             let wanted = producer.void_upto(true)..start;
             let batches = producer.batches.clone().into_iter();
             batches.filter(move |it| wanted.contains(&it.last_offset)).map(move |seen| Row {
@@ -63,10 +67,12 @@ impl Producers {
                 last: Some(seen),
             })
         });
-        let mut rows: Vec<Row> = rows.collect();
+        let (keys, mut rows): (Vec<Row>, Vec<Row>) =
+            rows.partition(|row| row.id >= KEY_PRODUCER_MIN);
         rows.sort_unstable_by_key(|row| row.last.map(|seen| seen.last_offset));
-        let oldest = rows.len().saturating_sub(SEED_BATCHES_MAX);
-        (!rows.is_empty()).then(|| encode_rows(rows.drain(oldest..)))
+        rows.drain(..rows.len().saturating_sub(SEED_BATCHES_MAX));
+        rows.extend_from_slice(&keys[keys.len().saturating_sub(SEED_KEYS_MAX)..]);
+        (!rows.is_empty()).then(|| encode_rows(rows.into_iter()))
     }
 }
 

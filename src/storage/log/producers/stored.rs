@@ -62,7 +62,9 @@ impl Producers {
                 batches: row.batches.into_iter().map(batch).collect(),
                 ..Producer::new(row.epoch, now)
             };
-            all.by_id.get_or_insert(row.id, producer);
+            if !all.keys.adopt(row.id, &producer) {
+                all.by_id.get_or_insert(row.id, producer);
+            }
         }
         all.had_markers = all.by_id.remove(&ProducerId::NONE).is_some();
         all

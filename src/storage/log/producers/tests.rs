@@ -258,3 +258,62 @@ fn a_lack_of_memory_is_not_blamed_on_the_disk() {
     assert!(!text(crate::log::error::TOO_MANY_PRODUCERS).contains("disk"));
     assert_eq!(text("writing"), "the disk is full: writing");
 }
+
+const KEY: i64 = crate::types::idempotency::KEY_PRODUCER_MIN.0;
+
+#[test]
+fn a_key_has_one_digest_and_is_no_producer_in_any_copy_of_the_state() {
+    let mut written = Producers::default();
+    let restored_transaction = crate::types::restore::RESTORED_PRODUCER_MIN.0 + 7;
+    apply(&mut written, &transactional(header(restored_transaction, 0, 0, 1, 9)));
+    apply(&mut written, &header(KEY, 5, 0, 3, 10));
+    let read = |bytes: &[u8]| Producers::restored(decode(bytes).expect("a snapshot"), NOW);
+    let copies = [
+        read(&encode(&written)),
+        read(&written.snapshot_below(Offset(13)).expect("a seed")),
+        Producers::from_stored(written.to_stored(), NOW),
+        written,
+    ];
+    for mut producers in copies {
+        assert_eq!(producers.active().len(), 1);
+        producers.expire(NOW, 0, Offset(13));
+        producers.forget_below(Offset(13));
+        for count in [3, 0] {
+            assert_eq!(check(&producers, &header(KEY, 5, 0, count, 0)).unwrap(), Some(10));
+        }
+        for (digest, count) in [(4, 3), (6, 3), (5, 2), (6, 0)] {
+            let refusal = check(&producers, &header(KEY, digest, 0, count, 0));
+            assert!(matches!(refusal, Err(AppendError::InvalidProducerEpoch(_))));
+        }
+    }
+}
+
+#[test]
+fn a_follower_keeps_the_later_use_of_a_key_for_its_whole_lifetime() {
+    let (mut producers, after) = (Producers::default(), |ms| TimestampMs(NOW.0 + ms));
+    let again = header(KEY, 2, 0, 1, 1);
+    apply(&mut producers, &header(KEY, 1, 0, 1, 0));
+    producers.apply(&again, None, after(100));
+    producers.keys.expire(after(199), 100, usize::MAX);
+    assert_eq!((producers.keys.count(), check(&producers, &again).unwrap()), (1, Some(1)));
+    producers.keys.expire(after(200), 100, usize::MAX);
+    assert_eq!(check(&producers, &again).unwrap(), None);
+}
+
+#[test]
+fn only_replayed_keys_of_old_records_make_way_and_only_in_a_crowded_table() {
+    // Whether the leader appended them, the age of their records, the allowance, and what is left.
+    let cases =
+        [(false, 100, 10, 5), (true, 100, 10, 10), (false, 99, 10, 10), (false, 100, 20, 10)];
+    for (is_own, age_ms, count_max, left) in cases {
+        let (mut producers, now) = (Producers::default(), TimestampMs(NOW.0 + age_ms));
+        for number in 0..10 {
+            producers.apply(&header(KEY + number, 0, 0, 1, number), None, now);
+            if is_own {
+                producers.keys.claim_newest();
+            }
+        }
+        producers.keys.expire(now, 100, count_max);
+        assert_eq!(producers.keys.count(), left);
+    }
+}

@@ -1,0 +1,157 @@
+//! The idempotency keys of HTTP writes: producers that send one batch, with a digest as their epoch.
+//!
+//! They are many and short-lived, so they have a table, a lifetime and an allowance of their own.
+//!
+//! Invariant: keys leave in the order of the log, and a leader refuses a key rather than forget one
+//! early. So a follower's newest `KEYS_PER_LOG_MAX` include all that its leader knows.
+
+use super::{Producer, Seen};
+use crate::log::error::AppendError;
+use crate::protocol::records::BatchHeader;
+use crate::types::idempotency::KEY_PRODUCER_MIN;
+use crate::types::{Offset, ProducerEpoch, ProducerId, Sequence, TimestampMs};
+use std::collections::{BTreeMap, VecDeque};
+
+/// Bounds the time and size of a snapshot.
+const KEYS_PER_LOG_MAX: usize = 250_000;
+
+/// The keys of one log.
+#[derive(Debug, Clone, Default)]
+pub struct Keys {
+    /// Oldest first. A key that the leader forgot and got again may be here twice.
+    entries: VecDeque<Entry>,
+    /// The position of each key's newest entry, counted from the first that ever was.
+    positions: BTreeMap<ProducerId, usize>,
+    removed: usize,
+}
+
+#[derive(Debug, Clone, Copy)]
+struct Entry {
+    id: ProducerId,
+    digest: ProducerEpoch,
+    first_offset: Offset,
+    last_sequence: Sequence,
+    timestamp: TimestampMs,
+    /// By our clock. Much later than the write, if it was replayed or copied late.
+    heard: TimestampMs,
+    /// This replica appended it as leader, so `heard` is exact.
+    is_own: bool,
+}
+
+impl Entry {
+    fn seen(&self) -> Seen {
+        Seen {
+            first_sequence: Sequence(0),
+            last_sequence: self.last_sequence,
+            first_offset: self.first_offset,
+            last_offset: self.first_offset.plus(self.last_sequence.0.into()),
+            timestamp: self.timestamp,
+        }
+    }
+}
+
+impl Keys {
+    /// About the memory of one key.
+    pub const BYTES_EACH: usize = 96;
+
+    /// Whether the batch was written with a key.
+    pub fn is_key(header: &BatchHeader) -> bool {
+        header.producer_id >= KEY_PRODUCER_MIN
+            && header.base_sequence == Sequence(0)
+            && !header.is_transactional()
+            && !header.is_control()
+    }
+
+    /// Whether a client's batch only asks about its key. It has no records, and is never appended.
+    pub fn is_probe(header: &BatchHeader) -> bool {
+        header.record_count == 0 && Self::is_key(header)
+    }
+
+    pub fn count(&self) -> usize {
+        self.entries.len()
+    }
+
+    /// Whether a leader has to refuse new keys.
+    pub fn is_full(&self, count_max: usize) -> bool {
+        self.count() >= count_max.min(KEYS_PER_LOG_MAX)
+    }
+
+    /// The earlier batch with this key. Fails if that was another request's.
+    pub(in crate::log) fn check(&self, header: &BatchHeader) -> Result<Option<Seen>, AppendError> {
+        let Some(position) = self.positions.get(&header.producer_id) else { return Ok(None) };
+        let entry = &self.entries[position - self.removed];
+        let is_as_long = Self::is_probe(header) || entry.last_sequence == header.last_sequence();
+        if entry.digest != header.producer_epoch || !is_as_long {
+            let cause = "the idempotency key was used for another request";
+            return Err(AppendError::InvalidProducerEpoch(cause.to_owned()));
+        }
+        Ok(Some(entry.seen()))
+    }
+
+    pub(super) fn insert(
+        &mut self,
+        id: ProducerId,
+        digest: ProducerEpoch,
+        batch: Seen,
+        now: TimestampMs,
+    ) {
+        if self.count() >= KEYS_PER_LOG_MAX {
+            self.remove_oldest();
+        }
+        self.positions.insert(id, self.removed + self.count());
+        let Seen { first_offset, last_sequence, timestamp, .. } = batch;
+        let entry =
+            Entry { id, digest, first_offset, last_sequence, timestamp, heard: now, is_own: false };
+        self.entries.push_back(entry);
+    }
+
+    /// Notes that this replica appended the newest key as leader.
+    pub(in crate::log) fn claim_newest(&mut self) {
+        if let Some(entry) = self.entries.back_mut() {
+            entry.is_own = true;
+        }
+    }
+
+    /// Takes a producer that was read from a file, if it stands for a key.
+    pub(super) fn adopt(&mut self, id: ProducerId, producer: &Producer) -> bool {
+        let is_key = id >= KEY_PRODUCER_MIN
+            && producer.coordinator_epoch < 0
+            && producer.transaction_start.is_none();
+        let batch = producer.batches.back().filter(|it| is_key && it.first_sequence == Sequence(0));
+        batch.inspect(|batch| self.insert(id, producer.epoch, **batch, producer.heard)).is_some()
+    }
+
+    /// The keys as files and compaction see them, oldest first.
+    pub(super) fn as_producers(&self) -> impl Iterator<Item = (ProducerId, Producer)> {
+        self.entries.iter().map(|entry| {
+            let (timestamp, batches) = (entry.timestamp, [entry.seen()].into());
+            (entry.id, Producer { timestamp, batches, ..Producer::new(entry.digest, entry.heard) })
+        })
+    }
+
+    /// Forgets the keys that were heard `lifetime_ms` ago.
+    ///
+    /// A restart or a new replica hears old keys again, which must not crowd out new ones. So a table
+    /// that is half full judges those by their records' timestamps as well.
+    pub(in crate::log) fn expire(&mut self, now: TimestampMs, lifetime_ms: i64, count_max: usize) {
+        let is_old = |time: TimestampMs| now.0.saturating_sub(time.0) >= lifetime_ms;
+        let half = count_max.min(KEYS_PER_LOG_MAX) / 2;
+        while self.entries.front().is_some_and(|oldest| {
+            is_old(oldest.heard)
+                || (self.count() > half && !oldest.is_own && is_old(oldest.timestamp))
+        }) {
+            self.remove_oldest();
+        }
+        if self.count() < self.entries.capacity() / 3 {
+            self.entries.shrink_to_fit();
+        }
+    }
+
+    fn remove_oldest(&mut self) {
+        let Some(oldest) = self.entries.pop_front() else { return };
+        if self.positions.get(&oldest.id) == Some(&self.removed) {
+            self.positions.remove(&oldest.id);
+        }
+        self.removed += 1;
+    }
+}
