@@ -164,17 +164,18 @@ async fn tick(reconciler: Arc<Reconciler>, metadata: metadata::Handle, mut shutd
 
 /// Sleeps; false when the shutdown came first.
 pub(super) async fn sleep(span: Duration, shutdown: &mut Shutdown) -> bool {
-    tokio::select! {
-        () = shutdown.wait() => false,
-        () = tokio::time::sleep(span) => true,
-    }
+    completes(tokio::time::sleep(span), shutdown).await
 }
 
 /// As [`sleep`], for a loop that may wake a little early to share the wake-up.
 pub(super) async fn next_round(period: Duration, shutdown: &mut Shutdown) -> bool {
+    completes(pulse::sleep(period), shutdown).await
+}
+
+async fn completes(wait: impl Future<Output = ()>, shutdown: &mut Shutdown) -> bool {
     tokio::select! {
         () = shutdown.wait() => false,
-        () = pulse::sleep(period) => true,
+        () = wait => true,
     }
 }
 

@@ -186,7 +186,8 @@ impl Flusher {
         disk.watch_file_system(&data_dir)?;
         let work = Arc::new(Work::new(disk, data_dir, threads));
         let flusher = Self(Arc::new(Handle(Arc::clone(&work))));
-        if std::env::var_os(purlin_base::development::ALTERNATE_FLUSHES_VARIABLE).is_some() {
+        let alternates = std::env::var_os(purlin_base::development::ALTERNATE_FLUSHES_VARIABLE);
+        if alternates.is_some_and(|value| value == "1") {
             flusher.alternate_routes();
         }
         for _ in 0..threads + usize::from(threads > 0) {
