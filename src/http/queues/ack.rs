@@ -1,0 +1,147 @@
+//! `POST /v1/queues/GROUP/ack`.
+
+use super::leaders::{Acks, Leaders};
+use super::receipt::Receipt;
+use super::{group_of, refusal};
+use crate::{Call, Error, Response, json};
+use axum::http::StatusCode;
+use futures::future::join_all;
+use purlin_client::internal::receipts::{Ack, Source};
+use purlin_messages::types::receipts::{RECEIPTS_MAX, Verb};
+use purlin_security::security::access::{Operation, Resource};
+use serde::Deserialize;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Twice what the most and the longest receipts need.
+const BODY_BYTES_MAX: usize = 1 << 20;
+
+/// Topics of one request. Each needs its own connections.
+const TOPICS_MAX: usize = 32;
+
+/// A null counts as empty, because Go encodes an empty list so.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Lists {
+    accept: Option<Vec<String>>,
+    release: Option<Vec<String>>,
+    reject: Option<Vec<String>>,
+    renew: Option<Vec<String>>,
+}
+
+type Item = (Receipt, Verb);
+
+#[derive(Default)]
+struct Outcome {
+    lost: Vec<String>,
+    /// Receipts that got `error` or another.
+    failed: Vec<String>,
+    error: Option<Error>,
+}
+
+pub(crate) async fn post(call: Call) -> Result<Response, Error> {
+    call.params(&[])?;
+    let group = group_of(&call)?;
+    call.caller().require(Operation::Read, Resource::group(group))?;
+    let items = parse(group, &call.body().await?)?;
+    let sources: BTreeSet<&Source> = items.iter().map(|(receipt, _)| &receipt.source).collect();
+    if sources.len() > TOPICS_MAX {
+        return Err(Error::too_large(format!("a request has receipts of at most {TOPICS_MAX} topics")));
+    }
+    for source in sources {
+        call.caller().require(Operation::Read, Resource::topic(&source.topic))?;
+    }
+    let session = call.session().await?;
+    let (leaders, mut outcome) = (Leaders::of(&session), Outcome::default());
+    // Renewals go first, so that nothing has changed if the group forbids them.
+    let (renewals, others) = items.into_iter().partition(|(_, verb)| *verb == Verb::Renew);
+    for items in [renewals, others] {
+        outcome.settle(&leaders, items).await;
+        if let Some(error) = outcome.error.take_if(|it| it.status() == StatusCode::BAD_REQUEST) {
+            return Err(error);
+        }
+    }
+    outcome.into_response()
+}
+
+fn parse(group: &str, body: &[u8]) -> Result<Vec<Item>, Error> {
+    let too_many = || Error::too_large(format!("a request has at most {RECEIPTS_MAX} receipts"));
+    let malformed = |cause: &str| {
+        Error::bad_request(format!(r#"the body must be like {{"accept":["RECEIPT"]}}: {cause:.200}"#))
+    };
+    if body.len() > BODY_BYTES_MAX {
+        return Err(too_many());
+    }
+    let body = body.strip_prefix("\u{feff}".as_bytes()).unwrap_or(body);
+    if !body.trim_ascii_start().starts_with(b"{") {
+        return Err(malformed("it is no JSON object"));
+    }
+    let Lists { accept, release, reject, renew } =
+        serde_json::from_slice(body).map_err(|error| malformed(&error.to_string()))?;
+    let lists = [
+        ("accept", Verb::Accept, accept),
+        ("release", Verb::Release, release),
+        ("reject", Verb::Reject, reject),
+        ("renew", Verb::Renew, renew),
+    ];
+    let (mut items, mut seen) = (Vec::new(), BTreeMap::new());
+    for (name, verb, texts) in lists {
+        for (place, text) in texts.into_iter().flatten().enumerate() {
+            let bad = |what: String| Error::bad_request(format!("{name}[{place}] {what}"));
+            let receipt = Receipt::parse(group, &text)
+                .ok_or_else(|| bad(format!("is no receipt of group '{group}'")))?;
+            match seen.insert(text, name) {
+                Some(list) if list != name => return Err(bad(format!("is also in {list}"))),
+                Some(_) => {}
+                None if items.len() == RECEIPTS_MAX => return Err(too_many()),
+                None => items.push((receipt, verb)),
+            }
+        }
+    }
+    Ok(items)
+}
+
+impl Outcome {
+    async fn settle(&mut self, leaders: &Leaders, items: Vec<Item>) {
+        let mut by_source: BTreeMap<Source, Acks> = BTreeMap::new();
+        for (Receipt { source, partition, offset, holder }, verb) in items {
+            let ack = Ack { holder, first: offset, last: offset, verb };
+            by_source.entry(source).or_default().entry(partition).or_default().push(ack);
+        }
+        let mut calls = Vec::new();
+        for (source, acks) in &by_source {
+            calls.push(leaders.settle(source, acks.clone()));
+        }
+        for (results, (source, acks)) in join_all(calls).await.into_iter().zip(&by_source) {
+            for (partition, result) in results {
+                let text = |&Ack { holder, first: offset, .. }: &Ack| {
+                    Receipt { source: source.clone(), partition, offset, holder }.text()
+                };
+                let acks = acks[&partition].iter();
+                match result {
+                    Ok(lost) => {
+                        let lost = acks.zip(lost).filter(|(_, is_lost)| *is_lost);
+                        self.lost.extend(lost.map(|(ack, _)| text(ack)));
+                    }
+                    Err(error) => {
+                        self.failed.extend(acks.map(text));
+                        self.error = Some(refusal(error));
+                    }
+                }
+            }
+        }
+    }
+
+    fn into_response(self) -> Result<Response, Error> {
+        let error = match self.error {
+            Some(error) => error.with("failed", self.failed.into()),
+            None if self.lost.is_empty() => return Ok(json(r#"{"lost":[]}"#)),
+            None => Error::new(
+                StatusCode::CONFLICT,
+                "lost",
+                "these receipts no longer hold their jobs; the others were applied",
+                "Stop work on those jobs. Renew the lock of a job that takes long.",
+            ),
+        };
+        Err(error.with("lost", self.lost.into()))
+    }
+}

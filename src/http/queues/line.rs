@@ -1,0 +1,136 @@
+//! One caller's requests that wait for jobs of one group and topic.
+//!
+//! Only the first in the line watches the leaders, and the next one inherits its watches. The others
+//! cost no request and no connection.
+
+use super::leaders::{Leaders, by_leader};
+use super::membership::{Membership, SESSION};
+use crate::{Host, Session};
+use futures::FutureExt as _;
+use futures::future::BoxFuture;
+use purlin_base::env::sync::Mutex;
+use purlin_base::types::NodeId;
+use purlin_client::Error;
+use purlin_client::internal::receipts::{Fetch, Source};
+use purlin_messages::types::receipts::FetchMode;
+use std::collections::BTreeMap;
+use std::future::poll_fn;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
+use std::task::{Context, Poll};
+use std::time::Duration;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::time::{Instant, sleep, timeout};
+
+/// Lines of one caller beyond which those without a request are dropped.
+const LINES_KEPT: usize = 64;
+
+/// Requests of one line that take at the same time.
+const TAKES_MAX: usize = 16;
+
+/// How long a leader holds a watch, and after how long it counts as unresponsive.
+const WATCH_WAIT: Duration = Duration::from_secs(4);
+const WATCH_TIMEOUT: Duration = Duration::from_secs(6);
+
+/// How often the first request looks for new partitions and leaders.
+const TICK: Duration = Duration::from_secs(1);
+
+/// Each miss in a row delays the next watch further, since a job may be ready and yet unreadable.
+const MISS_PAUSE: Duration = Duration::from_millis(5);
+const MISSES_MAX: u32 = 40;
+
+/// With the time of their last use.
+#[derive(Default)]
+struct Lines(Mutex<BTreeMap<Source, (Arc<Line>, Instant)>>);
+
+/// A leader, and its partitions.
+pub(super) type Target = (Option<NodeId>, Vec<i32>);
+
+/// Each resolves when a take may find jobs, or an error to report.
+type Watches = BTreeMap<Target, BoxFuture<'static, ()>>;
+
+pub(super) struct Line {
+    pub(super) source: Source,
+    pub(super) leaders: Leaders,
+    pub(super) membership: Arc<Membership>,
+    watches: tokio::sync::Mutex<Watches>,
+    takes: Arc<Semaphore>,
+    misses: AtomicU32,
+}
+
+impl Line {
+    pub(super) fn of(session: &Session, source: Source, node: NodeId) -> Arc<Self> {
+        let (lines, now) = (session.state::<Lines>(), Instant::now());
+        let mut lines = lines.0.lock();
+        if let Some((line, used)) = lines.get_mut(&source) {
+            *used = now;
+            return Arc::clone(line);
+        }
+        let idle_max = if lines.len() < LINES_KEPT { SESSION } else { Duration::ZERO };
+        lines.retain(|_, (line, used)| Arc::strong_count(line) > 1 || now - *used < idle_max);
+        let line = Arc::new(Self {
+            membership: Membership::new(Arc::clone(&session.cluster), source.clone(), node),
+            source: source.clone(),
+            leaders: Leaders::of(session),
+            watches: tokio::sync::Mutex::default(),
+            takes: Arc::new(Semaphore::new(TAKES_MAX)),
+            misses: AtomicU32::new(0),
+        });
+        lines.insert(source, (Arc::clone(&line), now));
+        line
+    }
+
+    pub(super) async fn admit_taker(&self) -> Result<Arc<OwnedSemaphorePermit>, Error> {
+        Arc::clone(&self.takes).acquire_owned().await.map(Arc::new).map_err(|_| Error::Closed)
+    }
+
+    /// Ends the pauses between watches.
+    pub(super) fn note_jobs(&self) {
+        self.misses.store(0, Relaxed);
+    }
+
+    /// Waits for its turn, and then for a leader to take from. `None` if the topic was replaced.
+    pub(super) async fn wait(&self, host: &dyn Host) -> Result<Option<Target>, Error> {
+        let mut watches = self.watches.lock().await;
+        loop {
+            let topic = super::describe(host, self.leaders.cluster(), &self.source.topic).await?;
+            if topic.id != self.source.topic_id {
+                return Ok(None);
+            }
+            self.membership.keep().await?;
+            let mut former = std::mem::take(&mut *watches);
+            for target in by_leader(&topic).into_iter().filter(|(node, _)| node.is_some()) {
+                let watch = former.remove(&target).unwrap_or_else(|| self.watch(target.clone()));
+                watches.insert(target, watch);
+            }
+            drop(former);
+            if let Ok(target) = timeout(TICK, poll_fn(|context| first(&mut watches, context))).await {
+                self.misses.fetch_add(1, Relaxed);
+                return Ok(Some(target));
+            }
+        }
+    }
+
+    fn watch(&self, (node, partitions): Target) -> BoxFuture<'static, ()> {
+        let (leaders, source) = (self.leaders.clone(), self.source.clone());
+        let pause = MISS_PAUSE * self.misses.load(Relaxed).saturating_sub(1).min(MISSES_MAX);
+        let fetch = Fetch { mode: FetchMode::Watch, records_max: 1, bytes_max: 1, wait: WATCH_WAIT };
+        Box::pin(async move {
+            sleep(pause).await;
+            let Ok(connection) = leaders.borrow(node).await else { return };
+            loop {
+                let call = timeout(WATCH_TIMEOUT, source.fetch(&connection, &partitions, fetch));
+                let Ok(Ok(response)) = call.await else { return };
+                if !response.responses.is_empty() {
+                    return leaders.give_back(node, connection);
+                }
+            }
+        })
+    }
+}
+
+/// Removes a watch that has ended.
+fn first(watches: &mut Watches, context: &mut Context<'_>) -> Poll<Target> {
+    let mut ended = watches.extract_if(.., |_, watch| watch.poll_unpin(context).is_ready());
+    ended.next().map_or(Poll::Pending, |(target, _)| Poll::Ready(target))
+}

@@ -1,0 +1,77 @@
+//! Keeps this node in a group while it has callers.
+//!
+//! Each caller sends heartbeats for the same member, with its own rights and its own topic. Nobody
+//! leaves: the member's session ends once all are silent.
+
+use purlin_base::env::spawn;
+use purlin_base::env::sync::Mutex;
+use purlin_base::protocol::ErrorCode;
+use purlin_base::types::NodeId;
+use purlin_client::internal::group::coordinator::Coordinator;
+use purlin_client::internal::receipts::Source;
+use purlin_client::{Cluster, Error};
+use purlin_messages::types::receipts::MEMBER_SESSION_MS;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::Instant;
+
+pub(super) const SESSION: Duration = Duration::from_millis(MEMBER_SESSION_MS as u64);
+const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(3);
+const HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(6);
+
+pub(super) struct Membership {
+    source: Source,
+    coordinator: Coordinator,
+    id: String,
+    /// When the last heartbeat began; `None` if the next one has to join.
+    sent: Mutex<Option<Instant>>,
+    joining: tokio::sync::Mutex<()>,
+}
+
+impl Membership {
+    pub(super) fn new(cluster: Arc<Cluster>, source: Source, node: NodeId) -> Arc<Self> {
+        Arc::new(Self {
+            coordinator: Coordinator::new(cluster, &source.group),
+            source,
+            id: format!("http-node-{node}"),
+            sent: Mutex::default(),
+            joining: tokio::sync::Mutex::default(),
+        })
+    }
+
+    /// Waits only for a join, so that jobs flow while the coordinator fails over.
+    pub(super) async fn keep(self: &Arc<Self>) -> Result<(), Error> {
+        let _only = self.joining.lock().await;
+        let (now, sent) = (Instant::now(), *self.sent.lock());
+        match sent.map(|at| now - at) {
+            Some(age) if age < HEARTBEAT_INTERVAL => {}
+            Some(age) if age < SESSION => {
+                *self.sent.lock() = Some(now);
+                drop(spawn::spawn("http share heartbeat", Arc::clone(self).renew()));
+            }
+            _ => {
+                self.send(true).await?;
+                *self.sent.lock() = Some(now);
+            }
+        }
+        Ok(())
+    }
+
+    /// Joins again if `error` says that the group lacks this member, or state for the topic.
+    pub(super) fn note(&self, error: &Error) {
+        use ErrorCode::{GroupIdNotFound, UnknownMemberId, UnknownTopicOrPartition};
+        if matches!(error.code(), Some(GroupIdNotFound | UnknownMemberId | UnknownTopicOrPartition)) {
+            *self.sent.lock() = None;
+        }
+    }
+
+    async fn renew(self: Arc<Self>) {
+        if let Err(error) = self.send(false).await {
+            self.note(&error);
+        }
+    }
+
+    async fn send(&self, joins: bool) -> Result<(), Error> {
+        Box::pin(self.source.heartbeat(&self.coordinator, &self.id, joins, HEARTBEAT_TIMEOUT)).await
+    }
+}

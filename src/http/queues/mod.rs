@@ -1,0 +1,68 @@
+//! Receives and acknowledges the jobs of share groups.
+//!
+//! A lock belongs to its receipt, and the partition's leader stores it. This node keeps only what
+//! saves work: connections, and the line of waiting requests.
+//!
+//! Invariants:
+//! - Waiting acquires nothing. A request takes from one leader at a time, so never beyond its limit.
+//! - Jobs that reach no response are revoked, which uses up no delivery.
+//! - An empty response means that every partition was asked.
+
+mod ack;
+mod leaders;
+mod line;
+mod membership;
+mod receipt;
+mod receive;
+mod take;
+
+pub(crate) use ack::post as ack;
+pub(crate) use receive::post as receive;
+
+use crate::{Call, Error, Host};
+use purlin_base::protocol::ErrorCode;
+use purlin_client::cluster::TopicInfo;
+use purlin_client::{Cluster, Error as ClientError};
+use std::sync::Arc;
+
+const GROUP_BYTES_MAX: usize = 1024;
+
+fn group_of(call: &Call) -> Result<&str, Error> {
+    let group = call.name(0);
+    if group.trim().is_empty() || group.len() > GROUP_BYTES_MAX {
+        let message = format!("a group's name has 1 to {GROUP_BYTES_MAX} bytes, and is not blank");
+        return Err(Error::bad_request(message));
+    }
+    Ok(group)
+}
+
+/// The topic's leaders, from the cache unless that is known to be outdated.
+async fn describe(
+    host: &dyn Host,
+    cluster: &Cluster,
+    name: &str,
+) -> Result<Arc<TopicInfo>, ClientError> {
+    let cached = cluster.topic(name).filter(|topic| {
+        host.topic(name).map(|it| (it.id, it.partitions)) == Some((topic.id, topic.partitions.len()))
+            && topic.partitions.iter().all(|it| it.leader.is_some())
+    });
+    match cached {
+        Some(topic) => Ok(topic),
+        None => Box::pin(cluster.require_topic(name)).await,
+    }
+}
+
+/// Gives a status to the codes that have their own meaning in a share group.
+fn refusal(error: ClientError) -> Error {
+    let message = error.to_string();
+    match error.code() {
+        Some(ErrorCode::GroupIdNotFound) => {
+            Error::conflict(message).next("Choose a name that no other kind of group has.")
+        }
+        Some(ErrorCode::InvalidRecordState) => {
+            Error::bad_request(message).next("Leave out renew, or change the group's config.")
+        }
+        Some(ErrorCode::GroupMaxSizeReached | ErrorCode::PolicyViolation) => Error::busy(message),
+        _ => error.into(),
+    }
+}

@@ -1,0 +1,202 @@
+//! `POST /v1/queues/GROUP/receive`.
+
+use super::leaders::by_leader;
+use super::line::{Line, Target};
+use super::take::{Take, Wish};
+use super::{describe, group_of, refusal};
+use crate::read::Renderer;
+use crate::{Call, Error, Response, Session, json};
+use axum::http::StatusCode;
+use purlin_base::env::budget::Lease;
+use purlin_base::env::rng;
+use purlin_client::Error as ClientError;
+use purlin_client::internal::receipts::Source;
+use purlin_messages::types::receipts::RECEIPTS_MAX;
+use purlin_security::security::access::{Operation, Resource};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::{Instant, timeout, timeout_at};
+
+/// Stored bytes that a request asks for, per job and in all. Its first batch may be larger.
+const JOB_BYTES: usize = 128 << 10;
+const FETCH_BYTES_MAX: usize = 1 << 20;
+
+/// A response of this size gets no further job.
+const RESPONSE_BYTES_FULL: usize = 8 << 20;
+
+/// How long failures are retried, if `wait` is shorter.
+const RETRY_MAX: Duration = Duration::from_secs(10);
+
+/// How long a request may last beyond `wait`.
+const OVERTIME_MAX: Duration = Duration::from_secs(20);
+
+/// How long jobs whose locks already run wait for those of another leader.
+const TOP_UP_MAX: Duration = Duration::from_secs(1);
+
+struct Receiver<'a> {
+    call: &'a Call,
+    session: &'a Session,
+    group: &'a str,
+    topic: &'a str,
+    limit: usize,
+    rights: [(Operation, Resource<'a>); 2],
+}
+
+/// At least one job, and the memory for them.
+struct Found {
+    takes: Vec<Take>,
+    lease: Lease,
+}
+
+pub(crate) async fn post(call: Call) -> Result<Response, Error> {
+    let params = call.params(&["topic", "decode", "limit", "wait"])?;
+    let topic = params.text("topic")?.filter(|name| !name.is_empty());
+    let topic = topic.ok_or_else(|| Error::bad_request("topic is missing; name the jobs' topic"))?;
+    let limit = params.number("limit", 1..=RECEIPTS_MAX)?.unwrap_or(1);
+    let (group, wait, decodes) = (group_of(&call)?, params.wait()?, params.flag("decode")?);
+    let rights = [(Operation::Read, Resource::group(group)), (Operation::Read, Resource::topic(topic))];
+    call.caller().check(&rights)?;
+    // The server notices a disconnect only after the body.
+    if !matches!(call.body().await?.trim_ascii(), b"" | b"{}") {
+        return Err(Error::bad_request("receive takes no body; put the parameters in the URL"));
+    }
+    let session = call.session().await?;
+    let receiver = Receiver { call: &call, session: &session, group, topic, limit, rights };
+    let found = timeout(wait + OVERTIME_MAX, receiver.find(wait)).await;
+    match found.map_err(|_| Error::unavailable("the queue did not respond in time"))?? {
+        Some(found) => {
+            let renderer = Renderer::new(decodes.then(|| session.registry.clone()));
+            Box::pin(respond(&call, &renderer, found)).await
+        }
+        None => Ok(json(r#"{"records":[]}"#)),
+    }
+}
+
+impl Receiver<'_> {
+    async fn find(&self, wait: Duration) -> Result<Option<Found>, Error> {
+        let began = Instant::now();
+        let (mut backoff, mut target) = (self.session.cluster.backoff(), None);
+        let mut has_asked_all = false;
+        loop {
+            let asks_all = target.is_none();
+            match Box::pin(self.take(target.take())).await {
+                Ok(Some(found)) => return Ok(Some(found)),
+                Ok(None) => has_asked_all |= asks_all,
+                Err(error) => {
+                    let is_outage = error.status() == StatusCode::SERVICE_UNAVAILABLE;
+                    let limit = if is_outage { wait.max(RETRY_MAX) } else { wait };
+                    if !error.is_retriable() || began.elapsed() >= limit || self.call.port().is_stopping() {
+                        return Err(error);
+                    }
+                    has_asked_all = false;
+                    backoff.wait().await;
+                }
+            }
+            if began.elapsed() < wait {
+                // After a failure here, the next take asks all leaders, and reports it.
+                target = tokio::select! {
+                    ready = timeout_at(began + wait, self.wait()) => ready.ok().flatten(),
+                    error = self.call.caller().ended(&self.rights) => return Err(error),
+                };
+            }
+            if target.is_none() && has_asked_all && began.elapsed() >= wait {
+                return Ok(None);
+            }
+        }
+    }
+
+    async fn wait(&self) -> Option<Target> {
+        let (line, _) = self.line().await.ok()?;
+        line.wait(self.call.host()).await.ok()?
+    }
+
+    /// The line of the topic's current incarnation, and all its leaders.
+    async fn line(&self) -> Result<(Arc<Line>, Vec<Target>), ClientError> {
+        let host = self.call.host();
+        let topic = describe(host, &self.session.cluster, self.topic).await?;
+        let source = Source { group: self.group.into(), topic: self.topic.into(), topic_id: topic.id };
+        Ok((Line::of(self.session, source, host.node_id()), by_leader(&topic).into_iter().collect()))
+    }
+
+    /// Takes from one leader, or from each in turn. A failure counts only if no leader has a job.
+    async fn take(&self, only: Option<Target>) -> Result<Option<Found>, Error> {
+        let (line, all) = self.line().await?;
+        line.membership.keep().await.map_err(refusal)?;
+        let mut targets = only.map_or(all, |target| vec![target]);
+        let first = (rng::positive_i32() as usize).checked_rem(targets.len()).unwrap_or(0);
+        targets.rotate_left(first);
+        let bytes_max = (self.limit * JOB_BYTES).min(FETCH_BYTES_MAX);
+        let permit = line.admit_taker().await?;
+        let lease = self.call.port().memory().for_response(bytes_max).await?;
+        let mut wish = Wish { jobs_max: self.limit, bytes_max, is_first: true };
+        let (mut takes, mut failure, mut throttle) = (Vec::new(), None, Duration::ZERO);
+        while let Some(target) = targets.pop().filter(|_| wish.jobs_max > 0 && wish.bytes_max > 0) {
+            let limit = if wish.is_first { Duration::MAX } else { TOP_UP_MAX };
+            let taking = Take::run(self.call.port(), &line, Arc::clone(&permit), target.clone(), wish);
+            let mut take = match timeout(limit, taking).await {
+                Ok(Ok(take)) => take,
+                Ok(Err(error)) => {
+                    failure = Some(error);
+                    continue;
+                }
+                Err(_) => break,
+            };
+            (failure, throttle) = (take.error.take().or(failure), take.throttle.max(throttle));
+            if take.jobs.is_empty() {
+                targets.extend(take.has_gaps.then_some(target));
+                continue;
+            }
+            // A leader isolates jobs that keep failing, which those of another would undo.
+            if take.jobs.iter().any(|job| job.deliveries > 2) {
+                targets.clear();
+            }
+            wish = Wish {
+                jobs_max: wish.jobs_max.saturating_sub(take.jobs.len()),
+                bytes_max: wish.bytes_max.saturating_sub(take.bytes()),
+                is_first: false,
+            };
+            takes.push(take);
+        }
+        if let Some(error) = &failure {
+            line.membership.note(error);
+            let _ = timeout(TOP_UP_MAX, self.session.cluster.refresh(Some(&[self.topic]))).await;
+        }
+        if !takes.is_empty() {
+            line.note_jobs();
+            return Ok(Some(Found { takes, lease }));
+        }
+        match failure {
+            Some(error) => Err(refusal(error)),
+            None if throttle.is_zero() => Ok(None),
+            None => Err(Error::busy("the caller's quota is used up").retry_after(throttle)),
+        }
+    }
+}
+
+async fn respond(call: &Call, renderer: &Renderer, found: Found) -> Result<Response, Error> {
+    let Found { mut takes, mut lease } = found;
+    let mut body = br#"{"records":["#.to_vec();
+    for Take { jobs, locks, .. } in &mut takes {
+        let mut count = 0;
+        while let Some(job) = jobs.get(count).filter(|_| body.len() < RESPONSE_BYTES_FULL) {
+            renderer.write(job.record.clone(), &mut body).await?;
+            let (receipt, deliveries) = (locks.receipt(&job.record).text(), job.deliveries);
+            // Reopens the record's object.
+            body.pop();
+            body.extend(format!(r#","receipt":"{receipt}","deliveries":{deliveries}}},"#).bytes());
+            count += 1;
+        }
+        jobs.truncate(count);
+    }
+    body.pop();
+    body.extend(b"]}");
+    if body.len() > lease.bytes() {
+        drop(lease);
+        lease = call.port().memory().for_response(body.len()).await?;
+    }
+    lease.shrink_to(body.len());
+    for Take { jobs, locks, .. } in &mut takes {
+        jobs.iter().for_each(|job| locks.hand_out(&job.record));
+    }
+    Ok(json(lease.attach(body.into())))
+}

@@ -1,0 +1,190 @@
+//! The jobs that one leader has locked for one request.
+
+use super::leaders::Acks;
+use super::line::{Line, Target};
+use super::receipt::Receipt;
+use crate::Port;
+use purlin_base::env::{rng, spawn};
+use purlin_base::protocol::messages::share_fetch::ShareFetchedPartition;
+use purlin_base::types::Offset;
+use purlin_client::Error;
+use purlin_client::consumer::ConsumerRecord;
+use purlin_client::internal::receipts::{Ack, Fetch};
+use purlin_messages::types::receipts::{FetchMode, Holder, RECEIPTS_MAX, Verb};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+
+/// Decompressed bytes beyond which a take gives its further jobs back.
+const UNPACKED_BYTES_MAX: usize = 4 << 20;
+
+/// Bounds the node's revocations in flight. Beyond it, locks are left to expire.
+struct Revocations(Arc<Semaphore>);
+
+impl Default for Revocations {
+    fn default() -> Self {
+        Self(Arc::new(Semaphore::new(1024)))
+    }
+}
+
+#[derive(Clone, Copy)]
+pub(super) struct Wish {
+    pub(super) jobs_max: usize,
+    pub(super) bytes_max: usize,
+    /// Whether the request has no jobs yet.
+    pub(super) is_first: bool,
+}
+
+pub(super) struct Job {
+    pub(super) record: ConsumerRecord,
+    pub(super) deliveries: i16,
+}
+
+pub(super) struct Take {
+    pub(super) jobs: Vec<Job>,
+    pub(super) locks: Locks,
+    /// Of one of the partitions.
+    pub(super) error: Option<Error>,
+    /// How long the caller's quota keeps it from more.
+    pub(super) throttle: Duration,
+    /// Whether compaction had removed a record that counted against the limit.
+    pub(super) has_gaps: bool,
+    bytes: usize,
+}
+
+/// Dropping it ends the locks that no response has.
+pub(super) struct Locks {
+    port: Arc<Port>,
+    line: Arc<Line>,
+    holder: Holder,
+    /// Partitions that may have locks which this node has not learnt of.
+    doubtful: Vec<i32>,
+    /// How to end each known lock.
+    unsent: BTreeMap<(i32, Offset), Verb>,
+}
+
+impl Take {
+    /// It runs to its end even if the request is dropped, so that no revocation overtakes it.
+    pub(super) async fn run(port: &Arc<Port>, line: &Arc<Line>, permit: Arc<OwnedSemaphorePermit>, target: Target, wish: Wish) -> Result<Self, Error> {
+        let locks = Locks {
+            port: Arc::clone(port),
+            line: Arc::clone(line),
+            holder: Holder(u128::from_be_bytes(rng::id_bytes()) as u64),
+            doubtful: Vec::new(),
+            unsent: BTreeMap::new(),
+        };
+        let task = spawn::spawn("http take", async move {
+            let _permit = permit;
+            Self::fetch(locks, target, wish).await
+        });
+        task.await.ok().flatten().unwrap_or(Err(Error::Closed))
+    }
+
+    async fn fetch(mut locks: Locks, (node, partitions): Target, wish: Wish) -> Result<Self, Error> {
+        let line = Arc::clone(&locks.line);
+        let Line { source, leaders, .. } = &*line;
+        let connection = leaders.borrow(node).await?;
+        let fetch = Fetch {
+            mode: FetchMode::Take { holder: locks.holder, is_first: wish.is_first },
+            records_max: wish.jobs_max,
+            bytes_max: wish.bytes_max,
+            wait: Duration::ZERO,
+        };
+        locks.doubtful = partitions;
+        let call = source.fetch(&connection, &locks.doubtful, fetch);
+        let response = leaders.cluster().unless_gone(&connection, || vec![&*source.topic], call).await?;
+        locks.doubtful.clear();
+        leaders.give_back(node, connection);
+        let throttle = Duration::from_millis(response.throttle_time_ms.try_into().unwrap_or(0));
+        let mut take = Self { jobs: Vec::new(), locks, error: None, throttle, has_gaps: false, bytes: 0 };
+        for row in response.responses.into_iter().flat_map(|topic| topic.partitions) {
+            let index = row.partition_index.0;
+            let checked = source.check(Some(index), row.error_code, row.error_message.as_deref());
+            if checked.as_ref().is_err_and(Error::is_retriable) {
+                // A leader may have stored the locks just before it was replaced.
+                take.locks.doubtful.push(index);
+            }
+            if let Err(error) = checked.and_then(|()| take.unpack(row)) {
+                take.error = Some(error);
+            }
+        }
+        Ok(take)
+    }
+
+    /// Picks the acquired records out of a partition's batches.
+    fn unpack(&mut self, mut row: ShareFetchedPartition) -> Result<(), Error> {
+        let index = row.partition_index.0;
+        let offsets = row.acquired_records.iter().flat_map(|span| {
+            (span.first_offset.0..=span.last_offset.0).map(|at| (Offset(at), span.delivery_count))
+        });
+        let mut missing: BTreeMap<Offset, i16> = offsets.take(RECEIPTS_MAX).collect();
+        let (verb, result) = loop {
+            let Some(&from) = missing.keys().next().filter(|_| !row.records.is_empty()) else {
+                self.has_gaps |= !missing.is_empty();
+                break (Verb::Gap, Ok(()));
+            };
+            if self.bytes >= UNPACKED_BYTES_MAX {
+                break (Verb::Revoke, Ok(()));
+            }
+            let records = match self.locks.line.source.take_batch(&mut row, from) {
+                Ok(records) => records,
+                // The delivery counts, so that a batch which stays corrupt does not block the queue.
+                Err(error) => break (Verb::Release, Err(error)),
+            };
+            for record in records {
+                self.bytes += size(&record);
+                if let Some(deliveries) = missing.remove(&record.offset) {
+                    self.locks.unsent.insert((index, record.offset), Verb::Revoke);
+                    self.jobs.push(Job { record, deliveries });
+                }
+            }
+        };
+        self.locks.unsent.extend(missing.into_keys().map(|offset| ((index, offset), verb)));
+        result
+    }
+
+    pub(super) fn bytes(&self) -> usize {
+        self.bytes
+    }
+}
+
+fn size(record: &ConsumerRecord) -> usize {
+    let values = record.headers.iter().map(|it| &it.value).chain([&record.key, &record.value]);
+    let names: usize = record.headers.iter().map(|it| it.key.len()).sum();
+    names + values.flatten().map(bytes::Bytes::len).sum::<usize>()
+}
+
+impl Locks {
+    pub(super) fn receipt(&self, record: &ConsumerRecord) -> Receipt {
+        let (source, holder) = (self.line.source.clone(), self.holder);
+        Receipt { source, partition: record.partition, offset: record.offset, holder }
+    }
+
+    /// Leaves the record's lock to its receipt.
+    pub(super) fn hand_out(&mut self, record: &ConsumerRecord) {
+        self.unsent.remove(&(record.partition, record.offset));
+    }
+}
+
+impl Drop for Locks {
+    fn drop(&mut self) {
+        let (holder, mut acks) = (self.holder, Acks::new());
+        for (&(index, at), &verb) in &self.unsent {
+            acks.entry(index).or_default().push(Ack { holder, first: at, last: at, verb });
+        }
+        let all = Ack { holder, first: Offset(0), last: Offset(i64::MAX - 1), verb: Verb::Revoke };
+        acks.extend(self.doubtful.iter().map(|index| (*index, vec![all])));
+        if acks.is_empty() || tokio::runtime::Handle::try_current().is_err() {
+            return;
+        }
+        let Ok(permit) = Arc::clone(&self.port.state::<Revocations>().0).try_acquire_owned() else {
+            return;
+        };
+        let (line, stop) = (Arc::clone(&self.line), self.port.delay_stop());
+        drop(spawn::spawn("http revocation", async move {
+            let _held = (permit, stop);
+            line.leaders.settle(&line.source, acks).await;
+        }));
+    }
+}
