@@ -5,7 +5,6 @@ use super::consumer::ConsumerRecord;
 use super::group::coordinator::Coordinator;
 use super::share::acquired::take_batch;
 use super::{Error, bulk};
-use bytes::Bytes;
 use purlin_base::protocol::messages::share_acknowledge::{
     ShareAcknowledgePartition, ShareAcknowledgeRequest, ShareAcknowledgeTopic,
 };
@@ -52,9 +51,9 @@ pub struct Fetch {
     pub wait: Duration,
 }
 
-fn tagged(content: Bytes) -> TaggedFields {
+fn tagged(content: Vec<u8>) -> TaggedFields {
     let mut tags = TaggedFields::default();
-    tags.push(RECEIPT_TAG, content);
+    tags.push(RECEIPT_TAG, content.into());
     tags
 }
 
@@ -72,7 +71,7 @@ impl Source {
             member_id: Str::from(member),
             member_epoch: i32::from(!joins),
             subscribed_topic_names: Some(vec![Str::from(&*self.topic)]),
-            unknown_tagged_fields: tagged(Bytes::new()),
+            unknown_tagged_fields: tagged(Vec::new()),
             ..Default::default()
         };
         let response = coordinator.ask(&request, 1..=i16::MAX, timeout, |it| it.error_code).await?;
@@ -140,7 +139,7 @@ impl Source {
             member_id: Some(Str::from(MEMBER)),
             share_session_epoch: SESSION_EPOCH,
             topics: vec![ShareAcknowledgeTopic { topic_id, partitions, ..Default::default() }],
-            unknown_tagged_fields: tagged(Bytes::new()),
+            unknown_tagged_fields: tagged(Vec::new()),
             ..Default::default()
         };
         let response = leader.call(&request).await?;

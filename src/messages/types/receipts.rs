@@ -1,7 +1,5 @@
 //! Share requests without a session, whose locks belong to receipts. They carry `RECEIPT_TAG`.
 
-use bytes::Bytes;
-
 /// Jobs that one request takes, and receipts that it acknowledges in one partition.
 pub const RECEIPTS_MAX: usize = 1_000;
 
@@ -14,8 +12,8 @@ pub const MEMBER_SESSION_MS: u16 = 10_000;
 pub struct Holder(pub u64);
 
 impl Holder {
-    pub fn encode(self) -> Bytes {
-        Bytes::copy_from_slice(&self.0.to_be_bytes())
+    pub fn encode(self) -> Vec<u8> {
+        self.0.to_be_bytes().to_vec()
     }
 
     pub fn decode(bytes: &[u8]) -> Option<Self> {
@@ -36,9 +34,9 @@ pub enum FetchMode {
 }
 
 impl FetchMode {
-    pub fn encode(self) -> Bytes {
+    pub fn encode(self) -> Vec<u8> {
         match self {
-            Self::Watch => Bytes::new(),
+            Self::Watch => Vec::new(),
             Self::Take { holder, is_first } => {
                 holder.encode().into_iter().chain([u8::from(is_first)]).collect()
             }
