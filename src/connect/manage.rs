@@ -10,6 +10,7 @@ use super::run::{self, sample, writer};
 use super::steps::Steps;
 use super::store::{self, Entry, STATE_TOPIC, View};
 use super::topics;
+use super::webhook::Endpoint;
 use crate::client::admin::NewTopic;
 use crate::client::{Admin, Cluster};
 use crate::protocol::ErrorCode;
@@ -91,6 +92,7 @@ pub async fn check(cluster: &Arc<Cluster>, pipeline: &Pipeline) -> Vec<Finding> 
             }
             add("sink", sink.check(&context).await);
         }
+        Route::Post(_, webhook) => add("sink", Endpoint::check(webhook).await),
         Route::Import(_, sink) if sink.topic.contains(TABLE_PLACEHOLDER) => {
             add("sink", Ok(vec![format!("topics {} are created as needed", sink.topic)]));
         }
@@ -199,7 +201,7 @@ async fn delete_external(pipeline: &Pipeline) -> Result<Option<String>, Error> {
     match &pipeline.route {
         Route::Import(source, _) => source.delete(&context).await?,
         Route::Export(_, sink) => sink.delete(&context).await?,
-        Route::Copy(..) => {}
+        Route::Copy(..) | Route::Post(..) => {}
     }
     Ok(context.report.status().external_state)
 }

@@ -26,6 +26,7 @@ mod settings;
 mod steps;
 mod store;
 mod topics;
+mod webhook;
 
 pub use connector::{
     Advance, CommitInterval, Context, Partition, Reply, Sink, SinkConnector, StoredTopics,

@@ -7,6 +7,7 @@ use super::registry::{self, Parse, Sinks};
 use super::schemas::Schemas;
 use super::settings::{self, Settings};
 use super::store::STATE_TOPIC;
+use super::webhook::Webhook;
 use crate::limits::connect as limits;
 use crate::types::TopicName;
 use std::path::Path;
@@ -32,6 +33,7 @@ pub(super) enum Route {
     Import(Box<dyn SourceConnector>, TopicSink),
     Copy(TopicSource, TopicSink),
     Export(TopicSource, Box<dyn SinkConnector>),
+    Post(TopicSource, Box<Webhook>),
 }
 
 /// `[source]` with `type = "topic"`.
@@ -51,8 +53,20 @@ pub(super) struct TopicSink {
 
 enum End<T, C: ?Sized> {
     Topic(T),
+    Webhook(Box<Webhook>),
     Other(Box<C>),
 }
+
+/// Parses an end that the runner serves itself.
+type ParseOwn<T, C> = fn(&mut Settings<'_>) -> Result<End<T, C>, Error>;
+
+const OWN_SOURCES: &[(&str, ParseOwn<TopicSource, dyn SourceConnector>)] =
+    &[("topic", |settings| parse_topic_source(settings).map(End::Topic))];
+
+const OWN_SINKS: &[(&str, ParseOwn<TopicSink, dyn SinkConnector>)] = &[
+    ("topic", |settings| parse_topic_sink(settings).map(End::Topic)),
+    ("http", |settings| Ok(End::Webhook(Box::new(Webhook::parse(settings)?)))),
+];
 
 impl Pipeline {
     /// Reads a pipeline file, with the secrets that it refers to. `sinks` are those of other crates.
@@ -121,7 +135,9 @@ impl Route {
     pub(super) fn topics(&self) -> &[String] {
         match self {
             Self::Import(..) => &[],
-            Self::Copy(source, _) | Self::Export(source, _) => &source.topics,
+            Self::Copy(source, _) | Self::Export(source, _) | Self::Post(source, _) => {
+                &source.topics
+            }
         }
     }
 
@@ -129,7 +145,7 @@ impl Route {
     pub(super) fn topic_sink(&self) -> Option<&TopicSink> {
         match self {
             Self::Import(_, sink) | Self::Copy(_, sink) => Some(sink),
-            Self::Export(..) => None,
+            Self::Export(..) | Self::Post(..) => None,
         }
     }
 
@@ -140,6 +156,7 @@ impl Route {
             Self::Import(source, sink) => (source.summary(), format!("topic {}", sink.topic)),
             Self::Copy(_, sink) => (topics(), format!("topic {}", sink.topic)),
             Self::Export(_, sink) => (topics(), sink.summary()),
+            Self::Post(_, webhook) => (topics(), format!("http {}", webhook.origin())),
         }
     }
 }
@@ -172,8 +189,8 @@ fn parse_route(
     sink: &mut Settings<'_>,
     sinks: Sinks,
 ) -> Result<Route, Error> {
-    let from = parse_end(source, registry::SOURCES, parse_topic_source)?;
-    let to = parse_end(sink, &[registry::SINKS, sinks].concat(), parse_topic_sink)?;
+    let from = parse_end(source, registry::SOURCES, OWN_SOURCES)?;
+    let to = parse_end(sink, &[registry::SINKS, sinks].concat(), OWN_SINKS)?;
     if let End::Topic(to) = &to
         && to.topic.contains(TABLE_PLACEHOLDER)
         && source.string("type")?.is_some_and(|kind| kind == "file" || kind == "topic")
@@ -187,7 +204,8 @@ fn parse_route(
             Err(sink.invalid("topic", "is also the source, so records would loop for ever"))
         }
         (End::Topic(from), End::Topic(to)) => Ok(Route::Copy(from, to)),
-        (End::Other(_), End::Other(_)) => Err(sink.invalid(
+        (End::Topic(from), End::Webhook(to)) => Ok(Route::Post(from, to)),
+        _ => Err(sink.invalid(
             "type",
             "must be \"topic\" unless the source is one; use two pipelines with a topic between them",
         )),
@@ -197,13 +215,13 @@ fn parse_route(
 fn parse_end<T, C: ?Sized>(
     settings: &mut Settings<'_>,
     connectors: &[(&'static str, Parse<C>)],
-    parse_topic: fn(&mut Settings<'_>) -> Result<T, Error>,
+    own: &[(&'static str, ParseOwn<T, C>)],
 ) -> Result<End<T, C>, Error> {
-    let mut types = vec![("topic", None)];
-    types.extend(connectors.iter().map(|(name, parse)| (*name, Some(*parse))));
+    let names = own.iter().map(|(name, _)| *name).chain(connectors.iter().map(|(name, _)| *name));
+    let types: Vec<(&str, usize)> = names.zip(0..).collect();
     let end = match settings.choice("type", &types)? {
-        Some(Some(parse)) => End::Other(parse(settings)?),
-        Some(None) => End::Topic(parse_topic(settings)?),
+        Some(index) if index < own.len() => own[index].1(settings)?,
+        Some(index) => End::Other(connectors[index - own.len()].1(settings)?),
         None => return Err(settings.missing("type", "type = \"topic\"")),
     };
     settings.finish()?;
@@ -269,6 +287,9 @@ mod tests {
             "name = 'd'\n[source]\ntype = 'topic'\ntopic = 't'\n[sink]\ntype = 'topic'\ntopic = 'u'\n\
              [decode]\nkey = true\n[encode]\nsubject = 's'\nversion = 2\n[schema_registry]\n\
              url = 'http://h:1/p'\nuser_info = 'u:hunter2'\n",
+            "name = 'e'\n[source]\ntype = 'topic'\ntopic = 't'\n[sink]\ntype = 'http'\n\
+             url = 'https://h:1/hunter2'\nsecret = 'whsec_hunter2AAAAAAAAAAAAAAAAAAAAAAAAA'\n\
+             headers = { a = 'hunter2' }\ntimeout = '3s'\nattempts = 2\n",
         ];
         for sample in samples {
             assert_eq!(Pipeline::parse("p.toml", sample, &[]).err(), None);

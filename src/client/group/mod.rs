@@ -288,17 +288,39 @@ impl GroupConsumer {
 
     /// The application is done with every record that was handed out: their offsets may be committed.
     pub fn done(&mut self) {
-        self.in_progress.clear();
+        self.done_except(&BTreeMap::new());
+    }
+
+    /// As [`Self::done`], but in some partitions only below the offset of an unfinished record.
+    #[doc(hidden)]
+    pub fn done_except(&mut self, unfinished: &BTreeMap<(Arc<str>, i32), Offset>) {
+        self.in_progress.clone_from(unfinished);
         self.has_lost_progress = false;
         let mut state = self.shared.lock();
         for (partition, topic) in &self.held {
             if let Some((offset, leader_epoch)) = self.consumer.position(topic, partition.1) {
+                let offset = *unfinished.get(&(topic.clone(), partition.1)).unwrap_or(&offset);
                 let mark = Mark { topic: topic.clone(), offset, leader_epoch };
                 state.commits.mark(*partition, mark);
             }
         }
         drop(state);
         self.shared.commits_woken.notify_one();
+    }
+
+    /// Follows the group as [`Self::next`] does, for an application that can take no records now.
+    /// Returns true in place of [`Next::Revoking`].
+    #[doc(hidden)]
+    pub fn idle(&mut self) -> Result<bool, Error> {
+        let _waiting = Waiting::begin(&self.shared);
+        self.follow()
+    }
+
+    /// Whether a partition with unfinished records was given up.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn has_lost_progress(&self) -> bool {
+        self.has_lost_progress
     }
 
     /// The offsets after the records handed out since [`Self::done`], for a transaction. Call

@@ -2,6 +2,7 @@
 //!
 //! Invariants:
 //! - Output and the position after it are committed together, so an attempt may end at any point.
+//!   A webhook gets its output first, and so may get it again.
 //! - Every attempt starts from the stored position.
 //! - A bad record is never skipped: it is a dead letter, or the position stays before it.
 
@@ -11,6 +12,7 @@ mod export;
 mod import;
 mod instance;
 mod lineage;
+mod post;
 mod reader;
 pub(super) mod sample;
 mod status;
@@ -32,6 +34,7 @@ use futures::future::BoxFuture;
 use futures::future::LocalBoxFuture;
 use instance::Instance;
 use status::Reporter;
+use std::cell::Cell;
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
@@ -60,6 +63,8 @@ pub struct Runner {
     context: Context,
     instance: Instance,
     cluster: OnceCell<Arc<Cluster>>,
+    /// A webhook has a last commit to make even while some of its requests are being retried.
+    is_posting: Cell<bool>,
 }
 
 /// What a connector learns about `pipeline`.
@@ -84,7 +89,7 @@ pub(super) fn context(pipeline: &Pipeline) -> Context {
     let external_state = match &pipeline.route {
         Route::Import(source, _) => source.external_state(&context),
         Route::Export(_, sink) => sink.external_state(&context),
-        Route::Copy(..) => None,
+        Route::Copy(..) | Route::Post(..) => None,
     };
     context.report.update(|status| {
         (status.source, status.sink) = pipeline.route.summaries();
@@ -100,7 +105,14 @@ impl Runner {
         let instance = Instance::claim(&pipeline.name, options.instance.as_deref())?;
         let context = context(&pipeline);
         context.report.update(|status| status.instance.clone_from(&instance.name));
-        Ok(Self { pipeline, options, context, instance, cluster: OnceCell::new() })
+        Ok(Self {
+            pipeline,
+            options,
+            context,
+            instance,
+            cluster: OnceCell::new(),
+            is_posting: Cell::new(false),
+        })
     }
 
     /// The instance's status, kept current.
@@ -119,7 +131,7 @@ impl Runner {
             Route::Import(source, _) => {
                 source.watch().map(|work| Task::start("connect-watch", work))
             }
-            Route::Copy(..) | Route::Export(..) => None,
+            Route::Copy(..) | Route::Export(..) | Route::Post(..) => None,
         };
         let result = tokio::select! {
             result = self.retry(&mut reporter) => result,
@@ -143,7 +155,7 @@ impl Runner {
     async fn abandon(&self) -> Result<(), Error> {
         self.options.shutdown.clone().wait().await;
         let give_up = tokio::time::Instant::now() + Duration::from_millis(limits::SHUTDOWN_MS);
-        while self.context.report.status().state == State::Running {
+        while self.context.report.status().state == State::Running || self.is_posting.get() {
             if tokio::time::Instant::now() >= give_up {
                 let cause =
                     "the last commit timed out; the next run continues from the stored position";
@@ -199,6 +211,7 @@ impl Runner {
             Route::Import(from, to) => import::run(attempt, &**from, to, ownership).await,
             Route::Copy(from, to) => copy::run(attempt, from, to).await,
             Route::Export(from, to) => export::run(attempt, from, &**to, sent).await,
+            Route::Post(from, to) => post::run(attempt, from, to, sent).await,
         }
     }
 }

@@ -26,7 +26,7 @@ pub(super) type Offsets = BTreeMap<(String, i32), Offset>;
 pub(super) enum Mode {
     /// In a group. The caller commits the offsets in its transactions.
     Transactional,
-    /// In a group. Its offsets only show the lag.
+    /// In a group, whose offsets the reader commits. They only show the lag, unless the sink is a webhook.
     Shared,
     /// All partitions. The group's offsets only show the lag.
     Alone,
@@ -134,7 +134,7 @@ impl Reader {
     }
 
     /// The consumer fetches by this same metadata, so no record of a recreated topic gets past here.
-    fn check_topics(&self) -> Result<(), Error> {
+    pub(super) fn check_topics(&self) -> Result<(), Error> {
         for (name, (id, count)) in &self.topics {
             let change = match self.cluster.topic(name) {
                 Some(info) if info.id != *id => "was recreated",
@@ -273,6 +273,53 @@ impl Reader {
         if let Input::Group(consumer) = self.input {
             best_effort(consumer.close()).await;
         }
+    }
+}
+
+/// For a group's member that finishes records out of order.
+impl Reader {
+    fn member(&mut self) -> &mut GroupConsumer {
+        match &mut self.input {
+            Input::Group(consumer) => consumer,
+            Input::Alone(_) => unreachable!("the reader is in a group"),
+        }
+    }
+
+    /// As [`Self::gather`] for one batch, but without [`Self::check_topics`]. May be dropped.
+    pub(super) async fn read_batch(&mut self, into: &mut VecDeque<Record>) -> Result<bool, Error> {
+        match self.next().await.map_err(explain)? {
+            // The position is past all of a batch that cannot be read.
+            Next::Records(batch) => {
+                append(into, batch).map(|_| false).inspect_err(|_| self.rewind())
+            }
+            Next::Revoking => Ok(true),
+            Next::End => Ok(false),
+        }
+    }
+
+    /// Stays in the group without reading. Returns true if partitions are about to be revoked.
+    pub(super) fn idle(&mut self) -> Result<bool, Error> {
+        Ok(self.member().idle()?)
+    }
+
+    /// Whether a partition with unfinished records was taken away.
+    pub(super) fn has_lost_progress(&mut self) -> bool {
+        self.member().has_lost_progress()
+    }
+
+    /// As [`Self::done`], but in some partitions only below the given offsets.
+    pub(super) fn done_except(&mut self, unfinished: &BTreeMap<(Arc<str>, i32), Offset>) {
+        self.member().done_except(unfinished);
+    }
+
+    /// Moves back to the first record that is not done.
+    pub(super) fn rewind(&mut self) {
+        self.member().rewind();
+    }
+
+    /// Waits until the group has the offsets of what is done.
+    pub(super) async fn commit(&mut self) -> Result<(), Error> {
+        Ok(self.member().commit().await?)
     }
 }
 

@@ -1,0 +1,289 @@
+//! From topics to a webhook, at least once. The group's offsets decide where to read, and stay at
+//! the first unfinished record of each partition.
+//!
+//! A failed request is retried here, without ending the attempt, so that other keys go on. It keeps
+//! its share of `concurrency` meanwhile, which bounds the requests to a receiver that is down.
+
+use super::dead_letters::{DeadLetters, Sent};
+use super::reader::{self, Mode, Reader};
+use super::{Attempt, Task};
+use crate::connect::error::Error;
+use crate::connect::pipeline::TopicSource;
+use crate::connect::record::{Origin, Record};
+use crate::connect::report::{State, Work};
+use crate::connect::webhook::{Endpoint, Verdict, Webhook, Window};
+use crate::env::spawn;
+use crate::limits::connect as limits;
+use futures::future::BoxFuture;
+use futures::stream::{FuturesUnordered, StreamExt as _};
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// How long requests may go on before a stop or a rebalance. The rest is sent again.
+const DRAIN: Duration = Duration::from_millis(limits::SHUTDOWN_MS / 2);
+
+/// The time between two warnings of failed requests.
+const WARNING_GAP: Duration = Duration::from_secs(10);
+
+pub(super) async fn run(
+    attempt: Attempt<'_>,
+    source: &TopicSource,
+    webhook: &Webhook,
+    sent: &mut Sent,
+) -> Result<(), Error> {
+    let runner = attempt.runner;
+    let mut poster = Poster {
+        endpoint: Arc::new(Endpoint::new(webhook)?),
+        dead_letters: DeadLetters::open(&attempt, sent).await?,
+        reader: Reader::open(&attempt, source, Mode::Shared).await?,
+        held: Held::default(),
+        warning_due: Instant::now(),
+        attempt,
+        webhook,
+    };
+    runner.is_posting.set(true);
+    let result = poster.pump().await;
+    let result = result.and(poster.drain().await);
+    if let Some(dead_letters) = poster.dead_letters {
+        dead_letters.close().await;
+    }
+    poster.reader.close(&result).await;
+    runner.is_posting.set(false);
+    result
+}
+
+/// The records that were read, and are not committed.
+#[derive(Default)]
+struct Held {
+    /// The rest of one batch, which has yet to pass the steps.
+    input: VecDeque<Record>,
+    window: Window,
+    /// Each gives its record's number in the window.
+    requests: FuturesUnordered<BoxFuture<'static, (u64, Verdict)>>,
+    /// The number of failures of those requests that are retries.
+    failures: BTreeMap<u64, u64>,
+    /// Tombstones, and records for which jq had no result.
+    skipped: u64,
+}
+
+struct Poster<'a> {
+    attempt: Attempt<'a>,
+    webhook: &'a Webhook,
+    endpoint: Arc<Endpoint>,
+    reader: Reader,
+    dead_letters: Option<DeadLetters<'a>>,
+    held: Held,
+    warning_due: Instant,
+}
+
+impl Poster<'_> {
+    async fn pump(&mut self) -> Result<(), Error> {
+        let runner = self.attempt.runner;
+        let mut shutdown = runner.options.shutdown.clone();
+        let (mut due, mut is_at_end) = (Instant::now(), false);
+        while !shutdown.has_begun() {
+            self.reader.check_topics()?;
+            self.forget_if_lost();
+            self.admit().await?;
+            self.start().await?;
+            let may_read = !is_at_end && !self.held.window.is_full();
+            let is_stalled = self.held.requests.is_empty()
+                && !self.held.window.is_empty()
+                && (!may_read || self.reader.is_at_end());
+            let is_revoking = if is_stalled || Instant::now() >= due {
+                self.commit().await?;
+                is_at_end = self.reader.tend().await?;
+                if is_at_end && self.held.window.is_empty() && self.held.input.is_empty() {
+                    return Ok(());
+                }
+                due = Instant::now() + runner.pipeline.commit_interval;
+                self.reader.idle()?
+            } else {
+                tokio::select! {
+                    biased;
+                    () = shutdown.wait() => false,
+                    Some((number, verdict)) = self.held.requests.next() => {
+                        self.settle(number, verdict).await?;
+                        false
+                    }
+                    read = self.reader.read_batch(&mut self.held.input), if may_read => read?,
+                    () = tokio::time::sleep_until(due) => false,
+                }
+            };
+            if is_revoking {
+                self.drain().await?;
+                is_at_end = false;
+            }
+        }
+        Ok(())
+    }
+
+    /// Moves records from the input to the window, until that is full.
+    async fn admit(&mut self) -> Result<(), Error> {
+        let Held { input, window, skipped, .. } = &mut self.held;
+        while let Some(first) = input.front().filter(|_| !window.is_full()).cloned() {
+            let before = input.len();
+            // A step that fails has dropped records, which the last commit must not pass.
+            let output = self.attempt.steps.process(input).await;
+            let mut output = output.inspect_err(|_| input.push_front(first))?;
+            output.retain(|record| record.value.is_some() || record.fault.is_some());
+            let kept = output.iter().filter(|record| record.result == 0).count();
+            *skipped += (before - input.len() - kept) as u64;
+            output.into_iter().for_each(|record| window.push(record));
+        }
+        Ok(())
+    }
+
+    /// Starts as many records as may be in flight.
+    async fn start(&mut self) -> Result<(), Error> {
+        while self.held.requests.len() < self.webhook.concurrency {
+            let mut bad = Vec::new();
+            while self.held.requests.len() < self.webhook.concurrency
+                && (bad.is_empty() || self.dead_letters.is_some())
+                && let Some(number) = self.held.window.start()
+            {
+                match self.held.window.record(number).fault {
+                    Some(_) => bad.push(number),
+                    None => self.request(number, Duration::ZERO),
+                }
+            }
+            if bad.is_empty() {
+                break;
+            }
+            self.reject(&bad).await?;
+        }
+        Ok(())
+    }
+
+    /// Sends a record in a task of its own, so that a slow commit does not time the request out.
+    fn request(&mut self, number: u64, delay: Duration) {
+        let Record { origin, result, value, .. } = self.held.window.record(number);
+        let Origin::Topic { topic, partition, offset } = origin else {
+            unreachable!("a webhook's source is a topic")
+        };
+        let id = format!("msg_{}_{partition}_{offset}_{result}", self.reader.topic_id(topic));
+        let (endpoint, value) = (self.endpoint.clone(), value.clone().unwrap_or_default());
+        let request = spawn::spawn("webhook", async move {
+            if !delay.is_zero() {
+                tokio::time::sleep(delay).await;
+            }
+            endpoint.post(&id, value).await
+        });
+        let task = Task(request.abort_handle());
+        self.held.requests.push(Box::pin(async move {
+            let _task = task;
+            let aborted = || Verdict::Outage("a request was aborted".to_owned(), Duration::ZERO);
+            (number, request.await.ok().flatten().unwrap_or_else(aborted))
+        }));
+    }
+
+    async fn settle(&mut self, number: u64, verdict: Verdict) -> Result<(), Error> {
+        let report = &self.attempt.runner.context.report;
+        let made = self.held.failures.remove(&number).unwrap_or(0) + 1;
+        let fault = match verdict {
+            Verdict::Done => {
+                self.held.window.finish(number);
+                return Ok(());
+            }
+            Verdict::Bad(cause) => cause,
+            Verdict::Outage(cause, _) if self.webhook.attempts == Some(made) => {
+                report.set_last_error(&cause);
+                format!("attempt {made} of {made} failed: {cause}")
+            }
+            Verdict::Outage(cause, wait) => {
+                let backoff_ms = limits::BACKOFF_MS_MIN << (made - 1).min(16);
+                let wait = wait.max(Duration::from_millis(backoff_ms.min(limits::BACKOFF_MS_MAX)));
+                let cause = format!("{}: {cause}", self.held.window.record(number).origin);
+                report.failed(State::Retrying, &cause);
+                if Instant::now() >= self.warning_due {
+                    purlin_base::warn!("{cause}; retrying in {:.1} s", wait.as_secs_f64());
+                    self.warning_due = Instant::now() + WARNING_GAP;
+                }
+                self.held.failures.insert(number, made);
+                self.request(number, wait);
+                return Ok(());
+            }
+        };
+        self.held.window.record(number).fault = Some(fault.into());
+        self.reject(&[number]).await
+    }
+
+    /// Finishes bad records as dead letters, or else fails at the first.
+    async fn reject(&mut self, numbers: &[u64]) -> Result<(), Error> {
+        let window = &mut self.held.window;
+        let Some(dead_letters) = &mut self.dead_letters else {
+            return Err(window.record(numbers[0]).to_error());
+        };
+        let records = numbers.iter().map(|number| window.record(*number).clone()).collect();
+        dead_letters.send(records, &self.reader).await?;
+        numbers.iter().for_each(|number| window.finish(*number));
+        Ok(())
+    }
+
+    /// Completes what was begun, except for retries, commits, and moves the reader back to there.
+    async fn drain(&mut self) -> Result<(), Error> {
+        let (deadline, mut result) = (Instant::now() + DRAIN, Ok(()));
+        self.forget_if_lost();
+        self.held.window.close();
+        while Instant::now() < deadline {
+            result = result.and(self.start().await);
+            if self.held.requests.len() == self.held.failures.len() {
+                break;
+            }
+            let next = tokio::time::timeout_at(deadline, self.held.requests.next()).await;
+            let Ok(Some((number, verdict))) = next else { break };
+            result = result.and(self.settle(number, verdict).await);
+        }
+        let committed = self.commit().await;
+        self.forget();
+        result.and(committed)
+    }
+
+    /// Another instance has the partitions of a member that the group has dropped.
+    fn forget_if_lost(&mut self) {
+        if self.reader.has_lost_progress() {
+            self.forget();
+        }
+    }
+
+    fn forget(&mut self) {
+        self.held = Held::default();
+        self.reader.rewind();
+    }
+
+    async fn commit(&mut self) -> Result<(), Error> {
+        let report = &self.attempt.runner.context.report;
+        let mut work = Work::default();
+        work.counts.read = std::mem::take(&mut self.held.skipped);
+        let mut unfinished = self.held.window.retire(|record| {
+            work.counts.read += u64::from(record.result == 0);
+            match record.fault {
+                Some(_) => work.counts.dead_letters += 1,
+                None => work.add_written(record),
+            }
+        });
+        for ((topic, partition), offset) in reader::first_offsets(&self.held.input) {
+            unfinished.entry((topic.into(), partition)).or_insert(offset);
+        }
+        self.reader.done_except(&unfinished);
+        if work != Work::default() {
+            self.reader.commit().await?;
+            report.exported(work);
+            if let Some(dead_letters) = &mut self.dead_letters {
+                let mut offsets = self.reader.positions();
+                for ((topic, partition), offset) in unfinished {
+                    offsets.insert((topic.to_string(), partition), offset);
+                }
+                dead_letters.committed(&offsets, &self.reader);
+            }
+        }
+        let is_failing = !self.held.failures.is_empty();
+        report.update(|status| status.sink_failing = is_failing);
+        if !is_failing && self.reader.epoch().is_some() {
+            self.attempt.set_running();
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,117 @@
+//! The webhook sink: one signed POST for each value.
+//!
+//! `endpoint` makes a request and judges its response. `window` decides which records may be sent,
+//! and how far offsets may be committed. `run::post` drives both.
+
+mod endpoint;
+mod signature;
+mod window;
+
+pub(super) use endpoint::{Endpoint, Verdict};
+pub(super) use window::Window;
+
+use super::error::Error;
+use super::settings::Settings;
+use reqwest::Url;
+use reqwest::header::{HeaderMap, HeaderName, HeaderValue};
+use signature::Signer;
+use std::path::PathBuf;
+use std::time::Duration;
+
+const TIMEOUT_DEFAULT: Duration = Duration::from_secs(30);
+const CONCURRENCY_DEFAULT: u64 = 16;
+
+/// Each request takes a file descriptor, of which a process may have only 1,024.
+const CONCURRENCY_MAX: u64 = 512;
+
+/// Headers that the signature and the framing depend on.
+const RESERVED_HEADERS: [&str; 5] =
+    ["webhook-id", "webhook-timestamp", "webhook-signature", "content-length", "transfer-encoding"];
+
+/// `[sink]` with `type = "http"`.
+#[derive(Clone)]
+pub(super) struct Webhook {
+    url: Url,
+    signer: Signer,
+    headers: HeaderMap,
+    ca_file: Option<PathBuf>,
+    timeout: Duration,
+    /// Records that are being sent, or wait for a retry.
+    pub(super) concurrency: usize,
+    /// A record is bad after so many failed requests.
+    pub(super) attempts: Option<u64>,
+}
+
+impl Webhook {
+    pub(super) fn parse(settings: &mut Settings<'_>) -> Result<Self, Error> {
+        let (url, secret) = (settings.secret("url")?, settings.secret("secret")?);
+        let (headers, ca_file) = (parse_headers(settings)?, settings.path("ca_file")?);
+        let timeout = settings.duration("timeout")?.unwrap_or(TIMEOUT_DEFAULT);
+        let concurrency = settings.integer("concurrency", 1..=CONCURRENCY_MAX)?;
+        let attempts = settings.integer("attempts", 1..=u32::MAX.into())?;
+        settings.finish()?;
+        let url =
+            url.ok_or_else(|| settings.missing("url", "url = \"https://shop.example/hook\""))?;
+        let url = parse_url(url.expose().trim()).map_err(|cause| settings.invalid("url", cause))?;
+        let secret = secret
+            .ok_or_else(|| settings.missing("secret", "secret = { env = \"HOOK_SECRET\" }"))?;
+        let signer =
+            Signer::parse(secret.expose()).map_err(|cause| settings.invalid("secret", cause))?;
+        if timeout.as_millis() == 0 {
+            return Err(settings.invalid("timeout", "must be at least 1ms"));
+        }
+        if ca_file.is_some() && url.scheme() != "https" {
+            return Err(settings.invalid("ca_file", "needs a url that starts with https://"));
+        }
+        let concurrency = concurrency.unwrap_or(CONCURRENCY_DEFAULT) as usize;
+        Ok(Self { url, signer, headers, ca_file, timeout, concurrency, attempts })
+    }
+
+    /// Scheme, host and port. The rest of a webhook's URL is often a secret.
+    pub(super) fn origin(&self) -> String {
+        self.url.origin().ascii_serialization()
+    }
+}
+
+/// Stricter than a browser, which would mend a typing error into some other address.
+fn parse_url(text: &str) -> Result<Url, &'static str> {
+    if text.contains(|it: char| !it.is_ascii_graphic() && !it.is_alphanumeric())
+        || text.contains('\\')
+    {
+        return Err(
+            "must not contain spaces, backslashes or invisible characters; percent-encode them",
+        );
+    }
+    if text.contains(['{', '}']) {
+        return Err(
+            "has no placeholders; to take all of it from the environment, write { env = \"NAME\" }",
+        );
+    }
+    let has_host = text.split_once("://").is_some_and(|(_, rest)| {
+        rest.split('/').next().is_some_and(|host| !host.is_empty() && !host.ends_with(':'))
+    });
+    let url =
+        Url::parse(text).ok().filter(|url| has_host && matches!(url.scheme(), "http" | "https"));
+    url.ok_or("must be a URL that starts with https:// or http://")
+}
+
+fn parse_headers(settings: &mut Settings<'_>) -> Result<HeaderMap, Error> {
+    let mut headers = HeaderMap::new();
+    for (name, value) in settings.secrets("headers")? {
+        let cause = match (HeaderName::try_from(name), HeaderValue::from_str(value.expose().trim()))
+        {
+            (Err(_), _) => "has a name that no HTTP header can have".to_owned(),
+            (Ok(name), Err(_)) => format!("has a control character in {name}"),
+            (Ok(name), _) if RESERVED_HEADERS.contains(&name.as_str()) => {
+                format!("must leave {name} to the sink")
+            }
+            (Ok(name), _) if headers.contains_key(&name) => format!("has {name} twice"),
+            (Ok(name), Ok(value)) => {
+                headers.insert(name, value);
+                continue;
+            }
+        };
+        return Err(settings.invalid("headers", cause));
+    }
+    Ok(headers)
+}
