@@ -206,6 +206,11 @@ const HEADER_FIELDS: [&str; 4] = ["key", "key_encoding", "value", "value_encodin
 /// # Errors
 /// Says what is wrong, in words that fit after "line 7: ".
 pub fn read(line: &[u8], typed: Typed) -> Result<Read, String> {
+    read_within(line, typed, HEADERS_BYTES_MAX)
+}
+
+/// As [`read`], with a lower limit on the text of the headers.
+pub fn read_within(line: &[u8], typed: Typed, headers_bytes_max: usize) -> Result<Read, String> {
     let fields = fields(line)?;
     let partition = integer(&fields, "partition")?
         .map(|number| i32::try_from(number).map_err(|_| format!("partition {number} is too large")))
@@ -225,7 +230,9 @@ pub fn read(line: &[u8], typed: Typed) -> Result<Read, String> {
             ["value", "value_encoding", "value_schema_id", "value_format"],
             typed.value,
         )?,
-        headers: fields.get("headers").map_or(Ok(Vec::new()), |text| headers(text))?,
+        headers: fields
+            .get("headers")
+            .map_or(Ok(Vec::new()), |text| headers(text, headers_bytes_max))?,
     })
 }
 
@@ -296,9 +303,9 @@ fn excerpt(text: &str) -> String {
     printable(&text.chars().take(40).collect::<String>())
 }
 
-fn headers(text: &str) -> Result<Vec<Header>, String> {
-    if text.len() > HEADERS_BYTES_MAX {
-        return Err(format!("'headers' is above the limit of {HEADERS_BYTES_MAX} bytes"));
+fn headers(text: &str, bytes_max: usize) -> Result<Vec<Header>, String> {
+    if text.len() > bytes_max {
+        return Err(format!("'headers' is above the limit of {bytes_max} bytes"));
     }
     let list: Vec<ReadHeader> = serde_json::from_str(text).map_err(|_| {
         r#"'headers' is not a list of objects such as {"key":"name","value":"text"}"#.to_owned()

@@ -2,7 +2,7 @@
 
 use super::{NumberFormat, Part};
 use crate::schema::{Allowance, Encoded, Input, Schema};
-use crate::schema_client::{Error, Registry, Selector};
+use crate::schema_client::{Error, Registry, Selector, Version};
 
 /// Encodes keys or values, as numbers or with one version of a subject.
 #[derive(Debug, Clone)]
@@ -34,6 +34,16 @@ impl Encoder {
         message: Option<&str>,
     ) -> Result<Self, Error> {
         let version = registry.version(subject, version, false).await?;
+        Self::of_version(registry, subject, &version, message).await
+    }
+
+    /// As [`Self::new`], for a version that was read already.
+    pub async fn of_version(
+        registry: &Registry,
+        subject: &str,
+        version: &Version,
+        message: Option<&str>,
+    ) -> Result<Self, Error> {
         let schema = registry.parse(subject, &version.source).await?;
         let path = message.map(|name| schema.message_path(name)).transpose();
         let invalid = |error: crate::schema::Error| Error::Invalid(error.to_string());
