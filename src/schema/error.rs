@@ -95,7 +95,7 @@ pub(super) fn cause(error: &dyn std::fmt::Display) -> String {
 }
 
 /// At most `chars_max` characters, with control characters escaped.
-pub(super) fn shortened(text: &str, chars_max: usize) -> String {
+pub fn shortened(text: &str, chars_max: usize) -> String {
     let mut short = String::new();
     let mut letters = text.chars();
     for letter in letters.by_ref().take(chars_max) {

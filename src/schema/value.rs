@@ -104,7 +104,8 @@ pub fn parse_float<F: FromStr + Into<f64> + Debug + Copy>(text: &str) -> Result<
     }
     // Data frames write whole numbers with this suffix.
     let text = text.strip_suffix(".0").unwrap_or(text);
-    if text.len() > f32::DIGITS as usize && !text.contains(['.', 'e', 'E']) {
+    let exact_digits = if size_of::<F>() == 4 { f32::DIGITS } else { f64::DIGITS };
+    if text.len() > exact_digits as usize && !text.contains(['.', 'e', 'E']) {
         let whole = |text: &str| Decimal::parse(text)?.rescaled(0);
         if whole(text) != whole(&format!("{wide:.0}"))
             && whole(text) != whole(&format!("{value:?}"))
@@ -123,5 +124,25 @@ pub(super) fn survives_as<F: FromStr + Debug>(text: &str) -> bool {
 
 /// Reads a whole number, also as data frames write it: `1.0` or `1e3`.
 pub(super) fn parse_integer(text: &str) -> Option<i128> {
-    text.parse().ok().or_else(|| Decimal::parse(text)?.rescaled(0)?.try_into().ok())
+    text.parse().ok().or_else(|| parse_unscaled(text, 0))
+}
+
+/// Reads a decimal, multiplied by ten to the power of `scale`. `None` if that would lose digits.
+pub fn parse_unscaled(text: &str, scale: u8) -> Option<i128> {
+    // Plain digits need no allocation.
+    let plain = || {
+        let digits = text.strip_prefix('-').unwrap_or(text);
+        let (whole, fraction) = digits.split_once('.').unwrap_or((digits, ""));
+        let zeros = usize::from(scale).checked_sub(fraction.len())?;
+        if whole.is_empty() || whole.len() + usize::from(scale) > i128::MAX.ilog10() as usize {
+            return None;
+        }
+        let mut value = 0;
+        for digit in whole.bytes().chain(fraction.bytes()) {
+            value = value * 10 + i128::from(char::from(digit).to_digit(10)?);
+        }
+        value *= 10i128.pow(zeros as u32);
+        Some(if digits.len() < text.len() { -value } else { value })
+    };
+    plain().or_else(|| Decimal::parse(text)?.rescaled(scale.into())?.try_into().ok())
 }

@@ -136,7 +136,7 @@ pub(super) fn ignored_in_field<'a>(
 
 impl Temporal {
     /// Why a stored number was probably meant in another unit.
-    pub(super) fn doubt(self, value: i64) -> Option<String> {
+    pub fn doubt(self, value: i64) -> Option<String> {
         // The years 2001 to 2099.
         const USUAL_SECONDS: std::ops::Range<i64> = 1_000_000_000..4_102_444_800;
         match self {
@@ -164,7 +164,8 @@ impl Temporal {
         }
     }
 
-    fn unit_nanos(self) -> i128 {
+    /// The nanoseconds in one unit of a stored number.
+    pub fn unit_nanos(self) -> i128 {
         match self {
             Temporal::Date => DAY_NANOS,
             Temporal::Time(digits)
@@ -174,7 +175,7 @@ impl Temporal {
     }
 
     /// The value in ISO 8601. `None` outside the years 1 to 9999, where it stays a number.
-    pub(super) fn format(self, value: i64) -> Option<String> {
+    pub fn format(self, value: i64) -> Option<String> {
         let nanos = i128::from(value) * self.unit_nanos();
         let seconds = i64::try_from(nanos / 1_000_000_000).ok()?;
         let since = SignedDuration::new(seconds, (nanos % 1_000_000_000) as i32);
@@ -188,8 +189,8 @@ impl Temporal {
         })
     }
 
-    /// The value for a text in ISO 8601. The error says what was expected.
-    pub(super) fn parse(self, text: &str) -> Result<i64, &'static str> {
+    /// The nanoseconds since 1970 or midnight for a text in ISO 8601.
+    pub fn parse_nanos(self, text: &str) -> Option<i128> {
         let since_epoch = |moment: DateTime| moment.duration_since(EPOCH).as_nanos();
         // `jiff::Timestamp` ends before 9999-12-31, which databases use for "no end".
         let instant = Pieces::parse(text).ok().and_then(|pieces| {
@@ -198,7 +199,7 @@ impl Temporal {
         });
         // The parsers of local values would drop an offset silently.
         let local = instant.is_none();
-        let nanos = match self {
+        match self {
             Temporal::Date => text.parse().ok().filter(|_| local).map(since_epoch),
             Temporal::LocalTimestamp(_) => text.parse().ok().filter(|_| local).map(since_epoch),
             Temporal::Timestamp(_) => instant,
@@ -207,8 +208,12 @@ impl Temporal {
                 .ok()
                 .filter(|_| !text.contains(['+', '-']))
                 .map(|time| since_epoch(Date::constant(1970, 1, 1).to_datetime(time))),
-        };
-        let nanos = nanos.ok_or(self.example())?;
+        }
+    }
+
+    /// The value for a text in ISO 8601. The error says what was expected.
+    pub(super) fn parse(self, text: &str) -> Result<i64, &'static str> {
+        let nanos = self.parse_nanos(text).ok_or(self.example())?;
         match (self, nanos % self.unit_nanos()) {
             (_, 0) => {
                 i64::try_from(nanos / self.unit_nanos()).or(Err("a time within 1678 to 2261"))
@@ -220,7 +225,7 @@ impl Temporal {
     }
 
     /// The expected form, for a message.
-    pub(super) fn example(self) -> &'static str {
+    pub fn example(self) -> &'static str {
         match self {
             Temporal::Date => "a date such as \"2026-01-31\"",
             Temporal::Time(_) => "a time such as \"13:45:00.250\"",

@@ -11,17 +11,19 @@ mod model;
 mod parse;
 mod print;
 mod resolution;
+mod shape;
 mod standard;
 
 pub(super) use logical::Decimal;
 pub(super) use model::Avro;
+pub use model::Temporal;
 
 use super::Allowance;
 use super::cells::{Column, Empty, Fields, Kind};
 use super::compatibility::Findings;
 use super::document::Node;
 use super::value::{Encoded, Json};
-use model::{Binary, Temporal, Type};
+use model::{Binary, Type};
 
 use super::error::Error;
 use super::source::{Dependency, Printed};

@@ -35,7 +35,7 @@ pub(super) enum Type {
 
 /// The logical type of an integer. Its number is the digits of a second that it keeps: 3, 6 or 9.
 #[derive(Clone, Copy)]
-pub(super) enum Temporal {
+pub enum Temporal {
     Date,
     Time(u32),
     Timestamp(u32),

@@ -3,6 +3,7 @@
 use super::{BASE, unresolved};
 use crate::limits::schema::{PATTERNS_MAX, SUBSCHEMA_CHAIN_MAX, SUBSCHEMAS_PER_VALUE_MAX};
 use crate::schema::error::Error;
+use crate::schema::shape::Shape;
 use jsonschema::{Draft, Registry};
 use serde_json::{Map, Value};
 use std::collections::{BTreeMap, BTreeSet};
@@ -28,8 +29,8 @@ pub(super) struct Node {
     /// The keywords in [`CONSTRAINTS`].
     pub(super) constraints: Map<String, Value>,
     pub(super) has_default: bool,
-    /// Whether its `format` is a date or a time.
-    pub(super) is_time: bool,
+    /// The shape of its strings, if its `format` is a date or a time.
+    pub(super) time: Option<Shape>,
     /// Subschemas by keyword, in order. `$ref` counts as part of `allOf`.
     lists: BTreeMap<&'static str, Vec<NodeId>>,
     /// Subschemas by keyword and key.
@@ -142,7 +143,7 @@ impl Graph {
             if modern || children.is_empty() {
                 node.constraints = constraints(schema);
                 let format = schema.get("format").and_then(Value::as_str);
-                node.is_time = matches!(format, Some("date" | "date-time" | "time"));
+                node.time = format.and_then(shape_of_time);
                 for (keyword, key, child) in subschemas(schema) {
                     if !modern && keyword.starts_with("unevaluated") {
                         continue;
@@ -270,6 +271,16 @@ impl Graph {
         }
         known[id] = Some((length, count));
         Ok((length, count))
+    }
+}
+
+fn shape_of_time(format: &str) -> Option<Shape> {
+    match format {
+        "date" => Some(Shape::Date),
+        "date-time" => Some(Shape::Timestamp(6)),
+        // It has an offset, which a time of day cannot hold.
+        "time" => Some(Shape::String),
+        _ => None,
     }
 }
 

@@ -4,6 +4,7 @@ mod graph;
 mod metered;
 mod pattern;
 mod rules;
+mod shape;
 
 use super::Allowance;
 use super::cells::{Column, Empty, Fields, Kind};
@@ -232,7 +233,9 @@ impl Fields for JsonSchema {
                 .flat_map(|node| node.values("enum").iter().chain(node.values("const")))
         };
         let kind = match () {
-            () if has("string") && subschemas.iter().any(|node| node.is_time) => Kind::TimeText,
+            () if has("string") && subschemas.iter().any(|node| node.time.is_some()) => {
+                Kind::TimeText
+            }
             () if has("string") || listed().any(Value::is_string) => Kind::Text,
             () if has("array") || listed().next().is_some() => Kind::Json,
             () if has("number") => Kind::Float,

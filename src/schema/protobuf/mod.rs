@@ -8,6 +8,7 @@ mod layout;
 mod payload;
 mod print;
 mod rules;
+mod shape;
 mod walk;
 
 use super::compatibility::Findings;

@@ -1,0 +1,63 @@
+//! The shape of the JSON that `decode` prints.
+
+use super::logical::DURATION_PARTS;
+use super::model::{Avro, Binary, Temporal, Type, TypeId};
+use crate::schema::shape::{Descent, Shape};
+
+impl Avro {
+    pub(in crate::schema) fn shape(&self, descent: &mut Descent) -> Shape {
+        self.shape_of(self.root, descent)
+    }
+
+    fn shape_of(&self, id: TypeId, descent: &mut Descent) -> Shape {
+        if let Type::Union(branches) = &self.types[id] {
+            let mut others = branches.iter().filter(|it| !matches!(self.types[**it], Type::Null));
+            if let (Some(&only), None) = (others.next(), others.next()) {
+                return match self.shape_of(only, descent) {
+                    object @ (Shape::Record { .. } | Shape::Map(..)) => {
+                        Shape::Labelled(self.types[only].label().to_owned(), Box::new(object))
+                    }
+                    shape => shape,
+                };
+            }
+        }
+        descent.enter(id.to_string(), &|descent| self.describe(&self.types[id], descent))
+    }
+
+    fn describe(&self, kind: &Type, descent: &mut Descent) -> Shape {
+        match kind {
+            Type::Null | Type::Union(_) => Shape::Json,
+            Type::Boolean => Shape::Boolean,
+            Type::Int(None) => Shape::Int,
+            Type::Long(None) => Shape::Long,
+            Type::Int(Some(temporal)) | Type::Long(Some(temporal)) => match *temporal {
+                Temporal::Date => Shape::Date,
+                Temporal::Time(digits) => Shape::Time(digits),
+                Temporal::Timestamp(digits) => Shape::Timestamp(digits),
+                Temporal::LocalTimestamp(digits) => Shape::LocalTimestamp(digits),
+            },
+            Type::Float => Shape::Float,
+            Type::Double => Shape::Double,
+            Type::String { .. } | Type::Enum { .. } => Shape::String,
+            Type::Bytes(meaning) | Type::Fixed { meaning, .. } => match *meaning {
+                Binary::Plain => Shape::Bytes,
+                Binary::Decimal { precision, scale } => Shape::Decimal { precision, scale },
+                Binary::BigDecimal => Shape::Text,
+                Binary::Uuid => Shape::String,
+                Binary::Duration => Shape::record(
+                    DURATION_PARTS.map(|part| (part.to_owned(), Shape::Long)).into(),
+                    false,
+                ),
+            },
+            Type::Array(item) => Shape::List(Box::new(self.shape_of(*item, descent))),
+            Type::Map(value) => {
+                Shape::Map(Box::new(Shape::String), Box::new(self.shape_of(*value, descent)))
+            }
+            Type::Record { fields, .. } => {
+                let fields =
+                    fields.iter().map(|it| (it.name.clone(), self.shape_of(it.kind, descent)));
+                Shape::record(fields.collect(), false)
+            }
+        }
+    }
+}

@@ -1,0 +1,125 @@
+//! The form that a schema's values have in the typed view, whatever the schema's format.
+
+use super::{Error, Model, Schema};
+
+/// Deeper values are described as [`Shape::Json`].
+const DEPTH_MAX: usize = 24;
+
+/// Named types are repeated wherever they are used, which can multiply their number.
+const PARTS_MAX: usize = 20_000;
+
+/// What the JSON of a decoded value holds. Any value may also be null or absent.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Shape {
+    Boolean,
+    Int,
+    Long,
+    Float,
+    Double,
+    Decimal {
+        precision: usize,
+        scale: usize,
+    },
+    Date,
+    /// A time is text, or else a number that keeps this many digits of a second.
+    Time(u32),
+    Timestamp(u32),
+    LocalTimestamp(u32),
+    String,
+    /// A string, or a number that has no name, as in Protobuf's open enums.
+    Text,
+    /// In base64.
+    Bytes,
+    /// A value without one fixed form: a union, or a recursive or empty type.
+    Json,
+    /// An open record may have further members.
+    Record {
+        fields: Vec<(String, Shape)>,
+        is_open: bool,
+    },
+    List(Box<Shape>),
+    /// An object, whose keys are the text of the first shape.
+    Map(Box<Shape>, Box<Shape>),
+    /// An object in an Avro union with null. Where it would be ambiguous, it is the only member of
+    /// another object, under this label.
+    Labelled(String, Box<Shape>),
+}
+
+impl Schema {
+    /// The shape of this schema's values. `path` selects a Protobuf message; empty is the first.
+    pub fn shape(&self, path: &[u32]) -> Result<Shape, Error> {
+        let mut descent = Descent::default();
+        let shape = match &self.0.model {
+            Model::Avro(avro) => avro.shape(&mut descent),
+            Model::Protobuf(protobuf) => protobuf.shape(path, &mut descent)?,
+            Model::Json(json) => json.shape(&mut descent),
+        };
+        if descent.parts > PARTS_MAX {
+            return Err(Error::TooLarge(format!(
+                "the schema has more than {PARTS_MAX} fields, counting each use of a nested type"
+            )));
+        }
+        Ok(shape)
+    }
+}
+
+impl Shape {
+    /// The shape without its label.
+    pub fn bare(&self) -> &Shape {
+        match self {
+            Shape::Labelled(_, inner) => inner,
+            shape => shape,
+        }
+    }
+
+    /// A field of a record.
+    pub fn field(&self, name: &str) -> Option<&Shape> {
+        let Shape::Record { fields, .. } = self.bare() else { return None };
+        fields.iter().find(|(field, _)| field == name).map(|(_, shape)| shape)
+    }
+
+    /// Whether a record at any depth is open.
+    pub fn is_open(&self) -> bool {
+        match self {
+            Shape::Record { fields, is_open } => {
+                *is_open || fields.iter().any(|(_, shape)| shape.is_open())
+            }
+            Shape::List(inner) | Shape::Map(_, inner) | Shape::Labelled(_, inner) => {
+                inner.is_open()
+            }
+            _ => false,
+        }
+    }
+
+    pub(super) fn record(fields: Vec<(String, Shape)>, is_open: bool) -> Shape {
+        if fields.is_empty() { Shape::Json } else { Shape::Record { fields, is_open } }
+    }
+}
+
+/// Ends the description of a type where it recurs, or exceeds a limit.
+#[derive(Default)]
+pub(super) struct Descent {
+    enclosing: Vec<String>,
+    parts: usize,
+}
+
+impl Descent {
+    /// Describes the type that `identity` stands for.
+    pub(super) fn enter(
+        &mut self,
+        identity: String,
+        describe: &dyn Fn(&mut Self) -> Shape,
+    ) -> Shape {
+        self.parts += 1;
+        if self.parts > PARTS_MAX
+            || self.enclosing.len() >= DEPTH_MAX
+            || self.enclosing.contains(&identity)
+        {
+            return Shape::Json;
+        }
+        self.enclosing.push(identity);
+        let shape = describe(self);
+        self.enclosing.pop();
+        shape
+    }
+}
