@@ -1,0 +1,156 @@
+//! The types, schemas and partitions of Iceberg's format version 2. Nothing here does I/O.
+
+mod evolution;
+mod json;
+mod names;
+mod partition;
+mod scalar;
+#[cfg(test)]
+mod tests;
+mod transform;
+mod wanted;
+
+pub(crate) use names::quoted;
+pub(crate) use partition::{Partition, PartitionBy, PartitionField, PartitionSpec};
+pub(crate) use transform::Transform;
+pub(crate) use scalar::{Scalar, decimal_bytes, decimal_from_bytes};
+pub(crate) use wanted::{Reserved, VALUE_COLUMN, Wanted};
+
+/// The most digits of a decimal.
+const PRECISION_MAX: u8 = 38;
+
+/// Why no record of some schema can be written to the table. It stops the pipeline.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
+pub(crate) struct Incompatible(pub(crate) String);
+
+/// The type of a column. It parses from, and prints as, the name that users type.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Type {
+    Boolean,
+    Int,
+    Long,
+    Float,
+    Double,
+    Decimal {
+        precision: u8,
+        scale: u8,
+    },
+    Date,
+    Time,
+    Timestamp,
+    Timestamptz,
+    String,
+    Uuid,
+    Fixed(u32),
+    Binary,
+    Struct(Vec<Field>),
+    /// The field `element`.
+    List(Box<Field>),
+    /// The fields `key` and `value`.
+    Map(Box<[Field; 2]>),
+}
+
+/// A column, or a part of one.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Field {
+    /// Negative until the field is part of a schema.
+    pub(crate) id: i32,
+    pub(crate) name: String,
+    pub(crate) required: bool,
+    pub(crate) kind: Type,
+    /// Its other members in JSON, such as `doc`, which evolution keeps.
+    others: Vec<(String, serde_json::Value)>,
+}
+
+/// One version of a table's columns.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Schema {
+    pub(crate) id: i32,
+    pub(crate) fields: Vec<Field>,
+    pub(crate) identifier_field_ids: Vec<i32>,
+}
+
+impl Type {
+    pub(crate) fn list(element: Type) -> Self {
+        Self::List(Box::new(Field::new("element", element)))
+    }
+
+    pub(crate) fn map(key: Type, value: Type) -> Self {
+        let key = Field { required: true, ..Field::new("key", key) };
+        Self::Map(Box::new([key, Field::new("value", value)]))
+    }
+
+    pub(crate) fn is_primitive(&self) -> bool {
+        !matches!(self, Self::Struct(_) | Self::List(_) | Self::Map(_))
+    }
+
+    /// The fields directly within a struct, list or map.
+    pub(crate) fn children(&self) -> &[Field] {
+        match self {
+            Self::Struct(fields) => fields,
+            Self::List(element) => std::slice::from_ref(element),
+            Self::Map(entry) => &entry[..],
+            _ => &[],
+        }
+    }
+
+    fn children_mut(&mut self) -> &mut [Field] {
+        match self {
+            Self::Struct(fields) => fields,
+            Self::List(element) => std::slice::from_mut(element),
+            Self::Map(entry) => &mut entry[..],
+            _ => &mut [],
+        }
+    }
+}
+
+impl Field {
+    /// An optional field without an id.
+    pub(crate) fn new(name: &str, kind: Type) -> Self {
+        Self { id: -1, name: name.to_owned(), required: false, kind, others: Vec::new() }
+    }
+
+    pub(crate) fn required(id: i32, name: &str, kind: Type) -> Self {
+        Self { id, required: true, ..Self::new(name, kind) }
+    }
+}
+
+impl Schema {
+    /// The field with an id, at any depth.
+    pub(crate) fn field(&self, id: i32) -> Option<&Field> {
+        self.all_fields().find(|field| field.id == id)
+    }
+
+    /// The column with a name, or else the field of a struct with a path such as `address.city`.
+    pub(crate) fn named(&self, name: &str) -> Option<&Field> {
+        fn find<'a>(fields: &'a [Field], name: &str) -> Option<&'a Field> {
+            fields.iter().find(|field| field.name == name).or_else(|| {
+                fields.iter().find_map(|field| {
+                    let Type::Struct(inner) = &field.kind else { return None };
+                    find(inner, name.strip_prefix(&field.name)?.strip_prefix('.')?)
+                })
+            })
+        }
+        find(&self.fields, name)
+    }
+
+    /// The table's `last-column-id` is at least this.
+    pub(crate) fn highest_field_id(&self) -> i32 {
+        self.all_fields().map(|field| field.id).max().unwrap_or(0)
+    }
+
+    fn all_fields(&self) -> impl Iterator<Item = &Field> {
+        let mut pending: Vec<&Field> = self.fields.iter().collect();
+        std::iter::from_fn(move || {
+            let field = pending.pop()?;
+            pending.extend(field.kind.children());
+            Some(field)
+        })
+    }
+}
+
+/// The path of a field within `parent`, which is empty for a column.
+pub(crate) fn path_of(parent: &str, name: &str) -> String {
+    if parent.is_empty() { name.to_owned() } else { format!("{parent}.{name}") }
+}

@@ -1,0 +1,204 @@
+//! Partition specs: as users write them, as a table stores them, and as directories.
+
+use super::json::id_of;
+use super::transform::civil;
+use super::{Incompatible, Reserved, Scalar, Schema, Transform, Type};
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+use purlin_schema::schema::Guid;
+use serde_json::{Value, json};
+use std::str::FromStr;
+
+const FIRST_FIELD_ID: i32 = 1000;
+const DAY_MICROS: i64 = 86_400_000_000;
+const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.');
+
+/// A row's value for each field of a spec.
+pub(crate) type Partition = Vec<Option<Scalar>>;
+
+/// An item of `partition_by`, such as `region` or `day(_timestamp)`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct PartitionBy {
+    pub(crate) column: String,
+    pub(crate) transform: Transform,
+}
+
+/// How a table is partitioned. The default has no fields.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct PartitionSpec {
+    pub(crate) id: i32,
+    pub(crate) fields: Vec<PartitionField>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct PartitionField {
+    pub(crate) source_id: i32,
+    pub(crate) field_id: i32,
+    pub(crate) name: String,
+    pub(crate) transform: Transform,
+}
+
+impl FromStr for PartitionBy {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let (transform, column) = match text.trim().split_once('(') {
+            None => (Some(Transform::Identity), text),
+            Some((function, rest)) => {
+                let function = function.trim().to_lowercase();
+                // Spark writes `days(…)`.
+                let transform = Transform::parse(function.strip_suffix('s').unwrap_or(&function));
+                let is_offered = |it: &_| *it == Transform::Identity || Transform::OF_TIME.contains(it);
+                (transform.filter(is_offered), rest.strip_suffix(')').unwrap_or_default())
+            }
+        };
+        match (transform, column.trim()) {
+            (None, _) | (_, "") => Err(format!(
+                "{text:?} is neither a column, nor its hour, day, month or year, as in \"day(_timestamp)\""
+            )),
+            (Some(transform), column) => Ok(Self { column: column.to_owned(), transform }),
+        }
+    }
+}
+
+impl PartitionSpec {
+    /// The first spec of a new table.
+    pub(crate) fn new(items: &[PartitionBy], schema: &Schema) -> Result<Self, Incompatible> {
+        let mut fields: Vec<PartitionField> = Vec::new();
+        for (field_id, item) in (FIRST_FIELD_ID..).zip(items) {
+            let (column, transform) = (&item.column, item.transform);
+            let refuse = |cause: &str| {
+                Incompatible(format!("column {column:?} {cause}; correct `partition_by`"))
+            };
+            let source = schema.named(column).ok_or_else(|| refuse("does not exist"))?;
+            if !source.kind.is_primitive() {
+                return Err(refuse(&format!("is a {}, and no single value", source.kind)));
+            }
+            if transform.result_type(&source.kind).is_none() {
+                return Err(refuse(&format!("has the type {}, with no {transform}", source.kind)));
+            }
+            if fields.iter().any(|field| field.source_id == source.id) {
+                return Err(refuse("is listed twice"));
+            }
+            let mut name = match transform {
+                Transform::Identity => column.clone(),
+                _ => format!("{column}_{transform}"),
+            };
+            while transform != Transform::Identity
+                && schema.fields.iter().any(|field| field.name.eq_ignore_ascii_case(&name))
+            {
+                name.push('_');
+            }
+            fields.push(PartitionField { source_id: source.id, field_id, name, transform });
+        }
+        Ok(Self { id: 0, fields })
+    }
+
+    /// Reads an item of `partition-specs`. Fails on an unknown transform.
+    pub(crate) fn from_json(json: &Value) -> Result<Self, String> {
+        let listed = json["fields"].as_array().ok_or("a partition spec has no list of fields")?;
+        let mut fields = Vec::new();
+        for (default_id, field) in (FIRST_FIELD_ID..).zip(listed) {
+            let name = field["name"].as_str().ok_or("a partition field has no name")?;
+            let transform = &field["transform"];
+            fields.push(PartitionField {
+                transform: transform.as_str().and_then(Transform::parse).ok_or_else(|| {
+                    format!("the partition field {name:?} has the unknown transform {transform}")
+                })?,
+                source_id: id_of(&field["source-id"]).ok_or("a partition field has no source")?,
+                field_id: id_of(&field["field-id"]).unwrap_or(default_id),
+                name: name.to_owned(),
+            });
+        }
+        Ok(Self { id: id_of(&json["spec-id"]).unwrap_or(0), fields })
+    }
+
+    /// An object with `spec-id` and `fields`.
+    pub(crate) fn to_json(&self) -> Value {
+        let fields = self.fields.iter().map(|field| {
+            json!({
+                "source-id": field.source_id,
+                "field-id": field.field_id,
+                "name": field.name,
+                "transform": field.transform.to_string(),
+            })
+        });
+        json!({"spec-id": self.id, "fields": fields.collect::<Value>()})
+    }
+
+    /// The table's `last-partition-id` is at least this.
+    pub(crate) fn highest_field_id(&self) -> i32 {
+        self.fields.iter().map(|field| field.field_id).max().unwrap_or(FIRST_FIELD_ID - 1)
+    }
+
+    /// A partition's directory, such as `day=2026-01-31/region=eu`, with names and values
+    /// percent-encoded. Empty without fields.
+    pub(crate) fn path(&self, schema: &Schema, partition: &[Option<Scalar>]) -> String {
+        let parts = self.fields.iter().zip(partition).map(|(field, value)| {
+            let text = match (value, field.result_type(schema)) {
+                (Some(value), Some(kind)) => text_of(field.transform, &kind, value),
+                _ => "__HIVE_DEFAULT_PARTITION__".to_owned(),
+            };
+            let [name, text] = [&field.directory(schema), &text].map(|part| utf8_percent_encode(part, ESCAPED).to_string());
+            format!("{name}={text}")
+        });
+        parts.collect::<Vec<_>>().join("/")
+    }
+}
+
+impl PartitionField {
+    /// Readers make a column of a directory's name, so it must not hide another.
+    fn directory(&self, schema: &Schema) -> String {
+        let short = self.transform.to_string();
+        let is_free = !schema.fields.iter().any(|field| field.name.eq_ignore_ascii_case(&short));
+        let is_of_timestamp = self.name == format!("{}_{short}", Reserved::Timestamp.name());
+        if is_free && is_of_timestamp { short } else { self.name.clone() }
+    }
+
+    /// The type of its values. `None` if `schema` lacks a source that the transform applies to.
+    pub(crate) fn result_type(&self, schema: &Schema) -> Option<Type> {
+        match schema.field(self.source_id) {
+            Some(source) => self.transform.result_type(&source.kind),
+            None => (self.transform == Transform::Void).then_some(Type::Int),
+        }
+    }
+}
+
+fn text_of(transform: Transform, kind: &Type, value: &Scalar) -> String {
+    let date = |days: i64| {
+        let (year, month, day) = civil(days);
+        format!("{year:04}-{month:02}-{day:02}")
+    };
+    let time = |micros| jiff::civil::Time::MIN.wrapping_add(jiff::SignedDuration::from_micros(micros));
+    match (value, kind) {
+        (Scalar::Int(days), Type::Date) => date((*days).into()),
+        (Scalar::Int(it), _) => match transform {
+            Transform::Hour => format!("{}-{:02}", date(it.div_euclid(24).into()), it.rem_euclid(24)),
+            Transform::Month => format!("{:04}-{:02}", 1970 + it.div_euclid(12), it.rem_euclid(12) + 1),
+            Transform::Year => format!("{:04}", 1970 + i64::from(*it)),
+            _ => it.to_string(),
+        },
+        (Scalar::Long(micros), Type::Time) => time(*micros).to_string(),
+        (Scalar::Long(micros), Type::Timestamp | Type::Timestamptz) => {
+            let zone = if *kind == Type::Timestamptz { "Z" } else { "" };
+            let (days, within) = (micros.div_euclid(DAY_MICROS), micros.rem_euclid(DAY_MICROS));
+            format!("{}T{}{zone}", date(days), time(within))
+        }
+        (Scalar::Decimal(it), Type::Decimal { scale: scale @ 1.., .. }) => {
+            let (unit, width) = (10i128.pow((*scale).into()), usize::from(*scale));
+            let sign = if *it < 0 { "-" } else { "" };
+            format!("{sign}{}.{:0width$}", (it / unit).abs(), (it % unit).abs())
+        }
+        (Scalar::Bytes(bytes), _) => match (kind, bytes[..].try_into()) {
+            (Type::Uuid, Ok(uuid)) => Guid(uuid).to_string(),
+            _ => STANDARD.encode(bytes),
+        },
+        (Scalar::Boolean(it), _) => it.to_string(),
+        (Scalar::Long(it), _) => it.to_string(),
+        (Scalar::Float(it), _) => format!("{it:?}"),
+        (Scalar::Double(it), _) => format!("{it:?}"),
+        (Scalar::Decimal(it), _) => it.to_string(),
+        (Scalar::String(text), _) => text.clone(),
+    }
+}

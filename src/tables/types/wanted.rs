@@ -1,0 +1,162 @@
+//! The columns that the records of one schema need.
+
+use super::{Field, Incompatible, PRECISION_MAX, Type, path_of};
+use purlin_schema::schema::Shape;
+use std::collections::BTreeMap;
+
+/// The column of a value that is no record.
+pub(crate) const VALUE_COLUMN: &str = "value";
+
+/// The columns that no member of a value fills.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Reserved {
+    Rest,
+    Topic,
+    Partition,
+    Offset,
+    Timestamp,
+    Key,
+    Headers,
+}
+
+impl Reserved {
+    /// Every new table has these.
+    pub(super) const ENVELOPE: [Self; 6] =
+        [Self::Topic, Self::Partition, Self::Offset, Self::Timestamp, Self::Key, Self::Headers];
+
+    pub(crate) fn named(name: &str) -> Option<Self> {
+        Self::ENVELOPE.into_iter().chain([Self::Rest]).find(|column| column.name() == name)
+    }
+
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Self::Rest => "_rest",
+            Self::Topic => "_topic",
+            Self::Partition => "_partition",
+            Self::Offset => "_offset",
+            Self::Timestamp => "_timestamp",
+            Self::Key => "_key",
+            Self::Headers => "_headers",
+        }
+    }
+
+    pub(crate) fn field(self) -> Field {
+        let kind = match self {
+            Self::Rest | Self::Topic => Type::String,
+            Self::Partition => Type::Int,
+            Self::Offset => Type::Long,
+            Self::Timestamp => Type::Timestamptz,
+            Self::Key => Type::Binary,
+            Self::Headers => Type::list(Type::Struct(vec![
+                Field::new("key", Type::String),
+                Field::new("value", Type::Binary),
+            ])),
+        };
+        Field::new(self.name(), kind)
+    }
+}
+
+/// The setting `columns`, together with a record's schema.
+#[derive(Clone, Debug)]
+pub(crate) struct Wanted {
+    fields: Vec<Field>,
+    declared: Vec<String>,
+    shape: Option<Shape>,
+}
+
+impl Wanted {
+    /// `shape` is `None` for JSON without a schema.
+    pub(crate) fn new(declared: &[Field], shape: Option<&Shape>) -> Result<Self, Incompatible> {
+        // Where a schema names no members, declared columns do.
+        let declares_members = declared.iter().any(|field| field.name != VALUE_COLUMN);
+        let shape = shape
+            .filter(|it| !(declares_members && matches!(it.bare(), Shape::Json | Shape::Map(..))));
+        let mut fields = match shape.map(type_of) {
+            Some(Type::Struct(fields)) => fields,
+            Some(kind) => vec![Field::new(VALUE_COLUMN, kind)],
+            None => Vec::new(),
+        };
+        let mut has_rest = shape.is_none_or(Shape::is_open);
+        for column in declared {
+            has_rest |= has_struct(&column.kind);
+            match fields.iter_mut().find(|field| field.name == column.name) {
+                Some(field) => field.clone_from(column),
+                None => fields.push(column.clone()),
+            }
+        }
+        if let Some(field) = fields.iter().find(|it| Reserved::named(&it.name.to_lowercase()).is_some()) {
+            return Err(Incompatible(format!(
+                "column {:?} has a name that the sink uses itself; rename it with a transform",
+                field.name
+            )));
+        }
+        check_names(&fields)?;
+        fields.extend(has_rest.then(|| Reserved::Rest.field()));
+        let declared = declared.iter().map(|field| field.name.clone()).collect();
+        Ok(Self { fields, declared, shape: shape.cloned() })
+    }
+
+    pub(crate) fn shape(&self) -> Option<&Shape> {
+        self.shape.as_ref()
+    }
+
+    pub(super) fn fields(&self) -> &[Field] {
+        &self.fields
+    }
+
+    pub(super) fn declares(&self, column: &str) -> bool {
+        self.declared.iter().any(|name| name == column)
+    }
+}
+
+fn has_struct(kind: &Type) -> bool {
+    matches!(kind, Type::Struct(_)) || kind.children().iter().any(|field| has_struct(&field.kind))
+}
+
+/// Tables depend on this mapping, so it can never change.
+fn type_of(shape: &Shape) -> Type {
+    match shape {
+        Shape::Boolean => Type::Boolean,
+        Shape::Int => Type::Int,
+        Shape::Long => Type::Long,
+        Shape::Float => Type::Float,
+        Shape::Double => Type::Double,
+        Shape::Decimal { precision, scale } if *precision <= PRECISION_MAX.into() => {
+            Type::Decimal { precision: *precision as u8, scale: *scale as u8 }
+        }
+        Shape::Decimal { .. } | Shape::String | Shape::Text | Shape::Json => Type::String,
+        Shape::Date => Type::Date,
+        Shape::Time(_) => Type::Time,
+        Shape::Timestamp(_) => Type::Timestamptz,
+        Shape::LocalTimestamp(_) => Type::Timestamp,
+        Shape::Bytes => Type::Binary,
+        Shape::Record { fields, .. } => {
+            Type::Struct(fields.iter().map(|(name, shape)| Field::new(name, type_of(shape))).collect())
+        }
+        Shape::List(item) => Type::list(type_of(item)),
+        Shape::Map(key, value) => Type::map(type_of(key), type_of(value)),
+        Shape::Labelled(_, inner) => type_of(inner),
+    }
+}
+
+/// Most engines ignore the case of names, and cannot read a table in which only that differs.
+pub(super) fn check_names(fields: &[Field]) -> Result<(), Incompatible> {
+    fn visit(
+        fields: &[Field],
+        parent: &str,
+        seen: &mut BTreeMap<String, String>,
+    ) -> Result<(), String> {
+        for field in fields {
+            let path = path_of(parent, &field.name);
+            match seen.insert(path.to_lowercase(), path.clone()) {
+                _ if field.name.is_empty() => return Err(format!("column {path:?} has no name")),
+                Some(other) if other == path => return Err(format!("two columns are named {path:?}")),
+                Some(other) => return Err(format!("column {path:?} differs from {other:?} only in case")),
+                None => visit(field.kind.children(), &path, seen)?,
+            }
+        }
+        Ok(())
+    }
+    visit(fields, "", &mut BTreeMap::new())
+        .map_err(|cause| Incompatible(format!("{cause}; rename it with a transform")))
+}
