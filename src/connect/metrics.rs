@@ -29,6 +29,8 @@ fn page(pipeline: &str, report: &Report) -> String {
         ("written_bytes", "Keys, values and headers committed to the sink", counts.written_bytes),
         ("dead_letters", "Records sent to the dead-letter topic", counts.dead_letters),
         ("commits", "Commits to the sink", status.commits),
+        ("commit_microseconds", "Time that the sink spent on commits", status.commit_us),
+        ("upkeep_microseconds", "Time that the sink spent on upkeep", status.upkeep_us),
         ("retries", "Outages after which the pipeline started again", status.retries),
     ] {
         page.counters(&format!("purlin_connect_{name}"), help, ["pipeline"], row(value));

@@ -96,6 +96,10 @@ pub struct Status {
     pub counts: Counts,
     /// Commits since it started.
     pub commits: u64,
+    /// Microseconds that the sink has spent on them.
+    pub commit_us: u64,
+    /// Microseconds that the sink has spent on upkeep.
+    pub upkeep_us: u64,
     /// Outages since it started.
     pub retries: u64,
     /// Unread offsets of `topics`; without topics, unread bytes.

@@ -173,11 +173,13 @@ impl Export<'_> {
     async fn upkeep(&mut self, deadline: Option<Instant>) -> Result<bool, Error> {
         let mut shutdown = self.attempt.runner.options.shutdown.clone();
         loop {
+            let began = Instant::now();
             let has_more = tokio::select! {
                 biased;
                 () = shutdown.wait() => return Ok(false),
                 result = self.sink.upkeep() => result.map_err(|error| self.report.blame_sink(error))?,
             };
+            self.report.update(|status| status.upkeep_us += began.elapsed().as_micros() as u64);
             if !has_more {
                 self.upkeep_due = Instant::now() + IDLE_UPKEEP;
             }
@@ -305,7 +307,9 @@ impl Export<'_> {
     /// Commits the pending writes, if there are any.
     async fn commit(&mut self) -> Result<(), Error> {
         let Some(Pending { advances, work }) = self.pending.take() else { return Ok(()) };
+        let began = Instant::now();
         self.sink.commit(&advances).await.map_err(|error| self.report.blame_sink(error))?;
+        self.report.update(|status| status.commit_us += began.elapsed().as_micros() as u64);
         for claim in self.claims.values_mut().filter(|claim| claim.next > claim.committed) {
             (claim.stored, claim.committed) = (Some(claim.next), claim.next);
             claim.forebears.iter_mut().for_each(|forebear| forebear.advanced(claim.next));

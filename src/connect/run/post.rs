@@ -228,7 +228,10 @@ impl Poster<'_> {
         self.forget_if_lost();
         self.held.window.close();
         while Instant::now() < deadline {
-            result = result.and(self.start().await);
+            // After a bad record, those before it have yet to start.
+            while let Err(error) = self.start().await {
+                result = result.and(Err(error));
+            }
             if self.held.requests.len() == self.held.failures.len() {
                 break;
             }

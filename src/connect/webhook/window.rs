@@ -22,11 +22,12 @@ pub(in crate::connect) struct Window {
     /// The unfinished records of each key. The first is ready, or has started.
     keys: BTreeMap<Bytes, VecDeque<u64>>,
     ready: BTreeSet<u64>,
+    /// Also those that have finished.
+    started: BTreeSet<u64>,
     finished: BTreeSet<u64>,
+    /// Those that a closed window does not start.
+    withheld: BTreeSet<u64>,
     next: u64,
-    last_started: u64,
-    /// No record starts from this number on.
-    limit: Option<u64>,
     bytes: usize,
 }
 
@@ -62,9 +63,10 @@ impl Window {
 
     /// Starts the oldest record that may be sent.
     pub(in crate::connect) fn start(&mut self) -> Option<u64> {
-        let number = *self.ready.range(..self.limit.unwrap_or(u64::MAX)).next()?;
-        self.last_started = self.last_started.max(number);
-        self.ready.take(&number)
+        let mut ready = std::iter::from_fn(|| self.ready.pop_first());
+        let number = ready.find(|number| !self.withheld.contains(number))?;
+        self.started.insert(number);
+        Some(number)
     }
 
     /// A record that has started, and has not finished.
@@ -86,12 +88,12 @@ impl Window {
 
     /// Starts only the records that others have overtaken, so that a commit can pass all that was sent.
     pub(in crate::connect) fn close(&mut self) {
-        let mut limit = self.last_started;
-        // The results of one record share its offset.
-        while self.records.get(&(limit + 1)).is_some_and(|record| record.result > 0) {
-            limit += 1;
+        for queue in self.partitions.values() {
+            let last = queue.iter().rposition(|(number, _)| self.started.contains(number));
+            let rest = queue.range(last.map_or(0, |last| last + 1)..).map(|(number, _)| *number);
+            // The results of one record share its offset.
+            self.withheld.extend(rest.skip_while(|number| self.records[number].result > 0));
         }
-        self.limit = Some(limit + 1);
     }
 
     /// Removes the records that a commit may pass, and shows each to `leave`. Returns the offset of
@@ -106,6 +108,7 @@ impl Window {
                 queue.front().and_then(|(number, _)| self.finished.take(number))
             {
                 queue.pop_front();
+                self.started.remove(&number);
                 let record = self.records.remove(&number).expect("invariant: it leaves once");
                 self.bytes -= record.memory();
                 leave(&record);
@@ -160,6 +163,22 @@ mod tests {
             }
             assert_eq!(window.retire(|_| ()), expected);
         }
+    }
+
+    #[test]
+    fn a_closed_window_starts_only_what_was_overtaken_in_its_partition() {
+        let mut window = Window::default();
+        for (offset, key) in (0..).zip([2, 2, 1, 1, 3, 1]) {
+            window.push(record(key, offset, 1));
+        }
+        let started = Vec::from_iter(std::iter::from_fn(|| window.start()));
+        assert_eq!(started, [0, 2, 4]);
+        window.close();
+        started.into_iter().for_each(|number| window.finish(number));
+        assert_eq!(window.start(), Some(3));
+        window.finish(3);
+        assert_eq!(window.start(), None);
+        assert!(window.retire(|_| ()).into_values().eq([Offset(1), Offset(5)]));
     }
 
     #[test]
