@@ -97,13 +97,14 @@ def jars(pom_file):
     return f"{folder}/jars/*"
 
 
-def start(stack, log, bootstrap, class_path, converter):
+def start(stack, log, bootstrap, class_path, converter, settings=None):
     """Starts a worker with the JVM flags of Kafka's scripts and with large producer batches."""
     [port] = free_ports(1)
     worker = {
         "bootstrap.servers": bootstrap, "group.id": "connect", "listeners": f"http://127.0.0.1:{port}",
         "exactly.once.source.support": "enabled", "offset.flush.interval.ms": 1000, "offset.storage.partitions": 1,
         "producer.batch.size": 262144, "producer.linger.ms": 10, "plugin.discovery": "service_load",
+        **(settings or {}),
     }
     for part in ("key", "value"):
         worker |= {f"{part}.converter": converter, f"{part}.converter.schemas.enable": "false"}
