@@ -1,0 +1,251 @@
+"""The webhook sink, with the verifier of Standard Webhooks as its receiver."""
+
+import base64
+import contextlib
+import dataclasses
+import json
+import re
+import signal
+import ssl
+import subprocess
+import threading
+import time
+from collections.abc import Callable, Iterator
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from pathlib import Path
+
+import httpx
+import pytest
+from purlin_cluster import Cluster, Process, eventually, free_port
+from standardwebhooks import Webhook, WebhookVerificationError
+
+SECRET, OTHER_SECRET = ("whsec_" + base64.b64encode(seed * 32).decode() for seed in (b"a", b"b"))
+
+
+@dataclasses.dataclass
+class Post:
+    body: str
+    headers: dict[str, str]
+    path: str
+    time: float
+    status: int | None = None
+
+
+class Handler(BaseHTTPRequestHandler):
+    protocol_version, disable_nagle_algorithm = "HTTP/1.1", True
+
+    def do_POST(self) -> None:
+        body = self.rfile.read(int(self.headers["content-length"])).decode()
+        post = Post(body, dict(self.headers), self.path, time.monotonic())
+        self.server.posts.append(post)
+        try:
+            Webhook(self.server.secret).verify(body, post.headers, json_parse=False)
+            post.status = self.server.respond(post)
+        except WebhookVerificationError:
+            post.status = 401
+        with contextlib.suppress(OSError):
+            self.send_response(post.status)
+            for header in ({"Content-Length": "8"} | self.server.headers.get(post.status, {})).items():
+                self.send_header(*header)
+            self.end_headers()
+            self.wfile.write(b"a reason")
+
+    def log_message(self, *_: object) -> None:
+        pass
+
+
+class Hook(ThreadingHTTPServer):
+    """A receiver, and the pipeline that feeds it from the topic `name`."""
+
+    request_queue_size = 64
+
+    def __init__(self, cluster: Cluster, name: str) -> None:
+        super().__init__(("127.0.0.1", 0), Handler)
+        self.cluster, self.name, self.secret = cluster, name, SECRET
+        self.url, self.file = f"http://127.0.0.1:{self.server_port}/hunter2", cluster.folder / f"{name}.toml"
+        self.posts: list[Post] = []
+        self.headers: dict[int, dict[str, str]] = {}
+        self.respond: Callable[[Post], int] = lambda _: 200
+        self.released = threading.Event()
+        self.configure()
+
+    def configure(self, more: str = "", secret: str = SECRET, dead_letters: bool = False) -> None:
+        self.file.write_text(
+            f"name = '{self.name}'\n[source]\ntype = 'topic'\ntopic = '{self.name}'\n[sink]\ntype = 'http'\n"
+            f"url = '{self.url}'\nsecret = '{secret}'\n{more}\n" + f"[dead_letter]\ntopic = '{self.name}-bad'\n" * dead_letters
+        )
+
+    def produce(self, *values: str) -> None:
+        """The first letter of a value is its key."""
+        self.cluster.produce(self.name, [{"key": value[0], "value": value} for value in values], "--create")
+
+    def run(self, status: int = 0, env: dict[str, str] | None = None) -> str:
+        return self.cluster.run("connect", "run", self.file, "--exit-at-end", status=status, env=env).stderr
+
+    def spawn(self, *flags: str) -> Process:
+        return self.cluster.spawn("connect", "run", self.file, *flags)
+
+    def hang_at(self, body: str) -> None:
+        self.respond = lambda post: 200 if post.body != body or self.released.wait(90) else 500
+
+    def accepted(self, key: str = "") -> list[str]:
+        return [post.body for post in self.posts if post.status == 200 and post.body.startswith(key)]
+
+    def tries(self, body: str) -> list[Post]:
+        return [post for post in self.posts if post.body == body]
+
+    def describe(self) -> dict:
+        return self.cluster.json("connect", "describe", self.name)
+
+    def offset(self) -> int | None:
+        return self.describe()["partitions"][0]["offset"]
+
+
+@pytest.fixture
+def hook(single: Cluster, name: str) -> Iterator[Hook]:
+    with Hook(single, name) as server:
+        threading.Thread(target=server.serve_forever, args=(0.05,), daemon=True).start()
+        yield server
+        server.released.set()
+        server.shutdown()
+
+
+def test_values_are_signed_and_sent_once(hook: Hook) -> None:
+    values = ['{"n": 12345678901234567890}', "two\nlines, é", ""]
+    hook.cluster.produce(hook.name, [{"key": "k", "value": value} for value in (*values, None)], "--create")
+    hook.configure("headers = { Authorization = { env = 'TOKEN' } }", secret=f"{OTHER_SECRET} {SECRET}")
+    assert "4 records read, 3 written" in hook.run(env={"TOKEN": "Bearer t"})
+    assert hook.accepted() == values
+    assert [post.headers["content-type"] for post in hook.posts] == ["application/json"] + 2 * ["application/octet-stream"]
+    assert {post.headers["authorization"] for post in hook.posts} == {"Bearer t"}
+
+    hook.produce("[1,2]", "[]")
+    hook.configure("headers = { Content-Type = 'text/plain' }\n[transform]\njq = '.[]'")
+    assert "2 records read, 2 written" in hook.run()
+    assert hook.accepted() == [*values, "1", "2"]
+    assert hook.posts[-1].headers["content-type"] == "text/plain"
+
+    hook.cluster.run("topic", "delete", hook.name)
+    hook.produce("[3]")
+    hook.run()
+    assert len({post.headers["webhook-id"] for post in hook.posts}) == len(hook.posts) == 6
+
+
+def test_a_hanging_request_holds_back_only_its_key(hook: Hook) -> None:
+    hook.hang_at("a1")
+    hook.produce("a0", "a1", "a2", "b0")
+    others = [f"b{number}" for number in range(30)]
+    with hook.spawn() as first:
+        eventually(lambda: hook.tries("a1"))
+        hook.produce(*others[1:])
+        eventually(lambda: hook.accepted("b") == others and hook.offset())
+        first.end(signal.SIGKILL)
+    assert hook.offset() == 1
+
+    hook.configure("timeout = '500ms'")
+    with hook.spawn("--exit-at-end") as second:
+        second.wait_for("timed out")
+        eventually(lambda: len(hook.tries("a1")) >= 3)
+        assert not hook.tries("a2")
+        hook.released.set()
+        assert second.wait(90) == 0
+    assert len(hook.tries("a0")) == 1 and hook.accepted("a")[-1] == "a2"
+    assert len({post.headers["webhook-id"] for post in hook.tries("a1")}) == 1
+    assert hook.offset() == 33
+
+
+@pytest.mark.parametrize("seconds", [0, pytest.param(3600, marks=pytest.mark.full)])
+def test_a_refused_login_is_an_outage_and_a_rejection_one_dead_letter(hook: Hook, seconds: int) -> None:
+    hook.secret, hook.respond = OTHER_SECRET, lambda post: 422 if post.body == "b1" else 200
+    hook.configure("concurrency = 2", dead_letters=True)
+    hook.produce(*(key + number for number in "012" for key in "abc"))
+    metrics = f"127.0.0.1:{free_port()}"
+    with hook.spawn("--metrics", metrics) as pipeline:
+        pipeline.wait_for("401 Unauthorized")
+        time.sleep(seconds)
+        eventually(lambda: len(hook.posts) >= 8 and hook.describe()["state"] == "retrying")
+        described = hook.describe()
+        assert "401 Unauthorized" in described["last_error"] and described["lag"] == 9
+        assert f'sink_failing{{pipeline="{hook.name}"}} 1' in httpx.get(f"http://{metrics}/metrics").text
+        assert {post.body for post in hook.posts} == {"a0", "b0"}
+        hook.secret = SECRET
+        eventually(lambda: len(hook.accepted()) == 8 and hook.describe()["state"] == "running")
+        assert pipeline.end() == 0
+    assert "hunter2" not in pipeline.output + json.dumps(described)
+    assert [hook.accepted(key) for key in "abc"] == [["a0", "a1", "a2"], ["b0", "b2"], ["c0", "c1", "c2"]]
+    [letter] = hook.cluster.consume(f"{hook.name}-bad")
+    assert letter["value"] == "b1" and re.search("422 .*: a reason", str(letter["headers"]))
+
+
+def test_statuses_decide_between_retries_and_bad_records(hook: Hook) -> None:
+    tries = {"202": 1, "400": 1, "413": 1, "415": 1, "422": 1, "307": 2, "404": 2, "410": 2, "429": 2, "500": 2}
+    hook.respond, hook.headers = lambda post: int(post.body), {307: {"Location": "/other"}, 429: {"Retry-After": "1"}}
+    hook.configure("attempts = 2", dead_letters=True)
+    hook.cluster.produce(hook.name, [{"value": status} for status in tries], "--create")
+    assert "9 dead letters" in hook.run()
+    assert {status: len(hook.tries(status)) for status in tries} == tries
+    assert {post.path for post in hook.posts} == {"/hunter2"}
+    first, second = hook.tries("429")
+    assert second.time - first.time >= 1 and second.headers["webhook-timestamp"] > first.headers["webhook-timestamp"]
+    assert sorted(letter["value"] for letter in hook.cluster.consume(f"{hook.name}-bad")) == sorted(tries)[1:]
+
+
+def test_without_dead_letters_a_rejection_stops_before_its_record(hook: Hook) -> None:
+    hook.respond = lambda post: 400 if post.body == "b0" else 200
+    hook.produce("a0", "a1", "b0", "b1")
+    assert "at offset 2" in hook.run(status=1)
+    assert (hook.accepted(), hook.offset()) == (["a0", "a1"], 2)
+    assert "a reason" not in hook.describe()["last_error"]
+    hook.configure(dead_letters=True)
+    hook.run()
+    assert hook.accepted() == ["a0", "a1", "b1"]
+
+
+def test_a_second_instance_and_a_clean_stop_repeat_nothing(hook: Hook) -> None:
+    hook.cluster.create_topic(hook.name, partitions=2)
+    values = {key: [f"{key}{number}" for number in range(100)] for key in "ab"}
+    # The first instance then works on one partition, so requests for both show that the second has begun.
+    hook.configure("concurrency = 1")
+    for partition, key in enumerate(values):
+        hook.cluster.produce(hook.name, [{"key": key, "value": value} for value in values[key]], "-p", partition)
+    hook.respond = lambda _: (hook.released.wait(0.5), 200)[1]
+    with hook.spawn() as first:
+        eventually(hook.accepted)
+        with hook.spawn("--exit-at-end") as second:
+            eventually(lambda: hook.accepted("a") and hook.accepted("b"))
+            assert first.end() == 0
+            hook.released.set()
+            assert second.wait(90) == 0
+    assert {key: hook.accepted(key) for key in values} == values
+
+
+def test_https_needs_a_trusted_certificate(hook: Hook, tmp_path: Path) -> None:
+    subprocess.run("openssl req -x509 -newkey ed25519 -nodes -keyout key.pem -out ca.pem -subj /CN=hook "
+                   "-addext subjectAltName=IP:127.0.0.1".split(), cwd=tmp_path, check=True, capture_output=True)
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    context.load_cert_chain(tmp_path / "ca.pem", tmp_path / "key.pem")
+    hook.produce("a0")
+    hook.socket, hook.url = context.wrap_socket(hook.socket, server_side=True), hook.url.replace("http", "https")
+    hook.configure()
+    assert "set ca_file" in hook.cluster.run("connect", "check", hook.file, status=1).stderr
+    hook.configure(f"ca_file = '{tmp_path}/ca.pem'")
+    hook.cluster.run("connect", "check", hook.file)
+    assert not hook.posts
+    hook.run()
+    assert hook.accepted() == ["a0"]
+
+
+def test_bad_settings_are_named_without_their_values(hook: Hook) -> None:
+    valid = hook.file.read_text()
+    for text, message in (
+        (valid.replace("http://", ""), "`url` in [sink] must be a URL"),
+        (valid.replace("http://", "http://http://"), "`url` in [sink] must be a URL"),
+        (valid.replace("hunter2", "hunter2/${KEY}"), "has no placeholders"),
+        (valid.replace(SECRET, "hunter2"), "`secret` in [sink] must be whsec_"),
+        (valid.replace("secret", "secrets"), "did you mean `secret`"),
+        (valid + "headers = { Webhook-Id = 'hunter2' }", "must leave webhook-id"),
+        (valid + "timeout = '0s'", "at least 1ms"),
+    ):
+        hook.file.write_text(text)
+        error = hook.cluster.run("connect", "check", "--offline", hook.file, status=2).stderr
+        assert message in error and "hunter2" not in error
