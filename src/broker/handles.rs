@@ -8,9 +8,11 @@ use crate::metadata;
 use crate::metadata::state::configs::StaticConfigs;
 use crate::partition::Table;
 use crate::rpc::Peers;
+use crate::security::access::Rules;
 use crate::types::NodeId;
 use std::ops::Deref;
 use std::sync::Arc;
+use std::time::Duration;
 
 /// The parts that need no network, which a simulated node has too.
 #[derive(Debug)]
@@ -40,6 +42,23 @@ pub struct Handles {
     pub peers: Peers,
     /// Ends the background work.
     pub stop: Shutdown,
+}
+
+impl Handles {
+    /// Waits until this node has applied all that the quorum has committed by now.
+    pub async fn catch_up(&self, wait: Duration) -> Result<(), String> {
+        let quorum = tokio::time::timeout(wait, self.metadata.quorum()).await;
+        let quorum = quorum.map_err(|_| "the controller does not respond")?;
+        let committed = quorum.map_err(|error| error.to_string())?.high_watermark;
+        let is_current = self.metadata.wait_beyond(committed.saturating_sub(1), wait).await;
+        if is_current { Ok(()) } else { Err("this node's metadata lags".to_owned()) }
+    }
+
+    /// ACLs, users and quotas; `None` until a restarted node has replayed its log.
+    pub fn current_rules(&self) -> Option<Arc<Rules>> {
+        let is_current = !self.metadata.has_outdated_access();
+        is_current.then(|| Arc::clone(self.metadata.image().state().access()))
+    }
 }
 
 impl Deref for Handles {

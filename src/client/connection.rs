@@ -34,6 +34,9 @@ use tokio::time::Instant;
 /// Names the step in the errors of a login that got no verdict.
 pub const LOGIN: &str = "the login";
 
+/// A node may have thousands of pipes, and their buffers save no system call.
+const PIPE_BUFFER_BYTES: usize = 512;
+
 /// Settings of a connection.
 #[derive(Debug, Clone)]
 pub struct ConnectionOptions {
@@ -147,20 +150,7 @@ impl Connection {
             let limit = Duration::from_millis(options.connect_timeout_ms);
             let mut what = "the connection";
             let opening = async {
-                let disconnected =
-                    |error| Error::Disconnected { address: address.clone(), cause: words(&error) };
-                let stream = TcpStream::connect((address.host.as_str(), address.port))
-                    .await
-                    .map_err(disconnected)?;
-                stream.set_nodelay(true).map_err(disconnected)?;
-                let stream = match security.tls() {
-                    Some(config) => {
-                        Box::pin(Stream::connect(stream, config.clone(), &address.host))
-                            .await
-                            .map_err(|failure| tls_error(address, &failure))?
-                    }
-                    None => Stream::Plain(stream),
-                };
+                let stream = connect(address, security).await?;
                 let connection = Self::start(stream, address, options);
                 connection.negotiate().await?;
                 if let Some(credentials) = security.credentials() {
@@ -518,6 +508,20 @@ impl Shared {
     }
 }
 
+async fn connect(address: &Address, security: &Security) -> Result<Stream, Error> {
+    let disconnected =
+        |error| Error::Disconnected { address: address.clone(), cause: words(&error) };
+    if let Some(dialer) = security.dialer() {
+        return dialer.dial(address).await.map(Stream::Pipe).map_err(disconnected);
+    }
+    let socket =
+        TcpStream::connect((address.host.as_str(), address.port)).await.map_err(disconnected)?;
+    socket.set_nodelay(true).map_err(disconnected)?;
+    let Some(config) = security.tls() else { return Ok(Stream::Plain(socket)) };
+    let stream = Box::pin(Stream::connect(socket, config.clone(), &address.host)).await;
+    stream.map_err(|failure| tls_error(address, &failure))
+}
+
 fn tls_error(address: &Address, failure: &tls::Failure) -> Error {
     if failure.reason == tls::Failure::CLOSED {
         let cause = format!("{failure}; is this a TLS port?");
@@ -542,8 +546,10 @@ async fn read_answers(
     to_login: mpsc::Sender<login::Response>,
     mut stopped: Shutdown,
 ) {
+    let is_pipe = matches!(read, ReadHalf::Pipe(_));
+    let capacity = if is_pipe { PIPE_BUFFER_BYTES } else { limits::CLIENT_READ_BUFFER_BYTES };
     let read = Timed { socket: read, shared: shared.clone() };
-    let mut read = BufReader::with_capacity(limits::CLIENT_READ_BUFFER_BYTES, read);
+    let mut read = BufReader::with_capacity(capacity, read);
     let mut is_first = true;
     let cause = loop {
         let frame = tokio::select! {
@@ -657,7 +663,9 @@ async fn write_requests(
     mut queue: mpsc::Receiver<Outgoing>,
     mut stopped: Shutdown,
 ) {
-    let mut write = BufWriter::with_capacity(limits::CLIENT_WRITE_BUFFER_BYTES, write);
+    let is_pipe = matches!(write, WriteHalf::Pipe(_));
+    let capacity = if is_pipe { PIPE_BUFFER_BYTES } else { limits::CLIENT_WRITE_BUFFER_BYTES };
+    let mut write = BufWriter::with_capacity(capacity, write);
     // As many at most as there are permits.
     let mut unflushed: Vec<Written> = Vec::new();
     loop {

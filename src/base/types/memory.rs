@@ -1,6 +1,7 @@
 //! A node's memory budget, and its division among the pools.
 //!
 //! The shares add up to 62/64. The rest is for replication, the quorum, partitions and connections.
+//! An open HTTP port adds parts of its own, so every share shrinks a little.
 
 /// The smallest budget.
 pub const BYTES_MIN: u64 = 128 * MIB;
@@ -21,6 +22,8 @@ pub struct Pool {
 impl Pool {
     pub const REQUESTS: Self = Self::new("requests", 8, 256);
     pub const RESPONSES: Self = Self::new("responses", 8, 256);
+    pub const HTTP_BODIES: Self = Self::new("http_bodies", 3, 256);
+    pub const HTTP_RESPONSES: Self = Self::new("http_responses", 3, 64);
     pub const DECODING: Self = Self::new("decoding", 12, 768);
     pub const TAIL_CACHE: Self = Self::new("tail_cache", 3, 64);
     pub const WRITE_STAGE: Self = Self::new("write_stage", 3, 48);
@@ -44,17 +47,25 @@ impl Pool {
 
 /// The memory that a node may use. The default limits nothing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct MemoryBudget(u64);
+pub struct MemoryBudget {
+    bytes: u64,
+    parts: u64,
+}
 
 impl Default for MemoryBudget {
     fn default() -> Self {
-        Self(u64::MAX)
+        Self::new(u64::MAX)
     }
 }
 
 impl MemoryBudget {
     pub fn new(bytes: u64) -> Self {
-        Self(bytes.max(BYTES_MIN))
+        Self { bytes: bytes.max(BYTES_MIN), parts: PARTS }
+    }
+
+    #[must_use]
+    pub fn with_http(self) -> Self {
+        Self { parts: PARTS + Pool::HTTP_BODIES.parts + Pool::HTTP_RESPONSES.parts, ..self }
     }
 
     /// Leaves a quarter of `limit` to the page cache and to sockets.
@@ -63,11 +74,11 @@ impl MemoryBudget {
     }
 
     pub fn bytes(self) -> u64 {
-        self.0
+        self.bytes
     }
 
     pub fn share(self, pool: Pool) -> usize {
-        let bytes = (self.0 / PARTS * pool.parts).min(pool.mib_max.saturating_mul(MIB));
+        let bytes = (self.bytes / self.parts * pool.parts).min(pool.mib_max.saturating_mul(MIB));
         usize::try_from(bytes).unwrap_or(usize::MAX)
     }
 }

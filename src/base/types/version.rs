@@ -100,6 +100,8 @@ pub enum Feature {
     RisingEpochs,
     /// The metadata records the nodes that hold a history which the cluster has lost.
     DivergedNodes,
+    /// Nodes open connections to each other for the callers of their HTTP ports and consoles.
+    Tunnels,
     /// Share groups store the keys and due times of waiting jobs, and a removed job gets a dead letter.
     JobIndex,
     /// Replaced restore points are kept, a topic may lag in a point, and the catalog has parts.
@@ -158,6 +160,7 @@ impl Feature {
             | Self::ProvenDeletions
             | Self::PointHistory
             | Self::RisingEpochs
+            | Self::Tunnels
             | Self::MirrorSites
             | Self::DivergedNodes => 10,
         })

@@ -174,7 +174,9 @@ pub(super) async fn run(
     shutdown: Shutdown,
 ) {
     let (read_half, write_half) = stream.into_split();
-    service.opened(write_half.socket());
+    if let Some(socket) = write_half.socket() {
+        service.opened(socket);
+    }
     let budgets = FrameBudgets {
         node: options.pools.requests.clone(),
         intake: options.pools.intake.clone(),

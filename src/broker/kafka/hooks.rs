@@ -16,6 +16,7 @@ use tokio::net::tcp::OwnedWriteHalf;
 pub struct Hooks {
     pub registry: Option<Arc<dyn super::Registry>>,
     pub sockets: Arc<ClientSockets>,
+    pub delegated: Arc<super::Delegated>,
     pub pools: Arc<super::Pools>,
     pub read_only: Arc<super::ReadOnly>,
     pub reporter: Option<Arc<dyn Reporter>>,

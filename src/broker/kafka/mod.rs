@@ -20,6 +20,7 @@ mod commands;
 mod connection;
 mod context;
 mod decoders;
+mod delegated;
 mod dispatch;
 mod errors;
 mod fetch_session;
@@ -49,6 +50,7 @@ mod view;
 pub use context::Context;
 pub use decoders::Decoder;
 pub use decoders::decoder_threads;
+pub use delegated::Delegated;
 pub use errors::partition_code;
 pub use hooks::ClientSockets;
 pub use hooks::Hooks;
@@ -109,7 +111,8 @@ async fn serve_with_unboxed(
         let (total, per_address) = configs.connection_limits();
         listener::ConnectionCaps { total, per_address }
     };
-    let descriptors = || Shares::current().clients();
+    let http = Arc::clone(&hooks.delegated);
+    let descriptors = || Shares::current().clients().saturating_sub(http.sockets());
     let options = connection::ConnectionOptions {
         pools: Arc::clone(&hooks.pools),
         frames: frame::FrameOptions {
@@ -124,11 +127,24 @@ async fn serve_with_unboxed(
         delivery.serve_until(shutdown.clone());
     }
     let broker = Arc::new(dispatch::Broker::new(context, hooks));
+    let delegated = Delegated::serve(&broker, options.clone(), shutdown.clone());
     let port = Arc::new(login::Port::new(options, shutdown.clone()));
     let (sockets, listeners): (Vec<_>, Vec<_>) =
         listeners.into_iter().map(|(socket, listener)| (socket, Arc::new(listener))).unzip();
-    listener::accept_all(sockets, caps, descriptors, metrics, shutdown, |index, socket, peer| {
-        Arc::clone(&port).serve(Arc::clone(&broker), Arc::clone(&listeners[index]), socket, peer)
-    })
-    .await;
+    let accepting = listener::accept_all(
+        sockets,
+        caps,
+        descriptors,
+        metrics,
+        shutdown,
+        |index, socket, peer| {
+            Arc::clone(&port).serve(
+                Arc::clone(&broker),
+                Arc::clone(&listeners[index]),
+                socket,
+                peer,
+            )
+        },
+    );
+    tokio::join!(delegated, accepting);
 }

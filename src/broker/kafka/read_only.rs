@@ -188,7 +188,7 @@ impl<'a> Mode<'a> {
     pub(super) fn brokers(&self, view: View<'_>) -> Option<Vec<NodeAddress>> {
         let Outage::NoQuorum { endpoints, .. } = &*self.outage else { return None };
         let address = |broker: &'_ Arc<state::Broker>| {
-            if broker.id != view.here {
+            if broker.id != view.here || view.is_by_id() {
                 return view.address(broker);
             }
             let own = endpoints.iter().find(|endpoint| endpoint.listener == view.listener)?;

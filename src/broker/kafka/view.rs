@@ -7,6 +7,7 @@
 //!
 //! Pure: a function of one image.
 
+use super::Delegated;
 use super::context::Context;
 use super::dispatch::Call;
 use crate::metadata::Image;
@@ -112,13 +113,26 @@ impl<'a> View<'a> {
         controller.filter(known).or_else(first).unwrap_or(NodeId::NONE)
     }
 
+    /// Whether the client reaches brokers by their ids, and not at an advertised address.
+    pub(super) fn is_by_id(&self) -> bool {
+        self.listener == Delegated::LISTENER
+    }
+
     /// The endpoint of a broker on this listener.
     pub(super) fn endpoint(&self, broker: &'a Broker) -> Option<&'a Endpoint> {
-        broker.endpoint(self.listener)
+        if self.is_by_id() { broker.endpoints.first() } else { broker.endpoint(self.listener) }
     }
 
     /// The address of a broker on this listener.
     pub(super) fn address(&self, broker: &'a Broker) -> Option<NodeAddress> {
+        if self.is_by_id() {
+            let host = Delegated::host_of(broker.id).into();
+            return Some(NodeAddress {
+                host,
+                port: 0,
+                ..NodeAddress::new(broker, self.endpoint(broker)?)
+            });
+        }
         Some(NodeAddress::new(
             broker,
             &*advertised::endpoint(self.image.state(), broker, self.listener)?,

@@ -47,9 +47,6 @@ pub(crate) const TRANSFER_MS_MAX: u64 = 10_000;
 /// An HTTP connection closes after this long without a response.
 pub(crate) const IDLE_MS_MAX: u64 = 120_000;
 
-/// An `Authorization` header with a bearer token.
-pub(crate) const TOKEN_BYTES_MAX: usize = 16 * 1024;
-
 /// How long a batch waits for the registry before its producer is told to retry.
 pub(crate) const VALIDATION_MS_MAX: u64 = 2_000;
 

@@ -17,7 +17,7 @@ use futures::future::BoxFuture;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::time::{Instant, sleep, timeout, timeout_at};
+use tokio::time::{Instant, sleep, timeout_at};
 
 /// A call to the leader. Variants are only ever appended.
 #[derive(Debug, Serialize, Deserialize)]
@@ -163,15 +163,7 @@ impl Registry {
 
     /// Another node may just have created the topic, and returned an id.
     pub(super) async fn catch_up(&self) -> Result<(), Error> {
-        let wait = Duration::from_millis(CATCH_UP_MS_MAX);
-        let committed = match timeout(wait, self.host.metadata.quorum()).await {
-            Ok(quorum) => quorum.map_err(no_leader)?.high_watermark,
-            Err(_) => return Err(no_leader("the controller does not respond")),
-        };
-        match self.host.metadata.wait_beyond(committed.saturating_sub(1), wait).await {
-            true => Ok(()),
-            false => Err(no_leader("this node's metadata lags")),
-        }
+        self.host.catch_up(Duration::from_millis(CATCH_UP_MS_MAX)).await.map_err(no_leader)
     }
 
     /// Serves another node's call.

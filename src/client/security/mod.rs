@@ -6,11 +6,12 @@ mod settings;
 
 pub use settings::expanded;
 
-use super::Error;
+use super::{Address, Error};
 use crate::security::login::{
     ClientCredentials, Credentials, Location, Mechanism, Protocol, TokenSource,
 };
-use crate::security::tls::{self, Secret};
+use crate::security::tls::{self, Pipe, Secret};
+use futures::future::BoxFuture;
 use rustls::ClientConfig;
 use settings::Settings;
 use std::fmt;
@@ -50,6 +51,17 @@ struct Inner {
     settings: Settings,
     tls: Option<Arc<ClientConfig>>,
     credentials: Option<Credentials>,
+    dialer: Option<Box<dyn Dialer>>,
+}
+
+/// Opens the connections of a client that runs within a node, and acts for one of its callers.
+pub trait Dialer: Send + Sync {
+    fn dial<'a>(&'a self, address: &'a Address) -> BoxFuture<'a, std::io::Result<Pipe>>;
+}
+
+/// Settings with which every connection comes from `dialer`.
+pub fn delegated(dialer: Box<dyn Dialer>) -> Security {
+    Security(Arc::new(Inner { dialer: Some(dialer), ..Inner::default() }))
 }
 
 impl fmt::Debug for Security {
@@ -116,6 +128,10 @@ impl Security {
         java::render(&self.0, others)
     }
 
+    pub(super) fn dialer(&self) -> Option<&dyn Dialer> {
+        self.0.dialer.as_deref()
+    }
+
     pub(super) fn tls(&self) -> Option<&Arc<ClientConfig>> {
         self.0.tls.as_ref()
     }
@@ -144,7 +160,7 @@ impl Inner {
         };
         let tls = protocol.has_tls().then(|| tls_config(&settings)).transpose()?;
         let credentials = protocol.has_sasl().then(|| credentials(&settings)).transpose()?;
-        Ok(Self { protocol, settings, tls, credentials })
+        Ok(Self { protocol, settings, tls, credentials, dialer: None })
     }
 }
 

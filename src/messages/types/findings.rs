@@ -76,6 +76,7 @@ table! {
     ELECTION_WAITING = "election_waiting", Impaired;
     FENCED = "fenced", Unready;
     HISTORY_FORKED = "history_forked", Impaired, alarm, of_cluster;
+    HTTP_REFUSING = "http_refusing", Degraded;
     LINK_BROKEN = "link_broken", Degraded;
     MEMORY_SHORT = "memory_short", Notice, alarm;
     METADATA_FAILED = "metadata_failed", Unready;

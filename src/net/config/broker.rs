@@ -48,7 +48,9 @@ impl BrokerConfig {
         static LIMIT: std::sync::LazyLock<Option<u64>> =
             std::sync::LazyLock::new(usage::memory_limit_bytes);
         let default = LIMIT.map(MemoryBudget::within).unwrap_or_default();
-        MemoryBudget::new(broker::MEMORY_BYTES.get(self).unwrap_or(default.bytes()))
+        let budget = MemoryBudget::new(broker::MEMORY_BYTES.get(self).unwrap_or(default.bytes()));
+        let has_http = self.get(broker::HTTP_LISTENER.name).is_some_and(|it| !it.is_empty());
+        if has_http { budget.with_http() } else { budget }
     }
 
     /// `purlin.metadata.heartbeat.interval.ms`, at most a quarter of the election timeout.

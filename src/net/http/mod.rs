@@ -1,32 +1,50 @@
-//! The HTTP server behind the admin port, the schema registry and a pipeline's metrics.
+//! The HTTP server behind the admin port, the schema registry, the HTTP port and a pipeline's metrics.
 //!
 //! Invariant: a port's connections, their handshakes and their request heads are bounded. A new
 //! connection replaces the one that has been idle longest, so idle ones cannot lock a probe out.
 
 mod idle;
+mod login;
+mod open;
 #[cfg(test)]
 mod tests;
 
+pub use login::{CurrentRules, Guard, Login, LoginError};
+
+use crate::env::shutdown::{self, Shutdown};
 use crate::env::spawn;
 use crate::metrics;
 use crate::security::access::audit;
 use crate::security::tls::{self, Failure, Stream};
 use axum::Router;
+use axum::body::Body;
+use axum::extract::Request;
+use axum::response::Response;
 use axum::serve::Listener;
+use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use hyper::server::conn::http1;
 use hyper::service::{Service as _, service_fn};
 use hyper_util::rt::TokioIo;
 use hyper_util::service::TowerToHyperService;
 use idle::{Activity, Watched};
+use open::{Connection, Open};
 use rustls::ServerConfig;
+use std::any::Any;
+use std::convert::Infallible;
 use std::net::{IpAddr, SocketAddr};
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::{AsyncWriteExt as _, copy, sink};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::task::JoinHandle;
 use tokio::time::timeout;
+
+/// How long a stopping port waits for a client to close after its last response.
+const LAST_LINGER: Duration = Duration::from_millis(200);
+
+/// The smallest buffer that hyper accepts.
+const BUFFER_BYTES_MIN: usize = 8 * 1024;
 
 /// What one port allows its clients. Its routes bound the bodies.
 #[derive(Debug, Clone, Copy)]
@@ -68,6 +86,11 @@ pub struct Peer {
     pub address: SocketAddr,
     /// The subject of its verified certificate.
     pub subject: Option<Arc<str>>,
+    /// When that certificate expires, in seconds since 1970.
+    pub not_after: Option<i64>,
+    pub is_tls: bool,
+    /// Whether the port was full. The connection then closes after one response.
+    pub is_surplus: bool,
 }
 
 impl Peer {
@@ -77,54 +100,94 @@ impl Peer {
     }
 }
 
-struct Port {
-    routes: TowerToHyperService<Router>,
-    tls: Option<Tls>,
-    limits: Limits,
+/// Responds to the requests of one port.
+pub trait Handler: Send + Sync {
+    fn call(self: Arc<Self>, request: Request, peer: &Peer) -> BoxFuture<'static, Response>;
+
+    /// Whether a connection keeps its place while it has a request or a response in progress.
+    fn protects_requests(&self) -> bool {
+        false
+    }
+
+    /// Further caps on connections: in all, and from one address.
+    fn connections_max(&self) -> (usize, usize) {
+        (usize::MAX, usize::MAX)
+    }
+
+    /// What a new connection holds while it is open; `None` closes it.
+    fn admit(&self, _address: IpAddr) -> BoxFuture<'_, Option<Box<dyn Any + Send>>> {
+        Box::pin(async { Some(Box::new(()) as _) })
+    }
+
+    /// Asked repeatedly while a client does not read its response. True disconnects it.
+    fn evicts_stalled(&self) -> bool {
+        false
+    }
 }
 
-/// A connection's task, which ends when this is dropped.
-struct Connection(JoinHandle<Option<()>>, Arc<Activity>);
+struct Routes(TowerToHyperService<Router>);
 
-impl Drop for Connection {
-    fn drop(&mut self) {
-        self.0.abort();
+impl Handler for Routes {
+    fn call(self: Arc<Self>, mut request: Request, peer: &Peer) -> BoxFuture<'static, Response> {
+        request.extensions_mut().insert(peer.clone());
+        Box::pin(self.0.call(request).map(|Ok(response)| response))
     }
+}
+
+struct Port {
+    handler: Arc<dyn Handler>,
+    tls: Option<Tls>,
+    limits: Limits,
+    stop: Shutdown,
 }
 
 /// Serves `routes` until the future is dropped, which closes every connection.
 pub fn serve(
-    mut listener: TcpListener,
+    listener: TcpListener,
     routes: Router,
     tls: Option<Tls>,
     limits: Limits,
 ) -> BoxFuture<'static, ()> {
     // Otherwise axum prepares the routes again for each request.
-    let routes = TowerToHyperService::new(routes.with_state(()));
-    let port = Arc::new(Port { routes, tls, limits });
+    let routes = Arc::new(Routes(TowerToHyperService::new(routes.with_state(()))));
     Box::pin(async move {
-        let mut open = Vec::<Connection>::new();
+        let (_never, stop) = shutdown::channel();
+        serve_until(listener, routes, tls, limits, stop).await;
+    })
+}
+
+/// As [`serve`], but at `stop` it closes the port, and returns once the requests in progress are done.
+pub fn serve_until(
+    mut listener: TcpListener,
+    handler: Arc<dyn Handler>,
+    tls: Option<Tls>,
+    limits: Limits,
+    mut stop: Shutdown,
+) -> BoxFuture<'static, ()> {
+    let port = Arc::new(Port { handler, tls, limits, stop: stop.clone() });
+    Box::pin(async move {
+        let mut open = Open::default();
         loop {
-            let (socket, address) = Listener::accept(&mut listener).await;
-            open.retain(|it| !it.0.is_finished());
-            if open.len() >= (limits.connections)()
-                && let Some(idlest) = (0..open.len()).min_by_key(|at| open[*at].1.last())
-            {
-                let mut evicted = open.swap_remove(idlest);
-                evicted.0.abort();
-                // Its descriptor is free only once the task is gone.
-                let _ = (&mut evicted.0).await;
-            }
+            let (socket, address) = tokio::select! {
+                accepted = Listener::accept(&mut listener) => accepted,
+                () = stop.wait() => break,
+            };
+            let (ip, (total, each)) = (address.ip().to_canonical(), port.handler.connections_max());
+            let is_surplus = !open.admit(ip, (total.min((limits.connections)()), each)).await;
             let activity = Arc::new(Activity::new());
             let (port, own) = (Arc::clone(&port), Arc::clone(&activity));
             let task = spawn::spawn("http connection", async move {
+                let Some(_admission) = port.handler.admit(ip).await else { return };
                 tokio::select! {
+                    biased;
+                    _ = port.converse(socket, address, is_surplus, &own) => {}
                     () = own.idle_for(limits.idle) => {}
-                    _ = port.converse(socket, address, &own) => {}
                 }
             });
-            open.push(Connection(task, activity));
+            open.add(Connection { task, activity, address: ip }, is_surplus).await;
         }
+        drop(listener);
+        open.all_ended().await;
     })
 }
 
@@ -134,20 +197,53 @@ impl Port {
         &self,
         socket: TcpStream,
         address: SocketAddr,
-        activity: &Activity,
+        is_surplus: bool,
+        activity: &Arc<Activity>,
     ) -> Option<()> {
         socket.set_nodelay(true).ok()?;
-        let stream = timeout(self.limits.handshake, self.shake(socket, address)).await.ok()??;
-        let subject = stream.peer_certificates().first().and_then(tls::subject).map(Arc::from);
-        let (peer, mut stream) = (Peer { address, subject }, Watched::new(stream, activity));
-        let service = service_fn(|mut request| {
-            request.extensions_mut().insert(peer.clone());
-            self.routes.call(request)
+        let mut stop = self.stop.clone();
+        // Boxed, because a handshake's state is larger than that of an open connection.
+        let shaking = timeout(self.limits.handshake, Box::pin(self.shake(socket, address)));
+        let stream = tokio::select! {
+            biased;
+            shaken = shaking => shaken.ok()??,
+            () = stop.wait() => return None,
+        };
+        let certificate = stream.peer_certificates().first();
+        let peer = Peer {
+            address,
+            subject: certificate.and_then(tls::subject).map(Arc::from),
+            not_after: certificate.and_then(tls::not_after),
+            is_tls: matches!(stream, Stream::Tls(_)),
+            is_surplus,
+        };
+        let mut stream = Watched::new(stream, activity, &*self.handler);
+        self.exchange(&mut stream, &peer, activity).await;
+        tokio::select! {
+            closed = timeout(self.limits.handshake, close(stream.into_inner())) => closed.ok()?,
+            () = stop.wait().then(|()| tokio::time::sleep(LAST_LINGER)) => None,
+        }
+    }
+
+    /// Serves the requests of one connection.
+    async fn exchange(&self, stream: &mut Watched<'_>, peer: &Peer, activity: &Arc<Activity>) {
+        let service = service_fn(|request: Request<hyper::body::Incoming>| {
+            let busy = self.handler.protects_requests().then(|| activity.begin_request());
+            let response = Arc::clone(&self.handler).call(request.map(Body::new), peer);
+            response.map(|it| Ok::<_, Infallible>(it.map(|body| idle::Outgoing::new(body, busy))))
         });
         let mut server = http1::Builder::new();
         server.max_header_size(self.limits.head_bytes);
-        let _ = server.serve_connection(TokioIo::new(&mut stream), service).await;
-        timeout(self.limits.handshake, close(stream.into_inner())).await.ok()?
+        server.max_buf_size(self.limits.head_bytes + BUFFER_BYTES_MIN);
+        server.keep_alive(!peer.is_surplus);
+        let mut connection = pin!(server.serve_connection(TokioIo::new(stream), service));
+        let mut stop = self.stop.clone();
+        tokio::select! {
+            biased;
+            _ = &mut connection => return,
+            () = stop.wait() => connection.as_mut().graceful_shutdown(),
+        }
+        let _ = connection.await;
     }
 
     async fn shake(&self, mut socket: TcpStream, address: SocketAddr) -> Option<Stream> {

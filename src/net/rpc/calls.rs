@@ -3,15 +3,18 @@
 //! A feature declares its calls as an enum. Each variant has a [`Reply`] field, which takes no bytes on
 //! the wire, and ties the caller and the handler to one type of response.
 
-use super::{Declined, Error, Payload, Pool};
+use super::{Carries, Declined, Delegate, Error, Payload, Pool, tunnel};
 use crate::env::spawn;
+use crate::security::access::Session;
+use crate::security::tls::Pipe;
 use crate::types::NodeId;
+use futures::future::BoxFuture;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use std::fmt;
 use std::marker::PhantomData;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
+use std::{fmt, io};
 use tokio::runtime::Handle;
 use tokio::time::timeout;
 
@@ -153,13 +156,38 @@ impl Peers {
         })
     }
 
+    /// Has `delegate` serve the connections of [`Self::open_as`], from this node and from others.
+    pub fn delegate_to(&self, delegate: Weak<dyn Delegate>) {
+        self.pool.tunnels.delegate.get_or_init(|| delegate);
+    }
+
+    /// A connection to `node`, which may be this one, on which it serves `caller`.
+    pub fn open_as<'a>(
+        &'a self,
+        node: NodeId,
+        carries: Carries,
+        caller: &'a Session,
+    ) -> BoxFuture<'a, io::Result<Pipe>> {
+        Box::pin(async move {
+            if node == self.node_id() {
+                let (near, far) = Pipe::pair();
+                self.pool.tunnels.accept(carries, caller.clone(), far);
+                return Ok(near);
+            }
+            let address = self.addresses.rpc_address(node);
+            let address = address.ok_or_else(|| io::Error::other("it is not registered"))?;
+            let opened = tunnel::open(&self.pool, (node, address), &self.data, carries, caller);
+            opened.await.map_err(io::Error::other)
+        })
+    }
+
     /// Runs a handler away from the threads that serve Raft, for at most `limit`.
     pub async fn serve(
         &self,
         limit: Duration,
         handler: impl Future<Output = Option<Payload>> + Send + 'static,
     ) -> Result<Payload, Declined> {
-        let handler: futures::future::BoxFuture<'static, _> = Box::pin(handler);
+        let handler: BoxFuture<'static, _> = Box::pin(handler);
         let work = async move { timeout(limit, handler).await.ok().flatten() };
         let response = spawn::run_on(&self.data, "peer call", work).await.flatten();
         response.ok_or_else(|| Declined("the call was not completed".to_owned()))

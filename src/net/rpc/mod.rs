@@ -42,6 +42,7 @@ mod service;
 mod tests;
 mod tls;
 mod transport;
+mod tunnel;
 mod turnstile;
 
 pub use calls::{Addresses, Message, Peers, Reply, Request, Service};
@@ -63,6 +64,7 @@ pub use relay::preface;
 pub use relay::read_preface;
 pub use server::Server;
 pub use tls::FROM_PREFIX;
+pub use tunnel::{Carries, Delegate};
 
 use crate::limits::{RPC_BULK_FRAME_BYTES_MAX, RPC_FRAME_BYTES_MAX};
 

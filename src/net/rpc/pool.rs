@@ -10,6 +10,7 @@ use super::service::{
     WireRequest, WireResponse,
 };
 use super::transport::End;
+use super::tunnel::Tunnels;
 use super::{Error, Payload};
 use crate::env::sync::Mutex;
 use crate::security::trust::Trust;
@@ -40,6 +41,7 @@ pub struct Pool {
     own: Arc<Own>,
     pub(super) live: Arc<Live>,
     pub(super) relay: Arc<Relay>,
+    pub(super) tunnels: Arc<Tunnels>,
     slots: Arc<Slots>,
 }
 
@@ -125,7 +127,7 @@ impl Pool {
     pub fn with_trust(own: Own, trust: Option<Arc<Trust>>) -> Self {
         let (own, live) = (Arc::new(own), Live::new(trust));
         let relay = Relay::new(Arc::clone(&own), Arc::clone(&live));
-        Self { own, live, relay, slots: Arc::default() }
+        Self { own, live, relay, tunnels: Arc::default(), slots: Arc::default() }
     }
 
     fn origin(&self) -> Origin<'_> {
@@ -139,6 +141,7 @@ impl Pool {
             self.slots.raft.reroute(node);
             self.slots.control.reroute(node);
             self.slots.bulk.reroute(node);
+            self.tunnels.close(node);
         }
     }
 

@@ -16,6 +16,7 @@ use super::service::{
 };
 use super::tls::{self, Io as _, Socket};
 use super::transport::{End, Transport};
+use super::tunnel;
 use super::{
     Caller, ControlHandler, Handlers, Identity, Pool, RaftHandler, ReplicaHandler, frame_bytes_max,
 };
@@ -331,7 +332,8 @@ impl<R: RaftHandler, C: ControlHandler, P: ReplicaHandler> Inner<R, C, P> {
         if let Some(node) = caller.node {
             self.pool.encourage(node);
         }
-        let Some(runtime) = self.bulk.clone().filter(|_| class == Class::Bulk) else {
+        let has_records = matches!(class, Class::Bulk | Class::Probe);
+        let Some(runtime) = self.bulk.clone().filter(|_| has_records) else {
             return self.serve(socket, class, caller, place, end, seat, shutdown).await;
         };
         let _inside = runtime.enter();
@@ -368,8 +370,10 @@ impl<R: RaftHandler, C: ControlHandler, P: ReplicaHandler> Inner<R, C, P> {
                 return Err(stranger.to_string());
             }
         };
-        let admitted = match self.look_at(class, &hello, peer) {
-            Ok(version) => self.enter(class, &hello, end).await.map(|place| (version, place)),
+        // A tunnel passes the checks of any other connection between members.
+        let checked = if tunnel::is_requested(class, &hello) { Class::Bulk } else { class };
+        let admitted = match self.look_at(checked, &hello, peer) {
+            Ok(version) => self.enter(checked, &hello, end).await.map(|place| (version, place)),
             Err(refusal) => Err(refusal),
         };
         let (answer, place) = match admitted {
@@ -381,7 +385,7 @@ impl<R: RaftHandler, C: ControlHandler, P: ReplicaHandler> Inner<R, C, P> {
         };
         write_answer(socket, &answer).await.map_err(|error| error.to_string())?;
         match answer {
-            Ok(_) if class == Class::Probe => Ok(None),
+            Ok(_) if checked == Class::Probe => Ok(None),
             Ok(_) => {
                 let Hello { node_id, incarnation, rpc, .. } = hello;
                 Ok(Some((class, Caller { node: node_id, incarnation, rpc }, place)))
@@ -492,7 +496,7 @@ impl<R: RaftHandler, C: ControlHandler, P: ReplicaHandler> Inner<R, C, P> {
                     };
                     bulk::Connection::new(socket, end.clone(), Box::new(serve)).await;
                 }
-                Class::Probe => {}
+                Class::Probe => self.pool.tunnels.serve(socket, end.clone()).await,
             }
         };
         tokio::select! {

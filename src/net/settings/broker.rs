@@ -396,6 +396,17 @@ super::key::table! {
     ELECTION_WAIT_MS: ClusterWide<i64> = define("purlin.election.wait.ms", Long, Some("300000"), AtLeast(-1),
         "Milliseconds that a partition waits after an outage for a second replica that was in sync; -1 waits for ever.")
         .owner(Owner::Cluster).since(Feature::Witnesses);
+    HTTP_ALLOWED_ORIGINS: ClusterWide<Vec<String>> = define("purlin.http.allowed.origins", List, Some(""), Any,
+        "Web pages that may use the HTTP port, such as https://shop.example. * allows all pages, but without the browser's stored logins.")
+        .reloadable().since(Feature::Tunnels);
+    HTTP_IDEMPOTENCY_MS: ClusterWide<i64> = define("purlin.http.idempotency.ms", Long, Some("600000"), AtLeast(1000),
+        "Milliseconds for which a repeated request with the same Idempotency-Key is stored only once.")
+        .since(Feature::Tunnels);
+    HTTP_LISTENER: ReadOnly<Option<String>> = define("purlin.http.listener", Text, None, Any,
+        "HOST:PORT of the HTTP port for records and queues, as set by --http. Without it the port is closed.");
+    HTTP_MAX_CONNECTIONS: ClusterWide<usize> = define("purlin.http.max.connections", Int, Some("10000"), FROM_1,
+        "Connections that the HTTP port accepts; the open file limit and the memory budget may lower it.")
+        .reloadable().since(Feature::Tunnels);
     MAINTENANCE: PerBroker<bool> = define("purlin.maintenance", Boolean, Some("false"), Any,
         "Whether this broker is in maintenance: it is drained, and is not replaced while it is down.")
         .owner(Owner::Command("purlin node maintenance")).since(Feature::SelfHealing);

@@ -5,10 +5,26 @@ use super::definition::{ConfigDef, ConfigKind, Valid};
 /// Why a value is refused, in words for people: tools show it as it stands.
 pub(super) fn check(definition: &ConfigDef, value: &str) -> Result<(), String> {
     let refuse = |why: String| Err(format!("{} cannot be '{value}': {why}", definition.name));
+    if definition.name == super::broker::HTTP_ALLOWED_ORIGINS.name && !entries(value).all(is_origin)
+    {
+        return refuse("write each origin as a browser sends it, such as https://shop.example, without a path or a default port".to_owned());
+    }
     match check_kind(definition.kind, value).and_then(|()| check_valid(definition.valid, value)) {
         Ok(()) => Ok(()),
         Err(why) => refuse(why),
     }
+}
+
+/// Anything else would never equal an `Origin` header, or be `null`, which any page can send.
+fn is_origin(entry: &str) -> bool {
+    let entry = entry.to_ascii_lowercase();
+    let Some((scheme, host)) = entry.split_once("://") else { return ["*", ""].contains(&&*entry) };
+    let is_made_of = |text: &str, signs: &str| {
+        !text.is_empty() && text.chars().all(|it| it.is_ascii_alphanumeric() || signs.contains(it))
+    };
+    let port = host.rsplit_once(':').map(|(_, port)| port);
+    let has_default_port = matches!((scheme, port), ("http", Some("80")) | ("https", Some("443")));
+    is_made_of(scheme, "+-.") && is_made_of(host, "-._:[]") && !has_default_port
 }
 
 fn check_kind(kind: ConfigKind, value: &str) -> Result<(), String> {

@@ -130,7 +130,7 @@ pub fn system_trust() -> TrustStore {
 }
 
 /// When a certificate expires, in seconds since 1970.
-pub(crate) fn not_after(certificate: &CertificateDer<'_>) -> Option<i64> {
+pub fn not_after(certificate: &CertificateDer<'_>) -> Option<i64> {
     let (_, parsed) = x509_parser::parse_x509_certificate(certificate).ok()?;
     Some(parsed.validity().not_after.timestamp())
 }

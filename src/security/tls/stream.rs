@@ -1,10 +1,10 @@
-//! A TCP stream that may be encrypted, and its two halves.
+//! A TCP stream that may be encrypted, or a pipe, and its two halves.
 //!
 //! Every protocol above has framed messages, so an end without TLS's `close_notify` reads as an
 //! ordinary end.
 
-use super::Failure;
 use super::socket::{self, Socket};
+use super::{Failure, Pipe, PipeReader, PipeWriter};
 use crate::limits::login::TLS_WRITE_BUFFER_BYTES;
 use rustls::pki_types::{CertificateDer, ServerName};
 use rustls::{ClientConfig, ServerConfig};
@@ -36,6 +36,7 @@ pub fn is_tls(first_byte: u8) -> bool {
 pub enum Stream {
     Plain(TcpStream),
     Tls(Session),
+    Pipe(Pipe),
 }
 
 /// The reading half of a [`Stream`].
@@ -43,13 +44,15 @@ pub enum Stream {
 pub enum ReadHalf {
     Plain(OwnedReadHalf),
     Tls(tokio::io::ReadHalf<Session>),
+    Pipe(PipeReader),
 }
 
 /// The writing half of a [`Stream`].
 #[derive(Debug)]
-pub struct WriteHalf {
-    socket: Arc<OwnedWriteHalf>,
-    tls: Option<tokio::io::WriteHalf<Session>>,
+pub enum WriteHalf {
+    Plain(Arc<OwnedWriteHalf>),
+    Tls(Arc<OwnedWriteHalf>, tokio::io::WriteHalf<Session>),
+    Pipe(PipeWriter),
 }
 
 impl Stream {
@@ -96,7 +99,7 @@ impl Stream {
     /// The peer's verified chain, leaf first; empty if it sent none.
     pub fn peer_certificates(&self) -> &[CertificateDer<'static>] {
         match self {
-            Self::Plain(_) => &[],
+            Self::Plain(_) | Self::Pipe(_) => &[],
             Self::Tls(session) => session.get_ref().1.peer_certificates().unwrap_or_default(),
         }
     }
@@ -106,13 +109,14 @@ impl Stream {
         match self {
             Self::Plain(tcp) => {
                 let (read, write) = tcp.into_split();
-                (ReadHalf::Plain(read), WriteHalf { socket: Arc::new(write), tls: None })
+                (ReadHalf::Plain(read), WriteHalf::Plain(Arc::new(write)))
             }
             Self::Tls(session) => {
                 let socket = Arc::clone(&session.get_ref().0.write);
                 let (read, write) = tokio::io::split(session);
-                (ReadHalf::Tls(read), WriteHalf { socket, tls: Some(write) })
+                (ReadHalf::Tls(read), WriteHalf::Tls(socket, write))
             }
+            Self::Pipe(pipe) => (ReadHalf::Pipe(pipe.reader), WriteHalf::Pipe(pipe.writer)),
         }
     }
 
@@ -120,6 +124,7 @@ impl Stream {
         match self {
             Self::Plain(tcp) => Pin::new(tcp),
             Self::Tls(session) => Pin::new(session),
+            Self::Pipe(pipe) => Pin::new(&mut pipe.writer),
         }
     }
 }
@@ -161,6 +166,7 @@ impl AsyncRead for Stream {
         match self.get_mut() {
             Self::Plain(tcp) => Pin::new(tcp).poll_read(context, buffer),
             Self::Tls(session) => read_records(session, context, buffer),
+            Self::Pipe(pipe) => Pin::new(&mut pipe.reader).poll_read(context, buffer),
         }
     }
 }
@@ -174,6 +180,7 @@ impl AsyncRead for ReadHalf {
         match self.get_mut() {
             Self::Plain(tcp) => Pin::new(tcp).poll_read(context, buffer),
             Self::Tls(session) => read_records(session, context, buffer),
+            Self::Pipe(pipe) => Pin::new(pipe).poll_read(context, buffer),
         }
     }
 }
@@ -210,8 +217,11 @@ impl AsyncWrite for Stream {
 
 impl WriteHalf {
     /// The TCP socket, for closing it from elsewhere.
-    pub fn socket(&self) -> &Arc<OwnedWriteHalf> {
-        &self.socket
+    pub fn socket(&self) -> Option<&Arc<OwnedWriteHalf>> {
+        match self {
+            Self::Plain(socket) | Self::Tls(socket, _) => Some(socket),
+            Self::Pipe(_) => None,
+        }
     }
 }
 
@@ -229,9 +239,10 @@ impl AsyncWrite for WriteHalf {
         context: &mut Context<'_>,
         slices: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        match &mut self.tls {
-            None => socket::poll_write(&self.socket, context, slices),
-            Some(session) => Pin::new(session).poll_write_vectored(context, slices),
+        match &mut *self {
+            Self::Plain(tcp) => socket::poll_write(tcp, context, slices),
+            Self::Pipe(pipe) => Pin::new(pipe).poll_write_vectored(context, slices),
+            Self::Tls(_, session) => Pin::new(session).poll_write_vectored(context, slices),
         }
     }
 
@@ -240,16 +251,17 @@ impl AsyncWrite for WriteHalf {
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        match &mut self.tls {
-            None => Poll::Ready(Ok(())),
-            Some(session) => Pin::new(session).poll_flush(context),
+        match &mut *self {
+            Self::Plain(_) | Self::Pipe(_) => Poll::Ready(Ok(())),
+            Self::Tls(_, session) => Pin::new(session).poll_flush(context),
         }
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        match &mut self.tls {
-            None => Poll::Ready(socket::shutdown(&self.socket)),
-            Some(session) => Pin::new(session).poll_shutdown(context),
+        match &mut *self {
+            Self::Plain(tcp) => Poll::Ready(socket::shutdown(tcp)),
+            Self::Pipe(pipe) => Pin::new(pipe).poll_shutdown(context),
+            Self::Tls(_, session) => Pin::new(session).poll_shutdown(context),
         }
     }
 }

@@ -1,13 +1,9 @@
 //! The registry's HTTP port.
 
-mod login;
-
-pub use login::Guard;
-
 use super::{Registry, body_too_large, reply};
 use crate::coordinator::schemas::{Error, code};
 use crate::env::descriptors::Shares;
-use crate::http::{self, Limits, Peer};
+use crate::http::{self, Guard, Limits, LoginError, Peer};
 use crate::limits::registry::{
     BODIES_MAX, BODY_BYTES_MAX, CONNECTIONS_MAX, IDLE_MS_MAX, TRANSFER_MS_MAX,
 };
@@ -29,6 +25,9 @@ const MEDIA_TYPE: &str = "application/vnd.schemaregistry.v1+json";
 const MEDIA_TYPES: [&str; 3] =
     [MEDIA_TYPE, "application/vnd.schemaregistry+json", "application/json"];
 
+const USE_HTTPS: &[u8] = b"HTTP/1.1 400 Bad Request\r\ncontent-type: application/json\r\n\
+    connection: close\r\n\r\n{\"error_code\":400,\"message\":\"This port requires TLS; use https.\"}";
+
 struct Port {
     registry: Arc<Registry>,
     guard: Guard,
@@ -44,7 +43,7 @@ const LIMITS: Limits = Limits {
 
 /// Serves the port until it is dropped.
 pub fn serve(registry: Arc<Registry>, socket: TcpListener, guard: Guard) -> BoxFuture<'static, ()> {
-    let tls = guard.to_tls();
+    let tls = guard.to_tls(USE_HTTPS);
     let port = Arc::new(Port { registry, guard, bodies: Semaphore::new(BODIES_MAX) });
     http::serve(socket, Router::new().fallback(handle).with_state(port), tls, LIMITS)
 }
@@ -68,7 +67,7 @@ async fn handle(
     let headers = [(header::CONTENT_TYPE, media_type), (header::X_CONTENT_TYPE_OPTIONS, "nosniff")];
     let mut response = (status, headers, body).into_response();
     if status == StatusCode::UNAUTHORIZED {
-        let challenge = HeaderValue::from_static("Basic realm=\"purlin\", charset=\"UTF-8\"");
+        let challenge = HeaderValue::from_static(LoginError::CHALLENGE);
         response.headers_mut().insert(header::WWW_AUTHENTICATE, challenge);
     }
     response
@@ -87,7 +86,8 @@ impl Port {
             check_sender(&head.headers)?;
         }
         let login = head.headers.get(header::AUTHORIZATION).map(HeaderValue::as_bytes);
-        let session = self.guard.authenticate(&self.registry.host.metadata, peer, login).await?;
+        let rules = || self.registry.host.current_rules();
+        let session = self.guard.authenticate(&rules, peer, login).await.map_err(refusal)?.session;
         let path = head.uri.path_and_query().map_or("/", |it| it.as_str()).to_owned();
         if is_read {
             return Ok((
@@ -104,6 +104,19 @@ impl Port {
         let body = String::from_utf8(body.map_err(|_| body_too_large())?.into())
             .map_err(|_| Error::new(code::BAD_REQUEST, "The request's body is not UTF-8."))?;
         Ok((session, Request { method: head.method.to_string(), path, body }, slot))
+    }
+}
+
+fn refusal(error: LoginError) -> Error {
+    match error {
+        LoginError::Unauthenticated(cause) => {
+            Error::new(code::UNAUTHENTICATED, format!("Unauthorized: {cause}."))
+        }
+        LoginError::Throttled => {
+            Error::new(code::THROTTLED, "Too many logins from this address have failed.")
+        }
+        LoginError::Busy => Error::new(code::UNAVAILABLE, "Too many logins are waiting; retry."),
+        LoginError::Starting => Error::new(code::UNAVAILABLE, "This node is starting; retry."),
     }
 }
 

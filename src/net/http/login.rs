@@ -1,0 +1,179 @@
+//! TLS and logins on the schema registry's port and the HTTP port.
+
+use super::{Peer, Tls};
+use crate::env::clock::{Clock as _, SystemClock};
+use crate::metrics;
+use crate::security::access::{Principal, Rules, ScramMechanism, Session, audit};
+use crate::security::login::{BasicLogins, BasicRefusal, TokenValidator};
+use crate::security::tls::{Acceptor, MappingRules, Secret};
+use std::net::IpAddr;
+use std::sync::Arc;
+
+const TOKEN_BYTES_MAX: usize = 16 * 1024;
+
+/// Gives `None` until a restarted node has replayed its log, because it may know a deleted user.
+pub type CurrentRules<'a> = &'a (dyn Fn() -> Option<Arc<Rules>> + Sync);
+
+#[derive(Debug)]
+pub enum LoginError {
+    Unauthenticated(String),
+    /// Too many logins from this address have failed.
+    Throttled,
+    /// Too many logins are waiting.
+    Busy,
+    Starting,
+}
+
+impl LoginError {
+    /// The `WWW-Authenticate` of a 401.
+    pub const CHALLENGE: &str = "Basic realm=\"purlin\", charset=\"UTF-8\"";
+}
+
+/// The sender of a request.
+#[derive(Debug, Clone)]
+pub struct Login {
+    pub session: Session,
+    validity: Validity,
+}
+
+#[derive(Debug, Clone)]
+enum Validity {
+    Unlimited,
+    /// Of a token or certificate, in milliseconds since 1970.
+    Until(i64),
+    /// While the user's credentials are those in these rules.
+    Password(Arc<Rules>),
+}
+
+impl Login {
+    /// A login that another node has verified, and goes on checking.
+    pub fn delegated(session: Session) -> Self {
+        Self { session, validity: Validity::Unlimited }
+    }
+
+    pub fn can_end(&self) -> bool {
+        !matches!(self.validity, Validity::Unlimited)
+    }
+
+    /// Whether the login still holds, for a request that lasts.
+    pub fn check(&self, rules: CurrentRules<'_>) -> Result<(), LoginError> {
+        let user = self.session.principal.name();
+        let holds = match &self.validity {
+            Validity::Unlimited => true,
+            Validity::Until(end_ms) => SystemClock.now().0 <= *end_ms,
+            Validity::Password(then) => {
+                let now = rules().ok_or(LoginError::Starting)?;
+                let is_same = |kind| then.credential(user, kind) == now.credential(user, kind);
+                ScramMechanism::ALL.into_iter().all(is_same)
+            }
+        };
+        if holds { Ok(()) } else { Err(unauthenticated("the login has expired, or was revoked")) }
+    }
+}
+
+/// What a port demands of clients.
+#[derive(Debug)]
+pub struct Guard {
+    /// The port's name in sessions, logs and metrics.
+    pub name: &'static str,
+    pub tls: Option<Arc<Acceptor>>,
+    /// Present if a client's certificate is a login.
+    pub mapping: Option<MappingRules>,
+    /// Present if the SCRAM users may log in with their passwords.
+    pub passwords: Option<BasicLogins>,
+    pub tokens: Option<Arc<TokenValidator>>,
+    pub needs_login: bool,
+    /// Whether a port with TLS also serves plain HTTP, as during a migration.
+    pub allows_plaintext: bool,
+}
+
+fn unauthenticated(cause: &str) -> LoginError {
+    LoginError::Unauthenticated(cause.to_owned())
+}
+
+impl Guard {
+    /// `refusal` is the whole response to a request without TLS.
+    pub fn to_tls(&self, refusal: &'static [u8]) -> Option<Tls> {
+        let acceptor = self.tls.clone()?;
+        Some(Tls {
+            name: self.name,
+            config: Box::new(move || acceptor.config()),
+            refusal: (!self.allows_plaintext).then_some(refusal),
+            is_audited: true,
+        })
+    }
+
+    /// `header` is the request's `Authorization`, which overrides a certificate.
+    pub async fn authenticate(
+        &self,
+        rules: CurrentRules<'_>,
+        peer: &Peer,
+        header: Option<&[u8]>,
+    ) -> Result<Login, LoginError> {
+        let offered = match header {
+            Some(header) => Box::pin(self.log_in(rules, peer.ip(), header)).await?,
+            None => None,
+        };
+        let certified = || {
+            let user = self.mapping.as_ref()?.apply(peer.subject.as_ref()?)?;
+            let end_ms = peer.not_after?.saturating_mul(1000);
+            // A connection can outlast the certificate that it began with.
+            (SystemClock.now().0 <= end_ms)
+                .then(|| (Principal::user(&user), Validity::Until(end_ms)))
+        };
+        let (principal, validity) = match offered.or_else(certified) {
+            Some(login) => login,
+            None if self.needs_login => return Err(unauthenticated(&self.advice())),
+            None => (Principal::anonymous(), Validity::Unlimited),
+        };
+        let session = Session { principal, address: peer.ip(), listener: self.name.into() };
+        Ok(Login { session, validity })
+    }
+
+    fn advice(&self) -> String {
+        let ways = [
+            self.passwords.as_ref().map(|_| "the name and password of a user"),
+            self.tokens.as_ref().map(|_| "a bearer token"),
+            self.mapping.as_ref().map(|_| "a client certificate"),
+        ];
+        format!("log in with {}", ways.into_iter().flatten().collect::<Vec<_>>().join(", or "))
+    }
+
+    /// `None` for a kind of login that this port does not have. Clients that were set up for
+    /// another server send one, and still work on an open cluster.
+    async fn log_in(
+        &self,
+        rules: CurrentRules<'_>,
+        address: IpAddr,
+        header: &[u8],
+    ) -> Result<Option<(Principal, Validity)>, LoginError> {
+        let bearer = header.split_at_checked(7).filter(|it| it.0.eq_ignore_ascii_case(b"bearer "));
+        if let Some((_, token)) = bearer {
+            let Some(tokens) = &self.tokens else { return Ok(None) };
+            let token = std::str::from_utf8(token).ok().filter(|it| it.len() <= TOKEN_BYTES_MAX);
+            let token = Secret::new(token.unwrap_or_default().trim());
+            tokens.learn_key_of(&token).await;
+            let now_ms = SystemClock.now().0;
+            return match tokens.validate(&token, now_ms) {
+                Ok(login) => {
+                    let end_ms = now_ms.saturating_add_unsigned(login.valid_ms.unwrap_or(u64::MAX));
+                    Ok(Some((Principal::user(&login.user), Validity::Until(end_ms))))
+                }
+                Err(rejection) => {
+                    metrics::authentication_failed("bearer", rejection.reason);
+                    let (user, cause) = (rejection.user.as_deref(), &rejection.message);
+                    audit::login_failed(address, self.name, "bearer", user, cause);
+                    Err(unauthenticated(cause))
+                }
+            };
+        }
+        let Some(passwords) = &self.passwords else { return Ok(None) };
+        let rules = rules().ok_or(LoginError::Starting)?;
+        match passwords.check(address, &rules, header).await {
+            Ok(login) => Ok(Some((Principal::user(&login.user), Validity::Password(rules)))),
+            Err(BasicRefusal::Wrong) => Err(unauthenticated("wrong user name or password")),
+            Err(BasicRefusal::Throttled) => Err(LoginError::Throttled),
+            Err(BasicRefusal::Busy) => Err(LoginError::Busy),
+        }
+    }
+}

@@ -1,0 +1,81 @@
+//! A port's open connections, and which one yields to a new one.
+
+use super::idle::Activity;
+use std::collections::VecDeque;
+use std::net::IpAddr;
+use std::sync::Arc;
+use tokio::task::JoinHandle;
+
+/// Connections beyond the caps, which are kept only to be told so.
+const SURPLUS_MAX: usize = 16;
+
+/// A connection's task, which ends when this is dropped.
+pub(super) struct Connection {
+    pub(super) task: JoinHandle<Option<()>>,
+    pub(super) activity: Arc<Activity>,
+    pub(super) address: IpAddr,
+}
+
+impl Drop for Connection {
+    fn drop(&mut self) {
+        self.task.abort();
+    }
+}
+
+impl Connection {
+    /// Its descriptor is free only once its task is gone.
+    async fn close(mut self) {
+        self.task.abort();
+        let _ = (&mut self.task).await;
+    }
+}
+
+#[derive(Default)]
+pub(super) struct Open {
+    served: Vec<Connection>,
+    surplus: VecDeque<Connection>,
+}
+
+impl Open {
+    /// Whether a connection from `address` can be served, if need be in place of the idlest.
+    pub(super) async fn admit(&mut self, address: IpAddr, (total, each): (usize, usize)) -> bool {
+        let served = &mut self.served;
+        // A port with thousands of streams must not search them for each new connection.
+        if served.len() < total.min(each).min(served.capacity()) {
+            return true;
+        }
+        served.retain(|it| !it.task.is_finished());
+        served.reserve(served.len() / 4);
+        let has_its_share = served.iter().filter(|it| it.address == address).count() >= each;
+        if served.len() < total && !has_its_share {
+            return true;
+        }
+        let may_yield =
+            |it: &Connection| !it.activity.is_busy() && (!has_its_share || it.address == address);
+        let candidates = (0..served.len()).filter(|at| may_yield(&served[*at]));
+        let Some(idlest) = candidates.min_by_key(|at| served[*at].activity.last()) else {
+            return false;
+        };
+        served.swap_remove(idlest).close().await;
+        true
+    }
+
+    pub(super) async fn add(&mut self, connection: Connection, is_surplus: bool) {
+        if !is_surplus {
+            return self.served.push(connection);
+        }
+        self.surplus.retain(|it| !it.task.is_finished());
+        self.surplus.push_back(connection);
+        if self.surplus.len() > SURPLUS_MAX
+            && let Some(oldest) = self.surplus.pop_front()
+        {
+            oldest.close().await;
+        }
+    }
+
+    pub(super) async fn all_ended(self) {
+        for mut connection in self.served {
+            let _ = (&mut connection.task).await;
+        }
+    }
+}

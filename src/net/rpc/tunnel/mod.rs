@@ -1,0 +1,144 @@
+//! Connections that a node opens for a caller of its HTTP port or console.
+//!
+//! Each states the caller's principal and address. All those to one node share one connection to its
+//! rpc port, the tunnel, so they need neither descriptors nor TLS handshakes of their own.
+//!
+//! Invariant: only a peer that passes the handshake as a member can state a principal.
+
+mod streams;
+
+use super::dial::{dial_by, hello_of};
+use super::handshake::{Class, Hello};
+use super::peer::claim;
+use super::relay::Order;
+use super::tls::Socket;
+use super::transport::End;
+use super::{Payload, Pool};
+use crate::env::spawn;
+use crate::env::sync::Mutex;
+use crate::security::access::{Principal, Session};
+use crate::security::tls::Pipe;
+use crate::types::NodeId;
+use bytes::Bytes;
+use futures::FutureExt as _;
+use futures::future::{BoxFuture, Shared};
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::sync::{Arc, OnceLock, Weak};
+use streams::Tunnel;
+use tokio::runtime::Handle;
+
+/// What a delegated connection carries.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Carries {
+    Kafka = 1,
+    /// One request of the HTTP port.
+    Http = 2,
+}
+
+/// Serves delegated connections.
+pub trait Delegate: Send + Sync {
+    /// Dropping `pipe` refuses the connection.
+    fn accept(self: Arc<Self>, carries: Carries, caller: Session, pipe: Pipe);
+}
+
+/// One attempt serves all who wait.
+type Dialling = Shared<BoxFuture<'static, Result<Arc<Tunnel>, String>>>;
+
+#[derive(Debug, Default)]
+pub(super) struct Tunnels {
+    pub(super) delegate: OnceLock<Weak<dyn Delegate>>,
+    outgoing: Mutex<BTreeMap<NodeId, (End, Dialling)>>,
+}
+
+/// [`Class`] cannot grow, so a tunnel is a probe by a member. Real probes are anonymous.
+pub(super) fn is_requested(class: Class, hello: &Hello) -> bool {
+    class == Class::Probe && hello.cluster_id.is_some() && hello.node_id.is_some()
+}
+
+fn encode(carries: Carries, caller: &Session) -> Bytes {
+    let Session { principal, address, listener } = caller;
+    Payload::encode(&(carries as u8, principal.name(), address, &**listener)).into_parts().0
+}
+
+fn decode(opening: Bytes) -> Option<(Carries, Session)> {
+    let (carries, user, address, listener): (u8, String, IpAddr, String) =
+        Payload::from_parts(opening, Vec::new()).decode().ok()?;
+    let carries = [Carries::Kafka, Carries::Http].into_iter().find(|it| *it as u8 == carries)?;
+    Some((
+        carries,
+        Session { principal: Principal::user(&user), address, listener: listener.into() },
+    ))
+}
+
+impl Tunnels {
+    pub(super) fn accept(&self, carries: Carries, caller: Session, pipe: Pipe) {
+        if let Some(delegate) = self.delegate.get().and_then(Weak::upgrade) {
+            delegate.accept(carries, caller, pipe);
+        }
+    }
+
+    /// Serves another node's tunnel until it ends.
+    pub(super) fn serve(&self, socket: Socket, end: End) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            let accept = |opening, pipe| {
+                if let Some((carries, caller)) = decode(opening) {
+                    self.accept(carries, caller, pipe);
+                }
+            };
+            let (tunnel, outbox) = Tunnel::new(end);
+            tunnel.run(socket, outbox, Some(&accept)).await;
+        })
+    }
+
+    pub(super) fn close(&self, node: NodeId) {
+        if let Some((end, _)) = self.outgoing.lock().remove(&node) {
+            streams::close(&end);
+        }
+    }
+}
+
+/// Opens a connection to `node`. Its tunnel works on `runtime`.
+pub(super) async fn open(
+    pool: &Pool,
+    (node, address): (NodeId, String),
+    runtime: &Handle,
+    carries: Carries,
+    caller: &Session,
+) -> Result<Pipe, String> {
+    let dialling = {
+        let mut outgoing = pool.tunnels.outgoing.lock();
+        outgoing.retain(|_, (end, _)| end.reason().is_none());
+        let (_, dialling) = outgoing.entry(node).or_insert_with(|| {
+            let (pool, end, _inside) = (pool.clone(), End::default(), runtime.enter());
+            let own = end.clone();
+            let task = spawn::spawn("tunnel connect", async move {
+                dial(&pool, node, &address, &own).await.inspect_err(|_| streams::close(&own))
+            });
+            let stopped = || Err("this node is stopping".to_owned());
+            (end, task.map(move |it| it.ok().flatten().unwrap_or_else(stopped)).boxed().shared())
+        });
+        dialling.clone()
+    };
+    dialling
+        .await?
+        .open(encode(carries, caller))
+        .await
+        .ok_or_else(|| "its tunnel closed".to_owned())
+}
+
+async fn dial(pool: &Pool, node: NodeId, address: &str, end: &End) -> Result<Arc<Tunnel>, String> {
+    let (hello, trust) = (hello_of(pool.own(), Some(node)), pool.live.trust.as_deref());
+    let detour = pool.relay.via(node).map(|_| (&*pool.relay, Order::new(node, Class::Bulk)));
+    let dialled = dial_by(address, Class::Probe, &hello, trust, detour).await;
+    let (socket, welcome) = dialled.map_err(|error| error.to_string())?;
+    let incarnation = welcome.identity.incarnation;
+    let place = claim(&pool.live, node, incarnation, address, Class::Bulk, end).await?;
+    let (tunnel, outbox) = Tunnel::new(end.clone());
+    let own = Arc::clone(&tunnel);
+    spawn::spawn("tunnel", async move {
+        own.run(socket, outbox, None).await;
+        drop(place);
+    });
+    Ok(tunnel)
+}

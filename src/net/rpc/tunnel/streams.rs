@@ -1,0 +1,298 @@
+//! Many byte streams in one connection.
+//!
+//! ```text
+//! 0   kind    u8   1 open, 2 data, 3 credit, 4 close, 5 ping
+//! 1   stream  u64  chosen by the node that dialled; 0 in pings
+//! 9   length  u32  at most 64 KiB
+//! 13  bytes        open: who calls, and for what; data: the next bytes
+//! ```
+//!
+//! Invariant: a stream sends at most [`WINDOW_BYTES`] ahead of its reader, so one that stalls holds
+//! up no other.
+
+use crate::env::spawn;
+use crate::env::sync::Mutex;
+use crate::rpc::live::OURS;
+use crate::rpc::tls::Socket;
+use crate::rpc::transport::End;
+use crate::security::tls::Pipe;
+use bytes::{Buf as _, Bytes};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, AtomicU64, AtomicUsize, Ordering::Relaxed};
+use std::time::Duration;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, BufReader, BufWriter, ReadHalf, WriteHalf};
+use tokio::sync::{Semaphore, mpsc};
+
+const OPEN: u8 = 1;
+const DATA: u8 = 2;
+const CREDIT: u8 = 3;
+const CLOSE: u8 = 4;
+const PING: u8 = 5;
+
+const HEADER_BYTES: usize = 13;
+const WINDOW_BYTES: usize = 8 * Pipe::CHUNK_BYTES_MAX;
+/// What one credit frame allows its receiver to send.
+const CREDIT_BYTES: usize = WINDOW_BYTES / 4;
+const STREAMS_MAX: usize = 100_000;
+const FRAMES_QUEUED_MAX: usize = 64;
+
+const BEAT: Duration = Duration::from_secs(1);
+const SILENT_BEATS_MAX: u32 = 10;
+const UNUSED_BEATS_MAX: u32 = 60;
+
+pub(super) struct Frame {
+    kind: u8,
+    stream: u64,
+    bytes: Bytes,
+}
+
+/// Takes the opening bytes and the pipe of a new stream.
+type Accept<'a> = Option<&'a (dyn Fn(Bytes, Pipe) + Sync)>;
+
+pub(super) struct Tunnel {
+    outbox: mpsc::Sender<Frame>,
+    streams: Mutex<BTreeMap<u64, Stream>>,
+    next_stream: AtomicU64,
+    silent_beats: AtomicU32,
+    end: End,
+}
+
+struct Stream {
+    /// Bounded by [`Flow::unread`].
+    inbox: mpsc::UnboundedSender<Bytes>,
+    flow: Arc<Flow>,
+}
+
+struct Flow {
+    credit: Semaphore,
+    unread: AtomicUsize,
+}
+
+/// The end of a tunnel says nothing about its peer's health, so it is never reported as a loss.
+pub(super) fn close(end: &End) {
+    end.set(OURS.to_owned());
+}
+
+impl Tunnel {
+    pub(super) fn new(end: End) -> (Arc<Self>, mpsc::Receiver<Frame>) {
+        let (outbox, frames) = mpsc::channel(FRAMES_QUEUED_MAX);
+        let (next_stream, silent_beats) = (AtomicU64::new(1), AtomicU32::new(0));
+        (
+            Arc::new(Self { outbox, streams: Mutex::default(), next_stream, silent_beats, end }),
+            frames,
+        )
+    }
+
+    pub(super) async fn open(self: &Arc<Self>, opening: Bytes) -> Option<Pipe> {
+        let slot = self.outbox.reserve().await.ok();
+        let slot = slot.filter(|_| opening.len() <= Pipe::CHUNK_BYTES_MAX)?;
+        let stream = self.next_stream.fetch_add(1, Relaxed);
+        let pipe = self.attach(stream)?;
+        slot.send(Frame { kind: OPEN, stream, bytes: opening });
+        Some(pipe)
+    }
+
+    /// Carries frames until the connection breaks, goes unused or is closed.
+    pub(super) async fn run(
+        self: &Arc<Self>,
+        socket: Socket,
+        outbox: mpsc::Receiver<Frame>,
+        accept: Accept<'_>,
+    ) {
+        let (reader, writer) = tokio::io::split(socket);
+        tokio::select! {
+            _ = self.read(reader, accept) => {}
+            _ = write(writer, outbox) => {}
+            () = self.beat() => {}
+            () = self.end.wait() => {}
+        }
+        close(&self.end);
+    }
+
+    async fn beat(&self) {
+        let mut unused_beats = 0;
+        while unused_beats < UNUSED_BEATS_MAX
+            && self.silent_beats.fetch_add(1, Relaxed) < SILENT_BEATS_MAX
+        {
+            let opened = self.next_stream.load(Relaxed);
+            tokio::time::sleep(BEAT).await;
+            let is_used =
+                !self.streams.lock().is_empty() || opened != self.next_stream.load(Relaxed);
+            unused_beats = if is_used { 0 } else { unused_beats + 1 };
+            let _ = self.outbox.try_send(Frame { kind: PING, stream: 0, bytes: Bytes::new() });
+        }
+    }
+
+    /// Returns when the connection breaks, or the peer violates the protocol.
+    async fn read(self: &Arc<Self>, socket: ReadHalf<Socket>, accept: Accept<'_>) -> Option<()> {
+        let mut socket = BufReader::with_capacity(Pipe::CHUNK_BYTES_MAX, socket);
+        loop {
+            let mut header = [0; HEADER_BYTES];
+            socket.read_exact(&mut header).await.ok()?;
+            let mut header = &header[..];
+            let (kind, stream, length) = (header.get_u8(), header.get_u64(), header.get_u32());
+            let length = usize::try_from(length).ok().filter(|it| *it <= Pipe::CHUNK_BYTES_MAX)?;
+            let mut bytes = vec![0; length];
+            socket.read_exact(&mut bytes).await.ok()?;
+            self.silent_beats.store(0, Relaxed);
+            match kind {
+                OPEN => {
+                    self.next_stream.fetch_add(1, Relaxed);
+                    accept?(bytes.into(), self.attach(stream)?);
+                }
+                DATA | CREDIT => self.deliver(kind, stream, bytes.into())?,
+                CLOSE => drop(self.streams.lock().remove(&stream)),
+                PING => {}
+                _ => return None,
+            }
+        }
+    }
+
+    fn deliver(&self, kind: u8, stream: u64, bytes: Bytes) -> Option<()> {
+        let streams = self.streams.lock();
+        // This side may have closed it meanwhile.
+        let Some(Stream { inbox, flow }) = streams.get(&stream) else { return Some(()) };
+        if kind == CREDIT {
+            flow.credit.add_permits(CREDIT_BYTES);
+            return (flow.credit.available_permits() <= WINDOW_BYTES).then_some(());
+        }
+        let unread = flow.unread.fetch_add(bytes.len(), Relaxed) + bytes.len();
+        (!bytes.is_empty() && unread <= WINDOW_BYTES).then(|| drop(inbox.send(bytes)))
+    }
+
+    /// Starts a stream, and returns its user's end.
+    fn attach(self: &Arc<Self>, stream: u64) -> Option<Pipe> {
+        let flow = Arc::new(Flow { credit: Semaphore::new(WINDOW_BYTES), unread: 0.into() });
+        let ((inbox, arrivals), (near, far)) = (mpsc::unbounded_channel(), Pipe::pair());
+        let mut streams = self.streams.lock();
+        if streams.len() >= STREAMS_MAX || streams.contains_key(&stream) {
+            return None;
+        }
+        streams.insert(stream, Stream { inbox, flow: Arc::clone(&flow) });
+        drop(streams);
+        let tunnel = Arc::clone(self);
+        spawn::spawn("tunnel stream", async move {
+            tunnel.pump(stream, near, arrivals, &flow).await;
+            tunnel.send(CLOSE, stream, Bytes::new()).await;
+            tunnel.streams.lock().remove(&stream);
+        });
+        Some(far)
+    }
+
+    /// Copies in both directions, until one side has closed and its last bytes are passed on.
+    async fn pump(
+        &self,
+        stream: u64,
+        Pipe { mut reader, mut writer }: Pipe,
+        mut arrivals: mpsc::UnboundedReceiver<Bytes>,
+        flow: &Flow,
+    ) {
+        let outward = async {
+            while let Some(chunk) = reader.receive().await {
+                flow.credit.acquire_many(chunk.len() as u32).await.ok()?.forget();
+                self.send(DATA, stream, chunk).await;
+            }
+            Some(())
+        };
+        let inward = async {
+            let mut delivered = 0;
+            while let Some(chunk) = arrivals.recv().await {
+                delivered += chunk.len();
+                // A user that has left may still have bytes on their way out.
+                let _ = writer.send(chunk).await;
+                if delivered >= CREDIT_BYTES {
+                    delivered -= CREDIT_BYTES;
+                    flow.unread.fetch_sub(CREDIT_BYTES, Relaxed);
+                    self.send(CREDIT, stream, Bytes::new()).await;
+                }
+            }
+        };
+        tokio::select! {
+            biased;
+            () = inward => {}
+            _ = outward => {}
+            () = self.end.wait() => {}
+        }
+    }
+
+    async fn send(&self, kind: u8, stream: u64, bytes: Bytes) {
+        // If the tunnel has ended, so will the stream.
+        let _ = self.outbox.send(Frame { kind, stream, bytes }).await;
+    }
+}
+
+async fn write(
+    socket: WriteHalf<Socket>,
+    mut outbox: mpsc::Receiver<Frame>,
+) -> std::io::Result<()> {
+    let mut socket = BufWriter::with_capacity(HEADER_BYTES + Pipe::CHUNK_BYTES_MAX, socket);
+    while let Some(Frame { kind, stream, bytes }) = outbox.recv().await {
+        let mut header = [kind; HEADER_BYTES];
+        header[1..9].copy_from_slice(&stream.to_be_bytes());
+        header[9..].copy_from_slice(&(bytes.len() as u32).to_be_bytes());
+        socket.write_all(&header).await?;
+        socket.write_all(&bytes).await?;
+        if outbox.is_empty() {
+            socket.flush().await?;
+        }
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use tokio::net::{TcpListener, TcpStream};
+
+    /// A socket to a serving tunnel, and the pipes that the tunnel accepts.
+    async fn serving() -> (TcpStream, mpsc::UnboundedReceiver<Pipe>) {
+        let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+        let near = TcpStream::connect(listener.local_addr().expect("bound")).await.expect("open");
+        let (far, _) = listener.accept().await.expect("a caller");
+        let (pipes, accepted) = mpsc::unbounded_channel();
+        spawn::spawn("tunnel", async move {
+            let (tunnel, outbox) = Tunnel::new(End::default());
+            tunnel.run(Box::new(far), outbox, Some(&|_, pipe| drop(pipes.send(pipe)))).await;
+        });
+        (near, accepted)
+    }
+
+    #[tokio::test]
+    async fn a_stalled_stream_holds_up_no_other_and_loses_nothing() {
+        let ((socket, mut accepted), (tunnel, outbox)) =
+            (serving().await, Tunnel::new(End::default()));
+        let own = Arc::clone(&tunnel);
+        spawn::spawn("tunnel", async move { own.run(Box::new(socket), outbox, None).await });
+        let sent = Bytes::from(b"0123456".repeat(WINDOW_BYTES / 2));
+        let mut streams = Vec::new();
+        for _ in 0..2 {
+            let (mut pipe, sent) = (tunnel.open(Bytes::new()).await.expect("open"), sent.clone());
+            let writing = spawn::spawn("writer", async move { pipe.writer.write_all(&sent).await });
+            streams.push((writing, accepted.recv().await.expect("accepted")));
+        }
+        while let Some((writing, mut pipe)) = streams.pop() {
+            assert!(!writing.is_finished(), "it waits for its reader");
+            let mut received = Vec::new();
+            pipe.reader.read_to_end(&mut received).await.expect("readable");
+            assert!(received == sent);
+        }
+    }
+
+    #[tokio::test]
+    async fn a_peer_that_violates_the_protocol_loses_its_tunnel() {
+        let frame = |kind: u8, length: usize| {
+            [&[kind; 1][..], &[1; 8], &(length as u32).to_be_bytes(), &vec![0; length]].concat()
+        };
+        let most = Pipe::CHUNK_BYTES_MAX;
+        let faults = [frame(OPEN, 0), frame(CREDIT, 0), frame(DATA, 0), frame(9, 0)];
+        for fault in faults.into_iter().chain([frame(DATA, most + 1), frame(DATA, most).repeat(9)])
+        {
+            let (mut socket, mut accepted) = serving().await;
+            let _ = socket.write_all(&[frame(OPEN, 0), fault, frame(CLOSE, 0)].concat()).await;
+            let _ = socket.write_all(&frame(OPEN, 0)).await;
+            let _unread = accepted.recv().await.expect("the first stream");
+            assert!(accepted.recv().await.is_none());
+        }
+    }
+}
