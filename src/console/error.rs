@@ -3,10 +3,10 @@
 use crate::client;
 use crate::jq;
 use crate::limits::console::{REQUEST_MS_MAX, SEARCHES_MAX};
-use crate::protocol::ErrorCode;
 use crate::schema_client as schemas;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
+use purlin_http::Error as Shown;
 
 #[derive(Debug, Clone, thiserror::Error)]
 pub(super) enum Error {
@@ -37,68 +37,46 @@ pub(super) enum Error {
 }
 
 impl Error {
-    fn classify(&self) -> (StatusCode, &'static str, &'static str) {
+    fn shown(&self) -> Shown {
+        let message = self.to_string();
+        let forbidden =
+            |code, message, next| Shown::new(StatusCode::FORBIDDEN, code, message, next);
         match self {
-            Self::BadRequest(_) => (
-                StatusCode::BAD_REQUEST,
-                "bad_request",
-                "Correct the request; docs/using/CONSOLE_API.md lists the parameters.",
-            ),
-            Self::Forbidden(_) => (
-                StatusCode::FORBIDDEN,
-                "forbidden",
-                "Ask an administrator for an ACL that allows it.",
-            ),
-            Self::RecordsHidden(_) => (
-                StatusCode::FORBIDDEN,
+            Self::BadRequest(_) => Shown::bad_request(message)
+                .next("Correct the request; docs/using/CONSOLE_API.md lists the parameters."),
+            Self::Forbidden(_) => Shown::forbidden(message),
+            Self::RecordsHidden(_) => forbidden(
                 "records_hidden",
+                message,
                 "Open the console as localhost, for example through an SSH tunnel. Or secure the \
                  cluster, or start the node with --set purlin.console.remote.records.enable=true.",
             ),
-            Self::ActionsDisabled => (
-                StatusCode::FORBIDDEN,
+            Self::ActionsDisabled => forbidden(
                 "actions_disabled",
+                message,
                 "Run the command instead, or start the node with \
                  --set purlin.console.actions.enable=true.",
             ),
             Self::CrossSite(_) => {
-                (StatusCode::FORBIDDEN, "cross_site", "Open the console at the node's own address.")
+                forbidden("cross_site", message, "Open the console at the node's own address.")
             }
-            Self::Conflict(_) => (StatusCode::CONFLICT, "conflict", "Nothing was changed."),
-            Self::Busy => (
-                StatusCode::TOO_MANY_REQUESTS,
-                "busy",
-                "Try again in a moment, or on another node.",
-            ),
-            Self::OutcomeUnknown(_) => (
-                StatusCode::SERVICE_UNAVAILABLE,
-                "outcome_unknown",
-                "Check whether it did before you repeat it.",
-            ),
-            Self::NotFound(_) => {
-                (StatusCode::NOT_FOUND, "not_found", "Check the name; it may have been deleted.")
-            }
-            Self::Unavailable(_) | Self::Timeout => (
-                StatusCode::SERVICE_UNAVAILABLE,
-                "unavailable",
-                "Check the cluster's health, or try another node.",
-            ),
-            Self::Internal => {
-                (StatusCode::INTERNAL_SERVER_ERROR, "internal", "See the node's log.")
-            }
+            Self::Conflict(_) => Shown::conflict(message),
+            Self::Busy => Shown::busy(message),
+            Self::OutcomeUnknown(_) => Shown::outcome_unknown(message),
+            Self::NotFound(_) => Shown::not_found(message),
+            Self::Unavailable(_) | Self::Timeout => Shown::unavailable(message),
+            Self::Internal => Shown::internal(message),
         }
     }
 
     pub(super) fn to_json(&self) -> serde_json::Value {
-        let (_, code, next) = self.classify();
-        serde_json::json!({ "code": code, "message": self.to_string(), "next": next })
+        self.shown().to_json()
     }
 }
 
 impl IntoResponse for Error {
     fn into_response(self) -> Response {
-        let body = serde_json::json!({ "error": self.to_json() }).to_string();
-        (self.classify().0, super::api::json_response(body)).into_response()
+        self.shown().into_response()
     }
 }
 
@@ -127,22 +105,9 @@ impl From<schemas::Error> for Error {
 impl From<client::Error> for Error {
     fn from(error: client::Error) -> Self {
         let message = error.to_string();
-        match (&error, error.code()) {
-            (client::Error::UnknownTopic { .. } | client::Error::UnknownPartition { .. }, _) => {
-                Self::NotFound(message)
-            }
-            (_, Some(ErrorCode::GroupIdNotFound | ErrorCode::InvalidTopicException)) => {
-                Self::NotFound(message)
-            }
-            (
-                _,
-                Some(
-                    ErrorCode::TopicAuthorizationFailed
-                    | ErrorCode::GroupAuthorizationFailed
-                    | ErrorCode::ClusterAuthorizationFailed
-                    | ErrorCode::TransactionalIdAuthorizationFailed,
-                ),
-            ) => Self::Forbidden(message),
+        match Shown::from(error).status() {
+            StatusCode::NOT_FOUND => Self::NotFound(message),
+            StatusCode::FORBIDDEN => Self::Forbidden(message),
             _ => Self::Unavailable(message),
         }
     }

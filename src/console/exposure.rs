@@ -3,6 +3,7 @@
 //! Earlier releases served only metrics there, so the port is often open to a whole network.
 
 use axum::http::{HeaderMap, header};
+use purlin_http::origin::host_name;
 use std::net::IpAddr;
 
 /// Headers by which a proxy on this machine shows that the client is elsewhere.
@@ -22,15 +23,6 @@ pub(super) fn why_not_local(peer: IpAddr, headers: &HeaderMap) -> Option<&'stati
         (Some(host), None) if is_loopback_host(host) => None,
         _ => Some("this request's Host is not localhost or a loopback address"),
     }
-}
-
-/// A `Host` header without its port and brackets.
-pub(super) fn host_name(authority: &str) -> &str {
-    let host = match authority.rsplit_once(':') {
-        Some((host, port)) if port.parse::<u16>().is_ok() => host,
-        _ => authority,
-    };
-    host.strip_prefix('[').and_then(|host| host.strip_suffix(']')).unwrap_or(host)
 }
 
 fn is_loopback_host(authority: &str) -> bool {

@@ -1,4 +1,4 @@
-//! The caller's identity: its login to the Kafka port, and what the ACLs allow it.
+//! The caller's identity: its Kafka client, and what the ACLs allow it.
 
 use super::Local;
 use super::error::Error;
@@ -13,8 +13,9 @@ use crate::security::access::{
 use crate::security::login::Protocol;
 use crate::security::trust::{AdminCaller, AdminLogin};
 use crate::settings::broker::{
-    SASL_ENABLED_MECHANISMS, SSL_KEYSTORE_LOCATION, SSL_TRUSTSTORE_LOCATION,
+    SASL_ENABLED_MECHANISMS, SSL_CLIENT_AUTH, SSL_KEYSTORE_LOCATION, SSL_TRUSTSTORE_LOCATION,
 };
+use crate::types::version::Feature;
 use std::net::IpAddr;
 use std::sync::Arc;
 
@@ -27,13 +28,7 @@ pub(super) struct Permissions {
 
 impl Permissions {
     pub(super) fn of(local: &Local, caller: &AdminCaller) -> Self {
-        let login = caller.login.as_ref();
-        let session = Session {
-            principal: login
-                .map_or_else(Principal::anonymous, |login| Principal::user(&login.user)),
-            address: caller.address.ip().to_canonical(),
-            listener: Arc::from("admin"),
-        };
+        let session = session(caller, "admin");
         Self { policy: local.config.access_policy(), image: Arc::clone(&local.image), session }
     }
 
@@ -83,11 +78,20 @@ impl Permissions {
     }
 }
 
+fn session(caller: &AdminCaller, listener: &str) -> Session {
+    let user = caller.login.as_ref().map(|login| Principal::user(&login.user));
+    Session {
+        principal: user.unwrap_or_else(Principal::anonymous),
+        address: caller.address.ip().to_canonical(),
+        listener: listener.into(),
+    }
+}
+
 fn protocol(endpoint: &Endpoint) -> Option<Protocol> {
     Protocol::ALL.into_iter().find(|protocol| *protocol as i16 == endpoint.security_protocol)
 }
 
-/// The listener through which the console reaches the cluster. A login goes without SASL only if no
+/// The listener whose view of the cluster the console shows. A login goes without SASL only if no
 /// listener has it, as during a migration; [`Permissions`] still apply then.
 pub(super) fn listener(local: &Local, has_login: bool) -> Option<&Endpoint> {
     let preferred: &[Protocol] = if has_login {
@@ -116,15 +120,41 @@ fn direct_address(local: &Local, own: &Endpoint) -> Option<Address> {
     Some(Address::new(host, bound.port()))
 }
 
-/// A client that is logged in as the caller.
-pub(super) async fn connect(
-    local: &Local,
-    login: Option<&AdminLogin>,
-) -> Result<Arc<Cluster>, Error> {
-    let own = listener(local, login.is_some()).ok_or_else(|| {
+/// A client that acts as the caller.
+pub(super) async fn connect(local: &Local, caller: &AdminCaller) -> Result<Arc<Cluster>, Error> {
+    let login = caller.login.as_ref();
+    // Without a login, the console reaches only what an anonymous Kafka client could.
+    let own = listener(local, login.is_some())
+        .filter(|own| login.is_some() || !needs_certificate(local, own));
+    let own = own.ok_or_else(|| {
         let cause = "every Kafka listener needs a login, and the admin port asks for none";
         Error::Unavailable(format!("{cause}; start the node with --secure"))
     })?;
+    let options = ClusterOptions {
+        client_id: "purlin-console".to_owned(),
+        request_timeout_ms: 2 * NODE_WAIT_MS,
+        first_timeout_ms: NODE_WAIT_MS,
+        ..ClusterOptions::default()
+    };
+    if local.image.state().metadata_version().supports(Feature::Tunnels) {
+        return Ok((local.connect)(&session(caller, &own.listener), options).await?);
+    }
+    log_in_again(local, own, login, options).await
+}
+
+fn needs_certificate(local: &Local, endpoint: &Endpoint) -> bool {
+    let scope = ListenerScope::new(&local.config, &endpoint.listener);
+    protocol(endpoint) == Some(Protocol::Ssl) && SSL_CLIENT_AUTH.has(&scope, "required")
+}
+
+/// Nodes of older releases are reached only at a listener. They see this node's address, so only
+/// [`Permissions`] apply the browser's.
+async fn log_in_again(
+    local: &Local,
+    own: &Endpoint,
+    login: Option<&AdminLogin>,
+    options: ClusterOptions,
+) -> Result<Arc<Cluster>, Error> {
     let others = local.image.brokers().filter(|broker| broker.id != local.node);
     let others = others.filter_map(|broker| broker.endpoint(&own.listener));
     let options = ClusterOptions {
@@ -133,10 +163,7 @@ pub(super) async fn connect(
             .map(address)
             .chain(direct_address(local, own))
             .collect(),
-        client_id: "purlin-console".to_owned(),
-        request_timeout_ms: 2 * NODE_WAIT_MS,
-        first_timeout_ms: NODE_WAIT_MS,
-        ..ClusterOptions::default()
+        ..options
     };
     let security = security(local, own, login)?;
     let cluster = Cluster::connect_with(options.clone(), security.clone()).await?;

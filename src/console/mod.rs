@@ -1,8 +1,7 @@
 //! The web console and its JSON API, served on the admin port.
 //!
-//! Cluster data comes through the Kafka port, as a client with the caller's own login. The brokers
-//! therefore apply their ACLs, quotas and audit log. They see this node's address, so each result
-//! is checked again for the browser's address.
+//! Cluster data comes through a Kafka client whose connections carry the caller's principal and
+//! address. The brokers therefore apply their ACLs, quotas and audit log.
 //!
 //! Invariants:
 //! - Only `api::actions` changes the cluster. Looking up a coordinator can create its internal
@@ -24,10 +23,12 @@ mod session;
 mod survey;
 mod worker;
 
+use crate::client::{self, Cluster, ClusterOptions};
 use crate::config::BrokerConfig;
 use crate::env::shutdown::Shutdown;
 use crate::metadata::Image;
 use crate::metadata::state::Endpoint;
+use crate::security::access::Session;
 use crate::types::NodeId;
 use crate::types::health::Finding;
 use crate::types::queues::ClusterQueues;
@@ -54,6 +55,11 @@ pub trait Host: Send + Sync {
     fn mirrors(&self) -> BoxFuture<'_, Vec<serde_json::Value>>;
 }
 
+/// Opens a Kafka client that acts as a caller.
+pub type Connect = dyn Fn(&Session, ClusterOptions) -> BoxFuture<'static, Result<Arc<Cluster>, client::Error>>
+    + Send
+    + Sync;
+
 /// What the console uses of its node.
 #[derive(Clone)]
 pub struct Local {
@@ -64,6 +70,7 @@ pub struct Local {
     pub endpoints: Vec<Endpoint>,
     /// Where each of them is bound.
     pub bound: Vec<std::net::SocketAddr>,
+    pub connect: Arc<Connect>,
     pub data_dir: PathBuf,
     /// Whether a schema was ever stored in this cluster.
     pub has_schemas: bool,

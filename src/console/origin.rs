@@ -3,9 +3,7 @@
 //! A browser adds its login to such a request, and a node without logins may be reachable only from
 //! that browser's network.
 
-use super::exposure::host_name;
-use axum::http::{HeaderMap, header};
-use std::net::IpAddr;
+use axum::http::HeaderMap;
 
 fn text<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {
     headers.get(name).map(|value| value.to_str().unwrap_or_default())
@@ -29,16 +27,4 @@ pub(super) fn why_foreign(headers: &HeaderMap) -> Option<&'static str> {
             (!is_same).then_some("its Origin differs from its Host")
         }
     }
-}
-
-/// Whether `Host` is an address, `localhost` or one of `own_names`. Another site can point any other
-/// name at this node, and then counts as the same origin (DNS rebinding).
-pub(super) fn names_this_node(headers: &HeaderMap, own_names: &[&str]) -> bool {
-    let mut hosts = headers.get_all(header::HOST).iter();
-    let (Some(Ok(host)), None) = (hosts.next().map(|host| host.to_str()), hosts.next()) else {
-        return false;
-    };
-    let name = host_name(host);
-    name.parse::<IpAddr>().is_ok()
-        || ["localhost"].iter().chain(own_names).any(|own| own.eq_ignore_ascii_case(name))
 }

@@ -1,4 +1,4 @@
-//! One Kafka client per user, kept between requests.
+//! One Kafka client per user and address, kept between requests.
 
 use super::Local;
 use super::cached::Cached;
@@ -13,6 +13,7 @@ use crate::limits::console::{METADATA_AGE_MS, SESSION_IDLE_MS, SESSIONS_MAX, SIZ
 use crate::schema_client::Registry;
 use crate::security::trust::{AdminCaller, AdminLogin};
 use std::convert::Infallible;
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::OnceCell;
@@ -51,6 +52,7 @@ impl Session {
 
 struct Entry {
     login: Option<AdminLogin>,
+    address: IpAddr,
     used: Instant,
     session: Arc<OnceCell<Arc<Session>>>,
 }
@@ -65,9 +67,9 @@ impl Sessions {
         local: &Local,
         caller: &AdminCaller,
     ) -> Result<Arc<Session>, Error> {
-        let cell = self.cell_of(caller.login.as_ref());
+        let cell = self.cell_of(caller.login.as_ref(), caller.address.ip());
         let connect = || async {
-            let cluster = login::connect(local, caller.login.as_ref()).await?;
+            let cluster = login::connect(local, caller).await?;
             Ok::<_, Error>(Arc::new(Session {
                 admin: Admin::new(Arc::clone(&cluster)),
                 registry: Registry::through(&cluster),
@@ -80,8 +82,9 @@ impl Sessions {
         cell.get_or_try_init(connect).await.cloned()
     }
 
-    fn cell_of(&self, login: Option<&AdminLogin>) -> Arc<OnceCell<Arc<Session>>> {
+    fn cell_of(&self, login: Option<&AdminLogin>, address: IpAddr) -> Arc<OnceCell<Arc<Session>>> {
         let is_same = |entry: &Entry| match (&entry.login, login) {
+            _ if entry.address != address => false,
             (Some(one), Some(other)) => one.user == other.user && one.password == other.password,
             (one, other) => one.is_none() && other.is_none(),
         };
@@ -92,7 +95,7 @@ impl Sessions {
         }
         let session = known.unwrap_or_default();
         let login = login.cloned();
-        entries.push(Entry { login, used: Instant::now(), session: Arc::clone(&session) });
+        entries.push(Entry { login, address, used: Instant::now(), session: Arc::clone(&session) });
         session
     }
 

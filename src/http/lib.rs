@@ -1,3 +1,41 @@
 //! The HTTP port for records and queues.
 //!
 //! A part of Purlin that promises no API: use `purlin` or `purlin-client`.
+//!
+//! ```text
+//! listener: origin → routes → login → a handler → the caller's session → any node's Kafka service
+//! ```
+//!
+//! Invariants:
+//! - Any node answers any request, and 200 means that all of it was done.
+//! - Data is reached only as a Kafka client with the caller's principal and address.
+//! - Bodies and records in responses are paid for from the node's memory budget.
+
+mod body;
+mod call;
+mod caller;
+mod error;
+mod forward;
+mod host;
+mod listener;
+mod memory;
+mod metrics;
+pub mod origin;
+mod params;
+mod port;
+mod response;
+mod routes;
+mod session;
+mod states;
+
+pub use body::{BODY_BYTES_MAX, BodyStream};
+pub use call::Call;
+pub use caller::Caller;
+pub use error::Error;
+pub use host::{Host, TopicFacts};
+pub use listener::listen;
+pub use memory::Memory;
+pub use params::Params;
+pub use port::{Port, StopDelay};
+pub use response::{Response, json, no_content, respond, streamed};
+pub use session::Session;

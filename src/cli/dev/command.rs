@@ -15,8 +15,9 @@ use tokio::signal::unix::{self, SignalKind};
 use tokio::sync::mpsc;
 
 /// They would lead `purlin` or the application to another cluster.
-const REMOVED: [&str; 5] = [
+const REMOVED: [&str; 6] = [
     "PURLIN_COMMAND_CONFIG",
+    "PURLIN_HTTP_URL",
     "PURLIN_SASL_USERNAME",
     "PURLIN_SASL_PASSWORD",
     "PURLIN_SCHEMA_REGISTRY_URL",

@@ -44,8 +44,11 @@ pub(super) struct DevArgs {
     #[arg(long = "set", value_name = "KEY=VALUE")]
     set: Vec<String>,
     /// Listener for the schema registry; '' turns it off [default: 127.0.0.1:8081, or a free port]
-    #[arg(long, value_name = "HOST:PORT", value_parser = super::node::registry_address)]
+    #[arg(long, value_name = "HOST:PORT", value_parser = super::node::optional_listener(8081))]
     schema_registry: Option<String>,
+    /// Listener for records and queues over HTTP; '' turns it off [default: 127.0.0.1:8082, or a free port]
+    #[arg(long, value_name = "HOST:PORT", value_parser = super::node::optional_listener(8082))]
+    http: Option<String>,
     /// Require TLS and a login. The command gets the settings in KAFKA_SASL_PASSWORD and other variables, and
     /// in the files KAFKA_CLIENT_CONFIG and KAFKA_JAVA_CLIENT_CONFIG
     #[arg(long)]
@@ -59,7 +62,7 @@ pub(super) struct DevArgs {
     #[command(flatten)]
     output: Output,
     /// Run this against the cluster, on free ports, and exit with its code. It gets PURLIN_BOOTSTRAP,
-    /// KAFKA_BOOTSTRAP_SERVERS and SCHEMA_REGISTRY_URL
+    /// KAFKA_BOOTSTRAP_SERVERS, SCHEMA_REGISTRY_URL and PURLIN_HTTP_URL
     #[arg(last = true, value_name = "COMMAND", conflicts_with = "format")]
     command: Vec<OsString>,
     /// Be one of the nodes
@@ -98,6 +101,7 @@ fn topic(text: &str) -> Result<NewTopic, String> {
 struct Summary {
     bootstrap: String,
     schema_registry: Option<String>,
+    http: Option<String>,
     console: String,
     directory: String,
     seed: Option<u64>,
@@ -112,7 +116,9 @@ impl Summary {
         let login = nodes.login();
         let scheme = if login.is_some() { "https" } else { "http" };
         let schema_registry = first.registry.map(|at| format!("{scheme}://{at}"));
+        let http = first.http.map(|at| format!("{scheme}://{at}"));
         let variables = [
+            ("PURLIN_HTTP_URL", http.as_ref()),
             ("PURLIN_BOOTSTRAP", Some(&bootstrap)),
             ("KAFKA_BOOTSTRAP_SERVERS", Some(&bootstrap)),
             ("SCHEMA_REGISTRY_URL", schema_registry.as_ref()),
@@ -129,6 +135,7 @@ impl Summary {
         Ok(Self {
             bootstrap,
             schema_registry,
+            http,
             console: format!("{scheme}://{}/", first.admin),
             directory: nodes.directory().display().to_string(),
             seed,
@@ -247,6 +254,7 @@ fn say(args: &DevArgs, nodes: &Nodes, summary: &Summary) -> Result<(), Failure> 
         .as_ref()
         .map(|url| format!("schema registry: {url}\n"))
         .unwrap_or_default();
+    let http = summary.http.as_ref().map(|url| format!("http: {url}\n")).unwrap_or_default();
     let variable = |name: &str| summary.environment.get(name);
     let login = variable("KAFKA_SASL_PASSWORD").map(|password| {
         format!(
@@ -260,7 +268,7 @@ fn say(args: &DevArgs, nodes: &Nodes, summary: &Summary) -> Result<(), Failure> 
     writeln!(
         out,
         "\n{} in {directory}; Ctrl-C stops them and removes it\n\n\
-         console: {console}\n{registry}{login}\n  \
+         console: {console}\n{registry}{http}{login}\n  \
          export PURLIN_BOOTSTRAP={bootstrap}{export}\n  \
          purlin topic create hello -p 3\n  \
          echo world | purlin produce hello\n  \

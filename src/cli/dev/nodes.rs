@@ -118,8 +118,8 @@ impl Nodes {
         self.children.push(self.spawn()?);
         let started = self.start(self.started.len(), start).await?;
         if serve::has_reserved_ports(self.seed) {
-            let Addresses { kafka, rpc, admin, registry } = started.addresses;
-            let all = [kafka, rpc, admin].into_iter().chain(registry);
+            let Addresses { kafka, rpc, admin, registry, http } = started.addresses;
+            let all = [kafka, rpc, admin].into_iter().chain(registry).chain(http);
             // Without a reservation, a restart only fails if another program does take the port.
             self.reservations.extend(all.flat_map(reserve));
         }

@@ -13,7 +13,8 @@ use crate::env::loggers;
 use crate::node::throwaway::{self, Ports};
 use crate::node::{self, RunningNode};
 use crate::settings::broker::{
-    CONSOLE_ACTIONS_ENABLE, GROUP_COORDINATOR_REBALANCE_PROTOCOLS, SCHEMA_REGISTRY_LISTENER,
+    CONSOLE_ACTIONS_ENABLE, GROUP_COORDINATOR_REBALANCE_PROTOCOLS, HTTP_LISTENER,
+    SCHEMA_REGISTRY_LISTENER,
 };
 use serde::{Deserialize, Serialize};
 use std::io::{self, Write as _};
@@ -26,6 +27,7 @@ use std::time::Duration;
 const KAFKA_PORT: u16 = 9092;
 const ADMIN_PORT: u16 = 9644;
 const REGISTRY_PORT: u16 = 8081;
+const HTTP_PORT: u16 = 8082;
 
 const REMOVAL_ATTEMPTS_MAX: usize = 100;
 const REMOVAL_PAUSE: Duration = Duration::from_millis(50);
@@ -36,6 +38,7 @@ pub(super) struct Addresses {
     pub(super) rpc: SocketAddr,
     pub(super) admin: SocketAddr,
     pub(super) registry: Option<SocketAddr>,
+    pub(super) http: Option<SocketAddr>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -110,6 +113,7 @@ pub(super) fn run(args: &DevArgs) -> Result<u8, Failure> {
                 rpc: node.rpc_address(),
                 admin: node.admin_address(),
                 registry: node.registry_address(),
+                http: node.http_address(),
             };
             let ready_line = node.basic_ready_line();
             (Some(node), Ok(Started { addresses, ready_line }))
@@ -149,6 +153,7 @@ fn start(args: &DevArgs, order: &Order) -> Result<RunningNode, Failure> {
         rpc: local(0),
         admin: first(ADMIN_PORT),
         registry: Some(first(REGISTRY_PORT)),
+        http: Some(first(HTTP_PORT)),
     };
     let (mode, seed, mut at) = match order.start {
         Start::Init => (StartMode::Init, None, new),
@@ -173,18 +178,22 @@ fn start(args: &DevArgs, order: &Order) -> Result<RunningNode, Failure> {
         if let Some(protocols) = &order.protocols {
             config.broker.set(GROUP_COORDINATOR_REBALANCE_PROTOCOLS.name, protocols);
         }
-        let given =
-            args.schema_registry.as_deref().or(config.broker.get(SCHEMA_REGISTRY_LISTENER.name));
-        let given =
-            given.filter(|it| it.is_empty() || (is_new && order.index == 0)).map(str::to_owned);
-        config.broker.set(
-            SCHEMA_REGISTRY_LISTENER.name,
-            &given.or(at.registry.map(|it| it.to_string())).unwrap_or_default(),
-        );
+        for (setting, flag, otherwise) in [
+            (SCHEMA_REGISTRY_LISTENER.name, &args.schema_registry, at.registry),
+            (HTTP_LISTENER.name, &args.http, at.http),
+        ] {
+            let given = flag.as_deref().or(config.broker.get(setting));
+            let given =
+                given.filter(|it| it.is_empty() || (is_new && order.index == 0)).map(str::to_owned);
+            config
+                .broker
+                .set(setting, &given.or(otherwise.map(|it| it.to_string())).unwrap_or_default());
+        }
         let result = throwaway::start(config, options(order, is_new)?);
         let mut movable = [&mut at.kafka, &mut at.admin]
             .into_iter()
             .chain(&mut at.registry)
+            .chain(&mut at.http)
             .filter(|it| is_new && it.port() > 0);
         if let Err(node::Error::PortTaken { address, .. }) = &result
             && let Some(taken) = movable.find(|it| it.to_string() == *address)

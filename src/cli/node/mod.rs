@@ -17,7 +17,7 @@ use super::connect::{ClusterArgs, block_on};
 use super::failure::Failure;
 use crate::config::{HostPort, NodeFlags, StartMode};
 use crate::node::settings;
-use crate::settings::broker::SCHEMA_REGISTRY_LISTENER;
+use crate::settings::broker::{HTTP_LISTENER, SCHEMA_REGISTRY_LISTENER};
 
 /// Commands about nodes.
 #[derive(Debug, clap::Subcommand)]
@@ -74,24 +74,33 @@ pub(super) enum NodeCommand {
     Recover(recover::RecoverArgs),
 }
 
-/// A flag beside [`NodeFlags`], which cannot grow.
+/// Flags beside [`NodeFlags`], which cannot grow.
 #[derive(Debug, clap::Args)]
-struct RegistryFlag {
+struct PortFlags {
     /// Listener for the schema registry's REST API, such as 127.0.0.1:8081 [default: off]
-    #[arg(long, value_name = "HOST:PORT", value_parser = registry_address)]
+    #[arg(long, value_name = "HOST:PORT", value_parser = optional_listener(8081))]
     schema_registry: Option<String>,
+    /// Listener for producing, reading and queues over HTTP, such as 127.0.0.1:8082 [default: off]
+    #[arg(long, value_name = "HOST:PORT", value_parser = optional_listener(8082))]
+    http: Option<String>,
 }
 
 /// Empty turns off a listener that the directory's settings have.
-pub(super) fn registry_address(text: &str) -> Result<String, &'static str> {
-    let is_valid = text.is_empty() || HostPort::parse(text).is_some();
-    is_valid.then(|| text.to_owned()).ok_or("write it as HOST:PORT, such as 127.0.0.1:8081")
+pub(super) fn optional_listener(
+    usual_port: u16,
+) -> impl Fn(&str) -> Result<String, String> + Clone {
+    move |text| {
+        let is_valid = text.is_empty() || HostPort::parse(text).is_some();
+        let advice = || format!("write it as HOST:PORT, such as 127.0.0.1:{usual_port}");
+        is_valid.then(|| text.to_owned()).ok_or_else(advice)
+    }
 }
 
-impl RegistryFlag {
+impl PortFlags {
     fn add_to(&self, mut flags: NodeFlags) -> NodeFlags {
         let setting = |address| format!("{SCHEMA_REGISTRY_LISTENER}={address}");
         flags.set.extend(self.schema_registry.iter().map(setting));
+        flags.set.extend(self.http.iter().map(|address| format!("{HTTP_LISTENER}={address}")));
         flags
     }
 }
@@ -102,7 +111,7 @@ pub(super) struct NewNode {
     #[command(flatten)]
     node: NodeFlags,
     #[command(flatten)]
-    registry: RegistryFlag,
+    ports: PortFlags,
     /// Start the node that the directory holds, if it holds one: for containers and units
     #[arg(long)]
     or_start: bool,
@@ -116,7 +125,7 @@ pub(super) struct StartFlags {
     #[command(flatten)]
     node: NodeFlags,
     #[command(flatten)]
-    registry: RegistryFlag,
+    ports: PortFlags,
     /// Other nodes, by their rpc addresses: to find members at new addresses, and to get the CA
     /// with a token [env: PURLIN_SEED]
     #[arg(long, value_name = "RPC_ADDR,…")]
@@ -169,8 +178,8 @@ pub(super) fn run(command: NodeCommand) -> Result<(), Failure> {
         NodeCommand::Init(InitFlags { seed, new }) => serve_new(StartMode::Init, seed, new),
         NodeCommand::Join(JoinFlags { seed, new, or_init: true }) => or_init::serve(&seed, &new),
         NodeCommand::Join(JoinFlags { seed, new, .. }) => serve_new(StartMode::Join, seed, new),
-        NodeCommand::Start(StartFlags { node, registry, seed, secure, create_ca, reset_admin }) => {
-            let node = registry.add_to(node);
+        NodeCommand::Start(StartFlags { node, ports, seed, secure, create_ca, reset_admin }) => {
+            let node = ports.add_to(node);
             let mut security = secure.options(create_ca)?;
             security.resets_admin = reset_admin;
             Ok(settings::serve(StartMode::Start, with_seeds(node, &seed), security, false)?)
@@ -187,7 +196,7 @@ pub(super) fn run(command: NodeCommand) -> Result<(), Failure> {
 
 fn serve_new(mode: StartMode, seeds: Vec<String>, new: NewNode) -> Result<(), Failure> {
     let security = new.secure.options(false)?;
-    let flags = new.registry.add_to(new.node);
+    let flags = new.ports.add_to(new.node);
     Ok(settings::serve(mode, with_seeds(flags, &seeds), security, new.or_start)?)
 }
 

@@ -14,7 +14,7 @@ pub(super) fn serve(seeds: &[String], new: &NewNode) -> Result<(), Failure> {
         || seeds.iter().flat_map(|list| list.split(',')).filter(|seed| !seed.trim().is_empty());
     // The node's own port would not respond before it has joined.
     let others: Vec<String> = seeds().filter(|seed| !is_own(seed)).map(str::to_owned).collect();
-    let flags = with_seeds(new.registry.add_to(new.node.clone()), &others);
+    let flags = with_seeds(new.ports.add_to(new.node.clone()), &others);
     let security = new.secure.clone().options(false)?;
     if seeds().next().is_some_and(is_own) {
         match settings::serve(StartMode::Init, flags.clone(), security.clone(), new.or_start) {

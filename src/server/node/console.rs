@@ -1,6 +1,7 @@
 //! Connects the web console to this node.
 
 use super::admin::Probes;
+use super::delegation;
 use super::health::{self, activity};
 use crate::console::{self, Host, Local};
 use crate::env::shutdown::Shutdown;
@@ -44,7 +45,11 @@ impl Host for Probes {
         let current = |it: &Endpoint| {
             Some(advertised::endpoint(image.state(), own?, &it.listener)?.into_owned())
         };
+        let handles = Arc::clone(&services.handles);
         Ok(Local {
+            connect: Arc::new(move |caller, options| {
+                delegation::connect(&handles, caller, options)
+            }),
             node,
             has_schemas: image.topic_by_name(crate::coordinator::SCHEMAS_TOPIC).is_some(),
             commit: crate::version::commit(),

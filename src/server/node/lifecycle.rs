@@ -107,11 +107,12 @@ impl RunningNode {
     }
 
     /// The line for stdout: `ready kafka=… rpc=… admin=… node=… cluster=…`, with the addresses
-    /// that were really bound. With `--schema-registry`, it ends with `schema-registry=…`.
+    /// that were really bound. With those ports, `http=…` and `schema-registry=…` follow.
     #[must_use]
     pub fn ready_line(&self) -> String {
         let registry = self.registry_address().map(|address| format!(" schema-registry={address}"));
-        self.basic_ready_line() + &registry.unwrap_or_default()
+        let http = self.http_address().map(|address| format!(" http={address}"));
+        self.basic_ready_line() + &http.unwrap_or_default() + &registry.unwrap_or_default()
     }
 
     /// The bound address of the schema registry.
@@ -120,7 +121,13 @@ impl RunningNode {
         self.parts.services.registry.get()?.address
     }
 
-    /// [`Self::ready_line`] without the registry.
+    /// The bound address of the HTTP port.
+    #[doc(hidden)]
+    pub fn http_address(&self) -> Option<SocketAddr> {
+        self.parts.services.http.address()
+    }
+
+    /// [`Self::ready_line`] without the optional ports.
     #[doc(hidden)]
     pub fn basic_ready_line(&self) -> String {
         format!(
@@ -232,6 +239,8 @@ impl RunningNode {
         let has_served = parts.services.vitals.is_serving();
         let can_hand_over = has_served && !parts.services.is_without_quorum();
         parts.services.vitals.enter(Phase::Stopping);
+        // First, because its requests in progress need everything else.
+        control.block_on(parts.services.http.stop());
         let flush_deadline = Instant::now() + Duration::from_millis(FLUSH_MS_MAX);
         // A removed node leads nothing, and would go on serving stale metadata.
         let is_member = parts.broker.standing().borrow().gone.is_none();

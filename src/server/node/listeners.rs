@@ -1,7 +1,7 @@
 //! The client listeners of a running node: binding them, and keeping certificates and keys current.
 
 use super::throwaway::Ports;
-use super::{Error, advertise, registry, start};
+use super::{Error, advertise, start, web_ports};
 use crate::config::{self, HostPort, ListenerConfig, NodeConfig};
 use crate::env::shutdown::Shutdown;
 use crate::env::spawn;
@@ -27,7 +27,9 @@ pub(super) struct Listeners {
     kafka: Vec<Bound>,
     /// The schema registry's port, until the registry takes it.
     pub(super) registry: Option<start::Listener>,
-    registry_host: Option<String>,
+    /// The HTTP port, until it is opened.
+    pub(super) http: Option<start::Listener>,
+    web_hosts: Vec<String>,
 }
 
 #[derive(Debug)]
@@ -63,9 +65,9 @@ fn load(listener: &ListenerConfig, built_in: bool) -> Result<Option<Arc<Acceptor
     Ok(Some(Arc::new(acceptor)))
 }
 
-/// Checks the operator's certificate files and the registry's address, as a start would.
+/// Checks the operator's certificate files and the addresses of the optional ports, as a start would.
 pub fn check_certificates(config: &NodeConfig) -> Result<(), config::Error> {
-    registry::wanted(config)?;
+    web_ports::hosts(config)?;
     let listeners = config.listeners().unwrap_or_default();
     listeners.iter().try_for_each(|listener| load(listener, false).map(drop))
 }
@@ -89,8 +91,12 @@ impl Listeners {
                 config,
             });
         }
-        let registry_host = registry::wanted(config)?.map(|address| address.host);
-        Ok(Self { kafka: all, registry: registry::bind(config, ports).await?, registry_host })
+        Ok(Self {
+            kafka: all,
+            web_hosts: web_ports::hosts(config)?,
+            registry: web_ports::REGISTRY.bind(config, ports).await?,
+            http: web_ports::HTTP.bind(config, ports).await?,
+        })
     }
 
     /// Loads the node's own certificate, which it has once it is a member.
@@ -121,7 +127,7 @@ impl Listeners {
     /// The hosts that the node's certificate must name.
     pub(super) fn advertised_hosts(&self) -> Vec<String> {
         let hosts = self.advertised().map(|address| address.host.clone());
-        hosts.chain(self.registry_host.clone()).collect()
+        hosts.chain(self.web_hosts.clone()).collect()
     }
 
     pub(super) fn configs(&self) -> impl Iterator<Item = &ListenerConfig> {

@@ -176,6 +176,7 @@ pub(super) fn metrics(out: &mut Page, services: &Services) {
     let derived = [services.pools.memory(), logs.shared.memory(), state]
         .concat()
         .into_iter()
+        .chain(services.http.memory())
         .chain(services.delivery.memory());
     let mut pools = Vec::from_iter(derived.map(|(pool, held)| (pool, held, budget.share(pool))));
     let keys = super::cleaner::keys_bytes_max(services);

@@ -48,6 +48,7 @@ pub(super) fn render(services: &Services, findings: &[Finding]) -> String {
         integrity(&mut out, services);
         storage(&mut out, services);
         super::memory::metrics(&mut out, services);
+        services.http.export_metrics(&mut out);
         if let Some(running) = services.registry.get() {
             running.registry.export_metrics(&mut out);
         }

@@ -4,6 +4,7 @@ use super::admin::Vitals;
 use super::audit::Auditor;
 use super::broker::Broker;
 use super::clock::CheckedClock;
+use super::http::Gateway;
 use super::lag::Lags;
 use super::outage;
 use super::reconcile::Reconciler;
@@ -21,6 +22,7 @@ pub(super) struct Services {
     pub(super) vitals: Vitals,
     pub(super) handles: Arc<Handles>,
     pub(super) kafka: Arc<kafka::Metrics>,
+    pub(super) http: Arc<Gateway>,
     pub(super) pools: Arc<kafka::Pools>,
     pub(super) reconciler: Arc<Reconciler>,
     pub(super) broker: Arc<Broker>,
@@ -58,12 +60,14 @@ impl Services {
     ) -> Self {
         let tiering = Tiering::new(Arc::clone(&reconciler.core), Arc::new(broker.metadata.clone()));
         control.mirrors.use_tiering(&tiering);
+        let kafka = Arc::<kafka::Metrics>::default();
         Self {
             tiering,
             catalog: Default::default(),
             handles: Arc::clone(&control.handles),
             vitals: Vitals::new(started),
-            kafka: Arc::default(),
+            http: Gateway::new(&control.handles, Arc::clone(&kafka)),
+            kafka,
             pools: Arc::new(kafka::Pools::new(reconciler.config.memory_budget())),
             memory: super::memory::State::default(),
             reconciler,

@@ -324,6 +324,8 @@ impl Startup {
         let services = Arc::clone(probes.services.get_or_init(|| Arc::new(services)));
         services.registry.get_or_init(|| registry);
         services.listeners.get_or_init(|| self.listeners.addresses());
+        let (trust, accepts) = (self.trust(), services.outage.accepts_clients.subscribe());
+        services.http.open(&self.config, trust.as_deref(), &mut self.listeners, accepts)?;
         control.services.get_or_init(|| Arc::downgrade(&services));
         let monitoring = outage::monitor(Arc::clone(&services), stop_background.clone());
         tasks.push(self.spawn_control("quorum monitor", monitoring));
@@ -638,6 +640,7 @@ impl Startup {
         let hooks = kafka::Hooks {
             registry: parts.services.registry.get().map(|it| Arc::clone(&it.registry) as _),
             sockets: Arc::clone(&parts.sockets),
+            delegated: parts.services.http.delegated(),
             pools: Arc::clone(&parts.services.pools),
             read_only: Arc::clone(&parts.services.outage.read_only),
             reporter: Some(Arc::<Services>::clone(&parts.services)),

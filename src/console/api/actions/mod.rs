@@ -12,11 +12,12 @@ mod topics;
 
 use super::{Call, Error, to_json};
 use crate::client;
+use crate::console::fields;
 use crate::console::login::Permissions;
-use crate::console::{fields, origin};
 use crate::protocol::ErrorCode;
 use crate::settings::broker::CONSOLE_ACTIONS_ENABLE;
 use axum::body::Body;
+use purlin_http::origin;
 
 /// Fails unless this node takes actions by this request.
 pub(super) fn check_enabled(call: &Call<'_>) -> Result<(), Error> {

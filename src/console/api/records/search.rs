@@ -17,7 +17,7 @@ use crate::env::turns::Turn;
 use crate::limits::console as limits;
 use crate::schema_client::Registry;
 use crate::security::access::{Operation, Resource};
-use crate::security::trust::AdminLogin;
+use crate::security::trust::AdminCaller;
 use axum::body::Body;
 use axum::http::header;
 use axum::response::{IntoResponse as _, Response};
@@ -40,12 +40,12 @@ pub(in crate::console::api) async fn start(
     call.may.require(Operation::Read, Resource::topic(topic), "read this topic")?;
     let query = Query::parse(topic, &fields::read(body).await?)?;
     let (lines, mut received) = mpsc::channel(limits::SEARCH_LINES_MAX);
-    let (local, login) = (call.local.clone(), call.caller.login.clone());
+    let (local, caller) = (call.local.clone(), call.caller.clone());
     let may = Permissions::of(&local, call.caller);
     let turn = call.console.searches.turn(call.user()).await?;
     let search = move || async move {
         tokio::select! {
-            () = run(&query, &local, login.as_ref(), &may, &lines, turn) => {}
+            () = run(&query, &local, &caller, &may, &lines, turn) => {}
             () = lines.closed() => {}
         }
     };
@@ -61,13 +61,13 @@ pub(in crate::console::api) async fn start(
 async fn run(
     query: &Query,
     local: &Local,
-    login: Option<&AdminLogin>,
+    caller: &AdminCaller,
     may: &Permissions,
     lines: &Lines,
     turn: Turn,
 ) {
     let open = async {
-        let cluster = login::connect(local, login).await?;
+        let cluster = login::connect(local, caller).await?;
         let decoding = Decoding::new(local, &Registry::through(&cluster), may, query.formats);
         Ok::<_, Error>((Scan::open(query, cluster).await?, decoding))
     };

@@ -246,6 +246,7 @@ async fn assess(services: &Arc<Services>) -> (Vec<Finding>, Vec<String>) {
         all.extend(mirrors::findings(services));
         all.extend(mirror_sites::findings(&services.metadata.image()));
         all.extend(super::memory::findings(services));
+        all.extend(services.http.finding());
         all.extend(catalog::findings(services));
         all.extend(remote::findings(services));
         all.extend(super::advertise::findings(services));

@@ -1,0 +1,114 @@
+//! One authenticated request, as its handler gets it.
+
+use crate::{BodyStream, Caller, Error, Host, Params, Port, Response, Session, forward};
+use axum::body::Body;
+use axum::http::request::Parts;
+use axum::http::{HeaderMap, Method, Uri};
+use bytes::Bytes;
+use purlin_base::env::sync::Mutex;
+use purlin_base::types::NodeId;
+use std::sync::Arc;
+
+/// How a request reached this node.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Arrival {
+    /// Whether the client used TLS.
+    pub(crate) is_tls: bool,
+    pub(crate) is_forwarded: bool,
+}
+
+/// A request. Its handler is dropped if the client disconnects.
+pub struct Call {
+    head: Parts,
+    /// Locked, because a body alone cannot be shared between threads.
+    body: Mutex<Body>,
+    names: Vec<String>,
+    caller: Caller,
+    arrival: Arrival,
+}
+
+impl Call {
+    pub(crate) fn new(
+        head: Parts,
+        body: Body,
+        names: Vec<String>,
+        caller: Caller,
+        arrival: Arrival,
+    ) -> Self {
+        Self { head, body: Mutex::new(body), names, caller, arrival }
+    }
+
+    /// The decoded path segment at the route's `index`th `*`; empty if the route has fewer.
+    pub fn name(&self, index: usize) -> &str {
+        self.names.get(index).map_or("", String::as_str)
+    }
+
+    pub fn method(&self) -> &Method {
+        &self.head.method
+    }
+
+    pub fn uri(&self) -> &Uri {
+        &self.head.uri
+    }
+
+    pub fn params(&self, known: &[&'static str]) -> Result<Params, Error> {
+        Params::parse(self.head.uri.query().unwrap_or_default(), known)
+    }
+
+    pub fn headers(&self) -> &HeaderMap {
+        &self.head.headers
+    }
+
+    /// The first value of a header; empty if it is not UTF-8.
+    pub fn header(&self, name: &str) -> Option<&str> {
+        let value = self.head.headers.get(name)?;
+        Some(str::from_utf8(value.as_bytes()).unwrap_or_default())
+    }
+
+    /// The scheme and host that the client used, as in `https://example.com:8082`.
+    pub fn base_url(&self) -> String {
+        let is_tls = self.arrival.is_tls || self.header("x-forwarded-proto") == Some("https");
+        let scheme = if is_tls { "https" } else { "http" };
+        format!("{scheme}://{}", self.header("host").unwrap_or("localhost"))
+    }
+
+    /// Takes the whole body, decompressed. While a slice of it lives, it pays for itself and one copy.
+    pub async fn body(&self) -> Result<Bytes, Error> {
+        self.body_stream()?.collect().await
+    }
+
+    /// Takes the body as a stream of any length.
+    pub fn body_stream(&self) -> Result<BodyStream, Error> {
+        let body = std::mem::take(&mut *self.body.lock());
+        BodyStream::new(body, &self.head.headers, Arc::clone(self.port().memory()))
+    }
+
+    pub fn caller(&self) -> &Caller {
+        &self.caller
+    }
+
+    pub async fn session(&self) -> Result<Arc<Session>, Error> {
+        self.caller.session().await
+    }
+
+    pub fn port(&self) -> &Arc<Port> {
+        self.caller.port()
+    }
+
+    pub fn host(&self) -> &dyn Host {
+        self.port().host()
+    }
+
+    /// Whether another node sent this request on. It cannot be forwarded again.
+    pub fn is_forwarded(&self) -> bool {
+        self.arrival.is_forwarded
+    }
+
+    /// Has `node` handle this request with `body` as the same caller, even if its port is off.
+    pub async fn forward(&self, node: NodeId, body: Bytes) -> Result<Response, Error> {
+        if self.is_forwarded() {
+            return Err(Error::unavailable("the nodes disagree about which one serves this"));
+        }
+        Box::pin(forward::send(self, self.arrival.is_tls, node, body)).await
+    }
+}

@@ -1,0 +1,79 @@
+//! The sender of a request, and whether its login and rights still hold.
+
+use crate::{Error, Port, Session};
+use purlin_net::http::Login;
+use purlin_security::security::access::{self, Operation, Principal, Resource};
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// How often a waiting request checks its login and rights.
+const RECHECK: Duration = Duration::from_secs(1);
+
+/// An authenticated sender. Cheap to clone.
+#[derive(Clone)]
+pub struct Caller {
+    port: Arc<Port>,
+    login: Login,
+}
+
+impl Caller {
+    pub(crate) fn new(port: Arc<Port>, login: Login) -> Self {
+        Self { port, login }
+    }
+
+    pub fn port(&self) -> &Arc<Port> {
+        &self.port
+    }
+
+    pub fn principal(&self) -> &Principal {
+        &self.login.session.principal
+    }
+
+    pub fn address(&self) -> IpAddr {
+        self.login.session.address
+    }
+
+    pub(crate) fn identity(&self) -> &access::Session {
+        &self.login.session
+    }
+
+    pub async fn session(&self) -> Result<Arc<Session>, Error> {
+        self.port.sessions().open(self.port.host(), self.identity()).await
+    }
+
+    /// Decides by this node's ACLs, and audits a denial. Brokers check again what reaches them.
+    pub fn require(&self, operation: Operation, resource: Resource<'_>) -> Result<(), Error> {
+        let policy = self.port.policy();
+        if !policy.restricts(self.principal()) {
+            return Ok(());
+        }
+        let rules = self.port.host().rules();
+        let rules = rules.ok_or_else(|| Error::unavailable("this node is starting"))?;
+        if policy.authorize(&rules, self.identity(), operation, resource, "HTTP") {
+            return Ok(());
+        }
+        let (user, Resource { kind, name }) = (self.principal(), resource);
+        Err(Error::forbidden(format!("{user} needs {operation} on {kind} '{name}'")))
+    }
+
+    /// Fails if the login has expired or was revoked, or if one of `rights` is missing.
+    pub fn check(&self, rights: &[(Operation, Resource<'_>)]) -> Result<(), Error> {
+        self.login.check(&|| self.port.host().rules())?;
+        rights.iter().try_for_each(|(operation, resource)| self.require(*operation, *resource))
+    }
+
+    /// Resolves when [`Self::check`] fails, or the node begins to stop.
+    pub async fn ended(&self, rights: &[(Operation, Resource<'_>)]) -> Error {
+        let can_end = self.login.can_end() || self.port.policy().restricts(self.principal());
+        loop {
+            if let Err(error) = self.check(rights) {
+                return error;
+            }
+            tokio::select! {
+                () = self.port.stopping() => return Error::unavailable("this node is stopping"),
+                () = tokio::time::sleep(RECHECK), if can_end => {}
+            }
+        }
+    }
+}

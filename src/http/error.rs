@@ -1,0 +1,236 @@
+//! Failed requests: a status, a stable code, the cause and the next step.
+
+use crate::{Response, respond};
+use axum::http::{HeaderValue, StatusCode, header};
+use purlin_base::protocol::ErrorCode;
+use purlin_client::Error as ClientError;
+use purlin_net::http::LoginError;
+use purlin_records::schema_client::Error as SchemaError;
+use serde_json::{Map, Value, json};
+use std::borrow::Cow;
+use std::time::Duration;
+
+/// An error response of the HTTP port or the console.
+#[derive(Debug, Clone, thiserror::Error)]
+#[error("{}", .0.message)]
+pub struct Error(Box<Details>);
+
+#[derive(Debug, Clone)]
+struct Details {
+    status: StatusCode,
+    code: &'static str,
+    message: String,
+    next: Cow<'static, str>,
+    retry_after: Duration,
+    confluent_code: Option<u32>,
+    members: Map<String, Value>,
+}
+
+impl Error {
+    pub fn new(
+        status: StatusCode,
+        code: &'static str,
+        message: impl Into<String>,
+        next: &'static str,
+    ) -> Self {
+        Self(Box::new(Details {
+            status,
+            code,
+            message: message.into(),
+            next: next.into(),
+            retry_after: Duration::ZERO,
+            confluent_code: None,
+            members: Map::new(),
+        }))
+    }
+
+    pub fn bad_request(message: impl Into<String>) -> Self {
+        let next = "Correct the request; /v1/openapi.json lists the parameters.";
+        Self::new(StatusCode::BAD_REQUEST, "bad_request", message, next)
+    }
+
+    pub fn unauthenticated(message: impl Into<String>) -> Self {
+        let next = "Use a login that the Kafka port accepts.";
+        Self::new(StatusCode::UNAUTHORIZED, "unauthenticated", message, next)
+    }
+
+    pub fn forbidden(message: impl Into<String>) -> Self {
+        let next = "Ask an administrator for an ACL that allows it.";
+        Self::new(StatusCode::FORBIDDEN, "forbidden", message, next)
+    }
+
+    pub fn not_found(message: impl Into<String>) -> Self {
+        let next = "Check the name; it may have been deleted.";
+        Self::new(StatusCode::NOT_FOUND, "not_found", message, next)
+    }
+
+    pub fn conflict(message: impl Into<String>) -> Self {
+        Self::new(StatusCode::CONFLICT, "conflict", message, "Nothing was changed.")
+    }
+
+    pub fn too_large(message: impl Into<String>) -> Self {
+        Self::new(StatusCode::PAYLOAD_TOO_LARGE, "too_large", message, "Send less at a time.")
+    }
+
+    pub fn busy(message: impl Into<String>) -> Self {
+        let next = "Try again in a moment, or on another node.";
+        Self::new(StatusCode::TOO_MANY_REQUESTS, "busy", message, next)
+    }
+
+    pub fn unavailable(message: impl Into<String>) -> Self {
+        let next = "Check the cluster's health, or try another node.";
+        Self::new(StatusCode::SERVICE_UNAVAILABLE, "unavailable", message, next)
+    }
+
+    pub fn outcome_unknown(message: impl Into<String>) -> Self {
+        let next = "Check whether it did before you repeat it.";
+        Self::new(StatusCode::SERVICE_UNAVAILABLE, "outcome_unknown", message, next)
+    }
+
+    pub fn internal(message: impl Into<String>) -> Self {
+        Self::new(StatusCode::INTERNAL_SERVER_ERROR, "internal", message, "See the node's log.")
+    }
+
+    /// Replaces the advice.
+    #[must_use]
+    pub fn next(mut self, next: impl Into<Cow<'static, str>>) -> Self {
+        self.0.next = next.into();
+        self
+    }
+
+    /// Puts `place`, such as a line number, before the message.
+    #[must_use]
+    pub fn at(mut self, place: &str) -> Self {
+        self.0.message = format!("{place}: {}", self.0.message);
+        self
+    }
+
+    /// Adds a member to the body, beside `error`.
+    #[must_use]
+    pub fn with(mut self, name: &str, value: Value) -> Self {
+        self.0.members.insert(name.to_owned(), value);
+        self
+    }
+
+    /// Lengthens the `Retry-After` of a 429 or 503, which is one second by default.
+    #[must_use]
+    pub fn retry_after(mut self, wait: Duration) -> Self {
+        self.0.retry_after = wait;
+        self
+    }
+
+    /// Sets the `error_code` that Confluent's routes show.
+    #[must_use]
+    pub fn confluent(mut self, error_code: u32) -> Self {
+        self.0.confluent_code = Some(error_code);
+        self
+    }
+
+    pub fn status(&self) -> StatusCode {
+        self.0.status
+    }
+
+    pub fn code(&self) -> &'static str {
+        self.0.code
+    }
+
+    pub fn message(&self) -> &str {
+        &self.0.message
+    }
+
+    /// Whether the same request may succeed later.
+    pub fn is_retriable(&self) -> bool {
+        matches!(self.0.status, StatusCode::TOO_MANY_REQUESTS | StatusCode::SERVICE_UNAVAILABLE)
+    }
+
+    pub fn confluent_code(&self) -> u32 {
+        self.0.confluent_code.unwrap_or(match self.0.status.as_u16() {
+            401 => 40101,
+            403 => 40301,
+            status => status.into(),
+        })
+    }
+
+    /// The value of the member `error`.
+    pub fn to_json(&self) -> Value {
+        json!({ "code": self.0.code, "message": self.0.message, "next": self.0.next })
+    }
+
+    pub fn into_response(self) -> Response {
+        let error = self.to_json();
+        self.with("error", error).members_as("application/json")
+    }
+
+    /// The response in the form of Confluent's API.
+    pub fn into_confluent_response(self, media_type: &'static str) -> Response {
+        let (code, message) = (self.confluent_code().into(), self.message().into());
+        self.with("error_code", code).with("message", message).members_as(media_type)
+    }
+
+    fn members_as(self, media_type: &'static str) -> Response {
+        let is_retriable = self.is_retriable();
+        let Details { status, retry_after, members, .. } = *self.0;
+        let mut response = respond(status, media_type, Value::Object(members).to_string());
+        if is_retriable {
+            let seconds = retry_after.as_secs() + u64::from(retry_after.subsec_nanos() > 0);
+            response.headers_mut().insert(header::RETRY_AFTER, seconds.max(1).into());
+        }
+        if status == StatusCode::UNAUTHORIZED {
+            let challenge = HeaderValue::from_static(LoginError::CHALLENGE);
+            response.headers_mut().insert(header::WWW_AUTHENTICATE, challenge);
+        }
+        response
+    }
+}
+
+impl From<LoginError> for Error {
+    fn from(error: LoginError) -> Self {
+        match error {
+            LoginError::Unauthenticated(cause) => Self::unauthenticated(cause),
+            LoginError::Throttled => Self::busy("too many logins from this address have failed"),
+            LoginError::Starting => Self::unavailable("this node is starting"),
+            LoginError::Busy => Self::unavailable("too many logins are waiting"),
+        }
+    }
+}
+
+impl From<SchemaError> for Error {
+    fn from(error: SchemaError) -> Self {
+        let message = error.to_string();
+        match error {
+            _ if error.is_forbidden() => Self::forbidden(message),
+            _ if error.is_not_found() => Self::not_found(message),
+            SchemaError::Absent => Self::not_found(message),
+            SchemaError::Refused { .. } | SchemaError::Invalid(_) => Self::bad_request(message),
+            SchemaError::Settings(_) | SchemaError::Unavailable(_) => Self::unavailable(message),
+        }
+    }
+}
+
+impl From<ClientError> for Error {
+    fn from(error: ClientError) -> Self {
+        let message = error.to_string();
+        match error {
+            ClientError::UnknownTopic { .. } => Self::not_found(message).confluent(40401),
+            ClientError::UnknownPartition { .. } => Self::not_found(message).confluent(40402),
+            ClientError::RecordTooLarge { .. } => Self::too_large(message),
+            ClientError::Refused { code, .. } => match code {
+                ErrorCode::InvalidTopicException => Self::not_found(message).confluent(40401),
+                ErrorCode::GroupIdNotFound => Self::not_found(message),
+                ErrorCode::TopicAuthorizationFailed
+                | ErrorCode::GroupAuthorizationFailed
+                | ErrorCode::ClusterAuthorizationFailed
+                | ErrorCode::TransactionalIdAuthorizationFailed => Self::forbidden(message),
+                ErrorCode::MessageTooLarge | ErrorCode::RecordListTooLarge => {
+                    Self::too_large(message)
+                }
+                ErrorCode::InvalidRecord
+                | ErrorCode::InvalidTimestamp
+                | ErrorCode::InvalidGroupId => Self::bad_request(message),
+                ErrorCode::ThrottlingQuotaExceeded => Self::busy(message),
+                _ => Self::unavailable(message),
+            },
+            _ => Self::unavailable(message),
+        }
+    }
+}

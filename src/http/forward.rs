@@ -1,0 +1,126 @@
+//! One request and its response between two nodes.
+//!
+//! Each is a head in JSON and a body, and both parts follow their length as a big-endian `u32`.
+
+use crate::call::Arrival;
+use crate::{BODY_BYTES_MAX, Call, Caller, Error, Response, routes};
+use axum::body::{Body, to_bytes};
+use axum::extract::Request;
+use axum::http::{HeaderMap, header};
+use bytes::Bytes;
+use purlin_base::types::NodeId;
+use purlin_security::security::tls::{Pipe, PipeReader, PipeWriter};
+use std::io;
+use std::time::Duration;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::time::timeout;
+
+const HEAD_BYTES_MAX: usize = 256 * 1024;
+const RESPONSE_BYTES_MAX: usize = 256 * 1024 * 1024;
+
+/// Longer than any wait that a request may ask for.
+const EXCHANGE_MAX: Duration = Duration::from_secs(90);
+
+/// A request's method, target and scheme, or a response's status; then the headers.
+type Head = (Vec<String>, Vec<(String, String)>);
+
+async fn write(
+    to: &mut PipeWriter,
+    start: &[&str],
+    headers: &HeaderMap,
+    body: &[u8],
+) -> io::Result<()> {
+    // The login is verified, and the body decompressed.
+    let spent =
+        [header::AUTHORIZATION, header::COOKIE, header::CONTENT_ENCODING, header::CONTENT_LENGTH];
+    let kept = headers.iter().filter(|(name, _)| !spent.contains(name));
+    let kept: Vec<_> =
+        kept.filter_map(|(name, value)| Some((name.as_str(), value.to_str().ok()?))).collect();
+    for part in [&serde_json::to_vec(&(start, kept))?[..], body] {
+        to.write_u32(part.len().try_into().map_err(io::Error::other)?).await?;
+        to.write_all(part).await?;
+    }
+    Ok(())
+}
+
+async fn read_length(from: &mut PipeReader, most: usize) -> io::Result<usize> {
+    let length = from.read_u32().await? as usize;
+    if length <= most { Ok(length) } else { Err(io::ErrorKind::InvalidData.into()) }
+}
+
+async fn read_bytes(from: &mut PipeReader, length: usize) -> io::Result<Bytes> {
+    let mut bytes = vec![0; length];
+    from.read_exact(&mut bytes).await?;
+    Ok(bytes.into())
+}
+
+async fn read_head(from: &mut PipeReader) -> io::Result<(Vec<String>, HeaderMap)> {
+    let length = read_length(from, HEAD_BYTES_MAX).await?;
+    let (start, pairs): Head = serde_json::from_slice(&read_bytes(from, length).await?)?;
+    let mut headers = HeaderMap::new();
+    for (name, value) in pairs {
+        let name: header::HeaderName = name.parse().map_err(io::Error::other)?;
+        headers
+            .try_append(name, value.parse().map_err(io::Error::other)?)
+            .map_err(io::Error::other)?;
+    }
+    Ok((start, headers))
+}
+
+pub(crate) async fn send(
+    call: &Call,
+    is_tls: bool,
+    node: NodeId,
+    body: Bytes,
+) -> Result<Response, Error> {
+    let exchange = async {
+        let Pipe { mut reader, mut writer } =
+            call.host().forward(node, call.caller().identity()).await?;
+        let (target, scheme) = (call.uri().to_string(), if is_tls { "https" } else { "http" });
+        let start = [call.method().as_str(), &target, scheme];
+        // The other node may respond without reading the body.
+        let _ = write(&mut writer, &start, call.headers(), &body).await;
+        drop(body);
+        let (status, headers) = read_head(&mut reader).await?;
+        let length = read_length(&mut reader, RESPONSE_BYTES_MAX).await?;
+        // Giving up early would lose the records that the other node has handed out.
+        let lease = call.port().memory().responses().take(length).await;
+        let mut response =
+            Response::new(lease.attach(read_bytes(&mut reader, length).await?).into());
+        *response.status_mut() = status.concat().parse().map_err(io::Error::other)?;
+        *response.headers_mut() = headers;
+        io::Result::Ok(response)
+    };
+    let response = timeout(EXCHANGE_MAX, exchange).await.unwrap_or_else(|late| Err(late.into()));
+    response.map_err(|error| Error::unavailable(format!("node {node} did not respond: {error}")))
+}
+
+/// Serves one request. A failure closes the connection, which the sender reports.
+pub(crate) async fn serve(caller: Caller, pipe: Pipe) {
+    let _ = timeout(EXCHANGE_MAX, respond(caller, pipe)).await;
+}
+
+async fn respond(caller: Caller, Pipe { mut reader, mut writer }: Pipe) -> Option<()> {
+    let (start, headers) = read_head(&mut reader).await.ok()?;
+    let [method, target, scheme] = &start[..] else { return None };
+    let length = read_length(&mut reader, BODY_BYTES_MAX).await.ok()?;
+    // The handler pays for the body again when it takes it.
+    let lease = caller.port().memory().for_body(length).await.ok()?;
+    let body = Body::from(read_bytes(&mut reader, length).await.ok()?);
+    drop(lease);
+    let mut request: Request = Request::builder().method(&**method).uri(target).body(body).ok()?;
+    *request.headers_mut() = headers;
+    let (form, arrival) = (
+        routes::ErrorForm::of(&request),
+        Arrival { is_tls: scheme == "https", is_forwarded: true },
+    );
+    let route = routes::find(request.method(), request.uri().path())?;
+    let result = tokio::select! {
+        result = route.call(request, caller, arrival) => result,
+        // The client has left.
+        _ = reader.receive() => return None,
+    };
+    let (head, body) = result.unwrap_or_else(|error| form.render(error)).into_parts();
+    let body = to_bytes(body, RESPONSE_BYTES_MAX).await.ok()?;
+    write(&mut writer, &[head.status.as_str()], &head.headers, &body).await.ok()
+}

@@ -1,0 +1,65 @@
+//! What the node tells this crate. None of it is filtered by ACLs.
+
+use futures::future::BoxFuture;
+use purlin_base::types::{LeaderEpoch, NodeId, TopicId};
+use purlin_client::{Cluster, ClusterOptions};
+use purlin_net::config::BrokerConfig;
+use purlin_security::security::access::{Rules, Session};
+use purlin_security::security::tls::Pipe;
+use std::any::Any;
+use std::io;
+use std::net::IpAddr;
+use std::sync::Arc;
+
+/// A topic in this node's current metadata.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct TopicFacts {
+    pub id: TopicId,
+    pub partitions: usize,
+    /// Its effective `max.message.bytes`.
+    pub batch_bytes_max: usize,
+}
+
+/// The node that serves the port. The methods without a future are cheap enough for each request.
+pub trait Host: Send + Sync {
+    fn node_id(&self) -> NodeId;
+
+    fn cluster_id(&self) -> String;
+
+    fn config(&self) -> &BrokerConfig;
+
+    /// Whether all nodes run a release that has the HTTP port.
+    fn is_upgraded(&self) -> bool;
+
+    /// ACLs, users and quotas; `None` while those of a restarted node may be outdated.
+    fn rules(&self) -> Option<Arc<Rules>>;
+
+    fn topic(&self, name: &str) -> Option<TopicFacts>;
+
+    /// The leader epoch of each partition.
+    fn leader_epochs(&self, topic: TopicId) -> Option<Vec<LeaderEpoch>>;
+
+    fn topic_name(&self, id: TopicId) -> Option<String>;
+
+    /// Waits until this node's metadata has all that the quorum has committed by now.
+    fn catch_up(&self) -> BoxFuture<'_, Result<(), crate::Error>>;
+
+    /// Whether `purlin.http.allowed.origins` lists this origin.
+    fn allows_origin(&self, origin: &str) -> bool;
+
+    /// How many connections the port may have now: in all, and from one address.
+    fn connections_max(&self) -> (usize, usize);
+
+    /// Applies an address's connection quota, and accounts for a descriptor until the result is dropped.
+    fn admit(&self, address: IpAddr) -> BoxFuture<'_, Option<Box<dyn Any + Send>>>;
+
+    /// A Kafka client whose connections act as `caller`.
+    fn connect(
+        &self,
+        caller: &Session,
+        options: ClusterOptions,
+    ) -> BoxFuture<'static, Result<Arc<Cluster>, purlin_client::Error>>;
+
+    /// A connection to [`Port::serve_forwarded`](crate::Port::serve_forwarded) on another node.
+    fn forward<'a>(&'a self, node: NodeId, caller: &'a Session) -> BoxFuture<'a, io::Result<Pipe>>;
+}

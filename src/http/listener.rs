@@ -1,0 +1,143 @@
+//! From a client's request to its handler: the origin, the route, then the login.
+
+use crate::call::Arrival;
+use crate::origin::{self, Page};
+use crate::port::DRAIN_MAX;
+use crate::routes::{self, ErrorForm, Route};
+use crate::{Caller, Error, Port, Response};
+use axum::extract::Request;
+use axum::http::{HeaderMap, HeaderValue, Method, header};
+use futures::FutureExt as _;
+use futures::future::BoxFuture;
+use purlin_base::env::spawn;
+use purlin_net::http::{self, Guard, Handler, Limits, Peer};
+use std::any::Any;
+use std::net::IpAddr;
+use std::sync::Arc;
+use tokio::net::TcpListener;
+
+const LIMITS: Limits =
+    Limits { connections: || usize::MAX, head_bytes: 56 * 1024, ..Limits::DEFAULT };
+
+const USE_HTTPS: &[u8] = b"HTTP/1.1 400 Bad Request\r\ncontent-type: application/json\r\n\
+    connection: close\r\n\r\n{\"error\":{\"code\":\"bad_request\",\
+    \"message\":\"this port requires TLS\",\"next\":\"Use https.\"}}";
+
+struct Listener {
+    port: Arc<Port>,
+    guard: Guard,
+    /// The configured host, if loopback is the port's only protection.
+    loopback_name: Option<String>,
+}
+
+/// Serves `socket`, which is bound to `host`, on the current runtime until the port stops.
+pub fn listen(port: &Arc<Port>, socket: TcpListener, host: String, guard: Guard) {
+    let is_loopback = socket.local_addr().is_ok_and(|it| it.ip().to_canonical().is_loopback());
+    let (tls, loopback_name) =
+        (guard.to_tls(USE_HTTPS), (is_loopback && !guard.needs_login).then_some(host));
+    let listener = Arc::new(Listener { port: Arc::clone(port), guard, loopback_name });
+    let (mut stop, delay) = (port.shutdown(), port.delay_stop());
+    spawn::spawn("http port", async move {
+        let serving = http::serve_until(socket, listener, tls, LIMITS, stop.clone());
+        tokio::select! {
+            () = serving => {}
+            () = stop.wait().then(|()| tokio::time::sleep(DRAIN_MAX)) => {}
+        }
+        drop(delay);
+    });
+}
+
+impl Handler for Listener {
+    fn call(self: Arc<Self>, request: Request, peer: &Peer) -> BoxFuture<'static, Response> {
+        let peer = peer.clone();
+        Box::pin(async move {
+            let (route, form) =
+                (routes::find(request.method(), request.uri().path()), ErrorForm::of(&request));
+            let (result, page) = match self.page(request.headers()) {
+                Ok(page) => (self.handle(request, route, &peer, &page).await, page),
+                Err(error) => (Err(error), Page::None),
+            };
+            let status = result.as_ref().map_or_else(Error::status, Response::status);
+            self.port.metrics().responded(route.map_or("other", Route::label), status);
+            let mut response = result.unwrap_or_else(|error| form.render(error));
+            let headers = response.headers_mut();
+            headers.insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
+            headers.insert(header::X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
+            page.grant(headers);
+            response
+        })
+    }
+
+    fn protects_requests(&self) -> bool {
+        true
+    }
+
+    fn connections_max(&self) -> (usize, usize) {
+        self.port.host().connections_max()
+    }
+
+    fn admit(&self, address: IpAddr) -> BoxFuture<'_, Option<Box<dyn Any + Send>>> {
+        self.port.host().admit(address)
+    }
+
+    fn evicts_stalled(&self) -> bool {
+        let evicts = self.port.memory().responses().has_waiters();
+        if evicts {
+            self.port.metrics().evicted();
+        }
+        evicts || self.port.is_stopping()
+    }
+}
+
+impl Listener {
+    fn page(&self, headers: &HeaderMap) -> Result<Page, Error> {
+        let is_listed = |origin: &str| self.port.host().allows_origin(origin);
+        if let Some(name) = &self.loopback_name {
+            origin::check_host(headers, name, &is_listed)?;
+        }
+        Page::of(headers, &is_listed)
+    }
+
+    async fn handle(
+        &self,
+        mut request: Request,
+        route: Option<&Route>,
+        peer: &Peer,
+        page: &Page,
+    ) -> Result<Response, Error> {
+        if request.method() == Method::OPTIONS && *page != Page::None {
+            return Ok(origin::preflight(request.headers()));
+        }
+        let Some(route) = route else { return Ok(routes::unknown(&request)) };
+        if peer.is_surplus {
+            self.port.metrics().refused();
+            return Err(Error::busy("this node has too many HTTP connections"));
+        }
+        let authorization = request.headers_mut().remove(header::AUTHORIZATION);
+        let caller = self
+            .authenticate(authorization.as_ref().map(HeaderValue::as_bytes), peer, page)
+            .await?;
+        if !self.port.host().is_upgraded() {
+            let next = "Upgrade every node, then run `purlin cluster upgrade finalize`.";
+            return Err(Error::unavailable("the cluster's upgrade is not finalized").next(next));
+        }
+        route.call(request, caller, Arrival { is_tls: peer.is_tls, is_forwarded: false }).await
+    }
+
+    async fn authenticate(
+        &self,
+        header: Option<&[u8]>,
+        peer: &Peer,
+        page: &Page,
+    ) -> Result<Caller, Error> {
+        let rules = || self.port.host().rules();
+        let login = self.guard.authenticate(&rules, peer, header).await?;
+        // A browser adds passwords and certificates by itself, but never a token.
+        let has_token =
+            header.and_then(|it| it.get(..7)).is_some_and(|it| it.eq_ignore_ascii_case(b"bearer "));
+        if *page == Page::Unlisted && !has_token && !login.session.principal.is_anonymous() {
+            return Err(origin::cross_site("a page that only * allows must log in with a token"));
+        }
+        Ok(Caller::new(Arc::clone(&self.port), login))
+    }
+}

@@ -1,0 +1,108 @@
+//! Which web pages may use the port.
+//!
+//! A browser adds its stored login to any page's requests, and may reach a port that needs none.
+
+use crate::{Error, Response, no_content};
+use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
+use std::net::IpAddr;
+
+/// The page that sent a request.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum Page {
+    /// A program, or a page of the port's own origin.
+    None,
+    Listed(HeaderValue),
+    /// Allowed only by `*`.
+    Unlisted,
+}
+
+pub(crate) fn cross_site(cause: &str) -> Error {
+    let next = "Add the page's origin to purlin.http.allowed.origins.";
+    Error::new(StatusCode::FORBIDDEN, "cross_site", cause, next)
+}
+
+impl Page {
+    pub(crate) fn of(headers: &HeaderMap, is_listed: &dyn Fn(&str) -> bool) -> Result<Self, Error> {
+        let Some(origin) = headers.get(header::ORIGIN) else {
+            // Images and frames have no `Origin`, and even a GET moves a consumer of Confluent's API.
+            return match headers.get("sec-fetch-site").map(HeaderValue::as_bytes) {
+                None | Some(b"none" | b"same-origin") => Ok(Self::None),
+                Some(_) => Err(cross_site("another site has embedded or linked this address")
+                    .next("Use fetch or EventSource, or type the address.")),
+            };
+        };
+        match origin.to_str().unwrap_or_default() {
+            name if name.contains("://") && is_listed(name) => Ok(Self::Listed(origin.clone())),
+            _ if is_listed("*") => Ok(Self::Unlisted),
+            name => Err(cross_site(&format!("pages of {name:.200} may not use this port"))),
+        }
+    }
+
+    /// Lets the page read a response.
+    pub(crate) fn grant(self, headers: &mut HeaderMap) {
+        let text = HeaderValue::from_static;
+        let origin = match self {
+            Self::None => return,
+            Self::Unlisted => text("*"),
+            Self::Listed(origin) => {
+                headers.insert(header::ACCESS_CONTROL_ALLOW_CREDENTIALS, text("true"));
+                origin
+            }
+        };
+        headers.insert(header::ACCESS_CONTROL_ALLOW_ORIGIN, origin);
+        headers.insert(header::ACCESS_CONTROL_EXPOSE_HEADERS, text("Retry-After"));
+        headers.insert(header::VARY, text("Origin"));
+    }
+}
+
+/// The response to an allowed page's preflight, which never has a login.
+pub(crate) fn preflight(request: &HeaderMap) -> Response {
+    let (mut response, text) = (no_content(), HeaderValue::from_static);
+    let headers = response.headers_mut();
+    headers.insert(header::ACCESS_CONTROL_ALLOW_METHODS, text("GET, POST, DELETE"));
+    headers.insert(header::ACCESS_CONTROL_MAX_AGE, text("600"));
+    headers.insert("access-control-allow-private-network", text("true"));
+    if let Some(names) = request.get(header::ACCESS_CONTROL_REQUEST_HEADERS) {
+        headers.insert(header::ACCESS_CONTROL_ALLOW_HEADERS, names.clone());
+    }
+    response
+}
+
+/// Guards a loopback port without logins. A proxy may pass on the `Host` of a listed origin.
+pub(crate) fn check_host(
+    headers: &HeaderMap,
+    own_name: &str,
+    is_listed: &dyn Fn(&str) -> bool,
+) -> Result<(), Error> {
+    // Every browser sends one.
+    let Some(host) = headers.get(header::HOST) else { return Ok(()) };
+    let host = host.to_str().unwrap_or_default();
+    if names_this_node(headers, &[own_name])
+        || ["http", "https"].iter().any(|scheme| is_listed(&format!("{scheme}://{host}")))
+    {
+        return Ok(());
+    }
+    let next = format!("Use localhost, or add http://{host:.200} to purlin.http.allowed.origins.");
+    Err(cross_site("this request's Host does not name this node").next(next))
+}
+
+/// A `Host` header without its port and brackets.
+pub fn host_name(authority: &str) -> &str {
+    let host = match authority.rsplit_once(':') {
+        Some((host, port)) if port.parse::<u16>().is_ok() => host,
+        _ => authority,
+    };
+    host.strip_prefix('[').and_then(|host| host.strip_suffix(']')).unwrap_or(host)
+}
+
+/// Whether `Host` is an address, `localhost` or one of `own_names`. Another site can point any other
+/// name at this node, and then counts as the same origin (DNS rebinding).
+pub fn names_this_node(headers: &HeaderMap, own_names: &[&str]) -> bool {
+    let mut hosts = headers.get_all(header::HOST).iter();
+    let (Some(Ok(host)), None) = (hosts.next().map(|host| host.to_str()), hosts.next()) else {
+        return false;
+    };
+    let name = host_name(host);
+    name.parse::<IpAddr>().is_ok()
+        || ["localhost"].iter().chain(own_names).any(|own| own.eq_ignore_ascii_case(name))
+}

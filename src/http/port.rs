@@ -1,0 +1,146 @@
+//! What all requests of a node share, and how it stops.
+
+use crate::metrics::Metrics;
+use crate::session::Sessions;
+use crate::states::States;
+use crate::{Caller, Host, Memory, forward};
+use purlin_base::env::shutdown::{self, Shutdown, Trigger};
+use purlin_base::env::spawn;
+use purlin_base::metrics::Page;
+use purlin_net::http::Login;
+use purlin_security::security::access::{self, Policy};
+use purlin_security::security::tls::Pipe;
+use std::any::Any;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use tokio::sync::watch;
+use tokio::time::timeout;
+
+/// How long a stopping node waits for requests in progress.
+pub(crate) const DRAIN_MAX: Duration = Duration::from_secs(5);
+
+const SWEEP_INTERVAL: Duration = Duration::from_secs(10);
+
+/// The memory budget allows one session for each this many bytes.
+const BUDGET_BYTES_PER_SESSION: u64 = 256 * 1024;
+const SESSIONS_MAX: u64 = 16 * 1024;
+
+/// A node has one if its port is open, or once another node forwards a request to it.
+pub struct Port {
+    host: Arc<dyn Host>,
+    policy: Policy,
+    memory: Arc<Memory>,
+    sessions: Sessions,
+    states: States,
+    metrics: Metrics,
+    trigger: Trigger,
+    shutdown: Shutdown,
+    /// Each receiver delays the stop.
+    delays: watch::Sender<()>,
+}
+
+/// A stopping node waits a few seconds for this to be dropped.
+#[derive(Debug)]
+pub struct StopDelay {
+    _held: watch::Receiver<()>,
+}
+
+impl Port {
+    /// Starts its upkeep on the current runtime.
+    pub fn start(host: Arc<dyn Host>) -> Arc<Self> {
+        let (budget, (trigger, shutdown)) = (host.config().memory_budget(), shutdown::channel());
+        let sessions_max = (budget.bytes() / BUDGET_BYTES_PER_SESSION).min(SESSIONS_MAX);
+        let port = Arc::new(Self {
+            policy: host.config().access_policy(),
+            host,
+            memory: Arc::new(Memory::new(budget)),
+            sessions: Sessions::new(sessions_max as usize),
+            states: States::default(),
+            metrics: Metrics::default(),
+            trigger,
+            shutdown,
+            delays: watch::Sender::new(()),
+        });
+        let own = Arc::clone(&port);
+        spawn::spawn("http sessions", async move {
+            while timeout(SWEEP_INTERVAL, own.stopping()).await.is_err() {
+                own.sessions.close_idle(Instant::now());
+            }
+        });
+        port
+    }
+
+    pub fn host(&self) -> &dyn Host {
+        &*self.host
+    }
+
+    pub fn memory(&self) -> &Arc<Memory> {
+        &self.memory
+    }
+
+    /// The node's value of type `T`.
+    pub fn state<T: Any + Default + Send + Sync>(&self) -> Arc<T> {
+        self.states.get()
+    }
+
+    pub(crate) fn policy(&self) -> &Policy {
+        &self.policy
+    }
+
+    pub(crate) fn sessions(&self) -> &Sessions {
+        &self.sessions
+    }
+
+    pub(crate) fn metrics(&self) -> &Metrics {
+        &self.metrics
+    }
+
+    pub(crate) fn shutdown(&self) -> Shutdown {
+        self.shutdown.clone()
+    }
+
+    pub fn is_stopping(&self) -> bool {
+        self.shutdown.has_begun()
+    }
+
+    /// Resolves when the node begins to stop. Its Kafka service still works then.
+    pub async fn stopping(&self) {
+        self.shutdown().wait().await;
+    }
+
+    pub fn delay_stop(&self) -> StopDelay {
+        StopDelay { _held: self.delays.subscribe() }
+    }
+
+    /// Closes the port, ends waits and streams, and lets other requests finish.
+    pub async fn stop(&self) {
+        self.trigger.begin();
+        let _ = timeout(DRAIN_MAX, self.delays.closed()).await;
+        self.sessions.close_all();
+        self.states.clear();
+    }
+
+    /// Serves the request that another node has forwarded for `caller`.
+    pub fn serve_forwarded(self: &Arc<Self>, caller: access::Session, pipe: Pipe) {
+        if self.is_stopping() {
+            return;
+        }
+        let (caller, delay) =
+            (Caller::new(Arc::clone(self), Login::delegated(caller)), self.delay_stop());
+        spawn::spawn("forwarded request", async move {
+            forward::serve(caller, pipe).await;
+            drop(delay);
+        });
+    }
+
+    /// When a client last found the port full.
+    pub fn last_refusal(&self) -> Option<Instant> {
+        self.metrics.last_refusal()
+    }
+
+    pub fn export_metrics(&self, out: &mut Page) {
+        let help = "Pairs of user and address for which the HTTP port holds a client.";
+        out.gauge("purlin_http_sessions", help, self.sessions.count());
+        self.metrics.export(out);
+    }
+}

@@ -1,0 +1,145 @@
+//! The route table. Paths are matched segment by segment, which costs less than a router's layers.
+
+use crate::call::Arrival;
+use crate::{Call, Caller, Error, Response, json, respond};
+use axum::extract::Request;
+use axum::http::{Method, StatusCode, header};
+use futures::future::BoxFuture;
+use percent_encoding::percent_decode_str;
+
+const EVENT_STREAM: &str = "text/event-stream";
+
+type Handler = fn(Call) -> BoxFuture<'static, Result<Response, Error>>;
+
+pub(crate) struct Route {
+    method: &'static str,
+    /// `*` stands for one segment that is not empty.
+    pattern: &'static str,
+    /// Its label in metrics, which routes may share.
+    label: &'static str,
+    handler: Handler,
+}
+
+macro_rules! routes {
+    ($($method:ident $pattern:literal $label:literal => $handler:path,)*) => {
+        &[$(Route {
+            method: stringify!($method),
+            pattern: $pattern,
+            label: $label,
+            handler: |call| Box::pin($handler(call)),
+        }),*]
+    };
+}
+
+static ROUTES: &[Route] = routes! {
+    // Writes.
+
+    // Reads.
+
+    // Queues.
+
+    // The description of the routes above.
+    GET "/v1/openapi.json" "openapi" => openapi,
+
+    // Confluent's writes.
+
+    // Confluent's metadata and consumers.
+};
+
+fn openapi(call: Call) -> impl Future<Output = Result<Response, Error>> {
+    std::future::ready(call.params(&[]).map(|_| json(include_str!("openapi.json"))))
+}
+
+fn segments(path: &str) -> impl Iterator<Item = &str> {
+    path.strip_suffix('/').unwrap_or(path).split('/')
+}
+
+impl Route {
+    pub(crate) fn label(&self) -> &'static str {
+        self.label
+    }
+
+    pub(crate) async fn call(
+        &self,
+        request: Request,
+        caller: Caller,
+        arrival: Arrival,
+    ) -> Result<Response, Error> {
+        let (head, body) = request.into_parts();
+        let names = self.names(head.uri.path())?;
+        (self.handler)(Call::new(head, body, names, caller, arrival)).await
+    }
+
+    fn matches(&self, path: &str) -> bool {
+        let mut given = segments(path);
+        let fits = |wanted| {
+            given.next().is_some_and(|it| it == wanted || (wanted == "*" && !it.is_empty()))
+        };
+        segments(self.pattern).all(fits) && given.next().is_none()
+    }
+
+    /// The decoded segments of `path` that the pattern leaves open.
+    fn names(&self, path: &str) -> Result<Vec<String>, Error> {
+        let open = segments(self.pattern).zip(segments(path)).filter(|(wanted, _)| *wanted == "*");
+        let names = open.map(|(_, name)| percent_decode_str(name).decode_utf8().map(String::from));
+        names.collect::<Result<_, _>>().map_err(|_| Error::bad_request("the path is not UTF-8"))
+    }
+}
+
+pub(crate) fn find(method: &Method, path: &str) -> Option<&'static Route> {
+    ROUTES.iter().find(|route| route.method == method.as_str() && route.matches(path))
+}
+
+/// The response to a request that has no route.
+pub(crate) fn unknown(request: &Request) -> Response {
+    let (form, next) = (ErrorForm::of(request), "/v1/openapi.json lists the routes.");
+    let others = ROUTES.iter().filter(|route| route.matches(request.uri().path()));
+    let methods = others.map(|route| route.method).collect::<Vec<_>>().join(", ");
+    if methods.is_empty() {
+        return form.render(Error::not_found("there is no such route").next(next));
+    }
+    let (status, message) = (StatusCode::METHOD_NOT_ALLOWED, format!("this route takes {methods}"));
+    let mut response = form.render(Error::new(status, "method_not_allowed", message, next));
+    response
+        .headers_mut()
+        .insert(header::ALLOW, methods.parse().expect("invariant: methods are ASCII"));
+    response
+}
+
+/// How the sender of a request expects to hear of an error.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum ErrorForm {
+    Native,
+    /// `EventSource` reconnects after a stream has ended, but never after an error status.
+    Events,
+    Confluent {
+        media_type: &'static str,
+    },
+}
+
+impl ErrorForm {
+    pub(crate) fn of(request: &Request) -> Self {
+        let wants_events = || {
+            let accept = request.headers().get(header::ACCEPT).and_then(|it| it.to_str().ok());
+            accept.is_some_and(|it| it.to_ascii_lowercase().contains(EVENT_STREAM))
+        };
+        match segments(request.uri().path()).nth(1) {
+            Some("topics" | "brokers" | "consumers") => {
+                Self::Confluent { media_type: "application/vnd.kafka.v2+json" }
+            }
+            Some("v3" | "kafka") => Self::Confluent { media_type: "application/json" },
+            _ if request.method() == Method::GET && wants_events() => Self::Events,
+            _ => Self::Native,
+        }
+    }
+
+    pub(crate) fn render(self, error: Error) -> Response {
+        match self {
+            Self::Confluent { media_type } => error.into_confluent_response(media_type),
+            Self::Events if error.is_retriable() => {
+                respond(StatusCode::OK, EVENT_STREAM, format!(": {}\n\n", error.to_json()))
+            }
+            Self::Events | Self::Native => error.into_response(),
+        }
+    }
+}

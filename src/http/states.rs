@@ -1,0 +1,26 @@
+//! The state that each group of routes keeps in a session or on the node.
+
+use purlin_base::env::sync::Mutex;
+use std::any::Any;
+use std::sync::Arc;
+
+/// One value of each type, made on first use, so that unused routes cost nothing.
+#[derive(Default)]
+pub(crate) struct States(Mutex<Vec<Arc<dyn Any + Send + Sync>>>);
+
+impl States {
+    /// The values may hold their owner.
+    pub(crate) fn clear(&self) {
+        let all = std::mem::take(&mut *self.0.lock());
+        drop(all);
+    }
+
+    pub(crate) fn get<T: Any + Default + Send + Sync>(&self) -> Arc<T> {
+        let mut all = self.0.lock();
+        all.iter().find_map(|state| Arc::clone(state).downcast().ok()).unwrap_or_else(|| {
+            let state = Arc::new(T::default());
+            all.push(Arc::<T>::clone(&state));
+            state
+        })
+    }
+}

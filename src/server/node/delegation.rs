@@ -1,0 +1,61 @@
+//! Kafka clients within the node, which act for a caller of its HTTP port or console.
+
+use crate::client::security::{self, Dialer};
+use crate::client::{self, Address, Cluster, ClusterOptions};
+use crate::handles::Handles;
+use crate::kafka::Delegated;
+use crate::metadata::state::configs::advertised;
+use crate::rpc::Carries;
+use crate::security::access::Session;
+use crate::security::tls::Pipe;
+use crate::types::NodeId;
+use futures::future::BoxFuture;
+use std::io;
+use std::sync::Arc;
+
+struct AsCaller {
+    handles: Arc<Handles>,
+    caller: Session,
+}
+
+impl AsCaller {
+    /// The node that the caller's listener shows at `address`. A dead one may have had it before.
+    fn node_at(&self, address: &Address) -> Option<NodeId> {
+        if address.port == 0 {
+            return Delegated::node_of(&address.host);
+        }
+        let image = self.handles.metadata.image();
+        let found = image.brokers().filter(|broker| {
+            advertised::endpoint(image.state(), broker, &self.caller.listener)
+                .is_some_and(|it| it.host == address.host && it.port == address.port)
+        });
+        found
+            .map(|broker| broker.id)
+            .max_by_key(|id| (*id == self.handles.node, image.is_alive(*id)))
+    }
+}
+
+impl Dialer for AsCaller {
+    fn dial<'a>(&'a self, address: &'a Address) -> BoxFuture<'a, io::Result<Pipe>> {
+        Box::pin(async move {
+            let node = self
+                .node_at(address)
+                .ok_or_else(|| io::Error::other("no node has this address"))?;
+            self.handles.peers.open_as(node, Carries::Kafka, &self.caller).await
+        })
+    }
+}
+
+/// A client that starts at this node, and whose connections all act as `caller`.
+pub(super) fn connect(
+    handles: &Arc<Handles>,
+    caller: &Session,
+    options: ClusterOptions,
+) -> BoxFuture<'static, Result<Arc<Cluster>, client::Error>> {
+    let bootstrap = vec![Address::new(Delegated::host_of(handles.node), 0)];
+    let dialer = Box::new(AsCaller { handles: Arc::clone(handles), caller: caller.clone() });
+    Box::pin(Cluster::connect_with(
+        ClusterOptions { bootstrap, ..options },
+        security::delegated(dialer),
+    ))
+}

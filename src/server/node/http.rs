@@ -1,0 +1,245 @@
+//! Connects the HTTP port to this node, and serves the connections that nodes open for their callers.
+
+use super::listeners::Listeners;
+use super::{Error, delegation, web_ports};
+use crate::client::{self, Cluster, ClusterOptions};
+use crate::config::{BrokerConfig, NodeConfig};
+use crate::env::descriptors::Shares;
+use crate::env::file_cache::FileCache;
+use crate::env::spawn;
+use crate::handles::Handles;
+use crate::kafka::{self, Delegated};
+use crate::metrics::Page;
+use crate::rpc::{Carries, Delegate};
+use crate::security::access::{Rules, Session};
+use crate::security::tls::Pipe;
+use crate::security::trust::Trust;
+use crate::settings::{broker, topic};
+use crate::types::findings as codes;
+use crate::types::health::Finding;
+use crate::types::memory::Pool;
+use crate::types::version::Feature;
+use crate::types::{LeaderEpoch, NodeId, TopicId};
+use futures::future::BoxFuture;
+use purlin_http::{Host, Port, TopicFacts};
+use std::any::Any;
+use std::net::{IpAddr, SocketAddr};
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+use std::{fmt, io};
+use tokio::sync::watch;
+
+/// The memory budget allows one connection for each this many bytes.
+const BUDGET_BYTES_PER_CONNECTION: u64 = 96 * 1024;
+
+const CATCH_UP_MAX: Duration = Duration::from_secs(2);
+
+/// How long health reports that a client found the port full.
+const REFUSAL_SHOWN: Duration = Duration::from_secs(60);
+
+/// A node's part in HTTP. Until its port is opened or another node calls, it is only these fields.
+pub(super) struct Gateway {
+    node: Arc<Node>,
+    port: OnceLock<Arc<Port>>,
+    address: OnceLock<SocketAddr>,
+}
+
+struct Node {
+    handles: Arc<Handles>,
+    delegated: Arc<Delegated>,
+    kafka: Arc<kafka::Metrics>,
+}
+
+impl fmt::Debug for Gateway {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Gateway").field(&self.address).finish()
+    }
+}
+
+impl Gateway {
+    pub(super) fn new(handles: &Arc<Handles>, kafka: Arc<kafka::Metrics>) -> Arc<Self> {
+        let node =
+            Arc::new(Node { handles: Arc::clone(handles), delegated: Arc::default(), kafka });
+        let gateway = Arc::new(Self { node, port: OnceLock::new(), address: OnceLock::new() });
+        handles.peers.delegate_to(Arc::<Self>::downgrade(&gateway));
+        gateway
+    }
+
+    pub(super) fn delegated(&self) -> Arc<Delegated> {
+        Arc::clone(&self.node.delegated)
+    }
+
+    pub(super) fn address(&self) -> Option<SocketAddr> {
+        self.address.get().copied()
+    }
+
+    fn port(&self) -> &Arc<Port> {
+        self.port.get_or_init(|| Port::start(Arc::<Node>::clone(&self.node)))
+    }
+
+    /// Serves the port, if there is one, once the node accepts Kafka clients.
+    pub(super) fn open(
+        &self,
+        config: &NodeConfig,
+        trust: Option<&Trust>,
+        listeners: &mut Listeners,
+        mut accepts_clients: watch::Receiver<bool>,
+    ) -> Result<(), Error> {
+        let Some((bound, wanted)) = listeners.http.take().zip(web_ports::HTTP.wanted(config)?)
+        else {
+            return Ok(());
+        };
+        let guard = web_ports::HTTP.guard(config, listeners, trust, bound.address)?;
+        self.address.get_or_init(|| bound.address);
+        let _inside = self.node.handles.peers.data().enter();
+        let port = Arc::clone(self.port());
+        spawn::spawn("http certificates", async move {
+            let serving = async {
+                let acceptor = guard.tls.clone();
+                let _ = accepts_clients.wait_for(|accepts| *accepts).await;
+                purlin_http::listen(&port, bound.socket, wanted.host, guard);
+                web_ports::refresh(acceptor).await;
+            };
+            tokio::select! {
+                () = serving => {}
+                () = port.stopping() => {}
+            }
+        });
+        Ok(())
+    }
+
+    pub(super) async fn stop(&self) {
+        if let Some(port) = self.port.get() {
+            port.stop().await;
+        }
+    }
+
+    pub(super) fn memory(&self) -> impl Iterator<Item = (Pool, usize)> {
+        self.port.get().into_iter().flat_map(|port| port.memory().held())
+    }
+
+    pub(super) fn export_metrics(&self, out: &mut Page) {
+        let Some(port) = self.port.get() else { return };
+        let (open, (most, _)) = (self.node.delegated.sockets(), self.node.connections_max());
+        out.gauge("purlin_http_connections", "Open connections of the HTTP port.", open);
+        out.gauge("purlin_http_connections_max", "Connections that the HTTP port may have.", most);
+        port.export_metrics(out);
+    }
+
+    pub(super) fn finding(&self) -> Option<Finding> {
+        let port = self.address.get().and(self.port.get())?;
+        let (cause, next) = if self.node.is_upgraded() {
+            port.last_refusal().filter(|at| at.elapsed() < REFUSAL_SHOWN)?;
+            let (total, each) = self.node.connections_max();
+            (
+                format!(
+                    "it may have {total} connections, {} of them from one address",
+                    each.min(total)
+                ),
+                "spread the clients over more nodes, or raise the lowest of purlin.http.max.connections, \
+                 max.connections.per.ip, the open file limit and purlin.memory.bytes",
+            )
+        } else {
+            let next = "upgrade every node, then run `purlin cluster upgrade finalize`";
+            ("the cluster's upgrade is not finalized".to_owned(), next)
+        };
+        Some(
+            codes::HTTP_REFUSING.finding(format!("the HTTP port refuses clients: {cause}; {next}")),
+        )
+    }
+}
+
+impl Delegate for Gateway {
+    fn accept(self: Arc<Self>, carries: Carries, caller: Session, pipe: Pipe) {
+        match carries {
+            Carries::Kafka => self.node.delegated.accept(caller, pipe),
+            Carries::Http => self.port().serve_forwarded(caller, pipe),
+        }
+    }
+}
+
+impl Host for Node {
+    fn node_id(&self) -> NodeId {
+        self.handles.node
+    }
+
+    fn cluster_id(&self) -> String {
+        self.handles.metadata.image().cluster_id().to_string()
+    }
+
+    fn config(&self) -> &BrokerConfig {
+        &self.handles.config
+    }
+
+    fn is_upgraded(&self) -> bool {
+        self.handles.metadata.image().state().metadata_version().supports(Feature::Tunnels)
+    }
+
+    fn rules(&self) -> Option<Arc<Rules>> {
+        self.handles.current_rules()
+    }
+
+    fn topic(&self, name: &str) -> Option<TopicFacts> {
+        let (image, statics) = (self.handles.metadata.image(), self.handles.statics());
+        let topic = image.topic_by_name(name)?;
+        let layers = image.config_layers(Some(topic), self.handles.node, &statics);
+        let batch_bytes_max = topic::MAX_MESSAGE_BYTES.get(&layers).try_into().unwrap_or(0);
+        Some(TopicFacts { id: topic.id, partitions: topic.partition_count(), batch_bytes_max })
+    }
+
+    fn leader_epochs(&self, topic: TopicId) -> Option<Vec<LeaderEpoch>> {
+        let image = self.handles.metadata.image();
+        Some(image.topic_by_id(topic)?.partitions().map(|(_, it)| it.leader_epoch).collect())
+    }
+
+    fn topic_name(&self, id: TopicId) -> Option<String> {
+        Some(self.handles.metadata.image().topic_by_id(id)?.name.to_string())
+    }
+
+    fn catch_up(&self) -> BoxFuture<'_, Result<(), purlin_http::Error>> {
+        Box::pin(async {
+            self.handles.catch_up(CATCH_UP_MAX).await.map_err(purlin_http::Error::unavailable)
+        })
+    }
+
+    fn allows_origin(&self, origin: &str) -> bool {
+        let (image, statics) = (self.handles.metadata.image(), self.handles.statics());
+        broker::HTTP_ALLOWED_ORIGINS
+            .has(&image.config_layers(None, self.handles.node, &statics), origin)
+    }
+
+    fn connections_max(&self) -> (usize, usize) {
+        let (image, statics) = (self.handles.metadata.image(), self.handles.statics());
+        let layers = image.config_layers(None, self.handles.node, &statics);
+        let (_, per_address) = layers.connection_limits();
+        // Kafka clients can always have half of the descriptors, and keep any more that they hold.
+        let (shared, kafka) =
+            (Shares::current().clients(), kafka::Metrics::get(&self.kafka.connections_open));
+        let descriptors = (shared / 2).min(shared.saturating_sub(kafka as usize));
+        let memory = self.config().memory_budget().bytes() / BUDGET_BYTES_PER_CONNECTION;
+        (
+            broker::HTTP_MAX_CONNECTIONS.get(&layers).min(descriptors).min(memory as usize),
+            per_address,
+        )
+    }
+
+    fn admit(&self, address: IpAddr) -> BoxFuture<'_, Option<Box<dyn Any + Send>>> {
+        Box::pin(async move {
+            let descriptor = FileCache::global().lease().await;
+            let counted = self.delegated.admit_socket(address).await?;
+            Some(Box::new((descriptor, counted)) as _)
+        })
+    }
+
+    fn connect(
+        &self,
+        caller: &Session,
+        options: ClusterOptions,
+    ) -> BoxFuture<'static, Result<Arc<Cluster>, client::Error>> {
+        delegation::connect(&self.handles, caller, options)
+    }
+
+    fn forward<'a>(&'a self, node: NodeId, caller: &'a Session) -> BoxFuture<'a, io::Result<Pipe>> {
+        self.handles.peers.open_as(node, Carries::Http, caller)
+    }
+}

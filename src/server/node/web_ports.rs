@@ -1,0 +1,157 @@
+//! The optional ports on which applications speak HTTP.
+//!
+//! They have no security settings of their own. Each is as strict as the strictest Kafka listener,
+//! and takes the logins that the listeners take.
+
+use super::listeners::Listeners;
+use super::throwaway::Ports;
+use super::{Error, start};
+use crate::config::{self, HostPort, ListenerConfig, NodeConfig};
+use crate::env::spawn;
+use crate::http::Guard;
+use crate::kafka::Delegated;
+use crate::limits::login::CERTIFICATE_CHECK_MS;
+use crate::security::login::{BasicLogins, Mechanism};
+use crate::security::tls::{Acceptor, ClientAuth, ServerFiles};
+use crate::security::trust::{Trust, store};
+use crate::settings::{Key, ReadOnly, broker};
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+pub(super) struct WebPort {
+    /// Its name in sessions, logs and metrics.
+    name: &'static str,
+    title: &'static str,
+    flag: &'static str,
+    setting: Key<Option<String>, ReadOnly>,
+}
+
+pub(super) const REGISTRY: WebPort = WebPort {
+    name: "registry",
+    title: "the schema registry",
+    flag: "schema-registry",
+    setting: broker::SCHEMA_REGISTRY_LISTENER,
+};
+
+pub(super) const HTTP: WebPort = WebPort {
+    name: Delegated::LISTENER,
+    title: "the HTTP port",
+    flag: "http",
+    setting: broker::HTTP_LISTENER,
+};
+
+/// The hosts that the open ones are to bind.
+pub(super) fn hosts(config: &NodeConfig) -> Result<Vec<String>, config::Error> {
+    let addresses = [REGISTRY.wanted(config)?, HTTP.wanted(config)?];
+    Ok(addresses.into_iter().flatten().map(|address| address.host).collect())
+}
+
+impl WebPort {
+    /// The address that the port is to bind; `None` if it is off.
+    pub(super) fn wanted(&self, config: &NodeConfig) -> Result<Option<HostPort>, config::Error> {
+        let text = self.setting.get(&config.broker).filter(|text| !text.is_empty());
+        let invalid = |text| bad_setting(self.setting.name, text, "write it as HOST:PORT");
+        text.as_deref().map(|text| HostPort::parse(text).ok_or_else(|| invalid(text))).transpose()
+    }
+
+    pub(super) async fn bind(
+        &self,
+        config: &NodeConfig,
+        ports: Ports,
+    ) -> Result<Option<start::Listener>, Error> {
+        let Some(address) = self.wanted(config)? else { return Ok(None) };
+        start::listen(&address, self.flag, ports).await.map(Some)
+    }
+
+    /// What the port demands of clients. Warns if that leaves `address` exposed.
+    pub(super) fn guard(
+        &self,
+        config: &NodeConfig,
+        listeners: &Listeners,
+        trust: Option<&Trust>,
+        address: SocketAddr,
+    ) -> Result<Guard, Error> {
+        let (guard, title) = (guard(self.name, config, listeners, trust)?, self.title);
+        let is_remote = !address.ip().to_canonical().is_loopback();
+        if is_remote && !guard.needs_login {
+            purlin_base::warn!(%address, "{title} needs no login; on a shared network, use --secure");
+        } else if is_remote && guard.tls.is_none() {
+            purlin_base::warn!(%address, "{title} takes logins without TLS; add a SASL_SSL listener");
+        }
+        Ok(guard)
+    }
+}
+
+fn bad_setting(key: &str, value: &str, reason: impl ToString) -> config::Error {
+    config::Error::BadValue {
+        key: key.to_owned(),
+        value: value.to_owned(),
+        source_name: "the node's settings".to_owned(),
+        reason: reason.to_string(),
+    }
+}
+
+/// Adopts renewed certificates. Never ends.
+pub(super) async fn refresh(acceptor: Option<Arc<Acceptor>>) {
+    let Some(acceptor) = acceptor else { return std::future::pending().await };
+    loop {
+        tokio::time::sleep(Duration::from_millis(CERTIFICATE_CHECK_MS)).await;
+        let acceptor = Arc::clone(&acceptor);
+        spawn::blocking("certificates", move || acceptor.refresh()).await;
+    }
+}
+
+fn guard(
+    name: &'static str,
+    config: &NodeConfig,
+    listeners: &Listeners,
+    trust: Option<&Trust>,
+) -> Result<Guard, Error> {
+    let all: Vec<&ListenerConfig> = listeners.configs().collect();
+    let asks = |it: &ListenerConfig| it.security.tls.as_ref().map(|tls| tls.files.client_auth);
+    let demands = |it: &&ListenerConfig| asks(it) == Some(ClientAuth::Required);
+    // As on the Kafka port, a certificate is a login only on a listener without SASL.
+    let identifying = all.iter().find(|it| {
+        it.security.sasl.is_none() && asks(it).is_some_and(|auth| auth != ClientAuth::None)
+    });
+    let identifying = identifying.and_then(|it| it.security.tls.as_ref());
+    let chosen = identifying.or_else(|| all.iter().find_map(|it| it.security.tls.as_ref()));
+    let client_auth = match identifying {
+        _ if all.iter().all(demands) => ClientAuth::Required,
+        Some(_) => ClientAuth::Requested,
+        None => ClientAuth::None,
+    };
+    let files = chosen.map(|tls| ServerFiles { client_auth, ..tls.files.clone() });
+    let files = files.or_else(|| trust.map(|_| own_files(config)));
+    let load = |files: ServerFiles| {
+        let path = files.certificate.display().to_string();
+        let loaded = Acceptor::load(name, files);
+        loaded
+            .map(Arc::new)
+            .map_err(|error| bad_setting(broker::SSL_KEYSTORE_LOCATION.name, &path, error))
+    };
+    let sasl = all.iter().filter_map(|it| it.security.sasl.as_ref());
+    let mut mechanisms = sasl.flat_map(|sasl| &sasl.mechanisms);
+    let has_passwords = trust.is_some() || mechanisms.any(|it| *it != Mechanism::OAuthBearer);
+    let allows_plaintext = trust.is_some_and(Trust::allows_plaintext);
+    let has_logins =
+        trust.is_some() || all.iter().any(|it| it.security.sasl.is_some() || demands(it));
+    Ok(Guard {
+        name,
+        tls: files.map(load).transpose()?,
+        mapping: identifying.map(|tls| tls.mapping.clone()),
+        passwords: has_passwords.then(|| BasicLogins::new(name)),
+        tokens: listeners.token_validator(),
+        needs_login: has_logins && !allows_plaintext,
+        allows_plaintext,
+    })
+}
+
+/// The certificate of a secure node whose Kafka listeners have no TLS.
+fn own_files(config: &NodeConfig) -> ServerFiles {
+    let certificate = broker::SSL_KEYSTORE_LOCATION.get(&config.broker);
+    let certificate = certificate.unwrap_or_else(|| config.data_dir.join(store::NODE_FILE));
+    let key = broker::SSL_KEY_LOCATION.get(&config.broker).unwrap_or_else(|| certificate.clone());
+    ServerFiles { certificate, key, ca: None, client_auth: ClientAuth::None }
+}
