@@ -131,6 +131,8 @@ impl Line {
 
 /// Removes a watch that has ended.
 fn first(watches: &mut Watches, context: &mut Context<'_>) -> Poll<Target> {
-    let mut ended = watches.extract_if(.., |_, watch| watch.poll_unpin(context).is_ready());
-    ended.next().map_or(Poll::Pending, |(target, _)| Poll::Ready(target))
+    let ended = watches.iter_mut().find_map(|(target, watch)| watch.poll_unpin(context).is_ready().then(|| target.clone()));
+    let Some(target) = ended else { return Poll::Pending };
+    watches.remove(&target);
+    Poll::Ready(target)
 }

@@ -15,6 +15,15 @@ struct Claim {
     is_over: bool,
 }
 
+/// The latest receipt of a record, which binds every leader.
+#[derive(Debug)]
+struct Receipt {
+    holder: usize,
+    step: u64,
+    /// `None` once its holder has tried to end it.
+    until_ms: Option<i64>,
+}
+
 #[derive(Debug, Default)]
 pub(super) struct Judge {
     is_ordered: bool,
@@ -34,6 +43,7 @@ pub(super) struct Judge {
     confirmed: BTreeMap<i64, u64>,
     /// The step in which a record was first delivered.
     delivered: BTreeMap<i64, u64>,
+    receipts: BTreeMap<i64, Receipt>,
     lettered: BTreeSet<i64>,
 }
 
@@ -67,6 +77,9 @@ impl Judge {
         let key = *self.records.get(&offset).ok_or(format!("{offset} is no committed record"))?;
         if self.is_held(leader, offset, it.now_ms) {
             return Err(format!("{offset} has two owners under one leader"));
+        }
+        if self.live_receipt(offset, it.now_ms).is_some_and(|receipt| receipt.step < it.asked_in) {
+            return Err(format!("{offset} has two owners, one with a receipt"));
         }
         if self.confirmed.get(&offset).is_some_and(|step| *step < it.asked_in) {
             return Err(format!("{offset} returned after its accept was confirmed"));
@@ -103,6 +116,52 @@ impl Judge {
             Claim { member, until_ms, is_pending: false, is_over: false },
         );
         Ok(())
+    }
+
+    fn live_receipt(&self, offset: i64, now_ms: i64) -> Option<&Receipt> {
+        self.receipts
+            .get(&offset)
+            .filter(|it| it.until_ms > Some(now_ms) && !self.is_resolved(offset))
+    }
+
+    pub(super) fn issue_receipt(&mut self, it: &Delivery) -> Verdict {
+        if self.live_receipt(it.offset, it.now_ms).is_some() {
+            return Err(format!("{} has two owners with receipts", it.offset));
+        }
+        let receipt = Receipt { holder: it.member, step: it.step, until_ms: Some(it.until_ms) };
+        self.receipts.insert(it.offset, receipt);
+        Ok(())
+    }
+
+    pub(super) fn may_be_lost(&self, holder: usize, offset: i64, now_ms: i64) -> Verdict {
+        if self.live_receipt(offset, now_ms).is_some_and(|it| it.holder == holder) {
+            return Err(format!("the receipt of {offset} was lost before its time"));
+        }
+        Ok(())
+    }
+
+    pub(super) fn may_end_lock(&self, holder: usize, offset: i64) -> Verdict {
+        if self.receipts[&offset].holder != holder {
+            return Err(format!("a stale receipt ended a lock on {offset}"));
+        }
+        Ok(())
+    }
+
+    pub(super) fn renew_receipt(&mut self, holder: usize, offset: i64, until_ms: i64) {
+        if let Some(receipt) = self.receipts.get_mut(&offset).filter(|it| it.holder == holder) {
+            receipt.until_ms = receipt.until_ms.map(|old| old.max(until_ms));
+        }
+    }
+
+    /// A leader has ended the lock of (leader, holder, offset).
+    pub(super) fn end_receipt(&mut self, at: (usize, usize, i64), is_accept: bool, now_ms: i64) {
+        let (_, holder, offset) = at;
+        self.acknowledge(at, is_accept, now_ms);
+        self.confirm(at, false, 0);
+        self.accepted.extend(is_accept.then_some(offset));
+        if let Some(receipt) = self.receipts.get_mut(&offset).filter(|it| it.holder == holder) {
+            receipt.until_ms = None;
+        }
     }
 
     fn claim(&mut self, leader: usize, member: usize, offset: i64) -> Option<&mut Claim> {

@@ -1,6 +1,8 @@
 //! One share-partition with its log, store, dead-letter topics, leaders and members. Leaders
 //! follow the shell's protocol, one step at a time, so that anything can happen between two steps.
 
+mod receipts;
+
 use super::super::deposit::is_due;
 use super::super::state::{
     AckKind, Batch, Mark, Owner, Policy, Route, SharePartition, Take, is_missing,
@@ -14,8 +16,10 @@ use crate::coordinator::share::{Expired, Key, StateError, Token};
 use crate::delivery::state::{KeyHash, Scan, Seen};
 use crate::env::rng::Seeded;
 use crate::types::TimestampMs;
+use crate::types::receipts::Holder;
 use crate::types::{LeaderEpoch, Offset, PartitionIndex, TopicId};
 use bytes::Bytes;
+use receipts::{Receipt, Redeeming};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
@@ -28,7 +32,10 @@ const STEPS_WITH_FAULTS: u64 = 1_500;
 const STEPS_MAX: u64 = 100_000;
 
 /// States that the runs must reach.
-pub(super) const RARE: [&str; 21] = [
+pub(super) const RARE: [&str; 24] = [
+    "a receipt outlives its leader",
+    "a receipt is lost",
+    "a receipt waits for its earlier acknowledgement",
     "a new leader finds delayed jobs in the index",
     "a fetch passes unreadable jobs",
     "a redriven batch is fenced",
@@ -95,12 +102,17 @@ fn key() -> Key {
     Key { group: "workers".into(), topic: TOPIC, partition: PartitionIndex(0) }
 }
 
+/// Numbers beyond the members' are holders of receipts.
 fn owner(member: usize) -> Owner {
+    if member >= MEMBERS {
+        return Owner::receipt(Holder(member as u64));
+    }
     Owner { member: member as u64, session: 1 + member as u64 }
 }
 
 /// A request that waits for a call to the store.
 enum Ticket {
+    Receipt(Redeeming),
     Locks { member: usize, asked_in: u64, until_ms: i64, take: Take },
     Fetch { member: usize, asked_in: u64 },
     Acks { member: usize, acks: Vec<(i64, AckKind)>, now_ms: i64 },
@@ -170,6 +182,11 @@ pub(super) struct World {
     /// Deposits that arrive long after their calls have timed out.
     delayed: Vec<(usize, u64, Message)>,
     pub(super) omitted: Option<Defence>,
+    /// Whether member 0 stands for workers with receipts.
+    has_receipts: bool,
+    receipts: Vec<Receipt>,
+    /// Of the responses in this step.
+    verdicts: Vec<Verdict>,
     judge: Judge,
     pub(super) reached: BTreeMap<&'static str, u64>,
 }
@@ -210,6 +227,9 @@ impl World {
             network: Vec::new(),
             delayed: Vec::new(),
             omitted: None,
+            has_receipts: seed.is_multiple_of(2),
+            receipts: Vec::new(),
+            verdicts: Vec::new(),
             judge: Judge::new(policy.is_ordered),
             reached: BTreeMap::new(),
         };
@@ -267,12 +287,15 @@ impl World {
         self.leader(id).state.set_time(TimestampMs(now_ms));
         self.leader(id).state.advance(now_ms, log_start);
         let member = self.below(MEMBERS);
+        let has_receipts = self.has_receipts && member == 0;
         match self.below(100) {
             0..10 => {
                 let asked_in = self.step;
+                let member = if has_receipts { MEMBERS + asked_in as usize } else { member };
                 self.leader(id).tickets.push(Ticket::Fetch { member, asked_in });
             }
             10..22 => self.take(id)?,
+            22..40 if has_receipts => self.use_receipts(id),
             22..40 => self.acknowledge(id, member),
             40..52 => self.call_store(id),
             52..60 => self.send_letters(id),
@@ -286,10 +309,20 @@ impl World {
             95.. if self.has_faults => self.fault(id, member),
             _ => {}
         }
+        self.verdicts.drain(..).collect::<Verdict>()?;
         let sent: Vec<_> = self.leaders.values_mut().flat_map(|it| it.sent.drain(..)).collect();
         for one in sent {
             self.judge.deliver(&one)?;
-            self.leader(one.leader).held[one.member].insert(one.offset);
+            if one.member < MEMBERS {
+                self.leader(one.leader).held[one.member].insert(one.offset);
+            } else {
+                self.judge.issue_receipt(&one)?;
+                self.receipts.push(Receipt {
+                    leader: one.leader,
+                    holder: one.member,
+                    offset: one.offset,
+                });
+            }
             if self.judge.delays.contains_key(&one.offset) {
                 self.reach("a delayed record is delivered");
             }
@@ -611,7 +644,8 @@ impl World {
             Ticket::Fetch { member, asked_in } if is_ok => {
                 self.leader(id).confirmed.push((member, asked_in));
             }
-            Ticket::Fetch { .. } => {}
+            Ticket::Receipt(redeeming) if is_ok => self.redeemed(id, redeeming),
+            Ticket::Fetch { .. } | Ticket::Receipt(_) => {}
             Ticket::Locks { member, asked_in, until_ms, take }
                 if is_ok && until_ms > self.now_ms =>
             {

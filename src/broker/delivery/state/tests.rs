@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::limits::delivery::LETTER_KEY_WAIT_MS;
+use crate::types::receipts::{Holder, Verb};
 use crate::types::{PartitionIndex, TopicId};
 use AckKind::{Accept, Gap, Reject, Release, Renew};
 use std::collections::{BTreeMap, BTreeSet};
@@ -676,4 +677,56 @@ fn pages_that_had_no_space_are_written_again_after_a_pause() {
     it.state.postpone_index();
     it.state.end_write(true);
     assert_eq!((0..99).position(|_| it.store_index() == 5), Some(29));
+}
+
+const CARL: Holder = Holder(1);
+const DORA: Holder = Holder(2);
+
+impl Fixture {
+    fn redeem(&mut self, holder: Holder, offset: i64, verb: Verb) -> Redemption {
+        let ack = ReceiptAck { holder, offsets: offsets(offset..offset + 1), verb };
+        self.state.redeem(&[ack], self.now_ms).unwrap()[0]
+    }
+}
+
+#[test]
+fn a_receipt_binds_the_next_leader_and_no_member_can_use_it() {
+    let mut old = Fixture::new(KAFKA, 3, 3);
+    old.fetch(Owner::receipt(CARL), 2);
+    let [range] = &old.write(true).unwrap().ranges[..] else { panic!("one range") };
+    let mut new = Fixture::loaded(KAFKA, 3, 3, &[(0..2, range.state, range.deliveries)]);
+    assert_eq!(new.fetch(BOB, 9), [(2..3, 1)]);
+    assert_eq!(new.send(ANN, &[(0..1, Accept)]), Err(AckError::NotAcquired(Offset(0))));
+    assert_eq!(new.redeem(DORA, 2, Verb::Accept), Redemption::Lost);
+    assert_eq!(new.redeem(CARL, 0, Verb::Accept), Redemption::Done);
+    new.write(true);
+    new.wait(LOCK_MS);
+    assert_eq!(new.redeem(CARL, 1, Verb::Accept), Redemption::Lost);
+}
+
+#[test]
+fn a_stale_receipt_is_lost_although_its_delivery_count_repeats() {
+    let mut queue = Fixture::new(KAFKA, 1, 1);
+    assert_eq!(queue.fetch(Owner::receipt(CARL), 1), [(0..1, 1)]);
+    queue.redeem(CARL, 0, Verb::Revoke);
+    assert_eq!(queue.fetch(Owner::receipt(DORA), 1), [(0..1, 1)]);
+    for verb in [Verb::Accept, Verb::Release, Verb::Reject, Verb::Renew] {
+        assert_eq!(queue.redeem(CARL, 0, verb), Redemption::Lost);
+    }
+    queue.redeem(CARL, 0, Verb::Revoke);
+    assert_eq!(queue.redeem(DORA, 0, Verb::Renew), Redemption::Done);
+}
+
+#[test]
+fn a_second_accept_succeeds_only_once_the_job_is_stored_as_finished() {
+    let mut queue = Fixture::new(KAFKA, 2, 1);
+    queue.fetch(Owner::receipt(CARL), 1);
+    for is_stored in [false, true] {
+        assert_eq!(queue.redeem(CARL, 0, Verb::Accept), Redemption::Done);
+        assert_eq!(queue.redeem(CARL, 0, Verb::Accept), Redemption::Undecided);
+        assert_eq!(queue.write(is_stored).unwrap().start, Offset(1));
+    }
+    assert_eq!(queue.redeem(CARL, 0, Verb::Accept), Redemption::Done);
+    assert_eq!(queue.redeem(CARL, 0, Verb::Release), Redemption::Lost);
+    assert_eq!(queue.redeem(CARL, 1, Verb::Accept), Redemption::Lost);
 }

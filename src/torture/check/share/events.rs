@@ -28,7 +28,7 @@ pub(crate) struct Queue {
     pub(crate) has_waiting_jobs: bool,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Ack {
     Accept,
@@ -70,6 +70,14 @@ pub(crate) enum Event {
         received: u64,
         confirmed: Vec<At>,
         refused: Vec<At>,
+    },
+    /// This process works over HTTP. Its locks are stored, and its fetches name no node.
+    UsesReceipts(u32),
+    /// These receipts no longer held their jobs. An earlier attempt may have applied.
+    Lost {
+        session: Session,
+        received: u64,
+        jobs: Vec<At>,
     },
     /// A node led a partition in this epoch at some time between the two.
     Led {

@@ -2,7 +2,8 @@
 //!
 //! Invariant: a rule fires only on certain knowledge. An acknowledgement without a definite outcome
 //! may have applied. A lock is known to be held only while its time has not run out, its session is
-//! known to live, and one leader epoch is known to last or the lock is stored.
+//! known to live, and one leader epoch is known to last or the lock is stored. A receipt's lock
+//! needs only its time.
 
 use super::events::{Ack, At, Event, Job, Queue, Session};
 use std::collections::{BTreeMap, BTreeSet};
@@ -18,6 +19,8 @@ pub(crate) enum Kind {
     /// The group passed a record that was neither accepted nor dead-lettered.
     Unfinished,
     TwoOwners,
+    /// A receipt failed within the time of its lock.
+    ReceiptLost,
     /// Delivered after a confirmed accept or reject.
     Returned,
     KeyOrder,
@@ -60,6 +63,8 @@ struct Acknowledgement {
     sent: u64,
     confirmed: Option<u64>,
     is_refused: bool,
+    /// When its receipt was reported as lost.
+    lost: Option<u64>,
 }
 
 struct Drained {
@@ -105,6 +110,8 @@ pub(crate) struct History {
     alive: BTreeMap<Session, u64>,
     /// By partition, node and epoch: a time span within that epoch.
     terms: BTreeMap<(Partition, i32, i32), (u64, u64)>,
+    /// The processes that use receipts.
+    receivers: BTreeSet<u32>,
     drained: BTreeMap<u8, Drained>,
 }
 
@@ -129,7 +136,15 @@ impl History {
             Event::Acknowledging { session, sent, acks } => {
                 for (at, ack) in acks {
                     let (confirmed, is_refused) = (None, false);
-                    let one = Acknowledgement { entry, ack, session, sent, confirmed, is_refused };
+                    let one = Acknowledgement {
+                        entry,
+                        ack,
+                        session,
+                        sent,
+                        confirmed,
+                        is_refused,
+                        lost: None,
+                    };
                     self.acks.entry(at).or_default().push(one);
                 }
             }
@@ -142,6 +157,15 @@ impl History {
                     let sent = ack.sent;
                     if confirmed.is_some() {
                         self.lived(session, sent);
+                    }
+                }
+            }
+            Event::UsesReceipts(process) => drop(self.receivers.insert(process)),
+            Event::Lost { session, received, jobs } => {
+                for at in jobs {
+                    let mut acks = self.acks.get_mut(&at).into_iter().flatten();
+                    if let Some(ack) = acks.rfind(|ack| ack.session == session) {
+                        ack.lost = Some(received);
                     }
                 }
             }
@@ -208,10 +232,32 @@ impl History {
         self.acks_of(at).filter(|it| it.ack == ack && !it.is_refused).map(|it| it.sent).min()
     }
 
+    /// A negative `node` stands for any.
     fn has_one_leader(&self, at: At, node: i32, from: u64, to: u64) -> bool {
-        let partition = (at.0, at.1);
-        let mut terms = self.terms.range((partition, node, i32::MIN)..=(partition, node, i32::MAX));
+        let (partition, last_node) = ((at.0, at.1), if node < 0 { i32::MAX } else { node });
+        let mut terms =
+            self.terms.range((partition, node, i32::MIN)..=(partition, last_node, i32::MAX));
         terms.any(|(_, (first, last))| first + EPOCH_SLACK <= from && to <= *last)
+    }
+
+    fn has_receipt(&self, one: &Delivery) -> bool {
+        self.receivers.contains(&one.session.0)
+    }
+
+    /// An accept or a renewal that was lost although its lock ran. A repeated release or reject is
+    /// rightly lost, and so is a renewal after another's accept.
+    fn lost_early(&self, queue: &Queue, one: &Delivery) -> Option<&Acknowledgement> {
+        let (at, expiry) = (one.job.0, one.requested + queue.lock_ms * 1_000);
+        self.acks_of(at).filter(|it| it.session == one.session).find(|it| {
+            let Some(lost) = it.lost.filter(|lost| lost + TIMER_SLACK < expiry) else {
+                return false;
+            };
+            match it.ack {
+                Ack::Accept => true,
+                Ack::Renew => self.possibly(at, Ack::Accept).is_none_or(|sent| sent > lost),
+                Ack::Release | Ack::Reject => false,
+            }
+        })
     }
 
     /// Until when a delivery certainly kept its lock, if the leader stayed.
@@ -220,17 +266,31 @@ impl History {
         let own = self.acks_of(one.job.0).filter(|it| it.session == one.session);
         let ends = own.filter(|it| it.ack != Ack::Renew && it.sent >= one.requested);
         let alive = self.alive.get(&one.session).copied().unwrap_or_default();
-        ends.map(|it| it.sent).fold(expiry.min(alive), u64::min)
+        let limit = if self.has_receipt(one) { expiry } else { expiry.min(alive) };
+        ends.map(|it| it.sent).fold(limit, u64::min)
     }
 
     /// Whether two deliveries from one partition certainly held their locks at the same time.
     fn overlap(&self, queue: &Queue, a: &Delivery, b: &Delivery) -> bool {
         let both = a.received.max(b.received);
         let is_stored = queue.has_waiting_jobs && queue.is_ordered && a.job.2.is_some();
+        // A deposed leader may still serve a member's fetch that came before the receipt.
+        let binds = |first: &Delivery, second: &Delivery| {
+            self.has_receipt(first)
+                && (self.has_receipt(second) || first.received < second.requested)
+        };
+        let may_share_node = a.node == b.node || self.has_receipt(a) || self.has_receipt(b);
         both < self.held_until(queue, a).min(self.held_until(queue, b))
             && (is_stored
-                || a.node == b.node
-                    && self.has_one_leader(a.job.0, a.node, a.requested.min(b.requested), both))
+                || binds(a, b)
+                || binds(b, a)
+                || may_share_node
+                    && self.has_one_leader(
+                        a.job.0,
+                        a.node.max(b.node),
+                        a.requested.min(b.requested),
+                        both,
+                    ))
     }
 
     fn check_deliveries(
@@ -269,6 +329,9 @@ impl History {
             if let Some(other) = deliveries[..place].iter().find(|it| self.overlap(queue, it, one))
             {
                 report(Kind::TwoOwners, Some(other.entry), "was locked twice at once");
+            }
+            if let Some(ack) = self.lost_early(queue, one) {
+                report(Kind::ReceiptLost, Some(ack.entry), "lost its receipt within its lock");
             }
             for ack in self.acks_of(at) {
                 if ack.confirmed.is_none_or(|confirmed| confirmed >= one.requested) {
@@ -373,7 +436,8 @@ impl History {
                         && one.received <= ack.sent
                         && self.held_until(queue, one) == ack.sent
                         && confirmed + TIMER_SLACK < one.requested + queue.lock_ms * 1_000
-                        && self.has_one_leader(*at, one.node, one.requested, confirmed)
+                        && (self.has_receipt(one)
+                            || self.has_one_leader(*at, one.node, one.requested, confirmed))
                 })
             };
             if self.acks_of(*at).any(|ack| ack.ack == Ack::Accept && is_in_time(ack)) {
@@ -534,6 +598,20 @@ mod tests {
         assert_eq!(both(2).says(4, 1, 0, Ack::Release).led(9, 2).kinds(), []);
         assert_eq!(both(2).tries(4, 1, 0, Ack::Release).led(9, 1).kinds(), []);
         assert_eq!(both(32).says(34, 1, 0, Ack::Release).led(39, 1).kinds(), []);
+    }
+
+    #[test]
+    fn a_receipt_holds_for_its_time_whoever_leads() {
+        let got = || Story::new().then(Event::UsesReceipts(1)).gets(1, 1, 0).led(2, 2);
+        let second = |time| got().gets(time, 2, 0).says(time + 1, 2, 0, Ack::Release).kinds();
+        assert_eq!((second(3), second(32)), (vec![Kind::TwoOwners], vec![]));
+        let lost = |time: u64, ack| {
+            let lost =
+                Event::Lost { session: (1, 1), received: time * SECOND, jobs: vec![job(0).0] };
+            got().tries(time, 1, 0, ack).then(lost).kinds()
+        };
+        assert_eq!([lost(3, Ack::Accept), lost(3, Ack::Renew)], [[Kind::ReceiptLost]; 2]);
+        assert_eq!((lost(32, Ack::Accept), lost(3, Ack::Release)), (vec![], vec![]));
     }
 
     #[test]

@@ -39,7 +39,7 @@ const COVERED: [Anomaly; 7] = [
 fn anomaly_of(kind: Kind) -> Anomaly {
     match kind {
         Kind::NotRedriven | Kind::Unfinished => Anomaly::Unhandled,
-        Kind::TwoOwners => Anomaly::OwnedTwice,
+        Kind::TwoOwners | Kind::ReceiptLost => Anomaly::OwnedTwice,
         Kind::Returned => Anomaly::CommitRegress,
         Kind::KeyOrder | Kind::Early | Kind::BadRetry => Anomaly::NonmonotonicPoll,
         Kind::RedrivenTwice | Kind::DeadLetterTwice => Anomaly::Duplicate,

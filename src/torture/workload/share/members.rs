@@ -116,17 +116,15 @@ impl Member<'_> {
         true
     }
 
-    /// Some jobs fail until they are redriven, and others by chance. Dead letters are frequent, so that
-    /// crashes meet them.
+    /// Some jobs fail by their fate, and others by chance.
     fn decide(&mut self, record: &ShareRecord) -> Option<Ack> {
         let written = record.headers.first().and_then(|it| super::number(it.value.as_deref()));
         let is_original = written == Some(record.timestamp.0);
         if is_original && record.headers.len() > 1 {
             self.run.reached("delayed job delivered");
         }
-        match self.run.job(record).1 % 50 {
-            0 if is_original => Some(Ack::Release),
-            1..=6 if is_original => Some(Ack::Reject),
+        match super::fate(self.run.job(record), is_original) {
+            Some(ack) => Some(ack),
             _ if self.misbehaves(3) => None,
             _ if self.misbehaves(60) => Some(Ack::Release),
             _ => Some(Ack::Accept),

@@ -3,6 +3,7 @@
 //! Each queue has its own topic, group and dead-letter topic, and features that the seed draws.
 
 mod end;
+mod http;
 mod members;
 mod redrives;
 mod writers;
@@ -17,7 +18,7 @@ use crate::env::spawn;
 use crate::protocol::ErrorCode;
 use crate::torture::check::REACHED;
 use crate::torture::check::share::SHARE;
-use crate::torture::check::share::events::{Event, Job, Queue};
+use crate::torture::check::share::events::{Ack, Event, Job, Queue};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
@@ -31,6 +32,7 @@ const PARTITIONS: i32 = 2;
 
 /// Of each group.
 const MEMBERS: usize = 3;
+const HTTP_WORKERS: usize = 2;
 
 /// Between two questions for a partition's leader epoch.
 const WATCH_EVERY: Duration = Duration::from_millis(300);
@@ -178,6 +180,10 @@ impl Run {
             running.push(spawn::spawn("torture tiers", self.clone().watch_tier()));
         }
         running.extend((0..MEMBERS).map(|_| spawn::spawn("torture worker", self.clone().work())));
+        if let Some(http) = &self.world.load.http {
+            let work = || self.clone().work_over_http(http.clone());
+            running.extend((0..HTTP_WORKERS).map(|_| spawn::spawn("torture http worker", work())));
+        }
         running
     }
 
@@ -270,6 +276,15 @@ impl Run {
     async fn rest(&self) -> bool {
         tokio::time::sleep(REST).await;
         !self.world.is_over()
+    }
+}
+
+/// Some jobs fail until they are redriven. Dead letters are frequent, so that crashes meet them.
+fn fate((_, id, _): Job, is_original: bool) -> Option<Ack> {
+    match id % 50 {
+        0 if is_original => Some(Ack::Release),
+        1..=6 if is_original => Some(Ack::Reject),
+        _ => None,
     }
 }
 

@@ -1,0 +1,88 @@
+//! Workers with receipts. They acknowledge at any leader, late, and more than once.
+
+use super::{Ticket, Verdict, World};
+use crate::delivery::state::{ReceiptAck, Redemption};
+use crate::types::Offset;
+use crate::types::receipts::{Holder, Verb};
+
+#[derive(Clone, Copy)]
+pub(super) struct Receipt {
+    pub(super) leader: usize,
+    pub(super) holder: usize,
+    pub(super) offset: i64,
+}
+
+/// An acknowledgement that waits for a call to the store.
+pub(super) struct Redeeming {
+    receipt: Receipt,
+    verb: Verb,
+    result: Redemption,
+    ends_lock: bool,
+    now_ms: i64,
+    /// The judgement of `result`, which counts only if the leader gets to send it.
+    verdict: Verdict,
+}
+
+impl World {
+    pub(super) fn use_receipts(&mut self, id: usize) {
+        for receipt in std::mem::take(&mut self.receipts) {
+            let verb = match self.below(100) {
+                0..40 => None,
+                40..50 if self.has_faults => Some(Verb::Release),
+                50..56 if self.has_faults => Some(Verb::Reject),
+                56..60 if self.has_faults => Some(Verb::Revoke),
+                60..75 => Some(Verb::Renew),
+                _ => Some(Verb::Accept),
+            };
+            if let Some(verb) = verb {
+                self.redeem(id, receipt, verb);
+            }
+            if verb.is_none() || self.random.chance(70) {
+                self.receipts.push(receipt);
+            }
+        }
+    }
+
+    fn redeem(&mut self, id: usize, receipt: Receipt, verb: Verb) {
+        let (Receipt { holder, offset, .. }, now_ms) = (receipt, self.now_ms);
+        let offsets = Offset(offset)..Offset(offset + 1);
+        let ack = ReceiptAck { holder: Holder(holder as u64), offsets, verb };
+        let state = &mut self.leader(id).state;
+        let locks = state.counts(Offset::ZERO).acquired;
+        let result = state.redeem(&[ack], now_ms).unwrap()[0];
+        let ends_lock = state.counts(Offset::ZERO).acquired < locks;
+        let verdict = match result {
+            Redemption::Lost => self.judge.may_be_lost(holder, offset, now_ms),
+            _ if ends_lock => self.judge.may_end_lock(holder, offset),
+            _ => Ok(()),
+        };
+        if ends_lock {
+            self.judge.end_receipt((id, holder, offset), verb == Verb::Accept, now_ms);
+            self.judge.given_up.extend((verb == Verb::Reject).then_some(offset));
+        }
+        let redeeming = Redeeming { receipt, verb, result, ends_lock, now_ms, verdict };
+        self.leader(id).tickets.push(Ticket::Receipt(redeeming));
+    }
+
+    /// The call to the store has succeeded.
+    pub(super) fn redeemed(&mut self, id: usize, redeeming: Redeeming) {
+        let Redeeming { receipt, verb, result, ends_lock, now_ms, verdict } = redeeming;
+        let Receipt { leader, holder, offset } = receipt;
+        self.verdicts.push(verdict);
+        if ends_lock && leader != id {
+            self.reach("a receipt outlives its leader");
+        }
+        match (result, verb) {
+            (Redemption::Lost, _) => self.reach("a receipt is lost"),
+            (Redemption::Undecided, _) => {
+                self.reach("a receipt waits for its earlier acknowledgement");
+                self.redeem(id, receipt, verb);
+            }
+            (_, Verb::Accept) => self.judge.confirm((id, holder, offset), true, self.step),
+            (_, Verb::Renew) => {
+                self.judge.renew_receipt(holder, offset, now_ms + self.policy.lock_ms);
+            }
+            _ => {}
+        }
+    }
+}

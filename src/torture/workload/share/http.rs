@@ -1,0 +1,160 @@
+//! Workers on the HTTP port. They acknowledge at any node, repeat themselves, stall and hang up.
+
+use super::super::REST;
+use super::super::http::{Failure, Http, note_wait, rest_after};
+use super::Run;
+use crate::env::rng::Seeded;
+use crate::torture::check::share::events::{Ack, At, Event, Job, Session};
+use crate::torture::history::Process;
+use reqwest::Method;
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use tokio::time::{sleep, timeout};
+
+const ROLE: &str = "http worker";
+
+struct Worker {
+    run: Run,
+    http: Arc<Http>,
+    chance: Seeded,
+    /// Each response is a session of its own, as it has its own receipts.
+    session: Session,
+}
+
+struct Received {
+    job: Job,
+    deliveries: i16,
+    receipt: String,
+    /// False if it was redriven.
+    is_original: bool,
+}
+
+impl Run {
+    pub(super) async fn work_over_http(self, http: Arc<Http>) {
+        let Process::Client(process) = self.world.new_process() else { return };
+        self.note(&Event::UsesReceipts(process));
+        let (world, chance) = (self.world.clone(), self.chance());
+        let mut worker = Worker { run: self, http, chance, session: (process, 0) };
+        let mut since = Instant::now();
+        while !world.is_over() {
+            match worker.receive().await {
+                Ok(jobs) => {
+                    note_wait(&world, ROLE, since);
+                    if !jobs.is_empty() {
+                        worker.work(&jobs).await;
+                    }
+                    since = Instant::now();
+                }
+                Err(failure) => rest_after(&world, ROLE, &failure).await,
+            }
+        }
+        note_wait(&world, ROLE, since);
+    }
+}
+
+impl Worker {
+    async fn receive(&mut self) -> Result<Vec<Received>, Failure> {
+        let (run, name, limit) = (&self.run, self.run.name(), 1_usize << self.chance.below(5));
+        let path = format!("queues/{name}/receive?topic={name}&limit={limit}&wait=250ms");
+        let hangs_up_ms = if self.chance.chance(3) { self.chance.below(40) } else { 60_000 };
+        let requested = run.now();
+        let call = self.http.client.call(Method::POST, &path, &|request| request);
+        let Ok(body) = timeout(Duration::from_millis(hangs_up_ms), call).await else {
+            run.reached("http worker hung up");
+            return Ok(Vec::new());
+        };
+        let (body, received) = (body?, run.now());
+        let records = body["records"].as_array().filter(|all| all.len() <= limit);
+        let all: Vec<Received> = records
+            .and_then(|all| all.iter().map(|record| parse(run.queue.number, record)).collect())
+            .ok_or_else(|| Failure::Refused(200, body.to_string()))?;
+        if !all.is_empty() {
+            self.session.1 += 1;
+            let jobs = all.iter().map(|it| (it.job, it.deliveries)).collect();
+            run.note(&Event::Acquired {
+                session: self.session,
+                node: -1,
+                requested,
+                received,
+                jobs,
+            });
+        }
+        Ok(all)
+    }
+
+    async fn work(&mut self, jobs: &[Received]) {
+        let lock = Duration::from_millis(self.run.queue.lock_ms);
+        match self.chance.below(100) {
+            0 => return,
+            1 => sleep(lock + REST).await,
+            2..6 => {
+                self.acknowledge(&Vec::from_iter(jobs.iter().map(|it| (it, Ack::Renew)))).await;
+                sleep(lock / 4).await;
+            }
+            // Long enough for a change of leader.
+            6..16 => sleep(lock / 3).await,
+            _ => sleep(Duration::from_millis(self.chance.below(40))).await,
+        }
+        let mut acks = Vec::new();
+        for one in jobs {
+            let by_chance = if self.chance.chance(6) { Ack::Release } else { Ack::Accept };
+            acks.push((one, super::fate(one.job, one.is_original).unwrap_or(by_chance)));
+        }
+        self.acknowledge(&acks).await;
+        if self.chance.chance(10) {
+            self.acknowledge(&acks).await;
+        }
+    }
+
+    /// Tries until there is a definite result, or the run is over.
+    async fn acknowledge(&self, acks: &[(&Received, Ack)]) {
+        let (run, session, since) = (&self.run, self.session, Instant::now());
+        let mut lists: BTreeMap<Ack, Vec<&str>> = BTreeMap::new();
+        for (one, ack) in acks {
+            lists.entry(*ack).or_default().push(&one.receipt);
+        }
+        let (path, body) = (format!("queues/{}/ack", run.name()), json!(lists).to_string());
+        let noted = acks.iter().map(|(one, ack)| (one.job.0, *ack)).collect();
+        run.note(&Event::Acknowledging { session, sent: run.now(), acks: noted });
+        let response: Value = loop {
+            match self.http.client.call(Method::POST, &path, &|it| it.body(body.clone())).await {
+                Ok(response) => break response,
+                Err(Failure::Refused(409, text)) => {
+                    break serde_json::from_str(&text).unwrap_or_default();
+                }
+                Err(failure) => rest_after(&run.world, ROLE, &failure).await,
+            }
+            if run.world.is_over() {
+                return note_wait(&run.world, ROLE, since);
+            }
+        };
+        note_wait(&run.world, ROLE, since);
+        let (mut confirmed, mut lost, received) = (Vec::new(), Vec::new(), run.now());
+        for (one, _) in acks {
+            let is_lost = response["lost"]
+                .as_array()
+                .is_none_or(|all| all.iter().any(|it| *it == one.receipt));
+            let list = if is_lost { &mut lost } else { &mut confirmed };
+            list.push(one.job.0);
+        }
+        run.reached(if lost.is_empty() { "receipt acknowledged" } else { "receipt lost" });
+        run.note(&Event::Acknowledged { session, received, confirmed, refused: Vec::new() });
+        if !lost.is_empty() {
+            run.note(&Event::Lost { session, received, jobs: lost });
+        }
+    }
+}
+
+fn parse(queue: u8, record: &Value) -> Option<Received> {
+    let number = |value: &Value| value.as_str()?.parse::<u64>().ok();
+    let at: At =
+        (queue, record["partition"].as_i64()?.try_into().ok()?, record["offset"].as_i64()?);
+    Some(Received {
+        job: (at, number(&record["value"]).unwrap_or_default(), number(&record["key"])),
+        deliveries: record["deliveries"].as_i64()?.try_into().ok()?,
+        receipt: record["receipt"].as_str()?.to_owned(),
+        is_original: number(&record["headers"][0]["value"]) == record["timestamp"].as_u64(),
+    })
+}
