@@ -57,7 +57,7 @@ fn too_large() -> Error {
     Error::too_large(format!("the body has more than {BODY_BYTES_MAX} bytes"))
 }
 
-fn too_slow() -> Error {
+pub(crate) fn too_slow() -> Error {
     let (message, next) = ("the body arrived too slowly", "Send it again, or in smaller parts.");
     Error::new(StatusCode::REQUEST_TIMEOUT, "body_timeout", message, next)
 }

@@ -39,6 +39,8 @@ pub trait Host: Send + Sync {
     /// The leader epoch of each partition.
     fn leader_epochs(&self, topic: TopicId) -> Option<Vec<LeaderEpoch>>;
 
+    fn topics(&self) -> &dyn crate::Topics;
+
     fn topic_name(&self, id: TopicId) -> Option<String>;
 
     /// Waits until this node's metadata has all that the quorum has committed by now.

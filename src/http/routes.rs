@@ -33,6 +33,7 @@ macro_rules! routes {
 
 static ROUTES: &[Route] = routes! {
     // Writes.
+    POST "/v1/topics/*/records" "produce" => crate::produce::post,
 
     // Reads.
 

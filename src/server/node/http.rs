@@ -1,5 +1,6 @@
 //! Connects the HTTP port to this node, and serves the connections that nodes open for their callers.
 
+use super::http_topics::LocalTopics;
 use super::listeners::Listeners;
 use super::{Error, delegation, web_ports};
 use crate::client::{self, Cluster, ClusterOptions};
@@ -48,6 +49,7 @@ struct Node {
     handles: Arc<Handles>,
     delegated: Arc<Delegated>,
     kafka: Arc<kafka::Metrics>,
+    topics: LocalTopics,
 }
 
 impl fmt::Debug for Gateway {
@@ -57,9 +59,18 @@ impl fmt::Debug for Gateway {
 }
 
 impl Gateway {
-    pub(super) fn new(handles: &Arc<Handles>, kafka: Arc<kafka::Metrics>) -> Arc<Self> {
-        let node =
-            Arc::new(Node { handles: Arc::clone(handles), delegated: Arc::default(), kafka });
+    pub(super) fn new(
+        handles: &Arc<Handles>,
+        kafka: Arc<kafka::Metrics>,
+        pools: Arc<kafka::Pools>,
+    ) -> Arc<Self> {
+        let topics = LocalTopics::new(Arc::clone(handles), pools);
+        let node = Arc::new(Node {
+            handles: Arc::clone(handles),
+            delegated: Arc::default(),
+            kafka,
+            topics,
+        });
         let gateway = Arc::new(Self { node, port: OnceLock::new(), address: OnceLock::new() });
         handles.peers.delegate_to(Arc::<Self>::downgrade(&gateway));
         gateway
@@ -67,6 +78,10 @@ impl Gateway {
 
     pub(super) fn delegated(&self) -> Arc<Delegated> {
         Arc::clone(&self.node.delegated)
+    }
+
+    pub(super) fn topics(&self) -> &LocalTopics {
+        &self.node.topics
     }
 
     pub(super) fn address(&self) -> Option<SocketAddr> {
@@ -190,6 +205,10 @@ impl Host for Node {
     fn leader_epochs(&self, topic: TopicId) -> Option<Vec<LeaderEpoch>> {
         let image = self.handles.metadata.image();
         Some(image.topic_by_id(topic)?.partitions().map(|(_, it)| it.leader_epoch).collect())
+    }
+
+    fn topics(&self) -> &dyn purlin_http::Topics {
+        &self.topics
     }
 
     fn topic_name(&self, id: TopicId) -> Option<String> {

@@ -41,6 +41,7 @@ const PRODUCER_IDLE_MS: i64 = 15 * 60_000;
 pub(super) struct State {
     /// The partitions that refuse new producers.
     crowded: Mutex<Vec<String>>,
+    pub(super) keys: super::idempotency::State,
 }
 
 fn own_usage() -> usage::Usage {
@@ -133,7 +134,7 @@ fn limit_state(services: &Services, resident: u64) {
 }
 
 /// The highest limit on each count that keeps their sum within `total`.
-fn fair_limit(mut counts: Vec<usize>, mut total: usize) -> usize {
+pub(super) fn fair_limit(mut counts: Vec<usize>, mut total: usize) -> usize {
     counts.sort_unstable();
     for (place, count) in counts.iter().enumerate() {
         let even = total / (counts.len() - place);
@@ -159,9 +160,16 @@ pub(super) fn findings(services: &Services) -> impl Iterator<Item = Finding> + u
         ("partitions that take no more producers", services.memory.crowded.lock().clone()),
     ];
     let next = "have the applications reuse them, delete unused ones, or raise purlin.memory.bytes";
+    let keys = listing(
+        codes::MEMORY_SHORT,
+        "partitions that take no more idempotency keys",
+        services.memory.keys.full_partitions(),
+        "send more records with each key, or lower purlin.http.idempotency.ms",
+    );
     refused
         .into_iter()
         .filter_map(move |(what, items)| listing(codes::MEMORY_SHORT, what, items, next))
+        .chain(keys)
 }
 
 /// Takes every partition's lock.
@@ -177,6 +185,7 @@ pub(super) fn metrics(out: &mut Page, services: &Services) {
         .concat()
         .into_iter()
         .chain(services.http.memory())
+        .chain([(Pool::IDEMPOTENCY_KEYS, services.memory.keys.bytes())])
         .chain(services.delivery.memory());
     let mut pools = Vec::from_iter(derived.map(|(pool, held)| (pool, held, budget.share(pool))));
     let keys = super::cleaner::keys_bytes_max(services);

@@ -32,6 +32,8 @@ mod handover;
 mod health;
 mod history;
 mod http;
+mod http_topics;
+mod idempotency;
 mod join;
 mod lag;
 mod lifecycle;

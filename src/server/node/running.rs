@@ -58,6 +58,7 @@ impl Services {
         auditor: Arc<Auditor>,
         control: &super::services::ControlService,
     ) -> Self {
+        let pools = Arc::new(kafka::Pools::new(reconciler.config.memory_budget()));
         let tiering = Tiering::new(Arc::clone(&reconciler.core), Arc::new(broker.metadata.clone()));
         control.mirrors.use_tiering(&tiering);
         let kafka = Arc::<kafka::Metrics>::default();
@@ -66,9 +67,9 @@ impl Services {
             catalog: Default::default(),
             handles: Arc::clone(&control.handles),
             vitals: Vitals::new(started),
-            http: Gateway::new(&control.handles, Arc::clone(&kafka)),
+            http: Gateway::new(&control.handles, Arc::clone(&kafka), Arc::clone(&pools)),
             kafka,
-            pools: Arc::new(kafka::Pools::new(reconciler.config.memory_budget())),
+            pools,
             memory: super::memory::State::default(),
             reconciler,
             broker,

@@ -322,6 +322,7 @@ impl Startup {
             &control,
         );
         let services = Arc::clone(probes.services.get_or_init(|| Arc::new(services)));
+        services.http.topics().use_registry(&registry.registry);
         services.registry.get_or_init(|| registry);
         services.listeners.get_or_init(|| self.listeners.addresses());
         let (trust, accepts) = (self.trust(), services.outage.accepts_clients.subscribe());
@@ -768,6 +769,7 @@ impl Launched {
                 spawn::spawn("high watermarks", outage::record_watermarks(services(), stop())),
                 spawn::spawn("upkeep", maintenance::keep_up(services(), stop())),
                 spawn::spawn("memory", super::memory::watch(services(), stop())),
+                spawn::spawn("idempotency keys", super::idempotency::watch(services(), stop())),
                 spawn::spawn("group lags", lag::watch(services(), stop())),
                 spawn::spawn("groups", Arc::clone(&handles.coordinators).oversee_boxed(stop())),
                 spawn::spawn("share-partitions", Arc::clone(delivery).oversee()),

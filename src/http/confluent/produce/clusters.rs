@@ -1,0 +1,42 @@
+//! `GET /v3/clusters`, where clients learn the id for the path of their writes.
+
+use crate::{Call, Error, Response, json};
+use serde_json::{Value, json as value};
+use std::future::{Ready, ready};
+
+pub(crate) fn list(call: Call) -> Ready<Result<Response, Error>> {
+    let metadata = value!({ "self": list_url(&call), "next": null });
+    let list = value!({ "kind": "KafkaClusterList", "metadata": metadata, "data": [cluster(&call)] });
+    ready(Ok(json(list.to_string())))
+}
+
+pub(crate) fn get(call: Call) -> Ready<Result<Response, Error>> {
+    ready(match call.name(0) == call.host().cluster_id() {
+        true => Ok(json(cluster(&call).to_string())),
+        false => Err(Error::not_found("no such cluster; GET /v3/clusters gives the id")),
+    })
+}
+
+fn list_url(call: &Call) -> String {
+    let prefix = if call.uri().path().starts_with("/kafka/") { "/kafka" } else { "" };
+    format!("{}{prefix}/v3/clusters", call.base_url())
+}
+
+fn cluster(call: &Call) -> Value {
+    let id = call.host().cluster_id();
+    let url = format!("{}/{id}", list_url(call));
+    let metadata = value!({ "self": url, "resource_name": format!("crn:///kafka={id}") });
+    let mut cluster = value!({ "kind": "KafkaCluster", "metadata": metadata, "cluster_id": id });
+    // These are not served, but generated clients require the members.
+    for (name, path) in [
+        ("acls", "acls"),
+        ("brokers", "brokers"),
+        ("broker_configs", "broker-configs"),
+        ("consumer_groups", "consumer-groups"),
+        ("topics", "topics"),
+        ("partition_reassignments", "topics/-/partitions/-/reassignment"),
+    ] {
+        cluster[name] = value!({ "related": format!("{url}/{path}") });
+    }
+    cluster
+}

@@ -1,0 +1,68 @@
+//! Finds where JSON objects end in a stream of them, and reads each byte once, however it is chunked.
+
+/// The position within the current object. The object itself is not validated.
+#[derive(Debug, Default)]
+pub(super) struct Scanner {
+    scanned: usize,
+    depth: usize,
+    in_string: bool,
+    is_escaped: bool,
+}
+
+/// Something else than an object is next, so the rest cannot be divided.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct NoObject;
+
+impl Scanner {
+    /// The length of the first object of `bytes`, with the white space before it. After `None`, call
+    /// again with the same bytes and more.
+    pub(super) fn first_end(&mut self, bytes: &[u8]) -> Result<Option<usize>, NoObject> {
+        while let Some(byte) = bytes.get(self.scanned) {
+            match byte {
+                _ if self.is_escaped => self.is_escaped = false,
+                b'\\' if self.in_string => self.is_escaped = true,
+                b'"' if self.depth > 0 => self.in_string = !self.in_string,
+                _ if self.in_string => {}
+                b'{' => self.depth += 1,
+                b'}' if self.depth == 1 => return Ok(Some(std::mem::take(self).scanned + 1)),
+                b'}' if self.depth > 1 => self.depth -= 1,
+                _ if self.depth == 0 && !byte.is_ascii_whitespace() => return Err(NoObject),
+                _ => {}
+            }
+            self.scanned += 1;
+        }
+        Ok(None)
+    }
+
+    /// Whether an object has begun and not ended.
+    pub(super) fn is_inside(&self) -> bool {
+        self.depth > 0
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use purlin_base::env::rng::Seeded;
+    use serde::de::IgnoredAny;
+
+    #[test]
+    fn objects_end_where_a_parser_says_in_any_chunks() {
+        let pieces = ["{", "}", "}", r#""a":"#, r#""\\":"#, r#""}\"{""#, "[{}]", "\"", "\\", " \n"];
+        let (mut random, mut nested) = (Seeded::new(purlin_base::testing::seed::get(1)), 0);
+        for _ in 0..20_000 {
+            let tail: String = (0..6).map(|_| pieces[random.below(10) as usize]).collect();
+            let text = format!(" {{{tail}");
+            let (mut scanner, bytes) = (Scanner::default(), text.as_bytes());
+            let end = (0..=bytes.len()).find_map(|known| scanner.first_end(&bytes[..known]).expect(&text));
+            assert_eq!(Scanner::default().first_end(bytes), Ok(end), "{text}");
+            let mut parsed = serde_json::Deserializer::from_str(&text).into_iter::<IgnoredAny>();
+            if let Some(Ok(_)) = parsed.next() {
+                assert_eq!(end, Some(parsed.byte_offset()), "{text}");
+                nested += usize::from(parsed.byte_offset() > 10);
+            }
+        }
+        assert!(nested > 50, "{nested}");
+        assert_eq!(Scanner::default().first_end(b" [{}]"), Err(NoObject));
+    }
+}

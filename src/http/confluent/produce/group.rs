@@ -1,0 +1,145 @@
+//! Writes a group of v3 records, each of which succeeds or fails alone, and reports on them in order.
+
+use super::fields::{Codec, Field};
+use super::{headers, object, timestamp};
+use crate::produce::{Key, Outcome, Records, Target};
+use crate::{Call, Error};
+use bytes::Bytes;
+use purlin_base::env::clock::{Clock as _, SystemClock};
+use purlin_client::ProducerRecord;
+use purlin_records::schema_client::Registry;
+use purlin_records::typed::Part;
+use purlin_schema::schema::Allowance;
+use serde::Deserialize;
+use serde_json::value::RawValue;
+use serde_json::{Value, json};
+use std::fmt::Write as _;
+
+/// About the memory of one report.
+const REPORT_BYTES: usize = 512;
+
+/// Codecs that a group keeps for its later records.
+const CODECS_MAX: usize = 32;
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Posted<'a> {
+    partition_id: Option<i32>,
+    #[serde(borrow)]
+    headers: Option<&'a RawValue>,
+    key: Option<Field<'a>>,
+    value: Option<Field<'a>>,
+    timestamp: Option<&'a RawValue>,
+}
+
+pub(super) struct Reports {
+    /// One line for each record.
+    pub(super) text: Bytes,
+    /// That of the first record that failed.
+    pub(super) failure: Option<Error>,
+}
+
+/// What the report of a checked record will say, beside its place.
+struct Accepted {
+    timestamp_ms: i64,
+    /// The members `key` and `value`, each after a comma.
+    fields: String,
+}
+
+struct Reader<'a> {
+    target: &'a Target,
+    registry: &'a Registry,
+    /// Failures too, so that an outage of the registry is waited for once.
+    codecs: Vec<(Part, Field<'a>, Result<Codec, Error>)>,
+}
+
+impl<'a> Reader<'a> {
+    async fn read(&mut self, json: &'a [u8]) -> Result<(ProducerRecord, Accepted), Error> {
+        let posted: Posted<'a> = object(json).map_err(Error::bad_request)?;
+        let timestamp_ms = timestamp(posted.timestamp).map_err(Error::bad_request)?;
+        let timestamp_ms = timestamp_ms.unwrap_or_else(|| SystemClock.now().0);
+        let mut accepted = Accepted { timestamp_ms, fields: String::new() };
+        let mut record = ProducerRecord {
+            topic: self.target.rules().name.clone(),
+            partition: posted.partition_id,
+            timestamp_ms: Some(timestamp_ms),
+            key: None,
+            value: None,
+            headers: headers(posted.headers).map_err(Error::bad_request)?,
+        };
+        for (part, field) in [(Part::Key, posted.key), (Part::Value, posted.value)] {
+            let Some(field) = field else { continue };
+            let encoded = self.encode(part, field, json.len()).await;
+            let (bytes, description) = encoded.map_err(|error| error.at(part.name()))?;
+            *part.pick(&mut record.key, &mut record.value) = bytes;
+            let _ = write!(accepted.fields, r#","{}":{description}"#, part.name());
+        }
+        self.target.check(&record).await?;
+        Ok((record, accepted))
+    }
+
+    async fn encode(&mut self, part: Part, field: Field<'a>, json_bytes: usize) -> Result<(Option<Bytes>, Value), Error> {
+        let data = field.data();
+        let known = self.codecs.iter().position(|(of, like, _)| *of == part && like.is_like(&field));
+        if known.is_none() {
+            let codec = field.codec(self.registry, &self.target.rules().name, part).await;
+            self.codecs.truncate(CODECS_MAX - 1);
+            self.codecs.push((part, field, codec));
+        }
+        let (.., codec) = &self.codecs[known.unwrap_or(self.codecs.len() - 1)];
+        let (codec, mut bytes) = (codec.as_ref().map_err(Error::clone)?, None);
+        let mut encode = |allowance: &Allowance<'_>| {
+            bytes = codec.encode(data, allowance).map_err(Error::bad_request)?;
+            Ok(())
+        };
+        self.target.compute(codec.has_schema(), json_bytes, &mut encode).await?;
+        let description = codec.describe(bytes.as_ref().map_or(0, Bytes::len));
+        Ok((bytes, description))
+    }
+}
+
+/// With a `key`, one bad record fails all, since every attempt must make the same batches.
+pub(super) async fn write(call: &Call, target: Target, objects: &[Bytes], key: Option<Key>) -> Result<Reports, Error> {
+    let session = call.session().await?;
+    let mut records = Records::new(objects.first().cloned().unwrap_or_default());
+    let bytes = objects.iter().map(|json| json.len() + REPORT_BYTES).sum();
+    records.reserve(target.memory(), objects.len(), bytes).await?;
+    let mut reader = Reader { target: &target, registry: &session.registry, codecs: Vec::new() };
+    let mut verdicts = Vec::with_capacity(objects.len());
+    for json in objects {
+        tokio::task::consume_budget().await;
+        let read = reader.read(json).await;
+        match read.and_then(|(record, accepted)| records.push(record).map(|()| accepted)) {
+            Err(error) if key.is_some() => return Err(error.at(&format!("record {}", verdicts.len() + 1))),
+            verdict => verdicts.push(verdict),
+        }
+    }
+    let payment = records.payment();
+    let mut outcomes = target.write(records, key).await.map_err(|fault| fault.error)?.into_iter();
+    let (cluster, topic) = (Value::from(call.host().cluster_id()), Value::from(call.name(1)));
+    let head = format!(r#"{{"error_code":200,"cluster_id":{cluster},"topic_name":{topic}"#);
+    let (mut text, mut failure) = (String::new(), None);
+    for verdict in verdicts {
+        let mut outcome = || outcomes.next().expect("invariant: each record has an outcome");
+        match verdict.and_then(|accepted| report(&head, &accepted, outcome())) {
+            Ok(line) => text.push_str(&line),
+            Err(error) => {
+                text.push_str(&failure_report(&error));
+                failure.get_or_insert(error);
+            }
+        }
+    }
+    Ok(Reports { text: payment.attach(text), failure })
+}
+
+fn report(head: &str, accepted: &Accepted, Outcome { partition, result }: Outcome) -> Result<String, Error> {
+    let stored = result.map_err(|error| Error::clone(&error))?;
+    let ms = stored.append_time.map_or(accepted.timestamp_ms, |time| time.0);
+    let time = Value::from(jiff::Timestamp::from_millisecond(ms).ok().map(|it| it.to_string()));
+    let (offset, fields) = (stored.offset, &accepted.fields);
+    Ok(format!(r#"{head},"partition_id":{partition},"offset":{offset},"timestamp":{time}{fields}}}"#) + "\r\n")
+}
+
+pub(super) fn failure_report(error: &Error) -> String {
+    format!("{}\r\n", json!({ "error_code": error.confluent_code(), "message": error.message() }))
+}

@@ -1,0 +1,54 @@
+//! Confluent's routes that write. They translate bodies and outcomes; `crate::produce` does the rest.
+
+pub(crate) mod clusters;
+mod documents;
+mod fields;
+mod group;
+pub(crate) mod v2;
+pub(crate) mod v3;
+
+use super::formats::Encoder;
+use crate::produce::Records;
+use purlin_base::protocol::records::Header;
+use purlin_schema::schema::Allowance;
+use serde::Deserialize;
+use serde_json::value::RawValue;
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct PostedHeader<'a> {
+    /// Strimzi's bridge calls it `key`.
+    #[serde(alias = "key")]
+    name: String,
+    #[serde(borrow)]
+    value: Option<&'a RawValue>,
+}
+
+/// Reads a list of names with values in base64.
+fn headers(list: Option<&RawValue>) -> Result<Vec<Header>, String> {
+    let Some(text) = list.map(RawValue::get) else { return Ok(Vec::new()) };
+    if text.len() > Records::HEADERS_BYTES_MAX {
+        return Err(format!("headers: more than {} bytes", Records::HEADERS_BYTES_MAX));
+    }
+    let list: Vec<PostedHeader<'_>> = serde_json::from_str(text).map_err(|error| format!("headers: {error}"))?;
+    let header = |PostedHeader { name, value }| {
+        let value = Encoder::Binary.encode(value.map_or("null", RawValue::get), &Allowance::unlimited());
+        let value = value.map_err(|cause| format!("header '{name:.40}': {cause}"))?;
+        Ok(Header { key: name.into(), value })
+    };
+    list.into_iter().map(header).collect()
+}
+
+/// Reads a JSON object. Serde alone would also take a list of its values.
+fn object<'a, T: Deserialize<'a>>(json: &'a [u8]) -> Result<T, String> {
+    if !json.trim_ascii_start().starts_with(b"{") {
+        return Err("expected a JSON object".to_owned());
+    }
+    serde_json::from_slice(json).map_err(|error| format!("{:.300}", error.to_string()))
+}
+
+/// Reads milliseconds since 1970, or a date.
+fn timestamp(json: Option<&RawValue>) -> Result<Option<i64>, String> {
+    let time = json.map(|json| purlin_records::time::absolute_time(json.get().trim_matches('"')));
+    Ok(time.transpose().map_err(|cause| format!("timestamp: {cause}"))?.map(|time| time.0))
+}

@@ -1,0 +1,168 @@
+//! `POST /v3/clusters/C/topics/T/records`: JSON objects one after the other, and a report for each.
+//!
+//! A chunked request is a stream: it gets 200 at once, and its objects are written in groups as they
+//! arrive. Any other is one group, and gets the status of its first failed record.
+
+use super::documents::Scanner;
+use super::group::{self, Reports};
+use crate::body::too_slow;
+use crate::produce::{Key, Target};
+use crate::{BODY_BYTES_MAX, BodyStream, Call, Error, Response, json, streamed};
+use bytes::{Bytes, BytesMut};
+use futures::{FutureExt as _, StreamExt as _, stream};
+use purlin_base::env::budget::Lease;
+use purlin_security::security::access::{Operation, Resource};
+use std::time::Duration;
+use tokio::time::{Instant, sleep_until};
+
+/// Records of one group.
+const GROUP_MAX: usize = 10_000;
+
+/// A stream reads no further ahead for one group.
+const GATHERED_BYTES_MAX: usize = 256 * 1024;
+
+/// A smaller buffer is covered by what a connection is charged.
+const UNPAID_BYTES_MAX: usize = 16 * 1024;
+
+/// How long one object may hold memory while it arrives.
+const OBJECT_TIME_MAX: Duration = Duration::from_secs(60);
+
+/// While others wait for its memory, an object has twice this long.
+const STALL: Duration = Duration::from_secs(2);
+
+fn malformed() -> Error {
+    Error::bad_request("expected whole JSON objects, one after the other, without a list around them")
+}
+
+pub(crate) async fn post(call: Call) -> Result<Response, Error> {
+    let mut key = Key::of(&call, call.name(1))?;
+    let target = Target::open(call.caller(), call.name(1)).await?;
+    if call.header("transfer-encoding").is_some() && key.is_none() {
+        return Upload::respond(call).await;
+    }
+    let body = call.body().await?;
+    if let Some(key) = &mut key {
+        key.cover("v3", &body);
+    }
+    let (mut objects, mut rest) = (Vec::new(), body);
+    while objects.is_empty() || !rest.trim_ascii_start().is_empty() {
+        if objects.len() == GROUP_MAX {
+            return Err(Error::too_large(format!("more than {GROUP_MAX} records need Transfer-Encoding: chunked")));
+        }
+        let end = Scanner::default().first_end(&rest).ok().flatten().ok_or_else(malformed)?;
+        objects.push(rest.split_to(end));
+    }
+    let Reports { text, failure } = group::write(&call, target, &objects, key).await?;
+    Ok(match failure {
+        None => json(text),
+        Some(error) => error.into_response().map(|_| text.into()),
+    })
+}
+
+/// A request in streaming mode.
+struct Upload {
+    call: Call,
+    body: BodyStream,
+    /// Set once the body has no more.
+    end: Option<Result<(), Error>>,
+    buffer: BytesMut,
+    scanner: Scanner,
+    /// With the length of the buffer that it pays for.
+    lease: Option<(Lease, usize)>,
+}
+
+impl Upload {
+    async fn respond(call: Call) -> Result<Response, Error> {
+        let (body, buffer, scanner) = (call.body_stream()?, BytesMut::new(), Scanner::default());
+        let mut upload = Self { call, body, end: None, buffer, scanner, lease: None };
+        if upload.call.header("expect").is_some() {
+            // A final status in place of `100 Continue` would tell the client not to upload.
+            upload.receive(Instant::now() + OBJECT_TIME_MAX).await?;
+        }
+        let reports = stream::unfold(Some(upload), |upload| async {
+            let mut upload = upload?;
+            match upload.next_reports().await {
+                Ok(reports) => Some((reports?, Some(upload))),
+                Err(error) => Some((group::failure_report(&error).into(), None)),
+            }
+        });
+        Ok(streamed("application/json", reports.boxed()))
+    }
+
+    /// `None` at the end of the body. An error ends the stream.
+    async fn next_reports(&mut self) -> Result<Option<Bytes>, Error> {
+        let objects = self.next_objects().await?;
+        if objects.is_empty() {
+            return Ok(None);
+        }
+        let (caller, topic) = (self.call.caller(), self.call.name(1));
+        tokio::select! {
+            biased;
+            error = caller.ended(&[]) => return Err(error),
+            () = Target::pace(caller) => {}
+        }
+        let written = async { group::write(&self.call, Target::open(caller, topic).await?, &objects, None).await };
+        let text = match written.await {
+            Ok(reports) => reports.text,
+            Err(error) => group::failure_report(&error).repeat(objects.len()).into(),
+        };
+        // A copy frees the written objects' memory, before the client is waited for.
+        (self.buffer, self.lease) = (BytesMut::from(&*self.buffer), None);
+        Ok(Some(text))
+    }
+
+    async fn next_objects(&mut self) -> Result<Vec<Bytes>, Error> {
+        let (mut objects, mut deadline) = (Vec::new(), Instant::now() + OBJECT_TIME_MAX);
+        while objects.len() < GROUP_MAX {
+            match (self.scanner.first_end(&self.buffer), &self.end) {
+                (Ok(Some(end)), _) => objects.push(self.buffer.split_to(end).freeze()),
+                _ if !objects.is_empty() => break,
+                (Ok(None), None) if self.scanner.is_inside() => self.receive(deadline).await?,
+                (Ok(None), None) => {
+                    // White space keeps an idle stream open.
+                    (self.buffer, self.scanner, self.lease) = Default::default();
+                    self.receive(deadline).await?;
+                    deadline = Instant::now() + OBJECT_TIME_MAX;
+                }
+                (Ok(None), Some(Err(error))) => return Err(error.clone()),
+                (Ok(None), Some(Ok(()))) if !self.scanner.is_inside() => break,
+                _ => return Err(malformed()),
+            }
+        }
+        Ok(objects)
+    }
+
+    /// Waits for more of the body, and takes what else has arrived.
+    async fn receive(&mut self, deadline: Instant) -> Result<(), Error> {
+        if self.buffer.len() > BODY_BYTES_MAX {
+            return Err(Error::too_large(format!("a record has more than {BODY_BYTES_MAX} bytes")));
+        }
+        let rights = [(Operation::Write, Resource::topic(self.call.name(1)))];
+        let memory = self.call.port().memory();
+        let must_yield = self.lease.is_some() && memory.has_waiting_bodies();
+        let mut next = tokio::select! {
+            chunk = self.body.chunk() => Some(chunk),
+            error = self.call.caller().ended(&rights) => return Err(error),
+            () = sleep_until(deadline) => return Err(too_slow()),
+            () = tokio::time::sleep(STALL), if self.lease.is_some() => None,
+        };
+        if must_yield && Instant::now() + OBJECT_TIME_MAX > deadline + 2 * STALL {
+            return Err(too_slow());
+        }
+        while let Some(chunk) = next.take() {
+            match chunk {
+                Ok(Some(chunk)) => self.buffer.extend_from_slice(&chunk),
+                last => self.end = Some(last.map(drop)),
+            }
+            if self.end.is_none() && self.buffer.len() < GATHERED_BYTES_MAX {
+                next = self.body.chunk().now_or_never();
+            }
+        }
+        if self.buffer.len() > self.lease.as_ref().map_or(UNPAID_BYTES_MAX, |(_, paid)| *paid) {
+            // The second step pays for the largest record, so that no large buffer waits unpaid.
+            let paid = if self.lease.take().is_some() { 2 * BODY_BYTES_MAX } else { self.buffer.len() + GATHERED_BYTES_MAX };
+            self.lease = Some((memory.for_body(paid).await?, paid));
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,61 @@
+//! The encoders that `schema` and `key_schema` name.
+//!
+//! Each request asks the registry for the latest version, as its caller. Only the parsing is shared.
+
+use crate::{Call, Error, Params};
+use purlin_base::env::sync::Mutex;
+use purlin_records::schema_client::{Selector, Version};
+use purlin_records::typed::{Encoder, Encoders};
+use std::collections::VecDeque;
+
+const PARSED_MAX: usize = 64;
+
+/// Bytes of all their texts. The newest is kept at any size.
+const PARSED_BYTES_MAX: usize = 1024 * 1024;
+
+/// The versions that this node has parsed lately, oldest first.
+#[derive(Default)]
+struct Parsed(Mutex<VecDeque<(Version, Encoder)>>);
+
+impl Parsed {
+    fn get(&self, wanted: &Version) -> Option<Encoder> {
+        let is_wanted = |it: &Version| {
+            it.id == wanted.id && it.subject == wanted.subject && it.source == wanted.source
+        };
+        self.0.lock().iter().find(|(it, _)| is_wanted(it)).map(|(_, encoder)| encoder.clone())
+    }
+
+    fn insert(&self, version: Version, encoder: Encoder) {
+        let mut all = self.0.lock();
+        while all.len() >= PARSED_MAX
+            || all.iter().map(|(it, _)| it.source.text.len()).sum::<usize>() > PARSED_BYTES_MAX
+        {
+            all.pop_front();
+        }
+        all.push_back((version, encoder));
+    }
+}
+
+pub(super) async fn load(call: &Call, params: &Params) -> Result<Encoders, Error> {
+    let mut encoders = Encoders::default();
+    for (name, encoder) in [("key_schema", &mut encoders.key), ("schema", &mut encoders.value)] {
+        if let Some(subject) = params.text(name)? {
+            *encoder = Some(latest(call, subject).await.map_err(|error| error.at(name))?);
+        }
+    }
+    Ok(encoders)
+}
+
+async fn latest(call: &Call, subject: &str) -> Result<Encoder, Error> {
+    if subject.is_empty() {
+        return Err(Error::bad_request("name a subject"));
+    }
+    let (session, parsed) = (call.session().await?, call.port().state::<Parsed>());
+    let version = session.registry.version(subject, Selector::Latest, false).await?;
+    if let Some(encoder) = parsed.get(&version) {
+        return Ok(encoder);
+    }
+    let encoder = Encoder::of_version(&session.registry, subject, &version, None).await?;
+    parsed.insert(version, encoder.clone());
+    Ok(encoder)
+}

@@ -1,0 +1,159 @@
+//! How a body and its parameters become records.
+
+use super::{Fault, Records, Target, TopicRules};
+use crate::{Error, Params};
+use bytes::Bytes;
+use purlin_base::env::clock::{Clock as _, SystemClock};
+use purlin_base::protocol::records::Header;
+use purlin_client::ProducerRecord;
+use purlin_messages::types::queues::DELIVER_AT;
+use purlin_records::typed::Encoders;
+use purlin_records::typed::text::without_bom;
+use purlin_records::{json_record, time};
+use purlin_schema::schema::Allowance;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Input {
+    Value,
+    Lines,
+    JsonLines,
+}
+
+/// The parameters of one request.
+pub(super) struct Shape {
+    input: Input,
+    /// What every record gets.
+    template: ProducerRecord,
+    is_delayed: bool,
+    pub(super) encoders: Encoders,
+}
+
+fn header(text: &[u8]) -> Result<Header, Error> {
+    let colon =
+        memchr::memchr(b':', text).filter(|at| *at > 0 && str::from_utf8(&text[..*at]).is_ok());
+    let colon = colon
+        .ok_or_else(|| Error::bad_request("header must be NAME:VALUE, with a name in UTF-8"))?;
+    let text = Bytes::copy_from_slice(text);
+    Ok(Header { key: text.slice(..colon), value: Some(text.slice(colon + 1..)) })
+}
+
+fn delay_header(text: &str, topic: &TopicRules) -> Result<Header, Error> {
+    let delay_ms = time::delay(text).map_err(Error::bad_request)?;
+    if let Some(ms) = topic.retention_ms.filter(|ms| *ms < delay_ms) {
+        let message = format!(
+            "topic '{}' has retention.ms={ms}, and would delete the records before their time",
+            topic.name
+        );
+        return Err(Error::bad_request(message).next("Raise the topic's retention.ms."));
+    }
+    let due_ms = SystemClock.now().0.saturating_add(delay_ms);
+    Ok(Header { key: DELIVER_AT.into(), value: Some(due_ms.to_string().into()) })
+}
+
+impl Shape {
+    pub(super) fn of(params: &Params, topic: &TopicRules) -> Result<Self, Error> {
+        let input = match params.choice("input", &["jsonl", "lines"])? {
+            None => Input::Value,
+            Some("lines") => Input::Lines,
+            Some(_) => Input::JsonLines,
+        };
+        let mut headers = params.all("header").map(header).collect::<Result<Vec<_>, _>>()?;
+        if let Some(text) = params.text("delay")? {
+            headers.retain(|header| header.key != DELIVER_AT);
+            headers.push(delay_header(text, topic).map_err(|error| error.at("delay"))?);
+        }
+        let template = ProducerRecord {
+            topic: topic.name.clone(),
+            partition: params.number("partition", 0..=i32::MAX as usize)?.map(|it| it as i32),
+            timestamp_ms: None,
+            key: params.bytes("key")?.map(Bytes::copy_from_slice),
+            value: None,
+            headers,
+        };
+        Ok(Self { input, template, is_delayed: params.has("delay"), encoders: Encoders::default() })
+    }
+
+    /// Whether the body is stored as it is.
+    pub(super) fn is_plain(&self) -> bool {
+        self.input == Input::Value && !self.encoders.has_any()
+    }
+
+    pub(super) fn record(&self, value: Bytes) -> ProducerRecord {
+        ProducerRecord { value: Some(value), ..self.template.clone() }
+    }
+
+    pub(super) async fn read(
+        &self,
+        target: &Target,
+        body: &Bytes,
+        records: &mut Records,
+    ) -> Result<(), Error> {
+        let count = self.pieces(body).take(Records::COUNT_MAX + 1).count();
+        let copied_bytes = if self.is_json() { body.len() } else { 0 };
+        let bytes = copied_bytes + count * Records::weight(&self.template);
+        records.reserve(target.memory(), count, bytes).await?;
+        let mut parse = |allowance: &Allowance<'_>| {
+            records.clear();
+            self.pieces(body).try_for_each(|(line, piece)| {
+                let record = self.parse(body.slice_ref(piece), allowance);
+                records.push(record.map_err(|cause| self.at(line, Error::bad_request(cause)))?)
+            })
+        };
+        target.compute(self.encoders.has_any(), copied_bytes, &mut parse).await
+    }
+
+    fn is_json(&self) -> bool {
+        self.input == Input::JsonLines || self.encoders.has_value()
+    }
+
+    /// The text of each record, with its line number. Blank lines between JSON are no records.
+    fn pieces<'a>(&self, body: &'a [u8]) -> impl Iterator<Item = (usize, &'a [u8])> + use<'a> {
+        let (is_whole, is_json) = (self.input == Input::Value, self.is_json());
+        let breaks = memchr::memchr_iter(b'\n', if is_whole { &[] } else { body });
+        let has_tail = is_whole || body.last().is_some_and(|last| *last != b'\n');
+        let mut start = 0;
+        let pieces = breaks.chain(has_tail.then_some(body.len())).map(move |end| {
+            let piece = &body[std::mem::replace(&mut start, end + 1)..end];
+            if is_json { without_bom(piece).trim_ascii() } else { piece }
+        });
+        (1..).zip(pieces).filter(move |(_, piece)| is_whole || !is_json || !piece.is_empty())
+    }
+
+    fn parse(&self, piece: Bytes, allowance: &Allowance<'_>) -> Result<ProducerRecord, String> {
+        let mut record = match self.input {
+            Input::JsonLines => self.parse_json(&piece)?,
+            Input::Value | Input::Lines => self.record(piece),
+        };
+        self.encoders.apply(&mut record, None, allowance)?;
+        Ok(record)
+    }
+
+    fn parse_json(&self, line: &[u8]) -> Result<ProducerRecord, String> {
+        let read =
+            json_record::read_within(line, self.encoders.typed(), Records::HEADERS_BYTES_MAX);
+        let mut read =
+            read.map_err(|cause| cause.replace("leave out -i jsonl", "use input=lines"))?;
+        read.headers.retain(|header| !self.is_delayed || header.key != DELIVER_AT);
+        read.headers.extend_from_slice(&self.template.headers);
+        Ok(ProducerRecord {
+            topic: self.template.topic.clone(),
+            partition: self.template.partition.or(read.partition),
+            timestamp_ms: read.timestamp_ms,
+            key: read.key.or_else(|| self.template.key.clone()),
+            value: read.value,
+            headers: read.headers,
+        })
+    }
+
+    /// Names the line of the record at fault.
+    pub(super) fn locate(&self, body: &[u8], Fault { record, error }: Fault) -> Error {
+        match record.and_then(|index| self.pieces(body).nth(index)) {
+            Some((line, _)) => self.at(line, error),
+            None => error,
+        }
+    }
+
+    fn at(&self, line: usize, error: Error) -> Error {
+        if self.input == Input::Value { error } else { error.at(&format!("line {line}")) }
+    }
+}

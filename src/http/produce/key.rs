@@ -1,0 +1,121 @@
+//! `Idempotency-Key` as a producer id, and the partition count that places its records.
+//!
+//! Every node and release must derive the same numbers: docs/contributing/FORMAT.md has them.
+
+use super::TopicRules;
+use super::plan::Stamp;
+use crate::{Call, Error};
+use aws_lc_rs::digest::{Context, SHA256};
+use purlin_base::types::idempotency::KEY_PRODUCER_MIN;
+use purlin_base::types::{ProducerEpoch, ProducerId, Sequence, TimestampMs};
+
+const KEY_BYTES_MAX: usize = 255;
+
+/// Covers the nodes' clocks, and the time that a write takes.
+const SLACK_MS: i64 = 60_000;
+
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Key {
+    hash: u64,
+    digest: u32,
+}
+
+impl Key {
+    pub(crate) fn of(call: &Call, topic: &str) -> Result<Option<Self>, Error> {
+        let mut values = call.headers().get_all("idempotency-key").iter();
+        let Some(value) = values.next() else { return Ok(None) };
+        // The header's specification has quotes, and most clients send none.
+        let ([b'"', key @ .., b'"'] | key) = value.as_bytes();
+        if key.is_empty() || key.len() > KEY_BYTES_MAX || values.next().is_some() {
+            let message =
+                format!("Idempotency-Key must be given once, with 1 to {KEY_BYTES_MAX} bytes");
+            return Err(Error::bad_request(message));
+        }
+        Ok(Some(Self::new(call.caller().principal().as_str(), topic, key)))
+    }
+
+    fn new(user: &str, topic: &str, key: &[u8]) -> Self {
+        let mut context = Context::new(&SHA256);
+        for part in [user.as_bytes(), topic.as_bytes(), key] {
+            context.update(&(part.len() as u32).to_be_bytes());
+            context.update(part);
+        }
+        let hash = *context.finish().as_ref().first_chunk().expect("invariant: it has 32 bytes");
+        Self { hash: u64::from_be_bytes(hash), digest: 0 }
+    }
+
+    /// Adds a part of the request to the digest.
+    pub(crate) fn cover(&mut self, name: &str, value: &[u8]) {
+        for part in [name.as_bytes(), &(value.len() as u32).to_be_bytes(), value] {
+            self.digest = crc32c::crc32c_append(self.digest, part);
+        }
+    }
+
+    /// Where records without a key go.
+    pub(super) fn partition(self, count: usize) -> i32 {
+        (self.hash % count as u64) as i32
+    }
+
+    /// For a partition's `batch`th batch. With another `count`, that would hold other records.
+    pub(super) fn stamp(self, count: usize, batch: usize) -> Stamp {
+        let number = (self.hash >> 3) ^ ((count as u64) << 32) ^ batch as u64;
+        Stamp {
+            id: ProducerId(KEY_PRODUCER_MIN.0 | number.cast_signed()),
+            epoch: ProducerEpoch((self.digest >> 17) as i16),
+            sequence: Sequence(0),
+        }
+    }
+}
+
+/// The partition count for a new key: that of one lifetime ago, which every node knows by now.
+pub(super) fn partition_count(topic: &TopicRules, now: TimestampMs) -> usize {
+    count_at(topic, now.0.saturating_sub(topic.key_lifetime_ms))
+}
+
+/// The other counts that an earlier attempt may have used, if [`partition_count`] changed lately.
+pub(super) fn other_counts(topic: &TopicRules, now: TimestampMs) -> Vec<usize> {
+    let then = now.0.saturating_sub(topic.key_lifetime_ms);
+    let oldest = then.saturating_sub(topic.key_lifetime_ms).saturating_sub(SLACK_MS);
+    let possible = count_at(topic, oldest)..=count_at(topic, then + SLACK_MS);
+    let counts = topic.growths.iter().map(|it| it.former_count).chain([topic.leaders.len()]);
+    counts.filter(|count| possible.contains(count) && *count != count_at(topic, then)).collect()
+}
+
+fn count_at(topic: &TopicRules, time_ms: i64) -> usize {
+    let next = topic.growths.iter().find(|growth| growth.at.0 > time_ms);
+    next.map_or(topic.leaders.len(), |growth| growth.former_count)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::plan::tests::topic;
+    use super::*;
+    use purlin_base::types::idempotency::Growth;
+
+    #[test]
+    fn a_retry_within_the_lifetime_considers_the_count_of_its_first_attempt() {
+        let minute = |number: i64| TimestampMs(number * 60_000);
+        let growth = |(at, former_count)| Growth { at: minute(at), former_count };
+        let topic = TopicRules { growths: [(20, 2), (24, 3)].map(growth).into(), ..topic(5) };
+        assert_eq!([29, 30, 34].map(|at| partition_count(&topic, minute(at))), [2, 3, 5]);
+        for first in 0..60 {
+            let used = partition_count(&topic, minute(first));
+            // The second node's clock may be off by a minute.
+            for retry in (first - 1..=first + 11).map(minute) {
+                assert!(
+                    partition_count(&topic, retry) == used
+                        || other_counts(&topic, retry).contains(&used)
+                );
+            }
+        }
+        assert!([28, 45].iter().all(|at| other_counts(&topic, minute(*at)).is_empty()));
+    }
+
+    #[test]
+    fn the_numbers_of_a_key_never_change() {
+        let mut key = Key::new("User:ann", "orders", b"order-7");
+        key.cover("body", b"tea");
+        let Stamp { id, epoch, .. } = key.stamp(6, 1);
+        assert_eq!((id.0, epoch.0, key.partition(6)), (7_398_822_061_830_885_701, 26_426, 4));
+    }
+}

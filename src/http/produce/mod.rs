@@ -1,0 +1,82 @@
+//! Writes: `POST /v1/topics/T/records`, and the path that Confluent's routes share with it.
+//!
+//! ```text
+//! input → plan (checks, partitions, batches) → lanes, or a key's own batches → exchange
+//! ```
+//!
+//! Invariants:
+//! - Nothing is sent until every record has passed the topic's rules.
+//! - A batch is retried only under its first producer id and sequence, so it is stored once.
+//! - A request's records reach each partition in their order, and stop at its first failure.
+
+mod encoders;
+mod exchange;
+mod input;
+mod key;
+mod lanes;
+mod plan;
+mod producers;
+mod records;
+mod target;
+mod topics;
+
+pub(crate) use key::Key;
+pub(crate) use records::Records;
+pub(crate) use target::{Outcome, Target};
+pub use topics::{Fault, TopicRules, Topics};
+
+use crate::{Call, Error, Response, json};
+use input::Shape;
+use std::fmt::Write as _;
+
+const PARAMETERS: [&str; 7] =
+    ["key", "partition", "header", "schema", "key_schema", "delay", "input"];
+
+pub(crate) async fn post(call: Call) -> Result<Response, Error> {
+    let params = call.params(&PARAMETERS)?;
+    let mut key = Key::of(&call, call.name(0))?;
+    let target = Target::open(call.caller(), call.name(0)).await?;
+    let mut shape = Shape::of(&params, target.rules())?;
+    if params.has("schema") || params.has("key_schema") {
+        shape.encoders = Box::pin(encoders::load(&call, &params)).await?;
+    }
+    let body = call.body().await?;
+    if let Some(key) = &mut key {
+        for name in PARAMETERS {
+            params.all(name).for_each(|value| key.cover(name, value));
+        }
+        key.cover("body", &body);
+    }
+    let mut records = Records::new(body.clone());
+    if shape.is_plain() {
+        records.push(shape.record(body.clone()))?;
+    } else {
+        Box::pin(shape.read(&target, &body, &mut records)).await?;
+    }
+    let payment = records.payment();
+    let outcomes = target.write(records, key).await.map_err(|fault| shape.locate(&body, fault))?;
+    let mut text = offsets(&outcomes);
+    let Some(error) = Outcome::worst(&outcomes) else {
+        text.push_str("}\n");
+        return Ok(json(payment.attach(text)));
+    };
+    // As text, because a tree of the offsets would take many times their memory.
+    let _ = writeln!(text, r#","error":{}}}"#, error.to_json());
+    Ok(error.clone().into_response().map(|_| payment.attach(text).into()))
+}
+
+/// An open JSON object with one entry for each record.
+fn offsets(outcomes: &[Outcome]) -> String {
+    let mut text = String::with_capacity(16 + 40 * outcomes.len());
+    text.push_str(r#"{"offsets":["#);
+    for (index, Outcome { partition, result }) in outcomes.iter().enumerate() {
+        let comma = if index == 0 { "" } else { "," };
+        let _ = write!(text, r#"{comma}{{"partition":{partition},"offset":"#);
+        let _ = match result {
+            Ok(stored) => write!(text, "{}}}", stored.offset),
+            Err(error) => write!(text, r#"null,"error":"{}"}}"#, error.code()),
+        };
+    }
+    text.push(']');
+    text
+}

@@ -1,0 +1,193 @@
+//! Checks records against their topic's rules, and divides them among partitions and batches.
+
+use super::TopicRules;
+use crate::Error;
+use bytes::Bytes;
+use purlin_base::protocol::records::{BatchBuilder, BatchHeader, Compression};
+use purlin_base::types::{ProducerEpoch, ProducerId, Sequence, TimestampMs};
+use purlin_client::ProducerRecord;
+use purlin_client::partitioner::Partitioner;
+
+/// Larger batches gain nothing, and every reader has to fetch one whole.
+const BATCH_BYTES_MAX: usize = 1024 * 1024;
+
+/// What a log recognises a batch's retry by.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Stamp {
+    pub(super) id: ProducerId,
+    pub(super) epoch: ProducerEpoch,
+    pub(super) sequence: Sequence,
+}
+
+/// Records of one request that fit one batch.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Part {
+    pub(super) partition: i32,
+    /// Ascending.
+    pub(super) indexes: Vec<usize>,
+    pub(super) bytes: usize,
+}
+
+impl Part {
+    pub(super) fn append_to(
+        &self,
+        batch: &mut BatchBuilder,
+        records: &[ProducerRecord],
+        now: TimestampMs,
+    ) {
+        self.indexes.iter().for_each(|index| append(batch, &records[*index], now));
+    }
+
+    pub(super) fn batch(
+        &self,
+        records: &[ProducerRecord],
+        now: TimestampMs,
+        stamp: Option<Stamp>,
+    ) -> Bytes {
+        let mut batch = builder(self.bytes, stamp);
+        self.append_to(&mut batch, records, now);
+        batch.build()
+    }
+}
+
+pub(super) fn builder(bytes: usize, stamp: Option<Stamp>) -> BatchBuilder {
+    let mut batch = BatchBuilder::with_capacity(Compression::None, bytes);
+    if let Some(Stamp { id, epoch, sequence }) = stamp {
+        batch.set_producer(id, epoch, sequence);
+    }
+    batch
+}
+
+fn append(batch: &mut BatchBuilder, record: &ProducerRecord, now: TimestampMs) {
+    let ProducerRecord { timestamp_ms, key, value, headers, .. } = record;
+    batch.append(timestamp_ms.map_or(now, TimestampMs), key.as_deref(), value.as_deref(), headers);
+}
+
+/// A batch of only this record.
+pub(super) fn alone(record: &ProducerRecord, now: TimestampMs) -> Bytes {
+    let mut batch = builder(record.bytes_max(), None);
+    append(&mut batch, record, now);
+    batch.build()
+}
+
+/// The bytes of records that may share a batch.
+pub(super) fn capacity(topic: &TopicRules) -> usize {
+    topic.batch_bytes_max.min(BATCH_BYTES_MAX).saturating_sub(BatchHeader::SIZE)
+}
+
+/// Fails as the partition's log would.
+pub(super) fn check(
+    topic: &TopicRules,
+    record: &ProducerRecord,
+    now: TimestampMs,
+) -> Result<(), Error> {
+    let (name, count, bytes_max) = (&topic.name, topic.leaders.len(), topic.batch_bytes_max);
+    if let Some(partition) =
+        record.partition.filter(|it| !usize::try_from(*it).is_ok_and(|it| it < count))
+    {
+        let topic = name.to_string();
+        return Err(purlin_client::Error::UnknownPartition { topic, partition, count }.into());
+    }
+    if topic.is_compacted && record.key.is_none() {
+        let message = format!("the record has no key, which the compacted topic '{name}' needs");
+        return Err(Error::bad_request(message).next("Give every record a key."));
+    }
+    if let Some(time) = record.timestamp_ms
+        && !topic.timestamp_skew_ms.contains(&time.saturating_sub(now.0))
+    {
+        let side = if time > now.0 { "after" } else { "before" };
+        let message =
+            format!("timestamp {time} is beyond message.timestamp.{side}.max.ms of topic '{name}'");
+        return Err(
+            Error::bad_request(message).next("Write milliseconds since 1970, or no timestamp.")
+        );
+    }
+    if record.bytes_max() + BatchHeader::SIZE > bytes_max
+        && let bytes = alone(record, now).len()
+        && bytes > bytes_max
+    {
+        let message =
+            format!("the record takes {bytes} bytes, and topic '{name}' allows {bytes_max}");
+        return Err(Error::too_large(message)
+            .next("Raise the topic's max.message.bytes, and its segment.bytes if that is lower."));
+    }
+    Ok(())
+}
+
+/// Places keys among `count` partitions as Java's client does, and other records in `keyless`.
+/// The parts are ordered by partition, then as their records are.
+pub(super) fn divide(
+    topic: &TopicRules,
+    records: &[ProducerRecord],
+    count: usize,
+    keyless: i32,
+) -> Vec<Part> {
+    let place = |record: &ProducerRecord| {
+        let by_key = || Partitioner::Murmur2.by_key(record.key.as_deref(), count);
+        record.partition.unwrap_or_else(|| by_key().map_or(keyless, |index| index.0))
+    };
+    let mut places: Vec<(i32, usize)> = records.iter().map(place).zip(0..).collect();
+    places.sort_unstable();
+    let mut parts: Vec<Part> = Vec::new();
+    for (partition, index) in places {
+        let bytes = records[index].bytes_max();
+        match parts.last_mut() {
+            Some(last) if last.partition == partition && last.bytes + bytes <= capacity(topic) => {
+                last.indexes.push(index);
+                last.bytes += bytes;
+            }
+            _ => parts.push(Part { partition, indexes: vec![index], bytes }),
+        }
+    }
+    parts
+}
+
+/// The parts of each partition.
+pub(super) fn by_partition(parts: &[Part]) -> impl Iterator<Item = &[Part]> {
+    parts.chunk_by(|one, next| one.partition == next.partition)
+}
+
+#[cfg(test)]
+pub(super) mod tests {
+    use super::*;
+    use purlin_base::types::TopicId;
+
+    pub(in crate::produce) fn topic(partitions: usize) -> TopicRules {
+        TopicRules {
+            name: "t".into(),
+            id: TopicId::ZERO,
+            leaders: vec![None; partitions],
+            growths: Vec::new(),
+            key_lifetime_ms: 600_000,
+            batch_bytes_max: 500,
+            is_compacted: false,
+            timestamp_skew_ms: i64::MIN..=i64::MAX,
+            retention_ms: None,
+            validates_schemas: false,
+        }
+    }
+
+    #[test]
+    fn every_accepted_record_is_in_one_batch_that_fits_and_in_order() {
+        let (topic, now) = (topic(3), TimestampMs(0));
+        let record = |bytes: usize| ProducerRecord {
+            topic: topic.name.clone(),
+            partition: None,
+            timestamp_ms: Some(1 << (bytes % 60)),
+            key: Some(bytes.to_string().into()),
+            value: Some(vec![0; bytes].into()),
+            headers: Vec::new(),
+        };
+        let records: Vec<_> =
+            (0..600).map(record).filter(|it| check(&topic, it, now).is_ok()).collect();
+        let parts = divide(&topic, &records, 3, 0);
+        let largest = parts.iter().map(|part| part.batch(&records, now, None).len()).max();
+        assert_eq!(largest, Some(topic.batch_bytes_max));
+        assert!(
+            by_partition(&parts).all(|it| it.iter().flat_map(|part| &part.indexes).is_sorted())
+        );
+        let mut all: Vec<_> = parts.into_iter().flat_map(|part| part.indexes).collect();
+        all.sort_unstable();
+        assert!(all.into_iter().eq(0..records.len()));
+    }
+}

@@ -1,0 +1,105 @@
+//! The producer ids of writes without an idempotency key.
+//!
+//! A batch borrows an id for as long as it is in flight, so no sequence depends on another batch's
+//! fate. All callers of a node share the ids: a log gets one for each concurrent batch, not each caller.
+
+use super::exchange::{BACKOFF_MS, Failure, Link, Stored};
+use super::plan::Stamp;
+use bytes::Bytes;
+use purlin_base::env::sync::Mutex;
+use purlin_base::protocol::ErrorCode;
+use purlin_base::protocol::messages::init_producer_id::InitProducerIdRequest;
+use purlin_base::types::{Sequence, TopicId};
+use purlin_client::Error as ClientError;
+use purlin_client::internal::cluster::{Backoff, Retry};
+use std::collections::HashMap;
+use tokio::time::{Instant, timeout_at};
+
+/// At this many, the idle ids are dropped, and with them those of deleted topics.
+const IDLE_MAX: usize = 32_768;
+
+#[derive(Default)]
+pub(super) struct Producers(Mutex<Idle>);
+
+#[derive(Default)]
+struct Idle {
+    by_partition: HashMap<(TopicId, i32), Vec<Stamp>>,
+    count: usize,
+}
+
+impl Idle {
+    fn take(&mut self, place: (TopicId, i32)) -> Option<Stamp> {
+        self.by_partition.get_mut(&place)?.pop().inspect(|_| self.count -= 1)
+    }
+
+    fn put(&mut self, place: (TopicId, i32), next: Stamp) {
+        if self.count.max(self.by_partition.len()) >= IDLE_MAX {
+            *self = Self::default();
+        }
+        self.by_partition.entry(place).or_default().push(next);
+        self.count += 1;
+    }
+}
+
+impl Producers {
+    /// `build` returns the batch, and the number of its records.
+    pub(super) async fn send(
+        &self,
+        link: &Link,
+        partition: i32,
+        build: &(dyn Fn(Stamp) -> (i32, Bytes) + Sync),
+        deadline: Instant,
+    ) -> Result<Stored, Failure> {
+        let place = (link.topic.id, partition);
+        let mut idle = self.0.lock().take(place);
+        loop {
+            let stamp = match idle {
+                Some(stamp) => stamp,
+                None => Box::pin(allocate(link, partition, deadline)).await?,
+            };
+            let (count, batch) = build(stamp);
+            let result = link.send(partition, batch, deadline).await;
+            match &result {
+                Ok(_) => self
+                    .0
+                    .lock()
+                    .put(place, Stamp { sequence: stamp.sequence.plus(count), ..stamp }),
+                // A log that had this batch would have recognised it.
+                Err(failure) if is_outdated(failure) && idle.take().is_some() => continue,
+                // The next batch would pass for a retry of this one.
+                Err(failure) if failure.may_be_stored => {}
+                Err(_) => self.0.lock().put(place, stamp),
+            }
+            return result;
+        }
+    }
+}
+
+/// Whether the log disagrees about the id's earlier batches, as after a loss of records.
+fn is_outdated(failure: &Failure) -> bool {
+    use ErrorCode::{InvalidProducerEpoch, OutOfOrderSequenceNumber, UnknownProducerId};
+    matches!(
+        failure.cause.code(),
+        Some(OutOfOrderSequenceNumber | UnknownProducerId | InvalidProducerEpoch)
+    )
+}
+
+async fn allocate(link: &Link, partition: i32, deadline: Instant) -> Result<Stamp, ClientError> {
+    let request = InitProducerIdRequest { transaction_timeout_ms: i32::MAX, ..Default::default() };
+    let refusal = |code| link.refusal(partition, code, Some("the cluster gave no producer id"));
+    let attempt = || async {
+        let given = link.session.cluster.ask_any(&request).await?;
+        match given.error_code {
+            ErrorCode::None => Ok(Stamp {
+                id: given.producer_id,
+                epoch: given.producer_epoch,
+                sequence: Sequence(0),
+            }),
+            code => Err(refusal(code)),
+        }
+    };
+    let retry = Retry::new(Backoff::new(BACKOFF_MS), deadline - Instant::now());
+    timeout_at(deadline, retry.run(attempt))
+        .await
+        .map_err(|_| refusal(ErrorCode::RequestTimedOut))?
+}

@@ -1,0 +1,102 @@
+//! The records of one request, bounded and paid for.
+
+use crate::{Error, Memory};
+use bytes::Bytes;
+use purlin_base::env::budget::Lease;
+use purlin_client::ProducerRecord;
+use std::sync::Arc;
+
+/// Parameters and a schema's defaults can make records much larger than their body.
+const WEIGHT_MAX: usize = 24 * 1024 * 1024;
+
+/// A record's place in the lists of a write, and in the response.
+const RECORD_OVERHEAD_BYTES: usize = 256;
+
+/// Less is covered by what a connection is charged.
+const UNPAID_BYTES_MAX: usize = 8 * 1024;
+
+pub(crate) struct Records {
+    list: Vec<ProducerRecord>,
+    weight: usize,
+    /// Holds the body's part of the budget, also after the client has gone.
+    _body: Bytes,
+    payment: Payment,
+}
+
+/// The budget for parsed records, which then passes to their response.
+#[derive(Clone, Default)]
+pub(crate) struct Payment(Option<Arc<Lease>>);
+
+impl Payment {
+    pub(crate) fn attach(self, response: String) -> Bytes {
+        let Some(mut lease) = self.0.and_then(Arc::into_inner) else { return response.into() };
+        lease.shrink_to(response.len());
+        lease.attach(response.into())
+    }
+}
+
+impl Records {
+    pub(crate) const COUNT_MAX: usize = 100_000;
+
+    /// Bytes of one record's headers as JSON. Parsing takes many times that.
+    pub(crate) const HEADERS_BYTES_MAX: usize = 128 * 1024;
+
+    pub(crate) fn new(body: Bytes) -> Self {
+        Self { list: Vec::new(), weight: 0, _body: body, payment: Payment::default() }
+    }
+
+    /// About the memory that a record points to.
+    pub(super) fn weight(record: &ProducerRecord) -> usize {
+        record.bytes_max() + size_of_val(&*record.headers)
+    }
+
+    /// Pays for `count` records that hold `bytes` beside the body.
+    pub(crate) async fn reserve(
+        &mut self,
+        memory: &Memory,
+        count: usize,
+        bytes: usize,
+    ) -> Result<(), Error> {
+        if count > Self::COUNT_MAX {
+            return Err(Error::too_large(format!(
+                "the request has more than {} records",
+                Self::COUNT_MAX
+            )));
+        }
+        let bytes = bytes.min(WEIGHT_MAX) + count * RECORD_OVERHEAD_BYTES;
+        if bytes > UNPAID_BYTES_MAX {
+            // From another pool than the body's, so that no two requests wait for each other.
+            self.payment = Payment(Some(Arc::new(memory.for_response(bytes).await?)));
+        }
+        self.list.reserve_exact(count);
+        Ok(())
+    }
+
+    pub(crate) fn push(&mut self, record: ProducerRecord) -> Result<(), Error> {
+        self.weight += Self::weight(&record);
+        if self.weight > WEIGHT_MAX {
+            return Err(Error::too_large(format!(
+                "the encoded records have more than {WEIGHT_MAX} bytes"
+            )));
+        }
+        self.list.push(record);
+        Ok(())
+    }
+
+    pub(crate) fn clear(&mut self) {
+        self.list.clear();
+        self.weight = 0;
+    }
+
+    pub(crate) fn payment(&self) -> Payment {
+        self.payment.clone()
+    }
+
+    pub(super) fn list(&self) -> &[ProducerRecord] {
+        &self.list
+    }
+
+    pub(super) fn bytes(&self) -> usize {
+        self.weight
+    }
+}

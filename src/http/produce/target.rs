@@ -1,0 +1,346 @@
+//! The steps of one write: authorise, check, place, send, and account for every record.
+
+use super::exchange::{Failure, Link, Stored, Throttle};
+use super::lanes::{Lanes, Write};
+use super::plan::{self, Part};
+use super::{Fault, Key, Records, TopicRules, Topics, key};
+use crate::{Caller, Error, Memory};
+use futures::future::join_all;
+use purlin_base::env::clock::{Clock as _, SystemClock};
+use purlin_base::env::usage;
+use purlin_base::protocol::ErrorCode;
+use purlin_base::types::{Offset, TimestampMs};
+use purlin_client::{Error as ClientError, ProducerRecord};
+use purlin_schema::schema::{Allowance, Exceeded};
+use purlin_security::security::access::{Operation, Resource};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::time::Duration;
+use tokio::sync::oneshot;
+use tokio::time::{Instant, timeout_at};
+
+/// Outlasts a failover, and ends before the usual timeouts of clients and proxies.
+const WRITE_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// For a quota, for a probe that only improves an error, and for a lane to report its timeout.
+const SHORT_WAIT: Duration = Duration::from_secs(1);
+
+/// CPU time for encoding one request.
+const COMPUTE_TIME_MAX: Duration = Duration::from_secs(10);
+
+/// Bytes of JSON that an async worker parses itself.
+const INLINE_BYTES_MAX: usize = 128 * 1024;
+
+/// Records without a key stay with one partition for this many bytes, or 32 requests, to share batches.
+const STICKY_BYTES: usize = 32 * 1024;
+
+/// The progress of keyless records through the partitions, by a hash of the topic.
+#[derive(Default)]
+struct Rotation([[AtomicUsize; 32]; 32]);
+
+/// What became of one record.
+#[derive(Debug, Clone)]
+pub(crate) struct Outcome {
+    pub(crate) partition: i32,
+    pub(crate) result: Result<Stored, Arc<Error>>,
+}
+
+impl Outcome {
+    /// The failure that speaks for the request: a permanent one, or else one that may have written.
+    pub(crate) fn worst(outcomes: &[Self]) -> Option<&Error> {
+        let errors = outcomes.iter().filter_map(|it| it.result.as_ref().err().map(Arc::as_ref));
+        errors.min_by_key(|error| (error.is_retriable(), error.code() != "outcome_unknown"))
+    }
+}
+
+/// A topic that the caller may write to.
+pub(crate) struct Target {
+    link: Link,
+    caller: Caller,
+}
+
+/// One request on its way.
+struct Flight {
+    records: Arc<Records>,
+    /// With the partition count that placed the records.
+    key: Option<(Key, usize)>,
+    now: TimestampMs,
+    deadline: Instant,
+}
+
+impl Target {
+    pub(crate) async fn open(caller: &Caller, name: &str) -> Result<Self, Error> {
+        caller.require(Operation::Write, Resource::topic(name))?;
+        let topic = match caller.port().host().topics().rules(name) {
+            Some(topic) => topic,
+            None => Box::pin(current_rules(caller, name)).await?,
+        };
+        let session = caller.session().await?;
+        let throttle = session.state::<Throttle>();
+        if let Some(wait) =
+            throttle.until().map(|it| it - Instant::now()).filter(|it| *it > SHORT_WAIT)
+        {
+            let error = Error::busy(format!("{} is over its quota", caller.principal()));
+            return Err(error.next("Try again after Retry-After.").retry_after(wait));
+        }
+        let link = Link { port: Arc::clone(caller.port()), session, throttle, topic };
+        Ok(Self { link, caller: caller.clone() })
+    }
+
+    /// Waits until the caller's quota allows another write.
+    pub(crate) async fn pace(caller: &Caller) {
+        if let Some(until) =
+            caller.session().await.ok().and_then(|it| it.state::<Throttle>().until())
+        {
+            tokio::time::sleep_until(until).await;
+        }
+    }
+
+    pub(crate) fn rules(&self) -> &TopicRules {
+        &self.link.topic
+    }
+
+    pub(crate) fn memory(&self) -> &Memory {
+        self.link.port.memory()
+    }
+
+    fn topics(&self) -> &dyn Topics {
+        self.link.port.host().topics()
+    }
+
+    /// Whose turn the work takes, as on the Kafka port.
+    fn owner(&self) -> &str {
+        let principal = self.caller.principal();
+        if principal.is_anonymous() { &self.rules().name } else { principal.as_str() }
+    }
+
+    /// Runs `work`, which parses `bytes` of JSON, within limits of memory and time. It may run twice.
+    pub(crate) async fn compute(
+        &self,
+        has_schema: bool,
+        bytes: usize,
+        work: &mut (dyn FnMut(&Allowance<'_>) -> Result<(), Error> + Send),
+    ) -> Result<(), Error> {
+        if !has_schema && bytes <= INLINE_BYTES_MAX {
+            return work(&Allowance::unlimited());
+        }
+        let mut result = Ok(());
+        let mut run = |bytes_max| {
+            let end = usage::thread_time() + COMPUTE_TIME_MAX;
+            let is_late = || usage::thread_time() > end;
+            let allowance = Allowance::new(bytes_max, &is_late);
+            result = work(&allowance).map_err(|error| match allowance.exceeded() {
+                Some(_) => Error::too_large(error.message()),
+                None => error,
+            });
+            matches!(allowance.exceeded(), Some(Exceeded::Memory))
+        };
+        self.topics().compute(self.owner(), &mut run).await;
+        result
+    }
+
+    /// Checks one record as [`Self::write`] will, for a caller that goes on without it.
+    pub(crate) async fn check(&self, record: &ProducerRecord) -> Result<(), Error> {
+        let (topic, now) = (self.rules(), SystemClock.now());
+        plan::check(topic, record, now)?;
+        if topic.validates_schemas {
+            let batch = plan::alone(record, now);
+            self.topics()
+                .validate(self.owner(), &topic.name, &batch)
+                .await
+                .map_err(|it| it.error)?;
+        }
+        Ok(())
+    }
+
+    /// Returns one outcome for each record, or writes nothing.
+    pub(crate) async fn write(
+        mut self,
+        records: Records,
+        key: Option<Key>,
+    ) -> Result<Vec<Outcome>, Fault> {
+        let (now, deadline) = (SystemClock.now(), Instant::now() + WRITE_TIMEOUT);
+        let mut flight = Flight { records: Arc::new(records), key: None, now, deadline };
+        if let Err(fault) = self.check_all(&flight) {
+            // The topic may have been altered a moment ago, through another node.
+            let current = Box::pin(current_rules(&self.caller, &self.link.topic.name)).await;
+            self.link.topic = current.map_err(|_| fault)?;
+            self.check_all(&flight)?;
+        }
+        let topic = self.rules();
+        let (count, keyless) = match key {
+            None => (topic.leaders.len(), self.sticky_partition(flight.records.bytes())),
+            Some(key) => {
+                let count = Box::pin(self.partition_count(&flight, key)).await?;
+                flight.key = Some((key, count));
+                (count, key.partition(count))
+            }
+        };
+        let parts = plan::divide(topic, flight.records.list(), count, keyless);
+        if topic.validates_schemas {
+            Box::pin(self.validate(&flight, &parts)).await?;
+        }
+        let [part] = &*parts else { return Ok(Box::pin(self.send_all(&flight, &parts)).await?) };
+        let result = self.send(&flight, part, 0).await;
+        Ok(outcomes(part, &result).collect())
+    }
+
+    fn check_all(&self, flight: &Flight) -> Result<(), Fault> {
+        flight.records.list().iter().enumerate().try_for_each(|(index, record)| {
+            plan::check(self.rules(), record, flight.now)
+                .map_err(|error| Fault { record: Some(index), error })
+        })
+    }
+
+    async fn validate(&self, flight: &Flight, parts: &[Part]) -> Result<(), Fault> {
+        for part in parts {
+            let batch = part.batch(flight.records.list(), flight.now, None);
+            let verdict = self.topics().validate(self.owner(), &self.rules().name, &batch).await;
+            let index = |place: usize| part.indexes.get(place).copied();
+            verdict.map_err(|fault| Fault { record: fault.record.and_then(index), ..fault })?;
+        }
+        Ok(())
+    }
+
+    /// Skips partitions without a leader.
+    fn sticky_partition(&self, bytes: usize) -> i32 {
+        let (TopicRules { id, leaders, .. }, rotation) =
+            (self.rules(), self.link.port.state::<Rotation>());
+        let progress = &rotation.0[usize::from(id.0[14] % 32)][usize::from(id.0[15] % 32)];
+        let turn = progress.fetch_add(bytes.clamp(STICKY_BYTES / 32, STICKY_BYTES), Relaxed)
+            / STICKY_BYTES;
+        let mut candidates = (turn..turn + leaders.len()).map(|it| it % leaders.len());
+        candidates.find(|it| leaders[*it].is_some()).unwrap_or(0) as i32
+    }
+
+    /// The count under which an earlier attempt wrote something, or else the one for new keys.
+    async fn partition_count(&self, flight: &Flight, key: Key) -> Result<usize, Error> {
+        for count in key::other_counts(self.rules(), flight.now) {
+            let parts =
+                plan::divide(self.rules(), flight.records.list(), count, key.partition(count));
+            let answers = self.probe((key, count), &parts, flight.deadline).await;
+            if answers.iter().flatten().any(|stored| stored.offset != Offset::NONE) {
+                return Ok(count);
+            }
+            // A full partition has answered that it lacks the key.
+            let mut causes = answers.into_iter().filter_map(|answer| Some(answer.err()?.cause));
+            if let Some(cause) =
+                causes.find(|it| it.code() != Some(ErrorCode::ThrottlingQuotaExceeded))
+            {
+                return Err(Failure::from(cause).into());
+            }
+        }
+        Ok(key::partition_count(self.rules(), flight.now))
+    }
+
+    /// Asks each partition about the key, with a batch that has no records.
+    async fn probe(
+        &self,
+        (key, count): (Key, usize),
+        parts: &[Part],
+        deadline: Instant,
+    ) -> Vec<Result<Stored, Failure>> {
+        let empty = plan::builder(0, Some(key.stamp(count, 0))).build();
+        let mut probes = Vec::new();
+        for own in plan::by_partition(parts) {
+            probes.push(self.link.send(own[0].partition, empty.clone(), deadline));
+        }
+        join_all(probes).await
+    }
+
+    async fn send_all(&self, flight: &Flight, parts: &[Part]) -> Result<Vec<Outcome>, Error> {
+        if let Some(key) = flight.key {
+            // Otherwise the partitions that know nothing of a reused key would take their records.
+            let answers = self.probe(key, parts, Instant::now() + SHORT_WAIT).await;
+            let mut failures = answers.into_iter().filter_map(Result::err);
+            if let Some(reuse) =
+                failures.find(|it| it.cause.code() == Some(ErrorCode::InvalidProducerEpoch))
+            {
+                return Err(reuse.into());
+            }
+        }
+        let mut sends = Vec::new();
+        for own in plan::by_partition(parts) {
+            sends.push(self.send_in_order(flight, own));
+        }
+        let results = join_all(sends).await;
+        let mut all = vec![None; flight.records.list().len()];
+        for (part, result) in parts.iter().zip(results.iter().flatten()) {
+            for (index, outcome) in part.indexes.iter().zip(outcomes(part, result)) {
+                all[*index] = Some(outcome);
+            }
+        }
+        Ok(all.into_iter().flatten().collect())
+    }
+
+    async fn send_in_order(
+        &self,
+        flight: &Flight,
+        parts: &[Part],
+    ) -> Vec<Result<Stored, Arc<Error>>> {
+        let mut results = Vec::with_capacity(parts.len());
+        for (number, part) in parts.iter().enumerate() {
+            results.push(self.send(flight, part, number).await);
+            if results[number].is_err() {
+                let skipped = Error::unavailable("an earlier record of this partition failed");
+                results.resize(parts.len(), Err(Arc::new(skipped)));
+                break;
+            }
+        }
+        results
+    }
+
+    /// Sends the `number`th part of its partition.
+    async fn send(
+        &self,
+        flight: &Flight,
+        part: &Part,
+        number: usize,
+    ) -> Result<Stored, Arc<Error>> {
+        let Flight { now, deadline, .. } = *flight;
+        let result = if let Some((key, count)) = flight.key {
+            let batch = part.batch(flight.records.list(), now, Some(key.stamp(count, number)));
+            Box::pin(self.link.send(part.partition, batch, deadline)).await
+        } else {
+            let (done, result) = oneshot::channel();
+            let write = Write {
+                records: Arc::clone(&flight.records),
+                part: part.clone(),
+                now,
+                deadline,
+                done,
+            };
+            self.link.session.state::<Lanes>().push(&self.link, write);
+            // Its batch may go on for the sake of a younger request.
+            timeout_at(deadline + SHORT_WAIT, result)
+                .await
+                .ok()
+                .and_then(Result::ok)
+                .unwrap_or_else(|| {
+                    let cause = self.link.refusal(part.partition, ErrorCode::RequestTimedOut, None);
+                    Err(Failure { cause, may_be_stored: true })
+                })
+        };
+        result.map_err(|failure| {
+            let wait = self.link.throttle.until().map(|until| until - Instant::now());
+            Arc::new(Error::from(failure).retry_after(wait.unwrap_or_default()))
+        })
+    }
+}
+
+fn outcomes(part: &Part, result: &Result<Stored, Arc<Error>>) -> impl Iterator<Item = Outcome> {
+    (0..part.indexes.len()).map(|place| Outcome {
+        partition: part.partition,
+        result: result.clone().map(|first| first.plus(place)),
+    })
+}
+
+/// The topic, once this node's metadata is as new as the quorum's.
+async fn current_rules(caller: &Caller, name: &str) -> Result<Arc<TopicRules>, Error> {
+    let host = caller.port().host();
+    host.catch_up().await?;
+    host.topics().rules(name).ok_or_else(|| {
+        Error::from(ClientError::UnknownTopic { topic: name.to_owned(), known: Vec::new() })
+            .next("Check the name, or create the topic with purlin topic create.")
+    })
+}

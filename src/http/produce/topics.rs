@@ -1,0 +1,63 @@
+//! What a write needs from its node, to check a whole request before it sends a part.
+
+use crate::Error;
+use futures::future::BoxFuture;
+use purlin_base::types::idempotency::Growth;
+use purlin_base::types::{NodeId, TopicId};
+use std::ops::RangeInclusive;
+use std::sync::Arc;
+
+/// A topic in this node's metadata.
+#[derive(Debug, Clone)]
+pub struct TopicRules {
+    pub name: Arc<str>,
+    pub id: TopicId,
+    /// One for each partition.
+    pub leaders: Vec<Option<NodeId>>,
+    /// Oldest first.
+    pub growths: Vec<Growth>,
+    pub key_lifetime_ms: i64,
+    pub batch_bytes_max: usize,
+    pub is_compacted: bool,
+    /// How far a record's timestamp may be from now.
+    pub timestamp_skew_ms: RangeInclusive<i64>,
+    /// `None` if records are not deleted by age.
+    pub retention_ms: Option<i64>,
+    pub validates_schemas: bool,
+}
+
+/// Why records were refused before any was written.
+#[derive(Debug, Clone)]
+pub struct Fault {
+    /// The index of the record at fault, if it is one.
+    pub record: Option<usize>,
+    pub error: Error,
+}
+
+impl From<Error> for Fault {
+    fn from(error: Error) -> Self {
+        Self { record: None, error }
+    }
+}
+
+/// The node's topics, whatever the ACLs say. `owner` names whose turn a piece of work takes.
+pub trait Topics: Send + Sync {
+    /// Cheap enough for each request.
+    fn rules(&self, name: &str) -> Option<Arc<TopicRules>>;
+
+    /// Checks a batch against the schema registry, as the topic's leaders will.
+    fn validate<'a>(
+        &'a self,
+        owner: &'a str,
+        topic: &'a str,
+        batch: &'a [u8],
+    ) -> BoxFuture<'a, Result<(), Fault>>;
+
+    /// Runs `work` without holding up other tasks. It gets the bytes that it may use, and returns
+    /// whether it needs another run with more.
+    fn compute<'a>(
+        &'a self,
+        owner: &'a str,
+        work: &'a mut (dyn FnMut(usize) -> bool + Send),
+    ) -> BoxFuture<'a, ()>;
+}

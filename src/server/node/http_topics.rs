@@ -1,0 +1,125 @@
+//! The topics' rules and the decoding turns, as writes over HTTP need them.
+
+use crate::env::sync::Mutex;
+use crate::handles::Handles;
+use crate::kafka::{Pools, Registry as _, Rejection};
+use crate::metadata::Image;
+use crate::metadata::state::configs::validation::Validation;
+use crate::metadata::state::{Topic, growth};
+use crate::registry::Registry;
+use crate::types::{PartitionIndex, TopicPartition};
+use futures::future::BoxFuture;
+use purlin_http::{Error, Fault, TopicRules, Topics};
+use std::collections::HashMap;
+use std::sync::{Arc, OnceLock};
+
+pub(super) struct LocalTopics {
+    node: Arc<Handles>,
+    pools: Arc<Pools>,
+    registry: OnceLock<Arc<Registry>>,
+    resolved: Mutex<Resolved>,
+}
+
+/// The topics that were written to since the metadata or the settings last changed.
+#[derive(Default)]
+struct Resolved {
+    /// The applied metadata entries, and the reloads of settings.
+    basis: (u64, u64),
+    rules: HashMap<Arc<str>, Arc<TopicRules>>,
+}
+
+impl LocalTopics {
+    pub(super) fn new(node: Arc<Handles>, pools: Arc<Pools>) -> Self {
+        Self { node, pools, registry: OnceLock::new(), resolved: Mutex::default() }
+    }
+
+    pub(super) fn use_registry(&self, registry: &Arc<Registry>) {
+        self.registry.get_or_init(|| Arc::clone(registry));
+    }
+}
+
+fn resolve(node: &Handles, image: &Image, topic: &Topic) -> TopicRules {
+    let config = image.topic_config(topic, node.node, &node.statics());
+    TopicRules {
+        name: topic.name.as_str().into(),
+        id: topic.id,
+        leaders: topic.partitions().map(|(_, partition)| partition.leader).collect(),
+        growths: growth::of(topic).to_vec(),
+        key_lifetime_ms: super::idempotency::lifetime_ms(node),
+        batch_bytes_max: config.message_bytes_max.min(config.segment_bytes).try_into().unwrap_or(0),
+        is_compacted: config.compact,
+        timestamp_skew_ms: match config.log_append_time {
+            true => i64::MIN..=i64::MAX,
+            false => -config.timestamp_before_ms_max..=config.timestamp_after_ms_max,
+        },
+        retention_ms: Some(config.retention_ms).filter(|ms| config.delete && *ms >= 0),
+        validates_schemas: Validation::of(image.state(), &topic.name).is_some(),
+    }
+}
+
+fn fault(rejection: Rejection) -> Fault {
+    match rejection {
+        Rejection::Records(records) => {
+            let (record, cause) = records.into_iter().next().unzip();
+            let message = format!("schema validation failed: {}", cause.unwrap_or_default());
+            let next = "Name the topic's subjects with schema and key_schema.";
+            Fault { record, error: Error::bad_request(message).next(next) }
+        }
+        Rejection::Malformed(cause) => Error::bad_request(cause).into(),
+        Rejection::TooLarge(max) => {
+            Error::too_large(format!("validation takes at most {max} bytes")).into()
+        }
+        Rejection::Unavailable(cause) => {
+            Error::unavailable(format!("validation needs the schema registry: {cause}")).into()
+        }
+    }
+}
+
+impl Topics for LocalTopics {
+    fn rules(&self, name: &str) -> Option<Arc<TopicRules>> {
+        let node = &self.node;
+        let image = node.metadata.image();
+        let basis = (image.applied_count(), node.config.reload_count());
+        let mut resolved = self.resolved.lock();
+        if std::mem::replace(&mut resolved.basis, basis) != basis {
+            resolved.rules.clear();
+        }
+        if let Some(rules) = resolved.rules.get(name) {
+            return Some(Arc::clone(rules));
+        }
+        let rules = Arc::new(resolve(node, &image, image.topic_by_name(name)?));
+        resolved.rules.insert(Arc::clone(&rules.name), Arc::clone(&rules));
+        Some(rules)
+    }
+
+    fn validate<'a>(
+        &'a self,
+        owner: &'a str,
+        topic: &'a str,
+        batch: &'a [u8],
+    ) -> BoxFuture<'a, Result<(), Fault>> {
+        Box::pin(async move {
+            let image = self.node.metadata.image();
+            // Whatever is missing here, the leader decides.
+            if let Some(topic) = image.topic_by_name(topic)
+                && let Some(rules) = Validation::of(image.state(), &topic.name)
+                && let Some(registry) = self.registry.get()
+            {
+                let any = TopicPartition::new(topic.name.clone(), PartitionIndex(0));
+                let decoder = self.pools.decoder(owner);
+                registry.validate(&any, rules, batch, decoder).await.map_err(fault)?;
+            }
+            Ok(())
+        })
+    }
+
+    fn compute<'a>(
+        &'a self,
+        owner: &'a str,
+        work: &'a mut (dyn FnMut(usize) -> bool + Send),
+    ) -> BoxFuture<'a, ()> {
+        Box::pin(async move {
+            self.pools.decoder(owner).run(work, |needs_more| *needs_more).await;
+        })
+    }
+}
