@@ -135,7 +135,8 @@ fn a_leader_that_keeps_its_hung_disk_is_found() {
 
 #[test]
 fn transactions_stay_atomic_through_kills_and_partitions() {
-    let (code, said) = three_nodes("--workload txn --faults kill,partition --time 15 --interval 2");
+    let (code, said) =
+        three_nodes("--workload txn --http --faults kill,partition --time 15 --interval 2");
     assert_eq!(code, 0, "{said}");
     let unchecked = said.lines().find(|line| line.starts_with("not checked")).unwrap_or_default();
     for anomaly in ["precommitted-read", "G0", "G1c"] {

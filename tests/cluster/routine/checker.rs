@@ -17,7 +17,7 @@ fn torture(flags: &str) -> (Option<i32>, String) {
 fn chores_cost_the_applications_nothing() {
     // An overloaded machine must cause neither a stall nor a failover.
     let (code, text) = torture(
-        "--faults routine --chores drain,configs --time 0 --rate 40 --seed 1 --stall-max 120 \
+        "--faults routine --http --chores drain,configs --time 0 --rate 40 --seed 1 --stall-max 120 \
          --set broker.session.timeout.ms=20000 --set purlin.metadata.election.timeout.ms=2000 \
          --set offsets.topic.num.partitions=1 --set transaction.state.log.num.partitions=1",
     );
