@@ -14,6 +14,7 @@
 mod body;
 mod call;
 mod caller;
+mod confluent;
 mod error;
 mod forward;
 mod host;
@@ -24,6 +25,7 @@ pub mod origin;
 mod params;
 mod port;
 mod produce;
+mod read;
 mod response;
 mod routes;
 mod session;

@@ -1,6 +1,7 @@
 //! The route table. Paths are matched segment by segment, which costs less than a router's layers.
 
 use crate::call::Arrival;
+use crate::confluent::consumers;
 use crate::{Call, Caller, Error, Response, json, respond};
 use axum::extract::Request;
 use axum::http::{Method, StatusCode, header};
@@ -36,6 +37,7 @@ static ROUTES: &[Route] = routes! {
     POST "/v1/topics/*/records" "produce" => crate::produce::post,
 
     // Reads.
+    GET "/v1/topics/*/records" "read" => crate::read::get,
 
     // Queues.
 
@@ -45,6 +47,25 @@ static ROUTES: &[Route] = routes! {
     // Confluent's writes.
 
     // Confluent's metadata and consumers.
+    GET "/brokers" "v2_metadata" => crate::confluent::topics::brokers,
+    GET "/topics" "v2_metadata" => crate::confluent::topics::list,
+    GET "/topics/*" "v2_metadata" => crate::confluent::topics::topic,
+    GET "/topics/*/partitions" "v2_metadata" => crate::confluent::topics::partitions,
+    GET "/topics/*/partitions/*" "v2_metadata" => crate::confluent::topics::partition,
+    GET "/topics/*/partitions/*/offsets" "v2_metadata" => crate::confluent::topics::offsets,
+    POST "/consumers/*" "v2_consumer" => consumers::serve,
+    DELETE "/consumers/*/instances/*" "v2_consumer" => consumers::serve,
+    GET "/consumers/*/instances/*/subscription" "v2_consumer" => consumers::serve,
+    POST "/consumers/*/instances/*/subscription" "v2_consumer" => consumers::serve,
+    DELETE "/consumers/*/instances/*/subscription" "v2_consumer" => consumers::serve,
+    GET "/consumers/*/instances/*/assignments" "v2_consumer" => consumers::serve,
+    POST "/consumers/*/instances/*/assignments" "v2_consumer" => consumers::serve,
+    GET "/consumers/*/instances/*/records" "v2_records" => consumers::serve,
+    GET "/consumers/*/instances/*/offsets" "v2_consumer" => consumers::serve,
+    POST "/consumers/*/instances/*/offsets" "v2_consumer" => consumers::serve,
+    POST "/consumers/*/instances/*/positions" "v2_consumer" => consumers::serve,
+    POST "/consumers/*/instances/*/positions/beginning" "v2_consumer" => consumers::serve,
+    POST "/consumers/*/instances/*/positions/end" "v2_consumer" => consumers::serve,
 };
 
 fn openapi(call: Call) -> impl Future<Output = Result<Response, Error>> {

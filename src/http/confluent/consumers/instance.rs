@@ -1,0 +1,298 @@
+//! One consumer instance.
+//!
+//! Invariant: records count as processed only when their client comes back. Until then they are not
+//! committed automatically, and their partitions do not go to another member.
+
+use super::offsets;
+use super::positions::{Positions, readable};
+use super::records::{self, RESPONSE_BYTES};
+use super::requests::{Command, Commit, Partition, Poll, Settings, Subscription};
+use crate::confluent::error::{ILLEGAL_STATE, INVALID_BODY, WRONG_FORMAT, coded};
+use crate::confluent::json;
+use crate::read::{Place, Position, Reader, Wait, decoder};
+use crate::{Caller, Error, Response, Session, no_content};
+use futures::FutureExt as _;
+use purlin_base::protocol::ErrorCode;
+use purlin_base::types::{NodeId, Offset};
+use purlin_client::internal::group::Assignee;
+use purlin_client::{ConsumerOptions, Error as ClientError, GroupOptions};
+use purlin_security::security::access::{Operation, Resource};
+use serde_json::{Value, json};
+use std::collections::BTreeSet;
+use std::future::pending;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::{Instant, timeout};
+
+const AUTO_COMMIT_TIMEOUT: Duration = Duration::from_secs(5);
+
+pub(super) struct Instance {
+    session: Arc<Session>,
+    group: String,
+    settings: Settings,
+    subscription: Option<Subscription>,
+    /// Missing with a subscription after a failure, until the next poll.
+    member: Option<Assignee>,
+    /// Why the membership ended between two polls.
+    failure: Option<Error>,
+    positions: Positions,
+    turn: usize,
+    /// The positions that the last poll moved, until the client commits them or polls again.
+    unconfirmed: Vec<Commit>,
+    /// The last automatic commit.
+    committed: Vec<Commit>,
+}
+
+fn exclusive() -> Error {
+    coded(
+        ILLEGAL_STATE,
+        "an instance has a subscription or assignments; DELETE its subscription first",
+    )
+}
+
+fn membership_error(error: ClientError) -> Error {
+    match error.code() {
+        Some(ErrorCode::InvalidRegularExpression) => coded(INVALID_BODY, error.to_string()),
+        Some(ErrorCode::GroupIdNotFound | ErrorCode::GroupMaxSizeReached) => {
+            coded(ILLEGAL_STATE, error.to_string())
+        }
+        _ if matches!(error, ClientError::Settings(_)) => coded(ILLEGAL_STATE, error.to_string()),
+        _ => error.into(),
+    }
+}
+
+impl Instance {
+    pub(super) fn new(session: Arc<Session>, group: String, settings: Settings) -> Self {
+        Self {
+            session,
+            group,
+            settings,
+            subscription: None,
+            member: None,
+            failure: None,
+            positions: Positions::default(),
+            turn: 0,
+            unconfirmed: Vec::new(),
+            committed: Vec::new(),
+        }
+    }
+
+    pub(super) async fn coordinator(&mut self) -> Result<NodeId, Error> {
+        super::coordinator(&self.session, &self.group, Duration::ZERO).await
+    }
+
+    pub(super) async fn serve(
+        &mut self,
+        caller: &Caller,
+        command: Command,
+    ) -> Result<Response, Error> {
+        match command {
+            Command::Poll(poll) => return self.poll(caller, &poll).boxed().await,
+            Command::Commit(commits) => return self.commit(caller, commits).await,
+            Command::Committed(partitions) => {
+                let found =
+                    offsets::committed(&*caller.session().await?, &self.group, &partitions).await?;
+                return Ok(json(&json!({ "offsets": offsets::to_json(&found) })));
+            }
+            Command::Subscription => return Ok(json(&json!({ "topics": self.topics() }))),
+            Command::Assignment => {
+                let row = |it: &Place| json!({ "topic": it.topic, "partition": it.at.partition });
+                let partitions: Value = self.positions.places().map(row).collect();
+                return Ok(json(&json!({ "partitions": partitions })));
+            }
+            Command::Delete => self.commit_automatically().await?,
+            Command::Unsubscribe => self.unsubscribe().await,
+            Command::Subscribe(subscription) => self.subscribe(caller, subscription).await?,
+            Command::Assign(partitions) => self.assign(caller, partitions).await?,
+            Command::Seek(targets) => self.positions.seek(caller, targets).await?,
+        }
+        Ok(no_content())
+    }
+
+    /// For a pattern, the topics of the assigned partitions.
+    fn topics(&self) -> BTreeSet<&str> {
+        let Some(subscription) = &self.subscription else { return BTreeSet::new() };
+        let assigned = self.positions.places().map(|place| &*place.topic);
+        assigned.chain(subscription.topics.iter().map(String::as_str)).collect()
+    }
+
+    async fn subscribe(
+        &mut self,
+        caller: &Caller,
+        subscription: Subscription,
+    ) -> Result<(), Error> {
+        if self.subscription.is_none() && self.positions.places().len() > 0 {
+            return Err(exclusive());
+        }
+        for topic in &subscription.topics {
+            readable(caller, &(topic.as_str().into(), 0)).await?;
+        }
+        if self.subscription.as_ref() != Some(&subscription) {
+            self.unsubscribe().await;
+            self.subscription = Some(subscription);
+        }
+        self.join().await
+    }
+
+    async fn join(&mut self) -> Result<(), Error> {
+        let missing = self.subscription.as_ref().filter(|_| self.member.is_none()).cloned();
+        let Some(Subscription { topics, pattern }) = missing else { return Ok(()) };
+        let consumer = ConsumerOptions { reset: self.settings.reset, ..Default::default() };
+        let options = GroupOptions {
+            group: self.group.clone(),
+            topics,
+            pattern,
+            consumer,
+            ..Default::default()
+        };
+        // A client of its own, so that the caller's other requests do not delay its heartbeats.
+        let cluster = self.session.connect().boxed().await?;
+        self.member = Some(Assignee::join(cluster, options).await?);
+        Ok(())
+    }
+
+    async fn unsubscribe(&mut self) {
+        self.commit_quietly().await;
+        self.leave().await;
+        *self = Self::new(Arc::clone(&self.session), self.group.clone(), self.settings);
+    }
+
+    pub(super) async fn leave(&mut self) {
+        if let Some(member) = self.member.take() {
+            member.leave().await;
+        }
+    }
+
+    async fn assign(
+        &mut self,
+        caller: &Caller,
+        mut partitions: Vec<Partition>,
+    ) -> Result<(), Error> {
+        if self.subscription.is_some() {
+            return Err(exclusive());
+        }
+        partitions.sort_unstable();
+        partitions.dedup();
+        self.commit_quietly().await;
+        let committed = offsets::committed(&self.session, &self.group, &partitions).await?;
+        let (mut committed, mut starts) = (committed.into_iter().peekable(), Vec::new());
+        for partition in partitions {
+            let topic_id = readable(caller, &partition).await?;
+            let offset = committed
+                .next_if(|it| it.partition == partition)
+                .map_or(Offset::NONE, |it| it.offset);
+            let (topic, index) = partition;
+            starts.push((topic, topic_id, index, offset));
+        }
+        self.positions.assign(starts);
+        if self.settings.reset.is_some() {
+            self.positions.complete(caller, self.settings.reset).await?;
+        }
+        Ok(())
+    }
+
+    /// Resolves when the group has changed this instance's partitions. May be dropped.
+    pub(super) async fn rebalanced(&mut self) {
+        let Some(member) = self.member.as_mut().filter(|_| self.unconfirmed.is_empty()) else {
+            return pending().await;
+        };
+        let result = member.reassigned().await;
+        self.positions.assign(if result.is_ok() { member.partitions() } else { Vec::new() });
+        if let Err(error) = result {
+            self.failure = Some(membership_error(error));
+            self.leave().await;
+        }
+    }
+
+    async fn commit(
+        &mut self,
+        caller: &Caller,
+        commits: Option<Vec<Commit>>,
+    ) -> Result<Response, Error> {
+        let mut commits = commits.unwrap_or_else(|| self.positions.commits());
+        for commit in &commits {
+            readable(caller, &commit.partition).await?;
+        }
+        // A client may list each record that it has processed.
+        commits.sort_by(|a, b| a.partition.cmp(&b.partition).then(b.offset.cmp(&a.offset)));
+        commits.dedup_by(|a, b| a.partition == b.partition);
+        offsets::commit(&*caller.session().await?, &self.group, &mut self.member, &commits).await?;
+        self.unconfirmed.retain(|open| {
+            let posted = commits.binary_search_by(|it| it.partition.cmp(&open.partition));
+            !posted.is_ok_and(|at| commits[at].offset >= open.offset)
+        });
+        Ok(json(&offsets::to_json(&commits)))
+    }
+
+    async fn commit_automatically(&mut self) -> Result<(), Error> {
+        let commits = self.positions.commits();
+        if self.settings.commits && commits != self.committed {
+            offsets::commit(&self.session, &self.group, &mut self.member, &commits).boxed().await?;
+            self.committed = commits;
+        }
+        Ok(())
+    }
+
+    /// As in Kafka's consumer, a failed automatic commit stops no reading, and is repeated later.
+    pub(super) async fn commit_quietly(&mut self) {
+        if let Ok(Err(error)) = timeout(AUTO_COMMIT_TIMEOUT, self.commit_automatically()).await {
+            purlin_base::debug!(group = ?self.group, ?error, "an automatic commit failed");
+        }
+    }
+
+    async fn poll(&mut self, caller: &Caller, poll: &Poll) -> Result<Response, Error> {
+        let Settings { format, reset, .. } = self.settings;
+        if !poll.accepted.is_empty() && !poll.accepted.contains(&format) {
+            return Err(coded(
+                WRONG_FORMAT,
+                format!("this instance serves {}", format.media_type()),
+            ));
+        }
+        let until = Instant::now() + poll.timeout.unwrap_or(self.settings.timeout);
+        let (session, group) = (caller.session().await?, self.group.clone());
+        let rights = [(Operation::Read, Resource::group(&group))];
+        self.unconfirmed.clear();
+        loop {
+            self.failure.take().map_or(Ok(()), Err)?;
+            self.join().await?;
+            self.positions.complete(caller, reset).await?;
+            self.commit_quietly().await;
+            let fetch_bytes = poll.bytes_max.min(RESPONSE_BYTES / 2);
+            let mut reader = Reader::new(caller, &session, fetch_bytes, RESPONSE_BYTES);
+            reader.set_turn(self.turn);
+            self.positions.places().for_each(|place| reader.add(place.clone()));
+            let first = tokio::select! {
+                biased;
+                error = caller.ended(&rights) => return Err(error),
+                () = self.rebalanced() => continue,
+                first = reader.peek(Wait::Until(until)) => first,
+            };
+            if let Some(lost) = reader.lost().filter(|_| reset.is_some()) {
+                self.forget(caller, lost);
+                continue;
+            }
+            let decoder = decoder(session.registry.clone()).standard();
+            let response =
+                records::list(&mut reader, first?, format, &decoder, poll.bytes_max).await?;
+            let before = self.positions.commits();
+            reader.places().for_each(|place| self.positions.set(place.clone()));
+            let after = self.positions.commits().into_iter().zip(before);
+            self.unconfirmed =
+                after.filter(|(after, before)| after != before).map(|(after, _)| after).collect();
+            self.turn = reader.turn();
+            return Ok(response);
+        }
+    }
+
+    /// Leaves a position that is gone to `auto.offset.reset`. A new topic is the group's to assign.
+    fn forget(&mut self, caller: &Caller, lost: &Place) {
+        let is_same =
+            caller.port().host().topic(&lost.topic).is_some_and(|it| it.id == lost.topic_id);
+        if is_same || self.subscription.is_none() {
+            self.positions
+                .set(Place { at: Position::new(lost.at.partition, Offset::NONE), ..lost.clone() });
+        } else {
+            self.positions.remove(lost);
+        }
+    }
+}

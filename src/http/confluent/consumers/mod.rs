@@ -1,0 +1,63 @@
+//! The consumer instances of v2.
+//!
+//! An instance belongs to its user, and lives on its group's coordinator, which every node can find.
+//! It is a task with a membership and positions. Records are fetched only while a request waits.
+
+mod instance;
+mod instances;
+mod offsets;
+mod positions;
+mod records;
+mod requests;
+
+use super::json;
+use crate::{Call, Error, Response, Session};
+use futures::FutureExt as _;
+use instances::{Instances, Key};
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+use purlin_base::types::NodeId;
+use purlin_client::internal::cluster::{Backoff, Retry};
+use purlin_client::internal::group::coordinator::Coordinator;
+use purlin_security::security::access::{Operation, Resource};
+use requests::{Command, Settings};
+use serde_json::json;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The first group of a cluster waits for the offsets topic to be created.
+const COORDINATOR_WAIT: Duration = Duration::from_secs(10);
+
+const SEGMENT: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.');
+
+/// Every route under `/consumers/G`.
+pub(crate) async fn serve(call: Call) -> Result<Response, Error> {
+    let (caller, group) = (call.caller(), call.name(0));
+    requests::check_name("the group", group)?;
+    caller.require(Operation::Read, Resource::group(group))?;
+    let body = requests::body(&call).await?;
+    let session = call.session().await?;
+    let node = coordinator(&session, group, COORDINATOR_WAIT).await?;
+    if node != call.host().node_id() {
+        return call.forward(node, body).await;
+    }
+    let instances = call.port().state::<Instances>();
+    let key = |name: &str| Key {
+        user: caller.principal().clone(),
+        group: group.into(),
+        name: name.into(),
+    };
+    if !call.name(1).is_empty() {
+        let command = Command::parse(&call, &requests::object(&body)?)?;
+        return instances.ask(&key(call.name(1)), caller, command).await;
+    }
+    let (name, settings) = Settings::parse(&requests::object(&body)?)?;
+    instances.create(key(&name), caller.port(), session, settings)?;
+    let [group, instance] = [group, &name].map(|text| utf8_percent_encode(text, SEGMENT));
+    let uri = format!("{}/consumers/{group}/instances/{instance}", call.base_url());
+    Ok(json(&json!({ "instance_id": name, "base_uri": uri })))
+}
+
+async fn coordinator(session: &Session, group: &str, wait: Duration) -> Result<NodeId, Error> {
+    let coordinator = Coordinator::new(Arc::clone(&session.cluster), group);
+    Ok(Retry::new(Backoff::new(20), wait).run(|| coordinator.node().boxed()).await?)
+}

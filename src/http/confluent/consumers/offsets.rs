@@ -1,0 +1,80 @@
+//! A group's committed offsets.
+
+use super::requests::{Commit, Partition};
+use crate::confluent::error::{ILLEGAL_STATE, coded};
+use crate::{Error, Session};
+use futures::FutureExt as _;
+use purlin_base::protocol::ErrorCode;
+use purlin_base::types::{LeaderEpoch, TopicId};
+use purlin_client::Admin;
+use purlin_client::internal::group::coordinator::Coordinator;
+use purlin_client::internal::group::{Assignee, commit_request, first_error};
+use purlin_client::internal::requests;
+use serde_json::{Value, json};
+use std::ops::RangeInclusive;
+use std::sync::Arc;
+use std::time::Duration;
+
+const COMMIT_BY_NAME: RangeInclusive<i16> = 2..=9;
+
+/// A commit can cross the heartbeat that raises the member's epoch.
+const STALE_ATTEMPTS: usize = 20;
+const STALE_PAUSE: Duration = Duration::from_millis(100);
+
+pub(super) async fn commit(
+    session: &Session,
+    group: &str,
+    member: &mut Option<Assignee>,
+    commits: &[Commit],
+) -> Result<(), Error> {
+    if commits.is_empty() {
+        return Ok(());
+    }
+    let coordinator = Coordinator::new(Arc::clone(&session.cluster), group);
+    let mut request = commit_request(
+        &coordinator,
+        commits.iter().map(|it| {
+            let (topic, partition) = &it.partition;
+            (&**topic, TopicId::ZERO, *partition, it.offset, LeaderEpoch::NONE, &*it.metadata)
+        }),
+    );
+    for _ in 0..STALE_ATTEMPTS {
+        let identity = member.as_ref().map_or(Some(("".into(), -1)), Assignee::identity);
+        if let Some(identity) = identity {
+            (request.member_id, request.generation_id_or_member_epoch) = identity;
+            let response = coordinator.call("the commit", &request, COMMIT_BY_NAME, first_error);
+            match first_error(&response.boxed().await?) {
+                ErrorCode::StaleMemberEpoch => {}
+                ErrorCode::UnknownMemberId
+                | ErrorCode::FencedMemberEpoch
+                | ErrorCode::IllegalGeneration => break,
+                code => return Ok(requests::check(code, "the commit")?),
+            }
+        }
+        tokio::time::sleep(STALE_PAUSE).await;
+    }
+    let message = "nothing was committed, because this instance is not a current member of the \
+                   group; subscribe, and read records first";
+    Err(coded(ILLEGAL_STATE, message))
+}
+
+/// Leaves out the partitions without a commit.
+pub(super) async fn committed(
+    session: &Session,
+    group: &str,
+    partitions: &[Partition],
+) -> Result<Vec<Commit>, Error> {
+    let admin = Admin::new(Arc::clone(&session.cluster));
+    let mut all = requests::or_no_group(admin.committed(group).boxed().await)?;
+    let found = partitions.iter().filter_map(|partition @ (topic, index)| {
+        let found = all.remove(&(topic.to_string(), *index))?;
+        let metadata = found.metadata.unwrap_or_default();
+        Some(Commit { partition: partition.clone(), offset: found.offset, metadata })
+    });
+    Ok(found.collect())
+}
+
+pub(super) fn to_json(commits: &[Commit]) -> Value {
+    let row = |Commit { partition: (topic, partition), offset, metadata }: &Commit| json!({ "topic": topic, "partition": partition, "offset": offset.0, "metadata": metadata });
+    commits.iter().map(row).collect()
+}

@@ -1,0 +1,244 @@
+//! What the requests to consumer instances ask for.
+
+use crate::confluent::error::{ILLEGAL_STATE, INVALID_BODY, INVALID_CONFIG, coded};
+use crate::confluent::formats::Format;
+use crate::{Call, Error};
+use bytes::Bytes;
+use purlin_base::env::rng;
+use purlin_base::types::{Offset, TopicId};
+use purlin_client::StartAt;
+use serde_json::{Map, Value};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// A body is parsed into a tree, which takes many times its size.
+const BODY_BYTES_MAX: usize = 256 * 1024;
+const NAME_BYTES_MAX: usize = 1024;
+const METADATA_BYTES_MAX: usize = 4096;
+const TIMEOUT_MAX: Duration = Duration::from_secs(30);
+
+type Object = Map<String, Value>;
+
+/// A topic's name and a partition's number.
+pub(super) type Partition = (Arc<str>, i32);
+
+pub(super) async fn body(call: &Call) -> Result<Bytes, Error> {
+    Some(call.body().await?).filter(|body| body.len() <= BODY_BYTES_MAX).ok_or_else(|| {
+        Error::too_large(format!("a consumer's request may have {BODY_BYTES_MAX} bytes"))
+    })
+}
+
+pub(super) fn object(body: &[u8]) -> Result<Object, Error> {
+    let body = purlin_records::typed::text::without_bom(body).trim_ascii();
+    if matches!(body, b"" | b"null") {
+        return Ok(Object::new());
+    }
+    let mut object: Object = serde_json::from_slice(body)
+        .map_err(|error| Error::bad_request(format!("the body is not a JSON object: {error}")))?;
+    object.retain(|_, value| !value.is_null());
+    Ok(object)
+}
+
+pub(super) fn check_name(what: &str, name: &str) -> Result<(), Error> {
+    if (1..=NAME_BYTES_MAX).contains(&name.len()) {
+        return Ok(());
+    }
+    Err(coded(INVALID_BODY, format!("{what} must be a string of 1 to {NAME_BYTES_MAX} bytes")))
+}
+
+fn name<'a>(what: &str, value: &'a Value) -> Result<&'a str, Error> {
+    let name = value.as_str().unwrap_or_default();
+    check_name(what, name).map(|()| name)
+}
+
+/// Clients write numbers and booleans with and without quotes.
+fn text(value: &Value) -> String {
+    value.as_str().map_or_else(|| value.to_string(), |text| text.trim().to_ascii_lowercase())
+}
+
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Settings {
+    pub(super) format: Format,
+    pub(super) reset: Option<StartAt>,
+    pub(super) commits: bool,
+    pub(super) timeout: Duration,
+}
+
+impl Settings {
+    /// Also returns the instance's name.
+    pub(super) fn parse(body: &Object) -> Result<(String, Self), Error> {
+        let mut instance = format!("rest-consumer-{}", TopicId(rng::id_bytes()));
+        let (reset, timeout) = (Some(StartAt::Latest), Duration::from_secs(1));
+        let mut this = Self { format: Format::Binary, reset, commits: true, timeout };
+        for (key, value) in body {
+            if matches!(key.as_str(), "name" | "id") {
+                name(key, value)?.clone_into(&mut instance);
+            } else {
+                let invalid = |cause| coded(INVALID_CONFIG, format!("{key:.60} {cause}"));
+                this.set(key, &text(value)).map_err(invalid)?;
+            }
+        }
+        Ok((instance, this))
+    }
+
+    fn set(&mut self, key: &str, value: &str) -> Result<(), &'static str> {
+        match (key, value) {
+            ("format", _) => {
+                self.format = Format::from_name(value)
+                    .ok_or("must be binary, json, avro, protobuf or jsonschema")?;
+            }
+            ("auto.offset.reset", "earliest" | "smallest") => self.reset = Some(StartAt::Earliest),
+            ("auto.offset.reset", "latest" | "largest") => self.reset = Some(StartAt::Latest),
+            ("auto.offset.reset", "none") => self.reset = None,
+            ("auto.offset.reset", _) => return Err("must be earliest, latest or none"),
+            ("auto.commit.enable", _) => {
+                self.commits = value.parse().or(Err("must be true or false"))?
+            }
+            ("consumer.request.timeout.ms", _) => {
+                let ms = value.parse().or(Err("must be a whole number from 0"))?;
+                self.timeout = Duration::from_millis(ms).min(TIMEOUT_MAX);
+            }
+            // A request returns with the first records anyway.
+            ("fetch.min.bytes", _) => _ = value.parse::<i64>().or(Err("must be a whole number"))?,
+            ("isolation.level", "read_committed") => {}
+            ("isolation.level", _) => return Err("can only be read_committed"),
+            ("enable.auto.commit", _) => {
+                return Err("is Strimzi's spelling, whose clients would skip records here; write \
+                     auto.commit.enable, and commit the offset of the last record, not the next one");
+            }
+            _ => {
+                return Err("is unknown; the settings are name, format, auto.offset.reset, \
+                     auto.commit.enable, fetch.min.bytes and consumer.request.timeout.ms");
+            }
+        }
+        Ok(())
+    }
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Subscription {
+    pub(super) topics: Vec<String>,
+    pub(super) pattern: Option<String>,
+}
+
+pub(super) struct Poll {
+    pub(super) timeout: Option<Duration>,
+    /// Of keys and values, before they are encoded.
+    pub(super) bytes_max: usize,
+    /// The embedded formats that `Accept` names.
+    pub(super) accepted: Vec<Format>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Commit {
+    pub(super) partition: Partition,
+    /// The next offset to read.
+    pub(super) offset: Offset,
+    pub(super) metadata: String,
+}
+
+pub(super) enum Command {
+    Delete,
+    Subscribe(Subscription),
+    Subscription,
+    Unsubscribe,
+    Assign(Vec<Partition>),
+    Assignment,
+    Poll(Poll),
+    /// `None` for the positions after all records that were returned.
+    Commit(Option<Vec<Commit>>),
+    Committed(Vec<Partition>),
+    Seek(Vec<(Partition, StartAt)>),
+}
+
+impl Command {
+    pub(super) fn parse(call: &Call, body: &Object) -> Result<Self, Error> {
+        // What follows /consumers/G/instances/I/.
+        let resource = call.uri().path().splitn(6, '/').nth(5).unwrap_or_default();
+        let partitions =
+            || list(body, "partitions")?.iter().map(partition).collect::<Result<Vec<_>, _>>();
+        let seek = |start| {
+            Ok::<_, Error>(Self::Seek(partitions()?.into_iter().map(|it| (it, start)).collect()))
+        };
+        Ok(match (call.method().as_str(), resource.trim_end_matches('/')) {
+            ("DELETE", "") => Self::Delete,
+            ("POST", "subscription") => subscribe(body)?,
+            ("GET", "subscription") => Self::Subscription,
+            ("DELETE", "subscription") => Self::Unsubscribe,
+            ("POST", "assignments") => Self::Assign(partitions()?),
+            ("GET", "assignments") => Self::Assignment,
+            ("GET", "records") => Self::Poll(poll(call)?),
+            ("POST", "offsets") if body.is_empty() => Self::Commit(None),
+            ("POST", "offsets") => Self::Commit(Some(
+                list(body, "offsets")?.iter().map(commit).collect::<Result<_, _>>()?,
+            )),
+            ("GET", "offsets") => Self::Committed(partitions()?),
+            ("POST", "positions") => {
+                Self::Seek(list(body, "offsets")?.iter().map(position).collect::<Result<_, _>>()?)
+            }
+            ("POST", "positions/beginning") => seek(StartAt::Earliest)?,
+            ("POST", "positions/end") => seek(StartAt::Latest)?,
+            _ => return Err(Error::not_found("a consumer has no such resource")),
+        })
+    }
+}
+
+fn list<'a>(body: &'a Object, key: &str) -> Result<&'a Vec<Value>, Error> {
+    let missing = || coded(INVALID_BODY, format!("the body needs a list named {key}"));
+    body.get(key).and_then(Value::as_array).ok_or_else(missing)
+}
+
+fn number(row: &Value, key: &str, least: i64, most: i64) -> Result<i64, Error> {
+    let number = text(&row[key]).parse().ok().filter(|number| (least..=most).contains(number));
+    number.ok_or_else(|| coded(INVALID_BODY, format!("{key} must be a whole number from {least}")))
+}
+
+fn partition(row: &Value) -> Result<Partition, Error> {
+    Ok((name("topic", &row["topic"])?.into(), number(row, "partition", 0, i32::MAX.into())? as i32))
+}
+
+fn position(row: &Value) -> Result<(Partition, StartAt), Error> {
+    Ok((partition(row)?, StartAt::Offset(Offset(number(row, "offset", 0, i64::MAX)?))))
+}
+
+/// A client posts the offset of its last record.
+fn commit(row: &Value) -> Result<Commit, Error> {
+    let offset = Offset(number(row, "offset", -1, i64::MAX - 1)? + 1);
+    let metadata = row["metadata"].as_str().unwrap_or_default().to_owned();
+    if metadata.len() > METADATA_BYTES_MAX {
+        return Err(coded(INVALID_BODY, format!("metadata may have {METADATA_BYTES_MAX} bytes")));
+    }
+    Ok(Commit { partition: partition(row)?, offset, metadata })
+}
+
+fn subscribe(body: &Object) -> Result<Command, Error> {
+    let pattern = body.get("topic_pattern").map(|it| name("topic_pattern", it)).transpose()?;
+    let mut topics = Vec::new();
+    if pattern.is_none() || body.contains_key("topics") {
+        for topic in list(body, "topics")? {
+            topics.push(name("a topic", topic)?.to_owned());
+        }
+    }
+    topics.sort_unstable();
+    topics.dedup();
+    match (topics.is_empty(), pattern.map(str::to_owned)) {
+        (true, None) => Ok(Command::Unsubscribe),
+        (false, Some(_)) => Err(coded(ILLEGAL_STATE, "give topics or topic_pattern, not both")),
+        (_, pattern) => Ok(Command::Subscribe(Subscription { topics, pattern })),
+    }
+}
+
+fn poll(call: &Call) -> Result<Poll, Error> {
+    let params = call.params(&["timeout", "max_bytes"])?;
+    // Clients ask for the default with -1.
+    let number = |name| match params.text(name)? {
+        Some("-1") => Ok(None),
+        _ => params.number(name, 0..=usize::MAX),
+    };
+    let accepted = call.header("accept").unwrap_or_default().split(',');
+    Ok(Poll {
+        timeout: number("timeout")?.map(|ms| Duration::from_millis(ms as u64).min(TIMEOUT_MAX)),
+        bytes_max: number("max_bytes")?.filter(|bytes| *bytes > 0).unwrap_or(usize::MAX),
+        accepted: accepted.filter_map(Format::from_media_type).collect(),
+    })
+}

@@ -1,0 +1,182 @@
+//! Confluent's embedded formats: how a key or value stands in a JSON body.
+
+use super::error::{INVALID_SCHEMA, WRONG_FORMAT, coded, of_schema};
+use crate::Error;
+use base64::Engine as _;
+use base64::engine::general_purpose::{STANDARD, STANDARD_NO_PAD};
+use bytes::Bytes;
+use purlin_client::consumer::ConsumerRecord;
+use purlin_records::schema_client::{self, Registry};
+use purlin_records::typed::{Decoder, Part};
+use purlin_schema::schema::{self, Allowance, Schema, SchemaId, Source};
+use serde_json::value::RawValue;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Format {
+    Binary,
+    Json,
+    Avro,
+    Protobuf,
+    JsonSchema,
+}
+
+impl Format {
+    const ALL: [Self; 5] = [Self::Binary, Self::Json, Self::Avro, Self::Protobuf, Self::JsonSchema];
+
+    pub(crate) fn media_type(self) -> &'static str {
+        match self {
+            Self::Binary => "application/vnd.kafka.binary.v2+json",
+            Self::Json => "application/vnd.kafka.json.v2+json",
+            Self::Avro => "application/vnd.kafka.avro.v2+json",
+            Self::Protobuf => "application/vnd.kafka.protobuf.v2+json",
+            Self::JsonSchema => "application/vnd.kafka.jsonschema.v2+json",
+        }
+    }
+
+    pub(crate) fn name(self) -> &'static str {
+        self.media_type().trim_start_matches("application/vnd.kafka.").trim_end_matches(".v2+json")
+    }
+
+    /// In any case, so that it also reads the `type` of v3.
+    pub(crate) fn from_name(name: &str) -> Option<Self> {
+        Self::ALL.into_iter().find(|format| format.name().eq_ignore_ascii_case(name))
+    }
+
+    /// `None` for a media type that names no embedded format.
+    pub(crate) fn from_media_type(text: &str) -> Option<Self> {
+        let bare = text.split(';').next()?.trim();
+        Self::ALL.into_iter().find(|format| format.media_type().eq_ignore_ascii_case(bare))
+    }
+
+    pub(crate) fn schema_format(self) -> Option<schema::Format> {
+        match self {
+            Self::Binary | Self::Json => None,
+            Self::Avro => Some(schema::Format::Avro),
+            Self::Protobuf => Some(schema::Format::Protobuf),
+            Self::JsonSchema => Some(schema::Format::Json),
+        }
+    }
+
+    /// Appends the record's key or value. `decoder` must print Avro's standard encoding.
+    pub(super) async fn write(
+        self,
+        decoder: &Decoder,
+        record: &ConsumerRecord,
+        part: Part,
+        out: &mut Vec<u8>,
+    ) -> Result<(), Error> {
+        let unfit = |cause: &str| {
+            let ConsumerRecord { topic, partition, offset, .. } = record;
+            let (part, format) = (part.name(), self.name());
+            let message = format!(
+                "the {part} at offset {offset} of {topic}-{partition} is not {format}: {cause}; \
+                 move past it with POST positions, or use a consumer with the format binary"
+            );
+            coded(WRONG_FORMAT, message)
+        };
+        match (self, part.pick(&record.key, &record.value)) {
+            (_, None) => out.extend_from_slice(b"null"),
+            (Self::Binary, Some(bytes)) => {
+                out.push(b'"');
+                out.extend_from_slice(STANDARD.encode(bytes).as_bytes());
+                out.push(b'"');
+            }
+            (Self::Json, Some(bytes)) => match serde_json::from_slice::<&RawValue>(bytes) {
+                Ok(json) => out.extend_from_slice(json.get().as_bytes()),
+                Err(error) => {
+                    plain_key(part, bytes, out).ok_or_else(|| unfit(&error.to_string()))?
+                }
+            },
+            (_, Some(bytes)) => match decoder.decode(record, part).await {
+                Ok(Some(decoded)) => out.extend_from_slice(&decoded.json),
+                Ok(None) => {
+                    plain_key(part, bytes, out).ok_or_else(|| unfit("it names no schema"))?
+                }
+                Err(schema_client::Error::Invalid(cause)) => return Err(unfit(&cause)),
+                Err(error) => return Err(error.into()),
+            },
+        }
+        Ok(())
+    }
+}
+
+/// Most Kafka producers write keys as plain text, whatever the format of their values.
+fn plain_key(part: Part, bytes: &[u8], out: &mut Vec<u8>) -> Option<()> {
+    let text = str::from_utf8(bytes).ok().filter(|_| part == Part::Key)?;
+    serde_json::to_writer(out, text).ok()
+}
+
+/// Turns the keys or the values of one request into bytes.
+#[derive(Debug, Clone)]
+pub(crate) enum Encoder {
+    Binary,
+    Json,
+    Schema { id: i32, schema: Schema },
+}
+
+impl Encoder {
+    /// The schema with this id, which must have the `format`, if one is given.
+    pub(crate) async fn by_id(
+        registry: &Registry,
+        format: Option<schema::Format>,
+        id: i32,
+    ) -> Result<Self, Error> {
+        let schema = registry.schema(SchemaId::Id(id)).await.map_err(of_schema)?;
+        if let Some(format) = format.filter(|format| *format != schema.format()) {
+            let message = format!("schema {id} is {}, not {format}", schema.format());
+            return Err(coded(INVALID_SCHEMA, message));
+        }
+        Ok(Self::Schema { id, schema })
+    }
+
+    /// Registers the schema, unless the subject has it: a look-up needs fewer rights.
+    pub(crate) async fn by_text(
+        registry: &Registry,
+        format: schema::Format,
+        subject: &str,
+        text: &str,
+    ) -> Result<Self, Error> {
+        let source = Source { format, text: text.into(), references: Vec::new() };
+        let id = match registry.look_up(subject, &source, false).await.map_err(of_schema)? {
+            Some(version) => version.id,
+            None => registry.register(subject, &source, false).await.map_err(of_schema)?,
+        };
+        Self::by_id(registry, Some(format), id).await
+    }
+
+    pub(crate) fn schema_id(&self) -> Option<i32> {
+        if let Self::Schema { id, .. } = self { Some(*id) } else { None }
+    }
+
+    /// `json` is one valid JSON value. `null` gives no key or value. The error is the cause.
+    pub(crate) fn encode(
+        &self,
+        json: &str,
+        allowance: &Allowance<'_>,
+    ) -> Result<Option<Bytes>, String> {
+        let bytes = match self {
+            _ if json == "null" => return Ok(None),
+            Self::Binary => serde_json::from_str::<String>(json)
+                .ok()
+                .and_then(|text| STANDARD_NO_PAD.decode(text.trim_end_matches('=')).ok())
+                .ok_or("expected a string in base64")?,
+            Self::Json => compact(json),
+            Self::Schema { id, schema } => schema
+                .encode_standard(*id, json.as_bytes(), allowance)
+                .map_err(|error| error.to_string())?,
+        };
+        Ok(Some(bytes.into()))
+    }
+}
+
+/// Drops white space outside strings, so that the layout of a key does not choose its partition.
+fn compact(json: &str) -> Vec<u8> {
+    let (mut in_string, mut is_escaped) = (false, false);
+    let mut bytes = json.as_bytes().to_vec();
+    bytes.retain(|&byte| {
+        in_string ^= byte == b'"' && !is_escaped;
+        is_escaped = byte == b'\\' && !is_escaped;
+        in_string || !byte.is_ascii_whitespace()
+    });
+    bytes
+}

@@ -1,0 +1,101 @@
+//! The topics, partitions and brokers of v2.
+
+use super::json;
+use crate::read::{find_places, find_topic};
+use crate::{Call, Error, Response};
+use futures::FutureExt as _;
+use purlin_base::protocol::ErrorCode;
+use purlin_base::types::NodeId;
+use purlin_client::cluster::{PartitionInfo, TopicInfo};
+use purlin_client::internal::requests;
+use purlin_client::{Admin, StartAt, admin};
+use purlin_security::security::access::{Operation, Resource};
+use serde_json::{Map, Value, json};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::timeout;
+
+const CATCH_UP_MAX: Duration = Duration::from_secs(1);
+
+/// `GET /brokers`
+pub(crate) async fn brokers(call: Call) -> Result<Response, Error> {
+    let session = call.session().await?;
+    session.cluster.refresh(Some(&[])).boxed().await?;
+    let ids: Vec<i32> = session.cluster.snapshot().brokers.keys().map(|id| id.0).collect();
+    Ok(json(&json!({ "brokers": ids })))
+}
+
+/// `GET /topics`
+pub(crate) async fn list(call: Call) -> Result<Response, Error> {
+    // Without a quorum, the list is what this node knows.
+    _ = timeout(CATCH_UP_MAX, call.host().catch_up()).await;
+    let session = call.session().await?;
+    // Not through the session's cache, which would keep all topics for each caller.
+    let response = session.cluster.ask_any(&requests::metadata(None, false)).boxed().await?;
+    let topics = response.topics.iter().filter(|topic| !topic.is_internal);
+    let mut names: Vec<&str> = topics.filter_map(|topic| topic.name.as_deref()).collect();
+    names.sort_unstable();
+    Ok(json(&names.into()))
+}
+
+/// `GET /topics/T`
+pub(crate) async fn topic(call: Call) -> Result<Response, Error> {
+    let topic = describe(&call, &[]).await?;
+    let admin = Admin::new(Arc::clone(&call.session().await?.cluster));
+    let resource = admin::Resource::Topic(topic.name.clone());
+    let entries = admin.describe_configs(&resource, false).boxed().await;
+    let entries = requests::none_if(ErrorCode::TopicAuthorizationFailed, entries)?;
+    let configs: Option<Map<String, Value>> =
+        entries.map(|all| all.into_iter().map(|it| (it.name, it.value.into())).collect());
+    Ok(json(&json!({ "name": topic.name, "configs": configs, "partitions": rows(&topic) })))
+}
+
+/// `GET /topics/T/partitions`
+pub(crate) async fn partitions(call: Call) -> Result<Response, Error> {
+    Ok(json(&rows(&*describe(&call, &[]).await?)))
+}
+
+/// `GET /topics/T/partitions/P`
+pub(crate) async fn partition(call: Call) -> Result<Response, Error> {
+    let number = partition_number(&call)?;
+    let topic = describe(&call, &[number]).await?;
+    let info = topic
+        .partition(number)
+        .ok_or_else(|| Error::unavailable("the partition is being created"))?;
+    Ok(json(&row((number, info))))
+}
+
+/// `GET /topics/T/partitions/P/offsets`
+pub(crate) async fn offsets(call: Call) -> Result<Response, Error> {
+    let one = [partition_number(&call)?];
+    let (id, session) = (describe(&call, &one).await?.id, call.session().await?);
+    let mut body = json!({});
+    for (name, start) in [("beginning_offset", StartAt::Earliest), ("end_offset", StartAt::Latest)]
+    {
+        let places = find_places(&session, &call.name(0).into(), id, &one, start).await?;
+        body[name] = places.first().map(|place| place.at.offset.0).into();
+    }
+    Ok(json(&body))
+}
+
+fn partition_number(call: &Call) -> Result<i32, Error> {
+    call.name(1).parse().map_err(|_| Error::not_found("a partition is a number").confluent(40402))
+}
+
+async fn describe(call: &Call, partitions: &[i32]) -> Result<Arc<TopicInfo>, Error> {
+    let name = call.name(0);
+    call.caller().require(Operation::Describe, Resource::topic(name))?;
+    find_topic(call.caller(), name, partitions).await?;
+    Ok(call.session().await?.cluster.require_topic(name).boxed().await?)
+}
+
+fn rows(topic: &TopicInfo) -> Value {
+    (0..).zip(&topic.partitions).map(row).collect()
+}
+
+fn row((number, info): (i32, &PartitionInfo)) -> Value {
+    let leader = info.leader.unwrap_or(NodeId::NONE);
+    let replica = |id: &NodeId| json!({ "broker": id.0, "leader": *id == leader, "in_sync": info.isr.contains(id) });
+    let replicas: Value = info.replicas.iter().map(replica).collect();
+    json!({ "partition": number, "leader": leader.0, "replicas": replicas })
+}

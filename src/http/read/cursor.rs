@@ -1,0 +1,157 @@
+//! Where a reader stands in a topic, as URL-safe text. FORMAT.md has the layout.
+
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use purlin_base::types::{LeaderEpoch, Offset, TopicId};
+
+/// Keeps a cursor short enough for a URL or a header.
+pub(super) const PARTITIONS_MAX: usize = 128;
+
+const VERSION: u8 = 1;
+
+/// The next offset to read in a partition.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Position {
+    pub(crate) partition: i32,
+    pub(crate) offset: Offset,
+    /// A leader epoch whose log reached `offset`. If it ends earlier now, the log was truncated.
+    pub(crate) epoch: LeaderEpoch,
+}
+
+impl Position {
+    /// A position that depends on no record before it.
+    pub(crate) fn new(partition: i32, offset: Offset) -> Self {
+        Self { partition, offset, epoch: LeaderEpoch::NONE }
+    }
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Cursor {
+    pub(super) topic_id: TopicId,
+    /// Whether it also covers the partitions that are added later.
+    pub(super) is_whole: bool,
+    /// The index of the position that is served first, so that partitions take turns.
+    pub(super) turn: usize,
+    /// Ascending by partition, and never empty.
+    pub(super) positions: Vec<Position>,
+}
+
+impl Cursor {
+    pub(super) fn encode(&self) -> String {
+        let mut bytes = Vec::with_capacity(32 + 8 * self.positions.len());
+        bytes.extend([VERSION, self.is_whole.into(), self.turn as u8]);
+        bytes.extend(self.topic_id.0);
+        for position in &self.positions {
+            if !self.is_whole {
+                write_varint(&mut bytes, position.partition.into());
+            }
+            write_varint(&mut bytes, position.offset.0);
+            write_varint(&mut bytes, i64::from(position.epoch.0) + 1);
+        }
+        // A cursor that was cut or mistyped must not stand for another position.
+        bytes.extend(crc32c::crc32c(&bytes).to_be_bytes());
+        URL_SAFE_NO_PAD.encode(bytes)
+    }
+
+    pub(super) fn decode(text: &str) -> Option<Self> {
+        let bytes = URL_SAFE_NO_PAD.decode(text.trim().trim_matches('"')).ok()?;
+        let (body, checksum) = bytes.split_last_chunk()?;
+        Self::parse(body).filter(|_| crc32c::crc32c(body).to_be_bytes() == *checksum)
+    }
+
+    fn parse(body: &[u8]) -> Option<Self> {
+        let [VERSION, is_whole @ (0 | 1), turn, rest @ ..] = body else { return None };
+        let (topic_id, mut rest) = rest.split_first_chunk()?;
+        let (is_whole, turn) = (*is_whole == 1, usize::from(*turn));
+        let mut positions = Vec::new();
+        while !rest.is_empty() && positions.len() < PARTITIONS_MAX {
+            let partition = if is_whole { positions.len() as i64 } else { read_varint(&mut rest)? };
+            positions.push(Position {
+                partition: partition.try_into().ok()?,
+                offset: Offset(read_varint(&mut rest)?),
+                epoch: LeaderEpoch((read_varint(&mut rest)? - 1).try_into().ok()?),
+            });
+        }
+        let is_valid = rest.is_empty()
+            && turn < positions.len()
+            && positions.is_sorted_by(|a, b| a.partition < b.partition);
+        is_valid.then_some(Self { topic_id: TopicId(*topic_id), is_whole, turn, positions })
+    }
+
+    /// Keeps only these partitions. The error is one that the cursor does not cover.
+    pub(super) fn narrow(&mut self, partitions: &[i32]) -> Result<(), i32> {
+        let position = |&partition: &i32| {
+            let known = self.positions.iter().find(|it| it.partition == partition).copied();
+            known.or(self.is_whole.then(|| Position::new(partition, Offset::ZERO))).ok_or(partition)
+        };
+        if !partitions.is_empty() {
+            self.positions = partitions.iter().map(position).collect::<Result<_, _>>()?;
+            (self.is_whole, self.turn) = (false, self.turn % partitions.len());
+        }
+        Ok(())
+    }
+}
+
+fn write_varint(bytes: &mut Vec<u8>, mut value: i64) {
+    while value >= 0x80 {
+        bytes.push(value as u8 | 0x80);
+        value >>= 7;
+    }
+    bytes.push(value as u8);
+}
+
+/// At most 63 bits, so never negative.
+fn read_varint(bytes: &mut &[u8]) -> Option<i64> {
+    let last = bytes.iter().take(9).position(|byte| *byte < 0x80)?;
+    let digits = bytes.split_off(..=last)?;
+    Some(digits.iter().rev().fold(0, |value, byte| (value << 7) | i64::from(byte & 0x7f)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn cursor(is_whole: bool) -> Cursor {
+        let last =
+            Position { partition: 1, offset: Offset(i64::MAX), epoch: LeaderEpoch(i32::MAX) };
+        let positions = vec![Position::new(0, Offset(300)), last];
+        Cursor { topic_id: TopicId([7; 16]), is_whole, turn: 1, positions }
+    }
+
+    #[test]
+    fn a_cursor_is_read_back_whole_or_not_at_all() {
+        for cursor in [cursor(true), cursor(false)] {
+            let text = cursor.encode();
+            assert_eq!(Cursor::decode(&text), Some(cursor));
+            for at in 0..text.len() {
+                assert_eq!(Cursor::decode(&text[..at]), None);
+                let other = if &text[at..=at] == "A" { "B" } else { "A" };
+                assert_eq!(Cursor::decode(&[&text[..at], other, &text[at + 1..]].concat()), None);
+            }
+        }
+    }
+
+    #[test]
+    fn any_body_that_parses_is_a_usable_cursor() {
+        let valid = URL_SAFE_NO_PAD.decode(cursor(false).encode()).expect("base64");
+        let mut parsed = 0;
+        for (at, byte) in (0..valid.len() - 4).flat_map(|at| (0..=255).map(move |byte| (at, byte)))
+        {
+            let mut body = valid[..valid.len() - 4].to_vec();
+            body[at] = byte;
+            let Some(cursor) = Cursor::parse(&body) else { continue };
+            assert!(cursor.positions.iter().all(|it| it.offset.0 >= 0 && it.partition >= 0));
+            assert_eq!(Cursor::decode(&cursor.encode()), Some(cursor));
+            parsed += 1;
+        }
+        assert!(parsed > 16 * 256);
+    }
+
+    #[test]
+    fn only_a_cursor_of_the_whole_topic_covers_new_partitions() {
+        assert_eq!(cursor(false).narrow(&[0, 5]), Err(5));
+        let mut whole = cursor(true);
+        assert_eq!(whole.narrow(&[0, 5]), Ok(()));
+        assert_eq!(whole.positions, [Position::new(0, Offset(300)), Position::new(5, Offset(0))]);
+    }
+}

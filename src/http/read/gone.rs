@@ -1,0 +1,65 @@
+//! Why a reader cannot go on without missing records.
+
+use super::Place;
+use crate::Error;
+use axum::http::StatusCode;
+use purlin_base::types::{LeaderEpoch, Offset, TopicId};
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Gone {
+    /// The partition now starts at this offset.
+    RecordsDeleted(Offset),
+    /// The records from this offset on were lost or replaced.
+    Truncated(Offset),
+    TopicDeleted,
+    TopicReplaced,
+    RolledBack,
+}
+
+impl Gone {
+    /// Judges by a topic's id and leader epochs, which must be as new as the quorum's.
+    pub(super) fn by_metadata(
+        place: &Place,
+        topic: Option<&(TopicId, Vec<LeaderEpoch>)>,
+    ) -> Option<Self> {
+        let Some((id, epochs)) = topic else { return Some(Self::TopicDeleted) };
+        if *id != place.topic_id {
+            return Some(Self::TopicReplaced);
+        }
+        let epoch = epochs.get(place.at.partition as usize);
+        epoch.is_none_or(|epoch| *epoch < place.at.epoch).then_some(Self::RolledBack)
+    }
+
+    pub(super) fn error(self, topic: &str, partition: i32, offset: Offset) -> Error {
+        let (cause, message) = match self {
+            Self::RecordsDeleted(start) => (
+                "records_deleted",
+                format!(
+                    "the next offset of {topic}-{partition} is {offset}, but retention or a command \
+                     has deleted the records before {start}"
+                ),
+            ),
+            Self::Truncated(end) => (
+                "truncated",
+                format!(
+                    "the next offset of {topic}-{partition} is {offset}, but its log was truncated \
+                     to {end} by a restore or an unclean election"
+                ),
+            ),
+            Self::TopicDeleted => ("topic_deleted", format!("topic '{topic}' was deleted")),
+            Self::TopicReplaced => (
+                "topic_replaced",
+                format!("the cursor is of another topic, or '{topic}' was re-created or restored"),
+            ),
+            Self::RolledBack => (
+                "rolled_back",
+                format!(
+                    "the cursor is newer than {topic}-{partition}: the cluster was restored from \
+                     an older copy"
+                ),
+            ),
+        };
+        let next = "Start again without the cursor, at offset=earliest, latest or @TIME.";
+        Error::new(StatusCode::GONE, "gone", message, next).with("cause", cause.into())
+    }
+}

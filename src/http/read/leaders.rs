@@ -1,0 +1,195 @@
+//! A session's requests to partition leaders, over a few connections that its readers share.
+
+use super::Position;
+use futures::FutureExt as _;
+use purlin_base::env::sync::Mutex;
+use purlin_base::protocol::ErrorCode;
+use purlin_base::protocol::messages::offset_for_leader_epoch::{
+    OffsetForLeaderEpochRequest, OffsetForLeaderPartition, OffsetForLeaderTopic,
+};
+use purlin_base::types::{LeaderEpoch, NodeId, Offset, PartitionIndex, TopicId};
+use purlin_client::connection::Connection;
+use purlin_client::internal::consumer::{Isolation, Slice};
+use purlin_client::internal::requests;
+use purlin_client::{Cluster, Error};
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::time::{Instant, timeout};
+
+/// Readers of one session that fetch at once. Each has a connection to itself meanwhile, so that a
+/// read from the bucket or a cold disk does not hold up the others.
+const FETCHES_MAX: usize = 8;
+
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// A position in one incarnation of a topic.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Place {
+    pub(crate) topic: Arc<str>,
+    pub(crate) topic_id: TopicId,
+    pub(crate) at: Position,
+}
+
+/// A place, and the epoch that its leader must have.
+pub(super) type Row = (Place, LeaderEpoch);
+
+impl Place {
+    pub(super) fn refusal(&self, code: ErrorCode) -> Error {
+        Error::refused(format!("reading {}-{}", self.topic, self.at.partition), code, None)
+    }
+}
+
+pub(super) struct Leaders {
+    turns: Arc<Semaphore>,
+    idle: Mutex<HashMap<NodeId, Vec<Connection>>>,
+    throttled_until: Mutex<Instant>,
+    /// When the last request for metadata began, and its topics.
+    refreshed: tokio::sync::Mutex<(Instant, Vec<String>)>,
+}
+
+impl Default for Leaders {
+    fn default() -> Self {
+        Self {
+            turns: Arc::new(Semaphore::new(FETCHES_MAX)),
+            idle: Mutex::default(),
+            throttled_until: Mutex::new(Instant::now()),
+            refreshed: (Instant::now(), Vec::new()).into(),
+        }
+    }
+}
+
+impl Leaders {
+    /// How long the caller's quota forbids the next fetch.
+    pub(super) fn throttle(&self) -> Duration {
+        self.throttled_until.lock().saturating_duration_since(Instant::now())
+    }
+
+    pub(super) async fn wait_for_quota(&self) {
+        if !self.throttle().is_zero() {
+            tokio::time::sleep(self.throttle()).await;
+        }
+    }
+
+    pub(super) fn try_turn(&self) -> Option<OwnedSemaphorePermit> {
+        Arc::clone(&self.turns).try_acquire_owned().ok().filter(|_| self.throttle().is_zero())
+    }
+
+    pub(super) async fn turn(&self) -> OwnedSemaphorePermit {
+        let turn = Arc::clone(&self.turns).acquire_owned().await;
+        self.wait_for_quota().await;
+        turn.expect("invariant: the semaphore is never closed")
+    }
+
+    /// After a failover, all readers of a topic ask at once, and share one request.
+    pub(super) async fn refresh(&self, cluster: &Cluster, topics: &[&str]) -> Result<(), Error> {
+        let asked = Instant::now();
+        let mut last = self.refreshed.lock().await;
+        let (began, known) = &*last;
+        if *began < asked || known != topics {
+            let began = Instant::now();
+            cluster.refresh(Some(topics)).boxed().await?;
+            *last = (began, topics.iter().map(ToString::to_string).collect());
+        }
+        Ok(())
+    }
+
+    async fn take(&self, cluster: &Cluster, node: NodeId) -> Result<Connection, Error> {
+        let idle = self.idle.lock().get_mut(&node).and_then(|idle| {
+            idle.retain(|connection| !connection.is_closed());
+            idle.pop()
+        });
+        if let Some(connection) = idle {
+            return Ok(connection);
+        }
+        let unknown =
+            || Error::refused(format!("node {node}"), ErrorCode::BrokerNotAvailable, None);
+        let broker = cluster.snapshot().brokers.remove(&node).ok_or_else(unknown)?;
+        cluster.open(&broker.address).boxed().await
+    }
+
+    fn put_back(&self, node: NodeId, connection: Connection) {
+        self.idle.lock().entry(node).or_default().push(connection);
+    }
+
+    /// One result for each row. The first row with records gets at least a batch.
+    pub(super) async fn fetch(
+        &self,
+        cluster: &Cluster,
+        node: NodeId,
+        rows: &[Row],
+        wait: Duration,
+        bytes_max: usize,
+    ) -> Result<Vec<Result<Slice, Error>>, Error> {
+        let wanted = rows.iter().map(|(Place { topic, topic_id, at }, epoch)| {
+            (&**topic, *topic_id, requests::fetch_row(at.partition, *epoch, at.offset, bytes_max))
+        });
+        let mut request = requests::fetch(wanted, wait.as_millis() as i32, 1, bytes_max);
+        request.isolation_level = Isolation::ReadCommitted.to_i8();
+        let connection = self.take(cluster, node).await?;
+        let mut response =
+            connection.begin(&request, wait + RESPONSE_TIMEOUT, i16::MAX)?.wait().boxed();
+        // Only a leader that is late may have been replaced.
+        let response = match timeout(wait, &mut response).await {
+            Ok(response) => response?,
+            Err(_) => cluster.unless_gone(&connection, Vec::new, response).boxed().await?,
+        };
+        self.put_back(node, connection);
+        if let Ok(ms @ 1..) = u64::try_from(response.throttle_time_ms) {
+            *self.throttled_until.lock() = Instant::now() + Duration::from_millis(ms);
+        }
+        requests::check(response.error_code, "reading")?;
+        let mut found = HashMap::new();
+        for topic in response.responses {
+            for data in topic.partitions {
+                found.insert((topic.topic_id, data.partition_index.0), data);
+            }
+        }
+        let slice = |(place, _): &Row| match found.remove(&(place.topic_id, place.at.partition)) {
+            Some(data) => Slice::new(Arc::clone(&place.topic), place.at.offset, data),
+            None => Err(place.refusal(ErrorCode::LeaderNotAvailable)),
+        };
+        Ok(rows.iter().map(slice).collect())
+    }
+
+    /// For each row, where its log was truncated, if that was below its position (KIP-320). Only
+    /// positions from an earlier leader epoch need a request.
+    pub(super) async fn truncations(
+        &self,
+        cluster: &Cluster,
+        node: NodeId,
+        rows: &[Row],
+    ) -> Result<Vec<Result<Option<Offset>, Error>>, Error> {
+        let is_older = |(place, epoch): &Row| place.at.epoch.is_known() && place.at.epoch < *epoch;
+        let mut request =
+            OffsetForLeaderEpochRequest { replica_id: NodeId::NONE, ..Default::default() };
+        for (place, epoch) in rows.iter().filter(|row| is_older(row)) {
+            let partitions = vec![OffsetForLeaderPartition {
+                partition: PartitionIndex(place.at.partition),
+                current_leader_epoch: *epoch,
+                leader_epoch: place.at.epoch,
+                ..Default::default()
+            }];
+            let topic = (&*place.topic).into();
+            request.topics.push(OffsetForLeaderTopic { topic, partitions, ..Default::default() });
+        }
+        let mut topics = Vec::new();
+        if !request.topics.is_empty() {
+            let connection = self.take(cluster, node).await?;
+            topics = connection.begin(&request, RESPONSE_TIMEOUT, i16::MAX)?.wait().await?.topics;
+            self.put_back(node, connection);
+        }
+        let judge = |place: &Place| {
+            let own = topics.iter().filter(|it| *it.topic == *place.topic);
+            let end =
+                own.flat_map(|it| &it.partitions).find(|it| it.partition.0 == place.at.partition);
+            let end = end.ok_or_else(|| place.refusal(ErrorCode::LeaderNotAvailable))?;
+            if end.error_code.is_err() {
+                return Err(place.refusal(end.error_code));
+            }
+            Ok(Some(end.end_offset).filter(|end| (Offset::ZERO..place.at.offset).contains(end)))
+        };
+        Ok(rows.iter().map(|row| if is_older(row) { judge(&row.0) } else { Ok(None) }).collect())
+    }
+}

@@ -1,0 +1,41 @@
+//! Reads by cursor, and server-sent events.
+//!
+//! ```text
+//! page, stream → Reader ─ behind ────→ Leaders: a fetch that does not wait
+//!                       └ caught up ─→ Tails: one long poll for each session and leader
+//! ```
+//!
+//! Invariants:
+//! - A position moves only past records that were handed on, filtered out, or never committed.
+//! - 410 needs evidence, from the partition's leader or from metadata that the quorum confirmed.
+//! - A reader that waits holds no records and no connection of its own.
+
+mod cursor;
+mod gone;
+mod leaders;
+mod page;
+mod query;
+mod reader;
+mod render;
+mod reservation;
+mod stream;
+mod tails;
+
+pub(crate) use cursor::Position;
+pub(crate) use leaders::Place;
+pub(crate) use query::{find_places, find_topic};
+pub(crate) use reader::{Reader, Wait};
+pub(crate) use render::{Renderer, decoder};
+
+use crate::{Call, Error, Response};
+use query::Query;
+
+/// `GET /v1/topics/T/records`
+pub(crate) async fn get(call: Call) -> Result<Response, Error> {
+    let query = Query::parse(&call)?;
+    if stream::is_wanted(call.headers()) {
+        Box::pin(stream::open(call.caller(), query)).await
+    } else {
+        Box::pin(page::read(call.caller(), &query)).await
+    }
+}

@@ -1,0 +1,276 @@
+//! The parameters of a read, and where it starts.
+
+use super::cursor::{Cursor, PARTITIONS_MAX};
+use super::gone::Gone;
+use super::leaders::Leaders;
+use super::{Place, Position, Reader, Renderer, Wait, stream};
+use crate::{Call, Caller, Error, Session};
+use axum::http::StatusCode;
+use futures::FutureExt as _;
+use purlin_base::env::clock::{Clock as _, SystemClock};
+use purlin_base::types::{LeaderEpoch, Offset, TopicId};
+use purlin_client::consumer::{ConsumerRecord, Isolation};
+use purlin_client::internal::consumer::Lookup;
+use purlin_client::{Error as ClientError, StartAt};
+use purlin_records::time::start_at;
+use purlin_security::security::access::{Operation, Resource};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::{Instant, timeout};
+
+const LIMIT_MAX: usize = 10_000;
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(15);
+
+/// Retention may overtake a start that was looked up a moment ago.
+const START_ATTEMPTS: usize = 3;
+
+enum Start {
+    At(StartAt),
+    After(Cursor),
+}
+
+pub(super) struct Query {
+    topic: Arc<str>,
+    start: Start,
+    /// Ascending; empty for all.
+    partitions: Vec<i32>,
+    pub(super) key: Option<Vec<u8>>,
+    decodes: bool,
+    pub(super) limit: Option<usize>,
+    pub(super) wait: Option<Duration>,
+}
+
+fn after(name: &str, text: &str) -> Result<Start, Error> {
+    Cursor::decode(text).map(Start::After).ok_or_else(|| {
+        Error::bad_request(format!("{name} is not a cursor")).next(
+            "Pass a response's `after` or an event's id unchanged. An offset goes in `offset`.",
+        )
+    })
+}
+
+fn check_count(topic: &str, count: usize) -> Result<(), Error> {
+    if count <= PARTITIONS_MAX {
+        return Ok(());
+    }
+    let message =
+        format!("a read covers at most {PARTITIONS_MAX} partitions of '{topic}', not {count}");
+    Err(Error::bad_request(message).next("Name some of them, as in partition=0,1,2."))
+}
+
+impl Query {
+    pub(super) fn parse(call: &Call) -> Result<Self, Error> {
+        let params =
+            call.params(&["offset", "after", "partition", "key", "decode", "limit", "wait"])?;
+        let resumed = call.header("last-event-id");
+        let resumed = resumed.filter(|id| !id.is_empty() && stream::is_wanted(call.headers()));
+        let start = match (resumed, params.text("after")?, params.text("offset")?) {
+            (Some(id), ..) => after("Last-Event-ID", id)?,
+            (_, Some(_), Some(_)) => {
+                return Err(Error::bad_request("give offset or after, not both"));
+            }
+            (_, Some(cursor), None) => after("after", cursor)?,
+            (_, None, offset) => start_at(offset.unwrap_or("latest"), SystemClock.now())
+                .map(Start::At)
+                .map_err(|cause| Error::bad_request(cause).at("offset"))?,
+        };
+        let mut partitions = Vec::new();
+        for text in params.texts("partition")?.into_iter().flat_map(|list| list.split(',')) {
+            let number = text.trim().parse().ok().filter(|number: &i32| *number >= 0);
+            let invalid = || Error::bad_request("partition must be numbers from 0, as in 0,1,2");
+            partitions.push(number.ok_or_else(invalid)?);
+        }
+        partitions.sort_unstable();
+        partitions.dedup();
+        check_count(call.name(0), partitions.len())?;
+        Ok(Self {
+            topic: call.name(0).into(),
+            start,
+            partitions,
+            key: params.bytes("key")?.map(<[u8]>::to_vec),
+            decodes: params.flag("decode")?,
+            limit: params.number("limit", 1..=LIMIT_MAX)?,
+            wait: params.has("wait").then_some(params.wait()?),
+        })
+    }
+
+    pub(super) fn rights(&self) -> [(Operation, Resource<'_>); 1] {
+        [(Operation::Read, Resource::topic(&self.topic))]
+    }
+
+    /// Also fetches once, so that a position that is gone fails before the response begins.
+    pub(super) async fn open(
+        &self,
+        caller: &Caller,
+        fetch_bytes: usize,
+        output_bytes: usize,
+    ) -> Result<Scan, Error> {
+        caller.check(&self.rights())?;
+        let session = caller.session().await?;
+        let mut attempts_left = if matches!(self.start, Start::At(_)) { START_ATTEMPTS } else { 1 };
+        loop {
+            let Cursor { topic_id, is_whole, turn, positions } =
+                self.cursor(caller, &session).await?;
+            let mut reader = Reader::new(caller, &session, fetch_bytes, output_bytes);
+            reader.set_turn(turn);
+            for at in positions {
+                reader.add(Place { topic: Arc::clone(&self.topic), topic_id, at });
+            }
+            let renderer = Renderer::new(self.decodes.then(|| session.registry.clone()));
+            let mut scan = Scan { reader, renderer, topic_id, is_whole, outage: None };
+            scan.add_new_partitions(caller, self)?;
+            attempts_left -= 1;
+            match scan.reader.peek(Wait::Until(Instant::now())).await {
+                Err(error) if error.status() == StatusCode::GONE && attempts_left > 0 => {}
+                Err(error) if !error.is_retriable() => return Err(error),
+                first => return Ok(Scan { outage: first.err(), ..scan }),
+            }
+        }
+    }
+
+    async fn cursor(&self, caller: &Caller, session: &Session) -> Result<Cursor, Error> {
+        let Self { topic, partitions, .. } = self;
+        let start = match &self.start {
+            Start::At(start) => *start,
+            Start::After(cursor) => {
+                let mut narrow = cursor.clone();
+                narrow.narrow(partitions).map_err(|partition| {
+                    Error::bad_request(format!("the cursor does not cover partition {partition}"))
+                })?;
+                if narrow.positions.iter().any(|it| !cursor.positions.contains(it)) {
+                    find_topic(caller, topic, partitions).await?;
+                }
+                return Ok(narrow);
+            }
+        };
+        let (topic_id, count) = find_topic(caller, topic, partitions).await?;
+        let is_whole = partitions.is_empty();
+        let chosen = if is_whole { (0..count as i32).collect() } else { partitions.clone() };
+        check_count(topic, chosen.len())?;
+        let places = find_places(session, topic, topic_id, &chosen, start).await?;
+        Ok(Cursor {
+            topic_id,
+            is_whole,
+            turn: 0,
+            positions: places.iter().map(|it| it.at).collect(),
+        })
+    }
+}
+
+/// The id and partition count of a topic that has these partitions. Check the caller's rights first.
+pub(crate) async fn find_topic(
+    caller: &Caller,
+    topic: &str,
+    partitions: &[i32],
+) -> Result<(TopicId, usize), Error> {
+    let host = caller.port().host();
+    let look = || {
+        let topic = topic.to_owned();
+        let Some(facts) = host.topic(&topic) else {
+            return Err(ClientError::UnknownTopic { topic, known: Vec::new() }.into());
+        };
+        let count = facts.partitions;
+        match partitions.iter().find(|it| !(0..count as i32).contains(it)) {
+            Some(&partition) => {
+                Err(ClientError::UnknownPartition { topic, partition, count }.into())
+            }
+            None => Ok((facts.id, count)),
+        }
+    };
+    if look().is_err() {
+        host.catch_up().await?;
+    }
+    look()
+}
+
+/// Where `start` is in each partition.
+pub(crate) async fn find_places(
+    session: &Session,
+    topic: &Arc<str>,
+    topic_id: TopicId,
+    partitions: &[i32],
+    start: StartAt,
+) -> Result<Vec<Place>, Error> {
+    let (cluster, leaders) = (&*session.cluster, session.state::<Leaders>());
+    let offsets = async {
+        if cluster.topic(topic).is_none_or(|known| known.id != topic_id) {
+            leaders.refresh(cluster, &[topic]).await?;
+        }
+        let isolation = Isolation::ReadCommitted;
+        let lookup = Lookup { cluster, topic, isolation, accepts_read_only: true };
+        lookup.resolve(partitions, start).boxed().await
+    };
+    let late =
+        |_| Error::unavailable(format!("a partition of '{topic}' has no leader that responds"));
+    let offsets = timeout(LOOKUP_TIMEOUT, offsets).await.map_err(late)?;
+    let offsets = offsets.map_err(|error| match error {
+        ClientError::OffsetOutOfRange { partition, asked, earliest, .. } if asked < earliest => {
+            Gone::RecordsDeleted(earliest).error(topic, partition, asked)
+        }
+        ClientError::OffsetOutOfRange { .. } => Error::bad_request(error.to_string()),
+        error => error.into(),
+    })?;
+    let place = |(partition, offset)| {
+        let epoch = cluster.leader(topic, partition).map_or(LeaderEpoch::NONE, |(_, epoch)| epoch);
+        Place { topic: Arc::clone(topic), topic_id, at: Position { partition, offset, epoch } }
+    };
+    Ok(offsets.into_iter().map(place).collect())
+}
+
+/// A query that is being read.
+pub(super) struct Scan {
+    pub(super) reader: Reader,
+    /// Why the first fetch failed, if a retry may help.
+    pub(super) outage: Option<Error>,
+    renderer: Renderer,
+    topic_id: TopicId,
+    is_whole: bool,
+}
+
+impl Scan {
+    pub(super) fn cursor(&self) -> String {
+        let positions = self.reader.places().map(|place| place.at).collect();
+        let Self { topic_id, is_whole, .. } = *self;
+        Cursor { topic_id, is_whole, turn: self.reader.turn(), positions }.encode()
+    }
+
+    pub(super) fn add_new_partitions(
+        &mut self,
+        caller: &Caller,
+        query: &Query,
+    ) -> Result<(), Error> {
+        let facts = caller.port().host().topic(&query.topic);
+        let count = facts
+            .filter(|it| self.is_whole && it.id == self.topic_id)
+            .map_or(0, |it| it.partitions);
+        check_count(&query.topic, count)?;
+        let known = self.reader.places().len();
+        for partition in known..count {
+            let at = Position::new(partition as i32, Offset::ZERO);
+            self.reader.add(Place { topic: Arc::clone(&query.topic), topic_id: self.topic_id, at });
+        }
+        Ok(())
+    }
+
+    /// Moves past the reader's next `record`. If the query wants it, appends it after `prefix`.
+    pub(super) async fn consume(
+        &mut self,
+        query: &Query,
+        record: ConsumerRecord,
+        prefix: &str,
+        out: &mut Vec<u8>,
+    ) -> Result<bool, Error> {
+        let is_wanted = match &query.key {
+            Some(key) => self.renderer.has_key(&record, key).await?,
+            None => true,
+        };
+        if is_wanted {
+            let start = out.len();
+            self.renderer.write(record, out).await.inspect_err(|_| out.truncate(start))?;
+            // Added last, so that a future that is dropped leaves whole records.
+            out.extend_from_slice(prefix.as_bytes());
+            out[start..].rotate_right(prefix.len());
+        }
+        self.reader.advance();
+        Ok(is_wanted)
+    }
+}

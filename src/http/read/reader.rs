@@ -1,0 +1,502 @@
+//! Reads committed records from a set of partitions, which take turns.
+
+use super::Place;
+use super::gone::Gone;
+use super::leaders::{Leaders, Row};
+use super::reservation::Reservation;
+use super::tails::{Inbox, Shared, Tails};
+use crate::{Caller, Error, Session};
+use bytes::Bytes;
+use futures::FutureExt as _;
+use futures::future::join_all;
+use purlin_base::protocol::ErrorCode;
+use purlin_base::protocol::records::BatchError;
+use purlin_base::types::{LeaderEpoch, NodeId, Offset};
+use purlin_client::Error as ClientError;
+use purlin_client::internal::consumer::{
+    Batch, ConsumerRecord, Isolation, OffsetQuery, Slice, list_offsets, may_pass,
+};
+use purlin_security::security::access::{Operation, Resource};
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::{Instant, timeout, timeout_at};
+
+/// How long a read goes on after its wait, to outlast a failover or to skip unwanted records.
+pub(super) const GRACE: Duration = Duration::from_secs(5);
+
+const RETRY_PAUSE: Duration = Duration::from_millis(200);
+
+/// For one round of fetches, with its waits for a turn and for memory.
+const ROUND_TIMEOUT: Duration = Duration::from_secs(25);
+
+/// The same while the caller has records to send.
+const FURTHER_ROUND_TIMEOUT: Duration = Duration::from_secs(1);
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Wait {
+    /// The caller has no output yet, and waits for new records until then.
+    Until(Instant),
+    /// The caller has output, which the reader's memory pays for.
+    No,
+}
+
+type Leader = (NodeId, LeaderEpoch);
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum State {
+    /// The partition may have records.
+    Behind,
+    CaughtUp(Leader),
+    /// The session's long poll will tell the inbox.
+    Watched(Leader),
+    Failed,
+}
+
+struct Lane {
+    place: Place,
+    state: State,
+}
+
+/// The fetched records of a lane.
+struct Ready {
+    lane: usize,
+    leader: Leader,
+    slice: Slice,
+    batch: Option<Batch>,
+    _paid: Option<Shared>,
+}
+
+enum Outcome {
+    Fetched(Slice),
+    Truncated(Offset),
+    Failed(ClientError),
+}
+
+/// All its futures may be dropped, and called again.
+pub(crate) struct Reader {
+    caller: Caller,
+    session: Arc<Session>,
+    leaders: Arc<Leaders>,
+    inbox: Arc<Inbox>,
+    lanes: Vec<Lane>,
+    /// The lane that the next fetch serves first.
+    turn: usize,
+    fetch_bytes: usize,
+    memory: Reservation,
+    ready: VecDeque<Ready>,
+    /// The next record, with its lane.
+    current: Option<(usize, ConsumerRecord)>,
+    /// When to retry the failed lanes, and the last one's error.
+    failure: Option<(Instant, Error)>,
+    lost: Option<usize>,
+}
+
+impl Reader {
+    /// The caller's output may take `output_bytes`, and one more record.
+    pub(crate) fn new(
+        caller: &Caller,
+        session: &Arc<Session>,
+        fetch_bytes: usize,
+        output_bytes: usize,
+    ) -> Self {
+        Self {
+            caller: caller.clone(),
+            session: Arc::clone(session),
+            leaders: session.state(),
+            inbox: Arc::default(),
+            lanes: Vec::new(),
+            turn: 0,
+            fetch_bytes,
+            memory: Reservation::new(
+                Arc::clone(caller.port().memory()),
+                fetch_bytes + output_bytes,
+            ),
+            ready: VecDeque::new(),
+            current: None,
+            failure: None,
+            lost: None,
+        }
+    }
+
+    pub(crate) fn add(&mut self, place: Place) {
+        self.lanes.push(Lane { place, state: State::Behind });
+    }
+
+    pub(crate) fn places(&self) -> impl ExactSizeIterator<Item = &Place> {
+        self.lanes.iter().map(|lane| &lane.place)
+    }
+
+    pub(crate) fn turn(&self) -> usize {
+        self.turn
+    }
+
+    pub(crate) fn set_turn(&mut self, turn: usize) {
+        self.turn = turn;
+    }
+
+    /// The place that a 410 was about.
+    pub(crate) fn lost(&self) -> Option<&Place> {
+        self.lost.map(|lane| &self.lanes[lane].place)
+    }
+
+    /// Moves past the record that [`Self::peek`] returned.
+    pub(crate) fn advance(&mut self) {
+        if let Some((lane, record)) = self.current.take() {
+            self.lanes[lane].place.at.offset = record.offset.plus(1);
+        }
+    }
+
+    /// Pays for `output` until it is sent.
+    pub(crate) fn pay(&mut self, output: Vec<u8>) -> Bytes {
+        let paid = self.memory.pay(output);
+        if self.ready.is_empty() || !self.memory.is_held() {
+            self.drop_records();
+            self.memory.release();
+        }
+        paid
+    }
+
+    /// Gives up all memory. Records that were not read are fetched again.
+    pub(super) fn release(&mut self) {
+        self.drop_records();
+        self.inbox.shed();
+        self.memory.release();
+    }
+
+    fn drop_records(&mut self) {
+        (self.ready, self.current) = (VecDeque::new(), None);
+    }
+
+    /// The next record. It stays the next one until [`Self::advance`].
+    pub(crate) async fn peek(&mut self, wait: Wait) -> Result<Option<ConsumerRecord>, Error> {
+        tokio::task::consume_budget().await;
+        let mut has_fetched = false;
+        loop {
+            if let Some(record) = self.peek_fetched()? {
+                return Ok(Some(record));
+            }
+            if self.take_news() {
+                continue;
+            }
+            let is_behind = self.lanes.iter().any(|lane| lane.state == State::Behind);
+            let Wait::Until(until) = wait else {
+                if is_behind && !has_fetched && self.fetch_further().boxed().await? {
+                    has_fetched = true;
+                    continue;
+                }
+                return Ok(None);
+            };
+            let now = Instant::now();
+            let retry = self.failure.as_ref().map(|(at, _)| *at);
+            if now >= until + GRACE && has_fetched {
+                return self.failure.as_ref().map_or(Ok(None), |(_, error)| Err(error.clone()));
+            } else if is_behind || retry.is_some_and(|at| at <= now) {
+                self.fetch_first(until + GRACE).boxed().await?;
+                has_fetched = true;
+            } else if now >= until && retry.is_none() {
+                return Ok(None);
+            } else {
+                self.watch();
+                _ = timeout_at(retry.unwrap_or(until), self.inbox.wait()).await;
+            }
+        }
+    }
+
+    /// As [`Self::peek`], without a fetch. Moves past markers and aborted records.
+    pub(crate) fn peek_fetched(&mut self) -> Result<Option<ConsumerRecord>, Error> {
+        while self.current.is_none()
+            && let Some(ready) = self.ready.front_mut()
+        {
+            let Lane { place: Place { at, .. }, state } = &mut self.lanes[ready.lane];
+            let (after, epoch) = ready.slice.position();
+            at.epoch = at.epoch.max(epoch);
+            match ready.batch.as_mut().and_then(Iterator::next) {
+                Some(Ok(record)) => {
+                    at.offset = record.offset;
+                    self.current = Some((ready.lane, record));
+                    break;
+                }
+                Some(Err(error)) => {
+                    self.drop_records();
+                    return Err(error.into());
+                }
+                None => (at.offset, ready.batch) = (after, None),
+            }
+            let unread = ready.slice.clone();
+            match ready.slice.next_batch(self.memory.decompressed_bytes()) {
+                Some(Ok(batch)) => ready.batch = Some(batch),
+                Some(Err(ClientError::Corrupt { cause: BatchError::TooLarge(_), .. }))
+                    if self.memory.allow_larger_batch() =>
+                {
+                    ready.slice = unread;
+                    if !self.memory.try_hold() {
+                        self.turn = ready.lane;
+                        self.drop_records();
+                    }
+                }
+                Some(Err(error)) => {
+                    self.drop_records();
+                    return Err(error.into());
+                }
+                None => {
+                    let (after, epoch) = ready.slice.position();
+                    (at.offset, at.epoch) = (after, at.epoch.max(epoch));
+                    if after >= ready.slice.stable_end() {
+                        *state = State::CaughtUp(ready.leader);
+                    }
+                    self.ready.pop_front();
+                }
+            }
+        }
+        Ok(self.current.as_ref().map(|(_, record)| record.clone()))
+    }
+
+    /// Returns whether the long poll has brought records.
+    fn take_news(&mut self) -> bool {
+        for (lane, shared) in self.inbox.take() {
+            let state = std::mem::replace(&mut self.lanes[lane].state, State::Behind);
+            let (State::Watched(leader), Some(shared)) = (state, shared) else { continue };
+            let (slice, _) = &*shared;
+            self.memory.note_excess(slice.bytes().saturating_sub(self.fetch_bytes));
+            if self.memory.try_hold() {
+                let slice = slice.clone();
+                self.ready.push_back(Ready {
+                    lane,
+                    leader,
+                    slice,
+                    batch: None,
+                    _paid: Some(shared),
+                });
+            }
+        }
+        !self.ready.is_empty()
+    }
+
+    fn watch(&mut self) {
+        self.drop_records();
+        self.memory.reset();
+        let pool = self.caller.port().memory().responses();
+        for (index, lane) in self.lanes.iter_mut().enumerate() {
+            if let State::CaughtUp((node, epoch)) = lane.state {
+                lane.state = State::Watched((node, epoch));
+                let row = (lane.place.clone(), epoch);
+                Tails::watch(&self.session, pool, node, row, &self.inbox, index);
+            }
+        }
+    }
+
+    /// Fetches, unless that needs a wait.
+    async fn fetch_further(&mut self) -> Result<bool, Error> {
+        let Some(_turn) = self.leaders.try_turn().filter(|_| self.memory.try_hold()) else {
+            return Ok(false);
+        };
+        Ok(timeout(FURTHER_ROUND_TIMEOUT, self.fetch().boxed()).await.ok().transpose()?.is_some())
+    }
+
+    async fn fetch_first(&mut self, deadline: Instant) -> Result<(), Error> {
+        self.release();
+        let throttle = self.leaders.throttle();
+        if throttle > deadline.saturating_duration_since(Instant::now()) {
+            let error = Error::busy("the caller is over its quota for reading");
+            return Err(error.retry_after(throttle).next("Try again after Retry-After."));
+        }
+        let round = async {
+            let _turn = self.leaders.turn().await;
+            let is_retry = self.failure.as_ref().is_some_and(|(at, _)| *at <= Instant::now());
+            let is_unrouted =
+                |lane: &Lane| lane.state == State::Behind && self.leader(&lane.place).is_none();
+            if !is_retry && !self.lanes.iter().any(is_unrouted) {
+                let had_failed = self.failure.is_some();
+                self.memory.hold().await?;
+                let turn = self.turn;
+                self.fetch().boxed().await?;
+                if had_failed || self.failure.is_none() {
+                    return Ok(());
+                }
+                // At once: pages that other partitions fill would never get to a retry.
+                self.release();
+                self.turn = turn;
+            }
+            self.recover().boxed().await?;
+            self.memory.hold().await?;
+            self.fetch().boxed().await
+        };
+        let late = |_| Error::unavailable("the partitions' leaders did not respond in time");
+        timeout(throttle + ROUND_TIMEOUT, round).await.map_err(late)?
+    }
+
+    /// `None` also while the session's metadata is older than the position, or contradicts it.
+    fn leader(&self, place: &Place) -> Option<Leader> {
+        let topic =
+            self.session.cluster.topic(&place.topic).filter(|it| it.id == place.topic_id)?;
+        let partition = topic.partition(place.at.partition)?;
+        (partition.leader_epoch >= place.at.epoch)
+            .then_some((partition.leader?, partition.leader_epoch))
+    }
+
+    /// Renews the metadata, so that the failed lanes can be tried again.
+    async fn recover(&mut self) -> Result<(), Error> {
+        let mut topics: Vec<&str> = self.places().map(|place| &*place.topic).collect();
+        topics.dedup();
+        for topic in &topics {
+            self.caller.require(Operation::Read, Resource::topic(topic))?;
+        }
+        self.leaders.refresh(&self.session.cluster, &topics).await?;
+        self.check_topics().await?;
+        self.failure = None;
+        for lane in self.lanes.iter_mut().filter(|lane| lane.state == State::Failed) {
+            lane.state = State::Behind;
+        }
+        Ok(())
+    }
+
+    /// Fails if the metadata contradicts a position, even after this node has caught up.
+    async fn check_topics(&mut self) -> Result<(), Error> {
+        if self.contradiction().is_some()
+            && self.caller.port().host().catch_up().await.is_ok()
+            && let Some((lane, gone)) = self.contradiction()
+        {
+            return Err(self.lose(lane, gone));
+        }
+        Ok(())
+    }
+
+    fn contradiction(&self) -> Option<(usize, Gone)> {
+        let (host, mut topics) = (self.caller.port().host(), BTreeMap::new());
+        self.places().enumerate().find_map(|(lane, place)| {
+            let topic = topics.entry(&place.topic).or_insert_with(|| {
+                let id = host.topic(&place.topic)?.id;
+                Some((id, host.leader_epochs(id)?))
+            });
+            Some((lane, Gone::by_metadata(place, topic.as_ref())?))
+        })
+    }
+
+    fn lose(&mut self, lane: usize, gone: Gone) -> Error {
+        self.lost = Some(lane);
+        let Place { topic, at, .. } = &self.lanes[lane].place;
+        gone.error(topic, at.partition, at.offset)
+    }
+
+    fn fail(&mut self, lane: usize, error: Error) {
+        self.lanes[lane].state = State::Failed;
+        let retry = self.failure.take().map_or(Instant::now() + RETRY_PAUSE, |(at, _)| at);
+        self.failure = Some((retry, error));
+    }
+
+    /// Asks all leaders at once. Lanes that were caught up are included, or a backlog would starve them.
+    async fn fetch(&mut self) -> Result<(), Error> {
+        let count = self.lanes.len();
+        let mut order = Vec::new();
+        let mut rows: BTreeMap<NodeId, Vec<Row>> = BTreeMap::new();
+        let first = self.turn;
+        for lane in (0..count).map(|step| (first + step) % count) {
+            let Lane { place, state: State::Behind | State::CaughtUp(_) } = &self.lanes[lane]
+            else {
+                continue;
+            };
+            if let Some((node, epoch)) = self.leader(place) {
+                rows.entry(node).or_default().push((place.clone(), epoch));
+                order.push((lane, (node, epoch)));
+            } else {
+                let error = place.refusal(ErrorCode::LeaderNotAvailable);
+                self.fail(lane, error.into());
+            }
+        }
+        let bytes_max = self.fetch_bytes / rows.len().max(1);
+        let mut asked = Vec::new();
+        for (node, rows) in &rows {
+            asked.push(self.ask(*node, rows, bytes_max).boxed());
+        }
+        let responses = join_all(asked).await;
+        let mut responses: BTreeMap<_, _> = rows.into_keys().zip(responses).collect();
+        let mut slices = Vec::new();
+        for (lane, leader @ (node, _)) in order {
+            let outcome = responses.get_mut(&node).and_then(VecDeque::pop_front);
+            match outcome.expect("invariant: each row has an outcome") {
+                Outcome::Fetched(slice) => {
+                    slices.push(Ready { lane, leader, slice, batch: None, _paid: None })
+                }
+                Outcome::Truncated(end) => {
+                    // That request names the topic, which may be another one by now.
+                    self.check_topics().await?;
+                    return Err(self.lose(lane, Gone::Truncated(end)));
+                }
+                Outcome::Failed(error) => self.judge(lane, error).boxed().await?,
+            }
+        }
+        self.accept(slices);
+        Ok(())
+    }
+
+    async fn ask(&self, node: NodeId, rows: &[Row], bytes_max: usize) -> VecDeque<Outcome> {
+        let cluster = &*self.session.cluster;
+        let both = async {
+            let ends = self.leaders.truncations(cluster, node, rows).await?;
+            let slices = self.leaders.fetch(cluster, node, rows, Duration::ZERO, bytes_max).await?;
+            Ok::<_, ClientError>(ends.into_iter().zip(slices))
+        };
+        let outcome = |pair| match pair {
+            (Ok(Some(end)), _) => Outcome::Truncated(end),
+            (Ok(None), Ok(slice)) => Outcome::Fetched(slice),
+            (Err(error), _) | (_, Err(error)) => Outcome::Failed(error),
+        };
+        match both.await {
+            Ok(pairs) => pairs.map(outcome).collect(),
+            Err(error) => rows.iter().map(|_| Outcome::Failed(error.clone())).collect(),
+        }
+    }
+
+    /// Returns the error unless a retry may help.
+    async fn judge(&mut self, lane: usize, error: ClientError) -> Result<(), Error> {
+        if error.code() == Some(ErrorCode::OffsetOutOfRange) {
+            let Place { topic, at, .. } = self.lanes[lane].place.clone();
+            let (cluster, one) = (Arc::clone(&self.session.cluster), [at.partition]);
+            let find =
+                |query| list_offsets(&cluster, &topic, &one, query, Isolation::ReadUncommitted);
+            let start = find(OffsetQuery::Earliest).await?.remove(&at.partition);
+            if let Some(start) = start.filter(|start| *start > at.offset) {
+                return Err(self.lose(lane, Gone::RecordsDeleted(start)));
+            }
+            let end = find(OffsetQuery::Latest).await?.remove(&at.partition);
+            if let Some(end) = end.filter(|end| *end < at.offset) {
+                return Err(self.lose(lane, Gone::Truncated(end)));
+            }
+        } else if !error.is_retriable() && !error.code().is_some_and(may_pass) {
+            return Err(error.into());
+        }
+        self.fail(lane, Error::unavailable(error.to_string()));
+        Ok(())
+    }
+
+    fn accept(&mut self, slices: Vec<Ready>) {
+        let bytes: usize = slices.iter().map(|ready| ready.slice.bytes()).sum();
+        for ready in slices {
+            let Lane { place: Place { topic, at, .. }, state } = &mut self.lanes[ready.lane];
+            // A read-only replica cannot vouch for the leader's log.
+            if !self.session.cluster.is_read_only(topic, at.partition) {
+                (_, at.epoch) = ready.leader;
+            }
+            *state = State::Behind;
+            if ready.slice.bytes() > 0 {
+                self.ready.push_back(ready);
+            } else if at.offset >= ready.slice.stable_end() {
+                *state = State::CaughtUp(ready.leader);
+            } else if bytes == 0 {
+                let message = format!(
+                    "offset {} of {topic}-{} waits for the bucket, for memory or for a quota",
+                    at.offset, at.partition
+                );
+                self.fail(ready.lane, Error::unavailable(message));
+            }
+        }
+        self.memory.note_excess(bytes.saturating_sub(self.fetch_bytes));
+        if !self.memory.try_hold() {
+            self.drop_records();
+        }
+        if let Some(first) = self.ready.front() {
+            self.turn = (first.lane + 1) % self.lanes.len();
+        }
+    }
+}

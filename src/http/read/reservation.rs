@@ -1,0 +1,88 @@
+//! The memory of one reader: fetched bytes, one decompressed batch, and its output.
+//!
+//! Invariant: a reader that waits for memory holds none, so readers cannot deadlock.
+
+use crate::{Error, Memory};
+use bytes::Bytes;
+use purlin_base::env::budget::Lease;
+use purlin_base::limits::DECOMPRESSED_BYTES_MAX;
+use std::sync::Arc;
+
+const DECOMPRESSED_BYTES_FIRST: usize = 128 * 1024;
+
+/// The size of a batch is known only once it is there, so the reservation grows on demand.
+pub(super) struct Reservation {
+    memory: Arc<Memory>,
+    lease: Option<Lease>,
+    usual_bytes: usize,
+    /// By how much large batches exceeded the limit of a fetch.
+    excess_bytes: usize,
+    decompressed_bytes: usize,
+}
+
+impl Reservation {
+    pub(super) fn new(memory: Arc<Memory>, usual_bytes: usize) -> Self {
+        let decompressed_bytes = DECOMPRESSED_BYTES_FIRST;
+        Self { memory, lease: None, usual_bytes, excess_bytes: 0, decompressed_bytes }
+    }
+
+    fn needed(&self) -> usize {
+        // A large record is there once more in the output.
+        let bytes = self.usual_bytes + 2 * (self.excess_bytes + self.decompressed_bytes);
+        bytes.min(self.memory.responses().bytes())
+    }
+
+    pub(super) fn try_hold(&mut self) -> bool {
+        let missing = self.needed().saturating_sub(self.lease.as_ref().map_or(0, Lease::bytes));
+        let Some(mut lease) = self.memory.responses().try_take(missing) else { return false };
+        if let Some(held) = self.lease.take() {
+            lease.merge(held);
+        }
+        self.lease = Some(lease);
+        true
+    }
+
+    pub(super) async fn hold(&mut self) -> Result<(), Error> {
+        self.release();
+        self.lease = Some(self.memory.for_response(self.needed()).await?);
+        Ok(())
+    }
+
+    pub(super) fn release(&mut self) {
+        self.lease = None;
+    }
+
+    /// Also forgets how large earlier batches were.
+    pub(super) fn reset(&mut self) {
+        *self = Self::new(Arc::clone(&self.memory), self.usual_bytes);
+    }
+
+    pub(super) fn note_excess(&mut self, bytes: usize) {
+        self.excess_bytes = self.excess_bytes.max(bytes);
+    }
+
+    pub(super) fn decompressed_bytes(&self) -> usize {
+        self.decompressed_bytes
+    }
+
+    /// Returns false if no batch may be larger.
+    pub(super) fn allow_larger_batch(&mut self) -> bool {
+        let before = self.decompressed_bytes;
+        self.decompressed_bytes = (before * 4).min(DECOMPRESSED_BYTES_MAX);
+        self.decompressed_bytes > before
+    }
+
+    pub(super) fn is_held(&self) -> bool {
+        self.lease.is_some()
+    }
+
+    /// Pays for `output` until it is sent. If the pool is empty, that uses up this reservation.
+    pub(super) fn pay(&mut self, output: Vec<u8>) -> Bytes {
+        let output = Bytes::from(output.into_boxed_slice());
+        let lease = self.memory.responses().try_take(output.len()).or_else(|| self.lease.take());
+        // Without a reservation, the output has no records.
+        let Some(mut lease) = lease else { return output };
+        lease.shrink_to(output.len());
+        lease.attach(output)
+    }
+}

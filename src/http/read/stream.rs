@@ -1,0 +1,153 @@
+//! Server-sent events.
+//!
+//! A task writes each stream, so that it can give up its records while the client does not read.
+//! It has one chunk on the way at a time.
+
+use super::Wait;
+use super::query::{Query, Scan};
+use crate::{Caller, Error, Response, streamed};
+use axum::http::{HeaderMap, header};
+use bytes::Bytes;
+use futures::{FutureExt as _, StreamExt as _};
+use purlin_base::env::spawn;
+use std::time::Duration;
+use tokio::sync::{mpsc, oneshot};
+use tokio::time::{Instant, timeout};
+
+const MEDIA_TYPE: &str = "text/event-stream";
+
+const FETCH_BYTES: usize = 128 * 1024;
+
+/// A chunk ends with the event that takes it beyond this.
+const CHUNK_BYTES: usize = 16 * 1024;
+
+const POSITION_EVERY: Duration = Duration::from_secs(15);
+
+/// How often an idle stream looks for new partitions.
+const PARTITIONS_EVERY: Duration = Duration::from_secs(3);
+
+/// A stream whose client does not read keeps its records for so many steps, unless others need the memory.
+const BLOCKED_STEP: Duration = Duration::from_millis(50);
+const BLOCKED_STEPS_MAX: usize = 40;
+
+pub(crate) fn is_wanted(headers: &HeaderMap) -> bool {
+    let lists = headers.get_all(header::ACCEPT).iter().filter_map(|value| value.to_str().ok());
+    lists
+        .flat_map(|list| list.split([',', ';']))
+        .any(|it| it.trim().eq_ignore_ascii_case(MEDIA_TYPE))
+}
+
+/// An outage is only a comment, since the client reconnects by itself.
+fn farewell(error: &Error) -> Bytes {
+    let json = error.to_json();
+    match error.is_retriable() {
+        true => format!(": {json}\n").into(),
+        false => format!("event: error\ndata: {json}\n\n").into(),
+    }
+}
+
+pub(super) async fn open(caller: &Caller, query: Query) -> Result<Response, Error> {
+    let scan = query.open(caller, FETCH_BYTES, CHUNK_BYTES).await?;
+    // One chunk, and the reason for the end.
+    let (chunks, mut body) = mpsc::channel(2);
+    let caller = caller.clone();
+    let task = async move {
+        let mut stream = Stream { caller: &caller, query: &query, chunks: &chunks, scan };
+        let rights = query.rights();
+        let error = tokio::select! {
+            biased;
+            () = chunks.closed() => None,
+            error = caller.ended(&rights) => Some(error),
+            result = stream.run() => result.err(),
+        };
+        if let Some(error) = error {
+            _ = chunks.try_send(farewell(&error));
+        }
+    };
+    drop(spawn::spawn("http-stream", task.boxed()));
+    Ok(streamed(MEDIA_TYPE, futures::stream::poll_fn(move |cx| body.poll_recv(cx)).boxed()))
+}
+
+/// Tells its stream when the connection is done with it.
+struct Chunk {
+    bytes: Bytes,
+    _sent: oneshot::Sender<()>,
+}
+
+impl AsRef<[u8]> for Chunk {
+    fn as_ref(&self) -> &[u8] {
+        &self.bytes
+    }
+}
+
+struct Stream<'a> {
+    caller: &'a Caller,
+    query: &'a Query,
+    chunks: &'a mpsc::Sender<Bytes>,
+    scan: Scan,
+}
+
+impl Stream<'_> {
+    async fn run(&mut self) -> Result<(), Error> {
+        let mut left = self.query.limit.unwrap_or(usize::MAX);
+        let (mut position_due, mut last_record) = (Instant::now(), Instant::now());
+        while left > 0 {
+            if Instant::now() >= position_due {
+                let event = format!("event: position\nid: {}\ndata: {{}}\n\n", self.scan.cursor());
+                self.send(event.into()).await;
+                position_due = Instant::now() + POSITION_EVERY;
+            }
+            self.scan.outage.take().map_or(Ok(()), Err)?;
+            self.scan.add_new_partitions(self.caller, self.query)?;
+            let idle_end = self.query.wait.map(|wait| last_record + wait);
+            let until = position_due.min(Instant::now() + PARTITIONS_EVERY);
+            let wait = Wait::Until(idle_end.map_or(until, |end| end.min(until)));
+            if self.scan.reader.peek(wait).await?.is_none() {
+                if idle_end.is_some_and(|end| Instant::now() >= end) {
+                    break;
+                }
+                continue;
+            }
+            let mut out = Vec::new();
+            let filled = self.fill(&mut left, &mut out).boxed().await;
+            if !out.is_empty() {
+                let bytes = self.scan.reader.pay(out);
+                self.send(bytes).await;
+                last_record = Instant::now();
+            }
+            filled?;
+        }
+        Ok(())
+    }
+
+    async fn fill(&mut self, left: &mut usize, out: &mut Vec<u8>) -> Result<(), Error> {
+        let mut next = self.scan.reader.peek_fetched()?;
+        while let Some(record) = next.filter(|_| *left > 0 && out.len() < CHUNK_BYTES) {
+            let is_written = self.scan.consume(self.query, record, "data: ", out).await?;
+            // Before the id, so that it lies beyond the markers that follow the record.
+            let following = self.scan.reader.peek_fetched();
+            if is_written {
+                out.extend_from_slice(format!("\nid: {}\n\n", self.scan.cursor()).as_bytes());
+                *left -= 1;
+            }
+            next = following?;
+            tokio::task::consume_budget().await;
+        }
+        Ok(())
+    }
+
+    async fn send(&mut self, bytes: Bytes) {
+        let (sender, mut sent) = oneshot::channel();
+        _ = self.chunks.send(Bytes::from_owner(Chunk { bytes, _sent: sender })).await;
+        for _ in 0..BLOCKED_STEPS_MAX {
+            if timeout(BLOCKED_STEP, &mut sent).await.is_ok() {
+                return;
+            }
+            if self.caller.port().memory().responses().has_waiters() {
+                break;
+            }
+        }
+        self.scan.reader.release();
+        _ = sent.await;
+    }
+}

@@ -1,0 +1,259 @@
+//! The long polls of a session: one for each leader, for all readers that are caught up.
+//!
+//! A poll asks for the lowest position that is awaited in each partition. Readers at that position
+//! share its records. Others, and all after an error, are only woken, and fetch by themselves.
+
+use super::leaders::{Leaders, Row};
+use super::{Place, Position};
+use crate::Session;
+use futures::FutureExt as _;
+use purlin_base::env::budget::{Budget, Lease};
+use purlin_base::env::spawn;
+use purlin_base::env::sync::Mutex;
+use purlin_base::types::{LeaderEpoch, NodeId, Offset, TopicId};
+use purlin_client::Cluster;
+use purlin_client::internal::consumer::Slice;
+use std::collections::BTreeMap;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+use tokio::sync::Notify;
+use tokio::time::Instant;
+
+const POLL_BYTES: usize = 64 * 1024;
+
+/// Polls are short after a change, because woken readers return soon, and then grow.
+const WAIT_FIRST: Duration = Duration::from_millis(10);
+const WAIT_MAX: Duration = Duration::from_secs(5);
+
+/// A longer poll is abandoned, with its connection, for a position that it does not cover.
+const UNINTERRUPTED_MAX: Duration = Duration::from_millis(50);
+
+const ERROR_PAUSE: Duration = Duration::from_millis(100);
+const PRUNE_EVERY: Duration = Duration::from_secs(1);
+
+/// Records of a poll, with the lease of its whole response.
+pub(super) type Shared = Arc<(Slice, Arc<Lease>)>;
+
+/// The lanes of one reader that have news. A lane is there at most once.
+#[derive(Default)]
+pub(super) struct Inbox {
+    news: Mutex<News>,
+    arrived: Notify,
+}
+
+#[derive(Default)]
+struct News {
+    lanes: Vec<(usize, Option<Shared>)>,
+    takes_records: bool,
+}
+
+impl Inbox {
+    fn push(&self, lane: usize, records: Option<&Shared>) {
+        let mut news = self.news.lock();
+        let records = records.filter(|_| news.takes_records).cloned();
+        news.lanes.push((lane, records));
+        self.arrived.notify_one();
+    }
+
+    pub(super) async fn wait(&self) {
+        self.news.lock().takes_records = true;
+        self.arrived.notified().await;
+    }
+
+    pub(super) fn take(&self) -> Vec<(usize, Option<Shared>)> {
+        std::mem::take(&mut self.news.lock().lanes)
+    }
+
+    /// Holds no records until the next wait.
+    pub(super) fn shed(&self) {
+        let mut news = self.news.lock();
+        news.takes_records = false;
+        news.lanes.iter_mut().for_each(|(_, records)| *records = None);
+    }
+}
+
+/// The inbox and lane of each reader, by the position that it awaits.
+type Waiters = BTreeMap<(LeaderEpoch, Offset), Vec<(Weak<Inbox>, usize)>>;
+
+#[derive(Default)]
+struct Poll {
+    partitions: BTreeMap<(TopicId, i32), (Arc<str>, Waiters)>,
+    outdated: Arc<Notify>,
+}
+
+impl Poll {
+    fn add(&mut self, (place, epoch): Row, inbox: &Arc<Inbox>, lane: usize) {
+        let entry = self.partitions.entry((place.topic_id, place.at.partition));
+        let (_, waiters) = entry.or_insert_with(|| (place.topic, Waiters::new()));
+        let position = (epoch, place.at.offset);
+        if waiters.keys().next().is_none_or(|lowest| position < *lowest) {
+            self.outdated.notify_one();
+        }
+        waiters.entry(position).or_default().push((Arc::downgrade(inbox), lane));
+    }
+
+    /// Forgets the readers that have ended.
+    fn prune(&mut self) {
+        self.partitions.retain(|_, (_, waiters)| {
+            waiters.retain(|_, readers| {
+                readers.retain(|(inbox, _)| inbox.strong_count() > 0);
+                !readers.is_empty()
+            });
+            !waiters.is_empty()
+        });
+    }
+
+    fn rows(&self) -> Vec<Row> {
+        let rows =
+            self.partitions.iter().filter_map(|(&(topic_id, partition), (topic, waiters))| {
+                let &(epoch, offset) = waiters.keys().next()?;
+                let at = Position::new(partition, offset);
+                Some((Place { topic: Arc::clone(topic), topic_id, at }, epoch))
+            });
+        rows.collect()
+    }
+
+    /// Wakes the readers below `end`, or all without one. Returns whether there were any.
+    fn wake(
+        &mut self,
+        (place, epoch): &Row,
+        end: Option<Offset>,
+        records: Option<&Shared>,
+    ) -> bool {
+        let key = (place.topic_id, place.at.partition);
+        let Some((_, waiters)) = self.partitions.get_mut(&key) else { return false };
+        let before = waiters.len();
+        waiters.retain(|&(own_epoch, offset), readers| {
+            if end.is_some_and(|end| offset >= end) {
+                return true;
+            }
+            let records = records.filter(|_| (own_epoch, offset) == (*epoch, place.at.offset));
+            for (inbox, lane) in readers {
+                if let Some(inbox) = inbox.upgrade() {
+                    inbox.push(*lane, records);
+                }
+            }
+            false
+        });
+        waiters.len() < before
+    }
+}
+
+/// A leader has an entry exactly while its task runs.
+#[derive(Default)]
+pub(super) struct Tails(Mutex<BTreeMap<NodeId, Poll>>);
+
+impl Tails {
+    /// Tells `inbox` once, when the partition has more records or an error.
+    pub(super) fn watch(
+        session: &Session,
+        pool: &Budget,
+        node: NodeId,
+        row: Row,
+        inbox: &Arc<Inbox>,
+        lane: usize,
+    ) {
+        let this = session.state::<Self>();
+        let start = || {
+            let (cluster, leaders) = (Arc::clone(&session.cluster), session.state());
+            let task = Arc::clone(&this).run(cluster, leaders, pool.clone(), node);
+            drop(spawn::spawn("http-poll", task.boxed()));
+            Poll::default()
+        };
+        this.0.lock().entry(node).or_insert_with(start).add(row, inbox, lane);
+    }
+
+    /// The next request, and the signal that it is outdated. `None` ends the task.
+    fn plan(&self, node: NodeId, pruned: &mut Instant) -> Option<(Vec<Row>, Arc<Notify>)> {
+        let mut polls = self.0.lock();
+        let poll = polls.get_mut(&node)?;
+        if pruned.elapsed() >= PRUNE_EVERY {
+            poll.prune();
+            *pruned = Instant::now();
+        }
+        let rows = poll.rows();
+        if rows.is_empty() {
+            polls.remove(&node);
+            return None;
+        }
+        poll.outdated = Arc::default();
+        Some((rows, Arc::clone(&poll.outdated)))
+    }
+
+    async fn run(
+        self: Arc<Self>,
+        cluster: Arc<Cluster>,
+        leaders: Arc<Leaders>,
+        pool: Budget,
+        node: NodeId,
+    ) {
+        let (mut wait, mut pruned) = (WAIT_FIRST, Instant::now());
+        while let Some((rows, outdated)) = self.plan(node, &mut pruned) {
+            leaders.wait_for_quota().await;
+            let fetched = tokio::select! {
+                biased;
+                fetched = leaders.fetch(&cluster, node, &rows, wait, POLL_BYTES) => fetched,
+                () = outdated.notified(), if wait > UNINTERRUPTED_MAX => {
+                    wait = WAIT_FIRST;
+                    continue;
+                }
+            };
+            let slices: Vec<_> = match fetched {
+                Ok(slices) => slices.into_iter().map(Result::ok).collect(),
+                Err(_) => vec![None; rows.len()],
+            };
+            if slices.iter().all(Option::is_none) {
+                tokio::time::sleep(ERROR_PAUSE).await;
+            }
+            let has_woken = self.deliver(node, &rows, slices, &pool);
+            wait = if has_woken { WAIT_FIRST } else { (wait * 4).min(WAIT_MAX) };
+        }
+    }
+
+    fn deliver(
+        &self,
+        node: NodeId,
+        rows: &[Row],
+        slices: Vec<Option<Slice>>,
+        pool: &Budget,
+    ) -> bool {
+        let lease = pool.try_take(slices.iter().flatten().map(Slice::bytes).sum()).map(Arc::new);
+        let mut polls = self.0.lock();
+        let Some(poll) = polls.get_mut(&node) else { return false };
+        let mut has_woken = false;
+        for (row, slice) in rows.iter().zip(slices) {
+            let end = slice.as_ref().map(Slice::stable_end);
+            let records = slice.filter(|it| it.bytes() > 0).zip(lease.clone()).map(Arc::new);
+            has_woken |= poll.wake(row, end, records.as_ref());
+        }
+        has_woken
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn row(offset: i64) -> Row {
+        let at = Position::new(0, Offset(offset));
+        (Place { topic: "t".into(), topic_id: TopicId([1; 16]), at }, LeaderEpoch(2))
+    }
+
+    #[test]
+    fn a_poll_asks_for_the_lowest_position_and_wakes_only_readers_with_news() {
+        let (mut poll, inbox) = (Poll::default(), Arc::<Inbox>::default());
+        let woken = || inbox.take().into_iter().map(|(lane, _)| lane).collect::<Vec<_>>();
+        for (lane, offset, outdates) in [(0, 7, true), (1, 7, false), (2, 9, false), (3, 5, true)] {
+            poll.add(row(offset), &inbox, lane);
+            assert_eq!(poll.outdated.notified().now_or_never().is_some(), outdates);
+        }
+        poll.add(row(1), &Arc::default(), 0);
+        poll.prune();
+        assert_eq!(poll.rows(), [row(5)]);
+        assert!(!poll.wake(&row(5), Some(Offset(5)), None));
+        assert!(poll.wake(&row(5), Some(Offset(9)), None));
+        assert_eq!((woken(), poll.rows()), (vec![3, 0, 1], vec![row(9)]));
+        assert!(poll.wake(&row(9), None, None));
+        assert_eq!((woken(), poll.rows()), (vec![2], vec![]));
+    }
+}
